@@ -62,9 +62,9 @@ def with_health_check(function):
 
 def no_daemon():
     for arguments in (["topic", "list"], ["produce", "t"], ["consume", "-e", "t"], ["status"]):
-        expect_error(arguments, FAILURE, bus.socket, "no busd listens", "start it", "--socket")
+        expect_error(arguments, FAILURE, bus.socket, "not listening", "start busd", "--socket")
     bus.socket.write_text("no socket")
-    expect_error(["status"], FAILURE, bus.socket, "no busd listens", "start it", "--socket")
+    expect_error(["status"], FAILURE, bus.socket, "not listening", "start busd", "--socket")
     bus.socket.unlink()
     long = bus.directory / ("s" * 108)
     expect_failure(bus.run(bus.program("busctl"), "--socket", long, "status"), FAILURE, long, "107")
@@ -103,7 +103,10 @@ def without_permission():
             preexec=harness.drop_root,
         )
         expect_failure(
-            done, FAILURE, f"the folder {directory} is closed", f"uid {os.geteuid()}", "socket.path"
+            done,
+            FAILURE,
+            f"directory {directory} (owner uid {os.geteuid()}) is not accessible",
+            "socket.path",
         )
 
 
@@ -188,7 +191,7 @@ def layout_mismatch():
     for version in (99, 0, -1, 2**31 - 1):
         code, text = attach("kept", version)
         assert code != 0, version
-        for word in (f"layout {version} ", "busd has 1", "same version"):
+        for word in (f"client uses version {version} ", "busd uses 1", "same shmbus version"):
             assert word in text, (word, text)
 
 
@@ -216,7 +219,7 @@ def garbage():
         name = b"kept"
         body = bytes([len(name) + 1]) + name + struct.pack(">ibi", 0, 1, 1) + b"\0"
         assert other.request(1000, body), "an unrelated connection was closed too"
-    bus.busd.wait_for_line(r"connection cut: a frame of \d+ bytes; at most 67108864 are accepted")
+    bus.busd.wait_for_line(r"closing connection: frame of \d+ bytes exceeds the limit of 67108864")
 
 
 def partial_frames():
@@ -252,23 +255,23 @@ def unknown_topic():
 def topic_names():
     before = topics()
     for name, *words in (
-        ["", "needs a name", "letters"],
+        ["", "name is empty", "letters"],
         [".", '"."', "another name"],
         ["..", '".."', "another name"],
-        ["a b", '"a b"', "allowed are letters"],
-        ["a/b", '"a/b"', "allowed are letters"],
-        ["../../etc", '"../../etc"', "allowed are letters"],
-        ["a:b", '"a:b"', "allowed are letters"],
-        ["grün", '"grün"', "allowed are letters"],
-        ["a\nb", "allowed are letters"],
+        ["a b", '"a b"', "use only letters"],
+        ["a/b", '"a/b"', "use only letters"],
+        ["../../etc", '"../../etc"', "use only letters"],
+        ["a:b", '"a:b"', "use only letters"],
+        ["grün", '"grün"', "use only letters"],
+        ["a\nb", "use only letters"],
         ["n" * (NAME_MAX + 1), "nnn", "250", "at most 249"],
         ["n" * 5000, "nnn", "5000", "at most 249"],
-        ["n" * (NAME_MAX - 1) + "!", "nnn", "allowed are letters"],
+        ["n" * (NAME_MAX - 1) + "!", "nnn", "use only letters"],
     ):
         expect_error(["topic", "create", "--", name], FAILURE, *words)
     assert topics() == before
     longest = create("n" * NAME_MAX)
-    expect_error(["topic", "create", longest], FAILURE, longest, "exists already", "another name")
+    expect_error(["topic", "create", longest], FAILURE, longest, "already exists", "another name")
     bus.busctl("produce", longest, stdin="long\n")
     assert values(longest) == ["long"]
     create("every.kind_of-Character09")
@@ -279,13 +282,13 @@ def topic_names():
 
 
 def topic_exists():
-    expect_error(["topic", "create", "kept"], FAILURE, "kept", "exists already", "another name")
+    expect_error(["topic", "create", "kept"], FAILURE, "kept", "already exists", "another name")
     expect_error(
-        ["topic", "create", "kept", "-p", "9"], FAILURE, "kept", "exists already", "another name"
+        ["topic", "create", "kept", "-p", "9"], FAILURE, "kept", "already exists", "another name"
     )
     assert topics()["kept"] == 1
     expect_error(
-        ["topic", "create", "beside1", "kept", "beside2"], FAILURE, "kept", "exists already"
+        ["topic", "create", "beside1", "kept", "beside2"], FAILURE, "kept", "already exists"
     )
     assert {"beside1", "beside2"} <= set(topics()), "the other topics must be created"
 
@@ -294,13 +297,13 @@ def partitions():
     before = topics()
     for count in ("0", "-5", "10001", "99999999999", "9" * 30, "many", "1.5", "", "0x10"):
         expect_error(
-            ["topic", "create", "p", "-p", count], USAGE, f"-p {count}:", "1 to 10000", HELP
+            ["topic", "create", "p", "-p", count], USAGE, f"-p '{count}':", "1 to 10000", HELP
         )
         expect_error(
-            ["topic", "alter", "kept", "-p", count], USAGE, f"-p {count}:", "1 to 10000", HELP
+            ["topic", "alter", "kept", "-p", count], USAGE, f"-p '{count}':", "1 to 10000", HELP
         )
     expect_error(
-        ["topic", "alter", "kept", "-p", "1"], FAILURE, "kept", "1 was asked for", "only grow"
+        ["topic", "alter", "kept", "-p", "1"], FAILURE, "kept", "1 was requested", "only increase"
     )
     assert topics() == before
 
@@ -369,7 +372,7 @@ def unusable_data_directory():
     expect_failure(
         bus.run(*command, "/proc/nowhere"),
         FAILURE,
-        "/proc/nowhere: No such file or directory: make it",
+        "/proc/nowhere: No such file or directory: create it",
     )
 
 
@@ -382,7 +385,9 @@ def large_record():
     for extra in ([], ["-X", "direct=never"], ["--acks", "1"]):
         before = values("small")
         done = bus.busctl("produce", *extra, "small", stdin=f"first\n{large}\nthird\n", check=False)
-        expect_failure(done, FAILURE, "record 2", "small-0", "1000", "raise max.message.bytes")
+        expect_failure(
+            done, FAILURE, "record 2", "small-0", "1000", "raise the topic's max.message.bytes"
+        )
         assert values("small") == before + ["first"], values("small")
     bus.busctl("topic", "alter", "small", "-c", "max.message.bytes=10000")
     bus.busctl("produce", "small", stdin=large + "\n")
@@ -409,11 +414,11 @@ def offsets():
     for extra in ([], ["-X", "auto.offset.reset=none"]):
         expect_error(
             ["consume", "-e", "-o", "999999", *extra, "offsets"],
-            *(FAILURE, "offsets-0", "0 to 2", "999999", "begin at"),
+            *(FAILURE, "offsets-0", "0 to 2", "999999", "start at an offset"),
         )
     assert bus.json("consume", "-e", "-o", "2", "offsets") == [], "the end offset must be in range"
     expect_error(
-        ["consume", "-e", "-p", "7", "offsets"], FAILURE, "partition 7", "partition 0 only"
+        ["consume", "-e", "-p", "7", "offsets"], FAILURE, "partition 7", "only partition 0"
     )
     done = bus.busctl("produce", "-p", "7", "offsets", stdin="x\n", check=False)
     expect_failure(done, FAILURE, "offsets", "7")
@@ -437,12 +442,17 @@ def tokens_and_times():
             USAGE,
             "-o",
             f"'{argument[1:]}'",
-            "write",
+            "expected",
             HELP,
         )
     for argument in ("first", "1x", "", "9" * 30, "--3", "1.5"):
         expect_error(
-            ["consume", "-e", "-o", argument, "kept"], USAGE, "-o", f"'{argument}'", "write", HELP
+            ["consume", "-e", "-o", argument, "kept"],
+            USAGE,
+            "-o",
+            f"'{argument}'",
+            "expected",
+            HELP,
         )
 
 
@@ -458,7 +468,7 @@ def newer_format():
     number = int(re.search(r"\d+", text).group())
     path.write_text(text.replace(str(number), str(number + 7), 1))
     listing = sorted(str(p) for p in bus.data.rglob("*"))
-    expect_failure(bus.run(*bus.command()), FAILURE, bus.data, number + 7, "newer busd")
+    expect_failure(bus.run(*bus.command()), FAILURE, bus.data, number + 7, "upgrade busd")
     assert sorted(str(p) for p in bus.data.rglob("*")) == listing, "busd created or removed a file"
     path.write_text(text)
     bus.start()

@@ -152,7 +152,7 @@ def topic_compact():
     expect_failure(
         bus.busctl("topic", "compact", "unknown", check=False),
         1,
-        "no topic unknown",
+        "topic unknown does not exist",
         "topic create",
     )
     expect_failure(
@@ -161,7 +161,7 @@ def topic_compact():
         "compacted",
         "partition 2",
     )
-    expect_failure(bus.busctl("topic", "compact", "-p", "x", "compacted", check=False), 2, "-p x")
+    expect_failure(bus.busctl("topic", "compact", "-p", "x", "compacted", check=False), 2, "-p 'x'")
     expect_failure(bus.busctl("topic", "compact", check=False), 2, "topic")
 
 
@@ -195,7 +195,9 @@ def topic_compact_status():
     assert [row["topic"] for row in states("unwatched", "watched")] == ["unwatched", "watched"]
     assert "watched" in bus.busctl("topic", "compact", "--status").stdout
     expect_failure(
-        bus.busctl("topic", "compact", "--status", "unknown", check=False), 1, "no topic unknown"
+        bus.busctl("topic", "compact", "--status", "unknown", check=False),
+        1,
+        "topic unknown does not exist",
     )
 
 
@@ -259,7 +261,10 @@ def files():
     done = bus.busctl("produce", "files", paths[1], bus.directory / "missing", check=False)
     expect_failure(done, 1, str(bus.directory / "missing"))
     expect_failure(
-        bus.busctl("produce", "files", bus.directory, check=False), 1, str(bus.directory), "folder"
+        bus.busctl("produce", "files", bus.directory, check=False),
+        1,
+        str(bus.directory),
+        "is a directory",
     )
     assert len(consumed("files")) == 7, "the input before the error must be sent"
 
@@ -325,7 +330,7 @@ def partition():
     done = bus.busctl("produce", "-p", "3", "chosen", stdin="d\n", check=False)
     expect_failure(done, 1, "chosen", "0 to 2")
     assert (
-        "before" not in done.stderr
+        "preceding" not in done.stderr
     ), "no record precedes the first, so the message must not mention any"
     expect_failure(bus.busctl("consume", "-p", "3", "-e", "chosen", check=False), 1, "3", "0 to 2")
     expect_failure(bus.busctl("consume", "-p", "x", "-e", "chosen", check=False), 2, "x")
@@ -502,18 +507,23 @@ def ranges():
         "v1",
         "v2",
     ], "the other partition ends before the range"
-    expect_failure(bus.busctl("consume", "-o", "7:9", "ranges", check=False), 1, "ranges-", "not 7")
+    expect_failure(
+        bus.busctl("consume", "-o", "7:9", "ranges", check=False), 1, "ranges-", "offset 7 is out"
+    )
     text = bus.busctl("consume", "-p", "0", "-o", "beginning:2", "ranges").stdout
     assert text == "v0\nv1\n", text
     for bad in ("3:1", "-1:-3", "@-1h:@-2h", "end:1"):
         done = bus.busctl("consume", "-o", bad, "ranges", check=False)
-        expect_failure(done, 2, "ends at", "before its start")
+        expect_failure(done, 2, "the end", "before the start")
     for bad in ("1:", ":1", "1:2:3", "@-1h:@", "@-1h:5"):
-        expect_failure(bus.busctl("consume", "-o", bad, "ranges", check=False), 2, "write")
+        expect_failure(bus.busctl("consume", "-o", bad, "ranges", check=False), 2, "expected")
     assert bus.worker("cut", "ranges", 0, 2).wait() == 0
     assert values("1:3") == ["v2"], "the remainder of the range"
     expect_failure(
-        bus.busctl("consume", "-p", "0", "-o", "0:1", "ranges", check=False), 1, "2 to 4", "not 0"
+        bus.busctl("consume", "-p", "0", "-o", "0:1", "ranges", check=False),
+        1,
+        "2 to 4",
+        "offset 0 is out",
     )
 
 
@@ -552,7 +562,7 @@ def offset_out_of_range():
     create("outside")
     bus.busctl("produce", "outside", stdin="a\nb\n")
     done = bus.busctl("consume", "-e", "-o", "7", "outside", check=False)
-    expect_failure(done, 1, "outside-0", "0 to 2", "7", "begin at")
+    expect_failure(done, 1, "outside-0", "0 to 2", "7", "start at an offset")
     coming = time.strftime("@%Y-%m-%d", time.localtime(time.time() + 48 * HOUR_MS / 1000))
     done = bus.busctl("consume", "-e", "-o", coming, "outside")
     assert done.stdout == "" and "is in the future" in done.stderr, done
@@ -692,7 +702,7 @@ def config():
     expect_failure(bus.busctl("config", "list", "--scope", "x", check=False), 2, "x", "topic")
     row = bus.json("config", "explain", "retention.ms")[0]
     assert row["scope"] == "topic" and "records" in row["text"], row
-    assert "Where" in bus.busctl("config", "explain", "socket.path").stdout
+    assert "Unix socket on which" in bus.busctl("config", "explain", "socket.path").stdout
     expect_failure(bus.busctl("config", "explain", "retention.mss", check=False), 1, "retention.ms")
     assert len(bus.json("config", "explain")) == len(rows)
     # The list has exactly the settings that busd accepts.
@@ -720,19 +730,19 @@ def suggestions():
         ["list", "did you mean 'topic list' or 'group list' or '"],
         ["topics", "did you mean 'topic'?"],
         ["topic creat", "did you mean 'topic create'?"],
-        ["topic ls", "no command 'topic ls'", "topic --help'"],
-        ["consume --cuont 4 t", "no option --cuont: did you mean --count?"],
-        ["consume --exit=1 t", "option --exit takes no value"],
-        ["consume --json -xe t", "no option -x:"],
-        ["consume --count", "option --count needs a value"],
-        ["consume -c -1 t", "-c -1: a number of at least 0 is wanted"],
-        ["replay --s 1", "--s may be short for several options"],
-        ["-V", "no option -V"],
-        ["top --" + "a" * 500, "no option --aaaa"],
+        ["topic ls", "unknown command 'topic ls'", "topic --help'"],
+        ["consume --cuont 4 t", "unknown option --cuont: did you mean --count?"],
+        ["consume --exit=1 t", "option --exit does not take a value"],
+        ["consume --json -xe t", "unknown option -x:"],
+        ["consume --count", "option --count requires a value"],
+        ["consume -c -1 t", "invalid -c '-1': expected a number of at least 0"],
+        ["replay --s 1", "--s is ambiguous"],
+        ["-V", "unknown option -V"],
+        ["top --" + "a" * 500, "unknown option --aaaa"],
     ):
         expect_failure(bus.busctl(*words.split(), check=False), 2, *expected)
     create("single")
-    expect_failure(bus.busctl("consume", "-p", "3", "single", check=False), 1, "partition 0 only")
+    expect_failure(bus.busctl("consume", "-p", "3", "single", check=False), 1, "only partition 0")
     expect_failure(
         bus.busctl("topic", "compact", "single", check=False),
         1,

@@ -197,14 +197,14 @@ def topics_created_and_deleted():
         start_bus(bus, "t")
         # a poll must discover the deletion
         one = member(bus, "-X", "metadata.max.age.ms=3600000", "t", "later")
-        one.wait_for_line(r"no topic later.*waiting for it")
+        one.wait_for_line(r"topic later does not exist.*waiting for it")
         one.wait_for_line(r"assigned t-0@0$")
         started_later = bus.busctl("topic", "create", "later")
         assert started_later.returncode == 0
         send(bus, "later", ["x"])
         one.wait_for_line(r"^x$")
         bus.busctl("topic", "delete", "--yes", "later")
-        one.wait_for_line(r"later.*the group goes on without it")
+        one.wait_for_line(r"later.*continuing without it")
         send(bus, "t", ["y"])
         one.wait_for_line(r"^y$")
         assert one.stop() == 0, one.tail()
@@ -213,13 +213,13 @@ def topics_created_and_deleted():
 def invalid_arguments():
     with harness.Bus() as bus:
         start_bus(bus, "t")
-        expect_failure(bus, 2, "-G", "g", "-p", "0", "t", words=["-p", "leave out"])
+        expect_failure(bus, 2, "-G", "g", "-p", "0", "t", words=["-p cannot be used with -G"])
         for start in ("5", "-5", "@-1h", "1:2"):
             expect_failure(
                 bus, 2, "-G", "g", "-o", start, "t", words=["-o", "beginning or end", "group reset"]
             )
         expect_failure(bus, 2, "-G", "", "t", words=["-G"])
-        expect_failure(bus, 2, "-G", "g", words=["topics"])
+        expect_failure(bus, 2, "-G", "g", words=["missing topic names"])
         expect_failure(bus, 2, "t", "u", words=["t"])
         expect_failure(bus, 1, "-G", "g", "-e", "t", "nowhere", words=["nowhere"])
         one = member(bus, "-X", "partition.assignment.strategy=sticky", "t")

@@ -146,7 +146,7 @@ def group_describe():
     rows = describe("shower")["partitions"]
     assert [(row["partition"], row["member"], row["lag"]) for row in rows] == [(0, None, 3)], rows
     done = bus.busctl("group", "describe", "no-such", "shower", check=False)
-    expect_failure(done, 1, "no group no-such", "group list")
+    expect_failure(done, 1, "group no-such does not exist", "group list")
     assert "shower" in done.stdout, "the other group must still be shown"
 
 
@@ -204,7 +204,7 @@ def reset_scope():
     reset("scoped", "wide:0,2", "wider:1", "--to", "offset", "5")
     assert sorted(committed("scoped")) == [("wide", 0), ("wide", 2), ("wider", 1)]
     done = bus.busctl("group", "reset", "scoped", "--to", "shift", "-1")
-    assert "2 of 5 partitions: nothing is committed that could be shifted" in done.stderr, done
+    assert "2 of 5 partitions: no committed offset to shift" in done.stderr, done
     assert "nothing committed" in done.stdout, done
     assert sorted(committed("scoped").values()) == [4, 4, 4]
     reset("scoped", "--to", "end")
@@ -222,13 +222,16 @@ def dry_run():
     ), done
     assert set(committed("drier").values()) == {5}
     done = bus.busctl("group", "reset", "made-up", "dry", "-n", "--to", "end")
-    assert "no group made-up yet" in done.stderr and "made-up" not in groups(), done
+    assert (
+        "group made-up does not exist; the reset creates it" in done.stderr
+        and "made-up" not in groups()
+    ), done
     reset("drier", "--execute", "--to", "beginning")
     assert set(committed("drier").values()) == {0}
     expect_failure(
         bus.busctl("group", "reset", "drier", "-n", "--execute", "--to", "end", check=False),
         2,
-        "one of them",
+        "mutually exclusive",
     )
 
 
@@ -262,8 +265,8 @@ def future():
     done = bus.busctl(
         "--json", "group", "reset", "clocker", "clock", "--to", "time", str(now + HOUR_MS)
     )
-    assert "is in the future" in done.stderr and "goes to the end" in done.stderr, done
-    assert '"remark":"no record that young"' in done.stdout and committed("clocker") == {
+    assert "is in the future" in done.stderr and "reset to the end" in done.stderr, done
+    assert '"remark":"no record that recent"' in done.stdout and committed("clocker") == {
         ("clock", 0): 3
     }
     done = bus.busctl("group", "reset", "clocker", "--to", "time", "-90m")
@@ -301,7 +304,7 @@ def active_group():
     )
     expect_failure(bus.busctl("group", "delete", "worker", check=False), 1, "1 member:", *hint)
     done = bus.busctl("group", "delete-offsets", "worker", "busy", check=False)
-    expect_failure(done, 1, "members that read topic busy", "stop them")
+    expect_failure(done, 1, "members subscribed to topic busy", "stop them")
     assert committed("worker")[("busy", 0)] == 3
     # Offsets of topics that no member subscribes to can still be deleted.
     create("left")
@@ -363,22 +366,24 @@ def delete_groups_and_offsets():
     expect_failure(
         bus.busctl("group", "delete-offsets", "doomed", "kept", check=False),
         1,
-        "committed nothing there",
+        "no committed offsets for these partitions",
     )
     expect_failure(
-        bus.busctl("group", "delete-offsets", "no-such", "kept", check=False), 1, "no group no-such"
+        bus.busctl("group", "delete-offsets", "no-such", "kept", check=False),
+        1,
+        "group no-such does not exist",
     )
     expect_failure(
         bus.busctl("group", "delete-offsets", "doomed", "no-topic", check=False),
         1,
-        "no topic no-topic",
+        "topic no-topic does not exist",
     )
     expect_failure(
         bus.busctl("group", "delete-offsets", "doomed", "gone:7", check=False), 1, "partition 7"
     )
     expect_failure(bus.busctl("group", "delete-offsets", "doomed", check=False), 2, "missing")
     done = bus.busctl("group", "delete", "doomed", "no-such", "doomed2", check=False)
-    expect_failure(done, 1, "no group no-such", "group list")
+    expect_failure(done, 1, "group no-such does not exist", "group list")
     assert "doomed" not in groups() and "doomed2" not in groups()
 
 
@@ -392,7 +397,7 @@ def topic_deleted():
     expect_failure(
         bus.busctl("group", "reset", "stayer", "going", "--to", "end", check=False),
         1,
-        "no topic going",
+        "topic going does not exist",
     )
 
 
@@ -423,30 +428,34 @@ def invalid_arguments():
     reset("wronger", "wrong", "--to", "end")
     for arguments, code, words in (
         (["group", "reset"], 2, ["missing"]),
-        (["group", "reset", "wronger"], 2, ["--to is missing"]),
+        (["group", "reset", "wronger"], 2, ["missing --to"]),
         (["group", "reset", "wronger", "--to"], 2, ["--to"]),
         (
             ["group", "reset", "wronger", "--to", "middle"],
             2,
             ["'middle'", "beginning, end, offset N"],
         ),
-        (["group", "reset", "wronger", "--to", "offset"], 2, ["offset: a value must follow"]),
-        (["group", "reset", "wronger", "--to", "offset", "-5"], 2, ["offset -5"]),
+        (["group", "reset", "wronger", "--to", "offset"], 2, ["'offset' requires a value"]),
+        (["group", "reset", "wronger", "--to", "offset", "-5"], 2, ["offset '-5'"]),
         (["group", "reset", "wronger", "--to", "-5"], 2, ["'-5'", "shift"]),
-        (["group", "reset", "wronger", "--to", "time", "soon"], 2, ["'soon' is no time"]),
-        (["group", "reset", "wronger", "--to", "shift", "far"], 2, ["shift far"]),
+        (["group", "reset", "wronger", "--to", "time", "soon"], 2, ["invalid time 'soon'"]),
+        (["group", "reset", "wronger", "--to", "shift", "far"], 2, ["shift 'far'"]),
         (["group", "reset", "wronger", "wrong:", "--to", "end"], 2, ["wrong:", "0,2-5"]),
         (["group", "reset", "wronger", ":1", "--to", "end"], 2, ["TOPIC:0,2-5"]),
         (["group", "reset", "wronger", "wrong:2", "--to", "end"], 1, ["partition 2", "0 to 1"]),
-        (["group", "reset", "wronger", "no-topic", "--to", "end"], 1, ["no topic no-topic"]),
-        (["group", "reset", "no-such", "--to", "end"], 1, ["no group no-such"]),
-        (["group", "reset", "", "wrong", "--to", "end"], 1, ["cannot be the name of a group"]),
+        (
+            ["group", "reset", "wronger", "no-topic", "--to", "end"],
+            1,
+            ["topic no-topic does not exist"],
+        ),
+        (["group", "reset", "no-such", "--to", "end"], 1, ["group no-such does not exist"]),
+        (["group", "reset", "", "wrong", "--to", "end"], 1, ["a group with an empty name"]),
         (["group", "describe"], 2, ["missing"]),
         (["group", "delete"], 2, ["missing"]),
         (["group", "list", "extra"], 2, ["extra"]),
         (["group", "lst"], 2, ["group list"]),
-        (["topic", "offsets", "--at", "soon", "wrong"], 2, ["'soon' is no time"]),
-        (["topic", "offsets", "no-topic"], 1, ["no topic no-topic"]),
+        (["topic", "offsets", "--at", "soon", "wrong"], 2, ["invalid time 'soon'"]),
+        (["topic", "offsets", "no-topic"], 1, ["topic no-topic does not exist"]),
     ):
         done = bus.busctl(*arguments, check=False)
         expect_failure(done, code, *words)
@@ -519,18 +528,22 @@ def records_not_deleted():
     expect_failure(
         attempt("uneven", "--before", "11"), 1, "nothing was deleted", "uneven-1 ends at offset 10"
     )
-    expect_failure(attempt("uneven", "unknown", "--before", "end"), 1, "no topic unknown")
-    expect_failure(attempt("uneven"), 2, "--before is missing")
-    expect_failure(attempt("uneven", "--before", "time", "soon"), 2, "'soon' is no time")
+    expect_failure(
+        attempt("uneven", "unknown", "--before", "end"), 1, "topic unknown does not exist"
+    )
+    expect_failure(attempt("uneven"), 2, "missing --before")
+    expect_failure(attempt("uneven", "--before", "time", "soon"), 2, "invalid time 'soon'")
     for target in ("-1h", "beginning", "shift 3"):
-        expect_failure(attempt("uneven", "--before", target), 2, "write end, offset N or time T")
+        expect_failure(attempt("uneven", "--before", target), 2, "expected end, offset N or time T")
     expect_failure(attempt("uneven", "--before", "time", "99990801140000"), 2, "in the future")
     bus.busctl("topic", "create", "values", "-c", "cleanup.policy=compact")
     for how in ("--yes", "--dry-run"):
         done = attempt("uneven", "values", "--before", "end", how)
-        expect_failure(done, 1, "nothing was deleted", "values-0", "cleanup.policy lacks delete")
+        expect_failure(
+            done, 1, "nothing was deleted", "values-0", "cleanup.policy does not include delete"
+        )
     reset("retainer", "uneven", "--to", "end")
-    expect_failure(attempt("__consumer_offsets", "--before", "end"), 1, "belongs to busd")
+    expect_failure(attempt("__consumer_offsets", "--before", "end"), 1, "internal to busd")
     assert start_offsets("uneven") == [0, 0]
 
 

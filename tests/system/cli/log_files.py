@@ -81,13 +81,15 @@ def log_verify_compacted():
     # A gap beyond the compacted range means lost records.
     checkpoint.write_text(good.replace("rewritten 1500", "rewritten 10"))
     count, stderr = verify()
-    assert count > 0 and "the offsets 0 to 999 are missing" in stderr, stderr
+    assert count > 0 and "offsets 0 to 999 are missing" in stderr, stderr
     assert verify("-C") == (0, "")
     for bad in ("", "nonsense", "1\nclean 1500\nrewritten 1500\n", good + "and more\n"):
         checkpoint.write_text(bad)
         count, stderr = verify()
         assert (
-            count == 1 and f"{checkpoint}: " in stderr and "no cleaner-checkpoint" in stderr
+            count == 1
+            and f"{checkpoint}: " in stderr
+            and "not a valid cleaner-checkpoint" in stderr
         ), stderr
     checkpoint.unlink()
     assert verify()[0] > 0 and verify("-C")[0] == 0
@@ -136,7 +138,9 @@ def index_files():
         file.write(b"\1\2\3")
     for command in ("dump", "verify"):
         done = bus.busctl("log", command, path.with_suffix(".timeindex"), check=False)
-        expect_failure(done, 1, str(path.with_suffix(".timeindex")), "cut off", "remove the file")
+        expect_failure(
+            done, 1, str(path.with_suffix(".timeindex")), "truncated", "delete the index file"
+        )
     expect_failure(
         bus.busctl("log", "dump", bus.directory / "no.index", check=False),
         1,
@@ -159,7 +163,7 @@ def non_segment_files():
     ):
         for command in ("dump", "verify"):
             done = bus.busctl("log", command, path, check=False)
-            expect_failure(done, 1, str(path), "no batch", "name a segment")
+            expect_failure(done, 1, str(path), "no record batch", "specify a segment")
     (bus.directory / "none").mkdir()
     for command in ("dump", "verify"):
         done = bus.busctl("log", command, bus.directory / "none", check=False)
@@ -168,7 +172,7 @@ def non_segment_files():
             bus.busctl("log", command, bus.directory / "gone", check=False),
             1,
             "gone",
-            "name a file",
+            "specify a readable file",
         )
     # A spare segment is a valid, empty segment.
     harness.until(lambda: list(directory.glob("spare-*.log")), "a spare segment")
@@ -247,7 +251,7 @@ def log_verify_index():
     shutil.copy(copy, index)
     bus.busctl("log", "verify", path)
     flip(index, 15)
-    expect_failure(bus.busctl("log", "verify", path, check=False), 1, str(index), "remove")
+    expect_failure(bus.busctl("log", "verify", path, check=False), 1, str(index), "delete")
     os.unlink(index)
     bus.busctl("log", "verify", path)
 

@@ -135,8 +135,12 @@ def ranges():
     summary = replay("uneven", "--into", "uneven2", "--create", "-s", "max", "-o", "2:4")
     assert summary["records"] == 3, summary
     assert sorted(row["key"] for row in consumed("uneven2")) == ["0.2", "0.3", "1.2"]
-    expect_error(1, ["uneven-0", "0 to 5", "not 7"], "uneven", "--into", "uneven2", "-o", "7:9")
-    expect_error(1, ["uneven-2", "0 to 1", "not 2"], "uneven", "--into", "uneven2", "-o", "2")
+    expect_error(
+        1, ["uneven-0", "0 to 5", "offset 7 is out"], "uneven", "--into", "uneven2", "-o", "7:9"
+    )
+    expect_error(
+        1, ["uneven-2", "0 to 1", "offset 2 is out"], "uneven", "--into", "uneven2", "-o", "2"
+    )
     tail = keys("-o", "-1")
     assert tail == sorted(int(every[p][-1][0].split()[1]) for p in range(3)), tail
     # Records produced after the command starts are excluded, and an empty range is reported.
@@ -190,17 +194,17 @@ def dry_run():
 
 def bad_input():
     expect_error(2, ["src", "into itself"], "src", "--into", "src")
-    expect_error(2, ["--into is missing"], "src")
-    expect_error(2, ["name of a topic is missing"], "--into", "copy")
+    expect_error(2, ["missing --into"], "src")
+    expect_error(2, ["missing topic name"], "--into", "copy")
     expect_error(1, ["none-such"], "none-such", "--into", "copy")
     expect_error(1, ["none-such", "--create"], "src", "--into", "none-such")
     for speed in ("0", "-1", "nan", "fast", "1e9", ""):
         expect_error(
-            2, ["--speed", "is no speed", "max"], "src", "--into", "copy", "--speed", speed
+            2, ["--speed", "invalid speed", "max"], "src", "--into", "copy", "--speed", speed
         )
     expect_error(
         2,
-        ["ends at -2h, before its start -1h"],
+        ["the end -2h is before the start -1h"],
         "src",
         "--into",
         "copy",
@@ -209,14 +213,14 @@ def bad_input():
         "--to",
         "-2h",
     )
-    expect_error(2, ["ends at 5, before its start 10"], "src", "--into", "copy", "-o", "10:5")
-    expect_error(2, ["leave out"], "src", "--into", "copy", "-o", "1:5", "--from", "-1h")
-    expect_error(2, ["a time is wanted", "-o FROM:TO"], "src", "--into", "copy", "--from", "10")
-    expect_error(2, ["is no time"], "src", "--into", "copy", "--to", "teatime")
+    expect_error(2, ["the end 5 is before the start 10"], "src", "--into", "copy", "-o", "10:5")
+    expect_error(2, ["cannot be combined"], "src", "--into", "copy", "-o", "1:5", "--from", "-1h")
+    expect_error(2, ["expected a time", "-o FROM:TO"], "src", "--into", "copy", "--from", "10")
+    expect_error(2, ["invalid time"], "src", "--into", "copy", "--to", "teatime")
     expect_error(2, ["acks"], "src", "--into", "copy", "--acks", "2")
     bus.busctl("topic", "create", "narrow", "-p", "2")
     expect_error(
-        1, ["narrow has 2 partitions", "partition 2 of src", "-p 3"], "src", "--into", "narrow"
+        1, ["narrow has only 2 partitions", "partition 2 of src", "-p 3"], "src", "--into", "narrow"
     )
     assert replay("src", "-p", "0-1", "--into", "narrow", "-s", "max")["records"] > 0
     expect_error(1, ["0 to 2"], "src", "-p", "7", "--into", "copy")

@@ -159,7 +159,7 @@ def reset_previews_first():
 
     assert committed() == 3
     code, shown = Terminal("group", "reset", "mover", "--to", "beginning").wait()
-    assert code == 0 and b"nothing was changed: give --execute" in shown and committed() == 3, shown
+    assert code == 0 and b"nothing was changed (use --execute" in shown and committed() == 3, shown
     # As with "2>&1 | less", and under xargs.
     for redirection in ({"stderr": subprocess.DEVNULL}, {"stdin": subprocess.DEVNULL}):
         code, _ = Terminal("group", "reset", "mover", "--to", "beginning", **redirection).wait()
@@ -181,9 +181,9 @@ def confirm_group_delete():
     for arguments, question in (
         (
             ("group", "delete-offsets", "reader", "read"),
-            b"group reader has committed for read-0? [y/N]",
+            b"offsets of group reader for read-0? [y/N]",
         ),
-        (("group", "delete", "reader"), b"committed: reader? [y/N]"),
+        (("group", "delete", "reader"), b"committed offsets: reader? [y/N]"),
     ):
         terminal = Terminal(*arguments)
         terminal.until(question)

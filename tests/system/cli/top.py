@@ -262,17 +262,17 @@ def usage_errors():
         done = bus.busctl("top", *arguments, check=False, **options)
         assert done.returncode == code and all(w in done.stderr for w in words), done
 
-    expect_failure(2, ["no terminal", "-b"])
-    expect_failure(2, ["add -b"], "--json")
-    expect_failure(2, ["add -b"], "-n", "3")
-    expect_failure(2, ["--delay 0", "0.1 to 3600"], "-d", "0")
-    expect_failure(2, ["--delay nan"], "-b", "-d", "nan")
-    expect_failure(2, ["--count 0"], "-b", "-n", "0")
-    expect_failure(2, ["--sort size!", "partitions"], "-b", "-s", "size!")
-    expect_failure(2, ["one argument too many"], "-b", "orders")
+    expect_failure(2, ["not a terminal", "-b"])
+    expect_failure(2, ["requires batch mode (-b)"], "--json")
+    expect_failure(2, ["requires batch mode (-b)"], "-n", "3")
+    expect_failure(2, ["--delay '0'", "0.1 to 3600"], "-d", "0")
+    expect_failure(2, ["--delay 'nan'"], "-b", "-d", "nan")
+    expect_failure(2, ["--count '0'"], "-b", "-n", "0")
+    expect_failure(2, ["--sort 'size!'", "partitions"], "-b", "-s", "size!")
+    expect_failure(2, ["unexpected argument 'orders'"], "-b", "orders")
     types = (
         ("no-such-type", b"'no-such-type'"),
-        ("dumb", b"move its cursor"),
+        ("dumb", b"cursor addressing"),
         ("", b"TERM is not set"),
     )
     for term, words in types:
@@ -345,11 +345,11 @@ def busd_unavailable():
     with Top("-d", "0.2", "-s", "size") as top:
         top.until(r"busd \d+\.\d+", r"^orders +1 +150 ")
         bus.kill()
-        top.until(r"\Ano news since \d\d:\d\d:\d\d: ", r"^orders +1 +150 .* - +-$")
+        top.until(r"\Ano update since \d\d:\d\d:\d\d: ", r"^orders +1 +150 .* - +-$")
         bus.start()
         top.until(r"\A\d\d:\d\d:\d\d  busd \d+", r"^orders +1 +150 .* 0 +0 B$")
         bus.busd.signal(signal.SIGSTOP)
-        top.until(r"\Ano news since .*did not answer")
+        top.until(r"\Ano update since .*did not respond")
         bus.busd.signal(signal.SIGCONT)
         top.until(r"\A\d\d:\d\d:\d\d  busd \d+")
         top.type(b"q")

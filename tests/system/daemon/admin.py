@@ -56,8 +56,8 @@ def records_are_deleted(bus):
 def invalid_offsets(bus):
     start_with_records(bus)
     for offset, partition, words in (
-        (101, 1, ("t-1", "0 to 100", "name one")),
-        (-7, 1, ("t-1", "0 to 100", "name one")),
+        (101, 1, ("t-1", "0 to 100", "use an offset in that range")),
+        (-7, 1, ("t-1", "0 to 100", "use an offset in that range")),
         (0, 2, ("topic t", "partition 2")),
     ):
         code, output = delete_records(bus, offset, partition)

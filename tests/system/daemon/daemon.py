@@ -297,7 +297,7 @@ def newer_format(bus):
     text = path.read_text()
     number = re.search(r"\d+", text).group()
     path.write_text(text.replace(number, str(int(number) + 1)))
-    expect_error(bus.run(*bus.command()), 1, str(bus.data), str(int(number) + 1), "newer busd")
+    expect_error(bus.run(*bus.command()), 1, str(bus.data), str(int(number) + 1), "upgrade busd")
     path.write_text(text)
     bus.start()
     assert bus.busctl("consume", "-e", "t").stdout == "kept\n"
@@ -356,7 +356,7 @@ def reload_settings(bus):
     bus.busctl("topic", "create", "after")
     counts = {row["topic"]: row["partitions"] for row in bus.json("topic", "list")}
     assert counts == {"before": 2, "after": 5}, counts
-    bus.busd.wait_for_line("max.open.partitions=200 takes effect at the next start")
+    bus.busd.wait_for_line("max.open.partitions=200 takes effect when busd restarts")
     path.write_text("num.partitions = many\n")
     bus.busd.signal(signal.SIGHUP)
     bus.busd.wait_for_line(f"{path}:1:")

@@ -121,7 +121,7 @@ def user_connections():
             workers[-1].wait_for_lines("ack", 1)
         rejected = bus.busctl("status", check=False)
         assert str(bus.socket) in rejected.stderr, rejected
-        bus.busd.wait_for_line("turned away.*(limit|connections)")
+        bus.busd.wait_for_line("connection rejected.*(limit|connections)")
         if os.geteuid() == 0:
             other = [bus.program("busctl"), "--socket", bus.socket, "topic", "list"]
             done = bus.run(*other, preexec=harness.drop_root)

@@ -131,14 +131,14 @@ def exported_symbols():
     assert names and all(name.startswith("bus_") for name in names), names
 
 
-def external_program(compiler, default_value, language):
+def external_program(compiler, standard, language):
     env = environment()
     flags = run("pkg-config", "--cflags", "--libs", "libbus", env=env).split()
     program = directory / f"outside-{language}"
     source = harness.SOURCE / "tests/system/daemon/outside.c"
     run(
         *compiler,
-        f"-std={default_value}",
+        f"-std={standard}",
         *WARNINGS,
         "-x",
         language,
@@ -163,7 +163,8 @@ def external_program(compiler, default_value, language):
     ), output
     assert lines["delete"].startswith("OFFSET_OUT_OF_RANGE: "), output
     assert (
-        "offsets 0 to 1, not 9" in lines["delete"] and "BUS_OFFSET_END" in lines["delete"]
+        "offsets 0 to 1, so 9 is out of range" in lines["delete"]
+        and "BUS_OFFSET_END" in lines["delete"]
     ), output
 
 

@@ -71,7 +71,7 @@ def unauthorized(bus):
     assert done.returncode == 0, done
     assert bus.busctl("consume", "-p", "1", "-e", "kept").stdout == "via-broker\n"
     done = bus.run(*other_user, "topic", "delete", "kept", preexec=harness.drop_root)
-    expect_failure(done, 1, "may not delete topic kept", "access rule for Delete", "super.users")
+    expect_failure(done, 1, "not authorized to delete topic kept", "ACL for Delete", "super.users")
     done = bus.run(*other_user, "consume", "-p", "1", "-e", "kept", preexec=harness.drop_root)
     assert done.stdout == "via-broker\n", done
     bus.busctl("topic", "delete", "closed")
@@ -178,7 +178,7 @@ def large_requests():
             raw.connect(str(bus.socket))
             raw.sendall(struct.pack(">i", 65537))
             assert raw.recv(1) == b""
-        bus.busd.wait_for_line("a frame of 65537 bytes; at most 65536")
+        bus.busd.wait_for_line("frame of 65537 bytes exceeds the limit of 65536")
         expect_healthy(bus, bus.busd.pid)
 
 

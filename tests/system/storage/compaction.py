@@ -194,7 +194,7 @@ def disk_full():
         bus.start(env=bus.environment(fault="before:pwrite@.log.clean:1+:ENOSPC"))
         bus.busctl("topic", "create", "t", *COMPACT)
         send(bus, workload, 9000)
-        bus.busd.wait_for_line("compaction failed, the old segments stay.*space")
+        bus.busd.wait_for_line("compaction failed; the original segments are kept.*space")
         assert len(check(bus, workload)) == 9000
         expect_no_temporary_files(bus)
         send(bus, workload, 100)
@@ -218,16 +218,16 @@ def corrupt_segment():
         before = first.read_bytes()
         bus.settings["log.cleaner.threads"] = 1
         bus.start()
-        bus.busd.wait_for_line(r"compaction leaves segment 0{20}\.log as it is: .*")
+        bus.busd.wait_for_line(r"compaction skipped segment 0{20}\.log: .*")
         wait_compacted(bus)
         assert first.read_bytes() == before
         # Both --status and an explicit compaction report the failure too.
         (row,) = bus.json("topic", "compact", "--status", "t")
-        assert re.match(r"segment 0{20}\.log stays as it is: .+", row["failure"]), row
+        assert re.match(r"skipped segment 0{20}\.log: .+", row["failure"]), row
         send(bus, workload, 1000)
         done = bus.busctl("topic", "compact", "t", check=False)
         assert done.returncode == 1 and "partial" in done.stdout, done
-        assert re.search(r"t-0: segment 0{20}\.log stays as it is: .+", done.stderr), done
+        assert re.search(r"t-0: skipped segment 0{20}\.log: .+", done.stderr), done
         assert first.read_bytes() == before
         assert bus.stop() == 0
 
@@ -367,7 +367,7 @@ def by_size():
             "worker.give_up_ms=1000",
         )
         none.wait()
-        assert f"has the offsets {start} to 15000" in none.out(), none.tail()
+        assert f"has offsets {start} to 15000" in none.out(), none.tail()
         for _ in range(2):
             bus.kill()
             bus.remove_shared_memory()
@@ -449,7 +449,7 @@ def closed_partitions():
         directory = bus.partition_dir("t")
         assert len(list(directory.glob("0*.log"))) > 1
         bus.start()
-        bus.busd.wait_for_line("retention removed")
+        bus.busd.wait_for_line("retention deleted")
         harness.until(
             lambda: len(list(directory.glob("0*.log"))) == 1,
             "the last segment to be rolled and deleted",

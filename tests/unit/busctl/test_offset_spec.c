@@ -56,20 +56,20 @@ test_rejects(void)
         const char *word, *next_word, *message;
     } bad[] = {
         {"", NULL, "beginning, end, offset N"},
-        {"middle", NULL, "'middle' is no place"},
-        {"end 5", NULL, "'end 5' is no place"},
-        {"-5", NULL, "'-5' is no place"},
-        {"+5", NULL, "'+5' is no place"},
-        {"offset", NULL, "a value must follow, as in offset 100"},
-        {"offset ", NULL, "a value must follow"},
-        {"offset", "-1", "offset -1: a number is wanted"},
-        {"offset", "+1", "offset +1"},
-        {"shift", "far", "shift far"},
-        {"shift", "+-1", "shift +-1"},
-        {"shift", "99999999999999999999", "shift 9999"},
+        {"middle", NULL, "invalid position 'middle'"},
+        {"end 5", NULL, "invalid position 'end 5'"},
+        {"-5", NULL, "invalid position '-5'"},
+        {"+5", NULL, "invalid position '+5'"},
+        {"offset", NULL, "requires a value, as in offset 100"},
+        {"offset ", NULL, "requires a value"},
+        {"offset", "-1", "invalid offset '-1': expected a number"},
+        {"offset", "+1", "offset '+1'"},
+        {"shift", "far", "shift 'far'"},
+        {"shift", "+-1", "shift '+-1'"},
+        {"shift", "99999999999999999999", "shift '9999"},
         {"time", NULL, "as in time -1h"},
-        {"time", "soon", "'soon' is no time"},
-        {"@soon", NULL, "'soon' is no time"},
+        {"time", "soon", "invalid time 'soon'"},
+        {"@soon", NULL, "invalid time 'soon'"},
     };
     struct offset_spec spec;
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++) {

@@ -236,7 +236,7 @@ test_rejects_ranges(void)
         CU_ASSERT_EQUAL(range_parse(bad[i], NOON_MS, &spec), -BUS_ERR_INVALID_FORMAT);
     CU_ASSERT_EQUAL(range_parse("@-1h:500", NOON_MS, &spec), -BUS_ERR_INVALID_FORMAT);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "ends with :@TIME or :end"));
-    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "is no time"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "invalid time"));
 }
 
 static const struct unit_case cases[] = {

@@ -173,9 +173,9 @@ test_unavailable(void)
     topics[0].records_per_s = topics[0].bytes_per_s = TOP_UNKNOWN;
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
     CU_ASSERT_EQUAL(frame.lines[0].style, TOP_ALERT);
-    CU_ASSERT_PTR_NOT_NULL(strstr(frame.lines[0].text, "no news since"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(frame.lines[0].text, "no update since"));
     CU_ASSERT_PTR_NOT_NULL(strstr(frame.lines[0].text, "connection lost"));
-    CU_ASSERT_PTR_NOT_NULL(strstr(frame.lines[2].text, "all: - records/s"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(frame.lines[2].text, "total: - records/s"));
     CU_ASSERT_PTR_NOT_NULL(strstr(line_with(&frame, "topic-00"), "         -          -"));
     top_frame_fini(&frame);
 }

@@ -90,7 +90,7 @@ test_no_listener(void)
     struct settings settings = settings_for("/tmp/shmbus-nobody/bus.sock");
     CU_ASSERT_EQUAL(conn_open(&settings, &conn), -BUS_ERR_DAEMON_UNAVAILABLE);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "/tmp/shmbus-nobody/bus.sock"));
-    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "start it with busd"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "start busd, or set socket.path"));
     settings = settings_for("/dev/null");
     CU_ASSERT_EQUAL(conn_open(&settings, &conn), -BUS_ERR_DAEMON_UNAVAILABLE);
 }
@@ -163,7 +163,7 @@ test_indeterminate(void)
     struct conn_response *response;
     CU_ASSERT_EQUAL(call_metadata(CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, &response),
         -BUS_ERR_NETWORK_EXCEPTION);
-    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "Metadata; whether it has acted is not known"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "Metadata; the request may have taken effect"));
     CU_ASSERT_EQUAL(fake.requests, 1);
     CU_ASSERT_EQUAL_FATAL(call_metadata(CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, &response), 0);
     conn_response_free(&response);
@@ -190,7 +190,7 @@ test_restart(void)
     CU_ASSERT_EQUAL(conn_call(conn, API_METADATA, &request, CONN_WAIT_RESTART | CONN_RETRY,
                         clock_mono_ns() + INT64_C(900000000000), &response),
         -BUS_ERR_DAEMON_UNAVAILABLE);
-    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "start it with busd"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "start busd, or set socket.path"));
     fake_busd_stop(&fake);
     fake.hook = NULL;
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);

@@ -254,7 +254,7 @@ test_out_of_range(void)
     CU_ASSERT_EQUAL_FATAL(assign_at(5), 0);
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 6), 0);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), -BUS_ERR_OFFSET_OUT_OF_RANGE);
-    CU_ASSERT_STRING_EQUAL(bus_error(), "t-0: offset 6 is outside the log, 0 to 5");
+    CU_ASSERT_STRING_EQUAL(bus_error(), "t-0: offset 6 is out of range: the log spans 0 to 5");
     tear_down();
 }
 
@@ -645,7 +645,7 @@ static bool
 reject_layout(struct fake_busd *busd, const struct fake_request *request)
 {
     struct attach_partition_response response = {
-        .error_code = BUS_ERR_LAYOUT_VERSION, .error_message = "bring both to the same version"};
+        .error_code = BUS_ERR_LAYOUT_VERSION, .error_message = "run the same version on both"};
     (void)busd;
     if (request->api->key != API_ATTACH_PARTITION)
         return false;

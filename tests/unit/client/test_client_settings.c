@@ -94,7 +94,7 @@ test_strings(void)
     path[107] = 'p';
     path[108] = '\0';
     expect_rejected("socket.path", path);
-    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "give a shorter one"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "use a shorter one"));
     expect_rejected("no.such.thing", "1");
 }
 

@@ -60,7 +60,7 @@ test_bad_files(void)
             "busd.conf:1: num.partitions=0: expected a number from 1 to 10000"},
         {"num.partitions = 1\nnum.partitions = 2\n", "busd.conf:2: num.partitions is set twice"},
         {"num.partitions = 1\n  2\n", "busd.conf:2: num.partitions is set twice"},
-        {"[server]\nnum.partitions = 1\n", "busd.conf:2: there is no section [server]"},
+        {"[server]\nnum.partitions = 1\n", "busd.conf:2: unknown section [server]"},
         {"num.partitions\n", "busd.conf:1:"},
         {"[busd\n", "busd.conf:1:"},
         {"= 4\n", "busd.conf:1:"},
@@ -82,7 +82,7 @@ test_long_line(void)
     memcpy(text, "data.dir = ", 11);
     text[sizeof text - 1] = '\0';
     CU_ASSERT_EQUAL(read_text(text, &settings), -BUS_ERR_INVALID_CONFIG);
-    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "busd.conf:1: a line of more than"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "busd.conf:1: line is longer than"));
     settings_fini(&settings);
 }
 

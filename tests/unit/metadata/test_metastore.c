@@ -389,7 +389,7 @@ test_truncated_file(void)
         write_file("data.mdb", good, length);
         CU_ASSERT_EQUAL(open_metastore(&metastore), -BUS_ERR_CORRUPT_MESSAGE);
         CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "data.mdb"));
-        CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "Remedy"));
+        CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "restore an older copy of meta"));
         CU_ASSERT_PTR_NULL(metastore);
     }
     memset(good, 0, n);
@@ -478,7 +478,7 @@ test_linked_dir(void)
     CU_ASSERT_EQUAL(mkdir(path_of("disk"), 0700), 0);
     CU_ASSERT_EQUAL(mkdir(path_of("disk/meta"), 0700), 0);
     CU_ASSERT_EQUAL(symlink("disk/meta", path_of("meta")), 0);
-    expect_open_failure(dir, "there are logs of topics");
+    expect_open_failure(dir, "found topic logs but no metadata");
     nftw(dir, remove_entry, 16, FTW_DEPTH | FTW_PHYS);
 }
 
@@ -499,9 +499,7 @@ test_long_dir(void)
     metastore_close(&metastore);
     snprintf(path, sizeof path, "%s/meta/data.mdb", data);
     CU_ASSERT_EQUAL(truncate(path, 5000), 0);
-    expect_open_failure(data,
-        "/meta && mv data.mdb data.mdb.damaged, and start busd again: it makes "
-        "the metadata anew from the backup there");
+    expect_open_failure(data, "/meta && mv data.mdb data.mdb.corrupt, then restart busd");
     snprintf(path, sizeof path, "%s/meta/backup", data);
     CU_ASSERT_EQUAL(unlink(path), 0);
     expect_open_failure(data, "x/ && mkdir lost && mv meta topics lost, and start busd again");

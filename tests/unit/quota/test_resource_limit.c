@@ -17,7 +17,7 @@ test_limit(void)
     CU_ASSERT_EQUAL(resource_limit_charge(&limits, RESOURCE_FDS, 9), 0);
     CU_ASSERT_EQUAL(resource_limit_charge(&limits, RESOURCE_FDS, 1), 0);
     CU_ASSERT_EQUAL(resource_limit_charge(&limits, RESOURCE_FDS, 1), -BUS_ERR_LIMIT_REACHED);
-    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "the client has 10 of 10 file descriptors"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "the client: using 10 of 10 file descriptors"));
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "client.max.fds"));
     CU_ASSERT_EQUAL(resource_limit_charge(&limits, RESOURCE_FDS, 0), 0);
     CU_ASSERT_EQUAL(limits.used[RESOURCE_FDS], 10);
