@@ -684,7 +684,7 @@ static void
 on_terminate(void *context)
 {
     struct daemon *d = context;
-    trace(TRACE_INFO, "ending");
+    trace(TRACE_INFO, "shutting down");
     systemd_notify("STOPPING=1");
     loop_stop(d->loop);
 }

@@ -235,7 +235,7 @@ server_open(const struct server_options *options, struct server **server)
     s->options = *options;
     s->spare_fd = open("/dev/null", O_RDONLY | O_CLOEXEC);
     resource_limit_init(&s->limits, "busd", NULL);
-    resource_limit_init(&s->remote_limits, "the TCP listener", &s->limits);
+    resource_limit_init(&s->remote_limits, "all TCP connections", &s->limits);
     server_configure(s);
     int rc = create_handles(s);
     if (rc < 0)

@@ -55,8 +55,8 @@ timeout_error(const struct producer_batch *batch)
     const struct partition_writer *writer = batch->writer;
     if (writer->log_full_since_ns && batch->state != BATCH_IN_FLIGHT && !may_be_in_log(batch))
         return err_set(BUS_ERR_DISK_FULL,
-            "%s-%d: no preallocated log space left: check that busd is running and its disk is not "
-            "full",
+            "%s-%d: no preallocated log space left: free some disk space if busd's disk is full, "
+            "or start busd if it is not running",
             writer->topic->name, writer->partition);
     if (batch->error_text)
         return err_set(BUS_ERR_REQUEST_TIMED_OUT, "not delivered within delivery.timeout.ms: %s",

@@ -44,7 +44,7 @@ class Broker:
             if kind is None:
                 assert self.bus.stop() == 0, self.bus.busd.tail()
                 assert (
-                    not self.forbid_disconnects or "connection cut" not in self.bus.busd.err()
+                    not self.forbid_disconnects or "closing connection" not in self.bus.busd.err()
                 ), self.bus.busd.tail()
         finally:
             self.bus.__exit__(kind, *rest)

@@ -92,7 +92,7 @@ def bomb(number):
 
 
 def produce_log_lines(bus):
-    return [line for line in bus.busd.err().splitlines() if "Produce of" in line]
+    return [line for line in bus.busd.err().splitlines() if "Produce request from" in line]
 
 
 @with_bus()
@@ -261,7 +261,7 @@ def frames(bus, client):
             assert other.is_closed(), size
     assert client.call("ApiVersions", 0)["ErrorCode"] == 0
     logged = bus.busd.err()
-    assert "connection cut: request with API key 9999, version 0 is not served" in logged, logged
+    assert "closing connection: API key 9999 version 0 is not supported" in logged, logged
 
 
 @with_bus()

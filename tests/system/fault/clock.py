@@ -43,10 +43,10 @@ def nothing_expires():
         bus.busctl("topic", "create", "open", "-c", f"segment.ms={DAY_S * 500}")
         bus.busctl("produce", "open", stdin="young\n")
         for days in JUMPS:
-            seen = len(re.findall("wall clock has jumped", bus.busd.err()))
+            seen = len(re.findall("wall clock jumped", bus.busd.err()))
             set_clock(clock, days)
             bus.busd.until(
-                lambda p: len(re.findall("wall clock has jumped", p.err())) > seen,
+                lambda p: len(re.findall("wall clock jumped", p.err())) > seen,
                 "the jump to be detected",
             )
         # Wait for a complete retention check at the new time.
@@ -111,10 +111,10 @@ def nothing_rebalances():
         harness.until(lambda: all(m.count("read") > 10 for m in members), "records")
         before = events(members, "assigned", "revoked", "lost")
         for days in JUMPS:
-            seen = len(re.findall("wall clock has jumped", bus.busd.err()))
+            seen = len(re.findall("wall clock jumped", bus.busd.err()))
             set_clock(clock, days)
             bus.busd.until(
-                lambda p: len(re.findall("wall clock has jumped", p.err())) > seen,
+                lambda p: len(re.findall("wall clock jumped", p.err())) > seen,
                 "the jump to be detected",
             )
             counts = [m.count("read") for m in members]

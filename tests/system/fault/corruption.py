@@ -215,8 +215,8 @@ def busctl_reports_corruption(template):
         for word in (
             "t-0",
             str(first),
-            "'log verify' shows the extent",
-            "what is behind it can be read",
+            "run 'log verify' to find the extent",
+            "later records can still be read",
         ):
             assert word in done.stderr, (word, done.stderr)
         shown = bus.busctl("log", "verify", bus.partition_dir("t"), check=False)
@@ -261,7 +261,7 @@ def zeroed(template, segment, where):
         assert first >= RECORDS, f"offset {first} was assigned twice"
         if segment == -1 and where == "tail":
             bus.busd.wait_for_line(
-                r"t-0: .*(offsets \d+ to \d+ .*missing|damaged on disk at position)"
+                r"t-0: .*(offsets \d+ to \d+ .*missing|corrupt on disk at position)"
             )
 
 
@@ -354,7 +354,7 @@ def indexes(template, suffix, how):
         expect_values(bus, template, set())
         expect_appendable(bus)
         if how == "garbage":
-            bus.busd.wait_for_line(r"t-0/.*\.index.* written again")
+            bus.busd.wait_for_line(r"t-0/.*\.index.* rebuilding the indexes")
         # The indexes of closed segments are rebuilt byte for byte, unless a flip left them
         # plausible.
         for name in sorted(originals)[:-1] if how != "flips" else ():
@@ -507,13 +507,13 @@ def expect_startup_error(bus, *words):
 
 def formats(template):
     cases = (
-        (b"", ("format", "damaged")),
-        (b"shmbus-data 2\ninstance 00\n", ("newer busd", "format 2")),
-        (b"shmbus-data 99\n", ("newer busd", "format 99")),
+        (b"", ("format file is corrupt",)),
+        (b"shmbus-data 2\ninstance 00\n", ("upgrade busd", "format version 2")),
+        (b"shmbus-data 99\n", ("upgrade busd", "format version 99")),
         (b"shmbus-data 0\ninstance " + b"0" * 32 + b"\n", ("format",)),
-        (b"shmbus-data 1\ninstance xyz\n", ("format", "damaged")),
-        (b"shmbus-data 1\n", ("format", "damaged")),
-        (os.urandom(64), ("format", "damaged")),
+        (b"shmbus-data 1\ninstance xyz\n", ("format file is corrupt",)),
+        (b"shmbus-data 1\n", ("format file is corrupt",)),
+        (os.urandom(64), ("format file is corrupt",)),
     )
     with template.copy() as bus:
         path = bus.data / "format"
@@ -534,7 +534,7 @@ def formats(template):
 
 def run_restore_hint(bus, text):
     """Runs the command from the error message that moves the corrupt file away."""
-    hint = re.search(r"cd \S+ && mv \S+ \S+?\.damaged", text)
+    hint = re.search(r"cd \S+ && mv \S+ \S+?\.corrupt", text)
     assert hint, text
     bus.run("sh", "-ec", hint[0])
 
@@ -573,11 +573,11 @@ def lmdb(template, how):
         elif how == "pages swapped":
             data[8192:12288], data[12288:16384] = data[12288:16384], data[8192:12288]
         path.write_bytes(data)
-        text = expect_startup_error(bus, "data.mdb", "damaged", "backup")
+        text = expect_startup_error(bus, "data.mdb", "is corrupt", "backup")
         assert path.read_bytes() == bytes(data), "a failed startup must not change the file"
         run_restore_hint(bus, text)
         bus.start()
-        bus.busd.wait_for_line("made again from")
+        bus.busd.wait_for_line("restored the metadata from")
         expect_all_data(bus, template)
         expect_appendable(bus)
 
@@ -585,7 +585,7 @@ def lmdb(template, how):
 def run_reset_hint(bus, text):
     """Runs the command that busd suggests when all metadata is lost. It moves the logs aside."""
     hint = re.search(r"(cd \S+ && mkdir \w+ && mv .*?), and start busd again", text)
-    assert hint and "data.mdb.damaged" not in text, text
+    assert hint and "data.mdb.corrupt" not in text, text
     bus.run("sh", "-ec", hint[1])
 
 
@@ -601,10 +601,10 @@ def lmdb_without_backup(template, backup_state):
             flip(meta / "backup", 100, 1)
         else:
             (meta / "backup").unlink()
-        begin = expect_startup_error(bus, "data.mdb is damaged", "No good backup")
+        begin = expect_startup_error(bus, "data.mdb is corrupt", "No usable backup")
         (meta / "data.mdb").unlink()
         for _ in range(2):
-            assert "No good backup" in expect_startup_error(bus, str(bus.data))
+            assert "No usable backup" in expect_startup_error(bus, str(bus.data))
         meta.rename(bus.directory / "away")
         shutil.copytree(bus.directory / "copy", meta)
         bus.start()

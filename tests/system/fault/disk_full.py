@@ -8,6 +8,7 @@ space is freed."""
 
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 import tempfile
@@ -27,6 +28,8 @@ SETTINGS = {
 SHORT_TIMEOUTS = ("max.block.ms=2000", "delivery.timeout.ms=3000", "worker.size=4000")
 VIA_BROKER = SHORT_TIMEOUTS + ("direct=never",)
 META_PAGE = "pwrite@data.mdb+dsync"
+# The advice that every error about a full disk must give.
+HINT = re.compile("free some (disk )?space|has free space")
 
 
 # ---- a real file system -------------------------------------------------------------------------
@@ -95,7 +98,7 @@ def expect_disk_full(worker, partition):
         assert partition in text and (
             "is full" in text or "No space" in text or "quota" in text
         ), line
-        assert "make space" in text, line
+        assert HINT.search(text), line
 
 
 def expect_busctl_disk_full(bus, topic):
@@ -105,7 +108,7 @@ def expect_busctl_disk_full(bus, topic):
         options = ("-X", "max.block.ms=50", "-X", f"direct={direct}")
         done = bus.busctl("produce", *options, topic, stdin="x" * 200000, check=False)
         assert done.returncode == 1 and done.stdout == "", done
-        assert f"{topic}-0" in done.stderr and "make space" in done.stderr, done
+        assert f"{topic}-0" in done.stderr and HINT.search(done.stderr), done
 
 
 def stop_cleanly(*workers):
@@ -157,9 +160,9 @@ def fill_and_free(bus, disk):
     if created.returncode == 0:
         rejected = bus.worker("produce", "late", 12, 1, *SHORT_TIMEOUTS)
         assert rejected.wait() in (0, 1), rejected.tail()
-        assert rejected.count("ack") == 0 and "make space" in rejected.out(), rejected.tail()
+        assert rejected.count("ack") == 0 and HINT.search(rejected.out()), rejected.tail()
     else:
-        assert "make space" in created.stderr, created
+        assert HINT.search(created.stderr), created
     disk.empty()
     for worker in (direct, via_broker):
         worker.wait_for_lines("ack", 50)
@@ -336,7 +339,7 @@ def metadata(*writes):
         worker.wait_for_lines("ack", 20)
         expect_metadata_rejected(bus, fault, worker)
         bus.busctl("topic", "create", "late")
-        assert ("opened anew" in bus.busd.err()) == (META_PAGE in writes), bus.busd.tail()
+        assert ("reopened" in bus.busd.err()) == (META_PAGE in writes), bus.busd.tail()
         produce_without_errors(bus, "late", 3)
         worker.wait_for_lines("ack", 100)
         stop_cleanly(worker)

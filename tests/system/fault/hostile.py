@@ -84,7 +84,7 @@ class Fixture:
         self.reader.wait_for_lines("read", 50)
 
     def is_offline(self):
-        return re.search("^<3>victim-0: offline", self.bus.busd.err(), re.M)
+        return re.search("^<3>victim-0: partition is offline", self.bus.busd.err(), re.M)
 
     def expect_repair(self):
         """Asserts that the partition accepts records again, from existing and from new
@@ -160,7 +160,7 @@ def marked_offline():
         assert attacker.wait() == 0, attacker.tail()
         strict.wait_for_lines("fail", 3)
         assert "victim-0: the partition is offline" in strict.out(), strict.tail()
-        bus.busd.wait_for_line("victim-0: offline.*until busd is started again")
+        bus.busd.wait_for_line("victim-0: partition is offline.*until busd restarts")
         fixture.expect_alive()
         producers = [strict, fixture.victim_writer, fixture.expect_repair()]
         strict.wait_for_lines("ack", 20)

@@ -161,7 +161,7 @@ def unreadable():
         fixture.on()
         lookup = bus.busctl("consume", "bad", "-o", "@1000", "-c", "1", check=False)
         assert lookup.returncode == 1 and "bad" in lookup.stderr, lookup
-        assert "storage failed" in lookup.stderr, lookup
+        assert "a storage error occurred" in lookup.stderr, lookup
         bus.busd.wait_for_line("bad-0.*Input/output error")
         assert bus.busctl("consume", "other", "-o", "@1000", "-c", "1").stdout
         fixture.other.wait_for_lines("ack", 50)

@@ -21,6 +21,12 @@ PARTITIONS = 4
 LARGE_SEGMENTS = {"log.segment.bytes": 1 << 26, "log.segment.preallocate.bytes": 1 << 24}
 
 
+def seeds(default):
+    """Returns the seeds in SHMBUS_SEED or, if it is not set, in `default`. Both are separated by
+    spaces."""
+    return [int(seed) for seed in os.environ.get("SHMBUS_SEED", default).split()]
+
+
 def start_load(bus, topic, pause_us=300):
     """Starts producers with different durability settings, and a consumer."""
     common = (f"worker.pause_us={pause_us}",)
@@ -210,10 +216,10 @@ def memory_topic():
         assert bus.busctl("consume", "-e", "m").stdout == "after the boot\n"
 
 
-def producers_killed_too():
+def producers_killed_too(seed):
     """Producers are killed too. Their acknowledged records survive, and other producers
     continue."""
-    rng = random.Random(7)
+    rng = random.Random(seed)
     with harness.Bus(settings=LARGE_SEGMENTS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", 2)
@@ -238,24 +244,23 @@ def producers_killed_too():
         history.expect_valid(dead + [survivor], late, [reader], 10)
 
 
-for random_seed, segment_settings in (
-    (1, LARGE_SEGMENTS),
-    (2, LARGE_SEGMENTS),
-    (3, harness.SMALL_SEGMENTS),
-    (4, harness.SMALL_SEGMENTS),
-):
+for each in seeds("1 2"):
+    tap.run(f"killed at random times, seed {each}", killed_at_random, each, LARGE_SEGMENTS)
+for each in seeds("3 4"):
     tap.run(
-        f"killed at random times, seed {random_seed}",
+        f"killed at random times with small segments, seed {each}",
         killed_at_random,
-        random_seed,
-        segment_settings,
+        each,
+        harness.SMALL_SEGMENTS,
     )
-tap.run("killed during startup", killed_while_it_starts, 3)
+for each in seeds("3"):
+    tap.run(f"killed during startup, seed {each}", killed_while_it_starts, each)
 tap.run("down until the preallocated space is used up", down_until_preallocation_is_used)
 tap.run("a restart keeps the shm generation", same_generation)
 tap.run("an upgrade under load", upgrade)
 tap.run("producers with acks=all do not need busd", down_with_attached_clients)
 tap.run("a flush after many rolls does not need busd", flushed_late)
 tap.run("an in-memory topic", memory_topic)
-tap.run("producers are killed as well", producers_killed_too)
+for each in seeds("7"):
+    tap.run(f"producers are killed as well, seed {each}", producers_killed_too, each)
 tap.done()

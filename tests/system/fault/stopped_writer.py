@@ -3,6 +3,7 @@
 evicted it. Other clients continue in the meantime, and never see its late writes."""
 
 import random
+import re
 import signal
 import subprocess
 
@@ -18,6 +19,7 @@ EVICTIONS = 2  # the number of stops that must occur while the lock is held
 
 DIRECT = ("acks=1", "worker.pause_us=2000")
 VIA_BROKER = ("acks=1", "direct=never", "worker.pause_us=2000")
+EVICTION_MESSAGE = "evicted thread .*; started shm generation"
 
 
 def start(bus, lock_timeout_ms):
@@ -61,7 +63,7 @@ def finish(bus, producers, reader):
 
 
 def evictions(bus):
-    return bus.busd.err().count("was evicted: generation")
+    return len(re.findall(EVICTION_MESSAGE, bus.busd.err()))
 
 
 def stop_with_loan(bus, *settings):
@@ -90,7 +92,7 @@ def stopped_with_a_loan(bus):
     before = bus.generations()
     loan = stop_with_loan(bus)
     expect_progress(producers, reader)
-    bus.busd.wait_for_line("was evicted: generation")
+    bus.busd.wait_for_line(EVICTION_MESSAGE)
     after = bus.generations()
     assert len(after) == 1 and after != before, (before, after)
     expect_progress(producers, reader)

@@ -292,7 +292,7 @@ def paused_topic_recreated():
         one.do("commit")
         assert one.offset("committed t 0") == -1
         one.do("resume t 0")
-        poll_until_error(one, "UNKNOWN_TOPIC_OR_PARTITION", "created anew")
+        poll_until_error(one, "UNKNOWN_TOPIC_OR_PARTITION", "recreated")
 
 
 def assigned_topic_recreated():
@@ -311,7 +311,7 @@ def assigned_topic_recreated():
         start_bus(bus)
         bus.busctl("topic", "delete", "--yes", "t")
         create_topic(bus, records=4)
-        poll_until_error(one, "UNKNOWN_TOPIC_OR_PARTITION", "created anew")
+        poll_until_error(one, "UNKNOWN_TOPIC_OR_PARTITION", "recreated")
         one.do("commit")
         idle.end()
         assert one.offset("committed t 0") == -1

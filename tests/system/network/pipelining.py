@@ -81,7 +81,7 @@ def responds_before_shutdown():
         send(client, 5)
         until_written(bus, 5)
         bus.busd.signal(signal.SIGTERM)
-        bus.busd.wait_for_line("ending")
+        bus.busd.wait_for_line("shutting down")
         switch.unlink()
         expect_responses(client, 5)
         assert client.closed()

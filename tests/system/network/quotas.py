@@ -24,7 +24,7 @@ def running_bus(**settings):
         bus.busctl("topic", "create", "t")
         yield bus
         assert bus.stop() == 0, bus.busd.tail()
-        assert "connection cut" not in bus.busd.err(), bus.busd.tail()
+        assert "closing connection" not in bus.busd.err(), bus.busd.tail()
 
 
 def batch_of(size):
@@ -51,7 +51,7 @@ def throttles_a_producer():
         assert 1.9 < pause_s <= 2.1, pause_s  # the first second is free
         assert throttle_time_ms(client.receive()) > 0
         assert time.monotonic() - before >= pause_s - TICK_S
-        logged = [line for line in bus.busd.err().splitlines() if "held back" in line]
+        logged = [line for line in bus.busd.err().splitlines() if "throttling" in line]
         assert (
             len(logged) == 1
             and client.name() in logged[0]

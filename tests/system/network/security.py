@@ -72,8 +72,10 @@ def users_persist():
         )
         expect_denied(bus.busctl("user", "add", "carl", stdin="\n", check=False), "empty")
         expect_denied(bus.busctl("user", "delete", "carl", check=False), "carl", "user list")
-        expect_denied(as_nobody(bus, "user", "list"), "may not see the users")
-        expect_denied(as_nobody(bus, "user", "add", "eve", stdin="e\n"), "may not see the users")
+        expect_denied(as_nobody(bus, "user", "list"), "not authorized to describe users")
+        expect_denied(
+            as_nobody(bus, "user", "add", "eve", stdin="e\n"), "not authorized to describe users"
+        )
         assert bus.stop() == 0
         stored = b"".join(path.read_bytes() for path in (bus.data / "meta").iterdir())
         assert PASSWORD.encode() not in stored and PASSWORD.encode().hex().encode() not in stored
@@ -123,7 +125,10 @@ def acls_apply_to_local_users():
         expect_allowed(as_nobody(bus, "produce", "t", stdin="one\n"))
         bus.busctl("acl", "add", "nobody", "-t", "t", "-o", "read")
         expect_denied(
-            as_nobody(bus, "produce", "t", stdin="two\n"), "User:nobody", "topic t", "access rules"
+            as_nobody(bus, "produce", "t", stdin="two\n"),
+            "User:nobody",
+            "topic t",
+            "denied by the ACLs",
         )
         assert expect_allowed(as_nobody(bus, "consume", "t", "-e")) == "one\n"
         bus.busctl("acl", "add", "nobody", "-d", "-t", "*", "-o", "describe")
@@ -131,12 +136,15 @@ def acls_apply_to_local_users():
         assert "other" in bus.busctl("topic", "list").stdout
         bus.busctl("acl", "remove", "-y")
         expect_allowed(as_nobody(bus, "produce", "t", stdin="two\n"))
-        expect_denied(as_nobody(bus, "topic", "create", "mine"), "may not create topic mine")
+        expect_denied(
+            as_nobody(bus, "topic", "create", "mine"), "not authorized to create topic mine"
+        )
         bus.busctl("acl", "add", "nobody", "-t", "mine*", "-o", "all")
         expect_allowed(as_nobody(bus, "topic", "create", "mine-1"))
         expect_allowed(as_nobody(bus, "topic", "delete", "-y", "mine-1"))
         expect_denied(
-            as_nobody(bus, "acl", "add", "nobody", "-C", "-o", "all"), "change the access rules"
+            as_nobody(bus, "acl", "add", "nobody", "-C", "-o", "all"),
+            "not authorized to change ACLs",
         )
 
 
@@ -193,7 +201,7 @@ def evicts(kind, operation, others):
         bus.busctl("acl", "add", "nobody", "-d", "-t", "t", "-o", operation)
         # The new generation has to wait for the append lock.
         harness.until(lambda: bus.generations() != before, "a new shm generation")
-        theirs.wait_for_line("TOPIC_AUTHORIZATION_FAILED|may not")
+        theirs.wait_for_line("TOPIC_AUTHORIZATION_FAILED|not authorized")
         ours.wait_for_lines("ack", 50)
         ours.signal(signal.SIGTERM)
         assert ours.wait() == 0, ours.tail()
@@ -313,7 +321,7 @@ def failed_logins_are_throttled():
         for _ in range(4):
             with wire.Client(bus.kafka()[0]) as client:
                 assert log_in(client, "anna", "guess")[0] == 58
-        bus.busd.wait_for_line("127.0.0.1: too many logins from there have failed")
+        bus.busd.wait_for_line("too many failed logins from 127.0.0.1")
         before = time.monotonic()
         with wire.Client(bus.kafka()[0]) as client:
             assert log_in(client, "anna", PASSWORD) == (0, "")
@@ -355,7 +363,7 @@ def requests_over_tls():
             with wire.Client(ssl_address) as client:
                 client.send(wire.METADATA, 1, struct.pack(">i", 0))
                 client.read_to_end()
-                bus.busd.wait_for_line(f"{client.name()}.*TLS: the client does not speak it")
+                bus.busd.wait_for_line(f"{client.name()}.*TLS: the client is not using TLS")
 
 
 def tls_on_plaintext_listener():
@@ -364,7 +372,7 @@ def tls_on_plaintext_listener():
             c.client(bus.kafka()[0])
         except (ssl.SSLError, ConnectionError):
             bus.busd.wait_for_line(
-                "connection cut: it speaks TLS, which is for listeners with SSL://"
+                "closing connection: the client sent a TLS handshake .*; use an SSL://"
             )
         else:
             raise AssertionError("the TLS handshake succeeded")
@@ -398,20 +406,20 @@ def certificates_are_reloaded():
             with c.client(bus.kafka()[0]) as client:
                 certificates.certificate(c.directory, "server", "/CN=localhost")
                 bus.busd.signal(signal.SIGHUP)
-                bus.busd.wait_for_line("read the certificates again")
+                bus.busd.wait_for_line("reloaded the TLS certificates")
                 assert serial_number() != before
                 assert client.brokers()  # existing connections stay open
             (c.directory / "server.pem").write_text("nonsense")
             kept = serial_number()
             bus.busd.signal(signal.SIGHUP)
-            bus.busd.wait_for_line("the certificates stay as they are")
+            bus.busd.wait_for_line("cannot reload the TLS certificates, keeping the current ones")
             assert serial_number() == kept
 
 
 def invalid_certificates():
     with temporary_authority() as c, harness.Bus() as bus:
         server, anna, nothing = (c.directory / name for name in ("server.pem", "anna.key", "none"))
-        reason = "it holds no certificate in PEM form"
+        reason = "the file contains no PEM certificate"
         for settings, message in (
             ({}, "set ssl.certificate.location"),
             (
@@ -421,12 +429,12 @@ def invalid_certificates():
             ({"ssl.certificate.location": anna}, f"ssl.certificate.location={anna}: {reason}"),
             ({"ssl.certificate.location": server}, "set ssl.key.location"),
             (c.settings(**{"ssl.key.location": nothing}), f"{nothing}: No such file or directory"),
-            (c.settings(**{"ssl.key.location": anna}), f"another certificate than {server}"),
+            (c.settings(**{"ssl.key.location": anna}), f"does not match the certificate {server}"),
             # Neither encryption nor an optional client certificate counts as authentication.
-            (c.settings(listeners="SSL://0.0.0.0:0"), "without authentication"),
+            (c.settings(listeners="SSL://0.0.0.0:0"), "unauthenticated clients"),
             (
                 c.settings(listeners="SSL://0.0.0.0:0", **{"ssl.client.auth": "requested"}),
-                "without authentication",
+                "unauthenticated clients",
             ),
             (
                 c.settings(**{"ssl.ca.location": "", "ssl.client.auth": "required"}),
@@ -463,7 +471,7 @@ def encrypted_key():
         busd = bus.spawn(bus.command(), "busd", stdin=subprocess.PIPE, preexec=os.setsid)
         assert busd.wait() != 0
         assert (
-            "locked.key: it holds no key in PEM form that needs no password" in busd.err()
+            "locked.key: the file contains no unencrypted PEM private key" in busd.err()
         ), busd.err()
 
 
@@ -495,7 +503,7 @@ def unauthenticated_connections_are_evicted():
                 for _ in range(20):
                     clients.enter_context(wire.Client(address))
                 assert client.produce("t", wire.batch([b"two"])) == 1
-            bus.busd.wait_for_line("another one needs its place")
+            bus.busd.wait_for_line("evicting this unauthenticated client to admit a new one")
 
 
 def kcat_connects():

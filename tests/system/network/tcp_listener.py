@@ -82,7 +82,7 @@ def listens():
     with running_bus() as bus:
         (v4, p4), (v6, p6) = bus.kafka()
         assert (v4, v6) == ("127.0.0.1", "::1") and p4 > 0 and p6 > 0
-        wait_for_log(bus, "Kafka clients are served at", f"127.0.0.1:{p4}", f"[::1]:{p6}")
+        wait_for_log(bus, "listening for Kafka clients on", f"127.0.0.1:{p4}", f"[::1]:{p6}")
         expect_served(bus, 0)
         expect_served(bus, 1)
 
@@ -128,7 +128,7 @@ def listens_without_v6():
         with harness.Bus(settings={"listeners": listeners}) as bus:
             bus.start(preexec=private_network_v4)
             assert bus.kafka() == [("127.0.0.1", 9092)], bus.busd.tail()
-            assert bus.busd.err().count("not served") == warnings, bus.busd.tail()
+            assert bus.busd.err().count("cannot listen") == warnings, bus.busd.tail()
             assert bus.stop() == 0, bus.busd.tail()
 
 
@@ -153,9 +153,9 @@ def no_listeners():
 
 def requires_authentication():
     expect_startup_error(
-        "0.0.0.0:0", "authentication", "allow.anonymous.remote=true", listeners="0.0.0.0:0"
+        "0.0.0.0:0", "unauthenticated", "allow.anonymous.remote=true", listeners="0.0.0.0:0"
     )
-    expect_startup_error("authentication", listeners=":0")
+    expect_startup_error("unauthenticated", listeners=":0")
     expect_startup_error("TLS", listeners="SSL://127.0.0.1:0")
     with running_bus(**{"listeners": "0.0.0.0:0", "allow.anonymous.remote": "true"}) as bus:
         with wire.Client(("127.0.0.1", bus.kafka()[0][1])) as c:
@@ -165,7 +165,7 @@ def requires_authentication():
             assert 18 in c.api_versions()
             c.send(wire.METADATA, 1, struct.pack(">i", -1))
             assert c.closed()
-            wait_for_log(bus, c.name(), "Metadata before authentication")
+            wait_for_log(bus, c.name(), "Metadata request before authentication")
 
 
 def identifies_local_users():
@@ -210,10 +210,10 @@ def ignores_closed_local_client():
         with wire.Client(address):
             pass  # sent no request, so it is not logged
         bus.busd.signal(signal.SIGCONT)
-        wait_for_log(bus, "turned away", "has sent requests and closed")
+        wait_for_log(bus, "connection rejected", "sent requests and disconnected")
         expect_served(bus)
         assert bus.partitions("t")[0]["end_offset"] == 0
-        assert bus.busd.err().count("turned away") == 1, bus.busd.err()
+        assert bus.busd.err().count("connection rejected") == 1, bus.busd.err()
 
 
 def logs_missing_netlink():
@@ -229,8 +229,8 @@ def logs_missing_netlink():
 
 def rejects_invalid_listeners():
     for listeners, word in (
-        ("127.0.0.1", "no port"),
-        ("127.0.0.1:70000", "no port"),
+        ("127.0.0.1", "port is missing or not in the range"),
+        ("127.0.0.1:70000", "port is missing or not in the range"),
         ("HTTP://127.0.0.1:1", "protocol"),
         ("127.0.0.1:0,a b:1", "a b"),
     ):
@@ -276,7 +276,7 @@ def closes_on_unsupported_request():
                 c.socket.sendall(b"".join(before) + c.frame(key, version, b"\0" * 8, 9))
                 assert [c.receive().correlation for _ in range(5)] == list(range(5))
                 assert c.closed(), (key, version)
-                wait_for_log(bus, c.name(), f"API key {key}, version {version}")
+                wait_for_log(bus, c.name(), f"API key {key} version {version}")
         with client(bus) as c:
             c.send(wire.API_VERSIONS, 99, b"\0")  # a flexible header has tagged fields
             response = c.receive()
@@ -293,7 +293,9 @@ def rejects_large_frames():
             with client(bus) as c:
                 c.socket.sendall(struct.pack(">i", size))
                 assert c.closed(), size
-                wait_for_log(bus, c.name(), f"at most {FRAME_MAX}", "socket.request.max.bytes")
+                wait_for_log(
+                    bus, c.name(), f"exceeds the limit of {FRAME_MAX}", "socket.request.max.bytes"
+                )
         before = rss(bus)
         clients = [client(bus) for _ in range(8)]
         for c in clients:
@@ -334,12 +336,15 @@ def logs_unknown_names():
             assert response.number("h") == 25
         wait_for_log(
             bus,
-            f"Metadata of {c.name()}",
+            f"Metadata request from {c.name()}",
             "busctl topic create newtopic",
             "auto.create.topics.enable",
         )
         wait_for_log(
-            bus, f"Heartbeat of {c.name()}", "group nobody does not exist", "busctl group list"
+            bus,
+            f"Heartbeat request from {c.name()}",
+            "group nobody does not exist",
+            "busctl group list",
         )
         assert bus.busd.err().count("does not exist") == 2, bus.busd.err()
         names = b"".join(wire.text(f"t{i}") for i in range(1000))
@@ -366,18 +371,18 @@ def logs_unknown_ids():
             assert struct.pack(">ih", 0, 100) in c.receive().raw
         wait_for_log(
             bus,
-            f"Fetch of {c.name()}",
-            "no topic has the id 00010203-0405-0607-0809-0a0b0c0d0e0f",
+            f"Fetch request from {c.name()}",
+            "unknown topic id 00010203-0405-0607-0809-0a0b0c0d0e0f",
             "deleted",
         )
         c.send(wire.METADATA, 12, b"\0\2" + topic[::-1] + b"\0\0\0\0\0")
         assert struct.pack(">h", 100) in c.receive().raw
         wait_for_log(
             bus,
-            f"Metadata of {c.name()}",
-            "no topic has the id 0f0e0d0c-0b0a-0908-0706-050403020100",
+            f"Metadata request from {c.name()}",
+            "unknown topic id 0f0e0d0c-0b0a-0908-0706-050403020100",
         )
-        assert bus.busd.err().count("no topic has the id") == 2, bus.busd.err()
+        assert bus.busd.err().count("unknown topic id") == 2, bus.busd.err()
 
 
 def ignores_trailing_bytes():
@@ -522,7 +527,11 @@ def limits_connections_per_address():
         with client(bus) as third:
             assert third.closed()
             wait_for_log(
-                bus, "turned away", third.name(), "2 of 2 connections", "max.connections.per.ip"
+                bus,
+                "connection rejected",
+                third.name(),
+                "2 of 2 connections",
+                "max.connections.per.ip",
             )
         expect_served(bus, 1)  # another address
         second.close()
@@ -537,14 +546,14 @@ def limits_memory():
         for scope, listeners, size in (
             ("the connection", [0], 5 << 19),
             ("the address", [0, 0], 3 << 19),
-            ("everybody over TCP", [0, 1], 3 << 19),
+            ("all TCP connections", [0, 1], 3 << 19),
         ):
             with contextlib.ExitStack() as clients:
                 for index in listeners:
                     c = clients.enter_context(client(bus, index))
                     with contextlib.suppress(ConnectionError):  # busd may disconnect mid-send
                         c.socket.sendall(struct.pack(">i", FRAME_MAX) + bytes(size))
-                wait_for_log(bus, "connection cut", f"{scope} has", "bytes in flight")
+                wait_for_log(bus, "closing connection", f"{scope}: using", "bytes in flight")
                 bus.busctl("topic", "list")
             harness.until(lambda: connections(bus) == baseline, "all connections to be released")
 
@@ -555,7 +564,7 @@ def rate_limits_the_log():
             with client(bus) as c:
                 c.socket.sendall(struct.pack(">i", -1))
                 assert c.closed()
-        assert bus.busd.err().count("connection cut") < 300
+        assert bus.busd.err().count("closing connection") < 300
         expect_served(bus)
 
 
@@ -649,7 +658,7 @@ def survives_truncated_segment():
             slow.read_exactly(1 << 16)
             os.truncate(closed, 4096)
             assert slow.read_to_end() < sent
-        wait_for_log(bus, "shorter")
+        wait_for_log(bus, "segment file was truncated")
         expect_served(bus)
 
 

@@ -63,8 +63,8 @@ def logs_encryption_mode():
         for _ in range(2):
             with certified.client(bus.kafka()[1]) as client:
                 assert client.brokers()
-        encryptor = "the kernel" if KERNEL_TLS.exists() else "busd"
-        assert re.findall(r"TLS: (.*) encrypts", bus.busd.err()) == [encryptor], bus.busd.err()
+        mode = "using kernel TLS" if KERNEL_TLS.exists() else "encrypting in user space"
+        assert re.findall(r"TLS: (.*), so batches", bus.busd.err()) == [mode], bus.busd.err()
 
 
 def logs_truncated_segment(version):
@@ -75,7 +75,7 @@ def logs_truncated_segment(version):
             slow.read_exactly(1 << 16)
             os.truncate(min(bus.partition_dir("t").glob("*.log")), 4096)
             assert slow.read_to_end() < 8 << 20
-            bus.busd.wait_for_line(f"{slow.name()}.*shorter")
+            bus.busd.wait_for_line(f"{slow.name()}.*segment file was truncated")
 
 
 def frees_closed_connections(version):
@@ -91,7 +91,7 @@ def frees_closed_connections(version):
         harness.until(
             lambda: bus.json("status")[0]["connections"] == 1, "the connections to be released"
         )
-        assert "connection cut" not in bus.busd.err(), bus.busd.err()
+        assert "closing connection" not in bus.busd.err(), bus.busd.err()
 
 
 def client_hello():
@@ -154,7 +154,7 @@ def key_update():
             )
             client.popen.stdin.flush()
             if KERNEL_TLS.exists():
-                bus.busd.wait_for_line("connection cut: TLS: it asks for new keys")
+                bus.busd.wait_for_line("closing connection: TLS: the client requested a key update")
                 return
             total = n * BATCHES * BATCH_RECORDS * VALUE_BYTES
             client.until(lambda p, total=total: p.out_path.stat().st_size > total, "a response")
