@@ -17,7 +17,8 @@ enum {
     SEGMENT_WAIT_MS = 500,  /* for a segment that the caller needs in order to continue */
     REPLACE_WAIT_MS = 5000, /* for a new control page, which normally takes milliseconds */
     REPLACE_RETRY_MS = 5,
-    FD_CONTROL = 0, /* order of the fds in the AttachPartition response */
+    DOORBELL_RETRY_MS = 1000, /* a reader can truncate the doorbell again at once */
+    FD_CONTROL = 0,           /* order of the fds in the AttachPartition response */
     FD_DOORBELL = 1,
     FD_KICK = 2,
     FD_LOCK = 3,
@@ -398,8 +399,13 @@ apply_attach_response(struct attachment *attachment, struct conn_response *respo
     }
     /* Generations are numbered per topic, so a recreated topic starts at 1 again. */
     if (attachment->mapped && attachment->generation == (uint32_t)body->generation &&
-        memcmp(&attachment->view_topic_id, &body->topic_id, sizeof body->topic_id) == 0)
+        memcmp(&attachment->view_topic_id, &body->topic_id, sizeof body->topic_id) == 0) {
+        if (shm_partition_doorbell_lost(&attachment->view))
+            /* The view also works without it, and a later reattach tries again. */
+            (void)shm_partition_restore_doorbell(
+                &attachment->view, conn_response_take_fd(response, FD_DOORBELL));
         return ATTACH_DONE;
+    }
     cancel_prefetch(attachment);
     bool first = !attachment->mapped;
     rc = map_view(attachment, response);
@@ -421,6 +427,8 @@ attach_once(struct attachment *attachment, unsigned flags, int64_t deadline_ns)
         flags |= CONN_RETRY;
     int rc = conn_call(
         attachment->bus->conn, API_ATTACH_PARTITION, &request, flags, deadline_ns, &response);
+    if (shm_partition_doorbell_lost(&attachment->view))
+        attachment->doorbell_retry_ns = clock_mono_ns() + DOORBELL_RETRY_MS * NS_PER_MS;
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
     rc = apply_attach_response(attachment, response);

@@ -8,6 +8,7 @@
 #ifndef CLIENT_ATTACHMENT_H
 #define CLIENT_ATTACHMENT_H
 
+#include "base/clock.h"
 #include "client/bus.h"
 #include "shm/partition.h"
 
@@ -33,10 +34,11 @@ struct attachment {
     struct uuid view_topic_id;             /* the topic that `view` and `generation` belong to */
     bool registered;                       /* topic_id is valid and an attachment_ref is held */
     struct shm_partition view;
-    int kick_fd;      /* eventfd for requesting preallocation; -1 if none */
-    int lock_fd;      /* its flock shows busd that a writer is alive; -1 if none */
-    int64_t retry_ns; /* after a failure, do not retry before this time */
-    bool prefetching; /* an OpenSegment request is in flight */
+    int kick_fd;               /* eventfd for requesting preallocation; -1 if none */
+    int lock_fd;               /* its flock shows busd that a writer is alive; -1 if none */
+    int64_t retry_ns;          /* after a failure, do not retry before this time */
+    int64_t doorbell_retry_ns; /* do not reattach for a lost doorbell before this time */
+    bool prefetching;          /* an OpenSegment request is in flight */
     uint64_t prefetch_call;
     _Atomic(struct conn_response *) prefetch_response; /* set by the connection's thread */
     _Atomic bool prefetch_failed;                      /* set instead if the request failed */
@@ -57,12 +59,17 @@ void attachment_init(struct attachment *attachment, struct bus *bus, const char 
  */
 int attachment_attach(struct attachment *attachment, unsigned flags, int64_t deadline_ns);
 
-/** Returns true if busd has been reconnected since the last attach, so a reattach is due. */
+/**
+ * Returns true if a reattach is due, because busd has been reconnected since the last attach or the
+ * doorbell must be restored.
+ */
 static inline bool
 attachment_is_stale(const struct attachment *attachment)
 {
-    return attachment->epoch !=
-           atomic_load_explicit(attachment->current_epoch, memory_order_relaxed);
+    if (attachment->epoch != atomic_load_explicit(attachment->current_epoch, memory_order_relaxed))
+        return true;
+    return shm_partition_doorbell_lost(&attachment->view) &&
+           clock_mono_ns() >= attachment->doorbell_retry_ns;
 }
 
 /**
@@ -72,9 +79,7 @@ attachment_is_stale(const struct attachment *attachment)
 static inline bool
 attachment_is_fenced(const struct attachment *attachment)
 {
-    /* Acquire: pairs with shm_fence(). */
-    return atomic_load_explicit(&attachment->view.control->state, memory_order_acquire) ==
-           SHM_STATE_FENCED;
+    return shm_control_is_fenced(attachment->view.control);
 }
 
 /**

@@ -170,7 +170,7 @@ static int
 find_end(const struct partition_reader *reader, const struct bus_consumer *consumer, int64_t *end)
 {
     int rc = reader_end_offset(reader, consumer, end);
-    if (rc < 0 || !reader_is_fenced(reader))
+    if (!reader_is_fenced(reader))
         return rc;
     struct offset_query query = {.topic = reader->topic,
         .partition = reader->partition,
@@ -178,7 +178,10 @@ find_end(const struct partition_reader *reader, const struct bus_consumer *consu
         .durable = consumer->isolation == CURSOR_DURABLE};
     struct offset_result found;
     int64_t deadline_ns = clock_mono_ns() + END_WAIT_MS * NS_PER_MS;
-    if (list_offsets(consumer->bus, &query, deadline_ns, &found) == 0 && found.offset > *end)
+    int query_rc = list_offsets(consumer->bus, &query, deadline_ns, &found);
+    if (query_rc < 0)
+        return rc < 0 ? query_rc : 0;
+    if (rc < 0 || found.offset > *end)
         *end = found.offset;
     return 0;
 }

@@ -80,9 +80,7 @@ bool
 reader_is_fenced(const struct partition_reader *reader)
 {
     const struct shm_control *control = control_of(reader);
-    /* Acquire: pairs with shm_fence(). */
-    return control &&
-           atomic_load_explicit(&control->state, memory_order_acquire) == SHM_STATE_FENCED;
+    return control && shm_control_is_fenced(control);
 }
 
 static int64_t
@@ -125,8 +123,9 @@ set_position(struct partition_reader *reader, int64_t offset)
 int
 reader_seek(struct partition_reader *reader, const struct bus_consumer *consumer, int64_t offset)
 {
-    int64_t end;
-    int rc = reader_end_offset(reader, consumer, &end);
+    int64_t end = 0;
+    /* An absolute offset does not depend on the control page, which busd may have replaced. */
+    int rc = offset < 0 ? reader_end_offset(reader, consumer, &end) : 0;
     if (rc < 0)
         return rc;
     if (offset == BUS_OFFSET_BEGINNING)

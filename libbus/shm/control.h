@@ -103,8 +103,8 @@ struct shm_control {
     _Atomic int64_t durable_offset; /* all earlier offsets are on stable storage */
     _Atomic uint32_t durable_seq;   /* futex on which flush waiters sleep */
     _Atomic uint32_t flush_lock;
-    _Atomic uint32_t flush_seq; /* number of flushes started; incremented under flush_lock */
-    uint8_t unused5[4];
+    _Atomic uint32_t flush_seq;        /* number of flushes started; incremented under flush_lock */
+    _Atomic uint32_t flush_timeout_ms; /* after this long, a waiter takes flush_lock over */
     /* The estimated end offset once all writers woken by the last flush have appended again. */
     _Atomic int64_t flush_expected;
     uint8_t unused8[32];
@@ -122,8 +122,8 @@ struct shm_control {
 };
 
 /**
- * The doorbell page, writable by every client. Overwriting or truncating it can at worst cause a
- * spurious wakeup or a delay of SHM_SLEEP_MAX_MS.
+ * The doorbell page, writable by every client. Overwriting or truncating it can at worst cause one
+ * spurious wakeup or one delay of SHM_SLEEP_MAX_MS.
  */
 struct shm_doorbell {
     /* Identifies the object in /dev/shm. It is never checked, so that a reader cannot make other
@@ -146,6 +146,18 @@ static_assert(offsetof(struct shm_control, prealloc_trigger) == 448, "layout of 
 static_assert(offsetof(struct shm_control, slots) == 512, "layout of version 1");
 static_assert(sizeof(struct shm_control) <= SHM_PAGE_BYTES, "one page");
 static_assert(sizeof(struct shm_doorbell) <= SHM_PAGE_BYTES, "one page");
+
+/**
+ * Returns true if clients must leave this control page for a new shm generation: it is fenced, or
+ * its state is invalid because a client overwrote it or busd truncated it. Thread: any.
+ */
+static inline bool
+shm_control_is_fenced(const struct shm_control *control)
+{
+    /* Acquire: pairs with shm_fence(). */
+    uint32_t state = atomic_load_explicit(&control->state, memory_order_acquire);
+    return state != SHM_STATE_OPEN && state != SHM_STATE_OFFLINE && state != SHM_STATE_DELETED;
+}
 
 /** The initial contents of a control page. */
 struct shm_control_options {

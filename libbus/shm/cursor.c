@@ -128,8 +128,8 @@ generation_ended(const struct cursor *cursor)
 }
 
 /*
- * Handles the end of a segment that has no successor. Either more data may arrive, or a roll is in
- * progress, or the shm generation has ended.
+ * Returns the status of a cursor that has read all that is visible. If the shm generation has
+ * ended, neither the published end nor the visible end will move in this control page.
  */
 static int
 end_of_generation(const struct cursor *cursor)
@@ -247,7 +247,7 @@ read_batch(struct cursor *cursor, const uint8_t **bytes, struct batch_header *he
         return corruption_error(cursor, "the batch has an unexpected offset");
     cursor->required_offset = next;
     if (next > cursor->offset && next > visible_end(cursor))
-        return CURSOR_EMPTY;
+        return end_of_generation(cursor);
     cursor->last_bytes = (uint32_t)batch_bytes(header);
     cursor->position += cursor->last_bytes;
     if (next <= cursor->offset)
@@ -288,7 +288,7 @@ bool
 cursor_ready(const struct cursor *cursor)
 {
     const struct shm_segment *segment = cursor->segment;
-    if (!segment)
+    if (!segment || generation_ended(cursor))
         return true;
     if (segment->next_offset >= 0)
         return cursor->position >= segment->end || is_visible(cursor);
@@ -298,7 +298,7 @@ cursor_ready(const struct cursor *cursor)
         return true;
     if (tail.position > cursor->position)
         return is_visible(cursor);
-    if (generation_ended(cursor) || tail.position < cursor->position)
+    if (tail.position < cursor->position)
         return true;
     /* Acquire: pairs with activate_spare() in append.c. */
     return tail.sealed &&

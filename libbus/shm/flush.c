@@ -22,7 +22,6 @@ enum {
     WAIT_MAX_MS = 20,   /* bounds each wait, since the flushing thread may have died */
     QUIET_NS = 30000,   /* stop gathering if nothing is appended for this long */
     GATHER_NS = 150000, /* limit on gathering, whatever the control page contains */
-    BYPASS_MS = 2000,   /* after this long, waiters flush without the lock */
 };
 
 int64_t
@@ -194,6 +193,32 @@ wake_flush_waiters(struct shm_control *control, uint32_t flush_seq)
     return woken;
 }
 
+static int64_t
+clamp_timeout_ms(int64_t ms)
+{
+    if (ms < FLUSH_TIMEOUT_MS_MIN)
+        return FLUSH_TIMEOUT_MS_MIN;
+    return ms < FLUSH_TIMEOUT_MS_MAX ? ms : FLUSH_TIMEOUT_MS_MAX;
+}
+
+/* Relaxed, here and in adapt_timeout(): any value is correct. */
+static int64_t
+timeout_ms(const struct shm_control *control)
+{
+    return clamp_timeout_ms(atomic_load_explicit(&control->flush_timeout_ms, memory_order_relaxed));
+}
+
+/*
+ * Sets the flush timeout to twice the expected duration of a flush. With a fixed timeout, every
+ * waiter on a slow disk would in turn take the lock over and flush.
+ */
+static void
+adapt_timeout(struct shm_control *control, int64_t flush_ms)
+{
+    atomic_store_explicit(
+        &control->flush_timeout_ms, (uint32_t)clamp_timeout_ms(2 * flush_ms), memory_order_relaxed);
+}
+
 /* Performs one flush. The caller holds the flush lock, and this function releases it. */
 static int
 flush_locked(struct shm_partition *view, int64_t offset)
@@ -207,7 +232,12 @@ flush_locked(struct shm_partition *view, int64_t offset)
      * read, the waiter merely sleeps for WAIT_MAX_MS. */
     uint32_t flush_seq =
         atomic_fetch_add_explicit(&control->flush_seq, 1, memory_order_seq_cst) + 1;
+    int64_t start_ns = clock_mono_ns();
     int rc = flush_now(view, offset, &tail);
+    /* If another flush has started, this thread may have been stopped, so its time says nothing
+     * about the disk. Relaxed: see timeout_ms(). */
+    if (atomic_load_explicit(&control->flush_seq, memory_order_relaxed) == flush_seq)
+        adapt_timeout(control, (clock_mono_ns() - start_ns) / NS_PER_MS);
     shm_unlock(&control->flush_lock);
     long woken = wake_flush_waiters(control, flush_seq);
     bool expect_more = rc == 0 && woken > 0 && shm_partition_tail(view, &later) == 0;
@@ -217,7 +247,7 @@ flush_locked(struct shm_partition *view, int64_t offset)
     return rc;
 }
 
-/* Performs one flush without the lock, concurrently with one that is taking too long. */
+/* Performs one flush without the lock, for a thread that cannot take it. */
 static int
 flush_unlocked(struct shm_partition *view, int64_t offset)
 {
@@ -226,6 +256,41 @@ flush_unlocked(struct shm_partition *view, int64_t offset)
     wait_word_wake(&view->control->durable_seq);
     shm_wake(view);
     return rc;
+}
+
+static bool
+is_locked(enum shm_lock_status lock)
+{
+    return lock == SHM_LOCK_TAKEN || lock == SHM_LOCK_OWNER_DIED;
+}
+
+/* Works like flush_locked() after a takeover, which also covers the previous holder's waiters. */
+static int
+flush_taken_over(struct shm_partition *view, int64_t offset)
+{
+    int rc = flush_locked(view, offset);
+    wait_word_wake(&view->control->durable_seq);
+    return rc;
+}
+
+/*
+ * Takes the lock over if the same flush has held it for the flush timeout. Returns true if so. Only
+ * one waiter succeeds; the others see a new holder and wait for it.
+ */
+static bool
+take_over_if_stalled(struct shm_partition *view, uint32_t flush_seq, int64_t now_ns)
+{
+    struct shm_control *control = view->control;
+    struct shm_flush_holder *holder = &view->flush_holder;
+    uint32_t owner = shm_lock_owner(&control->flush_lock);
+    if (owner != holder->owner || flush_seq != holder->flush_seq)
+        *holder = (struct shm_flush_holder){owner, flush_seq, now_ns};
+    int64_t limit_ms = timeout_ms(control);
+    if (owner == 0 || now_ns - holder->since_ns < limit_ms * NS_PER_MS ||
+        !is_locked(shm_lock_take_over(&control->flush_lock, owner)))
+        return false;
+    adapt_timeout(control, limit_ms);
+    return true;
 }
 
 static void
@@ -251,13 +316,18 @@ pass_wakeup(struct shm_control *control, uint32_t flush_seq, int status)
     return status;
 }
 
+static bool
+is_in_memory(const struct shm_control *control)
+{
+    return atomic_load_explicit(&control->flags, memory_order_relaxed) & SHM_FLAG_MEMORY;
+}
+
 int
 shm_flush(struct shm_partition *view, int64_t offset, int64_t deadline_ns)
 {
     struct shm_control *control = view->control;
-    if (atomic_load_explicit(&control->flags, memory_order_relaxed) & SHM_FLAG_MEMORY)
+    if (is_in_memory(control))
         return FLUSH_DONE;
-    int64_t bypass_ns = clock_mono_ns() + BYPASS_MS * NS_PER_MS;
     uint32_t awaited_seq = 0; /* the flush that this thread last slept for; 0 if none */
     for (;;) {
         /* Acquire: pairs with wake_flush_waiters(). Must be read before the durable offset. */
@@ -270,17 +340,36 @@ shm_flush(struct shm_partition *view, int64_t offset, int64_t deadline_ns)
         if (rc != 0)
             return rc;
         enum shm_lock_status lock = shm_lock_try(&control->flush_lock);
-        bool locked = lock == SHM_LOCK_TAKEN || lock == SHM_LOCK_OWNER_DIED;
         int64_t now_ns = clock_mono_ns();
-        if (locked || lock == SHM_LOCK_NESTED || now_ns >= bypass_ns) {
-            rc = locked ? flush_locked(view, offset) : flush_unlocked(view, offset);
-            if (rc != 0 || shm_durable_offset(view) >= offset)
-                return rc;
-        }
+        if (is_locked(lock))
+            rc = flush_locked(view, offset);
+        else if (lock == SHM_LOCK_NESTED)
+            rc = flush_unlocked(view, offset);
+        else if (take_over_if_stalled(view, flush_seq, now_ns))
+            rc = flush_taken_over(view, offset);
+        else
+            rc = FLUSH_TIMED_OUT;
+        if (rc != FLUSH_TIMED_OUT)
+            return rc;
         if (now_ns >= deadline_ns)
             return awaited_seq ? pass_wakeup(control, awaited_seq, FLUSH_TIMED_OUT)
                                : FLUSH_TIMED_OUT;
         sleep_until_flushed(view, seen, flush_seq, deadline_ns);
         awaited_seq = flush_seq;
     }
+}
+
+int
+shm_flush_nowait(struct shm_partition *view, int64_t offset)
+{
+    struct shm_control *control = view->control;
+    if (is_in_memory(control) || shm_durable_offset(view) >= offset)
+        return FLUSH_DONE;
+    int rc = check_state(control);
+    if (rc != 0)
+        return rc;
+    uint32_t owner = shm_lock_owner(&control->flush_lock);
+    if (!is_locked(shm_lock_take_over(&control->flush_lock, owner)))
+        return flush_unlocked(view, offset);
+    return owner == 0 ? flush_locked(view, offset) : flush_taken_over(view, offset);
 }

@@ -1,10 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Group commit without the daemon: one of the writers that wait for a flush performs it for all.
+ *
+ * The flush lock only saves work: concurrent flushes are correct, because each one raises the
+ * durable offset to a tail that it read before its own fdatasync(). A holder that is stopped or
+ * slow is therefore not evicted. Another thread takes the lock over and flushes too.
  */
 #ifndef SHM_FLUSH_H
 #define SHM_FLUSH_H
 
 #include "shm/partition.h"
+
+/** The range of `control.flush_timeout_ms`. Other values count as the nearest limit. */
+enum { FLUSH_TIMEOUT_MS_MIN = 50, FLUSH_TIMEOUT_MS_MAX = 1000 };
 
 /** Statuses of shm_flush(). */
 enum flush_status {
@@ -16,7 +23,8 @@ enum flush_status {
 /**
  * Waits until every offset below `offset` is on stable storage. Either another writer's flush
  * covers it, or this thread takes the flush lock and calls fdatasync() on each segment from the
- * durable offset to the tail. Returns immediately for a memory topic.
+ * durable offset to the tail. Takes the lock over from a holder that exceeds the flush timeout.
+ * Returns immediately for a memory topic.
  *
  * A failed flush cannot be retried, because the kernel may have dropped the dirty pages. The
  * partition goes OFFLINE, and all waiters get -BUS_ERR_KAFKA_STORAGE_ERROR. Errors of the view's
@@ -24,6 +32,12 @@ enum flush_status {
  * until `deadline_ns`.
  */
 int shm_flush(struct shm_partition *view, int64_t offset, int64_t deadline_ns);
+
+/**
+ * Works like shm_flush(), but takes the flush lock over at once, for a thread that also serves
+ * other partitions. Never returns FLUSH_TIMED_OUT. Blocks: only on disk I/O and the view's source.
+ */
+int shm_flush_nowait(struct shm_partition *view, int64_t offset);
 
 /** Returns the current durable offset. */
 int64_t shm_durable_offset(const struct shm_partition *view);

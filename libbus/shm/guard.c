@@ -105,6 +105,8 @@ on_sigbus(int number, siginfo_t *info, void *context)
         MAP_FIXED | MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
     if (zeros == MAP_FAILED)
         signal(number, SIG_DFL);
+    /* Another thread may have restored the mapping and cleared the flag in between. */
+    atomic_store_explicit(mapping.corrupt, true, memory_order_relaxed);
     errno = saved_errno;
 }
 

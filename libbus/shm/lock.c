@@ -162,7 +162,7 @@ shm_lock(_Atomic uint32_t *word, int64_t deadline_ns)
 }
 
 enum shm_lock_status
-shm_lock_try(_Atomic uint32_t *word)
+shm_lock_take_over(_Atomic uint32_t *word, uint32_t owner)
 {
     if (self.tid == 0)
         init_self();
@@ -170,10 +170,16 @@ shm_lock_try(_Atomic uint32_t *word)
         return SHM_LOCK_NESTED;
     set_pending(word);
     uint32_t seen = atomic_load_explicit(word, memory_order_relaxed);
-    if (is_free(seen) && try_acquire(word, seen, 0))
+    if ((seen & FUTEX_TID_MASK) == owner && try_acquire(word, seen, 0))
         return acquired_status(seen);
     clear_pending();
     return SHM_LOCK_TIMED_OUT;
+}
+
+enum shm_lock_status
+shm_lock_try(_Atomic uint32_t *word)
+{
+    return shm_lock_take_over(word, 0);
 }
 
 void

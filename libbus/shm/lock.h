@@ -37,6 +37,13 @@ enum shm_lock_status shm_lock(_Atomic uint32_t *word, int64_t deadline_ns);
 /** Tries to acquire the lock without waiting. Returns SHM_LOCK_TIMED_OUT if it is held. */
 enum shm_lock_status shm_lock_try(_Atomic uint32_t *word);
 
+/**
+ * Takes the lock away from thread `owner`, which may still be running, so this is only for a lock
+ * that saves work and protects nothing. Returns SHM_LOCK_TIMED_OUT if `owner` no longer holds the
+ * lock. Thread: any. Blocks: no.
+ */
+enum shm_lock_status shm_lock_take_over(_Atomic uint32_t *word, uint32_t owner);
+
 /** Releases the lock. Leaves the word unchanged if this thread no longer owns it. */
 void shm_unlock(_Atomic uint32_t *word);
 

@@ -116,6 +116,35 @@ shm_partition_move(struct shm_partition *to, struct shm_partition *from)
     return 0;
 }
 
+static int
+remap_doorbell(struct shm_partition *view, int fd)
+{
+    /* Map it elsewhere first, because a failed MAP_FIXED may leave the address unmapped. */
+    void *page = mmap(NULL, SHM_PAGE_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+    if (page == MAP_FAILED)
+        return err_sys(errno, "map the doorbell page");
+    /* Clear the flag first, so that a fault on the new page leaves it set. Relaxed: the system call
+     * orders the store. */
+    atomic_store_explicit(&view->doorbell_lost, false, memory_order_relaxed);
+    if (mremap(page, SHM_PAGE_BYTES, SHM_PAGE_BYTES, MREMAP_MAYMOVE | MREMAP_FIXED,
+            view->doorbell) != MAP_FAILED)
+        return 0;
+    int rc = err_sys(errno, "move the doorbell page");
+    atomic_store_explicit(&view->doorbell_lost, true, memory_order_relaxed);
+    munmap(page, SHM_PAGE_BYTES);
+    return rc;
+}
+
+int
+shm_partition_restore_doorbell(struct shm_partition *view, int fd)
+{
+    int rc = page_check(fd, true, "doorbell");
+    if (rc == 0)
+        rc = remap_doorbell(view, fd);
+    close(fd);
+    return rc;
+}
+
 void
 shm_partition_add(struct shm_partition *view, struct shm_segment *segment)
 {

@@ -25,14 +25,22 @@ struct shm_source {
     void *context;
 };
 
+/** The last observation of another thread's hold on the flush lock. */
+struct shm_flush_holder {
+    uint32_t owner; /* thread id; 0 if none */
+    uint32_t flush_seq;
+    int64_t since_ns; /* when this owner and number were first seen together */
+};
+
 struct shm_partition {
     struct shm_control *control; /* mapped read-only in readers */
     struct shm_doorbell *doorbell;
     bool writable;              /* control and segments are mapped for writing */
     _Atomic bool corrupt;       /* set by the guard if the control page is lost */
-    _Atomic bool doorbell_lost; /* set by the guard; sleeps then end only by timeout */
+    _Atomic bool doorbell_lost; /* set by the guard; see shm_partition_restore_doorbell() */
     /* A flush failed after the shm generation had ended, so its successor must be notified. */
     bool late_flush_failure;
+    struct shm_flush_holder flush_holder;    /* outlasts a call, whose deadline may be short */
     struct shm_segment *segments[SHM_SLOTS]; /* by slot, or NULL; each holds a reference */
     uint32_t added;                          /* total number of segments ever added */
     int64_t first_held;                      /* no slot holds a segment with a lower number */
@@ -64,6 +72,24 @@ void shm_partition_fini(struct shm_partition *view);
  * unchanged.
  */
 int shm_partition_move(struct shm_partition *to, struct shm_partition *from);
+
+/**
+ * Returns true if a client has truncated the doorbell, and the guard has replaced it with a private
+ * page. A writer then wakes readers after every append, and a reader polls. Thread: any.
+ */
+static inline bool
+shm_partition_doorbell_lost(const struct shm_partition *view)
+{
+    /* Relaxed: a stale value delays one wakeup. */
+    return atomic_load_explicit(&view->doorbell_lost, memory_order_relaxed);
+}
+
+/**
+ * Maps a lost doorbell again at the same address, extending the object if needed. Takes ownership
+ * of `fd`. Returns 0, or an error, in which case the doorbell stays lost. Thread: any, even while
+ * other threads use the view.
+ */
+int shm_partition_restore_doorbell(struct shm_partition *view, int fd);
 
 /** Adds a segment of this shm generation to the view, which takes over the reference. */
 void shm_partition_add(struct shm_partition *view, struct shm_segment *segment);

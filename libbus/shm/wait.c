@@ -18,7 +18,7 @@
 #define SYS_futex_waitv 449
 #endif
 
-enum { FALLBACK_POLL_MS = 2 }; /* used if futex_waitv is unavailable */
+enum { FALLBACK_POLL_MS = 2 }; /* used if futex_waitv is unavailable or a doorbell is lost */
 
 void
 wait_word_wake(_Atomic uint32_t *word)
@@ -33,7 +33,8 @@ shm_wake(struct shm_partition *view)
 {
     /* Seq_cst: totally ordered with the preceding publish() or raise_durable(), and with a reader's
      * setting of the flag and its subsequent check. */
-    if (atomic_load_explicit(&view->doorbell->sleeping, memory_order_seq_cst) == 0)
+    if (atomic_load_explicit(&view->doorbell->sleeping, memory_order_seq_cst) == 0 &&
+        !shm_partition_doorbell_lost(view))
         return;
     atomic_store_explicit(&view->doorbell->sleeping, 0, memory_order_seq_cst);
     wait_word_wake(&view->control->wake_seq);
@@ -43,6 +44,7 @@ void
 wait_init(struct wait_set *set)
 {
     set->count = 0;
+    set->must_poll = false;
 }
 
 bool
@@ -51,7 +53,7 @@ wait_add(struct wait_set *set, const struct shm_partition *view)
     if (set->count >= WAIT_WORDS_MAX)
         return false;
     set->entries[set->count].word = &view->control->wake_seq;
-    set->entries[set->count].sleeping = &view->doorbell->sleeping;
+    set->entries[set->count].view = view;
     set->count++;
     return true;
 }
@@ -62,7 +64,7 @@ wait_add_word(struct wait_set *set, const _Atomic uint32_t *word)
     if (set->count > WAIT_WORDS_MAX)
         return false;
     set->entries[set->count].word = word;
-    set->entries[set->count].sleeping = NULL;
+    set->entries[set->count].view = NULL;
     set->count++;
     return true;
 }
@@ -70,13 +72,18 @@ wait_add_word(struct wait_set *set, const _Atomic uint32_t *word)
 void
 wait_begin(struct wait_set *set)
 {
+    set->must_poll = false;
     for (int i = 0; i < set->count; i++) {
+        const struct shm_partition *view = set->entries[i].view;
         /* Acquire: pairs with wait_word_wake(). Read before setting the flag, so that any wakeup
          * caused by the flag changes the value. */
         set->entries[i].seen = atomic_load_explicit(set->entries[i].word, memory_order_acquire);
+        if (!view)
+            continue;
         /* Seq_cst: pairs with shm_wake(). The caller checks the log afterwards. */
-        if (set->entries[i].sleeping)
-            atomic_store_explicit(set->entries[i].sleeping, 1, memory_order_seq_cst);
+        atomic_store_explicit(&view->doorbell->sleeping, 1, memory_order_seq_cst);
+        atomic_signal_fence(memory_order_seq_cst); /* that store may have run the guard */
+        set->must_poll |= shm_partition_doorbell_lost(view);
     }
     /* The caller's loads are only acquire loads, so a fence must order them after the flag. */
     atomic_thread_fence(memory_order_seq_cst);
@@ -113,7 +120,7 @@ void
 wait_sleep(struct wait_set *set, int64_t deadline_ns)
 {
     int64_t now_ns = clock_mono_ns();
-    int64_t bound_ns = now_ns + SHM_SLEEP_MAX_MS * NS_PER_MS;
+    int64_t bound_ns = now_ns + (set->must_poll ? FALLBACK_POLL_MS : SHM_SLEEP_MAX_MS) * NS_PER_MS;
     int64_t until_ns = deadline_ns < bound_ns ? deadline_ns : bound_ns;
     if (until_ns <= now_ns)
         return;

@@ -28,10 +28,11 @@ void shm_wake(struct shm_partition *view);
 struct wait_set {
     struct {
         const _Atomic uint32_t *word;
-        _Atomic uint32_t *sleeping; /* NULL for a private word */
+        const struct shm_partition *view; /* NULL for a private word */
         uint32_t seen;
     } entries[WAIT_WORDS_MAX + 1];
     int count;
+    bool must_poll; /* wait_begin() found a lost doorbell, so writers may not wake this thread */
 };
 
 /** Initializes an empty set. */
@@ -39,7 +40,7 @@ void wait_init(struct wait_set *set);
 
 /**
  * Adds a partition. Returns false if the set is full, in which case new records in that partition
- * may go unnoticed for up to SHM_SLEEP_MAX_MS.
+ * may go unnoticed for up to SHM_SLEEP_MAX_MS. The view must be valid during wait_begin().
  */
 bool wait_add(struct wait_set *set, const struct shm_partition *view);
 

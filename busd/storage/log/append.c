@@ -66,6 +66,20 @@ report_eviction(const struct log *log, uint32_t owner)
         log->end_offset);
 }
 
+int
+log_evict_if_stalled(struct log *log)
+{
+    int rc = check_stall(log, log->generation_number);
+    if (rc != LOG_STALL_EVICTED)
+        return rc;
+    uint32_t owner = log->stall_owner;
+    rc = log_evict(log);
+    if (rc < 0)
+        return rc;
+    report_eviction(log, owner);
+    return LOG_STALL_EVICTED;
+}
+
 /* Takes both locks in order and checks again, because the holder may have resumed in between. */
 static int
 evict_lock_holder(struct log *log, uint32_t generation)
@@ -73,15 +87,7 @@ evict_lock_holder(struct log *log, uint32_t generation)
     if (!log_maintenance_trylock(log))
         return LOG_STALL_WAIT;
     pthread_mutex_lock(&log->mutex);
-    int rc = check_stall(log, generation);
-    if (rc == LOG_STALL_EVICTED) {
-        uint32_t owner = log->stall_owner;
-        rc = log_evict(log);
-        if (rc == 0) {
-            report_eviction(log, owner);
-            rc = LOG_STALL_EVICTED;
-        }
-    }
+    int rc = generation == log->generation_number ? log_evict_if_stalled(log) : LOG_STALL_CLEARED;
     pthread_mutex_unlock(&log->mutex);
     pthread_mutex_unlock(&log->maintenance_lock);
     return rc;

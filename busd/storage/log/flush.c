@@ -98,7 +98,7 @@ flush_generation(struct generation *generation, int64_t offset, int64_t deadline
         return FLUSH_DONE;
     if (!acquire_flush_view(generation, deadline_ns))
         return FLUSH_TIMED_OUT;
-    int rc = shm_flush(&generation->flush_view, offset, deadline_ns);
+    int rc = shm_flush_nowait(&generation->flush_view, offset);
     unmap_closed_segments(generation);
     release_flush_view(generation);
     return rc;

@@ -333,3 +333,16 @@ generation_trim(struct log *log)
     trim_object(control);
     trim_object(doorbell);
 }
+
+void
+generation_restore_doorbell(struct log *log)
+{
+    if (!shm_partition_doorbell_lost(&log->generation->view))
+        return;
+    char name[GENERATION_NAME_BYTES];
+    generation_name(log, log->generation_number, "bell", name);
+    int fd = shm_object_open(name, true);
+    /* The view also works without the doorbell, and the next maintenance pass tries again. */
+    if (fd >= 0)
+        (void)shm_partition_restore_doorbell(&log->generation->view, fd);
+}

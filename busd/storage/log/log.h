@@ -180,7 +180,7 @@ enum log_flush_status { LOG_FLUSHED = 0, LOG_FLUSH_TIMED_OUT = 1 };
  * Waits until all records below `offset` are on stable storage, even across a change of shm
  * generation. Returns an enum log_flush_status, or KAFKA_STORAGE_ERROR, which is permanent and
  * leaves the partition OFFLINE. Blocks: on disk I/O until `deadline_ns` (CLOCK_MONOTONIC), without
- * holding a lock that other functions need.
+ * holding a lock that other functions need. It never waits for a client.
  */
 int log_flush(struct log *log, int64_t offset, int64_t deadline_ns);
 

@@ -241,6 +241,9 @@ void generation_invalidate(struct log *log, uint32_t number);
  */
 void generation_trim(struct log *log);
 
+/** Maps the current doorbell again if a client has truncated it. Requires log->mutex. */
+void generation_restore_doorbell(struct log *log);
+
 /**
  * Fences the current shm generation, and sets log->flush_failed if it was OFFLINE. Requires
  * log->mutex.
@@ -382,6 +385,10 @@ int generation_roll(struct log *log, bool reuse, int64_t durable_offset);
  * Returns 0 or an error.
  */
 int log_evict(struct log *log);
+
+/** Works like log_check_stall() on the current shm generation, for a caller that holds both locks.
+ */
+int log_evict_if_stalled(struct log *log);
 
 /** Deletes the segments that lie entirely below the log start offset. Returns 0 or an error. */
 int log_delete_old_segments(struct log *log);

@@ -18,16 +18,18 @@ enum {
     APPEND_LOCK_TIMEOUT_MS = 5, /* on timeout, a later pass retries the roll */
 };
 
-/* Replaces a corrupt shm generation. Every pass retries until it succeeds. */
+/*
+ * Replaces a corrupt shm generation and reads the new tail. Every pass retries until it succeeds.
+ */
 static int
-rebuild_generation(struct log *log)
+rebuild_generation(struct log *log, struct shm_tail *tail)
 {
     int rc = log_rebuild(log);
     if (rc < 0 && !log->logged_rebuild_error)
         trace(TRACE_ERROR, "%s: cannot rebuild shared memory; the partition stays offline: %s",
             log->name, err_text());
     log->logged_rebuild_error = rc < 0;
-    return rc;
+    return rc < 0 ? rc : log_tail(log, tail);
 }
 
 /*
@@ -79,6 +81,10 @@ roll_if_due(struct log *log)
     /* Without a spare, as on a full disk, shm_roll() would only request one. */
     if (rc == 0 && log->spare && should_roll(log, &tail, cutoff_ms))
         rc = shm_roll(&log->generation->view, clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * NS_PER_MS);
+    /* If no other writer waits for the lock, a stopped holder would block retention and compaction
+     * for ever. An eviction also closes the segment. */
+    if (rc == APPEND_BUSY)
+        rc = log_evict_if_stalled(log);
     if (rc >= 0)
         rc = log_tail(log, &tail);
     if (log->active_expired)
@@ -164,9 +170,11 @@ run_maintenance(struct log *log, bool *more)
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     if (rc < 0 && log->corrupt)
-        rc = rebuild_generation(log);
-    if (rc == 0)
+        rc = rebuild_generation(log, &tail);
+    if (rc == 0) {
         report_offline(log, &tail);
+        generation_restore_doorbell(log);
+    }
     pthread_mutex_unlock(&log->mutex);
     if (rc < 0) {
         compaction_detach(log); /* do not hold up the compaction of other partitions */

@@ -193,6 +193,37 @@ test_seek_time(void)
     tear_down();
 }
 
+static bool
+report_end_of_log(struct fake_busd *busd, const struct fake_request *request)
+{
+    (void)busd;
+    if (request->api->key != API_LIST_OFFSETS)
+        return false;
+    struct list_offsets_response_topic_partition partition = {.offset = 7};
+    struct list_offsets_response_topic topic = {
+        .name = "t", .partitions = &partition, .partitions_count = 1};
+    struct list_offsets_response response = {.topics = &topic, .topics_count = 1};
+    fake_respond(request, &response, NULL, 0);
+    return true;
+}
+
+/* When busd replaces a corrupt control page it truncates it, so the state reads as 0. */
+static void
+test_seek_after_rebuild(void)
+{
+    int64_t offset = -1;
+    set_up(NULL);
+    fake.hook = report_end_of_log;
+    CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+    atomic_store(&fake.view.control->state, 0);
+    CU_ASSERT_EQUAL(bus_end_offset(consumer, "t", 0, &offset), 0);
+    CU_ASSERT_EQUAL(offset, 7);
+    CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, BUS_OFFSET_END), 0);
+    CU_ASSERT_EQUAL(bus_position(consumer, "t", 0, &offset), 0);
+    CU_ASSERT_EQUAL(offset, 7);
+    tear_down();
+}
+
 static void
 test_headers(void)
 {
@@ -684,6 +715,7 @@ static const struct unit_case cases[] = {
     {"returns at most max.poll.records", test_max_poll_records},
     {"starts in the middle of a batch", test_middle_of_a_batch},
     {"seeks to a timestamp, or to the end if no record is that recent", test_seek_time},
+    {"finds the end although its control page was replaced", test_seek_after_rebuild},
     {"returns record headers", test_headers},
     {"rejects invalid calls", test_bad_calls},
     {"applies auto.offset.reset", test_out_of_range},

@@ -404,6 +404,7 @@ hold_flush_lock(void *arg)
 {
     struct shm_partition *view = arg;
     char byte;
+    atomic_store(&view->control->flush_timeout_ms, FLUSH_TIMEOUT_MS_MAX);
     shm_lock(&view->control->flush_lock, test_deadline());
     ssize_t n = write(held_pipe[1], "", 1);
     n += read(release_pipe[0], &byte, 1);

@@ -393,6 +393,24 @@ test_isolation(void)
 }
 
 static void
+test_invisible_batch_in_ended_generation(void)
+{
+    for (int replicated = 0; replicated < 2; replicated++) {
+        set_up(replicated ? SHM_FLAG_REPLICATED : 0, 0);
+        cursor.isolation = replicated ? CURSOR_UNCOMMITTED : CURSOR_DURABLE;
+        CU_ASSERT_EQUAL(append(1, 0, 10), APPEND_DONE);
+        CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
+        shm_fence(&writer, SHM_STATE_FENCED);
+        CU_ASSERT(cursor_ready(&cursor));
+        CU_ASSERT_EQUAL(next_status(), CURSOR_FENCED);
+        shm_fence(&writer, SHM_STATE_DELETED);
+        CU_ASSERT(cursor_ready(&cursor));
+        CU_ASSERT_EQUAL(next_status(), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+        tear_down();
+    }
+}
+
+static void
 test_corrupt_batches_are_rejected(void)
 {
     set_up(0, 0);
@@ -640,6 +658,7 @@ static const struct unit_case cases[] = {
     {"LogAppendTime is stamped under the lock", test_log_append_time},
     {"seek finds the batch of an offset", test_seek},
     {"readers stop at the durable offset and the high watermark", test_isolation},
+    {"a reader at an invisible batch notices a fence", test_invisible_batch_in_ended_generation},
     {"corrupt batches are rejected", test_corrupt_batches_are_rejected},
     {"an overwritten control page causes no crash or hang", test_overwritten_control_page},
     {"a truncated segment is reported as corrupt without a crash", test_truncated_segment},

@@ -301,9 +301,62 @@ test_flush_waits_for_lock_holder(void)
     set_up(0);
     append_one(&writer);
     atomic_store(&writer.control->flush_lock, 1); /* another thread holds the lock forever */
+    atomic_store(&writer.control->flush_timeout_ms, FLUSH_TIMEOUT_MS_MAX);
     CU_ASSERT_EQUAL(shm_flush(&writer, 1, in_ms(30)), FLUSH_TIMED_OUT);
     atomic_store(&writer.control->durable_offset, 1);
     CU_ASSERT_EQUAL(shm_flush(&writer, 1, 0), FLUSH_DONE);
+    tear_down();
+}
+
+/* The caller polls, so no single call lasts as long as the flush timeout. */
+static void
+test_stalled_holder_loses_the_lock(void)
+{
+    static const uint32_t timeouts[] = {0, UINT32_MAX};
+    set_up(0);
+    for (int i = 0; i < 2; i++) {
+        append_one(&writer);
+        atomic_store(&writer.control->flush_lock, 1);
+        atomic_store(&writer.control->flush_timeout_ms, timeouts[i]);
+        int rc = shm_flush(&writer, i + 1, 0);
+        CU_ASSERT_EQUAL(rc, FLUSH_TIMED_OUT);
+        for (int64_t end_ns = in_ms(10000); rc == FLUSH_TIMED_OUT && clock_mono_ns() < end_ns;)
+            rc = shm_flush(&writer, i + 1, in_ms(5));
+        CU_ASSERT_EQUAL(rc, FLUSH_DONE);
+        CU_ASSERT_EQUAL(shm_durable_offset(&writer), i + 1);
+        CU_ASSERT_EQUAL(atomic_load(&writer.control->flush_lock), 0);
+    }
+    tear_down();
+}
+
+static uint32_t timeout_during_flush_ms;
+
+/* Simulates another thread that takes the lock over while the flush opens a segment. */
+static int
+open_during_takeover(
+    void *context, int64_t seq, int64_t offset, struct shm_segment **segment, uint32_t *position)
+{
+    timeout_during_flush_ms = atomic_load(&writer.control->flush_timeout_ms);
+    atomic_store(&writer.control->flush_lock, 2);
+    atomic_fetch_add(&writer.control->flush_seq, 1);
+    return real_source.open(context, seq, offset, segment, position);
+}
+
+static void
+test_repeated_takeover(void)
+{
+    struct shm_partition late;
+    set_up(0);
+    append_one(&writer);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &late), 0);
+    real_source = late.source;
+    late.source.open = open_during_takeover;
+    atomic_store(&writer.control->flush_lock, 1);
+    CU_ASSERT_EQUAL(shm_flush(&late, 1, in_ms(10000)), FLUSH_DONE);
+    CU_ASSERT_EQUAL(timeout_during_flush_ms, 2 * FLUSH_TIMEOUT_MS_MIN);
+    CU_ASSERT_EQUAL(atomic_load(&writer.control->flush_timeout_ms), 2 * FLUSH_TIMEOUT_MS_MIN);
+    CU_ASSERT_EQUAL(atomic_load(&writer.control->flush_lock), 2);
+    shm_partition_fini(&late);
     tear_down();
 }
 
@@ -445,6 +498,36 @@ test_no_sleeper_no_call(void)
     tear_down();
 }
 
+/* The writer cannot see the flag any more, and the reader cannot set it. */
+static void
+test_lost_doorbell(void)
+{
+    struct shm_partition reader;
+    struct wait_set set;
+    set_up(0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, false, &reader), 0);
+    int fd = shm_object_open(fixture.doorbell_name, true);
+    CU_ASSERT_EQUAL(ftruncate(fd, 0), 0);
+    wait_init(&set);
+    CU_ASSERT(wait_add(&set, &reader));
+    wait_begin(&set);
+    CU_ASSERT(set.must_poll);
+    append_one(&writer);
+    CU_ASSERT_EQUAL(atomic_load(&writer.control->wake_seq), 1);
+
+    CU_ASSERT_EQUAL(shm_partition_restore_doorbell(&reader, fd), 0);
+    fd = shm_object_open(fixture.doorbell_name, true);
+    CU_ASSERT_EQUAL(shm_partition_restore_doorbell(&writer, fd), 0);
+    append_one(&writer);
+    CU_ASSERT_EQUAL(atomic_load(&writer.control->wake_seq), 1);
+    wait_begin(&set);
+    CU_ASSERT_FALSE(set.must_poll);
+    append_one(&writer);
+    CU_ASSERT_EQUAL(atomic_load(&writer.control->wake_seq), 2);
+    shm_partition_fini(&reader);
+    tear_down();
+}
+
 static const struct unit_case cases[] = {
     {"a flush raises the durable offset to the tail", test_flush_raises_the_durable_offset},
     {"the tail segment may be deleted during a flush", test_tail_deleted_during_flush},
@@ -458,12 +541,15 @@ static const struct unit_case cases[] = {
     {"a flush wakes readers of durable records", test_flush_wakes_readers},
     {"a memory topic needs no flush", test_memory_needs_no_flush},
     {"a waiter times out at its deadline", test_flush_waits_for_lock_holder},
+    {"a stalled holder loses the flush lock", test_stalled_holder_loses_the_lock},
+    {"a takeover doubles the timeout, and the old holder changes nothing", test_repeated_takeover},
     {"a failed flush is final", test_failed_flush_is_final},
     {"a flush of an ended generation gives FLUSH_FENCED", test_flush_of_an_ended_generation},
     {"concurrent writers all reach durability", test_group_commit},
     {"an append wakes a sleeping reader", test_sleeper_is_woken},
     {"one wait covers many partitions", test_sleep_on_many},
     {"no wakeup is sent if no reader is sleeping", test_no_sleeper_no_call},
+    {"wakeups work while the doorbell is lost, and after it is restored", test_lost_doorbell},
     {NULL, NULL},
 };
 

@@ -583,6 +583,25 @@ test_evicts_a_stuck_writer(void)
     fixture_fini(&fixture);
 }
 
+/* The deadline has already passed, so any wait for the lock would time out. */
+static void
+test_flush_never_waits_for_a_client(void)
+{
+    struct storage_fixture fixture;
+    struct shm_partition view;
+    fixture_init(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    storage_client_open(&fixture, &view, NULL);
+    CU_ASSERT_EQUAL(storage_client_append(&view, 100), APPEND_DONE);
+    atomic_store(&view.control->flush_lock, 1);
+    CU_ASSERT_EQUAL(log_flush(fixture.log, 1, 0), LOG_FLUSHED);
+    CU_ASSERT_EQUAL(fixture_bounds(&fixture).durable_offset, 1);
+    CU_ASSERT_EQUAL(atomic_load(&view.control->flush_lock), 0);
+    CU_ASSERT_EQUAL(fixture.log->evictions, 0);
+    shm_partition_fini(&view);
+    fixture_fini(&fixture);
+}
+
 static void
 test_broker_append_evicts(void)
 {
@@ -823,6 +842,7 @@ static const struct unit_case cases[] = {
     {"segments are opened by offset and by sequence number", test_segment_by_offset_and_number},
     {"a stalled writer is evicted and its late write is never visible", test_evicts_a_stuck_writer},
     {"an append via the broker evicts a stalled writer", test_broker_append_evicts},
+    {"a flush never waits for a client's flush lock", test_flush_never_waits_for_a_client},
     {"clients see that a partition was deleted", test_delete},
     {"a memory topic survives a restart but not a reboot", test_memory_topic},
     {"a watch sees an append", test_watch},
