@@ -5,7 +5,7 @@
 # leaves in asan/. Runs in the build directory.
 set -eu
 minutes=${1:?usage: soak.sh MINUTES}
-tests=(tests/system/fault/{corruption,hostile,kill_daemon,power_loss}.py)
+tests=(tests/system/fault/{client_faults,corruption,hostile,kill_daemon,power_loss}.py)
 [ -f asan/Makefile ] || echo "soak: not fuzzing; run make check-sanitizers first to build the fuzzers"
 
 rounds=0

@@ -21,6 +21,7 @@ SYSTEM_TESTS = \
 	tests/system/daemon/limits.py \
 	tests/system/daemon/pid_namespace.py \
 	tests/system/daemon/unread.py \
+	tests/system/fault/client_faults.py \
 	tests/system/fault/clock.py \
 	tests/system/fault/compaction_faults.py \
 	tests/system/fault/corruption.py \
@@ -32,6 +33,7 @@ SYSTEM_TESTS = \
 	tests/system/fault/offsets_crash.py \
 	tests/system/fault/power_loss.py \
 	tests/system/fault/stopped_writer.py \
+	tests/system/fault/stuck_clients.py \
 	tests/system/group/groups.py \
 	tests/system/group/groups_wire.py \
 	tests/system/group/member_commits.py \

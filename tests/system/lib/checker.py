@@ -3,9 +3,14 @@
 tests.
 
 A history consists of the output lines of several producers and consumers. The order of lines
-matters within a process, but not between processes. The result is a list of violations."""
+matters within a process, but not between processes. The result is a list of violations.
+
+To check liveness, a test inserts the line HEALED into the output of each surviving client, at the
+point where the faults ended. It must not restart busd, which would hide stuck clients."""
 
 import collections
+
+HEALED = "healed"
 
 
 class History:
@@ -14,13 +19,19 @@ class History:
         self.acked = {}  # (id, seq) → (partition, offset)
         self.failed = {}  # (id, seq) → error name
         self.reads = {}  # consumer → [(partition, offset, id, seq)]
+        self.live_producers = {}  # producer → the (id, seq) that it sent after HEALED
+        self.live_consumers = []
         self.violations = []
 
-    def add_producer(self, lines):
+    def add_producer(self, lines, name="producer"):
+        late = []
         for line in lines:
             word, *rest = line.split()
             if word == "send":
                 self.sent[int(rest[0]), int(rest[1])] = True
+                late.append((int(rest[0]), int(rest[1])))
+            elif word == HEALED:
+                late = self.live_producers[name] = []
             elif word == "ack":
                 self.acked[int(rest[0]), int(rest[1])] = (int(rest[2]), int(rest[3]))
             elif word == "fail":
@@ -32,6 +43,8 @@ class History:
             word, *rest = line.split()
             if word == "read":
                 reads.append(tuple(int(x) for x in rest))
+            elif word == HEALED:
+                self.live_consumers.append(name)
             elif word == "torn":
                 self.violations.append(
                     f"{name}: torn record at partition {rest[0]} offset {rest[1]}"
@@ -95,15 +108,46 @@ def _order(history):
             last[partition, producer] = max(seq, before)
 
 
+def _stuck_producers(history):
+    """Reports producers for which a send after the faults is missing or was not acknowledged."""
+    for name, values in history.live_producers.items():
+        pending = [value for value in values if value not in history.acked]
+        if not values:
+            yield f"stuck: {name} sent nothing after the faults ended"
+        elif pending:
+            yield f"stuck: {name} sent {pending[0]} after the faults and got no acknowledgement"
+
+
+def _ends(reads):
+    """Returns the offset after the last read of each partition."""
+    return {partition: offset + 1 for partition, offset, *_ in reads}
+
+
+def _stuck_consumers(history, complete):
+    """Reports consumers that outlived the faults and did not reach the end of each partition."""
+    log_ends = _ends(history.reads[complete[0]])
+    for name in history.live_consumers:
+        reached = _ends(history.reads[name])
+        for partition, end in log_ends.items():
+            if reached.get(partition, 0) < end:
+                yield (
+                    f"stuck: {name} reached offset {reached.get(partition, 0)} of partition"
+                    f" {partition}, which ends at {end}"
+                )
+
+
 def check(history, complete=(), duplicates_allowed=False):
     """Returns a description of each violation, or [] for a valid history.
 
     `complete` names the consumers that read the whole log; one of them is used to detect lost
-    writes. Set `duplicates_allowed` if a producer retried via the broker without idempotence."""
+    writes and stuck consumers. Set `duplicates_allowed` if a producer retried via the broker
+    without idempotence."""
     violations = list(history.violations)
     violations += _conflicting_values(history)
     violations += _polls(history)
     violations += _order(history)
+    violations += _stuck_producers(history)
     if complete:
+        violations += _stuck_consumers(history, complete)
         violations += _values(history, complete, duplicates_allowed)
     return violations

@@ -52,4 +52,25 @@ expect(
     check(sends=["send 1 0", "send 1 1"], reads=["read 0 0 1 1", "read 0 1 1 0"]),
     "reordered",
 )
+
+HEALED = [checker.HEALED]
+live = check(sends=GOOD_SENDS[:2] + HEALED + GOOD_SENDS[2:4], more_reads=HEALED + GOOD_READS)
+tap.case("clients that continue after the faults are live", live == [], live)
+killed = check(sends=GOOD_SENDS[:5], more_reads=GOOD_READS[:1])
+tap.case("killed clients need not be live", killed == [], killed)
+expect("a producer sends nothing after the faults", check(sends=GOOD_SENDS + HEALED), "stuck")
+expect(
+    "a producer only completes an earlier send",
+    check(sends=GOOD_SENDS[:3] + HEALED + GOOD_SENDS[3:4]),
+    "stuck",
+)
+expect("a send after the faults never completes", check(sends=HEALED + GOOD_SENDS[:5]), "stuck")
+expect("a send after the faults fails", check(sends=HEALED + GOOD_SENDS), "stuck")
+expect("a consumer stops short of the end", check(more_reads=HEALED + GOOD_READS[:1]), "stuck")
+expect("a consumer reads nothing", check(more_reads=HEALED), "stuck")
+expect(
+    "a consumer is stuck in one of two partitions",
+    check(reads=GOOD_READS + ["read 1 0 1 2"], more_reads=HEALED + GOOD_READS),
+    "stuck",
+)
 tap.done()

@@ -4,6 +4,19 @@
 import checker
 
 
+def mark_healed(workers):
+    """Records that the faults have ended. From here on, check() requires `workers` to be live."""
+    for worker in workers:
+        worker.healed_at = len(worker.lines())
+
+
+def _lines(worker):
+    lines = worker.lines()
+    if hasattr(worker, "healed_at"):
+        lines.insert(worker.healed_at, checker.HEALED)
+    return lines
+
+
 def check(producers, late, readers=(), **options):
     """Checks the workers' output and returns a description of each violation.
 
@@ -11,10 +24,10 @@ def check(producers, late, readers=(), **options):
     workers that consumed during the test."""
     history = checker.History()
     for worker in producers:
-        history.add_producer(worker.lines())
+        history.add_producer(_lines(worker), worker.name)
     history.add_consumer("late", late)
     for worker in readers:
-        history.add_consumer(worker.name, worker.lines())
+        history.add_consumer(worker.name, _lines(worker))
     violations = checker.check(history, complete=["late"], **options)
     violations += [
         f"a consumer could not continue: {line}" for line in late if line.startswith("error")
