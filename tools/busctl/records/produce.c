@@ -128,10 +128,12 @@ send_path(struct ctl *ctl, struct produce *produce, const char *path)
     struct stat status;
     produce->path = is_stdin ? "standard input" : path;
     int fd = is_stdin ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC);
-    if (fd < 0 || fstat(fd, &status) < 0)
+    if (fd < 0)
         return ctl_fail(ctl, "cannot open %s: %s", path, strerror(errno));
     int code;
-    if (S_ISDIR(status.st_mode)) {
+    if (fstat(fd, &status) < 0) {
+        code = ctl_fail(ctl, "cannot stat %s: %s", path, strerror(errno));
+    } else if (S_ISDIR(status.st_mode)) {
         code = ctl_fail(ctl, "%s is a directory", path);
     } else {
         progress_init(&produce->progress, "sent", S_ISREG(status.st_mode) ? status.st_size : 0);
