@@ -93,6 +93,7 @@ ASAN_TESTS = \
 ASAN_NEEDS = tests/unit/unit tests/system/fault/hostile tests/system/lib/member tests/system/lib/worker $(FUZZERS)
 TSAN_TESTS = \
 	tests/unit/threads.sh \
+	tests/system/client/embedding.py \
 	tests/system/fault/hostile.py \
 	tests/system/group/member_commits.py \
 	tests/system/group/members.py \
@@ -106,7 +107,8 @@ TSAN_TESTS = \
 	tests/system/network/tcp_listener.py \
 	tests/system/fault/offsets_crash.py \
 	tests/system/fault/stopped_writer.py
-TSAN_NEEDS = tests/unit/unit tests/system/fault/hostile tests/system/lib/member tests/system/lib/worker
+TSAN_NEEDS = tests/unit/unit tests/system/client/host tests/system/fault/hostile \
+	tests/system/lib/member tests/system/lib/worker
 EXTRA_DIST += tests/sanitizers.sh
 
 check-sanitizers:

@@ -21,6 +21,8 @@ AC_PROG_SED
 AC_PATH_PROG([BASH], [bash])
 AS_IF([test -z "$BASH"], [AC_MSG_ERROR([bash is missing: apt-get install bash])])
 AC_PROG_MKDIR_P
+AC_CHECK_TOOL([OBJCOPY], [objcopy])
+AS_IF([test -z "$OBJCOPY"], [AC_MSG_ERROR([objcopy is missing: apt-get install binutils])])
 LT_INIT([disable-static pic-only])
 AM_PATH_PYTHON([3.9], [], [AC_MSG_ERROR([Python 3.9 or newer is needed to build: apt-get install python3])])
 PKG_PROG_PKG_CONFIG([0.29])
@@ -128,6 +130,14 @@ AC_LINK_IFELSE([AC_LANG_SOURCE([[int bus_probe(void); int bus_probe(void) { retu
     [AC_MSG_RESULT([no]); AC_MSG_ERROR([the linker must accept a version script: apt-get install binutils])])
 LDFLAGS=$saved_LDFLAGS
 
+# With link-time optimization, the object in libbus.a must be machine code for objcopy to edit it.
+RELOCATABLE_FLAGS=
+AS_CASE([$CFLAGS], [*-flto*], [
+    RELOCATABLE_FLAGS=$CFLAGS
+    $CC --version | grep -q clang || RELOCATABLE_FLAGS="$CFLAGS -flinker-output=nolto-rel"
+])
+AC_SUBST([RELOCATABLE_FLAGS])
+
 # ---- the system ------------------------------------------------------------------------------
 
 AC_CHECK_HEADERS([linux/futex.h sys/eventfd.h sys/mman.h], [],
@@ -165,6 +175,8 @@ SHMBUS_USE([LZ4], [liblz4], [lz4], [liblz4-dev])
 SHMBUS_USE([SNAPPY], [snappy], [snappy], [libsnappy-dev])
 SHMBUS_USE([ZLIB], [zlib], [zlib], [zlib1g-dev])
 SHMBUS_USE([ISAL], [libisal], [ISA-L], [libisal-dev])
+# The libraries that libbus.a needs. Snappy is written in C++, which its own .pc file omits.
+AC_SUBST([STATIC_LIBS], ["$LZ4_LIBS $ZLIB_LIBS $SNAPPY_LIBS ${SNAPPY_LIBS:+-lstdc++ -lm}"])
 PKG_CHECK_MODULES([CUNIT], [cunit], [have_cunit=yes],
     [have_cunit=no
      AC_MSG_NOTICE([CUnit is missing, so make check will fail: apt-get install libcunit1-dev])])

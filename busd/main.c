@@ -9,6 +9,7 @@
 #include "base/programs.h"
 #include "config/config_file.h"
 #include "daemon.h"
+#include "process/fd.h"
 
 #include <malloc.h>
 #include <sysexits.h>
@@ -85,6 +86,7 @@ run(enum config_command command, const struct config_flags *flags, int64_t start
 int
 main(int argc, char **argv)
 {
+    fd_reserve_standard();
     int64_t start_ns = clock_mono_ns();
     /* busd has few threads and they allocate little, so extra arenas cost more than contention. */
     mallopt(M_ARENA_MAX, 2);

@@ -15,7 +15,7 @@ businclude_HEADERS = \
 	libbus/bus/producer.h \
 	libbus/bus/security.h
 
-# ---- base ---------------------------------------------------------------------------------------
+# ---- base and process ---------------------------------------------------------------------------
 
 noinst_LTLIBRARIES += libbase.la
 libbase_la_SOURCES = \
@@ -43,6 +43,15 @@ libbase_la_SOURCES = \
 	libbus/base/topic_id.h \
 	libbus/base/trace.c \
 	libbus/base/trace.h
+libbase_la_SOURCES += \
+	libbus/process/fd.c \
+	libbus/process/fd.h \
+	libbus/process/fork.c \
+	libbus/process/fork.h \
+	libbus/process/mapping.c \
+	libbus/process/mapping.h \
+	libbus/process/thread.c \
+	libbus/process/thread.h
 if WITH_TSAN
 libbase_la_SOURCES += tests/lib/tsan.c
 endif
@@ -233,6 +242,28 @@ LIBBUS_LAYERS = libclient.la libshm.la libprotocol.la librecord.la libbase.la
 lib_LTLIBRARIES += libbus.la
 libbus_la_SOURCES =
 libbus_la_LIBADD = $(LIBBUS_LAYERS)
+# dlclose() must not unmap the code of the SIGBUS handler or of the thread-exit destructors.
 libbus_la_LDFLAGS = $(AM_LDFLAGS) -version-info $(LIBBUS_VERSION_INFO) \
-	-Wl,--version-script=$(srcdir)/libbus.map
+	-Wl,--version-script=$(srcdir)/libbus.map -Wl,-z,nodelete
 libbus_la_DEPENDENCIES = $(LIBBUS_LAYERS) libbus.map
+
+# ---- libbus.a -----------------------------------------------------------------------------------
+
+# The archive holds one object, which is linked from the objects of libbus.so. Its internal symbols
+# are local, so they cannot collide with a program's. Only crc32c.c is compiled again, because
+# distributions do not ship ISA-L as a static library.
+noinst_LTLIBRARIES += libcrc32c.la
+libcrc32c_la_SOURCES = libbus/record/crc32c.c
+libcrc32c_la_CPPFLAGS = $(AM_CPPFLAGS) -DWITHOUT_ISAL
+
+archiveexecdir = $(libdir)
+archiveexec_DATA = libbus.a
+CLEANFILES += libbus.a
+
+libbus.a: libcrc32c.la $(LIBBUS_LAYERS)
+	$(AM_V_GEN)$(CC) -r -nostdlib $(RELOCATABLE_FLAGS) -o libbus-static.o \
+		-Wl,--whole-archive .libs/libcrc32c.a .libs/libclient.a -Wl,--no-whole-archive \
+		.libs/libshm.a .libs/libprotocol.a .libs/librecord.a .libs/libbase.a && \
+	$(OBJCOPY) --wildcard --keep-global-symbol='bus_*' \
+		--localize-symbol=bus_request_deadline_ns libbus-static.o && \
+	rm -f $@ && $(AR) crs $@ libbus-static.o && rm libbus-static.o

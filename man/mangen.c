@@ -202,9 +202,9 @@ put_error(int number, const char *name, bool retriable, const char *text)
 static void
 put_errors(void)
 {
-#define X(number, name, retriable, text) put_error((number), #name, (retriable) != 0, (text));
+#define BUS_DEF(number, name, retriable, text) put_error((number), #name, (retriable) != 0, (text));
 #include <bus/errors.def>
-#undef X
+#undef BUS_DEF
 }
 
 static void

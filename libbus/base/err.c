@@ -21,9 +21,9 @@ struct error_def {
 };
 
 static const struct error_def error_defs[] = {
-#define X(number, name, retriable, text) {(number), (retriable) != 0, #name, (text)},
+#define BUS_DEF(number, name, retriable, text) {(number), (retriable) != 0, #name, (text)},
 #include <bus/errors.def>
-#undef X
+#undef BUS_DEF
 };
 
 static const struct error_def *

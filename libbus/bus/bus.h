@@ -24,6 +24,8 @@
  *   do nothing if it is already NULL.
  * - "Thread: any" functions may be called concurrently on the same handle. "Thread: owner" calls on
  *   one handle must not overlap. Different handles are independent.
+ * - A handle belongs to the process that opened it. In a forked child, calls on it fail with
+ *   WRONG_STATE and closing it has no effect on the parent. See libbus(3).
  */
 #ifndef BUS_BUS_H
 #define BUS_BUS_H

@@ -96,10 +96,10 @@ int bus_assign(
     struct bus_consumer *consumer, const struct bus_assignment *assignments, size_t count);
 
 /**
- * Reads up to `max` records (1 to 100000) into `records`. Each call returns records from one batch
- * of one partition, and partitions are served round-robin. If no records are available, waits up to
- * `timeout_ms`, first spinning (adaptively, up to `spin.us`) and then sleeping. Returns the number
- * of records, or 0 on timeout.
+ * Reads up to `max_records` records (1 to 100000) into `records`. Each call returns records from
+ * one batch of one partition, and partitions are served round-robin. If no records are available,
+ * waits up to `timeout_ms`, first spinning (adaptively, up to `spin.us`) and then sleeping. Returns
+ * the number of records, or 0 on timeout.
  *
  * A failure in one partition does not affect the others:
  * - A position that is out of range is reset according to `auto.offset.reset`. With `none`, the
@@ -115,7 +115,8 @@ int bus_assign(
  * revoked, a group member commits their positions and waits up to `request.timeout.ms` for commits
  * in flight.
  */
-int bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max, int timeout_ms);
+int bus_poll(
+    struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms);
 
 /**
  * Sets the position of an assigned partition to `offset`, BUS_OFFSET_BEGINNING or BUS_OFFSET_END.

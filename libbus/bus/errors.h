@@ -13,9 +13,9 @@ extern "C" {
 
 /** The error codes, defined in errors.def. Codes below 1000 are Kafka's. */
 enum bus_err {
-#define X(number, name, retriable, text) BUS_ERR_##name = (number),
+#define BUS_DEF(number, name, retriable, text) BUS_ERR_##name = (number),
 #include <bus/errors.def>
-#undef X
+#undef BUS_DEF
 };
 
 /**

@@ -5,9 +5,13 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "process/fd.h"
+#include "shm/guard.h"
 
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
+#include <stdio.h>
 #include <string.h>
 #include <sys/eventfd.h>
 #include <time.h>
@@ -40,8 +44,7 @@ attachment_init(struct attachment *attachment, struct bus *bus, const char *topi
 static void
 close_fd(int *fd)
 {
-    if (*fd >= 0)
-        close(*fd);
+    fd_close(*fd);
     *fd = -1;
 }
 
@@ -60,14 +63,14 @@ map_segment(struct attachment *attachment, int fd, const struct segment_info *in
 {
     if (info->seq < -1 || info->seq == INT64_MAX || info->capacity < 1 ||
         info->capacity > SHM_SEGMENT_BYTES_MAX + 1 || info->end > info->capacity) {
-        close(fd);
+        fd_close(fd);
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "busd sent an invalid segment description");
     }
     int flags = fcntl(fd, F_GETFL);
     bool writable = attachment->access == ATTACH_WRITE && (flags & O_ACCMODE) == O_RDWR;
     if (attachment->access == ATTACH_WRITE && !writable && info->seq >= 0) {
         /* A restarted busd treats this client as a reader until it reattaches. */
-        close(fd);
+        fd_close(fd);
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
             "%s-%d: busd sent a read-only segment: the partition must be reattached",
             attachment->topic, attachment->partition);
@@ -75,6 +78,7 @@ map_segment(struct attachment *attachment, int fd, const struct segment_info *in
     int rc = shm_segment_open(fd, (size_t)info->capacity, writable, segment);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
+    guard_exclude_from_fork((*segment)->bytes);
     (*segment)->seq = info->seq;
     (*segment)->base_offset = info->base_offset;
     (*segment)->next_offset = info->next_offset;
@@ -240,6 +244,13 @@ keep_late_prefetch(struct shm_partition *view, struct shm_segment *segment)
         shm_segment_unref(&segment);
 }
 
+static uint32_t
+view_state(const struct attachment *attachment)
+{
+    /* Acquire: pairs with shm_fence(). */
+    return atomic_load_explicit(&attachment->view.control->state, memory_order_acquire);
+}
+
 /*
  * Implements shm_source.open. Waits only for a segment that the caller needs in order to continue.
  */
@@ -250,6 +261,8 @@ source_open(
     struct attachment *attachment = context;
     if (position)
         *position = 0;
+    if (view_state(attachment) == SHM_STATE_DELETED)
+        return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
     if (seq < 0)
         return open_segment_at_offset(attachment, offset, segment, position);
     if (take_prefetched(attachment, segment) == 0) {
@@ -335,6 +348,8 @@ map_view(struct attachment *attachment, struct conn_response *response)
         rc = shm_partition_move(&attachment->view, &new_view);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
+    guard_exclude_from_fork(attachment->view.control);
+    guard_exclude_from_fork(attachment->view.doorbell);
     attachment->mapped = true;
     attachment->view_topic_id = body->topic_id;
     attachment->generation = (uint32_t)body->generation;
@@ -468,6 +483,57 @@ attachment_prefetch(struct attachment *attachment)
     struct shm_segment *segment;
     if ((!cached || cached->seq != next) && shm_slot_read(view->control, next, &spare))
         (void)shm_partition_segment(view, next, &segment);
+}
+
+/*
+ * Returns true if the name under which a file was opened has been removed. The link count does not
+ * show that, because busd links a deleted segment into its trash directory. Without /proc, assumes
+ * that it has, which at worst costs a request to open the segment again.
+ */
+static bool
+is_unlinked(int fd)
+{
+    static const char suffix[] = " (deleted)";
+    const ssize_t suffix_bytes = sizeof suffix - 1;
+    char link[32], target[PATH_MAX];
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    ssize_t length = readlink(link, target, sizeof target);
+    return length < 0 || (length >= suffix_bytes && memcmp(target + length - suffix_bytes, suffix,
+                                                        sizeof suffix - 1) == 0);
+}
+
+bool
+attachment_segment_is_deleted(const struct attachment *attachment, int64_t seq, int fd)
+{
+    uint32_t state = view_state(attachment);
+    if (state == SHM_STATE_DELETED)
+        return true;
+    /* Relaxed: an old value only postpones the release. */
+    int64_t active =
+        atomic_load_explicit(&attachment->view.control->active_seq, memory_order_relaxed);
+    bool is_tail = state == SHM_STATE_OPEN && seq >= active && !attachment_is_stale(attachment);
+    /* While busd is unreachable, the mapped segments are all that the client can use. */
+    return !is_tail && conn_is_connected(attachment->bus->conn) && is_unlinked(fd);
+}
+
+void
+attachment_release_deleted(struct attachment *attachment)
+{
+    if (!attachment->mapped)
+        return;
+    for (int i = 0; i < SHM_SLOTS; i++) {
+        const struct shm_segment *segment = attachment->view.segments[i];
+        if (segment && attachment_segment_is_deleted(attachment, segment->seq, segment->fd))
+            shm_segment_unref(&attachment->view.segments[i]);
+    }
+    /* Acquire: pairs with on_prefetch_response(). */
+    const struct conn_response *response =
+        atomic_load_explicit(&attachment->prefetch_response, memory_order_acquire);
+    if (!response || response->fd_count == 0)
+        return;
+    const struct open_segment_response *body = response->message;
+    if (attachment_segment_is_deleted(attachment, body->seq, response->fds[0]))
+        cancel_prefetch(attachment);
 }
 
 void

@@ -89,6 +89,19 @@ attachment_is_fenced(const struct attachment *attachment)
  */
 void attachment_prefetch(struct attachment *attachment);
 
+/**
+ * Returns true if retention, compaction or the deletion of the topic has removed segment `seq`,
+ * which is open as `fd`. Makes no system call for the active and the spare segment of a live log.
+ * The view must be mapped. Blocks: no.
+ */
+bool attachment_segment_is_deleted(const struct attachment *attachment, int64_t seq, int fd);
+
+/**
+ * Drops the attachment's references to deleted segments, so that their space can be freed. A cursor
+ * keeps its own reference. Must not be called during an append, a flush or a loan. Blocks: no.
+ */
+void attachment_release_deleted(struct attachment *attachment);
+
 /** Detaches and unmaps the view. Safe if the partition was never attached. Blocks: no. */
 void attachment_fini(struct attachment *attachment);
 

@@ -7,6 +7,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "config.h"
+#include "process/fork.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -87,6 +88,7 @@ bus_open(const struct bus_config *config, struct bus **bus)
     *bus = NULL;
     if (!created)
         return err_no_memory();
+    created->fork_depth = fork_depth;
     settings_from_config(config, &created->settings);
     find_socket(created->settings.socket_path);
     int rc = conn_open(&created->settings, &created->conn);
@@ -104,7 +106,7 @@ bus_close(struct bus **bus)
 {
     struct bus *old = *bus;
     *bus = NULL;
-    if (!old)
+    if (!old || fork_is_inherited(old->fork_depth))
         return;
     conn_close(&old->conn);
     while (old->attachment_refs) {
@@ -119,7 +121,7 @@ bus_close(struct bus **bus)
 bool
 bus_connected(const struct bus *bus)
 {
-    return conn_is_connected(bus->conn);
+    return !fork_is_inherited(bus->fork_depth) && conn_is_connected(bus->conn);
 }
 
 int64_t

@@ -22,6 +22,7 @@ struct attachment_ref {
 };
 
 struct bus {
+    unsigned fork_depth; /* of the process that opened the handle */
     struct settings settings;
     struct conn *conn;
     pthread_mutex_t attachment_refs_lock;

@@ -7,10 +7,12 @@
 #include "base/clock.h"
 #include "base/list.h"
 #include "client/conn_internal.h"
+#include "process/fd.h"
+#include "process/fork.h"
+#include "process/thread.h"
 #include "protocol/wire.h"
 
 #include <errno.h>
-#include <signal.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/eventfd.h>
@@ -28,8 +30,7 @@ conn_response_free(struct conn_response **response)
     if (!old)
         return;
     for (int i = 0; i < old->fd_count; i++)
-        if (old->fds[i] >= 0)
-            close(old->fds[i]);
+        fd_close(old->fds[i]);
     arena_fini(&old->arena);
     free(old->frame);
     free(old);
@@ -63,36 +64,29 @@ init_sync(struct conn *conn)
     pthread_cond_init(&conn->changed, &monotonic);
     pthread_condattr_destroy(&monotonic);
     pthread_mutex_init(&conn->lock, NULL);
+    pthread_mutex_init(&conn->tasks_lock, NULL);
 }
 
 static void
 conn_free(struct conn *conn)
 {
-    if (conn->fd >= 0)
-        close(conn->fd);
+    fd_close(conn->fd);
     for (int i = 0; i < conn->fd_count; i++)
-        close(conn->fds[i]);
-    if (conn->wake_fd >= 0)
-        close(conn->wake_fd);
-    if (conn->stop_fd >= 0)
-        close(conn->stop_fd);
+        fd_close(conn->fds[i]);
+    fd_close(conn->wake_fd);
+    fd_close(conn->stop_fd);
     frame_reader_fini(&conn->reader);
     buf_fini(&conn->out);
     pthread_cond_destroy(&conn->changed);
+    pthread_mutex_destroy(&conn->tasks_lock);
     pthread_mutex_destroy(&conn->lock);
     free(conn);
 }
 
-/* The thread blocks signals, so that they are delivered to the application's threads. */
 static int
 start_thread(struct conn *conn)
 {
-    sigset_t all, old;
-    sigfillset(&all);
-    sigdelset(&all, SIGBUS); /* see shm/guard.h */
-    pthread_sigmask(SIG_SETMASK, &all, &old);
-    int errnum = pthread_create(&conn->thread, NULL, conn_run, conn);
-    pthread_sigmask(SIG_SETMASK, &old, NULL);
+    int errnum = thread_start(&conn->thread, THREAD_STACK_SMALL, conn_run, conn);
     return errnum == 0 ? 0 : err_sys(errnum, "start the connection thread");
 }
 
@@ -103,13 +97,14 @@ conn_open(const struct settings *settings, struct conn **conn)
     if (!created)
         return err_no_memory();
     created->settings = *settings;
+    created->fork_depth = fork_depth;
     created->fd = -1;
     created->random = (uint64_t)clock_mono_ns() | 1;
     buf_init(&created->out);
     frame_reader_init(&created->reader, FRAME_BYTES_MAX);
     init_sync(created);
-    created->wake_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
-    created->stop_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
+    created->wake_fd = fd_eventfd();
+    created->stop_fd = fd_eventfd();
     int rc = created->wake_fd < 0 || created->stop_fd < 0 ? err_sys(errno, "create an eventfd")
                                                           : conn_connect(created);
     if (rc == 0)
@@ -174,6 +169,23 @@ conn_wake(struct conn *conn)
     eventfd_write(conn->wake_fd, 1); /* a full counter also wakes the thread */
 }
 
+void
+conn_task_add(struct conn *conn, struct conn_task *task)
+{
+    pthread_mutex_lock(&conn->tasks_lock);
+    DL_APPEND(conn->tasks, task);
+    pthread_mutex_unlock(&conn->tasks_lock);
+    conn_wake(conn);
+}
+
+void
+conn_task_remove(struct conn *conn, struct conn_task *task)
+{
+    pthread_mutex_lock(&conn->tasks_lock);
+    DL_DELETE(conn->tasks, task);
+    pthread_mutex_unlock(&conn->tasks_lock);
+}
+
 static int
 disconnected_error(const struct conn *conn)
 {
@@ -235,6 +247,8 @@ int
 conn_start(struct conn *conn, int16_t api_key, const void *request, conn_callback *callback,
     void *context, uint64_t *id)
 {
+    if (fork_is_inherited(conn->fork_depth))
+        return fork_error();
     struct call *call = calloc(1, sizeof *call);
     if (!call)
         return err_no_memory();

@@ -86,8 +86,8 @@ const char *conn_path(const struct conn *conn);
 /**
  * Sends a request without waiting; `callback` receives the result. `request` is borrowed for the
  * call. If `call` is not NULL, it receives a handle for conn_cancel(). Returns 0, or fails with
- * DAEMON_UNAVAILABLE, UNSUPPORTED_VERSION (this busd lacks the API) or an encoding error. Thread:
- * any. Blocks: no.
+ * DAEMON_UNAVAILABLE, UNSUPPORTED_VERSION (this busd lacks the API), WRONG_STATE (in a forked
+ * child) or an encoding error. Thread: any. Blocks: no.
  */
 int conn_start(struct conn *conn, int16_t api_key, const void *request, conn_callback *callback,
     void *context, uint64_t *call);
@@ -112,6 +112,19 @@ int conn_call(struct conn *conn, int16_t api_key, const void *request, unsigned 
  * Blocks: until the deadline.
  */
 int conn_await(struct conn *conn, int64_t deadline_ns);
+
+/** Work that the connection's thread does about every two seconds, while it is connected. */
+struct conn_task {
+    struct conn_task *prev, *next;
+    void (*run)(void *context); /* must not block; the connection's lock is not held */
+    void *context;
+};
+
+/** Starts running a task, which is borrowed until conn_task_remove(). Thread: any. */
+void conn_task_add(struct conn *conn, struct conn_task *task);
+
+/** Stops running a task. Thread: any, with no lock held. Blocks: while tasks are running. */
+void conn_task_remove(struct conn *conn, struct conn_task *task);
 
 /**
  * Converts an error code from a response to a negative code, or to 0 for success. Sets the error

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "process/fd.h"
 #include "protocol/frame.h"
 #include "protocol/wire.h"
 
@@ -111,13 +112,15 @@ conn_open_socket(const char *path, int64_t deadline_ns)
             "%s: socket path is longer than %zu characters: choose a shorter socket.path", path,
             sizeof address.sun_path - 1);
     memcpy(address.sun_path, path, length + 1);
-    int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+    fd_begin();
+    int fd = fd_adopt(socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0));
+    fd_end();
     if (fd < 0)
         return err_sys(errno, "create a socket");
     int errnum = connect_until(fd, &address, deadline_ns);
     if (errnum == 0)
         return fd;
-    close(fd);
+    fd_close(fd);
     return connect_error(path, errnum);
 }
 

@@ -25,6 +25,7 @@ struct call {
 };
 
 struct conn {
+    unsigned fork_depth; /* of the process that opened the handle */
     struct settings settings;
     _Atomic uint32_t epoch;
     _Atomic bool connected;
@@ -47,7 +48,11 @@ struct conn {
     int last_error; /* why the connection is down */
     char last_error_text[ERR_TEXT_BYTES_MAX];
 
+    pthread_mutex_t tasks_lock; /* held while the tasks run; taken before any other lock */
+    struct conn_task *tasks;
+
     /* Private to the connection's thread. */
+    int64_t tasks_due_ms;
     pthread_t thread;
     struct frame_reader reader;
     int fds[CONN_FDS_MAX]; /* received but not yet assigned to a response */

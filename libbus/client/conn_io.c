@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/list.h"
 #include "client/conn_internal.h"
+#include "process/fd.h"
 #include "protocol/wire.h"
 
 #include <errno.h>
@@ -19,6 +20,7 @@ enum {
     RESPONSE_MEMORY_MAX = 256 * 1024 * 1024, /* for one decoded response */
     OUT_RETAIN_BYTES = 1 << 20,              /* an empty send buffer above this size is freed */
     OUT_BYTES_COMPACT = 1 << 16,             /* sent bytes that justify compacting the buffer */
+    TASK_INTERVAL_MS = 2000,
 };
 
 void
@@ -40,7 +42,7 @@ conn_connect(struct conn *conn)
     int rc =
         conn_negotiate_versions(fd, settings->client_id, conn->stop_fd, deadline_ns, &versions);
     if (rc < 0) {
-        close(fd);
+        fd_close(fd);
         return rc;
     }
     pthread_mutex_lock(&conn->lock);
@@ -209,13 +211,15 @@ static void
 close_fds(struct conn *conn)
 {
     for (int i = 0; i < conn->fd_count; i++)
-        close(conn->fds[i]);
+        fd_close(conn->fds[i]);
     conn->fd_count = 0;
 }
 
+/* Adopts the fds of a received message. Runs between fd_begin() and fd_end(). */
 static void
 collect_fds(struct conn *conn, struct msghdr *message)
 {
+    bool lost = false;
     for (struct cmsghdr *c = CMSG_FIRSTHDR(message); c; c = CMSG_NXTHDR(message, c)) {
         if (c->cmsg_level != SOL_SOCKET || c->cmsg_type != SCM_RIGHTS)
             continue;
@@ -223,13 +227,15 @@ collect_fds(struct conn *conn, struct msghdr *message)
         for (size_t i = 0; i < count; i++) {
             int fd;
             memcpy(&fd, CMSG_DATA(c) + i * sizeof fd, sizeof fd);
-            if (conn->fd_count < CONN_FDS_MAX)
+            if (conn->fd_count == CONN_FDS_MAX || lost)
+                close(fd);
+            else if ((fd = fd_adopt(fd)) >= 0)
                 conn->fds[conn->fd_count++] = fd;
             else
-                close(fd);
+                lost = true; /* drop the rest too, since their position identifies them */
         }
     }
-    if (message->msg_flags & MSG_CTRUNC)
+    if (lost || (message->msg_flags & MSG_CTRUNC))
         conn->fds_lost = true;
 }
 
@@ -250,14 +256,17 @@ receive(struct conn *conn)
         .msg_iovlen = 1,
         .msg_control = control.bytes,
         .msg_controllen = sizeof control.bytes};
+    fd_begin();
     ssize_t n = recvmsg(conn->fd, &message, MSG_CMSG_CLOEXEC);
+    if (n > 0)
+        collect_fds(conn, &message);
+    fd_end();
     if (n < 0 && (errno == EAGAIN || errno == EINTR))
         return 0;
     if (n <= 0)
         return err_set(BUS_ERR_DAEMON_UNAVAILABLE,
             "lost the connection to busd at %s: will reconnect when it is running again",
             conn_path(conn));
-    collect_fds(conn, &message);
     frame_reader_filled(&conn->reader, (size_t)n);
     const uint8_t *frame;
     size_t bytes;
@@ -283,7 +292,7 @@ disconnect(struct conn *conn, int rc)
     pthread_mutex_lock(&conn->lock);
     atomic_store_explicit(&conn->connected, false, memory_order_relaxed);
     conn_record_error(conn, -BUS_ERR_DAEMON_UNAVAILABLE);
-    close(conn->fd);
+    fd_close(conn->fd);
     conn->fd = -1;
     conn_fail_calls(conn);
     buf_clear(&conn->out);
@@ -365,10 +374,27 @@ reconnect(struct conn *conn)
     pthread_mutex_unlock(&conn->lock);
 }
 
+/* Runs the tasks if they are due. Returns the timeout for poll(). */
+static int
+run_tasks(struct conn *conn)
+{
+    int64_t now_ms = clock_mono_ms();
+    pthread_mutex_lock(&conn->tasks_lock);
+    if (now_ms >= conn->tasks_due_ms) {
+        conn->tasks_due_ms = now_ms + TASK_INTERVAL_MS;
+        for (struct conn_task *task = conn->tasks; task; task = task->next)
+            task->run(task->context);
+    }
+    int timeout_ms = conn->tasks ? (int)(conn->tasks_due_ms - now_ms) : -1;
+    pthread_mutex_unlock(&conn->tasks_lock);
+    return timeout_ms;
+}
+
 /* Runs one iteration of the I/O loop: waits for the socket or a wakeup, then sends and receives. */
 static void
 poll_once(struct conn *conn)
 {
+    int timeout_ms = run_tasks(conn);
     pthread_mutex_lock(&conn->lock);
     bool wants_to_send = conn->out_at < conn->out.length;
     pthread_mutex_unlock(&conn->lock);
@@ -377,7 +403,7 @@ poll_once(struct conn *conn)
         {.fd = conn->wake_fd, .events = POLLIN},
         {.fd = conn->stop_fd, .events = POLLIN},
     };
-    if (poll(polled, 3, -1) < 0)
+    if (poll(polled, 3, timeout_ms) < 0)
         return;
     if (polled[1].revents)
         drain_wake(conn);

@@ -10,6 +10,7 @@
 #include "client/bus.h"
 #include "consumer/commit_filter.h"
 #include "consumer/membership.h"
+#include "process/fork.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -132,6 +133,8 @@ commit_request_fini(struct commit_request *commit_req)
 static int
 check_group(const struct bus_consumer *consumer)
 {
+    if (fork_is_inherited(consumer->fork_depth))
+        return fork_error();
     return *consumer->settings.group_id
                ? 0
                : err_set(BUS_ERR_INVALID_GROUP_ID, "the consumer has no group: set group.id");

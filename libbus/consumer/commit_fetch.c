@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "client/bus.h"
 #include "consumer/commit.h"
+#include "process/fork.h"
 
 #include <string.h>
 
@@ -177,6 +178,8 @@ commit_fetch(struct bus_consumer *consumer, struct bus_assignment *offsets, size
 int
 bus_committed(struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t *offset)
 {
+    if (fork_is_inherited(consumer->fork_depth))
+        return fork_error();
     struct bus_assignment committed = {topic, partition, -1};
     if (!*consumer->settings.group_id)
         return err_set(BUS_ERR_INVALID_GROUP_ID, "the consumer has no group: set group.id");

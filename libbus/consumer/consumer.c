@@ -11,6 +11,7 @@
 #include "consumer/autocommit.h"
 #include "consumer/commit.h"
 #include "consumer/membership.h"
+#include "process/fork.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -18,16 +19,22 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { END_WAIT_MS = 500 }; /* for busd to report a log's end offset */
+enum {
+    END_WAIT_MS = 500,      /* for busd to report a log's end offset */
+    POLLS_PER_RELEASE = 32, /* a consumer that is never idle reads the clock this rarely */
+};
 
 int
 bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_consumer **consumer)
 {
-    struct bus_consumer *new_consumer = calloc(1, sizeof *new_consumer);
     *consumer = NULL;
+    if (fork_is_inherited(bus->fork_depth))
+        return fork_error();
+    struct bus_consumer *new_consumer = calloc(1, sizeof *new_consumer);
     if (!new_consumer)
         return err_no_memory();
     settings_from_config(config, &new_consumer->settings);
+    new_consumer->fork_depth = fork_depth;
     new_consumer->bus = bus;
     new_consumer->isolation = new_consumer->settings.isolation_level == SETTING_READ_DURABLE
                                   ? CURSOR_DURABLE
@@ -65,8 +72,10 @@ void
 bus_consumer_close(struct bus_consumer **consumer)
 {
     struct bus_consumer *old = *consumer;
-    if (!old)
+    if (!old || fork_is_inherited(old->fork_depth)) {
+        *consumer = NULL;
         return;
+    }
     int64_t deadline_ns = consumer_deadline_ns(old);
     /* Clear *consumer only afterwards, since callbacks may use the caller's pointer. */
     if (!old->membership)
@@ -123,6 +132,8 @@ open_readers(const struct bus_consumer *consumer, const struct bus_assignment *a
 int
 bus_assign(struct bus_consumer *consumer, const struct bus_assignment *assignments, size_t count)
 {
+    if (fork_is_inherited(consumer->fork_depth))
+        return fork_error();
     int rc = check_assignments(assignments, count);
     if (rc == 0 && consumer->membership)
         rc = err_set(BUS_ERR_WRONG_STATE,
@@ -154,6 +165,8 @@ int
 consumer_find_reader(const struct bus_consumer *consumer, const char *topic, int32_t partition,
     struct partition_reader **reader)
 {
+    if (fork_is_inherited(consumer->fork_depth))
+        return fork_error();
     for (size_t i = 0; i < consumer->count; i++) {
         *reader = consumer->readers[i];
         if ((*reader)->partition == partition && strcmp((*reader)->topic, topic) == 0)
@@ -303,6 +316,10 @@ consumer_read_next(struct bus_consumer *consumer, struct bus_record *records, in
             consumer->next_index = 0;
         int rc =
             reader->paused ? reader_refresh(reader) : reader_read(reader, consumer, records, max);
+        if (rc > 0)
+            consumer->last_read = reader;
+        else if (rc < 0) /* the application may not poll again */
+            reader_release_deleted(reader, false);
         if (rc != 0)
             return rc;
     }
@@ -323,6 +340,9 @@ poll_readers(struct bus_consumer *consumer, struct bus_record *records, int max,
     int64_t deadline_ns)
 {
     fd_watcher_lock(consumer);
+    consumer->last_read = NULL;
+    if (__builtin_expect(++consumer->polls % POLLS_PER_RELEASE == 0, 0))
+        consumer_release_deleted(consumer);
     int rc = consumer_read_next(consumer, records, max);
     if (rc == 0 && wait)
         rc = consumer_wait(consumer, records, max, deadline_ns);
@@ -429,14 +449,16 @@ consume_wakeup(struct bus_consumer *consumer, bool wait, int rc)
 }
 
 int
-bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max, int timeout_ms)
+bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
 {
-    if (max < 1 || max > CONSUMER_RECORDS_MAX)
+    if (fork_is_inherited(consumer->fork_depth))
+        return fork_error();
+    if (max_records < 1 || max_records > CONSUMER_RECORDS_MAX)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
-            "cannot poll for %d records: the count must be between 1 and %d", max,
+            "cannot poll for %d records: the count must be between 1 and %d", max_records,
             CONSUMER_RECORDS_MAX);
-    if (max > consumer->settings.max_poll_records)
-        max = (int)consumer->settings.max_poll_records;
+    if (max_records > consumer->settings.max_poll_records)
+        max_records = (int)consumer->settings.max_poll_records;
     bool wait = timeout_ms != 0;
     int64_t deadline_ns = poll_deadline_ns(timeout_ms);
     struct membership *membership = consumer->membership;
@@ -444,10 +466,10 @@ bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max, int
     if (!membership && !consumer->auto_commit && !consumer->commits.first &&
         !consumer_is_notified(consumer))
         return consume_wakeup(
-            consumer, wait, poll_readers(consumer, records, max, wait, deadline_ns));
+            consumer, wait, poll_readers(consumer, records, max_records, wait, deadline_ns));
     if (membership)
         membership_poll_begin(membership);
-    int rc = poll_with_group(consumer, records, max, wait, deadline_ns);
+    int rc = poll_with_group(consumer, records, max_records, wait, deadline_ns);
     if (membership)
         membership_poll_end(membership);
     return consume_wakeup(consumer, wait, rc);

@@ -50,6 +50,7 @@ struct partition_reader {
 };
 
 struct bus_consumer {
+    unsigned fork_depth; /* of the process that opened the handle */
     struct bus *bus;
     struct settings settings;
     enum cursor_isolation isolation;
@@ -60,6 +61,11 @@ struct bus_consumer {
     unsigned waits;        /* number of waits so far */
     _Atomic uint32_t wake; /* bumped by bus_wakeup() */
     uint32_t wake_seen;
+
+    /* The reader that the records of the last poll came from, or NULL. Never dereferenced. */
+    const struct partition_reader *last_read;
+    unsigned polls;         /* number of polls so far */
+    int64_t release_second; /* wall-clock second of the last consumer_release_deleted() */
 
     struct membership *membership; /* owned; NULL: not subscribed */
     struct commit_queue commits;
@@ -114,7 +120,10 @@ void consumer_ack_notification(struct bus_consumer *consumer);
 /** Returns the deadline for a consumer call that starts now. Thread: owner. Blocks: no. */
 int64_t consumer_deadline_ns(const struct bus_consumer *consumer);
 
-/** Finds the reader of a partition. Fails with WRONG_STATE if it is not assigned. Thread: owner. */
+/**
+ * Finds the reader of a partition. Fails with WRONG_STATE if it is not assigned, or in a forked
+ * child. Thread: owner.
+ */
 int consumer_find_reader(const struct bus_consumer *consumer, const char *topic, int32_t partition,
     struct partition_reader **reader);
 
@@ -157,6 +166,13 @@ int reader_read(struct partition_reader *reader, const struct bus_consumer *cons
  */
 int reader_refresh(struct partition_reader *reader);
 
+/**
+ * Releases the reader's deleted segments without changing its position. If `has_live_records`, the
+ * application may still use records of this reader, so the cursor keeps its segment. Watcher lock
+ * held.
+ */
+void reader_release_deleted(struct partition_reader *reader, bool has_live_records);
+
 /** Returns the log's leader epoch, for a commit, or -1 if it is unknown. */
 int32_t reader_leader_epoch(const struct partition_reader *reader);
 
@@ -178,7 +194,13 @@ int consumer_wait(
 /** Tries each reader at most once, without waiting. Returns what bus_poll() returns. */
 int consumer_read_next(struct bus_consumer *consumer, struct bus_record *records, int max);
 
-/** Uses idle time to map the segments that a roll will need. Does not wait. */
+/** Releases the deleted segments of all readers, at most once a second. Watcher lock held. */
+void consumer_release_deleted(struct bus_consumer *consumer);
+
+/**
+ * Uses idle time to map the segments that a roll will need, and to release those that are no longer
+ * needed. Does not wait.
+ */
 void consumer_prefetch(struct bus_consumer *consumer);
 
 /** Fills a wait set. Returns false if some words did not fit; sleeps must then be short. */

@@ -8,9 +8,11 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "consumer/consumer.h"
+#include "process/fd.h"
+#include "process/fork.h"
+#include "process/thread.h"
 
 #include <errno.h>
-#include <signal.h>
 #include <sys/eventfd.h>
 #include <unistd.h>
 
@@ -73,6 +75,7 @@ watcher_main(void *arg)
             continue;
         }
         consumer_prefetch(consumer);
+        consumer_release_deleted(consumer);
         if (consumer->alarm_ns < until_ns)
             until_ns = consumer->alarm_ns;
         if (!complete)
@@ -88,19 +91,14 @@ watcher_main(void *arg)
 static int
 fd_watcher_start(struct bus_consumer *consumer)
 {
-    sigset_t all, old;
-    consumer->event_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
+    consumer->event_fd = fd_eventfd();
     if (consumer->event_fd < 0)
         return err_sys(errno, "create an eventfd");
     consumer->armed = true;
     set_alarm(consumer);
-    sigfillset(&all);
-    sigdelset(&all, SIGBUS); /* see shm/guard.h */
-    pthread_sigmask(SIG_SETMASK, &all, &old);
-    int errnum = pthread_create(&consumer->watcher, NULL, watcher_main, consumer);
-    pthread_sigmask(SIG_SETMASK, &old, NULL);
+    int errnum = thread_start(&consumer->watcher, THREAD_STACK_SMALL, watcher_main, consumer);
     if (errnum != 0) {
-        close(consumer->event_fd);
+        fd_close(consumer->event_fd);
         consumer->event_fd = -1;
         return err_sys(errnum, "start the consumer's watcher thread");
     }
@@ -111,6 +109,8 @@ fd_watcher_start(struct bus_consumer *consumer)
 int
 bus_consumer_fd(struct bus_consumer *consumer)
 {
+    if (fork_is_inherited(consumer->fork_depth))
+        return fork_error();
     if (!consumer->has_watcher) {
         int rc = fd_watcher_start(consumer);
         if (rc < 0)
@@ -131,5 +131,5 @@ fd_watcher_stop(struct bus_consumer *consumer)
     wait_word_wake(&consumer->watch_word);
     pthread_join(consumer->watcher, NULL);
     consumer->has_watcher = false;
-    close(consumer->event_fd);
+    fd_close(consumer->event_fd);
 }

@@ -112,15 +112,31 @@ spin(struct bus_consumer *consumer, int64_t deadline_ns)
 }
 
 void
+consumer_release_deleted(struct bus_consumer *consumer)
+{
+    int64_t second = clock_wall_coarse_ms() / 1000;
+    if (second == consumer->release_second)
+        return;
+    consumer->release_second = second;
+    for (size_t i = 0; i < consumer->count; i++)
+        reader_release_deleted(consumer->readers[i], consumer->readers[i] == consumer->last_read);
+}
+
+void
 consumer_prefetch(struct bus_consumer *consumer)
 {
+    bool any_paused = false;
     for (size_t i = 0; i < consumer->count; i++) {
         struct attachment *attachment = &consumer->readers[i]->attachment;
         const struct shm_segment *segment = consumer->readers[i]->cursor.segment;
         attachment_prefetch(attachment);
         if (segment)
             shm_partition_release_segments(&attachment->view, segment->seq);
+        any_paused |= consumer->readers[i]->paused;
     }
+    /* Other readers move on by themselves, so a busy-polling consumer need not read the clock. */
+    if (any_paused)
+        consumer_release_deleted(consumer);
 }
 
 /*
@@ -146,6 +162,7 @@ consumer_wait(
     for (;;) {
         int64_t until_ns = deadline_ns;
         consumer_prefetch(consumer);
+        consumer_release_deleted(consumer);
         wait_init(&set);
         wait_add_word(&set, &consumer->wake);
         bool complete = consumer_wait_set(consumer, &set);

@@ -7,9 +7,9 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "client/bus.h"
+#include "process/thread.h"
 #include "shm/wait.h"
 
-#include <signal.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -615,12 +615,8 @@ membership_start(struct bus_consumer *consumer, const char *const *topics, size_
     if (rc == 0)
         rc = membership_subscribe(membership, topics, count);
     if (rc == 0) {
-        sigset_t all, old;
-        sigfillset(&all);
-        sigdelset(&all, SIGBUS); /* see shm/guard.h */
-        pthread_sigmask(SIG_SETMASK, &all, &old);
-        int errnum = pthread_create(&membership->thread, NULL, membership_main, membership);
-        pthread_sigmask(SIG_SETMASK, &old, NULL);
+        int errnum =
+            thread_start(&membership->thread, THREAD_STACK_SMALL, membership_main, membership);
         rc = errnum == 0 ? 0 : err_sys(errnum, "start the group membership thread");
     }
     if (rc < 0) {

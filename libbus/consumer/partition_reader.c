@@ -430,6 +430,21 @@ reader_read(struct partition_reader *reader, const struct bus_consumer *consumer
     }
 }
 
+void
+reader_release_deleted(struct partition_reader *reader, bool has_live_records)
+{
+    const struct shm_segment *segment = reader->cursor.segment;
+    attachment_release_deleted(&reader->attachment);
+    if (has_live_records || !segment ||
+        !attachment_segment_is_deleted(&reader->attachment, segment->seq, segment->fd))
+        return;
+    /* Not set_position(): this may be the watcher thread, and the application's thread reads the
+     * position without the lock. */
+    reader->in_batch = false;
+    reader->corrupt = false;
+    cursor_seek(&reader->cursor, reader->position);
+}
+
 int
 reader_refresh(struct partition_reader *reader)
 {

@@ -5,6 +5,7 @@
 #include "consumer/autocommit.h"
 #include "consumer/commit.h"
 #include "consumer/membership.h"
+#include "process/fork.h"
 
 #include <stdio.h>
 
@@ -20,6 +21,8 @@ bus_on_rebalance(struct bus_consumer *consumer, bus_rebalance_callback *callback
 int
 bus_subscribe(struct bus_consumer *consumer, const char *const *topics, size_t count)
 {
+    if (fork_is_inherited(consumer->fork_depth))
+        return fork_error();
     if (!*consumer->settings.group_id)
         return err_set(BUS_ERR_INVALID_GROUP_ID, "the consumer has no group: set group.id");
     if (count < 1 || count > TOPICS_MAX)
@@ -38,6 +41,8 @@ bus_subscribe(struct bus_consumer *consumer, const char *const *topics, size_t c
 int
 bus_unsubscribe(struct bus_consumer *consumer)
 {
+    if (fork_is_inherited(consumer->fork_depth))
+        return fork_error();
     if (!consumer->membership)
         return 0;
     int rc = membership_revoke_all(
@@ -54,9 +59,10 @@ bus_group_member(struct bus_consumer *consumer, char *member_id, size_t size)
 {
     char id[MEMBER_ID_BYTES_MAX] = "";
     int32_t generation;
-    if (consumer->membership)
+    bool is_member = consumer->membership && !fork_is_inherited(consumer->fork_depth);
+    if (is_member)
         membership_identity(consumer->membership, id, &generation);
     if (size > 0)
         snprintf(member_id, size, "%s", id);
-    return consumer->membership ? consumer->membership->applied_generation : -1;
+    return is_member ? consumer->membership->applied_generation : -1;
 }

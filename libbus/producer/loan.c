@@ -2,6 +2,7 @@
  * Loans: the application writes a record's value directly into the log.
  */
 #include "base/clock.h"
+#include "process/fork.h"
 #include "producer/producer.h"
 #include "producer/send.h"
 #include "record/batch_header.h"
@@ -263,6 +264,8 @@ bus_loan_commit(struct bus_loan *loan, struct bus_delivery *delivery)
     if (!state)
         return err_set(BUS_ERR_WRONG_STATE, "the loan was already committed or aborted");
     struct bus_producer *producer = state->writer->topic->producer;
+    if (fork_is_inherited(producer->fork_depth))
+        return fork_error();
     struct bus_delivery result = {.partition = state->writer->partition, .offset = -1};
     int rc = state->direct ? commit_direct(state, &result) : commit_via_broker(state, &result);
     if (!state->direct)
@@ -282,7 +285,7 @@ bus_loan_abort(struct bus_loan *loan)
 {
     struct loan *state = loan->owner;
     *loan = (struct bus_loan){0};
-    if (!state)
+    if (!state || fork_is_inherited(state->writer->topic->producer->fork_depth))
         return;
     if (state->direct) {
         shm_loan_abort(&state->writer->attachment.view, &state->reservation);

@@ -4,6 +4,7 @@
 #include "producer/producer.h"
 
 #include "base/clock.h"
+#include "process/fork.h"
 #include "record/codec.h"
 
 #include <errno.h>
@@ -21,53 +22,6 @@ init_sync(struct bus_producer *producer)
     pthread_condattr_destroy(&monotonic);
     pthread_mutex_init(&producer->lock, NULL);
 }
-
-int
-bus_producer_open(struct bus *bus, const struct bus_config *config, struct bus_producer **producer)
-{
-    struct bus_producer *new_producer = calloc(1, sizeof *new_producer);
-    *producer = NULL;
-    if (!new_producer)
-        return err_no_memory();
-    settings_from_config(config, &new_producer->settings);
-    int rc = codec_level_check(
-        new_producer->settings.compression_type, (int)new_producer->settings.compression_level);
-    if (rc < 0) {
-        free(new_producer);
-        return err_prefix(rc, "compression.level");
-    }
-    rc = idempotence_init(new_producer);
-    if (rc < 0) {
-        free(new_producer);
-        return rc;
-    }
-    new_producer->bus = bus;
-    new_producer->linger_ns = new_producer->settings.linger_ms * NS_PER_MS;
-    new_producer->builder_options = BUILDER_OPTIONS_PLAIN;
-    new_producer->builder_options.codec = new_producer->settings.compression_type;
-    new_producer->builder_options.level = (int)new_producer->settings.compression_level;
-    init_sync(new_producer);
-    *producer = new_producer;
-    return 0;
-}
-
-void
-bus_producer_on_delivery(
-    struct bus_producer *producer, bus_delivery_callback *callback, void *context)
-{
-    producer->delivered = callback;
-    producer->delivered_context = context;
-}
-
-void
-bus_producer_set_partitioner(
-    struct bus_producer *producer, bus_partitioner *partitioner, void *context)
-{
-    producer->partitioner = partitioner;
-    producer->partitioner_context = context;
-}
-
-/* ---- flush and close ------------------------------------------------------------------------ */
 
 /* Calls `visit` for every writer, even if some calls fail. Returns the first error. */
 static int
@@ -94,6 +48,83 @@ for_each_writer(struct bus_producer *producer,
     }
     return first == 0 ? 0 : err_set((enum bus_err) - first, "%s", text);
 }
+
+/* Skips a writer that is in use, because the connection's thread must not wait for it. */
+static int
+release_writer_segments(struct partition_writer *writer, int64_t deadline_ns)
+{
+    (void)deadline_ns;
+    if (pthread_mutex_trylock(&writer->lock) != 0)
+        return 0;
+    attachment_release_deleted(&writer->attachment);
+    /* Keep the writer lock: writer_flush_prepare() takes a busy flush_lock for a running flush. */
+    if (pthread_mutex_trylock(&writer->flush_lock) == 0) {
+        attachment_release_deleted(&writer->flush_attachment);
+        pthread_mutex_unlock(&writer->flush_lock);
+    }
+    pthread_mutex_unlock(&writer->lock);
+    return 0;
+}
+
+/* Runs on the connection's thread, since an idle producer may have no thread of its own. */
+static void
+release_deleted_segments(void *producer)
+{
+    for_each_writer(producer, release_writer_segments, 0);
+}
+
+int
+bus_producer_open(struct bus *bus, const struct bus_config *config, struct bus_producer **producer)
+{
+    *producer = NULL;
+    if (fork_is_inherited(bus->fork_depth))
+        return fork_error();
+    struct bus_producer *new_producer = calloc(1, sizeof *new_producer);
+    if (!new_producer)
+        return err_no_memory();
+    settings_from_config(config, &new_producer->settings);
+    int rc = codec_level_check(
+        new_producer->settings.compression_type, (int)new_producer->settings.compression_level);
+    if (rc < 0) {
+        free(new_producer);
+        return err_prefix(rc, "compression.level");
+    }
+    rc = idempotence_init(new_producer);
+    if (rc < 0) {
+        free(new_producer);
+        return rc;
+    }
+    new_producer->fork_depth = fork_depth;
+    new_producer->bus = bus;
+    new_producer->linger_ns = new_producer->settings.linger_ms * NS_PER_MS;
+    new_producer->builder_options = BUILDER_OPTIONS_PLAIN;
+    new_producer->builder_options.codec = new_producer->settings.compression_type;
+    new_producer->builder_options.level = (int)new_producer->settings.compression_level;
+    init_sync(new_producer);
+    new_producer->release_task =
+        (struct conn_task){.run = release_deleted_segments, .context = new_producer};
+    conn_task_add(bus->conn, &new_producer->release_task);
+    *producer = new_producer;
+    return 0;
+}
+
+void
+bus_producer_on_delivery(
+    struct bus_producer *producer, bus_delivery_callback *callback, void *context)
+{
+    producer->delivered = callback;
+    producer->delivered_context = context;
+}
+
+void
+bus_producer_set_partitioner(
+    struct bus_producer *producer, bus_partitioner *partitioner, void *context)
+{
+    producer->partitioner = partitioner;
+    producer->partitioner_context = context;
+}
+
+/* ---- flush and close ------------------------------------------------------------------------ */
 
 static int
 send_writer(struct partition_writer *writer, int64_t deadline_ns)
@@ -163,6 +194,8 @@ deadline_of(int timeout_ms)
 int
 bus_flush(struct bus_producer *producer, int timeout_ms)
 {
+    if (fork_is_inherited(producer->fork_depth))
+        return fork_error();
     int64_t deadline_ns = deadline_of(timeout_ms);
     for_each_writer(producer, send_writer, deadline_ns);
     int rc = for_each_writer(producer, await_writer, deadline_ns);
@@ -194,6 +227,7 @@ abandon_writer(struct partition_writer *writer, int64_t deadline_ns)
 static void
 producer_free(struct bus_producer *producer)
 {
+    conn_task_remove(producer->bus->conn, &producer->release_task);
     while (producer->topics) {
         struct bus_topic *next = producer->topics->next;
         topic_free(producer->topics);
@@ -210,7 +244,7 @@ bus_producer_close(struct bus_producer **producer, int timeout_ms)
 {
     struct bus_producer *old = *producer;
     *producer = NULL;
-    if (!old)
+    if (!old || fork_is_inherited(old->fork_depth))
         return 0;
     int rc = bus_flush(old, timeout_ms);
     char description[ERR_TEXT_BYTES_MAX];

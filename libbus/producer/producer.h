@@ -150,6 +150,7 @@ struct bus_topic {
 };
 
 struct bus_producer {
+    unsigned fork_depth; /* of the process that opened the handle */
     struct bus *bus;
     struct settings settings;
     bus_delivery_callback *delivered;
@@ -158,9 +159,10 @@ struct bus_producer {
     void *partitioner_context;
     struct builder_options builder_options;
     int64_t linger_ns;
-    _Atomic size_t queued_bytes; /* total charged to buffer.memory */
-    _Atomic int idempotence;     /* enum idempotence_state */
-    _Atomic bool closing;        /* no writer may open any more */
+    struct conn_task release_task; /* releases the deleted segments of idle writers */
+    _Atomic size_t queued_bytes;   /* total charged to buffer.memory */
+    _Atomic int idempotence;       /* enum idempotence_state */
+    _Atomic bool closing;          /* no writer may open any more */
 
     pthread_mutex_t lock;    /* protects all fields below */
     int64_t producer_id;     /* for writers that have none yet; -1 until known */

@@ -4,6 +4,7 @@
 #include "base/clock.h"
 #include "base/list.h"
 #include "client/metadata.h"
+#include "process/fork.h"
 #include "producer/producer.h"
 
 #include <stdlib.h>
@@ -138,6 +139,9 @@ attach_all(struct bus_topic *topic, int64_t deadline_ns)
 int
 bus_producer_topic(struct bus_producer *producer, const char *name, struct bus_topic **topic)
 {
+    *topic = NULL;
+    if (fork_is_inherited(producer->fork_depth))
+        return fork_error();
     pthread_mutex_lock(&producer->lock);
     *topic = find_topic(producer, name);
     pthread_mutex_unlock(&producer->lock);

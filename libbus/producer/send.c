@@ -3,6 +3,7 @@
  */
 #include "producer/send.h"
 #include "base/clock.h"
+#include "process/fork.h"
 #include "producer/producer.h"
 #include "record/murmur2.h"
 
@@ -28,6 +29,8 @@ choose_by_callback(struct bus_topic *topic, const struct bus_message *message, i
 int
 send_choose_partition(struct bus_topic *topic, const struct bus_message *message)
 {
+    if (fork_is_inherited(topic->producer->fork_depth))
+        return fork_error();
     int32_t count = bus_topic_partitions(topic);
     if (message->partition >= 0) {
         if (__builtin_expect(message->partition < count, 1))
@@ -188,7 +191,7 @@ bus_send_many(struct bus_topic *topic, const struct bus_message *messages, int c
         taken++;
     }
     finish_call(&used, topic->producer->linger_ns != 0);
-    if (topic->producer->delivered)
+    if (topic->producer->delivered && !fork_is_inherited(topic->producer->fork_depth))
         producer_deliver(topic->producer);
     return taken > 0 || count <= 0 ? taken : rc;
 }

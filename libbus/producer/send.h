@@ -7,8 +7,9 @@
 #include "producer/producer.h"
 
 /**
- * Returns the partition for a message, or a negative error. Thread: any. Blocks: only to look up an
- * unknown partition.
+ * Returns the partition for a message, or a negative error. Every send calls it before taking a
+ * lock, so it also rejects a handle that a forked child inherited. Thread: any. Blocks: only to
+ * look up an unknown partition.
  */
 int send_choose_partition(struct bus_topic *topic, const struct bus_message *message);
 

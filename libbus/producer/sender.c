@@ -4,9 +4,9 @@
  */
 #include "base/clock.h"
 #include "base/list.h"
+#include "process/thread.h"
 #include "producer/producer.h"
 
-#include <signal.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -444,12 +444,7 @@ sender_start(struct bus_producer *producer)
     int rc = 0;
     pthread_mutex_lock(&producer->lock);
     if (!producer->sender_started) {
-        sigset_t all, old;
-        sigfillset(&all);
-        sigdelset(&all, SIGBUS); /* see shm/guard.h */
-        pthread_sigmask(SIG_SETMASK, &all, &old);
-        int errnum = pthread_create(&producer->sender, NULL, sender_main, producer);
-        pthread_sigmask(SIG_SETMASK, &old, NULL);
+        int errnum = thread_start(&producer->sender, THREAD_STACK_DEFAULT, sender_main, producer);
         if (errnum == 0)
             producer->sender_started = true;
         else

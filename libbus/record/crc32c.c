@@ -7,9 +7,12 @@
 
 #include "record/crc32c.h"
 
-#ifdef HAVE_ISAL
-
+#if defined(HAVE_ISAL) && !defined(WITHOUT_ISAL)
 #include <isa-l/crc.h>
+#define USE_ISAL 1
+#else
+#define USE_ISAL 0
+#endif
 
 #if defined(__x86_64__) && defined(__GNUC__)
 #include <nmmintrin.h>
@@ -30,7 +33,7 @@ enum {
  * benefit from store forwarding.
  */
 __attribute__((target("sse4.2"))) static uint32_t
-extend_short(uint32_t crc, const unsigned char *p, size_t n)
+extend_sse42(uint32_t crc, const unsigned char *p, size_t n)
 {
     uint64_t sum = crc, word;
     uint32_t half;
@@ -51,6 +54,8 @@ extend_short(uint32_t crc, const unsigned char *p, size_t n)
 }
 #endif
 
+#if USE_ISAL
+
 uint32_t
 crc32c_extend(uint32_t crc, const void *p, size_t n)
 {
@@ -60,7 +65,7 @@ crc32c_extend(uint32_t crc, const void *p, size_t n)
     crc = ~crc;
 #if HAVE_CRC32_INSTRUCTION
     if (n <= SHORT_BYTES_MAX && __builtin_cpu_supports("sse4.2"))
-        return ~extend_short(crc, at, n);
+        return ~extend_sse42(crc, at, n);
 #endif
     for (; n > CHUNK_BYTES_MAX; n -= CHUNK_BYTES_MAX, at += CHUNK_BYTES_MAX)
         crc = crc32_iscsi(at, CHUNK_BYTES_MAX, crc);
@@ -72,6 +77,10 @@ crc32c_extend(uint32_t crc, const void *p, size_t n)
 uint32_t
 crc32c_extend(uint32_t crc, const void *p, size_t n)
 {
+#if HAVE_CRC32_INSTRUCTION
+    if (__builtin_cpu_supports("sse4.2"))
+        return ~extend_sse42(~crc, p, n);
+#endif
     return crc32c_extend_by_table(crc, p, n);
 }
 

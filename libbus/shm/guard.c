@@ -4,6 +4,7 @@
 #include "shm/guard.h"
 
 #include "base/err.h"
+#include "process/mapping.h"
 
 #include <errno.h>
 #include <pthread.h>
@@ -21,6 +22,7 @@ struct region {
     _Atomic uintptr_t start;
     _Atomic size_t bytes;
     _Atomic bool *_Atomic corrupt;
+    bool parent_only; /* see guard_exclude_from_fork(); the handler does not read it */
 };
 
 /* A snapshot of a region. */
@@ -36,6 +38,7 @@ static struct region first_chunk[CHUNK_REGIONS];
 static struct region *_Atomic chunks[CHUNKS_MAX] = {first_chunk};
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 static struct sigaction previous;
+static atomic_flag previous_has_run = ATOMIC_FLAG_INIT;
 static bool installed;
 
 /*
@@ -75,7 +78,10 @@ forward_signal(int number, siginfo_t *info, void *context)
     bool is_fault = info->si_code > 0;
     if (previous.sa_handler == SIG_IGN && !is_fault)
         return;
-    if (previous.sa_handler == SIG_DFL || previous.sa_handler == SIG_IGN) {
+    /* Relaxed: the flag publishes no other data. */
+    bool was_reset = ((unsigned)previous.sa_flags & SA_RESETHAND) &&
+                     atomic_flag_test_and_set_explicit(&previous_has_run, memory_order_relaxed);
+    if (previous.sa_handler == SIG_DFL || previous.sa_handler == SIG_IGN || was_reset) {
         /* The default action is taken when the faulting instruction is restarted. */
         signal(number, SIG_DFL);
         if (!is_fault)
@@ -101,8 +107,8 @@ on_sigbus(int number, siginfo_t *info, void *context)
     /* Relaxed: all threads read zeros, whether or not they see the flag yet. */
     atomic_store_explicit(mapping.corrupt, true, memory_order_relaxed);
     /* The address came from a pointer to this mapping, so the cast is safe. */
-    void *zeros = mmap((void *)mapping.start, mapping.bytes, PROT_READ | PROT_WRITE,
-        MAP_FIXED | MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+    void *zeros = mmap_unlocked((void *)mapping.start, mapping.bytes, PROT_READ | PROT_WRITE,
+        MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1);
     if (zeros == MAP_FAILED)
         signal(number, SIG_DFL);
     /* Another thread may have restored the mapping and cleared the flag in between. */
@@ -122,15 +128,37 @@ unlock_regions(void)
     pthread_mutex_unlock(&mutex);
 }
 
+/* Forgets the mappings that the child did not inherit, because it will reuse their addresses. */
+static void
+prune_in_child(void)
+{
+    for (int c = 0; c < CHUNKS_MAX; c++) {
+        struct region *chunk = atomic_load_explicit(&chunks[c], memory_order_relaxed);
+        for (int i = 0; chunk && i < CHUNK_REGIONS; i++)
+            if (chunk[i].parent_only)
+                atomic_store_explicit(&chunk[i].start, 0, memory_order_relaxed);
+    }
+    unlock_regions();
+}
+
+/* A forked child must not inherit the mutex locked by a thread that does not exist there. */
+__attribute__((constructor)) static void
+register_fork_handlers(void)
+{
+    pthread_atfork(lock_regions, unlock_regions, prune_in_child);
+}
+
+/* Copies the mask and flags of the program's handler, so that it runs as it would without ours. */
 static void
 install_handler(void)
 {
-    struct sigaction action = {.sa_flags = SA_SIGINFO | SA_ONSTACK | SA_NODEFER};
+    sigaction(SIGBUS, NULL, &previous);
+    bool has_handler = previous.sa_handler != SIG_DFL && previous.sa_handler != SIG_IGN;
+    int flags = (SA_NODEFER | SA_RESTART) & (has_handler ? previous.sa_flags : ~0);
+    struct sigaction action = {.sa_flags = SA_SIGINFO | SA_ONSTACK | flags};
     action.sa_sigaction = on_sigbus;
-    sigemptyset(&action.sa_mask);
-    sigaction(SIGBUS, &action, &previous);
-    /* A forked child must not inherit the mutex locked by a thread that does not exist there. */
-    pthread_atfork(lock_regions, unlock_regions, unlock_regions);
+    action.sa_mask = previous.sa_mask;
+    sigaction(SIGBUS, &action, NULL);
     installed = true;
 }
 
@@ -163,6 +191,7 @@ guard_add(void *start, size_t bytes, _Atomic bool *corrupt)
         install_handler();
     struct region *region = find_free_region();
     if (region) {
+        region->parent_only = false;
         /* Release, all three: pairs with region_read(). */
         atomic_store_explicit(&region->bytes, bytes, memory_order_release);
         atomic_store_explicit(&region->corrupt, corrupt, memory_order_release);
@@ -173,6 +202,17 @@ guard_add(void *start, size_t bytes, _Atomic bool *corrupt)
         return err_set(BUS_ERR_LIMIT_REACHED, "more than %d shared mappings in one process",
             GUARD_REGIONS_MAX);
     return 0;
+}
+
+void
+guard_exclude_from_fork(void *start)
+{
+    pthread_mutex_lock(&mutex);
+    struct mapping mapping;
+    struct region *region = region_at((uintptr_t)start, &mapping);
+    if (region)
+        region->parent_only = madvise(start, mapping.bytes, MADV_DONTFORK) == 0;
+    pthread_mutex_unlock(&mutex);
 }
 
 void

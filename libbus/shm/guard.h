@@ -24,6 +24,12 @@ enum { GUARD_REGIONS_MAX = 65536 };
  */
 int guard_add(void *start, size_t bytes, _Atomic bool *corrupt);
 
+/**
+ * Keeps a registered mapping out of forked children, where it would prevent a deleted file from
+ * being freed. Thread: any.
+ */
+void guard_exclude_from_fork(void *start);
+
 /** Unregisters a mapping. Call it before munmap(). Thread: any. */
 void guard_remove(void *start);
 

@@ -6,6 +6,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "process/fd.h"
 #include "shm/guard.h"
 
 #include <errno.h>
@@ -70,8 +71,8 @@ shm_partition_init(struct shm_partition *view, struct shm_partition_fds fds, boo
         rc = page_check(fds.doorbell, true, "bell");
     if (rc == 0)
         rc = page_map(fds.doorbell, true, "bell", &view->doorbell_lost, &doorbell);
-    close(fds.control);
-    close(fds.doorbell);
+    fd_close(fds.control);
+    fd_close(fds.doorbell);
     if (rc == 0)
         rc = shm_control_check(control, topic_id, partition);
     view->control = control;

@@ -5,6 +5,8 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "process/fd.h"
+#include "process/mapping.h"
 #include "shm/guard.h"
 
 #include <errno.h>
@@ -38,7 +40,7 @@ static int
 map(struct shm_segment *segment)
 {
     int protection = segment->writable ? PROT_READ | PROT_WRITE : PROT_READ;
-    void *bytes = mmap(NULL, segment->capacity, protection, MAP_SHARED, segment->fd, 0);
+    void *bytes = mmap_unlocked(NULL, segment->capacity, protection, MAP_SHARED, segment->fd);
     if (bytes == MAP_FAILED)
         return mmap_error(segment->capacity, errno);
     segment->bytes = bytes;
@@ -61,7 +63,7 @@ shm_segment_open(int fd, size_t capacity, bool writable, struct shm_segment **se
 {
     struct shm_segment *created = calloc(1, sizeof *created);
     if (!created) {
-        close(fd);
+        fd_close(fd);
         return err_no_memory();
     }
     *created = (struct shm_segment){.seq = -1,
@@ -75,7 +77,7 @@ shm_segment_open(int fd, size_t capacity, bool writable, struct shm_segment **se
         .can_pwrite = writable && fits_file_size_limit(capacity)};
     int rc = map(created);
     if (rc < 0) {
-        close(fd);
+        fd_close(fd);
         free(created);
         return rc;
     }
@@ -104,8 +106,9 @@ shm_segment_unref(struct shm_segment **segment)
     if (before > 1)
         return;
     guard_remove(old->bytes);
+    /* Close first: fd_close() holds a lock, and the last reference to a deleted file frees it. */
+    fd_close(old->fd);
     munmap(old->bytes, old->capacity);
-    close(old->fd);
     free(old);
 }
 

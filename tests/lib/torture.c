@@ -175,6 +175,8 @@ int __real_shm_open(const char *name, int flags, mode_t mode);
 int __wrap_shm_open(const char *name, int flags, mode_t mode);
 void *__real_mmap(void *at, size_t n, int prot, int flags, int fd, off_t from);
 void *__wrap_mmap(void *at, size_t n, int prot, int flags, int fd, off_t from);
+void *__real_mremap(void *old, size_t old_n, size_t n, int flags, ...);
+void *__wrap_mremap(void *old, size_t old_n, size_t n, int flags, ...);
 int __real_munmap(void *at, size_t n);
 int __wrap_munmap(void *at, size_t n);
 int __real_pthread_create(
@@ -229,6 +231,21 @@ __wrap_mmap(void *at, size_t n, int prot, int flags, int fd, off_t from)
     /* A MAP_FIXED mapping replaces one that was already counted. */
     if (mapped != MAP_FAILED && !(flags & MAP_FIXED))
         live_mapped((ptrdiff_t)whole_pages(n));
+    return mapped;
+}
+
+void *
+__wrap_mremap(void *old, size_t old_n, size_t n, int flags, ...)
+{
+    va_list args;
+    va_start(args, flags);
+    void *at = flags & MREMAP_FIXED ? va_arg(args, void *) : NULL;
+    va_end(args);
+    if (fault_now(KIND_SYSTEM))
+        return MAP_FAILED;
+    void *mapped = __real_mremap(old, old_n, n, flags, at);
+    if (mapped != MAP_FAILED)
+        live_mapped((at ? 0 : (ptrdiff_t)whole_pages(n)) - (ptrdiff_t)whole_pages(old_n));
     return mapped;
 }
 

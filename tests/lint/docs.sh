@@ -79,7 +79,7 @@ for table in "${tables[@]}"; do
             rows++
             row = ""
         }
-        /^X\(/ { at = FNR; row = $0; if (/"[ \t]*\)[ \t]*$/ || /\)[ \t]*$/) check_definition(); next }
+        /^(X|BUS_DEF)\(/ { at = FNR; row = $0; if (/"[ \t]*\)[ \t]*$/ || /\)[ \t]*$/) check_definition(); next }
         row != "" { row = row " " $0; if (/\)[ \t]*$/) check_definition() }
         END {
             if (!rows) { print FILENAME ": no definitions"; bad = 1 }

@@ -18,7 +18,7 @@ awk '
     BEGIN {
         layer_of(-1, "libbus/bus")
         layer_of(0, "libbus/base")
-        layer_of(1, "libbus/record libbus/protocol")
+        layer_of(1, "libbus/record libbus/protocol libbus/process")
         layer_of(2, "libbus/shm libbus/group")
         layer_of(3, "libbus/client")
         layer_of(4, "libbus/producer libbus/consumer libbus/admin")
@@ -100,8 +100,8 @@ awk '
             report(own " (layer " layer[own] ") includes " header " (layer " layer[other] ")")
         else if (own ~ /^busd/ && other ~ /^libbus\/(group|client|producer|consumer|admin)$/)
             report("busd must not use the client library: " header)
-        else if (own ~ /^tools/ && other !~ /^(tools\/|libbus\/(base|record|shm)$)/)
-            report("a tool may use only <bus/...>, base, record and shm: " header)
+        else if (own ~ /^tools/ && other !~ /^(tools\/|libbus\/(base|process|record|shm)$)/)
+            report("a tool may use only <bus/...>, base, process, record and shm: " header)
     }
     END { exit bad }
 ' "${sources[@]}" || bad=1

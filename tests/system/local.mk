@@ -13,6 +13,7 @@ SYSTEM_TESTS = \
 	tests/system/cli/terminal.py \
 	tests/system/cli/top.py \
 	tests/system/cli/tour.py \
+	tests/system/client/embedding.py \
 	tests/system/daemon/admin.py \
 	tests/system/daemon/background.py \
 	tests/system/daemon/daemon.py \
@@ -66,6 +67,10 @@ EXTRA_DIST += \
 	tests/system/lib/tap.py \
 	tests/system/lib/wire_member.py \
 	tests/system/lib/workload.py
+
+check_PROGRAMS += tests/system/client/host
+tests_system_client_host_LDADD = libbus.la
+tests_system_client_host_SOURCES = tests/system/client/host.c
 
 check_PROGRAMS += tests/system/fault/hostile
 tests_system_fault_hostile_LDADD = libprotocol.la librecord.la libbase.la

@@ -10,7 +10,7 @@ TORTURE_WRAPS = \
 	-Wl,--wrap=memfd_create,--wrap=mkdir,--wrap=mkdirat,--wrap=msync,--wrap=pipe2 \
 	-Wl,--wrap=pread,--wrap=pwrite,--wrap=read,--wrap=recvmsg,--wrap=rename,--wrap=renameat \
 	-Wl,--wrap=sendmsg,--wrap=socket,--wrap=socketpair,--wrap=write \
-	-Wl,--wrap=open,--wrap=openat,--wrap=shm_open,--wrap=mmap,--wrap=munmap \
+	-Wl,--wrap=open,--wrap=openat,--wrap=shm_open,--wrap=mmap,--wrap=mremap,--wrap=munmap \
 	-Wl,--wrap=pthread_create
 
 check_PROGRAMS += tests/torture/torture

@@ -3,6 +3,7 @@
  */
 #include "busctl/cli/command.h"
 #include "busctl/cli/context.h"
+#include "process/fd.h"
 
 #include <locale.h>
 #include <signal.h>
@@ -126,6 +127,7 @@ print_help(const struct ctl *ctl)
 int
 main(int argc, char **argv)
 {
+    fd_reserve_standard();
     setlocale(LC_CTYPE, "");
     signal(SIGPIPE, SIG_IGN);
     setvbuf(stdout, stdout_bytes, _IOFBF, sizeof stdout_bytes);

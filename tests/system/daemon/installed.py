@@ -131,9 +131,39 @@ def exported_symbols():
     assert names and all(name.startswith("bus_") for name in names), names
 
 
-def external_program(compiler, standard, language):
+def archive_symbols():
+    def names(*arguments):
+        rows = [line.split() for line in run("nm", "--defined-only", *arguments).splitlines()]
+        return {row[2].split("@")[0] for row in rows if len(row) == 3 and row[1] != "A"}
+
+    shared = names("-D", installed_file("libbus.so").resolve())
+    assert names("-g", installed_file("libbus.a")) == shared
+
+
+def headers_and_macros():
+    """The headers compile after a program's macros, keep them, and define only their own."""
+    flags = run("pkg-config", "--cflags", "libbus", env=environment())
+    compiler = [*os.environ["CC"].split(), *flags.split()]
+    codes = re.findall(r"(?m)^\w+\(\d+, (\w+),", installed_file("errors.def").read_text())
+    assert "TIMED_OUT" in codes, codes
+    source = directory / "macros.c"
+    prelude = "".join(f"#include <{name}.h>\n" for name in ("stdbool", "stddef", "stdint"))
+    prelude += "".join(f"#define {name} 1\n" for name in ("X", "ERROR", "min", "max", *codes))
+
+    def macros(text):
+        source.write_text(text)
+        return set(run(*compiler, "-Werror", "-E", "-dM", source).splitlines())
+
+    changed = macros(prelude) ^ macros(prelude + "#include <bus/bus.h>\n")
+    assert changed and all(line.startswith("#define BUS_") for line in changed), changed
+    run(*compiler, *WARNINGS, "-fsyntax-only", source)
+
+
+def external_program(compiler, standard, language, static=False):
     env = environment()
-    flags = run("pkg-config", "--cflags", "--libs", "libbus", env=env).split()
+    options = ["--static"] if static else []
+    flags = run("pkg-config", *options, "--cflags", "--libs", "libbus", env=env).split()
+    flags += ["-static"] if static else []
     program = directory / f"outside-{language}"
     source = harness.SOURCE / "tests/system/daemon/outside.c"
     run(
@@ -221,6 +251,11 @@ try:
         "c",
     )
     tap.run("a C++ program uses the installed libbus", external_program_in_cxx)
+    tap.run("libbus.a exports the same symbols as libbus.so", archive_symbols)
+    tap.run(
+        "a C program links statically", external_program, os.environ["CC"].split(), "c11", "c", True
+    )
+    tap.run("the headers tolerate a program's macros", headers_and_macros)
     tap.run("uninstall removes everything", uninstalled)
     tap.run("a renamed busctl uses its new name everywhere", renamed)
     tap.run("uninstall removes the renamed files", uninstalled)

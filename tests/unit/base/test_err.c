@@ -135,9 +135,9 @@ test_table(void)
         const char *name;
         const char *text;
     } defs[] = {
-#define X(number, name, retriable, text) {(number), (retriable), #name, (text)},
+#define BUS_DEF(number, name, retriable, text) {(number), (retriable), #name, (text)},
 #include <bus/errors.def>
-#undef X
+#undef BUS_DEF
     };
     size_t count = sizeof defs / sizeof defs[0];
     for (size_t i = 0; i < count; i++) {

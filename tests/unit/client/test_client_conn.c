@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "client/conn.h"
 #include "lib/fake_busd.h"
+#include "process/fd.h"
 #include "unit/unit.h"
 
 #include <bus/bus.h>
@@ -318,7 +319,7 @@ test_fds(void)
     CU_ASSERT_EQUAL(conn_response_take_fd(response, 0), -1);
     CU_ASSERT_EQUAL(conn_response_take_fd(response, 3), -1);
     conn_response_free(&response);
-    close(fd);
+    fd_close(fd);
     fake.hook = missing_fds;
     int connections = fake.connections;
     CU_ASSERT_EQUAL(call_attach(&response), -BUS_ERR_NETWORK_EXCEPTION);

@@ -1,0 +1,46 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The signal mask and stack size of the client library's threads.
+ */
+#include "process/thread.h"
+
+#include <link.h>
+#include <signal.h>
+
+enum { SMALL_STACK_BYTES = 512 * 1024 };
+
+static int
+add_tls_bytes(struct dl_phdr_info *object, size_t size, void *context)
+{
+    (void)size;
+    size_t *bytes = context;
+    for (int i = 0; i < object->dlpi_phnum; i++)
+        if (object->dlpi_phdr[i].p_type == PT_TLS)
+            *bytes += object->dlpi_phdr[i].p_memsz + object->dlpi_phdr[i].p_align;
+    return 0;
+}
+
+/* glibc takes the thread-local variables of the whole program from the requested stack size. */
+static size_t small_stack_bytes = SMALL_STACK_BYTES;
+
+/* Runs at load time, because dl_iterate_phdr() takes a lock that fork() may leave held. */
+__attribute__((constructor)) static void
+measure_tls(void)
+{
+    dl_iterate_phdr(add_tls_bytes, &small_stack_bytes);
+}
+
+int
+thread_start(pthread_t *thread, enum thread_stack stack, void *(*run)(void *), void *arg)
+{
+    pthread_attr_t small;
+    pthread_attr_init(&small);
+    pthread_attr_setstacksize(&small, small_stack_bytes);
+    sigset_t all, old;
+    sigfillset(&all);
+    sigdelset(&all, SIGBUS);
+    pthread_sigmask(SIG_SETMASK, &all, &old);
+    int errnum = pthread_create(thread, stack == THREAD_STACK_SMALL ? &small : NULL, run, arg);
+    pthread_sigmask(SIG_SETMASK, &old, NULL);
+    pthread_attr_destroy(&small);
+    return errnum;
+}
