@@ -12,6 +12,9 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <string.h>
+
+_Static_assert((int)IMAGE_KEY_BYTES_MAX <= (int)METASTORE_KEY_BYTES_MAX,
+    "the metastore can hold every key of the metadata image");
 #include <sys/random.h>
 
 static int

@@ -24,7 +24,7 @@ struct metastore_options {
 };
 
 enum {
-    METASTORE_KEY_BYTES_MAX = 64,        /* key of an entry */
+    METASTORE_KEY_BYTES_MAX = 511,       /* key of an entry; LMDB's limit */
     METASTORE_VALUE_BYTES_MAX = 1 << 24, /* value of an entry, or a record */
     METASTORE_CLUSTER_ID_BYTES = 22,     /* 16 random bytes in base64url, as in Kafka */
 };
