@@ -160,9 +160,15 @@ delete_one(struct api_request *r, const struct uuid *id, struct delete_acls_resp
     int rc = fill_matching_acl(r, &acl->binding, entry);
     if (rc < 0)
         return rc;
-    log_acl_change(r, "removes", &acl->binding);
+    /* The removal frees the ACL, so log the copy in the response. */
+    struct acl_binding removed = acl->binding;
+    removed.name = entry->resource_name;
+    removed.principal = entry->principal;
+    removed.host = entry->host;
     out->matching_acls_count++;
     rc = controller_propose(r->api->deps.controller, &record);
+    if (rc == 0)
+        log_acl_change(r, "removed", &removed);
     entry->error_code = request_error_code(r, rc);
     entry->error_message = rc < 0 ? request_error_text(r) : NULL;
     return 0;
