@@ -647,8 +647,10 @@ close_listeners(struct daemon *d)
 static int
 start_listeners(struct daemon *d)
 {
-    struct server_options options = {
-        .loop = d->loop, .api = d->broker.api, .settings = effective_settings(d)};
+    struct server_options options = {.loop = d->loop,
+        .api = d->broker.api,
+        .settings = effective_settings(d),
+        .is_system = d->config->flags.system};
     int rc = server_open(&options, &d->server);
     if (rc == 0)
         rc = unix_listener_open(d->server, d->socket, &d->unix_listener);

@@ -53,6 +53,8 @@ libbusd_la_SOURCES += \
 	busd/storage/segment/range_set.h
 
 libbusd_la_SOURCES += \
+	busd/quota/fair_share.c \
+	busd/quota/fair_share.h \
 	busd/quota/resource_limit.c \
 	busd/quota/resource_limit.h \
 	busd/quota/token_bucket.c \

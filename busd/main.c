@@ -30,6 +30,8 @@ static const char help[] =
     "  --config FILE       configuration file (default: ~/.config/shmbus/busd.conf\n"
     "                      or /etc/shmbus/busd.conf, if it exists)\n"
     "  --set NAME=VALUE    override a setting of the file; may be repeated\n"
+    "  --system            run as the system service: admit only members of the\n"
+    "                      shmbus groups, and open no Kafka listener by default\n"
     "  --check-config      validate the configuration and exit\n"
     "  --version           print the version and exit\n"
     "  --help              print this help and exit\n"

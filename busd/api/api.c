@@ -3,6 +3,7 @@
  */
 #include "api/api.h"
 #include "api/request/attachments.h"
+#include "api/request/authorize.h"
 #include "api/request/request.h"
 #include "api/request/throttle.h"
 #include "base/err.h"
@@ -51,6 +52,24 @@ void
 api_reauthorize(struct api *api)
 {
     attach_reauthorize(api);
+}
+
+bool
+api_is_admin(const struct api *api, struct session *session)
+{
+    return authorize_is_super(api, session);
+}
+
+int
+api_check_service_member(const struct api *api, struct session *session)
+{
+    if (authorize_is_super(api, session) || authorize_is_member(api, session, CLIENT_GROUP) ||
+        authorize_is_member(api, session, DIRECT_GROUP))
+        return 0;
+    return err_set(BUS_ERR_PERMISSION,
+        "%s is not a member of the group " CLIENT_GROUP ", " DIRECT_GROUP " or " ADMIN_GROUP
+        "; run usermod -aG " CLIENT_GROUP " USER, then log in again as that user",
+        session->name);
 }
 
 void

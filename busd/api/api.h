@@ -32,6 +32,15 @@ int api_dispatch(struct api *api, struct session *session, const uint8_t *frame,
  */
 bool api_can_pipeline(int key);
 
+/** Returns true if the session belongs to a super user. */
+bool api_is_admin(const struct api *api, struct session *session);
+
+/**
+ * Checks that a client of the Unix socket may use the system service: it must be a super user or in
+ * one of the service's groups. Returns 0 or PERMISSION.
+ */
+int api_check_service_member(const struct api *api, struct session *session);
+
 /**
  * Handles a kick on the session's eventfd: preallocates for the logs it has attached for writing.
  */

@@ -38,6 +38,7 @@ enum {
     FLAG_SOCKET,
     FLAG_CONFIG,
     FLAG_SET,
+    FLAG_SYSTEM,
     FLAG_CHECK,
     FLAG_VERSION,
     FLAG_HELP,
@@ -48,6 +49,7 @@ static const struct option options[] = {
     {"socket", required_argument, NULL, FLAG_SOCKET},
     {"config", required_argument, NULL, FLAG_CONFIG},
     {"set", required_argument, NULL, FLAG_SET},
+    {"system", no_argument, NULL, FLAG_SYSTEM},
     {"check-config", no_argument, NULL, FLAG_CHECK},
     {"version", no_argument, NULL, FLAG_VERSION},
     {"help", no_argument, NULL, FLAG_HELP},
@@ -78,6 +80,9 @@ parse_flag(int flag, struct config_flags *flags)
         return parse_path_flag("--config", &flags->file);
     case FLAG_SET:
         return add_set(flags, optarg) ? CONFIG_RUN : CONFIG_USAGE;
+    case FLAG_SYSTEM:
+        flags->system = true;
+        return CONFIG_RUN;
     case FLAG_CHECK:
         return CONFIG_CHECK;
     case FLAG_VERSION:
@@ -325,6 +330,21 @@ apply_flags(const struct config_flags *flags, struct settings *settings)
     return rc;
 }
 
+/**
+ * Applies the defaults of the system service. A socket file has only one group, so it is open to
+ * all users, and the Unix listener checks their groups instead.
+ */
+static int
+apply_system_defaults(struct settings *settings)
+{
+    int rc = 0;
+    if (!settings_is_set(settings, BROKER_LISTENERS))
+        rc = settings_set(settings, BROKER_LISTENERS, "");
+    if (rc == 0 && !settings_is_set(settings, BROKER_SOCKET_MODE))
+        rc = settings_set(settings, BROKER_SOCKET_MODE, "0666");
+    return rc;
+}
+
 int
 config_load(const struct config_flags *flags, struct config *config)
 {
@@ -339,6 +359,8 @@ config_load(const struct config_flags *flags, struct config *config)
         rc = read_file(config->file, &config->settings);
     if (rc == 0)
         rc = apply_flags(flags, &config->settings);
+    if (rc == 0 && flags->system)
+        rc = apply_system_defaults(&config->settings);
     if (rc < 0)
         config_fini(config);
     return rc;

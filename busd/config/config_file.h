@@ -17,6 +17,7 @@ struct config_flags {
     const char *socket; /* --socket, or NULL */
     const char *sets[CONFIG_SETS_MAX]; /* "name=value", in command-line order */
     int set_count;
+    bool system; /* --system */
 };
 
 struct config {

@@ -5,6 +5,7 @@
 #include "network/connection.h"
 
 #include "api/api.h"
+#include "base/bytes.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
@@ -14,6 +15,7 @@
 #include "runtime/loop.h"
 
 #include <errno.h>
+#include <inttypes.h>
 #include <linux/sockios.h>
 #include <poll.h>
 #include <stdio.h>
@@ -101,6 +103,8 @@ connection_respond(struct session *session, struct encoded_response *response)
             in_flight_release(c);
     }
     c->active_ms = clock_mono_ms();
+    if (connection_complete_login(c) < 0)
+        connection_fail(c, err_text());
     if (response->mute_ms > 0)
         mute(c, response->mute_ms);
     if (response->close)
@@ -143,6 +147,16 @@ static bool
 awaits_response(const struct connection *c)
 {
     return c->parked || c->pipelined > 0;
+}
+
+/**
+ * Returns true if the parked request is cancelled when the client disconnects. A Produce request is
+ * completed, so that its records and those of the following requests are stored.
+ */
+static bool
+is_cancellable(const struct connection *c)
+{
+    return c->parked && !c->producing;
 }
 
 /** Returns true if the next request must wait until the pipelined ones have completed. */
@@ -188,10 +202,8 @@ handle_frame(struct connection *c, const uint8_t *frame, size_t n)
 {
     c->frame_since_ms = -1;
     c->parked = true; /* cleared by the response, possibly during the dispatch */
-    bool was_authenticated = c->session.authenticated;
+    c->producing = n >= sizeof(int16_t) && api_can_pipeline(bytes_get_i16(frame));
     int rc = api_dispatch(c->server->options.api, &c->session, frame, n);
-    if (c->session.authenticated != was_authenticated)
-        set_frame_limit(c);
     if (rc >= 0)
         return;
     c->parked = false;
@@ -294,8 +306,8 @@ receive(struct connection *c)
     if (n > 0) {
         frame_reader_filled(&c->reader, (size_t)n);
         c->active_ms = clock_mono_ms();
-    } else if (n == 0) {
-        c->half_closed = true; /* the client may still read its pending responses */
+    } else if (n == 0 || errno == ECONNRESET) {
+        c->half_closed = true; /* buffered requests are still handled */
     } else if (errno != EAGAIN && errno != EWOULDBLOCK && errno != EINTR) {
         c->broken = true;
     }
@@ -303,7 +315,8 @@ receive(struct connection *c)
 
 /**
  * Handles a hang-up. Requests that the client sent earlier are still handled, even after a
- * throttling delay, unless they would have to wait for the disconnected client.
+ * throttling delay, unless they would have to wait for the disconnected client or for a cancelled
+ * request.
  */
 static void
 on_hang_up(struct connection *c)
@@ -312,9 +325,10 @@ on_hang_up(struct connection *c)
     c->events = EVENTS_UNKNOWN;
     if (is_throttled(c) || !is_disconnected(c))
         return;
+    send_queue_flush(c); /* discards the responses */
     if (may_handle(c) && c->fd_wait_since_ms < 0)
         receive(c);
-    else
+    else if (!awaits_response(c) || is_cancellable(c))
         c->broken = true;
 }
 
@@ -487,7 +501,7 @@ connection_check_timeouts(struct connection *c, int64_t now_ms)
     const char *why = timeout_reason(c, now_ms);
     if (why)
         connection_fail(c, why);
-    else if (c->hung_up && awaits_response(c) && is_disconnected(c))
+    else if (c->hung_up && is_cancellable(c) && is_disconnected(c))
         c->broken = true;
     else if (now_ms - c->active_ms >= TIMEOUT_CHECK_MS)
         trim_read_buffer(c, 0);
@@ -536,8 +550,7 @@ find_evictable(const struct connection *incoming)
         entity->limits.used[RESOURCE_CONNECTIONS] >= entity->limits.limit[RESOURCE_CONNECTIONS];
     struct connection *oldest = NULL;
     for (struct connection *c = incoming->server->connections; c; c = c->next)
-        if (is_unauthenticated(c) && c->kind == incoming->kind &&
-            (!entity_full || c->entity == entity))
+        if (is_unauthenticated(c) && (!entity_full || c->entity == entity))
             oldest = c;
     return oldest;
 }
@@ -550,7 +563,7 @@ find_evictable(const struct connection *incoming)
 static int
 reserve_connection(struct connection *c, const uint8_t key[ENTITY_KEY_BYTES], bool may_evict)
 {
-    c->entity = server_get_entity(c->server, c->kind, key);
+    c->entity = server_get_entity(c, key);
     if (!c->entity)
         return -BUS_ERR_NO_MEMORY;
     resource_limit_init(&c->limits, "the connection", &c->entity->limits);
@@ -568,14 +581,39 @@ reserve_connection(struct connection *c, const uint8_t key[ENTITY_KEY_BYTES], bo
     return reserve_connection(c, key, false);
 }
 
+int
+connection_complete_login(struct connection *c)
+{
+    struct server *server = c->server;
+    if (c->logged_in || is_unauthenticated(c))
+        return 0;
+    c->logged_in = true;
+    set_frame_limit(c);
+    if (c->is_admin)
+        return 0;
+    int64_t limit = server->limits.limit[RESOURCE_CONNECTIONS];
+    if (!fair_share_allows(&server->connection_share, c->session.account, 1, limit))
+        return err_set(BUS_ERR_LIMIT_REACHED,
+            "%s has used up its share of the %" PRId64 " connections: the limit is set by "
+            "max.connections and by the limit on open files",
+            c->session.account, limit);
+    fair_share_charge(&server->connection_share, &c->share, c->session.account, 1);
+    return 0;
+}
+
 static int
 admit_connection(struct connection *c)
 {
     uint8_t key[ENTITY_KEY_BYTES] = {0};
     int rc = c->kind->identify(c, key);
+    if (rc < 0)
+        return rc;
+    rc = connection_complete_login(c);
     if (rc == 0)
-        rc = err_prefix(reserve_connection(c, key, true), "%s", c->name);
-    return rc;
+        rc = reserve_connection(c, key, true);
+    if (rc < 0)
+        fair_share_release(&c->server->connection_share, &c->share);
+    return err_prefix(rc, "%s", c->name);
 }
 
 struct connection *
@@ -637,6 +675,7 @@ connection_free(struct connection *c)
     close(c->stream.fd);
     frame_reader_fini(&c->reader);
     resource_limit_release_all(&c->limits);
+    fair_share_release(&c->server->connection_share, &c->share);
     server_release_entity(c->server, c->entity);
     free(c);
 }

@@ -10,6 +10,7 @@
 #include "network/server.h"
 #include "network/socket/stream.h"
 #include "protocol/frame.h"
+#include "quota/fair_share.h"
 #include "quota/resource_limit.h"
 
 enum {
@@ -37,7 +38,8 @@ struct connection_kind {
     bool may_idle;           /* exempt from the idle timeout */
     bool is_remote;          /* may not use the capacity reserved for local clients */
     /**
-     * Identifies the client: fills in the session, the name and the key of the quota entity.
+     * Identifies the client: fills in the session, the name, is_admin and the key of the quota
+     * entity.
      * Returns 0 or a negative error.
      */
     int (*identify)(struct connection *connection, uint8_t key[ENTITY_KEY_BYTES]);
@@ -58,6 +60,7 @@ struct quota_entity {
     const struct connection_kind *kind;
     uint8_t key[ENTITY_KEY_BYTES];
     struct resource_limit limits; /* its parent is one of the server's limits */
+    bool is_admin;                /* its parent is server.admin_limits */
     UT_hash_handle hh;
     struct connection *blocked; /* FIFO of connections waiting for an in-flight slot */
     bool logged_blocked;        /* the warning about that was logged */
@@ -90,23 +93,27 @@ struct connection {
     struct send_entry *first; /* send queue, in request order */
     struct frame_reader reader;
     struct resource_limit limits;
-    int64_t reader_charged;   /* bytes charged for the read buffer */
-    int64_t output_bytes;     /* bytes waiting to be sent */
-    int64_t stalled_since_ms; /* last send progress, or first enqueue; -1: queue empty */
-    int64_t full_since_ms;    /* when this queue first filled the socket; -1: not yet */
-    int64_t full_sent;        /* bytes sent since then */
-    int64_t sent_fds;         /* fds still charged because they may be in the socket */
-    int64_t fd_wait_since_ms; /* blocked on unreceived fds since then; -1: not blocked */
+    struct share_charge share; /* in server.connection_share, after the login */
+    int64_t reader_charged;    /* bytes charged for the read buffer */
+    int64_t output_bytes;      /* bytes waiting to be sent */
+    int64_t stalled_since_ms;  /* last send progress, or first enqueue; -1: queue empty */
+    int64_t full_since_ms;     /* when this queue first filled the socket; -1: not yet */
+    int64_t full_sent;         /* bytes sent since then */
+    int64_t sent_fds;          /* fds still charged because they may be in the socket */
+    int64_t fd_wait_since_ms;  /* blocked on unreceived fds since then; -1: not blocked */
     int64_t opened_ms;
     int64_t active_ms;        /* time of the last bytes received or sent */
     int64_t frame_since_ms;   /* arrival of an incomplete frame; -1: none */
     int64_t closing_since_ms; /* when the last response was sent; -1: not yet */
     unsigned events;          /* events being polled; enum loop_ready */
+    bool is_admin;            /* an administrator on the Unix socket */
+    bool logged_in;           /* connection_complete_login() has taken effect */
     bool muted;               /* throttled: no request is handled until `unmute` fires */
     bool blocked;             /* waiting for an in-flight slot in quota_entity.blocked */
     bool has_slot;            /* holds an in-flight slot for its current or next request */
     int pipelined;            /* pipelined requests awaiting a response; one slot each */
     bool parked;              /* the last request must complete before the next starts */
+    bool producing;           /* the last request is a Produce */
     bool busy;                /* inside handle_frames(), which sends responses at its end */
     bool closing;             /* close once all responses are sent */
     bool half_closed;         /* read end of file; close after the last response */
@@ -120,8 +127,10 @@ struct connection {
 
 struct server {
     struct server_options options;
-    struct resource_limit limits;        /* limits of all connections together */
+    struct resource_limit limits;        /* limits of all clients but administrators */
     struct resource_limit remote_limits; /* limits of all remote connections; child of the above */
+    struct resource_limit admin_limits;  /* separate, so that no other client can exhaust them */
+    struct fair_share connection_share;  /* authenticated connections, by session.account */
     struct connection *connections;
     struct connection *resume;       /* FIFO of connections to resume */
     struct quota_entity *entities;   /* hash table */
@@ -153,9 +162,10 @@ bool server_may_handshake(struct server *server);
  */
 int server_accept(struct server *server, int listening_fd);
 
-/** Returns the quota entity for `key`, creating it if necessary; NULL if out of memory. */
+/** Returns a connection's quota entity for `key`, creating it if necessary; NULL if out of memory.
+ */
 struct quota_entity *server_get_entity(
-    struct server *server, const struct connection_kind *kind, const uint8_t key[ENTITY_KEY_BYTES]);
+    const struct connection *connection, const uint8_t key[ENTITY_KEY_BYTES]);
 
 /** Frees a quota entity if it has no connections. */
 void server_release_entity(struct server *server, struct quota_entity *entity);
@@ -170,10 +180,17 @@ struct connection *connection_new(
     struct server *server, const struct connection_kind *kind, int fd);
 
 /**
- * Starts serving the client. Returns 0, or LIMIT_REACHED, NO_MEMORY or SYSTEM after freeing the
- * connection.
+ * Starts serving the client. Returns 0, or PERMISSION, LIMIT_REACHED, NO_MEMORY or SYSTEM after
+ * freeing the connection.
  */
 int connection_open(struct connection *connection);
+
+/**
+ * If the client has just completed its TLS handshake and authentication, lifts the limits for
+ * unauthenticated connections and charges the connection to its user. Returns 0, or LIMIT_REACHED
+ * if the user's share of the connections is used up; the caller then closes the connection.
+ */
+int connection_complete_login(struct connection *connection);
 
 /** Closes and frees the connection and releases everything charged to it. */
 void connection_free(struct connection *connection);

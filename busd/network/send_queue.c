@@ -179,6 +179,17 @@ send_region(struct connection *c)
     return n;
 }
 
+/**
+ * Drops the responses to a client that has disconnected. The connection stays open until the
+ * requests that the client sent earlier have been handled.
+ */
+static void
+discard_responses(struct connection *c)
+{
+    while (c->first)
+        finish_response(c);
+}
+
 /** Handles the result `n` of a send call. Returns true if sending may continue. */
 static bool
 check_send_result(struct connection *c, ssize_t n)
@@ -188,7 +199,7 @@ check_send_result(struct connection *c, ssize_t n)
     if (n == 0)
         connection_fail(c, "a segment file was truncated while it was being sent");
     else if (errno == EPIPE || errno == ECONNRESET)
-        c->broken = true; /* an ordinary disconnect is not logged */
+        discard_responses(c); /* an ordinary disconnect is not logged */
     else if (errno != EAGAIN && errno != EWOULDBLOCK && errno != EINTR)
         connection_fail(c, strerror(errno));
     return n < 0 && errno == EINTR;

@@ -25,6 +25,7 @@
 enum {
     SERVER_FDS_FACTOR = 16,    /* all clients together get this multiple of client.max.fds */
     LOCAL_RESERVE_DIVISOR = 8, /* 1/8 of each limit is reserved for local clients */
+    FDS_PER_CONNECTION = 3,    /* its socket, its kick eventfd, and one left for the logs */
 };
 
 /* ---- logging --------------------------------------------------------------------------------- */
@@ -83,9 +84,10 @@ server_may_handshake(struct server *server)
 /* ---- quota entities -------------------------------------------------------------------------- */
 
 struct quota_entity *
-server_get_entity(
-    struct server *server, const struct connection_kind *kind, const uint8_t key[ENTITY_KEY_BYTES])
+server_get_entity(const struct connection *c, const uint8_t key[ENTITY_KEY_BYTES])
 {
+    struct server *server = c->server;
+    const struct connection_kind *kind = c->kind;
     static_assert(offsetof(struct quota_entity, key) == sizeof kind, "the hash key has no padding");
     enum { KEY_BYTES = offsetof(struct quota_entity, key) + ENTITY_KEY_BYTES };
     struct quota_entity probe = {.kind = kind}, *entity;
@@ -100,8 +102,10 @@ server_get_entity(
     }
     entity->kind = kind;
     memcpy(entity->key, key, ENTITY_KEY_BYTES);
-    resource_limit_init(&entity->limits, kind->entity_name,
-        kind->is_remote ? &server->remote_limits : &server->limits);
+    entity->is_admin = c->is_admin;
+    struct resource_limit *shared = kind->is_remote ? &server->remote_limits : &server->limits;
+    resource_limit_init(
+        &entity->limits, kind->entity_name, c->is_admin ? &server->admin_limits : shared);
     kind->set_limits(server->options.settings, entity);
     HASH_ADD(hh, server->entities, kind, KEY_BYTES, entity);
     if (!hash_added(&entity->hh)) {
@@ -171,6 +175,16 @@ on_timeout_check(void *context)
 
 /* ---- open, close ---------------------------------------------------------------------------- */
 
+/** Returns `max`, or the limit on open files divided by `divisor` if that is lower. */
+static int64_t
+cap_by_file_limit(int64_t max, unsigned divisor)
+{
+    struct rlimit files;
+    if (getrlimit(RLIMIT_NOFILE, &files) < 0 || files.rlim_cur / divisor >= (rlim_t)max)
+        return max;
+    return (int64_t)(files.rlim_cur / divisor);
+}
+
 /**
  * Returns the limit on fds in transit to all clients. The kernel does not let an unprivileged
  * process have more in transit than RLIMIT_NOFILE.
@@ -178,11 +192,7 @@ on_timeout_check(void *context)
 static int64_t
 total_fd_limit(const struct settings *settings)
 {
-    struct rlimit files;
-    int64_t max = SERVER_FDS_FACTOR * fd_passing_limit(settings);
-    if (getrlimit(RLIMIT_NOFILE, &files) < 0 || files.rlim_cur / 2 >= (rlim_t)max)
-        return max;
-    return (int64_t)(files.rlim_cur / 2);
+    return cap_by_file_limit(SERVER_FDS_FACTOR * fd_passing_limit(settings), 2);
 }
 
 /**
@@ -190,9 +200,9 @@ total_fd_limit(const struct settings *settings)
  * per-address limits alone cannot stop remote clients from using everything.
  */
 static void
-set_total_limit(struct server *server, enum resource_kind kind, enum broker_setting setting)
+set_total_limit(
+    struct server *server, enum resource_kind kind, int64_t max, enum broker_setting setting)
 {
-    int64_t max = settings_int(server->options.settings, setting);
     resource_limit_set(&server->limits, kind, max, setting);
     resource_limit_set(&server->remote_limits, kind, max - max / LOCAL_RESERVE_DIVISOR, setting);
 }
@@ -201,10 +211,15 @@ void
 server_configure(struct server *server)
 {
     const struct settings *settings = server->options.settings;
-    resource_limit_set(
-        &server->limits, RESOURCE_FDS, total_fd_limit(settings), BROKER_CLIENT_MAX_FDS);
-    set_total_limit(server, RESOURCE_CONNECTIONS, BROKER_MAX_CONNECTIONS);
-    set_total_limit(server, RESOURCE_BYTES, BROKER_CLIENTS_MAX_BYTES);
+    int64_t fds = total_fd_limit(settings);
+    int64_t bytes = settings_int(settings, BROKER_CLIENTS_MAX_BYTES);
+    int64_t connections =
+        cap_by_file_limit(settings_int(settings, BROKER_MAX_CONNECTIONS), FDS_PER_CONNECTION);
+    resource_limit_set(&server->limits, RESOURCE_FDS, fds, BROKER_CLIENT_MAX_FDS);
+    set_total_limit(server, RESOURCE_CONNECTIONS, connections, BROKER_MAX_CONNECTIONS);
+    set_total_limit(server, RESOURCE_BYTES, bytes, BROKER_CLIENTS_MAX_BYTES);
+    resource_limit_set(&server->admin_limits, RESOURCE_FDS, fds, BROKER_CLIENT_MAX_FDS);
+    resource_limit_set(&server->admin_limits, RESOURCE_BYTES, bytes, BROKER_CLIENTS_MAX_BYTES);
     for (struct quota_entity *entity = server->entities; entity; entity = entity->hh.next) {
         entity->kind->set_limits(settings, entity);
         in_flight_limit_changed(entity);
@@ -236,6 +251,7 @@ server_open(const struct server_options *options, struct server **server)
     s->spare_fd = open("/dev/null", O_RDONLY | O_CLOEXEC);
     resource_limit_init(&s->limits, "busd", NULL);
     resource_limit_init(&s->remote_limits, "all TCP connections", &s->limits);
+    resource_limit_init(&s->admin_limits, "busd", NULL);
     server_configure(s);
     int rc = create_handles(s);
     if (rc < 0)

@@ -20,6 +20,7 @@ struct server_options {
     struct loop *loop;
     struct api *api;
     const struct settings *settings; /* effective broker settings */
+    bool is_system; /* the Unix socket admits only the groups of the system service */
 };
 
 /** Creates a server without connections in `*server`. Returns 0 or a negative error. */

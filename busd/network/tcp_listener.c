@@ -23,6 +23,7 @@
 
 enum {
     BACKLOG = 128,
+    SUBJECT_BYTES_MAX = API_PRINCIPAL_BYTES - sizeof "User:",
     TEXT_BYTES = LISTENERS_MAX * (ADDRESS_TEXT_BYTES + 1),
 };
 
@@ -42,7 +43,7 @@ struct tcp_listener {
     struct endpoint advertised[LISTENERS_MAX];
     struct tls *tls;            /* NULL if no endpoint uses TLS */
     int count;                  /* endpoints in use */
-    bool logged_no_uid;         /* warned that local users are unidentifiable */
+    bool is_default;            /* the listeners setting is not set */
     char addresses[TEXT_BYTES]; /* bound addresses, comma-separated */
 };
 
@@ -58,16 +59,29 @@ struct tcp_connection {
 
 /* ---- TLS ------------------------------------------------------------------------------------ */
 
+/** Makes a certificate's subject the principal. Returns 0 or SASL_AUTHENTICATION_FAILED. */
+static int
+set_certificate_principal(struct session *session, const char *subject)
+{
+    if (subject[0] == '\0' || strlen(subject) > SUBJECT_BYTES_MAX)
+        return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
+            "the subject of the client certificate is empty or longer than %d bytes; issue a "
+            "certificate with another subject",
+            SUBJECT_BYTES_MAX);
+    snprintf(session->principal, sizeof session->principal, "User:%s", subject);
+    memcpy(session->account, session->principal, sizeof session->account);
+    return 0;
+}
+
 /** Takes the principal from the client certificate, unless the listener also requires SASL. */
 static void
 on_tls_established(void *context, const char *subject)
 {
     struct tcp_connection *tcp = context;
-    if (!subject || tcp->info.sasl)
-        return;
-    tcp->connection.session.uid = (uid_t)-1; /* the certificate overrides the local uid */
-    snprintf(tcp->connection.session.principal, sizeof tcp->connection.session.principal, "User:%s",
-        strlen(subject) < API_PRINCIPAL_BYTES - sizeof "User:" ? subject : "ANONYMOUS");
+    struct connection *c = &tcp->connection;
+    int rc = subject && !tcp->info.sasl ? set_certificate_principal(&c->session, subject) : 0;
+    if (rc < 0 || connection_complete_login(c) < 0)
+        connection_fail(c, err_text());
 }
 
 static void
@@ -117,40 +131,65 @@ fill_listener_info(struct tcp_connection *tcp)
     return 0;
 }
 
-/** Warns once that all local clients share one principal, which ACLs may not anticipate. */
-static void
-warn_uid_unavailable(struct tcp_listener *listener)
+/**
+ * Checks that a client of a default endpoint runs as busd's own user. `lookup` and `uid` are the
+ * results of tcp_peer_uid_read(). Root is not admitted, because a forwarder that runs as root would
+ * let in every user. Returns 0, NETWORK_EXCEPTION without a message if the client left without
+ * sending anything, or another negative error.
+ */
+static int
+check_own_user(const struct connection *c, int lookup, uid_t uid)
 {
-    if (!listener->logged_no_uid)
-        trace(TRACE_WARNING,
-            "cannot identify local Kafka clients, treating them as User:ANONYMOUS: %s; under "
-            "systemd, add AF_NETLINK to RestrictAddressFamilies",
-            err_text());
-    listener->logged_no_uid = true;
+    static const char remedy[] = "the default listener admits only busd's own user; set "
+                                 "listeners=127.0.0.1:9092 to admit all local users";
+    int waiting = 0;
+    if (lookup == TCP_PEER_UID_KNOWN && uid == geteuid())
+        return 0;
+    if (lookup == TCP_PEER_UID_KNOWN)
+        return err_set(BUS_ERR_PERMISSION, "%s: %s", c->name, remedy);
+    if (lookup < 0)
+        return err_hint(
+            err_prefix(lookup, "cannot determine the user of %s", c->name), "%s", remedy);
+    if (lookup == TCP_PEER_UID_REMOTE)
+        return err_set(BUS_ERR_PERMISSION, "cannot determine the user of %s: %s", c->name, remedy);
+    /* A port scan or a health check has sent nothing, and is closed without a log line. */
+    if (ioctl(c->stream.fd, SIOCINQ, &waiting) == 0 && waiting == 0)
+        return -BUS_ERR_NETWORK_EXCEPTION;
+    return err_set(BUS_ERR_PERMISSION,
+        "%s sent requests and disconnected before its user could be determined: %s", c->name,
+        remedy);
 }
 
 /**
- * Gives a local client the same identity as on the Unix socket, unless it must use SASL. Rejects a
- * client that sent requests and closed before it could be identified, because it could otherwise
- * evade an ACL that denies its user.
+ * Looks up the user of a local client, for admission to a default endpoint and for accounting. The
+ * uid does not become part of the session, because any forwarder lends its own to its clients.
  */
 static int
-identify_local_user(struct connection *c, struct tcp_listener *listener)
+identify_local_user(struct connection *c, const struct tcp_listener *listener)
 {
-    size_t used = strlen(c->name);
-    int waiting = 0;
-    int known = c->session.authenticated ? tcp_peer_uid_read(c->stream.fd, &c->session.uid) : 0;
-    if (known == TCP_PEER_UID_KNOWN) {
-        snprintf(c->name + used, sizeof c->name - used, ", uid %u", (unsigned)c->session.uid);
-        return 0;
+    uid_t uid = (uid_t)-1;
+    int lookup = tcp_peer_uid_read(c->stream.fd, &uid);
+    if (lookup == TCP_PEER_UID_KNOWN) {
+        size_t used = strlen(c->name);
+        snprintf(c->name + used, sizeof c->name - used, ", uid %u", (unsigned)uid);
+        snprintf(c->session.account, sizeof c->session.account, "uid %u", (unsigned)uid);
     }
-    c->session.uid = (uid_t)-1;
-    if (known < 0)
-        warn_uid_unavailable(listener);
-    if (known == TCP_PEER_UID_CLOSED && (ioctl(c->stream.fd, SIOCINQ, &waiting) < 0 || waiting > 0))
-        return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
-            "%s sent requests and disconnected before its user could be identified", c->name);
-    return 0;
+    if (!listener->is_default)
+        return 0;
+    return check_own_user(c, lookup, uid);
+}
+
+/** Names the account of a client with an unknown user, by addresses that it cannot vary freely. */
+static void
+set_network_account(struct session *session, const struct address *client)
+{
+    struct address network = *client;
+    char host[ADDRESS_TEXT_BYTES] = "localhost";
+    if (network.any.sa_family == AF_INET6 && !IN6_IS_ADDR_V4MAPPED(&network.v6.sin6_addr))
+        memset(network.v6.sin6_addr.s6_addr + 8, 0, 8);
+    if (!address_is_loopback(client))
+        address_host(&network, host);
+    snprintf(session->account, sizeof session->account, "address %s", host);
 }
 
 static int
@@ -172,6 +211,8 @@ identify_client(struct connection *c, uint8_t key[ENTITY_KEY_BYTES])
     memcpy(&c->session.network, key, sizeof c->session.network);
     c->session.listener = &tcp->info;
     c->session.authenticated = !tcp->info.sasl;
+    c->session.uid = (uid_t)-1;
+    set_network_account(&c->session, &client);
     return identify_local_user(c, tcp->endpoint->listener);
 }
 
@@ -221,6 +262,7 @@ add_connection(const struct tcp_endpoint *endpoint, int fd)
         return -BUS_ERR_NO_MEMORY;
     struct tcp_connection *tcp = (struct tcp_connection *)c;
     tcp->endpoint = endpoint;
+    c->stream.handshaking = endpoint->spec.tls;
     set_socket_options(fd);
     int rc = connection_open(c);
     if (rc == 0 && endpoint->spec.tls) {
@@ -238,7 +280,8 @@ on_accept(void *context, unsigned what)
     struct server *server = endpoint->listener->server;
     (void)what;
     int fd = server_accept(server, endpoint->fd);
-    if (fd >= 0 && add_connection(endpoint, fd) < 0)
+    int rc = fd >= 0 ? add_connection(endpoint, fd) : 0;
+    if (rc < 0 && rc != -BUS_ERR_NETWORK_EXCEPTION)
         server_log(server, "connection rejected", err_text());
 }
 
@@ -291,8 +334,7 @@ is_optional_ipv6(const struct tcp_endpoint *endpoint, int why)
 {
     const struct tcp_listener *listener = endpoint->listener;
     return (why == EADDRNOTAVAIL || why == EAFNOSUPPORT) && listener->addresses[0] != '\0' &&
-           settings_source(listener->server->options.settings, BROKER_LISTENERS) ==
-               SETTING_FROM_DEFAULT;
+           listener->is_default;
 }
 
 /** Logs a failed bind. It is not fatal, because local clients can still use the Unix socket. */
@@ -382,6 +424,8 @@ tcp_listener_open(struct server *server, struct tcp_listener **listener)
     if (!l)
         return err_no_memory();
     l->server = server;
+    l->is_default =
+        settings_source(server->options.settings, BROKER_LISTENERS) == SETTING_FROM_DEFAULT;
     int rc = add_endpoints(l);
     if (rc < 0) {
         tcp_listener_close(&l);

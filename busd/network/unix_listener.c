@@ -185,29 +185,31 @@ identify_client(struct connection *c, uint8_t key[ENTITY_KEY_BYTES])
         c->name, sizeof c->name, "uid %u, pid %d", (unsigned)c->session.uid, (int)c->session.pid);
     c->session.address = "";
     c->session.authenticated = true; /* by the kernel */
+    snprintf(c->session.account, sizeof c->session.account, "uid %u", (unsigned)c->session.uid);
+    const struct server_options *options = &c->server->options;
+    c->is_admin = api_is_admin(options->api, &c->session);
     memcpy(key, &c->session.uid, sizeof c->session.uid);
-    return 0;
+    key[sizeof c->session.uid] = c->is_admin; /* processes of one user may differ in their groups */
+    return options->is_system ? api_check_service_member(options->api, &c->session) : 0;
 }
 
 static void
 set_user_limits(const struct settings *settings, struct quota_entity *user)
 {
-    uid_t uid;
-    memcpy(&uid, user->key, sizeof uid);
     resource_limit_set(&user->limits, RESOURCE_REQUESTS,
         settings_int(settings, BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER),
         BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER);
     resource_limit_set(&user->limits, RESOURCE_VALIDATIONS, ENTITY_VALIDATIONS_MAX,
         BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER);
     resource_limit_set(&user->limits, RESOURCE_CONNECTIONS,
-        settings_int(settings, BROKER_MAX_CONNECTIONS_PER_USER), BROKER_MAX_CONNECTIONS_PER_USER);
+        user->is_admin ? INT64_MAX : settings_int(settings, BROKER_MAX_CONNECTIONS_PER_USER),
+        BROKER_MAX_CONNECTIONS_PER_USER);
     resource_limit_set(&user->limits, RESOURCE_FDS, USER_FDS_FACTOR * fd_passing_limit(settings),
         BROKER_CLIENT_MAX_FDS);
-    /* One user must not be able to starve all others. busd's own user and root are exempt. */
-    bool privileged = uid == geteuid() || uid == 0;
+    /* One user must not be able to starve all others. Administrators are exempt. */
     int64_t bytes = settings_int(settings, BROKER_CLIENTS_MAX_BYTES);
-    resource_limit_set(
-        &user->limits, RESOURCE_BYTES, privileged ? bytes : bytes / 2, BROKER_CLIENTS_MAX_BYTES);
+    resource_limit_set(&user->limits, RESOURCE_BYTES, user->is_admin ? bytes : bytes / 2,
+        BROKER_CLIENTS_MAX_BYTES);
 }
 
 static void

@@ -32,8 +32,6 @@ struct user_resolver {
     bool (*gid_of)(void *context, const char *name, uint32_t *gid);
     /* Stores the name of `uid` in a buffer of size `bytes`. If NULL, no user has a name. */
     bool (*name_of)(void *context, uint32_t uid, char *name, size_t bytes);
-    /* Stores the groups of a user, primary first, and returns their number. May be NULL. */
-    int (*groups_of)(void *context, uint32_t uid, uint32_t *gids, int capacity);
     void *context;
 };
 

@@ -92,31 +92,11 @@ name_of(void *context, uint32_t uid, char *name, size_t bytes)
     return exists;
 }
 
-/** Looks up the groups of a uid. Not cached, because it is called at most once per connection. */
-static int
-groups_of(void *context, uint32_t uid, uint32_t *gids, int capacity)
-{
-    struct passwd user, *found = NULL;
-    char *buffer = malloc(ENTRY_BYTES_MAX);
-    int count = 0;
-    (void)context;
-    if (buffer && getpwuid_r(uid, &user, buffer, ENTRY_BYTES_MAX, &found) == 0 && found) {
-        count = capacity;
-        if (getgrouplist(user.pw_name, user.pw_gid, gids, &count) < 0)
-            count = capacity; /* too many groups: use the first ones */
-    }
-    free(buffer);
-    return count;
-}
-
 void
 user_cache_init(struct user_cache *cache)
 {
-    *cache = (struct user_cache){.resolver = {.uid_of = uid_of,
-                                     .gid_of = gid_of,
-                                     .name_of = name_of,
-                                     .groups_of = groups_of,
-                                     .context = cache}};
+    *cache = (struct user_cache){
+        .resolver = {.uid_of = uid_of, .gid_of = gid_of, .name_of = name_of, .context = cache}};
 }
 
 void

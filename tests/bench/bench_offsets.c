@@ -150,7 +150,7 @@ start(struct bench *b)
         (double)(times[1] - times[0]) / 1e6, (double)(times[2] - times[1]) / 1e6,
         (double)(times[3] - times[2]) / 1e6, (double)(times[4] - times[3]) / 1e6,
         (double)(times[4] - times[0]) / 1e6, coordinator_groups(b->coordinator)->count,
-        (double)coordinator_groups(b->coordinator)->bytes / 1e6);
+        (double)coordinator_groups(b->coordinator)->memory.total / 1e6);
 }
 
 static void
@@ -187,7 +187,7 @@ commit(struct bench *b, long group, int32_t partitions, int64_t offset)
     snprintf(name, sizeof name, "group-%ld", group);
     for (int32_t i = 0; i < partitions; i++)
         items[i] = (struct offsets_item){"events", i, 0, offset, NULL};
-    struct offsets_commit one = {name, items, (size_t)partitions, -1};
+    struct offsets_commit one = {name, items, (size_t)partitions, -1, NULL};
     must(offsets_commit(b->offsets, &one, &waiter, NULL), "commit");
 }
 

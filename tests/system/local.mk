@@ -45,6 +45,7 @@ SYSTEM_TESTS = \
 	tests/system/network/pipelining.py \
 	tests/system/network/quotas.py \
 	tests/system/network/security.py \
+	tests/system/network/shared_host.py \
 	tests/system/network/tcp_listener.py \
 	tests/system/network/tls.py \
 	tests/system/storage/compaction.py \

@@ -185,5 +185,5 @@ scenario_groups(void *unused)
         group_cancel(&groups, 7000, &clients[i].sync);
     }
     groups_fini(&groups);
-    return groups.bytes == 0 ? rc : 7;
+    return groups.memory.total == 0 ? rc : 7;
 }

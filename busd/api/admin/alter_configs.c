@@ -20,18 +20,26 @@ struct change_list {
     size_t count;
 };
 
+static bool
+grants_access(const char *name)
+{
+    return strcmp(name, setting_table_broker.defs[BROKER_SUPER_USERS].name) == 0 ||
+           strncmp(name, "access.", strlen("access.")) == 0 ||
+           strncmp(name, "topic.access.", strlen("topic.access.")) == 0;
+}
+
 /**
- * Reserves super.users for super users; otherwise AlterConfigs permission would grant everything.
+ * Reserves super.users and the access.* settings for super users; otherwise AlterConfigs permission
+ * would grant everything.
  */
 static int
 check_privilege_escalation(const struct api_request *r, const struct change_list *changes)
 {
-    const char *super_users = setting_table_broker.defs[BROKER_SUPER_USERS].name;
     for (size_t i = 0; i < changes->count; i++)
-        if (strcmp(changes->items[i].name, super_users) == 0 && !request_is_admin(r))
+        if (grants_access(changes->items[i].name) && !request_is_admin(r))
             return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
                 "%s is not authorized to change %s: only super users may", r->session->name,
-                super_users);
+                changes->items[i].name);
     return 0;
 }
 

@@ -300,6 +300,7 @@ handle_join_group(struct api_request *r)
         .instance_id = request->group_instance_id,
         .new_id = new_member_id(r, request->group_instance_id),
         .pending_ids = &r->session->pending_ids,
+        .user = r->session->account,
         .client_id = r->header.client_id ? r->header.client_id : "",
         .client_host = host_of(r, host),
         .protocol_type = request->protocol_type,

@@ -102,6 +102,7 @@ submit_change(struct api_request *r, const char *group, int64_t retention_ms,
         .items = change->items,
         .count = change->count,
         .retention_ms = retention_ms,
+        .user = r->session->account,
     };
     const struct offsets_waiter waiter = {on_stored, r};
     int rc = change->count > 0 ? submit(r->api->deps.offsets, &commit, &waiter, &change->job) : 0;

@@ -94,28 +94,10 @@ is_root_or_self(const struct api *api, const struct session *session)
     return session->uid == api->deps.own_uid || session->uid == 0;
 }
 
-/**
- * Looks up the groups of a local TCP client in the system's user database. The kernel reports
- * groups only for Unix sockets.
- */
-static void
-load_groups(const struct api *api, struct session *session)
-{
-    const struct user_resolver *names = api->deps.names;
-    if (session->listener_kind == API_LISTENER_UNIX || session->uid == (uid_t)-1 ||
-        session->groups_loaded)
-        return;
-    session->groups_loaded = true;
-    if (names->groups_of)
-        session->group_count =
-            names->groups_of(names->context, session->uid, session->groups, API_GROUPS_MAX);
-}
-
 struct access_client
 authorize_credentials(const struct api *api, struct session *session)
 {
-    /* Only a SASL user has a name of its own; other principals derive from the uid. */
-    load_groups(api, session);
+    /* Over TCP, user:NAME can match only a SASL user, because no client has a uid. */
     bool named =
         session->listener_kind != API_LISTENER_UNIX && session->listener && session->listener->sasl;
     return (struct access_client){
@@ -127,13 +109,12 @@ authorize_credentials(const struct api *api, struct session *session)
     };
 }
 
-static bool
-is_in_admin_group(const struct api *api, struct session *session)
+bool
+authorize_is_member(const struct api *api, const struct session *session, const char *group)
 {
     const struct user_resolver *names = api->deps.names;
     uint32_t gid;
-    load_groups(api, session);
-    if (!names->gid_of(names->context, ADMIN_GROUP, &gid))
+    if (session->group_count == 0 || !names->gid_of(names->context, group, &gid))
         return false;
     for (int i = 0; i < session->group_count; i++)
         if (session->groups[i] == gid)
@@ -144,7 +125,7 @@ is_in_admin_group(const struct api *api, struct session *session)
 bool
 authorize_is_super(const struct api *api, struct session *session)
 {
-    return is_root_or_self(api, session) || is_in_admin_group(api, session) ||
+    return is_root_or_self(api, session) || authorize_is_member(api, session, ADMIN_GROUP) ||
            is_super_user(api, session);
 }
 
@@ -175,12 +156,32 @@ authorize_query(const struct api *api, struct session *session, enum acl_operati
     return result == ACL_NO_MATCH && !lenient ? ACL_DENIED : result;
 }
 
+/**
+ * Returns true if Kafka's rule applies, by which a resource without ACLs permits every operation.
+ * It applies to TCP clients, except on a topic whose access.* settings restrict the client.
+ */
+static bool
+has_kafka_default(const struct api_request *r, enum acl_resource resource, const char *name)
+{
+    if (r->session->listener_kind != API_LISTENER_TCP)
+        return false;
+    const struct topic_image *topic =
+        resource == ACL_TOPIC ? image_find_topic(request_cluster(r), name) : NULL;
+    if (!topic)
+        return true;
+    struct access_client identity = authorize_credentials(r->api, r->session);
+    struct topic_access access = topic_access_get(&topic->settings, &identity, r->api->deps.names);
+    return access.read && access.via_broker;
+}
+
 bool
 authorize(const struct api_request *r, enum acl_operation operation, enum acl_resource resource,
     const char *name, bool by_default)
 {
     enum acl_result result = authorize_query(r->api, r->session, operation, resource, name);
-    return result == ACL_ALLOWED || (result == ACL_NO_MATCH && by_default);
+    if (result != ACL_NO_MATCH)
+        return result == ACL_ALLOWED;
+    return by_default || has_kafka_default(r, resource, name);
 }
 
 bool

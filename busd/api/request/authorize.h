@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Authorization. On every listener, a decision is made in this order:
  *
- * - Super users may do everything. These are the principals in super.users, and local clients that
- *   run as root, as busd's own user or in the group shmbus-admin.
+ * - Super users may do everything. These are the principals in super.users, and clients of the Unix
+ *   socket that run as root, as busd's own user or in the group shmbus-admin.
  * - Otherwise the ACLs decide (security/acl.h).
- * - If no ACL covers the resource, allow.everyone.if.no.acl.found and the handler's default apply.
+ * - If no ACL covers the resource, allow.everyone.if.no.acl.found applies. If it is true, a TCP
+ *   client may do anything, as in Kafka, and the handler's default decides on the Unix socket.
  *
  * A topic's access.* settings further restrict access to its records; see request_access().
  */
@@ -25,14 +26,21 @@ struct topic_image;
 /** The system group whose members are super users. */
 #define ADMIN_GROUP "shmbus-admin"
 
+/** The other system groups whose members may connect to the system service. */
+#define CLIENT_GROUP "shmbus"
+#define DIRECT_GROUP "shmbus-direct"
+
 /**
- * Returns the session's principal, such as "User:anna". For a local client this is the login name,
+ * Returns the session's principal, such as "User:anna". On the Unix socket this is the login name,
  * which is looked up on first use. Borrowed.
  */
 const char *authorize_principal(const struct api *api, struct session *session);
 
 /** Returns the session's identity in the form used by the access.* settings. Borrows from it. */
 struct access_client authorize_credentials(const struct api *api, struct session *session);
+
+/** Returns true if the client is in the named system group. A TCP client is in no group. */
+bool authorize_is_member(const struct api *api, const struct session *session, const char *group);
 
 /** Returns true if the session belongs to a super user. */
 bool authorize_is_super(const struct api *api, struct session *session);
@@ -44,7 +52,10 @@ bool authorize_is_super(const struct api *api, struct session *session);
 enum acl_result authorize_query(const struct api *api, struct session *session,
     enum acl_operation operation, enum acl_resource resource, const char *name);
 
-/** Returns true if the operation is allowed; `by_default` applies if no ACL covers the resource. */
+/**
+ * Returns true if the operation is allowed. If no ACL covers the resource, it is allowed if
+ * `by_default` is true, and also for a TCP client that no access.* setting restricts.
+ */
 bool authorize(const struct api_request *r, enum acl_operation operation,
     enum acl_resource resource, const char *name, bool by_default);
 

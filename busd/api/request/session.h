@@ -99,11 +99,10 @@ struct listener_info {
 struct session {
     const struct session_ops *ops;
     unsigned listener_kind;       /* the kind of listener, Unix or TCP */
-    uid_t uid;                    /* reported by the kernel; (uid_t)-1 if unknown */
+    uid_t uid;                    /* reported by the kernel; (uid_t)-1 over TCP */
     gid_t groups[API_GROUPS_MAX]; /* primary group first, then SO_PEERGROUPS */
     int group_count;
-    bool groups_loaded; /* api/request/authorize.c has looked them up */
-    pid_t pid;          /* for display only; 0 if unknown */
+    pid_t pid; /* for display only; 0 if unknown */
     /* Whether the client shares busd's PID namespace. Direct appends require that, because the
      * append lock identifies threads by their ids. */
     bool same_pid_namespace;
@@ -115,6 +114,9 @@ struct session {
 
     /* Initialized by the connection, then updated by the API. */
     char principal[API_PRINCIPAL_BYTES]; /* "User:anna", or "User:ANONYMOUS" */
+    /* The user that shared resources are charged to (quota/fair_share.h): the principal after a
+     * login, otherwise the local uid or the source network. It grants no rights. */
+    char account[API_PRINCIPAL_BYTES];
     bool authenticated; /* if false, only ApiVersions and SASL requests are allowed */
 
     /* Private to the API. */

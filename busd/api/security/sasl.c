@@ -181,6 +181,7 @@ set_authenticated(struct api_request *r)
     sasl->expires_ms =
         lifetime_ms > 0 && lifetime_ms < INT64_MAX - now_ms ? now_ms + lifetime_ms : -1;
     snprintf(session->principal, sizeof session->principal, "User:%s", sasl->machine.user);
+    memcpy(session->account, session->principal, sizeof session->account);
     session->authenticated = true;
     trace(TRACE_DEBUG, "%s authenticated as %s", session->name, session->principal);
 }

@@ -68,11 +68,12 @@ apply_join_params(struct group_member *member, const struct group_join *join)
     member->skips_assignment = join->skips_assignment;
 }
 
-static size_t
-fixed_bytes(const struct group_join *join, const char *id)
+size_t
+member_bytes(const struct group_join *join, const char *id)
 {
     return sizeof(struct group_member) + strlen(id) + strlen(join->client_id) +
-           strlen(join->client_host) + (join->instance_id ? strlen(join->instance_id) : 0) + 4;
+           strlen(join->client_host) + (join->instance_id ? strlen(join->instance_id) : 0) + 4 +
+           group_protocols_bytes(join->protocols, join->protocol_count);
 }
 
 struct group_member *
@@ -92,8 +93,6 @@ member_new(const struct group_join *join, const char *id)
         return NULL;
     }
     apply_join_params(member, join);
-    member->bytes =
-        fixed_bytes(join, id) + group_protocols_bytes(join->protocols, join->protocol_count);
     member->deadline_ms = INT64_MAX;
     return member;
 }
@@ -111,21 +110,16 @@ member_free(struct group_member *member)
     free(member);
 }
 
-static void
-recharge(struct groups *groups, struct group_member *member, size_t removed, size_t added)
-{
-    member->bytes = member->bytes - removed + added;
-    groups->bytes += (int64_t)added - (int64_t)removed;
-}
-
 bool
 member_update(struct groups *groups, struct group_member *member, const struct group_join *join)
 {
     struct group_protocol *protocols = copy_protocols(join);
     if (!protocols)
         return false;
-    recharge(groups, member, group_protocols_bytes(member->protocols, member->protocol_count),
-        group_protocols_bytes(join->protocols, join->protocol_count));
+    int64_t bytes = member->memory.amount -
+                    (int64_t)group_protocols_bytes(member->protocols, member->protocol_count) +
+                    (int64_t)group_protocols_bytes(join->protocols, join->protocol_count);
+    fair_share_charge(&groups->memory, &member->memory, join->user, bytes);
     free(member->protocols);
     member->protocols = protocols;
     apply_join_params(member, join);
@@ -156,7 +150,8 @@ member_assign(struct groups *groups, struct group_member *member, struct bytes a
         return false;
     if (copy)
         memcpy(copy, assignment.data, bytes);
-    recharge(groups, member, (size_t)member->assignment.len, bytes);
+    const char *user = fair_share_user(&member->group->leader->memory);
+    fair_share_charge(&groups->memory, &member->assignment_memory, user, (int64_t)bytes);
     free((void *)member->assignment.data);
     member->assignment = (struct bytes){copy, (int32_t)bytes};
     return true;
@@ -175,14 +170,15 @@ group_member_metadata(const struct group_member *member)
 /* ---- adding and removing --------------------------------------------------------------------- */
 
 void
-member_add(struct groups *groups, struct group *group, struct group_member *member)
+member_add(struct groups *groups, struct group *group, struct group_member *member,
+    const char *user, size_t bytes)
 {
     member->group = group;
     DL_APPEND(group->first, member);
     if (!group->leader)
         group->leader = member;
     group->member_count++;
-    groups->bytes += (int64_t)member->bytes;
+    fair_share_charge(&groups->memory, &member->memory, user, (int64_t)bytes);
 }
 
 void
@@ -198,7 +194,8 @@ member_remove(struct groups *groups, struct group_member *member)
     if (group->leader == member)
         group->leader = group->first;
     group->member_count--;
-    groups->bytes -= (int64_t)member->bytes;
+    fair_share_release(&groups->memory, &member->memory);
+    fair_share_release(&groups->memory, &member->assignment_memory);
     member_free(member);
 }
 
@@ -216,7 +213,7 @@ group_pending_drop(struct groups *groups, struct group_pending_id *pending)
 {
     DL_DELETE(pending->group->pending, pending);
     LL_DELETE2(*pending->pending_ids, pending, older);
-    groups->bytes -= (int64_t)(sizeof *pending + strlen(pending->id) + 1);
+    fair_share_release(&groups->memory, &pending->memory);
     free(pending);
 }
 

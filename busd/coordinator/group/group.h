@@ -14,6 +14,7 @@
 #include "base/hash.h"
 #include "base/heap.h"
 #include "protocol/schema.h"
+#include "quota/fair_share.h"
 
 #include <bus/errors.h>
 #include <stdbool.h>
@@ -75,11 +76,12 @@ struct group_member {
     uint8_t expiry_checks;            /* checks since the last contact; see group.c */
     struct group_waiter *join, *sync; /* parked requests; borrowed */
     uint64_t save;                    /* number of the save that its join waits for, or 0 */
-    size_t bytes;                     /* memory charged for this member */
-    bool is_new;                      /* has not yet received a JoinGroup response */
-    bool knows_id;                    /* the client could rejoin on another connection */
-    bool skips_assignment;            /* its JoinGroup version supports SkipAssignment */
-    bool is_unsynced;                 /* has not sent SyncGroup in this generation */
+    struct share_charge memory;       /* without the assignment; charged to the user that joined */
+    struct share_charge assignment_memory; /* charged to the leader's user */
+    bool is_new;                           /* has not yet received a JoinGroup response */
+    bool knows_id;                         /* the client could rejoin on another connection */
+    bool skips_assignment;                 /* its JoinGroup version supports SkipAssignment */
+    bool is_unsynced;                      /* has not sent SyncGroup in this generation */
 };
 
 /**
@@ -93,6 +95,7 @@ struct group_pending_id {
     struct group *group;
     struct group_pending_id **pending_ids; /* head of the connection's list; borrowed */
     int64_t deadline_ms;
+    struct share_charge memory;
     char id[];
 };
 
@@ -106,6 +109,7 @@ struct group {
     struct group_member *first, *leader;
     struct group_member *by_id, *by_instance; /* hash tables of the members */
     struct group_pending_id *pending;
+    struct share_charge memory, slot; /* charged to the user that created the group */
     int32_t member_count;
     int32_t joined_count;     /* members with a parked join */
     int64_t rebalance_ms;     /* PREPARING: deadline for members to join */
@@ -174,10 +178,11 @@ struct groups {
     struct group_config config;
     struct group *by_id; /* hash table; owns the groups */
     size_t count;
-    struct heap timers; /* has capacity for all groups, so that setting a timer cannot fail */
-    int64_t stalled_ms; /* total stall time of busd, which does not count against clients */
-    bool was_late;      /* the last tick was late; sockets have been read since */
-    int64_t bytes;      /* memory charged for groups and members */
+    struct heap timers;       /* has capacity for all groups, so that setting a timer cannot fail */
+    int64_t stalled_ms;       /* total stall time of busd, which does not count against clients */
+    bool was_late;            /* the last tick was late; sockets have been read since */
+    struct fair_share memory; /* bytes of groups and members, by user */
+    struct fair_share slots;  /* number of groups, by user */
     uint64_t last_save;
 };
 
@@ -215,6 +220,7 @@ struct group_join {
     /* The connection's list of pending ids. It starts as NULL and is managed by this module until
      * group_drop_pending_ids(). */
     struct group_pending_id **pending_ids;
+    const char *user; /* charged for the memory; see quota/fair_share.h */
     const char *client_id, *client_host;
     const char *protocol_type;
     const struct group_protocol *protocols;

@@ -8,14 +8,14 @@
 
 /* ---- group_table.c --------------------------------------------------------------------------- */
 
-/** Adds an empty group and returns it, or NULL if out of memory. */
-struct group *groups_add(struct groups *groups, const char *id);
+/** Adds an empty group, charged to `user`, and returns it, or NULL if out of memory. */
+struct group *groups_add(struct groups *groups, const char *id, const char *user);
 
 /** Removes and frees a group, which must have no members. */
 void groups_remove(struct groups *groups, struct group *group);
 
-/** Replaces `*text` with `value`, which may be NULL, taking ownership and charging its memory. */
-void groups_set_string(struct groups *groups, char **text, char *value);
+/** Replaces a string of the group with `value`, which may be NULL. Takes ownership of it. */
+void groups_set_string(struct groups *groups, struct group *group, char **text, char *value);
 
 /** Returns the group clock: `now_ms` minus the time for which busd was stalled. */
 int64_t groups_time(const struct groups *groups, int64_t now_ms);
@@ -28,6 +28,9 @@ void groups_arm(struct groups *groups, struct group *group);
 /** Returns the memory charged for a list of protocols. */
 size_t group_protocols_bytes(const struct group_protocol *protocols, int32_t count);
 
+/** Returns the memory charged for a member with this id that is created from `join`. */
+size_t member_bytes(const struct group_join *join, const char *id);
+
 /** Allocates a member from a join, without adding it to a group. Returns NULL if out of memory. */
 struct group_member *member_new(const struct group_join *join, const char *id);
 
@@ -35,9 +38,11 @@ struct group_member *member_new(const struct group_join *join, const char *id);
 void member_free(struct group_member *member);
 
 /**
- * Adds an indexed member to the group and charges its memory. The first member becomes the leader.
+ * Adds an indexed member to the group and charges `bytes` to `user`. The first member becomes the
+ * leader.
  */
-void member_add(struct groups *groups, struct group *group, struct group_member *member);
+void member_add(struct groups *groups, struct group *group, struct group_member *member,
+    const char *user, size_t bytes);
 
 /**
  * Removes and frees a member. Its parked requests fail with UNKNOWN_MEMBER_ID. If it was the
@@ -45,7 +50,10 @@ void member_add(struct groups *groups, struct group *group, struct group_member 
  */
 void member_remove(struct groups *groups, struct group_member *member);
 
-/** Updates a member from a new join. Returns false, changing nothing, if out of memory. */
+/**
+ * Updates a member from a new join, and charges it to the user of that join. Returns false,
+ * changing nothing, if out of memory.
+ */
 bool member_update(
     struct groups *groups, struct group_member *member, const struct group_join *join);
 
@@ -95,7 +103,7 @@ void group_pending_drop(struct groups *groups, struct group_pending_id *pending)
 
 /**
  * Indexes a member by its member id and instance id, and charges the growth of the hash tables to
- * groups->bytes. Returns false if memory runs out; the member is then in neither table.
+ * the group. Returns false if memory runs out; the member is then in neither table.
  */
 bool group_index_add(struct groups *groups, struct group *group, struct group_member *member);
 

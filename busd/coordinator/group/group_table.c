@@ -48,15 +48,15 @@ text_bytes(const char *text)
 }
 
 void
-groups_set_string(struct groups *groups, char **text, char *value)
+groups_set_string(struct groups *groups, struct group *group, char **text, char *value)
 {
-    groups->bytes += text_bytes(value) - text_bytes(*text);
+    fair_share_adjust(&groups->memory, &group->memory, text_bytes(value) - text_bytes(*text));
     free(*text);
     *text = value;
 }
 
 struct group *
-groups_add(struct groups *groups, const char *id)
+groups_add(struct groups *groups, const char *id, const char *user)
 {
     if (!heap_reserve(&groups->timers, groups->count + 1))
         return NULL;
@@ -72,7 +72,8 @@ groups_add(struct groups *groups, const char *id)
     group->id = copy;
     group->sync_ms = group->save_retry_ms = INT64_MAX;
     groups->count++;
-    groups->bytes += own_bytes(group);
+    fair_share_charge(&groups->memory, &group->memory, user, own_bytes(group));
+    fair_share_charge(&groups->slots, &group->slot, user, 1);
     return group;
 }
 
@@ -87,9 +88,11 @@ groups_remove(struct groups *groups, struct group *group)
     MUST(!heap_node_is_queued(&group->timer));
     HASH_DEL(groups->by_id, group);
     groups->count--;
-    groups->bytes -= own_bytes(group);
-    groups_set_string(groups, &group->protocol_type, NULL);
-    groups_set_string(groups, &group->protocol, NULL);
+    groups_set_string(groups, group, &group->protocol_type, NULL);
+    groups_set_string(groups, group, &group->protocol, NULL);
+    MUST(group->memory.amount == own_bytes(group));
+    fair_share_release(&groups->memory, &group->memory);
+    fair_share_release(&groups->slots, &group->slot);
     free(group->id);
     free(group);
 }
@@ -117,7 +120,7 @@ groups_fini(struct groups *groups)
         group->sync_ms = INT64_MAX;
         groups_remove(groups, group);
     }
-    MUST(groups->bytes == 0);
+    MUST(groups->memory.total == 0);
     heap_fini(&groups->timers);
 }
 

@@ -63,16 +63,26 @@ fits_group_size(const struct join_context *j)
     return member || j->group->member_count < size_max;
 }
 
-/** Checks groups.max.bytes. An existing member that needs no more memory always passes. */
+/**
+ * Checks the user's share of groups.max.bytes. An existing member that needs no more memory always
+ * passes.
+ */
 static bool
 fits_memory(const struct join_context *j)
 {
-    const struct group *group = groups_find(j->groups, j->join->group_id);
-    const struct group_member *member = group ? existing_member(group, j->join) : NULL;
-    int64_t growth = (int64_t)group_protocols_bytes(j->join->protocols, j->join->protocol_count);
+    const struct group_join *join = j->join;
+    const struct group *group = groups_find(j->groups, join->group_id);
+    const struct group_member *member = group ? existing_member(group, join) : NULL;
+    int64_t growth;
     if (member)
-        growth -= (int64_t)group_protocols_bytes(member->protocols, member->protocol_count);
-    return (member && growth <= 0) || j->groups->bytes + growth < j->groups->config.bytes_max;
+        growth = (int64_t)group_protocols_bytes(join->protocols, join->protocol_count) -
+                 (int64_t)group_protocols_bytes(member->protocols, member->protocol_count);
+    else
+        growth = (int64_t)member_bytes(join, join->new_id);
+    if (!group)
+        growth += (int64_t)(sizeof *group + strlen(join->group_id) + strlen(join->protocol_type));
+    return growth <= 0 ||
+           fair_share_allows(&j->groups->memory, join->user, growth, j->groups->config.bytes_max);
 }
 
 /**
@@ -95,7 +105,7 @@ issue_member_id(const struct join_context *j)
 {
     const char *id = j->join->new_id;
     size_t bytes = strlen(id) + 1;
-    struct group_pending_id *pending = malloc(sizeof *pending + bytes);
+    struct group_pending_id *pending = calloc(1, sizeof *pending + bytes);
     if (!pending) {
         reject_join(j, BUS_ERR_COORDINATOR_NOT_AVAILABLE, "");
         return;
@@ -106,7 +116,8 @@ issue_member_id(const struct join_context *j)
     LL_PREPEND2(*pending->pending_ids, pending, older);
     pending->group = j->group;
     DL_PREPEND(j->group->pending, pending);
-    j->groups->bytes += (int64_t)(sizeof *pending + bytes);
+    fair_share_charge(
+        &j->groups->memory, &pending->memory, j->join->user, (int64_t)(sizeof *pending + bytes));
     reject_join(j, BUS_ERR_MEMBER_ID_REQUIRED, id);
 }
 
@@ -121,7 +132,7 @@ adopt_protocol_type(const struct join_context *j)
     char *type = strdup(j->join->protocol_type);
     if (!type)
         return false;
-    groups_set_string(j->groups, &group->protocol_type, type);
+    groups_set_string(j->groups, group, &group->protocol_type, type);
     return true;
 }
 
@@ -142,7 +153,7 @@ add_member(const struct join_context *j, const char *id, struct group_pending_id
     if (pending)
         group_pending_drop(j->groups, pending);
     j->group->has_new_member = j->group->state == GROUP_PREPARING && j->group->is_initial;
-    member_add(j->groups, j->group, member);
+    member_add(j->groups, j->group, member, j->join->user, member_bytes(j->join, member->id));
     park_join(j, member);
     group_prepare_rebalance(j->groups, j->group, j->time_ms);
 }
@@ -333,9 +344,9 @@ find_group(struct join_context *j)
         return BUS_ERR_UNKNOWN_MEMBER_ID;
     if (j->join->protocol_type[0] == '\0' || j->join->protocol_count == 0)
         return BUS_ERR_INCONSISTENT_GROUP_PROTOCOL;
-    if ((int64_t)j->groups->count >= j->groups->config.groups_max)
+    if (!fair_share_allows(&j->groups->slots, j->join->user, 1, j->groups->config.groups_max))
         return BUS_ERR_GROUP_MAX_SIZE_REACHED;
-    j->group = groups_add(j->groups, j->join->group_id);
+    j->group = groups_add(j->groups, j->join->group_id, j->join->user);
     return j->group ? BUS_ERR_NONE : BUS_ERR_COORDINATOR_NOT_AVAILABLE;
 }
 

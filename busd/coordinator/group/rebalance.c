@@ -109,7 +109,7 @@ static void
 next_generation(struct groups *groups, struct group *group, char *protocol)
 {
     group->generation = group->generation == INT32_MAX ? 1 : group->generation + 1;
-    groups_set_string(groups, &group->protocol, protocol);
+    groups_set_string(groups, group, &group->protocol, protocol);
 }
 
 void

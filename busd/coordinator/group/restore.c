@@ -9,11 +9,11 @@
 
 /** Copies a string, treating NULL and "" as absent. Returns false if out of memory. */
 static bool
-copy_text(struct groups *groups, char **to, const char *from)
+copy_text(struct groups *groups, struct group *group, char **to, const char *from)
 {
     if (!from || from[0] == '\0')
         return true;
-    groups_set_string(groups, to, strdup(from));
+    groups_set_string(groups, group, to, strdup(from));
     return *to != NULL;
 }
 
@@ -55,7 +55,7 @@ add_member(struct groups *groups, struct group *group, int64_t time_ms,
     }
     member->knows_id = true;
     member_touch(member, time_ms);
-    member_add(groups, group, member);
+    member_add(groups, group, member, NULL, member_bytes(&join, member->id));
     return member_assign(groups, member, saved->assignment);
 }
 
@@ -63,8 +63,8 @@ static bool
 fill_group(
     struct groups *groups, struct group *group, int64_t time_ms, const struct group_image *image)
 {
-    if (!copy_text(groups, &group->protocol_type, image->protocol_type) ||
-        !copy_text(groups, &group->protocol, image->protocol))
+    if (!copy_text(groups, group, &group->protocol_type, image->protocol_type) ||
+        !copy_text(groups, group, &group->protocol, image->protocol))
         return false;
     for (int32_t i = 0; i < image->member_count; i++)
         if (!add_member(groups, group, time_ms, &image->members[i]))
@@ -82,7 +82,7 @@ groups_restore(struct groups *groups, int64_t now_ms, const struct group_image *
     if (!image_is_valid(image) || groups_find(groups, image->id))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the stored metadata of group %s is invalid",
             image->id ? image->id : "(null)");
-    struct group *group = groups_add(groups, image->id);
+    struct group *group = groups_add(groups, image->id, NULL);
     if (!group)
         return err_no_memory();
     group->generation = image->generation;

@@ -67,10 +67,11 @@ apply_assignments(struct groups *groups, struct group *group, const struct group
 {
     for (struct group_member *m = group->first; m; m = m->next)
         member_assign(groups, m, (struct bytes){NULL, 0});
-    int64_t bytes = groups->bytes;
+    int64_t bytes = 0;
     for (int32_t i = 0; i < sync->assignment_count; i++)
         bytes += sync->assignments[i].assignment.len;
-    if (bytes > groups->config.bytes_max)
+    const char *user = fair_share_user(&group->leader->memory);
+    if (bytes > 0 && !fair_share_allows(&groups->memory, user, bytes, groups->config.bytes_max))
         return false;
     for (int32_t i = 0; i < sync->assignment_count; i++) {
         struct group_member *m = group_member_find(group, sync->assignments[i].member_id);

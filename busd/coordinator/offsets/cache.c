@@ -28,12 +28,6 @@ offsets_stored_bytes(size_t text_bytes)
 }
 
 static size_t
-group_bytes(const struct offsets_group *group)
-{
-    return offsets_stored_bytes(strlen(group->name) + group->metadata_bytes);
-}
-
-static size_t
 entry_bytes(const struct offsets_entry *entry)
 {
     return offsets_stored_bytes(entry->metadata ? strlen(entry->metadata) : 0);
@@ -71,7 +65,6 @@ offsets_group_get(struct offsets *o, const char *name)
     group->number = o->next_number++;
     group->partition = offsets_partition_for(o, name);
     group->simple = true;
-    o->bytes += group_bytes(group);
     offsets_mark_dirty(o, &group->node);
     return group;
 }
@@ -105,12 +98,9 @@ offsets_group_set_metadata(struct offsets *o, struct offsets_group *group, const
             return err_no_memory();
         memcpy(copy, value, n);
     }
-    MUST(o->bytes >= group_bytes(group));
     free(group->metadata);
-    o->bytes -= group_bytes(group);
     group->metadata = copy;
     group->metadata_bytes = value ? n : 0;
-    o->bytes += group_bytes(group);
     group->metadata_uptime_ms = uptime_ms;
     classify_group(group);
     offsets_mark_dirty(o, &group->node);
@@ -123,9 +113,7 @@ offsets_group_drop(struct offsets *o, struct offsets_group *group)
     if (group->metadata || group->entries)
         return false;
     MUST(group->entry_count == 0);
-    MUST(o->bytes >= group_bytes(group));
     HASH_DEL(o->groups, group);
-    o->bytes -= group_bytes(group);
     offsets_mark_deleted(o, &group->node);
     free(group->name);
     free(group);
@@ -272,8 +260,18 @@ offsets_entry_get(
     DL_PREPEND(group->entries, entry);
     group->entry_count++;
     topic->entry_count++;
-    o->bytes += entry_bytes(entry);
+    offsets_entry_charge(o, entry, NULL);
     return entry;
+}
+
+void
+offsets_entry_charge(struct offsets *o, struct offsets_entry *entry, const char *user)
+{
+    struct offsets_group *group = entry->group;
+    fair_share_charge(&o->space, &entry->space, user, (int64_t)entry_bytes(entry));
+    if (!fair_share_user(&group->space))
+        fair_share_charge(
+            &o->space, &group->space, user, (int64_t)offsets_stored_bytes(strlen(group->name)));
 }
 
 int
@@ -283,11 +281,9 @@ offsets_entry_set_metadata(
     char *copy = n > 0 ? strndup(metadata, n) : NULL;
     if (n > 0 && !copy)
         return err_no_memory();
-    MUST(o->bytes >= entry_bytes(entry));
-    o->bytes -= entry_bytes(entry);
     free(entry->metadata);
     entry->metadata = copy;
-    o->bytes += entry_bytes(entry);
+    fair_share_adjust(&o->space, &entry->space, (int64_t)entry_bytes(entry) - entry->space.amount);
     return 0;
 }
 
@@ -297,9 +293,9 @@ offsets_entry_drop(struct offsets *o, struct offsets_entry *entry)
     MUST(entry->group->entry_count > 0 && entry->topic->entry_count > 0);
     HASH_DEL(o->entries, entry);
     DL_DELETE(entry->group->entries, entry);
-    entry->group->entry_count--;
-    MUST(o->bytes >= entry_bytes(entry));
-    o->bytes -= entry_bytes(entry);
+    if (--entry->group->entry_count == 0)
+        fair_share_release(&o->space, &entry->group->space);
+    fair_share_release(&o->space, &entry->space);
     offsets_mark_deleted(o, &entry->node);
     if (--entry->topic->entry_count == 0)
         offsets_topic_drop(o, entry->topic);
@@ -317,14 +313,16 @@ offsets_entry_lookup(
 }
 
 static void
-free_group(struct offsets_group *group)
+free_group(struct offsets *o, struct offsets_group *group)
 {
     while (group->entries) {
         struct offsets_entry *entry = group->entries;
         group->entries = entry->next;
+        fair_share_release(&o->space, &entry->space);
         free(entry->metadata);
         free(entry);
     }
+    fair_share_release(&o->space, &group->space);
     free(group->metadata);
     free(group->name);
     free(group);
@@ -337,12 +335,12 @@ offsets_cache_clear(struct offsets *o)
     while (o->groups) {
         struct offsets_group *group = o->groups;
         HASH_DEL(o->groups, group);
-        free_group(group);
+        free_group(o, group);
     }
     while (o->topics)
         free_topic(o, o->topics);
     while (o->unknown_topics)
         free_topic(o, o->unknown_topics);
     o->dirty_head = NULL;
-    o->dirty_count = o->bytes = 0;
+    o->dirty_count = 0;
 }

@@ -119,7 +119,7 @@ apply_batch(
     while (rc == 0 && (rc = batch_iter_next(&it, &record)) > 0) {
         struct offsets_raw_record raw = {
             record.key, record.value, record.key_bytes, record.value_bytes};
-        rc = record.offset >= from_offset ? offsets_apply(o, &raw) : 0;
+        rc = record.offset >= from_offset ? offsets_apply(o, &raw, NULL) : 0;
     }
     return rc;
 }
@@ -465,7 +465,7 @@ complete_batch(struct offsets_partition *partition, struct pending_batch *pendin
         struct offsets_raw_record raw;
         int rc = 0;
         for (size_t at = 0; rc == 0 && offsets_next_record(job, &at, &raw);)
-            rc = offsets_apply(partition->offsets, &raw);
+            rc = offsets_apply(partition->offsets, &raw, fair_share_user(&job->space));
         if (rc < 0)
             partition->ready = false; /* the cache is now behind the log: replay it */
         notify_waiter(job, rc);

@@ -305,7 +305,8 @@ static size_t
 commit_growth_bytes(const struct offsets *o, const struct offsets_commit *commit)
 {
     size_t growth = 0;
-    if (!offsets_group_find(o, commit->group))
+    const struct offsets_group *group = offsets_group_find(o, commit->group);
+    if (!group || !group->entries)
         growth = offsets_stored_bytes(strlen(commit->group));
     for (size_t i = 0; i < commit->count; i++) {
         const struct offsets_item *item = &commit->items[i];
@@ -320,19 +321,19 @@ commit_growth_bytes(const struct offsets *o, const struct offsets_commit *commit
 
 /**
  * Limits offsets to half of the LMDB file, so that space remains for topics, users and ACLs. Any
- * client that may read a topic can commit for arbitrary group names. Replacing an existing offset
- * is always allowed.
+ * client that may read a topic can commit for arbitrary group names, so each user gets only a
+ * share. Replacing an existing offset is always allowed.
  */
 static int
-check_space(struct offsets *o, size_t growth)
+check_space(struct offsets *o, const char *user, size_t growth)
 {
-    size_t max = (size_t)offsets_setting(o, BROKER_METADATA_MAP_BYTES) / 2;
-    bool full = growth > 0 && o->bytes + o->queued_bytes + growth > max;
-    if (!full)
+    int64_t max = offsets_setting(o, BROKER_METADATA_MAP_BYTES) / 2;
+    if (growth == 0 || fair_share_allows(&o->space, user, (int64_t)growth, max))
         return 0;
     err_set(BUS_ERR_INVALID_COMMIT_OFFSET_SIZE,
-        "committed offsets fill half of metadata.map.bytes: delete unused groups or raise the "
-        "setting");
+        "the committed offsets of %s fill their share of metadata.map.bytes: delete unused groups "
+        "or raise the setting",
+        user && user[0] ? user : "all users");
     if (!o->logged_full)
         trace(TRACE_WARNING, "%s", err_text());
     o->logged_full = true;
@@ -349,12 +350,11 @@ offsets_commit(struct offsets *o, const struct offsets_commit *commit,
         rc = check_size(partition, commit);
     size_t growth = rc == 0 ? commit_growth_bytes(o, commit) : 0;
     if (rc == 0)
-        rc = check_space(o, growth);
+        rc = check_space(o, commit->user, growth);
     struct offsets_job *new_job = rc == 0 ? offsets_job_new(partition, waiter) : NULL;
     if (!new_job)
         return rc < 0 ? rc : -BUS_ERR_NO_MEMORY;
-    new_job->charged = growth;
-    o->queued_bytes += growth;
+    fair_share_charge(&o->space, &new_job->space, commit->user, (int64_t)growth);
     int64_t wall_ms = clock_source_wall_ms(o->options.clock);
     for (size_t i = 0; i < commit->count && rc == 0; i++)
         rc = offsets_put_commit(new_job, commit, &commit->items[i], wall_ms);

@@ -181,6 +181,7 @@ struct offsets_commit {
     const struct offsets_item *items;
     size_t count;
     int64_t retention_ms; /* from OffsetCommit v2–4; -1 for offsets.retention.minutes */
+    const char *user;     /* charged for the space; see quota/fair_share.h */
 };
 
 /**
@@ -188,8 +189,8 @@ struct offsets_commit {
  * and notified later. If `job` is not NULL, it receives a handle for offsets_cancel_wait().
  *
  * Returns 0, NO_MEMORY, COORDINATOR_NOT_AVAILABLE, COORDINATOR_LOAD_IN_PROGRESS,
- * UNKNOWN_TOPIC_OR_PARTITION, or INVALID_COMMIT_OFFSET_SIZE if there is no space for more offsets
- * or the commit clearly exceeds a batch.
+ * UNKNOWN_TOPIC_OR_PARTITION, or INVALID_COMMIT_OFFSET_SIZE if the user has no space for more
+ * offsets or the commit clearly exceeds a batch.
  */
 int offsets_commit(struct offsets *offsets, const struct offsets_commit *commit,
     const struct offsets_waiter *waiter, struct offsets_job **job);

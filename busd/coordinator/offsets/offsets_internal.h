@@ -11,6 +11,7 @@
 #include "coordinator/offsets/offsets.h"
 #include "protocol/arena.h"
 #include "protocol/messages.h"
+#include "quota/fair_share.h"
 #include "runtime/task.h"
 
 struct log;
@@ -47,6 +48,7 @@ struct offsets_group {
     int64_t metadata_uptime_ms; /* when the metadata was last set */
     struct offsets_entry *entries; /* linked list */
     size_t entry_count;
+    struct share_charge space; /* for the name, while the group has entries */
 };
 
 /** A topic that has committed offsets. */
@@ -71,10 +73,11 @@ struct offsets_entry {
     int32_t partition;
     int32_t leader_epoch;
     int64_t offset;
-    int64_t commit_ms;    /* wall clock */
-    int64_t uptime_ms;    /* time of the commit; see offsets_uptime_ms() */
-    int64_t retention_ms; /* requested by the client, or -1 */
-    char *metadata;       /* owned; NULL means "" */
+    int64_t commit_ms;         /* wall clock */
+    int64_t uptime_ms;         /* time of the commit; see offsets_uptime_ms() */
+    int64_t retention_ms;      /* requested by the client, or -1 */
+    char *metadata;            /* owned; NULL means "" */
+    struct share_charge space; /* charged to the user of the last commit */
 };
 
 /* ---- pending changes ------------------------------------------------------------------------- */
@@ -85,7 +88,7 @@ struct offsets_job {
     struct offsets_partition *partition;
     struct offsets_waiter waiter; /* `done` is NULL if there is none or it was called */
     struct buf records;           /* read with offsets_next_record() */
-    size_t charged;               /* this job's share of offsets.queued_bytes */
+    struct share_charge space;    /* the growth that a commit has reserved, and its user */
     int32_t count;                /* number of records */
     bool has_commits;             /* at least one record is a commit */
     bool continues;               /* continues the previous job, and fails with it */
@@ -154,9 +157,8 @@ struct offsets {
     uint32_t next_number;                 /* for the next group or topic */
     struct cache_node *dirty_head;        /* nodes to be saved, oldest first */
     size_t dirty_count;
-    size_t bytes;        /* estimated size of groups and entries in LMDB */
-    size_t queued_bytes; /* growth reserved by pending commits */
-    bool logged_full;    /* the out-of-space warning was logged */
+    struct fair_share space; /* estimated size in LMDB of committed and pending offsets, by user */
+    bool logged_full;        /* the out-of-space warning was logged */
 
     struct uuid topic_id; /* of __consumer_offsets */
     struct offsets_partition *partitions;
@@ -227,6 +229,9 @@ struct offsets_entry *offsets_entry_find(const struct offsets *offsets,
 struct offsets_entry *offsets_entry_get(struct offsets *offsets, struct offsets_group *group,
     struct offsets_topic *topic, int32_t partition);
 
+/** Charges an entry, and the name of its group, to `user`. */
+void offsets_entry_charge(struct offsets *offsets, struct offsets_entry *entry, const char *user);
+
 /** Copies the client's metadata string, which may be empty, to an entry. Returns 0 or NO_MEMORY. */
 int offsets_entry_set_metadata(
     struct offsets *offsets, struct offsets_entry *entry, const char *metadata, size_t n);
@@ -288,9 +293,10 @@ int offsets_metadata_read(
     const uint8_t *value, size_t n, struct group_metadata_value *metadata, struct arena *arena);
 
 /**
- * Applies a record to the cache. An invalid record is logged and skipped. Returns 0 or NO_MEMORY.
+ * Applies a record to the cache and charges a commit to `user`, which may be NULL. An invalid
+ * record is logged and skipped. Returns 0 or NO_MEMORY.
  */
-int offsets_apply(struct offsets *offsets, const struct offsets_raw_record *raw);
+int offsets_apply(struct offsets *offsets, const struct offsets_raw_record *raw, const char *user);
 
 /* ---- log_writer.c ---------------------------------------------------------------------------- */
 

@@ -42,8 +42,7 @@ offsets_job_new(struct offsets_partition *partition, const struct offsets_waiter
 void
 offsets_job_free(struct offsets_job *job)
 {
-    MUST(job->partition->offsets->queued_bytes >= job->charged);
-    job->partition->offsets->queued_bytes -= job->charged;
+    fair_share_release(&job->partition->offsets->space, &job->space);
     buf_fini(&job->records);
     free(job);
 }
@@ -253,7 +252,7 @@ retention_of(const struct offset_commit_value *value)
 }
 
 static int
-apply_commit(struct offsets *o, const struct offsets_record *record)
+apply_commit(struct offsets *o, const struct offsets_record *record, const char *user)
 {
     struct offsets_group *group = offsets_group_get(o, record->group);
     struct offsets_topic *topic = group ? offsets_topic_get(o, record->topic) : NULL;
@@ -267,6 +266,7 @@ apply_commit(struct offsets *o, const struct offsets_record *record)
     entry->retention_ms = retention_of(&record->commit);
     entry->uptime_ms = offsets_uptime_ms(o);
     offsets_mark_dirty(o, &entry->node);
+    offsets_entry_charge(o, entry, user);
     const char *metadata = record->commit.metadata;
     return offsets_entry_set_metadata(o, entry, metadata, strlen(metadata));
 }
@@ -304,7 +304,7 @@ apply_group(struct offsets *o, const struct offsets_raw_record *raw, const char 
 }
 
 int
-offsets_apply(struct offsets *o, const struct offsets_raw_record *raw)
+offsets_apply(struct offsets *o, const struct offsets_raw_record *raw, const char *user)
 {
     struct offsets_record record;
     arena_reset(&o->arena);
@@ -314,7 +314,7 @@ offsets_apply(struct offsets *o, const struct offsets_raw_record *raw)
     else if (rc == 0 && record.type == OFFSETS_RECORD_COMMIT && record.is_tombstone)
         apply_tombstone(o, &record);
     else if (rc == 0 && record.type == OFFSETS_RECORD_COMMIT)
-        rc = apply_commit(o, &record);
+        rc = apply_commit(o, &record, user);
     if (rc < 0 && rc != -BUS_ERR_NO_MEMORY) {
         trace(TRACE_WARNING, "%s: skipping the record", err_text());
         rc = 0;

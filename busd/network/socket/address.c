@@ -122,8 +122,12 @@ address_local(int fd, struct address *address)
 int
 address_peer(int fd, struct address *address)
 {
-    address->bytes = sizeof address->v6;
-    if (getpeername(fd, &address->any, &address->bytes) < 0)
+    /* Unlike getpeername(), SO_PEERNAME also works after a reset. It needs the exact size, which is
+     * that of the local address. */
+    int rc = address_local(fd, address);
+    if (rc < 0)
+        return rc;
+    if (getsockopt(fd, SOL_SOCKET, SO_PEERNAME, &address->any, &address->bytes) < 0)
         return err_sys(errno, "cannot get the address of a client");
     return 0;
 }

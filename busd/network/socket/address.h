@@ -45,7 +45,7 @@ void address_key(const struct address *address, uint8_t key[16]);
 /** Reads the local address of a socket. Returns 0 or SYSTEM. */
 int address_local(int fd, struct address *address);
 
-/** Reads the remote address of a socket. Returns 0 or SYSTEM. */
+/** Reads the remote address of a socket, even if the peer has reset it. Returns 0 or SYSTEM. */
 int address_peer(int fd, struct address *address);
 
 #endif

@@ -235,22 +235,23 @@ translate_result(struct stream *stream, int n)
     return -1;
 }
 
-/** Returns the subject of the client certificate, or NULL if there is no verified one. */
+/**
+ * Returns the subject of the client certificate, NULL if there is no verified certificate, or "" if
+ * the subject cannot be represented.
+ */
 static const char *
 subject_of(const SSL *ssl, char text[SUBJECT_BYTES])
 {
     X509 *certificate = SSL_get0_peer_certificate(ssl);
-    BIO *out = certificate ? BIO_new(BIO_s_mem()) : NULL;
-    int n = 0;
-    if (!out || SSL_get_verify_result(ssl) != X509_V_OK) {
-        BIO_free(out);
+    if (!certificate || SSL_get_verify_result(ssl) != X509_V_OK)
         return NULL;
-    }
-    if (X509_NAME_print_ex(out, X509_get_subject_name(certificate), 0, XN_FLAG_RFC2253) >= 0)
+    BIO *out = BIO_new(BIO_s_mem());
+    int n = 0;
+    if (out && X509_NAME_print_ex(out, X509_get_subject_name(certificate), 0, XN_FLAG_RFC2253) >= 0)
         n = BIO_read(out, text, SUBJECT_BYTES - 1);
     BIO_free(out);
     if (n <= 0 || n == SUBJECT_BYTES - 1 || memchr(text, 0, (size_t)n))
-        return NULL; /* a truncated name could match another principal */
+        return ""; /* a truncated name could match another principal */
     text[n] = '\0';
     return text;
 }

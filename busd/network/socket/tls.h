@@ -37,7 +37,8 @@ void tls_close(struct tls **tls);
 struct tls_events {
     /**
      * Reports a completed handshake. `subject` is the name in the verified client certificate
-     * ("CN=anna,O=x", RFC 2253), or NULL.
+     * ("CN=anna,O=x", RFC 2253), "" if that name is empty or too long, or NULL if the client
+     * presented no certificate.
      */
     void (*established)(void *context, const char *subject);
     /** Reports a failed handshake or a later protocol error; the stream is then unusable. */

@@ -9,6 +9,7 @@ import resource
 
 import harness
 import history
+import kafka_wire as wire
 import tap
 
 SETTINGS = {**harness.SMALL_SEGMENTS, "log.segment.preallocate.bytes": 65536}
@@ -111,26 +112,26 @@ def busd_descriptors():
 
 def user_connections():
     """A user at the connection limit gets an error, while other users can still connect."""
+    if os.geteuid() != 0:
+        raise tap.Skip("administrators have no limit, and switching users requires root")
     with harness.Bus(settings={**SETTINGS, "max.connections.per.user": 4}) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", "1")
-        os.chmod(bus.directory, 0o755)
-        workers = []
-        for i in range(4):
-            workers.append(bus.worker("produce", "t", i, 0, "worker.pause_us=10000"))
-            workers[-1].wait_for_lines("ack", 1)
-        rejected = bus.busctl("status", check=False)
+        status = bus.program("busctl"), "--socket", bus.socket, "status"
+        with harness.as_user(harness.NOBODY):
+            clients = [wire.Client(bus.socket) for _ in range(4)]
+        rejected = bus.run(*status, preexec=harness.drop_root)
         assert str(bus.socket) in rejected.stderr, rejected
-        bus.busd.wait_for_line("connection rejected.*(limit|connections)")
-        if os.geteuid() == 0:
-            other = [bus.program("busctl"), "--socket", bus.socket, "topic", "list"]
-            done = bus.run(*other, preexec=harness.drop_root)
-            assert done.returncode == 0 and "t" in done.stdout.split(), done
-        assert [worker.alive() for worker in workers] == [True] * 4
-        for worker in workers:
-            assert worker.stop() == 0, worker.tail()
+        bus.busd.wait_for_line("connection rejected.*max.connections.per.user")
+        with harness.as_user(harness.NOBODY - 1):
+            clients.append(wire.Client(bus.socket))
+        clients += [wire.Client(bus.socket) for _ in range(5)]  # an administrator has no limit
+        assert all(client.api_versions() for client in clients)
+        for client in clients:
+            client.close()
         harness.until(
-            lambda: bus.busctl("status", check=False).returncode == 0, "a free connection slot"
+            lambda: bus.run(*status, preexec=harness.drop_root).returncode == 0,
+            "a free connection slot",
         )
         assert bus.stop() == 0, bus.busd.tail()
 

@@ -118,7 +118,10 @@ def unit_and_completion():
     assert re.search(r"ExecStart=\S*/sbin/busd\b", unit), unit
     for when in "Wants", "After":  # a service without capabilities cannot autoload the module
         assert re.search(rf"^{when}=.*\bmodprobe@tls\.service", unit, re.M), unit
-    # Without netlink, all local Kafka clients would be User:ANONYMOUS.
+    assert re.search(r"^ExecStart=.* --system\b", unit, re.M), unit
+    created = re.findall(r"^[ug] (\S+)", installed_file("shmbus.conf").read_text(), re.M)
+    assert created == ["shmbus", "shmbus-direct", "shmbus-admin"], created
+    # Without netlink, all local Kafka clients would have one share of the connections.
     families = re.search(r"^RestrictAddressFamilies=(.*)$", unit, re.M)[1].split()
     assert sorted(families) == ["AF_INET", "AF_INET6", "AF_NETLINK", "AF_UNIX"], families
     completion = root.rglob("completions/busctl")

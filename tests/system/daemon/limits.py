@@ -207,17 +207,21 @@ def lowered_request_limit():
 
 
 def too_many_connections():
+    if os.geteuid() != 0:
+        raise tap.Skip("administrators have no limit, and switching users requires root")
     with start_bus(**{"max.connections": 10}) as bus:
+        status = bus.program("busctl"), "--socket", bus.socket, "status"
         idle = []
         for _ in range(10):
             idle.append(socket.socket(socket.AF_UNIX))
-            idle[-1].connect(str(bus.socket))
-        done = bus.busctl("status", check=False)
-        expect_failure(done, 1, str(bus.socket))
+            with harness.as_user(harness.NOBODY):
+                idle[-1].connect(str(bus.socket))
+        expect_failure(bus.run(*status, preexec=harness.drop_root), 1, str(bus.socket))
         for one in idle:
             one.close()
         harness.until(
-            lambda: bus.busctl("status", check=False).returncode == 0, "a free connection slot"
+            lambda: bus.run(*status, preexec=harness.drop_root).returncode == 0,
+            "a free connection slot",
         )
         expect_healthy(bus, bus.busd.pid)
 

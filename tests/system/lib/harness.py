@@ -11,7 +11,9 @@ Nothing here synchronizes by sleeping: start() waits for READY=1, Process.line()
 line, and Process.wait_for_lines() for a number of lines of one kind."""
 
 import collections
+import contextlib
 import ctypes
+import fcntl
 import json
 import os
 import pathlib
@@ -20,6 +22,7 @@ import select
 import shutil
 import signal
 import socket
+import struct
 import subprocess
 import tempfile
 import time
@@ -65,7 +68,35 @@ def drop_root():
         os.setuid(NOBODY)
 
 
-BOOT_ID = b"/proc/sys/kernel/random/boot_id"
+@contextlib.contextmanager
+def as_user(uid, *groups):
+    """Makes this process, which must run as root, act as another user. Sockets that it connects
+    meanwhile belong to that user."""
+    own_groups = os.getgroups()
+    os.setgroups(groups)
+    os.setegid(uid)
+    os.seteuid(uid)
+    try:
+        yield
+    finally:
+        os.seteuid(0)
+        os.setegid(os.getgid())
+        os.setgroups(own_groups)
+
+
+CLONE_NEWNET, SIOCSIFFLAGS, IFF_UP = 0x40000000, 0x8914, 1
+
+
+def private_network():
+    """Gives this process its own network namespace, with only the loopback interface. Can be used
+    as a preexec_fn."""
+    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET) != 0:
+        raise OSError(ctypes.get_errno(), "unshare")
+    with socket.socket() as control:
+        fcntl.ioctl(control, SIOCSIFFLAGS, struct.pack("16sH14x", b"lo", IFF_UP))
+
+
+BOOT_ID = "/proc/sys/kernel/random/boot_id"
 CLONE_NEWNS, MS_BIND, MS_REC, MS_PRIVATE = 0x20000, 0x1000, 0x4000, 0x40000
 
 
@@ -73,10 +104,15 @@ def fake_reboot(directory):
     """Returns a preexec_fn that gives the child a new boot id, as after a reboot."""
     path = pathlib.Path(directory) / "boot_id"
     path.write_text(f"{uuid.uuid4()}\n")
+    return bind_mount(path, BOOT_ID)
+
+
+def bind_mount(path, target):
+    """Returns a preexec_fn that makes the child see the file `path` at `target`."""
 
     def enter():
         libc = ctypes.CDLL(None)
-        mounts = ((b"none", b"/", MS_REC | MS_PRIVATE), (bytes(path), BOOT_ID, MS_BIND))
+        mounts = ((b"none", b"/", MS_REC | MS_PRIVATE), (bytes(path), target.encode(), MS_BIND))
         if libc.unshare(CLONE_NEWNS) or any(
             libc.mount(a, b, None, flags, None) for a, b, flags in mounts
         ):
@@ -312,9 +348,10 @@ class Bus:
         return process
 
     def command(self, *arguments):
-        """Returns busd's command line. A setting whose value is None keeps its default."""
+        """Returns busd's command line. A setting whose value is None keeps its default. Unless
+        a test says otherwise, all users may connect to the socket."""
         command = [BUILD / "busd/busd", "--data", self.data, "--socket", self.socket]
-        for name, value in {"listeners": "", **self.settings}.items():
+        for name, value in {"listeners": "", "socket.mode": "0666", **self.settings}.items():
             command += ["--set", f"{name}={value}"] if value is not None else []
         return command + list(arguments)
 
@@ -340,6 +377,16 @@ class Bus:
 
     def stop(self):
         return self.busd.stop()
+
+    @contextlib.contextmanager
+    def paused(self):
+        """Keeps busd stopped with SIGSTOP for the duration of the block."""
+        self.busd.signal(signal.SIGSTOP)
+        self.busd.wait_stopped()
+        try:
+            yield
+        finally:
+            self.busd.signal(signal.SIGCONT)
 
     def run(self, *arguments, seconds=TIMEOUT_S * 2, env=None, stdin=None, preexec=None):
         """Runs a program to completion. Returns a CompletedProcess with text output."""

@@ -104,8 +104,11 @@ class Response:
 
 class Client:
     def __init__(self, address, receive_bytes=None, segment_bytes=None, source=None):
-        host, _ = address
-        self.socket = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)
+        """Connects to a host and port, or to the path of a Unix socket."""
+        if isinstance(address, tuple):
+            self.socket = socket.socket(socket.AF_INET6 if ":" in address[0] else socket.AF_INET)
+        else:
+            self.socket, address = socket.socket(socket.AF_UNIX), str(address)
         self.socket.settimeout(harness.TIMEOUT_S)
         if receive_bytes:
             self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_bytes)

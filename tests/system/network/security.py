@@ -8,6 +8,7 @@ evicted."""
 import contextlib
 import json
 import os
+import re
 import shutil
 import signal
 import ssl
@@ -117,6 +118,38 @@ def acls_persist():
         ):
             assert bus.busctl("acl", "add", "anna", *wrong, check=False).returncode == 2, wrong
         assert bus.stop() == 0
+
+
+def long_user_names():
+    names = ["u" * n for n in (62, 63, 255)]
+    with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0") as bus:
+        for name in names:
+            bus.busctl("user", "add", name, stdin=f"{PASSWORD}\n")
+        assert bus.busctl("user", "add", "u" * 256, stdin="x\n", check=False).returncode != 0
+        for restores_backup in False, True:
+            assert bus.stop() == 0
+            if restores_backup:
+                (bus.data / "meta/data.mdb").unlink()
+            bus.start()
+            for name in names:
+                with wire.Client(bus.kafka()[0]) as client:
+                    assert log_in(client, name, PASSWORD) == (0, "")
+        bus.busctl("user", "delete", names[-1])
+
+
+def logs_only_completed_acl_changes():
+    with harness.Bus() as bus:
+        armed = bus.directory / "armed"
+        bus.start(env=bus.environment(fault="before:fdatasync@data.mdb:1+:ENOSPC", when=armed))
+        bus.busctl("acl", "add", "anna", "-t", "t", "-o", "read")
+        armed.touch()
+        assert bus.busctl("acl", "remove", "-y", check=False).returncode == 1
+        assert not re.search("remove. the ACL", bus.busd.err()), bus.busd.err()
+        armed.unlink()
+        assert bus.stop() == 0, bus.busd.tail()
+        bus.start()
+        bus.busctl("acl", "remove", "-y")
+        bus.busd.wait_for_line('removed the ACL "Allow User:anna Read on topic t"')
 
 
 def acls_apply_to_local_users():
@@ -357,6 +390,8 @@ def requests_over_tls():
                 assert authenticate(client, b"\0anna\0" + PASSWORD.encode())[0] == 0
                 raw = client.fetch("t", 0).raw
                 assert all(value in raw for value in values), len(raw)
+                # The limit on unauthenticated requests ends although a worker checked the password.
+                assert client.produce("t", wire.batch(values[:100])) == len(values)
             with c.client(sasl_address) as client:
                 assert log_in(client, "anna", PASSWORD) == (0, "")
             # A client that does not use TLS gets no response.
@@ -392,6 +427,41 @@ def client_certificates_required():
             except (ssl.SSLError, ConnectionError, OSError):
                 return
             raise AssertionError("a client without a certificate was served")
+
+
+def unusable_subjects_are_rejected():
+    """A client with a valid certificate must not be served as User:ANONYMOUS."""
+    with temporary_authority() as c:
+        settings = c.settings(**{"ssl.client.auth": "required"})
+        with running_bus(listeners="SSL://127.0.0.1:0", **settings) as bus:
+            for parts in 5, 10, 0:
+                subject = f"/OU={'x' * 60}" * parts or "/"
+                certificates.certificate(c.directory, "odd", subject)
+                with contextlib.suppress(ssl.SSLError, ConnectionError):
+                    with c.client(bus.kafka()[0], "odd") as client:
+                        client.brokers()
+                    raise AssertionError(f"{subject} was served")
+            bus.busd.until(
+                lambda p: p.err().count("subject of the client certificate") == 3, "three log lines"
+            )
+
+
+def logins_share_connections():
+    """The share of the connections follows the principal, not the address or the uid."""
+    with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0", **{"max.connections": 8}) as bus:
+        with contextlib.ExitStack() as clients:
+
+            def connect(user):
+                with contextlib.suppress(ConnectionError):
+                    client = clients.enter_context(wire.Client(bus.kafka()[0]))
+                    return log_in(client, user, PASSWORD) == (0, "")
+                return False
+
+            for user in "anna", "bert":
+                bus.busctl("user", "add", user, "-i", "4096", stdin=f"{PASSWORD}\n")
+            assert [connect("anna") for _ in range(7)] == [True] * 6 + [False]
+            bus.busd.wait_for_line("User:anna has used up its share")
+            assert connect("bert")
 
 
 def certificates_are_reloaded():
@@ -548,7 +618,9 @@ def kcat_connects():
 
 
 tap.run("users persist, and their passwords are not stored", users_persist)
+tap.run("user names may have 255 bytes", long_user_names)
 tap.run("ACLs persist", acls_persist)
+tap.run("the removal of an ACL is logged only if it succeeded", logs_only_completed_acl_changes)
 if os.geteuid() == 0:
     tap.run("ACLs apply to local users by login name", acls_apply_to_local_users)
     tap.run("a group without access does not hide other groups", denied_group_hides_no_other)
@@ -561,12 +633,14 @@ tap.run("SCRAM accepts the right password", scram_accepts)
 tap.run(
     "a valid client displaces unauthenticated connections", unauthenticated_connections_are_evicted
 )
+tap.run("no SASL user can take all connections", logins_share_connections)
 tap.run("SCRAM rejects wrong credentials without saying which", scram_rejects)
 tap.run("failed logins throttle their address but do not lock it out", failed_logins_are_throttled)
 for label, function in (
     ("TLS carries requests and file data, with certificate and SASL principals", requests_over_tls),
     ("TLS on a plaintext listener is logged", tls_on_plaintext_listener),
     ("client certificates can be required", client_certificates_required),
+    ("a certificate with an empty or long subject is rejected", unusable_subjects_are_rejected),
     ("SIGHUP reloads the certificates", certificates_are_reloaded),
     ("invalid certificate settings are reported", invalid_certificates),
     ("an encrypted key is rejected", encrypted_key),

@@ -5,12 +5,9 @@ half-closed or disconnected, and what busd logs and advertises.
 These tests use hand-made frames. Real clients are tested in tests/interop."""
 
 import contextlib
-import ctypes
 import fcntl
-import grp
 import os
 import pathlib
-import pwd
 import re
 import resource
 import select
@@ -29,7 +26,7 @@ LOCAL = {"listeners": "127.0.0.1:0,[::1]:0", **harness.SMALL_SEGMENTS}
 FRAME_MAX = 64 << 20
 CONFIGURATION = 78
 HEARTBEAT = 12
-CLONE_NEWNET, SIOCSIFFLAGS, SIOCDIFADDR, IFF_UP = 0x40000000, 0x8914, 0x8936, 1
+SIOCDIFADDR = 0x8936
 IDLE_CLIENTS = 1000
 IDLE_BYTES_MAX = 32 << 10
 SEND_CHUNK_BYTES, VERIFY_CHUNK_BYTES = 1 << 20, 2 << 20
@@ -87,18 +84,9 @@ def listens():
         expect_served(bus, 1)
 
 
-def private_network():
-    """A preexec_fn that gives the child its own network namespace, with only the loopback
-    interface."""
-    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET) != 0:
-        raise OSError(ctypes.get_errno(), "unshare")
-    with socket.socket() as control:
-        fcntl.ioctl(control, SIOCSIFFLAGS, struct.pack("16sH14x", b"lo", IFF_UP))
-
-
 def private_network_v4():
-    """Like private_network(), but without the IPv6 loopback address."""
-    private_network()
+    """Like harness.private_network(), but without the IPv6 loopback address."""
+    harness.private_network()
     with socket.socket(socket.AF_INET6) as control:
         loopback = struct.pack("16sIi", socket.inet_pton(socket.AF_INET6, "::1"), 128, 1)
         fcntl.ioctl(control, SIOCDIFADDR, loopback)
@@ -116,7 +104,7 @@ def listens_by_default():
     """By default, busd listens on Kafka's port on the loopback addresses only."""
     needs_network()
     with harness.Bus(settings={"listeners": None}) as bus:
-        bus.start(preexec=private_network)
+        bus.start(preexec=harness.private_network)
         assert bus.kafka() == [("127.0.0.1", 9092), ("::1", 9092)], bus.busd.tail()
         assert bus.stop() == 0, bus.busd.tail()
 
@@ -168,63 +156,28 @@ def requires_authentication():
             wait_for_log(bus, c.name(), "Metadata request before authentication")
 
 
-def identifies_local_users():
-    """The kernel identifies a local TCP client, so it has the same principal as on the Unix
-    socket."""
-    with running_bus() as bus:
-        bus.busctl("topic", "create", "closed", "-c", "access.read=self", "-c", "access.write=self")
-        batch = wire.batch([b"one"])
-        with client(bus) as c:
-            assert c.produce("closed", batch) == 0
-            assert b"one" in c.fetch("closed", 0).raw
-            c.send(999, 0, b"")
-            assert c.closed()
-            wait_for_log(bus, f"{c.name()}, uid {os.geteuid()}")
-        if os.geteuid() != 0:
-            return
-        group = grp.getgrgid(pwd.getpwnam("nobody").pw_gid).gr_name
-        bus.busctl("topic", "create", "shared", "-c", f"access.write=group:{group}")
-        address = bus.kafka()[0]
-        pid = os.fork()
-        if pid == 0:
-            with contextlib.suppress(BaseException):
-                harness.drop_root()
-                with wire.Client(address) as c:
-                    response = c.request(wire.PRODUCE, 3, wire.produce("closed", batch, acks=1))
-                    rejected = struct.pack(">ih", 0, 29) in response.raw
-                    os._exit(29 if rejected and c.produce("shared", batch) == 0 else 1)
-            os._exit(2)
-        assert os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == 29
-        assert bus.partitions("closed")[0]["end_offset"] == 1
-
-
-def ignores_closed_local_client():
-    """A client that has already closed cannot be identified, so its requests cannot be
-    authorized."""
+def serves_closed_client():
+    """Requests are handled although the client has left and can no longer get the responses."""
     with running_bus() as bus:
         bus.busctl("topic", "create", "t")
-        address = bus.kafka()[0]
-        bus.busd.signal(signal.SIGSTOP)
-        with wire.Client(address) as c:
-            c.send(wire.PRODUCE, 3, wire.produce("t", wire.batch([b"one"]), acks=1))
-        with wire.Client(address):
-            pass  # sent no request, so it is not logged
-        bus.busd.signal(signal.SIGCONT)
-        wait_for_log(bus, "connection rejected", "sent requests and disconnected")
-        expect_served(bus)
-        assert bus.partitions("t")[0]["end_offset"] == 0
-        assert bus.busd.err().count("connection rejected") == 1, bus.busd.err()
-
-
-def logs_missing_netlink():
-    with harness.Bus(settings=LOCAL) as bus:
-        armed = bus.directory / "armed"
-        bus.start(env=bus.environment(fault="before:socket:1+:EACCES", when=armed))
-        armed.touch()
-        for _ in range(3):
-            expect_served(bus)
-        wait_for_log(bus, "User:ANONYMOUS", "AF_NETLINK")
-        assert bus.busd.err().count("AF_NETLINK") == 1, bus.busd.err()
+        small, large = wire.batch([b"one"]), wire.batch([bytes(40000)])
+        produce = [(wire.PRODUCE, 3, wire.produce("t", small, acks=acks)) for acks in (0, 1, -1)]
+        mixed = [(wire.API_VERSIONS, 0, b""), (wire.PRODUCE, 3, wire.produce("t", large))]
+        mixed += [(wire.API_VERSIONS, 0, b""), *produce * 20]
+        expected = 0
+        for address in bus.kafka()[0], bus.socket:
+            for leave in wire.Client.close, wire.Client.reset:
+                for requests in produce[:1], mixed:
+                    with bus.paused():
+                        c = wire.Client(address)
+                        c.socket.sendall(b"".join(c.frame(*request) for request in requests))
+                        leave(c)
+                    expected += sum(request[0] == wire.PRODUCE for request in requests)
+                    harness.until(
+                        lambda: bus.partitions("t")[0]["end_offset"] == expected,
+                        f"{len(requests)} requests to {address} before {leave.__name__}",
+                    )
+        harness.until(lambda: bus.json("status")[0]["connections"] == 1, "the connections to close")
 
 
 def rejects_invalid_listeners():
@@ -731,9 +684,7 @@ tap.run("without IPv6, the default falls back to IPv4 silently", listens_without
 tap.run("a port in use disables only that listener", port_taken)
 tap.run("an empty listener list disables TCP", no_listeners)
 tap.run("remote clients must authenticate", requires_authentication)
-tap.run("a local TCP client has the same principal as on the Unix socket", identifies_local_users)
-tap.run("requests from a local client that already closed are ignored", ignores_closed_local_client)
-tap.run("failure to identify local clients is logged", logs_missing_netlink)
+tap.run("requests that were sent just before a close are served", serves_closed_client)
 tap.run("invalid listeners are rejected", rejects_invalid_listeners)
 tap.run("clients get the advertised address of their listener", advertises)
 tap.run("responses are sent in request order", responds_in_order)

@@ -364,11 +364,19 @@ test_acls(void)
     CU_ASSERT_EQUAL(added->results[0].error_code, 0);
     a = api_fixture_call(&f, 1, API_LIST_OFFSETS, 5, &request);
     CU_ASSERT_EQUAL(a->topics[0].partitions[0].error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
-    /* A SASL user has no administrative rights by default. */
+    /* As in Kafka, a SASL user may create topics until ACLs forbid it. */
     struct create_topics_request_topic topic = {
         .name = "x", .num_partitions = 1, .replication_factor = 1};
     struct create_topics_request create = {.topics = &topic, .topics_count = 1};
     const struct create_topics_response *c = api_fixture_call(&f, 1, API_CREATE_TOPICS, 5, &create);
+    CU_ASSERT_EQUAL(c->topics[0].error_code, 0);
+    rule.resource_type = ACL_CLUSTER;
+    rule.resource_name = ACL_CLUSTER_NAME;
+    api_fixture_call(&f, 0, API_CREATE_ACLS, 3, &rules);
+    rule.resource_type = ACL_TOPIC;
+    rule.resource_name = topic.name = "y";
+    api_fixture_call(&f, 0, API_CREATE_ACLS, 3, &rules);
+    c = api_fixture_call(&f, 1, API_CREATE_TOPICS, 5, &create);
     CU_ASSERT_EQUAL(c->topics[0].error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     api_fixture_fini(&f);
 }

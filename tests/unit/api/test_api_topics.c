@@ -323,11 +323,13 @@ test_admins_only(void)
     topic.name = "u";
     CU_ASSERT_EQUAL(create(2, 5, &topic, false)->error_code, 0);
     topic.name = "v";
-    /* This also works over TCP, as long as the kernel identifies the user. */
+    /* Over TCP, Kafka's rule applies: any client may, unless an ACL is required. */
     f.clients[0].session.listener_kind = API_LISTENER_TCP;
-    CU_ASSERT_EQUAL(create(0, 5, &topic, true)->error_code, 0);
     f.clients[0].session.uid = (uid_t)-1;
     f.clients[0].session.principal[0] = '\0';
+    CU_ASSERT_EQUAL(create(0, 5, &topic, true)->error_code, 0);
+    CU_ASSERT_EQUAL(
+        settings_set_named(&f.static_settings, "allow.everyone.if.no.acl.found", "false"), 0);
     CU_ASSERT_EQUAL(create(0, 5, &topic, false)->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     api_fixture_fini(&f);
 }
@@ -564,7 +566,7 @@ static const struct unit_case cases[] = {
     {"rejects invalid topics", test_create_rejects},
     {"creates a topic from a replica assignment", test_create_assignments},
     {"rejects a topic that is listed twice", test_create_duplicate},
-    {"only super users can create topics", test_admins_only},
+    {"on the Unix socket, only super users can create topics", test_admins_only},
     {"deletes by name and by id", test_delete},
     {"rejects invalid and unauthorized deletions", test_delete_rejects},
     {"does not delete a topic that is listed twice", test_delete_duplicate},

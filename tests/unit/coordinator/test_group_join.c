@@ -311,7 +311,7 @@ test_other_limits(void)
     CU_ASSERT_EQUAL(fx.clients[0].error, BUS_ERR_MEMBER_ID_REQUIRED);
     CU_ASSERT_EQUAL(try_join("b", "", "consumer", 6000, 1), BUS_ERR_GROUP_MAX_SIZE_REACHED);
     fx.groups.config.groups_max = 100;
-    fx.groups.config.bytes_max = fx.groups.bytes;
+    fx.groups.config.bytes_max = fx.groups.memory.total;
     CU_ASSERT_EQUAL(try_join("b", "", "consumer", 6000, 1), BUS_ERR_GROUP_MAX_SIZE_REACHED);
     group_fx_fini(&fx);
 }
@@ -322,7 +322,7 @@ test_full_memory_keeps_members(void)
     group_fx_init(&fx);
     fx.clients[2].instance_id = "i2";
     group_fx_stable(&fx, 3);
-    fx.groups.config.bytes_max = fx.groups.bytes;
+    fx.groups.config.bytes_max = fx.groups.memory.total;
     group_fx_join(&fx, 3, "range");
     CU_ASSERT_EQUAL(fx.clients[3].error, BUS_ERR_GROUP_MAX_SIZE_REACHED);
     fx.clients[2].id[0] = '\0';
@@ -344,7 +344,7 @@ test_names_take_memory(void)
     group_fx_init(&fx);
     fx.clients[0].metadata = "";
     group_fx_stable(&fx, 1);
-    fx.groups.config.bytes_max = fx.groups.bytes;
+    fx.groups.config.bytes_max = fx.groups.memory.total;
     group_fx_join(&fx, 0, "range,a-name-that-takes-more-than-is-left");
     CU_ASSERT_EQUAL(fx.clients[0].error, BUS_ERR_GROUP_MAX_SIZE_REACHED);
     group_fx_fini(&fx);
@@ -373,7 +373,7 @@ test_type_takes_memory(void)
     group_cancel(&fx.groups, fx.now_ms, &waiter);
     group_fx_advance(&fx, 60000);
     CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_EMPTY);
-    CU_ASSERT(fx.groups.bytes > (int64_t)sizeof type);
+    CU_ASSERT(fx.groups.memory.total > (int64_t)sizeof type);
     group_fx_fini(&fx);
 }
 

@@ -79,7 +79,7 @@ check_group(const struct sim *s, const struct group *group)
         members++;
         joined += m->join != NULL;
         leads = leads || m == group->leader;
-        bytes += (int64_t)m->bytes;
+        bytes += m->memory.amount + m->assignment_memory.amount;
     }
     for (const struct group_pending_id *p = group->pending; p; p = p->next)
         bytes += (int64_t)(sizeof *p + strlen(p->id) + 1);
@@ -89,7 +89,7 @@ check_group(const struct sim *s, const struct group *group)
         bytes += table_bytes(group->by_instance->instance_hh.tbl);
     CU_ASSERT_EQUAL(members, group->member_count);
     CU_ASSERT_EQUAL(joined, group->joined_count);
-    CU_ASSERT_EQUAL(bytes, s->fx.groups.bytes);
+    CU_ASSERT_EQUAL(bytes, s->fx.groups.memory.total);
     CU_ASSERT_EQUAL(leads, members > 0);
     CU_ASSERT(group->state != GROUP_EMPTY || members == 0);
     CU_ASSERT(group->state == GROUP_EMPTY || group->state == GROUP_PREPARING || members > 0);
@@ -144,7 +144,7 @@ check_all(struct sim *s)
         s->top = group->generation;
     } else {
         s->top = 0;
-        CU_ASSERT_EQUAL(s->fx.groups.bytes, 0);
+        CU_ASSERT_EQUAL(s->fx.groups.memory.total, 0);
         memset(s->leaders, 0, sizeof s->leaders);
         memset(s->owners, 0, sizeof s->owners);
     }

@@ -46,7 +46,7 @@ test_cancel_wait(void)
 {
     offsets_fx_set_up();
     struct offsets_item item = {"t", 0, 5, 9, NULL};
-    struct offsets_commit one = {"g", &item, 1, -1};
+    struct offsets_commit one = {"g", &item, 1, -1, NULL};
     struct offsets_job *job;
     offsets_fx_calls = 0;
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &one, &offsets_fx_waiter, &job), 0);
@@ -194,7 +194,7 @@ fill_up(bool at_once)
     const struct offsets_item item = {"t", 0, 5, 5, text};
     int added = 0, rc = 0;
     while (added < 26 * 26) {
-        const struct offsets_commit commit = {unused_group_name(added), &item, 1, -1};
+        const struct offsets_commit commit = {unused_group_name(added), &item, 1, -1, NULL};
         rc = offsets_commit(offsets_fx_offsets(), &commit, NULL, NULL);
         if (rc < 0)
             break;
@@ -244,7 +244,7 @@ test_too_large(void)
     for (int i = 0; i < MANY; i++)
         items[i] = (struct offsets_item){"t", i % 4, 5, i, text};
     offsets_fx_set_up();
-    struct offsets_commit large = {"g", items, MANY, -1};
+    struct offsets_commit large = {"g", items, MANY, -1, NULL};
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, &offsets_fx_waiter, NULL),
         -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
     large.count = 348; /* too large only once the record overhead is included */
@@ -280,7 +280,7 @@ test_nul_is_one_byte(void)
     for (int i = 0; i < 200; i++)
         items[i] = (struct offsets_item){"t", i % 4, 5, i, text};
     offsets_fx_set_up();
-    struct offsets_commit large = {"g", items, 200, -1};
+    struct offsets_commit large = {"g", items, 200, -1, NULL};
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, NULL, NULL), 0);
     offsets_run(offsets_fx_offsets());
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 3), 199);
@@ -296,7 +296,7 @@ test_delete(void)
     offsets_fx_commit("g", "t", 0, 1);
     offsets_fx_commit("g", "t", 1, 2);
     struct offsets_item items[] = {{.topic = "t", .partition = 1}, {.topic = "u", .partition = 7}};
-    struct offsets_commit request = {"g", items, 2, -1};
+    struct offsets_commit request = {"g", items, 2, -1, NULL};
     offsets_fx_result = 99;
     CU_ASSERT_EQUAL(offsets_delete(offsets_fx_offsets(), &request, &offsets_fx_waiter, NULL), 0);
     offsets_run(offsets_fx_offsets());
@@ -332,7 +332,7 @@ test_long_name(void)
     for (int expires = 0; expires < 2; expires++) {
         offsets_fx_set_up();
         const char *name = commit_under_a_long_name(items);
-        struct offsets_commit all = {name, items, LONG_NAME_OFFSETS, -1};
+        struct offsets_commit all = {name, items, LONG_NAME_OFFSETS, -1, NULL};
         CU_ASSERT_EQUAL(offsets_delete(offsets_fx_offsets(), &all, NULL, NULL),
             -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
         if (expires)
@@ -537,7 +537,7 @@ test_offline(void)
     static struct offsets_item items[300];
     static char text[2500];
     memset(text, 'x', sizeof text - 1);
-    struct offsets_commit large = {"g", items, fill_items(items, 300, text), -1};
+    struct offsets_commit large = {"g", items, fill_items(items, 300, text), -1, NULL};
     offsets_fx_set_up();
     offsets_fx_commit("g", "t", 0, 1);
     int32_t index;
@@ -568,7 +568,7 @@ test_small_batches(void)
     limit_batches("1000");
     CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 1, 2, text), 0);
     struct offsets_item item = {"t", 2, 5, 3, text};
-    struct offsets_commit other = {"g", &item, 1, -1};
+    struct offsets_commit other = {"g", &item, 1, -1, NULL};
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &other, NULL, NULL), 0);
     offsets_run(offsets_fx_offsets());
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
@@ -589,16 +589,16 @@ test_invalid_records(void)
             bytes_put_i16(key, (int16_t)version);
             struct offsets_raw_record raw = {key, value, n, (int32_t)sizeof value};
             if (n < (int32_t)sizeof key || version > 1 || version < 0)
-                CU_ASSERT_EQUAL(offsets_apply(offsets_fx_offsets(), &raw), 0);
+                CU_ASSERT_EQUAL(offsets_apply(offsets_fx_offsets(), &raw, NULL), 0);
         }
     bytes_put_i16(key, 1);
     for (int32_t n = 0; n < (int32_t)sizeof value; n++) {
         struct offsets_raw_record raw = {key, value, sizeof key, n};
-        CU_ASSERT_EQUAL(offsets_apply(offsets_fx_offsets(), &raw), 0);
+        CU_ASSERT_EQUAL(offsets_apply(offsets_fx_offsets(), &raw, NULL), 0);
     }
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 1);
     struct offsets_raw_record raw = {key, value, sizeof key, sizeof value};
-    CU_ASSERT_EQUAL(offsets_apply(offsets_fx_offsets(), &raw), 0);
+    CU_ASSERT_EQUAL(offsets_apply(offsets_fx_offsets(), &raw, NULL), 0);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 9);
     offsets_fx_tear_down();
 }

@@ -109,7 +109,7 @@ test_requested_retention(void)
     offsets_fx_set_up();
     struct offsets_position position;
     struct offsets_item item = {"t", 0, 5, 3, NULL};
-    struct offsets_commit brief = {"g", &item, 1, 5000};
+    struct offsets_commit brief = {"g", &item, 1, 5000, NULL};
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &brief, NULL, NULL), 0);
     offsets_run(offsets_fx_offsets());
     CU_ASSERT_TRUE(offsets_find(offsets_fx_offsets(), "g", "t", 0, &position));

@@ -51,7 +51,7 @@ model_commit(struct model *model, int64_t offset)
         items[i] = (struct offsets_item){topic_names[t], p, 5, offset + i, pick(2) ? "x" : NULL};
         model->offset[g][t][p] = offset + i;
     }
-    struct offsets_commit one = {group_names[g], items, (size_t)count, -1};
+    struct offsets_commit one = {group_names[g], items, (size_t)count, -1, NULL};
     CU_ASSERT_EQUAL_FATAL(offsets_commit(offsets_fx_offsets(), &one, NULL, NULL), 0);
 }
 
@@ -60,7 +60,7 @@ model_remove(struct model *model)
 {
     int g = pick(GROUPS), t = pick(TOPICS), p = pick(PARTITIONS);
     struct offsets_item item = {.topic = topic_names[t], .partition = p};
-    struct offsets_commit one = {group_names[g], &item, 1, -1};
+    struct offsets_commit one = {group_names[g], &item, 1, -1, NULL};
     CU_ASSERT_EQUAL_FATAL(offsets_delete(offsets_fx_offsets(), &one, NULL, NULL), 0);
     model->offset[g][t][p] = -1;
 }

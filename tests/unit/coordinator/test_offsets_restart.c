@@ -107,7 +107,7 @@ commit_many(int64_t offset)
         snprintf(name, sizeof name, "g%d", g);
         for (int32_t i = 0; i < WIDE; i++)
             items[i] = (struct offsets_item){"wide", i, 5, offset, NULL};
-        struct offsets_commit commit = {name, items, WIDE, -1};
+        struct offsets_commit commit = {name, items, WIDE, -1, NULL};
         offsets_fx_result = 99;
         CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &commit, &offsets_fx_waiter, NULL), 0);
         while (offsets_fx_result == 99)

@@ -1,0 +1,105 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Accounts of the users that share a resource.
+ */
+#include "quota/fair_share.h"
+
+#include "base/check.h"
+#include "base/hash.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+struct share_account {
+    UT_hash_handle hh;
+    int64_t used;
+    int64_t charge_count; /* the account is freed with its last charge */
+    char user[];
+};
+
+static bool
+is_known(const char *user)
+{
+    return user && user[0] != '\0';
+}
+
+static struct share_account *
+find_account(const struct fair_share *share, const char *user)
+{
+    struct share_account *account;
+    HASH_FIND_STR(share->accounts, user, account);
+    return account;
+}
+
+/** Finds or creates the account of a user. Returns NULL if out of memory. */
+static struct share_account *
+get_account(struct fair_share *share, const char *user)
+{
+    struct share_account *account = find_account(share, user);
+    if (account)
+        return account;
+    size_t n = strlen(user);
+    account = calloc(1, sizeof *account + n + 1);
+    if (!account)
+        return NULL;
+    memcpy(account->user, user, n);
+    HASH_ADD_KEYPTR(hh, share->accounts, account->user, n, account);
+    if (hash_added(&account->hh))
+        return account;
+    free(account);
+    return NULL;
+}
+
+bool
+fair_share_allows(const struct fair_share *share, const char *user, int64_t amount, int64_t limit)
+{
+    if (amount > limit - share->total)
+        return false;
+    if (!is_known(user))
+        return true;
+    const struct share_account *account = find_account(share, user);
+    int64_t used = account ? account->used : 0;
+    int64_t available = limit - (share->total - used);
+    /* The last unit cannot be divided. */
+    return available == 1 || used + amount <= available * 3 / 4;
+}
+
+void
+fair_share_charge(
+    struct fair_share *share, struct share_charge *charge, const char *user, int64_t amount)
+{
+    /* Take the new account first, because `user` may point into the old one. */
+    struct share_account *account = is_known(user) ? get_account(share, user) : NULL;
+    if (account)
+        account->charge_count++;
+    fair_share_release(share, charge);
+    charge->account = account;
+    fair_share_adjust(share, charge, amount);
+}
+
+void
+fair_share_adjust(struct fair_share *share, struct share_charge *charge, int64_t delta)
+{
+    MUST(charge->amount + delta >= 0);
+    charge->amount += delta;
+    share->total += delta;
+    if (charge->account)
+        charge->account->used += delta;
+}
+
+void
+fair_share_release(struct fair_share *share, struct share_charge *charge)
+{
+    struct share_account *account = charge->account;
+    fair_share_adjust(share, charge, -charge->amount);
+    charge->account = NULL;
+    if (!account || --account->charge_count > 0)
+        return;
+    HASH_DEL(share->accounts, account);
+    free(account);
+}
+
+const char *
+fair_share_user(const struct share_charge *charge)
+{
+    return charge->account ? charge->account->user : NULL;
+}

@@ -1,0 +1,50 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Division of a limited resource among users. A user may take three quarters of what the other
+ * users leave, so a single user gets most of the resource but can never exhaust it.
+ *
+ * A user is identified by any string. NULL and "" mean that the user is unknown; such charges count
+ * only towards the total.
+ *
+ * Thread: event loop. No function blocks.
+ */
+#ifndef QUOTA_FAIR_SHARE_H
+#define QUOTA_FAIR_SHARE_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+struct share_account;
+
+/** The usage of one resource. Starts zeroed, and holds no memory once all charges are released. */
+struct fair_share {
+    struct share_account *accounts; /* hash table by user */
+    int64_t total;
+};
+
+/** The amount that one object uses, and the user that it is charged to. Starts zeroed. */
+struct share_charge {
+    struct share_account *account; /* NULL if the user is unknown */
+    int64_t amount;
+};
+
+/** Returns true if `user` may take `amount` more of a resource whose total limit is `limit`. */
+bool fair_share_allows(
+    const struct fair_share *share, const char *user, int64_t amount, int64_t limit);
+
+/**
+ * Replaces `*charge` with a charge of `amount` (>= 0) to `user`, without checking any limit. If
+ * memory runs out, the user is treated as unknown.
+ */
+void fair_share_charge(
+    struct fair_share *share, struct share_charge *charge, const char *user, int64_t amount);
+
+/** Adds `delta`, which may be negative, to a charge, without checking any limit. */
+void fair_share_adjust(struct fair_share *share, struct share_charge *charge, int64_t delta);
+
+/** Releases a charge and zeroes it. */
+void fair_share_release(struct fair_share *share, struct share_charge *charge);
+
+/** Returns the user of a charge, or NULL if unknown. Valid until the charge changes its user. */
+const char *fair_share_user(const struct share_charge *charge);
+
+#endif

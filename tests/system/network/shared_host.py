@@ -1,0 +1,303 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests busd on a host with several users: which of them it admits, what TCP clients may do, and
+that no user can exhaust connections, group memory or the space for offsets.
+
+The test runs as root, in a network namespace of its own."""
+
+import contextlib
+import itertools
+import os
+import re
+import resource
+import struct
+
+import harness
+import kafka_wire as wire
+import tap
+
+ANNA, BERT, CARL = 61001, 61002, 61003
+GROUPS = {"shmbus": 61010, "shmbus-direct": 61011, "shmbus-admin": 61012}
+OFFSET_COMMIT, JOIN_GROUP, SYNC_GROUP, CREATE_TOPICS, INCREMENTAL_ALTER_CONFIGS = 8, 11, 14, 19, 44
+INVALID_COMMIT_OFFSET_SIZE, TOPIC_DENIED, CLUSTER_DENIED, GROUP_MAX_SIZE_REACHED = 28, 29, 31, 81
+TCP = {"listeners": "127.0.0.1:0"}
+
+
+@contextlib.contextmanager
+def running_bus(settings, *arguments, preexec=None):
+    defaults = {**harness.SMALL_SEGMENTS, "group.initial.rebalance.delay.ms": 0}
+    with harness.Bus(settings={**defaults, **settings}) as bus:
+        os.chmod(bus.directory, 0o755)
+        bus.start(*arguments, preexec=preexec)
+        yield bus
+        assert bus.stop() == 0, bus.busd.tail()
+
+
+def connect(address, uid, *groups, **options):
+    with harness.as_user(uid, *groups):
+        return wire.Client(address, **options)
+
+
+def is_served(client):
+    try:
+        return wire.API_VERSIONS in client.api_versions()
+    except ConnectionError:
+        return False
+
+
+def is_admitted(address, uid, *groups):
+    try:
+        with connect(address, uid, *groups) as client:
+            return is_served(client)
+    except PermissionError:
+        return False
+
+
+# ---- admission ----------------------------------------------------------------------------------
+
+
+def personal_daemon():
+    """Root is admitted only on the Unix socket, because a TCP forwarder may run as root."""
+    with harness.Bus(settings={"listeners": None, "socket.mode": None}) as bus:
+        command = [bus.program("busd"), *bus.command()[1:]]
+        os.chown(bus.directory, harness.NOBODY, harness.NOBODY)
+        bus.busd = bus.spawn(command, "busd", env=bus.environment(), preexec=harness.drop_root)
+        bus.busd.wait_for_line("ready")
+        users = harness.NOBODY, 0, ANNA
+        assert [is_admitted(bus.socket, uid) for uid in users] == [True, True, False]
+        for address in bus.kafka():
+            assert [is_admitted(address, uid) for uid in users] == [True, False, False]
+        bus.busd.wait_for_line(f"connection rejected.*uid {ANNA}.*set listeners=127.0.0.1:9092")
+        assert bus.stop() == 0, bus.busd.tail()
+
+
+def default_listener_rejects_unknown_user():
+    with running_bus({"listeners": None}) as bus:
+        bus.busctl("topic", "create", "t")
+        address = bus.kafka()[0]
+        with bus.paused():
+            wire.Client(address).close()  # sent no request, so it is not logged
+            for leave in wire.Client.close, wire.Client.reset:
+                client = connect(address, ANNA)
+                client.send(wire.PRODUCE, 3, wire.produce("t", wire.batch([b"one"]), acks=0))
+                leave(client)
+        assert is_admitted(address, 0)
+        assert bus.partitions("t")[0]["end_offset"] == 0
+        lines = re.findall("connection rejected.*", bus.busd.err())
+        assert len(lines) == 2 and all("set listeners=" in line for line in lines), lines
+
+
+def without_netlink():
+    """Only the default listener needs to know the user."""
+    for listeners, admitted in (None, False), ("127.0.0.1:0", True):
+        with harness.Bus(settings={"listeners": listeners}) as bus:
+            armed = bus.directory / "armed"
+            bus.start(env=bus.environment(fault="before:socket:1+:EACCES", when=armed))
+            armed.touch()
+            assert is_admitted(bus.kafka()[0], 0) == admitted
+            if not admitted:
+                bus.busd.wait_for_line("cannot determine the user.*netlink.*set listeners=")
+
+
+def configured_daemon():
+    with running_bus({"listeners": "127.0.0.1:9092,[::1]:9092", "socket.mode": "0666"}) as bus:
+        assert all(is_admitted(address, ANNA) for address in [bus.socket, *bus.kafka()])
+
+
+def system_service():
+    with harness.Bus(settings={"listeners": None, "socket.mode": None}) as bus:
+        os.chmod(bus.directory, 0o755)
+        groups, config = bus.directory / "group", bus.directory / "busd.conf"
+        groups.write_text("".join(f"{name}:x:{gid}:\n" for name, gid in GROUPS.items()))
+        config.write_text("")
+        options = "--system", "--config", config
+        bus.start(*options, preexec=harness.bind_mount(groups, "/etc/group"))
+        assert bus.kafka() == []
+        assert all(is_admitted(bus.socket, ANNA, gid) for gid in GROUPS.values())
+        assert not is_admitted(bus.socket, BERT)
+        bus.busd.wait_for_line(f"connection rejected.*uid {BERT}.*usermod -aG shmbus ")
+        assert bus.stop() == 0, bus.busd.tail()
+        config.write_text("listeners = 127.0.0.1:0\n")
+        bus.start(*options)
+        assert is_admitted(bus.kafka()[0], BERT)
+
+
+# ---- rights over TCP ----------------------------------------------------------------------------
+
+
+def create_topic(client, name):
+    body = struct.pack(">i", 1) + wire.text(name) + struct.pack(">ihiiib", 1, 1, 0, 0, 30000, 0)
+    return struct.unpack_from(">h", client.request(CREATE_TOPICS, 2, body).raw, 14 + len(name))[0]
+
+
+def delete_topic(client, name):
+    body = struct.pack(">i", 1) + wire.text(name) + struct.pack(">i", 30000)
+    return struct.unpack(">h", client.request(wire.DELETE_TOPICS, 1, body).raw[-2:])[0]
+
+
+def alter(client, topic, name, value):
+    """Changes a setting of a topic, or of the broker if `topic` is empty."""
+    body = struct.pack(">ib", 1, 2 if topic else 4) + wire.text(topic) + struct.pack(">i", 1)
+    body += wire.text(name) + b"\0" + wire.text(value) + b"\0"
+    return struct.unpack_from(">h", client.request(INCREMENTAL_ALTER_CONFIGS, 0, body).raw, 12)[0]
+
+
+def uid_grants_nothing():
+    with running_bus({**TCP, "allow.everyone.if.no.acl.found": "false"}) as bus:
+        bus.busctl("topic", "create", "t")
+        bus.busctl("acl", "add", "nobody", "-t", "t", "-o", "all")
+        for uid in 0, harness.NOBODY:
+            with connect(bus.kafka()[0], uid) as client:
+                assert delete_topic(client, "t") == TOPIC_DENIED
+                assert create_topic(client, "new") == TOPIC_DENIED
+        bus.busctl("acl", "add", "ANONYMOUS", "-t", "t", "-o", "delete")
+        with connect(bus.kafka()[0], ANNA) as client:
+            assert delete_topic(client, "t") == 0
+
+
+def kafka_default():
+    with running_bus(TCP) as bus, connect(bus.kafka()[0], ANNA) as client:
+        assert create_topic(client, "t") == 0
+        assert alter(client, "t", "retention.ms", "1000") == 0
+        assert alter(client, "", "num.partitions", "2") == 0
+        assert delete_topic(client, "t") == 0
+        bus.busctl("topic", "create", "guarded")
+        bus.busctl("acl", "add", "anna", "-t", "guarded", "-o", "read")
+        assert delete_topic(client, "guarded") == TOPIC_DENIED
+        bus.busctl("acl", "add", "anna", "-C", "-o", "alter")
+        assert alter(client, "", "num.partitions", "3") == CLUSTER_DENIED
+
+
+def access_settings_bind_tcp_clients():
+    with running_bus(TCP) as bus, wire.Client(bus.kafka()[0]) as root:
+        bus.busctl("topic", "create", "open")
+        bus.busctl("topic", "create", "closed", "-c", "access.read=self,user:root,group:root")
+        bus.busctl("produce", "closed", stdin="secret\n")
+        assert b"secret" not in root.fetch("closed", 0).raw
+        assert delete_topic(root, "closed") == TOPIC_DENIED
+        assert alter(root, "closed", "retention.ms", "1") == TOPIC_DENIED
+        assert alter(root, "open", "access.direct", "*") == CLUSTER_DENIED
+        assert alter(root, "", "topic.access.direct", "*") == CLUSTER_DENIED
+        assert alter(root, "", "super.users", "User:ANONYMOUS") == CLUSTER_DENIED
+
+
+# ---- shared resources ---------------------------------------------------------------------------
+
+
+def hoard(stack, address, uid):
+    """Opens connections until one is rejected, and returns their number. Over TCP, each has its own
+    source address."""
+    for n in itertools.count():
+        options = {"source": (f"127.0.1.{n + 1}", 0)} if isinstance(address, tuple) else {}
+        if not is_served(stack.enter_context(connect(address, uid, **options))):
+            return n
+
+
+def connections_are_shared(settings, preexec=None):
+    with running_bus({**TCP, **settings}, preexec=preexec) as bus, contextlib.ExitStack() as stack:
+        tcp = bus.kafka()[0]
+        assert hoard(stack, tcp, ANNA) == 30
+        assert hoard(stack, bus.socket, ANNA) == 0
+        bus.busd.wait_for_line(f"connection rejected.*uid {ANNA}.*max.connections")
+        assert is_served(stack.enter_context(connect(tcp, BERT)))
+        assert is_served(stack.enter_context(connect(bus.socket, BERT)))
+        for uid in range(CARL, CARL + 8):
+            hoard(stack, bus.socket, uid)
+        assert not is_admitted(bus.socket, harness.NOBODY)
+        assert all(is_served(stack.enter_context(wire.Client(bus.socket))) for _ in range(5))
+        bus.busctl("status")
+
+
+def limit_open_files():
+    resource.setrlimit(resource.RLIMIT_NOFILE, (120, 120))
+
+
+def unauthenticated_connections_yield():
+    settings = {"listeners": "SASL_PLAINTEXT://127.0.0.1:0", "max.connections": 16}
+    with running_bus(settings) as bus, contextlib.ExitStack() as stack:
+        for _ in range(16):
+            assert is_served(stack.enter_context(connect(bus.kafka()[0], ANNA)))
+        assert hoard(stack, bus.socket, ANNA) == 12
+        assert is_admitted(bus.socket, BERT)
+
+
+def blob(size):
+    return struct.pack(">i", size) + bytes(size)
+
+
+def join(client, group, size=0):
+    """Returns the JoinGroup response, positioned after the error code, and that code."""
+    body = wire.text(group) + struct.pack(">ii", 1800000, 1800000) + wire.text("") + wire.text("x")
+    body += struct.pack(">i", 1) + wire.text("x") + blob(size)
+    response = client.request(JOIN_GROUP, 1, body)
+    return response, response.number("h")
+
+
+def with_metadata(client, name, size):
+    return join(client, name, size)[1]
+
+
+def with_long_name(client, name, size):
+    return join(client, name + "x" * size)[1]
+
+
+def with_assignment(client, name, size):
+    response, error = join(client, name)
+    if error:
+        return error
+    generation, _, member = response.number("i"), response.text(), wire.text(response.text())
+    body = wire.text(name) + struct.pack(">i", generation) + member + struct.pack(">i", 1)
+    return client.request(SYNC_GROUP, 0, body + member + blob(size)).number("h")
+
+
+def with_commit(client, name, size):
+    body = wire.text(name) + struct.pack(">i", -1) + wire.text("") + struct.pack(">qi", -1, 1)
+    body += wire.text("t") + struct.pack(">iiq", 1, 0, 0) + wire.text("x" * size)
+    return struct.unpack(">h", client.request(OFFSET_COMMIT, 2, body).raw[-2:])[0]
+
+
+def space_is_shared(settings, take, rejected):
+    """One user takes as much as possible, on both listeners. Another user still gets some."""
+    with running_bus({**TCP, **settings}) as bus:
+        bus.busctl("topic", "create", "t", "-c", "flush.on.ack=false")
+        names = (f"g{i}" for i in itertools.count())
+        for address in bus.socket, bus.kafka()[0]:
+            with connect(address, ANNA) as client:
+                for size in 30000, 1000, 0:
+                    while (error := take(client, next(names), size)) == 0:
+                        pass
+                assert error == rejected, error
+        for address in bus.socket, bus.kafka()[0]:
+            with connect(address, BERT) as client:
+                assert take(client, next(names), 1000) == 0
+
+
+def main():
+    tap.run("a personal daemon admits only its own user", personal_daemon)
+    tap.run("the default listener rejects an unknown user", default_listener_rejects_unknown_user)
+    tap.run("a configured listener works without netlink", without_netlink)
+    tap.run("a configured socket and listener admit all local users", configured_daemon)
+    tap.run("the system service admits its groups, and has no listener", system_service)
+    tap.run("a uid grants no rights over TCP", uid_grants_nothing)
+    tap.run("without ACLs, TCP clients may do what Kafka allows", kafka_default)
+    tap.run("the access settings bind TCP clients", access_settings_bind_tcp_clients)
+    tap.run("users share the connections", connections_are_shared, {"max.connections": 40})
+    tap.run("users share the open files", connections_are_shared, {}, limit_open_files)
+    tap.run("unauthenticated connections yield to local ones", unauthenticated_connections_yield)
+    memory = {"groups.max.bytes": 1 << 17}
+    offsets = {"metadata.map.bytes": 1 << 20, "offset.metadata.max.bytes": 30000}
+    for what, settings, take, rejected in (
+        ("memory for member metadata", memory, with_metadata, GROUP_MAX_SIZE_REACHED),
+        ("memory for group names", memory, with_long_name, GROUP_MAX_SIZE_REACHED),
+        ("memory for assignments", memory, with_assignment, GROUP_MAX_SIZE_REACHED),
+        ("number of groups", {"groups.max": 16}, with_metadata, GROUP_MAX_SIZE_REACHED),
+        ("space for offsets", offsets, with_commit, INVALID_COMMIT_OFFSET_SIZE),
+    ):
+        tap.run(f"users share the {what}", space_is_shared, settings, take, rejected)
+
+
+if os.geteuid() == 0 and harness.has_mount_namespaces():
+    harness.private_network()
+    main()
+else:
+    tap.skip("several users on one host", "requires root and namespaces")
+tap.done()
