@@ -801,6 +801,6 @@ daemon_run(struct config *config, int64_t start_ns)
             components[started].stop(d);
     if (rc < 0)
         return err_set((enum bus_err) - rc, "%s", reason);
-    trace(TRACE_INFO, "ended");
+    trace(TRACE_INFO, "shutdown complete");
     return 0;
 }

@@ -22,7 +22,7 @@ static enum progress
 get_progress(const struct async_job *job)
 {
     pthread_mutex_lock(&lock);
-    enum progress progress = job->progress;
+    enum progress progress = (enum progress)job->progress;
     pthread_mutex_unlock(&lock);
     return progress;
 }

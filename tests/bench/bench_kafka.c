@@ -76,7 +76,7 @@ static double
 cpu_s(const struct broker *broker)
 {
     char path[64], line[1024];
-    unsigned long user, kernel;
+    unsigned long user = 0, kernel = 0;
     snprintf(path, sizeof path, "/proc/%d/stat", (int)broker->pid);
     FILE *file = fopen(path, "r");
     if (!file || !fgets(line, sizeof line, file))
@@ -403,7 +403,7 @@ make_request(struct buf *out)
     struct builder_record record = {
         .ts = 1, .key_bytes = -1, .value = value, .value_bytes = sizeof value};
     const void *batch;
-    size_t bytes;
+    size_t bytes = 0;
     if (builder_init(&builder, 4096, 4096) < 0 || builder_append(&builder, &record) != BUILDER_OK ||
         builder_finish(&builder, &batch, &bytes) < 0)
         fail("round trip", "cannot build the batch");

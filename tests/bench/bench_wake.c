@@ -88,7 +88,7 @@ baseline_send(struct shared *shared, const char *socket)
 static struct bus *
 connect_to_busd(const char *socket)
 {
-    struct bus *bus;
+    struct bus *bus = NULL;
     struct bus_config *config = bus_config_new();
     if (!config || bus_config_set(config, "socket.path", socket) < 0 || bus_open(config, &bus) < 0)
         fail(socket);

@@ -69,7 +69,7 @@ link_read(void *context, int count)
     struct bus_record records[BATCH_RECORDS];
     while (count > 0) {
         int got = bus_poll(link->consumer, records,
-            count < BATCH_RECORDS ? (size_t)count : BATCH_RECORDS, TIMEOUT_MS);
+            count < BATCH_RECORDS ? (int)count : BATCH_RECORDS, TIMEOUT_MS);
         need(got, "poll");
         count -= got;
     }
