@@ -22,6 +22,7 @@ metastore_table_save(struct metastore *metastore, enum metastore_table table,
     int rc = env_begin(metastore, true, &txn);
     if (rc < 0)
         return rc;
+    rc = env_check_reserve(metastore);
     for (size_t i = 0; rc == 0 && i < count; i++)
         rc = entries[i].value_bytes > 0 ? env_put(metastore, txn, table_of(table), &entries[i])
                                         : env_remove(metastore, txn, table_of(table), &entries[i]);

@@ -9,11 +9,16 @@
 #include "record/crc32c.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <string.h>
 #include <sys/statvfs.h>
 
-enum { FULL_BYTES = 65536 }; /* a disk with less free space counts as full */
+enum {
+    FULL_BYTES = 65536,          /* a disk with less free space counts as full */
+    RESERVE_BYTES = 1024 * 1024, /* preallocated after the last page */
+    RESERVE_CHUNK_BYTES = 128 * 1024,
+};
 
 /* LMDB reports a short write as EIO, even if the cause is that the disk has just filled up. */
 static int
@@ -70,6 +75,40 @@ try_begin(struct metastore *metastore, bool write, MDB_txn **txn, uint64_t *reop
     return rc;
 }
 
+/*
+ * Preallocates space after the last page, so that the commits that free space succeed on a full
+ * disk. It uses aligned chunks, because a failed fallocate() on tmpfs also releases what earlier
+ * calls allocated in its range. Requires a write transaction.
+ */
+static void
+extend_reserve(struct metastore *metastore)
+{
+    MDB_envinfo info;
+    MDB_stat stat;
+    int fd;
+    metastore->reserve_is_low = false;
+    if (mdb_env_info(metastore->env, &info) != 0 || mdb_env_stat(metastore->env, &stat) != 0 ||
+        mdb_env_get_fd(metastore->env, &fd) != 0)
+        return;
+    int64_t used = (int64_t)(info.me_last_pgno + 1) * stat.ms_psize;
+    int64_t *reserved = &metastore->reserved_bytes;
+    if (*reserved < used)
+        *reserved = used - used % RESERVE_CHUNK_BYTES;
+    for (; *reserved < used + RESERVE_BYTES; *reserved += RESERVE_CHUNK_BYTES) {
+        if (fallocate(fd, FALLOC_FL_KEEP_SIZE, *reserved, RESERVE_CHUNK_BYTES) < 0) {
+            metastore->reserve_is_low =
+                (errno == ENOSPC || errno == EDQUOT) && *reserved < used + RESERVE_BYTES / 2;
+            return;
+        }
+    }
+}
+
+int
+env_check_reserve(const struct metastore *metastore)
+{
+    return metastore->reserve_is_low ? env_error(metastore, ENOSPC, "cannot store metadata") : 0;
+}
+
 int
 env_begin(struct metastore *metastore, bool write, MDB_txn **txn)
 {
@@ -81,6 +120,8 @@ env_begin(struct metastore *metastore, bool write, MDB_txn **txn)
             return reopened;
         rc = try_begin(metastore, write, txn, &reopen_count);
     }
+    if (rc == 0 && write)
+        extend_reserve(metastore);
     return rc == 0 ? 0 : env_error(metastore, rc, "cannot begin a transaction");
 }
 

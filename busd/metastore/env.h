@@ -42,6 +42,9 @@ struct metastore {
     uint64_t reopen_count;     /* protected by env_lock */
     /* Index of the last committed record. Written by the event loop while it holds env_lock. */
     int64_t log_last;
+    /* Both are accessed only in write transactions, which LMDB serializes. */
+    int64_t reserved_bytes;       /* data.mdb is preallocated up to here */
+    bool reserve_is_low;          /* less than half of the reserve is left, and the disk is full */
     _Atomic bool backup_due;      /* set on open and commit; cleared by metastore_backup() */
     pthread_mutex_t backup_mutex; /* serializes backups */
 };
@@ -55,6 +58,12 @@ int env_error(const struct metastore *metastore, int rc, const char *what);
  * Returns 0 or a negative error.
  */
 int env_begin(struct metastore *metastore, bool write, MDB_txn **txn);
+
+/**
+ * Returns 0, or DISK_FULL if the rest of the preallocated space is kept for the transactions that
+ * free space: checkpoints and topic deletions. All others call it after env_begin().
+ */
+int env_check_reserve(const struct metastore *metastore);
 
 /**
  * Commits the transaction if rc >= 0 and aborts it otherwise, then releases env_lock. Returns `rc`,

@@ -391,7 +391,10 @@ metastore_commit(struct metastore *metastore, const struct metastore_change *cha
     int rc = env_begin(metastore, true, &txn);
     if (rc < 0)
         return rc;
-    rc = env_log_append(metastore, txn, change, index);
+    if (!change->deletion)
+        rc = env_check_reserve(metastore);
+    if (rc == 0)
+        rc = env_log_append(metastore, txn, change, index);
     if (rc == 0)
         rc = put_entries(metastore, txn, change);
     if (rc == 0 && change->deletion)

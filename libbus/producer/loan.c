@@ -79,6 +79,7 @@ try_reserve(struct loan *loan)
         loan->bytes = loan->reservation.bytes;
         return 0;
     case APPEND_NO_SPACE:
+        writer_release_segments(writer);
         err_set(BUS_ERR_DISK_FULL,
             "no preallocated log space left: check that busd is running and its disk is not full");
         return RESERVE_RETRY;

@@ -225,6 +225,15 @@ writer_report_stall(struct partition_writer *writer)
         writer->topic->producer->bus->conn, API_REPORT_STALL, &request, NULL, NULL, NULL);
 }
 
+void
+writer_release_segments(struct partition_writer *writer)
+{
+    struct shm_partition *view = &writer->attachment.view;
+    bool released = shm_partition_release_segments(view, INT64_MAX);
+    if (__builtin_expect(released || view->added != writer->flush_view_added, 0))
+        writer_flush_sync_segments(writer);
+}
+
 /*
  * Maps the spare segment while busd is available, so that neither a roll nor a flush after the roll
  * depends on busd.
@@ -232,11 +241,8 @@ writer_report_stall(struct partition_writer *writer)
 static void
 prefetch_segments(struct partition_writer *writer)
 {
-    struct shm_partition *attach_view = &writer->attachment.view;
     attachment_prefetch(&writer->attachment);
-    bool released = shm_partition_release_segments(attach_view, INT64_MAX);
-    if (__builtin_expect(released || attach_view->added != writer->flush_view_added, 0))
-        writer_flush_sync_segments(writer);
+    writer_release_segments(writer);
 }
 
 void
@@ -262,6 +268,8 @@ writer_append(struct partition_writer *writer, const struct append_batch *batch,
     int rc = shm_append(&writer->attachment.view, batch, now_ns + LOCK_WAIT_MS * NS_PER_MS, result);
     if (__builtin_expect(rc == APPEND_DONE, 1))
         writer_appended(writer, result->base_offset + batch->offset_count, now_ns);
+    else if (rc == APPEND_NO_SPACE)
+        writer_release_segments(writer);
     return rc == APPEND_BUSY && attachment_is_fenced(&writer->attachment) ? APPEND_FENCED : rc;
 }
 

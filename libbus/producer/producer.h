@@ -317,6 +317,12 @@ void writer_refresh(struct partition_writer *writer, int64_t now_ns);
 /** Updates the writer after a direct append that ended at offset `end`. Writer lock held. */
 void writer_appended(struct partition_writer *writer, int64_t end, int64_t now_ns);
 
+/**
+ * Unmaps the closed segments that need no flush. A writer that finds no space calls it too, because
+ * its own mapping of a deleted segment may be what keeps the disk full. Requires the writer lock.
+ */
+void writer_release_segments(struct partition_writer *writer);
+
 /** Returns true if the append or attach error `rc` fails the batch permanently. */
 bool writer_error_is_final(int rc);
 

@@ -14,7 +14,11 @@
 #include <string.h>
 #include <sys/uio.h>
 
-enum { WRITE_BYTES_MIN = 32 * 1024 }; /* batches of this size or more use pwritev() */
+enum {
+    WRITE_BYTES_MIN = 32 * 1024,      /* batches of this size or more use pwritev() */
+    TRICKLE_BYTES = 256 * 1024,       /* so do logs that grow by less between two flushes */
+    TRICKLE_POSITION_MIN = 64 * 1024, /* except at the start of a segment, where folios are small */
+};
 
 /* Internal status: the active segment is not mapped. Map it outside the lock and retry. */
 enum { NEED_SEGMENT = 100 };
@@ -312,20 +316,46 @@ prepare_ahead(
 }
 
 /*
+ * Returns true if the segment has grown by less than TRICKLE_BYTES both since the last flush and
+ * between the two before. A new writer assumes so. Requires the append lock.
+ */
+static bool
+is_trickle(const struct shm_control *control, const struct append_point *point)
+{
+    struct shm_segment *segment = point->segment;
+    /* Relaxed: only a statistic. A wrong value selects the other way to write the same bytes. */
+    uint32_t flush_seq = atomic_load_explicit(&control->flush_seq, memory_order_relaxed);
+    if (segment->flush_position == SIZE_MAX) {
+        segment->flush_position = point->position;
+        segment->flush_seq = flush_seq;
+    }
+    bool grew = point->position - segment->flush_position >= TRICKLE_BYTES;
+    if (flush_seq != segment->flush_seq) {
+        segment->flush_position = point->position;
+        segment->flush_seq = flush_seq;
+        segment->fast = grew;
+    }
+    return !grew && !segment->fast && point->position >= TRICKLE_POSITION_MIN;
+}
+
+/*
  * Returns true if the batch should be written with pwrite() instead of through the mapping. A store
  * into the mapping faults on each new page and again after each flush, and makes the kernel write
  * back a whole large folio. pwrite() avoids the faults and dirties only the changed blocks. It is
- * therefore used for batches that will be flushed or are large enough to justify a system call.
+ * therefore used for batches that will be flushed or are large enough to justify a system call, and
+ * for a trickle, where each background flush would write megabytes for a few records.
  */
 static bool
 should_use_pwrite(const struct shm_control *control, const struct append_batch *batch,
     const struct append_point *point)
 {
-    const uint32_t mask = SHM_FLAG_FLUSH_ON_ACK | SHM_FLAG_MEMORY;
     uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
-    return point->segment->can_pwrite &&
-           (batch->size_bytes >= WRITE_BYTES_MIN ||
-               (batch->flush && (flags & mask) == SHM_FLAG_FLUSH_ON_ACK));
+    if (!point->segment->can_pwrite)
+        return false;
+    if (batch->size_bytes >= WRITE_BYTES_MIN)
+        return true;
+    return !(flags & SHM_FLAG_MEMORY) &&
+           ((batch->flush && (flags & SHM_FLAG_FLUSH_ON_ACK)) || is_trickle(control, point));
 }
 
 /* Sets the fields that the log assigns in the header at `head`. The records are at `body`. */

@@ -173,13 +173,22 @@ needed_until(const struct shm_control *control, int64_t seq)
                                                                                 : next.base_offset;
 }
 
+/* Returns the offset below which all records are durable or deleted. */
+static int64_t
+first_unflushed_offset(const struct shm_partition *view)
+{
+    /* Relaxed: no other read depends on these values, and older ones only cause more work. */
+    int64_t durable = atomic_load_explicit(&view->control->durable_offset, memory_order_relaxed);
+    int64_t start = atomic_load_explicit(&view->control->log_start_offset, memory_order_relaxed);
+    return durable > start ? durable : start;
+}
+
 bool
 shm_partition_release_segments(struct shm_partition *view, int64_t below)
 {
     /* Acquire: pairs with activate_spare() in append.c, so the slots show where segments end. */
     int64_t active = atomic_load_explicit(&view->control->active_seq, memory_order_acquire);
-    /* Relaxed: no other read depends on this value. */
-    int64_t durable = atomic_load_explicit(&view->control->durable_offset, memory_order_relaxed);
+    int64_t durable = first_unflushed_offset(view);
     if (below > active)
         below = active;
     if (__builtin_expect(view->first_held >= below || durable < view->held_until, 1))

@@ -99,7 +99,7 @@ int shm_partition_segment(struct shm_partition *view, int64_t seq, struct shm_se
 
 /**
  * Releases closed segments numbered below `below` that need no flush because their records are
- * already durable. A reader passes the number of its current segment, and a writer INT64_MAX.
+ * durable or deleted. A reader passes the number of its current segment, and a writer INT64_MAX.
  * Returns true if any segment was released.
  *
  * The last process to close a deleted file pays for freeing its blocks and pages, which takes

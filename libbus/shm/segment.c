@@ -71,6 +71,7 @@ shm_segment_open(int fd, size_t capacity, bool writable, struct shm_segment **se
         .next_offset = -1,
         .capacity = (capacity + PAGE_BYTES - 1) & ~(size_t)(PAGE_BYTES - 1),
         .first_use = SIZE_MAX,
+        .flush_position = SIZE_MAX,
         .fd = fd,
         .references = 1,
         .writable = writable,

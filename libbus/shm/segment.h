@@ -19,6 +19,9 @@ struct shm_segment {
     size_t end;             /* valid bytes of a closed segment; 0 while active */
     size_t populated;       /* pages below this are prefaulted or precede `first_use` */
     size_t first_use;       /* the lowest position accessed */
+    size_t flush_position;  /* where this writer appended when it last saw a new flush */
+    uint32_t flush_seq;     /* the number of that flush */
+    bool fast;              /* the segment grew quickly before that flush; see is_trickle() */
     int fd;                 /* owned */
     _Atomic int references; /* held by views and cursors in any thread of this process */
     bool writable;

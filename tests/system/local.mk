@@ -50,7 +50,8 @@ SYSTEM_TESTS = \
 	tests/system/network/tls.py \
 	tests/system/storage/compaction.py \
 	tests/system/storage/delete_topic.py \
-	tests/system/storage/idempotence.py
+	tests/system/storage/idempotence.py \
+	tests/system/storage/space.py
 TESTS += $(SYSTEM_TESTS)
 EXTRA_DIST += $(SYSTEM_TESTS)
 
@@ -65,6 +66,7 @@ EXTRA_DIST += \
 	tests/system/lib/history.py \
 	tests/system/lib/kafka_wire.py \
 	tests/system/lib/scram.py \
+	tests/system/lib/small_disk.py \
 	tests/system/lib/tap.py \
 	tests/system/lib/wire_member.py \
 	tests/system/lib/workload.py

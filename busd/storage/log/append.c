@@ -147,8 +147,10 @@ append_once(struct log *log, const struct append_batch *batch, int64_t deadline_
     int rc = log_tail(log, &tail);
     *generation = log->generation_number;
     log->writers_seen = true;
-    if (rc == 0)
+    if (rc == 0) {
+        prealloc_add_writer(log);
         rc = shm_append(&log->generation->view, batch, deadline_ns, result);
+    }
     if (rc == APPEND_DONE) {
         mark_verified(log, &tail, batch);
         log->zero_fill.broker_bytes += (int64_t)batch->size_bytes;

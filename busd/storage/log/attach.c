@@ -124,6 +124,8 @@ attach_locked(struct log *log, enum log_access access, struct log_attachment *at
     int rc = log_tail(log, &tail);
     if (rc < 0)
         return rc;
+    if (writes)
+        prealloc_add_writer(log);
     attachment->generation = log->generation_number;
     rc = open_shm_object(log, "ctl", writes, &attachment->control);
     if (rc < 0)

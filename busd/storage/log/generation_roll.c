@@ -85,6 +85,7 @@ close_active_segment(struct log *log)
     if (log->end_position > 0) {
         active->end = log->end_position;
         active->next_offset = log->end_offset;
+        log_request_size_check(log);
         return 0;
     }
     int rc = active->spare_number >= 0 ? 0 : files_remove_segment(log->dir, active->base_offset);
@@ -103,7 +104,7 @@ create_next_segment(struct log *log)
 {
     struct segment_spec spec = {.base_offset = log->end_offset,
         .spare_number = -1,
-        .bytes = prealloc_min_step(&log->options),
+        .bytes = prealloc_initial_bytes(log),
         .capacity = log->options.segment_bytes};
     struct segment *segment;
     char name[FILES_NAME_BYTES_MAX];

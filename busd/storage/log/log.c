@@ -18,7 +18,12 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-enum { APPEND_LOCK_TIMEOUT_MS = 5 };
+enum {
+    APPEND_LOCK_TIMEOUT_MS = 5,
+    SEGMENTS_PER_RETENTION = 4,    /* retention.bytes spans at least this many segments */
+    SEGMENTS_PER_FILE_SYSTEM = 16, /* and the file system this many */
+    ROLL_BYTES_MIN = 1024 * 1024,  /* the minimum of segment.bytes */
+};
 
 char *
 log_dir(const struct log_manager *manager, const struct log_options *options)
@@ -43,7 +48,7 @@ log_publish_settings(struct log *log)
     if (!log->generation || !active)
         return;
     struct shm_control *control = log->generation->view.control;
-    int64_t bytes = log->options.segment_bytes;
+    int64_t bytes = log_roll_bytes(log);
     if (bytes > active->capacity)
         bytes = active->capacity;
     /* Relaxed: every append reloads these fields, and they are independent of each other. */
@@ -193,6 +198,37 @@ log_maintenance_trylock(struct log *log)
     bool taken = pthread_mutex_trylock(&log->maintenance_lock) == 0;
     atomic_store_explicit(&log->maintenance_contended, !taken, memory_order_relaxed);
     return taken;
+}
+
+static bool
+has_size_limit(const struct log *log)
+{
+    return log->options.cleanup.delete_enabled && log->options.cleanup.retention_bytes >= 0;
+}
+
+int64_t
+log_roll_bytes(const struct log *log)
+{
+    const struct log_options *options = &log->options;
+    int64_t bytes = options->segment_bytes;
+    if (log->file_system_bytes > 0 && log->file_system_bytes / SEGMENTS_PER_FILE_SYSTEM < bytes)
+        bytes = log->file_system_bytes / SEGMENTS_PER_FILE_SYSTEM;
+    if (has_size_limit(log) && options->cleanup.retention_bytes / SEGMENTS_PER_RETENTION < bytes)
+        bytes = options->cleanup.retention_bytes / SEGMENTS_PER_RETENTION;
+    if (bytes < ROLL_BYTES_MIN)
+        bytes = ROLL_BYTES_MIN;
+    if (bytes < options->max_message_bytes)
+        bytes = options->max_message_bytes;
+    return bytes < options->segment_bytes ? bytes : options->segment_bytes;
+}
+
+void
+log_request_size_check(struct log *log)
+{
+    if (!has_size_limit(log))
+        return;
+    log->size_check_due = true;
+    log_wake_maintenance(log);
 }
 
 int64_t

@@ -53,6 +53,7 @@ struct log_manager {
     atomic_bool prealloc_urgent;      /* a writer has requested space since then */
     atomic_bool stopping;             /* tells the cleaner and the deleter to stop */
     atomic_bool compaction_requested; /* select the next job without delay */
+    _Atomic int64_t full_until_ms[2]; /* see log_space_is_short(); indexed by log->in_memory */
     bool logged_save_error;           /* a checkpoint error has been logged */
 };
 
@@ -148,10 +149,12 @@ struct log {
 
     struct log_checkpoint checkpoint; /* as last saved; guarded by manager->checkpoint_lock */
 
-    bool writers_seen;        /* written to since it was opened, so worth a spare */
-    int64_t prealloc_step;    /* bytes to keep preallocated ahead of the tail */
-    int64_t prealloc_step_ns; /* when prealloc_step was last adjusted */
-    struct zero_fill_state {  /* the last sample taken by zero_fill.c */
+    int64_t file_system_bytes; /* size of the file system of `dir`; 0 if unknown */
+    bool has_writer;           /* a client has attached for writing, or busd has appended */
+    bool writers_seen;         /* written to since it was opened, so worth a spare */
+    int64_t prealloc_step;     /* bytes to keep preallocated ahead of the tail */
+    int64_t prealloc_step_ns;  /* when prealloc_step was last adjusted */
+    struct zero_fill_state {   /* the last sample taken by zero_fill.c */
         int64_t seq;
         int64_t position; /* of the tail */
         int64_t until;    /* the file holds zeros or records up to here */
@@ -183,7 +186,9 @@ struct log {
         int64_t failed_offset;   /* reading failed here; it is retried once */
         int64_t retry_ns;        /* earliest time of that retry */
     } producer_scan;
-    bool active_expired;          /* retention needs the active segment rolled to delete it */
+    bool active_index_failed; /* the last attempt to index the active segment failed */
+    bool size_check_due;      /* retention.bytes must be enforced before the log takes more space */
+    int64_t freeing_until_ms; /* deleted segments may still occupy the full disk until then */
     int64_t retention_checked_ms; /* last retention check, monotonic; -1 if one is due */
 
     int64_t evictions, rebuilds;
@@ -509,6 +514,21 @@ bool producer_scan_before_delete(struct log *log, int64_t offset);
 int64_t log_segment_ms(const struct log_options *options, int64_t base_offset);
 
 /**
+ * Returns the size at which a segment is rolled. Space is freed in whole segments, so this is less
+ * than segment.bytes if retention.bytes or the file system is small. Requires log->mutex.
+ */
+int64_t log_roll_bytes(const struct log *log);
+
+/** Schedules a check of retention.bytes, if the log has that limit. Requires log->mutex. */
+void log_request_size_check(struct log *log);
+
+/**
+ * Returns true if a preallocation of any log has just failed for lack of space where this log is
+ * stored: on disk or in memory. Needs no lock.
+ */
+bool log_space_is_short(const struct log *log);
+
+/**
  * Tries to take log->maintenance_lock. On failure, asks the holder to yield and returns false;
  * retry after LOG_RETRY_MS. This is for the event loop, which must not wait for maintenance I/O.
  */
@@ -526,7 +546,10 @@ log_maintenance_should_yield(struct log *log)
            atomic_load_explicit(&log->manager->prealloc_urgent, memory_order_relaxed);
 }
 
-/** Result of log_try_preallocate(): maintenance is busy with the log; retry after LOG_RETRY_MS. */
+/**
+ * Result of log_try_preallocate(): maintenance is busy with the log, or must free space first;
+ * retry after LOG_RETRY_MS.
+ */
 enum { LOG_PREALLOC_BUSY = 1 };
 
 /**
@@ -545,8 +568,18 @@ enum { PREALLOC_IDLE_MS = 60000 };
  */
 int64_t prealloc_next_step(int64_t step, int64_t lasted_ms, int64_t min, int64_t configured);
 
-/** Returns the minimum preallocation step, which is also the initial size of a new segment. */
+/** Returns the minimum preallocation step. */
 int64_t prealloc_min_step(const struct log_options *options);
+
+/** Returns the initial size of an active segment: 0 until the log has a writer. */
+int64_t prealloc_initial_bytes(const struct log *log);
+
+/**
+ * Records that the log has a writer and, for the first one, preallocates the active segment if it
+ * has no space at all. A failure is left for the append to report. Requires log->mutex, and a
+ * successful log_tail(). Blocks: on disk I/O, the first time.
+ */
+void prealloc_add_writer(struct log *log);
 
 /** Derives the preallocation step from the space that an adopted log already has. */
 void prealloc_resume(struct log *log);
@@ -572,11 +605,15 @@ void prealloc_publish_threshold(struct log *log);
  */
 int prealloc_rename_spares(struct log *log);
 
-/**
- * Creates a spare segment once the active one is half full, or unconditionally if `now` is set.
- * Requires log->maintenance_lock.
- */
-int prealloc_ensure_spare(struct log *log, bool now);
+/** When prealloc_ensure_spare() creates a spare. */
+enum spare_urgency {
+    SPARE_IF_NEEDED, /* once the active segment is half full */
+    SPARE_NOW,       /* unless the disk is full */
+    SPARE_TO_DELETE, /* even without any space, because the roll will free some */
+};
+
+/** Creates a spare segment. Returns 0, also on a full disk. Requires log->maintenance_lock. */
+int prealloc_ensure_spare(struct log *log, enum spare_urgency urgency);
 
 /** Returns true if a batch of `bytes` fits in the preallocated space. Requires log->mutex. */
 bool prealloc_fits(const struct log *log, const struct shm_tail *tail, int64_t bytes);

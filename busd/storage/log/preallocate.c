@@ -12,13 +12,15 @@
 #include <fcntl.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 enum {
     STEP_BYTES_MIN = 1024 * 1024, /* for a log with few writes */
     STEP_BYTES_MAX = 512 * 1024 * 1024,
-    FAST_MS = 200,   /* half a step used this fast: grow past the configured size */
-    GROW_MS = 10000, /* this fast: grow up to the configured size */
+    FAST_MS = 200,      /* half a step used this fast: grow past the configured size */
+    GROW_MS = 10000,    /* this fast: grow up to the configured size */
+    SHORTAGE_MS = 3000, /* a failed preallocation is remembered for a few maintenance passes */
 };
 
 static int64_t
@@ -62,6 +64,12 @@ prealloc_min_step(const struct log_options *options)
     return min_i64(bytes, options->segment_bytes);
 }
 
+int64_t
+prealloc_initial_bytes(const struct log *log)
+{
+    return log->has_writer ? min_i64(prealloc_min_step(&log->options), log_roll_bytes(log)) : 0;
+}
+
 void
 prealloc_resume(struct log *log)
 {
@@ -78,6 +86,7 @@ prealloc_adjust_step(struct log *log)
     int64_t lasted_ms = (now_ns - log->prealloc_step_ns) / NS_PER_MS;
     log->prealloc_step = prealloc_next_step(log->prealloc_step, lasted_ms,
         prealloc_min_step(&log->options), log->options.preallocate_bytes);
+    log->prealloc_step = min_i64(log->prealloc_step, log_roll_bytes(log));
     log->prealloc_step_ns = now_ns;
 }
 
@@ -105,6 +114,25 @@ requested_bytes(const struct log *log)
                : 0;
 }
 
+/* Returns the size at which writers roll the active segment. */
+static int64_t
+roll_position(const struct log *log)
+{
+    return min_i64(log_roll_bytes(log), segments_active(log)->capacity);
+}
+
+/*
+ * Returns true if the active segment may be extended. A writer that attached before the log was
+ * opened shows only in the control page. A segment without any space is left to
+ * prealloc_add_writer(), which does not take log->maintenance_lock.
+ */
+static bool
+is_being_written(const struct log *log)
+{
+    return log->has_writer ||
+           (segments_active(log)->allocated > 0 && (log->writers_seen || requested_bytes(log) > 0));
+}
+
 /*
  * Returns true if the active segment is low on space and can still grow.
  * prealloc_publish_threshold() gives writers the same threshold.
@@ -114,14 +142,8 @@ needs_extension(const struct log *log, int64_t min)
 {
     const struct segment *active = segments_active(log);
     int64_t left = active->allocated - log->end_position;
-    return active->allocated < active->capacity && (left < log->prealloc_step / 2 || left < min);
-}
-
-/* Returns the size at which writers roll the active segment. */
-static int64_t
-roll_position(const struct log *log)
-{
-    return min_i64(log->options.segment_bytes, segments_active(log)->capacity);
+    return is_being_written(log) && active->allocated < roll_position(log) &&
+           (left < log->prealloc_step / 2 || left < min);
 }
 
 bool
@@ -168,7 +190,7 @@ prealloc_publish_threshold(struct log *log)
     const struct segment *active = segments_active(log);
     int64_t at = active->capacity;
     /* On a full disk, writers need not ask until they have run out of space. */
-    if (active->allocated < active->capacity && !log->disk_full)
+    if (active->allocated < roll_position(log) && !log->disk_full)
         at = active->allocated - log->prealloc_step / 2;
     if (!log->spare && !log->disk_full)
         at = min_i64(at, spare_threshold(log));
@@ -176,12 +198,28 @@ prealloc_publish_threshold(struct log *log)
         (uint32_t)max_i64(at, 0), memory_order_relaxed);
 }
 
+bool
+log_space_is_short(const struct log *log)
+{
+    /* Relaxed: only a hint; pairs with the store in set_disk_full(). */
+    return clock_mono_ms() <
+           atomic_load_explicit(&log->manager->full_until_ms[log->in_memory], memory_order_relaxed);
+}
+
+/* Requires log->maintenance_lock, but not log->mutex. */
 static void
 set_disk_full(struct log *log, bool full)
 {
+    if (full)
+        atomic_store_explicit(&log->manager->full_until_ms[log->in_memory],
+            clock_mono_ms() + SHORTAGE_MS, memory_order_relaxed);
     if (full == log->disk_full)
         return;
+    pthread_mutex_lock(&log->mutex);
     log->disk_full = full;
+    if (full)
+        log_request_size_check(log);
+    pthread_mutex_unlock(&log->mutex);
     if (full)
         trace(TRACE_ERROR, "%s: the disk is full; writes will block until space is freed in %s",
             log->name, log->dir);
@@ -201,6 +239,45 @@ prealloc_set_limit(struct log *log, struct segment *segment, int64_t allocated)
         atomic_store_explicit(&slot->limit, (uint32_t)allocated, memory_order_relaxed);
 }
 
+/*
+ * Extends the file at `path`. A failed attempt does not change the modification time, or a segment
+ * whose age is that time would never expire on a full disk.
+ */
+static int
+extend_file(
+    const char *path, const struct prealloc_request *request, int64_t *allocated, bool *full)
+{
+    struct stat before;
+    int fd = open(path, O_RDWR | O_CLOEXEC);
+    if (fd < 0)
+        return err_sys(errno, "cannot open %s", path);
+    bool has_time = fstat(fd, &before) == 0;
+    int rc = err_prefix(files_preallocate(fd, request, allocated, full), "%s", path);
+    if (has_time && *allocated == request->current)
+        (void)futimens(fd, (const struct timespec[]){{.tv_nsec = UTIME_OMIT}, before.st_mtim});
+    close(fd);
+    return rc;
+}
+
+void
+prealloc_add_writer(struct log *log)
+{
+    struct segment *active = segments_active(log);
+    bool first = !log->has_writer, full;
+    log->has_writer = true;
+    char *path = first && active->allocated == 0 ? segment_path(log, active) : NULL;
+    if (!path)
+        return;
+    struct prealloc_request request = {
+        .target = min_i64(prealloc_initial_bytes(log), active->capacity)};
+    int64_t allocated = 0;
+    (void)extend_file(path, &request, &allocated, &full);
+    free(path);
+    log->prealloc_step_ns = clock_mono_ns();
+    prealloc_set_limit(log, active, allocated);
+    prealloc_publish_threshold(log);
+}
+
 /* Extends the file without holding log->mutex, so that other threads do not wait for the disk. */
 static int
 extend_segment(struct log *log, struct segment *segment, const struct prealloc_request *request)
@@ -210,12 +287,7 @@ extend_segment(struct log *log, struct segment *segment, const struct prealloc_r
         return err_no_memory();
     int64_t allocated = request->current;
     bool full = false;
-    int fd = open(path, O_RDWR | O_CLOEXEC);
-    int rc = fd < 0 ? err_sys(errno, "cannot open %s", path) : 0;
-    if (rc == 0)
-        rc = err_prefix(files_preallocate(fd, request, &allocated, &full), "%s", path);
-    if (fd >= 0)
-        close(fd);
+    int rc = extend_file(path, request, &allocated, &full);
     free(path);
     pthread_mutex_lock(&log->mutex);
     if (allocated > segment->allocated)
@@ -239,8 +311,8 @@ active_request(const struct log *log, int64_t min)
     int64_t target = log->end_position + max_i64(log->prealloc_step, min);
     min = log->end_position + max_i64(min, FILES_PREALLOC_MIN);
     return (struct prealloc_request){.current = active->allocated,
-        .target = min_i64(round_up_to_page(target), active->capacity),
-        .min = min_i64(min, active->capacity)};
+        .target = min_i64(round_up_to_page(target), roll_position(log)),
+        .min = min_i64(min, roll_position(log))};
 }
 
 /* The spare may have been created when the log was slower. Requires log->mutex. */
@@ -249,7 +321,7 @@ spare_request(const struct log *log)
 {
     const struct segment *spare = log->spare;
     struct prealloc_request request = {0};
-    if (spare && spare->allocated < log->prealloc_step)
+    if (spare && spare->allocated > 0 && spare->allocated < log->prealloc_step)
         request = (struct prealloc_request){.current = spare->allocated,
             .min = spare->allocated,
             .target = min_i64(round_up_to_page(log->prealloc_step), spare->capacity)};
@@ -299,7 +371,7 @@ install_spare(struct log *log, struct segment *spare)
 }
 
 static int
-create_spare(struct log *log, const struct segment_spec *spec)
+create_spare(struct log *log, const struct segment_spec *spec, enum spare_urgency urgency)
 {
     char name[FILES_NAME_BYTES_MAX];
     files_spare_name(name, spec->spare_number);
@@ -313,14 +385,14 @@ create_spare(struct log *log, const struct segment_spec *spec)
     }
     if (rc < 0)
         return rc;
-    if (spare->allocated < min_i64(spec->bytes, FILES_PREALLOC_MIN)) {
+    if (urgency != SPARE_TO_DELETE && spare->allocated < min_i64(spec->bytes, FILES_PREALLOC_MIN)) {
         segment_free(&spare);
         set_disk_full(log, true);
         return files_remove(log->dir, name);
     }
     pthread_mutex_lock(&log->mutex);
     install_spare(log, spare);
-    bool enough = !needs_extension(log, requested_bytes(log));
+    bool enough = urgency != SPARE_TO_DELETE && !needs_extension(log, requested_bytes(log));
     pthread_mutex_unlock(&log->mutex);
     if (enough)
         set_disk_full(log, false);
@@ -367,17 +439,19 @@ prealloc_rename_spares(struct log *log)
 }
 
 int
-prealloc_ensure_spare(struct log *log, bool now)
+prealloc_ensure_spare(struct log *log, enum spare_urgency urgency)
 {
     struct shm_tail tail;
     struct segment_spec spec = {.base_offset = -1};
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
-    bool needed = rc == 0 && is_open(&tail) && !log->spare && (now || needs_spare(log, &tail));
+    bool needed = rc == 0 && is_open(&tail) && !log->spare &&
+                  (urgency != SPARE_IF_NEEDED || needs_spare(log, &tail));
     if (needed) {
         spec.spare_number = tail.seq + 1;
         spec.capacity = log->options.segment_bytes;
-        spec.bytes = min_i64(log->prealloc_step, spec.capacity);
+        if (log->has_writer || log->writers_seen || urgency == SPARE_IF_NEEDED)
+            spec.bytes = min_i64(log->prealloc_step, log_roll_bytes(log));
     }
     pthread_mutex_unlock(&log->mutex);
     if (needed)
@@ -385,7 +459,7 @@ prealloc_ensure_spare(struct log *log, bool now)
     if (needed && rc == 0)
         /* Only one file at a time may have a spare name, or recovery could not order them. */
         rc = prealloc_rename_spares(log);
-    return needed && rc == 0 ? create_spare(log, &spec) : rc;
+    return needed && rc == 0 ? create_spare(log, &spec, urgency) : rc;
 }
 
 /*
@@ -404,6 +478,8 @@ check_prealloc_result(struct log *log, int64_t bytes, int prealloc_rc)
             "%s is offline after a failed flush; see the busd log", log->name);
     if (prealloc_fits(log, &tail, bytes))
         return 0;
+    if (log->size_check_due || (log->disk_full && clock_mono_ms() < log->freeing_until_ms))
+        return LOG_PREALLOC_BUSY;
     if (prealloc_rc == 0 && log->disk_full)
         return err_set(
             BUS_ERR_DISK_FULL, "%s: the disk is full; free some space in %s", log->name, log->dir);
@@ -416,12 +492,16 @@ log_try_preallocate(struct log *log, int64_t bytes)
     if (!log_maintenance_trylock(log))
         return LOG_PREALLOC_BUSY;
     int rc = prealloc_extend(log, bytes);
-    if (rc == 0)
-        rc = prealloc_ensure_spare(log, false);
-    pthread_mutex_unlock(&log->maintenance_lock);
+    /* Withholding the next segment keeps writers from outrunning retention.bytes. */
+    pthread_mutex_lock(&log->mutex);
+    bool withhold = log->size_check_due;
+    pthread_mutex_unlock(&log->mutex);
+    if (rc == 0 && !withhold)
+        rc = prealloc_ensure_spare(log, SPARE_IF_NEEDED);
     pthread_mutex_lock(&log->mutex);
     rc = check_prealloc_result(log, bytes, rc);
     pthread_mutex_unlock(&log->mutex);
+    pthread_mutex_unlock(&log->maintenance_lock);
     return rc;
 }
 

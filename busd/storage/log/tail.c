@@ -60,6 +60,7 @@ apply_roll(struct log *log, const struct shm_tail *tail)
     log->end_offset = tail->base_offset;
     log->end_position = 0;
     log->active_since_ms = -1;
+    log_request_size_check(log);
     return 0;
 }
 

@@ -63,7 +63,7 @@ fill_settings(
     bool memory = log->in_memory;
     job->sync = !memory;
     job->index_interval_bytes = log->options.index_interval_bytes;
-    job->segment_bytes = log->options.segment_bytes;
+    job->segment_bytes = log_roll_bytes(log);
     job->reserve_bytes = memory ? 0 : log->options.preallocate_bytes;
     job->map_bytes = config->dedupe_bytes;
     job->filter.producer_cutoff_ms =

@@ -57,6 +57,7 @@ needs_indexing(const struct segment *segment, int64_t now_ns)
  * 2. the active segment;
  * 3. other incomplete segments (rolled too fast, or left by an earlier run), oldest first, because
  *    retention waits for them.
+ * The active segment comes last while it cannot be indexed, as on a full disk.
  */
 static struct segment *
 choose_segment(const struct log *log)
@@ -71,12 +72,13 @@ choose_segment(const struct log *log)
         if (!segment->index.loaded)
             break;
     }
-    if (!active->index.loaded || active->index.position < log->end_position)
+    bool active_lags = !active->index.loaded || active->index.position < log->end_position;
+    if (active_lags && !log->active_index_failed)
         return active;
     for (size_t i = 0; i + 1 < log->count; i++)
         if (needs_indexing(log->segments[i], now_ns))
             return log->segments[i];
-    return NULL;
+    return active_lags ? active : NULL;
 }
 
 bool
@@ -235,6 +237,8 @@ publish_index(struct indexer *indexer)
     struct index *index = &indexer->index;
     bool same = segment->index.loaded && segment->index.position <= index->position &&
                 segment->index.entries == index->entries;
+    if (!indexer->closed)
+        indexer->log->active_index_failed = false;
     if (!same)
         return;
     if (!segment->preexisting && index->position > segment->index.position)
@@ -284,6 +288,8 @@ defer_segment(struct indexer *indexer)
 {
     if (indexer->segment != segments_active(indexer->log))
         indexer->segment->retry_ns = clock_mono_ns() + RETRY_S * INT64_C(1000000000);
+    else
+        indexer->log->active_index_failed = true;
 }
 
 int

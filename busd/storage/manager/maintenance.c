@@ -45,6 +45,13 @@ roll_cutoff_ms(struct log *log)
     return segment_ms > 0 ? age_cutoff(&log->manager->options.clock, segment_ms) : INT64_MIN;
 }
 
+/* Returns true if retention or DeleteRecords has deleted all records of the active segment. */
+static bool
+active_is_deleted(const struct log *log, const struct shm_tail *tail)
+{
+    return tail->position > 0 && log->start_offset >= tail->end_offset;
+}
+
 /*
  * Returns true if the active segment has had records since before `cutoff_ms`, or if compaction or
  * retention needs it closed.
@@ -59,21 +66,22 @@ should_roll(struct log *log, const struct shm_tail *tail, int64_t cutoff_ms)
         log->active_since_ms = now_ms;
     if (log->cleaner.requested && segments_active(log)->base_offset < log->cleaner.requested_offset)
         return true;
-    return log->active_expired || log->active_since_ms < cutoff_ms;
+    return active_is_deleted(log, tail) || log->active_since_ms < cutoff_ms;
 }
 
 static int
-roll_if_due(struct log *log)
+roll_if_due(struct log *log, bool *more)
 {
     struct shm_tail tail;
     int64_t cutoff_ms = roll_cutoff_ms(log);
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     bool due = rc == 0 && should_roll(log, &tail, cutoff_ms);
+    bool deleted = due && active_is_deleted(log, &tail);
     pthread_mutex_unlock(&log->mutex);
     if (!due)
         return rc;
-    rc = prealloc_ensure_spare(log, true);
+    rc = prealloc_ensure_spare(log, deleted ? SPARE_TO_DELETE : SPARE_NOW);
     if (rc < 0)
         return rc;
     pthread_mutex_lock(&log->mutex);
@@ -87,9 +95,7 @@ roll_if_due(struct log *log)
         rc = log_evict_if_stalled(log);
     if (rc >= 0)
         rc = log_tail(log, &tail);
-    if (log->active_expired)
-        log->retention_checked_ms = -1; /* the next pass deletes it */
-    log->active_expired = false;
+    *more = rc == 0 && deleted && !active_is_deleted(log, &tail); /* the next pass deletes it */
     pthread_mutex_unlock(&log->mutex);
     return rc < 0 ? rc : prealloc_rename_spares(log);
 }
@@ -147,20 +153,33 @@ index_within_budget(struct log *log, bool *more)
 static int
 maintain_tail(struct log *log, bool *more)
 {
+    bool rolled = false;
     int rc = prealloc_extend(log, 0);
     if (rc == 0)
-        rc = prealloc_ensure_spare(log, false);
+        rc = prealloc_ensure_spare(log, SPARE_IF_NEEDED);
     if (rc == 0)
         rc = prealloc_trim_idle(log);
     if (rc == 0)
         rc = prealloc_rename_spares(log);
     bool zero_filling = rc == 0 && log_zero_fill(log);
     if (rc == 0)
-        rc = roll_if_due(log);
-    if (rc == 0)
-        rc = index_within_budget(log, more);
-    *more |= zero_filling;
+        rc = roll_if_due(log, &rolled);
+    /* Retention waits for the indexer, so it runs even after an error. */
+    int indexed = index_within_budget(log, more);
+    rc = rc < 0 ? rc : indexed;
+    *more |= zero_filling || rolled;
     return rc == 0 ? epochs_save(log) : rc;
+}
+
+/*
+ * Returns true if the active segment is mapped too short for the largest batch. After a restart,
+ * its capacity is the previous roll size, which a raised max.message.bytes may exceed.
+ */
+static bool
+capacity_is_too_small(const struct log *log)
+{
+    int64_t capacity = segments_active(log)->capacity;
+    return capacity < log->options.max_message_bytes && capacity < log->options.segment_bytes;
 }
 
 static int
@@ -171,6 +190,8 @@ run_maintenance(struct log *log, bool *more)
     int rc = log_tail(log, &tail);
     if (rc < 0 && log->corrupt)
         rc = rebuild_generation(log, &tail);
+    else if (rc == 0 && tail.state == SHM_STATE_OPEN && capacity_is_too_small(log))
+        rc = log_evict(log);
     if (rc == 0) {
         report_offline(log, &tail);
         generation_restore_doorbell(log);
@@ -231,7 +252,7 @@ log_needs_maintenance(struct log *log)
     pthread_mutex_lock(&log->mutex);
     bool needed = log_tail(log, &tail) < 0 || segments_active(log)->spare_number >= 0 ||
                   prealloc_is_needed(log, &tail);
-    needed = needed || log->cleaner.requested;
+    needed = needed || log->cleaner.requested || log->size_check_due;
     pthread_mutex_unlock(&log->mutex);
     return needed || compaction_needs_maintenance(log);
 }

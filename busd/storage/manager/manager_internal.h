@@ -18,8 +18,8 @@ void log_free(struct log *log);
 int log_maintain(struct log *log, bool *more);
 
 /**
- * Releases preallocated space that went unused for PREALLOC_IDLE_MS. Requires
- * log->maintenance_lock.
+ * Releases preallocated space that went unused for PREALLOC_IDLE_MS, or that another log needs.
+ * Requires log->maintenance_lock.
  */
 int prealloc_trim_idle(struct log *log);
 
@@ -55,6 +55,7 @@ struct cleanup_snapshot {
     int64_t requested_offset;
     int64_t left_offset; /* see struct cleaner_state */
     bool partial;        /* some segments have not been indexed yet */
+    bool unindexed;      /* a closed segment is among them */
 };
 
 /**
@@ -64,8 +65,8 @@ struct cleanup_snapshot {
 int log_cleanup_snapshot(struct log *log, struct cleanup_snapshot *snapshot);
 
 /**
- * Applies retention if a check is due, and deletes segments below the log start offset. Sets *more
- * if some remain. Returns 0 or an error.
+ * Applies retention if a check is due (periodically, after a roll, or for lack of space), and
+ * deletes segments below the log start offset. Sets *more if some remain. Returns 0 or an error.
  */
 int log_apply_retention(struct log *log, bool *more);
 

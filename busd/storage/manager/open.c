@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/statvfs.h>
 
 void
 log_free(struct log *log)
@@ -101,6 +102,9 @@ finish_open(struct log *log)
     struct shm_control *control = log->generation->view.control;
     /* Relaxed: the page holds only a copy of log->start_offset. */
     atomic_store_explicit(&control->log_start_offset, log->start_offset, memory_order_relaxed);
+    struct statvfs disk;
+    if (statvfs(log->dir, &disk) == 0)
+        log->file_system_bytes = (int64_t)disk.f_blocks * (int64_t)disk.f_frsize;
     if (log->end_position > 0)
         log->active_since_ms = active_since_from_file(log);
     return 0;
@@ -180,7 +184,10 @@ log_configure(struct log *log, const struct log_options *options)
     uint32_t memory = log->options.flags & SHM_FLAG_MEMORY;
     int32_t leader_epoch = log->options.leader_epoch;
     pthread_mutex_lock(&log->mutex);
+    int64_t retention_bytes = log->options.cleanup.retention_bytes;
     copy_settings(&log->options, options);
+    if (log->options.cleanup.retention_bytes != retention_bytes)
+        log_request_size_check(log);
     log->options.flags = (options->flags & ~(uint32_t)SHM_FLAG_MEMORY) | memory;
     log->options.leader_epoch = leader_epoch;
     log_publish_settings(log);

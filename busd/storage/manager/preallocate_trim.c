@@ -11,6 +11,8 @@
 
 #include <inttypes.h>
 
+enum { SHORTAGE_IDLE_MS = 1000 }; /* replaces PREALLOC_IDLE_MS while another log lacks space */
+
 struct excess_range {
     const struct segment *segment;
     int64_t from, to; /* empty if `to` is 0 */
@@ -65,15 +67,49 @@ release_excess(struct log *log)
     return rc;
 }
 
+/*
+ * Releases all space of an empty segment whose producers have left without writing to it. Requires
+ * log->mutex, which keeps prealloc_add_writer() from allocating the range before it is released.
+ */
+static int
+release_unwritten(struct log *log)
+{
+    struct shm_tail tail;
+    bool alive;
+    if (log_tail(log, &tail) < 0 || log->writers_seen || tail.position > 0 || tail.limit == 0)
+        return 0;
+    int rc = log_writers_alive(log, &alive);
+    if (rc < 0 || alive)
+        return rc;
+    _Atomic uint32_t *lock = &log->generation->view.control->append_lock;
+    enum shm_lock_status taken = shm_lock_try(lock);
+    if (taken != SHM_LOCK_TAKEN && taken != SHM_LOCK_OWNER_DIED)
+        return 0;
+    struct excess_range excess = {0};
+    if (log_tail(log, &tail) == 0 && tail.position == 0) {
+        excess = lower_limit(log, segments_active(log), 0);
+        log->has_writer = false;
+    }
+    shm_unlock(lock);
+    return excess.to > 0 ? segment_punch_hole(log, excess.segment, 0, excess.to) : 0;
+}
+
 int
 prealloc_trim_idle(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
-    bool idle = (clock_mono_ns() - log->prealloc_step_ns) / NS_PER_MS > PREALLOC_IDLE_MS;
-    if (idle)
+    int rc = release_unwritten(log);
+    int64_t idle_ms = (clock_mono_ns() - log->prealloc_step_ns) / NS_PER_MS;
+    int64_t step = log->prealloc_step, min = prealloc_min_step(&log->options);
+    if (idle_ms > PREALLOC_IDLE_MS)
         prealloc_adjust_step(log);
+    if (idle_ms > SHORTAGE_IDLE_MS && log->prealloc_step > min && log_space_is_short(log))
+        log->prealloc_step = min;
+    if (log->prealloc_step > log_roll_bytes(log)) /* retention.bytes was lowered */
+        log->prealloc_step = log_roll_bytes(log);
+    bool release = idle_ms > PREALLOC_IDLE_MS || log->prealloc_step < step;
     pthread_mutex_unlock(&log->mutex);
-    return idle ? release_excess(log) : 0;
+    return rc == 0 && release ? release_excess(log) : rc;
 }
 
 void
@@ -84,6 +120,11 @@ prealloc_trim_on_close(struct log *log)
     log->prealloc_step = prealloc_min_step(&log->options);
     if (log->deleted || !active)
         return;
+    pthread_mutex_lock(&log->mutex);
+    if (log->generation && !log->corrupt && release_unwritten(log) < 0)
+        trace(TRACE_WARNING, "%s: %s", log->name, err_text());
+    pthread_mutex_unlock(&log->mutex);
+    active = segments_active(log);
     int64_t ahead =
         active->allocated - log->end_position + (log->spare ? log->spare->allocated : 0);
     /* One step ahead of the tail and one in the spare are kept in any case. */

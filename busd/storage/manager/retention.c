@@ -102,6 +102,7 @@ collect_snapshot(struct log *log, struct cleanup_snapshot *snapshot)
         collect_segment_stats(log, log->segments[known], &snapshot->segments[known]);
     for (size_t i = 0; i < closed; i++)
         total += known_bytes(log->segments[i]);
+    snapshot->unindexed = known < closed;
     snapshot->partial = known < closed || !segments_active(log)->index.loaded;
     snapshot->log = (struct log_stats){.segments = snapshot->segments,
         .count = known,
@@ -153,12 +154,21 @@ save_start_offset(struct log *log, int64_t offset)
     return err_prefix(rc, "cannot save the checkpoint of %s", log->name);
 }
 
-enum { DELETE_BATCH_SEGMENTS = 8 }; /* per pass, since writers of all logs wait for maintenance */
+enum {
+    DELETE_BATCH_SEGMENTS = 8, /* per pass, since writers of all logs wait for maintenance */
+    FREEING_MS = 2000,         /* how long writers wait for the space of deleted segments */
+    SHORTAGE_CHECK_MS = 500,   /* replaces the check interval while any log lacks space */
+};
 
+/*
+ * Returns true if segment `at` can be removed. Its successor must have been renamed, because
+ * recovery finds a spare only through the segment before it.
+ */
 static bool
-has_segments_below_start(const struct log *log)
+is_below_start(const struct log *log, size_t at)
 {
-    return log->count > 1 && log->segments[1]->base_offset <= log->start_offset;
+    return at + 1 < log->count && log->segments[at + 1]->base_offset <= log->start_offset &&
+           log->segments[at + 1]->spare_number < 0;
 }
 
 /* Removes segments below the log start offset from the table. Requires log->mutex. */
@@ -166,8 +176,7 @@ static size_t
 detach_old_segments(struct log *log, struct segment *detached[DELETE_BATCH_SEGMENTS])
 {
     size_t old = 0;
-    while (old < DELETE_BATCH_SEGMENTS && old + 1 < log->count &&
-           log->segments[old + 1]->base_offset <= log->start_offset)
+    while (old < DELETE_BATCH_SEGMENTS && is_below_start(log, old))
         old++;
     memcpy(detached, log->segments, old * sizeof detached[0]);
     log->count -= old;
@@ -214,7 +223,12 @@ delete_old_segments(struct log *log, bool *more)
     struct segment *detached[DELETE_BATCH_SEGMENTS];
     pthread_mutex_lock(&log->mutex);
     size_t count = detach_old_segments(log, detached);
-    *more = has_segments_below_start(log);
+    *more |= is_below_start(log, 0);
+    /* A deleted file occupies the disk until busd and the clients have unmapped it. */
+    if (count > 0 && log->disk_full && log->generation) {
+        generation_unmap_segments(log->generation);
+        log->freeing_until_ms = clock_mono_ms() + FREEING_MS;
+    }
     pthread_mutex_unlock(&log->mutex);
     return remove_segments(log, detached, count);
 }
@@ -230,6 +244,8 @@ retention_check_is_due(struct log *log)
     int64_t interval_ms = manager->config.retention_check_ms;
     int64_t delay_ms = manager->config.retention_delay_ms;
     pthread_mutex_unlock(&manager->mutex);
+    if (interval_ms > SHORTAGE_CHECK_MS && log_space_is_short(log))
+        interval_ms = SHORTAGE_CHECK_MS;
     bool early = now_ms - manager->opened_ms < (delay_ms < interval_ms ? delay_ms : interval_ms);
     if (interval_ms <= 0 || early ||
         (log->retention_checked_ms >= 0 && now_ms - log->retention_checked_ms < interval_ms))
@@ -239,71 +255,159 @@ retention_check_is_due(struct log *log)
 }
 
 /*
- * Returns true if the active segment is fully indexed and all its records have expired. If
- * timestamps are missing or in the future, the file's modification time is used.
+ * Raises *newest_ms to the timestamps of the batches in [from, to), until one reaches `cutoff_ms`.
+ * Returns false if they cannot be read.
  */
 static bool
-active_segment_is_expired(struct log *log, const struct cleanup_config *rules)
+scan_timestamps(const char *path, int64_t from, int64_t to, int64_t cutoff_ms, int64_t *newest_ms)
 {
-    if (!rules->delete_enabled || rules->retention_ms < 0)
+    struct batch_reader reader = {0};
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (fd < 0)
         return false;
-    int64_t cutoff_ms = age_cutoff(&log->manager->options.clock, rules->retention_ms);
-    int64_t now_ms = clock_wall_ms();
-    pthread_mutex_lock(&log->mutex);
-    const struct segment *active = segments_active(log);
-    const struct index *index = &active->index;
-    bool indexed = log->end_position > 0 && index->loaded && index->position == log->end_position;
-    int64_t newest_ms = index->max_timestamp;
-    bool has_timestamp = newest_ms >= 0 && newest_ms <= now_ms;
-    char *path = indexed && !has_timestamp ? segment_path(log, active) : NULL;
-    pthread_mutex_unlock(&log->mutex);
-    if (!has_timestamp)
-        newest_ms = path ? files_mtime_ms(path) : INT64_MAX;
-    free(path);
-    return indexed && newest_ms < cutoff_ms;
+    int rc = batch_reader_init(&reader, fd, from, to);
+    while (rc >= 0 && *newest_ms < cutoff_ms && (rc = batch_reader_next(&reader)) == READER_BATCH)
+        if (reader.batch.max_timestamp > *newest_ms)
+            *newest_ms = reader.batch.max_timestamp;
+    batch_reader_fini(&reader);
+    close(fd);
+    return rc >= 0;
 }
 
+/* The state of the active segment, copied under log->mutex. */
+struct active_stats {
+    char *path; /* owned */
+    struct index index;
+    int64_t bytes;
+    int64_t end_offset;
+};
+
+/*
+ * Returns true if all records of the active segment have expired. If timestamps are missing or in
+ * the future, the file's modification time is used.
+ */
+static bool
+active_is_expired(const struct log *log, const struct active_stats *active, int64_t cutoff_ms)
+{
+    const struct index *index = &active->index;
+    int64_t newest_ms = index->max_timestamp;
+    if (!index->loaded)
+        return false;
+    /* Unindexed batches are recent, unless the index cannot be written, as on a full disk. */
+    if (index->position < active->bytes &&
+        !(log->active_index_failed &&
+            scan_timestamps(active->path, index->position, active->bytes, cutoff_ms, &newest_ms)))
+        return false;
+    if (newest_ms < 0 || newest_ms > clock_wall_ms())
+        newest_ms = files_mtime_ms(active->path);
+    return newest_ms < cutoff_ms;
+}
+
+/*
+ * Returns the end offset of the log if the active segment is due for deletion after the first
+ * `closed` segments, and otherwise -1.
+ */
+static int64_t
+deletable_active_end(struct log *log, const struct retention_policy *policy, size_t closed)
+{
+    struct active_stats active = {0};
+    pthread_mutex_lock(&log->mutex);
+    if (policy->delete_enabled && log->count == closed + 1 && log->end_position > 0 &&
+        log->end_offset <= policy->limit_offset)
+        active = (struct active_stats){.path = segment_path(log, segments_active(log)),
+            .index = segments_active(log)->index,
+            .bytes = log->end_position,
+            .end_offset = log->end_offset};
+    pthread_mutex_unlock(&log->mutex);
+    bool deletable = active.path && ((policy->max_bytes > 0 && active.bytes > policy->max_bytes) ||
+                                        active_is_expired(log, &active, policy->cutoff_ms));
+    free(active.path);
+    return deletable ? active.end_offset : -1;
+}
+
+/*
+ * As in Kafka, at least retention.bytes are normally kept. On a full disk that is the most that is
+ * kept, though never less than one segment of the normal size.
+ */
+static struct retention_policy
+current_policy(struct log *log, const struct cleanup_snapshot *snapshot, bool by_age)
+{
+    const struct cleanup_config *rules = &snapshot->cleanup;
+    struct retention_policy policy = {.delete_enabled = rules->delete_enabled,
+        .cutoff_ms =
+            by_age ? age_cutoff(&log->manager->options.clock, rules->retention_ms) : INT64_MIN,
+        .retention_bytes = rules->retention_bytes,
+        .log_start_offset = snapshot->log.log_start_offset,
+        .limit_offset = snapshot->log.limit_offset};
+    pthread_mutex_lock(&log->mutex);
+    if (log->options.flags & SHM_FLAG_REPLICATED)
+        policy.limit_offset = log->high_watermark;
+    int64_t roll_bytes = log_roll_bytes(log);
+    if (rules->retention_bytes >= 0 && log->disk_full && log_space_is_short(log))
+        policy.max_bytes =
+            rules->retention_bytes > roll_bytes ? rules->retention_bytes : roll_bytes;
+    pthread_mutex_unlock(&log->mutex);
+    return policy;
+}
+
+/*
+ * Advances the log start offset past what exceeds retention.bytes and, if `by_age`, retention.ms.
+ * Sets *unfinished if the check must be repeated once more of the log has been read.
+ */
 static int
-enforce_retention(struct log *log)
+enforce_retention(struct log *log, bool by_age, bool *unfinished)
 {
     struct cleanup_snapshot snapshot;
-    generation_trim(log);
     int rc = log_cleanup_snapshot(log, &snapshot);
     if (rc < 0)
         return rc;
-    if (log->options.flags & SHM_FLAG_REPLICATED)
-        snapshot.log.limit_offset = log->high_watermark;
-    struct retention_policy limits = {.delete_enabled = snapshot.cleanup.delete_enabled,
-        .cutoff_ms = age_cutoff(&log->manager->options.clock, snapshot.cleanup.retention_ms),
-        .retention_bytes = snapshot.cleanup.retention_bytes,
-        .log_start_offset = snapshot.log.log_start_offset,
-        .limit_offset = snapshot.log.limit_offset};
+    struct retention_policy policy = current_policy(log, &snapshot, by_age);
     size_t count = retention_count_deletable(
-        &limits, snapshot.segments, snapshot.log.count, snapshot.log.total_bytes);
-    if (snapshot.partial && count == snapshot.log.count)
-        log->retention_checked_ms = -1; /* check again when more is indexed */
-    if (count > 0) {
-        int64_t offset = snapshot.segments[count - 1].next_offset;
-        bool scanned = producer_scan_before_delete(log, offset);
-        if (!scanned)
-            log->retention_checked_ms = -1; /* continue on the next pass */
-        rc = scanned ? log_advance_start(log, offset) : 0;
-        if (scanned && rc == 0)
-            trace(TRACE_INFO,
-                "%s: retention deleted %zu segment%s; the log now starts at offset %" PRId64,
-                log->name, count, count == 1 ? "" : "s", log->start_offset);
-    }
-    log->active_expired = rc == 0 && active_segment_is_expired(log, &snapshot.cleanup);
+        &policy, snapshot.segments, snapshot.log.count, snapshot.log.total_bytes);
+    *unfinished = count == snapshot.log.count && (by_age ? snapshot.partial : snapshot.unindexed);
+    int64_t offset = deletable_active_end(log, &policy, count);
+    if (offset >= 0)
+        count++;
+    else if (count > 0)
+        offset = snapshot.segments[count - 1].next_offset;
     free(snapshot.segments);
+    if (offset <= policy.log_start_offset)
+        return 0;
+    if (!producer_scan_before_delete(log, offset)) {
+        *unfinished = true;
+        return 0;
+    }
+    rc = log_advance_start(log, offset);
+    if (rc == 0)
+        trace(by_age ? TRACE_INFO : TRACE_DEBUG,
+            "%s: retention deleted %zu segment%s; the log now starts at offset %" PRId64, log->name,
+            count, count == 1 ? "" : "s", offset);
     return rc;
 }
 
 int
 log_apply_retention(struct log *log, bool *more)
 {
-    int rc = retention_check_is_due(log) ? enforce_retention(log) : 0;
-    int removed = delete_old_segments(log, more);
-    return rc < 0 ? rc : removed;
+    bool by_age = retention_check_is_due(log), unfinished = false;
+    pthread_mutex_lock(&log->mutex);
+    bool by_size = log->size_check_due;
+    log->size_check_due = false;
+    pthread_mutex_unlock(&log->mutex);
+    if (by_age)
+        generation_trim(log);
+    int rc = by_age || by_size ? enforce_retention(log, by_age, &unfinished) : 0;
+    if (unfinished && by_age)
+        log->retention_checked_ms = -1;
+    *more = unfinished && by_size;
+    pthread_mutex_lock(&log->mutex);
+    log->size_check_due |= *more;
+    const struct segment *active = segments_active(log);
+    bool awaits_rename = active->spare_number >= 0 && active->base_offset <= log->start_offset;
+    pthread_mutex_unlock(&log->mutex);
+    int next = awaits_rename ? prealloc_rename_spares(log) : 0;
+    rc = rc < 0 ? rc : next;
+    next = delete_old_segments(log, more);
+    return rc < 0 ? rc : next;
 }
 
 /*

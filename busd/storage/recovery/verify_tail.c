@@ -71,6 +71,9 @@ find_checkpoint(struct scan *scan)
         size_t at = 0;
         while (at + 1 < log->count && log->segments[at]->base_offset < checkpoint->segment_base)
             at++;
+        /* Deleted segments are not flushed, and a power loss may bring them back incomplete. */
+        while (at + 1 < log->count && log->segments[at + 1]->base_offset <= log->start_offset)
+            at++;
         scan->at = at;
     }
     const struct segment *segment = log->segments[scan->at];

@@ -6,18 +6,13 @@ A producer gets an error with the partition and a hint. Partitions with prealloc
 continue, acknowledged records survive, no process gets SIGBUS, and everything recovers once
 space is freed."""
 
-import os
-import pathlib
 import re
-import shutil
-import subprocess
-import tempfile
 
 import harness
 import history
 import tap
+from small_disk import DISK_BYTES, Disk, skip_reason
 
-DISK_BYTES = 16 << 20
 PARTITIONS = 16  # the number that a producer attaches before it writes
 SETTINGS = {
     **harness.SMALL_SEGMENTS,
@@ -33,59 +28,6 @@ HINT = re.compile("free some (disk )?space|has free space")
 
 
 # ---- a real file system -------------------------------------------------------------------------
-
-
-class Disk:
-    """A small file system, mounted for the test."""
-
-    def __init__(self, directory, kind, size=DISK_BYTES):
-        self.path = directory / kind
-        self.path.mkdir()
-        if kind == "tmpfs":
-            self._run("mount", "-t", "tmpfs", "-o", f"size={size}", "shmbus-test", self.path)
-        else:
-            image = directory / "image"
-            with open(image, "wb") as file:
-                file.truncate(size)
-            self._run("mkfs.ext4", "-q", "-F", "-m", "0", image)
-            self._run("mount", "-o", "loop", image, self.path)
-        self.ballast = self.path / "ballast"
-
-    def _run(self, *command):
-        subprocess.run([str(word) for word in command], check=True, capture_output=True)
-
-    def fill(self):
-        """Allocates every free block."""
-        fd = os.open(self.ballast, os.O_WRONLY | os.O_CREAT)
-        size, step = 0, 1 << 20
-        while step >= 4096:
-            try:
-                os.posix_fallocate(fd, size, step)
-                size += step
-            except OSError:
-                step //= 2
-        os.close(fd)
-
-    def empty(self):
-        self.ballast.unlink()
-
-    def close(self):
-        subprocess.run(["umount", "-l", str(self.path)], check=False, capture_output=True)
-
-
-def skip_reason(kind):
-    """Returns the reason why this kind of file system cannot be mounted, or None."""
-    if os.geteuid() != 0:
-        return "mounting requires root"
-    if kind == "ext4" and not (shutil.which("mkfs.ext4") and os.path.exists("/dev/loop-control")):
-        return "no mkfs.ext4 or no loop devices"
-    probe = pathlib.Path(tempfile.mkdtemp(prefix="shmbus-mount-probe-"))
-    result = subprocess.run(
-        ["mount", "-t", "tmpfs", "shmbus-test", str(probe)], check=False, capture_output=True
-    )
-    subprocess.run(["umount", str(probe)], check=False, capture_output=True)
-    probe.rmdir()
-    return None if result.returncode == 0 else "mounting is not permitted here"
 
 
 def expect_disk_full(worker, partition):

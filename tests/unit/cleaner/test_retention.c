@@ -147,6 +147,24 @@ test_faster_than_flush(void)
     cleaner_fixture_fini(&fixture);
 }
 
+/** A deleted segment is not flushed. If a power loss leaves a part of it, later records survive. */
+static void
+test_deleted_segment_is_torn(void)
+{
+    struct cleaner_fixture fixture;
+    int64_t start;
+    set_up(&fixture, 0);
+    for (int i = 0; i < 3; i++)
+        roll_unflushed(&fixture);
+    int64_t offset = fixture.storage.log->segments[1]->base_offset;
+    CU_ASSERT_EQUAL(log_delete_records(fixture.storage.log, offset, &start), 0);
+    fixture_reboot(&fixture.storage);
+    CU_ASSERT_EQUAL(truncate(fixture_path(&fixture.storage, "00000000000000000000.log"), 5000), 0);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture.storage), 0);
+    CU_ASSERT_EQUAL(fixture_read_all(&fixture.storage, offset), fixture.count);
+    cleaner_fixture_fini(&fixture);
+}
+
 /**
  * A delayed flush may request a segment far before the tail. It must find that segment as long as
  * it exists, or it would skip it.
@@ -423,6 +441,7 @@ register_retention(void)
         {"unreadable segments are deleted too", test_unreadable},
         {"the last segment of an idle topic is deleted", test_idle},
         {"retention may overtake the flush", test_faster_than_flush},
+        {"a torn deleted segment does not end the log", test_deleted_segment_is_torn},
         {"a delayed flush finds old segments", test_flush_finds_old_segments},
         {"retention by age never deletes the active segment", test_by_age},
         {"nothing is deleted before the start offset is saved", test_checkpoint_fails},

@@ -438,7 +438,7 @@ test_attach(void)
     log_attachment_close(&writer);
     CU_ASSERT_EQUAL(flock(probe, LOCK_EX | LOCK_NB), 0);
     close(probe);
-    CU_ASSERT_EQUAL(prealloc_ensure_spare(fixture.log, true), 0);
+    CU_ASSERT_EQUAL(prealloc_ensure_spare(fixture.log, SPARE_NOW), 0);
     CU_ASSERT_EQUAL_FATAL(log_attach(fixture.log, LOG_ACCESS_WRITE, &writer), 0);
     CU_ASSERT_EQUAL(writer.segment_count, 2);
     CU_ASSERT_EQUAL(writer.segments[1].seq, 1);
@@ -456,7 +456,7 @@ test_direct_writer(void)
     fixture_init(&fixture);
     fixture.options.preallocate_bytes = fixture.options.segment_bytes;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    CU_ASSERT_EQUAL(prealloc_ensure_spare(fixture.log, true), 0);
+    CU_ASSERT_EQUAL(prealloc_ensure_spare(fixture.log, SPARE_NOW), 0);
     storage_client_open(&fixture, &view, NULL);
     int appended = 0;
     while (storage_client_append(&view, 9000) == APPEND_DONE)

@@ -157,6 +157,7 @@ test_early_request(void)
 {
     set_up();
     _Atomic uint32_t *request_word = &fixture.log->generation->view.control->prealloc_trigger;
+    prealloc_add_writer(fixture.log);
     atomic_store(request_word, 0);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 3, 1), 0);
     CU_ASSERT_EQUAL(atomic_load(request_word), SHM_PREALLOC_REQUESTED);

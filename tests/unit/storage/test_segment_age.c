@@ -77,18 +77,19 @@ test_open_keeps_age(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* Retention skips a log that was empty when opened, and does not run before the initial delay. */
+/* Retention by age skips a log that was empty when opened, and waits for the initial delay. */
 static void
 test_first_retention_check(void)
 {
     struct cleaner_fixture fixture;
     cleaner_fixture_init(&fixture, 25);
     fixture.cleanup =
-        (struct cleanup_config){.delete_enabled = true, .retention_ms = -1, .retention_bytes = 1};
+        (struct cleanup_config){.delete_enabled = true, .retention_ms = 1, .retention_bytes = -1};
     fixture.config.retention_check_ms = 3600000;
     cleaner_fixture_enable(&fixture, false);
     cleaner_fixture_open(&fixture);
     cleaner_fixture_roll(&fixture);
+    fixture.now_ms += 1000;
     for (int round = 0; round < 3; round++) {
         for (int pass = 0; pass < 3; pass++)
             cleaner_fixture_maintain(&fixture);

@@ -1,0 +1,225 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Space can always be freed, and is taken only when it is needed."""
+
+import contextlib
+import os
+import pathlib
+
+import harness
+import tap
+from small_disk import Disk, skip_reason
+
+MIB = 1 << 20
+NO_WAIT = ("-X", "max.block.ms=200")
+DELETE_RECORDS = ("delete-records", "-y", "t", "--before", "end")
+
+
+def lines(size):
+    return ("x" * 999 + "\n") * (size // 1000)
+
+
+def allocated(directory):
+    """Returns the space that the files under a directory occupy."""
+    total = 0
+    for path in directory.rglob("*"):
+        with contextlib.suppress(FileNotFoundError):
+            total += path.stat().st_blocks * 512
+    return total
+
+
+def free_bytes(disk):
+    status = os.statvfs(disk.path)
+    return status.f_bavail * status.f_frsize
+
+
+def kept_records(bus, topic):
+    return sum(p["end_offset"] - p["start_offset"] for p in bus.partitions(topic))
+
+
+@contextlib.contextmanager
+def bus_on_disk(kind, size, settings=None):
+    with harness.Bus(settings=settings or {}) as bus:
+        disk = Disk(bus.directory, kind, size)
+        try:
+            bus.data = disk.path / "data"
+            bus.start()
+            yield bus, disk
+        finally:
+            bus.busd.kill()
+            bus.remove_shared_memory()
+            disk.close()
+
+
+def reading_reserves_nothing():
+    with harness.Bus() as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t", "-p", "4", "-c", "max.message.bytes=8m")
+        for _ in range(2):
+            bus.busctl("topic", "describe", "t")
+            bus.busctl("topic", "offsets", "t")
+            bus.busctl("consume", "-e", "t")
+            assert bus.stop() == 0, bus.busd.tail()
+            assert allocated(bus.data / "topics") < MIB // 4
+            bus.start()
+        for partition, direct in enumerate(("auto", "never")):
+            bus.busctl("produce", "-X", f"direct={direct}", "-p", str(partition), "t", stdin="x\n")
+        assert kept_records(bus, "t") == 2
+
+
+def unused_partitions_are_released():
+    """A producer attaches to partitions that it never writes to."""
+    with harness.Bus() as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t", "-p", "8")
+        for _ in range(2):
+            bus.busctl("produce", "-p", "0", "t", stdin="x\n")
+            harness.until(lambda: allocated(bus.data / "topics") < 3 * MIB, "the space")
+        bus.busctl("produce", "-p", "7", "t", stdin="x\n")
+        assert kept_records(bus, "t") == 3
+
+
+def retention_bounds_topic(storage, direct):
+    """retention.bytes applies at each roll, with the default segment.bytes and check interval."""
+    with harness.Bus() as bus:
+        bus.start()
+        settings = ("-c", f"storage.type={storage}", "-c", "retention.bytes=4m")
+        bus.busctl("topic", "create", "t", "-p", "1", *settings)
+        bus.busctl("produce", "-X", f"direct={direct}", "t", stdin=lines(24 * MIB))
+        harness.until(lambda: kept_records(bus, "t") < 7 * MIB // 1000, "retention")
+        assert kept_records(bus, "t") > 4 * MIB // 1100
+        if storage == "disk":
+            harness.until(lambda: allocated(bus.data) < 11 * MIB, "the space")
+
+
+def larger_batches_after_restart():
+    """The small segments of a topic with retention.bytes do not limit max.message.bytes."""
+    with harness.Bus() as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t", "-p", "1", "-c", "retention.bytes=4m")
+        bus.busctl("produce", "t", stdin="x\n")
+        assert bus.stop() == 0, bus.busd.tail()
+        bus.start()
+        bus.busctl("topic", "alter", "t", "-c", "max.message.bytes=3m")
+        record = "x" * 2 * MIB + "\n"
+        harness.until(
+            lambda: bus.busctl("produce", "t", stdin=record, check=False).returncode == 0,
+            "a large record to be accepted",
+        )
+
+
+def full_disk_is_freed(kind, restart, *command):
+    """The active segment holds all the data, and neither its index nor LMDB can grow."""
+    with bus_on_disk(kind, 96 * MIB) as (bus, disk):
+        bus.busctl("topic", "create", "other", "-p", "1")
+        bus.busctl("topic", "create", "t", "-p", "1")
+        bus.busctl("produce", "t", stdin="x\n")
+        disk.fill()
+        done = bus.busctl("produce", *NO_WAIT, "t", stdin=lines(8 * MIB), check=False)
+        assert done.returncode == 1 and "full" in done.stderr, done
+        if restart:
+            bus.kill()
+        disk.fill()
+        if restart:
+            bus.start()
+            bus.busctl("produce", *NO_WAIT, "t", stdin=lines(MIB), check=False)
+        segment = bus.partition_dir("t") / f"{0:020}.log"
+        assert segment.exists()
+        bus.busctl("topic", *command)
+        harness.until(lambda: not segment.exists(), "the deletion", detail=bus.busd.tail)
+        topic = "other" if command[0] == "delete" else "t"
+        harness.until(
+            lambda: bus.busctl("produce", topic, stdin=lines(MIB // 2), check=False).returncode
+            == 0,
+            "writing to resume",
+            detail=bus.busd.tail,
+        )
+
+
+def blocked_producer_resumes(acks):
+    """The producer has the segment mapped, which keeps its space allocated after the deletion."""
+    with bus_on_disk("tmpfs", 96 * MIB) as (bus, disk):
+        bus.busctl("topic", "create", "t", "-p", "1")
+        bus.busctl("produce", "t", stdin="x\n")
+        disk.fill()
+        settings = (f"acks={acks}", "max.block.ms=50", "worker.size=20000", "worker.pause_us=1000")
+        worker = bus.worker("produce", "t", 1, 0, *settings)
+        worker.wait_for_line("^fail")
+        end = bus.partitions("t")[0]["end_offset"]
+
+        def resumed():
+            # A small record may still fit after a deletion, and keep the segment alive.
+            bus.busctl("topic", *DELETE_RECORDS)
+            return bus.partitions("t")[0]["end_offset"] > end + 50
+
+        harness.until(resumed, "writing to resume", detail=worker.tail)
+        assert worker.stop() == 0, worker.tail()
+
+
+def deletion_outlasts_other_metadata():
+    """Other metadata changes cannot use up the space that deleting a topic needs."""
+    with bus_on_disk("tmpfs", 16 * MIB, {"partitions.max": 200000}) as (bus, disk):
+        bus.busctl("topic", "create", "t", "-p", "1")
+        bus.busctl("produce", "t", stdin=lines(MIB))
+        disk.fill()
+        for number in range(10):
+            done = bus.busctl("topic", "create", f"wide-{number}", "-p", "10000", check=False)
+            if done.returncode != 0:
+                break
+        assert "No space" in done.stderr, done
+        bus.busctl("topic", "delete", "-y", "t")
+        harness.until(lambda: free_bytes(disk) > MIB, "the space", detail=bus.busd.tail)
+
+
+def retention_precedes_full(acks):
+    """A producer gets no error although the disk has less room than retention.bytes allows."""
+    with bus_on_disk("tmpfs", 32 * MIB) as (bus, disk):
+        bus.busctl("topic", "create", "t", "-p", "1", "-c", "retention.bytes=26m")
+        bus.busctl("produce", "--acks", acks, "t", stdin=lines(48 * MIB))
+        assert kept_records(bus, "t") > 20 * MIB // 1000
+
+
+def trickle_after_burst():
+    """A few records for each flush do not cost a large folio each time."""
+    with bus_on_disk("ext4", 600 * MIB, {"flush.interval.ms": 100}) as (bus, disk):
+        device = os.stat(disk.path).st_dev
+        counters = pathlib.Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+        bus.busctl("topic", "create", "t", "-p", "1")
+        bus.busctl("produce", "--acks", "1", "t", stdin=lines(24 * MIB))
+        worker = bus.worker("produce", "t", 1, 0, "acks=1", "worker.pause_us=100000")
+        worker.wait_for_lines("ack", 5)
+        bus.run("sync", "-f", disk.path)
+        before, acks = int(counters.read_text().split()[6]), worker.count("ack")
+        worker.wait_for_lines("ack", 10)
+        written = 512 * (int(counters.read_text().split()[6]) - before)
+        assert written < (worker.count("ack") - acks) * MIB // 4, written
+
+
+def run_on(kind, name, *test):
+    reason = skip_reason(kind)
+    if reason:
+        tap.skip(name, reason)
+    else:
+        tap.run(name, *test)
+
+
+tap.run("reading a partition reserves no space", reading_reserves_nothing)
+tap.run("partitions that a producer did not use are released", unused_partitions_are_released)
+for storage, direct in (("disk", "auto"), ("disk", "never"), ("memory", "auto")):
+    name = f"retention.bytes bounds a {storage} topic, direct={direct}"
+    tap.run(name, retention_bounds_topic, storage, direct)
+tap.run("max.message.bytes can be raised after a restart", larger_batches_after_restart)
+for kind, restart, command in (
+    ("tmpfs", False, DELETE_RECORDS),
+    ("ext4", True, DELETE_RECORDS),
+    ("tmpfs", True, ("alter", "t", "-c", "retention.ms=1")),
+    ("ext4", False, ("alter", "t", "-c", "retention.bytes=1m")),
+    ("tmpfs", False, ("delete", "-y", "t")),
+):
+    name = f"topic {' '.join(command)} frees a full {kind}" + " after a restart" * restart
+    run_on(kind, name, full_disk_is_freed, kind, restart, *command)
+run_on("tmpfs", "LMDB keeps space for deleting a topic", deletion_outlasts_other_metadata)
+for acks in ("1", "all"):
+    run_on("tmpfs", f"a blocked producer resumes, acks={acks}", blocked_producer_resumes, acks)
+    run_on("tmpfs", f"retention precedes a full disk, acks={acks}", retention_precedes_full, acks)
+run_on("ext4", "a trickle after a burst writes little", trickle_after_burst)
+tap.done()
