@@ -5,6 +5,7 @@
 
 #include "daemon.h"
 
+#include "api/api.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
@@ -621,9 +622,13 @@ start_api(struct daemon *d)
     if (rc < 0)
         return rc;
     rc = broker_open(&d->broker, &options);
-    if (rc < 0)
+    if (rc < 0) {
         loop_timer_free(&d->api_timer);
-    return rc;
+        return rc;
+    }
+    /* The configuration file may have changed, or busd may have died before a revocation. */
+    api_reauthorize(d->broker.api);
+    return 0;
 }
 
 static void

@@ -4,10 +4,13 @@
 #include "directories.h"
 
 #include "base/err.h"
+#include "base/trusted_path.h"
+#include "storage/segment/files.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -30,7 +33,7 @@ sync_parent(const char *path)
 }
 
 static int
-make_dir(const char *path, mode_t mode)
+create_dir(const char *path, mode_t mode)
 {
     if (mkdir(path, mode) == 0)
         return sync_parent(path);
@@ -43,6 +46,16 @@ make_dir(const char *path, mode_t mode)
             "create it and make this user its owner, or choose another directory");
     return err_hint(err_sys(error, "cannot create directory %s", path),
         "create it or choose another directory");
+}
+
+/** Checks before, so that nothing is created through another user's link, and after a race. */
+static int
+make_dir(const char *path, mode_t mode)
+{
+    int rc = trusted_path_check(path, TRUSTED_PARENT);
+    if (rc == 0)
+        rc = create_dir(path, mode);
+    return rc < 0 ? rc : trusted_path_check(path, TRUSTED_PARENT);
 }
 
 /** Creates the missing parent directories of `path`. */
@@ -80,6 +93,18 @@ check_dir(const char *path, struct stat *st)
     return 0;
 }
 
+/** A previous owner of the data directory may have left files or links in it. */
+static int
+check_entry(void *context, int dir_fd, const char *name)
+{
+    const char *const *dir = context;
+    (void)dir_fd;
+    char *path = files_path(*dir, name);
+    int rc = path ? trusted_path_check(path, TRUSTED_PRIVATE) : err_no_memory();
+    free(path);
+    return rc;
+}
+
 int
 directories_create_data(const char *path)
 {
@@ -89,10 +114,12 @@ directories_create_data(const char *path)
         rc = make_dir(path, 0700);
     if (rc == 0)
         rc = check_dir(path, &st);
+    if (rc == 0)
+        rc = trusted_path_check(path, TRUSTED_PRIVATE);
     if (rc < 0)
-        return err_prefix(rc, "data directory");
+        return err_prefix(rc, "data directory %s", path);
     if (access(path, R_OK | W_OK | X_OK) == 0)
-        return 0;
+        return err_prefix(files_for_each(path, check_entry, &path), "data directory %s", path);
     rc = err_sys(errno, "data directory %s is owned by uid %u, but busd runs as uid %u", path,
         (unsigned)st.st_uid, (unsigned)geteuid());
     return err_hint(
@@ -120,7 +147,8 @@ directories_create_socket(const char *path)
     char dir[PATH_BYTES_MAX], private_dir[64];
     const char *slash = strrchr(path, '/');
     if (!slash || slash == path)
-        return 0;
+        return err_prefix(
+            trusted_path_check(slash ? "/" : ".", TRUSTED_PARENT), "socket directory");
     size_t n = (size_t)(slash - path);
     if (n >= sizeof dir)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "the path %s is too long", path);
@@ -129,6 +157,6 @@ directories_create_socket(const char *path)
     snprintf(private_dir, sizeof private_dir, "/tmp/shmbus-%u", (unsigned)geteuid());
     if (strcmp(dir, private_dir) != 0)
         return err_prefix(make_dir(dir, 0755), "socket directory");
-    int rc = make_dir(dir, 0700);
+    int rc = create_dir(dir, 0700);
     return rc < 0 ? err_prefix(rc, "socket directory") : check_private(dir);
 }

@@ -5,14 +5,15 @@
 #define BUSD_DIRECTORIES_H
 
 /**
- * Creates the data directory with mode 0700, and its parents, and checks that it is writable.
- * Returns 0, or PERMISSION or SYSTEM with a hint in the message. Blocks on disk I/O.
+ * Creates the data directory with mode 0700, and its parents, and checks that it is writable
+ * and that no other user controls it or its entries. Returns 0, or PERMISSION or SYSTEM with a hint
+ * in the message. Blocks on disk I/O.
  */
 int directories_create_data(const char *path);
 
 /**
- * Creates the directory that will contain the socket `path`. The default directory in /tmp must be
- * owned by this user and closed to others, or another user could replace the socket. Returns 0,
+ * Creates the directory that will contain the socket `path`. No other user may be able to replace
+ * the socket, and the default directory in /tmp must also be closed to others. Returns 0,
  * PERMISSION or SYSTEM.
  */
 int directories_create_socket(const char *path);

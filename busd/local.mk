@@ -50,7 +50,12 @@ libbusd_la_SOURCES += \
 	busd/storage/segment/index.c \
 	busd/storage/segment/index.h \
 	busd/storage/segment/range_set.c \
-	busd/storage/segment/range_set.h
+	busd/storage/segment/range_set.h \
+	busd/storage/shm/grants.c \
+	busd/storage/shm/grants.h \
+	busd/storage/shm/reclaim.c \
+	busd/storage/shm/shm_dir.c \
+	busd/storage/shm/shm_dir.h
 
 libbusd_la_SOURCES += \
 	busd/quota/fair_share.c \
@@ -153,6 +158,7 @@ libbusd_la_SOURCES += \
 	busd/storage/recovery/quarantine.c \
 	busd/storage/recovery/recover.c \
 	busd/storage/recovery/recovery.h \
+	busd/storage/recovery/saved_page.c \
 	busd/storage/recovery/verify_tail.c
 
 libbusd_la_SOURCES += \

@@ -42,7 +42,9 @@ libbase_la_SOURCES = \
 	libbus/base/suggest.h \
 	libbus/base/topic_id.h \
 	libbus/base/trace.c \
-	libbus/base/trace.h
+	libbus/base/trace.h \
+	libbus/base/trusted_path.c \
+	libbus/base/trusted_path.h
 libbase_la_SOURCES += \
 	libbus/process/fd.c \
 	libbus/process/fd.h \

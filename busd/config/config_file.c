@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "base/trace.h"
+#include "base/trusted_path.h"
 
 #include <bus/errors.h>
 #include <errno.h>
@@ -206,11 +207,14 @@ config_read(FILE *stream, const char *path, struct settings *settings)
 static int
 read_file(const char *path, struct settings *settings)
 {
+    int rc = trusted_path_check(path, TRUSTED_FILE);
+    if (rc < 0)
+        return err_prefix(rc, "cannot open configuration file %s", path);
     FILE *stream = fopen(path, "re");
     if (!stream)
         return err_hint(err_sys(errno, "cannot open configuration file %s", path),
             "specify a readable file or omit --config");
-    int rc = config_read(stream, path, settings);
+    rc = config_read(stream, path, settings);
     fclose(stream);
     return rc;
 }

@@ -14,6 +14,8 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/eventfd.h>
+#include <sys/mman.h>
+#include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -320,6 +322,38 @@ add_segments(
     return 0;
 }
 
+static void
+unmap_lock_page(struct attachment *attachment)
+{
+    if (!attachment->lock_page)
+        return;
+    guard_remove(attachment->lock_page);
+    munmap(attachment->lock_page, SHM_PAGE_BYTES);
+    attachment->view.ended_generation = attachment->lock_page = NULL;
+}
+
+/* Maps writers.lock, unless a writer has emptied it. Keeps the old page on failure. */
+static int
+map_lock_page(struct attachment *attachment)
+{
+    struct stat status;
+    void *page = NULL;
+    if (fstat(attachment->lock_fd, &status) == 0 && status.st_size > 0) {
+        page = mmap(NULL, SHM_PAGE_BYTES, PROT_READ, MAP_SHARED, attachment->lock_fd, 0);
+        if (page == MAP_FAILED)
+            return err_sys(errno, "cannot map writers.lock of %s", attachment->topic);
+        int rc = guard_add(page, SHM_PAGE_BYTES, &attachment->lock_page_lost);
+        if (rc < 0) {
+            munmap(page, SHM_PAGE_BYTES);
+            return rc;
+        }
+        guard_exclude_from_fork(page); /* the mapping holds the flock too */
+    }
+    unmap_lock_page(attachment);
+    attachment->view.ended_generation = attachment->lock_page = page;
+    return 0;
+}
+
 /*
  * Maps a new view, on the first attach or for a new shm generation. The old view is kept until the
  * new one is complete, because the new page may have been tampered with.
@@ -344,6 +378,7 @@ map_view(struct attachment *attachment, struct conn_response *response)
         if (rc < 0)
             shm_partition_fini(&new_view);
     }
+    new_view.ended_generation = attachment->lock_page;
     if (rc == 0)
         rc = shm_partition_move(&attachment->view, &new_view);
     if (rc < 0)
@@ -389,6 +424,36 @@ register_topic(struct attachment *attachment, const struct uuid *topic_id)
     return 0;
 }
 
+/*
+ * Maps the control page unless it is mapped already. Its number does not identify it: a recreated
+ * topic starts at 1 again, and so does a memory topic that was lost before its first checkpoint.
+ */
+static int
+update_view(struct attachment *attachment, struct conn_response *response)
+{
+    const struct attach_partition_response *body = response->message;
+    struct stat status = {0};
+    if (response->fd_count > FD_CONTROL)
+        fstat(response->fds[FD_CONTROL], &status); /* map_view() reports an invalid descriptor */
+    if (attachment->mapped && attachment->generation == (uint32_t)body->generation &&
+        memcmp(&attachment->view_topic_id, &body->topic_id, sizeof body->topic_id) == 0 &&
+        attachment->control_device == status.st_dev && attachment->control_inode == status.st_ino) {
+        if (shm_partition_doorbell_lost(&attachment->view))
+            /* The view also works without it, and a later reattach tries again. */
+            (void)shm_partition_restore_doorbell(
+                &attachment->view, conn_response_take_fd(response, FD_DOORBELL));
+        return ATTACH_DONE;
+    }
+    cancel_prefetch(attachment);
+    bool first = !attachment->mapped;
+    int rc = map_view(attachment, response);
+    if (rc < 0)
+        return rc;
+    attachment->control_device = status.st_dev;
+    attachment->control_inode = status.st_ino;
+    return first ? ATTACH_DONE : ATTACH_CHANGED;
+}
+
 static int
 apply_attach_response(struct attachment *attachment, struct conn_response *response)
 {
@@ -412,19 +477,8 @@ apply_attach_response(struct attachment *attachment, struct conn_response *respo
         attachment->lock_fd = conn_response_take_fd(response, FD_LOCK);
         close_fd(&old_lock);
     }
-    /* Generations are numbered per topic, so a recreated topic starts at 1 again. */
-    if (attachment->mapped && attachment->generation == (uint32_t)body->generation &&
-        memcmp(&attachment->view_topic_id, &body->topic_id, sizeof body->topic_id) == 0) {
-        if (shm_partition_doorbell_lost(&attachment->view))
-            /* The view also works without it, and a later reattach tries again. */
-            (void)shm_partition_restore_doorbell(
-                &attachment->view, conn_response_take_fd(response, FD_DOORBELL));
-        return ATTACH_DONE;
-    }
-    cancel_prefetch(attachment);
-    bool first = !attachment->mapped;
-    rc = map_view(attachment, response);
-    return rc < 0 || first ? rc : ATTACH_CHANGED;
+    rc = attachment->access == ATTACH_WRITE ? map_lock_page(attachment) : 0;
+    return rc < 0 ? rc : update_view(attachment, response);
 }
 
 static int
@@ -543,6 +597,7 @@ attachment_fini(struct attachment *attachment)
     if (attachment->mapped)
         shm_partition_fini(&attachment->view);
     attachment->mapped = false;
+    unmap_lock_page(attachment);
     close_fd(&attachment->kick_fd);
     close_fd(&attachment->lock_fd);
     unregister_topic(attachment);

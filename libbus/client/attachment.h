@@ -34,9 +34,12 @@ struct attachment {
     struct uuid view_topic_id;             /* the topic that `view` and `generation` belong to */
     bool registered;                       /* topic_id is valid and an attachment_ref is held */
     struct shm_partition view;
-    int kick_fd;               /* eventfd for requesting preallocation; -1 if none */
-    int lock_fd;               /* its flock shows busd that a writer is alive; -1 if none */
-    int64_t retry_ns;          /* after a failure, do not retry before this time */
+    int kick_fd;     /* eventfd for requesting preallocation; -1 if none */
+    int lock_fd;     /* its flock shows busd that a writer is alive; -1 if none */
+    void *lock_page; /* the mapping of lock_fd, for view.ended_generation; NULL if none */
+    _Atomic bool lock_page_lost;            /* set by the guard; the word then reads as zero */
+    uint64_t control_device, control_inode; /* the object that `view` maps */
+    int64_t retry_ns;                       /* after a failure, do not retry before this time */
     int64_t doorbell_retry_ns; /* do not reattach for a lost doorbell before this time */
     bool prefetching;          /* an OpenSegment request is in flight */
     uint64_t prefetch_call;

@@ -14,6 +14,7 @@
 #include <grp.h>
 #include <poll.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
@@ -102,6 +103,32 @@ connect_until(int fd, const struct sockaddr_un *address, int64_t deadline_ns)
     return 0;
 }
 
+/*
+ * Any user can create /tmp/shmbus-UID while it does not exist, for example between two runs of
+ * busd. Checking the listener instead of the directory leaves no race.
+ */
+static int
+check_listener(int fd, const char *path)
+{
+    static const char prefix[] = "/tmp/shmbus-";
+    struct ucred peer;
+    socklen_t bytes = sizeof peer;
+    if (strncmp(path, prefix, sizeof prefix - 1) != 0)
+        return 0;
+    const char *uid = path + sizeof prefix - 1;
+    size_t digits = strspn(uid, "0123456789");
+    if (digits == 0 || uid[digits] != '/')
+        return 0;
+    if (getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &bytes) < 0)
+        return err_sys(errno, "cannot identify the listener at %s", path);
+    if (peer.uid == strtoul(uid, NULL, 10) || peer.uid == geteuid() || peer.uid == 0)
+        return 0;
+    return err_set(BUS_ERR_PERMISSION,
+        "the process that listens at %s runs as another user (uid %u) and is not trusted: ask an "
+        "administrator to remove the directory, or set socket.path",
+        path, (unsigned)peer.uid);
+}
+
 int
 conn_open_socket(const char *path, int64_t deadline_ns)
 {
@@ -118,10 +145,11 @@ conn_open_socket(const char *path, int64_t deadline_ns)
     if (fd < 0)
         return err_sys(errno, "create a socket");
     int errnum = connect_until(fd, &address, deadline_ns);
-    if (errnum == 0)
+    int rc = errnum == 0 ? check_listener(fd, path) : connect_error(path, errnum);
+    if (rc == 0)
         return fd;
     fd_close(fd);
-    return connect_error(path, errnum);
+    return rc;
 }
 
 /* Waits for `events` on the socket. */

@@ -270,6 +270,16 @@ lock_and_find_space(struct shm_partition *view, size_t bytes, bool roll_only, in
     return corrupt_page_error();
 }
 
+/* Returns true if busd has ended this shm generation, but could not fence its control page. */
+static bool
+has_ended(const struct shm_partition *view)
+{
+    /* Seq_cst: pairs with the fence in end_lost_generation() in busd's recover.c. After publishing,
+     * either this load sees the word, or busd's recovery sees the batch. */
+    return view->ended_generation && atomic_load_explicit(view->ended_generation,
+                                         memory_order_seq_cst) >= view->control->generation;
+}
+
 /*
  * Advances the published end past the new batch.
  *
@@ -278,18 +288,20 @@ lock_and_find_space(struct shm_partition *view, size_t bytes, bool roll_only, in
  * reader or the reader sees the batch.
  */
 static int
-publish(const struct shm_partition *view, const struct append_point *point, size_t bytes,
+publish(struct shm_partition *view, const struct append_point *point, size_t bytes,
     uint32_t offset_count)
 {
     /* The guard replaced a missing page with a private one, so the batch is not in the file. */
     if (point->segment->corrupt)
         return missing_page_error();
+    if (has_ended(view))
+        shm_fence(view, SHM_STATE_FENCED);
     uint64_t seen = point->published;
     uint64_t next = SHM_PUBLISHED(
         point->position + (uint32_t)bytes, SHM_PUBLISHED_COUNT(point->published) + offset_count);
     if (atomic_compare_exchange_strong_explicit(
             &point->slot->published, &seen, next, memory_order_seq_cst, memory_order_relaxed))
-        return view->corrupt ? corrupt_page_error() : 0;
+        return view->corrupt || has_ended(view) ? corrupt_page_error() : 0;
     return seen & SHM_SEALED ? APPEND_FENCED : corrupt_page_error();
 }
 

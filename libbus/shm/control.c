@@ -17,19 +17,22 @@
 static int
 object_create(const char *name, void **page)
 {
-    int fd = shm_open(name, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    int fd = name ? open(name, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600)
+                  : memfd_create("shmbus", MFD_CLOEXEC);
     if (fd < 0)
-        return err_sys(errno, "create shared memory object %s", name);
+        return err_sys(errno, "cannot create a shared-memory object in /dev/shm");
     int rc = 0;
-    if (fallocate(fd, 0, 0, SHM_PAGE_BYTES) < 0) {
-        rc = err_sys(errno, "allocate shared memory object %s", name);
+    /* With the default mode of a memfd, a reader could reopen it for writing through /proc. */
+    if ((!name && fchmod(fd, 0600) < 0) || fallocate(fd, 0, 0, SHM_PAGE_BYTES) < 0) {
+        rc = err_sys(errno, "cannot allocate a shared-memory object in /dev/shm");
     } else {
         *page = mmap(NULL, SHM_PAGE_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
         if (*page == MAP_FAILED)
-            rc = err_sys(errno, "map shared memory object %s", name);
+            rc = err_sys(errno, "cannot map a shared-memory object");
     }
     if (rc < 0) {
-        shm_unlink(name);
+        if (name)
+            unlink(name);
         close(fd);
         return rc;
     }
@@ -71,6 +74,18 @@ shm_control_create(const char *name, const struct shm_control_options *options)
 }
 
 int
+shm_control_restore(const char *name, const struct shm_control *saved)
+{
+    void *page;
+    int fd = object_create(name, &page);
+    if (fd < 0)
+        return fd;
+    memcpy(page, saved, sizeof *saved);
+    munmap(page, SHM_PAGE_BYTES);
+    return fd;
+}
+
+int
 shm_doorbell_create(const char *name)
 {
     void *page;
@@ -85,14 +100,14 @@ shm_doorbell_create(const char *name)
 int
 shm_object_open(const char *name, bool writable)
 {
-    int fd = shm_open(name, (writable ? O_RDWR : O_RDONLY) | O_CLOEXEC, 0);
+    int fd = open(name, (writable ? O_RDWR : O_RDONLY) | O_CLOEXEC);
     if (fd < 0 && errno == ENOENT)
         return SHM_OBJECT_NONE;
     if (fd < 0)
         return err_sys(errno, "open shared memory object %s", name);
     struct stat status;
     int rc = 0;
-    /* Any user can create an object with this name, and its owner can write to it. */
+    /* The owner of an object can open it for writing. */
     if (fstat(fd, &status) < 0)
         rc = err_sys(errno, "stat shared memory object %s", name);
     else if (status.st_uid != geteuid())
@@ -108,7 +123,7 @@ shm_object_open(const char *name, bool writable)
 int
 shm_object_unlink(const char *name)
 {
-    if (shm_unlink(name) < 0 && errno != ENOENT)
+    if (unlink(name) < 0 && errno != ENOENT)
         return err_sys(errno, "remove shared memory object %s", name);
     return 0;
 }

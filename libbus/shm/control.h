@@ -176,13 +176,16 @@ struct shm_control_options {
 };
 
 /**
- * Creates the shared-memory object `name` ("/shmbus…"), mode 0600, with a new control page. Returns
- * an O_RDWR fd that the caller owns, or an error (BUS_ERR_SYSTEM for EEXIST). The page has no
- * segments yet: call shm_slot_prepare() before sharing it.
+ * Creates the shared-memory object `name` (a path, or NULL for a memfd), mode 0600, with a new
+ * control page. Returns an O_RDWR fd that the caller owns, or an error (BUS_ERR_SYSTEM for EEXIST).
+ * The page has no segments yet: call shm_slot_prepare() before sharing it.
  */
 int shm_control_create(const char *name, const struct shm_control_options *options);
 
-/** Creates the doorbell object `name`. Returns its fd or an error. */
+/** Creates the object `name` with a copy of a control page. Returns its fd or an error. */
+int shm_control_restore(const char *name, const struct shm_control *saved);
+
+/** Creates the doorbell object `name`, or a memfd if it is NULL. Returns its fd or an error. */
 int shm_doorbell_create(const char *name);
 
 /** Returned by shm_object_open() if the object does not exist. */

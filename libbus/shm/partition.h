@@ -46,6 +46,9 @@ struct shm_partition {
     int64_t first_held;                      /* no slot holds a segment with a lower number */
     int64_t held_until; /* durable offset at which the next one can be released; 0 if unknown */
     struct shm_source source;
+    /* The word in writers.lock: the last shm generation that busd has ended without access to its
+     * control page. Borrowed; NULL except in direct producers. */
+    const _Atomic uint32_t *ended_generation;
 };
 
 /** The file descriptors from which a view is mapped. */

@@ -354,16 +354,13 @@ def detects_corruption():
 
 
 def control_pages():
-    """After busd exits, the control pages still hold the end of each log."""
+    """After busd exits, the saved control pages hold the end of each log."""
     ends = []
-    for path in fixture.bus.objects():
-        if path.suffix == ".ctl":
-            control = reader.ControlPage(path.read_bytes())
-            base, position, end, sealed = control.slot(control.active)
-            assert control.state == 1 and not sealed and control.durable_offset == end, vars(
-                control
-            )
-            ends.append((control.partition, base, position, end))
+    for path in fixture.bus.data.glob("topics/*/control-page"):
+        control = reader.ControlPage(path.read_bytes()[40:].ljust(4096, b"\0"))
+        base, position, end, sealed = control.slot(control.active)
+        assert control.state == 1 and not sealed and control.durable_offset == end, vars(control)
+        ends.append((control.partition, base, position, end))
     expected = []
     for topic, partition in fixture.consumed:
         log = fixture.partition(topic, partition)

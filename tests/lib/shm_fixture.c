@@ -112,10 +112,10 @@ shm_fixture_init(struct shm_fixture *fixture, const struct shm_fixture_options *
     if (!mkdtemp(fixture->dir))
         return err_sys(errno, "create directory %s", fixture->dir);
     int number = ++count;
-    snprintf(fixture->control_name, sizeof fixture->control_name, "/shmbus-test-%d-%d.ctl",
+    snprintf(fixture->control_name, sizeof fixture->control_name, "/dev/shm/shmbus-test-%d-%d.ctl",
         (int)getpid(), number);
-    snprintf(fixture->doorbell_name, sizeof fixture->doorbell_name, "/shmbus-test-%d-%d.bell",
-        (int)getpid(), number);
+    snprintf(fixture->doorbell_name, sizeof fixture->doorbell_name,
+        "/dev/shm/shmbus-test-%d-%d.bell", (int)getpid(), number);
     int rc = objects_create(fixture, options);
     if (rc == 0)
         rc = segment_create(fixture, 0);

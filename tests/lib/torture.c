@@ -8,6 +8,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdarg.h>
@@ -184,6 +185,15 @@ int __real_pthread_create(
 int __wrap_pthread_create(
     pthread_t *thread, const pthread_attr_t *attr, void *(*start)(void *), void *arg);
 
+static void
+track_shm_object(const char *path)
+{
+    static const char prefix[] = "/dev/shm/";
+    char resolved[PATH_MAX];
+    if (realpath(path, resolved) && strncmp(resolved, prefix, sizeof prefix - 1) == 0)
+        live_shm_add(resolved + sizeof prefix - 1);
+}
+
 int
 __wrap_open(const char *path, int flags, ...)
 {
@@ -191,7 +201,10 @@ __wrap_open(const char *path, int flags, ...)
     va_start(args, flags);
     mode_t mode = flags & (O_CREAT | O_TMPFILE) ? va_arg(args, mode_t) : 0;
     va_end(args);
-    return fault_now(KIND_SYSTEM) ? -1 : __real_open(path, flags, mode);
+    int fd = fault_now(KIND_SYSTEM) ? -1 : __real_open(path, flags, mode);
+    if (fd >= 0 && flags & O_CREAT && (strstr(path, ".ctl") || strstr(path, ".bell")))
+        track_shm_object(path);
+    return fd;
 }
 
 int

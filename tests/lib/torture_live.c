@@ -17,7 +17,7 @@
 enum {
     SLOTS = 1 << 17, /* of the block table, which is at most half full */
     SHM_NAMES_MAX = 256,
-    SHM_NAME_BYTES_MAX = 128,
+    SHM_NAME_BYTES_MAX = 256,
 };
 
 struct block {

@@ -24,7 +24,7 @@ awk '
         layer_of(4, "libbus/producer libbus/consumer libbus/admin")
         layer_of(5, "busd/runtime busd/metastore busd/metrics")
         layer_of(6, "busd/config busd/storage/segment busd/transport")
-        layer_of(7, "busd/quota busd/storage/cleaner busd/raft")
+        layer_of(7, "busd/quota busd/storage/cleaner busd/storage/shm busd/raft")
         layer_of(8, "busd/security busd/storage/log")
         layer_of(9, "busd/metadata busd/storage/recovery")
         layer_of(10, "busd/storage/manager busd/controller")

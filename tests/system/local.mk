@@ -22,6 +22,7 @@ SYSTEM_TESTS = \
 	tests/system/daemon/limits.py \
 	tests/system/daemon/pid_namespace.py \
 	tests/system/daemon/unread.py \
+	tests/system/daemon/untrusted_paths.py \
 	tests/system/fault/client_faults.py \
 	tests/system/fault/clock.py \
 	tests/system/fault/compaction_faults.py \
@@ -33,6 +34,7 @@ SYSTEM_TESTS = \
 	tests/system/fault/kill_steps.py \
 	tests/system/fault/offsets_crash.py \
 	tests/system/fault/power_loss.py \
+	tests/system/fault/shared_memory.py \
 	tests/system/fault/stopped_writer.py \
 	tests/system/fault/stuck_clients.py \
 	tests/system/group/groups.py \
@@ -44,6 +46,7 @@ SYSTEM_TESTS = \
 	tests/system/network/fairness.py \
 	tests/system/network/pipelining.py \
 	tests/system/network/quotas.py \
+	tests/system/network/revocation.py \
 	tests/system/network/security.py \
 	tests/system/network/shared_host.py \
 	tests/system/network/tcp_listener.py \

@@ -138,7 +138,22 @@ run_lookups(struct fixture *fixture)
     return rc;
 }
 
-/* Simulates a reboot by removing the shared memory, with faults paused. */
+static int
+remove_one(const char *path, const struct stat *status, int type, struct FTW *ftw)
+{
+    (void)status;
+    (void)type;
+    (void)ftw;
+    return remove(path);
+}
+
+static int
+remove_saved_page(const char *path, const struct stat *status, int type, struct FTW *ftw)
+{
+    return strcmp(path + ftw->base, "control-page") == 0 ? remove_one(path, status, type, ftw) : 0;
+}
+
+/* Simulates a reboot by removing the shared memory and the saved page, with faults paused. */
 static void
 reboot(struct fixture *fixture)
 {
@@ -154,10 +169,11 @@ reboot(struct fixture *fixture)
     for (struct dirent *entry; dir && fixture->instance[0] && (entry = readdir(dir));)
         if (strstr(entry->d_name, fixture->instance)) {
             snprintf(path, sizeof path, "/dev/shm/%s", entry->d_name);
-            unlink(path);
+            nftw(path, remove_one, 8, FTW_DEPTH | FTW_PHYS);
         }
     if (dir)
         closedir(dir);
+    nftw(fixture->dir, remove_saved_page, 8, FTW_PHYS);
     torture_resume();
 }
 
@@ -199,15 +215,6 @@ run_lifecycle(struct fixture *fixture)
     if (rc == 0)
         rc = append(fixture);
     return rc;
-}
-
-static int
-remove_one(const char *path, const struct stat *status, int type, struct FTW *ftw)
-{
-    (void)status;
-    (void)type;
-    (void)ftw;
-    return remove(path);
 }
 
 static void

@@ -15,6 +15,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <unistd.h>
 
 /** Values of the Access field. */
 enum {
@@ -115,7 +116,9 @@ map_log(struct api_request *r, struct cached_log *log, bool writable)
     if (rc < 0)
         return rc;
     out->generation = (int32_t)attachment.generation;
-    rc = add_attachment_fds(r, &attachment, writable);
+    rc = attach_record_grant(r->api, r->session, log, writable);
+    if (rc == 0)
+        rc = add_attachment_fds(r, &attachment, writable);
     log_attachment_close(&attachment);
     return rc;
 }
@@ -201,7 +204,13 @@ open_segment(struct api_request *r, struct log_segment *segment)
         .offset = request->offset,
         .access = writable ? LOG_ACCESS_WRITE : LOG_ACCESS_READ,
     };
-    return log_open_segment(log->log, &requested, segment);
+    rc = log_open_segment(log->log, &requested, segment);
+    if (rc < 0 || segment->next_offset >= 0)
+        return rc; /* a closed segment receives no more records */
+    rc = attach_record_grant(r->api, r->session, log, writable);
+    if (rc < 0)
+        close(segment->fd);
+    return rc;
 }
 
 int

@@ -154,59 +154,121 @@ attach_may_write(
 
 /* ---- revocation ------------------------------------------------------------------------------ */
 
-/** Returns true if the session is still authorized for its attachment. */
-static bool
-may_keep(struct api *api, struct session *session, const struct api_attachment *a)
+enum { REVOKE_RETRY_MS = 1000 }; /* after a failure */
+
+static_assert((int)GRANT_GROUPS_MAX == (int)API_GROUPS_MAX, "a grant holds all groups");
+
+int
+attach_record_grant(struct api *api, struct session *session, struct cached_log *log, bool writable)
 {
-    struct uuid id;
-    memcpy(id.b, a->log->topic_id, sizeof id.b);
-    const struct topic_image *topic = image_find_topic_by_id(&api->deps.controller->image, &id);
-    if (!topic)
-        return true; /* deleting the topic ends its shared memory anyway */
-    return a->writable ? attach_may_write(api, session, topic, a->log->partition)
-                       : authorize_topic(api, session, topic).read;
+    if (session->uid == 0 || session->uid == api->deps.own_uid)
+        return 0; /* they can open the files themselves */
+    struct grant grant = {
+        .uid = session->uid, .writable = writable, .group_count = (uint32_t)session->group_count};
+    for (int i = 0; i < session->group_count; i++)
+        grant.groups[i] = session->groups[i];
+    return log_add_grant(log->log, &grant);
 }
 
-/**
- * Fences a log's shared memory, at most once per pass. Returns false if it must be retried later.
- */
-static bool
-revoke_log(struct api *api, struct cached_log *log, uint64_t pass)
+/** The state of one call to attach_reauthorize(). */
+struct reauthorization {
+    struct api *api;
+    uint64_t pass;
+    bool busy;   /* a revocation was postponed */
+    bool failed; /* a revocation failed */
+};
+
+static const struct topic_image *
+find_topic(const struct api *api, const uint8_t *topic_id)
 {
-    if (log->revoked_in_pass == pass)
-        return true;
-    int rc = log_revoke(log->log);
-    if (rc == LOG_REVOKE_BUSY)
-        return false;
-    if (rc < 0)
-        trace(TRACE_ERROR, "cannot revoke direct access to a log; the client keeps its mapping: %s",
-            err_text());
-    log->revoked_in_pass = pass;
-    (void)api;
-    return true;
+    struct uuid id;
+    memcpy(id.b, topic_id, sizeof id.b);
+    return image_find_topic_by_id(&api->deps.controller->image, &id);
+}
+
+static bool
+is_authorized(struct api *api, struct session *session, const struct topic_image *topic,
+    int32_t partition, bool writable)
+{
+    return writable ? attach_may_write(api, session, topic, partition)
+                    : authorize_topic(api, session, topic).read;
 }
 
 static void
-reauthorize_session(struct api *api, struct session *session, uint64_t pass)
+record_failure(struct reauthorization *state)
+{
+    if (!state->failed && !state->api->revocation_failed)
+        trace(TRACE_ERROR, "cannot revoke direct access to a log, will retry: %s", err_text());
+    state->failed = true;
+}
+
+/** Fences a log's shared memory, at most once per pass. Returns false if it must be retried. */
+static bool
+revoke_log(struct reauthorization *state, struct cached_log *log)
+{
+    if (log->revoked_in_pass == state->pass)
+        return true;
+    int rc = log_revoke(log->log);
+    if (rc < 0)
+        record_failure(state);
+    else if (rc == LOG_REVOKE_BUSY)
+        state->busy = true;
+    else
+        log->revoked_in_pass = state->pass;
+    return rc == LOG_REVOKED;
+}
+
+static void
+reauthorize_session(struct reauthorization *state, struct session *session)
 {
     for (struct api_attachment *a = session->attachments; a; a = a->hh.next) {
-        if (a->revoked || !log_cache_is_live(a->log) || may_keep(api, session, a))
+        if (a->revoked || !log_cache_is_live(a->log))
             continue;
-        if (revoke_log(api, a->log, pass))
-            a->revoked = true;
-        else
-            task_set_deadline(
-                &api->reauthorize_task, clock_source_mono_ms(api->deps.clock) + LOG_RETRY_MS);
+        /* Deleting the topic ends its shared memory anyway. */
+        const struct topic_image *topic = find_topic(state->api, a->log->topic_id);
+        if (topic && !is_authorized(state->api, session, topic, a->log->partition, a->writable))
+            a->revoked = revoke_log(state, a->log);
     }
+}
+
+/** Authorizes a client that may have disconnected. Returns false if it has lost its access. */
+static bool
+reauthorize_grant(void *context, struct grants_key key, const struct grant *grant)
+{
+    struct reauthorization *state = context;
+    const struct topic_image *topic = find_topic(state->api, key.topic_id);
+    if (!topic || !image_find_partition(topic, key.partition))
+        return false;
+    struct session session = {.listener_kind = API_LISTENER_UNIX,
+        .uid = grant->uid,
+        .same_pid_namespace = true,
+        .address = "",
+        .authenticated = true};
+    for (uint32_t i = 0; i < grant->group_count && i < API_GROUPS_MAX; i++)
+        session.groups[session.group_count++] = grant->groups[i];
+    if (grant->uid != GRANT_UID_UNKNOWN &&
+        is_authorized(state->api, &session, topic, key.partition, grant->writable))
+        return true;
+    struct cached_log *log;
+    if (log_cache_get(state->api->deps.cache, topic, key.partition, &log) < 0)
+        record_failure(state);
+    else
+        revoke_log(state, log);
+    return false;
 }
 
 void
 attach_reauthorize(struct api *api)
 {
-    uint64_t pass = ++api->reauthorize_pass;
-    task_set_deadline(&api->reauthorize_task, -1);
+    struct reauthorization state = {.api = api, .pass = ++api->reauthorize_pass};
     for (struct session *session = api->attached; session; session = session->attached_next)
-        reauthorize_session(api, session, pass);
+        reauthorize_session(&state, session);
+    if (log_manager_for_each_grant(api->deps.manager, reauthorize_grant, &state) < 0)
+        record_failure(&state);
+    api->revocation_failed = state.failed;
+    int64_t retry_ms =
+        clock_source_mono_ms(api->deps.clock) + (state.busy ? LOG_RETRY_MS : REVOKE_RETRY_MS);
+    task_set_deadline(&api->reauthorize_task, state.busy || state.failed ? retry_ms : -1);
 }
 
 void

@@ -23,9 +23,10 @@ struct api_attachment {
 };
 
 /**
- * Authorizes all attachments again, and starts a new shm generation for each log that an
- * unauthorized client has mapped. That client then cannot read later records, and its appends reach
- * no reader. Revocations that must be postponed are retried by api.reauthorize_task.
+ * Authorizes all attachments and grants again, and starts a new shm generation for each log that an
+ * unauthorized client may have mapped, opening the log if necessary. That client then cannot read
+ * later records, and its appends reach no reader. Revocations that fail or must be postponed are
+ * retried by api.reauthorize_task.
  */
 void attach_reauthorize(struct api *api);
 
@@ -52,6 +53,14 @@ struct api_attachment *attach_find(
  * Returns 0, -BUS_ERR_LIMIT_REACHED or -BUS_ERR_NO_MEMORY.
  */
 int attach_add(struct api *api, struct session *session, struct cached_log *log, bool writable);
+
+/**
+ * Records that the session's user receives descriptors of the log, so that attach_reauthorize()
+ * finds the client even after it has disconnected. Call it after opening the descriptors. Returns
+ * 0, or an error, in which case they must not be sent.
+ */
+int attach_record_grant(
+    struct api *api, struct session *session, struct cached_log *log, bool writable);
 
 /** Ends an attachment, however many times it was added. */
 void attach_end(struct session *session, struct api_attachment *attachment);

@@ -29,6 +29,7 @@ struct api {
     struct client_quota *quotas;        /* owned; hash table of users; see api/request/throttle.h */
     struct session *attached;           /* list of sessions with attachments */
     uint64_t reauthorize_pass;          /* number of reauthorization passes so far */
+    bool revocation_failed;             /* the last pass failed; has been logged */
     struct task reauthorize_task;       /* retries revocations that had to be postponed */
     struct wait_list validator_waiters; /* requests that wait for a slot at the validator */
 

@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "base/trace.h"
+#include "base/trusted_path.h"
 #include "config/settings.h"
 #include "network/socket/stream.h"
 
@@ -124,6 +125,21 @@ load_ca_certificates(SSL_CTX *context, const struct settings *settings)
     return 0;
 }
 
+/** A user that can replace one of these files could impersonate busd or its clients. */
+static int
+check_paths(const struct settings *settings)
+{
+    static const unsigned ids[] = {
+        BROKER_SSL_CERTIFICATE_LOCATION, BROKER_SSL_KEY_LOCATION, BROKER_SSL_CA_LOCATION};
+    for (size_t i = 0; i < sizeof ids / sizeof ids[0]; i++) {
+        const char *path = settings_text(settings, ids[i]);
+        if (path[0] && trusted_path_check(path, TRUSTED_FILE) < 0)
+            return err_prefix(
+                -BUS_ERR_INVALID_CONFIG, "%s=%s", settings->table->defs[ids[i]].name, path);
+    }
+    return 0;
+}
+
 static int
 make_context(const struct settings *settings, SSL_CTX **out)
 {
@@ -143,7 +159,9 @@ make_context(const struct settings *settings, SSL_CTX **out)
      * key updates could monopolize the event loop. */
     SSL_CTX_clear_mode(context, SSL_MODE_AUTO_RETRY);
     SSL_CTX_set_session_id_context(context, name, sizeof name - 1);
-    int rc = load_certificate(context, settings);
+    int rc = check_paths(settings);
+    if (rc == 0)
+        rc = load_certificate(context, settings);
     if (rc == 0)
         rc = load_ca_certificates(context, settings);
     if (rc < 0)

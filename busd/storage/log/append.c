@@ -108,6 +108,7 @@ log_revoke(struct log *log)
     if (!log_maintenance_trylock(log))
         return LOG_REVOKE_BUSY;
     pthread_mutex_lock(&log->mutex);
+    log->active_exposed = true; /* if this fails, a rebuild must not keep the segment */
     int rc = log_evict(log);
     if (rc == 0)
         trace(TRACE_NOTICE,
@@ -186,5 +187,5 @@ log_append(struct log *log, const struct append_batch *batch, int64_t timeout_ms
     }
     return err_set(BUS_ERR_DISK_FULL,
         "%s: cannot preallocate log space in %s; check that the disk is not full", log->name,
-        log->dir);
+        log_location(log));
 }

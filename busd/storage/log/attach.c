@@ -34,6 +34,22 @@ log_attachment_close(struct log_attachment *attachment)
 }
 
 /*
+ * Makes the word in writers.lock mappable; on a full disk it stays a hole. It cannot have reached
+ * the current shm generation, unless a writer overwrote it or the checkpoint was lost.
+ */
+static int
+prepare_ended_generation(const struct log *log, int fd)
+{
+    uint32_t ended = 0, previous = log->generation_number - 1;
+    ssize_t n = pread(fd, &ended, sizeof ended, 0);
+    if (n == sizeof ended && ended <= previous)
+        return 0;
+    if (pwrite(fd, &previous, sizeof previous, 0) < 0 && ftruncate(fd, sizeof previous) < 0)
+        return err_sys(errno, "cannot initialize %s", log->writers_lock_path);
+    return 0;
+}
+
+/*
  * Each writer gets its own open file description, so that its flock() lasts as long as the client.
  */
 static int
@@ -42,21 +58,22 @@ lock_writers_file(const struct log *log, int *fd)
     *fd = open(log->writers_lock_path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (*fd < 0)
         return err_sys(errno, "cannot open %s", log->writers_lock_path);
-    if (flock(*fd, LOCK_SH | LOCK_NB) == 0)
-        return 0;
-    int rc = err_sys(errno, "cannot lock %s", log->writers_lock_path);
-    close_fd(fd);
+    int rc = prepare_ended_generation(log, *fd);
+    if (rc == 0 && flock(*fd, LOCK_SH | LOCK_NB) < 0)
+        rc = err_sys(errno, "cannot lock %s", log->writers_lock_path);
+    if (rc < 0)
+        close_fd(fd);
     return rc;
 }
 
 static int
-open_shm_object(const struct log *log, const char *suffix, bool writable, int *fd)
+open_shm_object(struct log *log, const char *suffix, bool writable, int *fd)
 {
     char name[GENERATION_NAME_BYTES];
     generation_name(log, log->generation_number, suffix, name);
     int rc = shm_object_open(name, writable);
     if (rc == SHM_OBJECT_NONE)
-        return err_set(BUS_ERR_PARTITION_OFFLINE, "shared-memory object %s was deleted", name);
+        return log_mark_corrupt(log, "a shared-memory object was deleted");
     if (rc < 0)
         return rc;
     *fd = rc;
@@ -128,10 +145,8 @@ attach_locked(struct log *log, enum log_access access, struct log_attachment *at
         prealloc_add_writer(log);
     attachment->generation = log->generation_number;
     rc = open_shm_object(log, "ctl", writes, &attachment->control);
-    if (rc < 0)
-        /* Another process unlinked the control page, so no new client could attach to it. */
-        return rc == -BUS_ERR_PARTITION_OFFLINE ? log_mark_corrupt(log, err_text()) : rc;
-    rc = open_shm_object(log, "bell", true, &attachment->doorbell);
+    if (rc == 0)
+        rc = open_shm_object(log, "bell", true, &attachment->doorbell);
     if (rc == 0 && writes)
         rc = lock_writers_file(log, &attachment->writers);
     if (rc == 0)
@@ -224,4 +239,23 @@ log_open_segment(
     int rc = open_segment_locked(log, query, segment);
     pthread_mutex_unlock(&log->mutex);
     return rc;
+}
+
+int
+log_add_grant(struct log *log, const struct grant *grant)
+{
+    pthread_mutex_lock(&log->mutex);
+    /* Recreating the file would hide the loss of the earlier grants. */
+    int rc = generation_is_lost(log) ? log_mark_corrupt(log, "a shared-memory object was deleted")
+                                     : grants_add(&log->manager->shm, log_grants_key(log), grant);
+    log->has_grants |= rc == 0;
+    pthread_mutex_unlock(&log->mutex);
+    return err_prefix(rc, "%s", log->name);
+}
+
+int
+log_manager_for_each_grant(struct log_manager *manager,
+    bool (*visit)(void *context, struct grants_key key, const struct grant *grant), void *context)
+{
+    return grants_for_each(&manager->shm, visit, context);
 }

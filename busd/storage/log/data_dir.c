@@ -17,35 +17,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/file.h>
 #include <sys/random.h>
-#include <sys/stat.h>
-#include <time.h>
 #include <unistd.h>
 
-enum {
-    FORMAT_TEXT_BYTES = 256,
-    LOCK_TRIES = 100, /* half a second in total */
-    LOCK_PAUSE_NS = 5 * 1000000,
-};
+enum { FORMAT_TEXT_BYTES = 256 };
 
 /* ---- lock and format file -------------------------------------------------------------------- */
-
-/**
- * A busd that was just killed holds the lock until the kernel has torn the process down, and a
- * script that restarts busd does not wait for that.
- */
-static int
-lock_with_retry(int fd)
-{
-    for (int tries = 1; flock(fd, LOCK_EX | LOCK_NB) < 0; tries++) {
-        if (errno != EWOULDBLOCK || tries == LOCK_TRIES)
-            return -1;
-        struct timespec pause = {.tv_nsec = LOCK_PAUSE_NS};
-        nanosleep(&pause, NULL);
-    }
-    return 0;
-}
 
 static int
 lock_data_dir(struct log_manager *manager)
@@ -57,7 +34,7 @@ lock_data_dir(struct log_manager *manager)
     manager->lock_fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (manager->lock_fd < 0)
         rc = err_sys(errno, "cannot open %s", path);
-    else if (lock_with_retry(manager->lock_fd) < 0)
+    else if (files_lock(manager->lock_fd) < 0)
         rc = errno == EWOULDBLOCK ? err_set(BUS_ERR_DATA_LOCKED,
                                         "data directory %s is in use by another busd; stop that "
                                         "process, or choose another directory with --data",
@@ -154,65 +131,30 @@ finish_deletions(const struct log_manager *manager)
 {
     if (remove_dir_contents(manager->deleted_dir) < 0)
         trace(TRACE_WARNING, "cannot remove the files of deleted topics: %s", err_text());
-    int rc = log_manager_check_memory_dirs(manager);
-    if (rc == 0)
-        rc = remove_dir_contents(manager->memory_deleted_dir);
-    if (rc < 0)
+    if (remove_dir_contents(manager->memory_deleted_dir) < 0)
         trace(TRACE_WARNING, "cannot remove the files of deleted memory topics: %s", err_text());
 }
 
 static int
 build_paths(struct log_manager *manager)
 {
-    char hex[HEX_BYTES(STORAGE_ID_BYTES)];
-    hex_format(hex, manager->instance, STORAGE_ID_BYTES);
-    if (asprintf(&manager->memory_dir, "/dev/shm/shmbus-%s", hex) < 0)
-        manager->memory_dir = NULL;
     manager->topics_dir = files_path(manager->data_dir, "topics");
     manager->deleted_dir = files_path(manager->data_dir, "deleted");
     manager->trash_dir = files_path(manager->data_dir, "trash");
     manager->stray_dir = files_path(manager->data_dir, "stray");
-    manager->memory_deleted_dir =
-        manager->memory_dir ? files_path(manager->memory_dir, "deleted") : NULL;
-    bool all = manager->topics_dir && manager->deleted_dir && manager->trash_dir &&
-               manager->stray_dir && manager->memory_deleted_dir;
+    bool all =
+        manager->topics_dir && manager->deleted_dir && manager->trash_dir && manager->stray_dir;
     return all ? 0 : err_no_memory();
 }
 
-/*
- * Any user can create entries in /dev/shm, and this name is predictable. Anything but a directory
- * that we own could redirect our writes. Returns 0 also if `path` does not exist.
- */
 static int
-check_dir_owner(const char *path)
+open_shm_dir(struct log_manager *manager)
 {
-    struct stat status;
-    if (lstat(path, &status) < 0)
-        return errno == ENOENT ? 0 : err_sys(errno, "cannot stat %s", path);
-    if (S_ISDIR(status.st_mode) && status.st_uid == geteuid())
-        return 0;
-    return err_set(BUS_ERR_PERMISSION,
-        "%s is not a directory owned by the user that runs busd; remove it, because busd stores "
-        "memory topics there",
-        path);
-}
-
-int
-log_manager_check_memory_dirs(const struct log_manager *manager)
-{
-    int rc = check_dir_owner(manager->memory_dir);
-    return rc < 0 ? rc : check_dir_owner(manager->memory_deleted_dir);
-}
-
-int
-log_manager_create_memory_dirs(const struct log_manager *manager)
-{
-    if (mkdir(manager->memory_dir, 0700) < 0 && errno != EEXIST)
-        return err_sys(errno, "cannot create directory %s", manager->memory_dir);
-    int rc = check_dir_owner(manager->memory_dir);
-    if (rc == 0 && mkdir(manager->memory_deleted_dir, 0700) < 0 && errno != EEXIST)
-        rc = err_sys(errno, "cannot create directory %s", manager->memory_deleted_dir);
-    return rc < 0 ? rc : check_dir_owner(manager->memory_deleted_dir);
+    int rc = shm_dir_open(&manager->shm, manager->topics_dir, manager->instance);
+    if (rc < 0)
+        return rc;
+    manager->memory_deleted_dir = files_path(manager->shm.path, "deleted");
+    return manager->memory_deleted_dir ? 0 : err_no_memory();
 }
 
 static int
@@ -230,6 +172,8 @@ open_data_dir(struct log_manager *manager)
     if (rc == 0)
         rc = files_make_dir(manager->deleted_dir);
     if (rc == 0)
+        rc = open_shm_dir(manager);
+    if (rc == 0)
         finish_deletions(manager);
     if (rc == 0)
         rc = shm_boot_id(manager->boot_id);
@@ -245,7 +189,7 @@ log_manager_open(const struct log_manager_options *options, struct log_manager *
     if (!new_manager)
         return err_no_memory();
     new_manager->options = *options;
-    new_manager->lock_fd = -1;
+    new_manager->lock_fd = new_manager->shm.fd = -1;
     new_manager->opened_ms = clock_mono_ms();
     pthread_mutex_init(&new_manager->mutex, NULL);
     pthread_mutex_init(&new_manager->checkpoint_lock, NULL);
@@ -268,6 +212,8 @@ log_manager_close(struct log_manager **manager)
     *manager = NULL;
     if (!old)
         return;
+    if (old->shm.fd >= 0)
+        shm_dir_close(&old->shm);
     if (old->lock_fd >= 0)
         close(old->lock_fd);
     cleaner_job_free(&old->job);
@@ -280,7 +226,6 @@ log_manager_close(struct log_manager **manager)
     free(old->deleted_dir);
     free(old->trash_dir);
     free(old->stray_dir);
-    free(old->memory_dir);
     free(old->memory_deleted_dir);
     free(old);
 }

@@ -10,6 +10,7 @@
 #include "storage/log/log_internal.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -23,11 +24,16 @@ void
 generation_name(
     const struct log *log, uint32_t number, const char *suffix, char name[GENERATION_NAME_BYTES])
 {
-    char instance[HEX_BYTES(STORAGE_ID_BYTES)], topic[HEX_BYTES(STORAGE_ID_BYTES)];
-    hex_format(instance, log->manager->instance, STORAGE_ID_BYTES);
+    const struct generation *current = log->generation;
+    if (current && current->number == number && current->memfds.control >= 0) {
+        snprintf(name, GENERATION_NAME_BYTES, "/proc/self/fd/%d",
+            strcmp(suffix, "ctl") == 0 ? current->memfds.control : current->memfds.doorbell);
+        return;
+    }
+    char topic[HEX_BYTES(STORAGE_ID_BYTES)];
     hex_format(topic, log->options.topic_id, STORAGE_ID_BYTES);
-    int n = snprintf(name, GENERATION_NAME_BYTES, "/shmbus-%s-%s-%" PRId32 "-%" PRIu32 ".%s",
-        instance, topic, log->options.partition, number, suffix);
+    int n = snprintf(name, GENERATION_NAME_BYTES, "%s/%s-%" PRId32 "-%" PRIu32 ".%s",
+        log->manager->shm.path, topic, log->options.partition, number, suffix);
     MUST(n > 0 && n < GENERATION_NAME_BYTES);
 }
 
@@ -39,6 +45,7 @@ generation_new(uint32_t number)
         return NULL;
     atomic_init(&generation->references, 1);
     generation->number = number;
+    generation->memfds = (struct shm_partition_fds){-1, -1};
     pthread_condattr_t attributes;
     pthread_condattr_init(&attributes);
     pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
@@ -49,9 +56,19 @@ generation_new(uint32_t number)
 }
 
 static void
+close_fds(struct shm_partition_fds fds)
+{
+    if (fds.control >= 0)
+        close(fds.control);
+    if (fds.doorbell >= 0)
+        close(fds.doorbell);
+}
+
+static void
 generation_free(struct generation *generation)
 {
     MUST(!generation->flushing);
+    close_fds(generation->memfds);
     pthread_cond_destroy(&generation->flush_done);
     pthread_mutex_destroy(&generation->flush_mutex);
     free(generation);
@@ -192,7 +209,9 @@ static int
 create_objects(
     struct log *log, const struct generation_options *options, struct shm_partition_fds *fds)
 {
-    int rc = generation_unlink(log, options->number);
+    int rc = shm_dir_ensure(&log->manager->shm);
+    if (rc == 0)
+        rc = generation_unlink(log, options->number);
     if (rc < 0)
         return rc;
     char name[GENERATION_NAME_BYTES];
@@ -211,6 +230,34 @@ create_objects(
     return rc;
 }
 
+/*
+ * Creates the pages outside /dev/shm, so that filling it takes no partition offline. The next busd
+ * cannot find them, and recovers the log as if they had been deleted.
+ */
+static int
+create_in_memfds(
+    struct log *log, const struct generation_options *options, struct generation **generation)
+{
+    struct shm_control_options control;
+    fill_options(log, options, &control);
+    struct shm_partition_fds memfds = {
+        shm_control_create(NULL, &control), shm_doorbell_create(NULL)};
+    struct shm_partition_fds copies = {-1, -1};
+    int rc = memfds.control < 0 ? memfds.control : memfds.doorbell;
+    if (rc >= 0 && ((copies.control = fcntl(memfds.control, F_DUPFD_CLOEXEC, 3)) < 0 ||
+                       (copies.doorbell = fcntl(memfds.doorbell, F_DUPFD_CLOEXEC, 3)) < 0)) {
+        rc = err_sys(errno, "cannot duplicate the descriptor of a shared-memory object");
+        close_fds(copies);
+    }
+    if (rc >= 0)
+        rc = generation_map(log, options->number, copies, generation);
+    if (rc < 0)
+        close_fds(memfds);
+    else
+        (*generation)->memfds = memfds;
+    return rc;
+}
+
 int
 generation_create(
     struct log *log, const struct generation_options *options, struct generation **generation)
@@ -220,10 +267,12 @@ generation_create(
     int rc = create_objects(log, options, &fds);
     if (rc == 0)
         rc = generation_map(log, options->number, fds, generation);
-    if (rc < 0) {
+    if (rc < 0)
         generation_unlink(log, options->number);
+    if (rc == -BUS_ERR_DISK_FULL)
+        rc = create_in_memfds(log, options, generation);
+    if (rc < 0)
         return rc;
-    }
     for (size_t i = 0; i < log->count; i++)
         log->segments[i]->seq = -1;
     for (size_t i = options->first; i < log->count; i++)
@@ -247,6 +296,25 @@ generation_fence_current(struct log *log)
     log->flush_failed |= found == SHM_STATE_OFFLINE;
     /* Keep OFFLINE in this page until its successor records it, in case busd is killed. */
     shm_fence(view, found == SHM_STATE_OFFLINE ? SHM_STATE_OFFLINE : SHM_STATE_FENCED);
+}
+
+static bool
+is_missing(const char *path)
+{
+    return access(path, F_OK) < 0 && errno == ENOENT;
+}
+
+bool
+generation_is_lost(const struct log *log)
+{
+    char control[GENERATION_NAME_BYTES], doorbell[GENERATION_NAME_BYTES];
+    generation_name(log, log->generation_number, "ctl", control);
+    generation_name(log, log->generation_number, "bell", doorbell);
+    const struct segment *active = segments_active(log);
+    char *path = log->in_memory && active ? segment_path(log, active) : NULL;
+    bool lost = is_missing(control) || is_missing(doorbell) || (path && is_missing(path));
+    free(path);
+    return lost || (log->has_grants && !grants_exist(&log->manager->shm, log_grants_key(log)));
 }
 
 int

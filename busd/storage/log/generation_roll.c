@@ -215,6 +215,7 @@ generation_roll(struct log *log, bool reuse, int64_t durable_offset)
 {
     MUST(!reuse || log->count > 0);
     int rc = 0;
+    reuse = reuse && !log->active_exposed;
     segment_free(&log->spare);
     if (!reuse)
         rc = close_active_segment(log);
@@ -228,6 +229,10 @@ generation_roll(struct log *log, bool reuse, int64_t durable_offset)
         durable_offset = log->end_offset;
     if (rc == 0)
         rc = start_generation(log, durable_offset);
+    if (rc == 0 && !reuse) {
+        grants_clear(&log->manager->shm, log_grants_key(log));
+        log->active_exposed = log->has_grants = false;
+    }
     log->corrupt = rc < 0;
     log->stall_owner = 0;
     log->active_since_ms = -1;

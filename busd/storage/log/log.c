@@ -28,8 +28,7 @@ enum {
 char *
 log_dir(const struct log_manager *manager, const struct log_options *options)
 {
-    const char *parent =
-        options->flags & SHM_FLAG_MEMORY ? manager->memory_dir : manager->topics_dir;
+    const char *parent = options->flags & SHM_FLAG_MEMORY ? manager->shm.path : manager->topics_dir;
     char *path;
     int n = asprintf(&path, "%s/%s-%" PRId32, parent, options->topic, options->partition);
     return n < 0 ? NULL : path;

@@ -11,6 +11,7 @@
 #include "shm/control.h"
 #include "storage/cleaner/policy.h"
 #include "storage/log/data_dir.h"
+#include "storage/shm/grants.h"
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -257,6 +258,17 @@ enum log_stall_status {
  * briefly; on disk I/O to evict.
  */
 int log_check_stall(struct log *log, uint32_t generation);
+
+/**
+ * Records that a client receives descriptors of the log. Call it after opening the descriptors and
+ * before sending them. The grant lasts until log_revoke() or an eviction, or until the log is
+ * closed and no client has it open. Returns 0 or an error. Blocks: briefly.
+ */
+int log_add_grant(struct log *log, const struct grant *grant);
+
+/** Calls grants_for_each() for all logs, open or closed. No lock is held during `visit`. */
+int log_manager_for_each_grant(struct log_manager *manager,
+    bool (*visit)(void *context, struct grants_key key, const struct grant *grant), void *context);
 
 /** Results of log_revoke(). */
 enum log_revoke_status {

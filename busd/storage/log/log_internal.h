@@ -20,6 +20,7 @@
 #include "storage/segment/files.h"
 #include "storage/segment/index.h"
 #include "storage/segment/range_set.h"
+#include "storage/shm/grants.h"
 
 #include <pthread.h>
 #include <stdbool.h>
@@ -30,11 +31,11 @@ struct log_manager {
     char *data_dir;           /* owned, like the paths below */
     char *topics_dir;         /* <data>/topics */
     char *stray_dir;          /* <data>/stray: partitions of unknown topics */
-    char *memory_dir;         /* directory of memory topics, on tmpfs */
     char *memory_deleted_dir; /* memory topics being deleted */
     char *deleted_dir;        /* <data>/deleted: partitions being deleted */
     char *trash_dir;          /* <data>/trash: segments being freed */
     int lock_fd;              /* holds the lock on <data>/lock */
+    struct shm_dir shm;       /* holds the shared-memory objects and the memory topics */
     uint8_t instance[STORAGE_ID_BYTES];
     uint8_t boot_id[STORAGE_ID_BYTES];
     pthread_mutex_t checkpoint_lock;  /* guards log->checkpoint and orders the saves */
@@ -61,6 +62,7 @@ struct log_manager {
 struct generation {
     _Atomic int references;
     uint32_t number;
+    struct shm_partition_fds memfds; /* owned; used while /dev/shm is full, otherwise -1 */
     struct shm_partition view;       /* for appends; guarded by log->mutex */
     struct shm_partition flush_view; /* same pages, separate segment mappings; see `flushing` */
     pthread_mutex_t flush_mutex;
@@ -129,6 +131,8 @@ struct log {
     bool deleted;                  /* deletion has begun, so errors are not corruption */
     bool flush_failed;             /* the next shm generation starts OFFLINE */
     bool corrupt;                  /* the control page is invalid; maintenance replaces it */
+    bool has_grants;               /* a grant was added since they were last cleared */
+    bool active_exposed;           /* a client without a grant may have the active segment open */
     bool logged_offline;           /* the OFFLINE state has been logged */
     bool logged_rebuild_error;     /* the failure to rebuild has been logged */
 
@@ -196,17 +200,20 @@ struct log {
     unsigned next_hint;
 };
 
-/**
- * Creates the directories of memory topics. Returns 0, PERMISSION if another user owns them, or
- * another error.
- */
-int log_manager_create_memory_dirs(const struct log_manager *manager);
+/** Returns the key of the log's grants. */
+static inline struct grants_key
+log_grants_key(const struct log *log)
+{
+    return (struct grants_key){log->options.topic_id, log->options.partition};
+}
 
-/**
- * Checks the owner of the memory topic directories. Returns 0, also if they do not exist, or
- * PERMISSION, in which case they must not be touched.
+/** Returns where the log is stored, for messages. The path of a memory topic leads through /proc.
  */
-int log_manager_check_memory_dirs(const struct log_manager *manager);
+static inline const char *
+log_location(const struct log *log)
+{
+    return log->in_memory ? SHM_DIR_PARENT : log->dir;
+}
 
 /* ---- generation.c --------------------------------------------------------------------------- */
 
@@ -255,12 +262,19 @@ void generation_restore_doorbell(struct log *log);
  */
 void generation_fence_current(struct log *log);
 
+/**
+ * Returns true if an object of the current shm generation, the grants, or the active segment of a
+ * memory topic has been deleted. Requires log->mutex.
+ */
+bool generation_is_lost(const struct log *log);
+
 /** Unlinks the shared-memory objects of a generation. Returns 0 or an error. */
 int generation_unlink(struct log *log, uint32_t number);
 
 enum { GENERATION_NAME_BYTES = 128 };
 
-/** Formats the name of a shared-memory object. `suffix` is "ctl" or "bell". */
+/** Formats the path of a shared-memory object. `suffix` is "ctl" or "bell". Requires log->mutex or
+ * log->maintenance_lock if the log is open. */
 void generation_name(
     const struct log *log, uint32_t number, const char *suffix, char name[GENERATION_NAME_BYTES]);
 
@@ -379,9 +393,9 @@ struct shm_source log_source_unlocked(struct log *log);
 int segment_rename(struct log *log, struct segment *segment);
 
 /**
- * Starts a new shm generation at log->end_offset. With `reuse` the last segment stays active;
- * otherwise it is closed and a new one is created. All records below `durable_offset` must be on
- * stable storage. Returns 0 or an error.
+ * Starts a new shm generation at log->end_offset. With `reuse` the last segment stays active,
+ * unless log->active_exposed is set; otherwise it is closed and a new one is created. All records
+ * below `durable_offset` must be on stable storage. Returns 0 or an error.
  */
 int generation_roll(struct log *log, bool reuse, int64_t durable_offset);
 

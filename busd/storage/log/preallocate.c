@@ -222,7 +222,7 @@ set_disk_full(struct log *log, bool full)
     pthread_mutex_unlock(&log->mutex);
     if (full)
         trace(TRACE_ERROR, "%s: the disk is full; writes will block until space is freed in %s",
-            log->name, log->dir);
+            log->name, log_location(log));
     else
         trace(TRACE_NOTICE, "%s: disk space is available again", log->name);
 }
@@ -481,8 +481,8 @@ check_prealloc_result(struct log *log, int64_t bytes, int prealloc_rc)
     if (log->size_check_due || (log->disk_full && clock_mono_ms() < log->freeing_until_ms))
         return LOG_PREALLOC_BUSY;
     if (prealloc_rc == 0 && log->disk_full)
-        return err_set(
-            BUS_ERR_DISK_FULL, "%s: the disk is full; free some space in %s", log->name, log->dir);
+        return err_set(BUS_ERR_DISK_FULL, "%s: the disk is full; free some space in %s", log->name,
+            log_location(log));
     return prealloc_rc;
 }
 

@@ -10,7 +10,6 @@
 
 #include <errno.h>
 #include <fcntl.h>
-#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -85,21 +84,10 @@ trash_wake_deleter(const struct log *log)
 
 /* ---- freeing files --------------------------------------------------------------------------- */
 
-enum use { USE_NONE, USE_OPEN, USE_UNKNOWN };
-
-/*
- * The kernel grants a write lease only if the file is not open or mapped elsewhere; see fcntl(2).
- */
-static enum use
+static enum files_use
 check_file_use(int fd, const struct stat *status)
 {
-    if (status->st_nlink > 1)
-        return USE_OPEN;
-    /* Opening the file during the lease sends us a signal. The default, SIGIO, would kill busd. */
-    if (fcntl(fd, F_SETSIG, SIGURG) < 0 || fcntl(fd, F_SETLEASE, F_WRLCK) < 0)
-        return errno == EAGAIN ? USE_OPEN : USE_UNKNOWN;
-    (void)fcntl(fd, F_SETLEASE, F_UNLCK);
-    return USE_NONE;
+    return status->st_nlink > 1 ? FILES_USE_OPEN : files_check_use(fd);
 }
 
 /* Unlinking the original name updated the inode's ctime. */
@@ -165,11 +153,11 @@ release_file(const struct log_manager *manager, int trash, const char *name)
     int fd = openat(trash, name, O_WRONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
     if (fd < 0)
         return true;
-    enum use use = fstat(fd, &status) == 0 ? check_file_use(fd, &status) : USE_UNKNOWN;
-    bool unlink_now = use != USE_OPEN || !is_recent(manager, &status);
+    enum files_use use = fstat(fd, &status) == 0 ? check_file_use(fd, &status) : FILES_USE_UNKNOWN;
+    bool unlink_now = use != FILES_USE_OPEN || !is_recent(manager, &status);
     if (unlink_now)
         drop_cache(manager, name);
-    if (use == USE_NONE)
+    if (use == FILES_USE_NONE)
         unlink_now = truncate_in_chunks(manager, fd, &status);
     close(fd);
     return unlink_now;

@@ -292,7 +292,8 @@ check_can_compact(struct log *log)
     /* The active segment cannot be rolled without a spare. */
     bool closed = segments_active(log)->base_offset >= log->cleaner.requested_offset;
     if (!closed && log->disk_full && !log->spare)
-        return err_set(BUS_ERR_DISK_FULL, "the disk is full; free some space in %s", log->dir);
+        return err_set(
+            BUS_ERR_DISK_FULL, "the disk is full; free some space in %s", log_location(log));
     return 0;
 }
 

@@ -30,7 +30,7 @@ remove_files(struct log *log)
         return err_no_memory();
     bool mismatch = false;
     uint8_t topic_id[STORAGE_ID_BYTES];
-    int rc = memory ? log_manager_check_memory_dirs(manager) : 0;
+    int rc = memory ? files_make_dir(manager->memory_deleted_dir) : 0;
     if (rc == 0)
         rc = partition_metadata_check(log, &mismatch, topic_id);
     if (rc == 0 && !mismatch)
@@ -49,7 +49,9 @@ static int
 remove_all(struct log *log)
 {
     const struct checkpoint_ops *checkpoints = &log->manager->options.checkpoints;
-    int rc = log_load_checkpoint(log);
+    int rc = shm_dir_ensure(&log->manager->shm);
+    if (rc == 0)
+        rc = log_load_checkpoint(log);
     if (rc < 0)
         return rc;
     uint32_t newest = log->generation_number > 0 ? log->generation_number : 1;
@@ -59,6 +61,7 @@ remove_all(struct log *log)
         if (rc < 0)
             return rc;
     }
+    grants_clear(&log->manager->shm, log_grants_key(log));
     rc = remove_files(log);
     if (rc == 0)
         rc = checkpoints->drop(checkpoints->context, log->options.topic_id, log->options.partition);

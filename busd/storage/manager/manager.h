@@ -11,15 +11,14 @@
  * Opens a partition, creating or recovering it as needed. If its control page from this boot still
  * exists, no data is scanned.
  *
- * Returns 0 and sets *log, or returns PARTITION_OFFLINE (the control page is lost but its writers
- * are still running; retry later), DISK_FULL, LIMIT_REACHED, SYSTEM or a checkpoint error. Blocks:
- * on disk I/O; briefly if nothing is scanned.
+ * Returns 0 and sets *log, or returns DISK_FULL, LIMIT_REACHED, SYSTEM or a checkpoint error.
+ * Blocks: on disk I/O; briefly if nothing is scanned.
  */
 int log_open(struct log_manager *manager, const struct log_options *options, struct log **log);
 
 /**
- * Closes the log and sets *log to NULL. Clients keep using their mappings. Blocks: until background
- * passes have released the log.
+ * Closes the log and sets *log to NULL. Clients keep using their mappings; if there are none, the
+ * shared-memory objects are removed. Blocks: until background passes have released the log.
  */
 void log_close(struct log **log);
 

@@ -125,9 +125,7 @@ log_open(struct log_manager *manager, const struct log_options *options, struct 
     struct log *new_log = log_new(manager, options);
     if (!new_log)
         return err_no_memory();
-    int rc = 0;
-    if (options->flags & SHM_FLAG_MEMORY)
-        rc = log_manager_create_memory_dirs(manager);
+    int rc = shm_dir_ensure(&manager->shm);
     if (rc == 0)
         rc = partition_metadata_ensure(new_log);
     pthread_mutex_lock(&new_log->maintenance_lock);
@@ -175,6 +173,7 @@ log_close(struct log **log)
     unregister_log(old);
     compaction_detach(old);
     prealloc_trim_on_close(old);
+    saved_page_store(old);
     log_free(old);
 }
 

@@ -66,14 +66,32 @@ handle_urgent_prealloc(struct log_manager *manager)
     atomic_store_explicit(&manager->last_prealloc_ms, clock_mono_ms(), memory_order_relaxed);
 }
 
+/*
+ * Marks a log for a rebuild if its files in /dev/shm were deleted. A deletion inside the directory
+ * of a memory topic does not change the shm directory.
+ */
+static void
+detect_lost_objects(struct log *log, bool shm_dir_changed)
+{
+    if (!shm_dir_changed && !log->in_memory)
+        return;
+    pthread_mutex_lock(&log->mutex);
+    if (!log->deleted && generation_is_lost(log))
+        (void)log_mark_corrupt(log, "its files in " SHM_DIR_PARENT " were deleted");
+    pthread_mutex_unlock(&log->mutex);
+}
+
 size_t
 log_manager_maintain(struct log_manager *manager, bool all)
 {
     size_t waiting = 0;
+    bool shm_dir_changed = all && shm_dir_poll(&manager->shm);
     handle_urgent_prealloc(manager);
     for (struct log *log = next_log(manager, NULL); log; log = next_log(manager, log)) {
         bool more = false;
         bool pending = atomic_load_explicit(&log->maintenance_pending, memory_order_relaxed);
+        if (all)
+            detect_lost_objects(log, shm_dir_changed);
         if (all || pending || log_needs_maintenance(log))
             (void)log_maintain(log, &more);
         waiting += more;

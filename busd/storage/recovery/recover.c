@@ -229,6 +229,9 @@ verify_and_roll(struct log *log, bool alive, bool rewrite)
     int rc = log_verify_tail(log, &options, &end);
     if (rc < 0)
         return rc;
+    /* The grants may have been deleted with the control page. */
+    if (!log->generation)
+        log->active_exposed |= log_active_segment_in_use(log);
     /* Verification flushed everything, but that proves nothing after a failed flush. */
     int64_t durable_offset =
         log->flush_failed ? log_get_checkpoint(log).durable_offset : end.offset;
@@ -272,19 +275,47 @@ recover_with_control_page(struct log *log, struct generation *found)
     return rc;
 }
 
+/*
+ * Stops the writers of a control page that busd can no longer open. They check the word in
+ * writers.lock each time they publish a batch.
+ */
 static int
-recover_without_control_page(struct log *log, bool corrupt)
+end_lost_generation(struct log *log, uint32_t number)
+{
+    int fd = open(log->writers_lock_path, O_WRONLY | O_CLOEXEC);
+    int rc = fd >= 0 && pwrite(fd, &number, sizeof number, 0) == sizeof number
+                 ? 0
+                 : err_sys(errno, "cannot write %s", log->writers_lock_path);
+    if (fd >= 0)
+        close(fd);
+    /* Seq_cst: pairs with has_ended() in shm/append.c, and orders the write before the scan. */
+    atomic_thread_fence(memory_order_seq_cst);
+    return rc;
+}
+
+static int
+recover_without_control_page(struct log *log)
 {
     bool alive;
     int rc = log_writers_alive(log, &alive);
-    if (rc < 0)
-        return rc;
-    if (alive && !corrupt)
-        return err_set(BUS_ERR_PARTITION_OFFLINE,
-            "%s: its shared memory was deleted while direct producers are still running; the "
-            "partition is offline until they exit (list them with: fuser %s)",
-            log->name, log->writers_lock_path);
-    return verify_and_roll(log, alive, false);
+    if (rc == 0 && alive)
+        rc = end_lost_generation(log, log->generation_number);
+    return rc < 0 ? rc : verify_and_roll(log, alive, false);
+}
+
+/*
+ * A shm generation is ended before the next number is saved. If it is still open, a busd that saw
+ * another /dev/shm has used the log since then. Releases *previous in that case.
+ */
+static int
+check_was_ended(struct generation **previous)
+{
+    /* Relaxed: no other read depends on this value. */
+    if (atomic_load_explicit(&(*previous)->view.control->state, memory_order_relaxed) !=
+        SHM_STATE_OPEN)
+        return 0;
+    generation_unref(previous);
+    return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is older than the log");
 }
 
 /*
@@ -300,6 +331,9 @@ log_recover(struct log *log)
     if (rc < 0)
         return rc;
     uint32_t newest = log->generation_number > 0 ? log->generation_number : 1;
+    rc = saved_page_restore(log, newest);
+    if (rc < 0)
+        return rc;
     bool corrupt = false;
     for (uint32_t number = newest; number + 1 >= newest && number > 0; number--) {
         struct generation *found;
@@ -307,6 +341,8 @@ log_recover(struct log *log)
         if (rc == GENERATION_NONE)
             continue;
         log->generation_number = newest;
+        if (rc == 0 && number < newest)
+            rc = check_was_ended(&found);
         if (rc == 0)
             return recover_with_control_page(log, found);
         if (rc != -BUS_ERR_CORRUPT_MESSAGE)
@@ -328,7 +364,31 @@ log_recover(struct log *log)
             log->generation_number = 0;
         files_list_fini(&list);
     }
-    return recover_without_control_page(log, corrupt);
+    return recover_without_control_page(log);
+}
+
+/*
+ * Recreates the directory of a memory topic. If its segments were deleted, the log continues at its
+ * previous end, so that no offset is used twice.
+ */
+static int
+restore_memory_dir(struct log *log)
+{
+    struct files_list list;
+    struct shm_tail tail;
+    int rc = partition_metadata_ensure(log);
+    if (rc == 0)
+        rc = files_list_read(log->dir, &list);
+    if (rc < 0)
+        return rc;
+    if (list.count == 0 || list.entries[0].spare) {
+        if (log->generation && shm_partition_tail(&log->generation->view, &tail) == 0 &&
+            tail.end_offset > log->end_offset)
+            log->end_offset = tail.end_offset;
+        log->start_offset = log->end_offset;
+    }
+    files_list_fini(&list);
+    return 0;
 }
 
 int
@@ -340,7 +400,13 @@ log_rebuild(struct log *log)
     else
         generation_fence(log, log->generation_number, SHM_STATE_FENCED);
     generation_invalidate(log, log->generation_number);
-    int rc = log_writers_alive(log, &alive);
+    int rc = shm_dir_ensure(&log->manager->shm);
+    /* The grants may have been deleted too. */
+    log->active_exposed |= generation_is_lost(log);
+    if (rc == 0 && log->in_memory)
+        rc = restore_memory_dir(log);
+    if (rc == 0)
+        rc = log_writers_alive(log, &alive);
     if (rc < 0)
         return rc;
     log->rebuilds++;

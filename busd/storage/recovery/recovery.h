@@ -20,6 +20,24 @@ int partition_metadata_ensure(struct log *log);
 int partition_metadata_check(
     const struct log *log, bool *mismatch, uint8_t topic_id[STORAGE_ID_BYTES]);
 
+/* ---- saved_page.c: no other thread uses the log ---------------------------------------------- */
+
+/**
+ * Unmaps the shm generation of a log that is being closed. If no client uses it, also saves the
+ * control page in the partition directory, and removes the objects and the grants. After a failure
+ * the objects remain.
+ */
+void saved_page_store(struct log *log);
+
+/**
+ * Recreates the objects of shm generation `number` if its saved control page is still valid, and
+ * deletes the saved page. Returns 0, also if there is none, or an error.
+ */
+int saved_page_restore(struct log *log, uint32_t number);
+
+/** Returns true if another process may have the active segment open. */
+bool log_active_segment_in_use(struct log *log);
+
 /* ---- recover.c, verify_tail.c: the caller holds both locks of the log ------------------------ */
 
 /**

@@ -14,11 +14,14 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <signal.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/file.h>
 #include <sys/stat.h>
+#include <time.h>
 #include <unistd.h>
 
 enum {
@@ -381,4 +384,47 @@ files_remove_dir(const char *path)
     if (rc == 0 && rmdir(path) < 0 && errno != ENOENT)
         rc = err_sys(errno, "cannot delete the directory");
     return err_prefix(rc, "%s", path);
+}
+
+/* ---- locks and leases ------------------------------------------------------------------------ */
+
+enum {
+    LOCK_TRIES = 100,
+    LOCK_PAUSE_NS = 5 * 1000000,
+};
+
+int
+files_lock(int fd)
+{
+    for (int tries = 1; flock(fd, LOCK_EX | LOCK_NB) < 0; tries++) {
+        if (errno != EWOULDBLOCK || tries == LOCK_TRIES)
+            return -1;
+        struct timespec pause = {.tv_nsec = LOCK_PAUSE_NS};
+        nanosleep(&pause, NULL);
+    }
+    return 0;
+}
+
+/*
+ * The kernel grants a write lease only if the file is not open or mapped elsewhere; see fcntl(2).
+ */
+enum files_use
+files_check_use(int fd)
+{
+    /* Opening the file during the lease sends us a signal. The default, SIGIO, would kill busd. */
+    if (fcntl(fd, F_SETSIG, SIGURG) < 0 || fcntl(fd, F_SETLEASE, F_WRLCK) < 0)
+        return errno == EAGAIN ? FILES_USE_OPEN : FILES_USE_UNKNOWN;
+    (void)fcntl(fd, F_SETLEASE, F_UNLCK);
+    return FILES_USE_NONE;
+}
+
+bool
+files_in_use(int dir_fd, const char *name)
+{
+    int fd = openat(dir_fd, name, O_RDONLY | O_CLOEXEC);
+    if (fd < 0)
+        return errno != ENOENT;
+    bool in_use = files_check_use(fd) != FILES_USE_NONE;
+    close(fd);
+    return in_use;
 }

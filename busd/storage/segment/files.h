@@ -119,6 +119,21 @@ int files_remove_segment(const char *dir, int64_t base_offset);
  */
 int files_remove_dir(const char *path);
 
+/**
+ * Takes an exclusive flock(), waiting up to half a second: a busd that was just killed holds its
+ * locks until the kernel has torn the process down. Returns 0, or -1 and sets errno.
+ */
+int files_lock(int fd);
+
+/** Results of files_check_use(). */
+enum files_use { FILES_USE_NONE, FILES_USE_OPEN, FILES_USE_UNKNOWN };
+
+/** Finds out whether any process has the file open or mapped, other than through `fd`. */
+enum files_use files_check_use(int fd);
+
+/** Returns false if the file is missing, or certainly not open or mapped in any process. */
+bool files_in_use(int dir_fd, const char *name);
+
 /** Calls `visit` for each entry of `dir`. Stops at the first nonzero result and returns it. */
 int files_for_each(
     const char *dir, int (*visit)(void *context, int dir_fd, const char *name), void *context);

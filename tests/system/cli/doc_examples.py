@@ -224,7 +224,7 @@ def demo():
     assert len(records) == 1000 and not wrong, wrong[:3]
     assert (seen / "data/format").exists() and harness.Bus(
         seen
-    ).objects() == [], "the demo leaked shared memory"
+    ).shm_directories() == [], "the demo leaked shared memory"
 
 
 def any_file():

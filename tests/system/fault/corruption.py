@@ -433,7 +433,8 @@ def pages(suffix, how, crash):
         if crash:
             bus.kill()
         else:
-            assert bus.stop() == 0, bus.busd.tail()
+            with newest_page(bus, ".ctl").open("rb"):  # a page that is in use survives a clean stop
+                assert bus.stop() == 0, bus.busd.tail()
         before = bus.generations()
         corrupt_page(newest_page(bus, suffix), how, rng)
         bus.start()

@@ -132,14 +132,14 @@ def same_generation():
         producers, reader = start_load(bus, "t", pause_us=2000)
         pages = bus.generations()
         assert len(pages) == PARTITIONS, pages
-        inodes = [os.stat(f"/dev/shm/{page}").st_ino for page in pages]
+        inodes = [os.stat(bus.shm_directories()[0] / page).st_ino for page in pages]
         for end in (bus.kill, bus.stop, bus.kill):
             end()
             bus.start()
             for worker in producers:
                 worker.wait_for_lines("ack", 5)
             assert bus.generations() == pages
-            assert [os.stat(f"/dev/shm/{page}").st_ino for page in pages] == inodes
+            assert [os.stat(bus.shm_directories()[0] / page).st_ino for page in pages] == inodes
         end_load(bus, "t", producers, reader, 50)
 
 

@@ -473,24 +473,31 @@ class Bus:
     def partition_dir(self, topic, partition=0):
         return self.data / "topics" / f"{topic}-{partition}"
 
-    def objects(self):
-        """Returns the shared-memory objects of this bus."""
+    def shm_directories(self):
+        """Returns the shm directories of this data directory and of its copies."""
         instance = self._instance()
         if instance is None:
             return []
-        return sorted(pathlib.Path("/dev/shm").glob(f"shmbus-{instance}*"))
+        return sorted(pathlib.Path("/dev/shm").glob(f"shmbus-{instance}-*"))
+
+    def objects(self):
+        """Returns the entries of this bus's shm directory."""
+        found = []
+        for directory in self.shm_directories():
+            with contextlib.suppress(FileNotFoundError):
+                found += directory.iterdir()
+        return sorted(found)
 
     def generations(self):
         """Returns the names of this bus's control pages. Each shm generation has its own."""
         return [path.name for path in self.objects() if path.suffix == ".ctl"]
 
     def remove_shared_memory(self):
-        """Removes the shared-memory objects, as a reboot does."""
-        for path in self.objects():
-            if path.is_dir():
-                shutil.rmtree(path, ignore_errors=True)
-            else:
-                path.unlink(missing_ok=True)
+        """Removes the shared memory and the saved control pages, which a reboot invalidates."""
+        for path in self.shm_directories():
+            shutil.rmtree(path, ignore_errors=True)
+        for path in self.data.glob("topics/*/control-page"):
+            path.unlink()
 
     def _instance(self):
         """Returns the data directory's random instance id, which is part of its object names."""

@@ -28,52 +28,34 @@ touch(const char *path)
 }
 
 /*
- * Any user can create entries in /dev/shm, and our directory's name is predictable. A planted link
- * must not trick busd into deleting files that the attacker could not.
+ * Once the shm directory has been deleted, any user can reuse its name. A planted link must not
+ * trick busd into deleting files that the attacker could not.
  */
 static void
 test_untrusted_memory_dir(void)
 {
     struct storage_fixture fixture;
-    char victim[256], path[512];
+    char victim[256], path[512], name[SHM_DIR_NAME_BYTES];
     fixture_init(&fixture);
     struct log_options memory = fixture.options;
     memory.flags |= SHM_FLAG_MEMORY;
-    snprintf(victim, sizeof victim, "%s/deleted/../victim", fixture.data_dir);
+    snprintf(victim, sizeof victim, "%s/victim", fixture.data_dir);
     CU_ASSERT_EQUAL(mkdir(victim, 0700), 0);
     snprintf(path, sizeof path, "%s/t-3", victim);
     CU_ASSERT_EQUAL(mkdir(path, 0700), 0);
     snprintf(path, sizeof path, "%s/t-3/precious", victim);
     touch(path);
-    /* First the directory itself is a symbolic link; then it is ours but contains one. */
+    memcpy(name, fixture.manager->shm.name, sizeof name);
+    shm_remove_dir(fixture.manager->shm.fd, name);
+    CU_ASSERT_EQUAL(symlink(victim, name), 0);
     for (int round = 0; round < 2; round++) {
-        char inner[256];
-        if (round == 0) {
-            char target[300];
-            snprintf(target, sizeof target, "%s/trap", fixture.data_dir);
-            CU_ASSERT_EQUAL(mkdir(target, 0700), 0);
-            CU_ASSERT_EQUAL(symlink(target, fixture_memory_dir(&fixture)), 0);
-        } else {
-            CU_ASSERT_EQUAL(unlink(fixture_memory_dir(&fixture)), 0);
-            CU_ASSERT_EQUAL(mkdir(fixture_memory_dir(&fixture), 0700), 0);
-        }
-        snprintf(inner, sizeof inner, "%s/deleted", fixture_memory_dir(&fixture));
-        CU_ASSERT_EQUAL(symlink(victim, inner), 0);
+        CU_ASSERT_EQUAL(log_remove(fixture.manager, &memory), 0);
+        CU_ASSERT_EQUAL_FATAL(log_open(fixture.manager, &memory, &fixture.log), 0);
+        CU_ASSERT_EQUAL(log_delete(&fixture.log), 0);
+        CU_ASSERT_EQUAL(access(path, F_OK), 0);
         fixture_restart(&fixture);
-        CU_ASSERT_EQUAL(access(path, F_OK), 0);
-        struct log *log = NULL;
-        CU_ASSERT_EQUAL(log_open(fixture.manager, &memory, &log), -BUS_ERR_PERMISSION);
-        CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), fixture_memory_dir(&fixture)));
-        CU_ASSERT_EQUAL(log_remove(fixture.manager, &memory), -BUS_ERR_PERMISSION);
-        CU_ASSERT_EQUAL(access(path, F_OK), 0);
-        CU_ASSERT_EQUAL(fixture_open(&fixture), 0);
     }
-    char inner[256];
-    snprintf(inner, sizeof inner, "%s/deleted", fixture_memory_dir(&fixture));
-    CU_ASSERT_EQUAL(unlink(inner), 0);
-    fixture_restart(&fixture);
-    CU_ASSERT_EQUAL(log_open(fixture.manager, &memory, &fixture.log), 0);
-    CU_ASSERT_EQUAL(log_delete(&fixture.log), 0);
+    CU_ASSERT_EQUAL(unlink(name), 0);
     fixture_fini(&fixture);
 }
 
@@ -94,7 +76,7 @@ test_untrusted_shm_object(void)
     CU_ASSERT_EQUAL(log_attach(fixture.log, LOG_ACCESS_WRITE, &another), -BUS_ERR_PERMISSION);
     log_close(&fixture.log);
     CU_ASSERT_EQUAL(fixture_open(&fixture), -BUS_ERR_PERMISSION);
-    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "/shmbus-"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), ".ctl belongs to another user"));
     CU_ASSERT_EQUAL(fchown(attachment.control, 0, 0), 0);
     log_attachment_close(&attachment);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);

@@ -17,6 +17,7 @@
 #include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -324,15 +325,20 @@ test_writers_of_a_lost_page(void)
     int writers;
     storage_client_start(&fixture, &view, &writers);
     CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
+    void *word = mmap(NULL, SHM_PAGE_BYTES, PROT_READ, MAP_SHARED, writers, 0);
+    CU_ASSERT_FATAL(word != MAP_FAILED);
+    view.ended_generation = word;
     fixture_reboot(&fixture);
-    CU_ASSERT_EQUAL(fixture_open(&fixture), -BUS_ERR_PARTITION_OFFLINE);
-    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "writers.lock"));
-    CU_ASSERT_PTR_NULL(fixture.log);
     CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
-    shm_partition_fini(&view);
-    close(writers);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 2);
+    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_INDETERMINATE);
+    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_FENCED);
+    CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 2);
+    CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 3);
+    shm_partition_fini(&view);
+    munmap(word, SHM_PAGE_BYTES);
+    close(writers);
     fixture_fini(&fixture);
 }
 

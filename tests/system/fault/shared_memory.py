@@ -1,0 +1,249 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests that shared memory belongs to one data directory, is removed when it is unused, and is
+replaced when it is lost. If permitted, the test mounts its own /dev/shm."""
+
+import contextlib
+import ctypes
+import os
+import pathlib
+import shutil
+import signal
+import subprocess
+
+import harness
+import history
+import tap
+
+SHM = pathlib.Path("/dev/shm")
+MEMORY = ("-c", "storage.type=memory")
+
+
+def mount_shm():
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "shm", SHM], check=True)
+
+
+def isolate():
+    """Gives this process its own /dev/shm. Returns false if that is not permitted."""
+    if os.geteuid() != 0 or ctypes.CDLL(None).unshare(harness.CLONE_NEWNS) != 0:
+        return False
+    subprocess.run(["mount", "--make-rprivate", "/"], check=True)
+    mount_shm()
+    return True
+
+
+ISOLATED = isolate()
+
+
+def require_isolation():
+    if not ISOLATED:
+        raise tap.Skip("cannot mount a private /dev/shm")
+
+
+@contextlib.contextmanager
+def running_bus():
+    """Yields a bus with the disk topic t and the memory topic m, each with the record "1"."""
+    with harness.Bus(settings=harness.SMALL_SEGMENTS) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        bus.busctl("topic", "create", "m", *MEMORY)
+        produce(bus, "1")
+        yield bus
+
+
+def produce(bus, value):
+    for topic in "tm":
+        bus.busctl("produce", topic, stdin=f"{value}\n")
+
+
+def contents(bus):
+    return [bus.busctl("consume", "-e", topic).stdout.split() for topic in "tm"]
+
+
+def start_another():
+    with harness.Bus() as other:
+        other.start()
+        assert other.stop() == 0
+
+
+def copy_is_independent(running):
+    with running_bus() as bus, harness.Bus(settings=harness.SMALL_SEGMENTS) as copy:
+        if running:
+            bus.busd.signal(signal.SIGSTOP)
+            bus.busd.wait_stopped()
+        else:
+            assert bus.stop() == 0
+        shutil.copytree(bus.data, copy.data)
+        if running:
+            bus.busd.signal(signal.SIGCONT)
+        else:
+            bus.start()
+        produce(bus, "2")
+        copy.start()
+        produce(copy, "copy")
+        produce(bus, "3")
+        assert contents(copy) == [["1", "copy"], ["copy"]]
+        assert copy.stop() == 0 and bus.stop() == 0
+        bus.start()
+        assert contents(bus) == [["1", "2", "3"]] * 2
+
+
+def moved():
+    with running_bus() as bus:
+        writer = bus.worker("produce", "t", 1, 0, "worker.pause_us=2000")
+        writer.wait_for_lines("ack", 5)
+        pages = bus.generations()
+        bus.kill()
+        bus.data = bus.data.rename(bus.directory / "moved")
+        bus.start()
+        writer.wait_for_lines("ack", 5)
+        assert writer.stop() == 0 and not writer.count("fail"), writer.tail()
+        assert bus.generations() == pages and bus.stop() == 0
+        bus.data = bus.data.rename(bus.directory / "moved again")
+        start_another()
+        bus.start()
+        assert bus.busctl("consume", "-e", "m").stdout == "1\n"
+
+
+def removed_at_stop():
+    with running_bus() as bus:
+        bus.busctl("topic", "delete", "m")
+        assert bus.stop() == 0 and not bus.shm_directories(), bus.objects()
+        bus.start()
+        assert bus.busctl("consume", "-e", "t").stdout == "1\n"
+        assert "recovered" not in bus.busd.err(), bus.busd.tail()
+        bus.kill()
+        bus.start()  # this busd never opens the log
+        assert bus.stop() == 0 and not bus.shm_directories(), bus.objects()
+
+
+def removed_at_close():
+    with harness.Bus(settings={**harness.SMALL_SEGMENTS, "max.open.partitions": 2}) as bus:
+        bus.start()
+        for topic in "abcd":
+            bus.busctl("topic", "create", topic)
+            bus.busctl("produce", topic, stdin=f"{topic}\n")
+        assert len(bus.generations()) == 2, bus.generations()
+        assert bus.busctl("consume", "-e", "a").stdout == "a\n"
+
+
+def reclaimed():
+    with running_bus() as bus:
+        (directory,) = bus.shm_directories()
+        start_another()
+        bus.kill()
+        start_another()
+        with (directory / bus.generations()[0]).open("rb"):
+            shutil.rmtree(bus.data)
+            start_another()
+            assert (directory / "m-0").exists(), "a client still uses the directory"
+        start_another()
+        assert not directory.exists()
+
+
+def empty(bus):
+    for path in bus.shm_directories():
+        shutil.rmtree(path)
+
+
+def delete_files(bus):
+    subprocess.run(["find", *bus.shm_directories(), "-type", "f", "-delete"], check=True)
+
+
+def replace(_):
+    require_isolation()
+    mount_shm()
+
+
+def take_name(bus):
+    """Another user creates a directory with the name of the deleted one."""
+    require_isolation()
+    (path,) = bus.shm_directories()
+    shutil.rmtree(path)
+    (path / "m-0").mkdir(parents=True)
+    os.chown(path, harness.NOBODY, harness.NOBODY)
+    return path / "m-0"
+
+
+def lost_while_running(fault):
+    with running_bus() as bus:
+        bus.busctl("topic", "create", "load")
+        writer = bus.worker("produce", "load", 1, 0, "worker.pause_us=2000")
+        reader = bus.worker("consume", "load", 0, 0)
+        reader.wait_for_lines("read", 5)
+        bus.busd.signal(signal.SIGSTOP)
+        bus.busd.wait_stopped()
+        trap = fault(bus)
+        bus.busd.signal(signal.SIGCONT)
+        harness.until(
+            lambda: sum(page.endswith("-2.ctl") for page in bus.generations()) == 3,
+            "new shm generations",
+            detail=bus.busd.tail,
+        )
+        produce(bus, "2")
+        assert contents(bus) == [["1", "2"], ["2"]]
+        assert bus.partitions("m")[0]["end_offset"] == 2, "an offset was reused"
+        reader.wait_for_lines("read", 20)
+        assert writer.stop() == 0 and reader.stop() == 0, writer.tail() + reader.tail()
+        history.expect_valid([writer], bus.read_all("load"), [reader])
+        assert not trap or not list(trap.iterdir())
+
+
+def lost_while_down():
+    """A stopped producer neither blocks the partition nor appends to the old segment later."""
+    with harness.Bus(settings=harness.SMALL_SEGMENTS) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        old = bus.worker("produce", "t", 1, 0, "worker.pause_us=2000")
+        old.wait_for_lines("ack", 5)
+        bus.kill()
+        empty(bus)
+        old.wait_for_lines("ack", 5)
+        old.signal(signal.SIGSTOP)
+        old.wait_stopped()
+        bus.start()
+        new = bus.worker("produce", "t", 2, 10)
+        assert new.wait() == 0, new.tail()
+        old.signal(signal.SIGCONT)
+        old.wait_for_lines("ack", 20)
+        assert old.stop() == 0, old.tail()
+        history.expect_valid([old, new], bus.read_all("t"))
+
+
+def full():
+    require_isolation()
+    with running_bus() as bus:
+        assert bus.stop() == 0
+        with open(SHM / "ballast", "wb", buffering=0) as ballast:
+            os.unlink(SHM / "ballast")
+            with contextlib.suppress(OSError):
+                while True:
+                    ballast.write(bytes(1 << 20))
+            bus.start()
+            bus.busctl("topic", "create", "load")
+            writer = bus.worker("produce", "load", 1, 0, "worker.pause_us=2000")
+            writer.wait_for_lines("ack", 5)
+            assert bus.busctl("consume", "-e", "t").stdout == "1\n"
+            bus.kill()
+            writer.wait_for_lines("ack", 5)
+            bus.start()
+            harness.until(lambda: "load-0: recovered" in bus.busd.err(), "the recovery")
+            writer.wait_for_lines("ack", 5)
+            assert writer.stop() == 0, writer.tail()
+            history.expect_valid([writer], bus.read_all("load"))
+        produce(bus, "2")
+        assert contents(bus) == [["1", "2"]] * 2
+
+
+tap.run("a copy of a stopped bus is independent", copy_is_independent, False)
+tap.run("a copy of a running bus is independent", copy_is_independent, True)
+tap.run("a moved data directory keeps its shared memory", moved)
+tap.run("a clean stop removes unused objects", removed_at_stop)
+tap.run("closing a log removes its objects", removed_at_close)
+tap.run("the leftovers of a deleted data directory are reclaimed", reclaimed)
+tap.run("/dev/shm is emptied", lost_while_running, empty)
+tap.run("the files in /dev/shm are deleted", lost_while_running, delete_files)
+tap.run("/dev/shm is replaced", lost_while_running, replace)
+tap.run("another user takes the directory's name", lost_while_running, take_name)
+tap.run("/dev/shm is emptied while busd is down", lost_while_down)
+tap.run("/dev/shm is full", full)
+tap.done()

@@ -1,0 +1,123 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests that a revocation reaches a client that has disconnected but kept its descriptors."""
+
+import contextlib
+import os
+import shutil
+import socket
+import struct
+
+import harness
+import kafka_wire as wire
+import tap
+
+ATTACH_PARTITION = 1000
+READ, WRITE = 1, 2
+SETTINGS = {**harness.SMALL_SEGMENTS, "socket.mode": "0666", "max.open.partitions": 2}
+
+
+def attach_as_nobody(bus, access):
+    """Attaches t-0 and disconnects. Returns the active segment; closes the other descriptors."""
+    with socket.socket(socket.AF_UNIX) as client:
+        client.settimeout(harness.TIMEOUT_S)
+        os.seteuid(harness.NOBODY)
+        try:
+            client.connect(str(bus.socket))
+        finally:
+            os.seteuid(0)
+        body = b"\0\2t" + struct.pack(">ibi", 0, access, 1) + b"\0"
+        client.sendall(wire.Client.frame(ATTACH_PARTITION, 0, body))
+        _, fds, _, _ = socket.recv_fds(client, 4096, 16)
+    segment = os.fdopen(fds.pop(2 if access == READ else 4), "rb")
+    for fd in fds:
+        os.close(fd)
+    return segment
+
+
+@contextlib.contextmanager
+def attached(access):
+    """Yields a bus, and a function that tells whether a new record reaches the client's segment."""
+    if os.geteuid() != 0:
+        raise tap.Skip("acting as another user requires root")
+    with harness.Bus(settings={**SETTINGS, "topic.access.direct": "*"}) as bus:
+        os.chmod(bus.directory, 0o755)
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        bus.busctl("produce", "t", stdin="first\n")
+        with attach_as_nobody(bus, access) as segment:
+
+            def sees(value):
+                bus.busctl("produce", "t", stdin=f"{value}\n")
+                return value.encode() in os.pread(segment.fileno(), 1 << 16, 0)
+
+            yield bus, sees
+
+
+def close_log(bus):
+    for topic in "ab":
+        bus.busctl("topic", "create", topic)
+        bus.busctl("produce", topic, stdin="x\n")
+
+
+def restart(bus):
+    assert bus.stop() == 0
+    bus.start()
+
+
+def crash(bus):
+    bus.kill()
+    bus.start()
+
+
+def deny(bus, access):
+    """Removes the client's right, and waits for the revocation."""
+    bus.busctl("acl", "add", "nobody", "-d", "-t", "t", "-o", "read" if access == READ else "write")
+    bus.busd.wait_for_line("t-0: direct access was revoked")
+
+
+def revoked(access, event):
+    with attached(access) as (bus, sees):
+        event(bus)
+        deny(bus, access)
+        assert not sees("secret")
+        assert bus.busctl("consume", "-e", "t").stdout == "first\nsecret\n"
+
+
+def unaffected():
+    with attached(READ) as (bus, sees):
+        restart(bus)
+        bus.busctl("acl", "add", "nobody", "-t", "t", "-o", "read")
+        assert sees("public") and "revoked" not in bus.busd.err(), bus.busd.tail()
+
+
+def revoked_while_down(lose_grants):
+    with attached(READ) as (bus, sees):
+        assert bus.stop() == 0
+        if lose_grants:
+            shutil.rmtree(*bus.shm_directories())
+        bus.settings["allow.everyone.if.no.acl.found"] = "false"
+        bus.start()
+        assert not sees("secret")
+
+
+def retried():
+    """The revocation fails at first, because the next segment cannot be created."""
+    with attached(READ) as (bus, sees):
+        obstacle = bus.partition_dir("t") / f"{1:020}.log"
+        obstacle.mkdir()
+        bus.busctl("acl", "add", "nobody", "-d", "-t", "t", "-o", "read")
+        bus.busd.wait_for_line("cannot revoke")
+        obstacle.rmdir()
+        assert not sees("secret")
+
+
+tap.run("a disconnected reader", revoked, READ, lambda bus: None)
+tap.run("a disconnected writer", revoked, WRITE, lambda bus: None)
+tap.run("the log has been closed", revoked, WRITE, close_log)
+tap.run("busd has been restarted", revoked, READ, restart)
+tap.run("busd has crashed", revoked, WRITE, crash)
+tap.run("a change that keeps the right does not fence", unaffected)
+tap.run("the right is removed while busd is down", revoked_while_down, False)
+tap.run("/dev/shm is emptied as well", revoked_while_down, True)
+tap.run("a failed revocation does not expose later records", retried)
+tap.done()
