@@ -142,7 +142,7 @@ shm_partition_restore_doorbell(struct shm_partition *view, int fd)
     int rc = page_check(fd, true, "doorbell");
     if (rc == 0)
         rc = remap_doorbell(view, fd);
-    close(fd);
+    fd_close(fd);
     return rc;
 }
 
