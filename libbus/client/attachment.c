@@ -438,10 +438,12 @@ update_view(struct attachment *attachment, struct conn_response *response)
     if (attachment->mapped && attachment->generation == (uint32_t)body->generation &&
         memcmp(&attachment->view_topic_id, &body->topic_id, sizeof body->topic_id) == 0 &&
         attachment->control_device == status.st_dev && attachment->control_inode == status.st_ino) {
-        if (shm_partition_doorbell_lost(&attachment->view))
+        if (shm_partition_doorbell_lost(&attachment->view)) {
             /* The view also works without it, and a later reattach tries again. */
             (void)shm_partition_restore_doorbell(
                 &attachment->view, conn_response_take_fd(response, FD_DOORBELL));
+            guard_exclude_from_fork(attachment->view.doorbell);
+        }
         return ATTACH_DONE;
     }
     cancel_prefetch(attachment);
