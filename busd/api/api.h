@@ -47,6 +47,12 @@ int api_check_service_member(const struct api *api, struct session *session);
 void api_kicked(struct api *api, struct session *session);
 
 /**
+ * Cancels the session's parked request, without a response, if it is a long poll: Fetch, JoinGroup
+ * or SyncGroup. Returns true if it was; the next frame may then be dispatched.
+ */
+bool api_cancel_long_poll(struct api *api, struct session *session);
+
+/**
  * Cancels the parked requests of a closing session, without responses, and ends its attachments.
  */
 void api_session_closed(struct api *api, struct session *session);

@@ -128,6 +128,24 @@ api_can_pipeline(int key)
     return key == API_PRODUCE;
 }
 
+static bool
+is_long_poll(int key)
+{
+    return key == API_FETCH || key == API_JOIN_GROUP || key == API_SYNC_GROUP;
+}
+
+bool
+api_cancel_long_poll(struct api *api, struct session *session)
+{
+    /* A long poll is never pipelined, so it is the only request of its session. */
+    struct api_request *r = session->requests;
+    if (!r || !is_long_poll(r->info->key))
+        return false;
+    request_cancel(r);
+    coordinator_schedule(api->deps.coordinator);
+    return true;
+}
+
 void
 api_session_closed(struct api *api, struct session *session)
 {

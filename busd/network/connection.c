@@ -5,7 +5,6 @@
 #include "network/connection.h"
 
 #include "api/api.h"
-#include "base/bytes.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
@@ -149,16 +148,6 @@ awaits_response(const struct connection *c)
     return c->parked || c->pipelined > 0;
 }
 
-/**
- * Returns true if the parked request is cancelled when the client disconnects. A Produce request is
- * completed, so that its records and those of the following requests are stored.
- */
-static bool
-is_cancellable(const struct connection *c)
-{
-    return c->parked && !c->producing;
-}
-
 /** Returns true if the next request must wait until the pipelined ones have completed. */
 static bool
 must_await_pipeline(const struct connection *c)
@@ -202,7 +191,6 @@ handle_frame(struct connection *c, const uint8_t *frame, size_t n)
 {
     c->frame_since_ms = -1;
     c->parked = true; /* cleared by the response, possibly during the dispatch */
-    c->producing = n >= sizeof(int16_t) && api_can_pipeline(bytes_get_i16(frame));
     int rc = api_dispatch(c->server->options.api, &c->session, frame, n);
     if (rc >= 0)
         return;
@@ -293,6 +281,18 @@ is_disconnected(const struct connection *c)
     return poll(&state, 1, 0) > 0 && (state.revents & (POLLHUP | POLLERR | POLLNVAL));
 }
 
+/**
+ * Cancels a long poll of a disconnected client, which could keep the connection and its group
+ * membership for minutes, and continues with the next request. Other parked requests complete.
+ */
+static void
+cancel_abandoned_poll(struct connection *c)
+{
+    if (c->hung_up && c->parked && is_disconnected(c) &&
+        api_cancel_long_poll(c->server->options.api, &c->session))
+        connection_respond(&c->session, &(struct encoded_response){0});
+}
+
 static void
 receive(struct connection *c)
 {
@@ -315,8 +315,7 @@ receive(struct connection *c)
 
 /**
  * Handles a hang-up. Requests that the client sent earlier are still handled, even after a
- * throttling delay, unless they would have to wait for the disconnected client or for a cancelled
- * request.
+ * throttling delay, unless they would have to wait for the disconnected client.
  */
 static void
 on_hang_up(struct connection *c)
@@ -328,7 +327,7 @@ on_hang_up(struct connection *c)
     send_queue_flush(c); /* discards the responses */
     if (may_handle(c) && c->fd_wait_since_ms < 0)
         receive(c);
-    else if (!awaits_response(c) || is_cancellable(c))
+    else if (!awaits_response(c))
         c->broken = true;
 }
 
@@ -418,6 +417,7 @@ connection_resume(struct connection *c)
     if (has_pending(c))
         receive(c);
     handle_frames(c);
+    cancel_abandoned_poll(c);
     if (has_pending(c))
         connection_resume_later(c);
     connection_update(c);
@@ -498,11 +498,10 @@ connection_check_timeouts(struct connection *c, int64_t now_ms)
         send_queue_flush(c);
         connection_resume_later(c);
     }
+    cancel_abandoned_poll(c); /* a reset that follows a hang-up causes no event */
     const char *why = timeout_reason(c, now_ms);
     if (why)
         connection_fail(c, why);
-    else if (c->hung_up && is_cancellable(c) && is_disconnected(c))
-        c->broken = true;
     else if (now_ms - c->active_ms >= TIMEOUT_CHECK_MS)
         trim_read_buffer(c, 0);
     connection_update(c);

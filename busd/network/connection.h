@@ -113,7 +113,6 @@ struct connection {
     bool has_slot;            /* holds an in-flight slot for its current or next request */
     int pipelined;            /* pipelined requests awaiting a response; one slot each */
     bool parked;              /* the last request must complete before the next starts */
-    bool producing;           /* the last request is a Produce */
     bool busy;                /* inside handle_frames(), which sends responses at its end */
     bool closing;             /* close once all responses are sent */
     bool half_closed;         /* read end of file; close after the last response */

@@ -25,7 +25,7 @@ import tap
 LOCAL = {"listeners": "127.0.0.1:0,[::1]:0", **harness.SMALL_SEGMENTS}
 FRAME_MAX = 64 << 20
 CONFIGURATION = 78
-HEARTBEAT = 12
+OFFSET_COMMIT, HEARTBEAT = 8, 12
 SIOCDIFADDR = 0x8936
 IDLE_CLIENTS = 1000
 IDLE_BYTES_MAX = 32 << 10
@@ -156,6 +156,11 @@ def requires_authentication():
             wait_for_log(bus, c.name(), "Metadata request before authentication")
 
 
+def commit_request(group):
+    body = wire.text(group) + struct.pack(">i", -1) + wire.text("") + struct.pack(">qi", -1, 1)
+    return OFFSET_COMMIT, 2, body + wire.text("t") + struct.pack(">iiq", 1, 0, 0) + wire.text("")
+
+
 def serves_closed_client():
     """Requests are handled although the client has left and can no longer get the responses."""
     with running_bus() as bus:
@@ -178,6 +183,32 @@ def serves_closed_client():
                         f"{len(requests)} requests to {address} before {leave.__name__}",
                     )
         harness.until(lambda: bus.json("status")[0]["connections"] == 1, "the connections to close")
+
+
+def serves_closed_client_after_parking():
+    """A parked commit completes and a long poll is cancelled. Neither drops the later requests."""
+    with running_bus() as bus:
+        for topic in "t", "empty":
+            bus.busctl("topic", "create", topic)
+        poll = wire.FETCH, 4, wire.fetch("empty", 0, 3600000)
+        produce = wire.PRODUCE, 3, wire.produce("t", wire.batch([b"one"]), acks=0)
+        groups = []
+        for address in bus.kafka()[0], bus.socket:
+            for leave in wire.Client.close, wire.Client.reset:
+                for polls in [], [poll, poll]:
+                    groups += [f"g{len(groups)}", f"h{len(groups)}"]
+                    first, second = map(commit_request, groups[-2:])
+                    requests = [first, *polls, second, produce, *polls]
+                    with bus.paused():
+                        c = wire.Client(address)
+                        c.socket.sendall(b"".join(c.frame(*request) for request in requests))
+                        leave(c)
+                    harness.until(
+                        lambda: bus.partitions("t")[0]["end_offset"] == len(groups) // 2,
+                        f"{len(requests)} requests to {address} before {leave.__name__}",
+                    )
+        assert {row["group"] for row in bus.json("group", "list")} == set(groups)
+        harness.until(lambda: connections(bus) == 1, "the connections to close")
 
 
 def rejects_invalid_listeners():
@@ -685,6 +716,7 @@ tap.run("a port in use disables only that listener", port_taken)
 tap.run("an empty listener list disables TCP", no_listeners)
 tap.run("remote clients must authenticate", requires_authentication)
 tap.run("requests that were sent just before a close are served", serves_closed_client)
+tap.run("a close drops no request after a parked one", serves_closed_client_after_parking)
 tap.run("invalid listeners are rejected", rejects_invalid_listeners)
 tap.run("clients get the advertised address of their listener", advertises)
 tap.run("responses are sent in request order", responds_in_order)
