@@ -20,29 +20,6 @@ struct change_list {
     size_t count;
 };
 
-static bool
-grants_access(const char *name)
-{
-    return strcmp(name, setting_table_broker.defs[BROKER_SUPER_USERS].name) == 0 ||
-           strncmp(name, "access.", strlen("access.")) == 0 ||
-           strncmp(name, "topic.access.", strlen("topic.access.")) == 0;
-}
-
-/**
- * Reserves super.users and the access.* settings for super users; otherwise AlterConfigs permission
- * would grant everything.
- */
-static int
-check_privilege_escalation(const struct api_request *r, const struct change_list *changes)
-{
-    for (size_t i = 0; i < changes->count; i++)
-        if (grants_access(changes->items[i].name) && !request_is_admin(r))
-            return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
-                "%s is not authorized to change %s: only super users may", r->session->name,
-                changes->items[i].name);
-    return 0;
-}
-
 static int
 propose(struct api_request *r, const struct resource *resource, const struct change_list *changes,
     bool validate_only)
@@ -60,7 +37,7 @@ propose(struct api_request *r, const struct resource *resource, const struct cha
         return err_set(BUS_ERR_INVALID_REQUEST,
             "too many settings in one request: %zu, the maximum is %d", changes->count,
             METADATA_SETTINGS_MAX);
-    int rc = check_privilege_escalation(r, changes);
+    int rc = check_access_settings(r, changes->items, changes->count);
     if (rc < 0)
         return rc;
     return validate_only ? controller_check(controller, &record)

@@ -176,6 +176,8 @@ create_topic(struct api_request *r, const struct create_topics_request_topic *re
     struct metadata_record record;
     int rc = make_record(r, requested, &record);
     if (rc == 0)
+        rc = check_access_settings(r, record.settings, record.setting_count);
+    if (rc == 0)
         rc = check_no_pending_deletion(r, requested->name);
     if (rc == 0)
         rc = request->validate_only ? controller_check(controller, &record)

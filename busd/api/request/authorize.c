@@ -87,6 +87,15 @@ is_super_user(const struct api *api, struct session *session)
     return list[0] && is_listed(list, authorize_principal(api, session));
 }
 
+bool
+authorize_names_super_user(const struct api *api, const char *name)
+{
+    const struct settings *settings = &api->deps.controller->image.settings;
+    char principal[API_PRINCIPAL_BYTES];
+    snprintf(principal, sizeof principal, "%s%s", user_prefix, name);
+    return is_listed(settings_text(settings, BROKER_SUPER_USERS), principal);
+}
+
 /** Returns true if the kernel identified the client as root or as busd's own user. */
 static bool
 is_root_or_self(const struct api *api, const struct session *session)

@@ -45,6 +45,9 @@ bool authorize_is_member(const struct api *api, const struct session *session, c
 /** Returns true if the session belongs to a super user. */
 bool authorize_is_super(const struct api *api, struct session *session);
 
+/** Returns true if super.users lists the principal of the SASL user `name`. */
+bool authorize_names_super_user(const struct api *api, const char *name);
+
 /**
  * Evaluates the ACLs for an operation. ACL_NO_MATCH leaves the decision to the handler; it becomes
  * ACL_DENIED if allow.everyone.if.no.acl.found is false.

@@ -8,11 +8,14 @@
 #include "base/err.h"
 #include "base/programs.h"
 #include "base/trace.h"
+#include "config/settings.h"
 #include "controller/controller.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "protocol/apis.h"
 #include "security/topic_access.h"
+
+#include <string.h>
 
 enum {
     LOG_LINES_MAX = 10,      /* log lines per second about bad data, for all clients together */
@@ -139,6 +142,26 @@ int
 check_cluster_admin(const struct api_request *r, const char *what)
 {
     return check_cluster_acl(r, ACL_ALTER, what, false);
+}
+
+static bool
+grants_access(const char *name)
+{
+    return strcmp(name, setting_table_broker.defs[BROKER_SUPER_USERS].name) == 0 ||
+           strncmp(name, "access.", strlen("access.")) == 0 ||
+           strncmp(name, "topic.access.", strlen("topic.access.")) == 0;
+}
+
+int
+check_access_settings(
+    const struct api_request *r, const struct setting_change *changes, size_t count)
+{
+    for (size_t i = 0; i < count; i++)
+        if (grants_access(changes[i].name) && !request_is_admin(r))
+            return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
+                "%s is not authorized to change %s: only super users may", r->session->name,
+                changes[i].name);
+    return 0;
 }
 
 /** Sets the bit of an operation if it is allowed. */

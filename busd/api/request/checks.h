@@ -8,6 +8,7 @@
 #include "security/acl.h"
 
 struct api_request;
+struct setting_change;
 struct topic_access;
 struct topic_image;
 struct cached_log;
@@ -57,10 +58,18 @@ int check_cluster_acl(
     const struct api_request *r, enum acl_operation operation, const char *what, bool by_default);
 
 /**
- * Checks the Alter operation on the cluster, which without ACLs only super users have. `what`
- * completes the error message, as in "elect leaders".
+ * Checks the Alter operation on the cluster, which without ACLs only super users and TCP clients
+ * have. `what` completes the error message, as in "elect leaders".
  */
 int check_cluster_admin(const struct api_request *r, const char *what);
+
+/**
+ * Checks that only a super user sets or deletes super.users or an access.* setting; otherwise the
+ * Create or AlterConfigs permission would grant everything. Returns 0 or
+ * -BUS_ERR_CLUSTER_AUTHORIZATION_FAILED.
+ */
+int check_access_settings(
+    const struct api_request *r, const struct setting_change *changes, size_t count);
 
 /** Returns the AuthorizedOperations bit mask for a topic. */
 int32_t authorized_topic_operations(const struct api_request *r, const struct topic_image *topic);

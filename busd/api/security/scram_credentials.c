@@ -219,12 +219,28 @@ apply_change(const struct api_request *r, int32_t index, bool commit)
     return rc;
 }
 
+/**
+ * Checks that the client may change the credentials of a user. Setting the password of a super user
+ * would make the client one, so the Alter permission is not enough for that.
+ */
+static int
+check_user_change(const struct api_request *r, const char *name)
+{
+    int rc = check_cluster_admin(r, "change users");
+    if (rc < 0 || request_is_admin(r) || !authorize_names_super_user(r->api, name))
+        return rc;
+    return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
+        "%s is not authorized to change User:%.100s, which is listed in super.users: only super "
+        "users may",
+        r->session->name, name);
+}
+
 /** Applies all changes for one user, or none if any is invalid. */
 static int
 apply_all(const struct api_request *r, const char *name)
 {
     const struct alter_user_scram_credentials_request *request = r->message;
-    int rc = check_cluster_admin(r, "change users");
+    int rc = check_user_change(r, name);
     for (int commit = 0; commit <= 1; commit++)
         for (int32_t i = 0; rc == 0 && i < count_changes(request); i++)
             if (strcmp(change_at(request, i).name, name) == 0)

@@ -215,6 +215,17 @@ def deny_without_acls():
         expect_allowed(as_nobody(bus, "produce", "t", stdin="two\n"))
 
 
+def super_users_are_protected():
+    with running_bus(**{"super.users": "User:anna;User:bert"}) as bus:
+        bus.busctl("acl", "add", "nobody", "-C", "-o", "alter")
+        bus.busctl("user", "add", "anna", stdin="x\n")
+        for change in ("passwd", "anna"), ("delete", "anna"), ("add", "bert"):
+            expect_denied(as_nobody(bus, "user", *change, stdin="y\n"), "listed in super.users")
+        expect_allowed(as_nobody(bus, "user", "add", "ann", stdin="y\n"))
+        bus.busctl("user", "delete", "anna")
+        assert {user["user"] for user in bus.json("user", "list")} == {"ann"}
+
+
 def evicts(kind, operation, others):
     """A new ACL evicts a process of user "nobody" that has the log mapped. Other clients
     continue."""
@@ -278,6 +289,18 @@ def log_in(client, user, password, digest="sha256"):
     code, why, last, _ = authenticate(client, login.last(challenge))
     assert code != 0 or last == login.server(), last
     return code, why
+
+
+def sasl_root_is_no_administrator():
+    with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0") as bus:
+        bus.busctl("user", "add", "root", stdin=f"{PASSWORD}\n")
+        for topic, readers in ("closed", "self,group:root"), ("named", "user:root"):
+            bus.busctl("topic", "create", topic, "-c", f"access.read={readers}")
+            bus.busctl("produce", topic, stdin="secret\n")
+        with wire.Client(bus.kafka()[0]) as client:
+            assert log_in(client, "root", PASSWORD) == (0, "")
+            assert b"secret" not in client.fetch("closed", 0).raw
+            assert b"secret" in client.fetch("named", 0).raw
 
 
 def scram_accepts():
@@ -625,11 +648,13 @@ if os.geteuid() == 0:
     tap.run("ACLs apply to local users by login name", acls_apply_to_local_users)
     tap.run("a group without access does not hide other groups", denied_group_hides_no_other)
     tap.run("access without an ACL is denied if so configured", deny_without_acls)
+    tap.run("only administrators may change a super user's password", super_users_are_protected)
     tap.run("a producer that loses write access is evicted", evicts, "produce", "write", "produce")
     tap.run("a consumer that loses read access is evicted", evicts, "consume", "read", "produce")
 else:
     tap.skip("ACLs for local users", "switching users requires root")
 tap.run("SCRAM accepts the right password", scram_accepts)
+tap.run("a SASL user named root is not an administrator", sasl_root_is_no_administrator)
 tap.run(
     "a valid client displaces unauthenticated connections", unauthenticated_connections_are_evicted
 )

@@ -124,8 +124,10 @@ def system_service():
 # ---- rights over TCP ----------------------------------------------------------------------------
 
 
-def create_topic(client, name):
-    body = struct.pack(">i", 1) + wire.text(name) + struct.pack(">ihiiib", 1, 1, 0, 0, 30000, 0)
+def create_topic(client, name, settings=(), validate_only=False):
+    body = struct.pack(">i", 1) + wire.text(name) + struct.pack(">ihii", 1, 1, 0, len(settings))
+    body += b"".join(wire.text(key) + wire.text(value) for key, value in settings)
+    body += struct.pack(">i?", 30000, validate_only)
     return struct.unpack_from(">h", client.request(CREATE_TOPICS, 2, body).raw, 14 + len(name))[0]
 
 
@@ -178,6 +180,10 @@ def access_settings_bind_tcp_clients():
         assert alter(root, "open", "access.direct", "*") == CLUSTER_DENIED
         assert alter(root, "", "topic.access.direct", "*") == CLUSTER_DENIED
         assert alter(root, "", "super.users", "User:ANONYMOUS") == CLUSTER_DENIED
+        for name in "access.direct", "access.write", "access.read":
+            for validate_only in True, False:
+                assert create_topic(root, "new", [(name, "*")], validate_only) == CLUSTER_DENIED
+        assert create_topic(root, "new", [("retention.ms", "1000")]) == 0
 
 
 # ---- shared resources ---------------------------------------------------------------------------
