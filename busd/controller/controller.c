@@ -64,6 +64,17 @@ controller_check(struct controller *controller, const struct metadata_record *re
     return rc;
 }
 
+/**
+ * Returns true if a change must work on a full disk: an operator has to be able to start busd,
+ * delete topics, lower retention and revoke access.
+ */
+static bool
+may_use_reserve(enum metadata_record_type type)
+{
+    return type != METADATA_TOPIC_CREATE && type != METADATA_TOPIC_ADD_PARTITIONS &&
+           type != METADATA_PRODUCER_IDS;
+}
+
 /** Commits the record and the entry it changes; for a topic deletion, also the pending deletion. */
 static int
 persist_record(struct controller *controller, const struct metadata_record *record,
@@ -90,7 +101,8 @@ persist_record(struct controller *controller, const struct metadata_record *reco
             .record_bytes = bytes.length,
             .entries = &stored,
             .entry_count = 1,
-            .deletion = deletion_bytes.length > 0 ? &deletion_entry : NULL};
+            .deletion = deletion_bytes.length > 0 ? &deletion_entry : NULL,
+            .may_use_reserve = may_use_reserve(record->type)};
         int64_t index;
         rc = metastore_commit(controller->metastore, &change, &index);
     }

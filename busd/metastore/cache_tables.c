@@ -14,6 +14,15 @@ table_of(enum metastore_table table)
     return TABLE_OFFSETS + table;
 }
 
+static bool
+only_deletes(const struct metastore_entry *entries, size_t count)
+{
+    for (size_t i = 0; i < count; i++)
+        if (entries[i].value_bytes > 0)
+            return false;
+    return true;
+}
+
 int
 metastore_table_save(struct metastore *metastore, enum metastore_table table,
     const struct metastore_entry *entries, size_t count)
@@ -22,7 +31,8 @@ metastore_table_save(struct metastore *metastore, enum metastore_table table,
     int rc = env_begin(metastore, true, &txn);
     if (rc < 0)
         return rc;
-    rc = env_check_reserve(metastore);
+    if (!only_deletes(entries, count))
+        rc = env_check_reserve(metastore);
     for (size_t i = 0; rc == 0 && i < count; i++)
         rc = entries[i].value_bytes > 0 ? env_put(metastore, txn, table_of(table), &entries[i])
                                         : env_remove(metastore, txn, table_of(table), &entries[i]);

@@ -61,7 +61,8 @@ int env_begin(struct metastore *metastore, bool write, MDB_txn **txn);
 
 /**
  * Returns 0, or DISK_FULL if the rest of the preallocated space is kept for the transactions that
- * free space: checkpoints and topic deletions. All others call it after env_begin().
+ * must work on a full disk: checkpoints, deletions, and changes with `may_use_reserve`. All others
+ * call it after env_begin().
  */
 int env_check_reserve(const struct metastore *metastore);
 

@@ -391,7 +391,7 @@ metastore_commit(struct metastore *metastore, const struct metastore_change *cha
     int rc = env_begin(metastore, true, &txn);
     if (rc < 0)
         return rc;
-    if (!change->deletion)
+    if (!change->may_use_reserve)
         rc = env_check_reserve(metastore);
     if (rc == 0)
         rc = env_log_append(metastore, txn, change, index);

@@ -69,6 +69,7 @@ struct metastore_change {
     /* NULL, or the id of a deleted topic and its opaque pending deletion, which is kept until
      * metastore_finish_deletion(). */
     const struct metastore_entry *deletion;
+    bool may_use_reserve; /* may use the last of the space that is preallocated for a full disk */
 };
 
 /**
@@ -130,7 +131,8 @@ enum { METASTORE_TABLE_NONE = 1 };
 
 /**
  * Stores entries, or deletes those whose `value_bytes` is 0, in one durable transaction. Fails like
- * metastore_commit(), changing nothing. Thread: any. Blocks on disk I/O.
+ * metastore_commit(), changing nothing. A call that only deletes may use the reserve for a full
+ * disk. Thread: any. Blocks on disk I/O.
  */
 int metastore_table_save(struct metastore *metastore, enum metastore_table table,
     const struct metastore_entry *entries, size_t count);

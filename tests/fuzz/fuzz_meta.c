@@ -75,7 +75,7 @@ use(struct metastore *metastore)
     for (int i = 0; i < 6; i++) {
         char key = (char)('a' + i);
         struct metastore_entry entry = {&key, large, 1, i % 2 ? sizeof large : 10};
-        struct metastore_change change = {"command", 7, &entry, 1, NULL};
+        struct metastore_change change = {"command", 7, &entry, 1, NULL, false};
         if (metastore_commit(metastore, &change, &index) < 0)
             break;
     }

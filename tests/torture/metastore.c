@@ -30,7 +30,7 @@ static int
 commit(struct metastore *metastore)
 {
     struct metastore_entry entry = {"key", "value", 3, 5};
-    struct metastore_change change = {"command", 7, &entry, 1, NULL};
+    struct metastore_change change = {"command", 7, &entry, 1, NULL, false};
     int64_t index;
     return metastore_commit(metastore, &change, &index);
 }

@@ -25,8 +25,6 @@ is_deletable(
         return false;
     if (retention_timestamp_ms(segment->max_timestamp, segment->closed_ms) < policy->cutoff_ms)
         return true;
-    if (policy->max_bytes > 0 && total_bytes > policy->max_bytes)
-        return true;
     return policy->retention_bytes >= 0 && total_bytes - segment->bytes >= policy->retention_bytes;
 }
 

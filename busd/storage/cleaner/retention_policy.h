@@ -24,8 +24,7 @@ struct segment_stats;
 struct retention_policy {
     bool delete_enabled; /* cleanup.policy includes delete; else only log_start_offset applies */
     int64_t cutoff_ms;   /* segments older than this have expired; INT64_MIN: no limit */
-    int64_t retention_bytes; /* -1: no limit */
-    int64_t max_bytes;       /* delete down to this size, even below retention_bytes; 0: no limit */
+    int64_t retention_bytes;  /* the size limit never leaves less than this; -1: no limit */
     int64_t log_start_offset; /* segments entirely below this are deleted */
     int64_t limit_offset;     /* segments that end after this are always kept */
 };

@@ -190,9 +190,10 @@ struct log {
         int64_t failed_offset;   /* reading failed here; it is retried once */
         int64_t retry_ns;        /* earliest time of that retry */
     } producer_scan;
-    bool active_index_failed; /* the last attempt to index the active segment failed */
-    bool size_check_due;      /* retention.bytes must be enforced before the log takes more space */
-    int64_t freeing_until_ms; /* deleted segments may still occupy the full disk until then */
+    bool active_index_failed;     /* the last attempt to index the active segment failed */
+    bool size_check_due;          /* enforce retention.bytes before the log takes more space */
+    int64_t size_checked_offset;  /* end_offset at the last such check */
+    int64_t freeing_until_ms;     /* deleted segments may occupy the full disk until then */
     int64_t retention_checked_ms; /* last retention check, monotonic; -1 if one is due */
 
     int64_t evictions, rebuilds;

@@ -478,6 +478,9 @@ check_prealloc_result(struct log *log, int64_t bytes, int prealloc_rc)
             "%s is offline after a failed flush; see the busd log", log->name);
     if (prealloc_fits(log, &tail, bytes))
         return 0;
+    /* The records appended since the last check may have made the oldest segment deletable. */
+    if (log->disk_full && log->size_checked_offset != log->end_offset)
+        log_request_size_check(log);
     if (log->size_check_due || (log->disk_full && clock_mono_ms() < log->freeing_until_ms))
         return LOG_PREALLOC_BUSY;
     if (prealloc_rc == 0 && log->disk_full)

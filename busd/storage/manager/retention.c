@@ -305,7 +305,8 @@ active_is_expired(const struct log *log, const struct active_stats *active, int6
 
 /*
  * Returns the end offset of the log if the active segment is due for deletion after the first
- * `closed` segments, and otherwise -1.
+ * `closed` segments, and otherwise -1. Only its age counts, since it holds the newest records,
+ * which retention.bytes keeps.
  */
 static int64_t
 deletable_active_end(struct log *log, const struct retention_policy *policy, size_t closed)
@@ -319,16 +320,11 @@ deletable_active_end(struct log *log, const struct retention_policy *policy, siz
             .bytes = log->end_position,
             .end_offset = log->end_offset};
     pthread_mutex_unlock(&log->mutex);
-    bool deletable = active.path && ((policy->max_bytes > 0 && active.bytes > policy->max_bytes) ||
-                                        active_is_expired(log, &active, policy->cutoff_ms));
+    bool deletable = active.path && active_is_expired(log, &active, policy->cutoff_ms);
     free(active.path);
     return deletable ? active.end_offset : -1;
 }
 
-/*
- * As in Kafka, at least retention.bytes are normally kept. On a full disk that is the most that is
- * kept, though never less than one segment of the normal size.
- */
 static struct retention_policy
 current_policy(struct log *log, const struct cleanup_snapshot *snapshot, bool by_age)
 {
@@ -342,10 +338,6 @@ current_policy(struct log *log, const struct cleanup_snapshot *snapshot, bool by
     pthread_mutex_lock(&log->mutex);
     if (log->options.flags & SHM_FLAG_REPLICATED)
         policy.limit_offset = log->high_watermark;
-    int64_t roll_bytes = log_roll_bytes(log);
-    if (rules->retention_bytes >= 0 && log->disk_full && log_space_is_short(log))
-        policy.max_bytes =
-            rules->retention_bytes > roll_bytes ? rules->retention_bytes : roll_bytes;
     pthread_mutex_unlock(&log->mutex);
     return policy;
 }
@@ -392,6 +384,8 @@ log_apply_retention(struct log *log, bool *more)
     pthread_mutex_lock(&log->mutex);
     bool by_size = log->size_check_due;
     log->size_check_due = false;
+    if (by_size)
+        log->size_checked_offset = log->end_offset;
     pthread_mutex_unlock(&log->mutex);
     if (by_age)
         generation_trim(log);

@@ -135,6 +135,39 @@ def full_disk_is_freed(kind, restart, *command):
         )
 
 
+def full_disk_keeps_retention_bytes(kind):
+    """An oversized segment stays, active or closed, until retention.bytes of newer data exist."""
+    with bus_on_disk(kind, 256 * MIB) as (bus, disk):
+
+        def fill_and_expect_no_deletion():
+            disk.fill()
+            done = bus.busctl("produce", *NO_WAIT, "t", stdin=lines(8 * MIB), check=False)
+            assert done.returncode == 1 and "full" in done.stderr, done
+            assert bus.partitions("t")[0]["start_offset"] == 0
+
+        bus.busctl("topic", "create", "t", "-p", "1")
+        for _ in range(12):
+            bus.busctl("produce", "t", stdin=lines(MIB))
+        assert bus.stop() == 0, bus.busd.tail()
+        bus.start()
+        bus.busctl("topic", "alter", "t", "-c", "retention.bytes=10m")
+        fill_and_expect_no_deletion()
+        disk.empty()
+        harness.until(
+            lambda: bus.busctl("produce", "t", stdin=lines(2 * MIB), check=False).returncode == 0,
+            "writing to resume",
+        )
+        fill_and_expect_no_deletion()
+        bus.busctl("topic", "alter", "t", "-c", "retention.bytes=1m")
+        segment = bus.partition_dir("t") / f"{0:020}.log"
+        harness.until(lambda: not segment.exists(), "the deletion", detail=bus.busd.tail)
+        assert kept_records(bus, "t") > MIB // 1100
+        harness.until(
+            lambda: bus.busctl("produce", "t", stdin=lines(MIB // 2), check=False).returncode == 0,
+            "writing to resume",
+        )
+
+
 def blocked_producer_resumes(acks):
     """The producer has the segment mapped, which keeps its space allocated after the deletion."""
     with bus_on_disk("tmpfs", 96 * MIB) as (bus, disk):
@@ -156,7 +189,7 @@ def blocked_producer_resumes(acks):
 
 
 def deletion_outlasts_other_metadata():
-    """Other metadata changes cannot use up the space that deleting a topic needs."""
+    """New topics cannot use up the space for lowering retention, revoking access and deleting."""
     with bus_on_disk("tmpfs", 16 * MIB, {"partitions.max": 200000}) as (bus, disk):
         bus.busctl("topic", "create", "t", "-p", "1")
         bus.busctl("produce", "t", stdin=lines(MIB))
@@ -166,16 +199,21 @@ def deletion_outlasts_other_metadata():
             if done.returncode != 0:
                 break
         assert "No space" in done.stderr, done
+        bus.busctl("topic", "alter", "t", "-c", "retention.bytes=8m")
+        bus.busctl("acl", "add", "nobody", "-d", "-t", "t", "-o", "read")
+        bus.busctl("user", "add", "anna", stdin="password\n")
+        bus.busctl("user", "delete", "anna")
         bus.busctl("topic", "delete", "-y", "t")
         harness.until(lambda: free_bytes(disk) > MIB, "the space", detail=bus.busd.tail)
+        assert "cannot delete the producer state" not in bus.busd.tail()
 
 
 def retention_precedes_full(acks):
-    """A producer gets no error although the disk has less room than retention.bytes allows."""
+    """A producer gets no error although the disk has little more room than retention.bytes."""
     with bus_on_disk("tmpfs", 32 * MIB) as (bus, disk):
         bus.busctl("topic", "create", "t", "-p", "1", "-c", "retention.bytes=26m")
         bus.busctl("produce", "--acks", acks, "t", stdin=lines(48 * MIB))
-        assert kept_records(bus, "t") > 20 * MIB // 1000
+        assert kept_records(bus, "t") > 26 * MIB // 1100
 
 
 def trickle_after_burst():
@@ -212,12 +250,13 @@ for kind, restart, command in (
     ("tmpfs", False, DELETE_RECORDS),
     ("ext4", True, DELETE_RECORDS),
     ("tmpfs", True, ("alter", "t", "-c", "retention.ms=1")),
-    ("ext4", False, ("alter", "t", "-c", "retention.bytes=1m")),
     ("tmpfs", False, ("delete", "-y", "t")),
 ):
     name = f"topic {' '.join(command)} frees a full {kind}" + " after a restart" * restart
     run_on(kind, name, full_disk_is_freed, kind, restart, *command)
-run_on("tmpfs", "LMDB keeps space for deleting a topic", deletion_outlasts_other_metadata)
+for kind in ("tmpfs", "ext4"):
+    run_on(kind, f"a full {kind} keeps retention.bytes", full_disk_keeps_retention_bytes, kind)
+run_on("tmpfs", "LMDB keeps space for administration", deletion_outlasts_other_metadata)
 for acks in ("1", "all"):
     run_on("tmpfs", f"a blocked producer resumes, acks={acks}", blocked_producer_resumes, acks)
     run_on("tmpfs", f"retention precedes a full disk, acks={acks}", retention_precedes_full, acks)

@@ -52,7 +52,7 @@ static int
 commit(struct metastore *metastore, const char *key, const char *value, int64_t *index)
 {
     struct metastore_entry entry = {key, value, strlen(key), strlen(value)};
-    struct metastore_change change = {"command", 7, &entry, 1, NULL};
+    struct metastore_change change = {"command", 7, &entry, 1, NULL, false};
     return metastore_commit(metastore, &change, index);
 }
 
@@ -203,7 +203,7 @@ test_full(void)
     CU_ASSERT_EQUAL(commit(metastore, "k1", "", &index), 0);
     CU_ASSERT_EQUAL(commit(metastore, "k2", "small", &index), 0);
     struct metastore_entry entry = {"", "v", 0, 1};
-    struct metastore_change change = {"c", 1, &entry, 1, NULL};
+    struct metastore_change change = {"c", 1, &entry, 1, NULL, false};
     CU_ASSERT_EQUAL(metastore_commit(metastore, &change, &index), -BUS_ERR_INVALID_ARGUMENT);
     metastore_close(&metastore);
     CU_ASSERT_EQUAL_FATAL(metastore_open(&options, &metastore), 0);
