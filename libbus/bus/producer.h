@@ -174,8 +174,9 @@ int bus_loan(struct bus_topic *topic, int32_t partition, const void *key, size_t
 
 /**
  * Publishes the loaned record and waits for its acknowledgment according to `acks`. Fails with
- * EVICTED if the loan was revoked, in which case the record is not in the log. Thread: the one that
- * called bus_loan(). Blocks: with acks=all, until the record is flushed.
+ * EVICTED if the loan was revoked, in which case the record is not in the log, or with
+ * REQUEST_TIMED_OUT if it may or may not be, as after the loss of the partition's shared memory.
+ * Thread: the one that called bus_loan(). Blocks: with acks=all, until the record is flushed.
  */
 int bus_loan_commit(struct bus_loan *loan, struct bus_delivery *delivery);
 

@@ -22,6 +22,7 @@ static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 static uint64_t adopted[TRACKED_FDS / 64]; /* a bitmap */
 static int adopted_end;                    /* one past the highest descriptor ever adopted */
 static bool is_placeholder[STANDARD_FDS];
+static int saved_cancel_state; /* of the thread that holds the mutex */
 
 static uint64_t
 bit_of(int fd)
@@ -29,16 +30,20 @@ bit_of(int fd)
     return UINT64_C(1) << (fd % 64);
 }
 
+/* A thread that was cancelled with the mutex held would block every later fork() in the program. */
 static void
 lock_fds(void)
 {
     pthread_mutex_lock(&mutex);
+    pthread_setcancelstate(PTHREAD_CANCEL_DISABLE, &saved_cancel_state);
 }
 
 static void
 unlock_fds(void)
 {
+    int state = saved_cancel_state;
     pthread_mutex_unlock(&mutex);
+    pthread_setcancelstate(state, &state);
 }
 
 static void

@@ -13,8 +13,8 @@
 
 /**
  * Begins a section in which descriptors are created or received. Until fd_end(), placeholders
- * occupy the closed ones of descriptors 0 to 2, and fork() waits. The section must not block, take
- * a lock or call fd_close().
+ * occupy the closed ones of descriptors 0 to 2, fork() waits, and the thread cannot be cancelled.
+ * The section must not block, take a lock or call fd_close().
  */
 void fd_begin(void);
 

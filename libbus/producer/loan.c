@@ -216,6 +216,10 @@ commit_direct(struct loan *loan, struct bus_delivery *delivery)
     }
     int rc = shm_loan_commit(&writer->attachment.view, &loan->reservation, 1);
     idempotence_advance(writer, 1); /* even on failure: log recovery may find the batch */
+    if (rc == APPEND_INDETERMINATE)
+        rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
+            "the control page was lost or corrupted during the loan; the record may be in the log, "
+            "so check before retrying");
     if (rc == 0)
         writer_appended(writer, offset + 1, producer_coarse_ns());
     bool flush = rc == 0 && writer_must_flush(writer);

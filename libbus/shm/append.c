@@ -479,6 +479,9 @@ shm_loan_commit(struct shm_partition *view, struct append_loan *loan, uint32_t o
     point.limit = atomic_load_explicit(&point.slot->limit, memory_order_relaxed);
     int rc = publish(view, &point, loan->size_bytes, offset_count);
     shm_unlock(&view->control->append_lock);
+    /* Without a usable control page, busd finds the end of the log by scanning the segment. */
+    if (rc != 0 && !point.segment->corrupt && (rc != APPEND_FENCED || has_ended(view)))
+        return APPEND_INDETERMINATE;
     if (rc == APPEND_FENCED)
         return err_set(BUS_ERR_EVICTED,
             "the loan was revoked because it was held longer than append.lock.timeout.ms");

@@ -65,7 +65,9 @@ int shm_loan_begin(
 
 /**
  * Publishes the batch that the caller built in the loan, which must have the correct CRC, offset
- * and epoch. Returns 0, or -BUS_ERR_EVICTED if the loan was revoked and nothing was published.
+ * and epoch. Returns 0, APPEND_INDETERMINATE if the control page was lost or is corrupt,
+ * -BUS_ERR_EVICTED if the loan was revoked and nothing was published, or -BUS_ERR_CORRUPT_MESSAGE
+ * if the batch did not reach the file.
  */
 int shm_loan_commit(struct shm_partition *view, struct append_loan *loan, uint32_t offset_count);
 

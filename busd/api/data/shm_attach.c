@@ -152,6 +152,13 @@ attach(struct api_request *r)
     rc = map_log(r, log, granted == ATTACH_WRITE);
     if (rc < 0 && is_new)
         attach_end(r->session, attach_find(r->session, topic->id.b, request->partition));
+    /* The log may still have preallocated space, which the client can use through the broker. */
+    if (rc == -BUS_ERR_DISK_FULL && granted == ATTACH_WRITE &&
+        request_access(r, topic).via_broker) {
+        out->access = ATTACH_NONE;
+        out->mediated = true;
+        return 0;
+    }
     return rc;
 }
 

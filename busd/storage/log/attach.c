@@ -34,8 +34,8 @@ log_attachment_close(struct log_attachment *attachment)
 }
 
 /*
- * Makes the word in writers.lock mappable; on a full disk it stays a hole. It cannot have reached
- * the current shm generation, unless a writer overwrote it or the checkpoint was lost.
+ * Allocates the word in writers.lock, so that recovery can set it on a full disk. It cannot have
+ * reached the current shm generation, unless a writer overwrote it or the checkpoint was lost.
  */
 static int
 prepare_ended_generation(const struct log *log, int fd)
@@ -44,7 +44,8 @@ prepare_ended_generation(const struct log *log, int fd)
     ssize_t n = pread(fd, &ended, sizeof ended, 0);
     if (n == sizeof ended && ended <= previous)
         return 0;
-    if (pwrite(fd, &previous, sizeof previous, 0) < 0 && ftruncate(fd, sizeof previous) < 0)
+    errno = ENOSPC; /* for a short write */
+    if (pwrite(fd, &previous, sizeof previous, 0) != sizeof previous)
         return err_sys(errno, "cannot initialize %s", log->writers_lock_path);
     return 0;
 }

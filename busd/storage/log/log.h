@@ -211,8 +211,8 @@ struct log_attachment {
 };
 
 /**
- * Opens the descriptors for a client. Returns 0, or an error with nothing left open. Blocks:
- * briefly.
+ * Opens the descriptors for a client. Returns 0, or an error with nothing left open:
+ * -BUS_ERR_DISK_FULL if there is no space for a writer's word in writers.lock. Blocks: briefly.
  */
 int log_attach(struct log *log, enum log_access access, struct log_attachment *attachment);
 

@@ -144,6 +144,7 @@ struct log {
     int64_t high_watermark;
     int64_t end_offset;      /* last value read from the tail; never decreases */
     int64_t end_position;    /* in the active segment */
+    int64_t lost_end_offset; /* the end of a memory topic when its active segment was deleted */
     int64_t idle_offset;     /* end offset at the last maintenance pass */
     int64_t active_since_ms; /* wall-clock time of the segment's first append; -1 if none */
 

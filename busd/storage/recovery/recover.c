@@ -368,8 +368,8 @@ log_recover(struct log *log)
 }
 
 /*
- * Recreates the directory of a memory topic. If its segments were deleted, the log continues at its
- * previous end, so that no offset is used twice.
+ * Recreates the directory of a memory topic. If its active segment was deleted, the log continues
+ * at its previous end, so that no offset is used twice.
  */
 static int
 restore_memory_dir(struct log *log)
@@ -381,12 +381,17 @@ restore_memory_dir(struct log *log)
         rc = files_list_read(log->dir, &list);
     if (rc < 0)
         return rc;
-    if (list.count == 0 || list.entries[0].spare) {
+    const struct segment *active = segments_active(log);
+    bool all_deleted = list.count == 0 || list.entries[0].spare;
+    if (all_deleted || (active && !find_file(&list, false, active->base_offset) &&
+                           !find_file(&list, true, active->spare_number))) {
         if (log->generation && shm_partition_tail(&log->generation->view, &tail) == 0 &&
             tail.end_offset > log->end_offset)
             log->end_offset = tail.end_offset;
-        log->start_offset = log->end_offset;
+        log->lost_end_offset = log->end_offset;
     }
+    if (all_deleted)
+        log->start_offset = log->end_offset;
     files_list_fini(&list);
     return 0;
 }

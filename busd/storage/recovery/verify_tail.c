@@ -425,6 +425,8 @@ set_log_end(struct scan *scan, struct recovery_result *end)
     int64_t min_end_offset = scan->checkpoint.durable_offset;
     if (min_end_offset < log->start_offset)
         min_end_offset = log->start_offset;
+    if (min_end_offset < log->lost_end_offset)
+        min_end_offset = log->lost_end_offset;
     end->reusable = log->count > 0 && !scan->options->writers_alive;
     end->offset = scan->offset;
     if (min_end_offset > scan->offset) {

@@ -158,9 +158,10 @@ shm_dir_poll(struct shm_dir *dir)
 static int
 find_or_create(struct shm_dir *dir)
 {
-    shm_reclaim_abandoned();
     int rc =
         access(SHM_DIR_PARENT, R_OK) == 0 ? files_for_each(SHM_DIR_PARENT, adopt_if_ours, dir) : 0;
+    /* Until it is adopted, the directory of a moved data directory looks abandoned. */
+    shm_reclaim_abandoned();
     if (rc == 0 && create(dir) < 0)
         trace(TRACE_WARNING, "no partition can be opened until this is corrected: %s", err_text());
     return rc < 0 ? rc : 0;

@@ -179,6 +179,7 @@ def idle_clients():
 tap.run("libbus avoids descriptors 0 to 2 and sets close-on-exec", runs, "closed_stdio")
 tap.run("busd and busctl start with descriptors 0 to 2 closed", programs_without_stdio)
 tap.run("a forked child keeps nothing and cannot use the parent's handles", forked)
+tap.run("a cancelled thread does not block fork()", runs, "cancelled")
 tap.run("mlockall() does not lock segments", locked_memory)
 tap.run("signals interrupt no call and reach no library thread", signals)
 tap.run("a SIGBUS handler that is installed before libbus runs", runs, "sigbus_before")

@@ -9,6 +9,7 @@
 #include <err.h>
 #include <fcntl.h>
 #include <poll.h>
+#include <pthread.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -310,12 +311,38 @@ record_holder(void)
     CHECK(record.value_size == 5 && memcmp(record.value, "hello", 5) == 0);
 }
 
+static void *
+create_fd_while_cancelled(void *unused)
+{
+    pthread_cancel(pthread_self());
+    bus_consumer_fd(consumer);
+    pthread_testcancel();
+    return unused;
+}
+
+/* fork() would wait forever for a lock that the cancelled thread still held. */
+static void
+cancelled(void)
+{
+    pthread_t thread;
+    void *result;
+    open_producer();
+    open_consumer();
+    CHECK(pthread_create(&thread, NULL, create_fd_while_cancelled, NULL) == 0);
+    CHECK(pthread_join(thread, &result) == 0 && result == PTHREAD_CANCELED);
+    pid_t child = fork();
+    if (child == 0)
+        _exit(0);
+    CHECK(child > 0 && waitpid(child, NULL, 0) == child);
+}
+
 static const struct {
     const char *name;
     void (*run)(void);
 } scenarios[] = {
     {"closed_stdio", closed_stdio},
     {"forked", forked},
+    {"cancelled", cancelled},
     {"locked_memory", locked_memory},
     {"interrupted", interrupted},
     {"sigbus_before", sigbus_before},

@@ -104,6 +104,15 @@ def moved():
         assert bus.busctl("consume", "-e", "m").stdout == "1\n"
 
 
+def moved_to_another_parent():
+    with running_bus() as bus:
+        assert bus.stop() == 0
+        (bus.directory / "parent").mkdir()
+        bus.data = bus.data.rename(bus.directory / "parent" / "data")
+        bus.start()
+        assert contents(bus) == [["1"]] * 2
+
+
 def removed_at_stop():
     with running_bus() as bus:
         bus.busctl("topic", "delete", "m")
@@ -209,6 +218,37 @@ def lost_while_down():
         history.expect_valid([old, new], bus.read_all("t"))
 
 
+def active_segment_deleted():
+    with running_bus() as bus:
+        bus.busctl("produce", "m", stdin=("x" * 1000 + "\n") * 1500)
+        (directory,) = bus.shm_directories()
+        harness.until(lambda: len(list(directory.glob("m-0/0*.log"))) > 1, "a second segment")
+        active = max(directory.glob("m-0/0*.log"))
+        active.unlink()
+        harness.until(lambda: "m-0: recovered" in bus.busd.err(), "the recovery")
+        bus.busctl("produce", "m", stdin="2\n")
+        assert bus.partitions("m")[0]["end_offset"] == 1502, "an offset was reused"
+        values = contents(bus)[1]
+        assert (values[0], values[-1], len(values)) == ("1", "2", int(active.stem) + 1)
+
+
+def lost_on_a_full_disk():
+    """A producer that busd could not stop through writers.lock gets no direct access."""
+    with harness.Bus(settings=harness.SMALL_SEGMENTS) as bus:
+        env = bus.environment(fault="before:pwrite@writers.lock:1+:ENOSPC")
+        bus.start(env=env)
+        bus.busctl("topic", "create", "t")
+        writer = bus.worker("produce", "t", 1, 0, "worker.pause_us=2000")
+        writer.wait_for_lines("ack", 5)
+        bus.kill()
+        empty(bus)
+        bus.start(env=env)
+        assert bus.partitions("t")[0]["end_offset"] >= 5
+        writer.wait_for_lines("ack", 5)
+        assert writer.stop() == 0 and not writer.count("fail"), writer.tail()
+        history.expect_valid([writer], bus.read_all("t"))
+
+
 def full():
     require_isolation()
     with running_bus() as bus:
@@ -237,6 +277,7 @@ def full():
 tap.run("a copy of a stopped bus is independent", copy_is_independent, False)
 tap.run("a copy of a running bus is independent", copy_is_independent, True)
 tap.run("a moved data directory keeps its shared memory", moved)
+tap.run("so does one that is moved to another parent", moved_to_another_parent)
 tap.run("a clean stop removes unused objects", removed_at_stop)
 tap.run("closing a log removes its objects", removed_at_close)
 tap.run("the leftovers of a deleted data directory are reclaimed", reclaimed)
@@ -245,5 +286,7 @@ tap.run("the files in /dev/shm are deleted", lost_while_running, delete_files)
 tap.run("/dev/shm is replaced", lost_while_running, replace)
 tap.run("another user takes the directory's name", lost_while_running, take_name)
 tap.run("/dev/shm is emptied while busd is down", lost_while_down)
+tap.run("the active segment of a memory topic is deleted", active_segment_deleted)
+tap.run("/dev/shm is emptied while the disk is full", lost_on_a_full_disk)
 tap.run("/dev/shm is full", full)
 tap.done()

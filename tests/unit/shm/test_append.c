@@ -516,7 +516,21 @@ test_control_page_truncated_during_loan(void)
     struct append_loan loan;
     CU_ASSERT_EQUAL(shm_loan_begin(&writer, 200, long_deadline(), &loan), APPEND_DONE);
     truncate_object(fixture.control_name);
-    CU_ASSERT_EQUAL(shm_loan_commit(&writer, &loan, 1), -BUS_ERR_CORRUPT_MESSAGE);
+    CU_ASSERT_EQUAL(shm_loan_commit(&writer, &loan, 1), APPEND_INDETERMINATE);
+    tear_down();
+}
+
+/* busd's recovery scans the segment, so it may find the batch although it was not published. */
+static void
+test_generation_ended_during_loan(void)
+{
+    set_up(0, 0);
+    struct append_loan loan;
+    _Atomic uint32_t ended = writer.control->generation;
+    CU_ASSERT_EQUAL(shm_loan_begin(&writer, 200, long_deadline(), &loan), APPEND_DONE);
+    writer.ended_generation = &ended;
+    CU_ASSERT_EQUAL(shm_loan_commit(&writer, &loan, 1), APPEND_INDETERMINATE);
+    writer.ended_generation = NULL;
     tear_down();
 }
 
@@ -665,6 +679,7 @@ static const struct unit_case cases[] = {
     {"a batch written to a missing page is not published", test_batch_into_a_missing_page},
     {"a loan on a missing page is not published", test_loan_of_a_missing_page},
     {"a loan fails if the control page is truncated", test_control_page_truncated_during_loan},
+    {"a loan in an ended generation is indeterminate", test_generation_ended_during_loan},
     {"tampering with the doorbell is harmless", test_doorbell_tampering_is_harmless},
     {"a spare prepared after a fence is sealed", test_spare_after_fence},
     {"a cursor is not ready until the batch is visible", test_not_ready_before_it_is_visible},
