@@ -20,8 +20,7 @@
 #include <unistd.h>
 
 enum {
-    SEGMENT_WAIT_MS = 500,  /* for a segment that the caller needs in order to continue */
-    REPLACE_WAIT_MS = 5000, /* for a new control page, which normally takes milliseconds */
+    SEGMENT_WAIT_MS = 500, /* for a segment that the caller needs in order to continue */
     REPLACE_RETRY_MS = 5,
     DOORBELL_RETRY_MS = 1000, /* a reader can truncate the doorbell again at once */
     FD_CONTROL = 0,           /* order of the fds in the AttachPartition response */

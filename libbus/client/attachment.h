@@ -21,6 +21,9 @@ enum attach_status {
     ATTACH_CHANGED = 2,    /* the view now maps a new shm generation: cursors must seek */
 };
 
+/** How long a client waits for a new control page, which normally takes milliseconds. */
+enum { REPLACE_WAIT_MS = 5000 };
+
 struct attachment {
     struct bus *bus;   /* borrowed */
     const char *topic; /* borrowed; must outlive the attachment */

@@ -37,16 +37,17 @@ struct partition_reader {
     bool lacks_position;    /* members only: no committed offset, and auto.offset.reset=none */
     char *topic;            /* owned */
     int32_t partition;
-    int64_t position;        /* the next offset to return */
-    int64_t committed;       /* the group's committed offset; -1: unknown */
-    int64_t sent;            /* offset in the latest commit while in flight, or -1 */
-    uint64_t commit_seq;     /* sequence number of that commit */
-    int64_t batch_next;      /* end offset of the batch in `iter` */
-    int64_t live_from;       /* records from here on were appended after we attached */
-    int64_t retry_ns;        /* back off until this time; 0: no backoff */
-    int64_t next_refresh_ns; /* reader_refresh() backs off until this time */
-    struct buf compressed;   /* a private copy of a compressed batch */
-    struct buf decompressed; /* its records */
+    int64_t position;         /* the next offset to return */
+    int64_t committed;        /* the group's committed offset; -1: unknown */
+    int64_t sent;             /* offset in the latest commit while in flight, or -1 */
+    uint64_t commit_seq;      /* sequence number of that commit */
+    int64_t batch_next;       /* end offset of the batch in `iter` */
+    int64_t live_from;        /* records from here on were appended after we attached */
+    int64_t retry_ns;         /* back off until this time; 0: no backoff */
+    int64_t offline_since_ns; /* when reattaching began to fail with PARTITION_OFFLINE, or 0 */
+    int64_t next_refresh_ns;  /* reader_refresh() backs off until this time */
+    struct buf compressed;    /* a private copy of a compressed batch */
+    struct buf decompressed;  /* its records */
 };
 
 struct bus_consumer {

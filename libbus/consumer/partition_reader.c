@@ -211,6 +211,15 @@ reattach(struct partition_reader *reader, bool fenced)
 {
     int64_t deadline_ns = clock_mono_ns() + BUSD_WAIT_MS * NS_PER_MS;
     int rc = attachment_attach(&reader->attachment, 0, deadline_ns);
+    if (rc == -BUS_ERR_PARTITION_OFFLINE) {
+        /* busd is probably replacing the control page. Report it only if it lasts. */
+        int64_t now_ns = clock_mono_ns();
+        if (reader->offline_since_ns == 0)
+            reader->offline_since_ns = now_ns;
+        back_off(reader);
+        return now_ns - reader->offline_since_ns < REPLACE_WAIT_MS * NS_PER_MS ? 0 : rc;
+    }
+    reader->offline_since_ns = 0;
     if (rc == ATTACH_CHANGED) {
         set_position(reader, reader->position);
         return 1;

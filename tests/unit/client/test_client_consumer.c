@@ -650,7 +650,7 @@ static bool
 reject_twice(struct fake_busd *busd, const struct fake_request *request)
 {
     struct attach_partition_response response = {.error_code = BUS_ERR_PARTITION_OFFLINE};
-    int *rejected = busd->context;
+    _Atomic int *rejected = busd->context;
     if (request->api->key != API_ATTACH_PARTITION || *rejected == 2)
         return false;
     (*rejected)++;
@@ -661,7 +661,7 @@ reject_twice(struct fake_busd *busd, const struct fake_request *request)
 static void
 test_page_replaced(void)
 {
-    int rejected = 0;
+    _Atomic int rejected = 0;
     set_up(NULL);
     append(5, 0, CODEC_NONE);
     fake.context = &rejected;
@@ -669,6 +669,14 @@ test_page_replaced(void)
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     expect(0, 5, 10);
     CU_ASSERT_EQUAL(rejected, 2);
+    /* A poll that has to attach again does not report the replacement either. */
+    rejected = 0;
+    atomic_store(&fake.view.control->state, SHM_STATE_FENCED);
+    struct bus_record record;
+    int polled = 0;
+    while (polled == 0 && rejected < 2)
+        polled = bus_poll(consumer, &record, 1, 10);
+    CU_ASSERT_EQUAL(polled, 0);
     tear_down();
 }
 
