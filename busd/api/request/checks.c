@@ -148,6 +148,7 @@ static bool
 grants_access(const char *name)
 {
     return strcmp(name, setting_table_broker.defs[BROKER_SUPER_USERS].name) == 0 ||
+           strcmp(name, setting_table_broker.defs[BROKER_SSL_CA_LOCATION].name) == 0 ||
            strncmp(name, "access.", strlen("access.")) == 0 ||
            strncmp(name, "topic.access.", strlen("topic.access.")) == 0;
 }

@@ -438,6 +438,8 @@ test_no_promotion(void)
     CU_ASSERT_EQUAL(alter_broker_as(1, "num.partitions", "2"), 0);
     CU_ASSERT_EQUAL(
         alter_broker_as(1, "super.users", "User:outsider"), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
+    CU_ASSERT_EQUAL(
+        alter_broker_as(1, "ssl.ca.location", "/ca.pem"), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(create_topic(1, "x"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     alter_broker("super.users", "User:outsider");
     CU_ASSERT_EQUAL(create_topic(1, "x"), 0);
