@@ -105,6 +105,36 @@ check_entry(void *context, int dir_fd, const char *name)
     return rc;
 }
 
+static int
+stop_at_entry(void *context, int dir_fd, const char *name)
+{
+    (void)context;
+    (void)dir_fd;
+    (void)name;
+    return 1;
+}
+
+/*
+ * Makes an empty directory of this user private if it has the mode of a newly mounted
+ * tmpfs, 1777. The caller checks the entries afterwards, which covers any that were created in
+ * between.
+ */
+static int
+restrict_if_empty(const char *path, const struct stat *st)
+{
+    static const char *const shared[] = {"/tmp", "/var/tmp", "/dev/shm"};
+    for (size_t i = 0; i < sizeof shared / sizeof *shared; i++) {
+        struct stat other;
+        if (stat(shared[i], &other) == 0 && other.st_dev == st->st_dev &&
+            other.st_ino == st->st_ino)
+            return 0;
+    }
+    if (st->st_uid != geteuid() || (st->st_mode & 07777) != 01777 ||
+        files_for_each(path, stop_at_entry, NULL) != 0)
+        return 0;
+    return chmod(path, 0700) == 0 ? 0 : err_sys(errno, "cannot change the mode of %s", path);
+}
+
 int
 directories_create_data(const char *path)
 {
@@ -114,6 +144,8 @@ directories_create_data(const char *path)
         rc = make_dir(path, 0700);
     if (rc == 0)
         rc = check_dir(path, &st);
+    if (rc == 0)
+        rc = restrict_if_empty(path, &st);
     if (rc == 0)
         rc = trusted_path_check(path, TRUSTED_PRIVATE);
     if (rc < 0)

@@ -10,6 +10,7 @@
  */
 #include "base/array.h"
 #include "base/bytes.h"
+#include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
 #include "base/trace.h"

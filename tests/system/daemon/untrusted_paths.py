@@ -74,6 +74,19 @@ def planted_link():
         assert not (bus.directory / "victim").exists()
 
 
+def new_tmpfs():
+    """A directory with the default mode of a tmpfs is accepted only while it is empty."""
+    with harness.Bus() as bus:
+        bus.data.mkdir()
+        bus.data.chmod(0o1777)
+        (bus.data / "file").touch()
+        harness.expect_failure(bus.run(*bus.command(), seconds=20), 1, "writable by other users")
+        assert bus.data.stat().st_mode & 0o7777 == 0o1777
+        (bus.data / "file").unlink()
+        bus.start()
+        assert bus.data.stat().st_mode & 0o7777 == 0o700
+
+
 def own_links():
     with harness.Bus() as bus:
         (bus.directory / "real").mkdir()
@@ -112,6 +125,7 @@ for case in (
 ):
     tap.run(f"refused: {case.__name__.replace('_', ' ')}", refused, case)
 tap.run("refused: a link in the data directory", planted_link)
+tap.run("an empty tmpfs is made private", new_tmpfs)
 tap.run("the user's own links are followed", own_links)
 tap.run("libbus refuses an impostor's socket", impostor)
 tap.done()
