@@ -520,21 +520,21 @@ highly_compressed_batch(void)
 }
 
 static void
-wait_at_barrier(void *barrier)
+wait_for_mutex(void *mutex)
 {
-    pthread_barrier_wait(barrier);
+    pthread_mutex_lock(mutex);
+    pthread_mutex_unlock(mutex);
 }
 
 /** Sends the request while the validator is held up, so that it cannot finish first. */
 static int
 post_with_busy_validator(const struct produce_args *s)
 {
-    static pthread_barrier_t barrier;
-    pthread_barrier_init(&barrier, NULL, 2);
-    CU_ASSERT_EQUAL_FATAL(worker_post(f.validator, wait_at_barrier, &barrier), 0);
+    static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
+    pthread_mutex_lock(&mutex);
+    CU_ASSERT_EQUAL(worker_post(f.validator, wait_for_mutex, &mutex), 0);
     int status = post(s);
-    pthread_barrier_wait(&barrier);
-    pthread_barrier_destroy(&barrier);
+    pthread_mutex_unlock(&mutex);
     return status;
 }
 
