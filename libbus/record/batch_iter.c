@@ -38,8 +38,9 @@ begin_records(struct batch_iter *it, const uint8_t *records, size_t records_byte
         rc = -BUS_ERR_CORRUPT_MESSAGE; /* a reader treats this as corruption */
     if (rc < 0)
         return err_prefix(rc, "batch");
-    it->at = scratch->data;
-    it->end = scratch->data + scratch->length;
+    /* A buffer that has never held a byte has no address. */
+    it->at = scratch->data ? scratch->data : records;
+    it->end = it->at + scratch->length;
     return 0;
 }
 
