@@ -171,6 +171,19 @@ SHMBUS_NEED([INIH], [inih], [inih], [libinih-dev])
 SHMBUS_NEED([CRYPTO], [libcrypto >= 3.0], [libcrypto of OpenSSL], [libssl-dev])
 SHMBUS_NEED([NCURSES], [ncursesw], [ncurses], [libncurses-dev])
 SHMBUS_NEED([OPENSSL], [openssl >= 3.0], [OpenSSL], [libssl-dev])
+# Versions before 0.22 can lose committed entries.
+PKG_CHECK_MODULES([RAFT], [raft >= 0.22], [],
+    [AC_MSG_ERROR([C-Raft is missing or too old (required: 0.22): apt-get install libraft-dev;
+on Debian 12, from bookworm-backports, as ./quickstart build does])])
+# nng has no pkg-config file.
+AC_MSG_CHECKING([for nng >= 1.5.2 and < 2])
+AC_COMPILE_IFELSE([AC_LANG_PROGRAM([[#include <nng/nng.h>
+#if NNG_MAJOR_VERSION != 1 || NNG_MINOR_VERSION * 100 + NNG_PATCH_VERSION < 502
+#error
+#endif]])], [AC_MSG_RESULT([yes])],
+    [AC_MSG_RESULT([no])
+     AC_MSG_ERROR([nng is missing or has another version: apt-get install libnng-dev])])
+AC_SUBST([NNG_LIBS], [-lnng])
 SHMBUS_USE([LZ4], [liblz4], [lz4], [liblz4-dev])
 SHMBUS_USE([SNAPPY], [snappy], [snappy], [libsnappy-dev])
 SHMBUS_USE([ZLIB], [zlib], [zlib], [zlib1g-dev])

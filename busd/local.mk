@@ -2,8 +2,9 @@
 # busd, from the lowest layer to the highest.
 
 noinst_LTLIBRARIES += libbusd.la
-libbusd_la_CFLAGS = $(AM_CFLAGS) $(LMDB_CFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS) $(OPENSSL_CFLAGS)
-libbusd_la_LIBADD = $(LMDB_LIBS) $(UV_LIBS) $(INIH_LIBS) $(OPENSSL_LIBS)
+libbusd_la_CFLAGS = $(AM_CFLAGS) $(LMDB_CFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS) $(OPENSSL_CFLAGS) \
+	$(RAFT_CFLAGS)
+libbusd_la_LIBADD = $(LMDB_LIBS) $(UV_LIBS) $(INIH_LIBS) $(OPENSSL_LIBS) $(RAFT_LIBS) $(NNG_LIBS)
 libbusd_la_SOURCES =
 
 libbusd_la_SOURCES += \
