@@ -67,19 +67,24 @@ check_state(const struct shm_control *control)
 }
 
 /*
- * Checks the size limits. If the page is no longer open, its limits are stale, so its state is
- * reported instead.
+ * Checks the role and the size limits. The append lock is not needed for the role, because busd
+ * ends the shm generation of direct writers when the role changes. If the page is no longer open,
+ * its limits are stale, so its state is reported instead.
  */
 static int
-check_size(const struct shm_control *control, const struct append_batch *batch)
+check_batch(const struct shm_control *control, const struct append_batch *batch)
 {
+    bool is_follower =
+        atomic_load_explicit(&control->flags, memory_order_relaxed) & SHM_FLAG_FOLLOWER;
     uint32_t max = atomic_load_explicit(&control->max_message_bytes, memory_order_relaxed);
     uint32_t segment = atomic_load_explicit(&control->segment_bytes, memory_order_relaxed);
-    if (batch->size_bytes <= max && batch->size_bytes <= segment)
+    if (!is_follower && batch->size_bytes <= max && batch->size_bytes <= segment)
         return 0;
     int rc = check_state(control);
     if (rc != 0)
         return rc;
+    if (is_follower)
+        return APPEND_FENCED;
     if (batch->size_bytes > max)
         return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
             "batch of %zu bytes exceeds the topic's max.message.bytes (%u)", batch->size_bytes,
@@ -305,6 +310,32 @@ publish(struct shm_partition *view, const struct append_point *point, size_t byt
     return seen & SHM_SEALED ? APPEND_FENCED : corrupt_page_error();
 }
 
+/* Asks the followers to flush the batch that is about to be published. Requires the append lock. */
+static void
+request_follower_flush(struct shm_control *control, int64_t end_offset)
+{
+    uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
+    uint32_t wanted = SHM_FLAG_REPLICATED | SHM_FLAG_FLUSH_ON_ACK;
+    /* Relaxed: publish() releases the store, and busd reads the word after the tail. */
+    if ((flags & (wanted | SHM_FLAG_MEMORY)) == wanted)
+        atomic_store_explicit(&control->flush_wanted, end_offset, memory_order_relaxed);
+}
+
+/* Wakes the readers of a published batch. Returns true if busd must be kicked instead. */
+static bool
+announce(struct shm_partition *view)
+{
+    struct shm_control *control = view->control;
+    if (!(atomic_load_explicit(&control->flags, memory_order_relaxed) & SHM_FLAG_REPLICATED)) {
+        shm_wake(view);
+        return false;
+    }
+    /* Seq_cst: totally ordered with publish() and with busd's log_arm(), so either this thread sees
+     * the word or busd sees the batch. */
+    return atomic_load_explicit(&control->armed, memory_order_seq_cst) != 0 &&
+           atomic_exchange_explicit(&control->armed, 0, memory_order_seq_cst) != 0;
+}
+
 /* Maps the spare while busd is available to provide it, so that a roll works without busd. */
 static void
 map_spare(struct shm_partition *view, int64_t seq)
@@ -375,8 +406,8 @@ static void
 stamp_header(const struct shm_control *control, const struct append_batch *batch, uint8_t *head,
     const uint8_t *body, struct append_result *result)
 {
-    batch_patch(head, result->base_offset,
-        atomic_load_explicit(&control->leader_epoch, memory_order_relaxed));
+    result->leader_epoch = atomic_load_explicit(&control->leader_epoch, memory_order_relaxed);
+    batch_patch(head, result->base_offset, result->leader_epoch);
     if (!(atomic_load_explicit(&control->flags, memory_order_relaxed) & SHM_FLAG_LOG_APPEND_TIME))
         return;
     result->log_append_time_ms = clock_wall_ms();
@@ -419,7 +450,7 @@ shm_append(struct shm_partition *view, const struct append_batch *batch, int64_t
 {
     struct shm_control *control = view->control;
     struct append_point point;
-    int rc = check_size(control, batch);
+    int rc = check_batch(control, batch);
     if (rc == 0)
         rc = lock_and_find_space(view, batch->size_bytes, false, deadline_ns, &point);
     if (rc != 0)
@@ -429,6 +460,8 @@ shm_append(struct shm_partition *view, const struct append_batch *batch, int64_t
     rc = write ? write_batch(control, batch, &point, result)
                : copy_batch(control, batch, &point, result);
     if (rc == 0) {
+        if (batch->flush)
+            request_follower_flush(control, point.base_offset + batch->offset_count);
         rc = publish(view, &point, batch->size_bytes, batch->offset_count);
         if (rc != 0 && !point.segment->corrupt)
             rc = APPEND_INDETERMINATE;
@@ -436,7 +469,7 @@ shm_append(struct shm_partition *view, const struct append_batch *batch, int64_t
     shm_unlock(&control->append_lock);
     if (rc != 0)
         return rc;
-    shm_wake(view);
+    result->must_kick = announce(view);
     prepare_ahead(view, &point, batch->size_bytes, !write);
     return APPEND_DONE;
 }
@@ -447,7 +480,7 @@ shm_loan_begin(
 {
     struct shm_control *control = view->control;
     struct append_point point;
-    int rc = check_size(control, &(struct append_batch){.size_bytes = size_bytes});
+    int rc = check_batch(control, &(struct append_batch){.size_bytes = size_bytes});
     if (rc == 0)
         rc = lock_and_find_space(view, size_bytes, false, deadline_ns, &point);
     if (rc != 0)
@@ -477,6 +510,8 @@ shm_loan_commit(struct shm_partition *view, struct append_loan *loan, uint32_t o
         .position = SHM_PUBLISHED_POSITION(loan->published),
     };
     point.limit = atomic_load_explicit(&point.slot->limit, memory_order_relaxed);
+    if (loan->flush)
+        request_follower_flush(view->control, loan->base_offset + offset_count);
     int rc = publish(view, &point, loan->size_bytes, offset_count);
     shm_unlock(&view->control->append_lock);
     /* Without a usable control page, busd finds the end of the log by scanning the segment. */
@@ -487,7 +522,7 @@ shm_loan_commit(struct shm_partition *view, struct append_loan *loan, uint32_t o
             "the loan was revoked because it was held longer than append.lock.timeout.ms");
     if (rc != 0)
         return rc;
-    shm_wake(view);
+    loan->must_kick = announce(view);
     prepare_ahead(view, &point, loan->size_bytes, true);
     return 0;
 }
@@ -517,6 +552,7 @@ seal_all(struct shm_control *control)
         atomic_fetch_or_explicit(&control->slots[i].published, SHM_SEALED, memory_order_seq_cst);
     wait_word_wake(&control->wake_seq);
     wait_word_wake(&control->durable_seq);
+    wait_word_wake(&control->replicated_seq);
 }
 
 void

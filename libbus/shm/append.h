@@ -10,7 +10,7 @@
 /** Statuses of an append. The caller must handle all of them. */
 enum append_status {
     APPEND_DONE = 0,
-    APPEND_FENCED = 1,   /* the shm generation ended, nothing written: reattach and retry */
+    APPEND_FENCED = 1,   /* the shm generation ended, or is a follower's: reattach and retry */
     APPEND_NO_SPACE = 2, /* no preallocated space; busd was kicked: wait and retry */
     APPEND_BUSY = 3,     /* the lock timed out: report a stall and retry */
     APPEND_INDETERMINATE =
@@ -21,18 +21,21 @@ struct append_batch {
     const void *bytes;     /* a complete RecordBatch v2; borrowed, not modified */
     size_t size_bytes;     /* at least BATCH_HEADER_BYTES */
     uint32_t offset_count; /* lastOffsetDelta + 1 */
-    bool flush;            /* shm_flush() will follow, so optimize the write for that */
+    bool flush;            /* shm_flush() will follow, and the followers should flush too */
 };
 
 /** The values that an append assigned to the batch. */
 struct append_result {
     int64_t base_offset;
     int64_t log_append_time_ms; /* -1 with CreateTime */
+    int32_t leader_epoch;
+    bool must_kick; /* busd waits to replicate the next batch: kick it now */
 };
 
 /**
  * Appends a batch that has a valid CRC. Sets the base offset and leader epoch in the copy and, with
  * LogAppendTime, also the timestamp and CRC. Rolls to the spare segment if the active one is full.
+ * Wakes the readers, unless the page is replicated: they then wait for the high watermark.
  *
  * Returns an enum append_status, or fails with MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE,
  * PARTITION_OFFLINE, UNKNOWN_TOPIC_OR_PARTITION (deleted), CORRUPT_MESSAGE (corrupt control page),
@@ -51,6 +54,8 @@ struct append_loan {
     int64_t base_offset; /* the offset that the batch will have */
     int32_t leader_epoch;
     bool log_append_time;
+    bool flush;         /* the caller sets it before the commit; see struct append_batch */
+    bool must_kick;     /* set by the commit; see struct append_result */
     int64_t seq;        /* private */
     uint64_t published; /* private */
 };

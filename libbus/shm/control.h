@@ -21,7 +21,10 @@
 #define SHM_DOORBELL_MAGIC UINT64_C(0x6c65622d73756273) /* "sbus-bel" */
 
 enum {
-    SHM_LAYOUT_VERSION = 1,
+    /* The newest layout, which pages with SHM_FLAG_REPLICATED have. Other pages keep the oldest, so
+     * that a library that knows nothing of replication can use them, and only them. */
+    SHM_LAYOUT_VERSION = 2,
+    SHM_LAYOUT_UNREPLICATED = 1,
     SHM_PAGE_BYTES = 4096,
     SHM_SLOTS = 8,         /* segments tracked per page: slot = seq % SHM_SLOTS */
     SHM_ID_BYTES = 16,     /* topic id, boot id */
@@ -52,6 +55,8 @@ enum shm_flag {
     SHM_FLAG_FLUSH_ON_ACK = 8,    /* acks=all waits for the flush */
     SHM_FLAG_COMPACTED = 16,      /* every record needs a key */
     SHM_FLAG_OFFSET_GAPS = 32,    /* offsets may have gaps: the log is or was compacted */
+    SHM_FLAG_FOLLOWER = 64,       /* layout 2: only batches from the leader are appended */
+    SHM_FLAG_BELOW_MIN_ISR = 128, /* layout 2: acks=all fails with NOT_ENOUGH_REPLICAS */
 };
 
 /* `published` holds, in one word, a segment's readable size and its number of offsets. */
@@ -112,11 +117,19 @@ struct shm_control {
     /* Watermarks: written by busd. */
     _Atomic int64_t high_watermark;
     _Atomic int64_t log_start_offset;
-    uint8_t unused6[48];
+    /* Layout 2: all earlier offsets are on stable storage on every follower in the ISR. It says
+     * nothing about a batch of another epoch than `leader_epoch`. */
+    _Atomic int64_t replicated_offset;
+    _Atomic uint32_t replicated_seq; /* layout 2: futex on which writers wait for that offset */
+    uint8_t unused6[36];
 
     /* Requests to busd, which reads them after a kick. */
     _Atomic uint32_t prealloc_trigger; /* an append past this position kicks busd */
-    uint8_t unused7[60];
+    /* Layout 2: set by busd. A writer that finds it set after publishing clears it and kicks. */
+    _Atomic uint32_t armed;
+    /* Layout 2: followers should flush up to here. Written by the holder of the append lock. */
+    _Atomic int64_t flush_wanted;
+    uint8_t unused7[48];
 
     struct shm_slot slots[SHM_SLOTS];
 };
@@ -144,6 +157,10 @@ static_assert(offsetof(struct shm_control, durable_offset) == 320, "layout of ve
 static_assert(offsetof(struct shm_control, high_watermark) == 384, "layout of version 1");
 static_assert(offsetof(struct shm_control, prealloc_trigger) == 448, "layout of version 1");
 static_assert(offsetof(struct shm_control, slots) == 512, "layout of version 1");
+static_assert(offsetof(struct shm_control, replicated_offset) == 400, "layout of version 2");
+static_assert(offsetof(struct shm_control, replicated_seq) == 408, "layout of version 2");
+static_assert(offsetof(struct shm_control, armed) == 452, "layout of version 2");
+static_assert(offsetof(struct shm_control, flush_wanted) == 456, "layout of version 2");
 static_assert(sizeof(struct shm_control) <= SHM_PAGE_BYTES, "one page");
 static_assert(sizeof(struct shm_doorbell) <= SHM_PAGE_BYTES, "one page");
 

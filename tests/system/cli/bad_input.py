@@ -191,7 +191,7 @@ def layout_mismatch():
     for version in (99, 0, -1, 2**31 - 1):
         code, text = attach("kept", version)
         assert code != 0, version
-        for word in (f"client uses version {version} ", "busd uses 1", "same shmbus version"):
+        for word in (f"client uses version {version} ", "busd uses 2", "same shmbus version"):
             assert word in text, (word, text)
 
 

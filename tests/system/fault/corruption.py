@@ -411,7 +411,7 @@ def corrupt_page(path, how, rng):
     elif how == "garbage":
         data[:] = rng.randbytes(len(data))
     elif how == "a newer layout":
-        data[8:12] = struct.pack("<I", 2)
+        data[8:12] = struct.pack("<I", 3)
     elif how == "an older layout":
         data[8:12] = struct.pack("<I", 0)
     elif how == "truncated":

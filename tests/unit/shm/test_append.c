@@ -411,6 +411,40 @@ test_invisible_batch_in_ended_generation(void)
 }
 
 static void
+test_replicated_page(void)
+{
+    set_up(0, 0);
+    CU_ASSERT_EQUAL(writer.control->layout, SHM_LAYOUT_UNREPLICATED);
+    tear_down();
+    set_up(SHM_FLAG_REPLICATED | SHM_FLAG_FLUSH_ON_ACK, 0);
+    struct shm_control *control = writer.control;
+    CU_ASSERT_EQUAL(control->layout, SHM_LAYOUT_VERSION);
+    struct batch_builder builder;
+    CU_ASSERT_EQUAL_FATAL(builder_init(&builder, SEGMENT_BYTES, SEGMENT_BYTES), 0);
+    struct append_batch batch = build(&builder, 2, 0, 10);
+    struct append_result result;
+    atomic_store(&control->leader_epoch, 7);
+    atomic_store(&control->armed, 1);
+    atomic_store(&reader.doorbell->sleeping, 1);
+    CU_ASSERT_EQUAL(shm_append(&writer, &batch, long_deadline(), &result), APPEND_DONE);
+    CU_ASSERT(result.must_kick && result.leader_epoch == 7);
+    CU_ASSERT_EQUAL(atomic_load(&control->flush_wanted), 0);
+    batch.flush = true;
+    CU_ASSERT_EQUAL(shm_append(&writer, &batch, long_deadline(), &result), APPEND_DONE);
+    CU_ASSERT_FALSE(result.must_kick);
+    CU_ASSERT_EQUAL(atomic_load(&control->flush_wanted), 4);
+    CU_ASSERT_EQUAL(atomic_load(&control->wake_seq), 0);
+    atomic_fetch_or(&control->flags, SHM_FLAG_FOLLOWER);
+    CU_ASSERT_EQUAL(shm_append(&writer, &batch, long_deadline(), &result), APPEND_FENCED);
+    struct append_loan loan;
+    CU_ASSERT_EQUAL(shm_loan_begin(&writer, 100, long_deadline(), &loan), APPEND_FENCED);
+    shm_fence(&writer, SHM_STATE_FENCED);
+    CU_ASSERT_EQUAL(atomic_load(&control->replicated_seq), 1);
+    builder_fini(&builder);
+    tear_down();
+}
+
+static void
 test_corrupt_batches_are_rejected(void)
 {
     set_up(0, 0);
@@ -673,6 +707,7 @@ static const struct unit_case cases[] = {
     {"seek finds the batch of an offset", test_seek},
     {"readers stop at the durable offset and the high watermark", test_isolation},
     {"a reader at an invisible batch notices a fence", test_invisible_batch_in_ended_generation},
+    {"an append to a replicated page notifies busd, not readers", test_replicated_page},
     {"corrupt batches are rejected", test_corrupt_batches_are_rejected},
     {"an overwritten control page causes no crash or hang", test_overwritten_control_page},
     {"a truncated segment is reported as corrupt without a crash", test_truncated_segment},
