@@ -9,6 +9,7 @@
 #include "coordinator/group/coordinator.h"
 #include "partition/append_watcher.h"
 #include "partition/producer_tracker.h"
+#include "replication/replication.h"
 
 static void
 on_metadata_change(void *context, const struct metadata_delta *delta)
@@ -89,6 +90,18 @@ open_partitions(struct broker *broker, const struct broker_options *options)
 }
 
 static int
+open_replication(struct broker *broker, const struct broker_options *options)
+{
+    const struct replication_options replication = {
+        .clock = options->api.clock,
+        .tasks = broker->tasks,
+        .controller = options->api.controller,
+        .cache = &broker->cache,
+    };
+    return replication_new(&replication, &broker->replication);
+}
+
+static int
 open_coordinators(struct broker *broker, const struct broker_options *options)
 {
     static const struct offsets_ops ops = {.usage = usage, .on_group_removed = on_group_removed};
@@ -122,6 +135,7 @@ open_api(struct broker *broker, const struct broker_options *options)
     struct api_deps deps = options->api;
     deps.tasks = broker->tasks;
     deps.cache = &broker->cache;
+    deps.replication = broker->replication;
     deps.trackers = broker->trackers;
     deps.offsets = broker->offsets;
     deps.coordinator = broker->coordinator;
@@ -143,6 +157,8 @@ broker_open(struct broker *broker, const struct broker_options *options)
     if (rc == 0)
         rc = open_partitions(broker, options);
     if (rc == 0)
+        rc = open_replication(broker, options);
+    if (rc == 0)
         rc = open_coordinators(broker, options);
     if (rc == 0)
         rc = open_api(broker, options);
@@ -160,6 +176,7 @@ broker_close(struct broker *broker)
     api_free(&broker->api);
     offsets_close(&broker->offsets);
     coordinator_free(&broker->coordinator);
+    replication_free(&broker->replication);
     trackers_checkpoint(broker->trackers);
     log_cache_fini(&broker->cache);
     trackers_free(&broker->trackers);

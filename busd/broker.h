@@ -28,6 +28,7 @@ struct broker {
     struct watcher *watcher;  /* NULL without an event loop */
     struct log_cache cache;
     struct producer_trackers *trackers; /* owned; idempotent producer state */
+    struct replication *replication;    /* owned; leaders and followers */
     struct offsets *offsets;            /* owned; committed offsets and stored groups */
     struct coordinator *coordinator;    /* owned; the group coordinator */
     struct api *api;                    /* owned */

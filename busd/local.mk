@@ -198,6 +198,12 @@ libbusd_la_SOURCES += \
 	busd/partition/topic_deletion.h
 
 libbusd_la_SOURCES += \
+	busd/replication/replica.c \
+	busd/replication/replica.h \
+	busd/replication/replication.c \
+	busd/replication/replication.h
+
+libbusd_la_SOURCES += \
 	busd/coordinator/offsets/cache.c \
 	busd/coordinator/offsets/expiration.c \
 	busd/coordinator/offsets/log_writer.c \
@@ -249,6 +255,7 @@ libbusd_la_SOURCES += \
 	busd/api/request/throttle.h
 
 libbusd_la_SOURCES += \
+	busd/api/data/attach_broker.c \
 	busd/api/data/describe_producers.c \
 	busd/api/data/fetch.c \
 	busd/api/data/init_producer_id.c \

@@ -135,6 +135,8 @@ noinst_LTLIBRARIES += libshm.la
 libshm_la_SOURCES = \
 	libbus/shm/append.c \
 	libbus/shm/append.h \
+	libbus/shm/broker_page.c \
+	libbus/shm/broker_page.h \
 	libbus/shm/control.c \
 	libbus/shm/control.h \
 	libbus/shm/cursor.c \

@@ -58,6 +58,7 @@ remove_from_table(struct cached_log *log)
     loop_timer_free(&log->flush.timer);
     wait_list_wake(&log->append_waiters);
     wait_list_wake(&log->flush_waiters);
+    wait_list_wake(&log->commit_waiters);
     DL_DELETE2(log->cache->oldest, log, older, newer);
     log->cache->count--;
 }
@@ -409,6 +410,7 @@ end_flush(struct cached_log *log)
 {
     log->flush.running = false;
     wait_list_wake(&log->flush_waiters);
+    wait_list_wake(&log->commit_waiters);
     if (log->deletion) {
         hand_over_to_deletion(log);
         topic_deletion_expect(log->deletion, -1);

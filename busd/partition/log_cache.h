@@ -21,6 +21,7 @@ struct topic_image;
 struct log;
 struct loop;
 struct loop_timer;
+struct replica;
 struct watch_item;
 struct watcher;
 struct worker;
@@ -46,13 +47,15 @@ struct cached_log {
         *deletion; /* set if the topic was deleted; takes the log after any flush */
     struct flush_state flush;
     struct log_cache *cache;
+    struct replica *replica;  /* set by replication, which pins the log; NULL if unreplicated */
     uint64_t revoked_in_pass; /* last reauthorization pass that revoked it */
     int readers;              /* requests waiting for records; each holds a pin */
     struct watch_item *watch; /* NULL if no request waits or the watch failed */
-    /* Both lists are also woken when the log is closed or its topic is deleted. */
+    /* These lists are also woken when the log is closed or its topic is deleted. */
     struct wait_list append_waiters; /* woken when the log may have new records */
     struct wait_list
         flush_waiters; /* woken when a flush started by log_cache_request_flush() has ended */
+    struct wait_list commit_waiters; /* see replication/replica.h */
     uint8_t key[PARTITION_KEY_BYTES];
     UT_hash_handle hh;                /* in log_cache.table */
     struct cached_log *newer, *older; /* LRU list */

@@ -26,6 +26,7 @@ struct group_pending_id;
 struct log_cache;
 struct offsets;
 struct producer_trackers;
+struct replication;
 struct resource_limit;
 struct log_manager;
 struct task_queue;
@@ -162,6 +163,7 @@ struct api_deps {
     const struct clock_source *clock;
     struct task_queue *tasks;
     struct log_cache *cache;
+    struct replication *replication;
     struct producer_trackers *trackers; /* state of idempotent producers */
     struct offsets *offsets;            /* committed offsets and stored group metadata */
     struct coordinator *coordinator;

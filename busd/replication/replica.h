@@ -1,0 +1,68 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * What the layers above ask about a local replica. Every function also accepts an unreplicated log,
+ * so callers need no special case. The log's topic must not have been deleted.
+ *
+ * A record is *committed* when it is below the high watermark and on stable storage on every
+ * in-sync replica, including the leader. If the topic does not flush, the former suffices.
+ *
+ * cached_log.commit_waiters is woken whenever a result of these functions may have changed, except
+ * through the lease. Thread: event loop. Nothing here blocks.
+ */
+#ifndef REPLICATION_REPLICA_H
+#define REPLICATION_REPLICA_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+struct cached_log;
+
+/**
+ * Returns 0 if this broker acts as the leader of a partition that the metadata assigns to it: it is
+ * registered, has no loss to report, and is not handing over. Otherwise returns
+ * -BUS_ERR_NOT_LEADER_OR_FOLLOWER.
+ */
+int replica_check_leader(const struct cached_log *log);
+
+/**
+ * Like replica_check_leader(), and also checks the lease (NOT_LEADER_OR_FOLLOWER) and, with
+ * `acks_all`, the size of the ISR (NOT_ENOUGH_REPLICAS).
+ */
+int replica_check_append(const struct cached_log *log, bool acks_all);
+
+/**
+ * Returns true if consumers may read here in place: this broker leads, or is in the ISR and has
+ * finished truncating for the current epoch.
+ */
+bool replica_is_readable(const struct cached_log *log);
+
+/** Reports an append by busd or a kick of a direct writer, so that the followers get the records.
+ */
+void replica_on_append(struct cached_log *log);
+
+enum { REPLICA_PENDING = 1 };
+
+/**
+ * Checks, for acks=all, the records below `end_offset` that were appended in `leader_epoch`.
+ * Returns 0 if they are committed; REPLICA_PENDING after requesting the flushes (wait in
+ * commit_waiters); NOT_LEADER_OR_FOLLOWER if the epoch has ended; NOT_ENOUGH_REPLICAS_AFTER_APPEND;
+ * or a storage error.
+ */
+int replica_check_commit(struct cached_log *log, int32_t leader_epoch, int64_t end_offset);
+
+/**
+ * Returns the offset below which all records are committed, on a leader or a follower; 0 while that
+ * is unknown. Without a waiting producer, it advances with the background flush.
+ */
+int64_t replica_committed_offset(const struct cached_log *log);
+
+/** Returns true once the leader's high watermark has reached the start of its epoch (KIP-207). */
+bool replica_is_hw_current(const struct cached_log *log);
+
+/**
+ * Returns true once the start of the leader's epoch is committed and every ISR member has reported
+ * in this epoch, so that no clean election can change the log before that start. Requests the
+ * flushes that this needs.
+ */
+bool replica_is_epoch_committed(struct cached_log *log);
+
+#endif
