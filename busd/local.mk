@@ -44,6 +44,12 @@ libbusd_la_SOURCES += \
 	busd/config/topic.def
 
 libbusd_la_SOURCES += \
+	busd/transport/message.c \
+	busd/transport/message.h \
+	busd/transport/peer_messages.def \
+	busd/transport/transport.h
+
+libbusd_la_SOURCES += \
 	busd/storage/segment/batch_reader.c \
 	busd/storage/segment/batch_reader.h \
 	busd/storage/segment/files.c \
