@@ -182,6 +182,8 @@ libclient_la_SOURCES += \
 	libbus/client/conn_io.c \
 	libbus/client/list_offsets.c \
 	libbus/client/list_offsets.h \
+	libbus/client/local_broker.c \
+	libbus/client/local_broker.h \
 	libbus/client/metadata.c \
 	libbus/client/metadata.h \
 	libbus/client/settings.c \

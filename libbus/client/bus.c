@@ -8,6 +8,7 @@
 #include "base/err.h"
 #include "config.h"
 #include "process/fork.h"
+#include "shm/broker_page.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -97,6 +98,7 @@ bus_open(const struct bus_config *config, struct bus **bus)
         return rc == -BUS_ERR_NETWORK_EXCEPTION ? -BUS_ERR_DAEMON_UNAVAILABLE : rc;
     }
     pthread_mutex_init(&created->attachment_refs_lock, NULL);
+    pthread_mutex_init(&created->broker_page_lock, NULL);
     *bus = created;
     return 0;
 }
@@ -115,6 +117,8 @@ bus_close(struct bus **bus)
         free(ref);
     }
     pthread_mutex_destroy(&old->attachment_refs_lock);
+    shm_broker_page_unmap(atomic_load_explicit(&old->broker_page, memory_order_relaxed));
+    pthread_mutex_destroy(&old->broker_page_lock);
     free(old);
 }
 

@@ -21,12 +21,20 @@ struct attachment_ref {
     int32_t count;
 };
 
+struct shm_broker_page;
+
 struct bus {
     unsigned fork_depth; /* of the process that opened the handle */
     struct settings settings;
     struct conn *conn;
     pthread_mutex_t attachment_refs_lock;
     struct attachment_ref *attachment_refs; /* hash table */
+
+    /* See local_broker.h. The lock is taken only to change the fields. */
+    pthread_mutex_t broker_page_lock;
+    _Atomic(const struct shm_broker_page *) broker_page; /* NULL until it is needed */
+    _Atomic uint32_t broker_page_epoch;                  /* the connection epoch that it is from */
+    _Atomic bool has_other_clock;
 };
 
 /** Returns the CLOCK_MONOTONIC deadline for a request that starts now. */

@@ -123,6 +123,8 @@ expected_fd_count(const struct api_info *api, const void *message)
     }
     if (api->key == API_OPEN_SEGMENT)
         return ((const struct open_segment_response *)message)->error_code == 0 ? 1 : 0;
+    if (api->key == API_ATTACH_BROKER)
+        return ((const struct attach_broker_response *)message)->error_code == 0 ? 1 : 0;
     return 0;
 }
 

@@ -4,6 +4,7 @@
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "base/clock.h"
 #include "base/err.h"
 #include "replication/replication.h"
 
@@ -19,6 +20,7 @@ handle_attach_broker(struct api_request *r)
         fd = err_sys(errno, "cannot duplicate the descriptor of the broker page");
     if (fd >= 0) {
         request_add_fd(r, fd);
+        out->clock_ms = clock_mono_ms();
         return HANDLED_DONE;
     }
     out->error_code = request_error_code(r, fd);

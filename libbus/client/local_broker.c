@@ -1,0 +1,104 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Mapping and reading the broker page. The page of a restarted busd replaces the previous one at
+ * the same address, so that readers need no lock.
+ */
+#include "client/local_broker.h"
+
+#include "base/clock.h"
+#include "base/err.h"
+#include "shm/broker_page.h"
+#include "shm/control.h"
+
+#include <errno.h>
+#include <sys/mman.h>
+
+static const struct shm_broker_page *
+mapped_page(const struct bus *bus)
+{
+    /* Acquire: pairs with the store in install_page(). */
+    return atomic_load_explicit(&bus->broker_page, memory_order_acquire);
+}
+
+/* Makes `page` the handle's broker page, and takes ownership of the mapping. Lock held. */
+static int
+install_page(struct bus *bus, const struct shm_broker_page *page)
+{
+    const struct shm_broker_page *old = mapped_page(bus);
+    if (!old) {
+        /* Release: pairs with mapped_page(). */
+        atomic_store_explicit(&bus->broker_page, page, memory_order_release);
+        return 0;
+    }
+    if (mremap((void *)(uintptr_t)page, SHM_PAGE_BYTES, SHM_PAGE_BYTES,
+            MREMAP_MAYMOVE | MREMAP_FIXED, (void *)(uintptr_t)old) != MAP_FAILED)
+        return 0;
+    int rc = err_sys(errno, "cannot replace the broker page");
+    shm_broker_page_unmap(page);
+    return rc;
+}
+
+static int
+use_response(struct bus *bus, const struct conn_response *response, int64_t sent_ms, uint32_t epoch)
+{
+    const struct attach_broker_response *body = response->message;
+    const struct shm_broker_page *page;
+    int rc = conn_server_error(body->error_code, body->error_message);
+    if (rc == 0)
+        rc = shm_broker_page_map(response->fds[0], &page);
+    if (rc < 0)
+        return rc;
+    /* The lock keeps a slow thread from installing the page of an earlier run. */
+    pthread_mutex_lock(&bus->broker_page_lock);
+    if (epoch <= atomic_load_explicit(&bus->broker_page_epoch, memory_order_relaxed)) {
+        shm_broker_page_unmap(page);
+    } else if ((rc = install_page(bus, page)) == 0) {
+        /* With the same clock, busd read it between the request and the response. */
+        bool other = body->clock_ms < sent_ms || body->clock_ms > clock_mono_ms();
+        atomic_store_explicit(&bus->has_other_clock, other, memory_order_relaxed);
+        /* Release: pairs with the load in local_broker_attach(). */
+        atomic_store_explicit(&bus->broker_page_epoch, epoch, memory_order_release);
+    }
+    pthread_mutex_unlock(&bus->broker_page_lock);
+    return rc;
+}
+
+int
+local_broker_attach(struct bus *bus, int64_t deadline_ns)
+{
+    uint32_t epoch = conn_epoch(bus->conn);
+    /* Acquire: pairs with the store in use_response(). */
+    if (atomic_load_explicit(&bus->broker_page_epoch, memory_order_acquire) == epoch)
+        return 0;
+    struct attach_broker_request request = {0};
+    struct conn_response *response;
+    int64_t sent_ms = clock_mono_ms();
+    int rc = conn_call(bus->conn, API_ATTACH_BROKER, &request, 0, deadline_ns, &response);
+    if (rc < 0)
+        return rc;
+    rc = use_response(bus, response, sent_ms, epoch);
+    conn_response_free(&response);
+    return rc;
+}
+
+int64_t
+local_broker_metadata_index(const struct bus *bus)
+{
+    const struct shm_broker_page *page = mapped_page(bus);
+    /* Acquire: pairs with busd's store. */
+    return page ? atomic_load_explicit(&page->metadata_index, memory_order_acquire) : -1;
+}
+
+int64_t
+local_broker_lease_ms(const struct bus *bus)
+{
+    const struct shm_broker_page *page = mapped_page(bus);
+    /* Acquire: pairs with busd's store, which follows the fencing of what it no longer leads. */
+    return page ? atomic_load_explicit(&page->lease_ms, memory_order_acquire) : 0;
+}
+
+bool
+local_broker_has_other_clock(const struct bus *bus)
+{
+    /* Relaxed: local_broker_attach() orders it. */
+    return atomic_load_explicit(&bus->has_other_clock, memory_order_relaxed);
+}

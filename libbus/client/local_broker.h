@@ -1,0 +1,35 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A client's mapping of the broker page (shm/broker_page.h). It is requested on first use, so a
+ * client of a single broker never has one.
+ */
+#ifndef CLIENT_LOCAL_BROKER_H
+#define CLIENT_LOCAL_BROKER_H
+
+#include "client/bus.h"
+
+/**
+ * Maps the broker page, unless it was mapped after the last reconnect, in which case the call costs
+ * two loads. Returns 0, or fails as conn_call() does without flags; the page of the previous run of
+ * busd then stays in use. Thread: any but the connection's. Blocks: until `deadline_ns`.
+ */
+int local_broker_attach(struct bus *bus, int64_t deadline_ns);
+
+/**
+ * Returns a number that changes whenever leaders or ISRs may have changed, or -1 if no page is
+ * mapped. Read it before looking them up. Thread: any. Blocks: no.
+ */
+int64_t local_broker_metadata_index(const struct bus *bus);
+
+/**
+ * Returns the end of the lease (CLOCK_MONOTONIC, in ms), or 0 if no page is mapped. Thread: any.
+ * Blocks: no.
+ */
+int64_t local_broker_lease_ms(const struct bus *bus);
+
+/**
+ * Returns true if busd was found to be in another time namespace, so that this process cannot
+ * interpret the lease. Thread: any. Blocks: no.
+ */
+bool local_broker_has_other_clock(const struct bus *bus);
+
+#endif
