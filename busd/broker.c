@@ -21,10 +21,13 @@ on_metadata_change(void *context, const struct metadata_delta *delta)
         trackers_delete_topic(broker->trackers, delta->topic);
         return;
     case METADATA_TOPIC_ALTER:
+    case METADATA_TOPIC_ADD_REPLICAS:
         log_cache_configure(&broker->cache, delta->topic);
         api_reauthorize(broker->api);
         return;
     case METADATA_BROKER_ALTER:
+    case METADATA_NODE_INVITE:
+    case METADATA_SNAPSHOT:
         log_cache_configure(&broker->cache, NULL);
         coordinator_configure(broker->coordinator);
         trackers_configure(broker->trackers);

@@ -303,7 +303,7 @@ apply_settings(struct daemon *d)
 static void
 on_metadata_changed(void *context, const struct metadata_delta *delta)
 {
-    if (delta->type == METADATA_BROKER_ALTER)
+    if (delta->type == METADATA_BROKER_ALTER || delta->type == METADATA_SNAPSHOT)
         apply_settings(context);
 }
 
@@ -318,7 +318,7 @@ register_node(struct daemon *d)
             settings_int(&d->config->settings, BROKER_NODE_ID), node);
     if (image_find_node(&d->controller.image, node))
         return 0;
-    struct metadata_record record = {.type = METADATA_NODE_REGISTER, .node = node, .name = ""};
+    struct metadata_record record = {.type = METADATA_NODE_REGISTER, .node = node};
     return controller_propose(&d->controller, &record);
 }
 
@@ -330,11 +330,13 @@ static int
 record_boot(struct daemon *d)
 {
     struct metadata_record record = {
-        .type = METADATA_NODE_BOOT, .node = controller_node_id(&d->controller)};
+        .type = METADATA_NODE_REGISTER, .node = controller_node_id(&d->controller)};
     const struct node_info *node = image_find_node(&d->controller.image, record.node);
     int rc = shm_boot_id(record.id.b);
     if (rc < 0 || memcmp(&node->boot, &record.id, sizeof record.id) == 0)
         return rc;
+    static const struct uuid unknown;
+    record.count = node->boots + (memcmp(&node->boot, &unknown, sizeof unknown) != 0);
     if (controller_propose(&d->controller, &record) < 0)
         trace(TRACE_WARNING,
             "cannot record the reboot, so clients will not see a new leader epoch: %s", err_text());

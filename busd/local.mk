@@ -145,8 +145,12 @@ libbusd_la_SOURCES += \
 
 libbusd_la_SOURCES += \
 	busd/metadata/apply.c \
+	busd/metadata/apply_node.c \
+	busd/metadata/apply_node.h \
 	busd/metadata/apply_security.c \
 	busd/metadata/apply_security.h \
+	busd/metadata/election.c \
+	busd/metadata/election.h \
 	busd/metadata/image.c \
 	busd/metadata/image.h \
 	busd/metadata/image_codec.c \
@@ -157,6 +161,8 @@ libbusd_la_SOURCES += \
 	busd/metadata/pack_security.h \
 	busd/metadata/pending_deletion.c \
 	busd/metadata/pending_deletion.h \
+	busd/metadata/placement.c \
+	busd/metadata/placement.h \
 	busd/metadata/record.c \
 	busd/metadata/record.h
 

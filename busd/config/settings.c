@@ -41,6 +41,13 @@ const struct setting_table setting_table_topic = {
     "topic", topic_defs, TOPIC_SETTINGS, BROKER_SETTINGS - TOPIC_SETTINGS};
 const struct setting_table setting_table_broker = {"busd", broker_defs, BROKER_SETTINGS, 0};
 
+bool
+setting_is_shared(unsigned broker_id)
+{
+    return broker_id >= setting_table_topic.parent_first || broker_id == BROKER_SUPER_USERS ||
+           broker_id == BROKER_ALLOW_EVERYONE_IF_NO_ACL_FOUND || broker_id == BROKER_CLUSTER_VOTERS;
+}
+
 void
 settings_init(struct settings *settings, const struct setting_table *table,
     enum setting_source source, const struct settings *parent)
@@ -237,6 +244,8 @@ find_effective(const struct settings **settings, unsigned *id)
         *settings = at;
         if (at->values && at->values[*id].set)
             return &at->values[*id];
+        if (at->ends_shared && setting_is_shared(*id))
+            break;
         if (at->parent && at->parent->table != at->table)
             *id += at->table->parent_first;
     }

@@ -105,7 +105,14 @@ struct settings {
     const struct settings *parent;     /* borrowed; NULL inherits the defaults */
     struct setting_value *values;      /* owned, indexed by id; NULL until a value is set */
     enum setting_source source;        /* source of the values in this layer */
+    bool ends_shared; /* shared settings that this layer does not set have their defaults */
 };
+
+/**
+ * Returns true for a broker setting that must be equal on all brokers of a cluster, and so is taken
+ * from the metadata only: the defaults of topics, the access rules and the number of voters.
+ */
+bool setting_is_shared(unsigned broker_id);
 
 /** Initializes an empty layer without allocating. `parent` is borrowed and must outlive it. */
 void settings_init(struct settings *settings, const struct setting_table *table,

@@ -3,6 +3,7 @@
  */
 #include "controller/controller.h"
 
+#include "base/array.h"
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/list.h"
@@ -11,6 +12,7 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include <stdlib.h>
 #include <string.h>
 
 _Static_assert((int)IMAGE_KEY_BYTES_MAX <= (int)METASTORE_KEY_BYTES_MAX,
@@ -36,6 +38,7 @@ controller_open(struct controller *controller, struct metastore *metastore,
     *controller = (struct controller){.metastore = metastore};
     image_init(&controller->image, static_settings);
     int rc = metastore_each_entry(metastore, load_entry, &controller->image);
+    controller->image.local_node = controller_node_id(controller);
     if (rc < 0)
         image_fini(&controller->image);
     return rc;
@@ -58,7 +61,9 @@ int
 controller_check(struct controller *controller, const struct metadata_record *record)
 {
     struct metadata_delta delta;
-    int rc = image_prepare(&controller->image, record, &delta);
+    struct metadata_record limited = *record;
+    limited.limit = metadata_record_limit(record->type, &controller->image.settings);
+    int rc = image_prepare(&controller->image, &limited, &delta);
     if (rc == 0)
         metadata_delta_fini(&delta);
     return rc;
@@ -71,43 +76,88 @@ controller_check(struct controller *controller, const struct metadata_record *re
 static bool
 may_use_reserve(enum metadata_record_type type)
 {
-    return type != METADATA_TOPIC_CREATE && type != METADATA_TOPIC_ADD_PARTITIONS &&
-           type != METADATA_PRODUCER_IDS;
+    return type != METADATA_TOPIC_CREATE && type != METADATA_TOPIC_ADD_PARTITIONS;
 }
 
-/** Commits the record and the entry it changes; for a topic deletion, also the pending deletion. */
+/** Copies of the entries of one transaction. */
+struct entry_list {
+    struct metastore_entry *items; /* each key and its value are one allocation */
+    size_t count, capacity;
+};
+
+static int
+add_entry(void *context, const struct image_entry *entry)
+{
+    struct entry_list *list = context;
+    if (!ARRAY_RESERVE(list->items, list->capacity, list->count + 1))
+        return -BUS_ERR_NO_MEMORY;
+    uint8_t *copy = malloc(entry->key_bytes + entry->value_bytes);
+    if (!copy)
+        return err_no_memory();
+    memcpy(copy, entry->key, entry->key_bytes);
+    if (entry->value_bytes > 0)
+        memcpy(copy + entry->key_bytes, entry->value, entry->value_bytes);
+    list->items[list->count++] = (struct metastore_entry){
+        copy, copy + entry->key_bytes, entry->key_bytes, entry->value_bytes};
+    return 0;
+}
+
+static void
+entry_list_fini(struct entry_list *list)
+{
+    for (size_t i = 0; i < list->count; i++)
+        free((void *)list->items[i].key);
+    free(list->items);
+}
+
+int
+controller_save_local(struct controller *controller)
+{
+    struct entry_list entries = {0};
+    int rc = image_encode_local(&controller->image, add_entry, &entries);
+    struct metastore_change change = {.record = "",
+        .record_bytes = 1,
+        .entries = entries.items,
+        .entry_count = entries.count,
+        .may_use_reserve = true};
+    int64_t index;
+    if (rc == 0)
+        rc = metastore_commit(controller->metastore, &change, &index);
+    entry_list_fini(&entries);
+    return rc;
+}
+
+/** Commits the record and the entries it changes; for a topic deletion, also the pending deletion.
+ */
 static int
 persist_record(struct controller *controller, const struct metadata_record *record,
     const struct metadata_delta *delta)
 {
-    struct buf bytes, value, deletion_bytes;
-    struct image_entry entry;
+    struct buf bytes, deletion_bytes;
+    struct entry_list entries = {0};
     buf_init(&bytes);
-    buf_init(&value);
     buf_init(&deletion_bytes);
     int rc = metadata_record_encode(record, &bytes);
     if (rc == 0)
-        rc = image_encode_delta(delta, &value, &entry);
+        rc = image_encode_delta(delta, add_entry, &entries);
     if (rc == 0 && delta->type == METADATA_TOPIC_DELETE) {
         struct pending_deletion deletion = pending_deletion_from_topic(delta->topic);
         rc = pending_deletion_encode(&deletion, &deletion_bytes);
     }
     if (rc == 0) {
-        struct metastore_entry stored = {
-            entry.key, entry.value, entry.key_bytes, entry.value_bytes};
         struct metastore_entry deletion_entry = {
             &record->id, deletion_bytes.data, sizeof record->id, deletion_bytes.length};
         struct metastore_change change = {.record = bytes.data,
             .record_bytes = bytes.length,
-            .entries = &stored,
-            .entry_count = 1,
+            .entries = entries.items,
+            .entry_count = entries.count,
             .deletion = deletion_bytes.length > 0 ? &deletion_entry : NULL,
             .may_use_reserve = may_use_reserve(record->type)};
         int64_t index;
         rc = metastore_commit(controller->metastore, &change, &index);
     }
     buf_fini(&bytes);
-    buf_fini(&value);
+    entry_list_fini(&entries);
     buf_fini(&deletion_bytes);
     return rc;
 }
@@ -116,7 +166,9 @@ int
 controller_propose(struct controller *controller, const struct metadata_record *record)
 {
     struct metadata_delta delta;
-    int rc = image_prepare(&controller->image, record, &delta);
+    struct metadata_record limited = *record;
+    limited.limit = metadata_record_limit(record->type, &controller->image.settings);
+    int rc = image_prepare(&controller->image, &limited, &delta);
     if (rc < 0)
         return rc;
     rc = persist_record(controller, record, &delta);

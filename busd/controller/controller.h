@@ -64,6 +64,9 @@ int controller_each_deletion(struct controller *controller,
  */
 int controller_finish_deletion(struct controller *controller, const struct uuid *id);
 
+/** Stores this broker's own state in the image. Returns like metastore_commit(). Blocks. */
+int controller_save_local(struct controller *controller);
+
 /** Returns the id of this node. */
 int32_t controller_node_id(const struct controller *controller);
 

@@ -4,8 +4,12 @@
  */
 #include "base/check.h"
 #include "base/err.h"
+#include "base/programs.h"
+#include "metadata/apply_node.h"
 #include "metadata/apply_security.h"
+#include "metadata/election.h"
 #include "metadata/image_internal.h"
+#include "metadata/placement.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -103,14 +107,29 @@ check_replicas(const struct metadata_image *image, const struct replica_assignme
 }
 
 static int
-check_partition_limit(const struct metadata_image *image, int32_t added)
+check_factor(const struct metadata_image *image, int32_t factor)
 {
-    int64_t max = settings_int(&image->settings, BROKER_PARTITIONS_MAX);
-    if (image->partition_total + added <= max)
+    if (factor < 1 || factor > CLUSTER_REPLICAS_MAX)
+        return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
+            "invalid replication factor %" PRId32 ": expected 1 to %d", factor,
+            CLUSTER_REPLICAS_MAX);
+    if ((size_t)factor > image->node_count)
+        return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
+            "replication factor %" PRId32 " is larger than the number of brokers, %zu: use a "
+            "smaller factor, or add brokers with `" BUSCTL " cluster invite`",
+            factor, image->node_count);
+    return 0;
+}
+
+static int
+check_partition_limit(
+    const struct metadata_image *image, const struct metadata_record *record, int32_t added)
+{
+    if (record->limit == 0 || image->partition_total + added < record->limit)
         return 0;
     return err_set(BUS_ERR_POLICY_VIOLATION,
         "cannot add %" PRId32 " partitions: %" PRId64 " exist and partitions.max is %" PRId64,
-        added, image->partition_total, max);
+        added, image->partition_total, record->limit - 1);
 }
 
 static int
@@ -136,18 +155,73 @@ apply_setting_changes(
     return settings->table == &setting_table_topic ? settings_check_topic(settings) : 0;
 }
 
+/** Gives the partitions from `first` on the replicas that the record lists. */
+static int
+copy_assignments(const struct metadata_image *image, const struct metadata_record *record,
+    struct topic_image *topic, int32_t first)
+{
+    size_t count = (size_t)(topic->partition_count - first);
+    if (record->assignment_count > 0 && record->assignment_count != count)
+        return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
+            "%zu replica assignments were given for %zu new partitions", record->assignment_count,
+            count);
+    for (size_t i = 0; i < count; i++) {
+        const struct replica_assignment *replicas =
+            record->assignment_count > 0 ? &record->assignments[i] : &record->replicas;
+        int rc = check_replicas(image, replicas);
+        if (rc < 0)
+            return rc;
+        struct partition_info *partition = &topic->partitions[(size_t)first + i];
+        partition->replica_count = replicas->count;
+        memcpy(partition->replicas, replicas->nodes, (size_t)replicas->count * sizeof(int32_t));
+        if (replicas->count != topic->partitions[0].replica_count)
+            return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
+                "all partitions of a topic must have the same number of replicas, here %" PRId32,
+                topic->partitions[0].replica_count);
+    }
+    return 0;
+}
+
+/** Sets the ISR and the leader of a new partition. */
 static void
-assign_replicas(struct topic_image *topic, int32_t first, const struct replica_assignment *replicas)
+start_partition(const struct metadata_image *image, struct partition_info *partition)
+{
+    for (int32_t i = 0; i < partition->replica_count; i++)
+        if (!image_find_node(image, partition->replicas[i])->is_fenced)
+            partition->isr[partition->isr_count++] = partition->replicas[i];
+    bool has_leader = partition->isr_count > 0 || partition->replica_count == 1;
+    if (partition->isr_count == 0)
+        partition->isr[partition->isr_count++] = partition->replicas[0];
+    partition->leader = has_leader ? partition->isr[0] : -1;
+}
+
+/** Places and starts the partitions from `first` on. */
+static int
+assign_replicas(const struct metadata_image *image, const struct metadata_record *record,
+    struct topic_image *topic, int32_t first)
 {
     MUST(first >= 0 && first < topic->partition_count);
-    MUST(replicas->count >= 1 && replicas->count <= CLUSTER_REPLICAS_MAX);
-    for (int32_t i = first; i < topic->partition_count; i++) {
-        struct partition_info *partition = &topic->partitions[i];
-        partition->leader = replicas->nodes[0];
-        partition->replica_count = partition->isr_count = replicas->count;
-        for (int32_t j = 0; j < replicas->count; j++)
-            partition->replicas[j] = partition->isr[j] = replicas->nodes[j];
-    }
+    int32_t factor = record->factor != 0     ? record->factor
+                     : first > 0             ? topic->partitions[0].replica_count
+                     : image->node_count < 3 ? (int32_t)image->node_count
+                                             : 3;
+    int rc;
+    if (record->assignment_count > 0 || record->replicas.count != 0)
+        rc = copy_assignments(image, record, topic, first);
+    else if ((rc = check_factor(image, factor)) == 0)
+        rc = placement_spread(image, topic->partitions, first, topic->partition_count, factor);
+    for (int32_t i = first; rc == 0 && i < topic->partition_count; i++)
+        start_partition(image, &topic->partitions[i]);
+    return rc;
+}
+
+/** With three replicas, acks=all needs two of them, unless the operator has decided otherwise. */
+static int
+set_default_min_isr(struct settings *settings, int32_t factor)
+{
+    if (factor < 3 || settings_source(settings, TOPIC_MIN_INSYNC_REPLICAS) != SETTING_FROM_DEFAULT)
+        return 0;
+    return settings_set(settings, TOPIC_MIN_INSYNC_REPLICAS, "2");
 }
 
 static int
@@ -159,9 +233,7 @@ prepare_create(struct metadata_image *image, const struct metadata_record *recor
     if (rc == 0)
         rc = topic_check_partition_count(record->count);
     if (rc == 0)
-        rc = check_replicas(image, &record->replicas);
-    if (rc == 0)
-        rc = check_partition_limit(image, record->count);
+        rc = check_partition_limit(image, record, record->count);
     if (rc == 0)
         rc = image_reserve_topic(image);
     if (rc < 0)
@@ -174,8 +246,12 @@ prepare_create(struct metadata_image *image, const struct metadata_record *recor
     if (!delta->next)
         return err_no_memory();
     delta->next->id = record->id;
-    assign_replicas(delta->next, 0, &record->replicas);
-    return apply_setting_changes(&delta->next->settings, record, true);
+    rc = assign_replicas(image, record, delta->next, 0);
+    if (rc == 0)
+        rc = apply_setting_changes(&delta->next->settings, record, true);
+    if (rc == 0)
+        rc = set_default_min_isr(&delta->next->settings, delta->next->partitions[0].replica_count);
+    return rc;
 }
 
 static int
@@ -217,16 +293,46 @@ prepare_add_partitions(struct metadata_image *image, const struct metadata_recor
             "topic \"%s\" has %" PRId32
             " partitions; the count can only be increased, not set to %" PRId32,
             delta->topic->name, old, record->count);
-    rc = check_replicas(image, &record->replicas);
-    if (rc == 0)
-        rc = check_partition_limit(image, record->count - old);
+    rc = check_partition_limit(image, record, record->count - old);
     if (rc == 0)
         rc = copy_topic(image, delta, record->count);
     if (rc < 0)
         return rc;
     delta->first_partition = old;
-    assign_replicas(delta->next, old, &record->replicas);
-    return 0;
+    return assign_replicas(image, record, delta->next, old);
+}
+
+/** The new leader epoch makes the leader's clients attach again, now to a replicated log. */
+static int
+prepare_add_replicas(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
+{
+    int rc = find_topic(image, record, delta);
+    if (rc == 0)
+        rc = check_factor(image, record->factor);
+    if (rc < 0)
+        return rc;
+    struct topic_image *topic = delta->topic;
+    if (record->factor <= topic->partitions[0].replica_count)
+        return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
+            "topic \"%s\" has %" PRId32
+            " replicas; the factor can only be increased, not set to %" PRId32,
+            topic->name, topic->partitions[0].replica_count, record->factor);
+    struct partition_info *partitions = election_edit(delta, topic);
+    rc = partitions ? copy_topic(image, delta, topic->partition_count) : err_no_memory();
+    if (rc == 0)
+        rc = placement_spread(image, partitions, 0, topic->partition_count, record->factor);
+    for (int32_t i = 0; rc == 0 && i < topic->partition_count; i++) {
+        struct partition_info *partition = &partitions[i];
+        for (int32_t j = topic->partitions[i].replica_count; j < partition->replica_count; j++)
+            partition->adding[partition->adding_count++] = partition->replicas[j];
+        const struct node_info *leader = image_find_node(image, partition->leader);
+        if (leader && leader->is_fenced) /* only an unreplicated partition keeps such a leader */
+            partition->leader = -1;
+        partition->leader_epoch++;
+        partition->partition_epoch++;
+    }
+    return rc < 0 ? rc : set_default_min_isr(&delta->next->settings, record->factor);
 }
 
 static int
@@ -236,7 +342,9 @@ prepare_alter(struct metadata_image *image, const struct metadata_record *record
     int rc = find_topic(image, record, delta);
     if (rc == 0)
         rc = copy_topic(image, delta, delta->topic->partition_count);
-    return rc < 0 ? rc : apply_setting_changes(&delta->next->settings, record, false);
+    if (rc == 0)
+        rc = apply_setting_changes(&delta->next->settings, record, false);
+    return rc < 0 ? rc : election_settle(image, delta);
 }
 
 static int
@@ -247,60 +355,26 @@ prepare_broker(struct metadata_image *image, const struct metadata_record *recor
         return err_set(
             BUS_ERR_INVALID_REQUEST, "node %" PRId32 " is not part of the cluster", record->node);
     int rc = settings_copy(&delta->settings, &image->settings);
-    return rc < 0 ? rc : apply_setting_changes(&delta->settings, record, false);
+    if (rc == 0)
+        rc = apply_setting_changes(&delta->settings, record, false);
+    return rc < 0 ? rc : election_settle(image, delta);
 }
 
+/** Only the first invitation's settings count: they are the ones that were in effect until then. */
 static int
-prepare_node(struct metadata_image *image, const struct metadata_record *record,
+prepare_invite(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
 {
-    size_t n = record->name ? strlen(record->name) : 0;
-    if (record->node < 0 || record->node > CLUSTER_NODE_ID_MAX || n > CLUSTER_HOST_BYTES_MAX ||
-        record->count < 0 || record->count > UINT16_MAX)
-        return err_set(BUS_ERR_INVALID_REQUEST,
-            "cannot register node %" PRId32 ": id, host or port is out of range", record->node);
-    const struct node_info *old = image_find_node(image, record->node);
-    if (old) {
-        delta->node.boot = old->boot;
-        delta->node.boots = old->boots;
+    int rc = settings_copy(&delta->settings, &image->settings);
+    for (size_t i = 0; rc == 0 && !image->settings.ends_shared && i < record->setting_count; i++) {
+        int id = settings_find(&setting_table_broker, record->settings[i].name);
+        if (id < 0)
+            return id;
+        if (setting_is_shared((unsigned)id) && !settings_is_set(&delta->settings, (unsigned)id))
+            rc = settings_alter(
+                &delta->settings, (unsigned)id, record->settings[i].op, record->settings[i].value);
     }
-    delta->node.id = record->node;
-    delta->node.port = record->count;
-    if (n > 0)
-        memcpy(delta->node.host, record->name, n);
-    return image_reserve_node(image);
-}
-
-static int
-prepare_boot(const struct metadata_image *image, const struct metadata_record *record,
-    struct metadata_delta *delta)
-{
-    static const struct uuid unknown;
-    const struct node_info *old = image_find_node(image, record->node);
-    if (!old || old->boots == CLUSTER_BOOTS_MAX)
-        return err_set(BUS_ERR_INVALID_REQUEST,
-            "node %" PRId32 " is not part of the cluster, or its reboot count is at the limit",
-            record->node);
-    delta->node = *old;
-    delta->node.boot = record->id;
-    if (memcmp(&old->boot, &unknown, sizeof unknown) != 0 &&
-        memcmp(&old->boot, &record->id, sizeof record->id) != 0)
-        delta->node.boots++;
-    return 0;
-}
-
-static int
-prepare_producer_ids(struct metadata_image *image, const struct metadata_record *record,
-    struct metadata_delta *delta)
-{
-    if (record->count < 1 || record->count > CLUSTER_PRODUCER_BLOCK ||
-        image->next_producer_id > INT64_MAX - record->count)
-        return err_set(BUS_ERR_INVALID_REQUEST,
-            "invalid producer id block size %" PRId32 ": expected 1 to %d", record->count,
-            CLUSTER_PRODUCER_BLOCK);
-    delta->first_producer_id = image->next_producer_id;
-    delta->producer_id_count = record->count;
-    return 0;
+    return rc < 0 ? rc : node_prepare(image, record, delta);
 }
 
 static int
@@ -318,12 +392,17 @@ prepare_record(struct metadata_image *image, const struct metadata_record *recor
         return prepare_alter(image, record, delta);
     case METADATA_BROKER_ALTER:
         return prepare_broker(image, record, delta);
+    case METADATA_TOPIC_ADD_REPLICAS:
+        return prepare_add_replicas(image, record, delta);
+    case METADATA_NODE_INVITE:
+        return prepare_invite(image, record, delta);
     case METADATA_NODE_REGISTER:
-        return prepare_node(image, record, delta);
-    case METADATA_NODE_BOOT:
-        return prepare_boot(image, record, delta);
-    case METADATA_PRODUCER_IDS:
-        return prepare_producer_ids(image, record, delta);
+    case METADATA_NODE_JOIN:
+    case METADATA_NODE_FENCE:
+    case METADATA_NODE_UNFENCE:
+    case METADATA_PARTITION_CHANGE:
+    case METADATA_REPLICA_LOST:
+        return node_prepare(image, record, delta);
     case METADATA_ACL_ADD:
         return security_prepare_acl(image, record, delta);
     case METADATA_ACL_REMOVE:
@@ -332,6 +411,8 @@ prepare_record(struct metadata_image *image, const struct metadata_record *recor
         return security_prepare_user(image, record, delta);
     case METADATA_USER_REMOVE:
         return security_find_user(image, record, delta);
+    case METADATA_SNAPSHOT:
+        break;
     }
     return err_set(BUS_ERR_INVALID_REQUEST, "unknown metadata record type %d", (int)record->type);
 }
@@ -341,8 +422,9 @@ image_prepare(struct metadata_image *image, const struct metadata_record *record
     struct metadata_delta *delta)
 {
     *delta = (struct metadata_delta){.type = record->type, .image = image};
-    settings_init(
-        &delta->settings, &setting_table_broker, SETTING_FROM_DYNAMIC, image->settings.parent);
+    /* In a cluster, not even appending to a list may depend on this broker's static settings. */
+    settings_init(&delta->settings, &setting_table_broker, SETTING_FROM_DYNAMIC,
+        image->settings.ends_shared ? NULL : image->settings.parent);
     int rc = prepare_record(image, record, delta);
     if (rc < 0)
         metadata_delta_fini(delta);
@@ -378,18 +460,12 @@ image_commit(struct metadata_image *image, struct metadata_delta *delta)
         commit_add_partitions(image, delta);
         break;
     case METADATA_TOPIC_ALTER:
+    case METADATA_TOPIC_ADD_REPLICAS:
         settings_swap(&delta->topic->settings, &delta->next->settings);
         break;
     case METADATA_BROKER_ALTER:
+    case METADATA_NODE_INVITE:
         settings_swap(&image->settings, &delta->settings);
-        break;
-    case METADATA_NODE_REGISTER:
-    case METADATA_NODE_BOOT:
-        image_set_node(image, &delta->node);
-        break;
-    case METADATA_PRODUCER_IDS:
-        MUST(delta->first_producer_id == image->next_producer_id);
-        image->next_producer_id += delta->producer_id_count;
         break;
     case METADATA_ACL_ADD:
     case METADATA_ACL_REMOVE:
@@ -397,7 +473,19 @@ image_commit(struct metadata_image *image, struct metadata_delta *delta)
     case METADATA_USER_REMOVE:
         security_commit(image, delta);
         break;
+    default:
+        break;
     }
+    for (size_t i = 0; i < delta->change_count; i++) {
+        struct topic_change *change = &delta->changes[i];
+        struct partition_info *old = change->topic->partitions;
+        change->topic->partitions = change->partitions;
+        change->partitions = old;
+    }
+    if (delta->node)
+        image_set_node(image, delta->node);
+    if (delta->admission)
+        image_set_admission(image, delta->admission);
     delta->committed = true;
 }
 
@@ -409,5 +497,10 @@ metadata_delta_fini(struct metadata_delta *delta)
         topic_image_free(&delta->topic);
     settings_fini(&delta->settings);
     security_delta_fini(delta);
-    delta->topic = NULL;
+    for (size_t i = 0; i < delta->change_count; i++)
+        free(delta->changes[i].partitions);
+    free(delta->changes);
+    free(delta->node);
+    free(delta->admission);
+    *delta = (struct metadata_delta){.type = delta->type};
 }

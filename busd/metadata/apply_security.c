@@ -17,11 +17,10 @@
 #include <string.h>
 
 static int
-check_count_limit(
-    const struct metadata_image *image, enum broker_setting setting, const char *what, size_t count)
+check_count_limit(const struct metadata_record *record, enum broker_setting setting,
+    const char *what, size_t count)
 {
-    int64_t max = settings_int(&image->settings, setting);
-    if ((int64_t)count < max)
+    if (record->limit == 0 || (int64_t)count + 1 < record->limit)
         return 0;
     return err_set(BUS_ERR_POLICY_VIOLATION, "there are already %zu %s, the maximum that %s allows",
         count, what, setting_table_broker.defs[setting].name);
@@ -36,7 +35,7 @@ security_prepare_acl(struct metadata_image *image, const struct metadata_record 
     MUST(binding);
     int rc = acl_check(binding);
     if (rc == 0)
-        rc = check_count_limit(image, BROKER_ACLS_MAX, "rules", image->acls.count);
+        rc = check_count_limit(record, BROKER_ACLS_MAX, "rules", image->acls.count);
     if (rc < 0)
         return rc;
     if (acl_set_find(&image->acls, binding))
@@ -69,7 +68,7 @@ security_prepare_user(struct metadata_image *image, const struct metadata_record
     if (rc == 0)
         rc = scram_check(credential);
     if (rc == 0 && !user_set_find(&image->users, record->name, credential->mechanism))
-        rc = check_count_limit(image, BROKER_USERS_MAX, "user credentials", image->users.count);
+        rc = check_count_limit(record, BROKER_USERS_MAX, "user credentials", image->users.count);
     if (rc == 0)
         rc = user_set_reserve(&image->users);
     if (rc < 0)

@@ -14,7 +14,7 @@
 void
 image_init(struct metadata_image *image, const struct settings *static_settings)
 {
-    *image = (struct metadata_image){0};
+    *image = (struct metadata_image){.local_node = -1};
     settings_init(&image->settings, &setting_table_broker, SETTING_FROM_DYNAMIC, static_settings);
 }
 
@@ -193,13 +193,71 @@ image_reserve_node(struct metadata_image *image)
     return 0;
 }
 
+bool
+nodes_contain(const int32_t *nodes, int32_t count, int32_t node)
+{
+    for (int32_t i = 0; i < count; i++)
+        if (nodes[i] == node)
+            return true;
+    return false;
+}
+
+int32_t
+image_leader(const struct metadata_image *image, const struct partition_info *partition)
+{
+    const struct node_info *node = image_find_node(image, partition->leader);
+    return node && (!node->is_fenced || node->id == image->local_node) ? node->id : -1;
+}
+
 int32_t
 image_leader_epoch(const struct metadata_image *image, const struct partition_info *partition)
 {
-    int32_t epoch = partition->leader_epoch;
-    for (size_t i = 0; i < image->node_count; i++)
-        epoch += image->nodes[i].boots;
-    return epoch;
+    /* Replicas that are being added do not count, so that the epoch does not fall when they appear
+     * before the registration does. */
+    bool is_only_copy = partition->replica_count - partition->adding_count == 1 &&
+                        partition->isr[0] == image->local_node;
+    const struct node_info *node = is_only_copy ? image_find_node(image, image->local_node) : NULL;
+    if (!node || image->local_boots <= node->boots)
+        return partition->leader_epoch;
+    return partition->leader_epoch + (image->local_boots - node->boots);
+}
+
+int32_t
+partition_min_isr(const struct settings *settings, const struct partition_info *partition)
+{
+    int32_t configured = (int32_t)settings_int(settings, TOPIC_MIN_INSYNC_REPLICAS);
+    int32_t possible = partition->replica_count - partition->adding_count;
+    MUST(possible >= 1);
+    return configured < possible ? configured : possible;
+}
+
+int32_t
+image_min_isr(const struct topic_image *topic, const struct partition_info *partition)
+{
+    return partition_min_isr(&topic->settings, partition);
+}
+
+bool
+image_has_min_isr(const struct topic_image *topic, const struct partition_info *partition)
+{
+    return settings_int(&topic->settings, TOPIC_MIN_INSYNC_REPLICAS) <= partition->replica_count &&
+           partition->isr_count >= image_min_isr(topic, partition);
+}
+
+const struct invitation *
+image_find_invitation(const struct metadata_image *image, const uint8_t key[CLUSTER_KEY_BYTES])
+{
+    for (int32_t i = 0; i < image->admission.invitation_count; i++)
+        if (memcmp(image->admission.invitations[i].key, key, CLUSTER_KEY_BYTES) == 0)
+            return &image->admission.invitations[i];
+    return NULL;
+}
+
+void
+image_set_admission(struct metadata_image *image, const struct admission *admission)
+{
+    image->admission = *admission;
+    image->settings.ends_shared = admission->invitation_count > 0;
 }
 
 void
@@ -212,4 +270,53 @@ image_set_node(struct metadata_image *image, const struct node_info *node)
         image->node_count++;
     }
     image->nodes[at] = *node;
+}
+
+/* ---- snapshots ------------------------------------------------------------------------------- */
+
+#define SWAP(type, a, b)                                                                           \
+    do {                                                                                           \
+        type swapped = (a);                                                                        \
+        (a) = (b);                                                                                 \
+        (b) = swapped;                                                                             \
+    } while (0)
+
+/** Puts `topic` in the place of its newer state in `snapshot`, and gives it that state. */
+static void
+keep_address(struct metadata_image *snapshot, struct topic_image *topic)
+{
+    struct topic_image **by_id = &snapshot->by_id[lower_bound_by_id(snapshot, &topic->id)];
+    struct topic_image *newer = *by_id;
+    snapshot->by_name[lower_bound_by_name(snapshot, newer->name)] = *by_id = topic;
+    SWAP(struct topic_image, *topic, *newer);
+    topic_image_free(&newer);
+}
+
+void
+image_install(struct metadata_image *image, struct metadata_image *snapshot,
+    void (*changed)(void *context, const struct metadata_delta *delta), void *context)
+{
+    for (size_t i = image->topic_count; i-- > 0;) {
+        struct metadata_delta deletion = {.type = METADATA_TOPIC_DELETE,
+            .topic = image->by_name[i],
+            .image = image,
+            .committed = true};
+        if (image_find_topic_by_id(snapshot, &deletion.topic->id))
+            continue;
+        image_remove_topic(image, deletion.topic);
+        changed(context, &deletion);
+        topic_image_free(&deletion.topic);
+    }
+    for (size_t i = 0; i < image->topic_count; i++)
+        keep_address(snapshot, image->by_name[i]);
+    image->topic_count = 0;
+    snapshot->local_node = image->local_node;
+    snapshot->local_boot = image->local_boot;
+    snapshot->local_boots = image->local_boots;
+    snapshot->next_producer_id = image->next_producer_id;
+    SWAP(struct metadata_image, *image, *snapshot);
+    for (size_t i = 0; i < image->topic_count; i++)
+        image->by_name[i]->settings.parent = &image->settings;
+    struct metadata_delta delta = {.type = METADATA_SNAPSHOT, .image = image, .committed = true};
+    changed(context, &delta);
 }

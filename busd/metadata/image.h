@@ -19,16 +19,22 @@
 #include "security/acl.h"
 #include "security/credentials.h"
 
-/** The leader and replicas of one partition. */
+/** The leader and replicas of one partition. All lists of node ids are ordered like `replicas`. */
 struct partition_info {
-    int32_t leader;          /* node id, or -1 */
-    int32_t leader_epoch;    /* incremented on each leader change */
+    int32_t leader;          /* node id, or -1; see image_leader() */
+    int32_t leader_epoch;    /* see image_leader_epoch() */
     int32_t partition_epoch; /* incremented on each change */
-    int32_t replica_count;
-    int32_t isr_count;
-    int32_t replicas[CLUSTER_REPLICAS_MAX]; /* node ids, preferred leader first */
-    int32_t isr[CLUSTER_REPLICAS_MAX];      /* in-sync replicas, ordered like `replicas` */
+    int32_t replica_count, isr_count, eligible_count, adding_count;
+    int32_t replicas[CLUSTER_REPLICAS_MAX]; /* preferred leader first */
+    int32_t isr[CLUSTER_REPLICAS_MAX];      /* in-sync replicas; never empty */
+    /* Replicas that left an ISR that is too small to commit anything, so that they still have all
+     * committed records (KIP-966). */
+    int32_t eligible[CLUSTER_REPLICAS_MAX];
+    int32_t adding[CLUSTER_REPLICAS_MAX]; /* new replicas that have never been in sync */
 };
+
+/** Returns true if `node` is among the first `count` of `nodes`. */
+bool nodes_contain(const int32_t *nodes, int32_t count, int32_t node);
 
 /** A topic. Its address is stable until the deletion of the topic is committed. */
 struct topic_image {
@@ -39,13 +45,30 @@ struct topic_image {
     struct settings settings;          /* inherits from the image's settings */
 };
 
-/** A registered node. */
+/** A broker of the cluster. */
 struct node_info {
     int32_t id;
-    int32_t port;                          /* 0 if none */
-    char host[CLUSTER_HOST_BYTES_MAX + 1]; /* "" if the node has no network listener */
-    struct uuid boot; /* boot id of the machine when busd last started; zero if unknown */
-    int32_t boots;    /* number of times the boot id has changed */
+    int64_t raft_id;  /* from 1, never reused; also selects its block of producer ids */
+    int32_t epoch;    /* incremented whenever its replicas may have lost records (KIP-903) */
+    bool is_fenced;   /* it neither leads replicated partitions nor joins an ISR */
+    struct uuid boot; /* boot id of the machine when it last registered; zero if unknown */
+    int32_t boots;    /* its count of reboots at that time */
+    struct node_addresses addresses;
+};
+
+/** A one-time key with which brokers may join. It is kept after its last use, for error messages.
+ */
+struct invitation {
+    uint8_t key[CLUSTER_KEY_BYTES];
+    int32_t uses_left;
+    int64_t expires_ms; /* wall clock */
+};
+
+/** The state of the joining of brokers. */
+struct admission {
+    int64_t last_raft_id;
+    int32_t invitation_count; /* above 0 from the first invitation on */
+    struct invitation invitations[CLUSTER_INVITATIONS_MAX]; /* oldest first */
 };
 
 struct metadata_image {
@@ -55,11 +78,20 @@ struct metadata_image {
     size_t by_name_capacity, by_id_capacity;
     struct node_info *nodes; /* owned; sorted by id */
     size_t node_count, node_capacity;
-    int64_t partition_total;  /* sum over all topics */
-    int64_t next_producer_id; /* first id not yet allocated to a node */
-    struct settings settings; /* dynamic broker settings */
+    int64_t partition_total; /* sum over all topics */
+    struct admission admission;
+    /* Dynamic broker settings. From the first invitation on, the shared ones no longer inherit from
+     * the static settings; see setting_is_shared(). */
+    struct settings settings;
     struct acl_set acls;
     struct user_set users;
+
+    /* This broker's own state, which the controller sets. It is not replicated, and not used to
+     * apply records. */
+    int32_t local_node;
+    struct uuid local_boot;   /* boot id of the machine when busd last started; zero if unknown */
+    int32_t local_boots;      /* ahead of node_info.boots until the broker has registered */
+    int64_t next_producer_id; /* the first one in this broker's block that is not reserved */
 };
 
 /**
@@ -85,11 +117,31 @@ struct topic_image *image_topic_at(const struct metadata_image *image, size_t in
 const struct partition_info *image_find_partition(const struct topic_image *topic, int32_t index);
 
 /**
- * Returns the leader epoch reported to clients. It also increases after a machine reboots, because
- * a log may have lost its tail and consumers must detect the truncation (KIP-320).
+ * Returns the leader reported to clients, or -1. An unreplicated partition always keeps its leader,
+ * but other brokers do not report that leader while it is fenced.
+ */
+int32_t image_leader(const struct metadata_image *image, const struct partition_info *partition);
+
+/**
+ * Returns the current leader epoch. It increases with each election, and whenever the leader may
+ * have lost the end of its log, so that consumers detect the truncation (KIP-320). For this
+ * broker's unreplicated partitions, it includes reboots that are not registered yet.
  */
 int32_t image_leader_epoch(
     const struct metadata_image *image, const struct partition_info *partition);
+
+/** Returns the size of the ISR below which the high watermark stands still; at least 1. */
+int32_t image_min_isr(const struct topic_image *topic, const struct partition_info *partition);
+
+/**
+ * Returns true if the ISR is large enough for acks=all. Replicas that are being added are not
+ * required, but a min.insync.replicas above the replication factor is never met, as in Kafka.
+ */
+bool image_has_min_isr(const struct topic_image *topic, const struct partition_info *partition);
+
+/** Returns the invitation with this key (borrowed), or NULL. */
+const struct invitation *image_find_invitation(
+    const struct metadata_image *image, const uint8_t key[CLUSTER_KEY_BYTES]);
 
 /** Returns the node with this id (borrowed), or NULL if it is not registered. */
 const struct node_info *image_find_node(const struct metadata_image *image, int32_t id);
@@ -103,18 +155,28 @@ int topic_check_name(const char *name);
 /** Validates the partition count of a topic. Returns 0 or INVALID_PARTITIONS. */
 int topic_check_partition_count(int32_t count);
 
+/** The partitions of a topic in which a record changes leaders, ISRs or replicas. */
+struct topic_change {
+    struct topic_image *topic; /* borrowed */
+    /* Owned; as many as the topic has. The new state before the commit, and the old one after it.
+     */
+    struct partition_info *partitions;
+};
+
 /** The effect of one record. Which members are valid depends on `type`. */
 struct metadata_delta {
     enum metadata_record_type type;
     /* TOPIC_*: the affected topic. Borrowed, except that the delta owns it after committing a
      * TOPIC_DELETE. */
     struct topic_image *topic;
-    int32_t first_partition;   /* TOPIC_CREATE, TOPIC_ADD_PARTITIONS: the first new partition */
-    int64_t first_producer_id; /* PRODUCER_IDS: start of the block */
-    int32_t producer_id_count;
+    int32_t first_partition;  /* TOPIC_CREATE, TOPIC_ADD_PARTITIONS: the first new partition */
     struct topic_image *next; /* before the commit: the new topic state; owned */
-    struct node_info node;    /* NODE_*: the new node state */
-    struct settings settings; /* BROKER_ALTER: the new settings */
+    /* Any type may change existing partitions; for example, TOPIC_ALTER can elect leaders. */
+    struct topic_change *changes; /* owned */
+    size_t change_count, change_capacity;
+    struct node_info *node;      /* owned; the new state of the node, if the record has one */
+    struct admission *admission; /* owned; the new state, if it changes */
+    struct settings settings;    /* BROKER_ALTER, NODE_INVITE: the new settings */
     /* ACL_ADD: the new ACL, owned until the commit. ACL_REMOVE: the old ACL, owned after the
      * commit. */
     struct acl *acl;
@@ -134,7 +196,8 @@ struct metadata_delta {
  * Returns 0, TOPIC_ALREADY_EXISTS, INVALID_TOPIC_EXCEPTION, INVALID_PARTITIONS,
  * INVALID_REPLICATION_FACTOR, INVALID_REPLICA_ASSIGNMENT, INVALID_CONFIG, UNKNOWN_TOPIC_ID,
  * POLICY_VIOLATION (partitions.max, acls.max, users.max), INVALID_REQUEST, UNACCEPTABLE_CREDENTIAL,
- * RESOURCE_NOT_FOUND, DUPLICATE_RESOURCE or NO_MEMORY.
+ * RESOURCE_NOT_FOUND, DUPLICATE_RESOURCE, CLUSTER_AUTHORIZATION_FAILED (a used or expired
+ * invitation) or NO_MEMORY. All but the last depend only on the record and the replicated state.
  */
 int image_prepare(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta);
@@ -155,17 +218,37 @@ struct image_entry {
     size_t value_bytes;
 };
 
-/**
- * Encodes the one entry that a prepared, uncommitted delta changes. The value is appended to `out`.
- * Returns 0 or NO_MEMORY.
- */
-int image_encode_delta(
-    const struct metadata_delta *delta, struct buf *out, struct image_entry *entry);
+/** Receives an entry, which is valid during the call. Returns 0 or a negative error. */
+typedef int image_entry_visitor(void *context, const struct image_entry *entry);
 
 /**
- * Loads one stored entry into an image that is being built. Returns 0, CORRUPT_MESSAGE,
+ * Calls `each` with every entry that a prepared, uncommitted delta changes; there may be none.
+ * Returns 0, NO_MEMORY or the first error of `each`.
+ */
+int image_encode_delta(
+    const struct metadata_delta *delta, image_entry_visitor *each, void *context);
+
+/** Calls `each` with every replicated entry, for a snapshot. Returns like image_encode_delta(). */
+int image_encode(const struct metadata_image *image, image_entry_visitor *each, void *context);
+
+/** Calls `each` with the entries of this broker's own state. Returns like image_encode_delta(). */
+int image_encode_local(
+    const struct metadata_image *image, image_entry_visitor *each, void *context);
+
+/**
+ * Loads one stored entry into an image that is being built. Entries must come in key order, or in
+ * the order of image_encode(). Those of format 1 are converted. Returns 0, CORRUPT_MESSAGE,
  * DATA_VERSION for a newer format, or NO_MEMORY.
  */
 int image_load_entry(struct metadata_image *image, const struct image_entry *entry);
+
+/**
+ * Replaces the replicated state of `image` with that of `snapshot`, an image with the same static
+ * settings, which the caller must then only free. Topics that exist in both keep their address.
+ * `changed` gets a committed TOPIC_DELETE for each topic that is gone, and then a
+ * METADATA_SNAPSHOT. Cannot fail.
+ */
+void image_install(struct metadata_image *image, struct metadata_image *snapshot,
+    void (*changed)(void *context, const struct metadata_delta *delta), void *context);
 
 #endif

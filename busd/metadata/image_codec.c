@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The stored form of the metadata image: one entry per topic, node, ACL and credential, one for the
- * broker settings, and one for the next producer id.
+ * The stored form of the metadata image: one entry per topic, node, ACL and credential, one
+ * for the broker settings, one for the invitations, and two for the state of this broker.
  */
 #include "base/buf.h"
 #include "base/bytes.h"
@@ -15,12 +15,14 @@
 
 /** The first byte of a key. These values are stored on disk. */
 enum entry_kind {
-    ENTRY_TOPIC = 't',     /* followed by the topic id */
-    ENTRY_SETTINGS = 's',  /* dynamic broker settings */
-    ENTRY_NODE = 'n',      /* followed by the node id */
-    ENTRY_PRODUCERS = 'p', /* the next producer id */
     ENTRY_ACL = 'a',       /* followed by the ACL id */
-    ENTRY_BOOT = 'r',      /* followed by the node id; sorts, and so loads, after ENTRY_NODE */
+    ENTRY_ADMISSION = 'i', /* the invitations */
+    ENTRY_LOCAL = 'l',     /* not replicated: the boot id and the count of reboots */
+    ENTRY_NODE = 'n',      /* followed by the node id */
+    ENTRY_PRODUCERS = 'p', /* not replicated: the next producer id */
+    ENTRY_BOOT = 'r',      /* format 1 only; followed by the node id */
+    ENTRY_SETTINGS = 's',  /* dynamic broker settings */
+    ENTRY_TOPIC = 't',     /* followed by the topic id */
     ENTRY_USER = 'u',      /* followed by the mechanism (one byte) and the name */
 };
 
@@ -44,116 +46,177 @@ put_settings(struct buf *out, const struct settings *settings)
     }
 }
 
-static void
-put_nodes(struct buf *out, const int32_t *nodes, int32_t count)
+/** Passes entries to a visitor until the first error. */
+struct encoder {
+    image_entry_visitor *each;
+    void *context;
+    struct buf value;
+    int rc;
+};
+
+/** Starts the value of an entry. */
+static struct buf *
+begin(struct encoder *e)
 {
-    MUST(count >= 0 && count <= CLUSTER_REPLICAS_MAX);
-    pack_u8(out, (unsigned)count);
-    for (int32_t i = 0; i < count; i++)
-        pack_i32(out, nodes[i]);
+    MUST(e->value.length == 0);
+    pack_u8(&e->value, PACK_FORMAT_VERSION);
+    return &e->value;
+}
+
+/** Passes an entry to the visitor. Without a begin() before it, the entry is a deletion. */
+static void
+emit(struct encoder *e, enum entry_kind kind, const void *suffix, size_t n)
+{
+    struct image_entry entry = {.key = {(uint8_t)kind},
+        .key_bytes = 1 + n,
+        .value = e->value.data,
+        .value_bytes = e->value.length};
+    MUST(n < sizeof entry.key);
+    if (n > 0)
+        memcpy(entry.key + 1, suffix, n);
+    if (e->rc == 0)
+        e->rc = buf_failed(&e->value) ? err_no_memory() : e->each(e->context, &entry);
+    e->value.length = 0;
+}
+
+static int
+finish(struct encoder *e)
+{
+    buf_fini(&e->value);
+    return e->rc;
 }
 
 static void
-put_topic(struct buf *out, const struct topic_image *topic)
+emit_topic(struct encoder *e, const struct topic_image *topic, const struct partition_info *all)
 {
+    struct buf *out = begin(e);
     pack_string(out, topic->name);
     pack_i32(out, topic->partition_count);
-    for (int32_t i = 0; i < topic->partition_count; i++) {
-        const struct partition_info *partition = &topic->partitions[i];
-        pack_i32(out, partition->leader);
-        pack_i32(out, partition->leader_epoch);
-        pack_i32(out, partition->partition_epoch);
-        put_nodes(out, partition->replicas, partition->replica_count);
-        put_nodes(out, partition->isr, partition->isr_count);
+    for (const struct partition_info *p = all; p < all + topic->partition_count; p++) {
+        pack_i32(out, p->leader);
+        pack_i32(out, p->leader_epoch);
+        pack_i32(out, p->partition_epoch);
+        pack_nodes(out, p->replicas, p->replica_count);
+        pack_nodes(out, p->isr, p->isr_count);
+        pack_nodes(out, p->eligible, p->eligible_count);
+        pack_nodes(out, p->adding, p->adding_count);
     }
     put_settings(out, &topic->settings);
+    emit(e, ENTRY_TOPIC, &topic->id, sizeof topic->id);
 }
 
 static void
-set_key(struct image_entry *entry, enum entry_kind kind, const void *suffix, size_t n)
+emit_settings(struct encoder *e, const struct settings *settings)
 {
-    MUST(n < sizeof entry->key);
-    entry->key[0] = (uint8_t)kind;
-    if (n > 0)
-        memcpy(entry->key + 1, suffix, n);
-    entry->key_bytes = 1 + n;
+    put_settings(begin(e), settings);
+    emit(e, ENTRY_SETTINGS, NULL, 0);
 }
 
 static void
-put_security(const struct metadata_delta *delta, struct buf *out, struct image_entry *entry)
+emit_node(struct encoder *e, const struct node_info *node)
 {
-    const struct user_credential *user = delta->user;
-    if (delta->acl)
-        set_key(entry, ENTRY_ACL, &delta->acl->id, sizeof delta->acl->id);
-    if (user) {
-        uint8_t key[1 + USER_NAME_BYTES_MAX] = {(uint8_t)user->credential.mechanism};
-        size_t n = strlen(user->name);
-        memcpy(key + 1, user->name, n);
-        set_key(entry, ENTRY_USER, key, 1 + n);
-    }
-    if (delta->type == METADATA_ACL_ADD)
-        pack_acl(out, &delta->acl->binding);
-    if (delta->type == METADATA_USER_SET)
-        pack_credential(out, &user->credential);
-}
-
-static void
-put_value(const struct metadata_delta *delta, struct buf *out, struct image_entry *entry)
-{
+    struct buf *out = begin(e);
     uint8_t id[4];
-    pack_u8(out, PACK_FORMAT_VERSION);
-    switch (delta->type) {
-    case METADATA_TOPIC_CREATE:
-    case METADATA_TOPIC_ADD_PARTITIONS:
-    case METADATA_TOPIC_ALTER:
-        set_key(entry, ENTRY_TOPIC, &delta->next->id, sizeof delta->next->id);
-        put_topic(out, delta->next);
-        break;
-    case METADATA_TOPIC_DELETE:
-        set_key(entry, ENTRY_TOPIC, &delta->topic->id, sizeof delta->topic->id);
-        break;
-    case METADATA_BROKER_ALTER:
-        set_key(entry, ENTRY_SETTINGS, NULL, 0);
-        put_settings(out, &delta->settings);
-        break;
-    case METADATA_NODE_REGISTER:
-        bytes_put_i32(id, delta->node.id);
-        set_key(entry, ENTRY_NODE, id, sizeof id);
-        pack_string(out, delta->node.host);
-        pack_i32(out, delta->node.port);
-        break;
-    case METADATA_NODE_BOOT:
-        bytes_put_i32(id, delta->node.id);
-        set_key(entry, ENTRY_BOOT, id, sizeof id);
-        buf_put(out, delta->node.boot.b, sizeof delta->node.boot.b);
-        pack_i32(out, delta->node.boots);
-        break;
-    case METADATA_PRODUCER_IDS:
-        set_key(entry, ENTRY_PRODUCERS, NULL, 0);
-        pack_i64(out, delta->first_producer_id + delta->producer_id_count);
-        break;
-    default:
-        put_security(delta, out, entry);
-        break;
+    pack_i64(out, node->raft_id);
+    pack_i32(out, node->epoch);
+    pack_u8(out, node->is_fenced);
+    buf_put(out, node->boot.b, sizeof node->boot.b);
+    pack_i32(out, node->boots);
+    pack_addresses(out, &node->addresses);
+    bytes_put_i32(id, node->id);
+    emit(e, ENTRY_NODE, id, sizeof id);
+}
+
+static void
+emit_admission(struct encoder *e, const struct admission *admission)
+{
+    struct buf *out = begin(e);
+    pack_i64(out, admission->last_raft_id);
+    pack_i32(out, admission->invitation_count);
+    for (int32_t i = 0; i < admission->invitation_count; i++) {
+        buf_put(out, admission->invitations[i].key, CLUSTER_KEY_BYTES);
+        pack_i32(out, admission->invitations[i].uses_left);
+        pack_i64(out, admission->invitations[i].expires_ms);
     }
+    emit(e, ENTRY_ADMISSION, NULL, 0);
+}
+
+static void
+emit_acl(struct encoder *e, const struct acl *acl, bool exists)
+{
+    if (exists)
+        pack_acl(begin(e), &acl->binding);
+    emit(e, ENTRY_ACL, &acl->id, sizeof acl->id);
+}
+
+static void
+emit_user(struct encoder *e, const struct user_credential *user, bool exists)
+{
+    uint8_t key[1 + USER_NAME_BYTES_MAX] = {(uint8_t)user->credential.mechanism};
+    size_t n = strlen(user->name);
+    memcpy(key + 1, user->name, n);
+    if (exists)
+        pack_credential(begin(e), &user->credential);
+    emit(e, ENTRY_USER, key, 1 + n);
 }
 
 int
-image_encode_delta(const struct metadata_delta *delta, struct buf *out, struct image_entry *entry)
+image_encode_delta(const struct metadata_delta *delta, image_entry_visitor *each, void *context)
 {
     MUST(!delta->committed);
-    *entry = (struct image_entry){0};
-    size_t before = out->length;
-    put_value(delta, out, entry);
-    MUST(entry->key_bytes > 0);
-    if (buf_failed(out))
-        return err_no_memory();
-    if (delta->type == METADATA_TOPIC_DELETE || delta->type == METADATA_ACL_REMOVE ||
-        delta->type == METADATA_USER_REMOVE)
-        out->length = before;
-    entry->value = out->data + before;
-    entry->value_bytes = out->length - before;
-    return 0;
+    struct encoder e = {.each = each, .context = context};
+    buf_init(&e.value);
+    /* A record with new settings for a topic changes the partitions of no other topic. */
+    MUST(!delta->next || delta->change_count <= 1);
+    for (size_t i = 0; i < delta->change_count; i++)
+        emit_topic(
+            &e, delta->next ? delta->next : delta->changes[i].topic, delta->changes[i].partitions);
+    if (delta->next && delta->change_count == 0)
+        emit_topic(&e, delta->next, delta->next->partitions);
+    if (delta->type == METADATA_TOPIC_DELETE)
+        emit(&e, ENTRY_TOPIC, &delta->topic->id, sizeof delta->topic->id);
+    if (delta->type == METADATA_BROKER_ALTER || delta->type == METADATA_NODE_INVITE)
+        emit_settings(&e, &delta->settings);
+    if (delta->node)
+        emit_node(&e, delta->node);
+    if (delta->admission)
+        emit_admission(&e, delta->admission);
+    if (delta->acl)
+        emit_acl(&e, delta->acl, delta->type == METADATA_ACL_ADD);
+    if (delta->user)
+        emit_user(&e, delta->user, delta->type == METADATA_USER_SET);
+    return finish(&e);
+}
+
+int
+image_encode(const struct metadata_image *image, image_entry_visitor *each, void *context)
+{
+    struct encoder e = {.each = each, .context = context};
+    buf_init(&e.value);
+    emit_admission(&e, &image->admission);
+    emit_settings(&e, &image->settings);
+    for (size_t i = 0; i < image->node_count; i++)
+        emit_node(&e, &image->nodes[i]);
+    for (size_t i = 0; i < image->topic_count; i++)
+        emit_topic(&e, image->by_id[i], image->by_id[i]->partitions);
+    for (size_t i = 0; i < image->acls.count; i++)
+        emit_acl(&e, image->acls.items[i], true);
+    for (size_t i = 0; i < image->users.count; i++)
+        emit_user(&e, image->users.entries[i], true);
+    return finish(&e);
+}
+
+int
+image_encode_local(const struct metadata_image *image, image_entry_visitor *each, void *context)
+{
+    struct encoder e = {.each = each, .context = context};
+    buf_init(&e.value);
+    buf_put(begin(&e), image->local_boot.b, sizeof image->local_boot.b);
+    pack_i32(&e.value, image->local_boots);
+    emit(&e, ENTRY_LOCAL, NULL, 0);
+    pack_i64(begin(&e), image->next_producer_id);
+    emit(&e, ENTRY_PRODUCERS, NULL, 0);
+    return finish(&e);
 }
 
 /* ---- decoding -------------------------------------------------------------------------------- */
@@ -178,29 +241,54 @@ get_settings(struct unpack *in, struct settings *settings, struct arena *arena)
     return 0;
 }
 
-static int32_t
-get_nodes(struct unpack *in, int32_t nodes[CLUSTER_REPLICAS_MAX])
+static bool
+is_format1(const struct image_entry *entry)
 {
-    int32_t count = (int32_t)unpack_u8(in);
-    if (count > CLUSTER_REPLICAS_MAX) {
-        in->bad = true;
-        return 0;
-    }
-    for (int32_t i = 0; i < count; i++)
-        nodes[i] = unpack_i32(in);
-    return count;
+    return entry->value[0] == 1;
+}
+
+/** Returns true if `nodes` are replicas of the partition, in their order and without repetition. */
+static bool
+are_replicas(const struct partition_info *p, const int32_t *nodes, int32_t count)
+{
+    int32_t found = 0;
+    for (int32_t i = 0; i < p->replica_count && found < count; i++)
+        found += p->replicas[i] == nodes[found];
+    return found == count;
+}
+
+/** The nodes have been loaded, because their entries come before those of the topics. */
+static bool
+is_valid_partition(const struct metadata_image *image, const struct partition_info *p)
+{
+    for (int32_t i = 0; i < p->replica_count; i++)
+        if (!image_find_node(image, p->replicas[i]) ||
+            nodes_contain(p->replicas, i, p->replicas[i]))
+            return false;
+    return p->leader_epoch >= 0 && p->isr_count >= 1 && p->adding_count < p->replica_count &&
+           (p->leader == -1 || nodes_contain(p->isr, p->isr_count, p->leader)) &&
+           are_replicas(p, p->isr, p->isr_count) &&
+           are_replicas(p, p->eligible, p->eligible_count) &&
+           are_replicas(p, p->adding, p->adding_count);
 }
 
 static void
-get_partition(struct unpack *in, struct partition_info *partition)
+get_partition(const struct metadata_image *image, const struct image_entry *entry,
+    struct unpack *in, struct partition_info *p)
 {
-    partition->leader = unpack_i32(in);
-    partition->leader_epoch = unpack_i32(in);
-    partition->partition_epoch = unpack_i32(in);
-    partition->replica_count = get_nodes(in, partition->replicas);
-    partition->isr_count = get_nodes(in, partition->isr);
-    if (partition->leader < -1 || partition->leader_epoch < 0 || partition->replica_count < 1)
+    p->leader = unpack_i32(in);
+    p->leader_epoch = unpack_i32(in);
+    p->partition_epoch = unpack_i32(in);
+    p->replica_count = unpack_nodes(in, p->replicas);
+    p->isr_count = unpack_nodes(in, p->isr);
+    if (!is_format1(entry)) {
+        p->eligible_count = unpack_nodes(in, p->eligible);
+        p->adding_count = unpack_nodes(in, p->adding);
+    }
+    if (!is_valid_partition(image, p) || p->leader_epoch > INT32_MAX - CLUSTER_BOOTS_MAX)
         in->bad = true;
+    else if (is_format1(entry)) /* which left the reboots out of the stored epochs */
+        p->leader_epoch += image_find_node(image, p->replicas[0])->boots;
 }
 
 static int
@@ -223,7 +311,7 @@ load_topic(struct metadata_image *image, const struct image_entry *entry, struct
     }
     topic->id = id;
     for (int32_t i = 0; i < count; i++)
-        get_partition(in, &topic->partitions[i]);
+        get_partition(image, entry, in, &topic->partitions[i]);
     int rc = get_settings(in, &topic->settings, arena);
     if (rc == 0 && (in->bad || in->at != in->end))
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt entry for topic \"%s\"", name);
@@ -238,33 +326,77 @@ static int
 load_node(struct metadata_image *image, const struct image_entry *entry, struct unpack *in,
     struct arena *arena)
 {
-    struct node_info node = {0};
-    const char *host = unpack_string(in, arena);
-    node.port = unpack_i32(in);
-    if (in->bad || !host || strlen(host) > CLUSTER_HOST_BYTES_MAX || entry->key_bytes != 5 ||
-        node.port < 0 || node.port > UINT16_MAX)
+    struct node_info node = {.raft_id = 1};
+    if (is_format1(entry)) { /* a host and a port, which were never set */
+        unpack_string(in, arena);
+        unpack_i32(in);
+    } else {
+        node.raft_id = unpack_i64(in);
+        node.epoch = unpack_i32(in);
+        node.is_fenced = unpack_u8(in) != 0;
+        unpack_copy(in, node.boot.b, sizeof node.boot.b);
+        node.boots = unpack_i32(in);
+        unpack_addresses(in, &node.addresses, arena);
+    }
+    node.id = entry->key_bytes == 5 ? bytes_get_i32(entry->key + 1) : -1;
+    if (in->bad || node.id < 0 || node.id > CLUSTER_NODE_ID_MAX || node.raft_id < 1 ||
+        node.raft_id > INT32_MAX || node.boots < 0 || node.boots > CLUSTER_BOOTS_MAX ||
+        image->node_count >= CLUSTER_NODES_MAX)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt node entry");
-    memcpy(node.host, host, strlen(host));
-    node.id = bytes_get_i32(entry->key + 1);
     int rc = image_reserve_node(image);
-    if (rc == 0)
-        image_set_node(image, &node);
-    return rc;
+    if (rc < 0)
+        return rc;
+    image_set_node(image, &node);
+    if (image->admission.last_raft_id < node.raft_id) /* format 1 had no admission entry */
+        image->admission.last_raft_id = node.raft_id;
+    return 0;
 }
 
 static int
+load_admission(struct metadata_image *image, struct unpack *in)
+{
+    struct admission admission = {.last_raft_id = unpack_i64(in)};
+    admission.invitation_count = unpack_i32(in);
+    if (admission.last_raft_id < 0 || admission.last_raft_id > INT32_MAX ||
+        admission.invitation_count < 0 || admission.invitation_count > CLUSTER_INVITATIONS_MAX)
+        in->bad = true;
+    for (int32_t i = 0; !in->bad && i < admission.invitation_count; i++) {
+        unpack_copy(in, admission.invitations[i].key, CLUSTER_KEY_BYTES);
+        admission.invitations[i].uses_left = unpack_i32(in);
+        admission.invitations[i].expires_ms = unpack_i64(in);
+        in->bad = in->bad || admission.invitations[i].uses_left < 0;
+    }
+    if (in->bad)
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt entry for the invitations");
+    image_set_admission(image, &admission);
+    return 0;
+}
+
+/**
+ * Loads a boot id and a count of reboots. In format 1, they are also the node's registered ones.
+ * That entry is never deleted, so it yields to any that was written later.
+ */
+static int
 load_boot(struct metadata_image *image, const struct image_entry *entry, struct unpack *in)
 {
-    const uint8_t *boot = unpack_bytes(in, sizeof(struct uuid));
+    static const struct uuid unknown;
+    struct uuid boot = unknown;
+    unpack_copy(in, boot.b, sizeof boot.b);
     int32_t boots = unpack_i32(in);
     const struct node_info *old =
         entry->key_bytes == 5 ? image_find_node(image, bytes_get_i32(entry->key + 1)) : NULL;
-    if (in->bad || !old || boots < 0 || boots > CLUSTER_BOOTS_MAX)
+    if (in->bad || (entry->key[0] == ENTRY_BOOT && !old) || boots < 0 || boots > CLUSTER_BOOTS_MAX)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt node boot entry");
-    struct node_info node = *old;
-    memcpy(node.boot.b, boot, sizeof node.boot.b);
-    node.boots = boots;
-    image_set_node(image, &node);
+    if (!old || memcmp(&image->local_boot, &unknown, sizeof unknown) == 0) {
+        image->local_boot = boot;
+        image->local_boots = boots;
+    }
+    if (old && memcmp(&old->boot, &unknown, sizeof unknown) == 0) {
+        struct node_info node = *old;
+        node.boot = boot;
+        node.boots = boots;
+        image_set_node(image, &node);
+    }
     return 0;
 }
 
@@ -325,6 +457,9 @@ load_entry(struct metadata_image *image, const struct image_entry *entry, struct
         return get_settings(in, &image->settings, arena);
     case ENTRY_NODE:
         return load_node(image, entry, in, arena);
+    case ENTRY_ADMISSION:
+        return load_admission(image, in);
+    case ENTRY_LOCAL:
     case ENTRY_BOOT:
         return load_boot(image, entry, in);
     case ENTRY_PRODUCERS:

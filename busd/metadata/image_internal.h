@@ -32,4 +32,10 @@ int image_reserve_node(struct metadata_image *image);
 /** Adds or replaces a node. Capacity must be reserved for a new one. */
 void image_set_node(struct metadata_image *image, const struct node_info *node);
 
+/** Replaces the admission state, which also decides where shared settings come from. */
+void image_set_admission(struct metadata_image *image, const struct admission *admission);
+
+/** Like image_min_isr(), for a topic with these settings. */
+int32_t partition_min_isr(const struct settings *settings, const struct partition_info *partition);
+
 #endif

@@ -6,6 +6,7 @@
 #include "base/buf.h"
 #include "base/bytes.h"
 #include "base/check.h"
+#include "metadata/record.h"
 #include "protocol/arena.h"
 
 #include <string.h>
@@ -96,4 +97,61 @@ unpack_string(struct unpack *in, struct arena *arena)
     char *text = arena_string(arena, bytes, n);
     in->bad = !text;
     return text;
+}
+
+void
+unpack_copy(struct unpack *in, void *to, size_t n)
+{
+    const uint8_t *bytes = unpack_bytes(in, n);
+    if (bytes)
+        memcpy(to, bytes, n);
+}
+
+void
+pack_nodes(struct buf *out, const int32_t *nodes, int32_t count)
+{
+    MUST(count >= 0 && count <= CLUSTER_REPLICAS_MAX);
+    pack_u8(out, (unsigned)count);
+    for (int32_t i = 0; i < count; i++)
+        pack_i32(out, nodes[i]);
+}
+
+int32_t
+unpack_nodes(struct unpack *in, int32_t *nodes)
+{
+    int32_t count = (int32_t)unpack_u8(in);
+    if (count > CLUSTER_REPLICAS_MAX) {
+        in->bad = true;
+        return 0;
+    }
+    for (int32_t i = 0; i < count; i++)
+        nodes[i] = unpack_i32(in);
+    return count;
+}
+
+void
+pack_addresses(struct buf *out, const struct node_addresses *addresses)
+{
+    buf_put(out, addresses->key, sizeof addresses->key);
+    pack_string(out, addresses->host);
+    pack_i32(out, addresses->port);
+    pack_string(out, addresses->listeners);
+}
+
+void
+unpack_addresses(struct unpack *in, struct node_addresses *addresses, struct arena *arena)
+{
+    *addresses = (struct node_addresses){0};
+    unpack_copy(in, addresses->key, sizeof addresses->key);
+    const char *host = unpack_string(in, arena);
+    addresses->port = unpack_i32(in);
+    const char *listeners = unpack_string(in, arena);
+    if (!host || strlen(host) >= sizeof addresses->host || !listeners ||
+        strlen(listeners) >= sizeof addresses->listeners || addresses->port < 0 ||
+        addresses->port > UINT16_MAX) {
+        in->bad = true;
+        return;
+    }
+    memcpy(addresses->host, host, strlen(host));
+    memcpy(addresses->listeners, listeners, strlen(listeners));
 }

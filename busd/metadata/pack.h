@@ -12,8 +12,9 @@
 
 struct arena;
 struct buf;
+struct node_addresses;
 
-enum { PACK_FORMAT_VERSION = 1 }; /* first byte of every record and entry */
+enum { PACK_FORMAT_VERSION = 2 }; /* first byte of every record and entry */
 
 /** Appends a byte. */
 void pack_u8(struct buf *out, unsigned value);
@@ -50,5 +51,20 @@ const uint8_t *unpack_bytes(struct unpack *in, size_t n);
  * NULL if the string is truncated or contains a NUL, or if memory runs out.
  */
 const char *unpack_string(struct unpack *in, struct arena *arena);
+
+/** Copies the next `n` bytes of the input to `to`, which is unchanged if fewer remain. */
+void unpack_copy(struct unpack *in, void *to, size_t n);
+
+/** Appends a list of at most CLUSTER_REPLICAS_MAX node ids. */
+void pack_nodes(struct buf *out, const int32_t *nodes, int32_t count);
+
+/** Reads a list into `nodes`, which has room for CLUSTER_REPLICAS_MAX, and returns its length. */
+int32_t unpack_nodes(struct unpack *in, int32_t *nodes);
+
+/** Appends the addresses of a node. */
+void pack_addresses(struct buf *out, const struct node_addresses *addresses);
+
+/** Reads the addresses of a node, using `arena` as scratch space. */
+void unpack_addresses(struct unpack *in, struct node_addresses *addresses, struct arena *arena);
 
 #endif

@@ -16,6 +16,42 @@
 
 enum { STRING_BYTES_MAX = 0xfffe };
 
+int64_t
+metadata_record_limit(enum metadata_record_type type, const struct settings *settings)
+{
+    switch (type) {
+    case METADATA_TOPIC_CREATE:
+    case METADATA_TOPIC_ADD_PARTITIONS:
+        return settings_int(settings, BROKER_PARTITIONS_MAX) + 1;
+    case METADATA_ACL_ADD:
+        return settings_int(settings, BROKER_ACLS_MAX) + 1;
+    case METADATA_USER_SET:
+        return settings_int(settings, BROKER_USERS_MAX) + 1;
+    default:
+        return 0;
+    }
+}
+
+static bool
+assignment_fits(const struct replica_assignment *assignment)
+{
+    return assignment->count >= 0 && assignment->count <= CLUSTER_REPLICAS_MAX;
+}
+
+static bool
+lists_fit(const struct metadata_record *record)
+{
+    bool fits = assignment_fits(&record->replicas) &&
+                record->setting_count <= METADATA_SETTINGS_MAX &&
+                record->assignment_count <= METADATA_PARTITIONS_MAX &&
+                record->partition_count <= METADATA_PARTITIONS_MAX;
+    for (size_t i = 0; fits && i < record->assignment_count; i++)
+        fits = assignment_fits(&record->assignments[i]);
+    for (size_t i = 0; fits && i < record->partition_count; i++)
+        fits = assignment_fits(&record->partitions[i].isr);
+    return fits;
+}
+
 static bool
 strings_fit(const struct metadata_record *record)
 {
@@ -27,14 +63,6 @@ strings_fit(const struct metadata_record *record)
             return false;
     }
     return true;
-}
-
-static void
-put_replicas(struct buf *out, const struct replica_assignment *replicas)
-{
-    pack_u8(out, (unsigned)replicas->count);
-    for (int32_t i = 0; i < replicas->count; i++)
-        pack_i32(out, replicas->nodes[i]);
 }
 
 static void
@@ -58,15 +86,52 @@ put_security(struct buf *out, const struct metadata_record *record)
         pack_credential(out, record->credential);
 }
 
+/** Appends the assignments and the partition changes. */
+static void
+put_partitions(struct buf *out, const struct metadata_record *record)
+{
+    pack_i32(out, (int32_t)record->assignment_count);
+    for (size_t i = 0; i < record->assignment_count; i++)
+        pack_nodes(out, record->assignments[i].nodes, record->assignments[i].count);
+    pack_i32(out, (int32_t)record->partition_count);
+    for (size_t i = 0; i < record->partition_count; i++) {
+        const struct partition_change *change = &record->partitions[i];
+        buf_put(out, change->topic_id.b, sizeof change->topic_id.b);
+        pack_i32(out, change->partition);
+        pack_i32(out, change->partition_epoch);
+        pack_i32(out, change->leader);
+        pack_nodes(out, change->isr.nodes, change->isr.count);
+        for (int32_t j = 0; j < change->isr.count; j++)
+            pack_i32(out, change->node_epochs[j]);
+    }
+}
+
+static bool
+has_invitation(const struct metadata_record *record)
+{
+    return record->type == METADATA_NODE_INVITE || record->type == METADATA_NODE_JOIN;
+}
+
+static void
+put_node(struct buf *out, const struct metadata_record *record)
+{
+    pack_u8(out, record->addresses != NULL);
+    if (record->addresses)
+        pack_addresses(out, record->addresses);
+    if (has_invitation(record)) {
+        buf_put(out, record->invitation, sizeof record->invitation);
+        pack_i64(out, record->time_ms);
+    }
+}
+
 int
 metadata_record_encode(const struct metadata_record *record, struct buf *out)
 {
-    const struct replica_assignment *replicas = &record->replicas;
-    if (record->setting_count > METADATA_SETTINGS_MAX || !strings_fit(record) ||
-        replicas->count < 0 || replicas->count > CLUSTER_REPLICAS_MAX)
+    if (!lists_fit(record) || !strings_fit(record))
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "metadata record is too large: at most %d settings and %d replicas are allowed",
-            METADATA_SETTINGS_MAX, CLUSTER_REPLICAS_MAX);
+            "metadata record is too large: at most %d settings, %d partitions and %d replicas are "
+            "allowed",
+            METADATA_SETTINGS_MAX, METADATA_PARTITIONS_MAX, CLUSTER_REPLICAS_MAX);
     size_t before = out->length;
     pack_u8(out, PACK_FORMAT_VERSION);
     pack_u8(out, record->type);
@@ -74,7 +139,11 @@ metadata_record_encode(const struct metadata_record *record, struct buf *out)
     buf_put(out, record->id.b, sizeof record->id.b);
     pack_i32(out, record->node);
     pack_i32(out, record->count);
-    put_replicas(out, replicas);
+    pack_i64(out, record->limit);
+    pack_i32(out, record->factor);
+    pack_nodes(out, record->replicas.nodes, record->replicas.count);
+    put_partitions(out, record);
+    put_node(out, record);
     put_settings(out, record);
     put_security(out, record);
     if (buf_failed(out))
@@ -86,16 +155,59 @@ metadata_record_encode(const struct metadata_record *record, struct buf *out)
         METADATA_RECORD_BYTES_MAX);
 }
 
-static void
-get_replicas(struct unpack *in, struct replica_assignment *replicas)
+/** Reads the length of a list and allocates the list. Returns NULL if it is empty or invalid. */
+static void *
+get_list(struct unpack *in, size_t item_bytes, size_t *count, struct arena *arena)
 {
-    replicas->count = (int32_t)unpack_u8(in);
-    if (replicas->count > CLUSTER_REPLICAS_MAX) {
-        in->bad = true;
-        replicas->count = 0;
+    int32_t n = unpack_i32(in);
+    in->bad = in->bad || n < 0 || n > METADATA_PARTITIONS_MAX || n > in->end - in->at;
+    if (in->bad || n == 0)
+        return NULL;
+    void *items = arena_array(arena, (size_t)n, item_bytes);
+    in->bad = !items;
+    *count = items ? (size_t)n : 0;
+    return items;
+}
+
+static void
+get_partitions(struct unpack *in, struct metadata_record *record, struct arena *arena)
+{
+    struct replica_assignment *assignments =
+        get_list(in, sizeof *assignments, &record->assignment_count, arena);
+    for (size_t i = 0; i < record->assignment_count; i++)
+        assignments[i].count = unpack_nodes(in, assignments[i].nodes);
+    record->assignments = assignments;
+    struct partition_change *changes =
+        get_list(in, sizeof *changes, &record->partition_count, arena);
+    for (size_t i = 0; i < record->partition_count; i++) {
+        struct partition_change *change = &changes[i];
+        unpack_copy(in, change->topic_id.b, sizeof change->topic_id.b);
+        change->partition = unpack_i32(in);
+        change->partition_epoch = unpack_i32(in);
+        change->leader = unpack_i32(in);
+        change->isr.count = unpack_nodes(in, change->isr.nodes);
+        for (int32_t j = 0; j < change->isr.count; j++)
+            change->node_epochs[j] = unpack_i32(in);
     }
-    for (int32_t i = 0; i < replicas->count; i++)
-        replicas->nodes[i] = unpack_i32(in);
+    record->partitions = changes;
+}
+
+static void
+get_node(struct unpack *in, struct metadata_record *record, struct arena *arena)
+{
+    unsigned has_addresses = unpack_u8(in);
+    if (has_addresses) {
+        struct node_addresses *addresses = arena_alloc(arena, sizeof *addresses);
+        if (addresses && has_addresses == 1)
+            unpack_addresses(in, addresses, arena);
+        else
+            in->bad = true;
+        record->addresses = addresses;
+    }
+    if (has_invitation(record)) {
+        unpack_copy(in, record->invitation, sizeof record->invitation);
+        record->time_ms = unpack_i64(in);
+    }
 }
 
 static void
@@ -154,15 +266,18 @@ metadata_record_decode(
             version, type);
     record->type = (enum metadata_record_type)type;
     record->name = unpack_string(&in, arena);
-    const uint8_t *id = unpack_bytes(&in, sizeof record->id.b);
-    if (id)
-        memcpy(record->id.b, id, sizeof record->id.b);
+    unpack_copy(&in, record->id.b, sizeof record->id.b);
     record->node = unpack_i32(&in);
     record->count = unpack_i32(&in);
-    get_replicas(&in, &record->replicas);
+    record->limit = unpack_i64(&in);
+    record->factor = unpack_i32(&in);
+    record->replicas.count = unpack_nodes(&in, record->replicas.nodes);
+    get_partitions(&in, record, arena);
+    get_node(&in, record, arena);
     get_settings(&in, record, arena);
     get_security(&in, record, arena);
-    if (in.bad || in.at != in.end || version == 0 || type == 0)
+    if (in.bad || in.at != in.end || record->limit < 0 || version != PACK_FORMAT_VERSION ||
+        type == 0)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt metadata record of %zu bytes", n);
     return 0;
 }

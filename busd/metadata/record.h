@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Metadata records: the entries of the metadata log, and their encoding. Ids, counts and replicas
- * are decided before a record is created, so every node that applies it reaches the same state.
+ * Metadata records: the entries of the metadata log, and their encoding. A record carries all
+ * ids, times and limits that it needs, so every node that applies it reaches the same state, or
+ * rejects it for the same reason.
  */
 #ifndef METADATA_RECORD_H
 #define METADATA_RECORD_H
@@ -11,33 +12,45 @@
 struct arena;
 struct buf;
 
-/** These values are stored on disk and must never be reused. */
+/** These values are stored on disk and must never be reused. 7 and 12 belonged to format 1. */
 enum metadata_record_type {
     METADATA_TOPIC_CREATE = 1,
     METADATA_TOPIC_DELETE = 2,
     METADATA_TOPIC_ADD_PARTITIONS = 3,
     METADATA_TOPIC_ALTER = 4,
     METADATA_BROKER_ALTER = 5,
-    METADATA_NODE_REGISTER = 6,
-    METADATA_PRODUCER_IDS = 7,
+    METADATA_NODE_REGISTER = 6, /* a broker started with new addresses, or after a reboot */
     METADATA_ACL_ADD = 8,
     METADATA_ACL_REMOVE = 9,
     METADATA_USER_SET = 10,
     METADATA_USER_REMOVE = 11,
-    METADATA_NODE_BOOT = 12,
-    METADATA_TYPE_LAST = METADATA_NODE_BOOT,
+    METADATA_NODE_INVITE = 13, /* the first one turns a single broker into a cluster */
+    METADATA_NODE_JOIN = 14,
+    METADATA_NODE_FENCE = 15,
+    METADATA_NODE_UNFENCE = 16,
+    METADATA_PARTITION_CHANGE = 17,   /* a leader changes the ISR, or hands over */
+    METADATA_REPLICA_LOST = 18,       /* replicas lost records, or cannot store any more */
+    METADATA_TOPIC_ADD_REPLICAS = 19, /* raises the replication factor */
+    METADATA_TYPE_LAST = METADATA_TOPIC_ADD_REPLICAS,
+    /* Not a record. Listeners get it after a snapshot was installed: anything may have changed. */
+    METADATA_SNAPSHOT = 255,
 };
 
 enum {
     METADATA_RECORD_BYTES_MAX = 1 << 20, /* size of an encoded record */
     METADATA_SETTINGS_MAX = 256,         /* setting changes per record */
+    METADATA_PARTITIONS_MAX = 10000,     /* partition changes per record */
+    METADATA_ARENA_BYTES_MAX = 8 << 20,  /* enough to decode any record */
     CLUSTER_TOPIC_NAME_MAX = 249,        /* bytes, excluding the NUL */
     CLUSTER_PARTITIONS_MAX = 10000,      /* per topic */
     CLUSTER_REPLICAS_MAX = 7,            /* per partition */
+    CLUSTER_NODES_MAX = 64,              /* brokers */
     CLUSTER_HOST_BYTES_MAX = 255,        /* host name of a node */
+    CLUSTER_LISTENERS_BYTES_MAX = 2047,  /* advertised listeners of a node */
+    CLUSTER_KEY_BYTES = 32,              /* SHA-256 of a public key */
     CLUSTER_NODE_ID_MAX = 1000000,       /* same limit as node.id */
     CLUSTER_BOOTS_MAX = 100000000,       /* reboots of a node; added to leader epochs */
-    CLUSTER_PRODUCER_BLOCK = 100000,     /* largest block of producer ids */
+    CLUSTER_INVITATIONS_MAX = 64,        /* a further one replaces the oldest */
 };
 
 /** A change to one setting. */
@@ -53,23 +66,69 @@ struct replica_assignment {
     int32_t count; /* 1 … CLUSTER_REPLICAS_MAX */
 };
 
+/** How a node is reached. */
+struct node_addresses {
+    uint8_t key[CLUSTER_KEY_BYTES];        /* zero without a cluster.listener */
+    char host[CLUSTER_HOST_BYTES_MAX + 1]; /* of its cluster.listener; "" if it has none */
+    int32_t port;                          /* 0 if none */
+    /* Its advertised listeners for Kafka clients: PROTOCOL://HOST:PORT, separated by commas. */
+    char listeners[CLUSTER_LISTENERS_BYTES_MAX + 1];
+};
+
+/**
+ * One partition of a PARTITION_CHANGE, or of a REPLICA_LOST, which uses only the first two members.
+ *
+ * A change whose partition epoch is out of date is ignored. Any other raises the partition epoch,
+ * even if it is refused. So a leader knows that its proposal is settled when that epoch has
+ * changed.
+ */
+struct partition_change {
+    struct uuid topic_id;
+    int32_t partition;
+    int32_t partition_epoch;
+    int32_t leader;                /* the proposer, or its successor from the ISR */
+    struct replica_assignment isr; /* includes the proposer */
+    /* For each node that `isr` adds: its node_info.epoch as it reported it (KIP-903). */
+    int32_t node_epochs[CLUSTER_REPLICAS_MAX];
+};
+
 /** A metadata record. Which members are valid depends on `type`. All pointers are borrowed. */
 struct metadata_record {
     enum metadata_record_type type;
-    /* TOPIC_CREATE: the topic. NODE_REGISTER: the host, may be "". USER_*: the user. */
-    const char *name;
-    struct uuid id; /* TOPIC_*: topic id. ACL_*: ACL id. NODE_BOOT: boot id. */
-    int32_t node;   /* NODE_*, BROKER_ALTER (-1 for all nodes), PRODUCER_IDS */
-    /* TOPIC_CREATE, TOPIC_ADD_PARTITIONS: the resulting partition count. NODE_REGISTER: the port.
-     * PRODUCER_IDS: the block size. USER_REMOVE: the mechanism. */
+    const char *name; /* TOPIC_CREATE: the topic. USER_*: the user. */
+    struct uuid id;   /* TOPIC_*: topic id. ACL_*: ACL id. NODE_REGISTER: boot id. */
+    /* NODE_REGISTER, NODE_FENCE, NODE_UNFENCE, PARTITION_CHANGE, REPLICA_LOST: the broker.
+     * BROKER_ALTER: -1 for all brokers. */
+    int32_t node;
+    /* TOPIC_CREATE, TOPIC_ADD_PARTITIONS: the resulting partition count. NODE_REGISTER: the
+     * broker's count of reboots. NODE_INVITE: the number of uses. USER_REMOVE: the mechanism. */
     int32_t count;
-    /* TOPIC_CREATE, TOPIC_ADD_PARTITIONS: the replicas of each new partition. */
-    struct replica_assignment replicas;
-    const struct setting_change *settings; /* TOPIC_CREATE (SET only), *_ALTER */
+    /* One more than the proposer's partitions.max, acls.max or users.max, since applying a record
+     * must not depend on local settings. 0: no limit. */
+    int64_t limit;
+
+    /* TOPIC_CREATE, TOPIC_ADD_PARTITIONS: the first of these three that is set places the new
+     * partitions. With none, a new topic gets min(3, brokers) replicas, and new partitions as many
+     * as the first one has. TOPIC_ADD_REPLICAS: `factor` is the new replication factor. */
+    const struct replica_assignment *assignments; /* one for each new partition */
+    size_t assignment_count;
+    struct replica_assignment replicas; /* the same for all */
+    int32_t factor;                     /* spread evenly over the brokers */
+
+    /* TOPIC_CREATE (SET only), *_ALTER. The first NODE_INVITE: the shared settings of busd.conf. */
+    const struct setting_change *settings;
     size_t setting_count;
     const struct acl_binding *acl;             /* ACL_ADD */
     const struct scram_credential *credential; /* USER_SET */
+    const struct node_addresses *addresses;    /* NODE_REGISTER, NODE_JOIN */
+    uint8_t invitation[CLUSTER_KEY_BYTES];     /* NODE_INVITE, NODE_JOIN: the one-time key */
+    int64_t time_ms; /* wall clock. NODE_INVITE: the expiry. NODE_JOIN: the current time. */
+    const struct partition_change *partitions; /* PARTITION_CHANGE, REPLICA_LOST */
+    size_t partition_count;
 };
+
+/** Returns the value for `limit` of a record of this type, from a broker's settings. */
+int64_t metadata_record_limit(enum metadata_record_type type, const struct settings *settings);
 
 /**
  * Appends the encoding of a record. Returns 0, NO_MEMORY, or INVALID_REQUEST if it exceeds a limit

@@ -274,7 +274,7 @@ main(int argc, char **argv)
     mkdir(b->dir, 0700);
     settings_init(&b->settings, &setting_table_broker, SETTING_FROM_STATIC, NULL);
     start(b);
-    struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = 1, .name = ""};
+    struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = 1};
     struct metadata_record topic = {
         .type = METADATA_TOPIC_CREATE, .name = "events", .count = 1000, .replicas = {{1}, 1}};
     must(controller_propose(&b->controller, &node), "node");

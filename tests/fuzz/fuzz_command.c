@@ -24,36 +24,47 @@ check_bytes(const struct metadata_record *record, const uint8_t *data, size_t si
     buf_fini(&bytes);
 }
 
-/** Applies the record. The resulting entry must load into `copy`. */
+static int
+load(void *copy, const struct image_entry *entry)
+{
+    return image_load_entry(copy, entry);
+}
+
+static int
+ignore(void *context, const struct image_entry *entry)
+{
+    (void)context;
+    MUST(entry->key_bytes > 0);
+    return 0;
+}
+
+/** Applies the record. The resulting image must load into `copy`. */
 static void
 apply(
     struct metadata_image *image, struct metadata_image *copy, const struct metadata_record *record)
 {
     struct metadata_delta delta;
-    struct image_entry entry;
-    struct buf space;
     if (image_prepare(image, record, &delta) < 0) {
         MUST(err_text()[0] != '\0');
         return;
     }
-    buf_init(&space);
-    MUST(image_encode_delta(&delta, &space, &entry) == 0);
-    MUST(entry.value_bytes == 0 || image_load_entry(copy, &entry) == 0);
+    MUST(image_encode_delta(&delta, ignore, NULL) == 0);
     image_commit(image, &delta);
     metadata_delta_fini(&delta);
-    buf_fini(&space);
+    MUST(image_encode(image, load, copy) == 0);
     MUST(image->topic_count <= 2);
 }
 
 static void
 init(struct metadata_image *image)
 {
-    static const struct metadata_record node = {
-        .type = METADATA_NODE_REGISTER, .node = 1, .name = ""};
-    struct metadata_delta delta;
     image_init(image, NULL);
-    MUST(image_apply(image, &node, &delta) == 0);
-    metadata_delta_fini(&delta);
+    for (int32_t id = 1; id <= 3; id++) {
+        struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = id, .id = {{1}}};
+        struct metadata_delta delta;
+        MUST(image_apply(image, &node, &delta) == 0);
+        metadata_delta_fini(&delta);
+    }
 }
 
 /** Treats the input as a metadata record, applied to an image with a topic and one without. */
@@ -61,7 +72,7 @@ static void
 try_record(const uint8_t *data, size_t size)
 {
     static const struct metadata_record topic = {
-        .type = METADATA_TOPIC_CREATE, .name = "t", .id = {{1}}, .count = 1, .replicas = {{1}, 1}};
+        .type = METADATA_TOPIC_CREATE, .name = "t", .id = {{1}}, .count = 2};
     struct metadata_image image, copy;
     struct metadata_delta delta;
     struct metadata_record record;
@@ -70,7 +81,7 @@ try_record(const uint8_t *data, size_t size)
     if (metadata_record_decode(data, size, &record, &arena) == 0) {
         check_bytes(&record, data, size);
         init(&image);
-        init(&copy);
+        image_init(&copy, NULL);
         MUST(image_apply(&image, &topic, &delta) == 0);
         metadata_delta_fini(&delta);
         apply(&image, &copy, &record);
@@ -95,7 +106,7 @@ try_entry(const uint8_t *data, size_t size)
         entry.key_bytes = 1;
     entry.value = data + entry.key_bytes;
     entry.value_bytes = size - entry.key_bytes;
-    image_init(&image, NULL);
+    init(&image);
     int rc = image_load_entry(&image, &entry);
     MUST(rc <= 0 && (rc == 0 || err_text()[0] != '\0'));
     image_fini(&image);

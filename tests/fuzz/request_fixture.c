@@ -218,8 +218,7 @@ start(struct fuzz_fixture *w)
         .version = "1",
         .data_dir = w->dir,
     };
-    const struct metadata_record node = {
-        .type = METADATA_NODE_REGISTER, .name = "here", .node = FUZZ_NODE, .count = 9092};
+    const struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = FUZZ_NODE};
     MUST(log_manager_open(&storage_options, &w->manager) == 0);
     MUST(metastore_open(&metastore_options, &w->metastore) == 0);
     MUST(controller_open(&w->controller, w->metastore, &w->fixed) == 0);

@@ -12,28 +12,28 @@
 
 static const struct setting_change setting = {"access.read", "user:anna", SETTING_OP_SET};
 
+static int
+load(void *copy, const struct image_entry *entry)
+{
+    return entry->value_bytes > 0 ? image_load_entry(copy, entry) : 0;
+}
+
 /** Applies a record and loads the resulting entry into `copy`. A failure must change neither. */
 static int
 apply(
     struct metadata_image *image, struct metadata_image *copy, const struct metadata_record *record)
 {
     struct metadata_delta delta;
-    struct image_entry entry;
-    struct buf space;
     size_t topics = image->topic_count, copies = copy->topic_count;
     int rc = image_prepare(image, record, &delta);
     if (rc < 0)
         return image->topic_count == topics ? rc : 1;
-    buf_init(&space);
-    rc = image_encode_delta(&delta, &space, &entry);
-    if (rc == 0 && entry.value_bytes > 0)
-        rc = image_load_entry(copy, &entry);
+    rc = image_encode_delta(&delta, load, copy);
     if (rc < 0 && copy->topic_count != copies)
         rc = 2;
     if (rc == 0)
         image_commit(image, &delta);
     metadata_delta_fini(&delta);
-    buf_fini(&space);
     return rc;
 }
 
@@ -60,7 +60,7 @@ static int
 run_records(struct metadata_image *image, struct metadata_image *copy)
 {
     const struct metadata_record records[] = {
-        {.type = METADATA_NODE_REGISTER, .node = 1, .name = "host", .count = 9},
+        {.type = METADATA_NODE_REGISTER, .node = 1},
         {.type = METADATA_TOPIC_CREATE,
             .name = "a",
             .id = {{1}},
@@ -68,8 +68,8 @@ run_records(struct metadata_image *image, struct metadata_image *copy)
             .replicas = {{1}, 1},
             .settings = &setting,
             .setting_count = 1},
-        {.type = METADATA_TOPIC_CREATE, .name = "b", .id = {{2}}, .count = 1, .replicas = {{1}, 1}},
-        {.type = METADATA_PRODUCER_IDS, .count = 10},
+        {.type = METADATA_TOPIC_CREATE, .name = "b", .id = {{2}}, .count = 1},
+        {.type = METADATA_NODE_INVITE, .count = 1},
     };
     int rc = 0;
     for (size_t i = 0; rc == 0 && i < sizeof records / sizeof records[0]; i++) {

@@ -121,6 +121,7 @@ tests_unit_unit_SOURCES += \
 tests_unit_unit_SOURCES += \
 	tests/unit/metadata/test_apply_security.c \
 	tests/unit/metadata/test_controller.c \
+	tests/unit/metadata/test_election.c \
 	tests/unit/metadata/test_metadata_image.c \
 	tests/unit/metadata/test_metadata_record.c \
 	tests/unit/metadata/test_metastore.c

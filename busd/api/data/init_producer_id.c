@@ -18,11 +18,9 @@ next_producer_id(struct api *api, int64_t *id)
 {
     struct controller *controller = api->deps.controller;
     if (api->producer_id == api->producer_id_end) {
-        struct metadata_record record = {.type = METADATA_PRODUCER_IDS,
-            .node = controller_node_id(controller),
-            .count = ID_BLOCK_SIZE};
         int64_t first = controller->image.next_producer_id;
-        int rc = controller_propose(controller, &record);
+        controller->image.next_producer_id += ID_BLOCK_SIZE;
+        int rc = controller_save_local(controller);
         if (rc < 0)
             return rc;
         api->producer_id = first;

@@ -43,5 +43,5 @@ placement_node_address(const struct api_request *r, const struct node_info *node
     const struct listener_info *listener = r->session->listener;
     if (listener && node->id == controller_node_id(r->api->deps.controller))
         return (struct placement_address){listener->host, listener->port};
-    return (struct placement_address){node->host, node->port};
+    return (struct placement_address){node->addresses.host, node->addresses.port};
 }

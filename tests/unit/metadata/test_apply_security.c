@@ -28,17 +28,27 @@ credential_of(enum scram_mechanism mechanism)
 
 static struct metadata_image image, copy;
 
+/** Loads an entry into the image `context`. Every truncation of the entry must be rejected. */
+static int
+load_entry(void *context, const struct image_entry *entry)
+{
+    struct image_entry truncated = *entry;
+    int rc = entry->value_bytes > 0 ? image_load_entry(context, entry) : 0;
+    for (truncated.value_bytes = 0; truncated.value_bytes < entry->value_bytes;
+         truncated.value_bytes++)
+        CU_ASSERT(image_load_entry(context, &truncated) < 0);
+    return rc;
+}
+
 /** Encodes, decodes and applies a record, and loads the resulting entry into `copy`. */
 static int
 run(const struct metadata_record *record)
 {
     struct metadata_record decoded;
     struct metadata_delta delta;
-    struct image_entry entry;
     struct arena arena;
-    struct buf bytes, buffer;
+    struct buf bytes;
     buf_init(&bytes);
-    buf_init(&buffer);
     arena_init(&arena, 1 << 20);
     CU_ASSERT_EQUAL_FATAL(metadata_record_encode(record, &bytes), 0);
     CU_ASSERT_EQUAL_FATAL(metadata_record_decode(bytes.data, bytes.length, &decoded, &arena), 0);
@@ -46,22 +56,15 @@ run(const struct metadata_record *record)
         struct metadata_record truncated;
         CU_ASSERT(metadata_record_decode(bytes.data, n, &truncated, &arena) < 0);
     }
+    decoded.limit = metadata_record_limit(decoded.type, &image.settings);
     int rc = image_prepare(&image, &decoded, &delta);
     if (rc == 0) {
-        CU_ASSERT_EQUAL(image_encode_delta(&delta, &buffer, &entry), 0);
-        if (entry.value_bytes > 0)
-            CU_ASSERT_EQUAL(image_load_entry(&copy, &entry), 0);
-        for (size_t n = 1; n < entry.value_bytes; n++) {
-            struct image_entry truncated = entry;
-            truncated.value_bytes = n;
-            CU_ASSERT(image_load_entry(&copy, &truncated) < 0);
-        }
+        CU_ASSERT_EQUAL(image_encode_delta(&delta, load_entry, &copy), 0);
         image_commit(&image, &delta);
         metadata_delta_fini(&delta);
     }
     arena_fini(&arena);
     buf_fini(&bytes);
-    buf_fini(&buffer);
     return rc;
 }
 

@@ -41,7 +41,7 @@ begin(struct fixture *fixture)
     *fixture = (struct fixture){.dir = "/tmp/shmbus-test-controller-XXXXXX"};
     CU_ASSERT_PTR_NOT_NULL_FATAL(mkdtemp(fixture->dir));
     open_fixture(fixture);
-    struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = 1, .name = ""};
+    struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = 1};
     CU_ASSERT_EQUAL_FATAL(controller_propose(&fixture->controller, &node), 0);
 }
 
@@ -141,7 +141,7 @@ test_full_disk(void)
     struct metastore_options options = {dir, 100 * 4096, 1};
     CU_ASSERT_EQUAL_FATAL(metastore_open(&options, &metastore), 0);
     CU_ASSERT_EQUAL_FATAL(controller_open(&fixture.controller, metastore, NULL), 0);
-    struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = 1, .name = ""};
+    struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = 1};
     CU_ASSERT_EQUAL(controller_propose(&fixture.controller, &node), 0);
     struct uuid id = {{9}};
     struct metadata_record record = {.type = METADATA_TOPIC_CREATE,

@@ -3,7 +3,6 @@
  */
 #include "metadata/image.h"
 
-#include "base/buf.h"
 #include "base/err.h"
 #include "lib/metadata_apply.h"
 #include "unit/unit.h"
@@ -40,6 +39,7 @@ create(struct metadata_image *image, const char *name, unsigned number, int32_t 
         .name = name,
         .id = id_of(number),
         .count = partitions,
+        .limit = metadata_record_limit(METADATA_TOPIC_CREATE, &image->settings),
         .replicas = on_node_1};
     return apply(image, &record);
 }
@@ -47,7 +47,7 @@ create(struct metadata_image *image, const char *name, unsigned number, int32_t 
 static void
 init_with_node(struct metadata_image *image)
 {
-    struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = 1, .name = ""};
+    struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = 1};
     image_init(image, NULL);
     CU_ASSERT_EQUAL_FATAL(apply(image, &node), 0);
 }
@@ -135,6 +135,7 @@ test_create_rejections(void)
     record.replicas = (struct replica_assignment){{1, 1}, 2};
     CU_ASSERT_EQUAL(apply(&image, &record), -BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
     record.replicas.count = 0;
+    record.factor = 2;
     CU_ASSERT_EQUAL(apply(&image, &record), -BUS_ERR_INVALID_REPLICATION_FACTOR);
     CU_ASSERT_EQUAL(image.topic_count, 2);
     image_fini(&image);
@@ -225,10 +226,9 @@ test_alter(void)
 }
 
 static void
-test_broker_and_ids(void)
+test_broker_and_nodes(void)
 {
     struct metadata_image image;
-    struct metadata_delta delta;
     init_with_node(&image);
     CU_ASSERT_EQUAL(create(&image, "a", 1, 1), 0);
     struct setting_change setting = {"log.retention.ms", "1h", SETTING_OP_SET};
@@ -242,18 +242,12 @@ test_broker_and_ids(void)
     CU_ASSERT_EQUAL(apply(&image, &record), -BUS_ERR_INVALID_CONFIG);
     record.node = 2;
     CU_ASSERT_EQUAL(apply(&image, &record), -BUS_ERR_INVALID_REQUEST);
-    record = (struct metadata_record){.type = METADATA_PRODUCER_IDS, .count = 1000};
-    CU_ASSERT_EQUAL(apply(&image, &record), 0);
-    CU_ASSERT_EQUAL(image_apply(&image, &record, &delta), 0);
-    CU_ASSERT_EQUAL(delta.first_producer_id, 1000);
-    metadata_delta_fini(&delta);
-    record.count = CLUSTER_PRODUCER_BLOCK + 1;
-    CU_ASSERT_EQUAL(apply(&image, &record), -BUS_ERR_INVALID_REQUEST);
+    static const struct node_addresses addresses = {.host = "h", .port = 9};
     record = (struct metadata_record){
-        .type = METADATA_NODE_REGISTER, .node = 0, .name = "h", .count = 9};
+        .type = METADATA_NODE_REGISTER, .node = 0, .addresses = &addresses};
     CU_ASSERT_EQUAL(apply(&image, &record), 0);
     CU_ASSERT_EQUAL(image.nodes[0].id, 0);
-    CU_ASSERT_EQUAL(image_find_node(&image, 0)->port, 9);
+    CU_ASSERT_EQUAL(image_find_node(&image, 0)->addresses.port, 9);
     CU_ASSERT_PTR_NULL(image_find_node(&image, 2));
     record.node = -1;
     CU_ASSERT_EQUAL(apply(&image, &record), -BUS_ERR_INVALID_REQUEST);
@@ -262,25 +256,28 @@ test_broker_and_ids(void)
     image_fini(&image);
 }
 
-/** Prepares a record, loads its entry into `copy`, and commits it. */
+/** Loads an entry into the image `context`. Every truncation of the entry must be rejected. */
+static int
+load_entry(void *context, const struct image_entry *entry)
+{
+    struct image_entry truncated = *entry;
+    int rc = entry->value_bytes > 0 ? image_load_entry(context, entry) : 0;
+    for (truncated.value_bytes = 0; truncated.value_bytes < entry->value_bytes;
+         truncated.value_bytes++)
+        CU_ASSERT(image_load_entry(context, &truncated) < 0);
+    return rc;
+}
+
+/** Prepares a record, loads its entries into `copy`, and commits it. */
 static void
 apply_and_load(
     struct metadata_image *image, struct metadata_image *copy, const struct metadata_record *record)
 {
     struct metadata_delta delta;
-    struct image_entry entry;
-    struct buf buffer;
-    buf_init(&buffer);
     CU_ASSERT_EQUAL_FATAL(image_prepare(image, record, &delta), 0);
-    CU_ASSERT_EQUAL_FATAL(image_encode_delta(&delta, &buffer, &entry), 0);
-    CU_ASSERT_EQUAL(image_load_entry(copy, &entry), 0);
+    CU_ASSERT_EQUAL(image_encode_delta(&delta, load_entry, copy), 0);
     image_commit(image, &delta);
     metadata_delta_fini(&delta);
-    /* Every truncation of the entry must be rejected. */
-    size_t bytes = entry.value_bytes;
-    for (entry.value_bytes = 0; entry.value_bytes < bytes; entry.value_bytes++)
-        CU_ASSERT(image_load_entry(copy, &entry) < 0);
-    buf_fini(&buffer);
 }
 
 static void
@@ -290,8 +287,9 @@ test_entries(void)
     struct setting_change setting = {"retention.ms", "1h", SETTING_OP_SET};
     image_init(&image, NULL);
     image_init(&copy, NULL);
+    static const struct node_addresses addresses = {.host = "host", .port = 99};
     struct metadata_record node = {
-        .type = METADATA_NODE_REGISTER, .node = 1, .name = "host", .count = 99};
+        .type = METADATA_NODE_REGISTER, .node = 1, .addresses = &addresses};
     apply_and_load(&image, &copy, &node);
     struct metadata_record topic = {.type = METADATA_TOPIC_CREATE,
         .name = "orders",
@@ -301,8 +299,9 @@ test_entries(void)
         .settings = &setting,
         .setting_count = 1};
     apply_and_load(&image, &copy, &topic);
-    struct metadata_record ids = {.type = METADATA_PRODUCER_IDS, .count = 10};
-    apply_and_load(&image, &copy, &ids);
+    image.next_producer_id = 10;
+    image.local_boots = 4;
+    CU_ASSERT_EQUAL(image_encode_local(&image, load_entry, &copy), 0);
     setting.name = "log.segment.bytes";
     setting.value = "2m";
     struct metadata_record broker = {
@@ -317,37 +316,76 @@ test_entries(void)
     CU_ASSERT_EQUAL(settings_int(&loaded->settings, TOPIC_RETENTION_MS), 3600000);
     CU_ASSERT_EQUAL(settings_int(&loaded->settings, TOPIC_SEGMENT_BYTES), 2 << 20);
     CU_ASSERT_EQUAL(copy.next_producer_id, 10);
+    CU_ASSERT_EQUAL(copy.local_boots, 4);
     CU_ASSERT_EQUAL(copy.partition_total, 7);
-    CU_ASSERT_STRING_EQUAL(image_find_node(&copy, 1)->host, "host");
+    CU_ASSERT_STRING_EQUAL(image_find_node(&copy, 1)->addresses.host, "host");
     image_fini(&image);
     image_fini(&copy);
 }
 
-/* The first recorded boot does not raise the epoch, because no client has seen an earlier one. */
+/* A broker raises the epochs of its unreplicated partitions before it can register a reboot. */
 static void
 test_boots(void)
 {
-    struct metadata_image image, copy;
+    struct metadata_image image;
     init_with_node(&image);
-    image_init(&copy, NULL);
-    struct metadata_record node = {
-        .type = METADATA_NODE_REGISTER, .node = 1, .name = "host", .count = 99};
-    apply_and_load(&image, &copy, &node);
+    image.local_node = 1;
     CU_ASSERT_EQUAL_FATAL(create(&image, "a", 1, 1), 0);
-    const struct partition_info *partition = &image_find_topic(&image, "a")->partitions[0];
-    for (unsigned boot = 1; boot <= 3; boot++) {
-        struct metadata_record record = {.type = METADATA_NODE_BOOT, .node = 1, .id = id_of(boot)};
-        apply_and_load(&image, &copy, &record);
-        CU_ASSERT_EQUAL(apply(&image, &record), 0);
-        CU_ASSERT_EQUAL(image_leader_epoch(&image, partition), (int32_t)boot - 1);
-        CU_ASSERT_EQUAL(image_leader_epoch(&copy, partition), (int32_t)boot - 1);
+    const struct topic_image *topic = image_find_topic(&image, "a");
+    for (int32_t boots = 0; boots <= 4; boots += 2) {
+        struct metadata_record record = {.type = METADATA_NODE_REGISTER,
+            .node = 1,
+            .id = id_of((unsigned)boots),
+            .count = boots};
+        image.local_boots = boots;
+        CU_ASSERT_EQUAL(image_leader_epoch(&image, topic->partitions), boots);
+        for (int repetition = 0; repetition < 2; repetition++) {
+            CU_ASSERT_EQUAL(apply(&image, &record), 0);
+            CU_ASSERT_EQUAL(topic->partitions->leader_epoch, boots);
+            CU_ASSERT_EQUAL(image_leader_epoch(&image, topic->partitions), boots);
+        }
     }
-    CU_ASSERT_EQUAL(apply(&image, &node), 0);
-    CU_ASSERT_EQUAL(image_leader_epoch(&image, partition), 2);
-    struct metadata_record unknown = {.type = METADATA_NODE_BOOT, .node = 7, .id = id_of(1)};
-    CU_ASSERT_EQUAL(apply(&image, &unknown), -BUS_ERR_INVALID_REQUEST);
     image_fini(&image);
-    image_fini(&copy);
+}
+
+static void
+load_bytes(
+    struct metadata_image *image, const char *key, size_t key_bytes, const char *value, size_t n)
+{
+    struct image_entry entry = {
+        .key_bytes = key_bytes, .value = (const uint8_t *)value, .value_bytes = n};
+    memcpy(entry.key, key, key_bytes);
+    CU_ASSERT_EQUAL(image_load_entry(image, &entry), 0);
+}
+
+#define LOAD(image, key, value) load_bytes(image, key, sizeof key - 1, value, sizeof value - 1)
+
+/* Format 1 added the count of reboots to each stored epoch. */
+static void
+test_format1(void)
+{
+    struct metadata_image image;
+    image_init(&image, NULL);
+    image.local_node = 1;
+    LOAD(&image, "n\0\0\0\1", "\1\0\0\0\0\0\0");
+    LOAD(&image, "p", "\1\0\0\0\0\0\0\3\350");
+    LOAD(&image, "r\0\0\0\1", "\1boot id 16 bytes\0\0\0\5");
+    LOAD(&image, "ttopic id 16 long",
+        "\1\0\1x\0\0\0\1" /* one partition */ "\0\0\0\1\0\0\0\2\0\0\0\0" /* in epoch 2 */
+        "\1\0\0\0\1\1\0\0\0\1\0\0\0\0");
+    const struct topic_image *topic = image_find_topic(&image, "x");
+    CU_ASSERT_PTR_NOT_NULL_FATAL(topic);
+    CU_ASSERT_EQUAL(image_leader_epoch(&image, topic->partitions), 7);
+    CU_ASSERT(image.local_boots == 5 && image.next_producer_id == 1000);
+    CU_ASSERT(image.nodes[0].raft_id == 1 && image.admission.last_raft_id == 1);
+    image_fini(&image);
+}
+
+static int
+keep_entry(void *context, const struct image_entry *entry)
+{
+    *(struct image_entry *)context = *entry;
+    return 0;
 }
 
 static void
@@ -356,13 +394,11 @@ test_deletion_entry(void)
     struct metadata_image image;
     struct metadata_delta delta;
     struct image_entry entry;
-    struct buf buffer;
-    buf_init(&buffer);
     init_with_node(&image);
     CU_ASSERT_EQUAL(create(&image, "a", 1, 1), 0);
     struct metadata_record record = {.type = METADATA_TOPIC_DELETE, .id = id_of(1)};
     CU_ASSERT_EQUAL_FATAL(image_prepare(&image, &record, &delta), 0);
-    CU_ASSERT_EQUAL_FATAL(image_encode_delta(&delta, &buffer, &entry), 0);
+    CU_ASSERT_EQUAL_FATAL(image_encode_delta(&delta, keep_entry, &entry), 0);
     CU_ASSERT_EQUAL(entry.value_bytes, 0);
     CU_ASSERT_EQUAL(entry.key_bytes, 17);
     metadata_delta_fini(&delta);
@@ -375,7 +411,6 @@ test_deletion_entry(void)
     CU_ASSERT_EQUAL(image_load_entry(&image, &entry), -BUS_ERR_DATA_VERSION);
     entry.key_bytes = 0;
     CU_ASSERT_EQUAL(image_load_entry(&image, &entry), -BUS_ERR_CORRUPT_MESSAGE);
-    buf_fini(&buffer);
     image_fini(&image);
 }
 
@@ -386,9 +421,10 @@ static const struct unit_case cases[] = {
     {"the delta takes ownership of a deleted topic", test_delete},
     {"partitions can only be added, and existing ones keep their state", test_add_partitions},
     {"settings change atomically", test_alter},
-    {"broker settings, producer ids and nodes are applied", test_broker_and_ids},
+    {"broker settings and nodes are applied", test_broker_and_nodes},
     {"stored entries reproduce the image", test_entries},
     {"leader epochs increase with each reboot", test_boots},
+    {"entries of format 1 keep their leader epochs", test_format1},
     {"a deletion removes its entry, and newer formats are rejected", test_deletion_entry},
     {NULL, NULL},
 };

@@ -19,8 +19,20 @@ static const struct setting_change three_settings[] = {
 static struct metadata_record
 full_record(void)
 {
+    static const struct replica_assignment assignments[] = {{{1, 2}, 2}, {{3}, 1}};
+    static const struct partition_change change = {{{9}}, 1, 2, 3, {{3, 4}, 2}, {5, 6}};
+    static const struct node_addresses addresses = {{8}, "host", 9192, "SSL://host:9093"};
     struct metadata_record record = {
-        .type = METADATA_TOPIC_ALTER,
+        .type = METADATA_NODE_JOIN,
+        .limit = 11,
+        .factor = 3,
+        .assignments = assignments,
+        .assignment_count = 2,
+        .partitions = &change,
+        .partition_count = 1,
+        .addresses = &addresses,
+        .invitation = {7},
+        .time_ms = 1234,
         .name = "orders",
         .node = -1,
         .count = 12,
@@ -42,6 +54,12 @@ check_same(const struct metadata_record *a, const struct metadata_record *b)
     CU_ASSERT_EQUAL(a->count, b->count);
     CU_ASSERT_EQUAL(a->replicas.count, b->replicas.count);
     CU_ASSERT_EQUAL(memcmp(a->replicas.nodes, b->replicas.nodes, sizeof a->replicas.nodes), 0);
+    CU_ASSERT(a->limit == b->limit && a->factor == b->factor && a->time_ms == b->time_ms);
+    CU_ASSERT_FATAL(b->assignment_count == 2 && b->partition_count == 1 && b->addresses);
+    CU_ASSERT_EQUAL(memcmp(a->assignments, b->assignments, 2 * sizeof *a->assignments), 0);
+    CU_ASSERT_EQUAL(memcmp(a->partitions, b->partitions, sizeof *a->partitions), 0);
+    CU_ASSERT_EQUAL(memcmp(a->addresses, b->addresses, sizeof *a->addresses), 0);
+    CU_ASSERT_EQUAL(memcmp(a->invitation, b->invitation, sizeof a->invitation), 0);
     CU_ASSERT_EQUAL_FATAL(a->setting_count, b->setting_count);
     for (size_t i = 0; i < a->setting_count; i++) {
         CU_ASSERT_EQUAL(a->settings[i].op, b->settings[i].op);
@@ -64,7 +82,7 @@ test_round_trip(void)
     check_same(&record, &decoded);
     CU_ASSERT_PTR_NULL(decoded.settings[1].value);
     buf_clear(&bytes);
-    struct metadata_record bare = {.type = METADATA_PRODUCER_IDS, .count = 5};
+    struct metadata_record bare = {.type = METADATA_NODE_FENCE, .node = 5};
     CU_ASSERT_EQUAL_FATAL(metadata_record_encode(&bare, &bytes), 0);
     CU_ASSERT_EQUAL_FATAL(metadata_record_decode(bytes.data, bytes.length, &decoded, &arena), 0);
     CU_ASSERT_PTR_NULL(decoded.name);
@@ -117,7 +135,7 @@ test_hostile_bytes(void)
         bytes.data[i] = original;
     }
     CU_ASSERT(rejected > bytes.length);
-    bytes.data[0] = 2;
+    bytes.data[0] = 3;
     CU_ASSERT_EQUAL(
         metadata_record_decode(bytes.data, bytes.length, &decoded, &arena), -BUS_ERR_DATA_VERSION);
     arena_fini(&arena);

@@ -1,0 +1,276 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Leader election, and changes to the ISR and the eligible replicas (KIP-966).
+ */
+#include "metadata/election.h"
+
+#include "base/array.h"
+#include "base/check.h"
+#include "base/err.h"
+#include "metadata/image_internal.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+/** The state in which one topic's partitions are decided. */
+struct election {
+    const struct metadata_image *image;
+    const struct node_info *node; /* the node that the record is about, in its new state, or NULL */
+    struct settings settings;     /* a shallow copy of the topic's new settings */
+    bool has_rebooted;
+    int32_t epochs;
+};
+
+/** A set of a partition's replicas: bit i stands for replicas[i]. */
+typedef unsigned replica_set;
+
+static replica_set
+set_of(const struct partition_info *p, const int32_t *nodes, int32_t count)
+{
+    replica_set set = 0;
+    for (int32_t i = 0; i < p->replica_count; i++)
+        if (nodes_contain(nodes, count, p->replicas[i]))
+            set |= 1U << i;
+    return set;
+}
+
+/** Stores a set as a list with a zeroed tail, so that partitions compare as bytes. */
+static int32_t
+store_set(const struct partition_info *p, replica_set set, int32_t nodes[CLUSTER_REPLICAS_MAX])
+{
+    int32_t count = 0;
+    memset(nodes, 0, CLUSTER_REPLICAS_MAX * sizeof nodes[0]);
+    for (int32_t i = 0; i < p->replica_count; i++)
+        if (set & 1U << i)
+            nodes[count++] = p->replicas[i];
+    return count;
+}
+
+static replica_set
+first_of(replica_set set)
+{
+    return set & -set;
+}
+
+static replica_set
+isr_of(const struct partition_info *p)
+{
+    return set_of(p, p->isr, p->isr_count);
+}
+
+static replica_set
+eligible_of(const struct partition_info *p)
+{
+    return set_of(p, p->eligible, p->eligible_count);
+}
+
+static replica_set
+unfenced_of(const struct election *e, const struct partition_info *p)
+{
+    replica_set set = 0;
+    for (int32_t i = 0; i < p->replica_count; i++) {
+        const struct node_info *node = e->node && e->node->id == p->replicas[i]
+                                           ? e->node
+                                           : image_find_node(e->image, p->replicas[i]);
+        if (node && !node->is_fenced)
+            set |= 1U << i;
+    }
+    return set;
+}
+
+/**
+ * Replaces the ISR. If it is too small to commit anything, its former members remain eligible,
+ * except those in `lost`. Otherwise it will commit records that only its members have.
+ */
+static void
+set_isr(const struct election *e, struct partition_info *p, replica_set isr, replica_set lost)
+{
+    MUST(isr != 0);
+    replica_set eligible = (eligible_of(p) | isr_of(p)) & ~isr & ~lost;
+    p->isr_count = store_set(p, isr, p->isr);
+    p->adding_count = store_set(p, set_of(p, p->adding, p->adding_count) & ~isr, p->adding);
+    if (p->isr_count >= partition_min_isr(&e->settings, p))
+        eligible = 0;
+    p->eligible_count = store_set(p, eligible, p->eligible);
+}
+
+/** Elects a leader unless the current one is unfenced and in sync. */
+static void
+elect(const struct election *e, struct partition_info *p)
+{
+    replica_set unfenced = unfenced_of(e, p);
+    if (p->replica_count == 1 || (set_of(p, &p->leader, 1) & isr_of(p) & unfenced))
+        return;
+    replica_set leader = first_of(isr_of(p) & unfenced);
+    if (!leader && (leader = first_of(eligible_of(p) & unfenced)))
+        set_isr(e, p, leader, 0);
+    if (!leader && settings_bool(&e->settings, TOPIC_UNCLEAN_LEADER_ELECTION_ENABLE) &&
+        (leader = first_of(unfenced & ~set_of(p, p->adding, p->adding_count))))
+        set_isr(e, p, leader, ~leader);
+    int32_t node = leader ? p->replicas[__builtin_ctz(leader)] : -1;
+    p->leader_epoch += node != p->leader;
+    p->leader = node;
+}
+
+static void
+settle(const struct election *e, struct partition_info *p)
+{
+    set_isr(e, p, isr_of(p), 0); /* min.insync.replicas may have changed */
+    elect(e, p);
+}
+
+/** The last member stays in the ISR, so that it can be elected when it returns. */
+static void
+fence(const struct election *e, struct partition_info *p)
+{
+    replica_set others = isr_of(p) & ~set_of(p, &e->node->id, 1);
+    if (others)
+        set_isr(e, p, others, 0);
+    elect(e, p);
+}
+
+/**
+ * Handles the loss of the end of e->node's log. The replica stays in the ISR only if no other one
+ * is known to have more, and then leads in a new epoch, because it will reuse the lost offsets.
+ */
+static void
+lose(const struct election *e, struct partition_info *p, bool has_committed)
+{
+    replica_set node = set_of(p, &e->node->id, 1);
+    replica_set isr = isr_of(p) & ~node;
+    replica_set eligible = eligible_of(p) & ~node;
+    if (!isr && !has_committed)
+        isr = first_of(eligible & unfenced_of(e, p) ? eligible & unfenced_of(e, p) : eligible);
+    if (isr)
+        set_isr(e, p, isr, has_committed ? 0 : node);
+    else if (p->leader == e->node->id)
+        p->leader_epoch++;
+    elect(e, p);
+}
+
+static void
+register_node(const struct election *e, struct partition_info *p)
+{
+    if (!nodes_contain(p->replicas, p->replica_count, e->node->id))
+        return;
+    if (p->isr_count == 1 && p->isr[0] == e->node->id)
+        p->leader_epoch += e->epochs;
+    if (e->has_rebooted && p->replica_count > 1)
+        lose(e, p,
+            settings_bool(&e->settings, TOPIC_FLUSH_ON_ACK) &&
+                settings_int(&e->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_DISK);
+}
+
+/** Applies a leader's change, unless it would add or elect a replica that must not be. */
+static void
+change_isr(const struct election *e, struct partition_info *p, const struct partition_change *c)
+{
+    replica_set isr = set_of(p, c->isr.nodes, c->isr.count);
+    replica_set leaders = set_of(p, &p->leader, 1) | set_of(p, &c->leader, 1);
+    if (__builtin_popcount(isr) != c->isr.count || (isr & ~unfenced_of(e, p)) ||
+        !nodes_contain(p->isr, p->isr_count, c->leader) || (leaders & ~isr))
+        return;
+    for (int32_t i = 0; i < c->isr.count; i++)
+        if (!nodes_contain(p->isr, p->isr_count, c->isr.nodes[i]) &&
+            image_find_node(e->image, c->isr.nodes[i])->epoch != c->node_epochs[i])
+            return;
+    set_isr(e, p, isr, 0);
+    p->leader_epoch += c->leader != p->leader;
+    p->leader = c->leader;
+}
+
+/* ---- records --------------------------------------------------------------------------------- */
+
+struct partition_info *
+election_edit(struct metadata_delta *delta, struct topic_image *topic)
+{
+    /* Callers usually work through one topic at a time. */
+    for (size_t i = delta->change_count; i-- > 0;)
+        if (delta->changes[i].topic == topic)
+            return delta->changes[i].partitions;
+    size_t bytes = (size_t)topic->partition_count * sizeof *topic->partitions;
+    if (!ARRAY_RESERVE(delta->changes, delta->change_capacity, delta->change_count + 1))
+        return NULL;
+    struct partition_info *copy = malloc(bytes);
+    if (!copy)
+        return NULL;
+    memcpy(copy, topic->partitions, bytes);
+    delta->changes[delta->change_count++] = (struct topic_change){topic, copy};
+    return copy;
+}
+
+static int
+decide_all(struct metadata_image *image, struct metadata_delta *delta, struct election *e,
+    void (*decide)(const struct election *e, struct partition_info *p))
+{
+    for (size_t t = 0; t < image->topic_count; t++) {
+        struct topic_image *topic = image->by_name[t];
+        if (delta->topic && delta->topic != topic)
+            continue;
+        e->settings = delta->next ? delta->next->settings : topic->settings;
+        if (delta->type == METADATA_BROKER_ALTER)
+            e->settings.parent = &delta->settings;
+        struct partition_info *edited = NULL;
+        for (int32_t i = 0; i < topic->partition_count; i++) {
+            struct partition_info p = topic->partitions[i];
+            decide(e, &p);
+            if (memcmp(&p, &topic->partitions[i], sizeof p) == 0)
+                continue;
+            if (!edited && !(edited = election_edit(delta, topic)))
+                return err_no_memory();
+            p.partition_epoch++;
+            edited[i] = p;
+        }
+    }
+    return 0;
+}
+
+int
+election_fence(struct metadata_image *image, struct metadata_delta *delta)
+{
+    MUST(delta->node && delta->node->is_fenced);
+    struct election e = {.image = image, .node = delta->node};
+    return decide_all(image, delta, &e, fence);
+}
+
+int
+election_settle(struct metadata_image *image, struct metadata_delta *delta)
+{
+    struct election e = {.image = image, .node = delta->node};
+    return decide_all(image, delta, &e, settle);
+}
+
+int
+election_register(
+    struct metadata_image *image, struct metadata_delta *delta, bool has_rebooted, int32_t epochs)
+{
+    struct election e = {
+        .image = image, .node = delta->node, .has_rebooted = has_rebooted, .epochs = epochs};
+    return decide_all(image, delta, &e, register_node);
+}
+
+int
+election_change(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
+{
+    for (size_t i = 0; i < record->partition_count; i++) {
+        const struct partition_change *change = &record->partitions[i];
+        struct topic_image *topic = image_find_topic_by_id(image, &change->topic_id);
+        const struct partition_info *old =
+            topic ? image_find_partition(topic, change->partition) : NULL;
+        if (!old || !nodes_contain(old->replicas, old->replica_count, record->node))
+            continue;
+        struct partition_info *partitions = election_edit(delta, topic);
+        if (!partitions)
+            return err_no_memory();
+        struct partition_info *p = &partitions[change->partition];
+        struct election e = {.image = image, .node = delta->node, .settings = topic->settings};
+        if (record->type == METADATA_REPLICA_LOST)
+            lose(&e, p, false);
+        else if (p->leader == record->node && p->partition_epoch == change->partition_epoch)
+            change_isr(&e, p, change);
+        else
+            continue;
+        p->partition_epoch++;
+    }
+    return 0;
+}

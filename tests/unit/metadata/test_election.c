@@ -1,0 +1,349 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the metadata of a cluster: joining, placement, elections and snapshots.
+ */
+#include "base/err.h"
+#include "lib/metadata_apply.h"
+#include "unit/unit.h"
+
+#include <stdio.h>
+#include <string.h>
+
+static struct metadata_image image;
+static struct settings file;
+static const struct uuid topic_id = {{1}};
+
+static int
+apply(struct metadata_record record)
+{
+    struct metadata_delta delta;
+    int rc = image_apply(&image, &record, &delta);
+    if (rc == 0)
+        metadata_delta_fini(&delta);
+    return rc;
+}
+
+#define APPLY(kind, ...) apply((struct metadata_record){.type = METADATA_##kind, __VA_ARGS__})
+#define MUST_APPLY(kind, ...) CU_ASSERT_EQUAL_FATAL(APPLY(kind, __VA_ARGS__), 0)
+
+static int
+join(uint8_t key, int64_t time_ms)
+{
+    struct node_addresses addresses = {.key = {key}, .host = "host", .port = key};
+    return APPLY(NODE_JOIN, .addresses = &addresses, .invitation = {1}, .time_ms = time_ms);
+}
+
+static void
+start_cluster(uint8_t brokers)
+{
+    settings_init(&file, &setting_table_broker, SETTING_FROM_STATIC, NULL);
+    image_init(&image, &file);
+    MUST_APPLY(NODE_REGISTER, .node = 1, .id = {{1}});
+    MUST_APPLY(NODE_INVITE, .count = brokers, .invitation = {1}, .time_ms = 100);
+    for (uint8_t node = 2; node <= brokers; node++) {
+        CU_ASSERT_EQUAL_FATAL(join(node, 0), 0);
+        MUST_APPLY(NODE_REGISTER, .node = node, .id = {{1}});
+        MUST_APPLY(NODE_UNFENCE, .node = node);
+    }
+}
+
+static void
+stop_cluster(void)
+{
+    image_fini(&image);
+    settings_fini(&file);
+}
+
+static void
+set(const char *name, const char *value)
+{
+    struct setting_change setting = {name, value, SETTING_OP_SET};
+    MUST_APPLY(TOPIC_ALTER, .id = topic_id, .settings = &setting, .setting_count = 1);
+}
+
+static void
+start_with_topic(void)
+{
+    start_cluster(3);
+    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .count = 1, .replicas = {{1, 2, 3}, 3});
+}
+
+static const struct partition_info *
+partition(void)
+{
+    return image_find_topic(&image, "t")->partitions;
+}
+
+/** Describes the partition as "LEADER@EPOCH ISR/ELIGIBLE". */
+static const char *
+state(void)
+{
+    static char text[64];
+    const struct partition_info *p = partition();
+    int n = snprintf(text, sizeof text, "%d@%d ", p->leader, p->leader_epoch);
+    for (int32_t i = 0; i < p->isr_count; i++)
+        text[n++] = (char)('0' + p->isr[i]);
+    text[n++] = '/';
+    for (int32_t i = 0; i < p->eligible_count; i++)
+        text[n++] = (char)('0' + p->eligible[i]);
+    text[n] = '\0';
+    return text;
+}
+
+#define EXPECT(text) CU_ASSERT_STRING_EQUAL(state(), text)
+
+static void
+change(int32_t leader, struct replica_assignment isr, int32_t node_epoch)
+{
+    struct partition_change c = {topic_id, 0, partition()->partition_epoch, leader, isr,
+        {node_epoch, node_epoch, node_epoch}};
+    int32_t proposer = partition()->leader;
+    for (int repetition = 0; repetition < 2; repetition++) {
+        MUST_APPLY(PARTITION_CHANGE, .node = proposer, .partitions = &c, .partition_count = 1);
+        CU_ASSERT_EQUAL(partition()->partition_epoch, c.partition_epoch + 1);
+    }
+}
+
+static void
+reboot(int32_t node)
+{
+    int32_t boots = image_find_node(&image, node)->boots + 1;
+    MUST_APPLY(NODE_REGISTER, .node = node, .id = {{2, (uint8_t)boots}}, .count = boots);
+}
+
+static void
+test_join(void)
+{
+    start_cluster(2);
+    CU_ASSERT_EQUAL(join(3, 101), -BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "expired"));
+    CU_ASSERT_EQUAL(join(3, 100), 0);
+    CU_ASSERT_EQUAL(join(3, 500), 0);
+    CU_ASSERT_EQUAL_FATAL(image.node_count, 3);
+    CU_ASSERT(image.nodes[2].id == 3 && image.nodes[2].raft_id == 3 && image.nodes[2].is_fenced);
+    CU_ASSERT_EQUAL(join(4, 0), -BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "already been used"));
+    CU_ASSERT_EQUAL(APPLY(NODE_REGISTER, .node = 4), -BUS_ERR_INVALID_REQUEST);
+    stop_cluster();
+}
+
+static void
+test_shared_settings(void)
+{
+    settings_init(&file, &setting_table_broker, SETTING_FROM_STATIC, NULL);
+    CU_ASSERT_EQUAL(settings_set_named(&file, "log.retention.ms", "5"), 0);
+    CU_ASSERT_EQUAL(settings_set_named(&file, "log.roll.ms", "6"), 0);
+    CU_ASSERT_EQUAL(settings_set_named(&file, "num.partitions", "7"), 0);
+    image_init(&image, &file);
+    MUST_APPLY(NODE_REGISTER, .node = 1);
+    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .count = 1);
+    const struct settings *topic = &image_find_topic(&image, "t")->settings;
+    CU_ASSERT_EQUAL(settings_int(topic, TOPIC_SEGMENT_MS), 6);
+    struct setting_change setting = {"log.retention.ms", "5", SETTING_OP_SET};
+    MUST_APPLY(NODE_INVITE, .count = 1, .settings = &setting, .setting_count = 1);
+    setting.name = "log.roll.ms";
+    MUST_APPLY(
+        NODE_INVITE, .count = 1, .invitation = {2}, .settings = &setting, .setting_count = 1);
+    CU_ASSERT_EQUAL(settings_int(topic, TOPIC_RETENTION_MS), 5);
+    CU_ASSERT_EQUAL(settings_source(topic, TOPIC_SEGMENT_MS), SETTING_FROM_DEFAULT);
+    CU_ASSERT_EQUAL(settings_int(&image.settings, BROKER_NUM_PARTITIONS), 7);
+    stop_cluster();
+}
+
+static void
+expect_even(int32_t slack)
+{
+    int32_t leaders[8] = {0}, replicas[8] = {0};
+    for (size_t t = 0; t < image.topic_count; t++)
+        for (int32_t i = 0; i < image.by_name[t]->partition_count; i++) {
+            const struct partition_info *p = &image.by_name[t]->partitions[i];
+            leaders[p->leader]++;
+            for (int32_t j = 0; j < p->replica_count; j++)
+                replicas[p->replicas[j]]++;
+        }
+    for (size_t a = 0; a < image.node_count; a++)
+        for (size_t b = 0; b < image.node_count; b++) {
+            if (image.nodes[a].is_fenced || image.nodes[b].is_fenced)
+                continue;
+            CU_ASSERT(leaders[a + 1] - leaders[b + 1] <= slack);
+            CU_ASSERT(replicas[a + 1] - replicas[b + 1] <= 2);
+        }
+}
+
+static void
+test_placement(void)
+{
+    for (uint8_t brokers = 3; brokers <= 5; brokers++) {
+        start_cluster(brokers);
+        for (uint8_t i = 1; i <= 30; i++) {
+            char name[8];
+            snprintf(name, sizeof name, "t%d", i);
+            MUST_APPLY(TOPIC_CREATE, .name = name, .id = {{i}}, .count = 1 + i % 3 * 4);
+            expect_even(1);
+        }
+        CU_ASSERT_EQUAL(image.by_name[0]->partitions->replica_count, 3);
+        CU_ASSERT_EQUAL(settings_int(&image.by_name[0]->settings, TOPIC_MIN_INSYNC_REPLICAS), 2);
+        CU_ASSERT_EQUAL(
+            APPLY(TOPIC_CREATE, .name = "u", .id = {{99}}, .count = 1, .factor = brokers + 1),
+            -BUS_ERR_INVALID_REPLICATION_FACTOR);
+        stop_cluster();
+    }
+    start_cluster(3);
+    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .count = 12);
+    MUST_APPLY(NODE_FENCE, .node = 1);
+    expect_even(0);
+    stop_cluster();
+}
+
+static void
+test_fencing(void)
+{
+    start_with_topic();
+    MUST_APPLY(NODE_FENCE, .node = 1);
+    EXPECT("2@1 23/");
+    MUST_APPLY(NODE_FENCE, .node = 3);
+    EXPECT("2@1 2/3");
+    MUST_APPLY(NODE_FENCE, .node = 2);
+    EXPECT("-1@2 2/3");
+    MUST_APPLY(NODE_UNFENCE, .node = 1);
+    EXPECT("-1@2 2/3");
+    MUST_APPLY(NODE_UNFENCE, .node = 3);
+    EXPECT("3@3 3/2");
+    change(3, (struct replica_assignment){{1, 3}, 2}, 0);
+    EXPECT("3@3 13/");
+    stop_cluster();
+}
+
+static void
+test_unclean_election(void)
+{
+    start_with_topic();
+    for (int32_t node = 1; node <= 3; node++)
+        MUST_APPLY(NODE_FENCE, .node = node);
+    MUST_APPLY(NODE_UNFENCE, .node = 1);
+    EXPECT("-1@3 3/2");
+    set("unclean.leader.election.enable", "true");
+    EXPECT("1@4 1/");
+    stop_cluster();
+}
+
+static void
+test_isr_changes(void)
+{
+    start_with_topic();
+    change(1, (struct replica_assignment){{1}, 1}, 0);
+    EXPECT("1@0 1/23");
+    set("min.insync.replicas", "1");
+    EXPECT("1@0 1/");
+    change(2, (struct replica_assignment){{1, 2}, 2}, 0); /* the successor is not in sync */
+    EXPECT("1@0 1/");
+    reboot(2);
+    change(1, (struct replica_assignment){{1, 2}, 2}, 0); /* its progress predates the reboot */
+    MUST_APPLY(NODE_FENCE, .node = 3);
+    change(1, (struct replica_assignment){{1, 3}, 2}, 0);
+    EXPECT("1@0 1/");
+    change(1, (struct replica_assignment){{2, 1}, 2}, 1);
+    change(2, (struct replica_assignment){{1, 2}, 2}, 0);
+    EXPECT("2@1 12/");
+    stop_cluster();
+}
+
+static void
+test_losses(void)
+{
+    start_with_topic();
+    reboot(1);
+    EXPECT("2@1 23/");
+    reboot(2);
+    EXPECT("3@2 3/2");
+    reboot(3);
+    CU_ASSERT(partition()->leader == 3 && partition()->leader_epoch > 2);
+    struct partition_change lost = {.topic_id = topic_id};
+    MUST_APPLY(REPLICA_LOST, .node = 3, .partitions = &lost, .partition_count = 1);
+    CU_ASSERT(partition()->leader == 2 && strstr(state(), " 2/") && !partition()->eligible_count);
+    stop_cluster();
+
+    /* Without flushes, a reboot may lose committed records. */
+    start_with_topic();
+    set("flush.on.ack", "false");
+    reboot(1);
+    reboot(2);
+    EXPECT("3@2 3/");
+    stop_cluster();
+}
+
+static void
+test_add_replicas(void)
+{
+    start_cluster(3);
+    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .count = 1, .factor = 1);
+    MUST_APPLY(NODE_FENCE, .node = 1);
+    EXPECT("1@0 1/");
+    CU_ASSERT_EQUAL(image_leader(&image, partition()), -1);
+    MUST_APPLY(TOPIC_ADD_REPLICAS, .id = topic_id, .factor = 3);
+    set("unclean.leader.election.enable", "true");
+    EXPECT("-1@1 1/");
+    MUST_APPLY(NODE_UNFENCE, .node = 1);
+    const struct topic_image *topic = image_find_topic(&image, "t");
+    CU_ASSERT(image_min_isr(topic, partition()) == 1 && image_has_min_isr(topic, partition()));
+    change(1, (struct replica_assignment){{1, 2}, 2}, 0);
+    CU_ASSERT(image_min_isr(topic, partition()) == 2 && partition()->adding_count == 1);
+    stop_cluster();
+}
+
+static int
+load(void *snapshot, const struct image_entry *entry)
+{
+    return image_load_entry(snapshot, entry);
+}
+
+static void
+describe_delta(void *context, const struct metadata_delta *delta)
+{
+    strcat(context, delta->type == METADATA_TOPIC_DELETE ? delta->topic->name : "!");
+}
+
+static void
+test_snapshot(void)
+{
+    struct metadata_image snapshot;
+    char deltas[8] = "";
+    start_with_topic();
+    MUST_APPLY(TOPIC_CREATE, .name = "u", .id = {{3}}, .count = 2);
+    MUST_APPLY(NODE_FENCE, .node = 1);
+    MUST_APPLY(NODE_FENCE, .node = 3);
+    image_init(&snapshot, &file);
+    CU_ASSERT_EQUAL(image_encode(&image, load, &snapshot), 0);
+    stop_cluster();
+
+    start_with_topic();
+    MUST_APPLY(TOPIC_CREATE, .name = "u", .id = {{2}}, .count = 5);
+    const struct topic_image *topic = image_find_topic(&image, "t");
+    image.local_boots = 9;
+    image_install(&image, &snapshot, describe_delta, deltas);
+    image_fini(&snapshot);
+    CU_ASSERT_STRING_EQUAL(deltas, "u!");
+    CU_ASSERT_PTR_EQUAL(image_find_topic(&image, "t"), topic);
+    CU_ASSERT_PTR_EQUAL(topic->settings.parent, &image.settings);
+    EXPECT("2@1 2/3");
+    CU_ASSERT(image.partition_total == 3 && image.local_boots == 9 && image.settings.ends_shared);
+    stop_cluster();
+}
+
+static const struct unit_case cases[] = {
+    {"a token admits its number of brokers until it expires", test_join},
+    {"a cluster takes shared settings from the metadata only", test_shared_settings},
+    {"leaders and replicas are spread evenly, also after a failure", test_placement},
+    {"leaders are elected from the ISR, then from the eligible replicas", test_fencing},
+    {"other replicas are elected only if the topic allows it", test_unclean_election},
+    {"a stale or unsafe change of the ISR is refused", test_isr_changes},
+    {"a replica that lost records yields to one that did not", test_losses},
+    {"an added replica counts only once it has been in sync", test_add_replicas},
+    {"a snapshot replaces the image and reports deleted topics", test_snapshot},
+    {NULL, NULL},
+};
+
+void
+register_election(void)
+{
+    unit_register("election", cases);
+}
