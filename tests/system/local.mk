@@ -42,6 +42,7 @@ SYSTEM_TESTS = \
 	tests/system/group/member_commits.py \
 	tests/system/group/members.py \
 	tests/system/lib/checker_test.py \
+	tests/system/lib/cluster.py \
 	tests/system/lib/tap_test.py \
 	tests/system/network/fairness.py \
 	tests/system/network/pipelining.py \
