@@ -148,7 +148,8 @@ open_api(struct broker *broker, const struct broker_options *options)
 int
 broker_open(struct broker *broker, const struct broker_options *options)
 {
-    *broker = (struct broker){.listener = {.changed = on_metadata_change, .context = broker}};
+    *broker = (struct broker){.controller = options->api.controller,
+        .listener = {.changed = on_metadata_change, .context = broker}};
     const struct task_queue_options tasks = {
         .clock = options->api.clock,
         .loop = options->loop,
@@ -157,6 +158,8 @@ broker_open(struct broker *broker, const struct broker_options *options)
         .time_slice_ms = REQUEST_TIME_SLICE_MS,
     };
     int rc = task_queue_new(&tasks, &broker->tasks);
+    if (rc == 0)
+        rc = controller_start(broker->controller, broker->tasks, options->api.clock);
     if (rc == 0)
         rc = open_partitions(broker, options);
     if (rc == 0)
@@ -184,5 +187,7 @@ broker_close(struct broker *broker)
     log_cache_fini(&broker->cache);
     trackers_free(&broker->trackers);
     watcher_stop(&broker->watcher);
+    if (broker->tasks)
+        controller_stop(broker->controller);
     task_queue_free(&broker->tasks);
 }

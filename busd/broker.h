@@ -24,8 +24,9 @@ struct broker_options {
 };
 
 struct broker {
-    struct task_queue *tasks; /* owned; parked requests and the work of all components */
-    struct watcher *watcher;  /* NULL without an event loop */
+    struct controller *controller; /* borrowed */
+    struct task_queue *tasks;      /* owned; parked requests and the work of all components */
+    struct watcher *watcher;       /* NULL without an event loop */
     struct log_cache cache;
     struct producer_trackers *trackers; /* owned; idempotent producer state */
     struct replication *replication;    /* owned; leaders and followers */

@@ -319,7 +319,7 @@ register_node(struct daemon *d)
     if (image_find_node(&d->controller.image, node))
         return 0;
     struct metadata_record record = {.type = METADATA_NODE_REGISTER, .node = node};
-    return controller_propose(&d->controller, &record);
+    return controller_propose_and_wait(&d->controller, &record);
 }
 
 /**
@@ -337,7 +337,7 @@ record_boot(struct daemon *d)
         return rc;
     static const struct uuid unknown;
     record.count = node->boots + (memcmp(&node->boot, &unknown, sizeof unknown) != 0);
-    if (controller_propose(&d->controller, &record) < 0)
+    if (controller_propose_and_wait(&d->controller, &record) < 0)
         trace(TRACE_WARNING,
             "cannot record the reboot, so clients will not see a new leader epoch: %s", err_text());
     return 0;

@@ -9,6 +9,7 @@
 #include "base/list.h"
 #include "metadata/pending_deletion.h"
 #include "metastore/metastore.h"
+#include "protocol/arena.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -110,8 +111,8 @@ entry_list_fini(struct entry_list *list)
     free(list->items);
 }
 
-int
-controller_save_local(struct controller *controller)
+static int
+save_local(struct controller *controller)
 {
     struct entry_list entries = {0};
     int rc = image_encode_local(&controller->image, add_entry, &entries);
@@ -162,8 +163,17 @@ persist_record(struct controller *controller, const struct metadata_record *reco
     return rc;
 }
 
-int
-controller_propose(struct controller *controller, const struct metadata_record *record)
+struct proposal {
+    struct buf bytes;
+    proposal_callback *done;
+    void *context;
+    struct proposal *prev, *next;
+};
+
+/** Applies a record, and reports success to `proposal`, which may be NULL. */
+static int
+apply(struct controller *controller, const struct metadata_record *record,
+    const struct proposal *proposal)
 {
     struct metadata_delta delta;
     struct metadata_record limited = *record;
@@ -174,11 +184,166 @@ controller_propose(struct controller *controller, const struct metadata_record *
     rc = persist_record(controller, record, &delta);
     if (rc == 0) {
         image_commit(&controller->image, &delta);
+        controller->applied_index++;
         for (struct controller_listener *at = controller->listeners; at; at = at->next)
             at->changed(at->context, &delta);
+        if (proposal && proposal->done)
+            proposal->done(proposal->context, 0, &delta);
+        wait_list_wake(&controller->apply_waiters);
     }
     metadata_delta_fini(&delta);
     return rc;
+}
+
+static void
+free_first_proposal(struct controller *controller)
+{
+    struct proposal *proposal = controller->proposals;
+    DL_DELETE(controller->proposals, proposal);
+    buf_fini(&proposal->bytes);
+    free(proposal);
+}
+
+static void
+apply_proposals(void *context)
+{
+    struct controller *controller = context;
+    for (struct proposal *proposal; (proposal = controller->proposals);) {
+        struct metadata_record record;
+        struct arena arena;
+        arena_init(&arena, 16 * METADATA_RECORD_BYTES_MAX);
+        int rc =
+            metadata_record_decode(proposal->bytes.data, proposal->bytes.length, &record, &arena);
+        if (rc == 0)
+            rc = apply(controller, &record, proposal);
+        if (rc < 0 && proposal->done)
+            proposal->done(proposal->context, rc, NULL);
+        arena_fini(&arena);
+        free_first_proposal(controller);
+    }
+}
+
+int
+controller_start(
+    struct controller *controller, struct task_queue *tasks, const struct clock_source *clock)
+{
+    (void)clock;
+    return task_init(&controller->task, tasks, TASK_SYSTEM, apply_proposals, controller);
+}
+
+void
+controller_stop(struct controller *controller)
+{
+    while (controller->proposals)
+        free_first_proposal(controller);
+    task_fini(&controller->task);
+}
+
+int
+controller_propose(struct controller *controller, const struct metadata_record *record,
+    int64_t deadline_mono_ms, proposal_callback *done, void *context, struct proposal **handle)
+{
+    (void)deadline_mono_ms; /* a single broker waits for nothing but its disk */
+    struct proposal *proposal = malloc(sizeof *proposal);
+    if (!proposal)
+        return err_no_memory();
+    *proposal = (struct proposal){.done = done, .context = context};
+    int rc = metadata_record_encode(record, &proposal->bytes);
+    if (rc < 0) {
+        buf_fini(&proposal->bytes);
+        free(proposal);
+        return rc;
+    }
+    DL_APPEND(controller->proposals, proposal);
+    task_wake(&controller->task);
+    if (handle)
+        *handle = proposal;
+    return 0;
+}
+
+void
+controller_cancel(struct proposal **handle)
+{
+    if (*handle)
+        (*handle)->done = NULL;
+    *handle = NULL;
+}
+
+int
+controller_propose_and_wait(struct controller *controller, const struct metadata_record *record)
+{
+    return apply(controller, record, NULL);
+}
+
+void
+controller_register(struct controller *controller, const struct node_addresses *addresses)
+{
+    const struct node_info *node =
+        image_find_node(&controller->image, controller_node_id(controller));
+    struct metadata_record record = {.type = METADATA_NODE_REGISTER,
+        .node = node->id,
+        .id = node->boot,
+        .count = node->boots,
+        .addresses = addresses};
+    if (memcmp(&node->addresses, addresses, sizeof *addresses) != 0)
+        apply(controller, &record, NULL);
+}
+
+bool
+controller_is_registered(const struct controller *controller)
+{
+    return image_find_node(&controller->image, controller_node_id(controller)) != NULL;
+}
+
+int64_t
+controller_lease_ms(const struct controller *controller)
+{
+    return controller->image.node_count == 1 ? INT64_MAX : 0;
+}
+
+int
+controller_count_restart(struct controller *controller)
+{
+    controller->image.local_boots++;
+    return save_local(controller);
+}
+
+int64_t
+controller_next_producer_id(struct controller *controller)
+{
+    enum { BLOCK = 1000 };
+    if (controller->producer_ids_left == 0) {
+        controller->image.next_producer_id += BLOCK;
+        int rc = save_local(controller);
+        if (rc < 0)
+            return rc;
+        controller->producer_ids_left = BLOCK;
+    }
+    return controller->image.next_producer_id - controller->producer_ids_left--;
+}
+
+void
+controller_leave(struct controller *controller)
+{
+    (void)controller; /* a single broker has nothing to give up */
+}
+
+bool
+controller_has_left(const struct controller *controller)
+{
+    return controller->image.node_count == 1;
+}
+
+void
+controller_status(const struct controller *controller, struct quorum_status *status)
+{
+    int32_t node = controller_node_id(controller);
+    *status = (struct quorum_status){.controller = node,
+        .term = 1,
+        .commit_index = controller->applied_index,
+        .last_index = controller->applied_index,
+        .member_count = 1,
+        .members = {{node, true, true, 0, controller->applied_index}}};
 }
 
 struct deletion_visitor {

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The controller makes all changes to the cluster metadata. It validates a record, writes it to the
- * metadata log together with the resulting state, and notifies its listeners. On a single node this
- * is synchronous; with several nodes the same call will go through the replicated metadata log.
+ * The controller component: this broker's access to the cluster metadata. It proposes records to
+ * the metadata log, applies the committed ones to the image, and notifies its listeners.
  *
  * Thread: event loop.
  */
@@ -9,10 +8,14 @@
 #define CONTROLLER_CONTROLLER_H
 
 #include "metadata/image.h"
+#include "runtime/task.h"
 
+struct clock_source;
 struct pending_deletion;
+struct proposal;
+struct transport;
 
-/** A subscriber to committed changes. Called on the event loop, within controller_propose(). */
+/** A subscriber to committed changes. */
 struct controller_listener {
     void (*changed)(void *context, const struct metadata_delta *delta);
     void *context;
@@ -21,8 +24,18 @@ struct controller_listener {
 
 struct controller {
     struct metastore *metastore; /* borrowed */
-    struct metadata_image image; /* modified only by controller_propose() */
+    struct metadata_image image; /* modified only by the controller */
     struct controller_listener *listeners;
+    int64_t applied_index;          /* of the last entry of the metadata log that is in the image */
+    struct wait_list apply_waiters; /* woken after entries were applied */
+    /* Woken when an expired lease is renewed, and when the broker becomes registered. */
+    struct wait_list lease_waiters;
+    struct transport *transport; /* borrowed; NULL without a cluster.listener */
+
+    /* Private. */
+    struct task task;
+    struct proposal *proposals;
+    int64_t producer_ids_left;
 };
 
 /**
@@ -35,8 +48,17 @@ int controller_open(struct controller *controller, struct metastore *metastore,
 /** Frees the image. */
 void controller_close(struct controller *controller);
 
+/** Starts to apply entries in a task. Borrows both arguments. Returns 0 or a negative error. */
+int controller_start(
+    struct controller *controller, struct task_queue *tasks, const struct clock_source *clock);
+
+/** Stops applying entries, and cancels all proposals. Does nothing if it was not started. */
+void controller_stop(struct controller *controller);
+
 /** Adds a listener, borrowed until controller_close(). Listeners run in the order of addition. */
 void controller_listen(struct controller *controller, struct controller_listener *listener);
+
+/* ---- proposals ------------------------------------------------------------------------------- */
 
 /**
  * Validates a record without applying it, for requests with validate_only. Returns what
@@ -45,11 +67,35 @@ void controller_listen(struct controller *controller, struct controller_listener
 int controller_check(struct controller *controller, const struct metadata_record *record);
 
 /**
- * Applies a record. Returns 0 once it is durable, committed to the image, and the listeners have
- * run. Otherwise returns an error of image_prepare() or metastore_commit(), and nothing has
- * changed. Blocks on disk I/O.
+ * Receives the outcome of a proposal, never inside controller_propose(). With 0, this broker has
+ * applied the record, the listeners have run, and `delta` is its effect. Otherwise `delta` is NULL
+ * and err_text() is set. After an error of image_prepare() or of the disk nothing has changed;
+ * after REQUEST_TIMED_OUT the outcome is unknown.
  */
-int controller_propose(struct controller *controller, const struct metadata_record *record);
+typedef void proposal_callback(void *context, int rc, const struct metadata_delta *delta);
+
+/**
+ * Starts replicating a record, which is borrowed for the call, with the limit from this broker's
+ * settings. It is not validated, since earlier proposals may be pending; call controller_check()
+ * first to fail early. The proposals of one broker are applied in the order of the calls, each at
+ * most once. A deadline of -1 means none. `done` and `handle` may be NULL; the handle is valid
+ * until `done` runs. Returns 0, or else an encoding error, DISK_FULL or NO_MEMORY, and then `done`
+ * is not called.
+ */
+int controller_propose(struct controller *controller, const struct metadata_record *record,
+    int64_t deadline_mono_ms, proposal_callback *done, void *context, struct proposal **handle);
+
+/** Cancels the callback, not the change. Sets `*handle`, which may be NULL already, to NULL. */
+void controller_cancel(struct proposal **handle);
+
+/**
+ * Validates and proposes a record, and returns its outcome. Meant for tests; a listener or a
+ * callback must not call it. Blocks, and applies entries meanwhile.
+ */
+int controller_propose_and_wait(
+    struct controller *controller, const struct metadata_record *record);
+
+/* ---- deleted topics -------------------------------------------------------------------------- */
 
 /**
  * Calls `each` for every pending deletion, to resume them at start-up. Deleting a topic adds one
@@ -64,11 +110,63 @@ int controller_each_deletion(struct controller *controller,
  */
 int controller_finish_deletion(struct controller *controller, const struct uuid *id);
 
-/** Stores this broker's own state in the image. Returns like metastore_commit(). Blocks. */
-int controller_save_local(struct controller *controller);
+/* ---- this broker ----------------------------------------------------------------------------- */
 
 /** Returns the id of this node. */
 int32_t controller_node_id(const struct controller *controller);
+
+/** Registers this start of the broker, with the addresses of its open listeners. */
+void controller_register(struct controller *controller, const struct node_addresses *addresses);
+
+/**
+ * Returns true once the registration of this start has been applied, or if none was needed. Until
+ * then the broker neither leads nor follows a replicated partition.
+ */
+bool controller_is_registered(const struct controller *controller);
+
+/**
+ * Returns the monotonic time until which this broker may lead replicated partitions: two session
+ * timeouts after it sent the last heartbeat that the controller answered, once the index in that
+ * answer is applied. It is 0 before the first answer, and INT64_MAX in a cluster of one.
+ */
+int64_t controller_lease_ms(const struct controller *controller);
+
+/**
+ * Counts a recovery that may have cut an unreplicated log, which raises image_leader_epoch().
+ * Returns 0 once the count is durable, or a negative error. Blocks on disk I/O.
+ */
+int controller_count_restart(struct controller *controller);
+
+/**
+ * Returns a producer id that no broker has used, or a negative error. Needs no quorum. Blocks: for
+ * the disk, once in a thousand calls.
+ */
+int64_t controller_next_producer_id(struct controller *controller);
+
+/**
+ * Begins a graceful stop, after the handover of partitions: has this broker fenced, and gives up
+ * the Raft leadership, and also the vote if there are two voters.
+ */
+void controller_leave(struct controller *controller);
+
+/** Returns true once controller_leave() has taken effect, or cannot for lack of a quorum. */
+bool controller_has_left(const struct controller *controller);
+
+/** What this broker knows about the quorum, for ClusterStatus, DescribeQuorum and Metadata. */
+struct quorum_status {
+    int32_t controller; /* node id, or -1 if none is known and alive */
+    int64_t term, commit_index, last_index;
+    size_t member_count;
+    struct quorum_member {
+        int32_t node;
+        bool is_voter, is_connected;
+        int64_t silent_ms;     /* since its last heartbeat; 0 for this broker */
+        int64_t applied_index; /* as of that heartbeat */
+    } members[CLUSTER_NODES_MAX];
+};
+
+/** Fills in the status, with one member for each node of the image. */
+void controller_status(const struct controller *controller, struct quorum_status *status);
 
 /** Generates a random, nonzero id. Returns 0 or a system error. */
 int controller_new_id(struct uuid *id);

@@ -277,9 +277,9 @@ main(int argc, char **argv)
     struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = 1};
     struct metadata_record topic = {
         .type = METADATA_TOPIC_CREATE, .name = "events", .count = 1000, .replicas = {{1}, 1}};
-    must(controller_propose(&b->controller, &node), "node");
+    must(controller_propose_and_wait(&b->controller, &node), "node");
     must(controller_new_id(&topic.id), "id");
-    must(controller_propose(&b->controller, &topic), "topic");
+    must(controller_propose_and_wait(&b->controller, &topic), "topic");
     commit(b, 0, 1, 0);
     offsets_run(b->offsets);
     double few = probe(b, 0);

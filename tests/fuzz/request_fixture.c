@@ -222,7 +222,7 @@ start(struct fuzz_fixture *w)
     MUST(log_manager_open(&storage_options, &w->manager) == 0);
     MUST(metastore_open(&metastore_options, &w->metastore) == 0);
     MUST(controller_open(&w->controller, w->metastore, &w->fixed) == 0);
-    MUST(controller_propose(&w->controller, &node) == 0);
+    MUST(controller_propose_and_wait(&w->controller, &node) == 0);
     deps.manager = w->manager;
     const struct broker_options options = {
         .api = deps, .arm = arm, .flusher = worker_inline(), .deleter = worker_inline()};
@@ -271,7 +271,7 @@ fuzz_fixture_fini(struct fuzz_fixture *w)
     while (image->topic_count > 0) {
         const struct metadata_record record = {
             .type = METADATA_TOPIC_DELETE, .id = image_topic_at(image, 0)->id};
-        MUST(controller_propose(&w->controller, &record) == 0);
+        MUST(controller_propose_and_wait(&w->controller, &record) == 0);
     }
     broker_close(&w->broker);
     controller_close(&w->controller);

@@ -41,7 +41,7 @@ propose(struct api_request *r, const struct resource *resource, const struct cha
     if (rc < 0)
         return rc;
     return validate_only ? controller_check(controller, &record)
-                         : controller_propose(controller, &record);
+                         : controller_propose_and_wait(controller, &record);
 }
 
 static int

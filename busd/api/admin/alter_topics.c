@@ -54,7 +54,7 @@ delete_one(struct api_request *r, struct delete_topics_response_topic *out, cons
         out->name = arena_string(&r->arena, topic->name, strlen(topic->name));
         rc = topic_deletions_prepare(&r->api->deps.cache->deletions, topic);
         if (rc == 0)
-            rc = controller_propose(r->api->deps.controller, &record);
+            rc = controller_propose_and_wait(r->api->deps.controller, &record);
     }
     out->error_code = request_error_code(r, rc);
     out->error_message = rc < 0 ? request_error_text(r) : NULL;
@@ -159,7 +159,7 @@ add_partitions(struct api_request *r, int32_t index)
         .replicas = placement_choose(r),
     };
     return request->validate_only ? controller_check(controller, &record)
-                                  : controller_propose(controller, &record);
+                                  : controller_propose_and_wait(controller, &record);
 }
 
 /** Adds partitions to topics in time slices, because each topic waits for the disk. */

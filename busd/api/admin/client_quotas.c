@@ -187,7 +187,7 @@ alter_entry(struct api_request *r, const struct alter_client_quotas_request_entr
     if (rc < 0)
         return rc;
     return request->validate_only ? controller_check(controller, &record)
-                                  : controller_propose(controller, &record);
+                                  : controller_propose_and_wait(controller, &record);
 }
 
 static int

@@ -181,7 +181,7 @@ create_topic(struct api_request *r, const struct create_topics_request_topic *re
         rc = check_no_pending_deletion(r, requested->name);
     if (rc == 0)
         rc = request->validate_only ? controller_check(controller, &record)
-                                    : controller_propose(controller, &record);
+                                    : controller_propose_and_wait(controller, &record);
     if (rc < 0)
         return rc;
     out->num_partitions = record.count;
@@ -272,5 +272,5 @@ topics_auto_create(struct api_request *r, const char *name)
         rc = -BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
     if (rc == 0)
         rc = controller_new_id(&record.id);
-    return rc == 0 ? controller_propose(controller, &record) : rc;
+    return rc == 0 ? controller_propose_and_wait(controller, &record) : rc;
 }

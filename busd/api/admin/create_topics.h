@@ -6,7 +6,8 @@
 
 struct api_request;
 
-/** Creates a topic with the broker's defaults. Returns 0 or an error of controller_propose(). */
+/** Creates a topic with the broker's defaults. Returns 0 or an error of
+ * controller_propose_and_wait(). */
 int topics_auto_create(struct api_request *r, const char *name);
 
 #endif

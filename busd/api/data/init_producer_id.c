@@ -1,34 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
- * InitProducerId: issues ids to idempotent producers. They come from blocks that the controller has
- * persisted, so no id is ever issued twice.
+ * InitProducerId: issues ids to idempotent producers. No id is ever issued twice.
  */
 #include "api/request/authorize.h"
 #include "api/request/handlers.h"
 #include "base/err.h"
 #include "controller/controller.h"
-#include "metadata/record.h"
-
-enum { ID_BLOCK_SIZE = 1000 };
-
-/**
- * Allocates an id. Returns 0 or a negative error. Blocks: for disk I/O when a new block is needed.
- */
-static int
-next_producer_id(struct api *api, int64_t *id)
-{
-    struct controller *controller = api->deps.controller;
-    if (api->producer_id == api->producer_id_end) {
-        int64_t first = controller->image.next_producer_id;
-        controller->image.next_producer_id += ID_BLOCK_SIZE;
-        int rc = controller_save_local(controller);
-        if (rc < 0)
-            return rc;
-        api->producer_id = first;
-        api->producer_id_end = first + ID_BLOCK_SIZE;
-    }
-    *id = api->producer_id++;
-    return 0;
-}
 
 /**
  * Validates the request: id and epoch must be given together, and transactions are not supported.
@@ -54,7 +30,6 @@ handle_init_producer_id(struct api_request *r)
 {
     const struct init_producer_id_request *request = r->message;
     struct init_producer_id_response *out = r->response;
-    int64_t id = -1;
     out->producer_id = -1;
     out->producer_epoch = -1;
     out->error_code = check_request(request);
@@ -63,8 +38,8 @@ handle_init_producer_id(struct api_request *r)
     if (out->error_code)
         return HANDLED_DONE;
     /* As in Kafka, a producer that has an id but lost its sequence also gets a new id. */
-    int rc = next_producer_id(r->api, &id);
-    if (rc < 0) {
+    int64_t id = controller_next_producer_id(r->api->deps.controller);
+    if (id < 0) {
         /* Clients retry this error, whereas some give up on COORDINATOR_NOT_AVAILABLE. */
         out->error_code = BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
         return HANDLED_DONE;

@@ -21,7 +21,6 @@ enum {
 
 struct api {
     struct api_deps deps;
-    int64_t producer_id, producer_id_end; /* unused part of the current block of ids */
     int64_t started_ms;
     uint8_t sasl_secret[32]; /* see security/scram.h; derived on first use */
     bool has_sasl_secret;

@@ -50,7 +50,7 @@ create_acl(struct api_request *r, const struct create_acls_request_creation *req
     if (rc == 0)
         rc = controller_new_id(&record.id);
     if (rc == 0)
-        rc = controller_propose(controller, &record);
+        rc = controller_propose_and_wait(controller, &record);
     if (rc == 0)
         log_acl_change(r, "added", &rule);
     return rc;
@@ -166,7 +166,7 @@ delete_one(struct api_request *r, const struct uuid *id, struct delete_acls_resp
     removed.principal = entry->principal;
     removed.host = entry->host;
     out->matching_acls_count++;
-    rc = controller_propose(r->api->deps.controller, &record);
+    rc = controller_propose_and_wait(r->api->deps.controller, &record);
     if (rc == 0)
         log_acl_change(r, "removed", &removed);
     entry->error_code = request_error_code(r, rc);

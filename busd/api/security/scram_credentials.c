@@ -209,7 +209,7 @@ apply_change(const struct api_request *r, int32_t index, bool commit)
         rc = err_set(BUS_ERR_DUPLICATE_RESOURCE,
             "the request lists User:%.80s twice with the same mechanism", change.name);
     if (rc == 0)
-        rc = commit ? controller_propose(controller, &record)
+        rc = commit ? controller_propose_and_wait(controller, &record)
                     : controller_check(controller, &record);
     if (rc == 0 && commit)
         trace(TRACE_NOTICE, "%s (%s) %s the %s password of User:%.100s", r->session->name,

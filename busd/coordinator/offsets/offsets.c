@@ -245,7 +245,7 @@ create_offsets_topic(struct offsets *o)
     };
     int rc = controller_new_id(&record.id);
     if (rc == 0)
-        rc = controller_propose(o->options.controller, &record);
+        rc = controller_propose_and_wait(o->options.controller, &record);
     return rc;
 }
 

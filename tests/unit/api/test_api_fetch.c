@@ -565,7 +565,7 @@ test_ends_early(void)
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
     struct metadata_record record = {
         .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "t")};
-    CU_ASSERT_EQUAL(controller_propose(&f.controller, &record), 0);
+    CU_ASSERT_EQUAL(controller_propose_and_wait(&f.controller, &record), 0);
     api_fixture_advance(&f, 10);
     CU_ASSERT_EQUAL(partition_result(1)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     tear_down();
@@ -682,7 +682,7 @@ test_deletion_wakes_waiters(void)
     api_fixture_send(&f, 1, API_PRODUCE, 9, &put);
     struct metadata_record record = {
         .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "t")};
-    CU_ASSERT_EQUAL(controller_propose(&f.controller, &record), 0);
+    CU_ASSERT_EQUAL(controller_propose_and_wait(&f.controller, &record), 0);
     api_fixture_await(&f, 0);
     api_fixture_await(&f, 1);
     tear_down();

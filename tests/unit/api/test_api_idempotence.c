@@ -505,7 +505,7 @@ test_topic_recreated(void)
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
     struct metadata_record record = {
         .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "t")};
-    CU_ASSERT_EQUAL_FATAL(controller_propose(&f.controller, &record), 0);
+    CU_ASSERT_EQUAL_FATAL(controller_propose_and_wait(&f.controller, &record), 0);
     api_fixture_create_topic(&f, "t", 1, NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 7, 1, NULL), 0);
     tear_down();

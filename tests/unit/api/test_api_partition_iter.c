@@ -167,7 +167,7 @@ test_topic_deleted(void)
     CU_ASSERT_EQUAL_FATAL(api_fixture_send(&f, 0, API_LIST_OFFSETS, 7, &request), API_PARKED);
     struct metadata_record record = {
         .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "t")};
-    CU_ASSERT_EQUAL_FATAL(controller_propose(&f.controller, &record), 0);
+    CU_ASSERT_EQUAL_FATAL(controller_propose_and_wait(&f.controller, &record), 0);
     while (f.clients[0].response_count == 0)
         api_fixture_advance(&f, 0);
     const struct list_offsets_response *response = api_fixture_response(&f, 0);
@@ -196,7 +196,7 @@ test_commit_is_late(void)
     CU_ASSERT_EQUAL_FATAL(api_fixture_send(&f, 0, API_OFFSET_COMMIT, 8, &request), API_PARKED);
     struct metadata_record record = {
         .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "t")};
-    CU_ASSERT_EQUAL_FATAL(controller_propose(&f.controller, &record), 0);
+    CU_ASSERT_EQUAL_FATAL(controller_propose_and_wait(&f.controller, &record), 0);
     while (f.clients[0].response_count == 0)
         api_fixture_advance(&f, 0);
     const struct offset_commit_response *response = api_fixture_response(&f, 0);

@@ -493,7 +493,7 @@ test_deleted_meanwhile(void)
     CU_ASSERT_EQUAL(post(&s), API_PARKED);
     struct metadata_record record = {
         .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "t")};
-    CU_ASSERT_EQUAL(controller_propose(&f.controller, &record), 0);
+    CU_ASSERT_EQUAL(controller_propose_and_wait(&f.controller, &record), 0);
     api_fixture_advance(&f, LOG_RETRY_MS);
     CU_ASSERT_EQUAL(result(0)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     lock_holder_release(&holder);

@@ -353,7 +353,7 @@ limit_batches(const char *bytes)
         .id = api_fixture_topic_id(&offsets_fx, OFFSETS_TOPIC),
         .settings = &small,
         .setting_count = 1};
-    CU_ASSERT_EQUAL_FATAL(controller_propose(&offsets_fx.controller, &alter), 0);
+    CU_ASSERT_EQUAL_FATAL(controller_propose_and_wait(&offsets_fx.controller, &alter), 0);
 }
 
 /* The last batch of the deletion would fit, but the earlier ones do not. */

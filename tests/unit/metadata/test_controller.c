@@ -42,7 +42,7 @@ begin(struct fixture *fixture)
     CU_ASSERT_PTR_NOT_NULL_FATAL(mkdtemp(fixture->dir));
     open_fixture(fixture);
     struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = 1};
-    CU_ASSERT_EQUAL_FATAL(controller_propose(&fixture->controller, &node), 0);
+    CU_ASSERT_EQUAL_FATAL(controller_propose_and_wait(&fixture->controller, &node), 0);
 }
 
 static void
@@ -64,7 +64,7 @@ create(struct fixture *fixture, const char *name, struct uuid *id)
     CU_ASSERT_EQUAL(controller_new_id(id), 0);
     struct metadata_record record = {
         .type = METADATA_TOPIC_CREATE, .name = name, .id = *id, .count = 3, .replicas = {{1}, 1}};
-    return controller_propose(&fixture->controller, &record);
+    return controller_propose_and_wait(&fixture->controller, &record);
 }
 
 static void
@@ -94,10 +94,10 @@ test_state_persists(void)
     CU_ASSERT_EQUAL(create(&fixture, "a", &a), 0);
     CU_ASSERT_EQUAL(create(&fixture, "b", &b), 0);
     struct metadata_record record = {.type = METADATA_TOPIC_DELETE, .id = a};
-    CU_ASSERT_EQUAL(controller_propose(&fixture.controller, &record), 0);
+    CU_ASSERT_EQUAL(controller_propose_and_wait(&fixture.controller, &record), 0);
     record = (struct metadata_record){
         .type = METADATA_TOPIC_ADD_PARTITIONS, .id = b, .count = 9, .replicas = {{1}, 1}};
-    CU_ASSERT_EQUAL(controller_propose(&fixture.controller, &record), 0);
+    CU_ASSERT_EQUAL(controller_propose_and_wait(&fixture.controller, &record), 0);
     close_fixture(&fixture);
     open_fixture(&fixture);
     CU_ASSERT_EQUAL(fixture.controller.image.topic_count, 1);
@@ -125,7 +125,7 @@ test_listeners(void)
         .type = METADATA_TOPIC_DELETE, .id = image_find_topic(&fixture.controller.image, "a")->id};
     CU_ASSERT_EQUAL(controller_check(&fixture.controller, &record), 0);
     CU_ASSERT_PTR_NOT_NULL(image_find_topic(&fixture.controller.image, "a"));
-    CU_ASSERT_EQUAL(controller_propose(&fixture.controller, &record), 0);
+    CU_ASSERT_EQUAL(controller_propose_and_wait(&fixture.controller, &record), 0);
     CU_ASSERT_STRING_EQUAL(fixture.events, "1:1:a 2:1 1:2:a 2:2 ");
     end(&fixture);
 }
@@ -142,18 +142,18 @@ test_full_disk(void)
     CU_ASSERT_EQUAL_FATAL(metastore_open(&options, &metastore), 0);
     CU_ASSERT_EQUAL_FATAL(controller_open(&fixture.controller, metastore, NULL), 0);
     struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = 1};
-    CU_ASSERT_EQUAL(controller_propose(&fixture.controller, &node), 0);
+    CU_ASSERT_EQUAL(controller_propose_and_wait(&fixture.controller, &node), 0);
     struct uuid id = {{9}};
     struct metadata_record record = {.type = METADATA_TOPIC_CREATE,
         .name = "large",
         .id = id,
         .count = 10000,
         .replicas = {{1}, 1}};
-    CU_ASSERT_EQUAL(controller_propose(&fixture.controller, &record), 0);
+    CU_ASSERT_EQUAL(controller_propose_and_wait(&fixture.controller, &record), 0);
     record.id.b[0]++;
     record.name = "larger";
     for (int i = 0; i < 4; i++)
-        CU_ASSERT(controller_propose(&fixture.controller, &record) < 0);
+        CU_ASSERT(controller_propose_and_wait(&fixture.controller, &record) < 0);
     CU_ASSERT_EQUAL(fixture.controller.image.topic_count, 1);
     CU_ASSERT_PTR_NULL(image_find_topic(&fixture.controller.image, "larger"));
     fixture.metastore = metastore;
