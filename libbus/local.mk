@@ -186,6 +186,8 @@ libclient_la_SOURCES += \
 	libbus/client/local_broker.h \
 	libbus/client/metadata.c \
 	libbus/client/metadata.h \
+	libbus/client/router.c \
+	libbus/client/router.h \
 	libbus/client/settings.c \
 	libbus/client/settings.h
 

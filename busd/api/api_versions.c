@@ -3,6 +3,7 @@
  */
 #include "api/request/handlers.h"
 #include "base/err.h"
+#include "controller/controller.h"
 #include "protocol/wire.h"
 
 /**
@@ -61,6 +62,11 @@ handle_api_versions(struct api_request *r)
             !is_valid_software_name(request->client_software_version))) {
         response->error_code = BUS_ERR_INVALID_REQUEST;
         return HANDLED_DONE;
+    }
+    if (r->session->listener_kind == API_LISTENER_UNIX) {
+        const struct metadata_image *image = request_cluster(r);
+        response->node_id = controller_node_id(r->api->deps.controller);
+        response->is_cluster = *settings_text(&image->settings, BROKER_CLUSTER_LISTENER) != '\0';
     }
     return list_api_versions(r, response);
 }

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "client/router.h"
 #include "config.h"
 #include "process/fork.h"
 #include "shm/broker_page.h"
@@ -92,8 +93,11 @@ bus_open(const struct bus_config *config, struct bus **bus)
     created->fork_depth = fork_depth;
     settings_from_config(config, &created->settings);
     find_socket(created->settings.socket_path);
-    int rc = conn_open(&created->settings, &created->conn);
+    int rc = router_new(&created->router);
+    if (rc == 0)
+        rc = conn_open(&created->settings, &created->conn);
     if (rc < 0) {
+        router_free(&created->router);
         free(created);
         return rc == -BUS_ERR_NETWORK_EXCEPTION ? -BUS_ERR_DAEMON_UNAVAILABLE : rc;
     }
@@ -110,6 +114,7 @@ bus_close(struct bus **bus)
     *bus = NULL;
     if (!old || fork_is_inherited(old->fork_depth))
         return;
+    router_free(&old->router);
     conn_close(&old->conn);
     while (old->attachment_refs) {
         struct attachment_ref *ref = old->attachment_refs;

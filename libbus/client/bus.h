@@ -26,7 +26,8 @@ struct shm_broker_page;
 struct bus {
     unsigned fork_depth; /* of the process that opened the handle */
     struct settings settings;
-    struct conn *conn;
+    struct conn *conn;     /* to the local broker */
+    struct router *router; /* owned; see client/router.h */
     pthread_mutex_t attachment_refs_lock;
     struct attachment_ref *attachment_refs; /* hash table */
 

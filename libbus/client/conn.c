@@ -18,10 +18,6 @@
 #include <sys/eventfd.h>
 #include <unistd.h>
 
-enum {
-    RESTART_ATTEMPTS = 5, /* CONN_WAIT_RESTART waits this many maximum backoffs */
-};
-
 void
 conn_response_free(struct conn_response **response)
 {
@@ -90,14 +86,16 @@ start_thread(struct conn *conn)
     return errnum == 0 ? 0 : err_sys(errnum, "start the connection thread");
 }
 
-int
-conn_open(const struct settings *settings, struct conn **conn)
+static int
+conn_new(const struct settings *settings, int32_t node, struct conn **conn)
 {
     struct conn *created = calloc(1, sizeof *created);
     if (!created)
         return err_no_memory();
     created->settings = *settings;
     created->fork_depth = fork_depth;
+    created->node = node;
+    atomic_init(&created->is_cluster, true);
     created->fd = -1;
     created->random = (uint64_t)clock_mono_ns() | 1;
     buf_init(&created->out);
@@ -105,8 +103,14 @@ conn_open(const struct settings *settings, struct conn **conn)
     init_sync(created);
     created->wake_fd = fd_eventfd();
     created->stop_fd = fd_eventfd();
-    int rc = created->wake_fd < 0 || created->stop_fd < 0 ? err_sys(errno, "create an eventfd")
-                                                          : conn_connect(created);
+    int rc = 0;
+    if (created->wake_fd < 0 || created->stop_fd < 0)
+        rc = err_sys(errno, "create an eventfd");
+    else if (node < 0)
+        rc = conn_connect(created);
+    else
+        conn_record_error(
+            created, err_set(BUS_ERR_DAEMON_UNAVAILABLE, "not yet connected to broker %d", node));
     if (rc == 0)
         rc = start_thread(created);
     if (rc < 0) {
@@ -115,6 +119,18 @@ conn_open(const struct settings *settings, struct conn **conn)
     }
     *conn = created;
     return 0;
+}
+
+int
+conn_open(const struct settings *settings, struct conn **conn)
+{
+    return conn_new(settings, -1, conn);
+}
+
+int
+conn_open_routed(const struct settings *settings, int32_t node, struct conn **conn)
+{
+    return conn_new(settings, node, conn);
 }
 
 void
@@ -143,6 +159,18 @@ int64_t
 conn_absent_ms(const struct conn *conn)
 {
     return atomic_load_explicit(&conn->absent_ms, memory_order_relaxed);
+}
+
+int32_t
+conn_local_node(const struct conn *conn)
+{
+    return atomic_load_explicit(&conn->local_node, memory_order_relaxed);
+}
+
+bool
+conn_is_cluster(const struct conn *conn)
+{
+    return atomic_load_explicit(&conn->is_cluster, memory_order_relaxed);
 }
 
 uint32_t
@@ -196,6 +224,11 @@ disconnected_error(const struct conn *conn)
 static int
 enqueue(struct conn *conn, int16_t api_key, const void *request, struct call *call)
 {
+    /* In a cluster, callers do not wait for one broker; they poll, and need a prompt attempt. */
+    if (conn->fd < 0 && conn_is_cluster(conn) && !conn->urgent) {
+        conn->urgent = true;
+        conn_wake(conn);
+    }
     if (conn->fd < 0)
         return disconnected_error(conn);
     const struct api_info *api = api_find(api_key);
@@ -285,20 +318,34 @@ timespec_of(int64_t ns)
     return (struct timespec){.tv_sec = ns / 1000000000, .tv_nsec = ns % 1000000000};
 }
 
+static int
+await_connection(struct conn *conn, bool once, int64_t deadline_ns)
+{
+    struct timespec until = timespec_of(deadline_ns);
+    bool is_over = false;
+    pthread_mutex_lock(&conn->lock);
+    uint64_t failed_attempts = conn->failed_attempts;
+    while (conn->fd < 0 && !is_over) {
+        conn->urgent = true;
+        conn_wake(conn);
+        is_over = pthread_cond_timedwait(&conn->changed, &conn->lock, &until) == ETIMEDOUT ||
+                  (once && conn->failed_attempts != failed_attempts);
+    }
+    int rc = conn->fd < 0 ? disconnected_error(conn) : 0;
+    pthread_mutex_unlock(&conn->lock);
+    return rc;
+}
+
 int
 conn_await(struct conn *conn, int64_t deadline_ns)
 {
-    struct timespec until = timespec_of(deadline_ns);
-    int rc = 0;
-    pthread_mutex_lock(&conn->lock);
-    while (conn->fd < 0 && rc == 0) {
-        conn->urgent = true;
-        conn_wake(conn);
-        if (pthread_cond_timedwait(&conn->changed, &conn->lock, &until) == ETIMEDOUT)
-            rc = conn->fd < 0 ? disconnected_error(conn) : 0;
-    }
-    pthread_mutex_unlock(&conn->lock);
-    return rc;
+    return await_connection(conn, false, deadline_ns);
+}
+
+int
+conn_await_attempt(struct conn *conn, int64_t deadline_ns)
+{
+    return await_connection(conn, true, deadline_ns);
 }
 
 /* A thread that is waiting in conn_call(). The callback fills it in under the connection's lock. */
@@ -395,8 +442,8 @@ conn_call(struct conn *conn, int16_t api_key, const void *request, unsigned flag
             return indeterminate_error(rc);
         if (!wait && !(broken && (flags & CONN_RETRY)))
             return rc;
-        int64_t until_ns = clock_mono_ns() +
-                           conn->settings.reconnect_backoff_max_ms * RESTART_ATTEMPTS * NS_PER_MS;
+        int64_t until_ns = clock_mono_ns() + conn->settings.reconnect_backoff_max_ms *
+                                                 CONN_RESTART_ATTEMPTS * NS_PER_MS;
         rc = conn_await(
             conn, (flags & CONN_WAIT_RESTART) && until_ns < deadline_ns ? until_ns : deadline_ns);
         if (rc < 0)

@@ -15,7 +15,10 @@
 
 #include <stdatomic.h>
 
-enum { CONN_FDS_MAX = 64 }; /* maximum fds in one response */
+enum {
+    CONN_FDS_MAX = 64,         /* maximum fds in one response */
+    CONN_RESTART_ATTEMPTS = 5, /* CONN_WAIT_RESTART waits this many maximum backoffs */
+};
 
 struct conn;
 
@@ -57,6 +60,15 @@ enum {
  */
 int conn_open(const struct settings *settings, struct conn **conn);
 
+/**
+ * Creates a connection to broker `node`, through the local busd, and starts the thread, which
+ * connects in the background. While the broker is unreachable, calls fail with DAEMON_UNAVAILABLE,
+ * and each such call brings the next attempt forward. The local busd closes the connection when the
+ * broker is fenced. Another broker passes no file descriptors. Fails with NO_MEMORY or SYSTEM.
+ * Thread: any. Blocks: no.
+ */
+int conn_open_routed(const struct settings *settings, int32_t node, struct conn **conn);
+
 /** Stops the thread and closes the connection. Calls in flight fail with DAEMON_UNAVAILABLE. */
 void conn_close(struct conn **conn);
 
@@ -65,10 +77,16 @@ bool conn_is_connected(const struct conn *conn);
 
 /**
  * Returns the time (CLOCK_MONOTONIC, in ms) of the last connection attempt that found no busd
- * listening. Returns 0 if every attempt found one, even an unresponsive one. Thread: any. Blocks:
- * no.
+ * listening. Returns 0 if every attempt found one, even an unresponsive one. Always returns 0 in
+ * a cluster, where the other brokers go on. Thread: any. Blocks: no.
  */
 int64_t conn_absent_ms(const struct conn *conn);
+
+/** Returns the id of the local broker, as of the last handshake. Thread: any. Blocks: no. */
+int32_t conn_local_node(const struct conn *conn);
+
+/** Returns false if the last handshake found a single broker. Thread: any. Blocks: no. */
+bool conn_is_cluster(const struct conn *conn);
 
 /**
  * Returns the connection epoch, which starts at 1 and increases with each reconnect. After a
@@ -112,6 +130,9 @@ int conn_call(struct conn *conn, int16_t api_key, const void *request, unsigned 
  * Blocks: until the deadline.
  */
 int conn_await(struct conn *conn, int64_t deadline_ns);
+
+/** Like conn_await(), but also gives up when a connection attempt fails. */
+int conn_await_attempt(struct conn *conn, int64_t deadline_ns);
 
 /** Work that the connection's thread does about every two seconds, while it is connected. */
 struct conn_task {

@@ -238,46 +238,25 @@ choose_versions(const struct api_versions_response *response, struct negotiated_
     }
 }
 
+/* Sends one request and decodes the response into `arena`. The response must have no bytes field.
+ */
 static int
-parse_api_versions(const uint8_t *frame, size_t bytes, struct negotiated_versions *versions)
+exchange(int fd, const struct handshake *handshake, int16_t api_key, const void *request,
+    void *response, struct arena *arena)
 {
-    const struct api_info *api = api_find(API_API_VERSIONS);
-    int32_t correlation;
-    int body = response_header_decode(api, HANDSHAKE_VERSION, frame, bytes, &correlation);
-    if (body < 0)
-        return err_prefix(body, "handshake with busd");
-    struct arena arena;
-    arena_init(&arena, HANDSHAKE_BYTES_MAX);
-    struct api_versions_response response;
-    int rc = wire_decode(
-        api->response, HANDSHAKE_VERSION, frame + body, bytes - (size_t)body, &response, &arena);
-    if (rc == 0 && (correlation != 0 || response.error_code != 0))
-        rc = err_set(BUS_ERR_UNSUPPORTED_VERSION,
-            "the server is not a busd that this libbus supports (error %d)", response.error_code);
-    if (rc == 0)
-        choose_versions(&response, versions);
-    arena_fini(&arena);
-    return err_prefix(rc, "handshake with busd");
-}
-
-int
-conn_negotiate_versions(int fd, const char *client_id, int abort_fd, int64_t deadline_ns,
-    struct negotiated_versions *versions)
-{
-    const struct api_info *api = api_find(API_API_VERSIONS);
-    struct api_versions_request request = {
-        .client_software_name = "libbus", .client_software_version = bus_version()};
+    const struct api_info *api = api_find(api_key);
+    int16_t version = api_key == API_API_VERSIONS ? HANDSHAKE_VERSION : 0;
     struct request_header header = {
-        .api_key = API_API_VERSIONS, .api_version = HANDSHAKE_VERSION, .client_id = client_id};
+        .api_key = api_key, .api_version = version, .client_id = handshake->client_id};
     struct buf out;
     buf_init(&out);
     size_t start = frame_begin(&out);
     request_header_encode(&out, api, &header);
-    int rc = wire_encode(api->request, HANDSHAKE_VERSION, &request, &out);
+    int rc = wire_encode(api->request, version, request, &out);
     if (rc == 0)
         rc = frame_end(&out, start, 0);
     if (rc == 0)
-        rc = send_all(fd, &out, abort_fd, deadline_ns);
+        rc = send_all(fd, &out, handshake->abort_fd, handshake->deadline_ns);
     buf_fini(&out);
     if (rc < 0)
         return rc;
@@ -285,9 +264,68 @@ conn_negotiate_versions(int fd, const char *client_id, int abort_fd, int64_t dea
     frame_reader_init(&reader, HANDSHAKE_BYTES_MAX);
     const uint8_t *frame;
     size_t bytes;
-    rc = receive_frame(fd, &reader, abort_fd, deadline_ns, &frame, &bytes);
-    if (rc == 0)
-        rc = parse_api_versions(frame, bytes, versions);
+    rc = receive_frame(fd, &reader, handshake->abort_fd, handshake->deadline_ns, &frame, &bytes);
+    if (rc == 0) {
+        int32_t correlation;
+        rc = response_header_decode(api, version, frame, bytes, &correlation);
+        if (rc >= 0)
+            rc = wire_decode(
+                api->response, version, frame + rc, bytes - (size_t)rc, response, arena);
+        if (rc == 0 && correlation != 0)
+            rc = err_set(
+                BUS_ERR_UNSUPPORTED_VERSION, "the server is not a busd that this libbus supports");
+        err_prefix(rc, "handshake with busd");
+    }
     frame_reader_fini(&reader);
+    return rc;
+}
+
+static int
+negotiate_versions(int fd, struct handshake *handshake, struct api_versions_response *response,
+    struct arena *arena)
+{
+    struct api_versions_request request = {
+        .client_software_name = "libbus", .client_software_version = bus_version()};
+    int rc = exchange(fd, handshake, API_API_VERSIONS, &request, response, arena);
+    if (rc < 0)
+        return rc;
+    if (response->error_code != 0)
+        return err_set(BUS_ERR_UNSUPPORTED_VERSION,
+            "handshake with busd: the server is not a busd that this libbus supports (error %d)",
+            response->error_code);
+    choose_versions(response, &handshake->versions);
+    return 0;
+}
+
+/* Has the local busd open a tunnel, and negotiates with the broker at its other end. */
+static int
+route(int fd, struct handshake *handshake, struct arena *arena)
+{
+    struct route_request request = {.node_id = handshake->node};
+    struct route_response response;
+    int rc = exchange(fd, handshake, API_ROUTE, &request, &response, arena);
+    if (rc == 0 && response.error_code != 0)
+        return err_set(BUS_ERR_BROKER_NOT_AVAILABLE, "%s",
+            response.error_message ? response.error_message : "busd cannot reach the broker");
+    struct api_versions_response versions;
+    if (rc == 0)
+        rc = negotiate_versions(fd, handshake, &versions, arena);
+    return err_prefix(rc, "broker %d", handshake->node);
+}
+
+int
+conn_handshake(int fd, struct handshake *handshake)
+{
+    struct arena arena;
+    arena_init(&arena, HANDSHAKE_BYTES_MAX);
+    struct api_versions_response response;
+    int rc = negotiate_versions(fd, handshake, &response, &arena);
+    if (rc == 0) {
+        handshake->local_node = response.node_id;
+        handshake->is_cluster = response.is_cluster;
+        if (response.is_cluster && handshake->node >= 0 && handshake->node != response.node_id)
+            rc = route(fd, handshake, &arena);
+    }
+    arena_fini(&arena);
     return rc;
 }

@@ -21,11 +21,22 @@ struct negotiated_versions {
  */
 int conn_open_socket(const char *path, int64_t deadline_ns);
 
+struct handshake {
+    /* Set by the caller. */
+    const char *client_id;
+    int32_t node;        /* the broker to reach; -1: the local one */
+    int abort_fd;        /* the handshake gives up when this becomes readable; -1: none */
+    int64_t deadline_ns; /* CLOCK_MONOTONIC */
+    /* The results. */
+    struct negotiated_versions versions; /* of the broker that serves the connection */
+    int32_t local_node;
+    bool is_cluster;
+};
+
 /**
- * Performs the ApiVersions exchange on a new connection. Gives up early if `abort_fd` (-1 for none)
- * becomes readable. Returns 0 or an error. Blocks: until `deadline_ns`.
+ * Performs the ApiVersions exchange on a new connection, and routes it if `node` is another broker.
+ * Returns 0 or an error, such as BROKER_NOT_AVAILABLE. Blocks: until the deadline.
  */
-int conn_negotiate_versions(int fd, const char *client_id, int abort_fd, int64_t deadline_ns,
-    struct negotiated_versions *versions);
+int conn_handshake(int fd, struct handshake *handshake);
 
 #endif

@@ -27,6 +27,10 @@ struct call {
 struct conn {
     unsigned fork_depth; /* of the process that opened the handle */
     struct settings settings;
+    int32_t node; /* the broker to reach; -1: the local one, whatever its id */
+    /* From the last handshake. Relaxed: they publish no other data. */
+    _Atomic int32_t local_node;
+    _Atomic bool is_cluster;
     _Atomic uint32_t epoch;
     _Atomic bool connected;
     _Atomic int64_t absent_ms; /* see conn_absent_ms() */
@@ -38,6 +42,7 @@ struct conn {
     int stop_fd;            /* eventfd that stops the thread, even during a handshake */
     bool stopping;
     bool urgent; /* a caller is waiting for the connection */
+    uint64_t failed_attempts;
     struct buf out;
     size_t out_at;     /* bytes of `out` already sent */
     uint64_t sent;     /* bytes sent since the connection was established */

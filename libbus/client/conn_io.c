@@ -23,6 +23,13 @@ enum {
     TASK_INTERVAL_MS = 2000,
 };
 
+/* Returns true if the connection leads to another broker than the local one. */
+static bool
+is_tunneled(const struct conn *conn)
+{
+    return conn->node >= 0 && conn_is_cluster(conn) && conn->node != conn_local_node(conn);
+}
+
 void
 conn_record_error(struct conn *conn, int rc)
 {
@@ -35,19 +42,23 @@ conn_connect(struct conn *conn)
 {
     const struct settings *settings = &conn->settings;
     int64_t deadline_ns = clock_mono_ns() + settings->connection_setup_timeout_ms * NS_PER_MS;
-    struct negotiated_versions versions;
+    struct handshake handshake = {.client_id = settings->client_id,
+        .node = conn->node,
+        .abort_fd = conn->stop_fd,
+        .deadline_ns = deadline_ns};
     int fd = conn_open_socket(settings->socket_path, deadline_ns);
     if (fd < 0)
         return fd;
-    int rc =
-        conn_negotiate_versions(fd, settings->client_id, conn->stop_fd, deadline_ns, &versions);
+    int rc = conn_handshake(fd, &handshake);
     if (rc < 0) {
         fd_close(fd);
         return rc;
     }
     pthread_mutex_lock(&conn->lock);
     conn->fd = fd;
-    conn->versions = versions;
+    conn->versions = handshake.versions;
+    atomic_store_explicit(&conn->local_node, handshake.local_node, memory_order_relaxed);
+    atomic_store_explicit(&conn->is_cluster, handshake.is_cluster, memory_order_relaxed);
     conn->sent = 0;
     conn->backoff_ms = 0;
     atomic_fetch_add_explicit(&conn->epoch, 1, memory_order_relaxed);
@@ -101,6 +112,10 @@ conn_fail_calls(struct conn *conn)
             rc = err_set(BUS_ERR_DAEMON_UNAVAILABLE, "the bus is being closed");
         else if (call->stream_offset >= conn->sent)
             rc = err_set((enum bus_err) - conn->last_error, "%s", conn->last_error_text);
+        else if (is_tunneled(conn))
+            rc = err_set(BUS_ERR_NETWORK_EXCEPTION,
+                "lost the connection to broker %d before it responded to %s", conn->node,
+                call->api->name);
         else
             rc = err_set(BUS_ERR_NETWORK_EXCEPTION,
                 "lost the connection to busd before it responded to %s", call->api->name);
@@ -265,6 +280,8 @@ receive(struct conn *conn)
     fd_end();
     if (n < 0 && (errno == EAGAIN || errno == EINTR))
         return 0;
+    if (n <= 0 && is_tunneled(conn))
+        return err_set(BUS_ERR_DAEMON_UNAVAILABLE, "lost the connection to broker %d", conn->node);
     if (n <= 0)
         return err_set(BUS_ERR_DAEMON_UNAVAILABLE,
             "lost the connection to busd at %s: will reconnect when it is running again",
@@ -357,7 +374,9 @@ wait_backoff(struct conn *conn)
 static void
 reconnect(struct conn *conn)
 {
-    wait_backoff(conn);
+    /* Only this thread changes `failed_attempts`. A new routed connection starts at once. */
+    if (conn_epoch(conn) > 0 || conn->failed_attempts > 0)
+        wait_backoff(conn);
     pthread_mutex_lock(&conn->lock);
     bool stopping = conn->stopping;
     pthread_mutex_unlock(&conn->lock);
@@ -367,10 +386,12 @@ reconnect(struct conn *conn)
     if (rc == 0)
         return;
     /* Relaxed: the timestamp publishes no other data. */
-    if (rc == -BUS_ERR_DAEMON_UNAVAILABLE)
+    if (rc == -BUS_ERR_DAEMON_UNAVAILABLE && !conn_is_cluster(conn))
         atomic_store_explicit(&conn->absent_ms, clock_mono_ms(), memory_order_relaxed);
     pthread_mutex_lock(&conn->lock);
-    bool transient = rc == -BUS_ERR_TIMED_OUT || rc == -BUS_ERR_NETWORK_EXCEPTION;
+    bool transient = rc == -BUS_ERR_TIMED_OUT || rc == -BUS_ERR_NETWORK_EXCEPTION ||
+                     rc == -BUS_ERR_BROKER_NOT_AVAILABLE;
+    conn->failed_attempts++;
     conn_record_error(conn, transient ? -BUS_ERR_DAEMON_UNAVAILABLE : rc);
     pthread_cond_broadcast(&conn->changed);
     pthread_mutex_unlock(&conn->lock);

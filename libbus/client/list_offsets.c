@@ -7,6 +7,7 @@
 #include "base/programs.h"
 #include "client/attachment.h"
 #include "client/metadata.h"
+#include "client/router.h"
 #include "shm/flush.h"
 
 #include <bus/admin.h>
@@ -21,6 +22,15 @@ partition_error(const char *topic, int32_t partition, int16_t wire)
             "topic %s does not exist or has no partition %d: see " BUSCTL " topic list", topic,
             partition);
     return err_prefix(conn_server_error(wire, NULL), "%s-%d", topic, partition);
+}
+
+static int16_t
+list_offsets_error(const void *response)
+{
+    const struct list_offsets_response *body = response;
+    if (body->topics_count != 1 || body->topics[0].partitions_count != 1)
+        return 0;
+    return body->topics[0].partitions[0].error_code;
 }
 
 int
@@ -38,8 +48,9 @@ list_offsets(struct bus *bus, const struct offset_query *query, int64_t deadline
         .topics_count = 1,
         .timeout_ms = (int32_t)bus->settings.request_timeout_ms};
     struct conn_response *response;
-    int rc = conn_call(bus->conn, API_LIST_OFFSETS, &request, CONN_WAIT_RESTART | CONN_RETRY,
-        deadline_ns, &response);
+    struct routed_call call = {
+        API_LIST_OFFSETS, &request, CONN_WAIT_RESTART | CONN_RETRY, list_offsets_error};
+    int rc = router_call_leader(bus, query->topic, query->partition, &call, deadline_ns, &response);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", query->topic, query->partition);
     const struct list_offsets_response *body = response->message;
@@ -154,13 +165,18 @@ bus_partition_state(
     int rc = find_leader(bus, topic, partition, deadline_ns, state);
     if (rc < 0)
         return rc;
+    if (router_is_cluster(bus) && state->leader < 0)
+        return partition_error(topic, partition, BUS_ERR_LEADER_NOT_AVAILABLE);
+    if (router_is_cluster(bus) && state->leader != router_local_node(bus))
+        return state_from_list_offsets(bus, topic, partition, deadline_ns, state);
     struct attachment attachment;
     attachment_init(&attachment, bus, topic, partition, ATTACH_READ);
     rc = attachment_attach(&attachment, CONN_WAIT_RESTART | CONN_RETRY, deadline_ns);
     if (rc == ATTACH_DONE)
         rc = state_from_page(&attachment, state);
     attachment_fini(&attachment);
-    if (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
+    if (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED ||
+        (router_is_cluster(bus) && router_is_retriable(rc)))
         rc = state_from_list_offsets(bus, topic, partition, deadline_ns, state);
     return rc;
 }
@@ -191,6 +207,15 @@ delete_records_error(struct bus *bus, const char *topic, int32_t partition, int6
         (long long)offset);
 }
 
+static int16_t
+delete_records_code(const void *response)
+{
+    const struct delete_records_response *body = response;
+    if (body->topics_count != 1 || body->topics[0].partitions_count != 1)
+        return 0;
+    return body->topics[0].partitions[0].error_code;
+}
+
 int
 bus_records_delete(struct bus *bus, const char *topic, int32_t partition, int64_t offset,
     int64_t *log_start_offset)
@@ -207,7 +232,8 @@ bus_records_delete(struct bus *bus, const char *topic, int32_t partition, int64_
     unsigned flags =
         CONN_WAIT_RESTART | (offset == BUS_OFFSET_END ? CONN_NOT_IDEMPOTENT : CONN_RETRY);
     int64_t deadline_ns = bus_request_deadline_ns(bus);
-    int rc = conn_call(bus->conn, API_DELETE_RECORDS, &request, flags, deadline_ns, &response);
+    struct routed_call call = {API_DELETE_RECORDS, &request, flags, delete_records_code};
+    int rc = router_call_leader(bus, topic, partition, &call, deadline_ns, &response);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", topic, partition);
     const struct delete_records_response *body = response->message;

@@ -22,8 +22,8 @@ struct offset_result {
 };
 
 /**
- * Looks up one offset. Fails with an error of conn_call() or from busd. Blocks: until
- * `deadline_ns`.
+ * Looks up one offset at the leader. Fails with an error of router_call_leader() or from busd.
+ * Blocks: until `deadline_ns`.
  */
 int list_offsets(struct bus *bus, const struct offset_query *query, int64_t deadline_ns,
     struct offset_result *found);

@@ -74,15 +74,41 @@ fake_respond(const struct fake_request *request, const void *message, const int 
 }
 
 static void
-handle_api_versions(const struct fake_request *request)
+handle_api_versions(const struct fake_busd *fake, const struct fake_request *request)
 {
     struct api_versions_response_api_key keys[64];
-    struct api_versions_response response = {.api_keys = keys, .finalized_features_epoch = -1};
+    struct api_versions_response response = {.api_keys = keys,
+        .finalized_features_epoch = -1,
+        .node_id = request->node,
+        .is_cluster = fake->is_cluster};
     for (size_t i = 0; i < api_table_count; i++)
         keys[response.api_keys_count++] =
             (struct api_versions_response_api_key){.api_key = api_table[i].key,
                 .min_version = api_table[i].min,
                 .max_version = api_table[i].max};
+    fake_respond(request, &response, NULL, 0);
+}
+
+static void
+handle_route(struct fake_busd *fake, const struct fake_request *request)
+{
+    int32_t node = ((const struct route_request *)request->message)->node_id;
+    struct route_response response = {0};
+    if (node == fake->unreachable)
+        response = (struct route_response){BUS_ERR_BROKER_NOT_AVAILABLE, "the broker is down"};
+    for (int i = 0; i < FAKE_CLIENTS_MAX; i++)
+        if (fake->clients[i].fd == request->fd && response.error_code == 0)
+            fake->clients[i].node = node;
+    fake_respond(request, &response, NULL, 0);
+}
+
+static void
+handle_find_coordinator(const struct fake_busd *fake, const struct fake_request *request)
+{
+    struct find_coordinator_response_coordinator found = {
+        .key = "", .host = "", .node_id = fake->coordinator};
+    found.error_code = found.node_id < 0 ? BUS_ERR_COORDINATOR_NOT_AVAILABLE : 0;
+    struct find_coordinator_response response = {.coordinators = &found, .coordinators_count = 1};
     fake_respond(request, &response, NULL, 0);
 }
 
@@ -95,13 +121,18 @@ handle_metadata(struct fake_busd *fake, const struct fake_request *request)
     struct metadata_response_topic_partition partitions[1 + FAKE_OTHERS_MAX] = {0};
     int count = 1 + fake->other_count;
     for (int i = 0; i < count; i++)
-        partitions[i].partition_index = i;
+        partitions[i] = (struct metadata_response_topic_partition){
+            .partition_index = i, .leader_id = fake->leader, .leader_epoch = fake->leader_epoch};
     struct metadata_response_topic topic = {.name = name,
         .partitions = partitions,
         .partitions_count = known ? count : 0,
         .error_code = known ? 0 : BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION};
     memcpy(topic.topic_id.b, fake->topic_id, sizeof fake->topic_id);
     struct metadata_response response = {.cluster_id = "fake", .topics = &topic, .topics_count = 1};
+    struct metadata_response_broker brokers[] = {
+        {.node_id = 0, .host = ""}, {.node_id = 1, .host = ""}, {.node_id = 2, .host = ""}};
+    response.brokers = brokers;
+    response.brokers_count = fake->is_cluster ? 3 : 0;
     fake_respond(request, &response, NULL, 0);
 }
 
@@ -268,7 +299,11 @@ static void
 handle_request(struct fake_busd *fake, const struct fake_request *request)
 {
     if (request->api->key == API_API_VERSIONS) {
-        handle_api_versions(request);
+        handle_api_versions(fake, request);
+        return;
+    }
+    if (request->api->key == API_ROUTE) {
+        handle_route(fake, request);
         return;
     }
     fake->requests++;
@@ -278,6 +313,9 @@ handle_request(struct fake_busd *fake, const struct fake_request *request)
     switch (request->api->key) {
     case API_METADATA:
         handle_metadata(fake, request);
+        break;
+    case API_FIND_COORDINATOR:
+        handle_find_coordinator(fake, request);
         break;
     case API_ATTACH_PARTITION:
         handle_attach(fake, request);
@@ -300,11 +338,12 @@ handle_request(struct fake_busd *fake, const struct fake_request *request)
 }
 
 static bool
-handle_frame(struct fake_busd *fake, int fd, const uint8_t *frame, size_t n)
+handle_frame(struct fake_busd *fake, int index, const uint8_t *frame, size_t n)
 {
     struct arena arena;
     arena_init(&arena, ARENA_BYTES);
-    struct fake_request request = {.fd = fd};
+    struct fake_request request = {
+        .fd = fake->clients[index].fd, .node = fake->clients[index].node};
     int body = request_header_decode(frame, n, &request.header, &arena);
     request.api = body < 0 ? NULL : api_find(request.header.api_key);
     void *message = request.api ? arena_alloc(&arena, request.api->request->size) : NULL;
@@ -332,7 +371,7 @@ read_requests(struct fake_busd *fake, int index)
     size_t bytes;
     int rc;
     while ((rc = frame_reader_next(reader, &frame, &bytes)) == FRAME_READY)
-        if (!handle_frame(fake, fake->clients[index].fd, frame, bytes))
+        if (!handle_frame(fake, index, frame, bytes))
             return false;
     return rc >= 0;
 }
@@ -358,6 +397,7 @@ accept_client(struct fake_busd *fake)
         if (fake->clients[i].fd >= 0)
             continue;
         fake->clients[i].fd = fd;
+        fake->clients[i].node = 0;
         frame_reader_init(&fake->clients[i].reader, FRAME_MAX);
         return;
     }

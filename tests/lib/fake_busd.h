@@ -16,15 +16,16 @@ struct fake_busd;
 
 /** A request, as passed to the hook. */
 struct fake_request {
-    int fd; /* the connection */
+    int fd;       /* the connection */
+    int32_t node; /* the broker that the connection is routed to; 0 is the local one */
     const struct api_info *api;
     struct request_header header;
     const void *message; /* the decoded request */
 };
 
 /**
- * Intercepts every request except ApiVersions. Returns true if it handled the request. Thread: the
- * fake's.
+ * Intercepts every request except ApiVersions and Route. Returns true if it handled the request.
+ * Thread: the fake's.
  */
 typedef bool fake_hook(struct fake_busd *fake, const struct fake_request *request);
 
@@ -38,10 +39,16 @@ struct fake_busd {
         struct shm_partition view;
     } others[FAKE_OTHERS_MAX]; /* partitions 1, 2, ... */
     _Atomic int other_count;
-    bool via_broker;               /* deny writable mappings */
-    _Atomic(fake_hook *) hook;     /* may be NULL */
-    void *context;                 /* for the hook */
-    void (*on_thread_start)(void); /* may be NULL */
+    bool via_broker; /* deny writable mappings */
+    /* With `is_cluster`, set before a client connects, the fake plays brokers 0 (local), 1 and 2.
+     */
+    _Atomic bool is_cluster;
+    _Atomic int32_t leader, leader_epoch; /* of all partitions, as Metadata reports them */
+    _Atomic int32_t coordinator;          /* of all groups; -1: not available */
+    _Atomic int32_t unreachable;          /* Route to this broker fails; 0: none */
+    _Atomic(fake_hook *) hook;            /* may be NULL */
+    void *context;                        /* for the hook */
+    void (*on_thread_start)(void);        /* may be NULL */
     char dir[64];
     char path[96]; /* of the socket */
     int listen_fd;
@@ -50,9 +57,10 @@ struct fake_busd {
     pthread_t thread;
     struct {
         int fd; /* -1: free */
+        int32_t node;
         struct frame_reader reader;
     } clients[FAKE_CLIENTS_MAX];
-    _Atomic int requests;    /* count, excluding ApiVersions */
+    _Atomic int requests;    /* count, excluding ApiVersions and Route */
     _Atomic int connections; /* number accepted */
 };
 

@@ -79,6 +79,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/client/test_client_partition_writer.c \
 	tests/unit/client/test_client_producer.c \
 	tests/unit/client/test_client_retries.c \
+	tests/unit/client/test_client_router.c \
 	tests/unit/client/test_client_settings.c \
 	tests/unit/client/test_member.c
 

@@ -419,6 +419,7 @@ static const struct {
     {1003, 0, 0, 0},
     {1004, 0, 0, 0},
     {1005, 0, 0, 0},
+    {1006, 0, 0, 0},
     {1008, 0, 0, 0},
 };
 
@@ -435,14 +436,18 @@ test_api_table(void)
         CU_ASSERT_EQUAL(api->min, api->key == API_PRODUCE ? 3 : api->min_announced);
         CU_ASSERT_PTR_EQUAL(api_find(api->key), api);
         unsigned all = API_LISTENER_UNIX | API_LISTENER_TCP | API_LISTENER_PEER;
-        CU_ASSERT_EQUAL(api->listeners, api->key >= 1000 ? API_LISTENER_UNIX : all);
+        if (api->key >= 1000) {
+            CU_ASSERT_EQUAL(api->listeners & ~(unsigned)API_LISTENER_PEER, API_LISTENER_UNIX);
+        } else {
+            CU_ASSERT_EQUAL(api->listeners, all);
+        }
         CU_ASSERT(api_supports_version(api, api->min) && api_supports_version(api, api->max));
         CU_ASSERT_FALSE(api_supports_version(api, (int16_t)(api->min - 1)));
         CU_ASSERT_FALSE(api_supports_version(api, (int16_t)(api->max + 1)));
     }
     CU_ASSERT_PTR_NULL(api_find(-1));
     CU_ASSERT_PTR_NULL(api_find(4));
-    CU_ASSERT_PTR_NULL(api_find(1006));
+    CU_ASSERT_PTR_NULL(api_find(1999));
     CU_ASSERT_PTR_NULL(api_find(INT16_MAX));
     CU_ASSERT_STRING_EQUAL(api_find(API_METADATA)->name, "Metadata");
 }

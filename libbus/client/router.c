@@ -1,0 +1,387 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Finding leaders and coordinators, and calls that follow them from broker to broker.
+ */
+#include "client/router.h"
+
+#include "base/clock.h"
+#include "base/err.h"
+#include "base/programs.h"
+#include "client/local_broker.h"
+#include "client/metadata.h"
+#include "process/fork.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum { BRIEF_RETRY_MS = 50 }; /* for a call that does not wait, to replace a stale route */
+
+struct routed_conn {
+    struct routed_conn *next;
+    int32_t node;
+    struct conn *conn; /* owned */
+};
+
+struct cached_topic {
+    UT_hash_handle hh;
+    const char *name; /* follows `routes` in the same allocation */
+    int64_t expires_ms;
+    int64_t metadata_index; /* of the broker page, before the request */
+    int32_t partition_count;
+    struct partition_route routes[];
+};
+
+struct router {
+    pthread_mutex_t lock; /* a leaf lock; protects the members below */
+    struct routed_conn *conns;
+    struct cached_topic *topics; /* hash table by name */
+};
+
+int
+router_new(struct router **router)
+{
+    *router = calloc(1, sizeof **router);
+    if (!*router)
+        return err_no_memory();
+    pthread_mutex_init(&(*router)->lock, NULL);
+    return 0;
+}
+
+void
+router_free(struct router **router)
+{
+    struct router *old = *router;
+    *router = NULL;
+    if (!old)
+        return;
+    while (old->conns) {
+        struct routed_conn *routed = old->conns;
+        old->conns = routed->next;
+        conn_close(&routed->conn);
+        free(routed);
+    }
+    while (old->topics) {
+        struct cached_topic *topic = old->topics;
+        HASH_DEL(old->topics, topic);
+        free(topic);
+    }
+    pthread_mutex_destroy(&old->lock);
+    free(old);
+}
+
+bool
+router_is_cluster(const struct bus *bus)
+{
+    return conn_is_cluster(bus->conn);
+}
+
+int32_t
+router_local_node(const struct bus *bus)
+{
+    return conn_local_node(bus->conn);
+}
+
+int
+router_conn(struct bus *bus, int32_t node, struct conn **conn)
+{
+    struct router *router = bus->router;
+    if (!router_is_cluster(bus) || node == router_local_node(bus)) {
+        *conn = bus->conn;
+        return 0;
+    }
+    if (fork_is_inherited(bus->fork_depth))
+        return fork_error();
+    int rc = 0;
+    pthread_mutex_lock(&router->lock);
+    struct routed_conn *routed = router->conns;
+    while (routed && routed->node != node)
+        routed = routed->next;
+    if (routed) {
+        *conn = routed->conn;
+    } else if (!(routed = malloc(sizeof *routed))) {
+        rc = err_no_memory();
+    } else if ((rc = conn_open_routed(&bus->settings, node, conn)) < 0) {
+        free(routed);
+    } else {
+        *routed = (struct routed_conn){.next = router->conns, .node = node, .conn = *conn};
+        router->conns = routed;
+    }
+    pthread_mutex_unlock(&router->lock);
+    return rc;
+}
+
+/* ---- lookups --------------------------------------------------------------------------------- */
+
+/* Returns true if the cache knows a leader for the partition. */
+static bool
+find_cached(
+    const struct bus *bus, const char *name, int32_t partition, struct partition_route *route)
+{
+    struct router *router = bus->router;
+    struct cached_topic *topic;
+    pthread_mutex_lock(&router->lock);
+    HASH_FIND(hh, router->topics, name, strlen(name), topic);
+    bool found = topic && clock_mono_ms() < topic->expires_ms &&
+                 topic->metadata_index == local_broker_metadata_index(bus) && partition >= 0 &&
+                 partition < topic->partition_count && topic->routes[partition].leader >= 0;
+    if (found)
+        *route = topic->routes[partition];
+    pthread_mutex_unlock(&router->lock);
+    return found;
+}
+
+/* Replaces the cache's entry for a topic with `topic`, which it takes over and which may be NULL.
+ */
+static void
+replace_cached(struct router *router, const char *name, struct cached_topic *topic)
+{
+    struct cached_topic *old;
+    pthread_mutex_lock(&router->lock);
+    HASH_FIND(hh, router->topics, name, strlen(name), old);
+    if (old)
+        HASH_DEL(router->topics, old);
+    if (topic)
+        HASH_ADD_KEYPTR(hh, router->topics, topic->name, strlen(name), topic);
+    if (topic && !hash_added(&topic->hh))
+        free(topic);
+    pthread_mutex_unlock(&router->lock);
+    free(old);
+}
+
+/* Builds a cache entry from a topic of a Metadata response. Returns NULL if out of memory. */
+static struct cached_topic *
+cached_topic_new(
+    const struct bus *bus, const char *name, const struct metadata_response_topic *from)
+{
+    int32_t count = from->partitions_count, local = router_local_node(bus);
+    struct cached_topic *topic =
+        malloc(sizeof *topic + (size_t)count * sizeof topic->routes[0] + strlen(name) + 1);
+    if (!topic)
+        return NULL;
+    topic->name = memcpy(&topic->routes[count], name, strlen(name) + 1);
+    topic->expires_ms = clock_mono_ms() + bus->settings.metadata_max_age_ms;
+    topic->partition_count = count;
+    for (int32_t i = 0; i < count; i++)
+        topic->routes[i] = (struct partition_route){.leader = -1, .leader_epoch = -1};
+    for (int32_t i = 0; i < count; i++) {
+        const struct metadata_response_topic_partition *entry = &from->partitions[i];
+        if (entry->partition_index < 0 || entry->partition_index >= count)
+            continue;
+        struct partition_route *route = &topic->routes[entry->partition_index];
+        *route = (struct partition_route){.leader = entry->leader_id,
+            .leader_epoch = entry->leader_epoch,
+            .is_replicated = entry->replica_nodes_count > 1,
+            .is_local_in_sync = entry->leader_id == local};
+        for (int32_t j = 0; j < entry->isr_nodes_count; j++)
+            route->is_local_in_sync |= entry->isr_nodes[j] == local;
+    }
+    return topic;
+}
+
+int
+router_find_leader(struct bus *bus, const char *name, int32_t partition, bool refresh,
+    int64_t deadline_ns, struct partition_route *route)
+{
+    if (!router_is_cluster(bus)) {
+        *route = (struct partition_route){
+            .leader = router_local_node(bus), .leader_epoch = -1, .is_local_in_sync = true};
+        return 0;
+    }
+    if (fork_is_inherited(bus->fork_depth))
+        return fork_error();
+    if (!refresh && find_cached(bus, name, partition, route))
+        return 0;
+    int64_t metadata_index = local_broker_metadata_index(bus);
+    struct metadata_request_topic request_topic = {.name = name};
+    struct metadata_request request = {.topics = &request_topic, .topics_count = 1};
+    struct conn_response *response;
+    int rc = conn_call(bus->conn, API_METADATA, &request, 0, deadline_ns, &response);
+    if (rc < 0)
+        return rc;
+    const struct metadata_response *body = response->message;
+    struct cached_topic *topic = NULL;
+    if (body->topics_count != 1 || body->topics[0].error_code == BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
+        rc = metadata_unknown_topic_error(name);
+    else
+        rc = conn_server_error(body->topics[0].error_code, NULL);
+    if (rc == 0 && !(topic = cached_topic_new(bus, name, &body->topics[0])))
+        rc = err_no_memory();
+    conn_response_free(&response);
+    if (topic)
+        topic->metadata_index = metadata_index;
+    if (topic && partition >= 0 && partition < topic->partition_count)
+        *route = topic->routes[partition];
+    else if (topic)
+        rc = err_set(
+            BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "topic %s has no partition %d", name, partition);
+    replace_cached(bus->router, name, topic);
+    return rc;
+}
+
+int
+router_find_coordinator(struct bus *bus, const char *group, int64_t deadline_ns, int32_t *node)
+{
+    *node = router_local_node(bus);
+    if (!router_is_cluster(bus))
+        return 0;
+    struct find_coordinator_request request = {
+        .coordinator_keys = &group, .coordinator_keys_count = 1};
+    struct conn_response *response;
+    int rc = conn_call(bus->conn, API_FIND_COORDINATOR, &request, 0, deadline_ns, &response);
+    if (rc < 0)
+        return rc;
+    const struct find_coordinator_response *body = response->message;
+    if (body->coordinators_count != 1) {
+        rc = err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "busd's response names no coordinator");
+    } else {
+        const struct find_coordinator_response_coordinator *found = &body->coordinators[0];
+        rc = conn_server_error(found->error_code, found->error_message);
+        *node = found->node_id;
+    }
+    conn_response_free(&response);
+    return rc;
+}
+
+int
+router_list_nodes(struct bus *bus, int64_t deadline_ns, int32_t nodes[ROUTER_NODES_MAX])
+{
+    int count = 1;
+    nodes[0] = router_local_node(bus);
+    if (!router_is_cluster(bus))
+        return count;
+    struct metadata_request request = {0};
+    struct conn_response *response;
+    int rc = conn_call(
+        bus->conn, API_METADATA, &request, CONN_WAIT_RESTART | CONN_RETRY, deadline_ns, &response);
+    if (rc < 0)
+        return rc;
+    const struct metadata_response *body = response->message;
+    for (int32_t i = 0; i < body->brokers_count && count < ROUTER_NODES_MAX; i++)
+        if (body->brokers[i].node_id != nodes[0])
+            nodes[count++] = body->brokers[i].node_id;
+    conn_response_free(&response);
+    return count;
+}
+
+/* ---- calls ----------------------------------------------------------------------------------- */
+
+bool
+router_is_retriable(int rc)
+{
+    switch (-rc) {
+    case BUS_ERR_DAEMON_UNAVAILABLE:
+    case BUS_ERR_LEADER_NOT_AVAILABLE:
+    case BUS_ERR_NOT_LEADER_OR_FOLLOWER:
+    case BUS_ERR_FENCED_LEADER_EPOCH:
+    case BUS_ERR_UNKNOWN_LEADER_EPOCH:
+    case BUS_ERR_OFFSET_NOT_AVAILABLE:
+    case BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS:
+    case BUS_ERR_COORDINATOR_NOT_AVAILABLE:
+    case BUS_ERR_NOT_COORDINATOR:
+        return true;
+    default:
+        return false;
+    }
+}
+
+bool
+router_pause(int64_t deadline_ns)
+{
+    struct timespec pause = {.tv_nsec = ROUTER_RETRY_MS * NS_PER_MS};
+    if (clock_mono_ns() + pause.tv_nsec >= deadline_ns)
+        return false;
+    nanosleep(&pause, NULL);
+    return true;
+}
+
+int64_t
+router_retry_deadline_ns(const struct bus *bus, unsigned flags, int64_t deadline_ns)
+{
+    if (flags & CONN_WAIT)
+        return deadline_ns;
+    int64_t wait_ms = flags & CONN_WAIT_RESTART
+                          ? bus->settings.reconnect_backoff_max_ms * CONN_RESTART_ATTEMPTS
+                          : BRIEF_RETRY_MS;
+    int64_t until_ns = clock_mono_ns() + wait_ms * NS_PER_MS;
+    return until_ns < deadline_ns ? until_ns : deadline_ns;
+}
+
+int
+router_call_node(struct bus *bus, int32_t node, const struct routed_call *call, int64_t deadline_ns,
+    struct conn_response **response)
+{
+    struct conn *conn;
+    int rc = router_conn(bus, node, &conn);
+    if (rc == 0 && conn != bus->conn)
+        rc = conn_await_attempt(conn, deadline_ns);
+    if (rc < 0)
+        return rc;
+    /* In a cluster, waiting for this broker is pointless, since another one may take over. */
+    unsigned flags = router_is_cluster(bus) ? call->flags & CONN_NOT_IDEMPOTENT : call->flags;
+    return conn_call(conn, call->api_key, call->request, flags, deadline_ns, response);
+}
+
+/* The receiver of a routed call: the coordinator of `group`, or else the leader of a partition. */
+struct target {
+    const char *group, *topic;
+    int32_t partition;
+};
+
+static int
+find_target(
+    struct bus *bus, const struct target *target, bool refresh, int64_t deadline_ns, int32_t *node)
+{
+    if (target->group)
+        return router_find_coordinator(bus, target->group, deadline_ns, node);
+    struct partition_route route;
+    int rc =
+        router_find_leader(bus, target->topic, target->partition, refresh, deadline_ns, &route);
+    if (rc < 0)
+        return rc;
+    *node = route.leader;
+    if (route.leader >= 0)
+        return 0;
+    return err_set(BUS_ERR_LEADER_NOT_AVAILABLE,
+        "the partition has no leader: start a broker that holds it; see " BUSCTL " cluster status");
+}
+
+static int
+call_target(struct bus *bus, const struct target *target, const struct routed_call *call,
+    int64_t deadline_ns, struct conn_response **response)
+{
+    int64_t retry_until_ns = 0;
+    for (bool refresh = false;; refresh = true) {
+        int32_t node;
+        int rc = find_target(bus, target, refresh, deadline_ns, &node);
+        bool is_repeatable = rc < 0 || (call->flags & CONN_RETRY);
+        if (rc == 0)
+            rc = router_call_node(bus, node, call, deadline_ns, response);
+        int error = rc < 0 ? rc : err_from_wire(call->error_of((*response)->message));
+        bool retry =
+            router_is_retriable(error) || (rc == -BUS_ERR_NETWORK_EXCEPTION && is_repeatable);
+        if (!retry || !router_is_cluster(bus))
+            return rc;
+        /* The first attempt may have lasted until its broker was fenced, so count from its end. */
+        if (!refresh)
+            retry_until_ns = router_retry_deadline_ns(bus, call->flags, deadline_ns);
+        if (!router_pause(retry_until_ns))
+            return rc;
+        if (rc == 0)
+            conn_response_free(response);
+    }
+}
+
+int
+router_call_leader(struct bus *bus, const char *topic, int32_t partition,
+    const struct routed_call *call, int64_t deadline_ns, struct conn_response **response)
+{
+    const struct target target = {.topic = topic, .partition = partition};
+    return call_target(bus, &target, call, deadline_ns, response);
+}
+
+int
+router_call_coordinator(struct bus *bus, const char *group, const struct routed_call *call,
+    int64_t deadline_ns, struct conn_response **response)
+{
+    const struct target target = {.group = group};
+    return call_target(bus, &target, call, deadline_ns, response);
+}

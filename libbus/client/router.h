@@ -1,0 +1,116 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Routing: which broker serves a partition or a group, and the connections to those brokers.
+ *
+ * The client talks only to the local busd, which tunnels a routed connection to its broker. With a
+ * single broker, nothing here costs a thread, a connection or a round trip.
+ *
+ * Thread: any, for all functions.
+ */
+#ifndef CLIENT_ROUTER_H
+#define CLIENT_ROUTER_H
+
+#include "client/bus.h"
+
+enum {
+    ROUTER_NODES_MAX = 64, /* brokers of a cluster */
+    ROUTER_RETRY_MS = 10,  /* pause before the client asks again where a request should go */
+};
+
+/** Creates the router of a handle. Returns 0 or NO_MEMORY. */
+int router_new(struct router **router);
+
+/** Closes the connections to other brokers, and sets the pointer to NULL. Accepts NULL. */
+void router_free(struct router **router);
+
+/**
+ * Returns true if the local broker is, or can become, one of several. The value dates from the last
+ * handshake, and changes only when busd restarts. Blocks: no.
+ */
+bool router_is_cluster(const struct bus *bus);
+
+/** Returns the id of the local broker, as of the last handshake. Blocks: no. */
+int32_t router_local_node(const struct bus *bus);
+
+/**
+ * Gets the handle's shared connection to a broker, which is valid until bus_close(). For the local
+ * broker it is bus->conn. Any other may not be established yet; see conn_open_routed(). A long poll
+ * needs a connection of its own. Returns 0, NO_MEMORY, SYSTEM or WRONG_STATE. Blocks: no.
+ */
+int router_conn(struct bus *bus, int32_t node, struct conn **conn);
+
+struct partition_route {
+    int32_t leader;       /* -1: none at present */
+    int32_t leader_epoch; /* -1 with a single broker */
+    bool is_replicated;
+    bool is_local_in_sync; /* the local broker leads or is in the ISR */
+};
+
+/**
+ * Finds the leader of a partition. The topic's metadata comes from a cache, unless `refresh` is
+ * set, the cache knows no leader, or local_broker_metadata_index() has changed. A single broker is
+ * reported as the leader without checking that the partition exists. Fails with
+ * UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED or an error of conn_call(). Blocks: one
+ * local round trip; does not wait for an absent busd.
+ */
+int router_find_leader(struct bus *bus, const char *topic, int32_t partition, bool refresh,
+    int64_t deadline_ns, struct partition_route *route);
+
+/**
+ * Finds the coordinator of a group; the result is not cached. Fails with COORDINATOR_NOT_AVAILABLE
+ * (retriable), another error from busd, or one of conn_call(). Blocks: like router_find_leader().
+ */
+int router_find_coordinator(struct bus *bus, const char *group, int64_t deadline_ns, int32_t *node);
+
+/**
+ * Lists the brokers that are alive, the local one first. Returns their number, or an error of
+ * conn_call(). Blocks: one local round trip, or like CONN_WAIT_RESTART.
+ */
+int router_list_nodes(struct bus *bus, int64_t deadline_ns, int32_t nodes[ROUTER_NODES_MAX]);
+
+/**
+ * Returns true if a negative error, from a response or from a call, may go away once the client has
+ * looked up the leader or coordinator again: for example NOT_LEADER_OR_FOLLOWER, NOT_COORDINATOR or
+ * DAEMON_UNAVAILABLE. NETWORK_EXCEPTION is not among them, since the request may have taken effect.
+ */
+bool router_is_retriable(int rc);
+
+/**
+ * Pauses for ROUTER_RETRY_MS. Returns false, without pausing, if that would pass `deadline_ns`.
+ */
+bool router_pause(int64_t deadline_ns);
+
+/**
+ * Returns the time until which a call with these flags of conn_call() is retried, if it starts now.
+ * Without a flag to wait, that is long enough for a few attempts.
+ */
+int64_t router_retry_deadline_ns(const struct bus *bus, unsigned flags, int64_t deadline_ns);
+
+/** A request for a broker that the router selects. */
+struct routed_call {
+    int16_t api_key;
+    const void *request;
+    unsigned flags; /* of conn_call(); waiting covers a fail-over as well as a restart */
+    /** Returns the error code in a response that tells whether the right broker has served it. */
+    int16_t (*error_of)(const void *response);
+};
+
+/**
+ * Calls one broker, once. Waits for the outcome of one connection attempt if necessary. Returns
+ * like conn_call(). With a single broker, this is conn_call() with the flags of `call`.
+ */
+int router_call_node(struct bus *bus, int32_t node, const struct routed_call *call,
+    int64_t deadline_ns, struct conn_response **response);
+
+/**
+ * Calls the leader of a partition, and follows a change of leader until router_retry_deadline_ns().
+ * Returns like conn_call(); the last response may still contain a retriable error. Also fails like
+ * router_find_leader(), and with LEADER_NOT_AVAILABLE. Blocks: until `deadline_ns`.
+ */
+int router_call_leader(struct bus *bus, const char *topic, int32_t partition,
+    const struct routed_call *call, int64_t deadline_ns, struct conn_response **response);
+
+/** Like router_call_leader(), for the coordinator of a group. */
+int router_call_coordinator(struct bus *bus, const char *group, const struct routed_call *call,
+    int64_t deadline_ns, struct conn_response **response);
+
+#endif
