@@ -32,6 +32,10 @@ int api_dispatch(struct api *api, struct session *session, const uint8_t *frame,
  */
 bool api_can_pipeline(int key);
 
+/** Returns true for the frequent requests that are of no use unless the client gets the response.
+ */
+bool api_is_query(int key);
+
 /** Returns true if the session belongs to a super user. */
 bool api_is_admin(const struct api *api, struct session *session);
 

@@ -128,6 +128,13 @@ api_can_pipeline(int key)
     return key == API_PRODUCE;
 }
 
+bool
+api_is_query(int key)
+{
+    return key == API_METADATA || key == API_FETCH || key == API_LIST_OFFSETS ||
+           key == API_ATTACH_PARTITION || key == API_OPEN_SEGMENT;
+}
+
 static bool
 is_long_poll(int key)
 {

@@ -5,6 +5,7 @@
 #include "network/connection.h"
 
 #include "api/api.h"
+#include "base/bytes.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
@@ -190,6 +191,10 @@ static void
 handle_frame(struct connection *c, const uint8_t *frame, size_t n)
 {
     c->frame_since_ms = -1;
+    /* Thousands of these may be buffered, and handling them would keep the connection for long. */
+    if (c->discards_responses && c->session.authenticated && n >= 2 &&
+        api_is_query(bytes_get_i16(frame)))
+        return;
     c->parked = true; /* cleared by the response, possibly during the dispatch */
     int rc = api_dispatch(c->server->options.api, &c->session, frame, n);
     if (rc >= 0)

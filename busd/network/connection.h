@@ -117,6 +117,7 @@ struct connection {
     bool closing;             /* close once all responses are sent */
     bool half_closed;         /* read end of file; close after the last response */
     bool hung_up;             /* the client shut down its side or disconnected */
+    bool discards_responses;  /* a send has failed because the client has disconnected */
     bool broken;              /* close at the next connection_update() */
     bool logged_close;        /* the reason for closing was logged */
     bool resuming;            /* queued in server.resume */

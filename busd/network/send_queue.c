@@ -186,6 +186,7 @@ send_region(struct connection *c)
 static void
 discard_responses(struct connection *c)
 {
+    c->discards_responses = true;
     while (c->first)
         finish_response(c);
 }

@@ -185,6 +185,17 @@ def killed_during_attack():
         fixture.end()
 
 
+def flood_then_disconnect():
+    """busd does not work through the 200,000 queries of a client that has already exited."""
+    with harness.Bus(settings=SETTINGS) as bus:
+        fixture = Fixture(bus)
+        with bus.paused():
+            assert fixture.attack("silent", 10).wait() == 0
+        fixture.expect_alive()
+        fixture.expect_no_leak()
+        fixture.end()
+
+
 def restart_during_attack():
     """busd is killed and restarted during an attack, and must not trust the state it finds."""
     with harness.Bus(settings=SETTINGS) as bus:
@@ -244,6 +255,7 @@ def main():
         ("rights", 20, False),
     ):
         tap.run(f"{mode}", attack, mode, rounds, corrupting)
+    tap.run("a flood from a client that has exited", flood_then_disconnect)
     tap.run("offline", marked_offline)
     tap.run("the attacker is killed during an attack", killed_during_attack)
     tap.run("busd restarts during an attack", restart_during_attack)
