@@ -44,9 +44,17 @@ libbusd_la_SOURCES += \
 	busd/config/topic.def
 
 libbusd_la_SOURCES += \
+	busd/transport/connection.c \
+	busd/transport/hello.c \
+	busd/transport/internal.h \
+	busd/transport/key.c \
+	busd/transport/key.h \
 	busd/transport/message.c \
 	busd/transport/message.h \
 	busd/transport/peer_messages.def \
+	busd/transport/peer_thread.c \
+	busd/transport/tls.c \
+	busd/transport/transport.c \
 	busd/transport/transport.h
 
 libbusd_la_SOURCES += \

@@ -1,0 +1,408 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * One connection between brokers: frames in TLS, on a TCP stream of nng.
+ *
+ * TCP provides the flow control. While the events of a connection fill its window, it is not read;
+ * the sender's backlog then grows until transport_is_writable() returns false.
+ */
+#include "config.h"
+
+#include "base/buf.h"
+#include "base/check.h"
+#include "base/clock.h"
+#include "base/list.h"
+#include "transport/internal.h"
+
+#include <openssl/err.h>
+#include <openssl/ssl.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+/* Not counting the largest frame. Only senders that ignore the window can reach it. */
+enum { BACKLOG_BYTES_MAX = 16 * TRANSPORT_WINDOW_BYTES };
+
+struct outgoing_frame {
+    struct outgoing_frame *prev, *next;
+    struct buf bytes;
+    size_t encrypted; /* bytes that were given to OpenSSL */
+};
+
+static bool
+is_open(const struct peer_connection *connection)
+{
+    return connection->state < CONNECTION_REFUSING;
+}
+
+static void
+drop_first_outgoing(struct peer_connection *connection)
+{
+    struct outgoing_frame *frame = connection->outgoing;
+    DL_DELETE(connection->outgoing, frame);
+    connection->backlog_bytes -= frame->bytes.length;
+    if (!connection->outgoing)
+        connection->largest_bytes = 0;
+    buf_fini(&frame->bytes);
+    free(frame);
+}
+
+void
+peer_connection_close(struct peer_connection *connection, const char *format, ...)
+{
+    if (connection->state == CONNECTION_CLOSED)
+        return;
+    connection->state = CONNECTION_CLOSED;
+    if (connection->reason[0] == '\0') {
+        va_list arguments;
+        va_start(arguments, format);
+        vsnprintf(connection->reason, sizeof connection->reason, format, arguments);
+        va_end(arguments);
+    }
+    if (connection->stream)
+        nng_stream_close(connection->stream);
+    if (connection->was_established) {
+        memcpy(connection->closed_event->body, connection->reason, sizeof connection->reason);
+        transport_post(connection, connection->closed_event);
+        connection->closed_event = NULL;
+    }
+    transport_wake_thread(connection->transport);
+}
+
+static void
+close_for_error(struct peer_connection *connection, int nng_error)
+{
+    if (nng_error == NNG_ECONNREFUSED) {
+        connection->was_refused = true;
+        peer_connection_close(connection, "nothing listens there; check that busd is running");
+    } else if (nng_error == NNG_ECONNSHUT || nng_error == NNG_ECLOSED) {
+        peer_connection_close(connection, "the other end closed the connection");
+    } else if (nng_error == NNG_EADDRINVAL) {
+        peer_connection_close(connection, "the host name cannot be resolved");
+    } else {
+        peer_connection_close(connection, "%s", nng_strerror(nng_error));
+    }
+}
+
+/* ---- sending --------------------------------------------------------------------------------- */
+
+/** Encrypts queued frames until the ciphertext buffer is full. */
+static void
+encrypt_outgoing(struct peer_connection *connection)
+{
+    while (connection->outgoing && SSL_is_init_finished(connection->tls)) {
+        struct outgoing_frame *frame = connection->outgoing;
+        size_t n;
+        ERR_clear_error();
+        if (!SSL_write_ex(connection->tls, frame->bytes.data + frame->encrypted,
+                frame->bytes.length - frame->encrypted, &n)) {
+            if (SSL_get_error(connection->tls, 0) != SSL_ERROR_WANT_WRITE) {
+                peer_tls_explain(connection);
+                peer_connection_close(connection, "TLS failed");
+            }
+            return;
+        }
+        frame->encrypted += n;
+        if (frame->encrypted == frame->bytes.length)
+            drop_first_outgoing(connection);
+    }
+}
+
+/** Starts the next write, unless one is in progress. */
+static void
+transmit(struct peer_connection *connection)
+{
+    if (connection->is_sending || !connection->tls || connection->state == CONNECTION_CLOSED)
+        return;
+    encrypt_outgoing(connection);
+    if (connection->state == CONNECTION_CLOSED)
+        return;
+    char *ciphertext;
+    int n = BIO_nread0(connection->ciphertext, &ciphertext);
+    if (n > 0) {
+        MUST(nng_aio_set_iov(connection->send_aio, 1, &(nng_iov){ciphertext, (size_t)n}) == 0);
+        connection->is_sending = true;
+        nng_stream_send(connection->stream, connection->send_aio);
+    } else if (connection->state == CONNECTION_REFUSING) {
+        peer_connection_close(connection, "refused");
+    }
+    if (connection->wants_writable && connection->state == CONNECTION_ESTABLISHED &&
+        connection->backlog_bytes < TRANSPORT_WINDOW_BYTES) {
+        struct peer_frame *event = peer_frame_new(TRANSPORT_WRITABLE, 0);
+        connection->wants_writable = false;
+        if (event)
+            transport_post(connection, event);
+        else
+            peer_connection_close(connection, "out of memory");
+    }
+}
+
+static void
+on_sent(void *context)
+{
+    struct peer_connection *connection = context;
+    pthread_mutex_lock(&connection->lock);
+    int error = nng_aio_result(connection->send_aio);
+    connection->is_sending = false;
+    if (error) {
+        close_for_error(connection, error);
+    } else {
+        char *sent;
+        BIO_nread(connection->ciphertext, &sent, (int)nng_aio_count(connection->send_aio));
+        transmit(connection);
+    }
+    pthread_mutex_unlock(&connection->lock);
+}
+
+void
+peer_connection_queue(struct peer_connection *connection, struct buf *bytes)
+{
+    if (connection->backlog_bytes > BACKLOG_BYTES_MAX + connection->largest_bytes)
+        peer_connection_close(connection, "it does not read: %zu MiB are waiting to be sent",
+            connection->backlog_bytes >> 20);
+    struct outgoing_frame *frame = is_open(connection) ? malloc(sizeof *frame) : NULL;
+    if (!frame) {
+        buf_fini(bytes);
+        peer_connection_close(connection, "out of memory");
+        return;
+    }
+    *frame = (struct outgoing_frame){.bytes = *bytes};
+    DL_APPEND(connection->outgoing, frame);
+    connection->backlog_bytes += bytes->length;
+    if (connection->largest_bytes < bytes->length)
+        connection->largest_bytes = bytes->length;
+    connection->last_sent_ms = clock_mono_ms();
+    transmit(connection);
+}
+
+void
+peer_connection_send(
+    struct peer_connection *connection, enum peer_message_type type, const void *message)
+{
+    struct buf bytes;
+    buf_init(&bytes);
+    if (peer_message_encode(type, message, &bytes) < 0)
+        peer_connection_close(connection, "%s", err_text());
+    peer_connection_queue(connection, &bytes);
+}
+
+void
+peer_connection_refuse(struct peer_connection *connection)
+{
+    if (is_open(connection))
+        connection->state = CONNECTION_REFUSING;
+    transmit(connection);
+}
+
+/* ---- receiving ------------------------------------------------------------------------------- */
+
+static void
+begin_frame(struct peer_connection *connection)
+{
+    struct peer_header header;
+    enum peer_channel channel = connection->was_established ? connection->channel : PEER_CHANNELS;
+    if (peer_header_decode(connection->header, channel, &header) < 0)
+        peer_connection_close(connection, "%s", err_text());
+    else if (!(connection->incoming = peer_frame_new(TRANSPORT_MESSAGE, header.body_bytes)))
+        peer_connection_close(connection, "out of memory");
+    else
+        connection->incoming->header = header;
+}
+
+static void
+end_frame(struct peer_connection *connection)
+{
+    struct peer_frame *frame = connection->incoming;
+    if (frame->header.type == PEER_HELLO) {
+        connection->state = CONNECTION_GREETED; /* hello_receive() takes the frame */
+        transport_wake_thread(connection->transport);
+        return;
+    }
+    connection->incoming = NULL;
+    if (frame->header.type == PEER_KEEP_ALIVE) {
+        free(frame);
+        return;
+    }
+    connection->held_bytes += sizeof *frame + frame->header.body_bytes;
+    transport_post(connection, frame);
+}
+
+/** Decrypts the next part of a frame. Returns false if OpenSSL has no data, or has failed. */
+static bool
+decrypt_some(struct peer_connection *connection)
+{
+    struct peer_frame *frame = connection->incoming;
+    uint8_t *to = frame ? frame->body : connection->header;
+    size_t size = frame ? frame->header.body_bytes : sizeof connection->header;
+    size_t have = connection->incoming_bytes, n = 0;
+    if (have < size && !SSL_read_ex(connection->tls, to + have, size - have, &n))
+        return false;
+    connection->incoming_bytes = have + n < size ? have + n : 0;
+    if (have + n == size && frame)
+        end_frame(connection);
+    else if (have + n == size)
+        begin_frame(connection);
+    return true;
+}
+
+static bool
+must_pause(const struct peer_connection *connection)
+{
+    size_t window = connection->channel == PEER_JOINING ? PEER_UNTRUSTED_BODY_BYTES_MAX
+                                                        : TRANSPORT_WINDOW_BYTES;
+    return connection->state == CONNECTION_GREETED || connection->held_bytes >= window;
+}
+
+/**
+ * Processes what has arrived, which also advances the handshake, and starts the next read. No read
+ * may be in progress.
+ */
+static void
+receive(struct peer_connection *connection)
+{
+    ERR_clear_error();
+    do {
+        connection->is_paused = must_pause(connection);
+        if (connection->is_paused || !is_open(connection))
+            return;
+    } while (decrypt_some(connection));
+
+    if (SSL_get_error(connection->tls, 0) != SSL_ERROR_WANT_READ) {
+        peer_tls_explain(connection);
+        while (connection->outgoing)
+            drop_first_outgoing(connection);
+        peer_connection_refuse(connection); /* sends the alert */
+        return;
+    }
+    char *space;
+    int n = BIO_nwrite0(connection->ciphertext, &space);
+    MUST(n > 0);
+    MUST(nng_aio_set_iov(connection->receive_aio, 1, &(nng_iov){space, (size_t)n}) == 0);
+    nng_stream_recv(connection->stream, connection->receive_aio);
+    transmit(connection);
+}
+
+static void
+on_received(void *context)
+{
+    struct peer_connection *connection = context;
+    pthread_mutex_lock(&connection->lock);
+    int error = nng_aio_result(connection->receive_aio);
+    if (error) {
+        close_for_error(connection, error);
+    } else {
+        char *received;
+        BIO_nwrite(connection->ciphertext, &received, (int)nng_aio_count(connection->receive_aio));
+        connection->was_heard = true;
+        receive(connection);
+    }
+    pthread_mutex_unlock(&connection->lock);
+}
+
+void
+peer_connection_resume(struct peer_connection *connection)
+{
+    if (connection->is_paused)
+        receive(connection);
+}
+
+/* ---- opening and freeing --------------------------------------------------------------------- */
+
+void
+peer_connection_start(struct peer_connection *connection, nng_stream *stream)
+{
+    connection->stream = stream;
+    if (connection->state == CONNECTION_CLOSED)
+        return;
+    connection->state = CONNECTION_GREETING;
+    (void)nng_stream_set_bool(stream, NNG_OPT_TCP_NODELAY, true);
+    if (peer_tls_open(connection))
+        receive(connection);
+    else
+        peer_connection_close(connection, "out of memory");
+}
+
+static void
+on_dialed(void *context)
+{
+    struct peer_connection *connection = context;
+    pthread_mutex_lock(&connection->lock);
+    int error = nng_aio_result(connection->dial_aio);
+    if (error)
+        close_for_error(connection, error);
+    else
+        peer_connection_start(connection, nng_aio_get_output(connection->dial_aio, 0));
+    pthread_mutex_unlock(&connection->lock);
+}
+
+void
+peer_connection_dial(struct peer_connection *connection)
+{
+    char url[PEER_ADDRESS_BYTES + 8];
+    snprintf(url, sizeof url, "tcp://%s", connection->address);
+    int error = nng_stream_dialer_alloc(&connection->dialer, url);
+    if (!error)
+        error = nng_aio_alloc(&connection->dial_aio, on_dialed, connection);
+    if (error)
+        close_for_error(connection, error);
+    else
+        nng_stream_dialer_dial(connection->dialer, connection->dial_aio);
+}
+
+static void
+destroy(struct peer_connection *connection)
+{
+    /* Each call waits for the callback, and the callbacks of a closed connection start nothing. */
+    nng_aio *operations[] = {connection->dial_aio, connection->receive_aio, connection->send_aio};
+    for (size_t i = 0; i < sizeof operations / sizeof operations[0]; i++) {
+        nng_aio_stop(operations[i]);
+        nng_aio_free(operations[i]);
+    }
+    if (connection->stream)
+        nng_stream_free(connection->stream);
+    if (connection->dialer)
+        nng_stream_dialer_free(connection->dialer);
+    while (connection->outgoing)
+        drop_first_outgoing(connection);
+    SSL_free(connection->tls);
+    BIO_free(connection->ciphertext);
+    free(connection->incoming);
+    free(connection->closed_event);
+    pthread_mutex_destroy(&connection->lock);
+    free(connection);
+}
+
+struct peer_connection *
+peer_connection_new(struct transport *transport, bool outbound)
+{
+    struct peer_connection *connection = malloc(sizeof *connection);
+    if (!connection)
+        return NULL;
+    *connection = (struct peer_connection){.id = ++transport->last_connection_id,
+        .transport = transport,
+        .outbound = outbound,
+        .node = -1,
+        .channel = PEER_CHANNELS,
+        .closed_event = peer_frame_new(TRANSPORT_CLOSED, sizeof connection->reason)};
+    pthread_mutex_init(&connection->lock, NULL);
+    if (connection->closed_event &&
+        nng_aio_alloc(&connection->receive_aio, on_received, connection) == 0 &&
+        nng_aio_alloc(&connection->send_aio, on_sent, connection) == 0) {
+        pthread_rwlock_wrlock(&transport->table_lock);
+        HASH_ADD(hh, transport->connections, id, sizeof connection->id, connection);
+        pthread_rwlock_unlock(&transport->table_lock);
+        if (hash_added(&connection->hh))
+            return connection;
+    }
+    destroy(connection);
+    return NULL;
+}
+
+void
+peer_connection_free(struct peer_connection *connection)
+{
+    struct transport *transport = connection->transport;
+    MUST(connection->state == CONNECTION_CLOSED);
+    pthread_rwlock_wrlock(&transport->table_lock);
+    HASH_DELETE(hh, transport->connections, connection);
+    pthread_rwlock_unlock(&transport->table_lock);
+    destroy(connection);
+}

@@ -1,0 +1,198 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Hello, the first message in each direction. TLS has shown which key the peer holds; Hello decides
+ * what that key may do. It also spreads the list of members, so that a broker that was down learns
+ * the keys and addresses that it needs in order to catch up with the metadata.
+ */
+#include "config.h"
+
+#include "protocol/messages.h"
+#include "transport/internal.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+/* The range of versions of the protocol between brokers that this busd speaks. */
+enum { PROTOCOL_VERSION_MIN = 1, PROTOCOL_VERSION_MAX = 1 };
+
+void
+hello_send(struct peer_connection *connection, const char *refusal)
+{
+    struct transport *transport = connection->transport;
+    struct member_list list;
+    struct peer_hello_member members[TRANSPORT_PEERS_MAX];
+    pthread_mutex_lock(&transport->lock);
+    list = transport->members;
+    pthread_mutex_unlock(&transport->lock);
+    for (size_t i = 0; i < list.count; i++) {
+        const struct member *member = &list.members[i];
+        members[i] = (struct peer_hello_member){
+            member->node, {member->key, PEER_KEY_BYTES}, member->host, member->port};
+    }
+    struct peer_hello hello = {.min_version = PROTOCOL_VERSION_MIN,
+        .max_version = PROTOCOL_VERSION_MAX,
+        .error_message = refusal,
+        .cluster_id = transport->cluster_id,
+        .node_id = transport->self.node,
+        .incarnation = transport->incarnation,
+        .channel = (int8_t)connection->channel,
+        .host = transport->self.host,
+        .port = transport->self.port,
+        .members_index = list.index,
+        .members = members,
+        .members_count = refusal || connection->channel == PEER_JOINING ? 0 : (int32_t)list.count};
+    peer_connection_send(connection, PEER_HELLO, &hello);
+}
+
+static bool
+is_key_of(struct transport *transport, int32_t node, const uint8_t key[PEER_KEY_BYTES])
+{
+    bool found = false;
+    pthread_mutex_lock(&transport->lock);
+    for (size_t i = 0; i < transport->members.count && !found; i++)
+        found = transport->members.members[i].node == node &&
+                memcmp(transport->members.members[i].key, key, PEER_KEY_BYTES) == 0;
+    pthread_mutex_unlock(&transport->lock);
+    return found;
+}
+
+/**
+ * Returns a live connection to another process that runs as the sender of `hello`, or NULL. The
+ * connections of a process that has ended close before long, so its successor is not kept out.
+ */
+static const struct peer_connection *
+find_other_process(struct transport *transport, const struct peer_hello *hello)
+{
+    for (struct peer_connection *at = transport->connections; at; at = at->hh.next) {
+        if (!at->was_established || at->node != hello->node_id ||
+            memcmp(&at->incarnation, &hello->incarnation, sizeof at->incarnation) == 0)
+            continue;
+        pthread_mutex_lock(&at->lock);
+        bool is_live = at->state == CONNECTION_ESTABLISHED;
+        pthread_mutex_unlock(&at->lock);
+        if (is_live)
+            return at;
+    }
+    return NULL;
+}
+
+/** Returns 0 if the sender of `hello` may use the connection. Both ends log the error's text. */
+static int
+check_hello(const struct peer_connection *connection, const struct peer_hello *hello)
+{
+    struct transport *transport = connection->transport;
+    if (hello->error_message)
+        return err_set(BUS_ERR_INVALID_REQUEST, "%s", hello->error_message);
+    if (hello->min_version > PROTOCOL_VERSION_MAX || hello->max_version < PROTOCOL_VERSION_MIN)
+        return err_set(BUS_ERR_UNSUPPORTED_VERSION,
+            "the brokers have no protocol version in common (%d to %d, and %d to %d); upgrade the "
+            "older busd",
+            hello->min_version, hello->max_version, PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX);
+    if (hello->channel < 0 || hello->channel >= PEER_CHANNELS ||
+        (connection->outbound && hello->channel != (int8_t)connection->channel))
+        return err_set(BUS_ERR_INVALID_REQUEST, "Hello names the wrong channel");
+    if (hello->channel == PEER_JOINING)
+        return 0;
+    if (strcmp(hello->cluster_id, transport->cluster_id) != 0)
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "the brokers belong to different clusters, %s and %s; check their data directories",
+            hello->cluster_id, transport->cluster_id);
+    if (hello->node_id == transport->self.node ||
+        !is_key_of(transport, hello->node_id, connection->key))
+        return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
+            "the peer claims to be broker %d, but has not that broker's key", hello->node_id);
+    const struct peer_connection *other = find_other_process(transport, hello);
+    if (other)
+        return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
+            "another busd is connected as broker %d, from %s; if one of the two runs on a copy of "
+            "the data directory, stop it",
+            hello->node_id, other->address);
+    return 0;
+}
+
+/** Adopts the sender's list of members if it is newer, and notes the sender's own address. */
+static int
+learn_members(struct transport *transport, const struct peer_hello *hello)
+{
+    struct transport_peer peers[TRANSPORT_PEERS_MAX];
+    if (hello->members_count > TRANSPORT_PEERS_MAX || strlen(hello->host) > PEER_HOST_BYTES_MAX)
+        return err_set(BUS_ERR_INVALID_REQUEST, "Hello exceeds a limit");
+    for (int32_t i = 0; i < hello->members_count; i++) {
+        const struct peer_hello_member *member = &hello->members[i];
+        if (member->key.len != PEER_KEY_BYTES)
+            return err_set(BUS_ERR_INVALID_REQUEST, "Hello has a key of the wrong size");
+        peers[i] = (struct transport_peer){
+            .node = member->node_id, .host = member->host, .port = member->port};
+        memcpy(peers[i].key, member->key.data, PEER_KEY_BYTES);
+    }
+    int rc =
+        transport_set_peers(transport, hello->members_index, peers, (size_t)hello->members_count);
+    if (rc == 0)
+        peer_thread_heard_from(transport, hello->node_id, hello->host, hello->port);
+    return rc;
+}
+
+/** Closes the inbound connection that the sender of `hello` has given up, if there is one. */
+static void
+close_predecessor(struct transport *transport, const struct peer_hello *hello)
+{
+    for (struct peer_connection *at = transport->connections; at; at = at->hh.next) {
+        if (at->outbound || at->node != hello->node_id || (int8_t)at->channel != hello->channel)
+            continue;
+        pthread_mutex_lock(&at->lock);
+        peer_connection_close(at, "the peer has connected again");
+        pthread_mutex_unlock(&at->lock);
+    }
+}
+
+static void
+establish(struct peer_connection *connection, const struct peer_hello *hello)
+{
+    struct peer_frame *event = peer_frame_new(TRANSPORT_CONNECTED, 0);
+    if (!event) {
+        peer_connection_close(connection, "out of memory");
+        return;
+    }
+    if (hello->channel != PEER_JOINING)
+        connection->node = hello->node_id;
+    connection->channel = (enum peer_channel)hello->channel;
+    connection->incarnation = hello->incarnation;
+    connection->state = CONNECTION_ESTABLISHED;
+    connection->was_established = true;
+    transport_post(connection, event);
+    if (!connection->outbound)
+        hello_send(connection, NULL);
+    peer_connection_resume(connection);
+}
+
+void
+hello_receive(struct peer_connection *connection)
+{
+    /* Nothing reads from the connection in this state, so `incoming` and `key` do not change. */
+    struct peer_frame *frame = connection->incoming;
+    struct arena arena;
+    void *message;
+    int rc = peer_message_decode(&frame->header, frame->body, &arena, &message);
+    const struct peer_hello *hello = message;
+    if (rc == 0)
+        rc = check_hello(connection, hello);
+    if (rc == 0 && hello->channel != PEER_JOINING) {
+        rc = learn_members(connection->transport, hello);
+        if (rc == 0 && !connection->outbound)
+            close_predecessor(connection->transport, hello);
+    }
+
+    pthread_mutex_lock(&connection->lock);
+    connection->incoming = NULL;
+    if (connection->state == CONNECTION_GREETED && rc == 0) {
+        establish(connection, hello);
+    } else if (connection->state == CONNECTION_GREETED) {
+        err_save(connection->reason, sizeof connection->reason);
+        if (!connection->outbound)
+            hello_send(connection, connection->reason);
+        peer_connection_refuse(connection);
+    }
+    pthread_mutex_unlock(&connection->lock);
+    arena_fini(&arena);
+    free(frame);
+}

@@ -1,0 +1,243 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The state of the transport, shared by its files.
+ *
+ * Three kinds of threads use it. nng's threads complete reads and writes, and decrypt. The callers
+ * of transport_send() encrypt and write, unless a write is in progress. The peer thread creates,
+ * admits and frees connections; it alone changes the table of connections.
+ *
+ * Locks are taken in this order: transport.table_lock, one peer_connection.lock, transport.lock.
+ */
+#ifndef TRANSPORT_INTERNAL_H
+#define TRANSPORT_INTERNAL_H
+
+#include "base/err.h"
+#include "base/hash.h"
+#include "protocol/schema.h"
+#include "transport/transport.h"
+
+#include <nng/nng.h>
+#include <openssl/types.h>
+#include <pthread.h>
+
+struct outgoing_frame;
+struct worker;
+
+enum {
+    PEER_ADDRESS_BYTES = PEER_HOST_BYTES_MAX + 16, /* [HOST]:PORT */
+    CLUSTER_ID_BYTES_MAX = 63,
+};
+
+/** A queued event. */
+struct peer_frame {
+    struct peer_frame *prev, *next;
+    enum transport_event_type type;
+    uint64_t connection;
+    int32_t node;
+    bool outbound;
+    uint8_t key[PEER_KEY_BYTES];
+    int64_t received_ms;
+    struct peer_header header; /* TRANSPORT_MESSAGE */
+    uint8_t body[];            /* of the message, or the reason as a string */
+};
+
+enum peer_connection_state {
+    CONNECTION_DIALING,
+    CONNECTION_GREETING, /* in the TLS handshake, or waiting for the peer's Hello */
+    CONNECTION_GREETED,  /* the peer thread has yet to examine that Hello */
+    CONNECTION_ESTABLISHED,
+    CONNECTION_REFUSING, /* closes once the refusal is sent */
+    CONNECTION_CLOSED,
+};
+
+struct peer_connection {
+    UT_hash_handle hh;
+    uint64_t id;
+    struct transport *transport;
+    bool outbound;
+    char address[PEER_ADDRESS_BYTES]; /* of the other end */
+
+    /* Changed only by the peer thread, with `lock` held. An inbound connection has them once it is
+     * established; until then they are -1 and PEER_CHANNELS. */
+    int32_t node;
+    enum peer_channel channel;
+    bool was_established;
+    struct uuid incarnation; /* of the peer's process */
+    /* Peer thread only. They leave out time in which this process did not run. */
+    int64_t age_ms, silent_ms;
+
+    pthread_mutex_t lock; /* protects everything below */
+    enum peer_connection_state state;
+    uint8_t key[PEER_KEY_BYTES];     /* outbound: expected; inbound: presented in the handshake */
+    char reason[ERR_TEXT_BYTES_MAX]; /* why it was closed */
+    bool was_refused;                /* nothing listened */
+    struct peer_frame *closed_event; /* allocated early, since it must not be lost */
+
+    nng_stream_dialer *dialer;
+    nng_stream *stream;
+    nng_aio *dial_aio, *receive_aio, *send_aio;
+    SSL *tls;
+    BIO *ciphertext; /* nng reads into this pair of buffers and writes from it */
+
+    uint8_t header[PEER_HEADER_BYTES];
+    struct peer_frame *incoming; /* NULL while the header is incomplete */
+    size_t incoming_bytes;       /* received of the header, or else of the body */
+    size_t held_bytes;           /* in events that are not yet freed */
+    bool is_paused;              /* not reading, because of `held_bytes` or CONNECTION_GREETED */
+    bool was_heard;              /* bytes arrived since the peer thread last looked */
+
+    struct outgoing_frame *outgoing; /* a queue */
+    size_t backlog_bytes;            /* of that queue */
+    size_t largest_bytes;            /* the largest frame since the queue was empty */
+    bool is_sending;                 /* `send_aio` is in progress */
+    bool wants_writable;
+    int64_t last_sent_ms;
+};
+
+/** A transport_peer that owns its host name. */
+struct member {
+    int32_t node;
+    uint8_t key[PEER_KEY_BYTES];
+    char host[PEER_HOST_BYTES_MAX + 1];
+    int32_t port;
+};
+
+struct member_list {
+    int64_t index;
+    size_t count;
+    struct member members[TRANSPORT_PEERS_MAX];
+};
+
+/** A broker that this one dials. */
+struct remote_broker {
+    struct remote_broker *next;
+    struct member listed;
+    /* Where it is dialed: the listed address, or a newer one from its own Hello. */
+    char address[PEER_ADDRESS_BYTES];
+    struct redial {
+        uint64_t connection; /* 0 while waiting to dial */
+        int64_t due_ms;
+        int failures; /* in a row */
+    } channels[PEER_CHANNELS];
+    uint64_t logged_failure; /* hash of the reason that was last logged */
+};
+
+struct event_queue {
+    struct peer_frame *first;
+    size_t count;
+    void (*wake)(void *context);
+    void *context;
+};
+
+struct transport {
+    /* Constant once the peer thread runs. */
+    uint8_t seed[PEER_SEED_BYTES];
+    char cluster_id[CLUSTER_ID_BYTES_MAX + 1];
+    char host[PEER_HOST_BYTES_MAX + 1];
+    struct transport_peer self;
+    struct uuid incarnation;
+    SSL_CTX *tls;
+    nng_stream_listener *listener;
+    nng_aio *accept_aio;
+
+    /* Peer thread only. */
+    struct remote_broker *brokers;
+    uint64_t last_connection_id;
+    int64_t last_run_ms;
+    int64_t accept_due_ms;  /* INT64_MAX while `accept_aio` is in use */
+    int64_t quiet_until_ms; /* refused inbound connections are not logged until then */
+
+    /* Other threads hold it for reading while they use a connection that they have looked up. */
+    pthread_rwlock_t table_lock;
+    struct peer_connection *connections; /* by id, oldest first */
+
+    pthread_mutex_t lock;  /* protects everything below */
+    struct worker *thread; /* the peer thread; NULL before the start */
+    int64_t silence_ms;
+    bool has_accepted; /* `accept_aio` has completed */
+    bool members_changed;
+    struct member_list members;
+    size_t invitation_count;
+    uint8_t invitations[TRANSPORT_INVITATIONS_MAX][PEER_KEY_BYTES];
+    struct event_queue queues[PEER_CHANNELS];
+};
+
+/* ---- transport.c. Thread: any. --------------------------------------------------------------- */
+
+/** Allocates a zeroed event, followed by an uninitialized body. Returns NULL without memory. */
+struct peer_frame *peer_frame_new(enum transport_event_type type, size_t body_bytes);
+
+/** Queues an event of a connection, whose lock the caller holds. Takes ownership of `frame`. */
+void transport_post(struct peer_connection *connection, struct peer_frame *frame);
+
+/** Makes the peer thread run, if it was started. */
+void transport_wake_thread(struct transport *transport);
+
+/** Returns true if `key` is that of a member or of an invitation. */
+bool transport_knows_key(struct transport *transport, const uint8_t key[PEER_KEY_BYTES]);
+
+/* ---- tls.c ----------------------------------------------------------------------------------- */
+
+/** Creates transport->tls. Returns 0 or SYSTEM. */
+int peer_tls_init(struct transport *transport);
+
+/** Creates connection->tls and connection->ciphertext. Returns false without memory. */
+bool peer_tls_open(struct peer_connection *connection);
+
+/** Sets connection->reason, unless it is set, from this thread's last error in OpenSSL. */
+void peer_tls_explain(struct peer_connection *connection);
+
+/* ---- connection.c. Except for the first two, the caller holds the connection's lock. --------- */
+
+/** Creates a connection and adds it to the table. Returns NULL without memory. Thread: peer. */
+struct peer_connection *peer_connection_new(struct transport *transport, bool outbound);
+
+/** Removes a closed connection from the table and frees it. Thread: peer. Blocks: for nng. */
+void peer_connection_free(struct peer_connection *connection);
+
+/** Starts to connect to connection->address. */
+void peer_connection_dial(struct peer_connection *connection);
+
+/** Takes ownership of a TCP stream and starts the TLS handshake on it. */
+void peer_connection_start(struct peer_connection *connection, nng_stream *stream);
+
+/** Queues a frame and starts to send it. Takes ownership of the contents of `bytes`. */
+void peer_connection_queue(struct peer_connection *connection, struct buf *bytes);
+
+/** Encodes a message and calls peer_connection_queue(). */
+void peer_connection_send(
+    struct peer_connection *connection, enum peer_message_type type, const void *message);
+
+/** Continues to read, if the connection is paused and need not be any longer. */
+void peer_connection_resume(struct peer_connection *connection);
+
+/** Closes the connection once all that is queued has been sent. connection->reason must be set. */
+void peer_connection_refuse(struct peer_connection *connection);
+
+/** Closes the connection if it is open, and sets its reason unless that is set. */
+void peer_connection_close(struct peer_connection *connection, const char *format, ...)
+    __attribute__((format(printf, 2, 3)));
+
+/* ---- hello.c. Thread: peer. ------------------------------------------------------------------ */
+
+/** Sends Hello, with a refusal unless that is NULL. The caller holds the connection's lock. */
+void hello_send(struct peer_connection *connection, const char *refusal);
+
+/** Establishes or refuses a connection in CONNECTION_GREETED. The caller holds no lock. */
+void hello_receive(struct peer_connection *connection);
+
+/* ---- peer_thread.c --------------------------------------------------------------------------- */
+
+/** Opens the listener and sets transport->self.port. Returns 0 or a negative error. */
+int peer_thread_listen(struct transport *transport);
+
+/** Accepts, dials, admits, probes and frees connections: the tick of the peer thread. */
+void peer_thread_run(void *context);
+
+/** Closes the listener and all connections. The peer thread must have ended. */
+void peer_thread_fini(struct transport *transport);
+
+/** Notes that a member runs and listens at this address, and dials it at once. Thread: peer. */
+void peer_thread_heard_from(
+    struct transport *transport, int32_t node, const char *host, int32_t port);
+
+#endif

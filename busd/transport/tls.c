@@ -1,0 +1,135 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * TLS between brokers: version 1.3, mutual, with pinned keys. A certificate only carries its key;
+ * its names, dates and signature are ignored.
+ */
+#include "config.h"
+
+#include "transport/internal.h"
+#include "transport/key.h"
+
+#include <openssl/err.h>
+#include <openssl/ssl.h>
+#include <stdio.h>
+#include <string.h>
+
+/* For each direction; the most that one system call transfers. Pages that stay unused are free. */
+enum { CIPHERTEXT_BYTES = 256 << 10 };
+
+/** Returns NULL if the peer may use this certificate's key, and otherwise the reason. */
+static const char *
+check_key(struct peer_connection *connection, const X509 *certificate)
+{
+    struct public_key key;
+    size_t n = sizeof key.bytes;
+    const EVP_PKEY *presented = X509_get0_pubkey(certificate);
+    if (!presented || EVP_PKEY_get_id(presented) != EVP_PKEY_ED25519 ||
+        EVP_PKEY_get_raw_public_key(presented, key.bytes, &n) != 1 || key_hash(&key) < 0)
+        return "its certificate is not that of a broker";
+    if (connection->outbound)
+        return memcmp(key.hash, connection->key, PEER_KEY_BYTES) == 0
+                   ? NULL
+                   : "the server at that address has another key than the expected broker; check "
+                     "that the address leads to that broker, with its original data directory";
+    memcpy(connection->key, key.hash, PEER_KEY_BYTES);
+    return transport_knows_key(connection->transport, key.hash)
+               ? NULL
+               : "its key belongs to no known member or invitation of this cluster; a new broker "
+                 "needs a token from `busctl cluster invite`";
+}
+
+/** Replaces OpenSSL's check of the chain. OpenSSL still verifies that the peer holds the key. */
+static int
+verify_certificate(X509_STORE_CTX *store, void *context)
+{
+    (void)context;
+    SSL *tls = X509_STORE_CTX_get_ex_data(store, SSL_get_ex_data_X509_STORE_CTX_idx());
+    struct peer_connection *connection = SSL_get_app_data(tls);
+    const char *refusal = check_key(connection, X509_STORE_CTX_get0_cert(store));
+    if (!refusal)
+        return 1;
+    snprintf(connection->reason, sizeof connection->reason, "%s", refusal);
+    X509_STORE_CTX_set_error(store, X509_V_ERR_CERT_REJECTED); /* sent as bad_certificate */
+    return 0;
+}
+
+static bool
+use_key(SSL_CTX *context, const uint8_t seed[PEER_SEED_BYTES])
+{
+    EVP_PKEY *pair = EVP_PKEY_new_raw_private_key(EVP_PKEY_ED25519, NULL, seed, PEER_SEED_BYTES);
+    X509 *certificate = X509_new();
+    X509_NAME *name = certificate ? X509_get_subject_name(certificate) : NULL;
+    bool ok = pair && name &&
+              X509_NAME_add_entry_by_txt(
+                  name, "CN", MBSTRING_ASC, (const unsigned char *)"busd", -1, -1, 0) &&
+              X509_set_issuer_name(certificate, name) &&
+              X509_gmtime_adj(X509_getm_notBefore(certificate), 0) &&
+              X509_gmtime_adj(X509_getm_notAfter(certificate), 0) &&
+              X509_set_pubkey(certificate, pair) && X509_sign(certificate, pair, NULL) > 0 &&
+              SSL_CTX_use_certificate(context, certificate) == 1 &&
+              SSL_CTX_use_PrivateKey(context, pair) == 1;
+    X509_free(certificate);
+    EVP_PKEY_free(pair);
+    return ok;
+}
+
+static const char *
+last_error_text(void)
+{
+    const char *text = ERR_reason_error_string(ERR_peek_error());
+    return text ? text : "unknown error";
+}
+
+int
+peer_tls_init(struct transport *transport)
+{
+    SSL_CTX *context = transport->tls = SSL_CTX_new(TLS_method());
+    /* Without tickets there is no resumption, so every handshake checks the key. */
+    if (!context || !SSL_CTX_set_min_proto_version(context, TLS1_3_VERSION) ||
+        !SSL_CTX_set_ciphersuites(context, "TLS_AES_128_GCM_SHA256") ||
+        !SSL_CTX_set_num_tickets(context, 0) || !use_key(context, transport->seed))
+        return err_set(BUS_ERR_SYSTEM, "cannot set up TLS: %s", last_error_text());
+    SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
+    SSL_CTX_set_mode(context, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_NO_AUTO_CHAIN);
+    SSL_CTX_set_verify(context, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, NULL);
+    SSL_CTX_set_cert_verify_callback(context, verify_certificate, NULL);
+    return 0;
+}
+
+bool
+peer_tls_open(struct peer_connection *connection)
+{
+    BIO *inner;
+    connection->tls = SSL_new(connection->transport->tls);
+    if (!connection->tls || !SSL_set_app_data(connection->tls, connection) ||
+        !BIO_new_bio_pair(&inner, CIPHERTEXT_BYTES, &connection->ciphertext, CIPHERTEXT_BYTES))
+        return false;
+    SSL_set_bio(connection->tls, inner, inner);
+    if (connection->outbound)
+        SSL_set_connect_state(connection->tls);
+    else
+        SSL_set_accept_state(connection->tls);
+    return true;
+}
+
+void
+peer_tls_explain(struct peer_connection *connection)
+{
+    char *reason = connection->reason;
+    size_t size = sizeof connection->reason;
+    if (reason[0] != '\0') {
+        /* verify_certificate() knows better. */
+    } else if (ERR_GET_REASON(ERR_peek_error()) != SSL_R_SSLV3_ALERT_BAD_CERTIFICATE) {
+        snprintf(reason, size, "TLS failed (%s)%s", last_error_text(),
+            connection->was_established ? "" : "; cluster.listener is a port for brokers only");
+    } else if (!connection->outbound) {
+        snprintf(reason, size, "it expected another broker at this address");
+    } else if (connection->channel == PEER_JOINING) {
+        snprintf(reason, size,
+            "that broker does not know the token; get a new one with `busctl cluster invite`");
+    } else {
+        snprintf(reason, size,
+            "that broker does not know this broker's key; it learns new keys from the other "
+            "members, so start them");
+    }
+    ERR_clear_error();
+}
