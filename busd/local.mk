@@ -303,6 +303,7 @@ libbusd_la_SOURCES += \
 	busd/api/admin/alter_configs.c \
 	busd/api/admin/alter_topics.c \
 	busd/api/admin/client_quotas.c \
+	busd/api/admin/cluster_status.c \
 	busd/api/admin/compact_topic.c \
 	busd/api/admin/config_resource.c \
 	busd/api/admin/config_resource.h \

@@ -229,6 +229,7 @@ libclient_la_SOURCES += \
 
 libclient_la_SOURCES += \
 	libbus/admin/acls.c \
+	libbus/admin/cluster.c \
 	libbus/admin/compact.c \
 	libbus/admin/configs.c \
 	libbus/admin/group_offsets.c \

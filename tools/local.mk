@@ -115,6 +115,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/config/settings.h
 
 libbusctl_la_SOURCES += \
+	tools/busctl/cluster/cluster_status.c \
 	tools/busctl/cluster/status.c
 
 libbusctl_la_SOURCES += \

@@ -59,6 +59,7 @@ const struct handler_entry handler_table[] = {
     {API_DAEMON_STATUS, handle_daemon_status},
     {API_COMPACT_TOPIC, handle_compact_topic},
     {API_ATTACH_BROKER, handle_attach_broker},
+    {API_CLUSTER_STATUS, handle_cluster_status},
 };
 
 const size_t handler_table_count = sizeof handler_table / sizeof handler_table[0];

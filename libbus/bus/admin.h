@@ -229,6 +229,50 @@ struct bus_status {
 /** Fetches the status of busd. In C++, write the type as `struct bus_status`. */
 int bus_status(struct bus *bus, struct bus_status *status);
 
+/** A snapshot of the brokers and the health of the cluster. A single busd is a cluster of one. */
+struct bus_cluster;
+
+/**
+ * Fetches what the local broker knows about its cluster. Also works without a quorum, but the
+ * partition counts and `is_fenced` may then be out of date. The caller frees the result.
+ */
+int bus_cluster_fetch(struct bus *bus, struct bus_cluster **cluster);
+
+/** Frees a snapshot and its strings. Thread: owner. */
+void bus_cluster_free(struct bus_cluster **cluster);
+
+/** The state of a cluster as a whole. */
+struct bus_cluster_state {
+    const char *cluster_id; /* borrowed from the snapshot */
+    int32_t node_id;        /* of the local broker */
+    int32_t controller;     /* node id; -1 if there is none */
+    int32_t brokers;
+    int32_t partitions;
+    int32_t under_replicated_partitions; /* with a replica that is not in sync */
+    int32_t under_min_isr_partitions;    /* with a leader, but rejecting acks=all */
+    int32_t offline_partitions;          /* without a leader */
+};
+
+/** Reads the state of the cluster as a whole. */
+void bus_cluster_summary(const struct bus_cluster *cluster, struct bus_cluster_state *state);
+
+/** One broker of a cluster. */
+struct bus_broker_state {
+    int32_t id;
+    const char *host;  /* of its cluster.listener, or ""; borrowed from the snapshot */
+    int32_t port;      /* 0 without a cluster.listener */
+    bool is_fenced;    /* the controller has given its partitions other leaders */
+    bool is_voter;     /* it takes part in electing the controller */
+    bool is_reachable; /* the local broker receives its heartbeats */
+    int64_t silent_ms; /* since its last heartbeat; -1 if unknown */
+    int32_t leaders;   /* partitions that it leads */
+    int32_t replicas;  /* partitions that it stores, including those that it leads */
+};
+
+/** Reads broker `index`, in the order of ids. Fails with INVALID_ARGUMENT if out of range. */
+int bus_cluster_get(
+    const struct bus_cluster *cluster, size_t index, struct bus_broker_state *state);
+
 #ifdef __cplusplus
 }
 #endif

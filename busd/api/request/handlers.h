@@ -26,6 +26,7 @@ request_handler handle_alter_user_scram_credentials;
 request_handler handle_api_versions;
 request_handler handle_attach_broker;
 request_handler handle_attach_partition;
+request_handler handle_cluster_status;
 request_handler handle_compact_topic;
 request_handler handle_create_acls;
 request_handler handle_create_partitions;

@@ -1,0 +1,77 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Admin API: the brokers and the health of the cluster (ClusterStatus).
+ */
+#include "base/err.h"
+#include "client/bus.h"
+
+#include <bus/admin.h>
+#include <stdlib.h>
+
+struct bus_cluster {
+    struct conn_response *response; /* owned */
+};
+
+int
+bus_cluster_fetch(struct bus *bus, struct bus_cluster **cluster)
+{
+    struct cluster_status_request request = {0};
+    *cluster = NULL;
+    struct bus_cluster *snapshot = calloc(1, sizeof *snapshot);
+    if (!snapshot)
+        return err_no_memory();
+    int rc = conn_call(bus->conn, API_CLUSTER_STATUS, &request, CONN_WAIT_RESTART | CONN_RETRY,
+        bus_request_deadline_ns(bus), &snapshot->response);
+    if (rc == 0) {
+        const struct cluster_status_response *body = snapshot->response->message;
+        rc = conn_server_error(body->error_code, body->error_message);
+    }
+    if (rc == 0)
+        *cluster = snapshot;
+    else
+        bus_cluster_free(&snapshot);
+    return err_prefix(rc, "cannot get the status of the cluster");
+}
+
+void
+bus_cluster_free(struct bus_cluster **cluster)
+{
+    struct bus_cluster *old = *cluster;
+    *cluster = NULL;
+    if (old)
+        conn_response_free(&old->response);
+    free(old);
+}
+
+void
+bus_cluster_summary(const struct bus_cluster *cluster, struct bus_cluster_state *state)
+{
+    const struct cluster_status_response *body = cluster->response->message;
+    *state = (struct bus_cluster_state){.cluster_id = body->cluster_id,
+        .node_id = body->node_id,
+        .controller = body->controller_id,
+        .brokers = body->brokers_count,
+        .partitions = body->partitions,
+        .under_replicated_partitions = body->under_replicated_partitions,
+        .under_min_isr_partitions = body->under_min_isr_partitions,
+        .offline_partitions = body->offline_partitions};
+}
+
+int
+bus_cluster_get(const struct bus_cluster *cluster, size_t index, struct bus_broker_state *state)
+{
+    const struct cluster_status_response *body = cluster->response->message;
+    if (index >= (size_t)body->brokers_count)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "index out of range: there are %d brokers",
+            body->brokers_count);
+    const struct cluster_status_response_broker *broker = &body->brokers[index];
+    *state = (struct bus_broker_state){.id = broker->node_id,
+        .host = broker->host,
+        .port = broker->port,
+        .is_fenced = broker->is_fenced,
+        .is_voter = broker->is_voter,
+        .is_reachable = broker->is_reachable,
+        .silent_ms = broker->silent_ms,
+        .leaders = broker->leaders,
+        .replicas = broker->replicas};
+    return 0;
+}

@@ -1,0 +1,199 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * `cluster status`: shows the brokers, the controller and the health of the partitions, and
+ * explains what is wrong.
+ */
+#include "busctl/cli/command.h"
+
+#include <stdarg.h>
+#include <string.h>
+
+enum { TEXT_BYTES = 512 };
+
+static const char *const examples[] = {
+    "$0 cluster status",
+    "$0 cluster status --json",
+    NULL,
+};
+
+static const char *
+state_of(const struct bus_broker_state *broker)
+{
+    return broker->is_fenced ? "fenced" : broker->is_reachable ? "up" : "unreachable";
+}
+
+static void
+put_brokers(struct out *out, const struct bus_cluster *cluster)
+{
+    struct bus_broker_state broker;
+    out_list(out, "brokers");
+    for (size_t i = 0; bus_cluster_get(cluster, i, &broker) == 0; i++) {
+        char address[TEXT_BYTES];
+        snprintf(address, sizeof address, strchr(broker.host, ':') ? "[%s]:%d" : "%s:%d",
+            broker.host, broker.port);
+        out_object(out, NULL);
+        out_integer(out, "id", broker.id);
+        out_text(out, "address", broker.port > 0 ? address : NULL);
+        out_text(out, "state", state_of(&broker));
+        out_boolean(out, "fenced", broker.is_fenced);
+        out_boolean(out, "voter", broker.is_voter);
+        out_integer(out, "leaders", broker.leaders);
+        out_integer(out, "replicas", broker.replicas);
+        out_offset(out, "last_heard_ms", broker.silent_ms);
+        out_end(out);
+    }
+    out_end(out);
+}
+
+/* ---- problems -------------------------------------------------------------------------------- */
+
+struct report {
+    struct ctl *ctl;
+    bool has_error;
+};
+
+/** Adds a problem to the JSON list, or prints it as a line of its own, since it is a sentence. */
+static void __attribute__((format(printf, 3, 4)))
+add_problem(struct report *report, bool is_error, const char *format, ...)
+{
+    char text[TEXT_BYTES];
+    va_list args;
+    va_start(args, format);
+    vsnprintf(text, sizeof text, format, args);
+    va_end(args);
+    const char *severity = is_error ? "error" : "warning";
+    report->has_error |= is_error;
+    if (!report->ctl->json) {
+        printf("\n%s: %s\n", severity, text);
+        return;
+    }
+    out_object(report->ctl->out, NULL);
+    out_text(report->ctl->out, "severity", severity);
+    out_text(report->ctl->out, "text", text);
+    out_end(report->ctl->out);
+}
+
+static void
+check_quorum(
+    struct report *report, const struct bus_cluster *cluster, const struct bus_cluster_state *state)
+{
+    struct bus_broker_state broker;
+    int voters = 0, reachable = 0;
+    for (size_t i = 0; bus_cluster_get(cluster, i, &broker) == 0; i++) {
+        voters += broker.is_voter;
+        reachable += broker.is_voter && broker.is_reachable;
+    }
+    if (reachable <= voters / 2)
+        add_problem(report, true,
+            "no quorum: this broker reaches %d of %d voters, but a controller needs %d. Topics and "
+            "settings cannot be changed, replicated partitions accept no writes, and the leaders "
+            "shown may be out of date. Start the other brokers, or repair the network.",
+            reachable, voters, voters / 2 + 1);
+    else if (state->controller < 0)
+        add_problem(report, true,
+            "no controller: the voters are electing one. If this lasts, see the logs of the "
+            "brokers, and check that each reaches all others.");
+    if (state->brokers == 2)
+        add_problem(report, false,
+            "a cluster of two brokers cannot survive a crash, because the other one alone is no "
+            "majority. Add a third with '%s cluster invite'.",
+            report->ctl->program);
+}
+
+static void
+check_brokers(struct report *report, const struct bus_cluster *cluster)
+{
+    struct bus_broker_state broker;
+    for (size_t i = 0; bus_cluster_get(cluster, i, &broker) == 0; i++) {
+        if (!broker.is_reachable)
+            add_problem(report, true,
+                "broker %d %s. Start busd on %.255s, or check that its port %d is reachable.",
+                broker.id, broker.is_fenced ? "is fenced and does not respond" : "does not respond",
+                broker.host, broker.port);
+        else if (broker.is_fenced)
+            add_problem(report, true,
+                "broker %d is running, but fenced until it reaches the controller and has caught "
+                "up with the metadata. If this lasts, see its log.",
+                broker.id);
+    }
+}
+
+static void
+check_partitions(struct report *report, const struct bus_cluster_state *state)
+{
+    if (state->offline_partitions > 0)
+        add_problem(report, true,
+            "partitions without a leader: %d. They cannot be read or written until a broker with "
+            "all their records returns; '%s topic list' shows their topics.",
+            state->offline_partitions, report->ctl->program);
+    if (state->under_min_isr_partitions > 0)
+        add_problem(report, true,
+            "partitions with fewer in-sync replicas than min.insync.replicas: %d. They reject "
+            "writes with acks=all. Start the missing brokers, or lower that setting.",
+            state->under_min_isr_partitions);
+    if (state->under_replicated_partitions > 0)
+        add_problem(report, true,
+            "partitions with replicas that are not in sync: %d. A replica catches up by itself "
+            "while its broker runs; '%s topic list' shows their topics.",
+            state->under_replicated_partitions, report->ctl->program);
+}
+
+/* ---- the command ----------------------------------------------------------------------------- */
+
+/** Prints the status. Returns CTL_FAILED if it includes an error. */
+static int
+print(struct ctl *ctl, const struct bus_cluster *cluster)
+{
+    struct out *out = ctl->out;
+    struct report report = {.ctl = ctl};
+    struct bus_cluster_state state;
+    bus_cluster_summary(cluster, &state);
+    out_object(out, NULL);
+    out_text(out, "cluster_id", state.cluster_id);
+    out_integer(out, "node", state.node_id);
+    out_offset(out, "controller", state.controller);
+    out_integer(out, "partitions", state.partitions);
+    out_integer(out, "under_replicated_partitions", state.under_replicated_partitions);
+    out_integer(out, "under_min_isr_partitions", state.under_min_isr_partitions);
+    out_integer(out, "offline_partitions", state.offline_partitions);
+    put_brokers(out, cluster);
+    if (ctl->json)
+        out_list(out, "problems");
+    check_quorum(&report, cluster, &state);
+    check_brokers(&report, cluster);
+    check_partitions(&report, &state);
+    if (ctl->json)
+        out_end(out);
+    out_end(out);
+    return report.has_error ? CTL_FAILED : CTL_OK;
+}
+
+static int
+run(struct ctl *ctl, struct opts *opts)
+{
+    struct bus *bus;
+    struct bus_cluster *cluster;
+    if (opts_next(opts) == OPTS_EXIT)
+        return opts->exit_code;
+    int code = opts_expect(opts, 0, 0, "");
+    if (code == CTL_OK)
+        code = ctl_connect(ctl, &bus);
+    if (code != CTL_OK)
+        return code;
+    int rc = bus_cluster_fetch(bus, &cluster);
+    if (rc < 0)
+        code = ctl_fail_bus(ctl, rc, NULL);
+    else if ((code = ctl_out(ctl)) == CTL_OK)
+        code = print(ctl, cluster);
+    bus_cluster_free(&cluster);
+    bus_close(&bus);
+    return code;
+}
+
+const struct command command_cluster_status = {
+    .group = "cluster",
+    .name = "status",
+    .arguments = "",
+    .text = "Show the brokers and the controller, and what is wrong with the cluster.",
+    .examples = examples,
+    .run = run,
+};
