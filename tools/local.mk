@@ -36,6 +36,8 @@ libbusctl_la_SOURCES += \
 	tools/busctl/cli/opt.h \
 	tools/busctl/cli/partition_list.c \
 	tools/busctl/cli/partition_list.h \
+	tools/busctl/cli/replicas.c \
+	tools/busctl/cli/replicas.h \
 	tools/busctl/cli/timeparse.c \
 	tools/busctl/cli/timeparse.h
 

@@ -11,10 +11,11 @@
 
 enum { REPLICATION_DEFAULT = -1 };
 
+/* Makes busd give up shortly before the client does, because only busd knows the reason. */
 static int32_t
 timeout_of(const struct bus *bus)
 {
-    return (int32_t)bus->settings.request_timeout_ms;
+    return (int32_t)(bus->settings.request_timeout_ms - bus->settings.request_timeout_ms / 8);
 }
 
 static int
@@ -37,6 +38,17 @@ int
 bus_topic_create(struct bus *bus, const char *topic, int32_t partitions,
     const struct bus_setting *settings, size_t setting_count)
 {
+    return bus_topic_create_replicated(bus, topic, partitions, 0, settings, setting_count);
+}
+
+int
+bus_topic_create_replicated(struct bus *bus, const char *topic, int32_t partitions,
+    int32_t replication_factor, const struct bus_setting *settings, size_t setting_count)
+{
+    if (replication_factor < 0 || replication_factor > INT16_MAX)
+        return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
+            "topic %.100s: invalid replication factor %d: use 1 to 7, or 0 for the default", topic,
+            replication_factor);
     struct create_topics_request_topic_config *configs = calloc(setting_count + 1, sizeof *configs);
     if (!configs)
         return err_no_memory();
@@ -45,7 +57,8 @@ bus_topic_create(struct bus *bus, const char *topic, int32_t partitions,
             .name = settings[i].name, .value = settings[i].value};
     struct create_topics_request_topic requested = {.name = topic,
         .num_partitions = partitions,
-        .replication_factor = REPLICATION_DEFAULT,
+        .replication_factor =
+            (int16_t)(replication_factor ? replication_factor : REPLICATION_DEFAULT),
         .configs = configs,
         .configs_count = (int32_t)setting_count};
     struct create_topics_request request = {
@@ -193,4 +206,24 @@ int32_t
 bus_topics_partitions(const struct bus_topics *topics, size_t index)
 {
     return index < topics->count ? metadata_partition_count(topics->items[index]) : 0;
+}
+
+int
+bus_topics_replicas(const struct bus_topics *topics, size_t index, int32_t partition,
+    struct bus_partition_replicas *replicas)
+{
+    if (index >= topics->count || partition < 0 ||
+        partition >= topics->items[index]->partitions_count)
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "index out of range: the snapshot has no partition %d of topic %zu", partition, index);
+    /* busd lists all partitions of a topic, in order. */
+    const struct metadata_response_topic_partition *from =
+        &topics->items[index]->partitions[partition];
+    *replicas = (struct bus_partition_replicas){.leader = from->leader_id,
+        .leader_epoch = from->leader_epoch,
+        .replicas = from->replica_nodes,
+        .isr = from->isr_nodes,
+        .replica_count = from->replica_nodes_count,
+        .isr_count = from->isr_nodes_count};
+    return 0;
 }

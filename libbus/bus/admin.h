@@ -10,6 +10,9 @@
  * during a call, the request is retried. The exceptions are requests that are not idempotent
  * (creating or deleting a topic, adding partitions, and deleting records up to the end): these fail
  * with NETWORK_EXCEPTION and may or may not have taken effect.
+ *
+ * In a cluster, any broker accepts any change. While there is no quorum, a change fails with
+ * REQUEST_TIMED_OUT; the error message says whether it may still take effect.
  */
 #ifndef BUS_ADMIN_H
 #define BUS_ADMIN_H
@@ -29,10 +32,18 @@ struct bus_setting {
 /**
  * Creates a topic with the given settings. `partitions` is 1 to 10000, or -1 for busd's
  * num.partitions. Fails with TOPIC_ALREADY_EXISTS, INVALID_TOPIC_EXCEPTION, INVALID_PARTITIONS or
- * INVALID_CONFIG.
+ * INVALID_CONFIG. The topic gets the default number of replicas.
  */
 int bus_topic_create(struct bus *bus, const char *topic, int32_t partitions,
     const struct bus_setting *settings, size_t setting_count);
+
+/**
+ * Like bus_topic_create(), with `replication_factor` replicas of each partition: 1 to 7, or 0 for
+ * busd's default.replication.factor. With 1, all partitions are placed on the local broker. Fails
+ * with INVALID_REPLICATION_FACTOR if the cluster has too few brokers.
+ */
+int bus_topic_create_replicated(struct bus *bus, const char *topic, int32_t partitions,
+    int32_t replication_factor, const struct bus_setting *settings, size_t setting_count);
 
 /**
  * Deletes a topic and its records. Consumers that are reading it fail with
@@ -70,6 +81,20 @@ const uint8_t *bus_topics_id(const struct bus_topics *topics, size_t index);
 
 /** Returns the number of partitions of topic `index`. */
 int32_t bus_topics_partitions(const struct bus_topics *topics, size_t index);
+
+/** The brokers that store a partition, as node ids. The arrays are borrowed from the snapshot. */
+struct bus_partition_replicas {
+    int32_t leader; /* -1 if there is none */
+    int32_t leader_epoch;
+    const int32_t *replicas; /* the preferred leader first */
+    const int32_t *isr;      /* the replicas that are in sync */
+    int32_t replica_count;
+    int32_t isr_count;
+};
+
+/** Reads a partition of topic `index`. Fails with INVALID_ARGUMENT if either is out of range. */
+int bus_topics_replicas(const struct bus_topics *topics, size_t index, int32_t partition,
+    struct bus_partition_replicas *replicas);
 
 /**
  * The current state of a partition. An offset is -1 if it is unknown. `durable_offset` is also -1

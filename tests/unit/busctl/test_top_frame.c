@@ -22,7 +22,7 @@ make_input(size_t topic_count, size_t group_count, int width, int height)
 {
     for (size_t i = 0; i < TOPICS; i++) {
         snprintf(names[i], sizeof names[i], "topic-%02zu", i);
-        topics[i] = (struct top_topic_row){names[i], 3, 1234567, 5 << 20, 12.4, 1536};
+        topics[i] = (struct top_topic_row){names[i], 3, 1234567, 5 << 20, 12.4, 1536, NULL};
     }
     for (size_t i = 0; i < GROUPS; i++) {
         snprintf(names[TOPICS + i], sizeof names[0], "group-%02zu", i);

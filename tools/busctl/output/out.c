@@ -30,6 +30,12 @@ out_integer(struct out *out, const char *key, int64_t value)
 }
 
 void
+out_integers(struct out *out, const char *key, const int32_t *values, size_t count)
+{
+    out->ops->integers(out, key, values, count);
+}
+
+void
 out_none(struct out *out, const char *key)
 {
     out->ops->none(out, key);

@@ -36,6 +36,7 @@ struct out_ops {
     void (*list)(struct out *out, const char *key);
     void (*end)(struct out *out);
     void (*integer)(struct out *out, const char *key, int64_t value);
+    void (*integers)(struct out *out, const char *key, const int32_t *values, size_t count);
     void (*none)(struct out *out, const char *key);
     void (*real)(struct out *out, const char *key, double value);
     void (*boolean)(struct out *out, const char *key, bool value);
@@ -70,6 +71,9 @@ void out_end(struct out *out);
 
 /** Adds an integer field. */
 void out_integer(struct out *out, const char *key, int64_t value);
+
+/** Adds a field of integers, such as node ids: "1,2,3" in text, and an array in JSON. */
+void out_integers(struct out *out, const char *key, const int32_t *values, size_t count);
 
 /** Adds a null field in place of a number that is unknown or absent. */
 void out_none(struct out *out, const char *key);

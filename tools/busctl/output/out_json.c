@@ -89,6 +89,16 @@ json_put_integer(struct out *out, const char *key, int64_t value)
 }
 
 static void
+json_put_integers(struct out *out, const char *key, const int32_t *values, size_t count)
+{
+    json_t *list = json_array();
+    for (size_t i = 0; i < count; i++)
+        if (json_array_append_new(list, json_integer(values[i])) != 0)
+            out->failed = true;
+    put(out, key, list);
+}
+
+static void
 json_put_none(struct out *out, const char *key)
 {
     put(out, key, json_null());
@@ -186,6 +196,7 @@ static const struct out_ops json_ops = {
     .list = json_begin_list,
     .end = json_end,
     .integer = json_put_integer,
+    .integers = json_put_integers,
     .none = json_put_none,
     .real = json_put_real,
     .boolean = json_put_boolean,

@@ -114,6 +114,16 @@ text_put_integer(struct out *out, const char *key, int64_t value)
 }
 
 static void
+text_put_integers(struct out *out, const char *key, const int32_t *values, size_t count)
+{
+    size_t bytes = count * sizeof ",-2147483648" + sizeof "-";
+    char *text = malloc(bytes);
+    if (text)
+        text_integers(values, count, text, bytes);
+    text_put(out, key, text, false);
+}
+
+static void
 text_put_none(struct out *out, const char *key)
 {
     text_put(out, key, strdup("-"), true);
@@ -184,6 +194,7 @@ static const struct out_ops text_ops = {
     .list = text_begin_list,
     .end = text_end,
     .integer = text_put_integer,
+    .integers = text_put_integers,
     .none = text_put_none,
     .real = text_put_real,
     .boolean = text_put_boolean,

@@ -172,3 +172,14 @@ text_unescape(char *text, size_t *size)
     *size = (size_t)(to - text);
     return 0;
 }
+
+void
+text_integers(const int32_t *values, size_t count, char *text, size_t bytes)
+{
+    size_t at = 0;
+    snprintf(text, bytes, "-");
+    for (size_t i = 0; i < count && at < bytes; i++)
+        at += (size_t)snprintf(text + at, bytes - at, i > 0 ? ",%d" : "%d", values[i]);
+    if (at >= bytes)
+        memcpy(text + bytes - sizeof "...", "...", sizeof "...");
+}

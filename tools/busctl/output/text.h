@@ -40,4 +40,10 @@ void text_span(int64_t span_ms, char text[TEXT_SPAN_BYTES]);
  */
 int text_unescape(char *text, size_t *size);
 
+/**
+ * Formats integers as "1,2,3", or as "-" if there are none. If they need more than `bytes`, which
+ * is at least 4, the text ends with "...".
+ */
+void text_integers(const int32_t *values, size_t count, char *text, size_t bytes);
+
 #endif

@@ -36,7 +36,7 @@ put_rate(struct out *out, const char *key, double rate)
 }
 
 static void
-put_topics(struct out *out, const struct top_view *view)
+put_topics(struct out *out, const struct top_view *view, bool is_cluster)
 {
     out_list(out, "topics");
     for (size_t i = 0; i < view->topic_count; i++) {
@@ -48,6 +48,11 @@ put_topics(struct out *out, const struct top_view *view)
         out_integer(out, "bytes", row->bytes);
         put_rate(out, "records_per_s", row->records_per_s);
         put_rate(out, "bytes_per_s", row->bytes_per_s);
+        if (is_cluster) {
+            out_integer(out, "replicas", row->replicas->factor);
+            out_integer(out, "smallest_isr", row->replicas->smallest_isr);
+            out_integers(out, "leaders", row->replicas->leaders, row->replicas->leader_count);
+        }
         out_end(out);
     }
     out_end(out);
@@ -89,7 +94,14 @@ put_frame(struct out *out, const struct top_sample *sample, const struct top_vie
     out_integer(out, "lag", view->lag);
     put_rate(out, "records_per_s", view->records_per_s);
     put_rate(out, "bytes_per_s", view->bytes_per_s);
-    put_topics(out, view);
+    const struct bus_cluster_state *cluster = &sample->cluster_state;
+    if (cluster->brokers > 1) {
+        out_integer(out, "brokers", cluster->brokers);
+        out_offset(out, "controller", cluster->controller);
+        out_integer(out, "under_replicated_partitions", cluster->under_replicated_partitions);
+        out_integer(out, "offline_partitions", cluster->offline_partitions);
+    }
+    put_topics(out, view, cluster->brokers > 1);
     put_groups(out, view);
     out_end(out);
 }

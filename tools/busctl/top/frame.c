@@ -14,7 +14,9 @@ enum {
     LINE_BYTES = 1024,
     CELL_BYTES = 32,
     NAME_COLUMNS_MIN = 12, /* other columns are dropped to keep this width */
-    CELLS_MAX = 6,
+    CELLS_MAX = 7,
+    LEADERS_COLUMNS = 9,
+    CLUSTER_COLUMNS = 2, /* the last topic columns, which a single broker does not show */
 };
 
 /* ---- Lines ----------------------------------------------------------------------------------- */
@@ -111,6 +113,8 @@ static const struct column topic_columns[] = {
     {"SIZE", 10, 3, false},
     {"RECORDS/S", 10, 1, false},
     {"BYTES/S", 10, 2, false},
+    {"ISR", 3, 1, false},
+    {"LEADERS", LEADERS_COLUMNS, 6, true},
 };
 
 static const struct column group_columns[] = {
@@ -130,6 +134,11 @@ fill_topic(const struct top_frame_input *input, size_t row, char cells[][CELL_BY
     size_text((double)topic->bytes, cells[2]);
     rate_text(topic->records_per_s, cells[3]);
     size_text(topic->bytes_per_s, cells[4]);
+    if (input->cluster) {
+        const struct replica_summary *replicas = topic->replicas;
+        snprintf(cells[5], CELL_BYTES, "%d/%d", replicas->smallest_isr, replicas->factor);
+        text_integers(replicas->leaders, replicas->leader_count, cells[6], LEADERS_COLUMNS + 1);
+    }
     return topic->name;
 }
 
@@ -219,6 +228,21 @@ add_table(struct top_frame *frame, const struct top_frame_input *input,
 /* ---- Frame ----------------------------------------------------------------------------------- */
 
 static bool
+add_cluster_line(struct top_frame *frame, const struct top_frame_input *input)
+{
+    const struct bus_cluster_state *cluster = input->cluster;
+    char controller[CELL_BYTES] = "none";
+    if (cluster->controller >= 0)
+        count_text(cluster->controller, controller);
+    bool is_healthy = cluster->controller >= 0 && cluster->under_replicated_partitions == 0 &&
+                      cluster->offline_partitions == 0;
+    return add_linef(frame, input, is_healthy ? TOP_PLAIN : TOP_ALERT,
+        "brokers %d (this is %d), controller %s, under-replicated partitions %d, offline %d",
+        cluster->brokers, cluster->node_id, controller, cluster->under_replicated_partitions,
+        cluster->offline_partitions);
+}
+
+static bool
 add_header(struct top_frame *frame, const struct top_frame_input *input)
 {
     const struct top_view *view = input->view;
@@ -245,6 +269,7 @@ add_header(struct top_frame *frame, const struct top_frame_input *input)
                     "disk %s free",
                     view->topic_count, status->partitions, status->open_partitions,
                     view->group_count, status->connections, memory, disk);
+    good = good && (!input->cluster || add_cluster_line(frame, input));
     return good && add_linef(frame, input, TOP_PLAIN, "total: %s records/s, %s/s, %s, lag %lld",
                        rate, byte_rate, size, (long long)view->lag);
 }
@@ -277,7 +302,8 @@ static bool
 add_tables(struct top_frame *frame, const struct top_frame_input *input, size_t available)
 {
     const struct top_table topics = {"TOPIC", "no topics yet", "topics", topic_columns,
-        sizeof topic_columns / sizeof topic_columns[0], input->view->topic_count, fill_topic};
+        sizeof topic_columns / sizeof topic_columns[0] - (input->cluster ? 0 : CLUSTER_COLUMNS),
+        input->view->topic_count, fill_topic};
     const struct top_table groups = {"GROUP", "no consumer groups", "groups", group_columns,
         sizeof group_columns / sizeof group_columns[0], input->view->group_count, fill_group};
     const struct top_table *first = input->show == TOP_SHOW_GROUPS ? &groups : &topics;

@@ -27,10 +27,11 @@ enum top_show { TOP_SHOW_BOTH, TOP_SHOW_TOPICS, TOP_SHOW_GROUPS, TOP_SHOW_COUNT 
 struct top_frame_input {
     const struct top_view *view;
     const struct bus_status *status;
-    int64_t disk_bytes; /* free disk space; -1: unknown */
-    int64_t time_ms;    /* Unix time of the sample */
-    const char *error;  /* why the sample is stale; NULL if it is current */
-    const char *help;   /* the last line */
+    const struct bus_cluster_state *cluster; /* NULL for a single broker */
+    int64_t disk_bytes;                      /* free disk space; -1: unknown */
+    int64_t time_ms;                         /* Unix time of the sample */
+    const char *error;                       /* why the sample is stale; NULL if it is current */
+    const char *help;                        /* the last line */
     enum top_sort sort;
     enum top_show show;
     size_t scroll; /* rows of the first table scrolled out of view */

@@ -27,6 +27,7 @@ draw(struct top *top)
     struct top_frame frame;
     struct top_frame_input input = {.view = &view,
         .status = &now->status,
+        .cluster = now->cluster_state.brokers > 1 ? &now->cluster_state : NULL,
         .disk_bytes = now->disk_bytes,
         .time_ms = now->time_ms,
         .error = top->error[0] ? top->error : NULL,

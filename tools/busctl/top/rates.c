@@ -93,7 +93,8 @@ static void
 fill_topic(struct top_topic_row *row, const struct top_snapshot *now, const struct top_topic *topic,
     const struct top_snapshot *before)
 {
-    *row = (struct top_topic_row){.name = topic->name, .partitions = topic->partitions};
+    *row = (struct top_topic_row){
+        .name = topic->name, .partitions = topic->partitions, .replicas = &topic->replicas};
     for (size_t i = 0; i < topic->partitions; i++) {
         const struct top_partition *partition = &now->partitions[topic->first + i];
         if (partition->end >= 0 && partition->start >= 0)

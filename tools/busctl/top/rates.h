@@ -5,6 +5,8 @@
 #ifndef BUSCTL_TOP_RATES_H
 #define BUSCTL_TOP_RATES_H
 
+#include "busctl/cli/replicas.h"
+
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -25,6 +27,7 @@ struct top_topic {
     uint8_t id[TOP_ID_BYTES]; /* changes if the topic is recreated */
     size_t first;             /* index of its partition 0 in the snapshot */
     size_t partitions;
+    struct replica_summary replicas;
 };
 
 struct top_group {
@@ -53,6 +56,7 @@ struct top_topic_row {
     int64_t bytes;
     double records_per_s; /* this and the next may be TOP_UNKNOWN */
     double bytes_per_s;
+    const struct replica_summary *replicas; /* borrowed */
 };
 
 struct top_group_row {
@@ -86,7 +90,7 @@ struct top_view {
 
 /**
  * Builds a view of `now`, with rates since `before` (NULL: the rates are unknown). The view borrows
- * the names in `now`. Returns false if memory runs out. Call top_view_fini() even on failure.
+ * from `now`. Returns false if memory runs out. Call top_view_fini() even on failure.
  */
 bool top_view_init(struct top_view *view, const struct top_snapshot *now,
     const struct top_snapshot *before, enum top_sort sort, bool reversed);

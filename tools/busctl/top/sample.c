@@ -28,6 +28,7 @@ make_topics(struct top_snapshot *snapshot, const struct bus_topics *topics)
             .first = at,
             .partitions = (size_t)bus_topics_partitions(topics, i)};
         memcpy(topic->id, bus_topics_id(topics, i), TOP_ID_BYTES);
+        replicas_summarize(topics, i, &topic->replicas);
         at += topic->partitions;
     }
     for (size_t i = 0; i < partition_count; i++)
@@ -44,25 +45,35 @@ partition_total(const struct top_snapshot *snapshot)
     return last->first + last->partitions;
 }
 
-/** Fetches the start or end offsets of all partitions. A deleted partition keeps -1. */
+/** Fetches the start or end offsets of all partitions. A deleted or offline partition keeps -1. */
 static int
-find_offsets(struct bus *bus, struct top_snapshot *snapshot, bool ends)
+find_offsets(struct bus *bus, struct top_sample *sample, bool ends)
 {
-    size_t count = partition_total(snapshot);
-    struct bus_offset_query *queries = calloc(count + 1, sizeof *queries);
-    if (!queries)
-        return err_no_memory();
-    for (size_t i = 0; i < snapshot->topic_count; i++)
-        for (size_t j = 0; j < snapshot->topics[i].partitions; j++)
-            queries[snapshot->topics[i].first + j] =
-                (struct bus_offset_query){.topic = snapshot->topics[i].name,
-                    .partition = (int32_t)j,
-                    .timestamp_ms = ends ? BUS_OFFSET_END : BUS_OFFSET_BEGINNING};
-    int rc = bus_offsets_find(bus, queries, count);
+    struct top_snapshot *snapshot = &sample->snapshot;
+    struct bus_partition_replicas partition;
+    size_t count = 0, total = partition_total(snapshot);
+    struct bus_offset_query *queries = calloc(total + 1, sizeof *queries);
+    struct top_partition **targets = calloc(total + 1, sizeof *targets);
+    int rc = queries && targets ? 0 : err_no_memory();
+    for (size_t i = 0; i < snapshot->topic_count && rc == 0; i++) {
+        const struct top_topic *topic = &snapshot->topics[i];
+        for (size_t j = 0; j < topic->partitions; j++) {
+            if (bus_topics_replicas(sample->topics, i, (int32_t)j, &partition) < 0 ||
+                !replicas_leader_is_up(sample->cluster, &partition))
+                continue;
+            targets[count] = &snapshot->partitions[topic->first + j];
+            queries[count++] = (struct bus_offset_query){.topic = topic->name,
+                .partition = (int32_t)j,
+                .timestamp_ms = ends ? BUS_OFFSET_END : BUS_OFFSET_BEGINNING};
+        }
+    }
+    if (rc == 0)
+        rc = bus_offsets_find(bus, queries, count);
     for (size_t i = 0; i < count && rc == 0; i++)
-        *(ends ? &snapshot->partitions[i].end : &snapshot->partitions[i].start) =
+        *(ends ? &targets[i]->end : &targets[i]->start) =
             queries[i].error == 0 ? queries[i].offset : -1;
     free(queries);
+    free(targets);
     return rc;
 }
 
@@ -154,17 +165,20 @@ static int
 fill_sample(struct bus *bus, struct top_sample *sample)
 {
     int rc = bus_status(bus, &sample->status);
+    /* Optional: the ACLs may deny it. */
+    if (rc == 0 && bus_cluster_fetch(bus, &sample->cluster) == 0)
+        bus_cluster_summary(sample->cluster, &sample->cluster_state);
     if (rc == 0)
         rc = bus_topics_fetch(bus, NULL, &sample->topics);
     if (rc == 0)
         rc = make_topics(&sample->snapshot, sample->topics);
     if (rc == 0)
-        rc = find_offsets(bus, &sample->snapshot, false);
+        rc = find_offsets(bus, sample, false);
     /* Rates are based on the end offsets, so take the time just before fetching them. */
     sample->snapshot.at_ns = clock_mono_ns();
     sample->time_ms = clock_wall_ms();
     if (rc == 0)
-        rc = find_offsets(bus, &sample->snapshot, true);
+        rc = find_offsets(bus, sample, true);
     if (rc == 0)
         rc = find_sizes(bus, sample);
     return rc == 0 ? find_groups(bus, sample) : rc;
@@ -193,6 +207,7 @@ top_sample_free(struct top_sample **sample)
         return;
     bus_topics_free(&old->topics);
     bus_groups_free(&old->groups);
+    bus_cluster_free(&old->cluster);
     free(old->snapshot.topics);
     free(old->snapshot.partitions);
     free(old->snapshot.groups);

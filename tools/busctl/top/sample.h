@@ -12,10 +12,12 @@ struct top_sample {
     struct top_snapshot snapshot;
     int64_t time_ms; /* Unix time of the snapshot */
     struct bus_status status;
-    int64_t disk_bytes; /* free disk space */
+    struct bus_cluster_state cluster_state; /* all zeros if unknown */
+    int64_t disk_bytes;                     /* free disk space */
     /* Owned. The snapshot borrows its names from these. */
     struct bus_topics *topics;
     struct bus_groups *groups;
+    struct bus_cluster *cluster; /* NULL if unknown */
 };
 
 /**

@@ -3,15 +3,19 @@
  */
 #include "busctl/cli/command.h"
 
-enum { PARTITIONS_MAX = 10000 };
+enum { PARTITIONS_MAX = 10000, REPLICAS_MAX = 7 };
 
 struct create_args {
     struct opt_settings settings;
     int64_t partitions;
+    int64_t replication_factor; /* 0: the default */
 };
 
 static const struct opt_def options[] = {
     {'p', "partitions", "N", "number of partitions, 1 to 10000; default: busd's num.partitions",
+        OPT_NOTHING},
+    {'r', "replication-factor", "N",
+        "replicas of each partition, 1 to 7; default: 3, or the number of brokers if less",
         OPT_NOTHING},
     {'c', "config", "NAME=VALUE",
         "set a topic setting (see 'config list -s topic'); may be repeated", OPT_TOPIC_SETTING},
@@ -21,7 +25,7 @@ static const struct opt_def options[] = {
 static const char *const examples[] = {
     "$0 topic create orders -p 4",
     "$0 topic create readings -c retention.ms=3600000 -c segment.bytes=67108864",
-    "$0 topic create scratch -c storage.type=memory",
+    "$0 topic create scratch -r 1 -c storage.type=memory",
     NULL,
 };
 
@@ -34,6 +38,8 @@ parse(struct opts *opts, struct create_args *args)
             return -1;
         if (key == 'p')
             code = opts_number(opts, "-p", 1, PARTITIONS_MAX, &args->partitions);
+        else if (key == 'r')
+            code = opts_number(opts, "-r", 1, REPLICAS_MAX, &args->replication_factor);
         else
             code = opts_setting(opts, (char *)opts->value, false, &args->settings);
     }
@@ -48,8 +54,8 @@ create(struct ctl *ctl, struct opts *opts, const struct create_args *args)
     if (code != CTL_OK)
         return code;
     for (char **topic = opts_arguments(opts); *topic; topic++) {
-        int rc = bus_topic_create(
-            bus, *topic, (int32_t)args->partitions, args->settings.items, args->settings.count);
+        int rc = bus_topic_create_replicated(bus, *topic, (int32_t)args->partitions,
+            (int32_t)args->replication_factor, args->settings.items, args->settings.count);
         if (rc < 0)
             code = ctl_fail_bus(ctl, rc, *topic);
     }

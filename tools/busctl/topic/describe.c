@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
- * `topic describe`: shows the partitions, offsets and settings of topics.
+ * `topic describe`: shows the partitions, offsets, replicas and settings of topics.
  */
 #include "base/topic_id.h"
 #include "busctl/cli/command.h"
+#include "busctl/cli/replicas.h"
 
 static const struct opt_def options[] = {
     {'a', "all", NULL, "include the settings that have default values", OPT_NOTHING},
@@ -16,27 +17,37 @@ static const char *const examples[] = {
 };
 
 static int
-put_partitions(struct ctl *ctl, struct bus *bus, const char *topic, int32_t count)
+put_partitions(struct ctl *ctl, struct bus *bus, const char *topic, const struct bus_topics *topics)
 {
-    struct bus_partition_state state;
+    struct bus_cluster *cluster;
+    struct bus_partition_replicas partition;
     int code = CTL_OK;
+    bus_cluster_fetch(bus, &cluster); /* optional: the ACLs may deny it */
     out_list(ctl->out, "partitions");
-    for (int32_t i = 0; i < count && code == CTL_OK; i++) {
-        int rc = bus_partition_state(bus, topic, i, &state);
-        if (rc < 0) {
+    for (int32_t i = 0; bus_topics_replicas(topics, 0, i, &partition) == 0; i++) {
+        struct bus_partition_state state = {-1, -1, -1, -1, -1};
+        int rc = replicas_leader_is_up(cluster, &partition)
+                     ? bus_partition_state(bus, topic, i, &state)
+                     : 0;
+        /* If the leader has just changed, the offsets are unknown, as they are without one. */
+        if (rc < 0 && rc != -BUS_ERR_NOT_LEADER_OR_FOLLOWER &&
+            rc != -BUS_ERR_LEADER_NOT_AVAILABLE && rc != -BUS_ERR_OFFSET_NOT_AVAILABLE) {
             code = ctl_fail_bus(ctl, rc, topic);
             break;
         }
         out_object(ctl->out, NULL);
         out_integer(ctl->out, "partition", i);
-        out_integer(ctl->out, "start_offset", state.log_start_offset);
-        out_integer(ctl->out, "end_offset", state.end_offset);
-        out_integer(ctl->out, "durable_offset", state.durable_offset);
-        out_integer(ctl->out, "leader", state.leader);
-        out_integer(ctl->out, "leader_epoch", state.leader_epoch);
+        out_offset(ctl->out, "start_offset", state.log_start_offset);
+        out_offset(ctl->out, "end_offset", state.end_offset);
+        out_offset(ctl->out, "durable_offset", state.durable_offset);
+        out_integer(ctl->out, "leader", partition.leader);
+        out_integer(ctl->out, "leader_epoch", partition.leader_epoch);
+        out_integers(ctl->out, "replicas", partition.replicas, (size_t)partition.replica_count);
+        out_integers(ctl->out, "isr", partition.isr, (size_t)partition.isr_count);
         out_end(ctl->out);
     }
     out_end(ctl->out);
+    bus_cluster_free(&cluster);
     return code;
 }
 
@@ -79,8 +90,8 @@ describe(struct ctl *ctl, struct bus *bus, const char *name, bool all, bool *fir
     out_text(ctl->out, "topic", name);
     out_text(ctl->out, "id", topic_id_text(bus_topics_id(topics, 0), id));
     out_integer(ctl->out, "partition_count", partitions);
+    int code = put_partitions(ctl, bus, name, topics);
     bus_topics_free(&topics);
-    int code = put_partitions(ctl, bus, name, partitions);
     if (code == CTL_OK)
         code = put_settings(ctl, bus, name, all);
     out_end(ctl->out);
@@ -115,7 +126,7 @@ const struct command command_topic_describe = {
     .group = "topic",
     .name = "describe",
     .arguments = "TOPIC...",
-    .text = "Show the partitions, offsets and non-default settings of topics.",
+    .text = "Show the partitions, offsets, replicas and non-default settings of topics.",
     .options = options,
     .examples = examples,
     .first = OPT_TOPIC,

@@ -3,6 +3,7 @@
  */
 #include "base/topic_id.h"
 #include "busctl/cli/command.h"
+#include "busctl/cli/replicas.h"
 
 static const char *const examples[] = {
     "$0 topic list",
@@ -16,9 +17,14 @@ print(struct out *out, const struct bus_topics *topics)
     char id[TOPIC_ID_BYTES];
     out_list(out, NULL);
     for (size_t i = 0; i < bus_topics_count(topics); i++) {
+        struct replica_summary replicas;
+        replicas_summarize(topics, i, &replicas);
         out_object(out, NULL);
         out_text(out, "topic", bus_topics_name(topics, i));
         out_integer(out, "partitions", bus_topics_partitions(topics, i));
+        out_integer(out, "replicas", replicas.factor);
+        out_integer(out, "under_replicated", replicas.under_replicated);
+        out_integer(out, "offline", replicas.offline);
         out_text(out, "id", topic_id_text(bus_topics_id(topics, i), id));
         out_end(out);
     }

@@ -1,0 +1,32 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The replicas of topics, as the commands that show topics need them.
+ */
+#ifndef BUSCTL_CLI_REPLICAS_H
+#define BUSCTL_CLI_REPLICAS_H
+
+#include <bus/admin.h>
+
+enum { REPLICA_SUMMARY_LEADERS_MAX = 64 }; /* as many as a cluster has brokers */
+
+/** The replicas of all partitions of a topic. */
+struct replica_summary {
+    int32_t factor;           /* most replicas of a partition */
+    int32_t smallest_isr;     /* fewest in-sync replicas of a partition */
+    int32_t under_replicated; /* partitions with a replica that is not in sync */
+    int32_t offline;          /* partitions without a leader */
+    size_t leader_count;
+    int32_t leaders[REPLICA_SUMMARY_LEADERS_MAX]; /* brokers that lead a partition; ascending */
+};
+
+/** Summarizes topic `index` of the snapshot. */
+void replicas_summarize(
+    const struct bus_topics *topics, size_t index, struct replica_summary *summary);
+
+/**
+ * Returns true if a partition has a leader that is worth asking. A request to any other would only
+ * wait for its timeout. `cluster` is NULL if it could not be fetched.
+ */
+bool replicas_leader_is_up(
+    const struct bus_cluster *cluster, const struct bus_partition_replicas *partition);
+
+#endif
