@@ -268,6 +268,8 @@ libbusd_la_SOURCES += \
 	busd/api/request/partition_iter.h \
 	busd/api/request/placement.c \
 	busd/api/request/placement.h \
+	busd/api/request/proposal_iter.c \
+	busd/api/request/proposal_iter.h \
 	busd/api/request/request.c \
 	busd/api/request/request.h \
 	busd/api/request/session.h \

@@ -6,10 +6,10 @@
 #include "api/request/checks.h"
 #include "api/request/duplicates.h"
 #include "api/request/handlers.h"
+#include "api/request/proposal_iter.h"
 #include "base/err.h"
 #include "config/settings.h"
-#include "controller/controller.h"
-#include "metadata/record.h"
+#include "metadata/image.h"
 #include "protocol/wire.h"
 
 #include <string.h>
@@ -21,27 +21,26 @@ struct change_list {
 };
 
 static int
-propose(struct api_request *r, const struct resource *resource, const struct change_list *changes,
-    bool validate_only)
+make_record(struct api_request *r, const struct resource *resource,
+    const struct change_list *changes, struct metadata_record *record)
 {
-    struct controller *controller = r->api->deps.controller;
-    struct metadata_record record = {
+    *record = (struct metadata_record){
         .type = resource->topic ? METADATA_TOPIC_ALTER : METADATA_BROKER_ALTER,
         .node = resource->node,
         .settings = changes->items,
         .setting_count = changes->count,
     };
     if (resource->topic)
-        record.id = resource->topic->id;
-    if (changes->count > METADATA_SETTINGS_MAX)
-        return err_set(BUS_ERR_INVALID_REQUEST,
-            "too many settings in one request: %zu, the maximum is %d", changes->count,
-            METADATA_SETTINGS_MAX);
-    int rc = check_access_settings(r, changes->items, changes->count);
-    if (rc < 0)
-        return rc;
-    return validate_only ? controller_check(controller, &record)
-                         : controller_propose_and_wait(controller, &record);
+        record->id = resource->topic->id;
+    return check_access_settings(r, changes->items, changes->count);
+}
+
+/** Returns the error code for an outcome. The client named a topic that was deleted meanwhile. */
+static int16_t
+error_code_of(struct api_request *r, int rc, const char *name)
+{
+    return request_error_code(
+        r, rc == -BUS_ERR_UNKNOWN_TOPIC_ID ? request_missing_topic(r, name) : rc);
 }
 
 static int
@@ -74,12 +73,13 @@ name_of(struct api_request *r, int8_t type, const char *name)
     return arena_format(&r->arena, "%d:%s", type, name);
 }
 
-/** Makes r->state an empty duplicate detector for `count` resources. Returns 0 or NO_MEMORY. */
-static int
+/** Returns an empty duplicate detector for `count` resources, or NULL if out of memory. */
+static struct duplicates *
 start_duplicate_check(struct api_request *r, int32_t count)
 {
-    r->state = arena_alloc(&r->arena, sizeof(struct duplicates));
-    return r->state ? duplicates_init(r->state, &r->arena, (size_t)count) : -BUS_ERR_NO_MEMORY;
+    struct duplicates *duplicates = arena_alloc(&r->arena, sizeof *duplicates);
+    return duplicates && duplicates_init(duplicates, &r->arena, (size_t)count) == 0 ? duplicates
+                                                                                    : NULL;
 }
 
 static int
@@ -88,7 +88,7 @@ check_not_duplicate(struct api_request *r, int8_t type, const char *name)
     const char *full = name_of(r, type, name);
     if (!full)
         return -BUS_ERR_NO_MEMORY;
-    if (!duplicates_contain(r->state, full))
+    if (!duplicates_contain(proposal_iter_context(r), full))
         return 0;
     return err_set(BUS_ERR_INVALID_REQUEST, "the request lists resource \"%s\" twice", name);
 }
@@ -108,6 +108,12 @@ resolve_resource(struct api_request *r, int8_t type, const char *name, struct re
     int rc = check_change(r, type, name);
     if (rc == 0)
         rc = check_not_duplicate(r, type, name);
+    if (rc == 0 && type == RESOURCE_BROKER && name[0] && request_cluster(r)->node_count > 1)
+        rc = err_set(BUS_ERR_INVALID_REQUEST,
+            "cannot change the settings of broker %.20s alone: dynamic settings apply to all "
+            "brokers of a cluster; use the broker name \"\" (--entity-default), or that broker's "
+            "busd.conf",
+            name);
     return rc < 0 ? rc : resource_find(r, type, name, resource);
 }
 
@@ -155,55 +161,54 @@ list_increments(struct api_request *r, const struct setting_table *table,
 }
 
 static int
-alter_by_increments(
-    struct api_request *r, const struct incremental_alter_configs_request_resource *requested)
+prepare_increments(struct api_request *r, int32_t index, struct metadata_record *record)
 {
     const struct incremental_alter_configs_request *request = r->message;
+    const struct incremental_alter_configs_request_resource *requested = &request->resources[index];
     struct resource resource;
     struct change_list changes;
     int rc = resolve_resource(r, requested->resource_type, requested->resource_name, &resource);
     if (rc == 0)
         rc = list_increments(r, resource.settings->table, requested, &changes);
-    return rc < 0 ? rc : propose(r, &resource, &changes, request->validate_only);
+    return rc < 0 ? rc : make_record(r, &resource, &changes, record);
 }
 
-/** Alters resources in time slices, because each one waits for the disk. */
 static int
-continue_incremental_alter(struct api_request *r)
+finish_increments(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
 {
     const struct incremental_alter_configs_request *request = r->message;
-    struct incremental_alter_configs_response *out = r->response;
-    int64_t since_ms = request_now_ms(r);
-    r->wake = continue_incremental_alter;
-    while (out->responses_count < request->resources_count) {
-        int32_t i = out->responses_count++;
-        int rc = alter_by_increments(r, &request->resources[i]);
-        out->responses[i] = (struct incremental_alter_configs_response_response){
-            .error_code = request_error_code(r, rc),
-            .error_message = rc < 0 ? request_error_text(r) : NULL,
-            .resource_type = request->resources[i].resource_type,
-            .resource_name = request->resources[i].resource_name,
-        };
-        if (request_yields(r, since_ms))
-            return HANDLED_PARKED;
-    }
-    return HANDLED_DONE;
+    struct incremental_alter_configs_response *response = r->response;
+    struct incremental_alter_configs_response_response *out =
+        &response->responses[response->responses_count++];
+    (void)delta;
+    out->resource_type = request->resources[index].resource_type;
+    out->resource_name = request->resources[index].resource_name;
+    out->error_code = error_code_of(r, rc, out->resource_name);
+    out->error_message = rc < 0 ? request_error_text(r) : NULL;
+    return 0;
 }
 
 int
 handle_incremental_alter_configs(struct api_request *r)
 {
+    static const struct proposal_iter_ops ops = {
+        .prepare = prepare_increments, .finish = finish_increments};
     const struct incremental_alter_configs_request *request = r->message;
     struct incremental_alter_configs_response *out = r->response;
+    struct duplicates *duplicates = start_duplicate_check(r, request->resources_count);
     out->responses = wire_array(&incremental_alter_configs_response_response_schema, &r->arena,
         (size_t)request->resources_count);
-    if (!out->responses || start_duplicate_check(r, request->resources_count) < 0)
+    if (!out->responses || !duplicates)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < request->resources_count; i++)
-        duplicates_add(r->state,
+        duplicates_add(duplicates,
             name_of(r, request->resources[i].resource_type, request->resources[i].resource_name));
-    duplicates_sort(r->state);
-    return continue_incremental_alter(r);
+    duplicates_sort(duplicates);
+    const struct proposal_iter iter = {.ops = &ops,
+        .count = request->resources_count,
+        .validate_only = request->validate_only,
+        .context = duplicates};
+    return proposal_iter_run(r, &iter);
 }
 
 /* ---- AlterConfigs --------------------------------------------------------------------------- */
@@ -262,52 +267,51 @@ list_replacement(struct api_request *r, const struct settings *settings,
 }
 
 static int
-replace(struct api_request *r, const struct alter_configs_request_resource *requested)
+prepare_replacement(struct api_request *r, int32_t index, struct metadata_record *record)
 {
     const struct alter_configs_request *request = r->message;
+    const struct alter_configs_request_resource *requested = &request->resources[index];
     struct resource resource;
     struct change_list changes;
     int rc = resolve_resource(r, requested->resource_type, requested->resource_name, &resource);
     if (rc == 0)
         rc = list_replacement(r, resource.settings, requested, &changes);
-    return rc < 0 ? rc : propose(r, &resource, &changes, request->validate_only);
+    return rc < 0 ? rc : make_record(r, &resource, &changes, record);
 }
 
-/** Replaces the settings of resources in time slices, because each one waits for the disk. */
 static int
-continue_replace(struct api_request *r)
+finish_replacement(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
 {
     const struct alter_configs_request *request = r->message;
-    struct alter_configs_response *out = r->response;
-    int64_t since_ms = request_now_ms(r);
-    r->wake = continue_replace;
-    while (out->responses_count < request->resources_count) {
-        int32_t i = out->responses_count++;
-        int rc = replace(r, &request->resources[i]);
-        out->responses[i] = (struct alter_configs_response_response){
-            .error_code = request_error_code(r, rc),
-            .error_message = rc < 0 ? request_error_text(r) : NULL,
-            .resource_type = request->resources[i].resource_type,
-            .resource_name = request->resources[i].resource_name,
-        };
-        if (request_yields(r, since_ms))
-            return HANDLED_PARKED;
-    }
-    return HANDLED_DONE;
+    struct alter_configs_response *response = r->response;
+    struct alter_configs_response_response *out = &response->responses[response->responses_count++];
+    (void)delta;
+    out->resource_type = request->resources[index].resource_type;
+    out->resource_name = request->resources[index].resource_name;
+    out->error_code = error_code_of(r, rc, out->resource_name);
+    out->error_message = rc < 0 ? request_error_text(r) : NULL;
+    return 0;
 }
 
 int
 handle_alter_configs(struct api_request *r)
 {
+    static const struct proposal_iter_ops ops = {
+        .prepare = prepare_replacement, .finish = finish_replacement};
     const struct alter_configs_request *request = r->message;
     struct alter_configs_response *out = r->response;
+    struct duplicates *duplicates = start_duplicate_check(r, request->resources_count);
     out->responses = wire_array(
         &alter_configs_response_response_schema, &r->arena, (size_t)request->resources_count);
-    if (!out->responses || start_duplicate_check(r, request->resources_count) < 0)
+    if (!out->responses || !duplicates)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < request->resources_count; i++)
-        duplicates_add(r->state,
+        duplicates_add(duplicates,
             name_of(r, request->resources[i].resource_type, request->resources[i].resource_name));
-    duplicates_sort(r->state);
-    return continue_replace(r);
+    duplicates_sort(duplicates);
+    const struct proposal_iter iter = {.ops = &ops,
+        .count = request->resources_count,
+        .validate_only = request->validate_only,
+        .context = duplicates};
+    return proposal_iter_run(r, &iter);
 }

@@ -5,6 +5,7 @@
 #include "api/request/duplicates.h"
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
+#include "api/request/proposal_iter.h"
 #include "base/err.h"
 #include "config/settings.h"
 #include "controller/controller.h"
@@ -28,7 +29,7 @@ find_to_delete(struct api_request *r, const char *name, const struct uuid *id,
                            ? BUS_ERR_INVALID_REQUEST
                            : BUS_ERR_TOPIC_DELETION_DISABLED,
             "topic deletion is disabled: set delete.topic.enable=true");
-    if (duplicates_contain(r->state, name))
+    if (duplicates_contain(proposal_iter_context(r), name))
         return err_set(BUS_ERR_INVALID_REQUEST, "the request lists topic %s twice", name);
     static const struct uuid none;
     bool has_id = memcmp(id, &none, sizeof none) != 0;
@@ -40,53 +41,49 @@ find_to_delete(struct api_request *r, const char *name, const struct uuid *id,
     return check_topic_acl(r, ACL_DELETE, (*topic)->name, "delete", false);
 }
 
-static void
-delete_one(struct api_request *r, struct delete_topics_response_topic *out, const char *name,
-    const struct uuid *id)
+static int
+prepare_deletion(struct api_request *r, int32_t index, struct metadata_record *record)
 {
-    const struct topic_image *topic = NULL;
-    out->name = name;
-    out->topic_id = *id;
-    int rc = find_to_delete(r, name, id, &topic);
-    if (rc == 0) {
-        struct metadata_record record = {.type = METADATA_TOPIC_DELETE, .id = topic->id};
-        out->topic_id = topic->id;
-        out->name = arena_string(&r->arena, topic->name, strlen(topic->name));
-        rc = topic_deletions_prepare(&r->api->deps.cache->deletions, topic);
-        if (rc == 0)
-            rc = controller_propose_and_wait(r->api->deps.controller, &record);
+    const struct delete_topics_request *request = r->message;
+    struct delete_topics_response *response = r->response;
+    struct delete_topics_response_topic *out = &response->responses[response->responses_count++];
+    if (index < request->topics_count) {
+        out->name = request->topics[index].name;
+        out->topic_id = request->topics[index].topic_id;
+    } else {
+        out->name = request->topic_names[index - request->topics_count];
     }
-    out->error_code = request_error_code(r, rc);
-    out->error_message = rc < 0 ? request_error_text(r) : NULL;
+    const struct topic_image *topic = NULL;
+    int rc = find_to_delete(r, out->name, &out->topic_id, &topic);
+    if (rc < 0)
+        return rc;
+    *record = (struct metadata_record){.type = METADATA_TOPIC_DELETE, .id = topic->id};
+    out->topic_id = topic->id;
+    out->name = arena_string(&r->arena, topic->name, strlen(topic->name));
+    return topic_deletions_prepare(&r->api->deps.cache->deletions, topic);
 }
 
-/** Deletes topics in time slices, because each one waits for the disk. */
 static int
-continue_delete(struct api_request *r)
+finish_deletion(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
 {
-    static const struct uuid none;
     const struct delete_topics_request *request = r->message;
-    struct delete_topics_response *out = r->response;
-    int64_t since_ms = request_now_ms(r);
-    int32_t count = request->topics_count + request->topic_names_count;
-    r->wake = continue_delete;
-    while (out->responses_count < count) {
-        int32_t i = out->responses_count++;
-        if (i < request->topics_count)
-            delete_one(
-                r, &out->responses[i], request->topics[i].name, &request->topics[i].topic_id);
-        else
-            delete_one(
-                r, &out->responses[i], request->topic_names[i - request->topics_count], &none);
-        if (request_yields(r, since_ms))
-            return HANDLED_PARKED;
-    }
-    return HANDLED_DONE;
+    struct delete_topics_response *response = r->response;
+    struct delete_topics_response_topic *out = &response->responses[index];
+    (void)delta;
+    /* Another request has deleted the topic first. This client knows it by name. */
+    bool by_name = index >= request->topics_count || request->topics[index].name;
+    if (rc == -BUS_ERR_UNKNOWN_TOPIC_ID && by_name)
+        rc = request_missing_topic(r, out->name);
+    out->error_code = request_error_code(r, rc);
+    out->error_message = rc < 0 ? request_error_text(r) : NULL;
+    return 0;
 }
 
 int
 handle_delete_topics(struct api_request *r)
 {
+    static const struct proposal_iter_ops ops = {
+        .prepare = prepare_deletion, .finish = finish_deletion};
     const struct delete_topics_request *request = r->message;
     struct delete_topics_response *out = r->response;
     size_t count = (size_t)request->topics_count + (size_t)request->topic_names_count;
@@ -99,41 +96,47 @@ handle_delete_topics(struct api_request *r)
     for (int32_t i = 0; i < request->topic_names_count; i++)
         duplicates_add(duplicates, request->topic_names[i]);
     duplicates_sort(duplicates);
-    r->state = duplicates;
-    return continue_delete(r);
+    const struct proposal_iter iter = {.ops = &ops,
+        .count = (int32_t)count,
+        .timeout_ms = request->timeout_ms,
+        .context = duplicates};
+    return proposal_iter_run(r, &iter);
 }
 
 /* ---- CreatePartitions ----------------------------------------------------------------------- */
 
 static int
-check_assignments(const struct api_request *r,
-    const struct create_partitions_request_topic *requested, const struct topic_image *topic)
+place_partitions(struct api_request *r, const struct create_partitions_request_topic *requested,
+    const struct topic_image *topic, struct metadata_record *record)
 {
-    if (requested->assignments_count < 0)
+    if (requested->assignments_count < 0) {
+        placement_extend(r, topic, record);
         return 0;
+    }
     if (requested->assignments_count != requested->count - topic->partition_count)
         return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
             "topic %s would gain %d partitions, but the assignment lists %d", topic->name,
             requested->count - topic->partition_count, requested->assignments_count);
-    for (int32_t i = 0; i < requested->assignments_count; i++) {
-        int rc = placement_check(
-            r, requested->assignments[i].broker_ids, requested->assignments[i].broker_ids_count);
-        if (rc < 0)
-            return rc;
-    }
-    return 0;
+    size_t count = (size_t)requested->assignments_count;
+    struct replica_assignment *all = arena_array(&r->arena, count, sizeof *all);
+    int rc = all ? 0 : -BUS_ERR_NO_MEMORY;
+    for (size_t i = 0; i < count && rc == 0; i++)
+        rc = placement_assign(r, requested->assignments[i].broker_ids,
+            requested->assignments[i].broker_ids_count, &all[i]);
+    record->assignments = all;
+    record->assignment_count = count;
+    return rc;
 }
 
 static int
-add_partitions(struct api_request *r, int32_t index)
+prepare_partitions(struct api_request *r, int32_t index, struct metadata_record *record)
 {
     const struct create_partitions_request *request = r->message;
     const struct create_partitions_request_topic *requested = &request->topics[index];
-    struct controller *controller = r->api->deps.controller;
     int rc = check_topic_acl(r, ACL_ALTER, requested->name, "add partitions to", false);
     if (rc < 0)
         return rc;
-    if (duplicates_contain(r->state, requested->name))
+    if (duplicates_contain(proposal_iter_context(r), requested->name))
         return err_set(
             BUS_ERR_INVALID_REQUEST, "the request lists topic %s twice", requested->name);
     const struct topic_image *topic = request_find_topic(r, requested->name);
@@ -149,42 +152,31 @@ add_partitions(struct api_request *r, int32_t index)
         return err_set(BUS_ERR_INVALID_PARTITIONS,
             "topic %s already has %d partitions: the count can only increase, but %d was requested",
             topic->name, topic->partition_count, requested->count);
-    rc = check_assignments(r, requested, topic);
-    if (rc < 0)
-        return rc;
-    struct metadata_record record = {
-        .type = METADATA_TOPIC_ADD_PARTITIONS,
-        .id = topic->id,
-        .count = requested->count,
-        .replicas = placement_choose(r),
-    };
-    return request->validate_only ? controller_check(controller, &record)
-                                  : controller_propose_and_wait(controller, &record);
+    *record = (struct metadata_record){
+        .type = METADATA_TOPIC_ADD_PARTITIONS, .id = topic->id, .count = requested->count};
+    return place_partitions(r, requested, topic, record);
 }
 
-/** Adds partitions to topics in time slices, because each topic waits for the disk. */
 static int
-continue_add_partitions(struct api_request *r)
+finish_partitions(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
 {
     const struct create_partitions_request *request = r->message;
-    struct create_partitions_response *out = r->response;
-    int64_t since_ms = request_now_ms(r);
-    r->wake = continue_add_partitions;
-    while (out->results_count < request->topics_count) {
-        int32_t i = out->results_count++;
-        int rc = add_partitions(r, i);
-        out->results[i].name = request->topics[i].name;
-        out->results[i].error_code = request_error_code(r, rc);
-        out->results[i].error_message = rc < 0 ? request_error_text(r) : NULL;
-        if (request_yields(r, since_ms))
-            return HANDLED_PARKED;
-    }
-    return HANDLED_DONE;
+    struct create_partitions_response *response = r->response;
+    struct create_partitions_response_result *out = &response->results[response->results_count++];
+    (void)delta;
+    out->name = request->topics[index].name;
+    if (rc == -BUS_ERR_UNKNOWN_TOPIC_ID) /* deleted meanwhile */
+        rc = request_missing_topic(r, out->name);
+    out->error_code = request_error_code(r, rc);
+    out->error_message = rc < 0 ? request_error_text(r) : NULL;
+    return 0;
 }
 
 int
 handle_create_partitions(struct api_request *r)
 {
+    static const struct proposal_iter_ops ops = {
+        .prepare = prepare_partitions, .finish = finish_partitions};
     const struct create_partitions_request *request = r->message;
     struct create_partitions_response *out = r->response;
     struct duplicates *duplicates = arena_alloc(&r->arena, sizeof *duplicates);
@@ -196,6 +188,10 @@ handle_create_partitions(struct api_request *r)
     for (int32_t i = 0; i < request->topics_count; i++)
         duplicates_add(duplicates, request->topics[i].name);
     duplicates_sort(duplicates);
-    r->state = duplicates;
-    return continue_add_partitions(r);
+    const struct proposal_iter iter = {.ops = &ops,
+        .count = request->topics_count,
+        .timeout_ms = request->timeout_ms,
+        .validate_only = request->validate_only,
+        .context = duplicates};
+    return proposal_iter_run(r, &iter);
 }

@@ -5,9 +5,10 @@
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/request/proposal_iter.h"
 #include "base/err.h"
 #include "config/settings.h"
-#include "controller/controller.h"
+#include "metadata/image.h"
 #include "protocol/wire.h"
 
 #include <inttypes.h>
@@ -168,26 +169,26 @@ list_changes(const struct alter_client_quotas_request_entry *entry,
     return rc;
 }
 
-static int
-alter_entry(struct api_request *r, const struct alter_client_quotas_request_entry *entry)
-{
-    const struct alter_client_quotas_request *request = r->message;
-    struct controller *controller = r->api->deps.controller;
+/** What the record of the current entry points to. */
+struct quota_changes {
     struct setting_change changes[QUOTAS];
     char values[QUOTAS][VALUE_BYTES];
-    struct metadata_record record = {.type = METADATA_BROKER_ALTER,
+};
+
+static int
+prepare_entry(struct api_request *r, int32_t index, struct metadata_record *record)
+{
+    const struct alter_client_quotas_request *request = r->message;
+    const struct alter_client_quotas_request_entry *entry = &request->entries[index];
+    struct quota_changes *current = proposal_iter_context(r);
+    *record = (struct metadata_record){.type = METADATA_BROKER_ALTER,
         .node = -1,
-        .settings = changes,
+        .settings = current->changes,
         .setting_count = (size_t)entry->ops_count};
     int rc = check_cluster_acl(r, ACL_ALTER_CONFIGS, "change quotas", false);
     if (rc == 0)
         rc = check_entity(entry);
-    if (rc == 0)
-        rc = list_changes(entry, changes, values);
-    if (rc < 0)
-        return rc;
-    return request->validate_only ? controller_check(controller, &record)
-                                  : controller_propose_and_wait(controller, &record);
+    return rc < 0 ? rc : list_changes(entry, current->changes, current->values);
 }
 
 static int
@@ -205,35 +206,29 @@ echo_entity(struct api_request *r, const struct alter_client_quotas_request_entr
     return 0;
 }
 
-/** Alters entries in time slices, because each one waits for the disk. */
 static int
-continue_alter(struct api_request *r)
+finish_entry(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
 {
     const struct alter_client_quotas_request *request = r->message;
-    struct alter_client_quotas_response *out = r->response;
-    int64_t since_ms = request_now_ms(r);
-    r->wake = continue_alter;
-    while (out->entries_count < request->entries_count) {
-        const struct alter_client_quotas_request_entry *entry =
-            &request->entries[out->entries_count];
-        struct alter_client_quotas_response_entry *result = &out->entries[out->entries_count++];
-        if (echo_entity(r, entry, result) < 0)
-            return -BUS_ERR_NO_MEMORY;
-        int rc = alter_entry(r, entry);
-        result->error_code = request_error_code(r, rc);
-        result->error_message = rc < 0 ? request_error_text(r) : NULL;
-        if (request_yields(r, since_ms))
-            return HANDLED_PARKED;
-    }
-    return HANDLED_DONE;
+    struct alter_client_quotas_response *response = r->response;
+    struct alter_client_quotas_response_entry *out = &response->entries[response->entries_count++];
+    (void)delta;
+    out->error_code = request_error_code(r, rc);
+    out->error_message = rc < 0 ? request_error_text(r) : NULL;
+    return echo_entity(r, &request->entries[index], out);
 }
 
 int
 handle_alter_client_quotas(struct api_request *r)
 {
+    static const struct proposal_iter_ops ops = {.prepare = prepare_entry, .finish = finish_entry};
     const struct alter_client_quotas_request *request = r->message;
     struct alter_client_quotas_response *out = r->response;
+    const struct proposal_iter iter = {.ops = &ops,
+        .count = request->entries_count,
+        .validate_only = request->validate_only,
+        .context = arena_alloc(&r->arena, sizeof(struct quota_changes))};
     out->entries = wire_array(
         &alter_client_quotas_response_entry_schema, &r->arena, (size_t)request->entries_count);
-    return out->entries ? continue_alter(r) : -BUS_ERR_NO_MEMORY;
+    return out->entries && iter.context ? proposal_iter_run(r, &iter) : -BUS_ERR_NO_MEMORY;
 }

@@ -5,9 +5,14 @@
 #define API_ADMIN_CREATE_TOPICS_H
 
 struct api_request;
+struct metadata_record;
 
-/** Creates a topic with the broker's defaults. Returns 0 or an error of
- * controller_propose_and_wait(). */
-int topics_auto_create(struct api_request *r, const char *name);
+/**
+ * Fills the record that creates a topic with the broker's defaults; it borrows `name`. Returns 0,
+ * REQUEST_TIMED_OUT while a previous topic of that name is being deleted, or why the client cannot
+ * create the topic.
+ */
+int topics_prepare_auto_create(
+    struct api_request *r, const char *name, struct metadata_record *record);
 
 #endif

@@ -4,6 +4,7 @@
 #include "api/admin/config_resource.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/request/placement.h"
 #include "base/err.h"
 #include "config/settings.h"
 #include "metadata/image.h"
@@ -73,6 +74,10 @@ fill_config(struct api_request *r, const struct settings *settings, unsigned ind
     const struct setting_def *def = &settings->table->defs[index];
     out->name = def->name;
     out->value = format_value(r, settings, index);
+    /* Kafka's tools create topics with this value, and do not know what 0 means. */
+    if (settings->table == &setting_table_broker && index == BROKER_DEFAULT_REPLICATION_FACTOR &&
+        r->session->listener_kind != API_LISTENER_UNIX)
+        out->value = arena_format(&r->arena, "%d", placement_default_factor(r));
     out->read_only = def->when == SETTING_RESTART ||
                      (settings->table == &setting_table_topic && index == TOPIC_STORAGE_TYPE);
     out->config_source = (int8_t)settings_source(settings, index);

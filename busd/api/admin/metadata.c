@@ -7,6 +7,7 @@
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
+#include "api/request/proposal_iter.h"
 #include "base/err.h"
 #include "controller/controller.h"
 #include "metadata/image.h"
@@ -19,12 +20,8 @@
 enum {
     IDS_FROM_VERSION = 12,    /* first version that accepts topic ids */
     NAMES_BASE_LIMIT = 10000, /* topics allowed in a request regardless of how many exist */
-};
-
-/** The results of automatic topic creation, indexed like the request: 0 or a negative error. */
-struct auto_creation {
-    int *results;
-    int32_t count;
+    /* Without a quorum, the client still needs the leaders of the other topics soon. */
+    AUTO_CREATE_TIMEOUT_MS = 1000,
 };
 
 static int
@@ -71,14 +68,14 @@ named_topic(const struct api_request *r, int32_t index, int *rc)
     const struct metadata_request *request = r->message;
     const struct metadata_request_topic *requested = &request->topics[index];
     const struct metadata_image *image = request_cluster(r);
-    const struct auto_creation *creation = r->state;
+    const int *creations = r->state ? proposal_iter_context(r) : NULL;
     const struct topic_image *topic = requested->name
                                           ? image_find_topic(image, requested->name)
                                           : request_find_topic_by_id(r, &requested->topic_id);
     if (topic)
         return topic;
-    if (creation && creation->results[index] < 0)
-        *rc = creation->results[index];
+    if (creations && creations[index] < 0)
+        *rc = creations[index];
     else if (!requested->name)
         *rc = -BUS_ERR_UNKNOWN_TOPIC_ID;
     else if (topic_check_name(requested->name) < 0)
@@ -208,55 +205,58 @@ fill_response(struct api_request *r)
 /* ---- automatic topic creation ---------------------------------------------------------------- */
 
 static bool
+is_missing(const struct api_request *r, int32_t index)
+{
+    const struct metadata_request *request = r->message;
+    const struct metadata_request_topic *requested = &request->topics[index];
+    return requested->name && !image_find_topic(request_cluster(r), requested->name) &&
+           may_describe(r, requested);
+}
+
+static bool
 should_auto_create(const struct api_request *r)
 {
     const struct metadata_request *request = r->message;
-    return request->allow_auto_topic_creation && request->topics_count > 0 &&
-           settings_bool(&request_cluster(r)->settings, BROKER_AUTO_CREATE_TOPICS_ENABLE) &&
-           !has_early_ids(r);
+    if (!request->allow_auto_topic_creation || has_early_ids(r) ||
+        !settings_bool(&request_cluster(r)->settings, BROKER_AUTO_CREATE_TOPICS_ENABLE))
+        return false;
+    for (int32_t i = 0; i < request->topics_count; i++)
+        if (is_missing(r, i))
+            return true;
+    return false;
 }
 
 static int
-create_if_missing(struct api_request *r, const struct metadata_request_topic *requested)
-{
-    if (!requested->name || !may_describe(r, requested) ||
-        image_find_topic(request_cluster(r), requested->name))
-        return 0;
-    int rc = topic_check_name(requested->name);
-    if (rc == 0)
-        rc = topics_auto_create(r, requested->name);
-    /* A deletion of the same name may be pending; clients retry on this error. */
-    return rc == -BUS_ERR_REQUEST_TIMED_OUT ? -BUS_ERR_LEADER_NOT_AVAILABLE : rc;
-}
-
-/** Creates topics in time slices, because each one waits for the disk. */
-static int
-continue_auto_create(struct api_request *r)
+prepare_creation(struct api_request *r, int32_t index, struct metadata_record *record)
 {
     const struct metadata_request *request = r->message;
-    struct auto_creation *creation = r->state;
-    int64_t since_ms = request_now_ms(r);
-    r->wake = continue_auto_create;
-    while (creation->count < request->topics_count) {
-        int rc = create_if_missing(r, &request->topics[creation->count]);
-        creation->results[creation->count++] = rc;
-        if (request_yields(r, since_ms))
-            return HANDLED_PARKED;
-    }
-    return fill_response(r);
+    if (!is_missing(r, index))
+        return PROPOSAL_NONE;
+    return topics_prepare_auto_create(r, request->topics[index].name, record);
+}
+
+/** Keeps the outcome for named_topic(), which reports it if the topic is still missing. */
+static int
+finish_creation(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
+{
+    int *creations = proposal_iter_context(r);
+    (void)delta;
+    /* A deletion of the same name may be pending, or an election; clients retry on this error. */
+    if (is_missing(r, index))
+        creations[index] = rc == -BUS_ERR_REQUEST_TIMED_OUT ? -BUS_ERR_LEADER_NOT_AVAILABLE : rc;
+    return 0;
 }
 
 int
 handle_metadata(struct api_request *r)
 {
+    static const struct proposal_iter_ops ops = {prepare_creation, finish_creation, fill_response};
     const struct metadata_request *request = r->message;
     if (!should_auto_create(r))
         return fill_response(r);
-    struct auto_creation *creation = arena_alloc(&r->arena, sizeof *creation);
-    if (creation)
-        creation->results = arena_array(&r->arena, (size_t)request->topics_count, sizeof(int));
-    if (!creation || !creation->results)
-        return -BUS_ERR_NO_MEMORY;
-    r->state = creation;
-    return continue_auto_create(r);
+    const struct proposal_iter iter = {.ops = &ops,
+        .count = request->topics_count,
+        .timeout_ms = request_cluster(r)->node_count > 1 ? AUTO_CREATE_TIMEOUT_MS : 0,
+        .context = arena_array(&r->arena, (size_t)request->topics_count, sizeof(int))};
+    return iter.context ? proposal_iter_run(r, &iter) : -BUS_ERR_NO_MEMORY;
 }

@@ -112,7 +112,8 @@ reassign(const struct api_request *r, const char *name,
         return err_set(BUS_ERR_NO_REASSIGNMENT_IN_PROGRESS,
             "no reassignment is in progress for topic %s partition %d", name,
             requested->partition_index);
-    return placement_check(r, requested->replicas, requested->replicas_count);
+    struct replica_assignment target;
+    return placement_assign(r, requested->replicas, requested->replicas_count, &target);
 }
 
 static int

@@ -7,16 +7,30 @@
 #include <stdint.h>
 
 struct api_request;
+struct metadata_record;
 struct node_info;
+struct replica_assignment;
+struct topic_image;
 
-/** Returns the replicas for new partitions: just this node, while it is the only one. */
-struct replica_assignment placement_choose(const struct api_request *r);
+/** Returns the replication factor of a topic whose creator specifies none. */
+int32_t placement_default_factor(const struct api_request *r);
 
-/** Validates a client's replica assignment. Returns 0 or -BUS_ERR_INVALID_REPLICA_ASSIGNMENT. */
-int placement_check(const struct api_request *r, const int32_t *nodes, int32_t count);
+/**
+ * Sets the replication factor (-1: the default) in the record of a new topic. An unreplicated topic
+ * of a client on the Unix socket is placed on this broker, where that client has shared memory.
+ * Returns 0 or INVALID_REPLICATION_FACTOR; applying the record compares it with the brokers.
+ */
+int placement_choose(const struct api_request *r, int16_t factor, struct metadata_record *record);
 
-/** Validates a replication factor (-1: the default). Returns 0 or INVALID_REPLICATION_FACTOR. */
-int placement_check_factor(const struct api_request *r, int16_t factor);
+/** Keeps new partitions of an unreplicated topic with its first, for a client on the Unix socket.
+ */
+void placement_extend(
+    const struct api_request *r, const struct topic_image *topic, struct metadata_record *record);
+
+/** Validates and copies a client's replicas for a partition. Returns 0 or
+ * INVALID_REPLICA_ASSIGNMENT. */
+int placement_assign(const struct api_request *r, const int32_t *nodes, int32_t count,
+    struct replica_assignment *assignment);
 
 /** The address of a node, as advertised to a client. */
 struct placement_address {

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
- * CreateAcls and DeleteAcls. Each ACL waits for the disk, so they are processed in time slices.
+ * CreateAcls and DeleteAcls. Each ACL is one metadata record.
  */
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/request/proposal_iter.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "controller/controller.h"
@@ -26,10 +27,12 @@ log_acl_change(const struct api_request *r, const char *what, const struct acl_b
 /* ---- CreateAcls ----------------------------------------------------------------------------- */
 
 static int
-create_acl(struct api_request *r, const struct create_acls_request_creation *requested)
+prepare_creation(struct api_request *r, int32_t index, struct metadata_record *record)
 {
-    struct controller *controller = r->api->deps.controller;
-    const struct acl_binding rule = {
+    const struct create_acls_request *request = r->message;
+    const struct create_acls_request_creation *requested = &request->creations[index];
+    struct acl_binding *rule = proposal_iter_context(r);
+    *rule = (struct acl_binding){
         .resource = (enum acl_resource)requested->resource_type,
         .pattern = (enum acl_pattern)requested->resource_pattern_type,
         .name = requested->resource_name,
@@ -38,50 +41,46 @@ create_acl(struct api_request *r, const struct create_acls_request_creation *req
         .operation = (enum acl_operation)requested->operation,
         .permission = (enum acl_permission)requested->permission_type,
     };
-    struct metadata_record record = {.type = METADATA_ACL_ADD, .acl = &rule};
+    *record = (struct metadata_record){.type = METADATA_ACL_ADD, .acl = rule};
     int rc = check_cluster_admin(r, "change ACLs");
     if (rc == 0)
-        rc = acl_check(&rule);
+        rc = acl_check(rule);
     if (rc == 0)
-        rc = acl_check_host(rule.host);
+        rc = acl_check_host(rule->host);
+    if (rc < 0)
+        return rc;
     /* Creating an ACL that already exists succeeds. */
-    if (rc == 0 && acl_set_find(&request_cluster(r)->acls, &rule))
-        return 0;
-    if (rc == 0)
-        rc = controller_new_id(&record.id);
-    if (rc == 0)
-        rc = controller_propose_and_wait(controller, &record);
-    if (rc == 0)
-        log_acl_change(r, "added", &rule);
-    return rc;
+    return acl_set_find(&request_cluster(r)->acls, rule) ? PROPOSAL_NONE
+                                                         : controller_new_id(&record->id);
 }
 
 static int
-continue_create(struct api_request *r)
+finish_creation(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
 {
-    const struct create_acls_request *request = r->message;
     struct create_acls_response *out = r->response;
-    int64_t since_ms = request_now_ms(r);
-    r->wake = continue_create;
-    while (out->results_count < request->creations_count) {
-        int32_t i = out->results_count++;
-        int rc = create_acl(r, &request->creations[i]);
-        out->results[i].error_code = request_error_code(r, rc);
-        out->results[i].error_message = rc < 0 ? request_error_text(r) : NULL;
-        if (request_yields(r, since_ms))
-            return HANDLED_PARKED;
-    }
-    return HANDLED_DONE;
+    if (delta)
+        log_acl_change(r, "added", &delta->acl->binding);
+    if (rc == -BUS_ERR_DUPLICATE_RESOURCE) /* another request has created it first */
+        rc = 0;
+    out->results[index].error_code = request_error_code(r, rc);
+    out->results[index].error_message = rc < 0 ? request_error_text(r) : NULL;
+    out->results_count++;
+    return 0;
 }
 
 int
 handle_create_acls(struct api_request *r)
 {
+    static const struct proposal_iter_ops ops = {
+        .prepare = prepare_creation, .finish = finish_creation};
     const struct create_acls_request *request = r->message;
     struct create_acls_response *out = r->response;
+    const struct proposal_iter iter = {.ops = &ops,
+        .count = request->creations_count,
+        .context = arena_alloc(&r->arena, sizeof(struct acl_binding))};
     out->results = wire_array(
         &create_acls_response_result_schema, &r->arena, (size_t)request->creations_count);
-    return out->results ? continue_create(r) : -BUS_ERR_NO_MEMORY;
+    return out->results && iter.context ? proposal_iter_run(r, &iter) : -BUS_ERR_NO_MEMORY;
 }
 
 /* ---- DeleteAcls ----------------------------------------------------------------------------- */
@@ -91,6 +90,7 @@ struct acl_deletion {
     struct uuid *ids;
     size_t count, at;
     bool begun;
+    struct delete_acls_response_result_acl *entry; /* of the ACL that is being deleted */
 };
 
 static struct acl_binding
@@ -115,7 +115,7 @@ find_matches(struct api_request *r, const struct delete_acls_request_filter *req
     struct delete_acls_response_result *out)
 {
     const struct acl_set *set = &request_cluster(r)->acls;
-    struct acl_deletion *deletion = r->state;
+    struct acl_deletion *deletion = proposal_iter_context(r);
     struct acl_binding filter = filter_of(requested);
     *deletion = (struct acl_deletion){.begun = true};
     int rc = check_cluster_admin(r, "change ACLs");
@@ -148,83 +148,63 @@ fill_matching_acl(struct api_request *r, const struct acl_binding *rule,
     return out->resource_name && out->principal && out->host ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
-/** Deletes one ACL, unless another request has deleted it meanwhile. */
+/** Prepares the deletion of the next ACL that matched the filter and still exists. */
 static int
-delete_one(struct api_request *r, const struct uuid *id, struct delete_acls_response_result *out)
-{
-    struct metadata_record record = {.type = METADATA_ACL_REMOVE, .id = *id};
-    const struct acl *acl = acl_set_find_by_id(&request_cluster(r)->acls, id);
-    if (!acl)
-        return 0;
-    struct delete_acls_response_result_acl *entry = &out->matching_acls[out->matching_acls_count];
-    int rc = fill_matching_acl(r, &acl->binding, entry);
-    if (rc < 0)
-        return rc;
-    /* The removal frees the ACL, so log the copy in the response. */
-    struct acl_binding removed = acl->binding;
-    removed.name = entry->resource_name;
-    removed.principal = entry->principal;
-    removed.host = entry->host;
-    out->matching_acls_count++;
-    rc = controller_propose_and_wait(r->api->deps.controller, &record);
-    if (rc == 0)
-        log_acl_change(r, "removed", &removed);
-    entry->error_code = request_error_code(r, rc);
-    entry->error_message = rc < 0 ? request_error_text(r) : NULL;
-    return 0;
-}
-
-/**
- * Processes the current filter for one time slice. Returns 0, the error for the filter's result, or
- * NO_MEMORY, which fails the request.
- */
-static int
-delete_some(struct api_request *r, const struct delete_acls_request_filter *requested,
-    struct delete_acls_response_result *out, bool *ended)
-{
-    struct acl_deletion *deletion = r->state;
-    int64_t since_ms = request_now_ms(r);
-    int rc = deletion->begun ? 0 : find_matches(r, requested, out);
-    *ended = false;
-    while (rc == 0 && deletion->at < deletion->count) {
-        rc = delete_one(r, &deletion->ids[deletion->at++], out);
-        if (rc == 0 && request_yields(r, since_ms))
-            return 0;
-    }
-    *ended = true;
-    return rc;
-}
-
-static int
-continue_delete(struct api_request *r)
+prepare_deletion(struct api_request *r, int32_t index, struct metadata_record *record)
 {
     const struct delete_acls_request *request = r->message;
+    struct delete_acls_response *response = r->response;
+    struct delete_acls_response_result *out = &response->filter_results[index];
+    struct acl_deletion *deletion = proposal_iter_context(r);
+    const struct acl *acl = NULL;
+    int rc = deletion->begun ? 0 : find_matches(r, &request->filters[index], out);
+    while (rc == 0 && !acl && deletion->at < deletion->count)
+        acl = acl_set_find_by_id(&request_cluster(r)->acls, &deletion->ids[deletion->at++]);
+    if (!acl)
+        return rc < 0 ? rc : PROPOSAL_NONE;
+    *record = (struct metadata_record){.type = METADATA_ACL_REMOVE, .id = acl->id};
+    deletion->entry = &out->matching_acls[out->matching_acls_count++];
+    return fill_matching_acl(r, &acl->binding, deletion->entry);
+}
+
+/** Reports the outcome for one ACL or, after the last one, for the filter. */
+static int
+finish_deletion(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
+{
     struct delete_acls_response *out = r->response;
-    struct acl_deletion *deletion = r->state;
-    r->wake = continue_delete;
-    while (out->filter_results_count < request->filters_count) {
-        int32_t i = out->filter_results_count;
-        bool ended;
-        int rc = delete_some(r, &request->filters[i], &out->filter_results[i], &ended);
-        if (rc == -BUS_ERR_NO_MEMORY)
-            return rc;
-        out->filter_results[i].error_code = request_error_code(r, rc);
-        out->filter_results[i].error_message = rc < 0 ? request_error_text(r) : NULL;
-        if (!ended)
-            return HANDLED_PARKED;
-        out->filter_results_count++;
-        deletion->begun = false;
+    struct acl_deletion *deletion = proposal_iter_context(r);
+    if (rc == -BUS_ERR_NO_MEMORY)
+        return rc;
+    if (delta)
+        log_acl_change(r, "removed", &delta->acl->binding);
+    if (rc == -BUS_ERR_RESOURCE_NOT_FOUND) /* another request has deleted it first */
+        rc = 0;
+    int16_t code = request_error_code(r, rc);
+    const char *message = rc < 0 ? request_error_text(r) : NULL;
+    if (deletion->entry) {
+        deletion->entry->error_code = code;
+        deletion->entry->error_message = message;
+        deletion->entry = NULL;
+        return PROPOSAL_AGAIN;
     }
-    return HANDLED_DONE;
+    out->filter_results[index].error_code = code;
+    out->filter_results[index].error_message = message;
+    out->filter_results_count++;
+    deletion->begun = false;
+    return 0;
 }
 
 int
 handle_delete_acls(struct api_request *r)
 {
+    static const struct proposal_iter_ops ops = {
+        .prepare = prepare_deletion, .finish = finish_deletion};
     const struct delete_acls_request *request = r->message;
     struct delete_acls_response *out = r->response;
-    r->state = arena_alloc(&r->arena, sizeof(struct acl_deletion));
+    const struct proposal_iter iter = {.ops = &ops,
+        .count = request->filters_count,
+        .context = arena_alloc(&r->arena, sizeof(struct acl_deletion))};
     out->filter_results =
         wire_array(&delete_acls_response_result_schema, &r->arena, (size_t)request->filters_count);
-    return r->state && out->filter_results ? continue_delete(r) : -BUS_ERR_NO_MEMORY;
+    return out->filter_results && iter.context ? proposal_iter_run(r, &iter) : -BUS_ERR_NO_MEMORY;
 }

@@ -5,6 +5,7 @@
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/request/proposal_iter.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "controller/controller.h"
@@ -189,34 +190,20 @@ make_credential(const struct alter_user_scram_credentials_request_upsertion *req
     return scram_derive_keys(credential, requested->salted_password.data);
 }
 
-/** Validates one change and, if `commit` is set, applies it. */
+/** Makes the record for one change. It points to the credential in the iteration's context. */
 static int
-apply_change(const struct api_request *r, int32_t index, bool commit)
+make_record(const struct api_request *r, int32_t index, struct metadata_record *record)
 {
-    const struct alter_user_scram_credentials_request *request = r->message;
-    struct controller *controller = r->api->deps.controller;
-    struct credential_change change = change_at(request, index);
-    struct scram_credential credential;
-    struct metadata_record record = {
-        .type = METADATA_USER_REMOVE, .name = change.name, .count = (int32_t)change.mechanism};
-    int rc = 0;
-    if (change.upsertion) {
-        record = (struct metadata_record){
-            .type = METADATA_USER_SET, .name = change.name, .credential = &credential};
-        rc = make_credential(change.upsertion, &credential);
+    struct credential_change change = change_at(r->message, index);
+    struct scram_credential *credential = proposal_iter_context(r);
+    if (!change.upsertion) {
+        *record = (struct metadata_record){
+            .type = METADATA_USER_REMOVE, .name = change.name, .count = (int32_t)change.mechanism};
+        return 0;
     }
-    if (rc == 0 && is_duplicate(request, index))
-        rc = err_set(BUS_ERR_DUPLICATE_RESOURCE,
-            "the request lists User:%.80s twice with the same mechanism", change.name);
-    if (rc == 0)
-        rc = commit ? controller_propose_and_wait(controller, &record)
-                    : controller_check(controller, &record);
-    if (rc == 0 && commit)
-        trace(TRACE_NOTICE, "%s (%s) %s the %s password of User:%.100s", r->session->name,
-            authorize_principal(r->api, r->session), change.upsertion ? "set" : "removed",
-            scram_name(change.mechanism), change.name);
-    crypto_wipe(&credential, sizeof credential);
-    return rc;
+    *record = (struct metadata_record){
+        .type = METADATA_USER_SET, .name = change.name, .credential = credential};
+    return make_credential(change.upsertion, credential);
 }
 
 /**
@@ -235,55 +222,68 @@ check_user_change(const struct api_request *r, const char *name)
         r->session->name, name);
 }
 
-/** Applies all changes for one user, or none if any is invalid. */
+/** Validates all changes for one user, so that none is applied if any is invalid. */
 static int
-apply_all(const struct api_request *r, const char *name)
+check_user(const struct api_request *r, const char *name)
 {
     const struct alter_user_scram_credentials_request *request = r->message;
     int rc = check_user_change(r, name);
-    for (int commit = 0; commit <= 1; commit++)
-        for (int32_t i = 0; rc == 0 && i < count_changes(request); i++)
-            if (strcmp(change_at(request, i).name, name) == 0)
-                rc = apply_change(r, i, commit);
+    for (int32_t i = 0; rc == 0 && i < count_changes(request); i++) {
+        struct metadata_record record;
+        if (strcmp(change_at(request, i).name, name) != 0)
+            continue;
+        rc = make_record(r, i, &record);
+        if (rc == 0 && is_duplicate(request, i))
+            rc = err_set(BUS_ERR_DUPLICATE_RESOURCE,
+                "the request lists User:%.80s twice with the same mechanism", name);
+        if (rc == 0)
+            rc = controller_check(r->api->deps.controller, &record);
+    }
     return rc;
 }
 
-static bool
-has_result(const struct alter_user_scram_credentials_response *out, const char *name)
+/** Returns the result for a user, or NULL before the user's first change has finished. */
+static struct alter_user_scram_credentials_response_result *
+find_result(const struct alter_user_scram_credentials_response *out, const char *name)
 {
     for (int32_t i = 0; i < out->results_count; i++)
         if (strcmp(out->results[i].user, name) == 0)
-            return true;
-    return false;
+            return &out->results[i];
+    return NULL;
 }
-
-/** The position at which the request resumes after yielding. */
-struct change_cursor {
-    int32_t at;
-};
 
 static int
-continue_alter(struct api_request *r)
+prepare_change(struct api_request *r, int32_t index, struct metadata_record *record)
 {
-    const struct alter_user_scram_credentials_request *request = r->message;
-    struct alter_user_scram_credentials_response *out = r->response;
-    struct change_cursor *cursor = r->state;
-    int64_t since_ms = request_now_ms(r);
-    r->wake = continue_alter;
-    while (cursor->at < count_changes(request)) {
-        const char *name = change_at(request, cursor->at++).name;
-        if (has_result(out, name))
-            continue;
-        int rc = apply_all(r, name);
-        out->results[out->results_count++] = (struct alter_user_scram_credentials_response_result){
-            name, request_error_code(r, rc), rc < 0 ? request_error_text(r) : NULL};
-        if (request_yields(r, since_ms))
-            return HANDLED_PARKED;
-    }
-    return HANDLED_DONE;
+    const char *name = change_at(r->message, index).name;
+    const struct alter_user_scram_credentials_response_result *result =
+        find_result(r->response, name);
+    if (result && result->error_code != 0)
+        return PROPOSAL_NONE;
+    int rc = result ? 0 : check_user(r, name);
+    return rc < 0 ? rc : make_record(r, index, record);
 }
 
-/** Copies the byte fields into the arena, because a request that yields outlives its frame. */
+static int
+finish_change(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
+{
+    struct alter_user_scram_credentials_response *out = r->response;
+    struct credential_change change = change_at(r->message, index);
+    struct alter_user_scram_credentials_response_result *result = find_result(out, change.name);
+    crypto_wipe(proposal_iter_context(r), sizeof(struct scram_credential));
+    if (delta)
+        trace(TRACE_NOTICE, "%s (%s) %s the %s password of User:%.100s", r->session->name,
+            authorize_principal(r->api, r->session), change.upsertion ? "set" : "removed",
+            scram_name(change.mechanism), change.name);
+    if (!result)
+        result = &out->results[out->results_count++];
+    if (result->error_code == 0)
+        *result = (struct alter_user_scram_credentials_response_result){
+            change.name, request_error_code(r, rc), rc < 0 ? request_error_text(r) : NULL};
+    return 0;
+}
+
+/** Copies the byte fields into the arena, because a parked request outlives its frame. */
 static int
 copy_request_bytes(struct api_request *r)
 {
@@ -306,16 +306,20 @@ copy_request_bytes(struct api_request *r)
 int
 handle_alter_user_scram_credentials(struct api_request *r)
 {
+    static const struct proposal_iter_ops ops = {
+        .prepare = prepare_change, .finish = finish_change};
     const struct alter_user_scram_credentials_request *request = r->message;
     struct alter_user_scram_credentials_response *out = r->response;
     if (count_changes(request) > CHANGES_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "too many credential changes in one request: %d, the maximum is %d",
             count_changes(request), CHANGES_MAX);
-    r->state = arena_alloc(&r->arena, sizeof(struct change_cursor));
+    const struct proposal_iter iter = {.ops = &ops,
+        .count = count_changes(request),
+        .context = arena_alloc(&r->arena, sizeof(struct scram_credential))};
     out->results = wire_array(&alter_user_scram_credentials_response_result_schema, &r->arena,
         (size_t)count_changes(request));
-    if (!r->state || !out->results || copy_request_bytes(r) < 0)
+    if (!iter.context || !out->results || copy_request_bytes(r) < 0)
         return -BUS_ERR_NO_MEMORY;
-    return continue_alter(r);
+    return proposal_iter_run(r, &iter);
 }

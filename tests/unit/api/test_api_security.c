@@ -366,8 +366,7 @@ test_creates_again(void)
     rule(ACL_ALLOW, ACL_CREATE, "mine");
     CU_ASSERT_EQUAL(api_fixture_send(&f, 1, API_CREATE_TOPICS, 5, &request), API_PARKED);
     api_fixture_end_deletion(&f, deletion);
-    const struct create_topics_response *response = api_fixture_response(&f, 1);
-    CU_ASSERT_PTR_NOT_NULL_FATAL(response);
+    const struct create_topics_response *response = api_fixture_settle(&f, 1);
     CU_ASSERT_EQUAL(response->topics[0].error_code, 0);
     tear_down();
 }

@@ -462,6 +462,9 @@ test_time_slices(void)
     }
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_CREATE_TOPICS, 7, &create), API_PARKED);
     api_session_closed(f.api, &f.clients[0].session);
+    /* The topic that was proposed is created, but no further one. */
+    for (int i = 0; i < 2 * MANY; i++)
+        api_fixture_advance(&f, 1);
     CU_ASSERT_EQUAL(f.controller.image.topic_count, 1);
     f.mono_step_ms = 0;
     api_fixture_fini(&f);

@@ -1,0 +1,141 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Proposes the metadata records of a request, one after another.
+ */
+#include "api/request/proposal_iter.h"
+
+#include "api/request/request.h"
+#include "base/err.h"
+#include "base/programs.h"
+#include "controller/controller.h"
+
+void *
+proposal_iter_context(const struct api_request *r)
+{
+    const struct proposal_iter *iter = r->state;
+    return iter->context;
+}
+
+bool
+proposal_iter_may_wait(const struct api_request *r)
+{
+    const struct proposal_iter *iter = r->state;
+    return request_now_ms(r) < iter->started_ms + iter->timeout_ms;
+}
+
+static void
+finish_item(struct api_request *r, int rc, const struct metadata_delta *delta)
+{
+    struct proposal_iter *iter = r->state;
+    rc = iter->ops->finish(r, iter->index, rc, delta);
+    if (rc < 0)
+        iter->error = rc;
+    if (rc != PROPOSAL_AGAIN)
+        iter->index++;
+}
+
+/** Resumes the request after any proposal. The outcome matters only if it is a timeout. */
+static void
+on_settled(void *context, int rc, const struct metadata_delta *delta)
+{
+    struct api_request *r = context;
+    struct proposal_iter *iter = r->state;
+    (void)delta;
+    iter->pending = NULL;
+    iter->has_timed_out = rc == -BUS_ERR_REQUEST_TIMED_OUT;
+    task_wake(&r->task);
+}
+
+static void
+on_outcome(void *context, int rc, const struct metadata_delta *delta)
+{
+    finish_item(context, rc, delta);
+    on_settled(context, rc, delta);
+}
+
+static int
+propose(struct api_request *r, const struct metadata_record *record, proposal_callback *done)
+{
+    struct proposal_iter *iter = r->state;
+    return controller_propose(r->api->deps.controller, record, request_now_ms(r) + iter->timeout_ms,
+        done, r, &iter->pending);
+}
+
+/** Validates a record, to keep it out of the metadata log if it is invalid, and proposes it. */
+static int
+submit(struct api_request *r, struct metadata_record *record)
+{
+    const struct proposal_iter *iter = r->state;
+    struct metadata_image *image = &r->api->deps.controller->image;
+    struct metadata_delta delta;
+    record->limit = metadata_record_limit(record->type, &image->settings);
+    int rc = image_prepare(image, record, &delta);
+    if (rc < 0)
+        return rc;
+    if (iter->validate_only)
+        finish_item(r, 0, &delta);
+    metadata_delta_fini(&delta);
+    return iter->validate_only ? 0 : propose(r, record, on_outcome);
+}
+
+static int
+resume_iteration(struct api_request *r)
+{
+    struct proposal_iter *iter = r->state;
+    int64_t since_ms = request_now_ms(r);
+    r->deadline_ms = -1; /* the controller ends a proposal at its deadline */
+    while (!iter->pending && iter->error == 0 && iter->index < iter->count) {
+        struct metadata_record record = {0};
+        int rc = iter->ops->prepare(r, iter->index, &record);
+        if (rc == PROPOSAL_WAIT) {
+            r->deadline_ms = iter->started_ms + iter->timeout_ms;
+            return HANDLED_PARKED;
+        }
+        if (rc >= 0 && iter->has_timed_out)
+            rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
+                "nothing was changed, because no controller responded within %d ms: a majority of "
+                "the voters must be running; see '" BUSCTL " cluster status'",
+                iter->timeout_ms);
+        if (rc == 0)
+            rc = submit(r, &record);
+        if (rc != 0)
+            finish_item(r, rc == PROPOSAL_NONE ? 0 : rc, NULL);
+        if (!iter->pending && request_yields(r, since_ms))
+            return HANDLED_PARKED;
+    }
+    if (iter->pending)
+        return HANDLED_PARKED;
+    if (iter->error < 0)
+        return err_prefix(iter->error, "cannot complete %s request", r->info->name);
+    return iter->ops->end ? iter->ops->end(r) : HANDLED_DONE;
+}
+
+static void
+cancel_iteration(struct api_request *r)
+{
+    struct proposal_iter *iter = r->state;
+    controller_cancel(&iter->pending);
+}
+
+int
+proposal_iter_run(struct api_request *r, const struct proposal_iter *from)
+{
+    const struct metadata_image *image = request_cluster(r);
+    struct proposal_iter *iter = arena_alloc(&r->arena, sizeof *iter);
+    if (!iter)
+        return -BUS_ERR_NO_MEMORY;
+    *iter = *from;
+    iter->started_ms = request_now_ms(r);
+    /* Clients give up after a request.timeout.ms of their own, which has the same default. They
+     * learn the reason only from an earlier response. */
+    int32_t limit_ms = (int32_t)settings_int(&image->settings, BROKER_REQUEST_TIMEOUT_MS) / 2;
+    if (iter->timeout_ms <= 0 || iter->timeout_ms > limit_ms)
+        iter->timeout_ms = limit_ms;
+    r->state = iter;
+    r->wake = resume_iteration;
+    r->end = cancel_iteration;
+    /* A record that changes nothing, but is applied after all that were committed before it. */
+    const struct metadata_record barrier = {
+        .type = METADATA_PARTITION_CHANGE, .node = controller_node_id(r->api->deps.controller)};
+    int rc = image->node_count > 1 && iter->count > 0 ? propose(r, &barrier, on_settled) : 0;
+    return rc < 0 ? rc : resume_iteration(r);
+}

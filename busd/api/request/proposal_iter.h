@@ -1,0 +1,73 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Resumable iteration over the items of a request that changes the metadata. The handler turns each
+ * item into a record; the iteration proposes it and parks the request until it has an outcome. One
+ * record is pending at a time, so each item sees the effect of those before it.
+ *
+ * In a cluster of several, the iteration first waits until this broker has applied all changes that
+ * were complete when the request arrived. So a client may create a topic through one broker and
+ * alter it through another, and without a quorum no record is left that could take effect later.
+ *
+ * Thread: event loop.
+ */
+#ifndef API_REQUEST_PROPOSAL_ITER_H
+#define API_REQUEST_PROPOSAL_ITER_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+struct api_request;
+struct metadata_delta;
+struct metadata_record;
+struct proposal;
+
+/** Results of the callbacks, besides 0 and negative errors. */
+enum {
+    PROPOSAL_NONE = 1,  /* prepare(): the item succeeds without a record */
+    PROPOSAL_WAIT = 2,  /* prepare(): it has called request_wait(); see proposal_iter_may_wait() */
+    PROPOSAL_AGAIN = 3, /* finish(): the item has further records */
+};
+
+/** The callbacks of an iteration. `index` is the position of an item in the request. */
+struct proposal_iter_ops {
+    /**
+     * Authorizes an item and fills the zeroed `record`, whose pointers must stay valid after the
+     * return. A negative error is the item's outcome.
+     */
+    int (*prepare)(struct api_request *r, int32_t index, struct metadata_record *record);
+    /**
+     * Puts an outcome into the response: 0, or an error with err_text() set. `delta` is the effect
+     * of an accepted record, uncommitted with `validate_only`, and otherwise NULL. A negative
+     * result fails the request.
+     */
+    int (*finish)(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta);
+    int (*end)(struct api_request *r); /* returns like a handler; NULL: the response is complete */
+};
+
+/** An iteration. The handler sets the first members; the others are private. */
+struct proposal_iter {
+    const struct proposal_iter_ops *ops;
+    int32_t count;      /* of items */
+    int32_t timeout_ms; /* the request's TimeoutMs; 0 or less if it sets no limit */
+    bool validate_only;
+    void *context; /* for the handler; see proposal_iter_context() */
+
+    int32_t index;
+    int64_t started_ms;
+    struct proposal *pending;
+    bool has_timed_out; /* the remaining items fail without being proposed */
+    int error;          /* fails the request */
+};
+
+/**
+ * Runs a copy of `iter`, which takes over r->state and r->end. Each record may take the timeout, so
+ * a long request fails only if the controller stops responding. Returns like a handler.
+ */
+int proposal_iter_run(struct api_request *r, const struct proposal_iter *iter);
+
+/** Returns the `context` of the request's iteration. */
+void *proposal_iter_context(const struct api_request *r);
+
+/** Returns true until the request has used up the time in which prepare() may wait. */
+bool proposal_iter_may_wait(const struct api_request *r);
+
+#endif
