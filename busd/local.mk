@@ -318,6 +318,7 @@ libbusd_la_SOURCES += \
 	busd/api/admin/describe_log_dirs.c \
 	busd/api/admin/describe_topic_partitions.c \
 	busd/api/admin/metadata.c \
+	busd/api/admin/partition_info.c \
 	busd/api/admin/partition_info.h \
 	busd/api/admin/quorum.c \
 	busd/api/admin/reassign.c

@@ -24,12 +24,14 @@ next_partition(const struct metadata_image *image, struct idle_scan *scan, int32
     return topic;
 }
 
-/* Opens a closed log if it needs cleanup. Returns true if it tried to. */
+/* Opens a closed log of this broker if it needs cleanup. Returns true if it tried to. */
 static bool
 open_if_due(struct log_cache *cache, const struct topic_image *topic, int32_t partition)
 {
     struct cached_log *log;
-    if (log_cache_find(cache, topic->id.b, partition) ||
+    const struct partition_info *info = &topic->partitions[partition];
+    if (!nodes_contain(info->replicas, info->replica_count, cache->image->local_node) ||
+        log_cache_find(cache, topic->id.b, partition) ||
         !log_cache_needs_cleanup(cache, topic, partition))
         return false;
     if (log_cache_get(cache, topic, partition, &log) < 0)

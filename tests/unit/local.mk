@@ -18,6 +18,7 @@ tests_unit_unit_SOURCES = \
 
 tests_unit_unit_SOURCES += \
 	tests/unit/api/test_api_attach.c \
+	tests/unit/api/test_api_cluster.c \
 	tests/unit/api/test_api_compact.c \
 	tests/unit/api/test_api_configs.c \
 	tests/unit/api/test_api_fetch.c \

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * DescribeCluster: lists the nodes.
+ * DescribeCluster: lists the live brokers. As in Metadata, this broker stands for the controller.
  */
+#include "api/admin/partition_info.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
@@ -31,6 +32,8 @@ add_brokers(struct api_request *r, struct describe_cluster_response *out)
     if (!out->brokers)
         return -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; i < image->node_count; i++) {
+        if (!broker_is_listed(r, &image->nodes[i]))
+            continue;
         struct describe_cluster_response_broker *broker = &out->brokers[out->brokers_count++];
         broker->broker_id = image->nodes[i].id;
         struct placement_address at = placement_node_address(r, &image->nodes[i]);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * DescribeLogDirs: reports the disk usage of partitions in the data directory.
+ * DescribeLogDirs: reports the disk usage of this broker's replicas.
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -53,7 +53,7 @@ add_partition(struct api_request *r, const struct topic_selection *requested, in
     return 0;
 }
 
-/** Describes a partition. As in Kafka, one that does not exist or cannot be opened is omitted. */
+/** Describes a replica. As in Kafka, one that is not here or cannot be opened is omitted. */
 static int
 describe_partition(
     struct api_request *r, const struct topic_selection *requested, int32_t partition)
@@ -61,9 +61,11 @@ describe_partition(
     const struct topic_image *topic = image_find_topic(request_cluster(r), requested->name);
     struct cached_log *log;
     struct log_usage usage;
-    if (!topic || !request_may_describe(r, topic) || !image_find_partition(topic, partition))
+    const struct partition_info *info = topic ? image_find_partition(topic, partition) : NULL;
+    if (!info || !request_may_describe(r, topic) ||
+        !nodes_contain(info->replicas, info->replica_count, request_cluster(r)->local_node))
         return 0;
-    int rc = request_get_log(r, topic, partition, &log);
+    int rc = log_cache_get(r->api->deps.cache, topic, partition, &log);
     if (rc < 0) {
         request_error_code(r, rc);
         return 0;

@@ -86,8 +86,12 @@ fill_topic(struct api_request *r, struct page *page, const struct topic_image *t
     if (!out->partitions)
         return -BUS_ERR_NO_MEMORY;
     out->partitions_count = count;
-    for (int32_t i = 0; i < count; i++)
-        FILL_PARTITION_INFO(&out->partitions[i], request_cluster(r), topic, first + i);
+    for (int32_t i = 0; i < count; i++) {
+        const struct partition_info *partition = &topic->partitions[first + i];
+        FILL_PARTITION_INFO(&out->partitions[i], r, topic, first + i);
+        out->partitions[i].eligible_leader_replicas = (int32_t *)partition->eligible;
+        out->partitions[i].eligible_leader_replicas_count = partition->eligible_count;
+    }
     page->left -= count;
     return count < more ? end_page(r, out->name, first + count) : 0;
 }

@@ -32,6 +32,8 @@ add_brokers(struct api_request *r, struct metadata_response *out)
     if (!out->brokers)
         return -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; i < image->node_count; i++) {
+        if (!broker_is_listed(r, &image->nodes[i]))
+            continue;
         struct metadata_response_broker *broker = &out->brokers[out->brokers_count++];
         broker->node_id = image->nodes[i].id;
         struct placement_address at = placement_node_address(r, &image->nodes[i]);
@@ -55,7 +57,7 @@ fill_topic(
         return -BUS_ERR_NO_MEMORY;
     out->partitions_count = topic->partition_count;
     for (int32_t i = 0; i < topic->partition_count; i++)
-        FILL_PARTITION_INFO(&out->partitions[i], request_cluster(r), topic, i);
+        FILL_PARTITION_INFO(&out->partitions[i], r, topic, i);
     if (request->include_topic_authorized_operations)
         out->topic_authorized_operations = authorized_topic_operations(r, topic);
     return 0;
@@ -196,6 +198,7 @@ fill_response(struct api_request *r)
     if (rc == 0)
         rc = all ? add_all_topics(r, out) : add_named_topics(r, out);
     out->cluster_id = metastore_identity(r->api->deps.controller->metastore)->cluster_id;
+    /* Clients send administrative requests there. This broker accepts them, and is alive. */
     out->controller_id = controller_node_id(r->api->deps.controller);
     if (request->include_cluster_authorized_operations)
         out->cluster_authorized_operations = authorized_cluster_operations(r);

@@ -1,47 +1,62 @@
 /* SPDX-License-Identifier: Apache-2.0
- * DescribeQuorum, UpdateFeatures and UnregisterBroker, for a metadata log with a single voter.
+ * DescribeQuorum, UpdateFeatures and UnregisterBroker.
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
 #include "base/err.h"
 #include "controller/controller.h"
-#include "metastore/metastore.h"
 #include "protocol/wire.h"
 
 #include <string.h>
 
 /* ---- DescribeQuorum ------------------------------------------------------------------------- */
 
-enum {
-    TEXT_FROM_VERSION = 2, /* first version that lists the nodes */
-    QUORUM_EPOCH = 1,      /* the leader has never changed */
-};
+enum { TEXT_FROM_VERSION = 2 }; /* first version that lists the nodes */
 
 /** Kafka's name for the metadata log. */
 static const char *const quorum_topic = "__cluster_metadata";
 
-/** Describes the metadata log. Its only voter is always fully caught up. */
+/* Voters and observers have different struct types with the same fields. */
+#define FILL_REPLICA(out, member, heard_ms, is_caught_up)                                          \
+    do {                                                                                           \
+        (out)->replica_id = (member)->node;                                                        \
+        (out)->log_end_offset = (member)->applied_index + 1;                                       \
+        (out)->last_fetch_timestamp = (heard_ms);                                                  \
+        (out)->last_caught_up_timestamp = (is_caught_up) ? (heard_ms) : -1;                        \
+    } while (0)
+
+/**
+ * Describes the metadata log as this broker knows it from heartbeats. They carry what a member has
+ * applied, which stands for the end of its log.
+ */
 static int
 fill_log(struct api_request *r, struct describe_quorum_response_topic_partition *out)
 {
-    const struct controller *controller = r->api->deps.controller;
-    int64_t first, last;
-    int rc = metastore_log_range(controller->metastore, &first, &last);
-    if (rc < 0)
-        return rc;
-    out->current_voters =
-        wire_array(&describe_quorum_response_topic_partition_current_voter_schema, &r->arena, 1);
-    if (!out->current_voters)
+    struct quorum_status status;
+    controller_status(r->api->deps.controller, &status);
+    out->current_voters = wire_array(&describe_quorum_response_topic_partition_current_voter_schema,
+        &r->arena, status.member_count);
+    out->observers = wire_array(
+        &describe_quorum_response_topic_partition_observer_schema, &r->arena, status.member_count);
+    if (!out->current_voters || !out->observers)
         return -BUS_ERR_NO_MEMORY;
-    out->current_voters_count = 1;
-    out->current_voters[0].replica_id = controller_node_id(controller);
-    out->current_voters[0].log_end_offset = last + 1;
-    out->current_voters[0].last_fetch_timestamp = request_wall_ms(r);
-    out->current_voters[0].last_caught_up_timestamp = request_wall_ms(r);
-    out->leader_id = controller_node_id(controller);
-    out->leader_epoch = QUORUM_EPOCH;
-    out->high_watermark = last + 1;
+    for (size_t i = 0; i < status.member_count; i++) {
+        const struct quorum_member *member = &status.members[i];
+        int64_t heard_ms = member->silent_ms < 0 ? -1 : request_wall_ms(r) - member->silent_ms;
+        bool is_caught_up = member->applied_index >= status.commit_index;
+        if (member->is_voter) {
+            FILL_REPLICA(
+                &out->current_voters[out->current_voters_count], member, heard_ms, is_caught_up);
+            out->current_voters_count++;
+        } else {
+            FILL_REPLICA(&out->observers[out->observers_count], member, heard_ms, is_caught_up);
+            out->observers_count++;
+        }
+    }
+    out->leader_id = status.controller;
+    out->leader_epoch = (int32_t)status.term;
+    out->high_watermark = status.commit_index + 1;
     return 0;
 }
 
@@ -177,6 +192,9 @@ unregister(const struct api_request *r, int32_t node)
         return rc;
     if (!image_find_node(request_cluster(r), node))
         return err_set(BUS_ERR_BROKER_ID_NOT_REGISTERED, "node %d is not registered", node);
+    if (request_cluster(r)->node_count > 1)
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "cannot unregister node %d: removing a broker from a cluster is not supported", node);
     return err_set(BUS_ERR_INVALID_REQUEST,
         "cannot unregister node %d: it is the only node and holds all partitions", node);
 }

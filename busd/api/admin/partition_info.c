@@ -1,0 +1,39 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Which brokers are reported to clients as live, and which replicas as offline.
+ */
+#include "api/admin/partition_info.h"
+
+#include "api/request/placement.h"
+#include "api/request/request.h"
+#include "controller/controller.h"
+
+/* A broker that responds is alive, whatever the controller last decided. */
+static bool
+is_live(const struct api_request *r, const struct node_info *node)
+{
+    return node && (!node->is_fenced || node->id == controller_node_id(r->api->deps.controller));
+}
+
+bool
+broker_is_listed(const struct api_request *r, const struct node_info *node)
+{
+    /* libbus reaches every broker through this one, and needs no address. */
+    return is_live(r, node) && (!r->session->listener || placement_node_address(r, node).port > 0);
+}
+
+int32_t
+partition_offline_replicas(
+    struct api_request *r, const struct partition_info *partition, int32_t **nodes)
+{
+    int32_t count = 0;
+    for (int32_t i = 0; i < partition->replica_count; i++) {
+        if (is_live(r, image_find_node(request_cluster(r), partition->replicas[i])))
+            continue;
+        if (count == 0)
+            *nodes = arena_array(&r->arena, (size_t)partition->replica_count, sizeof **nodes);
+        if (!*nodes)
+            return 0;
+        (*nodes)[count++] = partition->replicas[i];
+    }
+    return count;
+}
