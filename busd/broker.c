@@ -59,6 +59,14 @@ on_group_removed(void *context, const char *group)
         coordinator_on_group_removed(broker->coordinator, group);
 }
 
+static void
+on_groups_moved(void *context)
+{
+    const struct broker *broker = context;
+    if (broker->coordinator)
+        coordinator_on_groups_moved(broker->coordinator);
+}
+
 static int
 open_partitions(struct broker *broker, const struct broker_options *options)
 {
@@ -107,7 +115,8 @@ open_replication(struct broker *broker, const struct broker_options *options)
 static int
 open_coordinators(struct broker *broker, const struct broker_options *options)
 {
-    static const struct offsets_ops ops = {.usage = usage, .on_group_removed = on_group_removed};
+    static const struct offsets_ops ops = {
+        .usage = usage, .on_group_removed = on_group_removed, .on_groups_moved = on_groups_moved};
     const struct api_deps *deps = &options->api;
     const struct offsets_options offsets = {
         .ops = &ops,

@@ -226,6 +226,7 @@ libbusd_la_SOURCES += \
 libbusd_la_SOURCES += \
 	busd/coordinator/offsets/cache.c \
 	busd/coordinator/offsets/expiration.c \
+	busd/coordinator/offsets/failover.c \
 	busd/coordinator/offsets/log_writer.c \
 	busd/coordinator/offsets/offsets.c \
 	busd/coordinator/offsets/offsets.h \

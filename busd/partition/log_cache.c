@@ -242,6 +242,7 @@ open_cached_log(struct log_cache *cache, const struct topic_image *topic, int32_
     memcpy(log->topic_id, topic->id.b, STORAGE_ID_BYTES);
     log->partition = partition;
     log->cache = cache;
+    log->truncated_to = INT64_MAX;
     partition_key(log->topic_id, partition, log->key);
     HASH_ADD(hh, cache->table, key, sizeof log->key, log);
     if (!hash_added(&log->hh)) {

@@ -47,6 +47,9 @@ struct cached_log {
         *deletion; /* set if the topic was deleted; takes the log after any flush */
     struct flush_state flush;
     struct log_cache *cache;
+    /* The lowest offset at which the log was truncated, or INT64_MAX. The offsets store resets it.
+     */
+    int64_t truncated_to;
     struct replica *replica;  /* set by replication, which pins the log; NULL if unreplicated */
     uint64_t revoked_in_pass; /* last reauthorization pass that revoked it */
     int readers;              /* requests waiting for records; each holds a pin */

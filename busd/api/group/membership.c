@@ -27,6 +27,7 @@ enum {
     ONE_MEMBER_UNTIL_VERSION = 2,
     ID_NAME_BYTES_MAX = 255, /* bytes of the client id used in a member id */
     HOST_BYTES = 32,
+    CREATION_WAIT_MS = 1000,
 };
 
 static struct groups *
@@ -56,52 +57,67 @@ key_problem(int8_t type)
                                    : "invalid key type: expected 0 (group) or 1 (transaction)";
 }
 
-static int
-find_each(struct api_request *r, const struct node_info *node)
+static struct find_coordinator_response_coordinator
+find_coordinator(struct api_request *r, int8_t type, const char *key, bool *is_creating)
 {
-    const struct find_coordinator_request *request = r->message;
-    struct find_coordinator_response *out = r->response;
-    struct placement_address at = placement_node_address(r, node);
-    out->coordinators = wire_array(&find_coordinator_response_coordinator_schema, &r->arena,
-        (size_t)request->coordinator_keys_count);
-    if (!out->coordinators)
-        return -BUS_ERR_NO_MEMORY;
-    for (; out->coordinators_count < request->coordinator_keys_count; out->coordinators_count++) {
-        const char *key = request->coordinator_keys[out->coordinators_count];
-        enum bus_err error = check_key(r, request->key_type, key);
-        out->coordinators[out->coordinators_count] = (struct find_coordinator_response_coordinator){
-            .key = key,
-            .node_id = error ? -1 : node->id,
-            .host = error ? "" : at.host,
-            .port = error ? -1 : at.port,
-            .error_code = coordinator_error_code(r, error),
-            .error_message = key_problem(request->key_type),
-        };
+    struct find_coordinator_response_coordinator found = {
+        .key = key, .node_id = -1, .host = "", .port = -1, .error_message = key_problem(type)};
+    enum bus_err error = check_key(r, type, key);
+    int32_t node = error ? -1 : offsets_find_coordinator(r->api->deps.offsets, key);
+    if (!error && node < 0) {
+        *is_creating = node == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
+        error = BUS_ERR_COORDINATOR_NOT_AVAILABLE;
+        found.error_message = request_error_text(r);
     }
-    return HANDLED_DONE;
+    found.error_code = coordinator_error_code(r, error);
+    if (error)
+        return found;
+    struct placement_address at =
+        placement_node_address(r, image_find_node(request_cluster(r), node));
+    found.node_id = node;
+    found.host = at.host;
+    found.port = at.port;
+    return found;
 }
 
+/** Waits briefly for the creation of __consumer_offsets, since clients back off for longer. */
 int
 handle_find_coordinator(struct api_request *r)
 {
     const struct find_coordinator_request *request = r->message;
     struct find_coordinator_response *out = r->response;
-    const struct controller *controller = r->api->deps.controller;
-    const struct node_info *node =
-        image_find_node(&controller->image, controller_node_id(controller));
-    const struct node_info placeholder = {.id = controller_node_id(controller)};
-    if (!node)
-        node = &placeholder;
-    if (r->header.api_version > ONE_KEY_UNTIL_VERSION)
-        return find_each(r, node);
-    enum bus_err error = check_key(r, request->key_type, request->key);
-    out->error_code = coordinator_error_code(r, error);
-    out->error_message = key_problem(request->key_type);
-    out->node_id = error ? -1 : node->id;
-    struct placement_address at = placement_node_address(r, node);
-    out->host = error ? "" : at.host;
-    out->port = error ? -1 : at.port;
-    return HANDLED_DONE;
+    bool is_creating = false;
+    if (r->header.api_version > ONE_KEY_UNTIL_VERSION) {
+        out->coordinators_count = request->coordinator_keys_count;
+        if (!r->state)
+            out->coordinators = wire_array(&find_coordinator_response_coordinator_schema, &r->arena,
+                (size_t)out->coordinators_count);
+        if (!out->coordinators)
+            return -BUS_ERR_NO_MEMORY;
+        for (int32_t i = 0; i < out->coordinators_count; i++)
+            out->coordinators[i] =
+                find_coordinator(r, request->key_type, request->coordinator_keys[i], &is_creating);
+    } else {
+        struct find_coordinator_response_coordinator found =
+            find_coordinator(r, request->key_type, request->key, &is_creating);
+        out->error_code = found.error_code;
+        out->error_message = found.error_message;
+        out->node_id = found.node_id;
+        out->host = found.host;
+        out->port = found.port;
+    }
+    int64_t *expires_ms = r->state;
+    if (!is_creating || (expires_ms && request_now_ms(r) >= *expires_ms))
+        return HANDLED_DONE;
+    if (!expires_ms) {
+        if (!(r->state = expires_ms = arena_alloc(&r->arena, sizeof *expires_ms)))
+            return -BUS_ERR_NO_MEMORY;
+        *expires_ms = request_now_ms(r) + CREATION_WAIT_MS;
+    }
+    r->wake = handle_find_coordinator;
+    r->deadline_ms = *expires_ms;
+    request_wait(r, &r->api->deps.controller->apply_waiters);
+    return HANDLED_PARKED;
 }
 
 /** Converts an error like coordinator_error_code(), and logs a member's request for a missing

@@ -180,7 +180,7 @@ coordinator_is_loading(struct coordinator *c)
 {
     if (c->is_loading && restore_all(c) < 0)
         trace(TRACE_ERROR, "cannot load groups: %s", err_text());
-    return c->is_loading;
+    return c->is_loading || offsets_is_loading(c->options.offsets);
 }
 
 enum bus_err
@@ -324,5 +324,18 @@ void
 coordinator_on_group_removed(struct coordinator *c, const char *group)
 {
     groups_delete(&c->groups, group);
+    coordinator_schedule(c);
+}
+
+void
+coordinator_on_groups_moved(struct coordinator *c)
+{
+    for (struct group *group = groups_next(&c->groups, NULL), *next; group; group = next) {
+        next = groups_next(&c->groups, group);
+        if (offsets_ready(c->options.offsets, group->id) < 0)
+            groups_unload(&c->groups, group);
+    }
+    if (restore_all(c) < 0)
+        trace(TRACE_ERROR, "cannot load groups: %s", err_text());
     coordinator_schedule(c);
 }

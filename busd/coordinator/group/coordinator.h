@@ -59,7 +59,10 @@ enum offsets_usage coordinator_usage(
 /** Implements offsets_ops.on_group_removed: deletes the group if it is empty. */
 void coordinator_on_group_removed(struct coordinator *coordinator, const char *group);
 
-/** Retries loading stored groups. Returns true if some are still not loaded. */
+/** Implements offsets_ops.on_groups_moved: unloads and restores groups. */
+void coordinator_on_groups_moved(struct coordinator *coordinator);
+
+/** Retries loading stored groups. Returns true if some of this broker's are still not loaded. */
 bool coordinator_is_loading(struct coordinator *coordinator);
 
 /**

@@ -293,6 +293,12 @@ void groups_saved(
 /** Deletes an empty group. Returns NONE, GROUP_ID_NOT_FOUND or NON_EMPTY_GROUP. */
 enum bus_err groups_delete(struct groups *groups, const char *id);
 
+/**
+ * Frees a group of which this broker is no longer the coordinator, without saving anything. Its
+ * parked requests fail with NOT_COORDINATOR.
+ */
+void groups_unload(struct groups *groups, struct group *group);
+
 /** The saved state of a member. The pointers are borrowed. */
 struct group_image_member {
     const char *id, *instance_id; /* instance_id is NULL for a dynamic member */

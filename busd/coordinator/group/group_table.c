@@ -110,16 +110,27 @@ groups_delete(struct groups *groups, const char *id)
 }
 
 void
+groups_unload(struct groups *groups, struct group *group)
+{
+    while (group->first) {
+        struct group_member *member = group->first;
+        const struct group_join_result moved = {.error = BUS_ERR_NOT_COORDINATOR,
+            .member_id = member->knows_id ? member->id : "",
+            .leader = ""};
+        member_respond_join(groups, member, &moved);
+        member_respond_sync(groups, member, BUS_ERR_NOT_COORDINATOR);
+        member_remove(groups, member);
+    }
+    group->state = GROUP_EMPTY;
+    group->sync_ms = INT64_MAX;
+    groups_remove(groups, group);
+}
+
+void
 groups_fini(struct groups *groups)
 {
-    struct group *group;
-    while ((group = groups_next(groups, NULL))) {
-        while (group->first)
-            member_remove(groups, group->first);
-        group->state = GROUP_EMPTY;
-        group->sync_ms = INT64_MAX;
-        groups_remove(groups, group);
-    }
+    while (groups->by_id)
+        groups_unload(groups, groups->by_id);
     MUST(groups->memory.total == 0);
     heap_fini(&groups->timers);
 }
@@ -189,6 +200,8 @@ save_error(int rc)
 {
     if (rc >= 0)
         return BUS_ERR_NONE;
+    if (rc == -BUS_ERR_NOT_COORDINATOR)
+        return BUS_ERR_NOT_COORDINATOR;
     return rc == -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE ? BUS_ERR_UNKNOWN_SERVER_ERROR
                                                      : BUS_ERR_COORDINATOR_NOT_AVAILABLE;
 }

@@ -168,6 +168,7 @@ offsets_topic_add(struct offsets *o, const char *name, const struct uuid *id, ui
     topic->number = number;
     const struct topic_image *current = image_find_topic(&o->options.controller->image, name);
     topic->dead = !current || memcmp(&current->id, id, sizeof *id) != 0;
+    o->has_dead_topics = o->has_dead_topics || topic->dead;
     return topic;
 }
 
@@ -185,19 +186,34 @@ offsets_topic_find(const struct offsets *o, const char *name)
 }
 
 struct offsets_topic *
-offsets_topic_get(struct offsets *o, const char *name)
+offsets_topic_get(struct offsets *o, const char *name, const struct uuid *id)
 {
-    static const struct uuid zero_id;
-    struct offsets_topic *topic = offsets_topic_find(o, name);
+    const struct topic_image *current = image_find_topic(&o->options.controller->image, name);
+    struct offsets_topic *topic;
+    if (is_zero_id(id) && current)
+        id = &current->id;
+    if (is_zero_id(id))
+        HASH_FIND_STR(o->unknown_topics, name, topic);
+    else
+        HASH_FIND(hh, o->topics, id, sizeof *id, topic);
     if (topic)
         return topic;
-    const struct topic_image *current = image_find_topic(&o->options.controller->image, name);
-    topic = offsets_topic_add(o, name, current ? &current->id : &zero_id, o->next_number);
+    topic = offsets_topic_add(o, name, id, o->next_number);
     if (topic) {
         o->next_number++;
         offsets_mark_dirty(o, &topic->node);
     }
     return topic;
+}
+
+void
+offsets_topics_refresh(struct offsets *o)
+{
+    o->has_dead_topics = o->unknown_topics != NULL;
+    for (struct offsets_topic *topic = o->topics; topic; topic = topic->hh.next) {
+        topic->dead = !image_find_topic_by_id(&o->options.controller->image, &topic->id);
+        o->has_dead_topics = o->has_dead_topics || topic->dead;
+    }
 }
 
 void
@@ -301,6 +317,22 @@ offsets_entry_drop(struct offsets *o, struct offsets_entry *entry)
         offsets_topic_drop(o, entry->topic);
     free(entry->metadata);
     free(entry);
+}
+
+void
+offsets_drop_superseded(struct offsets *o, struct offsets_group *group, const char *name,
+    int32_t partition, const struct offsets_topic *kept)
+{
+    struct offsets_topic *tables[] = {o->topics, o->unknown_topics};
+    for (size_t i = 0; o->has_dead_topics && i < 2; i++)
+        for (struct offsets_topic *topic = tables[i], *next; topic; topic = next) {
+            next = topic->hh.next;
+            if (topic == kept || strcmp(topic->name, name) != 0)
+                continue;
+            struct offsets_entry *entry = offsets_entry_find(o, group, topic, partition);
+            if (entry)
+                offsets_entry_drop(o, entry);
+        }
 }
 
 struct offsets_entry *

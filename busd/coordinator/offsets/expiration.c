@@ -214,19 +214,11 @@ purge_dead_entries(struct offsets *o, struct offsets_group *group)
     }
 }
 
-static bool
-has_dead_topic(const struct offsets *o)
-{
-    for (const struct offsets_topic *topic = o->topics; topic; topic = topic->hh.next)
-        if (topic->dead)
-            return true;
-    return o->unknown_topics != NULL;
-}
-
 void
 offsets_purge_dead_topics(struct offsets *o)
 {
-    if (!has_dead_topic(o))
+    offsets_topics_refresh(o);
+    if (!o->has_dead_topics)
         return;
     for (struct offsets_group *group = o->groups, *next; group; group = next) {
         next = group->hh.next;
@@ -236,6 +228,7 @@ offsets_purge_dead_topics(struct offsets *o)
         offsets_group_drop(o, group);
     }
     queue_all_tombstones(o);
+    offsets_topics_refresh(o);
 }
 
 /** The context of tombstone_pending_commit(). */
@@ -256,10 +249,6 @@ tombstone_pending_commit(void *context, const struct offsets_record *record)
 void
 offsets_topic_deleted(struct offsets *o, const struct topic_image *deleted_topic)
 {
-    struct offsets_topic *topic;
-    HASH_FIND(hh, o->topics, &deleted_topic->id, sizeof deleted_topic->id, topic);
-    if (topic)
-        topic->dead = true;
     for (int32_t i = 0; i < o->partition_count; i++) {
         struct deleted_topic deleted = {&o->partitions[i], deleted_topic->name};
         offsets_each_pending(deleted.partition, tombstone_pending_commit, &deleted);
@@ -267,8 +256,8 @@ offsets_topic_deleted(struct offsets *o, const struct topic_image *deleted_topic
     }
     offsets_purge_dead_topics(o);
     /* Flush now: the topic may be recreated in this loop iteration, and the tombstones must be in
-     * the log before that. */
-    for (int32_t i = 0; i < o->partition_count; i++)
+     * the log before that. In a cluster, commits carry the topic's id instead. */
+    for (int32_t i = 0; i < o->partition_count && offsets_is_single_broker(o); i++)
         if (o->partitions[i].jobs && offsets_partition_flush_sync(&o->partitions[i]) < 0)
             trace(TRACE_WARNING, "cannot remove the offsets of topic %s: %s", deleted_topic->name,
                 err_text());

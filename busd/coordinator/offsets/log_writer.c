@@ -11,6 +11,7 @@
 #include "record/batch_header.h"
 #include "record/batch_iter.h"
 #include "record/builder.h"
+#include "replication/replica.h"
 #include "runtime/clock_source.h"
 #include "shm/append.h"
 #include "storage/log/log.h"
@@ -31,6 +32,14 @@ static const struct metadata_image *
 image_of(const struct offsets_partition *partition)
 {
     return &partition->offsets->options.controller->image;
+}
+
+const struct partition_info *
+offsets_partition_info(const struct offsets_partition *partition)
+{
+    const struct topic_image *topic =
+        image_find_topic_by_id(image_of(partition), &partition->offsets->topic_id);
+    return topic ? image_find_partition(topic, partition->index) : NULL;
 }
 
 static int64_t
@@ -124,9 +133,9 @@ apply_batch(
     return rc;
 }
 
-/** Applies the batches in `bytes` and advances partition->applied. */
+/** Applies the batches in `bytes` that precede `end_offset`, and advances partition->applied. */
 static int
-apply_bytes(struct offsets_partition *partition, const struct buf *bytes)
+apply_bytes(struct offsets_partition *partition, const struct buf *bytes, int64_t end_offset)
 {
     struct batch_header header;
     for (size_t at = 0; at < bytes->length; at += batch_bytes(&header)) {
@@ -134,6 +143,10 @@ apply_bytes(struct offsets_partition *partition, const struct buf *bytes)
         int rc = batch_header_read(batch, bytes->length - at, &header);
         if (rc != BATCH_OK)
             return rc < 0 ? rc : err_set(BUS_ERR_CORRUPT_MESSAGE, "truncated batch");
+        if (header.base_offset >= end_offset) {
+            partition->applied = end_offset;
+            break;
+        }
         rc = apply_batch(partition->offsets, batch, &header, partition->applied);
         if (rc == -BUS_ERR_CORRUPT_MESSAGE)
             trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 ": offset %" PRId64 ": %s",
@@ -146,7 +159,7 @@ apply_bytes(struct offsets_partition *partition, const struct buf *bytes)
 }
 
 static int
-replay_chunk(struct offsets_partition *partition)
+replay_chunk(struct offsets_partition *partition, int64_t end_offset)
 {
     struct log_read_options options = {.offset = partition->applied,
         .max_bytes = READ_BYTES,
@@ -160,7 +173,7 @@ replay_chunk(struct offsets_partition *partition)
     buf_init(&bytes);
     rc = log_slice_copy(&slice, &bytes);
     if (rc == 0)
-        rc = apply_bytes(partition, &bytes);
+        rc = apply_bytes(partition, &bytes, end_offset);
     if (rc == 0 && slice.bytes == 0)
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "no data at offset %" PRId64, partition->applied);
     buf_fini(&bytes);
@@ -180,34 +193,50 @@ skip_corrupt_batch(struct offsets_partition *partition, int64_t end_offset)
         if (++partition->applied - from > SKIP_OFFSETS_MAX)
             partition->applied = end_offset;
         if (partition->applied < end_offset)
-            rc = replay_chunk(partition);
+            rc = replay_chunk(partition, end_offset);
     }
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
 }
 
-static int
-replay_log(struct offsets_partition *partition)
+int
+offsets_partition_replay(struct offsets_partition *partition, int64_t end_offset)
 {
     struct log_bounds bounds;
     int rc = log_bounds(partition->log, &bounds);
     if (rc < 0)
         return rc;
-    if (partition->applied > bounds.end_offset) {
+    /* A follower may have fetched other records since its log was truncated. */
+    int64_t valid_offset = partition->handle->truncated_to < bounds.end_offset
+                               ? partition->handle->truncated_to
+                               : bounds.end_offset;
+    partition->handle->truncated_to = INT64_MAX;
+    if (partition->applied > valid_offset) {
         trace(TRACE_WARNING,
             OFFSETS_TOPIC "-%" PRId32 " ends at offset %" PRId64
                           ", but the snapshot covers it up to %" PRId64
                           ": replaying it from the start",
-            partition->index, bounds.end_offset, partition->applied);
+            partition->index, valid_offset, partition->applied);
         offsets_discard_partition(partition->offsets, partition->index);
         partition->applied = partition->round_applied = -1;
     }
     if (partition->applied < bounds.start_offset)
         partition->applied = bounds.start_offset;
-    while (rc == 0 && partition->applied < bounds.end_offset) {
-        rc = replay_chunk(partition);
+    while (rc == 0 && partition->applied < end_offset) {
+        rc = replay_chunk(partition, end_offset);
         if (rc == -BUS_ERR_CORRUPT_MESSAGE)
-            rc = skip_corrupt_batch(partition, bounds.end_offset);
+            rc = skip_corrupt_batch(partition, end_offset);
     }
+    return rc;
+}
+
+/** Replays an unreplicated log to its end. */
+static int
+replay_log(struct offsets_partition *partition)
+{
+    struct log_bounds bounds;
+    int rc = log_bounds(partition->log, &bounds);
+    if (rc == 0)
+        rc = offsets_partition_replay(partition, bounds.end_offset);
     /* A crash may have left unflushed records. They must not be visible before they are durable. */
     if (rc == 0 && bounds.durable_offset < bounds.end_offset)
         rc = log_flush(
@@ -256,6 +285,7 @@ load_partition(struct offsets_partition *partition, const struct topic_image *to
         return rc;
     }
     partition->ready = true;
+    partition->epoch = -1;
     partition->retry_ms = -1;
     return 0;
 }
@@ -366,8 +396,10 @@ append_batch(struct offsets_partition *partition, const struct offsets_job **end
         rc = builder_finish(&builder, &bytes, &batch.size_bytes);
     if (rc == 0) {
         batch.bytes = bytes;
-        rc = log_append(partition->log, &batch, 0, &result);
+        rc = replica_check_append(partition->handle, partition->epoch >= 0);
     }
+    if (rc == 0)
+        rc = log_append(partition->log, &batch, 0, &result);
     if (rc == LOG_APPENDED)
         add_pending_batch(partition, *end, result.base_offset + batch.offset_count, pending);
     else
@@ -387,6 +419,8 @@ map_append_error(int rc)
         return -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE;
     case -BUS_ERR_NO_MEMORY:
         return rc;
+    case -BUS_ERR_NOT_LEADER_OR_FOLLOWER:
+        return -BUS_ERR_NOT_COORDINATOR;
     default:
         return -BUS_ERR_COORDINATOR_NOT_AVAILABLE;
     }
@@ -397,8 +431,11 @@ static void
 reject_jobs(struct offsets_partition *partition, const struct offsets_job *end, int rc)
 {
     MUST(rc < 0);
-    trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 ": cannot append offsets or group metadata: %s",
-        partition->index, err_text());
+    /* The loss of leaders and replicas is logged where it is noticed. */
+    bool is_logged = rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER || rc == -BUS_ERR_NOT_ENOUGH_REPLICAS;
+    trace(is_logged ? TRACE_DEBUG : TRACE_ERROR,
+        OFFSETS_TOPIC "-%" PRId32 ": cannot append offsets or group metadata: %s", partition->index,
+        err_text());
     while (end && end->continues)
         end = end->next;
     while (partition->jobs != end) {
@@ -448,6 +485,8 @@ append_all(struct offsets_partition *partition)
             reject_jobs(partition, end, rc);
         appended = appended || rc == 0;
     }
+    if (appended)
+        replica_on_append(partition->handle);
     if (!appended || !waits_for_flush(partition))
         return;
     struct log_bounds bounds;
@@ -484,6 +523,17 @@ pending_pop(struct offsets_partition *partition)
     return pending;
 }
 
+void
+offsets_partition_fail_jobs(struct offsets_partition *partition, int rc)
+{
+    while (partition->pending) {
+        struct pending_batch *pending = pending_pop(partition);
+        fail_jobs(&pending->jobs, rc);
+        free(pending);
+    }
+    fail_jobs(&partition->jobs, rc);
+}
+
 /** Takes the partition offline after a permanent flush failure, and fails all its jobs. */
 static void
 go_offline(struct offsets_partition *partition)
@@ -494,12 +544,26 @@ go_offline(struct offsets_partition *partition)
     err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE,
         OFFSETS_TOPIC "-%" PRId32 " could not be flushed and is offline: see the busd log",
         partition->index);
-    while (partition->pending) {
+    offsets_partition_fail_jobs(partition, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+}
+
+/** After any other result than 0, the batch stays pending until its waiters time out. */
+static void
+complete_committed_batches(struct offsets_partition *partition)
+{
+    if (!partition->pending)
+        return;
+    /* Wait first, because a flush may end inside replica_check_commit(). */
+    wait_list_add(
+        &partition->handle->commit_waiters, &partition->flush_waiter, &partition->offsets->task);
+    while (partition->ready && partition->pending &&
+           replica_check_commit(
+               partition->handle, partition->epoch, partition->pending->end_offset) == 0) {
         struct pending_batch *pending = pending_pop(partition);
-        fail_jobs(&pending->jobs, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+        complete_batch(partition, pending);
         free(pending);
     }
-    fail_jobs(&partition->jobs, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+    partition->flush_check_ms = now_ms(partition) + FLUSH_CHECK_INTERVAL_MS;
 }
 
 static void
@@ -548,18 +612,17 @@ time_out_jobs(struct offsets_partition *partition)
         for (job = pending->jobs; job; job = job->next)
             if (job->waiter.done && now >= job->deadline_ms) {
                 err_set(BUS_ERR_REQUEST_TIMED_OUT,
-                    OFFSETS_TOPIC "-%" PRId32 ": the flush timed out", partition->index);
+                    OFFSETS_TOPIC "-%" PRId32 ": the flush or the replication timed out",
+                    partition->index);
                 notify_waiter(job, -BUS_ERR_REQUEST_TIMED_OUT);
             }
 }
 
-void
-offsets_partition_run(struct offsets_partition *partition)
+static void
+run_unreplicated(struct offsets_partition *partition)
 {
     const struct topic_image *topic = image_find_topic(image_of(partition), OFFSETS_TOPIC);
     bool due = partition->retry_ms >= 0 && now_ms(partition) >= partition->retry_ms;
-    if (!topic || partition->failed)
-        return;
     if (!partition->ready && !partition->pending && (partition->retry_ms < 0 || due) &&
         load_partition(partition, topic) == 0)
         offsets_purge_dead_topics(partition->offsets);
@@ -571,6 +634,22 @@ offsets_partition_run(struct offsets_partition *partition)
     }
     if (partition->log)
         complete_flushed_batches(partition);
+}
+
+void
+offsets_partition_run(struct offsets_partition *partition)
+{
+    const struct partition_info *info = offsets_partition_info(partition);
+    if (!info || partition->failed)
+        return;
+    if (info->replica_count > 1) {
+        offsets_follow_role(partition);
+        if (partition->ready && partition->jobs)
+            append_all(partition);
+        complete_committed_batches(partition);
+    } else if (info->leader == image_of(partition)->local_node) {
+        run_unreplicated(partition);
+    }
     notify_finished(partition);
     if (partition->jobs || partition->pending)
         time_out_jobs(partition);
@@ -610,7 +689,8 @@ offsets_partition_flush_sync(struct offsets_partition *partition)
 void
 offsets_partition_drain(struct offsets_partition *partition)
 {
-    if (offsets_partition_flush_sync(partition) == 0)
+    const struct partition_info *info = offsets_partition_info(partition);
+    if (info && info->replica_count == 1 && offsets_partition_flush_sync(partition) == 0)
         complete_flushed_batches(partition);
     notify_finished(partition);
 }
@@ -624,13 +704,8 @@ offsets_partitions_close(struct offsets *o, int rc)
     o->partition_count = 0;
     for (int32_t i = 0; i < count; i++) {
         struct offsets_partition *partition = &partitions[i];
-        while (partition->pending) {
-            struct pending_batch *pending = pending_pop(partition);
-            fail_jobs(&pending->jobs, rc);
-            free(pending);
-        }
+        offsets_partition_fail_jobs(partition, rc);
         fail_jobs(&partition->finished, rc);
-        fail_jobs(&partition->jobs, rc);
         close_log(partition);
     }
     free(partitions);

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/programs.h"
 #include "base/trace.h"
 #include "coordinator/offsets/offsets_internal.h"
 #include "protocol/wire.h"
@@ -16,7 +17,8 @@
 #include <string.h>
 
 enum {
-    PREALLOCATE_BYTES = 1 << 20,    /* small: the topic grows slowly and has many partitions */
+    PREALLOCATE_BYTES = 1 << 20, /* small: the topic grows slowly and has many partitions */
+    REPLICATION_FACTOR = 3,
     REPLACEMENT_CHARACTER = 0xfffd, /* Java's substitute for invalid UTF-8 */
 };
 
@@ -30,6 +32,20 @@ int64_t
 offsets_setting(const struct offsets *o, enum broker_setting id)
 {
     return settings_int(&o->options.controller->image.settings, id);
+}
+
+bool
+offsets_is_single_broker(const struct offsets *o)
+{
+    const struct metadata_image *image = &o->options.controller->image;
+    return image->node_count == 1 && image->nodes[0].id == image->local_node;
+}
+
+void
+offsets_groups_moved(struct offsets *o)
+{
+    if (o->options.ops->on_groups_moved)
+        o->options.ops->on_groups_moved(o->options.context);
 }
 
 static const struct topic_image *
@@ -85,10 +101,13 @@ int
 offsets_ready(const struct offsets *o, const char *group)
 {
     if (o->partition_count == 0)
-        return 0;
+        return offsets_is_single_broker(o) ? 0
+                                           : err_set(BUS_ERR_NOT_COORDINATOR, OFFSETS_TOPIC
+                                                 " does not exist yet: find the coordinator again");
     const struct offsets_partition *partition = &o->partitions[offsets_partition_for(o, group)];
-    if (partition->ready)
-        return 0;
+    int rc = offsets_check_leader(partition);
+    if (rc < 0 || partition->ready)
+        return rc;
     if (partition->failed)
         return err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE,
             OFFSETS_TOPIC "-%" PRId32 " is offline: see the busd log, then restart busd",
@@ -100,10 +119,14 @@ offsets_ready(const struct offsets *o, const char *group)
 bool
 offsets_is_loading(const struct offsets *o)
 {
-    int32_t i = 0;
-    while (i < o->partition_count && (o->partitions[i].ready || o->partitions[i].failed))
-        i++;
-    return i < o->partition_count;
+    for (int32_t i = 0; i < o->partition_count; i++) {
+        const struct offsets_partition *partition = &o->partitions[i];
+        const struct partition_info *info = offsets_partition_info(partition);
+        if (!partition->ready && !partition->failed && info &&
+            info->leader == o->options.controller->image.local_node)
+            return true;
+    }
+    return false;
 }
 
 /* ---- reading -------------------------------------------------------------------------------- */
@@ -212,14 +235,27 @@ offsets_each_name(
 {
     int rc = 0;
     for (const struct offsets_group *group = o->groups; group && rc == 0; group = group->hh.next)
-        if (group->metadata || group->entries)
+        if ((group->metadata || group->entries) && o->partitions[group->partition].ready)
             rc = each(context, group->name);
     return rc;
 }
 
-/* ---- changes -------------------------------------------------------------------------------- */
+/* ---- the topic ------------------------------------------------------------------------------- */
 
-/** Creates __consumer_offsets. on_metadata_changed() then opens its partitions. */
+static void
+on_proposal_done(void *context, int rc, const struct metadata_delta *delta)
+{
+    struct offsets *o = context;
+    (void)delta;
+    o->proposal = NULL;
+    if (rc < 0) /* usually because another broker was first */
+        trace(TRACE_DEBUG, OFFSETS_TOPIC " was not changed: %s", err_text());
+}
+
+/**
+ * Creates __consumer_offsets; on_metadata_changed() then opens its partitions. Only a single broker
+ * waits for that, so that its clients need no FindCoordinator.
+ */
 static int
 create_offsets_topic(struct offsets *o)
 {
@@ -239,21 +275,64 @@ create_offsets_topic(struct offsets *o)
         .type = METADATA_TOPIC_CREATE,
         .name = OFFSETS_TOPIC,
         .count = (int32_t)strtol(count, NULL, 10),
-        .replicas = {{controller_node_id(o->options.controller)}, 1},
         .settings = settings,
         .setting_count = sizeof settings / sizeof settings[0],
     };
     int rc = controller_new_id(&record.id);
-    if (rc == 0)
-        rc = controller_propose_and_wait(o->options.controller, &record);
-    return rc;
+    if (rc < 0)
+        return rc;
+    if (offsets_is_single_broker(o))
+        return controller_propose_and_wait(o->options.controller, &record);
+    rc = controller_check(o->options.controller, &record);
+    return rc < 0 ? rc
+                  : controller_propose(
+                        o->options.controller, &record, -1, on_proposal_done, o, &o->proposal);
 }
+
+/** Adds replicas as the cluster grows, up to three. The leader of the first partition does this. */
+static void
+replicate_offsets_topic(struct offsets *o, const struct topic_image *topic)
+{
+    const struct metadata_image *image = &o->options.controller->image;
+    struct metadata_record record = {.type = METADATA_TOPIC_ADD_REPLICAS, .id = topic->id};
+    for (size_t i = 0; i < image->node_count && record.factor < REPLICATION_FACTOR; i++)
+        record.factor += !image->nodes[i].is_fenced;
+    if (o->proposal || topic->partitions[0].leader != image->local_node ||
+        topic->partitions[0].replica_count >= record.factor)
+        return;
+    if (controller_propose(o->options.controller, &record, -1, on_proposal_done, o, &o->proposal) <
+        0)
+        trace(TRACE_WARNING, "cannot add replicas to " OFFSETS_TOPIC ": %s", err_text());
+}
+
+int32_t
+offsets_find_coordinator(struct offsets *o, const char *group)
+{
+    const struct metadata_image *image = &o->options.controller->image;
+    if (offsets_is_single_broker(o))
+        return image->local_node;
+    if (o->partition_count == 0) {
+        if (!o->proposal && create_offsets_topic(o) < 0)
+            return err_prefix(-BUS_ERR_COORDINATOR_NOT_AVAILABLE, "cannot create " OFFSETS_TOPIC);
+        return err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS,
+            OFFSETS_TOPIC " is being created, which needs a quorum");
+    }
+    const struct offsets_partition *partition = &o->partitions[offsets_partition_for(o, group)];
+    int32_t node = image_leader(image, offsets_partition_info(partition));
+    if (node < 0)
+        return err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE,
+            OFFSETS_TOPIC "-%" PRId32 " has no leader: see `" BUSCTL " cluster status`",
+            partition->index);
+    return node;
+}
+
+/* ---- changes --------------------------------------------------------------------------------- */
 
 /** Gets the partition of a group, creating the topic if needed. Fails unless it is ready. */
 static int
 get_ready_partition(struct offsets *o, const char *group, struct offsets_partition **partition)
 {
-    if (o->partition_count == 0 && create_offsets_topic(o) < 0)
+    if (o->partition_count == 0 && offsets_is_single_broker(o) && create_offsets_topic(o) < 0)
         return err_prefix(-BUS_ERR_COORDINATOR_NOT_AVAILABLE, "cannot create " OFFSETS_TOPIC);
     if (o->partition_count == 0)
         return err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE, OFFSETS_TOPIC " does not exist");
@@ -490,13 +569,21 @@ on_metadata_changed(void *context, const struct metadata_delta *delta)
     if (!o->listening)
         return;
     bool is_offsets_topic = delta->topic && strcmp(delta->topic->name, OFFSETS_TOPIC) == 0;
-    if (delta->type == METADATA_TOPIC_CREATE && is_offsets_topic)
-        on_offsets_topic_created(o, delta->topic);
+    const struct topic_image *topic = find_offsets_topic(o);
+    if (o->has_dead_topics)
+        offsets_topics_refresh(o);
+    if (topic && !o->partitions)
+        on_offsets_topic_created(o, topic);
     else if (delta->type == METADATA_TOPIC_DELETE && is_offsets_topic)
         on_offsets_topic_deleted(o);
     else if (delta->type == METADATA_TOPIC_DELETE)
         offsets_topic_deleted(o, delta->topic);
     task_set_deadline(&o->task, offsets_deadline_ms(o));
+    if (offsets_is_single_broker(o))
+        return;
+    if (!topic) /* groups that joined a single broker, or the topic was deleted */
+        offsets_groups_moved(o);
+    task_wake(&o->task); /* which runs after the replicas have taken their new roles */
 }
 
 void
@@ -505,6 +592,8 @@ offsets_run(struct offsets *o)
     if (o->running)
         return;
     o->running = true;
+    if (o->partitions && !offsets_is_single_broker(o))
+        replicate_offsets_topic(o, find_offsets_topic(o));
     run_partitions(o);
     offsets_expire_run(o);
     offsets_snapshot_run(o);
@@ -551,6 +640,7 @@ load_offsets(struct offsets *o)
 static void
 free_offsets(struct offsets *o)
 {
+    controller_cancel(&o->proposal);
     offsets_partitions_close(o, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
     offsets_cache_clear(o);
     offsets_snapshot_fini(o);
@@ -582,6 +672,8 @@ offsets_open(const struct offsets_options *options, struct offsets **offsets)
     }
     run_partitions(o);
     task_set_deadline(&o->task, offsets_deadline_ms(o));
+    if (!offsets_is_single_broker(o))
+        task_wake(&o->task);
     o->listening = true;
     o->listener = (struct controller_listener){.changed = on_metadata_changed, .context = o};
     controller_listen(options->controller, &o->listener);

@@ -8,10 +8,15 @@
  * partition. A change becomes visible, and its waiter is notified, only when the batch is durable,
  * so a power loss never undoes anything that a client has seen.
  *
+ * In a cluster, the leader of a partition is the coordinator of its groups, and a change is durable
+ * when it is committed (replication/replica.h). Followers cache committed records too, so that a
+ * new coordinator has little to replay.
+ *
  * Callers are responsible for checking membership, generations and authorization.
  *
  * Thread: event loop, including the callbacks. Only offsets_open(), offsets_close() and the
- * deletion of a topic block; the last because its offsets must not outlive it in the log.
+ * deletion of a topic on a single broker block; the last because its offsets must not outlive it in
+ * the log.
  */
 #ifndef COORDINATOR_OFFSETS_OFFSETS_H
 #define COORDINATOR_OFFSETS_OFFSETS_H
@@ -55,6 +60,11 @@ struct offsets_ops {
      * was deleted. May be NULL.
      */
     void (*on_group_removed)(void *context, const char *group);
+    /**
+     * Called when this broker has become the coordinator of some groups, or has ceased to be; see
+     * offsets_ready(). May be NULL.
+     */
+    void (*on_groups_moved)(void *context);
 };
 
 struct offsets_options {
@@ -93,14 +103,20 @@ int64_t offsets_deadline_ms(const struct offsets *offsets);
 int32_t offsets_partition_for(const struct offsets *offsets, const char *group);
 
 /**
- * Returns 0 if the group can be served, or else COORDINATOR_LOAD_IN_PROGRESS or
+ * Returns 0 if the group can be served, or else NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS or
  * COORDINATOR_NOT_AVAILABLE.
  */
 int offsets_ready(const struct offsets *offsets, const char *group);
 
 /**
- * Returns true if some partition is not loaded yet, so that the set of groups may be incomplete.
- * Partitions that are offline until the next start do not count.
+ * Returns the node id of a group's coordinator, or COORDINATOR_NOT_AVAILABLE if it has none. In a
+ * cluster without __consumer_offsets, proposes that topic and returns COORDINATOR_LOAD_IN_PROGRESS.
+ */
+int32_t offsets_find_coordinator(struct offsets *offsets, const char *group);
+
+/**
+ * Returns true if a partition that this broker leads is not loaded yet, so that the set of groups
+ * may be incomplete. Partitions that are offline until the next start do not count.
  */
 bool offsets_is_loading(const struct offsets *offsets);
 
@@ -147,7 +163,7 @@ int offsets_each_group(const struct offsets *offsets, offsets_group_visit *each,
 int offsets_visit_group(
     const struct offsets *offsets, const char *group, offsets_group_visit *each, void *context);
 
-/** Calls `each` with the name of every stored group. Stops at the first error and returns it. */
+/** Calls `each` with the name of every group that is served here. Returns its first error. */
 int offsets_each_name(
     const struct offsets *offsets, int (*each)(void *context, const char *group), void *context);
 
@@ -158,6 +174,7 @@ int offsets_each_name(
  * offsets_close(), never from the call that queues the change. An `rc` of 0 means that the change
  * is durable and visible. Otherwise `rc` is a Kafka error, with details in err_text():
  * - REQUEST_TIMED_OUT: the outcome is unknown; the change may still take effect.
+ * - NOT_COORDINATOR: the same, and another broker may now be the coordinator.
  * - INVALID_COMMIT_OFFSET_SIZE: the change exceeds the topic's batch size; nothing has changed.
  * - COORDINATOR_NOT_AVAILABLE, COORDINATOR_LOAD_IN_PROGRESS or UNKNOWN_SERVER_ERROR: nothing has
  *   changed.
@@ -188,7 +205,7 @@ struct offsets_commit {
  * Queues an atomic commit of offsets, creating __consumer_offsets on first use. `waiter` is copied
  * and notified later. If `job` is not NULL, it receives a handle for offsets_cancel_wait().
  *
- * Returns 0, NO_MEMORY, COORDINATOR_NOT_AVAILABLE, COORDINATOR_LOAD_IN_PROGRESS,
+ * Returns 0, NO_MEMORY, an error of offsets_ready(),
  * UNKNOWN_TOPIC_OR_PARTITION, or INVALID_COMMIT_OFFSET_SIZE if the user has no space for more
  * offsets or the commit clearly exceeds a batch.
  */

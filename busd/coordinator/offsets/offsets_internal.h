@@ -108,11 +108,12 @@ struct pending_batch {
 struct offsets_partition {
     struct offsets *offsets;
     int32_t index;
-    bool ready;                 /* the log has been replayed to its end */
-    bool failed;                /* a flush failed: offline until the next start */
-    struct log *log;            /* NULL if not open */
+    bool ready;      /* this broker leads, and has replayed the log to its end */
+    int32_t epoch;   /* the leader epoch in which it became ready; -1 if it was unreplicated */
+    bool failed;     /* a flush failed: offline until the next start */
+    struct log *log; /* NULL if not open */
     struct cached_log *handle;  /* pins `log` in the log cache */
-    struct waiter flush_waiter; /* in hold->flush_waiters while batches await their flush */
+    struct waiter flush_waiter; /* in a wait list of `handle` while records are not durable */
     int64_t applied;            /* offsets below this are in the cache; -1 replays from the start */
     int64_t round_applied;      /* `applied` at the start of the current snapshot round */
     int64_t retry_ms;           /* when to retry a failed load or append, or -1 */
@@ -160,7 +161,10 @@ struct offsets {
     struct fair_share space; /* estimated size in LMDB of committed and pending offsets, by user */
     bool logged_full;        /* the out-of-space warning was logged */
 
-    struct uuid topic_id; /* of __consumer_offsets */
+    bool has_dead_topics; /* false only if there is none */
+
+    struct proposal *proposal; /* creates or replicates __consumer_offsets; NULL if none */
+    struct uuid topic_id;      /* of __consumer_offsets */
     struct offsets_partition *partitions;
     int32_t partition_count; /* 0 until the topic exists */
 
@@ -181,6 +185,12 @@ int64_t offsets_uptime_ms(const struct offsets *offsets);
 
 /** Returns the effective value of an integer broker setting. */
 int64_t offsets_setting(const struct offsets *offsets, enum broker_setting id);
+
+/** Returns true if this broker is the only one, and so the coordinator of every group. */
+bool offsets_is_single_broker(const struct offsets *offsets);
+
+/** Calls offsets_ops.on_groups_moved. */
+void offsets_groups_moved(struct offsets *offsets);
 
 /* ---- cache.c --------------------------------------------------------------------------------- */
 
@@ -209,10 +219,22 @@ bool offsets_group_drop(struct offsets *offsets, struct offsets_group *group);
 struct offsets_topic *offsets_topic_find(const struct offsets *offsets, const char *name);
 
 /**
- * Returns the cached topic that `name` currently refers to, creating it if necessary; it is dead if
- * the cluster has no such topic. Returns NULL if out of memory.
+ * Returns the cached topic with this id, or if that is zero the one that `name` currently refers
+ * to, creating it if necessary. It is dead if the cluster has no such topic. Returns NULL if out of
+ * memory.
  */
-struct offsets_topic *offsets_topic_get(struct offsets *offsets, const char *name);
+struct offsets_topic *offsets_topic_get(
+    struct offsets *offsets, const char *name, const struct uuid *id);
+
+/** Decides again which topics are dead. A follower may read a commit before it knows the topic. */
+void offsets_topics_refresh(struct offsets *offsets);
+
+/**
+ * Drops a group's entries for a partition of every topic that has ever had this name, except
+ * `kept`, which may be NULL. They share one key in the log, so a later record replaces them all.
+ */
+void offsets_drop_superseded(struct offsets *offsets, struct offsets_group *group, const char *name,
+    int32_t partition, const struct offsets_topic *kept);
 
 /** Adds a topic with the given id and number. Returns it, or NULL if out of memory. */
 struct offsets_topic *offsets_topic_add(
@@ -300,6 +322,9 @@ int offsets_apply(struct offsets *offsets, const struct offsets_raw_record *raw,
 
 /* ---- log_writer.c ---------------------------------------------------------------------------- */
 
+/** Returns the metadata of a partition (borrowed), or NULL if its topic was just deleted. */
+const struct partition_info *offsets_partition_info(const struct offsets_partition *partition);
+
 /** Allocates the partitions of the topic, none of them ready yet. Returns 0 or NO_MEMORY. */
 int offsets_partitions_open(struct offsets *offsets, const struct topic_image *topic);
 
@@ -335,6 +360,26 @@ bool offsets_job_is_full(const struct offsets_job *job);
 
 /** Queues a job. Its partition takes ownership. */
 void offsets_job_queue(struct offsets_job *job);
+
+/** Fails the jobs of a partition, whether they are queued or appended, with `rc`. */
+void offsets_partition_fail_jobs(struct offsets_partition *partition, int rc);
+
+/**
+ * Applies the records from `applied` up to `end_offset` to the cache. The log must be open. Returns
+ * 0 or a negative error. Blocks on disk I/O.
+ */
+int offsets_partition_replay(struct offsets_partition *partition, int64_t end_offset);
+
+/* ---- failover.c ------------------------------------------------------------------------------ */
+
+/** Returns 0 if this broker may act as the partition's coordinator now, or else NOT_COORDINATOR. */
+int offsets_check_leader(const struct offsets_partition *partition);
+
+/**
+ * Follows a replicated partition's role: gives up its groups, replays committed records, or makes
+ * it ready. Blocks on disk I/O.
+ */
+void offsets_follow_role(struct offsets_partition *partition);
 
 /* ---- snapshot.c ------------------------------------------------------------------------------ */
 
@@ -380,7 +425,7 @@ void offsets_expire_run(struct offsets *offsets);
 /** Queues tombstones for the offsets of dead topics and drops them from the cache. */
 void offsets_purge_dead_topics(struct offsets *offsets);
 
-/** Removes the offsets of a deleted topic. Blocks until the tombstones are flushed. */
+/** Removes the offsets of a deleted topic. A single broker waits for the tombstones' flush. */
 void offsets_topic_deleted(struct offsets *offsets, const struct topic_image *topic);
 
 #endif

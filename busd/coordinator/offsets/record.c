@@ -17,6 +17,7 @@ enum {
     KEY_GROUP = 2,
     VALUE_COMMIT = 3,
     VALUE_COMMIT_EXPIRES = 1, /* the version that has an expire timestamp */
+    VALUE_COMMIT_TOPIC_ID = 4,
     VALUE_GROUP = 3,
     VERSION_BYTES = 2,
     LENGTH_BYTES = 4, /* prefix of each key and value in a job */
@@ -104,6 +105,14 @@ offsets_put_commit(struct offsets_job *job, const struct offsets_commit *commit,
         .expire_timestamp = -1,
     };
     int16_t version = VALUE_COMMIT;
+    /* In a cluster, a topic can be deleted and recreated while its offsets have no coordinator to
+     * write tombstones. The id keeps the new topic from inheriting them. */
+    const struct offsets *o = job->partition->offsets;
+    const struct topic_image *topic = image_find_topic(&o->options.controller->image, item->topic);
+    if (topic && !offsets_is_single_broker(o)) {
+        version = VALUE_COMMIT_TOPIC_ID;
+        value.topic_id = topic->id;
+    }
     if (commit->retention_ms >= 0) {
         version = VALUE_COMMIT_EXPIRES;
         if (__builtin_add_overflow(wall_ms, commit->retention_ms, &value.expire_timestamp))
@@ -255,11 +264,13 @@ static int
 apply_commit(struct offsets *o, const struct offsets_record *record, const char *user)
 {
     struct offsets_group *group = offsets_group_get(o, record->group);
-    struct offsets_topic *topic = group ? offsets_topic_get(o, record->topic) : NULL;
+    struct offsets_topic *topic =
+        group ? offsets_topic_get(o, record->topic, &record->commit.topic_id) : NULL;
     struct offsets_entry *entry =
         topic ? offsets_entry_get(o, group, topic, record->partition) : NULL;
     if (!entry)
         return -BUS_ERR_NO_MEMORY;
+    offsets_drop_superseded(o, group, record->topic, record->partition, topic);
     entry->offset = record->commit.offset;
     entry->leader_epoch = record->commit.leader_epoch;
     entry->commit_ms = record->commit.commit_timestamp;
@@ -274,12 +285,14 @@ apply_commit(struct offsets *o, const struct offsets_record *record, const char 
 static void
 apply_tombstone(struct offsets *o, const struct offsets_record *record)
 {
+    struct offsets_group *group = offsets_group_find(o, record->group);
+    if (!group)
+        return;
     struct offsets_entry *entry =
         offsets_entry_lookup(o, record->group, record->topic, record->partition);
-    if (!entry)
-        return;
-    struct offsets_group *group = entry->group;
-    offsets_entry_drop(o, entry);
+    if (entry)
+        offsets_entry_drop(o, entry);
+    offsets_drop_superseded(o, group, record->topic, record->partition, NULL);
     if (offsets_group_drop(o, group) && o->options.ops->on_group_removed)
         o->options.ops->on_group_removed(o->options.context, record->group);
 }

@@ -1,0 +1,126 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The coordinator's role in a replicated partition of __consumer_offsets.
+ *
+ * Every replica applies committed records only, so a clean election never takes anything back from
+ * the cache. A leader serves its groups once its whole log is committed and applied. It gives them
+ * up when its epoch or its lease ends, since another broker may then serve them.
+ */
+#include "base/err.h"
+#include "base/trace.h"
+#include "coordinator/offsets/offsets_internal.h"
+#include "partition/log_cache.h"
+#include "replication/replica.h"
+#include "runtime/clock_source.h"
+#include "storage/log/log.h"
+
+#include <inttypes.h>
+
+enum {
+    FOLLOW_INTERVAL_MS = 1000,  /* between replays on a follower, and checks of a leader's lease */
+    TAKEOVER_INTERVAL_MS = 100, /* between attempts of a new leader, unless the log wakes it */
+};
+
+static int
+not_coordinator(const struct offsets_partition *partition)
+{
+    return err_set(BUS_ERR_NOT_COORDINATOR,
+        "this broker does not lead " OFFSETS_TOPIC "-%" PRId32 ": find the coordinator again",
+        partition->index);
+}
+
+int
+offsets_check_leader(const struct offsets_partition *partition)
+{
+    const struct metadata_image *image = &partition->offsets->options.controller->image;
+    const struct partition_info *info = offsets_partition_info(partition);
+    if (!info || info->leader != image->local_node)
+        return not_coordinator(partition);
+    if (info->replica_count == 1)
+        return 0;
+    bool may_lead = partition->handle && partition->handle->replica &&
+                    replica_check_append(partition->handle, false) == 0;
+    if (!may_lead || (partition->ready && partition->epoch != image_leader_epoch(image, info)))
+        return not_coordinator(partition);
+    return 0;
+}
+
+/** Batches that were appended may still be committed. They are then replayed like any other. */
+static void
+resign(struct offsets_partition *partition)
+{
+    partition->ready = false;
+    offsets_groups_moved(partition->offsets);
+    offsets_partition_fail_jobs(partition, not_coordinator(partition));
+}
+
+/** Returns true once the replication layer has opened the log. */
+static bool
+find_log(struct offsets_partition *partition)
+{
+    struct offsets *o = partition->offsets;
+    if (!partition->handle) {
+        partition->handle = log_cache_find(o->options.cache, o->topic_id.b, partition->index);
+        if (!partition->handle)
+            return false;
+        log_cache_pin(partition->handle);
+        partition->log = partition->handle->log;
+    }
+    return partition->handle->replica != NULL;
+}
+
+static int
+replay_committed(struct offsets_partition *partition, int64_t end_offset)
+{
+    int rc = offsets_partition_replay(partition, end_offset);
+    if (rc < 0)
+        trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 " cannot be read: %s", partition->index,
+            err_text());
+    return rc;
+}
+
+/** Makes the partition ready if its log is committed to the end. Returns when to run again. */
+static int64_t
+take_over(struct offsets_partition *partition, int32_t epoch)
+{
+    struct offsets *o = partition->offsets;
+    struct log_bounds bounds;
+    wait_list_add(&partition->handle->commit_waiters, &partition->flush_waiter, &o->task);
+    if (offsets_check_leader(partition) < 0 || log_bounds(partition->log, &bounds) < 0)
+        return TAKEOVER_INTERVAL_MS;
+    if (replica_committed_offset(partition->handle) < bounds.end_offset &&
+        replica_check_commit(partition->handle, epoch, bounds.end_offset) != 0)
+        return TAKEOVER_INTERVAL_MS;
+    if (replay_committed(partition, bounds.end_offset) == 0) {
+        partition->ready = true;
+        partition->epoch = epoch;
+        offsets_purge_dead_topics(o);
+        offsets_groups_moved(o);
+    }
+    return FOLLOW_INTERVAL_MS;
+}
+
+void
+offsets_follow_role(struct offsets_partition *partition)
+{
+    const struct offsets_options *options = &partition->offsets->options;
+    const struct metadata_image *image = &options->controller->image;
+    const struct partition_info *info = offsets_partition_info(partition);
+    int64_t now_ms = clock_source_mono_ms(options->clock);
+    if (partition->ready ? offsets_check_leader(partition) < 0
+                         : partition->pending || partition->jobs)
+        resign(partition);
+    if (!nodes_contain(info->replicas, info->replica_count, image->local_node)) {
+        partition->retry_ms = -1;
+        return;
+    }
+    bool has_log = find_log(partition);
+    if (info->leader == image->local_node && !partition->ready) {
+        partition->retry_ms =
+            now_ms + (has_log ? take_over(partition, image_leader_epoch(image, info))
+                              : TAKEOVER_INTERVAL_MS);
+    } else if (now_ms >= partition->retry_ms) {
+        if (has_log && !partition->ready)
+            replay_committed(partition, replica_committed_offset(partition->handle));
+        partition->retry_ms = now_ms + FOLLOW_INTERVAL_MS;
+    }
+}
