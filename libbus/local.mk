@@ -192,6 +192,9 @@ libclient_la_SOURCES += \
 	libbus/client/settings.h
 
 libclient_la_SOURCES += \
+	libbus/producer/append_outcome.c \
+	libbus/producer/append_outcome.h \
+	libbus/producer/commit.c \
 	libbus/producer/idempotence.c \
 	libbus/producer/loan.c \
 	libbus/producer/partition_writer.c \
@@ -200,6 +203,7 @@ libclient_la_SOURCES += \
 	libbus/producer/producer.h \
 	libbus/producer/producer_batch.c \
 	libbus/producer/producer_topic.c \
+	libbus/producer/route.c \
 	libbus/producer/send.c \
 	libbus/producer/send.h \
 	libbus/producer/sender.c \

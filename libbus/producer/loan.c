@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Loans: the application writes a record's value directly into the log.
+ *
+ * A loan for a replicated partition is private memory. A change of leader would revoke space in the
+ * log, and with acks=all the writer needs a copy anyway, to send it again after a fail-over.
  */
 #include "base/clock.h"
 #include "process/fork.h"
@@ -60,6 +63,12 @@ write_frame(const struct loan *loan, const void *key, size_t key_size, size_t va
         .producer_epoch = -1,
         .base_sequence = -1};
     return batch_single_begin(loan->bytes, &single);
+}
+
+static bool
+lends_in_place(const struct partition_writer *writer)
+{
+    return writer->mode == WRITE_DIRECT && !writer->is_replicated;
 }
 
 /* Tries once to reserve space in the log. Returns 0, RESERVE_RETRY or a negative error. */
@@ -128,7 +137,7 @@ reserve_in_log(struct loan *loan)
         if (rc < 0)
             return rc;
         writer_refresh(writer, producer_coarse_ns()); /* busd may have restarted */
-        rc = writer->mode == WRITE_DIRECT ? try_reserve(loan) : 0;
+        rc = lends_in_place(writer) ? try_reserve(loan) : 0;
         if (rc != RESERVE_RETRY || clock_mono_ns() >= deadline_ns)
             break;
         pthread_mutex_unlock(&writer->lock);
@@ -137,7 +146,7 @@ reserve_in_log(struct loan *loan)
     }
     if (rc == RESERVE_RETRY)
         return err_prefix(-BUS_ERR_QUEUE_FULL, "%s-%d", writer->topic->name, writer->partition);
-    loan->direct = rc == 0 && writer->mode == WRITE_DIRECT;
+    loan->direct = rc == 0 && lends_in_place(writer);
     return rc;
 }
 
@@ -162,7 +171,7 @@ allocate_loan(struct loan *loan, const void *key, size_t key_size, size_t value_
         return failed;
     loan->has_null_key = !key;
     loan->size = batch_single_bytes(key ? (int32_t)key_size : -1, (int32_t)value_size);
-    int rc = writer->mode == WRITE_DIRECT ? reserve_in_log(loan) : 0;
+    int rc = lends_in_place(writer) ? reserve_in_log(loan) : 0;
     if (rc < 0)
         return err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
     if (!loan->direct)
@@ -234,7 +243,7 @@ commit_direct(struct loan *loan, struct bus_delivery *delivery)
 
 /* Queues a loan in private memory as a complete batch and waits for its delivery. */
 static int
-commit_via_broker(struct loan *loan, struct bus_delivery *delivery)
+commit_private(struct loan *loan, struct bus_delivery *delivery)
 {
     struct partition_writer *writer = loan->writer;
     struct bus_producer *producer = writer->topic->producer;
@@ -272,7 +281,7 @@ bus_loan_commit(struct bus_loan *loan, struct bus_delivery *delivery)
     if (fork_is_inherited(producer->fork_depth))
         return fork_error();
     struct bus_delivery result = {.partition = state->writer->partition, .offset = -1};
-    int rc = state->direct ? commit_direct(state, &result) : commit_via_broker(state, &result);
+    int rc = state->direct ? commit_direct(state, &result) : commit_private(state, &result);
     if (!state->direct)
         free(state->bytes);
     free(state);

@@ -4,16 +4,20 @@
  */
 #include "base/array.h"
 #include "base/clock.h"
+#include "client/local_broker.h"
+#include "client/router.h"
 #include "producer/producer.h"
 
 #include <stdlib.h>
 #include <string.h>
 
 enum {
-    LOCK_WAIT_MS = 20,      /* for the append lock, before the stall is reported */
-    REATTACH_WAIT_MS = 500, /* for a response, with the writer lock held */
-    SPACE_WAIT_MS = 20,     /* for preallocation, which takes busd a few ms */
-    SPACE_POLL_US = 100,    /* between checks for preallocated space */
+    LOCK_WAIT_MS = 20,          /* for the append lock, before the stall is reported */
+    REATTACH_WAIT_MS = 500,     /* for a response, with the writer lock held */
+    SPACE_WAIT_MS = 20,         /* for preallocation, which takes busd a few ms */
+    SPACE_POLL_US = 100,        /* between checks for preallocated space */
+    HOLD_MS_MAX = 100,          /* a held batch has no delivery.timeout.ms yet */
+    UNCOMMITTED_BACKLOG = 4096, /* after a fail-over, each may need a request of its own */
     CONTEXTS_MIN = 64,
     HEADERS_ON_STACK = 16,
 };
@@ -39,6 +43,7 @@ writer_new(struct bus_topic *topic, int32_t partition)
     writer->partition = partition;
     writer->producer_id = -1;
     writer->max_request_stale = true;
+    writer->route.metadata_index = -1;
     pthread_mutex_init(&writer->lock, NULL);
     pthread_mutex_init(&writer->flush_lock, NULL);
     attachment_init(&writer->attachment, bus, topic->name, partition, ATTACH_WRITE);
@@ -57,6 +62,7 @@ writer_free(struct partition_writer **writer)
     attachment_fini(&old->attachment);
     builder_fini(&old->builder);
     free(old->contexts);
+    free(old->route.error_text);
     pthread_mutex_destroy(&old->flush_lock);
     pthread_mutex_destroy(&old->lock);
     free(old);
@@ -89,18 +95,12 @@ settings(const struct partition_writer *writer)
     return &writer->topic->producer->settings;
 }
 
-static uint32_t
-control_flags(const struct partition_writer *writer)
-{
-    return atomic_load_explicit(&writer->attachment.view.control->flags, memory_order_relaxed);
-}
-
 bool
 writer_must_flush(const struct partition_writer *writer)
 {
     if (settings(writer)->acks != SETTING_ACKS_ALL || writer->mode != WRITE_DIRECT)
         return false;
-    uint32_t flags = control_flags(writer);
+    uint32_t flags = writer_control_flags(writer);
     return (flags & SHM_FLAG_FLUSH_ON_ACK) && !(flags & SHM_FLAG_MEMORY);
 }
 
@@ -126,10 +126,36 @@ open_direct(struct partition_writer *writer, unsigned flags, int64_t deadline_ns
     writer->mode = WRITE_DIRECT;
     /* Attach now, while busd is running, so that a flush works when it is not. */
     int rc = writer_must_flush(writer) ? writer_flush_prepare(writer, flags, deadline_ns) : 0;
+    if (writer->is_replicated)
+        rc = 0; /* the leader may just have changed; see writer_flush_replicated() */
     if (rc >= 0 && !writer->has_builder)
         rc = writer_update_limits(writer);
     if (rc < 0)
         writer->mode = WRITE_CLOSED;
+    return rc;
+}
+
+/*
+ * Completes an attach in a cluster, whose result was `rc`. Returns that, or ATTACH_VIA_BROKER if
+ * the local broker does not lead the partition or the writer cannot check its lease.
+ */
+static int
+attach_in_cluster(struct partition_writer *writer, int rc, int64_t deadline_ns)
+{
+    struct bus *bus = writer->topic->producer->bus;
+    bool is_transient = rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+    if (rc == ATTACH_DONE || rc == ATTACH_CHANGED) {
+        writer->is_replicated = writer_control_flags(writer) & SHM_FLAG_REPLICATED;
+        is_transient = writer->is_replicated && local_broker_attach(bus, deadline_ns) < 0;
+        if (writer->is_replicated && local_broker_has_other_clock(bus))
+            rc = ATTACH_VIA_BROKER;
+    }
+    if (is_transient) {
+        writer->route.is_unconfirmed = true; /* so that route_confirm() tries again */
+        rc = ATTACH_VIA_BROKER;
+    }
+    if (rc == ATTACH_CHANGED || rc == ATTACH_VIA_BROKER)
+        commit_doubt(writer);
     return rc;
 }
 
@@ -139,12 +165,22 @@ attach_view(struct partition_writer *writer, unsigned flags, int64_t deadline_ns
 {
     struct uuid before = writer->attachment.topic_id;
     bool first = !writer->attachment.mapped, known = writer->attachment.registered;
+    if (writer->is_replicated)
+        sender_watch(writer, NULL, 0);
     int rc = attachment_attach(&writer->attachment, flags, deadline_ns);
     if (rc == ATTACH_CHANGED || (rc == ATTACH_DONE && first))
         /* Release: pairs with the load in sync_view() in writer_flush.c. */
         atomic_fetch_add_explicit(&writer->view_version, 1, memory_order_release);
     if (known && memcmp(&before, &writer->attachment.topic_id, sizeof before) != 0)
         writer->flush_end = 0; /* unflushed records were deleted with the topic */
+    if (writer->is_replicated || route_is_cluster(writer))
+        rc = attach_in_cluster(writer, rc, deadline_ns);
+    if (rc != ATTACH_VIA_BROKER)
+        return rc;
+    writer->is_replicated = false;
+    attachment_fini(&writer->attachment);
+    attachment_init(&writer->attachment, writer->topic->producer->bus, writer->topic->name,
+        writer->partition, ATTACH_WRITE);
     return rc;
 }
 
@@ -179,12 +215,7 @@ writer_reattach(struct partition_writer *writer, int64_t deadline_ns)
     if (rc == ATTACH_CHANGED && writer_must_flush(writer))
         /* On failure, the next flush attaches. */
         (void)writer_flush_prepare(writer, 0, deadline_ns);
-    if (rc != ATTACH_VIA_BROKER)
-        return 0;
-    attachment_fini(&writer->attachment);
-    attachment_init(&writer->attachment, writer->topic->producer->bus, writer->topic->name,
-        writer->partition, ATTACH_WRITE);
-    return open_via_broker(writer, 0, deadline_ns);
+    return rc == ATTACH_VIA_BROKER ? open_via_broker(writer, 0, deadline_ns) : 0;
 }
 
 void
@@ -249,10 +280,27 @@ void
 writer_appended(struct partition_writer *writer, int64_t end, int64_t now_ns)
 {
     writer->log_full_since_ns = 0;
-    if (writer_must_flush(writer))
+    if (writer_must_flush(writer) && !writer->is_replicated)
         writer->flush_end = end;
     topic_refresh_when_due(writer->topic, now_ns);
     prefetch_segments(writer);
+}
+
+/* Works like shm_append(), on a replicated log. */
+static int
+append_replicated(struct partition_writer *writer, const struct append_batch *batch, int64_t now_ns,
+    struct append_result *result)
+{
+    struct shm_partition *view = &writer->attachment.view;
+    int rc = commit_check_append(writer, now_ns);
+    if (rc == 0)
+        rc = shm_append(view, batch, now_ns + LOCK_WAIT_MS * NS_PER_MS, result);
+    if (rc != APPEND_DONE)
+        return rc;
+    if (result->must_kick)
+        view->source.kick(view->source.context);
+    route_clear_failure(writer);
+    return APPEND_DONE;
 }
 
 int
@@ -265,7 +313,10 @@ writer_append(struct partition_writer *writer, const struct append_batch *batch,
         return APPEND_FENCED;
     if (has_null_key && writer_is_compacted(writer))
         return writer_reject_null_key(writer);
-    int rc = shm_append(&writer->attachment.view, batch, now_ns + LOCK_WAIT_MS * NS_PER_MS, result);
+    int rc = __builtin_expect(writer->is_replicated, 0)
+                 ? append_replicated(writer, batch, now_ns, result)
+                 : shm_append(
+                       &writer->attachment.view, batch, now_ns + LOCK_WAIT_MS * NS_PER_MS, result);
     if (__builtin_expect(rc == APPEND_DONE, 1))
         writer_appended(writer, result->base_offset + batch->offset_count, now_ns);
     else if (rc == APPEND_NO_SPACE)
@@ -492,6 +543,19 @@ queue_batch(struct partition_writer *writer, const void *bytes, size_t size, int
     return WRITER_QUEUED;
 }
 
+/* Queues a batch that was appended to a replicated log, to await its commit. */
+static int
+queue_uncommitted(struct partition_writer *writer, const struct append_batch *batch,
+    const struct append_result *result, struct send_waiter *waiter)
+{
+    int rc = queue_batch(writer, batch->bytes, batch->size_bytes, 0, waiter);
+    if (rc == WRITER_QUEUED)
+        commit_add(writer->queue->prev, result);
+    else
+        idempotence_advance(writer, batch->offset_count); /* the log has these numbers */
+    return rc;
+}
+
 /* Moves the sticky partition on, so that the next records without a key go elsewhere. */
 static void
 move_sticky(struct partition_writer *writer)
@@ -561,7 +625,9 @@ dispatch_batch(
     struct append_result result;
     rc = append_with_retry(writer, &batch, &result);
     if (__builtin_expect(rc == APPEND_DONE, 1))
-        return report_appended(writer, &result, waiter, delivery);
+        return __builtin_expect(writer_must_commit(writer), 0)
+                   ? queue_uncommitted(writer, &batch, &result, waiter)
+                   : report_appended(writer, &result, waiter, delivery);
     if (rc < 0 && is_permanent_error(rc))
         return fail_batch(
             writer, err_prefix(rc, "%s-%d", writer->topic->name, writer->partition), waiter);
@@ -587,18 +653,41 @@ writer_send(struct partition_writer *writer)
         (void)writer_send_with_waiter(writer, NULL, NULL);
 }
 
+bool
+writer_has_backlog(const struct partition_writer *writer)
+{
+    if (writer->mode == WRITE_DIRECT && !writer->is_replicated)
+        return false;
+    return writer->commit.batches >= UNCOMMITTED_BACKLOG ||
+           (writer->unsent >= settings(writer)->max_in_flight && route_is_cluster(writer));
+}
+
+void
+writer_send_or_hold(struct partition_writer *writer)
+{
+    if (!writer->has_builder || builder_count(&writer->builder) == 0)
+        return;
+    if (__builtin_expect(!writer->queue, 1) || !writer_has_backlog(writer)) {
+        (void)writer_send_with_waiter(writer, NULL, NULL);
+    } else if (writer->linger_deadline_ns == 0) {
+        writer->linger_deadline_ns = producer_coarse_ns() + HOLD_MS_MAX * NS_PER_MS;
+        sender_wake(writer, writer->linger_deadline_ns);
+    }
+}
+
 int
 writer_abandon(struct partition_writer *writer)
 {
     struct bus_producer *producer = writer->topic->producer;
     int rc = 0;
     writer->mode = WRITE_CLOSED;
+    commit_cancel(writer);
     int timeout_rc =
         err_set(BUS_ERR_TIMED_OUT, "%s-%d: the producer was closed before the record was delivered",
             writer->topic->name, writer->partition);
     for (struct producer_batch *batch = writer->queue; batch; batch = batch->next) {
         if (batch->state == BATCH_IN_FLIGHT)
-            conn_cancel(producer->bus->conn, batch->call);
+            conn_cancel(batch->conn, batch->call);
         if (batch->state != BATCH_DONE)
             producer_batch_complete(batch, rc = timeout_rc);
     }

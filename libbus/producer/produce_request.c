@@ -29,7 +29,7 @@ on_response(void *context, int rc, struct conn_response *response)
     }
     batch->has_response = true;
     LL_PREPEND2(producer->responded, batch, next_responded);
-    pthread_cond_signal(&producer->work);
+    sender_signal(producer);
     pthread_mutex_unlock(&producer->lock);
 }
 
@@ -78,14 +78,30 @@ produce_request_send(struct producer_batch *batch)
         .timeout_ms = (int32_t)settings->request_timeout_ms,
         .topic_data = &topic,
         .topic_data_count = 1};
+    MUST(writer->commit.batches == 0); /* it would overtake those that a fail-over removes */
     int rc = check_size(batch);
+    if (rc == 0)
+        rc = route_find(writer, &batch->conn);
+    if (rc == 0 && writer->route.is_unconfirmed && writer->in_flight > 0)
+        rc = err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the former leader has not responded yet");
     if (rc < 0)
         return rc;
     producer_batch_set_state(batch, BATCH_IN_FLIGHT);
-    rc = conn_start(producer->bus->conn, API_PRODUCE, &request, on_response, batch, &batch->call);
+    rc = conn_start(batch->conn, API_PRODUCE, &request, on_response, batch, &batch->call);
     if (rc < 0)
         producer_batch_set_state(batch, BATCH_WAITING);
     return rc;
+}
+
+bool
+produce_request_cancel(struct producer_batch *batch)
+{
+    struct bus_producer *producer = batch->writer->topic->producer;
+    conn_cancel(batch->conn, batch->call);
+    pthread_mutex_lock(&producer->lock);
+    bool responded = batch->has_response;
+    pthread_mutex_unlock(&producer->lock);
+    return !responded;
 }
 
 /* Extracts the batch's result from the response. Returns 0 and fills `result`, or an error. */
@@ -124,6 +140,17 @@ is_final(const struct producer_batch *batch, int rc, int64_t now_ns)
     }
 }
 
+/*
+ * Returns true if the batch only went to the wrong broker, so that sending it again does not count
+ * against `retries`. With acks=all, that broker may have appended it while it was the leader.
+ */
+static bool
+is_redirect(const struct partition_writer *writer, int rc)
+{
+    return rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER && route_is_cluster(writer) &&
+           (writer->producer_id >= 0 || writer->topic->producer->settings.acks != SETTING_ACKS_ALL);
+}
+
 void
 produce_handle_response(struct producer_batch *batch, int64_t now_ns)
 {
@@ -142,6 +169,7 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
         idempotence_batch_accepted(batch->writer);
         producer_batch_appended(batch, &result);
         producer_batch_complete(batch, 0);
+        route_confirm(batch->writer, batch->conn);
         return;
     }
     if (rc == -BUS_ERR_MESSAGE_TOO_LARGE)
@@ -149,17 +177,16 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
     /* busd may have disconnected because the request limit was lowered. */
     if (rc == -BUS_ERR_NETWORK_EXCEPTION && is_large(batch))
         batch->writer->max_request_stale = batch->writer->limits_stale = true;
-    batch->attempts++;
+    batch->attempts += !is_redirect(batch->writer, rc);
     bool again = idempotence_may_retry(batch, rc) && now_ns < batch->deadline_ns;
     if (!again && is_final(batch, rc, now_ns)) {
-        producer_batch_complete(batch, rc);
+        producer_batch_complete(batch, route_is_cluster(batch->writer) ? route_explain(rc) : rc);
         idempotence_batch_failed(batch->writer);
         return;
     }
+    batch->retry_ns = now_ns + route_failed(batch->writer, rc, now_ns) * NS_PER_MS;
     free(batch->error_text);
     batch->error_text = strdup(err_text());
-    batch->retry_ns =
-        now_ns + batch->writer->topic->producer->settings.retry_backoff_ms * NS_PER_MS;
     producer_batch_set_state(batch, BATCH_WAITING);
 }
 

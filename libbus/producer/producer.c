@@ -59,7 +59,7 @@ release_writer_segments(struct partition_writer *writer, int64_t deadline_ns)
     attachment_release_deleted(&writer->attachment);
     /* Keep the writer lock: writer_flush_prepare() takes a busy flush_lock for a running flush. */
     if (pthread_mutex_trylock(&writer->flush_lock) == 0) {
-        attachment_release_deleted(&writer->flush_attachment);
+        writer_flush_release(writer);
         pthread_mutex_unlock(&writer->flush_lock);
     }
     pthread_mutex_unlock(&writer->lock);

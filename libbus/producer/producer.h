@@ -6,7 +6,8 @@
  * fast path, the thread that filled a batch appends it to the mapped log and nothing is queued. A
  * batch is queued if its result must be reported (to a callback or a waiting thread), if it is sent
  * via the broker, or if the append did not succeed at once. The sender, a per-producer thread that
- * starts on first use, then completes it.
+ * starts on first use, then completes it. In a cluster, route.c finds the broker for a Produce
+ * request, and commit.c keeps direct appends with acks=all queued until they are replicated.
  *
  * Lock order: writer->lock, then the connection's lock, then producer->lock.
  */
@@ -26,6 +27,8 @@ enum {
     PRODUCER_TOPICS_MAX = 10000,
 };
 
+#define NEVER_NS INT64_MAX
+
 /* Per-record data for the delivery callback. */
 struct record_context {
     void *opaque;
@@ -33,10 +36,11 @@ struct record_context {
 };
 
 enum batch_state {
-    BATCH_WAITING,   /* to be appended or sent */
-    BATCH_IN_FLIGHT, /* sent to busd, awaiting the response */
-    BATCH_APPENDED,  /* in the log, awaiting a flush */
-    BATCH_DONE,      /* succeeded or failed; dequeued on reaching the head */
+    BATCH_WAITING,     /* to be appended or sent */
+    BATCH_IN_FLIGHT,   /* sent to busd, awaiting the response */
+    BATCH_APPENDED,    /* in the log, awaiting a flush */
+    BATCH_UNCOMMITTED, /* in a replicated log, from which a fail-over may still remove it */
+    BATCH_DONE,        /* succeeded or failed; dequeued on reaching the head */
 };
 
 /* A thread that waits for the delivery of its record. Protected by producer->lock. */
@@ -56,13 +60,14 @@ struct producer_batch {
     struct producer_batch *next_responded; /* in producer->responded */
     struct partition_writer *writer;
     enum batch_state state;
-    uint8_t *bytes; /* owned; NULL once it is in the log */
+    uint8_t *bytes; /* owned; NULL once it cannot need to be sent again */
     size_t size;
     size_t charged; /* bytes counted against buffer.memory */
     uint32_t records;
     int32_t attempts;               /* failed attempts */
     int64_t deadline_ns;            /* delivery.timeout.ms */
     int64_t retry_ns;               /* earliest time of the next attempt */
+    struct conn *conn;              /* on which it is in flight */
     uint64_t call;                  /* conn_start() handle, while in flight */
     bool has_null_key;              /* at least one record has no key */
     bool indeterminate;             /* may already be in the log; only busd knows */
@@ -89,11 +94,37 @@ enum write_mode {
     WRITE_VIA_BROKER, /* sends Produce requests */
 };
 
+/* Where a writer sends its requests in a cluster; see route.c. */
+struct writer_route {
+    struct conn *conn; /* to the leader; borrowed; NULL if there is none */
+    int32_t leader_epoch;
+    int64_t metadata_index; /* at which they were looked up; -1: never */
+    int64_t changed_ns;     /* when they last changed */
+    /* The leader has changed or failed, so only one batch is sent until it accepts one. It could
+     * otherwise reject a batch, become ready, and append the next. */
+    bool is_unconfirmed;
+    int64_t failing_since_ns; /* the first of the current failures; 0: none */
+    char *error_text;         /* owned; of the latest of them; may be NULL */
+};
+
+/* A writer's batches in BATCH_UNCOMMITTED; see commit.c. */
+struct writer_commit {
+    int batches;
+    struct uuid topic_id;
+    int32_t leader_epoch;
+    int64_t end_offset; /* of the last one */
+    bool is_in_doubt;   /* only the leader knows their outcome; implies batches > 0 */
+    struct conn *conn;  /* on which ResolveAppends is in flight; NULL if it is not */
+    uint64_t call;      /* its conn_start() handle */
+    int64_t retry_ns;   /* earliest time of the next request */
+};
+
 struct partition_writer {
     pthread_mutex_t lock;
     struct bus_topic *topic;
     int32_t partition;
     enum write_mode mode;
+    bool is_replicated;     /* `attachment` maps a replicated log */
     bool needs_key;         /* the topic is compacted */
     bool has_null_key;      /* a record in `builder` has no key */
     bool has_builder;       /* `builder` is initialized */
@@ -110,6 +141,7 @@ struct partition_writer {
     struct producer_batch *queue; /* in send order */
     int unsent;                   /* WAITING or IN_FLIGHT; nothing may overtake these */
     int in_flight;
+    int unflushed;             /* in BATCH_APPENDED */
     int64_t log_full_since_ns; /* 0: the log has preallocated space */
     int64_t flush_end;     /* end offset of our records that acks requires to be flushed; 0: none */
     int64_t producer_id;   /* for this partition; -1: not idempotent */
@@ -118,6 +150,8 @@ struct partition_writer {
     bool needs_resequence; /* resequence waiting batches once none is in flight */
     bool id_accepted;      /* busd accepted a batch with this id, so it detects sequence gaps */
     uint64_t batches_created;
+    struct writer_route route;
+    struct writer_commit commit;
 
     /* Incremented when `attachment` moves to another shm generation or topic. */
     _Atomic uint32_t view_version;
@@ -133,6 +167,10 @@ struct partition_writer {
     bool has_work;                                  /* is in the work list */
     int64_t work_ns;                                /* when the sender should process this writer */
     uint64_t batches_delivered;
+    const _Atomic uint32_t *watched_word; /* see sender_watch(); may be NULL */
+    uint32_t watched_value;
+    int resolve_rc; /* the failure of ResolveAppends, until the sender handles it */
+    struct conn_response *resolve_response; /* owned: its response, likewise */
 };
 
 struct bus_topic {
@@ -173,6 +211,8 @@ struct bus_producer {
     pthread_t sender;
     bool sender_started;
     bool stopping;
+    bool sleeps_on_futex; /* the sender waits for `wake_seq` instead of `work` */
+    _Atomic uint32_t wake_seq;
     int64_t sleeps_until_ns;            /* the sender's wake-up time; 0 while awake */
     struct partition_writer *work_head; /* writers for the sender to process */
     struct producer_batch *responded;   /* batches with a response, newest first */
@@ -287,6 +327,16 @@ int writer_add_record(
 /** Finishes and sends the batch in the builder, if there is one. Writer lock held. */
 void writer_send(struct partition_writer *writer);
 
+/**
+ * Like writer_send(), at the end of a call with linger.ms=0. If the batch would only wait behind
+ * others for a replicated or remote partition, leaves it open for more records, as Kafka's producer
+ * does. The sender then sends it. Writer lock held.
+ */
+void writer_send_or_hold(struct partition_writer *writer);
+
+/** Returns true if writer_send_or_hold() would hold a batch back. Writer lock held. */
+bool writer_has_backlog(const struct partition_writer *writer);
+
 /** Status returned by writer_send_with_waiter(). */
 enum { WRITER_QUEUED = 1 };
 
@@ -332,6 +382,21 @@ bool writer_error_is_final(int rc);
  */
 void writer_report_stall(struct partition_writer *writer);
 
+/** Returns the flags of the control page (enum shm_flag). Writer lock held, direct mode. */
+static inline uint32_t
+writer_control_flags(const struct partition_writer *writer)
+{
+    /* Relaxed: the flags publish no other data. */
+    return atomic_load_explicit(&writer->attachment.view.control->flags, memory_order_relaxed);
+}
+
+/** Returns true if a direct append must be passed to commit_add(). Writer lock held. */
+static inline bool
+writer_must_commit(const struct partition_writer *writer)
+{
+    return writer->is_replicated && writer->topic->producer->settings.acks == SETTING_ACKS_ALL;
+}
+
 /** Returns true if acks requires this writer to flush what it appends. */
 bool writer_must_flush(const struct partition_writer *writer);
 
@@ -354,6 +419,12 @@ int writer_fetch_limits(struct partition_writer *writer, unsigned flags, int64_t
  * Writer lock held. Blocks: for the response.
  */
 int writer_fetch_max_request(struct partition_writer *writer);
+
+/**
+ * Switches to direct mode if an attempt is due and busd permits it. Writer lock held, via-broker
+ * mode, nothing in flight. Blocks: for the attempt.
+ */
+void writer_try_direct(struct partition_writer *writer);
 
 /**
  * Applies the current limits to the next batch, and may switch between direct and via-broker mode.
@@ -395,6 +466,79 @@ void writer_flush_sync_segments(struct partition_writer *writer);
  * negative error. No lock held. Blocks: until `deadline_ns`.
  */
 int writer_flush(struct partition_writer *writer, int64_t end, int64_t deadline_ns);
+
+/**
+ * Like writer_flush(), for a replicated log, but does not follow it into another shm generation.
+ * After any error but TIMED_OUT, the caller asks the leader instead.
+ */
+int writer_flush_replicated(struct partition_writer *writer, int64_t end, int64_t deadline_ns);
+
+/** Unmaps what the flush view no longer needs. Both locks held. Blocks: no. */
+void writer_flush_release(struct partition_writer *writer);
+
+/* ---- route.c: the writer lock is held -------------------------------------------------------- */
+
+/** Returns true if the writer's busd is part of a cluster. */
+bool route_is_cluster(const struct partition_writer *writer);
+
+/**
+ * Gets the connection to the partition's leader, which may be down. Returns 0, LEADER_NOT_AVAILABLE
+ * or an error of router_find_leader(). Blocks: for the local busd, if the metadata has changed.
+ */
+int route_find(struct partition_writer *writer, struct conn **conn);
+
+/**
+ * Notices a change of leader while batches are unsent: ends their backoff, and gives up the
+ * requests to which the former leader does not respond. Blocks: like route_find().
+ */
+void route_follow(struct partition_writer *writer, int64_t now_ns);
+
+/** Returns when route_follow() should run again, or NEVER_NS. */
+int64_t route_next_poll_ns(const struct partition_writer *writer, int64_t now_ns);
+
+/** Adds a remedy to the text of an error that is caused by the cluster's state. Returns `rc`. */
+int route_explain(int rc);
+
+/** Records a failure that will be retried, with its error text. Returns the pause in ms. */
+int64_t route_failed(struct partition_writer *writer, int rc, int64_t now_ns);
+
+/** Forgets the failures that route_failed() recorded. */
+void route_clear_failure(struct partition_writer *writer);
+
+/**
+ * Records that the broker behind `conn` has acknowledged a batch. If it is the local one and has
+ * just become the leader, makes an attempt at direct mode due.
+ */
+void route_confirm(struct partition_writer *writer, const struct conn *conn);
+
+/* ---- commit.c: the writer lock is held ------------------------------------------------------- */
+
+/**
+ * Checks that the writer may append to its replicated log now. Returns 0, APPEND_FENCED,
+ * NOT_ENOUGH_REPLICAS, or LEADER_NOT_AVAILABLE without a lease or with batches in doubt.
+ */
+int commit_check_append(struct partition_writer *writer, int64_t now_ns);
+
+/** Records the direct append of a queued batch, which keeps its bytes until it is committed. */
+void commit_add(struct producer_batch *batch, const struct append_result *result);
+
+/** Records that the control page will not show the outcome of the uncommitted batches, if any. */
+void commit_doubt(struct partition_writer *writer);
+
+/** Returns the offset up to which the writer must flush its uncommitted batches, or 0. */
+int64_t commit_flush_target(const struct partition_writer *writer);
+
+/**
+ * Completes the batches that are committed, and resolves those in doubt. Returns when to continue.
+ * Thread: the sender. Blocks: occasionally, for the local busd.
+ */
+int64_t commit_advance(struct partition_writer *writer, int64_t now_ns);
+
+/** Sets and returns the error for an uncommitted batch whose delivery.timeout.ms has expired. */
+int commit_timeout_error(const struct partition_writer *writer);
+
+/** Cancels the ResolveAppends request, if one is in flight. */
+void commit_cancel(struct partition_writer *writer);
 
 /* ---- producer_batch.c ------------------------------------------------------------------------ */
 
@@ -447,6 +591,16 @@ int sender_start(struct bus_producer *producer);
  */
 void sender_wake(struct partition_writer *writer, int64_t at_ns);
 
+/**
+ * Makes the sender process the writer once a futex word of its control page differs from `value`.
+ * That lasts until the writer is processed, or until a call with NULL, which must precede the
+ * unmapping of the page. Writer lock held.
+ */
+void sender_watch(struct partition_writer *writer, const _Atomic uint32_t *word, uint32_t value);
+
+/** Ends the sender's sleep. producer->lock held. */
+void sender_signal(struct bus_producer *producer);
+
 /** Stops the sender thread, if any, and processes the responses that have arrived. */
 void sender_stop(struct bus_producer *producer);
 
@@ -454,6 +608,12 @@ void sender_stop(struct bus_producer *producer);
 
 /** Sends a waiting batch in a Produce request. Returns 0 or a negative error. Writer lock held. */
 int produce_request_send(struct producer_batch *batch);
+
+/**
+ * Cancels the request of a batch in flight. Returns false if its response has arrived, which the
+ * sender will then handle. Writer lock held.
+ */
+bool produce_request_cancel(struct producer_batch *batch);
 
 /** Completes, fails or reschedules the batch according to its response. Writer lock held. */
 void produce_handle_response(struct producer_batch *batch, int64_t now_ns);

@@ -5,6 +5,8 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/list.h"
+#include "base/programs.h"
+#include "client/router.h"
 #include "producer/producer.h"
 
 #include <errno.h>
@@ -20,6 +22,7 @@ is_unsent(enum batch_state state)
 struct producer_batch *
 producer_batch_new(struct partition_writer *writer, enum batch_state state)
 {
+    MUST(is_unsent(state));
     struct producer_batch *batch = calloc(1, sizeof *batch);
     if (!batch) {
         err_no_memory();
@@ -44,6 +47,10 @@ producer_batch_set_state(struct producer_batch *batch, enum batch_state state)
     struct partition_writer *writer = batch->writer;
     writer->unsent += is_unsent(state) - is_unsent(batch->state);
     writer->in_flight += (state == BATCH_IN_FLIGHT) - (batch->state == BATCH_IN_FLIGHT);
+    writer->unflushed += (state == BATCH_APPENDED) - (batch->state == BATCH_APPENDED);
+    writer->commit.batches += (state == BATCH_UNCOMMITTED) - (batch->state == BATCH_UNCOMMITTED);
+    if (writer->commit.batches == 0)
+        writer->commit.is_in_doubt = false;
     MUST(writer->in_flight >= 0 && writer->in_flight <= writer->unsent);
     batch->state = state;
 }
@@ -276,6 +283,9 @@ producer_await_buffer(struct bus_producer *producer)
         return 0;
     return err_set(BUS_ERR_QUEUE_FULL,
         "the producer buffer of %zu bytes is full (buffer.memory): busd is not running or not "
-        "keeping up, or its disk is slow or full",
-        limit);
+        "keeping up, or its disk is slow or full%s",
+        limit,
+        router_is_cluster(producer->bus) ? ", or other brokers are down (see " BUSCTL
+                                           " cluster status)"
+                                         : "");
 }

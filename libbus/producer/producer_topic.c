@@ -131,7 +131,8 @@ attach_all(struct bus_topic *topic, int64_t deadline_ns)
             return;
         pthread_mutex_lock(&writer->lock);
         int rc = writer->mode == WRITE_CLOSED ? writer_open(writer, 0, deadline_ns) : 0;
-        direct = rc >= 0 && writer->mode == WRITE_DIRECT;
+        /* In a cluster, the next partition may have another leader. */
+        direct = rc >= 0 && (writer->mode == WRITE_DIRECT || route_is_cluster(writer));
         pthread_mutex_unlock(&writer->lock);
     }
 }

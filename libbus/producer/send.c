@@ -122,7 +122,7 @@ unlock_writer(struct used_writers *used, bool linger)
         for (int i = 0; i < used->count && !known; i++)
             known = used->open[i] == writer;
         if (!known && used->count == USED_WRITERS_MAX)
-            writer_send(writer);
+            writer_send_or_hold(writer);
         else if (!known)
             used->open[used->count++] = writer;
     }
@@ -134,7 +134,7 @@ static void
 finish_call(struct used_writers *used, bool linger)
 {
     if (used->held && !linger)
-        writer_send(used->held);
+        writer_send_or_hold(used->held);
     struct partition_writer *last = used->held;
     if (last)
         pthread_mutex_unlock(&last->lock);
@@ -143,7 +143,7 @@ finish_call(struct used_writers *used, bool linger)
         if (writer == last)
             continue;
         pthread_mutex_lock(&writer->lock);
-        writer_send(writer);
+        writer_send_or_hold(writer);
         pthread_mutex_unlock(&writer->lock);
     }
 }
@@ -213,7 +213,7 @@ bus_send_async(struct bus_topic *topic, const struct bus_message *message)
         return rc;
     rc = writer_add_record(writer, message, timestamp_ms);
     if (producer->linger_ns == 0)
-        writer_send(writer);
+        writer_send_or_hold(writer);
     pthread_mutex_unlock(&writer->lock);
     if (producer->delivered)
         producer_deliver(producer);

@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The sender thread completes queued batches: it retries appends, sends Produce requests, flushes
- * for acks=all, and sends batches whose linger.ms has expired.
+ * and awaits replication for acks=all, and sends batches whose linger.ms has expired.
  */
 #include "base/clock.h"
 #include "base/list.h"
 #include "process/thread.h"
 #include "producer/producer.h"
+#include "shm/wait.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -18,8 +19,6 @@ enum {
     FLUSH_SLICE_MS = 1000,       /* longest time that one writer's flush may occupy the sender */
     WRITERS_PER_PASS = 64,
 };
-
-#define NEVER_NS INT64_MAX
 
 static int64_t
 sooner(int64_t a, int64_t b)
@@ -53,14 +52,17 @@ static int
 timeout_error(const struct producer_batch *batch)
 {
     const struct partition_writer *writer = batch->writer;
+    if (batch->state == BATCH_UNCOMMITTED)
+        return commit_timeout_error(writer);
     if (writer->log_full_since_ns && batch->state != BATCH_IN_FLIGHT && !may_be_in_log(batch))
         return err_set(BUS_ERR_DISK_FULL,
             "%s-%d: no preallocated log space left: free some disk space if busd's disk is full, "
             "or start busd if it is not running",
             writer->topic->name, writer->partition);
-    if (batch->error_text)
-        return err_set(BUS_ERR_REQUEST_TIMED_OUT, "not delivered within delivery.timeout.ms: %s",
-            batch->error_text);
+    const char *cause = batch->error_text ? batch->error_text : writer->route.error_text;
+    if (cause)
+        return err_set(
+            BUS_ERR_REQUEST_TIMED_OUT, "not delivered within delivery.timeout.ms: %s", cause);
     return err_set(BUS_ERR_REQUEST_TIMED_OUT, "%s-%d: not delivered within delivery.timeout.ms",
         writer->topic->name, writer->partition);
 }
@@ -75,6 +77,13 @@ schedule_retry(struct producer_batch *batch, int64_t now_ns, int64_t pause_ms)
     return batch->retry_ns;
 }
 
+/* Schedules a retry after the transient error `rc`. Returns its time. */
+static int64_t
+back_off(struct producer_batch *batch, int rc, int64_t now_ns)
+{
+    return schedule_retry(batch, now_ns, route_failed(batch->writer, rc, now_ns));
+}
+
 /* Handles a lack of preallocated space for the head of the queue. Returns when to continue. */
 static int64_t
 handle_log_full(struct producer_batch *batch, int64_t now_ns)
@@ -84,8 +93,8 @@ handle_log_full(struct producer_batch *batch, int64_t now_ns)
         writer->log_full_since_ns = now_ns;
     int64_t since_ns = now_ns - writer->log_full_since_ns;
     /* busd knows whether the disk is full and responds at once. */
-    if (since_ns > LOG_FULL_FALLBACK_MS * NS_PER_MS && idempotence_resequence(writer) &&
-        produce_request_send(batch) == 0)
+    if (since_ns > LOG_FULL_FALLBACK_MS * NS_PER_MS && writer->commit.batches == 0 &&
+        idempotence_resequence(writer) && produce_request_send(batch) == 0)
         return NEVER_NS;
     if (since_ns > settings(writer)->max_block_ms * NS_PER_MS) {
         producer_batch_complete(batch, timeout_error(batch));
@@ -105,12 +114,12 @@ reattach_for_batch(struct producer_batch *batch, int64_t now_ns)
     if (rc == 0 && writer->mode == WRITE_DIRECT && attachment_is_fenced(&writer->attachment)) {
         rc = err_set(
             BUS_ERR_NOT_LEADER_OR_FOLLOWER, "busd has not started a new shm generation yet");
-        return schedule_retry(batch, now_ns, settings(writer)->retry_backoff_ms);
+        return back_off(batch, rc, now_ns);
     }
     if (rc == 0)
         return now_ns;
     if (!writer_error_is_final(rc))
-        return schedule_retry(batch, now_ns, settings(writer)->retry_backoff_ms);
+        return back_off(batch, rc, now_ns);
     writer->mode = WRITE_CLOSED;
     producer_batch_complete(batch, rc);
     return now_ns;
@@ -127,9 +136,10 @@ send_via_broker(struct producer_batch *batch, int64_t now_ns)
     int rc = produce_request_send(batch);
     if (rc == 0)
         return NEVER_NS;
-    if (bus_err_retriable(rc))
-        return schedule_retry(batch, now_ns, settings(writer)->retry_backoff_ms);
-    if (may_be_in_log(batch)) {
+    bool is_deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+    if (bus_err_retriable(rc) && !is_deleted)
+        return back_off(batch, rc, now_ns);
+    if (may_be_in_log(batch) && !is_deleted) {
         char text[ERR_TEXT_BYTES_MAX];
         memcpy(text, err_text(), sizeof text);
         rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
@@ -147,6 +157,8 @@ send_via_broker(struct producer_batch *batch, int64_t now_ns)
 static int64_t
 resend_via_broker(struct producer_batch *batch, int64_t now_ns)
 {
+    if (batch->writer->commit.batches > 0)
+        return NEVER_NS; /* commit_advance() continues */
     return idempotence_resequence(batch->writer) ? send_via_broker(batch, now_ns) : NEVER_NS;
 }
 
@@ -165,6 +177,10 @@ append_head(struct producer_batch *batch, int64_t now_ns)
     int rc = writer_append(writer, &append, batch->has_null_key, &result);
     switch (rc) {
     case APPEND_DONE:
+        if (writer_must_commit(writer)) {
+            commit_add(batch, &result);
+            return now_ns;
+        }
         producer_batch_appended(batch, &result);
         if (!writer_must_flush(writer))
             producer_batch_complete(batch, 0);
@@ -188,8 +204,9 @@ append_head(struct producer_batch *batch, int64_t now_ns)
         return writer->mode == WRITE_DIRECT ? reattach_for_batch(batch, now_ns) : now_ns;
     default:
         err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
-        if (!writer_error_is_final(rc))
-            return schedule_retry(batch, now_ns, settings(writer)->retry_backoff_ms);
+        if (!writer_error_is_final(rc) &&
+            (rc != -BUS_ERR_NOT_ENOUGH_REPLICAS || batch->attempts++ < settings(writer)->retries))
+            return back_off(batch, rc, now_ns);
         if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
             writer->mode = WRITE_CLOSED;
         producer_batch_complete(batch, rc);
@@ -201,18 +218,12 @@ append_head(struct producer_batch *batch, int64_t now_ns)
 static void
 expire_batches(struct partition_writer *writer, int64_t now_ns)
 {
-    struct bus_producer *producer = writer->topic->producer;
-    for (struct producer_batch *batch = writer->queue; batch; batch = batch->next) {
-        if (batch->deadline_ns > now_ns || batch->state == BATCH_DONE)
+    /* The deadlines rise along the queue. */
+    for (struct producer_batch *batch = writer->queue; batch && batch->deadline_ns <= now_ns;
+         batch = batch->next) {
+        if (batch->state == BATCH_DONE ||
+            (batch->state == BATCH_IN_FLIGHT && !produce_request_cancel(batch)))
             continue;
-        if (batch->state == BATCH_IN_FLIGHT) {
-            conn_cancel(producer->bus->conn, batch->call);
-            pthread_mutex_lock(&producer->lock);
-            bool responded = batch->has_response;
-            pthread_mutex_unlock(&producer->lock);
-            if (responded)
-                continue;
-        }
         if (batch->state == BATCH_APPENDED) /* the flush has its own deadline */
             continue;
         producer_batch_complete(batch, timeout_error(batch));
@@ -234,6 +245,8 @@ send_queue_via_broker(struct producer_batch *first, int64_t now_ns)
         return NEVER_NS;
     for (struct producer_batch *batch = first; batch; batch = batch->next) {
         if (count++ >= idempotence_in_flight_max(writer))
+            return NEVER_NS;
+        if (writer->route.is_unconfirmed && writer->in_flight > 0)
             return NEVER_NS;
         if (batch->state != BATCH_WAITING)
             continue;
@@ -259,6 +272,11 @@ static int64_t
 process_queue(struct partition_writer *writer, int64_t now_ns)
 {
     expire_batches(writer, now_ns);
+    if (writer->unsent == 0)
+        return NEVER_NS;
+    route_follow(writer, now_ns);
+    if (writer->mode == WRITE_VIA_BROKER && writer->in_flight == 0 && route_is_cluster(writer))
+        writer_try_direct(writer);
     /* Sent batches stay queued until they are collected. Resume from the last position, since
      * rescanning from the head for each batch would be quadratic. */
     struct producer_batch *batch = writer->queue;
@@ -267,6 +285,8 @@ process_queue(struct partition_writer *writer, int64_t now_ns)
         if (!batch)
             return NEVER_NS;
         int64_t expires_ns = batch->deadline_ns;
+        if (writer->commit.is_in_doubt)
+            return expires_ns;
         if (writer->mode == WRITE_VIA_BROKER)
             return sooner(send_queue_via_broker(batch, now_ns), expires_ns);
         if (batch->state == BATCH_IN_FLIGHT)
@@ -280,15 +300,14 @@ process_queue(struct partition_writer *writer, int64_t now_ns)
     }
 }
 
+/* Returns when the batch in the builder must be sent: after linger.ms, or when its hold ends. */
 static int64_t
-check_linger(struct partition_writer *writer, int64_t now_ns)
+linger_due_ns(const struct partition_writer *writer, int64_t now_ns)
 {
     if (writer->linger_deadline_ns == 0 || builder_count(&writer->builder) == 0)
         return NEVER_NS;
-    if (writer->linger_deadline_ns > now_ns)
-        return writer->linger_deadline_ns;
-    writer_send(writer);
-    return NEVER_NS;
+    bool is_held = writer->topic->producer->linger_ns == 0;
+    return is_held && !writer_has_backlog(writer) ? now_ns : writer->linger_deadline_ns;
 }
 
 /* The appended batches that are waiting for a flush. */
@@ -301,6 +320,8 @@ static struct flush_target
 find_flush_target(const struct partition_writer *writer)
 {
     struct flush_target target = {.deadline_ns = NEVER_NS};
+    if (writer->unflushed == 0)
+        return target;
     for (const struct producer_batch *batch = writer->queue; batch; batch = batch->next) {
         if (batch->state != BATCH_APPENDED)
             continue;
@@ -327,17 +348,38 @@ complete_flushed(struct partition_writer *writer, int64_t end, int rc, int64_t n
     }
 }
 
+/* Flushes a writer's uncommitted batches, up to `end`. Returns when to continue. No lock held. */
+static int64_t
+flush_uncommitted(struct partition_writer *writer, int64_t end)
+{
+    int rc = writer_flush_replicated(writer, end, after_ms(clock_mono_ns(), FLUSH_SLICE_MS));
+    pthread_mutex_lock(&writer->lock);
+    if (rc < 0 && rc != -BUS_ERR_TIMED_OUT)
+        commit_doubt(writer);
+    int64_t next_ns = commit_advance(writer, clock_mono_ns());
+    writer_collect_batches(writer);
+    pthread_mutex_unlock(&writer->lock);
+    return next_ns;
+}
+
 /* Does all pending work for a writer. Returns when to process it again. */
 static int64_t
 process_writer(struct partition_writer *writer)
 {
     pthread_mutex_lock(&writer->lock);
     int64_t now_ns = clock_mono_ns();
-    int64_t next_ns = check_linger(writer, now_ns);
-    next_ns = sooner(next_ns, process_queue(writer, now_ns));
+    if (linger_due_ns(writer, now_ns) <= now_ns)
+        writer_send(writer);
+    int64_t next_ns = process_queue(writer, now_ns);
+    next_ns = sooner(next_ns, commit_advance(writer, now_ns));
+    next_ns = sooner(next_ns, route_next_poll_ns(writer, now_ns));
+    next_ns = sooner(next_ns, linger_due_ns(writer, now_ns));
     struct flush_target target = find_flush_target(writer);
+    int64_t uncommitted_end = commit_flush_target(writer);
     writer_collect_batches(writer);
     pthread_mutex_unlock(&writer->lock);
+    if (uncommitted_end > 0)
+        next_ns = sooner(next_ns, flush_uncommitted(writer, uncommitted_end));
     if (target.end == 0)
         return next_ns;
     int rc = writer_flush(
@@ -376,6 +418,15 @@ process_responses(struct bus_producer *producer)
     }
 }
 
+/* Returns true if the word that sender_watch() named has changed. producer->lock held. */
+static bool
+has_watched_change(const struct partition_writer *writer)
+{
+    /* Relaxed: commit_advance() loads it again. */
+    return writer->watched_word && atomic_load_explicit(writer->watched_word,
+                                       memory_order_relaxed) != writer->watched_value;
+}
+
 /* Removes the writers that are due from the work list. producer->lock held. */
 static int
 take_due_writers(struct bus_producer *producer, int64_t now_ns, struct partition_writer **writers,
@@ -385,11 +436,12 @@ take_due_writers(struct bus_producer *producer, int64_t now_ns, struct partition
     *next_ns = NEVER_NS;
     for (struct partition_writer *writer = producer->work_head, *next; writer; writer = next) {
         next = writer->next_work;
-        if (writer->work_ns > now_ns) {
+        if (writer->work_ns > now_ns && !has_watched_change(writer)) {
             *next_ns = sooner(*next_ns, writer->work_ns);
         } else if (count < WRITERS_PER_PASS) {
             DL_DELETE2(producer->work_head, writer, prev_work, next_work);
             writer->has_work = false;
+            writer->watched_word = NULL;
             writers[count++] = writer;
         } else {
             *next_ns = now_ns;
@@ -399,6 +451,34 @@ take_due_writers(struct bus_producer *producer, int64_t now_ns, struct partition
     return count;
 }
 
+/*
+ * Like sleep_until(), but also wakes when a watched word changes. Returns false, without sleeping,
+ * if none is watched. A page may be unmapped during the sleep, which only the kernel can notice.
+ */
+static bool
+sleep_on_watched(struct bus_producer *producer, int64_t until_ns)
+{
+    struct wait_set set;
+    struct partition_writer *writer;
+    wait_init(&set);
+    wait_add_word(&set, &producer->wake_seq);
+    for (writer = producer->work_head; writer; writer = writer->next_work)
+        if (writer->watched_word)
+            wait_add_word(&set, writer->watched_word);
+    if (set.count == 1)
+        return false;
+    wait_begin(&set);
+    for (writer = producer->work_head; writer; writer = writer->next_work)
+        if (has_watched_change(writer))
+            return true;
+    producer->sleeps_on_futex = true;
+    pthread_mutex_unlock(&producer->lock);
+    wait_sleep(&set, until_ns);
+    pthread_mutex_lock(&producer->lock);
+    producer->sleeps_on_futex = false;
+    return true;
+}
+
 /* Sleeps until `until_ns` or a wake-up. producer->lock held. */
 static void
 sleep_until(struct bus_producer *producer, int64_t until_ns)
@@ -406,7 +486,7 @@ sleep_until(struct bus_producer *producer, int64_t until_ns)
     producer->sleeps_until_ns = until_ns;
     if (until_ns == NEVER_NS) {
         pthread_cond_wait(&producer->work, &producer->lock);
-    } else {
+    } else if (!sleep_on_watched(producer, until_ns)) {
         struct timespec until = {.tv_sec = until_ns / 1000000000, .tv_nsec = until_ns % 1000000000};
         pthread_cond_timedwait(&producer->work, &producer->lock, &until);
     }
@@ -467,8 +547,28 @@ sender_wake(struct partition_writer *writer, int64_t at_ns)
         writer->work_ns = sooner(writer->work_ns, at_ns);
     }
     if (at_ns < producer->sleeps_until_ns)
-        pthread_cond_signal(&producer->work);
+        sender_signal(producer);
     pthread_mutex_unlock(&producer->lock);
+}
+
+void
+sender_watch(struct partition_writer *writer, const _Atomic uint32_t *word, uint32_t value)
+{
+    struct bus_producer *producer = writer->topic->producer;
+    pthread_mutex_lock(&producer->lock);
+    writer->watched_word = word;
+    writer->watched_value = value;
+    pthread_mutex_unlock(&producer->lock);
+}
+
+void
+sender_signal(struct bus_producer *producer)
+{
+    if (producer->sleeps_on_futex)
+        wait_word_wake(&producer->wake_seq);
+    else
+        pthread_cond_signal(&producer->work);
+    producer->sleeps_on_futex = false; /* one system call is enough */
 }
 
 void
@@ -477,7 +577,7 @@ sender_stop(struct bus_producer *producer)
     pthread_mutex_lock(&producer->lock);
     bool started = producer->sender_started;
     producer->stopping = true;
-    pthread_cond_signal(&producer->work);
+    sender_signal(producer);
     pthread_mutex_unlock(&producer->lock);
     if (started)
         pthread_join(producer->sender, NULL);

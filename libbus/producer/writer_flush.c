@@ -157,6 +157,24 @@ mark_successor_offline(struct partition_writer *writer)
     err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "%s", text);
 }
 
+/* Flushes through the writable flush view. Returns like shm_flush(), or -BUS_ERR_TIMED_OUT. */
+static int
+flush_mapped(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
+{
+    struct shm_partition *view = &writer->flush_attachment.view;
+    /* A loan may hold the lock for a long time; then use the segments that we already have. */
+    if (pthread_mutex_trylock(&writer->lock) == 0) {
+        copy_segment_refs(writer);
+        pthread_mutex_unlock(&writer->lock);
+    }
+    int rc = shm_flush(view, end, deadline_ns);
+    if (rc == FLUSH_TIMED_OUT)
+        return err_set(BUS_ERR_TIMED_OUT, "the flush timed out");
+    if (rc == -BUS_ERR_KAFKA_STORAGE_ERROR && view->late_flush_failure)
+        mark_successor_offline(writer);
+    return rc;
+}
+
 /* Makes one flush attempt. Returns 0, -BUS_ERR_TIMED_OUT or another negative error. */
 static int
 flush_once(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
@@ -167,16 +185,7 @@ flush_once(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
         return rc;
     if (flusher->access == ATTACH_READ)
         return check_durable(writer, end, deadline_ns);
-    /* A loan may hold the lock for a long time; then use the segments that we already have. */
-    if (pthread_mutex_trylock(&writer->lock) == 0) {
-        copy_segment_refs(writer);
-        pthread_mutex_unlock(&writer->lock);
-    }
-    rc = shm_flush(&flusher->view, end, deadline_ns);
-    if (rc == FLUSH_TIMED_OUT)
-        return err_set(BUS_ERR_TIMED_OUT, "the flush timed out");
-    if (rc == -BUS_ERR_KAFKA_STORAGE_ERROR && flusher->view.late_flush_failure)
-        mark_successor_offline(writer);
+    rc = flush_mapped(writer, end, deadline_ns);
     if (rc != FLUSH_FENCED && rc != -BUS_ERR_NOT_LEADER_OR_FOLLOWER &&
         rc != -BUS_ERR_UNKNOWN_TOPIC_ID && rc != -BUS_ERR_CORRUPT_MESSAGE)
         return rc;
@@ -229,15 +238,58 @@ writer_flush_sync_segments(struct partition_writer *writer)
     pthread_mutex_unlock(&writer->flush_lock);
 }
 
-int
-writer_flush(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
+void
+writer_flush_release(struct partition_writer *writer)
+{
+    struct attachment *flusher = &writer->flush_attachment;
+    attachment_release_deleted(flusher);
+    if (!flusher->mapped || !attachment_is_fenced(flusher))
+        return;
+    /* A former leader frees what it has truncated only when no client maps it. Relaxed: see
+     * writer_control_flags(). */
+    if (atomic_load_explicit(&flusher->view.control->flags, memory_order_relaxed) &
+        SHM_FLAG_REPLICATED) {
+        attachment_fini(flusher);
+        attachment_init(flusher, writer->topic->producer->bus, writer->topic->name,
+            writer->partition, ATTACH_WRITE);
+    }
+}
+
+static int
+lock_flush_view(struct partition_writer *writer, int64_t deadline_ns)
 {
     struct timespec until = {
         .tv_sec = deadline_ns / 1000000000, .tv_nsec = deadline_ns % 1000000000};
     if (pthread_mutex_clocklock(&writer->flush_lock, CLOCK_MONOTONIC, &until) != 0)
         return err_set(BUS_ERR_TIMED_OUT, "%s-%d: the flush timed out", writer->topic->name,
             writer->partition);
-    int rc = flush_view(writer, end, deadline_ns);
+    return 0;
+}
+
+int
+writer_flush(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
+{
+    int rc = lock_flush_view(writer, deadline_ns);
+    if (rc < 0)
+        return rc;
+    rc = flush_view(writer, end, deadline_ns);
     pthread_mutex_unlock(&writer->flush_lock);
+    return rc;
+}
+
+int
+writer_flush_replicated(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
+{
+    int rc = lock_flush_view(writer, deadline_ns);
+    if (rc < 0)
+        return rc;
+    rc = sync_view(writer, 0, deadline_ns);
+    if (rc == 0)
+        rc = writer->flush_attachment.access == ATTACH_WRITE
+                 ? flush_mapped(writer, end, deadline_ns)
+                 : FLUSH_FENCED;
+    pthread_mutex_unlock(&writer->flush_lock);
+    if (rc == FLUSH_FENCED)
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the shm generation has ended");
     return rc;
 }

@@ -86,8 +86,7 @@ writer_fetch_max_request(struct partition_writer *writer)
 bool
 writer_is_compacted(const struct partition_writer *writer)
 {
-    const struct shm_control *control = writer->attachment.view.control;
-    return atomic_load_explicit(&control->flags, memory_order_relaxed) & SHM_FLAG_COMPACTED;
+    return writer_control_flags(writer) & SHM_FLAG_COMPACTED;
 }
 
 int
@@ -106,14 +105,13 @@ read_mapped_limits(struct partition_writer *writer)
     return writer->has_builder && max == writer->max_batch ? 0 : init_builder(writer, max);
 }
 
-/* Periodically retries direct access, since the reason for denying it may no longer apply. */
-static void
-try_direct(struct partition_writer *writer)
+/* The reason for denying direct access may no longer apply. */
+void
+writer_try_direct(struct partition_writer *writer)
 {
     const struct settings *settings = &writer->topic->producer->settings;
     int64_t now_ns = producer_coarse_ns();
-    if (settings->direct == SETTING_DIRECT_NEVER || writer->unsent > 0 ||
-        now_ns < writer->try_direct_ns)
+    if (settings->direct == SETTING_DIRECT_NEVER || now_ns < writer->try_direct_ns)
         return;
     writer->try_direct_ns = now_ns + settings->metadata_max_age_ms * NS_PER_MS;
     if (writer_open(writer, 0, clock_mono_ns() + REQUEST_WAIT_MS * NS_PER_MS) < 0)
@@ -123,8 +121,8 @@ try_direct(struct partition_writer *writer)
 int
 writer_update_limits(struct partition_writer *writer)
 {
-    if (writer->mode == WRITE_VIA_BROKER)
-        try_direct(writer);
+    if (writer->mode == WRITE_VIA_BROKER && writer->unsent == 0)
+        writer_try_direct(writer);
     if (writer->mode == WRITE_DIRECT)
         return read_mapped_limits(writer);
     if (writer->mode != WRITE_VIA_BROKER || !writer->limits_stale)

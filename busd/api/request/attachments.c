@@ -130,11 +130,13 @@ bounds_timestamps(const struct settings *topic)
                settings_int(topic, TOPIC_MESSAGE_TIMESTAMP_AFTER_MAX_MS) < INT64_MAX);
 }
 
+/** A replicated log has a flag in its control page for this; see SHM_FLAG_BELOW_MIN_ISR. */
 static bool
 lacks_replicas(const struct topic_image *topic, int32_t partition)
 {
     const struct partition_info *p = image_find_partition(topic, partition);
-    return p && p->isr_count < settings_int(&topic->settings, TOPIC_MIN_INSYNC_REPLICAS);
+    return p && p->replica_count == 1 &&
+           p->isr_count < settings_int(&topic->settings, TOPIC_MIN_INSYNC_REPLICAS);
 }
 
 static bool

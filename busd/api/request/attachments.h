@@ -33,7 +33,7 @@ void attach_reauthorize(struct api *api);
 /**
  * Returns true if the session may map the partition for writing. No client may while the topic has
  * a constraint that only busd can enforce: timestamp bounds, flush.messages, or a
- * min.insync.replicas that is not met.
+ * min.insync.replicas above 1 for an unreplicated partition. The broker's role is not checked.
  */
 bool attach_may_write(
     struct api *api, struct session *session, const struct topic_image *topic, int32_t partition);

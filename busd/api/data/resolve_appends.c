@@ -1,0 +1,119 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * ResolveAppends: tells a direct writer which of its batches of one leader epoch are committed; see
+ * producer/append_outcome.h in libbus. A response must stay true through every later clean
+ * election, because the writer sends the other batches again.
+ *
+ * The request is never parked, since that would hold up the client's other partitions. The client
+ * repeats it instead.
+ */
+#include "api/request/checks.h"
+#include "api/request/handlers.h"
+#include "base/err.h"
+#include "metadata/image.h"
+#include "partition/log_cache.h"
+#include "replication/replica.h"
+#include "storage/log/log.h"
+
+static int
+not_committed_error(void)
+{
+    return err_set(BUS_ERR_OFFSET_NOT_AVAILABLE, "the leader is still waiting for its followers");
+}
+
+/** Resolves appends of the current epoch, which outlasted their shm generation. None is lost. */
+static int
+resolve_current_epoch(struct api_request *r, struct cached_log *log, int64_t log_end_offset)
+{
+    const struct resolve_appends_request *request = r->message;
+    struct resolve_appends_response *out = r->response;
+    if (request->end_offset > log_end_offset)
+        return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE, "the log ends at offset %lld, before %lld",
+            (long long)log_end_offset, (long long)request->end_offset);
+    int rc = replica_check_commit(log, request->leader_epoch, request->end_offset);
+    if (rc != 0)
+        return rc < 0 ? rc : not_committed_error();
+    out->end_offset = request->end_offset;
+    out->last_epoch = request->leader_epoch;
+    return 0;
+}
+
+/** Finds the epoch of the batch that holds `offset`, or -1 if it has been removed. */
+static int
+find_epoch_at(struct log *log, int64_t offset, int32_t *leader_epoch)
+{
+    struct log_read_options options = {
+        .offset = offset, .max_bytes = 1, .isolation = LOG_READ_END, .at_least_one = true};
+    struct log_slice slice;
+    int32_t found = -1;
+    /* In this order, a batch that is removed in between cannot be mistaken for its successor. */
+    int rc = log_find_epoch(log, offset, &found);
+    if (rc == 0)
+        rc = log_read(log, &options, &slice);
+    *leader_epoch = -1;
+    if (rc < 0)
+        return rc == -BUS_ERR_OFFSET_OUT_OF_RANGE ? 0 : rc;
+    if (slice.bytes > 0 && slice.first_offset <= offset)
+        *leader_epoch = found;
+    log_slice_release(&slice);
+    return 0;
+}
+
+static int
+resolve_ended_epoch(struct api_request *r, struct cached_log *log)
+{
+    const struct resolve_appends_request *request = r->message;
+    struct resolve_appends_response *out = r->response;
+    struct log_epoch_end end;
+    /* With too small an ISR, an eligible replica that has not truncated could be elected. */
+    int rc = replica_check_append(log, true);
+    if (rc == 0 && !replica_is_epoch_committed(log))
+        rc = not_committed_error();
+    if (rc == 0)
+        rc = log_find_epoch_end(log->log, request->leader_epoch, &end);
+    if (rc < 0)
+        return rc;
+    if (end.end_offset < 0)
+        return not_committed_error();
+    out->end_offset = end.end_offset;
+    out->last_epoch = -1;
+    return end.end_offset > 0 ? find_epoch_at(log->log, end.end_offset - 1, &out->last_epoch) : 0;
+}
+
+static int
+resolve(struct api_request *r)
+{
+    const struct resolve_appends_request *request = r->message;
+    const struct topic_image *topic = request_find_topic_by_id(r, &request->topic_id);
+    struct cached_log *log;
+    struct log_bounds bounds;
+    if (!topic)
+        return -BUS_ERR_UNKNOWN_TOPIC_ID;
+    if (request->leader_epoch < 0 || request->end_offset < 0)
+        return err_set(BUS_ERR_INVALID_REQUEST, "the leader epoch or the end offset is negative");
+    /* A writer that has just lost its permission may still learn what became of its records. */
+    int rc = request_may_describe(r, topic) ? 0 : check_topic_write(r, topic);
+    if (rc == 0)
+        rc = request_get_log(r, topic, request->partition, &log);
+    if (rc == 0)
+        rc = log_bounds(log->log, &bounds);
+    if (rc < 0)
+        return rc;
+    if (request->leader_epoch > bounds.leader_epoch)
+        return err_set(BUS_ERR_UNKNOWN_LEADER_EPOCH, "leader epoch %d is newer than this broker's",
+            request->leader_epoch);
+    return request->leader_epoch == bounds.leader_epoch
+               ? resolve_current_epoch(r, log, bounds.end_offset)
+               : resolve_ended_epoch(r, log);
+}
+
+int
+handle_resolve_appends(struct api_request *r)
+{
+    struct resolve_appends_response *out = r->response;
+    int rc = resolve(r);
+    if (rc < 0) {
+        out->error_code = request_error_code(r, rc);
+        out->error_message = request_error_text(r);
+    }
+    return HANDLED_DONE;
+}

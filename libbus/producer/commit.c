@@ -1,0 +1,310 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * acks=all for direct appends to a replicated partition.
+ *
+ * An appended batch stays queued, with its bytes, until the control page shows that it is flushed
+ * here and on the followers. If the page can no longer show that, usually because its shm
+ * generation ended with the leader epoch, the batches are in doubt. The writer then sends nothing
+ * until the leader has said where their epoch ends (ResolveAppends), and sends the lost ones again.
+ * Sequence numbers cannot settle this, since a broker remembers only five batches of a producer.
+ *
+ * All uncommitted batches of a writer are from one epoch, and precede its unsent batches.
+ */
+#include "base/check.h"
+#include "base/clock.h"
+#include "base/programs.h"
+#include "client/local_broker.h"
+#include "producer/append_outcome.h"
+#include "producer/producer.h"
+#include "shm/flush.h"
+
+enum {
+    COMMIT_POLL_MS = 20, /* for deadlines, a restarted busd, and pages that do not fit the wait */
+    DOUBT_POLL_MS = 5,   /* between looks at the metadata index */
+};
+
+/* Returns true if the mapped page is still the leader's in the epoch of the uncommitted batches. */
+static bool
+is_same_epoch(const struct partition_writer *writer)
+{
+    const struct shm_control *control = writer->attachment.view.control;
+    /* Relaxed: busd ends the shm generation of a direct writer instead of changing these. */
+    return !(writer_control_flags(writer) & SHM_FLAG_FOLLOWER) &&
+           atomic_load_explicit(&control->leader_epoch, memory_order_relaxed) ==
+               writer->commit.leader_epoch;
+}
+
+static int
+too_few_replicas_error(enum bus_err code)
+{
+    return err_set(code, "fewer replicas are in sync than min.insync.replicas: start the brokers "
+                         "that are down (see " BUSCTL " cluster status), or lower that setting");
+}
+
+int
+commit_check_append(struct partition_writer *writer, int64_t now_ns)
+{
+    const struct bus_producer *producer = writer->topic->producer;
+    if (writer->commit.batches > 0 && !writer->commit.is_in_doubt && !is_same_epoch(writer))
+        commit_doubt(writer);
+    if (writer->commit.is_in_doubt)
+        return err_set(
+            BUS_ERR_LEADER_NOT_AVAILABLE, "the leader has not confirmed earlier records yet");
+    if (attachment_is_fenced(&writer->attachment))
+        return APPEND_FENCED;
+    if (now_ns / NS_PER_MS >= local_broker_lease_ms(producer->bus))
+        return err_set(BUS_ERR_LEADER_NOT_AVAILABLE,
+            "the local broker's lease has ended, because busd is not running or cannot reach the "
+            "controller");
+    if (producer->settings.acks == SETTING_ACKS_ALL &&
+        (writer_control_flags(writer) & SHM_FLAG_BELOW_MIN_ISR))
+        return too_few_replicas_error(BUS_ERR_NOT_ENOUGH_REPLICAS);
+    return 0;
+}
+
+void
+commit_add(struct producer_batch *batch, const struct append_result *result)
+{
+    struct partition_writer *writer = batch->writer;
+    struct writer_commit *commit = &writer->commit;
+    MUST(batch->bytes && !commit->is_in_doubt);
+    if (commit->batches == 0) {
+        commit->topic_id = writer->attachment.view_topic_id;
+        commit->leader_epoch = result->leader_epoch;
+    }
+    commit->end_offset = result->base_offset + batch->records;
+    batch->base_offset = result->base_offset;
+    batch->log_append_time_ms = result->log_append_time_ms;
+    producer_batch_set_state(batch, BATCH_UNCOMMITTED);
+}
+
+void
+commit_doubt(struct partition_writer *writer)
+{
+    struct writer_commit *commit = &writer->commit;
+    if (commit->batches == 0 || commit->is_in_doubt)
+        return;
+    commit_cancel(writer); /* a request about earlier batches, which have expired */
+    commit->is_in_doubt = true;
+    commit->retry_ns = 0;
+    sender_wake(writer, 0);
+}
+
+int64_t
+commit_flush_target(const struct partition_writer *writer)
+{
+    const struct writer_commit *commit = &writer->commit;
+    if (commit->batches == 0 || commit->is_in_doubt || !writer_must_flush(writer))
+        return 0;
+    return shm_durable_offset(&writer->attachment.view) < commit->end_offset ? commit->end_offset
+                                                                             : 0;
+}
+
+int
+commit_timeout_error(const struct partition_writer *writer)
+{
+    if (writer->commit.is_in_doubt)
+        err_set(BUS_ERR_REQUEST_TIMED_OUT, "%s",
+            writer->route.error_text ? writer->route.error_text : "the leader did not respond");
+    else if (writer->mode == WRITE_DIRECT &&
+             (writer_control_flags(writer) & SHM_FLAG_BELOW_MIN_ISR))
+        too_few_replicas_error(BUS_ERR_REQUEST_TIMED_OUT);
+    else
+        err_set(BUS_ERR_REQUEST_TIMED_OUT,
+            "the replicas did not confirm it: check that busd is running, and see " BUSCTL
+            " cluster status");
+    return err_prefix(-BUS_ERR_REQUEST_TIMED_OUT,
+        "%s-%d: the record may be in the log, but was not acknowledged within delivery.timeout.ms",
+        writer->topic->name, writer->partition);
+}
+
+/* ---- waiting in place ------------------------------------------------------------------------ */
+
+/* Completes the batches that the control page shows as committed, and watches it for the others. */
+static void
+read_control_page(struct partition_writer *writer)
+{
+    struct writer_commit *commit = &writer->commit;
+    const struct shm_partition *view = &writer->attachment.view;
+    const struct shm_control *control = view->control;
+    /* Acquire, all three: they pair with busd's stores of the offset and the state, each of which
+     * precedes a change of the futex word. */
+    uint32_t seen = atomic_load_explicit(&control->replicated_seq, memory_order_acquire);
+    uint32_t state = atomic_load_explicit(&control->state, memory_order_acquire);
+    int64_t committed = atomic_load_explicit(&control->replicated_offset, memory_order_acquire);
+    int64_t durable = writer_must_flush(writer) ? shm_durable_offset(view) : INT64_MAX;
+    if (durable < committed)
+        committed = durable;
+    bool is_valid = is_same_epoch(writer) && !view->corrupt;
+    for (struct producer_batch *batch = writer->queue; is_valid && commit->batches > 0;
+         batch = batch->next) {
+        if (batch->state != BATCH_UNCOMMITTED)
+            continue;
+        if (batch->base_offset + batch->records > committed)
+            break;
+        producer_batch_complete(batch, 0);
+    }
+    if (!is_valid || state != SHM_STATE_OPEN)
+        commit_doubt(writer);
+    else if (commit->batches > 0)
+        sender_watch(writer, &control->replicated_seq, seen);
+}
+
+/* ---- batches in doubt ------------------------------------------------------------------------ */
+
+/* Hands the response to the sender. Runs on the connection's thread. */
+static void
+on_response(void *context, int rc, struct conn_response *response)
+{
+    struct partition_writer *writer = context;
+    struct bus_producer *producer = writer->topic->producer;
+    pthread_mutex_lock(&producer->lock);
+    writer->resolve_rc = rc;
+    writer->resolve_response = response;
+    pthread_mutex_unlock(&producer->lock);
+    sender_wake(writer, 0);
+}
+
+/* Takes the result of the request. Returns 0 with *response NULL if there is none yet. */
+static int
+take_response(struct partition_writer *writer, struct conn_response **response)
+{
+    struct bus_producer *producer = writer->topic->producer;
+    pthread_mutex_lock(&producer->lock);
+    int rc = writer->resolve_rc;
+    *response = writer->resolve_response;
+    writer->resolve_rc = 0;
+    writer->resolve_response = NULL;
+    pthread_mutex_unlock(&producer->lock);
+    if (rc < 0 || *response)
+        writer->commit.conn = NULL;
+    return rc;
+}
+
+void
+commit_cancel(struct partition_writer *writer)
+{
+    struct conn_response *response;
+    if (!writer->commit.conn)
+        return;
+    conn_cancel(writer->commit.conn, writer->commit.call);
+    (void)take_response(writer, &response);
+    conn_response_free(&response);
+    writer->commit.conn = NULL;
+}
+
+/* Completes each batch in doubt, or makes it wait to be sent again. */
+static void
+apply_resolution(struct partition_writer *writer, const struct epoch_resolution *resolution)
+{
+    struct writer_commit *commit = &writer->commit;
+    for (struct producer_batch *batch = writer->queue; commit->batches > 0; batch = batch->next) {
+        if (batch->state != BATCH_UNCOMMITTED)
+            continue;
+        switch (append_outcome(resolution, commit->leader_epoch, batch->base_offset,
+            batch->base_offset + batch->records)) {
+        case OUTCOME_COMMITTED:
+            producer_batch_complete(batch, 0);
+            break;
+        case OUTCOME_LOST:
+            batch->base_offset = batch->log_append_time_ms = -1;
+            producer_batch_set_state(batch, BATCH_WAITING);
+            break;
+        case OUTCOME_UNKNOWN:
+            producer_batch_complete(batch,
+                err_set(BUS_ERR_REQUEST_TIMED_OUT,
+                    "%s-%d: the record may or may not have survived a change of leader: retention "
+                    "or compaction has already passed its offset",
+                    writer->topic->name, writer->partition));
+            break;
+        }
+    }
+    route_clear_failure(writer);
+}
+
+/* Handles the response if it has arrived. Returns 0 or a negative error. */
+static int
+handle_response(struct partition_writer *writer)
+{
+    struct conn_response *response;
+    int rc = take_response(writer, &response);
+    if (rc < 0) /* the connection has failed, so any error is transient */
+        return err_set(BUS_ERR_DAEMON_UNAVAILABLE, "lost the connection to the leader");
+    if (!response)
+        return 0;
+    const struct resolve_appends_response *body = response->message;
+    rc = conn_server_error(body->error_code, body->error_message);
+    if (rc == 0)
+        apply_resolution(writer, &(struct epoch_resolution){.end_offset = body->end_offset,
+                                     .last_epoch = body->last_epoch});
+    conn_response_free(&response);
+    return rc;
+}
+
+/* Asks the current leader, unless it is being asked already. Returns 0 or a negative error. */
+static int
+ask_leader(struct partition_writer *writer, int64_t now_ns)
+{
+    struct writer_commit *commit = &writer->commit;
+    struct conn *conn;
+    int rc = route_find(writer, &conn);
+    if (now_ns < commit->retry_ns)
+        return 0;
+    if (rc < 0 || conn == commit->conn)
+        return rc;
+    commit_cancel(writer);
+    struct resolve_appends_request request = {.topic_id = commit->topic_id,
+        .partition = writer->partition,
+        .leader_epoch = commit->leader_epoch,
+        .end_offset = commit->end_offset};
+    rc = conn_start(conn, API_RESOLVE_APPENDS, &request, on_response, writer, &commit->call);
+    if (rc == 0)
+        commit->conn = conn;
+    return rc;
+}
+
+/*
+ * Fails the batches in doubt if `rc` is permanent. Otherwise, even after a storage error, this
+ * leader or the next may still respond.
+ */
+static void
+handle_error(struct partition_writer *writer, int rc, int64_t now_ns)
+{
+    struct writer_commit *commit = &writer->commit;
+    if (rc == -BUS_ERR_UNKNOWN_TOPIC_ID || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION) {
+        rc = err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
+    } else if (rc != -BUS_ERR_TOPIC_AUTHORIZATION_FAILED) {
+        commit->retry_ns = now_ns + route_failed(writer, rc, now_ns) * NS_PER_MS;
+        return;
+    }
+    err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
+    for (struct producer_batch *batch = writer->queue; commit->batches > 0; batch = batch->next)
+        if (batch->state == BATCH_UNCOMMITTED)
+            producer_batch_complete(batch, rc);
+}
+
+int64_t
+commit_advance(struct partition_writer *writer, int64_t now_ns)
+{
+    struct writer_commit *commit = &writer->commit;
+    int before = commit->batches;
+    if (before == 0)
+        return NEVER_NS;
+    if (writer->mode != WRITE_DIRECT)
+        commit_doubt(writer);
+    /* A restarted busd may have replaced the page without being able to fence it. */
+    if (!commit->is_in_doubt)
+        writer_refresh(writer, now_ns);
+    if (!commit->is_in_doubt)
+        read_control_page(writer);
+    int rc = commit->is_in_doubt ? handle_response(writer) : 0;
+    if (rc == 0 && commit->is_in_doubt)
+        rc = ask_leader(writer, now_ns);
+    if (rc < 0)
+        handle_error(writer, rc, now_ns);
+    if (commit->batches < before && (writer->unsent > 0 || writer->linger_deadline_ns != 0))
+        return now_ns;
+    if (commit->batches == 0)
+        return NEVER_NS;
+    int64_t poll_ns = now_ns + (commit->is_in_doubt ? DOUBT_POLL_MS : COMMIT_POLL_MS) * NS_PER_MS;
+    return commit->retry_ns > now_ns && commit->retry_ns < poll_ns ? commit->retry_ns : poll_ns;
+}

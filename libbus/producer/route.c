@@ -1,0 +1,178 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Where a writer sends its requests: finding the partition's leader, and following it to another
+ * broker. With a single broker, that is always the local connection.
+ *
+ * The local busd's metadata changes only with the index in the broker page, so a writer that waits
+ * polls that word instead of sending requests. Nothing here waits for another broker.
+ */
+#include "base/clock.h"
+#include "base/programs.h"
+#include "client/local_broker.h"
+#include "client/router.h"
+#include "producer/producer.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    LOOKUP_WAIT_MS = 500,   /* for the local busd, with the writer lock held */
+    WAITING_POLL_MS = 5,    /* between looks at the metadata index, while a batch awaits a retry */
+    IN_FLIGHT_POLL_MS = 50, /* the same, while it awaits a response */
+    DEPOSED_WAIT_MS = 100,  /* for the responses of a former leader */
+    PAUSE_MIN_MS = 2,
+};
+
+static struct bus *
+bus_of(const struct partition_writer *writer)
+{
+    return writer->topic->producer->bus;
+}
+
+bool
+route_is_cluster(const struct partition_writer *writer)
+{
+    return router_is_cluster(bus_of(writer));
+}
+
+/* Switches to another leader or epoch. As in KIP-951, the retry then needs no backoff. */
+static void
+change_leader(struct partition_writer *writer, const struct partition_route *found,
+    struct conn *conn, int64_t now_ns)
+{
+    struct writer_route *route = &writer->route;
+    route->conn = conn;
+    route->leader_epoch = found->leader_epoch;
+    route->changed_ns = now_ns;
+    route->failing_since_ns = 0;
+    route->is_unconfirmed = true;
+    writer->commit.retry_ns = 0;
+    for (struct producer_batch *batch = writer->queue; batch; batch = batch->next)
+        batch->retry_ns = 0;
+}
+
+static int
+look_up_leader(struct partition_writer *writer, int64_t now_ns)
+{
+    struct bus *bus = bus_of(writer);
+    struct writer_route *route = &writer->route;
+    int64_t deadline_ns = now_ns + LOOKUP_WAIT_MS * NS_PER_MS;
+    int rc = local_broker_attach(bus, deadline_ns);
+    int64_t index = local_broker_metadata_index(bus);
+    if (rc < 0 || index == route->metadata_index)
+        return rc;
+    struct partition_route found;
+    struct conn *conn = NULL;
+    rc =
+        router_find_leader(bus, writer->topic->name, writer->partition, false, deadline_ns, &found);
+    if (rc == 0 && found.leader >= 0)
+        rc = router_conn(bus, found.leader, &conn);
+    if (rc < 0)
+        return rc;
+    route->metadata_index = index;
+    if (conn != route->conn || found.leader_epoch != route->leader_epoch)
+        change_leader(writer, &found, conn, now_ns);
+    return 0;
+}
+
+int
+route_find(struct partition_writer *writer, struct conn **conn)
+{
+    *conn = bus_of(writer)->conn;
+    if (!route_is_cluster(writer))
+        return 0;
+    int rc = look_up_leader(writer, clock_mono_ns());
+    *conn = writer->route.conn;
+    if (rc == 0 && !*conn)
+        rc = err_set(BUS_ERR_LEADER_NOT_AVAILABLE,
+            "the partition has no leader: start a broker that has an in-sync replica of it");
+    return err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
+}
+
+/* Returns true if the writer has batches whose leader can change. */
+static bool
+follows_leader(const struct partition_writer *writer)
+{
+    return writer->unsent > 0 && (writer->mode != WRITE_DIRECT || writer->is_replicated) &&
+           route_is_cluster(writer);
+}
+
+void
+route_follow(struct partition_writer *writer, int64_t now_ns)
+{
+    const struct writer_route *route = &writer->route;
+    /* An error recurs, and is handled, when the next batch is sent. */
+    if (!follows_leader(writer) || look_up_leader(writer, now_ns) < 0 || !route->conn ||
+        now_ns < route->changed_ns + DEPOSED_WAIT_MS * NS_PER_MS)
+        return;
+    /* A leader that is cut off from the controller does not learn that it was replaced. */
+    int left = writer->in_flight;
+    for (struct producer_batch *batch = writer->queue; left > 0; batch = batch->next) {
+        if (batch->state != BATCH_IN_FLIGHT)
+            continue;
+        left--;
+        if (batch->conn == route->conn || !produce_request_cancel(batch))
+            continue;
+        batch->rc = -BUS_ERR_NETWORK_EXCEPTION;
+        free(batch->error_text);
+        batch->error_text = strdup("the leader was replaced before it responded");
+        produce_handle_response(batch, now_ns);
+    }
+}
+
+int64_t
+route_next_poll_ns(const struct partition_writer *writer, int64_t now_ns)
+{
+    if (!follows_leader(writer))
+        return NEVER_NS;
+    return now_ns + (writer->in_flight > 0 ? IN_FLIGHT_POLL_MS : WAITING_POLL_MS) * NS_PER_MS;
+}
+
+int
+route_explain(int rc)
+{
+    bool concerns_cluster = router_is_retriable(rc) || rc == -BUS_ERR_NOT_ENOUGH_REPLICAS ||
+                            rc == -BUS_ERR_NOT_ENOUGH_REPLICAS_AFTER_APPEND;
+    if (!concerns_cluster || strstr(err_text(), " cluster status"))
+        return rc;
+    return err_hint(rc, "see " BUSCTL " cluster status for brokers that are down");
+}
+
+int64_t
+route_failed(struct partition_writer *writer, int rc, int64_t now_ns)
+{
+    struct writer_route *route = &writer->route;
+    int64_t backoff_ms = writer->topic->producer->settings.retry_backoff_ms;
+    if (!route_is_cluster(writer))
+        return backoff_ms;
+    route_explain(rc);
+    free(route->error_text);
+    route->error_text = strdup(err_text());
+    route->is_unconfirmed = true;
+    if (route->failing_since_ns == 0)
+        route->failing_since_ns = now_ns;
+    /* A handover takes milliseconds, so the pause starts short and grows with the outage. */
+    int64_t pause_ms = PAUSE_MIN_MS + (now_ns - route->failing_since_ns) / NS_PER_MS / 4;
+    return pause_ms < backoff_ms ? pause_ms : backoff_ms;
+}
+
+void
+route_clear_failure(struct partition_writer *writer)
+{
+    struct writer_route *route = &writer->route;
+    route->failing_since_ns = 0;
+    free(route->error_text);
+    route->error_text = NULL;
+}
+
+void
+route_confirm(struct partition_writer *writer, const struct conn *conn)
+{
+    struct writer_route *route = &writer->route;
+    if (!route->is_unconfirmed || writer->in_flight > 0 ||
+        (conn != route->conn && route_is_cluster(writer)))
+        return;
+    route->is_unconfirmed = false;
+    route_clear_failure(writer);
+    if (conn == bus_of(writer)->conn)
+        writer->try_direct_ns = 0;
+}
