@@ -144,12 +144,15 @@ libbusd_la_SOURCES += \
 	busd/storage/log/producer_scan.c \
 	busd/storage/log/producer_scan.h \
 	busd/storage/log/read.c \
+	busd/storage/log/replica.c \
+	busd/storage/log/replica.h \
 	busd/storage/log/segment_swap.c \
 	busd/storage/log/segments.c \
 	busd/storage/log/tail.c \
 	busd/storage/log/time_lookup.c \
 	busd/storage/log/trash.c \
-	busd/storage/log/trash.h
+	busd/storage/log/trash.h \
+	busd/storage/log/truncate.c
 
 libbusd_la_SOURCES += \
 	busd/metadata/apply.c \

@@ -24,6 +24,7 @@
 enum {
     IDENTITY_BYTES = 1 + 4 + 16 + METASTORE_CLUSTER_ID_BYTES, /* version, node, instance, cluster */
     CHECKPOINT_KEY_BYTES = 16 + 4,
+    CHECKPOINT_FORMAT_1_BYTES = 56,
     PATH_BYTES_MAX = 300,
 };
 
@@ -470,8 +471,11 @@ metastore_checkpoint_load(struct metastore *metastore, const uint8_t topic_id[16
     checkpoint_key(key, topic_id, partition);
     struct metastore_entry entry = {.key = key, .key_bytes = sizeof key};
     rc = env_get(metastore, txn, TABLE_CHECKPOINTS, &entry);
-    if (rc == ENV_FOUND && entry.value_bytes == byte_count) {
-        memcpy(bytes, entry.value, byte_count);
+    if (rc == ENV_FOUND &&
+        (entry.value_bytes == byte_count ||
+            (entry.value_bytes == CHECKPOINT_FORMAT_1_BYTES && entry.value_bytes < byte_count))) {
+        memset(bytes, 0, byte_count);
+        memcpy(bytes, entry.value, entry.value_bytes);
     } else if (rc == ENV_FOUND || rc == -BUS_ERR_CORRUPT_MESSAGE) {
         trace(TRACE_WARNING,
             "the checkpoint of partition %" PRId32 " is corrupt; its log will be scanned",

@@ -13,7 +13,7 @@
 #include "runtime/loop.h"
 #include "runtime/worker.h"
 #include "shm/control.h"
-#include "storage/log/log.h"
+#include "storage/log/replica.h"
 #include "storage/manager/manager.h"
 
 #include <stdlib.h>
@@ -398,6 +398,7 @@ start_flush(struct cached_log *log)
 {
     log->flush.offset = log->flush.target;
     log->flush.target = 0;
+    log->flush.is_cut = false;
     if (worker_post(log->cache->flusher, flush_job, log) < 0) {
         log->flush.target = log->flush.offset; /* the waiting request retries when woken */
         return;
@@ -449,13 +450,43 @@ log_cache_flushes_on_ack(const struct cached_log *log)
 void
 log_cache_request_flush(struct cached_log *log, int64_t offset)
 {
-    bool covered = log->flush.running && offset <= log->flush.offset;
+    bool covered = log->flush.running && !log->flush.is_cut && offset <= log->flush.offset;
     if (!covered && offset > log->flush.target)
         log->flush.target = offset;
     if (log->flush.target == 0 || log->flush.running)
         return;
     start_flush(log);
     reap_flushes(log->cache); /* an inline worker has finished already */
+}
+
+/* ---- truncation ------------------------------------------------------------------------------ */
+
+/** Takes the result of a truncation, which may have changed the log even if it failed. */
+static int
+end_truncation(struct cached_log *log, int64_t offset, int rc)
+{
+    if (rc != LOG_REPLICA_BUSY) {
+        if (offset < log->truncated_to)
+            log->truncated_to = offset;
+        log->flush.is_cut = true;
+        wait_list_wake(&log->append_waiters);
+    }
+    return rc;
+}
+
+int
+log_cache_truncate(struct cached_log *log, int64_t offset)
+{
+    struct log_bounds bounds;
+    if (log_bounds(log->log, &bounds) == 0 && offset >= bounds.end_offset)
+        return 0;
+    return end_truncation(log, offset, log_truncate(log->log, offset));
+}
+
+int
+log_cache_restart_at(struct cached_log *log, int64_t offset)
+{
+    return end_truncation(log, -1, log_restart_at(log->log, offset));
 }
 
 /* ---- waiting readers ------------------------------------------------------------------------ */

@@ -33,6 +33,7 @@ struct flush_state {
     int64_t target;           /* next flush must cover all offsets below this; 0: none */
     int64_t offset;           /* end offset of the running flush */
     bool running;             /* a flush job is pending; the log must stay open */
+    bool is_cut;              /* the log was truncated since, so it covers no new records */
     bool ended;               /* the job has added the log to `flushed` */
     struct cached_log *next;  /* link in log_cache.flushed */
     struct loop_timer *timer; /* for flush.ms; NULL if flush.interval.ms suffices */
@@ -132,6 +133,12 @@ bool log_cache_flushes_on_ack(const struct cached_log *log);
  * when a flush ends; check the durable offset then, because the flush may have failed.
  */
 void log_cache_request_flush(struct cached_log *log, int64_t offset);
+
+/** Calls log_truncate() and updates the flush state and the waiters. Returns its result. */
+int log_cache_truncate(struct cached_log *log, int64_t offset);
+
+/** Works like log_cache_truncate() for log_restart_at(). */
+int log_cache_restart_at(struct cached_log *log, int64_t offset);
 
 /** Registers a request that waits for records, and pins the log until log_cache_wait_end(). */
 void log_cache_wait_begin(struct cached_log *log);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Producer state snapshots in LMDB. A value consists of three 64-bit numbers followed by the packed
- * state: the offset up to which the state is valid, the offset up to which the log was durable, and
- * the time of the save.
+ * state: the offset up to which the state is valid, the offset up to which the log was durable and
+ * below the high watermark, and the time of the save.
  */
 #include "partition/producer_tracker_internal.h"
 
@@ -248,8 +248,8 @@ update_durable_offset(void *context, struct log *log)
     pthread_mutex_lock(&trackers->lock);
     struct producer_tracker *tracker = trackers_find(trackers, key);
     if (tracker && tracker->dirty) {
-        tracker->durable_offset = bounds.durable_offset;
-        tracker->unflushed = bounds.durable_offset < tracker->next_offset;
+        tracker->durable_offset = tracker_stable_offset(&bounds);
+        tracker->unflushed = tracker->durable_offset < tracker->next_offset;
     }
     pthread_mutex_unlock(&trackers->lock);
 }

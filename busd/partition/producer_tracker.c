@@ -282,6 +282,12 @@ reconcile_with_log(struct producer_trackers *trackers, struct producer_tracker *
     if (rc < 0)
         return rc;
     tracker->loaded = false;
+    /* Above the high watermark, a replica may since have replaced any batch, not only the newest.
+     */
+    if (just_loaded && bounds->role != LOG_ROLE_UNREPLICATED)
+        producer_state_truncate(&tracker->state, tracker->next_offset > bounds->start_offset
+                                                     ? tracker->next_offset
+                                                     : bounds->start_offset);
     if (rc == 0)
         truncate_tracker(trackers, tracker, bounds, newest.base_offset, just_loaded);
     /* Records that were deleted before we saw them could be from any producer. */
@@ -302,7 +308,7 @@ catch_up(struct producer_trackers *trackers, struct producer_tracker *tracker, s
         rc = reconcile_with_log(trackers, tracker, log, &bounds);
     if (rc < 0)
         return rc;
-    tracker->durable_offset = bounds.durable_offset;
+    tracker->durable_offset = tracker_stable_offset(&bounds);
     if (tracker->next_offset >= bounds.end_offset)
         return 0;
     rc = read_chunk(trackers, tracker, log);
@@ -418,6 +424,36 @@ on_save_requested(void *context, struct log *log)
     return tracker_save(context, log);
 }
 
+/**
+ * Goes back to the snapshot, which is normally below the high watermark and so below `offset`. The
+ * state in memory may have dropped earlier batches of a producer for those that are now removed.
+ */
+static int
+on_truncate(void *context, struct log *log, int64_t offset)
+{
+    struct producer_trackers *trackers = context;
+    struct log_bounds bounds;
+    pthread_mutex_lock(&trackers->save_lock);
+    pthread_mutex_lock(&trackers->lock);
+    struct producer_tracker *tracker = find_tracker(trackers, log);
+    if (tracker)
+        remove_tracker(trackers, tracker);
+    int rc = log_bounds(log, &bounds);
+    if (rc == 0)
+        rc = get_tracker(trackers, log, &tracker);
+    bool is_ahead = rc == 0 && tracker->saved_offset > offset;
+    if (is_ahead) {
+        if (bounds.start_offset > offset)
+            bounds.start_offset = offset;
+        truncate_tracker(trackers, tracker, &bounds, offset, true);
+        tracker->loaded = false;
+        tracker_mark_dirty(trackers, tracker);
+    }
+    pthread_mutex_unlock(&trackers->lock);
+    pthread_mutex_unlock(&trackers->save_lock);
+    return is_ahead ? tracker_save(trackers, log) : rc;
+}
+
 /* ---- periodic work --------------------------------------------------------------------------- */
 
 /** Expires idle producers and evicts idle trackers. */
@@ -523,6 +559,7 @@ trackers_new(const struct producer_tracker_options *options, struct producer_tra
     struct producer_state_ops table = {.scanned_offset = on_scan_start,
         .apply = on_batch_scanned,
         .persist = on_save_requested,
+        .truncate = on_truncate,
         .context = trackers};
     trackers->options = *options;
     set_time(&trackers->due_ms, -1);

@@ -15,12 +15,10 @@
 #include "partition/producer_tracker.h"
 #include "runtime/clock_source.h"
 #include "runtime/task.h"
-#include "storage/log/data_dir.h"
+#include "storage/log/log.h"
 
 #include <pthread.h>
 #include <stdatomic.h>
-
-struct log;
 
 enum {
     TRACKER_KEY_BYTES = STORAGE_ID_BYTES + 4,
@@ -34,7 +32,7 @@ struct producer_tracker {
     uint8_t key[TRACKER_KEY_BYTES]; /* topic id and partition; also the LMDB key */
     struct producer_state state;
     int64_t next_offset;    /* all batches below this were applied */
-    int64_t durable_offset; /* as last read from the log */
+    int64_t durable_offset; /* tracker_stable_offset(), as last read from the log */
     int64_t used_ms;
     bool dirty;     /* since the last save */
     bool unflushed; /* covers unflushed records, so it cannot be saved as is */
@@ -80,6 +78,14 @@ trackers_load_time(const _Atomic int64_t *at)
     /* Relaxed, like the stores: no other data depends on it, and a stale value only shifts a check.
      */
     return atomic_load_explicit(at, memory_order_relaxed);
+}
+
+/** Returns the offset below which neither a power loss nor a clean election removes batches. */
+static inline int64_t
+tracker_stable_offset(const struct log_bounds *bounds)
+{
+    return bounds->durable_offset < bounds->visible_offset ? bounds->durable_offset
+                                                           : bounds->visible_offset;
 }
 
 /** Stores the key of a log's partition. */

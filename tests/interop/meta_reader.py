@@ -189,8 +189,9 @@ def state_entry(key, f):
 
 def checkpoint(data):
     names = ("topic", "partition", "generation", "base", "position", "durable", "start")
-    expect(len(data) == 56, "wrong checkpoint size")
-    return dict(zip(names, struct.unpack("=16siIqqqq", data)))
+    names += ("high_watermark", "truncate", "boot", "flags", "sequence")
+    expect(len(data) in (56, 96), "wrong checkpoint size")
+    return dict(zip(names, struct.unpack("=16siIqqqqqq16sII", data.ljust(96, b"\0"))))
 
 
 def pending_deletion(f):

@@ -148,6 +148,8 @@ append_once(struct log *log, const struct append_batch *batch, int64_t deadline_
     int rc = log_tail(log, &tail);
     *generation = log->generation_number;
     log->writers_seen = true;
+    if (rc == 0 && log->options.role == LOG_ROLE_FOLLOWER)
+        rc = err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "this replica is not the leader");
     if (rc == 0) {
         prealloc_add_writer(log);
         rc = shm_append(&log->generation->view, batch, deadline_ns, result);

@@ -104,7 +104,9 @@ open_segment(
         .base_offset = segment->base_offset,
         .next_offset = segment->next_offset,
         .capacity = segment->capacity > 0 ? segment->capacity : 1,
-        .writable = access == LOG_ACCESS_WRITE && segment->seq >= 0};
+        .writable = access == LOG_ACCESS_WRITE && segment->seq >= 0 &&
+                    log->options.role != LOG_ROLE_FOLLOWER};
+    log->has_direct_writer |= out->writable;
     int rc = 0;
     if (segment->next_offset >= 0)
         rc = segment_end(log, segment, &out->end);
@@ -142,8 +144,11 @@ attach_locked(struct log *log, enum log_access access, struct log_attachment *at
     int rc = log_tail(log, &tail);
     if (rc < 0)
         return rc;
+    if (writes && log->options.role == LOG_ROLE_FOLLOWER)
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "this replica is not the leader");
     if (writes)
         prealloc_add_writer(log);
+    log->has_direct_writer |= writes;
     attachment->generation = log->generation_number;
     rc = open_shm_object(log, "ctl", writes, &attachment->control);
     if (rc == 0)

@@ -3,6 +3,7 @@
  */
 #include "base/err.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/replica.h"
 
 #include <inttypes.h>
 #include <string.h>
@@ -20,9 +21,30 @@ log_load_checkpoint(struct log *log)
     memcpy(log->checkpoint.topic_id, log->options.topic_id, STORAGE_ID_BYTES);
     log->checkpoint.partition = log->options.partition;
     log->start_offset = log->checkpoint.log_start_offset;
-    log->high_watermark = log->start_offset;
+    log->high_watermark = log->replicated_offset = log->start_offset;
     log->generation_number = log->checkpoint.generation;
+    log->has_loss = log->checkpoint.flags & CHECKPOINT_LOSS;
+    /* All records of a log that was unreplicated are visible. Recovery clamps the value. */
+    if (log->checkpoint.flags & CHECKPOINT_REPLICATED)
+        log->high_watermark = log->checkpoint.high_watermark;
+    else if (log_is_replicated(log) && log->checkpoint.generation > 0)
+        log->high_watermark = INT64_MAX;
+    if (rc == CHECKPOINT_NONE)
+        log_stamp_checkpoint(log, &log->checkpoint);
+    log->epochs_dirty = log_is_replicated(log); /* until epochs_load() */
     return 0;
+}
+
+void
+log_stamp_checkpoint(const struct log *log, struct log_checkpoint *checkpoint)
+{
+    checkpoint->flags &= ~(uint32_t)(CHECKPOINT_REPLICATED | CHECKPOINT_LOSS);
+    if (log_is_replicated(log))
+        checkpoint->flags |= CHECKPOINT_REPLICATED;
+    if (log->has_loss)
+        checkpoint->flags |= CHECKPOINT_LOSS;
+    checkpoint->high_watermark = log_is_replicated(log) ? log->high_watermark : 0;
+    memcpy(checkpoint->boot_id, log->manager->boot_id, STORAGE_ID_BYTES);
 }
 
 struct log_checkpoint
@@ -39,10 +61,48 @@ log_save_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
 {
     struct log_manager *manager = log->manager;
     const struct checkpoint_ops *checkpoints = &manager->options.checkpoints;
+    struct log_checkpoint stamped = *checkpoint;
+    log_stamp_checkpoint(log, &stamped);
     pthread_mutex_lock(&manager->checkpoint_lock);
-    int rc = checkpoints->save(checkpoints->context, checkpoint, 1);
+    stamped.sequence = log->checkpoint.sequence + 1;
+    int rc = checkpoints->save(checkpoints->context, &stamped, 1);
     if (rc == 0)
-        log->checkpoint = *checkpoint;
+        log->checkpoint = stamped;
     pthread_mutex_unlock(&manager->checkpoint_lock);
     return err_prefix(rc, "cannot save the checkpoint of %s", log->name);
+}
+
+int
+log_note_loss(struct log *log)
+{
+    struct log_checkpoint checkpoint = log_get_checkpoint(log);
+    log->has_loss = true;
+    return checkpoint.flags & CHECKPOINT_LOSS ? 0 : log_save_checkpoint(log, &checkpoint);
+}
+
+bool
+log_has_loss(struct log *log)
+{
+    pthread_mutex_lock(&log->mutex);
+    bool has_loss = log->has_loss;
+    pthread_mutex_unlock(&log->mutex);
+    return has_loss;
+}
+
+int
+log_clear_loss(struct log *log)
+{
+    int rc = 0;
+    /* The saved start offset must not go back to a copy that maintenance has superseded. */
+    pthread_mutex_lock(&log->maintenance_lock);
+    pthread_mutex_lock(&log->mutex);
+    if (log->has_loss) {
+        struct log_checkpoint checkpoint = log_get_checkpoint(log);
+        log->has_loss = false;
+        rc = log_save_checkpoint(log, &checkpoint);
+        log->has_loss = rc < 0;
+    }
+    pthread_mutex_unlock(&log->mutex);
+    pthread_mutex_unlock(&log->maintenance_lock);
+    return rc;
 }

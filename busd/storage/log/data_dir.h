@@ -17,7 +17,18 @@ enum {
 struct log;
 struct log_manager;
 
-/** The recovery point of a partition. Recovery verifies only the data after it. */
+/** Bits of log_checkpoint.flags. */
+enum checkpoint_flag {
+    CHECKPOINT_REPLICATED = 1, /* `high_watermark` is valid */
+    CHECKPOINT_LOSS = 2,       /* see log_has_loss() */
+    CHECKPOINT_TRUNCATING = 4, /* the log ends at `truncate_offset`, whatever the files contain */
+    CHECKPOINT_RESTARTING = 8, /* and it also starts there */
+};
+
+/**
+ * The recovery point of a partition. Recovery verifies only the data after it. Data format 1 ends
+ * with `log_start_offset`; the other fields are then 0.
+ */
 struct log_checkpoint {
     uint8_t topic_id[STORAGE_ID_BYTES];
     int32_t partition;
@@ -26,6 +37,11 @@ struct log_checkpoint {
     int64_t position;         /* everything before it is flushed, older segments too */
     int64_t durable_offset;   /* base offset of the batch at `position` */
     int64_t log_start_offset; /* records below this offset are deleted */
+    int64_t high_watermark;
+    int64_t truncate_offset;
+    uint8_t boot_id[STORAGE_ID_BYTES]; /* of the kernel when it was saved */
+    uint32_t flags;                    /* enum checkpoint_flag */
+    uint32_t sequence; /* counts the saves that supersede a running background flush */
 };
 
 /** Result of checkpoint_ops.load(). */

@@ -190,6 +190,9 @@ compute_checkpoint(struct log *log, struct log_checkpoint *checkpoint)
     const struct segment *active = segments_active(log);
     checkpoint->generation = log->generation_number;
     checkpoint->log_start_offset = log->start_offset;
+    log_stamp_checkpoint(log, checkpoint);
+    if (!epochs_allow_checkpoint(log))
+        return;
     const struct segment *indexed = last_indexed_segment(log, checkpoint->durable_offset);
     if (indexed) {
         checkpoint->segment_base = indexed->base_offset;
@@ -212,7 +215,8 @@ checkpoints_differ(const struct log_checkpoint *a, const struct log_checkpoint *
 {
     return a->generation != b->generation || a->segment_base != b->segment_base ||
            a->position != b->position || a->durable_offset != b->durable_offset ||
-           a->log_start_offset != b->log_start_offset;
+           a->log_start_offset != b->log_start_offset || a->high_watermark != b->high_watermark ||
+           a->flags != b->flags;
 }
 
 /* Finds the next range of a segment written since the last pass. Returns false if there is none. */

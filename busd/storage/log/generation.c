@@ -280,6 +280,15 @@ generation_create(
     struct shm_control *control = (*generation)->view.control;
     /* Relaxed: the page is not shared yet. */
     atomic_store_explicit(&control->high_watermark, log->high_watermark, memory_order_relaxed);
+    if (!log_is_replicated(log))
+        return 0;
+    atomic_store_explicit(
+        &control->replicated_offset, log->replicated_offset, memory_order_relaxed);
+    /* The requests in the previous page are lost, so assume that they were made. */
+    atomic_store_explicit(&control->armed, 1, memory_order_relaxed);
+    if (log->options.role == LOG_ROLE_LEADER && (log->options.flags & SHM_FLAG_FLUSH_ON_ACK) &&
+        !log->in_memory)
+        atomic_store_explicit(&control->flush_wanted, log->end_offset, memory_order_relaxed);
     return 0;
 }
 

@@ -68,8 +68,8 @@ log_delete_old_segments(struct log *log)
 }
 
 /*
- * Closes the active segment. An empty one is deleted to free its name; an evicted writer can then
- * write only to the unlinked file.
+ * Closes the active segment. The file of an empty one is replaced or deleted; an evicted writer can
+ * then write only to the unlinked file.
  */
 static int
 close_active_segment(struct log *log)
@@ -88,7 +88,8 @@ close_active_segment(struct log *log)
         log_request_size_check(log);
         return 0;
     }
-    int rc = active->spare_number >= 0 ? 0 : files_remove_segment(log->dir, active->base_offset);
+    bool must_delete = active->spare_number < 0 && active->base_offset != log->end_offset;
+    int rc = must_delete ? files_remove_segment(log->dir, active->base_offset) : 0;
     if (rc < 0)
         return rc;
     log->count--;
@@ -102,17 +103,8 @@ close_active_segment(struct log *log)
 static int
 create_next_segment(struct log *log)
 {
-    struct segment_spec spec = {.base_offset = log->end_offset,
-        .spare_number = -1,
-        .bytes = prealloc_initial_bytes(log),
-        .capacity = log->options.segment_bytes};
     struct segment *segment;
-    char name[FILES_NAME_BYTES_MAX];
-    files_name(name, spec.base_offset, ".log");
-    /* Remove any file left by a failed attempt. No client has ever seen it. */
-    int rc = files_remove_segment(log->dir, spec.base_offset);
-    if (rc == 0)
-        rc = segment_create(log, &spec, &segment);
+    int rc = segment_create_active(log, log->end_offset, &segment);
     if (rc == 0)
         rc = segments_push(log, segment);
     if (rc == 0)
@@ -174,7 +166,9 @@ save_generation_number(struct log *log, uint32_t number, int64_t durable_offset)
     struct log_checkpoint checkpoint = log_get_checkpoint(log);
     checkpoint.generation = number;
     checkpoint.log_start_offset = log->start_offset;
-    if (durable_offset >= log->end_offset && !log->flush_failed) {
+    checkpoint.flags &= ~(uint32_t)(CHECKPOINT_TRUNCATING | CHECKPOINT_RESTARTING);
+    checkpoint.truncate_offset = 0;
+    if (durable_offset >= log->end_offset && !log->flush_failed && epochs_allow_checkpoint(log)) {
         checkpoint.segment_base = segments_active(log)->base_offset;
         checkpoint.position = log->end_position;
         checkpoint.durable_offset = log->end_offset;
@@ -207,6 +201,7 @@ start_generation(struct log *log, int64_t durable_offset)
         if (generation_unlink(log, old) < 0)
             trace(TRACE_WARNING, "%s: %s", log->name, err_text());
     log->generation_number = options.number;
+    log->has_direct_writer = false;
     return 0;
 }
 
@@ -227,6 +222,7 @@ generation_roll(struct log *log, bool reuse, int64_t durable_offset)
         segments_active(log)->capacity = log->options.segment_bytes;
     if (durable_offset > log->end_offset)
         durable_offset = log->end_offset;
+    log_clamp_watermarks(log);
     if (rc == 0)
         rc = start_generation(log, durable_offset);
     if (rc == 0 && !reuse) {
@@ -240,7 +236,7 @@ generation_roll(struct log *log, bool reuse, int64_t durable_offset)
 }
 
 int
-log_evict(struct log *log)
+log_end_generation(struct log *log, int64_t *durable_offset)
 {
     MUST(!log->fencing);
     struct shm_tail tail;
@@ -255,9 +251,17 @@ log_evict(struct log *log)
         return rc;
     int64_t durable = shm_durable_offset(&log->generation->view);
     int64_t saved = log_get_checkpoint(log).durable_offset;
-    if (durable < saved)
-        durable = saved;
-    rc = generation_roll(log, false, durable);
+    *durable_offset = durable > saved ? durable : saved;
+    return 0;
+}
+
+int
+log_evict(struct log *log)
+{
+    int64_t durable_offset;
+    int rc = log_end_generation(log, &durable_offset);
+    if (rc == 0)
+        rc = generation_roll(log, false, durable_offset);
     if (rc < 0)
         return rc;
     log->evictions++;

@@ -4,12 +4,16 @@
  *     0                     version
  *     N                     number of entries
  *     <epoch> <start offset>
+ *
+ * Replicas find where they diverge by these epochs, so a replica keeps them exact. The file is
+ * written in the background and trusted only below the checkpoint.
  */
 #include "base/array.h"
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/file.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/replica.h"
 #include "storage/segment/batch_reader.h"
 
 #include <errno.h>
@@ -26,8 +30,8 @@ int
 epochs_assign(struct log *log, int32_t epoch, int64_t offset)
 {
     /* A direct writer can put any epoch in a batch; accepting all of them would use unbounded
-     * memory. */
-    if (epoch < 0 || epoch > log->options.leader_epoch)
+     * memory. A replica does not index epochs, and its log may be ahead of its metadata. */
+    if (epoch < 0 || (epoch > log->options.leader_epoch && !log_is_replicated(log)))
         return 0;
     size_t n = log->epoch_count;
     if (n > 0 && log->epochs[n - 1].epoch >= epoch)
@@ -50,6 +54,38 @@ epochs_truncate(struct log *log, int64_t end_offset)
         log->epoch_count--;
         log->epochs_dirty = true;
     }
+}
+
+int
+epochs_note_role(struct log *log)
+{
+    if (log->options.role != LOG_ROLE_FOLLOWER)
+        return epochs_assign(log, log->options.leader_epoch, log->end_offset);
+    epochs_truncate(log, log->end_offset - 1);
+    return 0;
+}
+
+int
+epochs_discard(struct log *log)
+{
+    log->epoch_count = 0;
+    log->epochs_dirty = true;
+    int rc = files_remove(log->dir, file_name);
+    return rc < 0 || log->in_memory ? rc : file_sync_dir(log->dir);
+}
+
+int32_t
+log_last_epoch(struct log *log)
+{
+    struct shm_tail tail;
+    pthread_mutex_lock(&log->mutex);
+    (void)log_tail(log, &tail);
+    size_t n = log->epoch_count;
+    while (n > 0 && log->epochs[n - 1].start_offset >= log->end_offset)
+        n--;
+    int32_t epoch = n > 0 ? log->epochs[n - 1].epoch : -1;
+    pthread_mutex_unlock(&log->mutex);
+    return epoch;
 }
 
 /* Parses the entries. Returns false if the file is malformed. */
@@ -77,6 +113,7 @@ load_file(struct log *log)
     char *path = files_path(log->dir, file_name);
     if (!path)
         return err_no_memory();
+    log->epoch_count = 0;
     FILE *file = fopen(path, "re");
     int rc = file ? parse_file(log, file) : 0;
     if (file)
@@ -88,9 +125,9 @@ load_file(struct log *log)
     return rc;
 }
 
-/* Adds the epochs in a segment that are newer than the last known one. */
+/* Adds the epochs in a segment, from `position` on, that are newer than the last known one. */
 static int
-scan_segment(struct log *log, struct segment *segment)
+scan_segment(struct log *log, struct segment *segment, int64_t position)
 {
     struct log_file *file;
     struct batch_reader reader;
@@ -99,7 +136,7 @@ scan_segment(struct log *log, struct segment *segment)
     if (rc == 0)
         rc = segment_file(log, segment, &file);
     if (rc == 0)
-        rc = batch_reader_init(&reader, file->fd, 0, end);
+        rc = batch_reader_init(&reader, file->fd, position, end);
     if (rc < 0)
         return rc;
     reader.allow_gaps = log_has_gaps(log);
@@ -140,13 +177,32 @@ rebuild_from_segments(struct log *log)
         int rc = epochs_assign(log, epoch, log->segments[i]->base_offset);
         int32_t next = first_epoch(log, log->segments[i + 1]);
         if (rc == 0 && next != epoch)
-            rc = scan_segment(log, log->segments[i]);
+            rc = scan_segment(log, log->segments[i], 0);
         if (rc < 0)
             return rc;
         segment_close_file(log, log->segments[i]);
         epoch = next;
     }
-    return log->count > 0 ? scan_segment(log, segments_active(log)) : 0;
+    return log->count > 0 ? scan_segment(log, segments_active(log), 0) : 0;
+}
+
+/* Replaces the epochs after the checkpoint with those of the batches there. */
+static int
+scan_after_checkpoint(struct log *log)
+{
+    struct log_checkpoint checkpoint = log_get_checkpoint(log);
+    int64_t offset = checkpoint.durable_offset > log->segments[0]->base_offset
+                         ? checkpoint.durable_offset
+                         : log->segments[0]->base_offset;
+    epochs_truncate(log, offset - 1);
+    int rc = 0;
+    for (size_t i = segments_find(log, offset); rc == 0 && i < log->count; i++) {
+        struct segment *segment = log->segments[i];
+        rc = scan_segment(log, segment,
+            segment->base_offset == checkpoint.segment_base ? checkpoint.position : 0);
+        segment_close_file(log, segment);
+    }
+    return rc;
 }
 
 int
@@ -157,8 +213,10 @@ epochs_load(struct log *log)
         return rc;
     if (rc == 0 && log->end_offset > 0)
         rc = rebuild_from_segments(log);
+    else if (log_is_replicated(log))
+        rc = scan_after_checkpoint(log);
     epochs_truncate(log, log->end_offset);
-    return rc < 0 ? rc : 0;
+    return rc < 0 ? rc : epochs_note_role(log);
 }
 
 static int
@@ -193,6 +251,7 @@ epochs_save(struct log *log)
     if (copy) {
         memcpy(copy, log->epochs, count * sizeof *copy);
         log->epochs_dirty = false;
+        log->epochs_saving = true;
     }
     pthread_mutex_unlock(&log->mutex);
     if (!dirty)
@@ -201,10 +260,9 @@ epochs_save(struct log *log)
         return err_no_memory();
     int rc = replace_file(log, copy, count);
     free(copy);
-    if (rc < 0) {
-        pthread_mutex_lock(&log->mutex);
-        log->epochs_dirty = true;
-        pthread_mutex_unlock(&log->mutex);
-    }
+    pthread_mutex_lock(&log->mutex);
+    log->epochs_dirty |= rc < 0;
+    log->epochs_saving = false;
+    pthread_mutex_unlock(&log->mutex);
     return rc;
 }

@@ -60,6 +60,21 @@ log_publish_settings(struct log *log)
     prealloc_publish_threshold(log);
     /* Release: pairs with visible_end() in cursor.c. */
     atomic_store_explicit(&control->high_watermark, log->high_watermark, memory_order_release);
+    if (log_is_replicated(log))
+        /* Release: as in log_set_watermarks(). */
+        atomic_store_explicit(
+            &control->replicated_offset, log->replicated_offset, memory_order_release);
+}
+
+void
+log_clamp_watermarks(struct log *log)
+{
+    if (log->high_watermark < log->start_offset)
+        log->high_watermark = log->start_offset;
+    if (log->high_watermark > log->end_offset)
+        log->high_watermark = log->end_offset;
+    if (log->replicated_offset > log->high_watermark)
+        log->replicated_offset = log->high_watermark;
 }
 
 /*
@@ -86,13 +101,33 @@ log_set_leader_epoch(struct log *log, int32_t leader_epoch)
 {
     pthread_mutex_lock(&log->mutex);
     struct shm_control *control = log->generation ? log->generation->view.control : NULL;
-    if (leader_epoch >= log->options.leader_epoch) {
+    if (!log_is_replicated(log) && leader_epoch >= log->options.leader_epoch) {
         log->options.leader_epoch = leader_epoch;
         if (control &&
             atomic_load_explicit(&control->leader_epoch, memory_order_relaxed) != leader_epoch)
             change_epoch(log, leader_epoch);
     }
     pthread_mutex_unlock(&log->mutex);
+}
+
+/* Call it after log_tail(), because a writer raises the word before it publishes. */
+static int64_t
+flush_wanted(const struct log *log)
+{
+    /* Relaxed: reading the tail has acquired the store. */
+    int64_t offset =
+        atomic_load_explicit(&log->generation->view.control->flush_wanted, memory_order_relaxed);
+    return offset < 0 ? 0 : offset < log->end_offset ? offset : log->end_offset;
+}
+
+static int64_t
+epoch_start_offset(const struct log *log)
+{
+    const struct epoch_entry *last =
+        log->epoch_count > 0 ? &log->epochs[log->epoch_count - 1] : NULL;
+    bool is_own =
+        last && last->epoch == log->options.leader_epoch && log->options.role != LOG_ROLE_FOLLOWER;
+    return is_own ? last->start_offset : log->end_offset;
 }
 
 int
@@ -106,6 +141,10 @@ log_bounds(struct log *log, struct log_bounds *bounds)
             .end_offset = tail.end_offset,
             .visible_offset = log_read_limit(log, &tail, LOG_READ_VISIBLE),
             .durable_offset = tail.end_offset,
+            .replicated_offset = log_is_replicated(log) ? log->replicated_offset : tail.end_offset,
+            .flush_wanted = flush_wanted(log),
+            .epoch_start_offset = epoch_start_offset(log),
+            .role = log->options.role,
             .leader_epoch = log->options.leader_epoch,
             .generation = log->generation_number,
             .state = tail.state};
@@ -115,23 +154,6 @@ log_bounds(struct log *log, struct log_bounds *bounds)
     }
     pthread_mutex_unlock(&log->mutex);
     return rc;
-}
-
-void
-log_set_high_watermark(struct log *log, int64_t offset)
-{
-    pthread_mutex_lock(&log->mutex);
-    if (offset > log->high_watermark) {
-        log->high_watermark = offset;
-        if (log->generation) {
-            /* Seq_cst: the release pairs with visible_end() in cursor.c, and the total order with
-             * the flag in wait.c ensures that shm_wake() sees a sleeping reader. */
-            atomic_store_explicit(
-                &log->generation->view.control->high_watermark, offset, memory_order_seq_cst);
-            shm_wake(&log->generation->view);
-        }
-    }
-    pthread_mutex_unlock(&log->mutex);
 }
 
 int

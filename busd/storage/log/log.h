@@ -24,11 +24,17 @@ struct append_result;
 struct log_file;
 struct log_watch;
 
+/** The role of a log in its partition; see replica.h. */
+enum log_role { LOG_ROLE_UNREPLICATED, LOG_ROLE_LEADER, LOG_ROLE_FOLLOWER };
+
 struct log_options {
     const char *topic; /* copied */
     uint8_t topic_id[STORAGE_ID_BYTES];
     int32_t partition;
-    uint32_t flags;                /* enum shm_flag; SHM_FLAG_MEMORY is immutable */
+    enum log_role role; /* changed only by log_set_role() */
+    /* enum shm_flag. SHM_FLAG_MEMORY is immutable, and the log sets the flags of its role itself.
+     */
+    uint32_t flags;
     int32_t leader_epoch;          /* written into new batches */
     uint32_t max_message_bytes;    /* maximum batch size */
     uint32_t segment_bytes;        /* at most SHM_SEGMENT_BYTES_MAX */
@@ -39,15 +45,22 @@ struct log_options {
     struct cleanup_config cleanup; /* retention and compaction */
 };
 
-/** Sets the leader epoch of future batches. A lower epoch is ignored. Blocks: briefly. */
+/**
+ * Sets the leader epoch of future batches of an unreplicated log. A lower epoch is ignored. Blocks:
+ * briefly.
+ */
 void log_set_leader_epoch(struct log *log, int32_t leader_epoch);
 
 /** A validated snapshot of a log's offsets and state. */
 struct log_bounds {
-    int64_t start_offset;   /* first record */
-    int64_t end_offset;     /* next record to be written */
-    int64_t visible_offset; /* end offset, or the high watermark if replicated */
-    int64_t durable_offset; /* flushed below this; end offset for a memory topic */
+    int64_t start_offset;       /* first record */
+    int64_t end_offset;         /* next record to be written */
+    int64_t visible_offset;     /* end offset, or the high watermark if replicated */
+    int64_t durable_offset;     /* flushed below this; end offset for a memory topic */
+    int64_t replicated_offset;  /* see log_set_watermarks(); end offset if unreplicated */
+    int64_t flush_wanted;       /* acks=all waits for flushes up to here; at most the end offset */
+    int64_t epoch_start_offset; /* where a leader's epoch starts; end offset on a follower */
+    enum log_role role;
     int32_t leader_epoch;
     uint32_t generation;
     enum shm_state state; /* OPEN or OFFLINE */
@@ -58,12 +71,6 @@ struct log_bounds {
  * Blocks: briefly.
  */
 int log_bounds(struct log *log, struct log_bounds *bounds);
-
-/**
- * Advances the high watermark and wakes readers. It limits reads only if SHM_FLAG_REPLICATED is
- * set. Blocks: briefly.
- */
-void log_set_high_watermark(struct log *log, int64_t offset);
 
 /** Results of log_append(). */
 enum log_append_status {
@@ -80,8 +87,8 @@ enum { LOG_RETRY_MS = 10 };
  * `timeout_ms` for the append lock (0: tries once).
  *
  * Returns an enum log_append_status, DISK_FULL, MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE,
- * PARTITION_OFFLINE or KAFKA_STORAGE_ERROR. Blocks: on the append lock, and on disk I/O when the
- * preallocated space is used up.
+ * PARTITION_OFFLINE, KAFKA_STORAGE_ERROR or, on a follower, NOT_LEADER_OR_FOLLOWER. Blocks: on the
+ * append lock, and on disk I/O when the preallocated space is used up.
  */
 int log_append(struct log *log, const struct append_batch *batch, int64_t timeout_ms,
     struct append_result *result);
@@ -171,7 +178,11 @@ struct log_epoch_end {
     int64_t end_offset;
 };
 
-/** Finds the end offset of `leader_epoch`. Returns 0 or an error. */
+/**
+ * Finds the latest epoch of the log up to `leader_epoch`, and its end offset (KIP-101, KIP-279). An
+ * epoch before the first one ends where that starts. An epoch after the last one is unknown; on a
+ * follower, that is the epoch of the last batch. Returns 0 or an error.
+ */
 int log_find_epoch_end(struct log *log, int32_t leader_epoch, struct log_epoch_end *end);
 
 /** Results of log_flush(). */
@@ -212,7 +223,8 @@ struct log_attachment {
 
 /**
  * Opens the descriptors for a client. Returns 0, or an error with nothing left open:
- * -BUS_ERR_DISK_FULL if there is no space for a writer's word in writers.lock. Blocks: briefly.
+ * -BUS_ERR_DISK_FULL if there is no space for a writer's word in writers.lock, or
+ * -BUS_ERR_NOT_LEADER_OR_FOLLOWER for a writer on a follower. Blocks: briefly.
  */
 int log_attach(struct log *log, enum log_access access, struct log_attachment *attachment);
 

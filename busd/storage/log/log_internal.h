@@ -133,6 +133,8 @@ struct log {
     bool corrupt;                  /* the control page is invalid; maintenance replaces it */
     bool has_grants;               /* a grant was added since they were last cleared */
     bool active_exposed;           /* a client without a grant may have the active segment open */
+    bool has_direct_writer;        /* a client may have this shm generation mapped for writing */
+    bool has_loss;                 /* see log_has_loss() */
     bool logged_offline;           /* the OFFLINE state has been logged */
     bool logged_rebuild_error;     /* the failure to rebuild has been logged */
 
@@ -142,15 +144,19 @@ struct log {
 
     int64_t start_offset;
     int64_t high_watermark;
-    int64_t end_offset;      /* last value read from the tail; never decreases */
-    int64_t end_position;    /* in the active segment */
-    int64_t lost_end_offset; /* the end of a memory topic when its active segment was deleted */
-    int64_t idle_offset;     /* end offset at the last maintenance pass */
-    int64_t active_since_ms; /* wall-clock time of the segment's first append; -1 if none */
+    int64_t replicated_offset;
+    int64_t leader_start_offset; /* maintenance advances start_offset to it */
+    int64_t replica_batch_bytes; /* of the batch that a follower is making space for, or 0 */
+    int64_t end_offset;          /* last value read from the tail; only a cut lowers it */
+    int64_t end_position;        /* in the active segment */
+    int64_t lost_end_offset;     /* the end of a memory topic when its active segment was deleted */
+    int64_t idle_offset;         /* end offset at the last maintenance pass */
+    int64_t active_since_ms;     /* wall-clock time of the segment's first append; -1 if none */
 
     struct epoch_entry *epochs;
     size_t epoch_count, epoch_capacity;
     bool epochs_dirty;
+    bool epochs_saving; /* epochs_save() is writing the file */
 
     struct log_checkpoint checkpoint; /* as last saved; guarded by manager->checkpoint_lock */
 
@@ -201,6 +207,19 @@ struct log {
     struct position_hint hints[POSITION_HINTS];
     unsigned next_hint;
 };
+
+/** The bits of log->options.flags that depend on the role, not on the settings. */
+enum { LOG_ROLE_FLAGS = SHM_FLAG_REPLICATED | SHM_FLAG_FOLLOWER | SHM_FLAG_BELOW_MIN_ISR };
+
+/** Returns true if the log is a leader or a follower. Requires log->mutex. */
+static inline bool
+log_is_replicated(const struct log *log)
+{
+    return log->options.role != LOG_ROLE_UNREPLICATED;
+}
+
+/** Sets the role, its flags and the epoch in log->options. Requires log->mutex. */
+void log_assign_role(struct log *log, enum log_role role, int32_t leader_epoch);
 
 /** Returns the key of the log's grants. */
 static inline struct grants_key
@@ -362,6 +381,11 @@ struct segment_spec {
  */
 int segment_create(struct log *log, const struct segment_spec *spec, struct segment **segment);
 
+/**
+ * Works like segment_create() for an empty active segment. Atomically replaces a file of that name.
+ */
+int segment_create_active(struct log *log, int64_t base_offset, struct segment **segment);
+
 /* ---- tail.c --------------------------------------------------------------------------------- */
 
 /**
@@ -400,6 +424,19 @@ int segment_rename(struct log *log, struct segment *segment);
  * below `durable_offset` must be on stable storage. Returns 0 or an error.
  */
 int generation_roll(struct log *log, bool reuse, int64_t durable_offset);
+
+/**
+ * Fences the shm generation and reads its final tail and durable offset. Returns 0, after which the
+ * caller must call generation_roll() or set log->corrupt, or an error.
+ */
+int log_end_generation(struct log *log, int64_t *durable_offset);
+
+/**
+ * Changes the files for the truncation that the checkpoint names. Sets *active to the new active
+ * segment, which the caller owns, or to NULL if the records before it are missing. Does not use the
+ * segment table. Returns 0 or an error, and may be repeated.
+ */
+int log_truncate_files(struct log *log, struct segment **active);
 
 /**
  * Evicts all direct clients: fences the shm generation and starts a new one at the published end.
@@ -473,14 +510,37 @@ void log_hints_clear(struct log *log);
 
 /* ---- indexer.c, leader_epochs.c -------------------------------------------------------------- */
 
-/** Loads the leader epochs, rebuilding them from the segments if the file is missing or corrupt. */
+/**
+ * Loads the leader epochs, rebuilding them from the segments if the file is missing or corrupt, and
+ * calls epochs_note_role(). Returns 0 or an error. Requires both locks.
+ */
 int epochs_load(struct log *log);
+
+/**
+ * Notes a leader's epoch at the end of the log. On a follower, removes an epoch that has no
+ * records. Returns 0 or NO_MEMORY. Requires log->mutex.
+ */
+int epochs_note_role(struct log *log);
+
+/** Forgets all epochs and durably deletes their file. Returns 0 or an error. Requires both locks.
+ */
+int epochs_discard(struct log *log);
+
+/**
+ * Returns false if the checkpoint must not advance: a replica finds the epochs that its file lacks
+ * by reading the batches after the checkpoint. Requires log->mutex.
+ */
+static inline bool
+epochs_allow_checkpoint(const struct log *log)
+{
+    return !log_is_replicated(log) || !(log->epochs_dirty || log->epochs_saving);
+}
 
 /** Saves the leader epochs if they changed. Requires log->maintenance_lock, but not log->mutex. */
 int epochs_save(struct log *log);
 
 /**
- * Records that `epoch` is in use at `offset`. An epoch above the current leader epoch is ignored.
+ * Records that `epoch` is in use at `offset`. An unreplicated log ignores an epoch above its own.
  * Requires log->mutex.
  */
 int epochs_assign(struct log *log, int32_t epoch, int64_t offset);
@@ -520,6 +580,9 @@ bool producer_scan_catch_up(struct log *log);
  * rewritten. Returns false if there was too much to replay at once; call it again.
  */
 bool producer_scan_before_delete(struct log *log, int64_t offset);
+
+/** Removes the batches from `offset` on from the producer state. Returns 0 or an error. */
+int producer_scan_truncate(struct log *log, int64_t offset);
 
 /* ---- maintenance, preallocation, flushing ---------------------------------------------------- */
 
@@ -631,6 +694,9 @@ enum spare_urgency {
 /** Creates a spare segment. Returns 0, also on a full disk. Requires log->maintenance_lock. */
 int prealloc_ensure_spare(struct log *log, enum spare_urgency urgency);
 
+/** Returns the size at which the active segment is rolled. Requires log->mutex. */
+int64_t prealloc_roll_position(const struct log *log);
+
 /** Returns true if a batch of `bytes` fits in the preallocated space. Requires log->mutex. */
 bool prealloc_fits(const struct log *log, const struct shm_tail *tail, int64_t bytes);
 
@@ -643,8 +709,20 @@ void log_set_offline(struct log *log);
 /** Flushes the log, and sets *advanced if *checkpoint needs to be saved. Returns 0 or an error. */
 int log_background_flush(struct log *log, struct log_checkpoint *checkpoint, bool *advanced);
 
-/** Saves one checkpoint immediately. Returns 0 or an error. Requires log->maintenance_lock. */
+/** Sets the high watermark, the boot id and their flags in a checkpoint. Requires log->mutex. */
+void log_stamp_checkpoint(const struct log *log, struct log_checkpoint *checkpoint);
+
+/**
+ * Records that the log may have lost records, before recovery removes the evidence. Returns 0 or an
+ * error from saving the checkpoint. Requires log->mutex.
+ */
+int log_note_loss(struct log *log);
+
+/** Stamps and saves one checkpoint immediately. Returns 0 or an error. Requires log->mutex. */
 int log_save_checkpoint(struct log *log, const struct log_checkpoint *checkpoint);
+
+/** Moves the watermarks into the range of the log, after it was cut. Requires log->mutex. */
+void log_clamp_watermarks(struct log *log);
 
 /** Writes the settings to the control page. Requires log->mutex. */
 void log_publish_settings(struct log *log);
@@ -679,6 +757,9 @@ int cleaner_state_save(struct log *log);
  * Requires log->maintenance_lock.
  */
 int segment_swap_install(struct log *log, struct cleaner_job *job);
+
+/** Cancels a log's job and detaches it from the log, before a close or a cut. Thread: any. */
+void compaction_detach(struct log *log);
 
 /** Deletes a new segment that will not be installed. Requires log->maintenance_lock. */
 void segment_swap_discard(struct log *log);

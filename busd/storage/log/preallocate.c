@@ -114,11 +114,11 @@ requested_bytes(const struct log *log)
                : 0;
 }
 
-/* Returns the size at which writers roll the active segment. */
-static int64_t
-roll_position(const struct log *log)
+int64_t
+prealloc_roll_position(const struct log *log)
 {
-    return min_i64(log_roll_bytes(log), segments_active(log)->capacity);
+    return min_i64(
+        max_i64(log_roll_bytes(log), log->replica_batch_bytes), segments_active(log)->capacity);
 }
 
 /*
@@ -142,7 +142,7 @@ needs_extension(const struct log *log, int64_t min)
 {
     const struct segment *active = segments_active(log);
     int64_t left = active->allocated - log->end_position;
-    return is_being_written(log) && active->allocated < roll_position(log) &&
+    return is_being_written(log) && active->allocated < prealloc_roll_position(log) &&
            (left < log->prealloc_step / 2 || left < min);
 }
 
@@ -151,7 +151,7 @@ prealloc_fits(const struct log *log, const struct shm_tail *tail, int64_t bytes)
 {
     int64_t end = log->end_position + bytes;
     /* Mirrors must_roll() in shm/append.c. */
-    bool rolls = tail->sealed || end > roll_position(log) ||
+    bool rolls = tail->sealed || end > prealloc_roll_position(log) ||
                  tail->end_offset - tail->base_offset > INT32_MAX / 2;
     if (rolls)
         return log->spare && bytes <= log->spare->allocated;
@@ -162,7 +162,7 @@ prealloc_fits(const struct log *log, const struct shm_tail *tail, int64_t bytes)
 static int64_t
 spare_threshold(const struct log *log)
 {
-    int64_t bytes = roll_position(log);
+    int64_t bytes = prealloc_roll_position(log);
     return min_i64(bytes / 2, bytes - max_i64(log->prealloc_step, log->options.max_message_bytes));
 }
 
@@ -190,7 +190,7 @@ prealloc_publish_threshold(struct log *log)
     const struct segment *active = segments_active(log);
     int64_t at = active->capacity;
     /* On a full disk, writers need not ask until they have run out of space. */
-    if (active->allocated < roll_position(log) && !log->disk_full)
+    if (active->allocated < prealloc_roll_position(log) && !log->disk_full)
         at = active->allocated - log->prealloc_step / 2;
     if (!log->spare && !log->disk_full)
         at = min_i64(at, spare_threshold(log));
@@ -311,8 +311,8 @@ active_request(const struct log *log, int64_t min)
     int64_t target = log->end_position + max_i64(log->prealloc_step, min);
     min = log->end_position + max_i64(min, FILES_PREALLOC_MIN);
     return (struct prealloc_request){.current = active->allocated,
-        .target = min_i64(round_up_to_page(target), roll_position(log)),
-        .min = min_i64(min, roll_position(log))};
+        .target = min_i64(round_up_to_page(target), prealloc_roll_position(log)),
+        .min = min_i64(min, prealloc_roll_position(log))};
 }
 
 /* The spare may have been created when the log was slower. Requires log->mutex. */

@@ -242,3 +242,11 @@ producer_scan_before_delete(struct log *log, int64_t offset)
             log->name, err_text());
     return true;
 }
+
+int
+producer_scan_truncate(struct log *log, int64_t offset)
+{
+    const struct producer_state_ops *ops = &log->manager->producer_ops;
+    log->producer_scan = (struct producer_scan_state){0};
+    return ops->truncate ? ops->truncate(ops->context, log, offset) : 0;
+}

@@ -20,7 +20,7 @@ struct scanned_range {
 
 /**
  * Callbacks into the producer state. They see only batch headers; the records have not been
- * validated. Called by the maintenance thread and by DeleteRecords. They may block.
+ * validated. Called by the maintenance thread, DeleteRecords and truncation. They may block.
  */
 struct producer_state_ops {
     /** Returns the offset up to which the state is current, or -1 if it is not available yet. */
@@ -29,6 +29,8 @@ struct producer_state_ops {
     void (*apply)(void *context, struct log *log, const struct scanned_range *range);
     /** Makes the state durable before records are deleted. Returns 0 or an error. */
     int (*persist)(void *context, struct log *log);
+    /** Durably forgets the batches from `offset` on, before a truncation. Returns 0 or an error. */
+    int (*truncate)(void *context, struct log *log, int64_t offset);
     void *context;
 };
 

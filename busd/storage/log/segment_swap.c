@@ -159,16 +159,6 @@ rename_cleaned_file(const struct log *log, int64_t base_offset, const char *suff
 }
 
 static int
-remove_indexes(const struct log *log, int64_t base_offset)
-{
-    char name[FILES_NAME_BYTES_MAX];
-    files_name(name, base_offset, ".index");
-    int rc = files_remove(log->dir, name);
-    files_name(name, base_offset, ".timeindex");
-    return rc < 0 ? rc : files_remove(log->dir, name);
-}
-
-static int
 install_indexes(const struct log *log, int64_t base_offset)
 {
     int rc = rename_cleaned_file(log, base_offset, ".timeindex");
@@ -179,7 +169,7 @@ install_indexes(const struct log *log, int64_t base_offset)
 static int
 install_segment_file(const struct log *log, int64_t base_offset)
 {
-    int rc = remove_indexes(log, base_offset);
+    int rc = files_remove_indexes(log->dir, base_offset);
     return rc < 0 ? rc : rename_cleaned_file(log, base_offset, ".log");
 }
 
@@ -471,4 +461,20 @@ segment_swap_install(struct log *log, struct cleaner_job *job)
     /* The swap is committed, so the next log_open() completes it. */
     log->cleaner.swap_failed = true;
     return rc;
+}
+
+void
+compaction_detach(struct log *log)
+{
+    struct log_manager *manager = log->manager;
+    pthread_mutex_lock(&manager->job_lock);
+    bool owns_job = manager->job && manager->job->log == log;
+    if (owns_job) {
+        manager->job->log = NULL;
+        /* Relaxed: the flag guards no other data. */
+        atomic_store_explicit(&manager->job->cancelled, true, memory_order_relaxed);
+    }
+    pthread_mutex_unlock(&manager->job_lock);
+    if (owns_job && manager->options.wake_cleaner)
+        manager->options.wake_cleaner(manager->options.context);
 }

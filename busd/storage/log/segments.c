@@ -343,6 +343,46 @@ segment_create(struct log *log, const struct segment_spec *spec, struct segment 
 }
 
 int
+segment_create_active(struct log *log, int64_t base_offset, struct segment **segment)
+{
+    struct segment_spec spec = {.base_offset = base_offset,
+        .spare_number = -1,
+        .bytes = prealloc_initial_bytes(log),
+        .capacity = log->options.segment_bytes};
+    if (spec.capacity < log->replica_batch_bytes)
+        spec.capacity = log->replica_batch_bytes;
+    char name[FILES_NAME_BYTES_MAX];
+    files_name(name, base_offset, ".log");
+    char *to = files_path(log->dir, name), *from = NULL;
+    int rc = to ? files_remove_indexes(log->dir, base_offset) : err_no_memory();
+    /* The old file must not be deleted first: only its name hides the batches that a truncation has
+     * left in the previous segment. No real spare has the number 0. */
+    bool replaces = rc == 0 && !(access(to, F_OK) < 0 && errno == ENOENT);
+    if (replaces) {
+        spec.base_offset = -1;
+        spec.spare_number = 0;
+        files_spare_name(name, 0);
+        from = files_path(log->dir, name);
+        rc = from ? files_remove(log->dir, name) : err_no_memory();
+    }
+    if (rc == 0)
+        rc = segment_create(log, &spec, segment);
+    if (rc == 0 && replaces) {
+        (*segment)->base_offset = base_offset;
+        (*segment)->spare_number = -1;
+        if (rename(from, to) < 0)
+            rc = err_sys(errno, "cannot rename %s to %s", from, to);
+        else if (!log->in_memory)
+            rc = file_sync_dir(log->dir);
+        if (rc < 0)
+            segment_free(segment);
+    }
+    free(from);
+    free(to);
+    return rc;
+}
+
+int
 segment_rename(struct log *log, struct segment *segment)
 {
     char *from = segment_path(log, segment);

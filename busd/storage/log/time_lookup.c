@@ -297,9 +297,12 @@ static void
 find_epoch_end(const struct log *log, int32_t leader_epoch, struct log_epoch_end *end)
 {
     *end = (struct log_epoch_end){.leader_epoch = -1, .end_offset = -1};
-    if (leader_epoch < 0 || leader_epoch > log->options.leader_epoch)
+    int32_t last = log->options.leader_epoch;
+    if (log->options.role == LOG_ROLE_FOLLOWER)
+        last = log->epoch_count > 0 ? log->epochs[log->epoch_count - 1].epoch : -1;
+    if (leader_epoch < 0 || leader_epoch > last)
         return;
-    if (leader_epoch == log->options.leader_epoch || log->epoch_count == 0) {
+    if (leader_epoch == last || log->epoch_count == 0) {
         *end = (struct log_epoch_end){.leader_epoch = leader_epoch, .end_offset = log->end_offset};
         return;
     }

@@ -121,8 +121,10 @@ cleanable_limit(struct log *log)
 {
     struct log_checkpoint checkpoint = log_get_checkpoint(log);
     int64_t limit = checkpoint.generation > 0 ? checkpoint.segment_base : 0;
-    if (log->options.flags & SHM_FLAG_REPLICATED && log->high_watermark < limit)
+    pthread_mutex_lock(&log->mutex);
+    if (log_is_replicated(log) && log->high_watermark < limit)
         limit = log->high_watermark;
+    pthread_mutex_unlock(&log->mutex);
     return limit;
 }
 
@@ -395,22 +397,6 @@ compaction_needs_maintenance(struct log *log)
                    (job->phase == CLEANER_INSTALLING || job->phase == CLEANER_FINISHED);
     pthread_mutex_unlock(&manager->job_lock);
     return pending;
-}
-
-void
-compaction_detach(struct log *log)
-{
-    struct log_manager *manager = log->manager;
-    pthread_mutex_lock(&manager->job_lock);
-    bool owns_job = manager->job && manager->job->log == log;
-    if (owns_job) {
-        manager->job->log = NULL;
-        /* Relaxed: the flag guards no other data. */
-        atomic_store_explicit(&manager->job->cancelled, true, memory_order_relaxed);
-    }
-    pthread_mutex_unlock(&manager->job_lock);
-    if (owns_job && manager->options.wake_cleaner)
-        manager->options.wake_cleaner(manager->options.context);
 }
 
 void

@@ -142,7 +142,8 @@ record_epoch(struct indexer *indexer, const struct batch_header *batch)
     if (indexer->closed)
         return 0;
     pthread_mutex_lock(&log->mutex);
-    int rc = epochs_assign(log, batch->leader_epoch, batch->base_offset);
+    int rc =
+        log_is_replicated(log) ? 0 : epochs_assign(log, batch->leader_epoch, batch->base_offset);
     pthread_mutex_unlock(&log->mutex);
     return rc;
 }
@@ -271,13 +272,35 @@ index_chunk(struct indexer *indexer)
     return rc;
 }
 
-/* Deallocates the preallocated space after the end of a closed segment. */
+/* Advances *end past the batches that a truncation has left behind the end of a segment. */
 static int
-trim_segment(struct log *log, struct segment *segment)
+skip_truncated_batches(const struct segment *segment, int fd, int64_t *end)
 {
-    int64_t from = (segment->end + 4095) & ~INT64_C(4095);
+    struct batch_reader reader;
+    int rc = batch_reader_init(&reader, fd, *end, segment->allocated);
+    reader.allow_gaps = true;
+    if (rc == 0)
+        while ((rc = batch_reader_next(&reader)) == READER_BATCH)
+            *end = reader.position;
+    batch_reader_fini(&reader);
+    return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
+}
+
+/*
+ * Deallocates the preallocated space after the end of a closed segment. Truncated batches stay,
+ * because a reader may still hold pointers to them.
+ */
+static int
+trim_segment(struct log *log, struct segment *segment, int fd)
+{
+    int64_t end = segment->end;
     segment->trimmed = true;
-    return segment_punch_hole(log, segment, from, segment->capacity);
+    pthread_mutex_lock(&log->mutex);
+    bool is_replicated = log_is_replicated(log);
+    pthread_mutex_unlock(&log->mutex);
+    int rc = is_replicated ? skip_truncated_batches(segment, fd, &end) : 0;
+    int64_t from = (end + 4095) & ~INT64_C(4095);
+    return rc < 0 ? rc : segment_punch_hole(log, segment, from, segment->capacity);
 }
 
 /*
@@ -318,8 +341,8 @@ log_index_tail(struct log *log, bool *more)
     *more = indexer.closed || (rc == 0 && choose_segment(log) != NULL);
     pthread_mutex_unlock(&log->mutex);
     free(indexer.batch);
-    log_file_unref(&indexer.file);
     if (rc == 0 && indexer.index.complete && !indexer.segment->trimmed)
-        rc = trim_segment(log, indexer.segment);
+        rc = trim_segment(log, indexer.segment, indexer.file->fd);
+    log_file_unref(&indexer.file);
     return rc;
 }

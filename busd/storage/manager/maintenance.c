@@ -188,7 +188,8 @@ run_maintenance(struct log *log, bool *more)
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
-    if (rc < 0 && log->corrupt)
+    bool rebuilds = rc < 0 && log->corrupt;
+    if (rebuilds)
         rc = rebuild_generation(log, &tail);
     else if (rc == 0 && tail.state == SHM_STATE_OPEN && capacity_is_too_small(log))
         rc = log_evict(log);
@@ -196,7 +197,10 @@ run_maintenance(struct log *log, bool *more)
         report_offline(log, &tail);
         generation_restore_doorbell(log);
     }
+    bool may_be_cut = rebuilds && log_is_replicated(log);
     pthread_mutex_unlock(&log->mutex);
+    if (rc == 0 && may_be_cut)
+        rc = producer_scan_truncate(log, tail.end_offset);
     if (rc < 0) {
         compaction_detach(log); /* do not hold up the compaction of other partitions */
         return rc;
@@ -252,7 +256,8 @@ log_needs_maintenance(struct log *log)
     pthread_mutex_lock(&log->mutex);
     bool needed = log_tail(log, &tail) < 0 || segments_active(log)->spare_number >= 0 ||
                   prealloc_is_needed(log, &tail);
-    needed = needed || log->cleaner.requested || log->size_check_due;
+    needed = needed || log->cleaner.requested || log->size_check_due ||
+             log->leader_start_offset > log->start_offset;
     pthread_mutex_unlock(&log->mutex);
     return needed || compaction_needs_maintenance(log);
 }

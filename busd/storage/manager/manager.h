@@ -9,7 +9,8 @@
 
 /**
  * Opens a partition, creating or recovering it as needed. If its control page from this boot still
- * exists, no data is scanned.
+ * exists, no data is scanned, except for a replica's batch headers after the checkpoint. Its direct
+ * writers continue if the role and the epoch are unchanged; otherwise see log_set_role().
  *
  * Returns 0 and sets *log, or returns DISK_FULL, LIMIT_REACHED, SYSTEM or a checkpoint error.
  * Blocks: on disk I/O; briefly if nothing is scanned.
@@ -42,8 +43,8 @@ void log_mark_deleted(struct log *log);
 int log_delete(struct log **log);
 
 /**
- * Applies new settings, ignoring `topic`, `topic_id`, `partition` and SHM_FLAG_MEMORY. Blocks:
- * briefly.
+ * Applies new settings, ignoring `topic`, `topic_id`, `partition`, `role` and SHM_FLAG_MEMORY. Also
+ * ignores the epoch if the log or `options` is replicated. Blocks: briefly.
  */
 void log_configure(struct log *log, const struct log_options *options);
 

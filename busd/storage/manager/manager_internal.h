@@ -86,9 +86,6 @@ void compaction_schedule(struct log_manager *manager);
 /** Records that `bytes` were appended to a log, for the throttler. Requires log->mutex. */
 void compaction_record_append(struct log *log, int64_t bytes);
 
-/** Cancels a log's job and detaches it from the log, which is being closed. Thread: any. */
-void compaction_detach(struct log *log);
-
 /** Cancels the job of a log that is no longer compacted. Thread: any. */
 void compaction_cancel(struct log *log);
 

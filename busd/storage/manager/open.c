@@ -31,8 +31,8 @@ log_free(struct log *log)
 static void
 copy_settings(struct log_options *to, const struct log_options *from)
 {
-    to->flags = from->flags;
-    to->leader_epoch = from->leader_epoch;
+    uint32_t kept = SHM_FLAG_MEMORY | LOG_ROLE_FLAGS;
+    to->flags = (to->flags & kept) | (from->flags & ~kept);
     to->max_message_bytes = from->max_message_bytes;
     to->segment_bytes = from->segment_bytes < SHM_SEGMENT_BYTES_MAX
                             ? from->segment_bytes
@@ -54,6 +54,7 @@ log_new(struct log_manager *manager, const struct log_options *options)
     log->options = *options;
     log->in_memory = options->flags & SHM_FLAG_MEMORY;
     copy_settings(&log->options, options);
+    log_assign_role(log, options->role, options->leader_epoch);
     log->prealloc_step = prealloc_min_step(&log->options);
     log->prealloc_step_ns = clock_mono_ns();
     log->active_since_ms = log->retention_checked_ms = -1;
@@ -93,8 +94,6 @@ static int
 finish_open(struct log *log)
 {
     int rc = epochs_load(log);
-    if (rc == 0)
-        rc = epochs_assign(log, log->options.leader_epoch, log->end_offset);
     if (rc == 0)
         rc = log_delete_old_segments(log);
     if (rc < 0)
@@ -180,19 +179,16 @@ log_close(struct log **log)
 void
 log_configure(struct log *log, const struct log_options *options)
 {
-    uint32_t memory = log->options.flags & SHM_FLAG_MEMORY;
-    int32_t leader_epoch = log->options.leader_epoch;
     pthread_mutex_lock(&log->mutex);
     int64_t retention_bytes = log->options.cleanup.retention_bytes;
     copy_settings(&log->options, options);
     if (log->options.cleanup.retention_bytes != retention_bytes)
         log_request_size_check(log);
-    log->options.flags = (options->flags & ~(uint32_t)SHM_FLAG_MEMORY) | memory;
-    log->options.leader_epoch = leader_epoch;
     log_publish_settings(log);
     bool compact = log->options.cleanup.compact;
     pthread_mutex_unlock(&log->mutex);
     if (!compact)
         compaction_cancel(log);
-    log_set_leader_epoch(log, options->leader_epoch);
+    if (options->role == LOG_ROLE_UNREPLICATED)
+        log_set_leader_epoch(log, options->leader_epoch);
 }

@@ -336,7 +336,7 @@ current_policy(struct log *log, const struct cleanup_snapshot *snapshot, bool by
         .log_start_offset = snapshot->log.log_start_offset,
         .limit_offset = snapshot->log.limit_offset};
     pthread_mutex_lock(&log->mutex);
-    if (log->options.flags & SHM_FLAG_REPLICATED)
+    if (log_is_replicated(log))
         policy.limit_offset = log->high_watermark;
     pthread_mutex_unlock(&log->mutex);
     return policy;
@@ -377,6 +377,24 @@ enforce_retention(struct log *log, bool by_age, bool *unfinished)
     return rc;
 }
 
+/* Applies log_raise_start_offset(). Sets *more if the producer state must catch up first. */
+static int
+follow_leader_start(struct log *log, bool *more)
+{
+    pthread_mutex_lock(&log->mutex);
+    int64_t offset = log->leader_start_offset < log->high_watermark ? log->leader_start_offset
+                                                                    : log->high_watermark;
+    bool advances = offset > log->start_offset;
+    log->leader_start_offset = offset;
+    pthread_mutex_unlock(&log->mutex);
+    if (!advances)
+        return 0;
+    if (producer_scan_before_delete(log, offset))
+        return log_advance_start(log, offset);
+    *more = true;
+    return 0;
+}
+
 int
 log_apply_retention(struct log *log, bool *more)
 {
@@ -399,6 +417,8 @@ log_apply_retention(struct log *log, bool *more)
     bool awaits_rename = active->spare_number >= 0 && active->base_offset <= log->start_offset;
     pthread_mutex_unlock(&log->mutex);
     int next = awaits_rename ? prealloc_rename_spares(log) : 0;
+    rc = rc < 0 ? rc : next;
+    next = follow_leader_start(log, more);
     rc = rc < 0 ? rc : next;
     next = delete_old_segments(log, more);
     return rc < 0 ? rc : next;

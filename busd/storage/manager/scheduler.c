@@ -149,15 +149,15 @@ flush_all(struct log_manager *manager, struct checkpoint_batch *batch)
 static bool
 is_stale(const struct log_checkpoint *checkpoint, const struct log_checkpoint *saved)
 {
-    return saved->generation > checkpoint->generation ||
+    return saved->sequence != checkpoint->sequence || saved->generation > checkpoint->generation ||
            saved->log_start_offset > checkpoint->log_start_offset ||
            saved->segment_base > checkpoint->segment_base ||
            saved->durable_offset > checkpoint->durable_offset;
 }
 
 /*
- * Drops checkpoints that were superseded in the meantime by an eviction, DeleteRecords, or the
- * final flush, which can run concurrently with the flusher.
+ * Drops checkpoints that were superseded in the meantime by an eviction, a truncation,
+ * DeleteRecords, or the final flush, which can run concurrently with the flusher.
  */
 static void
 drop_stale(struct checkpoint_batch *batch)

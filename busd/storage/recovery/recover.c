@@ -8,6 +8,7 @@
 #include "shm/append.h"
 #include "shm/flush.h"
 #include "storage/recovery/recovery.h"
+#include "storage/segment/batch_reader.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -116,13 +117,19 @@ adopt_closed(struct log *log, const struct shm_control *control, const struct sh
 {
     MUST(log->count > 0);
     int64_t seq = tail->seq;
+    /* A follower has gaps in segments that it has not compacted itself, and has yet to flush. */
+    int64_t rewritten = log->cleaner.rewritten_offset;
+    /* Relaxed: an older value is still above all that the cleaner has rewritten. */
+    int64_t durable = atomic_load_explicit(&control->durable_offset, memory_order_relaxed);
+    if (!log->in_memory && durable < rewritten)
+        rewritten = durable;
     for (size_t i = log->count - 1; i > 0 && seq > 0; i--) {
         struct segment *segment = log->segments[i - 1];
         struct shm_tail closed;
         if (!shm_slot_read(control, --seq, &closed) || !closed.sealed ||
             closed.base_offset != segment->base_offset ||
             closed.end_offset != segment->next_offset || closed.position > segment->allocated ||
-            segment->next_offset <= log->cleaner.rewritten_offset)
+            segment->next_offset <= rewritten)
             return;
         segment->seq = seq;
         segment->end = closed.position;
@@ -220,6 +227,19 @@ log_writers_alive(struct log *log, bool *alive)
     return rc;
 }
 
+/* Segments are deleted only after the start offset has passed them. */
+static int
+check_first_segment(struct log *log)
+{
+    int64_t base_offset = log->count > 0 ? log->segments[0]->base_offset : 0;
+    if (!log_is_replicated(log) || base_offset <= log->start_offset)
+        return 0;
+    trace(TRACE_ERROR, "%s: offsets %" PRId64 " to %" PRId64 " are missing from the segment files",
+        log->name, log->start_offset, base_offset - 1);
+    log->start_offset = base_offset;
+    return log_note_loss(log);
+}
+
 /* Verifies the log and starts a new shm generation. */
 static int
 verify_and_roll(struct log *log, bool alive, bool rewrite)
@@ -227,6 +247,8 @@ verify_and_roll(struct log *log, bool alive, bool rewrite)
     struct recovery_options options = {.writers_alive = alive, .rewrite = rewrite};
     struct recovery_result end;
     int rc = log_verify_tail(log, &options, &end);
+    if (rc == 0)
+        rc = check_first_segment(log);
     if (rc < 0)
         return rc;
     /* The grants may have been deleted with the control page. */
@@ -236,6 +258,82 @@ verify_and_roll(struct log *log, bool alive, bool rewrite)
     int64_t durable_offset =
         log->flush_failed ? log_get_checkpoint(log).durable_offset : end.offset;
     return generation_roll(log, end.reusable, durable_offset);
+}
+
+/*
+ * Returns true unless zeros follow the end of the log. A follower that was killed inside an append
+ * has left whole batches there, which a later recovery could take for the successors of others.
+ */
+static bool
+has_unpublished_batches(struct log *log)
+{
+    struct segment *active = segments_active(log);
+    struct log_file *file;
+    struct batch_reader reader = {0};
+    int rc = segment_file(log, active, &file);
+    if (rc == 0)
+        rc = batch_reader_init(&reader, file->fd, log->end_position, active->allocated);
+    if (rc == 0)
+        rc = batch_reader_next(&reader);
+    batch_reader_fini(&reader);
+    return rc != READER_END;
+}
+
+/*
+ * Takes over the watermarks of an adopted control page. Sets *must_end if its shm generation cannot
+ * continue in the log's role and epoch.
+ */
+static int
+adopt_role(struct log *log, bool *must_end)
+{
+    const struct shm_control *control = log->generation->view.control;
+    /* Relaxed: only busd has written these words. */
+    uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
+    int32_t epoch = atomic_load_explicit(&control->leader_epoch, memory_order_relaxed);
+    int64_t high_watermark = atomic_load_explicit(&control->high_watermark, memory_order_relaxed);
+    int64_t replicated = atomic_load_explicit(&control->replicated_offset, memory_order_relaxed);
+    bool was_replicated = control->layout != SHM_LAYOUT_UNREPLICATED;
+    *must_end = was_replicated != log_is_replicated(log);
+    if (!log_is_replicated(log))
+        return 0;
+    if (!was_replicated) {
+        log->high_watermark = INT64_MAX; /* all records were visible; the roll clamps it */
+        return 0;
+    }
+    if (high_watermark > log->high_watermark)
+        log->high_watermark = high_watermark;
+    if (replicated > log->replicated_offset)
+        log->replicated_offset = replicated;
+    int rc = check_first_segment(log);
+    log_clamp_watermarks(log);
+    if (rc == 0)
+        rc = log_writers_alive(log, &log->has_direct_writer);
+    bool continues =
+        epoch == log->options.leader_epoch && !((flags ^ log->options.flags) & SHM_FLAG_FOLLOWER);
+    if (continues)
+        log->options.flags |= flags & SHM_FLAG_BELOW_MIN_ISR;
+    if (flags & SHM_FLAG_FOLLOWER) {
+        log->has_direct_writer = false; /* the lock is held by writers of earlier generations */
+        *must_end = has_unpublished_batches(log);
+    } else {
+        *must_end = log->has_direct_writer && !continues;
+    }
+    return rc;
+}
+
+/* Continues or replaces an adopted shm generation, whose state is OPEN or FENCED. */
+static int
+resume_generation(struct log *log, uint32_t state)
+{
+    bool must_end;
+    int rc = adopt_role(log, &must_end);
+    if (rc < 0 || (state == SHM_STATE_OPEN && !must_end))
+        return rc;
+    /* With FENCED, busd died while replacing this shm generation. */
+    int64_t durable_offset = log->checkpoint.durable_offset;
+    if (state == SHM_STATE_OPEN)
+        rc = log_end_generation(log, &durable_offset);
+    return rc < 0 ? rc : generation_roll(log, false, durable_offset);
 }
 
 /* Recovers from an existing control page in any state. Consumes the reference to `found`. */
@@ -250,11 +348,8 @@ recover_with_control_page(struct log *log, struct generation *found)
     int rc = state == SHM_STATE_OPEN || state == SHM_STATE_FENCED
                  ? log_adopt(log, found)
                  : err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is in state %" PRIu32, state);
-    if (rc == 0 && state == SHM_STATE_OPEN)
-        return 0;
     if (rc == 0)
-        /* busd died while replacing this shm generation. */
-        return generation_roll(log, false, log->checkpoint.durable_offset);
+        return resume_generation(log, state);
     if (rc != -BUS_ERR_CORRUPT_MESSAGE) {
         generation_unref(&found);
         return rc;
@@ -334,6 +429,9 @@ log_recover(struct log *log)
     rc = saved_page_restore(log, newest);
     if (rc < 0)
         return rc;
+    /* The control page was fenced before the truncation began, and shows the old end. */
+    if (log->checkpoint.flags & CHECKPOINT_TRUNCATING)
+        return recover_without_control_page(log);
     bool corrupt = false;
     for (uint32_t number = newest; number + 1 >= newest && number > 0; number--) {
         struct generation *found;
@@ -369,7 +467,8 @@ log_recover(struct log *log)
 
 /*
  * Recreates the directory of a memory topic. If its active segment was deleted, the log continues
- * at its previous end, so that no offset is used twice.
+ * at its previous end, so that no offset is used twice. A replica fetches the records again
+ * instead.
  */
 static int
 restore_memory_dir(struct log *log)
@@ -377,8 +476,9 @@ restore_memory_dir(struct log *log)
     struct files_list list;
     struct shm_tail tail;
     int rc = partition_metadata_ensure(log);
-    if (rc == 0)
-        rc = files_list_read(log->dir, &list);
+    if (rc < 0 || log_is_replicated(log))
+        return rc;
+    rc = files_list_read(log->dir, &list);
     if (rc < 0)
         return rc;
     const struct segment *active = segments_active(log);
@@ -415,5 +515,12 @@ log_rebuild(struct log *log)
     if (rc < 0)
         return rc;
     log->rebuilds++;
-    return verify_and_roll(log, alive, false);
+    if (!log_is_replicated(log))
+        return verify_and_roll(log, alive, false);
+    log->epochs_dirty = true; /* holds the checkpoint back until they are loaded again */
+    rc = verify_and_roll(log, alive, false);
+    if (rc == 0)
+        rc = epochs_load(log);
+    log->corrupt = rc < 0;
+    return rc;
 }

@@ -65,8 +65,8 @@ struct recovery_options {
 
 /**
  * Builds the segment table from the directory, verifies all data after the checkpoint, and
- * truncates the log at the first invalid batch. Afterwards the remaining data is flushed, or
- * log->flush_failed is set. Returns 0 or an error.
+ * truncates the log at the first invalid batch. Completes an interrupted log_truncate() first.
+ * Afterwards the remaining data is flushed, or log->flush_failed is set. Returns 0 or an error.
  */
 int log_verify_tail(
     struct log *log, const struct recovery_options *options, struct recovery_result *end);

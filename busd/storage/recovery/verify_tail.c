@@ -15,6 +15,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <unistd.h>
 
 /* State of a recovery scan. */
@@ -28,6 +29,9 @@ struct scan {
     int64_t verified; /* total bytes verified */
     size_t first;     /* index of the first segment scanned */
     struct log_checkpoint checkpoint;
+    int64_t known_end; /* the log had at least the records below this offset */
+    bool rebooted;     /* since the checkpoint was saved, which explains a torn tail */
+    bool is_cut;       /* the scan has stopped at something other than zeros */
 };
 
 int64_t
@@ -71,6 +75,10 @@ find_checkpoint(struct scan *scan)
         size_t at = 0;
         while (at + 1 < log->count && log->segments[at]->base_offset < checkpoint->segment_base)
             at++;
+        /* A replica must not continue after a missing segment. */
+        if (log_is_replicated(log) && at > 0 &&
+            log->segments[at]->base_offset > checkpoint->segment_base)
+            at--;
         /* Deleted segments are not flushed, and a power loss may bring them back incomplete. */
         while (at + 1 < log->count && log->segments[at + 1]->base_offset <= log->start_offset)
             at++;
@@ -91,7 +99,11 @@ static bool
 batch_continues_log(
     const struct scan *scan, const struct segment *segment, const struct batch_header *batch)
 {
-    bool gaps = log_has_gaps(scan->log) && segment->next_offset >= 0;
+    const struct log *log = scan->log;
+    /* Only a follower appends batches with gaps. It records that before it does. */
+    bool gaps = segment->next_offset >= 0
+                    ? log_has_gaps(log)
+                    : log_is_replicated(log) && batch->base_offset <= log->cleaner.rewritten_offset;
     if (segment->next_offset >= 0 && batch_next_offset(batch) > segment->next_offset)
         return false;
     return batch->base_offset == scan->offset || (gaps && batch->base_offset > scan->offset);
@@ -109,11 +121,13 @@ verify_segment(struct scan *scan, struct segment *segment)
     rc = batch_reader_init(&reader, file->fd, scan->position, segment->allocated);
     while (rc >= 0 && scan->offset != segment->next_offset) {
         rc = batch_reader_next(&reader);
+        scan->is_cut = rc != READER_END;
         if (rc != READER_BATCH || !batch_continues_log(scan, segment, &reader.batch))
             break;
         rc = batch_reader_crc_ok(&reader);
         if (rc != 1)
             break;
+        scan->is_cut = false;
         scan->verified += reader.position - scan->position;
         scan->position = reader.position;
         scan->offset = batch_next_offset(&reader.batch);
@@ -130,6 +144,8 @@ static int
 quarantine_later_segments(struct scan *scan)
 {
     struct log *log = scan->log;
+    if (!scan->rebooted)
+        (void)log_note_loss(log); /* the next shm generation saves it in any case */
     while (log->count > scan->at + 1) {
         struct segment *last = log->segments[--log->count];
         trace(TRACE_ERROR,
@@ -358,17 +374,6 @@ quarantine_remainder(struct scan *scan, const struct segment *segment, int fd)
     return rc;
 }
 
-/* After a power loss, recently written indexes may be missing entries in undetectable ways. */
-static int
-remove_indexes(struct log *log, const struct segment *segment)
-{
-    char name[FILES_NAME_BYTES_MAX];
-    files_name(name, segment->base_offset, ".index");
-    int rc = files_remove(log->dir, name);
-    files_name(name, segment->base_offset, ".timeindex");
-    return rc < 0 ? rc : files_remove(log->dir, name);
-}
-
 /* Truncates a scanned segment if it is the last one, and syncs it. */
 static int
 sync_segment(struct scan *scan, size_t at)
@@ -404,7 +409,8 @@ sync_segments(struct scan *scan)
     struct log *log = scan->log;
     int rc = 0;
     for (size_t at = scan->first; rc == 0 && at < log->count; at++) {
-        rc = remove_indexes(log, log->segments[at]);
+        /* After a power loss, recent indexes may be missing entries in undetectable ways. */
+        rc = files_remove_indexes(log->dir, log->segments[at]->base_offset);
         if (rc == 0)
             rc = sync_segment(scan, at);
     }
@@ -417,7 +423,10 @@ sync_segments(struct scan *scan)
     return rc;
 }
 
-/* Offsets are never reused, so the log resumes after the highest offset known to have existed. */
+/*
+ * An unreplicated log never reuses offsets, so it resumes after the highest offset known to have
+ * existed. A replica fetches the missing records again.
+ */
 static void
 set_log_end(struct scan *scan, struct recovery_result *end)
 {
@@ -427,7 +436,12 @@ set_log_end(struct scan *scan, struct recovery_result *end)
         min_end_offset = log->start_offset;
     if (min_end_offset < log->lost_end_offset)
         min_end_offset = log->lost_end_offset;
-    end->reusable = log->count > 0 && !scan->options->writers_alive;
+    if (log_is_replicated(log))
+        min_end_offset = log->start_offset;
+    /* If the checkpoint names an empty segment that is missing, that is created again. */
+    end->reusable = log->count > 0 && !scan->options->writers_alive &&
+                    !(log_is_replicated(log) &&
+                        segments_active(log)->base_offset < scan->checkpoint.segment_base);
     end->offset = scan->offset;
     if (min_end_offset > scan->offset) {
         end->offset = min_end_offset;
@@ -444,6 +458,61 @@ set_log_end(struct scan *scan, struct recovery_result *end)
     log->end_position = scan->position;
 }
 
+/*
+ * Handles a replica that has lost flushed records. The name of a missing segment may have hidden
+ * truncated batches, which are back now. So the epochs are read from the batches again, and none is
+ * visible until the leader has confirmed it.
+ */
+static int
+lower_checkpoint(struct scan *scan)
+{
+    struct log *log = scan->log;
+    struct log_checkpoint checkpoint = log_get_checkpoint(log);
+    if (log->count > 0 || !log->in_memory)
+        trace(TRACE_ERROR,
+            "%s: flushed records are missing; this replica now ends at offset %" PRId64, log->name,
+            scan->offset);
+    checkpoint.segment_base =
+        log->count > 0 ? segments_active(log)->base_offset : log->start_offset;
+    if (checkpoint.segment_base != scan->checkpoint.segment_base &&
+        log->high_watermark > checkpoint.segment_base)
+        log->high_watermark = checkpoint.segment_base;
+    checkpoint.durable_offset = checkpoint.segment_base;
+    checkpoint.position = 0;
+    checkpoint.flags &= ~(uint32_t)(CHECKPOINT_TRUNCATING | CHECKPOINT_RESTARTING);
+    log->has_loss = true;
+    int rc = epochs_discard(log);
+    return rc < 0 ? rc : log_save_checkpoint(log, &checkpoint);
+}
+
+/* Records a loss that the scan has found, before the files are changed. */
+static int
+check_for_loss(struct scan *scan)
+{
+    struct log *log = scan->log;
+    const struct log_checkpoint *checkpoint = &scan->checkpoint;
+    int64_t offset = scan->offset > log->start_offset ? scan->offset : log->start_offset;
+    bool is_short = offset < checkpoint->durable_offset;
+    if (!log_is_replicated(log)) {
+        bool is_cut = scan->is_cut || is_short || offset < scan->known_end;
+        if (scan->rebooted ? is_short && !log->in_memory : is_cut)
+            (void)log_note_loss(log); /* the next shm generation saves it in any case */
+        return 0;
+    }
+    bool misses_segment =
+        log->count == 0 || (segments_active(log)->base_offset < checkpoint->segment_base &&
+                               offset != checkpoint->segment_base);
+    if (checkpoint->generation > 0 && (is_short || misses_segment))
+        return lower_checkpoint(scan);
+    /* Without the control page, only a follower that was open or truncating knows its end. */
+    bool knows_end = (log->generation && log->options.role == LOG_ROLE_FOLLOWER) ||
+                     (checkpoint->flags & CHECKPOINT_TRUNCATING);
+    bool is_new = log->generation_number == 0;
+    if (scan->rebooted || is_new || (knows_end && offset >= scan->known_end))
+        return 0;
+    return log_note_loss(log);
+}
+
 static int
 scan_all(struct scan *scan, struct recovery_result *end)
 {
@@ -456,13 +525,14 @@ scan_all(struct scan *scan, struct recovery_result *end)
         rc = verify_segments(scan);
         if (rc == 0)
             rc = scan_spares(scan);
-        if (rc == 0)
-            rc = sync_segments(scan);
-        if (rc < 0)
-            return rc;
     }
-    set_log_end(scan, end);
-    return 0;
+    if (rc == 0)
+        rc = check_for_loss(scan);
+    if (rc == 0 && log->count > 0)
+        rc = sync_segments(scan);
+    if (rc == 0)
+        set_log_end(scan, end);
+    return rc;
 }
 
 int
@@ -471,13 +541,24 @@ log_verify_tail(
 {
     struct files_list list;
     int64_t start_ns = clock_mono_ns();
+    struct scan scan = {.log = log,
+        .options = options,
+        .list = &list,
+        .checkpoint = log_get_checkpoint(log),
+        .known_end = log->end_offset};
+    scan.rebooted = !log->generation &&
+                    memcmp(scan.checkpoint.boot_id, log->manager->boot_id, STORAGE_ID_BYTES) != 0;
     int rc = segment_swap_recover(log);
+    if (rc == 0 && (scan.checkpoint.flags & CHECKPOINT_TRUNCATING)) {
+        struct segment *active;
+        rc = log_truncate_files(log, &active);
+        segment_free(&active);
+        scan.known_end = scan.checkpoint.truncate_offset;
+    }
     if (rc == 0)
         rc = files_list_read(log->dir, &list);
     if (rc < 0)
         return rc;
-    struct scan scan = {
-        .log = log, .options = options, .list = &list, .checkpoint = log_get_checkpoint(log)};
     rc = scan_all(&scan, end);
     files_list_fini(&list);
     if (rc == 0 && log->count > 0)

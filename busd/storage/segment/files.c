@@ -350,17 +350,22 @@ files_drop_cache(const char *path)
 }
 
 int
+files_remove_indexes(const char *dir, int64_t base_offset)
+{
+    char name[FILES_NAME_BYTES_MAX];
+    files_name(name, base_offset, ".index");
+    int rc = files_remove(dir, name);
+    files_name(name, base_offset, ".timeindex");
+    return rc < 0 ? rc : files_remove(dir, name);
+}
+
+int
 files_remove_segment(const char *dir, int64_t base_offset)
 {
-    static const char *const suffixes[] = {".log", ".index", ".timeindex"};
-    for (size_t i = 0; i < sizeof suffixes / sizeof suffixes[0]; i++) {
-        char name[FILES_NAME_BYTES_MAX];
-        files_name(name, base_offset, suffixes[i]);
-        int rc = files_remove(dir, name);
-        if (rc < 0)
-            return rc;
-    }
-    return 0;
+    char name[FILES_NAME_BYTES_MAX];
+    files_name(name, base_offset, ".log");
+    int rc = files_remove(dir, name);
+    return rc < 0 ? rc : files_remove_indexes(dir, base_offset);
 }
 
 static int

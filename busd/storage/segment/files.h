@@ -110,6 +110,9 @@ void files_drop_cache(const char *path);
 /** Deletes a file. Returns 0, also if it does not exist, or an error. */
 int files_remove(const char *dir, const char *name);
 
+/** Deletes the indexes of a segment. Returns 0, also if they do not exist, or an error. */
+int files_remove_indexes(const char *dir, int64_t base_offset);
+
 /** Deletes a segment file and its indexes. Returns 0 or an error. */
 int files_remove_segment(const char *dir, int64_t base_offset);
 

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "shm/flush.h"
 #include "shm/partition.h"
+#include "storage/log/replica.h"
 #include "storage/manager/manager.h"
 #include "unit/fixture/storage.h"
 #include "unit/fixture/storage_client.h"
@@ -279,7 +280,7 @@ test_failed_rebuild(void)
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), -BUS_ERR_PARTITION_OFFLINE);
     fixture_maintain(&fixture);
     log_configure(fixture.log, &fixture.options);
-    log_set_high_watermark(fixture.log, 1);
+    log_set_watermarks(fixture.log, 1, 1);
     struct log_usage usage;
     log_usage(fixture.log, &usage);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), -BUS_ERR_PARTITION_OFFLINE);

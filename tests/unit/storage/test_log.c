@@ -9,6 +9,7 @@
 #include "shm/partition.h"
 #include "shm/wait.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/replica.h"
 #include "storage/manager/manager.h"
 #include "unit/fixture/storage.h"
 #include "unit/fixture/storage_client.h"
@@ -396,14 +397,14 @@ test_high_watermark(void)
 {
     struct storage_fixture fixture;
     fixture_init(&fixture);
-    fixture.options.flags |= SHM_FLAG_REPLICATED;
+    fixture.options.role = LOG_ROLE_LEADER;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_append(&fixture, 4, 10, 1);
     fixture_append(&fixture, 4, 10, 1);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).visible_offset, 0);
     CU_ASSERT_EQUAL(fixture_read(&fixture, 0), 0);
-    log_set_high_watermark(fixture.log, 4);
-    log_set_high_watermark(fixture.log, 3);
+    log_set_watermarks(fixture.log, 4, 0);
+    log_set_watermarks(fixture.log, 3, 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).visible_offset, 4);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 4);
     struct log_read_options options = {.max_bytes = 1 << 20, .isolation = LOG_READ_END};

@@ -1,0 +1,440 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The role and the watermarks of a replica, and appends of the leader's batches to a follower.
+ */
+#include "storage/log/replica.h"
+
+#include "base/check.h"
+#include "base/clock.h"
+#include "base/err.h"
+#include "record/batch_header.h"
+#include "shm/append.h"
+#include "shm/wait.h"
+#include "storage/log/log_internal.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <unistd.h>
+
+static int64_t
+min_i64(int64_t a, int64_t b)
+{
+    return a < b ? a : b;
+}
+
+/* ---- roles ----------------------------------------------------------------------------------- */
+
+void
+log_assign_role(struct log *log, enum log_role role, int32_t leader_epoch)
+{
+    uint32_t flags = log->options.flags & ~(uint32_t)LOG_ROLE_FLAGS;
+    if (role != LOG_ROLE_UNREPLICATED)
+        flags |= SHM_FLAG_REPLICATED;
+    if (role == LOG_ROLE_FOLLOWER)
+        flags |= SHM_FLAG_FOLLOWER;
+    log->options.flags = flags;
+    log->options.role = role;
+    log->options.leader_epoch = leader_epoch;
+}
+
+/* Requires log->mutex, and also log->maintenance_lock if `ends_generation` is set. */
+static int
+change_role(struct log *log, enum log_role role, int32_t leader_epoch, bool ends_generation)
+{
+    struct shm_tail tail;
+    int64_t durable_offset = 0;
+    int rc = ends_generation ? log_end_generation(log, &durable_offset) : log_tail(log, &tail);
+    if (rc < 0)
+        return rc;
+    if (!log_is_replicated(log))
+        log->high_watermark = log->end_offset;
+    enum log_role old_role = log->options.role;
+    int32_t old_epoch = log->options.leader_epoch;
+    log_assign_role(log, role, leader_epoch);
+    rc = epochs_note_role(log);
+    if (rc < 0) /* a leader must not append in an epoch that it has not noted */
+        log_assign_role(log, old_role, old_epoch);
+    int rolled = ends_generation ? generation_roll(log, false, durable_offset) : 0;
+    if (rolled == 0)
+        log_publish_settings(log);
+    return rc < 0 ? rc : rolled;
+}
+
+int
+log_set_role(struct log *log, enum log_role role, int32_t leader_epoch)
+{
+    int rc = 0;
+    pthread_mutex_lock(&log->mutex);
+    bool changes = role != log->options.role || leader_epoch != log->options.leader_epoch;
+    /* The layout of a control page is fixed. */
+    bool ends_generation =
+        log->has_direct_writer || log_is_replicated(log) != (role != LOG_ROLE_UNREPLICATED);
+    if (changes && !ends_generation)
+        rc = change_role(log, role, leader_epoch, false);
+    pthread_mutex_unlock(&log->mutex);
+    if (!changes || !ends_generation)
+        return rc;
+    if (!log_maintenance_trylock(log))
+        return LOG_REPLICA_BUSY;
+    pthread_mutex_lock(&log->mutex);
+    rc = change_role(log, role, leader_epoch, true);
+    pthread_mutex_unlock(&log->mutex);
+    pthread_mutex_unlock(&log->maintenance_lock);
+    return rc;
+}
+
+/* ---- watermarks ------------------------------------------------------------------------------ */
+
+/* Saves the system call if no writer can be waiting. Requires log->mutex. */
+static void
+wake_writers(struct log *log)
+{
+    if (log->has_direct_writer && log->generation)
+        wait_word_wake(&log->generation->view.control->replicated_seq);
+}
+
+static void
+raise_watermarks(struct log *log, int64_t high_watermark, int64_t replicated_offset)
+{
+    struct shm_partition *view = &log->generation->view;
+    high_watermark = min_i64(high_watermark, log->end_offset);
+    if (high_watermark > log->high_watermark) {
+        log->high_watermark = high_watermark;
+        /* Seq_cst: the release pairs with visible_end() in cursor.c, and the total order with the
+         * flag in wait.c ensures that shm_wake() sees a sleeping reader. */
+        atomic_store_explicit(&view->control->high_watermark, high_watermark, memory_order_seq_cst);
+        shm_wake(view);
+    }
+    replicated_offset = min_i64(replicated_offset, log->high_watermark);
+    if (replicated_offset > log->replicated_offset) {
+        log->replicated_offset = replicated_offset;
+        /* Release: pairs with the load by a writer that waits for its batch to be replicated. */
+        atomic_store_explicit(
+            &view->control->replicated_offset, replicated_offset, memory_order_release);
+        wake_writers(log);
+    }
+}
+
+void
+log_set_watermarks(struct log *log, int64_t high_watermark, int64_t replicated_offset)
+{
+    struct shm_tail tail;
+    pthread_mutex_lock(&log->mutex);
+    if (log_is_replicated(log) && log_tail(log, &tail) == 0)
+        raise_watermarks(log, high_watermark, replicated_offset);
+    pthread_mutex_unlock(&log->mutex);
+}
+
+void
+log_set_below_min_isr(struct log *log, bool is_below)
+{
+    pthread_mutex_lock(&log->mutex);
+    bool was_below = log->options.flags & SHM_FLAG_BELOW_MIN_ISR;
+    if (log->options.role == LOG_ROLE_LEADER && is_below != was_below) {
+        log->options.flags ^= SHM_FLAG_BELOW_MIN_ISR;
+        log_publish_settings(log);
+        wake_writers(log);
+    }
+    pthread_mutex_unlock(&log->mutex);
+}
+
+int64_t
+log_arm(struct log *log)
+{
+    struct shm_tail tail;
+    pthread_mutex_lock(&log->mutex);
+    if (log->generation) {
+        /* Seq_cst: pairs with announce() in shm/append.c. The tail is read with acquire loads only,
+         * so a fence must order them after the store. */
+        atomic_store_explicit(&log->generation->view.control->armed, 1, memory_order_seq_cst);
+        atomic_thread_fence(memory_order_seq_cst);
+    }
+    (void)log_tail(log, &tail);
+    int64_t end_offset = log->end_offset;
+    pthread_mutex_unlock(&log->mutex);
+    return end_offset;
+}
+
+void
+log_raise_start_offset(struct log *log, int64_t offset)
+{
+    pthread_mutex_lock(&log->mutex);
+    offset = min_i64(offset, log->high_watermark);
+    if (offset > log->start_offset && offset > log->leader_start_offset) {
+        log->leader_start_offset = offset;
+        log_wake_maintenance(log);
+    }
+    pthread_mutex_unlock(&log->mutex);
+}
+
+/* ---- appends to a follower ------------------------------------------------------------------- */
+
+/*
+ * A follower's control page has no direct writers, so log->mutex takes the place of the append
+ * lock.
+ */
+
+/* What must happen before the next batch can be written. */
+enum follower_step {
+    STEP_WRITE = LOG_REPLICA_BUSY + 1,
+    STEP_EXTEND,    /* preallocate more of the active segment */
+    STEP_ADD_SPARE, /* the active segment is full */
+    STEP_ROLL,
+    STEP_ENLARGE,   /* the batch is larger than the mapping of an empty segment */
+    STEP_ALLOW_GAP, /* record on disk that there is a gap */
+};
+
+/* The batches that remain to be appended. Their headers are valid. */
+struct follower_append {
+    const uint8_t *bytes; /* borrowed */
+    size_t n;
+    int64_t last_gap_offset; /* base offset of the last batch that follows a gap; -1 if none */
+    int64_t allowed_base;    /* of the segment for which STEP_ALLOW_GAP has run; -1 if none */
+};
+
+static struct batch_header
+header_at(const struct follower_append *append, size_t at)
+{
+    struct batch_header header;
+    int rc = batch_header_read(append->bytes + at, append->n - at, &header);
+    MUST(rc == BATCH_OK);
+    return header;
+}
+
+static int
+invalid_batch_error(const struct log *log, int64_t offset, const char *reason)
+{
+    return err_set(BUS_ERR_CORRUPT_MESSAGE,
+        "%s: cannot append the leader's batch at offset %" PRId64 ": %s", log->name, offset,
+        reason);
+}
+
+/* Checks all batches, and skips those that the log already has. Runs without a lock. */
+static int
+check_batches(struct log *log, const struct log_bounds *bounds, struct follower_append *append)
+{
+    struct batch_header header;
+    int64_t offset = bounds->end_offset;
+    int32_t epoch = log_last_epoch(log);
+    size_t skipped = 0;
+    for (size_t at = 0; at < append->n; at += batch_bytes(&header)) {
+        if (batch_header_read(append->bytes + at, append->n - at, &header) != BATCH_OK)
+            return invalid_batch_error(log, offset, "it is incomplete or has an invalid header");
+        bool is_first = at == skipped;
+        if (is_first && batch_next_offset(&header) <= offset) {
+            skipped += batch_bytes(&header);
+            continue;
+        }
+        if (header.base_offset < offset && !(is_first && bounds->start_offset == offset))
+            return invalid_batch_error(log, header.base_offset, "it overlaps the previous batch");
+        if (header.leader_epoch < epoch || header.leader_epoch > bounds->leader_epoch)
+            return invalid_batch_error(log, header.base_offset, "its leader epoch is out of order");
+        if (batch_next_offset(&header) - offset > INT32_MAX)
+            return invalid_batch_error(log, header.base_offset, "it follows too large a gap");
+        if (!batch_crc_ok(append->bytes + at, batch_bytes(&header)))
+            return invalid_batch_error(log, header.base_offset, "its CRC is wrong");
+        if (header.base_offset > offset)
+            append->last_gap_offset = header.base_offset;
+        offset = batch_next_offset(&header);
+        epoch = header.leader_epoch;
+    }
+    append->bytes += skipped;
+    append->n -= skipped;
+    return 0;
+}
+
+/* Returns true if a batch at `position` belongs in the active segment. Requires log->mutex. */
+static bool
+fits_segment(const struct log *log, const struct batch_header *header, int64_t position)
+{
+    return position + (int64_t)batch_bytes(header) <= prealloc_roll_position(log) &&
+           batch_next_offset(header) - segments_active(log)->base_offset <= INT32_MAX;
+}
+
+/* Returns an enum follower_step or an error. Requires log->mutex. */
+static int
+choose_step(struct log *log, const struct follower_append *append)
+{
+    struct shm_tail tail;
+    int rc = log_tail(log, &tail);
+    if (rc < 0)
+        return rc;
+    if (tail.state != SHM_STATE_OPEN)
+        return err_set(BUS_ERR_PARTITION_OFFLINE,
+            "%s is offline after a failed flush; see the busd log", log->name);
+    log->writers_seen = true;
+    prealloc_add_writer(log);
+    const struct segment *active = segments_active(log);
+    struct batch_header first = header_at(append, 0);
+    int64_t bytes = (int64_t)batch_bytes(&first);
+    log->replica_batch_bytes = bytes;
+    if (tail.sealed || (tail.position > 0 && !fits_segment(log, &first, tail.position)))
+        return log->spare ? STEP_ROLL : STEP_ADD_SPARE;
+    if (bytes > active->capacity)
+        return STEP_ENLARGE;
+    if (tail.position + bytes > active->allocated)
+        return STEP_EXTEND;
+    /* Recovery cannot tell a gap at the start of a file with a spare name from lost records. */
+    bool starts_with_gap = tail.position == 0 && first.base_offset > tail.end_offset;
+    if (append->last_gap_offset > log->cleaner.rewritten_offset ||
+        (starts_with_gap && append->allowed_base != active->base_offset))
+        return STEP_ALLOW_GAP;
+    return STEP_WRITE;
+}
+
+/* Writes `bytes` at the tail and publishes them. Requires log->mutex. */
+static int
+write_and_publish(struct log *log, const uint8_t *batches, size_t bytes, int64_t next_offset)
+{
+    struct shm_partition *view = &log->generation->view;
+    const struct segment *active = segments_active(log);
+    struct shm_segment *mapped;
+    int rc = shm_partition_segment(view, active->seq, &mapped);
+    if (rc < 0)
+        return rc;
+    errno = ENOSPC; /* for a short write */
+    if (pwrite(mapped->fd, batches, bytes, log->end_position) != (ssize_t)bytes) {
+        int errnum = errno;
+        /* Whole batches may lie past the end now. The rebuild publishes or erases them. */
+        (void)log_mark_corrupt(log, "a write to the active segment failed");
+        return err_sys(errnum, "%s: cannot write %zu bytes to a segment", log->name, bytes);
+    }
+    uint64_t seen = SHM_PUBLISHED(log->end_position, log->end_offset - active->base_offset);
+    uint64_t next =
+        SHM_PUBLISHED(log->end_position + (int64_t)bytes, next_offset - active->base_offset);
+    /* Release: pairs with the acquire in shm_slot_read(). It fails if a flush has just failed. */
+    if (!atomic_compare_exchange_strong_explicit(
+            &view->control->slots[active->seq % SHM_SLOTS].published, &seen, next,
+            memory_order_release, memory_order_relaxed))
+        return log_mark_corrupt(log, "the tail of a follower has changed");
+    return 0;
+}
+
+/* Appends as many batches as fit, at least one, with one system call. Requires log->mutex. */
+static int
+write_batches(struct log *log, struct follower_append *append)
+{
+    struct segment *active = segments_active(log);
+    int64_t position = log->end_position, next_offset = log->end_offset;
+    size_t bytes = 0;
+    int rc = 0;
+    while (rc == 0 && bytes < append->n) {
+        struct batch_header header = header_at(append, bytes);
+        int64_t at = position + (int64_t)bytes;
+        if (bytes > 0 && (!fits_segment(log, &header, at) ||
+                             at + (int64_t)batch_bytes(&header) > active->allocated))
+            break;
+        rc = epochs_assign(log, header.leader_epoch, header.base_offset);
+        active->codecs |= 1u << batch_codec(&header);
+        next_offset = batch_next_offset(&header);
+        bytes += batch_bytes(&header);
+    }
+    if (rc == 0)
+        rc = write_and_publish(log, append->bytes, bytes, next_offset);
+    if (rc < 0) {
+        epochs_truncate(log, log->end_offset - 1);
+        return rc;
+    }
+    range_set_add(&active->verified, position, position + (int64_t)bytes);
+    log->zero_fill.broker_bytes += (int64_t)bytes;
+    log->replica_batch_bytes = 0;
+    append->bytes += bytes;
+    append->n -= bytes;
+    struct shm_tail tail;
+    rc = log_tail(log, &tail);
+    if (rc == 0 && prealloc_is_needed(log, &tail))
+        log_wake_maintenance(log);
+    return rc;
+}
+
+/*
+ * Durably allows gaps up to the last one in `append`, and as far again, so that copying a compacted
+ * log takes few flushes. Requires log->maintenance_lock.
+ */
+static int
+allow_gap(struct log *log, struct follower_append *append)
+{
+    int rc = prealloc_rename_spares(log);
+    if (rc < 0)
+        return rc;
+    pthread_mutex_lock(&log->mutex);
+    int64_t before = log->cleaner.rewritten_offset, gap = append->last_gap_offset;
+    if (gap > before)
+        log->cleaner.rewritten_offset = gap + min_i64(gap - log->start_offset, INT64_MAX - gap);
+    rc = cleaner_state_save(log);
+    if (rc < 0)
+        log->cleaner.rewritten_offset = before;
+    append->allowed_base = segments_active(log)->base_offset;
+    log_publish_settings(log);
+    pthread_mutex_unlock(&log->mutex);
+    return rc;
+}
+
+/* Takes a step that changes files. Returns 0, LOG_REPLICA_BUSY or an error. */
+static int
+prepare_files(struct log *log, struct follower_append *append, enum follower_step step)
+{
+    if (!log_maintenance_trylock(log))
+        return LOG_REPLICA_BUSY;
+    int rc;
+    if (step == STEP_EXTEND) {
+        struct batch_header first = header_at(append, 0);
+        rc = prealloc_extend(log, (int64_t)batch_bytes(&first));
+    } else if (step == STEP_ADD_SPARE) {
+        rc = prealloc_ensure_spare(log, SPARE_NOW);
+    } else if (step == STEP_ALLOW_GAP) {
+        rc = allow_gap(log, append);
+    } else {
+        MUST(step == STEP_ENLARGE);
+        pthread_mutex_lock(&log->mutex);
+        rc = log_evict(log);
+        pthread_mutex_unlock(&log->mutex);
+    }
+    pthread_mutex_unlock(&log->maintenance_lock);
+    return rc;
+}
+
+static int
+append_batches(struct log *log, struct follower_append *append)
+{
+    int rc = 0, previous = STEP_WRITE;
+    while (rc == 0 && append->n > 0) {
+        pthread_mutex_lock(&log->mutex);
+        int step = choose_step(log, append);
+        if (step == STEP_WRITE)
+            rc = write_batches(log, append);
+        if (step == STEP_ROLL && (rc = shm_roll(&log->generation->view, clock_mono_ns())) > 0)
+            rc = LOG_REPLICA_BUSY;
+        pthread_mutex_unlock(&log->mutex);
+        if (step < 0)
+            return step;
+        if (step == previous && (step == STEP_EXTEND || step == STEP_ADD_SPARE))
+            return err_set(BUS_ERR_DISK_FULL, "%s: the disk is full; free some space in %s",
+                log->name, log_location(log));
+        if (step != STEP_WRITE && step != STEP_ROLL)
+            rc = prepare_files(log, append, (enum follower_step)step);
+        previous = step;
+    }
+    return rc;
+}
+
+int
+log_append_replica(struct log *log, const uint8_t *batches, size_t n)
+{
+    struct follower_append append = {
+        .bytes = batches, .n = n, .last_gap_offset = -1, .allowed_base = -1};
+    struct log_bounds bounds;
+    int rc = log_bounds(log, &bounds);
+    if (rc < 0 || n == 0)
+        return rc;
+    if (bounds.role != LOG_ROLE_FOLLOWER)
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
+            "%s: cannot append the leader's batches, because this is not a follower", log->name);
+    rc = check_batches(log, &bounds, &append);
+    if (rc < 0 || append.n == 0)
+        return rc;
+    /* After DeleteRecords, the leader's log may start inside a batch. */
+    int64_t base_offset = header_at(&append, 0).base_offset;
+    if (base_offset < bounds.end_offset)
+        rc = log_restart_at(log, base_offset);
+    return rc != 0 ? rc : append_batches(log, &append);
+}
