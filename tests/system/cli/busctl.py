@@ -767,6 +767,7 @@ COMMANDS = [
     ["bench", "durable"],
     ["config", "list"],
     ["config", "explain"],
+    ["cluster", "status"],
     ["status"],
     ["top"],
 ]

@@ -28,6 +28,7 @@ COMMANDS = (
     "config list",
     "config explain",
     "status",
+    "cluster status",
     "topic alter",
     "topic offsets",
     "group list",

@@ -89,6 +89,28 @@ test_whole(void)
 }
 
 static void
+test_cluster(void)
+{
+    const struct replica_summary few = {
+        .factor = 3, .smallest_isr = 2, .leader_count = 2, .leaders = {1, 3}};
+    const struct replica_summary many = {.leader_count = 4, .leaders = {10, 20, 30, 40}};
+    const struct bus_cluster_state cluster = {
+        .node_id = 1, .controller = -1, .brokers = 3, .under_replicated_partitions = 5};
+    struct top_frame_input s = make_input(2, 0, 110, 20);
+    struct top_frame frame;
+    s.cluster = &cluster;
+    topics[0].replicas = &few;
+    topics[1].replicas = &many;
+    CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
+    CU_ASSERT(all_words(frame.lines[2].text, (const char *const[]){"brokers 3", "controller none",
+                                                 "under-replicated partitions 5", NULL}));
+    CU_ASSERT_EQUAL(frame.lines[2].style, TOP_ALERT);
+    CU_ASSERT(all_words(line_with(&frame, "topic-00"), (const char *const[]){" 2/3 1,3", NULL}));
+    CU_ASSERT(all_words(line_with(&frame, "topic-01"), (const char *const[]){" 10,20,...", NULL}));
+    top_frame_fini(&frame);
+}
+
+static void
 test_every_size(void)
 {
     for (int height = 0; height < 45; height++)
@@ -200,6 +222,7 @@ test_strange_names(void)
 
 static const struct unit_case cases[] = {
     {"shows everything in a large window", test_whole},
+    {"shows leaders and ISRs in a cluster", test_cluster},
     {"fills a window of any size exactly", test_every_size},
     {"a narrow window keeps the most important columns", test_narrow},
     {"scrolling stops at the last row", test_scrolls},
