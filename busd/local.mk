@@ -47,6 +47,8 @@ libbusd_la_SOURCES += \
 	busd/transport/connection.c \
 	busd/transport/hello.c \
 	busd/transport/internal.h \
+	busd/transport/join.c \
+	busd/transport/join.h \
 	busd/transport/key.c \
 	busd/transport/key.h \
 	busd/transport/message.c \
@@ -54,6 +56,8 @@ libbusd_la_SOURCES += \
 	busd/transport/peer_messages.def \
 	busd/transport/peer_thread.c \
 	busd/transport/tls.c \
+	busd/transport/token.c \
+	busd/transport/token.h \
 	busd/transport/transport.c \
 	busd/transport/transport.h
 
@@ -202,7 +206,9 @@ libbusd_la_SOURCES += \
 
 libbusd_la_SOURCES += \
 	busd/controller/controller.c \
-	busd/controller/controller.h
+	busd/controller/controller.h \
+	busd/controller/join_handler.c \
+	busd/controller/join_handler.h
 
 libbusd_la_SOURCES += \
 	busd/partition/append_watcher.c \
@@ -322,6 +328,7 @@ libbusd_la_SOURCES += \
 	busd/api/admin/describe_configs.c \
 	busd/api/admin/describe_log_dirs.c \
 	busd/api/admin/describe_topic_partitions.c \
+	busd/api/admin/invite_broker.c \
 	busd/api/admin/metadata.c \
 	busd/api/admin/partition_info.c \
 	busd/api/admin/partition_info.h \

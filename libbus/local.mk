@@ -241,6 +241,7 @@ libclient_la_SOURCES += \
 	libbus/admin/group_request.c \
 	libbus/admin/group_request.h \
 	libbus/admin/groups.c \
+	libbus/admin/invite.c \
 	libbus/admin/list_offsets.c \
 	libbus/admin/log_dirs.c \
 	libbus/admin/topics.c \

@@ -118,6 +118,7 @@ libbusctl_la_SOURCES += \
 
 libbusctl_la_SOURCES += \
 	tools/busctl/cluster/cluster_status.c \
+	tools/busctl/cluster/invite.c \
 	tools/busctl/cluster/status.c
 
 libbusctl_la_SOURCES += \

@@ -22,10 +22,7 @@
 struct outgoing_frame;
 struct worker;
 
-enum {
-    PEER_ADDRESS_BYTES = PEER_HOST_BYTES_MAX + 16, /* [HOST]:PORT */
-    CLUSTER_ID_BYTES_MAX = 63,
-};
+enum { PEER_ADDRESS_BYTES = PEER_HOST_BYTES_MAX + 16 }; /* [HOST]:PORT */
 
 /** A queued event. */
 struct peer_frame {
@@ -131,7 +128,7 @@ struct event_queue {
 struct transport {
     /* Constant once the peer thread runs. */
     uint8_t seed[PEER_SEED_BYTES];
-    char cluster_id[CLUSTER_ID_BYTES_MAX + 1];
+    char cluster_id[PEER_CLUSTER_ID_BYTES_MAX + 1];
     char host[PEER_HOST_BYTES_MAX + 1];
     struct transport_peer self;
     struct uuid incarnation;

@@ -63,7 +63,7 @@ on_accepted(void *context)
     transport_wake_thread(transport);
 }
 
-/** Formats the numeric address to listen on. Returns 0 or INVALID_CONFIG. */
+/** Formats the numeric address to listen on. Returns 0 or SYSTEM. */
 static int
 resolve_listener(const struct transport_peer *self, char address[PEER_ADDRESS_BYTES])
 {
@@ -77,8 +77,8 @@ resolve_listener(const struct transport_peer *self, char address[PEER_ADDRESS_BY
         freeaddrinfo(found);
     }
     if (error)
-        return err_set(BUS_ERR_INVALID_CONFIG, "%s; use a name or an address of this host",
-            gai_strerror(error));
+        return err_set(
+            BUS_ERR_SYSTEM, "%s; use a name or an address of this host", gai_strerror(error));
     /* Debian's /etc/hosts maps the host's own name to this address, which others cannot reach. */
     bool is_placeholder = strcmp(numeric, "127.0.1.1") == 0 && strcmp(numeric, self->host) != 0;
     format_address(address, is_placeholder ? "0.0.0.0" : numeric, self->port);
@@ -101,7 +101,7 @@ peer_thread_listen(struct transport *transport)
         if (!error)
             error = nng_aio_alloc(&transport->accept_aio, on_accepted, transport);
         if (error)
-            rc = err_set(BUS_ERR_INVALID_CONFIG, "%s; %s", nng_strerror(error),
+            rc = err_set(BUS_ERR_SYSTEM, "%s; %s", nng_strerror(error),
                 error == NNG_EADDRINVAL ? "use a name or an address of this host"
                                         : "choose another port");
         else
@@ -159,7 +159,7 @@ accept_next(struct transport *transport, bool has_accepted, int64_t now_ms)
         int error = nng_aio_result(transport->accept_aio);
         if (!error)
             add_inbound(transport, nng_aio_get_output(transport->accept_aio, 0));
-        else if (now_ms >= transport->quiet_until_ms) {
+        if (error && now_ms >= transport->quiet_until_ms) {
             transport->quiet_until_ms = now_ms + REFUSAL_LOG_INTERVAL_MS;
             trace(TRACE_WARNING, "cannot accept on cluster.listener: %s", nng_strerror(error));
         }

@@ -26,7 +26,7 @@ transport_new(const struct transport_options *options, struct transport **result
     struct public_key key;
     struct uuid incarnation;
     MUST(strlen(options->host) <= PEER_HOST_BYTES_MAX);
-    MUST(strlen(options->cluster_id) <= CLUSTER_ID_BYTES_MAX);
+    MUST(strlen(options->cluster_id) <= PEER_CLUSTER_ID_BYTES_MAX);
     if (getentropy(&incarnation, sizeof incarnation) < 0)
         return err_sys(errno, "generate an id");
     int rc = key_derive(options->seed, &key);

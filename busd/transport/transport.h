@@ -20,6 +20,7 @@ enum {
     PEER_KEY_BYTES = 32,  /* SHA-256 of a public key */
     PEER_SEED_BYTES = 32, /* an Ed25519 private key (RFC 8032) */
     PEER_HOST_BYTES_MAX = 255,
+    PEER_CLUSTER_ID_BYTES_MAX = 63,
     TRANSPORT_PEERS_MAX = 64,
     TRANSPORT_INVITATIONS_MAX = 64,
     /* Per connection: the limit of unsent messages, and that of events that are not yet freed. */

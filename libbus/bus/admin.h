@@ -298,6 +298,19 @@ struct bus_broker_state {
 int bus_cluster_get(
     const struct bus_cluster *cluster, size_t index, struct bus_broker_state *state);
 
+/** An invitation to join the cluster. */
+struct bus_invitation {
+    char token[512];    /* one line for `busd --join`; its holder can become a broker */
+    int64_t expires_ms; /* since the Unix epoch */
+};
+
+/**
+ * Creates a token with which `uses` brokers (1 to 63) may join through the local broker within an
+ * hour. Fails with CLUSTER_AUTHORIZATION_FAILED unless the caller is a super user, and with
+ * INVALID_CONFIG if busd has no cluster.listener.
+ */
+int bus_cluster_invite(struct bus *bus, int32_t uses, struct bus_invitation *invitation);
+
 #ifdef __cplusplus
 }
 #endif

@@ -1,0 +1,116 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * InviteBroker: commits a one-time key to the metadata, and returns it in a token for busd --join.
+ */
+#include "api/request/authorize.h"
+#include "api/request/checks.h"
+#include "api/request/handlers.h"
+#include "api/request/proposal_iter.h"
+#include "base/err.h"
+#include "controller/controller.h"
+#include "metastore/metastore.h"
+#include "transport/key.h"
+#include "transport/token.h"
+
+#include <string.h>
+
+enum { INVITATION_LIFETIME_MS = 3600 * 1000 };
+
+static int
+check_request(struct api_request *r)
+{
+    /* A broker has every right, so no ACL can grant this. */
+    if (!authorize_is_super(r->api, r->session))
+        return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
+            "%s is not authorized to invite brokers: only root, busd's user, the group " ADMIN_GROUP
+            " and super.users are",
+            r->session->name);
+    if (!r->api->deps.controller->transport)
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "other brokers cannot reach this one: restart busd with --set "
+            "cluster.listener=HOST:PORT");
+    return 0;
+}
+
+/** Adds the shared settings of the static configuration; only a first invitation applies them. */
+static int
+add_shared_settings(struct api_request *r, struct metadata_record *record)
+{
+    const struct settings *settings = request_cluster(r)->settings.parent;
+    if (!settings || request_cluster(r)->admission.invitation_count > 0)
+        return 0;
+    struct setting_change *changes = arena_array(&r->arena, BROKER_SETTINGS, sizeof *changes);
+    if (!changes)
+        return -BUS_ERR_NO_MEMORY;
+    record->settings = changes;
+    for (unsigned id = 0; id < BROKER_SETTINGS; id++) {
+        if (!setting_is_shared(id) || !settings_is_set(settings, id))
+            continue;
+        char buffer[SETTING_FORMAT_BYTES];
+        const char *value = arena_format(&r->arena, "%s", settings_format(settings, id, buffer));
+        if (!value)
+            return -BUS_ERR_NO_MEMORY;
+        changes[record->setting_count++] =
+            (struct setting_change){setting_table_broker.defs[id].name, value, SETTING_OP_SET};
+    }
+    return 0;
+}
+
+/** Generates the one-time key: its hash for the record, and its seed for the token. */
+static int
+make_token(struct api_request *r, struct metadata_record *record)
+{
+    const struct controller *controller = r->api->deps.controller;
+    const struct transport_peer *self = transport_self(controller->transport);
+    struct invite_broker_response *out = r->response;
+    struct join_token token = {.port = self->port};
+    struct public_key key;
+    char text[TOKEN_TEXT_BYTES];
+    strcpy(token.host, self->host);
+    strcpy(token.cluster_id, metastore_identity(controller->metastore)->cluster_id);
+    memcpy(token.key, self->key, sizeof token.key);
+    int rc = key_generate(token.seed);
+    if (rc == 0)
+        rc = key_derive(token.seed, &key);
+    if (rc < 0)
+        return rc;
+    memcpy(record->invitation, key.hash, sizeof record->invitation);
+    token_format(&token, text);
+    out->token = arena_string(&r->arena, text, strlen(text));
+    return out->token ? 0 : -BUS_ERR_NO_MEMORY;
+}
+
+static int
+prepare(struct api_request *r, int32_t index, struct metadata_record *record)
+{
+    const struct invite_broker_request *request = r->message;
+    struct invite_broker_response *out = r->response;
+    (void)index;
+    record->type = METADATA_NODE_INVITE;
+    record->count = request->uses;
+    record->time_ms = out->expires_ms = request_wall_ms(r) + INVITATION_LIFETIME_MS;
+    int rc = check_request(r);
+    if (rc == 0)
+        rc = add_shared_settings(r, record);
+    return rc < 0 ? rc : make_token(r, record);
+}
+
+static int
+finish(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
+{
+    struct invite_broker_response *out = r->response;
+    (void)index;
+    (void)delta;
+    if (rc < 0) {
+        out->token = "";
+        out->error_code = request_error_code(r, rc);
+        out->error_message = request_error_text(r);
+    }
+    return 0;
+}
+
+int
+handle_invite_broker(struct api_request *r)
+{
+    static const struct proposal_iter_ops ops = {.prepare = prepare, .finish = finish};
+    return proposal_iter_run(r, &(struct proposal_iter){.ops = &ops, .count = 1});
+}

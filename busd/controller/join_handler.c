@@ -1,0 +1,218 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The side of a broker that admits others.
+ */
+#include "config.h"
+
+#include "controller/join_handler.h"
+
+#include "base/clock.h"
+#include "base/err.h"
+#include "base/list.h"
+#include "base/trace.h"
+#include "metastore/metastore.h"
+#include "protocol/messages.h"
+#include "transport/key.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+_Static_assert((int)CLUSTER_KEY_BYTES == PEER_KEY_BYTES, "the same keys");
+_Static_assert((int)CLUSTER_NODES_MAX <= TRANSPORT_PEERS_MAX, "all brokers can connect");
+_Static_assert((int)CLUSTER_INVITATIONS_MAX <= TRANSPORT_INVITATIONS_MAX, "all tokens can connect");
+
+enum { PROPOSAL_TIMEOUT_MS = 10000 };
+
+struct pending_join {
+    struct pending_join *next;
+    struct join_handler *handler;
+    uint64_t connection;
+    struct proposal *proposal;
+};
+
+/** Used and expired invitations may connect too, so that their holders get a precise error. */
+static void
+update_invitations(const struct controller *controller)
+{
+    const struct admission *admission = &controller->image.admission;
+    uint8_t keys[CLUSTER_INVITATIONS_MAX * PEER_KEY_BYTES];
+    for (int32_t i = 0; i < admission->invitation_count; i++)
+        memcpy(keys + i * PEER_KEY_BYTES, admission->invitations[i].key, PEER_KEY_BYTES);
+    transport_set_invitations(controller->transport, keys, (size_t)admission->invitation_count);
+}
+
+static void
+on_metadata_changed(void *context, const struct metadata_delta *delta)
+{
+    struct join_handler *handler = context;
+    if (handler->controller &&
+        (delta->type == METADATA_NODE_INVITE || delta->type == METADATA_SNAPSHOT))
+        update_invitations(handler->controller);
+}
+
+static void
+send_error(const struct controller *controller, uint64_t connection, int rc)
+{
+    struct peer_join_response response = {
+        .error_code = err_to_wire(rc), .error_message = err_text()};
+    transport_send(controller->transport, connection, PEER_JOIN_RESPONSE, &response);
+}
+
+static void
+send_members(const struct controller *controller, uint64_t connection, const struct node_info *node)
+{
+    const struct metadata_image *image = &controller->image;
+    struct peer_join_response_member members[CLUSTER_NODES_MAX];
+    for (size_t i = 0; i < image->node_count; i++) {
+        const struct node_addresses *at = &image->nodes[i].addresses;
+        members[i] = (struct peer_join_response_member){
+            image->nodes[i].id, {at->key, PEER_KEY_BYTES}, at->host, at->port};
+    }
+    struct peer_join_response response = {
+        .cluster_id = metastore_identity(controller->metastore)->cluster_id,
+        .node_id = node->id,
+        .raft_id = node->raft_id,
+        .members_index = controller->applied_index,
+        .members = members,
+        .members_count = (int32_t)image->node_count};
+    trace(TRACE_INFO, "admitted broker %d at %s:%d", node->id, node->addresses.host,
+        node->addresses.port);
+    transport_send(controller->transport, connection, PEER_JOIN_RESPONSE, &response);
+}
+
+static void
+drop_pending(struct pending_join *pending)
+{
+    controller_cancel(&pending->proposal);
+    LL_DELETE(pending->handler->pending, pending);
+    free(pending);
+}
+
+static void
+on_outcome(void *context, int rc, const struct metadata_delta *delta)
+{
+    static const struct uuid never_registered;
+    struct pending_join *pending = context;
+    const struct controller *controller = pending->handler->controller;
+    /* A broker that has run may have voted, and its Raft id must not outlive that vote. */
+    if (rc == 0 && memcmp(&delta->node->boot, &never_registered, sizeof never_registered) != 0)
+        rc = err_set(BUS_ERR_INVALID_REQUEST,
+            "this data directory has the key of broker %d, but not its metadata: join with an "
+            "empty data directory and another cluster.listener",
+            delta->node->id);
+    if (rc < 0)
+        send_error(controller, pending->connection, rc);
+    else
+        send_members(controller, pending->connection, delta->node);
+    pending->proposal = NULL;
+    drop_pending(pending);
+}
+
+/** Validates a request that was sent with `invitation`, and fills in the joiner's addresses. */
+static int
+check_request(const struct peer_join_request *request, const uint8_t *invitation,
+    struct node_addresses *addresses)
+{
+    struct public_key key;
+    if (request->public_key.len != sizeof key.bytes ||
+        request->signature.len != PEER_SIGNATURE_BYTES ||
+        strlen(request->host) > CLUSTER_HOST_BYTES_MAX || request->port < 1 ||
+        request->port > UINT16_MAX)
+        return err_set(BUS_ERR_INVALID_REQUEST, "the request to join is malformed");
+    memcpy(key.bytes, request->public_key.data, sizeof key.bytes);
+    if (!key_verify(&key, invitation, request->signature.data))
+        return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED, "the request has a wrong signature");
+    int rc = key_hash(&key);
+    *addresses = (struct node_addresses){.port = request->port};
+    memcpy(addresses->key, key.hash, sizeof addresses->key);
+    strcpy(addresses->host, request->host);
+    return rc;
+}
+
+static int
+propose_join(struct join_handler *handler, const struct transport_event *event)
+{
+    struct node_addresses addresses;
+    struct metadata_record record = {
+        .type = METADATA_NODE_JOIN, .addresses = &addresses, .time_ms = clock_wall_ms()};
+    memcpy(record.invitation, event->key, sizeof record.invitation);
+    int rc = check_request(event->message, event->key, &addresses);
+    if (rc == 0)
+        rc = controller_check(handler->controller, &record);
+    if (rc < 0)
+        return rc;
+    struct pending_join *pending = malloc(sizeof *pending);
+    if (!pending)
+        return err_no_memory();
+    *pending = (struct pending_join){.handler = handler, .connection = event->connection};
+    LL_PREPEND(handler->pending, pending);
+    rc = controller_propose(handler->controller, &record, clock_mono_ms() + PROPOSAL_TIMEOUT_MS,
+        on_outcome, pending, &pending->proposal);
+    if (rc < 0)
+        drop_pending(pending);
+    return rc;
+}
+
+static void
+handle_event(struct join_handler *handler, const struct transport_event *event)
+{
+    struct pending_join *pending;
+    LL_SEARCH_SCALAR(handler->pending, pending, connection, event->connection);
+    if (event->type == TRANSPORT_CLOSED && pending)
+        drop_pending(pending);
+    if (event->type != TRANSPORT_MESSAGE)
+        return;
+    if (pending || event->message_type != PEER_JOIN_REQUEST ||
+        !transport_is_writable(handler->controller->transport, event->connection)) {
+        transport_close(handler->controller->transport, event->connection, "unexpected message");
+        return;
+    }
+    int rc = propose_join(handler, event);
+    if (rc < 0)
+        send_error(handler->controller, event->connection, rc);
+}
+
+/** Handles one event at a time: the holder of a used token must not keep the event loop busy. */
+static void
+run(void *context)
+{
+    struct join_handler *handler = context;
+    struct transport_event event;
+    if (!transport_next(handler->controller->transport, PEER_JOINING, &event))
+        return;
+    handle_event(handler, &event);
+    transport_event_fini(handler->controller->transport, &event);
+    task_wake(&handler->task);
+}
+
+static void
+wake(void *context)
+{
+    task_wake(context);
+}
+
+int
+join_handler_start(
+    struct join_handler *handler, struct controller *controller, struct task_queue *tasks)
+{
+    *handler = (struct join_handler){.listener = {on_metadata_changed, handler, NULL}};
+    int rc = task_init(&handler->task, tasks, TASK_REQUEST, run, handler);
+    if (rc < 0)
+        return rc;
+    handler->controller = controller;
+    controller_listen(controller, &handler->listener);
+    update_invitations(controller);
+    transport_subscribe(controller->transport, PEER_JOINING, wake, &handler->task);
+    return 0;
+}
+
+void
+join_handler_stop(struct join_handler *handler)
+{
+    if (!handler->controller)
+        return;
+    transport_subscribe(handler->controller->transport, PEER_JOINING, NULL, NULL);
+    while (handler->pending)
+        drop_pending(handler->pending);
+    task_fini(&handler->task);
+    handler->controller = NULL;
+}
