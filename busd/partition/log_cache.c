@@ -267,6 +267,12 @@ log_cache_get(struct log_cache *cache, const struct topic_image *topic, int32_t 
         DL_APPEND2(cache->oldest, *log, older, newer);
         return 0;
     }
+    /* The broker that recreated the topic has waited only for its own files. */
+    if (topic_deletions_contain(&cache->deletions, topic->name))
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
+            "topic %s partition %d: the files of the previous topic of this name are still being "
+            "deleted; try again",
+            topic->name, partition);
     int rc = evict_if_full(cache);
     if (rc == 0)
         rc = open_cached_log(cache, topic, partition, log);

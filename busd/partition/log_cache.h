@@ -96,8 +96,9 @@ void log_cache_fini(struct log_cache *cache);
 
 /**
  * Looks up the log of a partition, opening it if necessary; `partition` must exist in the topic.
- * Returns 0, -BUS_ERR_NOT_LEADER_OR_FOLLOWER, -BUS_ERR_LIMIT_REACHED if max.open.partitions logs
- * are open and pinned, or an error of log_open(). Blocks: for disk I/O when opening.
+ * Returns 0, -BUS_ERR_NOT_LEADER_OR_FOLLOWER while the files of a previous topic of the same name
+ * are being deleted, -BUS_ERR_LIMIT_REACHED if max.open.partitions logs are open and pinned, or an
+ * error of log_open(). Blocks: for disk I/O when opening.
  */
 int log_cache_get(struct log_cache *cache, const struct topic_image *topic, int32_t partition,
     struct cached_log **log);

@@ -177,7 +177,20 @@ test_flush_ms(void)
     tear_down();
 }
 
+/* The new topic was created through another broker, which had no files of the old one. */
+static void
+test_waits_for_deletion(void)
+{
+    set_up();
+    struct topic_deletion *deletion = api_fixture_begin_deletion(&f, "t");
+    CU_ASSERT_EQUAL(produce_to(0)->error_code, BUS_ERR_NOT_LEADER_OR_FOLLOWER);
+    api_fixture_end_deletion(&f, deletion);
+    CU_ASSERT_EQUAL(produce_to(0)->error_code, 0);
+    tear_down();
+}
+
 static const struct unit_case cases[] = {
+    {"opens no log while a previous topic's files are being deleted", test_waits_for_deletion},
     {"evicts the least recently used log", test_closes_the_oldest},
     {"never evicts an attached log", test_keeps_what_is_used},
     {"consumers get a retriable error when the cache is full", test_retriable_error},
