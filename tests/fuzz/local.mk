@@ -9,6 +9,7 @@ FUZZERS = \
 	tests/fuzz/fuzz_control \
 	tests/fuzz/fuzz_index \
 	tests/fuzz/fuzz_meta \
+	tests/fuzz/fuzz_peer \
 	tests/fuzz/fuzz_protocol \
 	tests/fuzz/fuzz_requests \
 	tests/fuzz/fuzz_sasl
@@ -28,6 +29,7 @@ EXTRA_DIST += \
 	tests/fuzz/corpus/control \
 	tests/fuzz/corpus/index \
 	tests/fuzz/corpus/meta \
+	tests/fuzz/corpus/peer \
 	tests/fuzz/corpus/protocol \
 	tests/fuzz/corpus/requests \
 	tests/fuzz/corpus/sasl \
@@ -64,6 +66,11 @@ tests_fuzz_fuzz_index_CPPFLAGS = $(FUZZ_CPPFLAGS)
 tests_fuzz_fuzz_index_LDFLAGS = $(FUZZ_LINK_FLAGS)
 tests_fuzz_fuzz_index_LDADD = libbusd.la libshm.la librecord.la libbase.la
 tests_fuzz_fuzz_index_SOURCES = tests/fuzz/fuzz_index.c $(FUZZ_DRIVER)
+
+tests_fuzz_fuzz_peer_CPPFLAGS = $(FUZZ_CPPFLAGS)
+tests_fuzz_fuzz_peer_LDFLAGS = $(FUZZ_LINK_FLAGS)
+tests_fuzz_fuzz_peer_LDADD = $(BUSD_LAYERS)
+tests_fuzz_fuzz_peer_SOURCES = tests/fuzz/fuzz_peer.c $(FUZZ_DRIVER)
 
 tests_fuzz_fuzz_protocol_CPPFLAGS = $(FUZZ_CPPFLAGS)
 tests_fuzz_fuzz_protocol_LDFLAGS = $(FUZZ_LINK_FLAGS)
