@@ -6,6 +6,11 @@
  * (the default), it is appended by the end of the call that filled it. If the process may not map
  * the partition for writing, the batch is sent through busd's socket, which is slower but has the
  * same semantics.
+ *
+ * In a cluster, batches are appended in place where the local broker leads the partition, and are
+ * sent to the leader otherwise. The producer follows a change of leader until
+ * `delivery.timeout.ms` has passed. While earlier batches wait for a leader, a batch stays open for
+ * more records even with linger.ms=0. See "Producing in a cluster" in libbus(3).
  */
 #ifndef BUS_PRODUCER_H
 #define BUS_PRODUCER_H
@@ -123,7 +128,8 @@ int32_t bus_topic_partitions(const struct bus_topic *topic);
  * An accepted record can still fail. The callback and bus_flush() then report DISK_FULL,
  * PARTITION_OFFLINE, KAFKA_STORAGE_ERROR (the flush for acks=all failed),
  * UNKNOWN_TOPIC_OR_PARTITION (the topic was deleted; if it is recreated, later records go to the
- * new topic), REQUEST_TIMED_OUT, or another error from busd.
+ * new topic), REQUEST_TIMED_OUT (the record may or may not be in the log; the text names the cause,
+ * such as a partition without a leader), NOT_ENOUGH_REPLICAS, or another error from busd.
  *
  * Thread: any. Blocks: as described above.
  */
@@ -165,7 +171,8 @@ struct bus_loan {
  * Until then, the thread holds the partition's append lock. It must not call any other function of
  * this producer or send through another producer. If it holds the lock for longer than busd's
  * append.lock.timeout.ms (default 100 ms), busd revokes the loan. If the partition is not mapped
- * for writing, the space is private memory, and the commit sends it through the socket.
+ * for writing or is replicated, the space is private memory, and the commit sends it like
+ * bus_send().
  *
  * Fails like bus_send_async(). Thread: any; one loan per thread. Blocks: to acquire the lock.
  */
@@ -176,7 +183,8 @@ int bus_loan(struct bus_topic *topic, int32_t partition, const void *key, size_t
  * Publishes the loaned record and waits for its acknowledgment according to `acks`. Fails with
  * EVICTED if the loan was revoked, in which case the record is not in the log, or with
  * REQUEST_TIMED_OUT if it may or may not be, as after the loss of the partition's shared memory.
- * Thread: the one that called bus_loan(). Blocks: with acks=all, until the record is flushed.
+ * Thread: the one that called bus_loan(). Blocks: with acks=all, until the record is flushed and
+ * replicated.
  */
 int bus_loan_commit(struct bus_loan *loan, struct bus_delivery *delivery);
 

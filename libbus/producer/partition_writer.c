@@ -667,7 +667,7 @@ writer_send_or_hold(struct partition_writer *writer)
 {
     if (!writer->has_builder || builder_count(&writer->builder) == 0)
         return;
-    if (__builtin_expect(!writer->queue, 1) || !writer_has_backlog(writer)) {
+    if (!writer_has_backlog(writer)) {
         (void)writer_send_with_waiter(writer, NULL, NULL);
     } else if (writer->linger_deadline_ns == 0) {
         writer->linger_deadline_ns = producer_coarse_ns() + HOLD_MS_MAX * NS_PER_MS;

@@ -105,6 +105,16 @@ send_timestamp(const struct bus_message *message, int64_t *now_ms, int64_t *time
 
 /* ---- asynchronous sends ---------------------------------------------------------------------- */
 
+/* Sends the writer's batch, for linger.ms=0. The usual case, an empty queue, needs no checks. */
+static inline void
+send_at_end_of_call(struct partition_writer *writer)
+{
+    if (__builtin_expect(!writer->queue, 1))
+        writer_send(writer);
+    else
+        writer_send_or_hold(writer);
+}
+
 /* The writers that one bus_send_many() call has added records to. */
 struct used_writers {
     struct partition_writer *held; /* locked, or NULL */
@@ -122,7 +132,7 @@ unlock_writer(struct used_writers *used, bool linger)
         for (int i = 0; i < used->count && !known; i++)
             known = used->open[i] == writer;
         if (!known && used->count == USED_WRITERS_MAX)
-            writer_send_or_hold(writer);
+            send_at_end_of_call(writer);
         else if (!known)
             used->open[used->count++] = writer;
     }
@@ -134,7 +144,7 @@ static void
 finish_call(struct used_writers *used, bool linger)
 {
     if (used->held && !linger)
-        writer_send_or_hold(used->held);
+        send_at_end_of_call(used->held);
     struct partition_writer *last = used->held;
     if (last)
         pthread_mutex_unlock(&last->lock);
@@ -143,7 +153,7 @@ finish_call(struct used_writers *used, bool linger)
         if (writer == last)
             continue;
         pthread_mutex_lock(&writer->lock);
-        writer_send_or_hold(writer);
+        send_at_end_of_call(writer);
         pthread_mutex_unlock(&writer->lock);
     }
 }
@@ -213,7 +223,7 @@ bus_send_async(struct bus_topic *topic, const struct bus_message *message)
         return rc;
     rc = writer_add_record(writer, message, timestamp_ms);
     if (producer->linger_ns == 0)
-        writer_send_or_hold(writer);
+        send_at_end_of_call(writer);
     pthread_mutex_unlock(&writer->lock);
     if (producer->delivered)
         producer_deliver(producer);

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
- * ListOffsets, OffsetForLeaderEpoch, DeleteRecords.
+ * ListOffsets, OffsetForLeaderEpoch, DeleteRecords, ResolveAppends.
  */
+#include "api/request/request.h"
 #include "base/err.h"
+#include "partition/log_cache.h"
 #include "storage/manager/manager.h"
 #include "unit/fixture/api.h"
 
@@ -226,6 +228,51 @@ test_delete_rejects(void)
     tear_down();
 }
 
+/* ---- ResolveAppends -------------------------------------------------------------------------- */
+
+static const struct resolve_appends_response *
+resolve(int client, int32_t epoch, int64_t end_offset)
+{
+    struct resolve_appends_request request = {
+        .topic_id = api_fixture_topic_id(&f, "t"), .leader_epoch = epoch, .end_offset = end_offset};
+    return api_fixture_call(&f, client, API_RESOLVE_APPENDS, 0, &request);
+}
+
+static void
+expect_resolution(int32_t epoch, int64_t end_offset, int32_t last_epoch)
+{
+    const struct resolve_appends_response *response = resolve(0, epoch, 15);
+    CU_ASSERT_EQUAL(response->error_code, 0);
+    CU_ASSERT_EQUAL(response->end_offset, end_offset);
+    CU_ASSERT_EQUAL(response->last_epoch, last_epoch);
+}
+
+static void
+test_resolves_appends(void)
+{
+    static const char *const closed[] = {"access.read=self", "access.write=self", NULL};
+    set_up(closed);
+    CU_ASSERT_EQUAL(resolve(1, 0, 15)->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+    CU_ASSERT_EQUAL(resolve(0, -1, 15)->error_code, BUS_ERR_INVALID_REQUEST);
+    CU_ASSERT_EQUAL(resolve(0, 1, 15)->error_code, BUS_ERR_UNKNOWN_LEADER_EPOCH);
+    CU_ASSERT_EQUAL(resolve(0, 0, 16)->error_code, BUS_ERR_OFFSET_OUT_OF_RANGE);
+    CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
+    expect_resolution(0, 15, 0);
+
+    struct cached_log *log;
+    const struct topic_image *topic = image_find_topic(&f.controller.image, "t");
+    CU_ASSERT_EQUAL_FATAL(log_cache_get(f.api->deps.cache, topic, 0, &log), 0);
+    log_set_leader_epoch(log->log, 2);
+    CU_ASSERT_EQUAL(
+        api_fixture_produce(&f, 0, "t", api_fixture_batch(&builder, 5, 500, 0), NULL), 0);
+    CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
+    expect_resolution(0, 15, 0);
+    expect_resolution(1, 15, 0); /* this log has nothing of that epoch */
+    CU_ASSERT_EQUAL(delete_below(0, 0, 0, 15)->low_watermark, 15);
+    expect_resolution(0, 15, -1);
+    tear_down();
+}
+
 static const struct unit_case cases[] = {
     {"returns the start and end offsets in every version", test_ends},
     {"finds offsets by timestamp", test_times},
@@ -235,6 +282,7 @@ static const struct unit_case cases[] = {
     {"returns the end offsets of leader epochs", test_epochs},
     {"deleted records stay deleted after a restart", test_deletes},
     {"rejects unauthorized deletion and compacted topics", test_delete_rejects},
+    {"tells a direct writer where its epoch ends", test_resolves_appends},
     {NULL, NULL},
 };
 

@@ -124,13 +124,19 @@ on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
         state.deliveries[state.delivered++] = *delivery;
 }
 
-static void
-start_cluster(int32_t leader)
+static struct shm_fixture_options
+page_options(bool is_replicated)
 {
-    const struct shm_fixture_options options = {
-        .flags = SHM_FLAG_FLUSH_ON_ACK | SHM_FLAG_REPLICATED,
+    return (struct shm_fixture_options){
+        .flags = SHM_FLAG_FLUSH_ON_ACK | (is_replicated ? SHM_FLAG_REPLICATED : 0),
         .segment_bytes = 1 << 20,
         .max_message_bytes = 1 << 18};
+}
+
+static void
+start_cluster(int32_t leader, bool is_replicated)
+{
+    const struct shm_fixture_options options = page_options(is_replicated);
     memset(&state, 0, sizeof state);
     state.silent_node = NONE;
     page_fd = shm_broker_page_create(&page);
@@ -160,7 +166,7 @@ open_producer(const char *const *pairs)
 static void
 set_up(int32_t leader, const char *const *pairs)
 {
-    start_cluster(leader);
+    start_cluster(leader, true);
     open_producer(pairs);
 }
 
@@ -301,7 +307,7 @@ test_becomes_direct(void)
 static void
 test_other_clock(void)
 {
-    start_cluster(0);
+    start_cluster(0, true);
     state.clock_offset_ms = 86400000;
     open_producer(SETTINGS("acks", "1"));
     for (int i = 0; i < 10; i++)
@@ -376,6 +382,44 @@ test_direct_errors(void)
     tear_down();
 }
 
+/* Restarts the fake busd with a replicated page that continues the log, and fences the old one. */
+static void
+start_generation(void)
+{
+    const struct shm_fixture_options options = page_options(true);
+    int64_t end = local_end();
+    fake_busd_stop(&fake);
+    shm_fence(&fake.view, SHM_STATE_FENCED);
+    shm_partition_fini(&fake.view);
+    shm_fixture_fini(&fake.fixture);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_init(&fake.fixture, &options), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fake.fixture, true, &fake.view), 0);
+    shm_slot_prepare(fake.view.control, 0, end, 0, 0, fake.fixture.limit);
+    fake.fixture.segments[0].base_offset = end;
+    fake.view.control->leader_epoch = fake.leader_epoch;
+    fake.generation++;
+    CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
+}
+
+static void
+test_becomes_replicated(void)
+{
+    start_cluster(0, false);
+    page->lease_ms = 0;
+    open_producer(DEFAULTS);
+    send_async(5);
+    expect_offsets(0, 5, 0);
+    page->lease_ms = INT64_MAX;
+    start_generation();
+    send_async(5);
+    AWAIT(shm_durable_offset(&fake.view) == 10);
+    CU_ASSERT_EQUAL(bus_flush(producer, 20), -BUS_ERR_TIMED_OUT);
+    CU_ASSERT_EQUAL(state.delivered, 5);
+    replicate(10);
+    expect_offsets(5, 10, 5);
+    tear_down();
+}
+
 /* ---- batches in doubt ------------------------------------------------------------------------ */
 
 static void
@@ -419,6 +463,22 @@ test_later_epoch(void)
     state.resolve_error = 0;
     expect_offsets(0, 6, 0);
     expect_offsets(6, 10, 10);
+    tear_down();
+}
+
+static void
+test_same_epoch(void)
+{
+    set_up(0, DEFAULTS);
+    send_async(10);
+    state.epoch_end = 10;
+    state.last_epoch = 3;
+    start_generation();
+    replicate(INT64_MAX);
+    send_async(10);
+    expect_offsets(0, 20, 0);
+    CU_ASSERT(state.resolves >= 1);
+    CU_ASSERT_EQUAL(local_end(), 20);
     tear_down();
 }
 
@@ -474,8 +534,10 @@ static const struct unit_case cases[] = {
     {"appends in place only during the lease", test_lease},
     {"acknowledges what is flushed and replicated", test_waits_for_replicas},
     {"names the cause when a direct append fails", test_direct_errors},
+    {"waits for replicas once the partition has them", test_becomes_replicated},
     {"resolves batches in doubt across two fail-overs", test_two_failovers},
     {"ignores the replicated offset of a later epoch", test_later_epoch},
+    {"resends nothing after a new shm generation in the same epoch", test_same_epoch},
     {"does not resend a batch whose outcome is unknown", test_unknown_outcome},
     {"reports batches in doubt on close", test_close_in_doubt},
     {"decides the outcome of a batch", test_outcomes},
