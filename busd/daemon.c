@@ -657,6 +657,8 @@ start_listeners(struct daemon *d)
     struct server_options options = {.loop = d->loop,
         .api = d->broker.api,
         .settings = effective_settings(d),
+        .controller = &d->controller,
+        .tasks = d->broker.tasks,
         .is_system = d->config->flags.system};
     int rc = server_open(&options, &d->server);
     if (rc == 0)

@@ -349,7 +349,8 @@ libbusd_la_SOURCES += \
 	busd/api/api.h \
 	busd/api/api_versions.c \
 	busd/api/dispatch.c \
-	busd/api/handlers.c
+	busd/api/handlers.c \
+	busd/api/route.c
 
 libbusd_la_SOURCES += \
 	busd/network/socket/address.c \
@@ -370,6 +371,8 @@ libbusd_la_SOURCES += \
 	busd/network/fd_passing.h \
 	busd/network/in_flight.c \
 	busd/network/in_flight.h \
+	busd/network/remote_client.c \
+	busd/network/remote_client.h \
 	busd/network/send_queue.c \
 	busd/network/server.c \
 	busd/network/server.h \
@@ -377,6 +380,8 @@ libbusd_la_SOURCES += \
 	busd/network/tcp_listener.h \
 	busd/network/time_slice.c \
 	busd/network/time_slice.h \
+	busd/network/tunnel.c \
+	busd/network/tunnel.h \
 	busd/network/unix_listener.c \
 	busd/network/unix_listener.h
 

@@ -24,14 +24,6 @@ is_valid_software_name(const char *text)
     return n > 0;
 }
 
-static bool
-is_advertised(
-    const struct handler_entry *entry, unsigned listener_kind, const struct api_info **info)
-{
-    *info = api_find(entry->key);
-    return *info && ((*info)->listeners & listener_kind);
-}
-
 static int
 list_api_versions(struct api_request *r, struct api_versions_response *response)
 {
@@ -40,8 +32,8 @@ list_api_versions(struct api_request *r, struct api_versions_response *response)
     if (!response->api_keys)
         return -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; i < handler_table_count; i++) {
-        const struct api_info *info;
-        if (!is_advertised(&handler_table[i], r->session->listener_kind, &info))
+        const struct api_info *info = api_find(handler_table[i].key);
+        if (!info || !session_offers(r->session, info))
             continue;
         response->api_keys[response->api_keys_count++] = (struct api_versions_response_api_key){
             .api_key = info->key,

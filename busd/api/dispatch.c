@@ -87,7 +87,7 @@ handle_request(struct api_request *r, const uint8_t *frame, size_t n)
         return at;
     r->info = api_find(r->header.api_key);
     request_handler *handler = handler_find(r->header.api_key);
-    if (!r->info || !handler || !(r->info->listeners & r->session->listener_kind))
+    if (!r->info || !handler || !session_offers(r->session, r->info))
         return reject_unsupported(r);
     if (!r->session->authenticated && !is_allowed_before_auth(r))
         return err_set(BUS_ERR_ILLEGAL_SASL_STATE,

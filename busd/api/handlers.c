@@ -59,6 +59,7 @@ const struct handler_entry handler_table[] = {
     {API_DAEMON_STATUS, handle_daemon_status},
     {API_INVITE_BROKER, handle_invite_broker},
     {API_COMPACT_TOPIC, handle_compact_topic},
+    {API_ROUTE, handle_route},
     {API_RESOLVE_APPENDS, handle_resolve_appends},
     {API_ATTACH_BROKER, handle_attach_broker},
     {API_CLUSTER_STATUS, handle_cluster_status},

@@ -123,6 +123,14 @@ endpoint_parse_list(const char *list, struct endpoint endpoints[LISTENERS_MAX])
     return count;
 }
 
+bool
+endpoint_is_loopback(const char *host)
+{
+    if (strncmp(host, "127.", 4) == 0)
+        return host[strspn(host, "0123456789.")] == '\0';
+    return strcmp(host, "::1") == 0 || strcmp(host, "localhost") == 0;
+}
+
 static const char *
 protocol_name(const struct endpoint *endpoint)
 {

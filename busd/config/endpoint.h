@@ -37,6 +37,9 @@ int endpoint_parse(const char *text, size_t n, struct endpoint *endpoint);
  */
 int endpoint_parse_list(const char *list, struct endpoint endpoints[LISTENERS_MAX]);
 
+/** Returns true if a host is "localhost" or a numeric loopback address. Resolves no name. */
+bool endpoint_is_loopback(const char *host);
+
 /** Formats an endpoint in full, for example "SASL_PLAINTEXT://[::1]:9092". */
 void endpoint_format(const struct endpoint *endpoint, char out[ENDPOINT_TEXT_BYTES]);
 

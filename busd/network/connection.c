@@ -12,6 +12,7 @@
 #include "base/list.h"
 #include "network/in_flight.h"
 #include "network/time_slice.h"
+#include "network/tunnel.h"
 #include "runtime/loop.h"
 
 #include <errno.h>
@@ -132,6 +133,48 @@ connection_pipeline(struct session *session)
         connection_resume_later(c);
 }
 
+/* ---- routing --------------------------------------------------------------------------------- */
+
+/** Returns true if a tunnel has taken over the stream and the polling. */
+static bool
+is_tunneling(const struct connection *c)
+{
+    return c->routed_to >= 0 && c->tunnel;
+}
+
+int
+connection_route(struct session *session, int32_t node)
+{
+    struct connection *c = connection_of(session);
+    int rc = tunnels_check_broker(c->server->tunnels, node);
+    if (rc == 0)
+        c->routed_to = node;
+    return rc;
+}
+
+/** Opens the tunnel of a routed connection after its TLS handshake, or its last local response. */
+static void
+start_tunnel_if_ready(struct connection *c)
+{
+    if (c->routed_to < 0 || c->tunnel || c->stream.handshaking || c->first || c->parked ||
+        c->closing || c->broken)
+        return;
+    int rc = tunnel_start(c, c->routed_to);
+    /* Clients poll a broker that is down, which is not worth a log line each time. */
+    if (rc < 0 && rc != -BUS_ERR_BROKER_NOT_AVAILABLE)
+        connection_fail(c, err_text());
+    c->broken = rc < 0;
+}
+
+void
+connection_end_tunnel(struct connection *c)
+{
+    c->closing = c->logged_close = true;
+    c->active_ms = clock_mono_ms();
+    c->events = EVENTS_UNKNOWN;
+    connection_update(c);
+}
+
 /* ---- receiving ------------------------------------------------------------------------------ */
 
 /**
@@ -162,7 +205,8 @@ static bool
 may_handle(const struct connection *c)
 {
     return !c->broken && !c->closing && !c->parked && !is_throttled(c) && !c->server->quiesced &&
-           !must_await_pipeline(c) && c->output_bytes <= OUTPUT_BYTES_HIGH;
+           !must_await_pipeline(c) && c->output_bytes <= OUTPUT_BYTES_HIGH &&
+           (c->routed_to < 0 || c->stream.handshaking);
 }
 
 bool
@@ -405,6 +449,9 @@ log_truncated_request(struct connection *c)
 void
 connection_update(struct connection *c)
 {
+    start_tunnel_if_ready(c);
+    if (is_tunneling(c) && !c->broken)
+        return;
     if (is_finished(c)) {
         log_truncated_request(c);
         connection_free(c);
@@ -432,6 +479,10 @@ static void
 on_ready(void *context, unsigned what)
 {
     struct connection *c = context;
+    if (is_tunneling(c)) {
+        tunnel_on_ready(c->tunnel, what);
+        return;
+    }
     if (c->stream.handshaking && !server_may_handshake(c->server)) {
         c->active_ms = clock_mono_ms(); /* our delay does not count as idle time */
         return;                         /* the next loop iteration reports it again */
@@ -497,6 +548,13 @@ timeout_reason(const struct connection *c, int64_t now_ms)
 void
 connection_check_timeouts(struct connection *c, int64_t now_ms)
 {
+    if (is_tunneling(c)) {
+        /* The serving broker enforces the other timeouts. */
+        tunnel_check_timeouts(c->tunnel, now_ms);
+        trim_read_buffer(c, 0);
+        connection_update(c);
+        return;
+    }
     /* The kernel reports a socket as writable only when a third of its buffer is free. Try to send
      * anyway, so that a slow client is not mistaken for a stalled one. */
     if (c->stalled_since_ms >= 0) {
@@ -631,6 +689,7 @@ connection_new(struct server *server, const struct connection_kind *kind, int fd
     }
     c->server = server;
     c->kind = kind;
+    c->routed_to = -1;
     c->stream = (struct stream){.ops = &stream_plain, .fd = fd};
     c->stalled_since_ms = c->full_since_ms = -1;
     c->fd_wait_since_ms = c->frame_since_ms = c->closing_since_ms = -1;
@@ -666,6 +725,8 @@ connection_open(struct connection *c)
 void
 connection_free(struct connection *c)
 {
+    if (c->tunnel)
+        tunnel_detach(c->tunnel);
     api_session_closed(c->server->options.api, &c->session);
     in_flight_release_all(c);
     time_slice_clear_deferred(c);

@@ -90,6 +90,8 @@ struct connection {
     struct loop_fd *watch;
     struct loop_timer *unmute; /* NULL until first muted */
     struct stream stream;
+    struct tunnel *tunnel;    /* that leads to or from another broker; may be NULL */
+    int32_t routed_to;        /* the broker that is to serve the client; -1: this one */
     struct send_entry *first; /* send queue, in request order */
     struct frame_reader reader;
     struct resource_limit limits;
@@ -134,6 +136,7 @@ struct server {
     struct connection *connections;
     struct connection *resume;       /* FIFO of connections to resume */
     struct quota_entity *entities;   /* hash table */
+    struct tunnels *tunnels;         /* NULL on a single broker */
     struct loop_async *resume_async; /* processes the resume queue */
     struct loop_timer *timeout_timer;
     struct loop_timer *fd_poll_timer; /* polls connections blocked on unreceived fds */
@@ -224,11 +227,25 @@ void connection_respond(struct session *session, struct encoded_response *respon
  */
 void connection_pipeline(struct session *session);
 
+/** Implements session_ops.route. */
+int connection_route(struct session *session, int32_t node);
+
+/** Closes a routed connection whose tunnel has ended. May free the connection. */
+void connection_end_tunnel(struct connection *connection);
+
 /** Applies the current settings to the connection's limits. */
 void connection_configure(struct connection *connection);
 
 /** Logs `why` and marks the connection to be closed by the next connection_update(). */
 void connection_fail(struct connection *connection, const char *why);
+
+/* ---- unix_listener.c, tcp_listener.c --------------------------------------------------------- */
+
+/** Implements connection_kind.set_limits for a user of libbus. */
+void unix_listener_set_limits(const struct settings *settings, struct quota_entity *user);
+
+/** Implements connection_kind.set_limits for the address of Kafka clients. */
+void tcp_listener_set_limits(const struct settings *settings, struct quota_entity *host);
 
 /* ---- send_queue.c ---------------------------------------------------------------------------- */
 

@@ -7,10 +7,12 @@
 #include "base/err.h"
 #include "base/list.h"
 #include "base/trace.h"
+#include "controller/controller.h"
 #include "network/connection.h"
 #include "network/fd_passing.h"
 #include "network/in_flight.h"
 #include "network/time_slice.h"
+#include "network/tunnel.h"
 #include "runtime/loop.h"
 
 #include <assert.h>
@@ -254,6 +256,8 @@ server_open(const struct server_options *options, struct server **server)
     resource_limit_init(&s->admin_limits, "busd", NULL);
     server_configure(s);
     int rc = create_handles(s);
+    if (rc == 0 && options->controller && options->controller->transport)
+        rc = tunnels_open(s, &s->tunnels);
     if (rc < 0)
         server_close(&s);
     *server = s;
@@ -274,7 +278,7 @@ bool
 server_busy(const struct server *server)
 {
     for (const struct connection *c = server->connections; c; c = c->next)
-        if (c->first || c->pipelined > 0)
+        if (c->first || c->pipelined > 0 || (c->tunnel && tunnel_is_busy(c->tunnel)))
             return true;
     return false;
 }
@@ -285,6 +289,7 @@ server_close(struct server **server)
     struct server *s = *server;
     if (!s)
         return;
+    tunnels_close(&s->tunnels);
     while (s->connections)
         connection_free(s->connections);
     loop_async_free(&s->resume_async);

@@ -11,7 +11,9 @@
 #include <stdbool.h>
 
 struct api;
+struct controller;
 struct server;
+struct task_queue;
 struct loop;
 struct settings;
 
@@ -20,6 +22,8 @@ struct server_options {
     struct loop *loop;
     struct api *api;
     const struct settings *settings; /* effective broker settings */
+    struct controller *controller;   /* tunnels use its transport, if it has one; may be NULL */
+    struct task_queue *tasks;        /* for tunnels */
     bool is_system; /* the Unix socket admits only the groups of the system service */
 };
 

@@ -4,8 +4,10 @@
 #include "network/tcp_listener.h"
 
 #include "base/err.h"
+#include "base/list.h"
 #include "base/trace.h"
 #include "config/endpoint.h"
+#include "metadata/record.h"
 #include "network/connection.h"
 #include "network/socket/address.h"
 #include "network/socket/tcp_peer_uid.h"
@@ -25,6 +27,18 @@ enum {
     BACKLOG = 128,
     SUBJECT_BYTES_MAX = API_PRINCIPAL_BYTES - sizeof "User:",
     TEXT_BYTES = LISTENERS_MAX * (ADDRESS_TEXT_BYTES + 1),
+    TUNNEL_PORT_OFFSET = 10000, /* broker 2 gets port 19094 for an endpoint on port 9092 */
+    EPHEMERAL_PORT_MIN = 32768, /* Linux's default */
+};
+
+/** A further port of a loopback endpoint, whose clients are served by another broker. */
+struct tunnel_port {
+    struct tunnel_port *prev, *next;
+    struct tcp_endpoint *endpoint;
+    struct loop_fd *watch;
+    int32_t node;
+    int port;
+    int fd;
 };
 
 struct tcp_endpoint {
@@ -33,6 +47,7 @@ struct tcp_endpoint {
     const struct endpoint *advertised; /* NULL: the address the client connected to */
     struct address address;            /* bound address */
     struct loop_fd *watch;
+    struct tunnel_port *tunnel_ports;
     char name[ENDPOINT_TEXT_BYTES];
     int fd;
 };
@@ -50,7 +65,7 @@ struct tcp_listener {
 /** A TCP connection. */
 struct tcp_connection {
     struct connection connection; /* must be first */
-    const struct tcp_endpoint *endpoint;
+    struct tcp_endpoint *endpoint;
     struct listener_info info; /* target of session.listener */
     struct tls_events events;
     char host[ADDRESS_TEXT_BYTES];
@@ -106,6 +121,13 @@ end_tls(struct connection *c)
 
 /* ---- identity and limits of TCP clients ------------------------------------------------------ */
 
+static uint16_t
+advertised_port(const struct tcp_endpoint *endpoint)
+{
+    return endpoint->advertised && endpoint->advertised->port ? endpoint->advertised->port
+                                                              : address_port(&endpoint->address);
+}
+
 /**
  * Fills in the address that is advertised to this client. Unless advertised.listeners overrides it,
  * that is the address the client connected to, which it can certainly reach.
@@ -122,8 +144,7 @@ fill_listener_info(struct tcp_connection *tcp)
     tcp->info = (struct listener_info){
         .name = endpoint->name,
         .host = endpoint->advertised ? endpoint->advertised->host : tcp->host,
-        .port = endpoint->advertised && endpoint->advertised->port ? endpoint->advertised->port
-                                                                   : address_port(&local),
+        .port = advertised_port(endpoint),
         .loopback = address_is_loopback(&endpoint->address),
         .tls = endpoint->spec.tls,
         .sasl = endpoint->spec.sasl,
@@ -216,8 +237,8 @@ identify_client(struct connection *c, uint8_t key[ENTITY_KEY_BYTES])
     return identify_local_user(c, tcp->endpoint->listener);
 }
 
-static void
-set_address_limits(const struct settings *settings, struct quota_entity *host)
+void
+tcp_listener_set_limits(const struct settings *settings, struct quota_entity *host)
 {
     resource_limit_set(&host->limits, RESOURCE_REQUESTS,
         settings_int(settings, BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER),
@@ -231,6 +252,8 @@ set_address_limits(const struct settings *settings, struct quota_entity *host)
         settings_int(settings, BROKER_CLIENTS_MAX_BYTES) / 2, BROKER_CLIENTS_MAX_BYTES);
 }
 
+static int get_tunnel_port(struct session *session, int32_t node);
+
 static const struct connection_kind kind = {
     .listener_kind = API_LISTENER_TCP,
     .bytes = sizeof(struct tcp_connection),
@@ -238,9 +261,11 @@ static const struct connection_kind kind = {
     .lingers = true,
     .is_remote = true,
     .identify = identify_client,
-    .set_limits = set_address_limits,
+    .set_limits = tcp_listener_set_limits,
     .fini = end_tls,
-    .ops = {.respond = connection_respond, .pipeline = connection_pipeline},
+    .ops = {.respond = connection_respond,
+        .pipeline = connection_pipeline,
+        .tunnel_port = get_tunnel_port},
 };
 
 /* ---- accepting ------------------------------------------------------------------------------ */
@@ -255,13 +280,14 @@ set_socket_options(int fd)
 }
 
 static int
-add_connection(const struct tcp_endpoint *endpoint, int fd)
+add_connection(struct tcp_endpoint *endpoint, int32_t routed_to, int fd)
 {
     struct connection *c = connection_new(endpoint->listener->server, &kind, fd);
     if (!c)
         return -BUS_ERR_NO_MEMORY;
     struct tcp_connection *tcp = (struct tcp_connection *)c;
     tcp->endpoint = endpoint;
+    c->routed_to = routed_to;
     c->stream.handshaking = endpoint->spec.tls;
     set_socket_options(fd);
     int rc = connection_open(c);
@@ -274,15 +300,29 @@ add_connection(const struct tcp_endpoint *endpoint, int fd)
 }
 
 static void
+accept_client(struct tcp_endpoint *endpoint, int32_t routed_to, int listening_fd)
+{
+    struct server *server = endpoint->listener->server;
+    int fd = server_accept(server, listening_fd);
+    int rc = fd >= 0 ? add_connection(endpoint, routed_to, fd) : 0;
+    if (rc < 0 && rc != -BUS_ERR_NETWORK_EXCEPTION)
+        server_log(server, "connection rejected", err_text());
+}
+
+static void
 on_accept(void *context, unsigned what)
 {
     struct tcp_endpoint *endpoint = context;
-    struct server *server = endpoint->listener->server;
     (void)what;
-    int fd = server_accept(server, endpoint->fd);
-    int rc = fd >= 0 ? add_connection(endpoint, fd) : 0;
-    if (rc < 0 && rc != -BUS_ERR_NETWORK_EXCEPTION)
-        server_log(server, "connection rejected", err_text());
+    accept_client(endpoint, -1, endpoint->fd);
+}
+
+static void
+on_tunnel_accept(void *context, unsigned what)
+{
+    struct tunnel_port *port = context;
+    (void)what;
+    accept_client(port->endpoint, port->node, port->fd);
 }
 
 /* ---- listening ------------------------------------------------------------------------------ */
@@ -317,6 +357,82 @@ open_socket(const struct address *address, bool all)
     close(fd);
     errno = why;
     return -1;
+}
+
+/**
+ * Opens a tunnel port. If possible, its number follows from the endpoint and the broker, so that it
+ * is the same after a restart.
+ */
+static int
+open_tunnel_port(struct tunnel_port *port)
+{
+    struct address address = port->endpoint->address;
+    int preferred = address_port(&address) + TUNNEL_PORT_OFFSET + port->node;
+    address_set_port(&address, (uint16_t)preferred);
+    port->fd = preferred < EPHEMERAL_PORT_MIN ? open_socket(&address, false) : -1;
+    address_set_port(&address, 0);
+    if (port->fd < 0 && (port->fd = open_socket(&address, false)) < 0)
+        return err_sys(errno, "cannot open a port that leads to broker %d", port->node);
+    int rc = address_local(port->fd, &address);
+    if (rc == 0)
+        rc = loop_fd_new(port->endpoint->listener->server->options.loop, port->fd, on_tunnel_accept,
+            port, &port->watch);
+    if (rc < 0) {
+        close(port->fd);
+        return rc;
+    }
+    loop_fd_set_events(port->watch, LOOP_READABLE);
+    port->port = address_port(&address);
+    return 0;
+}
+
+/** Implements session_ops.tunnel_port. A port is opened when it is first advertised. */
+static int
+get_tunnel_port(struct session *session, int32_t node)
+{
+    struct tcp_connection *tcp = (struct tcp_connection *)session;
+    struct tcp_endpoint *endpoint = tcp->endpoint;
+    struct tunnel_port *port;
+    for (port = endpoint->tunnel_ports; port; port = port->next)
+        if (port->node == node)
+            return port->port;
+    int rc;
+    /* The network gets no port that the administrator has not configured. */
+    if (!tcp->info.loopback || !endpoint_is_loopback(tcp->info.host)) {
+        rc = err_set(BUS_ERR_BROKER_NOT_AVAILABLE,
+            "broker %d has no listener that this client can reach: add one with the protocol of %s "
+            "to its listeners",
+            node, endpoint->name);
+    } else if (!(port = malloc(sizeof *port))) {
+        rc = err_no_memory();
+    } else {
+        *port = (struct tunnel_port){.endpoint = endpoint, .node = node};
+        rc = open_tunnel_port(port);
+    }
+    if (rc < 0) {
+        server_log(tcp->connection.server, session->name, err_text());
+        free(port);
+        return rc;
+    }
+    DL_APPEND(endpoint->tunnel_ports, port);
+    return port->port;
+}
+
+/**
+ * Opens a default endpoint of a broker in a cluster. Several brokers may share a host, so it takes
+ * the first free port from the default one on, and the same port for IPv6 as for IPv4.
+ */
+static int
+open_default_socket(struct tcp_endpoint *endpoint)
+{
+    const struct tcp_endpoint *first = &endpoint->listener->endpoints[0];
+    int fd = -1;
+    for (int i = 0; fd < 0 && i < (endpoint == first ? CLUSTER_NODES_MAX : 1); i++) {
+        address_set_port(&endpoint->address, endpoint == first ? (uint16_t)(endpoint->spec.port + i)
+                                                               : address_port(&first->address));
+        fd = open_socket(&endpoint->address, false);
+    }
+    return fd;
 }
 
 /** Switches to the IPv4 wildcard address, for machines without IPv6. */
@@ -356,7 +472,8 @@ listen_at(struct tcp_endpoint *endpoint)
 {
     struct tcp_listener *listener = endpoint->listener;
     bool all = endpoint->spec.host[0] == '\0';
-    endpoint->fd = open_socket(&endpoint->address, all);
+    bool may_move = listener->is_default && listener->server->tunnels;
+    endpoint->fd = may_move ? open_default_socket(endpoint) : open_socket(&endpoint->address, all);
     if (endpoint->fd < 0 && all && (errno == EAFNOSUPPORT || errno == EADDRNOTAVAIL)) {
         use_v4(&endpoint->address);
         endpoint->fd = open_socket(&endpoint->address, all);
@@ -438,8 +555,12 @@ tcp_listener_open(struct server *server, struct tcp_listener **listener)
 void
 tcp_listener_quiesce(struct tcp_listener *listener)
 {
-    for (int i = 0; i < listener->count; i++)
-        loop_fd_free(&listener->endpoints[i].watch);
+    for (int i = 0; i < listener->count; i++) {
+        struct tcp_endpoint *endpoint = &listener->endpoints[i];
+        loop_fd_free(&endpoint->watch);
+        for (struct tunnel_port *port = endpoint->tunnel_ports; port; port = port->next)
+            loop_fd_free(&port->watch);
+    }
 }
 
 void
@@ -449,9 +570,15 @@ tcp_listener_close(struct tcp_listener **listener)
     if (!l)
         return;
     tcp_listener_quiesce(l);
-    for (int i = 0; i < l->count; i++)
+    for (int i = 0; i < l->count; i++) {
         if (l->endpoints[i].fd >= 0)
             close(l->endpoints[i].fd);
+        for (struct tunnel_port *port = l->endpoints[i].tunnel_ports, *next; port; port = next) {
+            next = port->next;
+            close(port->fd);
+            free(port);
+        }
+    }
     tls_close(&l->tls);
     free(l);
     *listener = NULL;
@@ -474,4 +601,27 @@ const char *
 tcp_listener_addresses(const struct tcp_listener *listener)
 {
     return listener->addresses;
+}
+
+void
+tcp_listener_advertise(const struct tcp_listener *listener, struct node_addresses *addresses)
+{
+    size_t used = 0;
+    addresses->listeners[0] = '\0';
+    for (int i = 0; i < listener->count && addresses->host[0]; i++) {
+        const struct tcp_endpoint *endpoint = &listener->endpoints[i];
+        struct endpoint entry = endpoint->spec;
+        entry.port = advertised_port(endpoint);
+        if (endpoint->advertised)
+            memcpy(entry.host, endpoint->advertised->host, sizeof entry.host);
+        else if (address_is_loopback(&endpoint->address) && !endpoint_is_loopback(entry.host))
+            address_host(&endpoint->address, entry.host);
+        if (!entry.host[0] || strcmp(entry.host, "0.0.0.0") == 0 || strcmp(entry.host, "::") == 0)
+            snprintf(entry.host, sizeof entry.host, "%s", addresses->host);
+        char text[ENDPOINT_TEXT_BYTES];
+        endpoint_format(&entry, text);
+        if (endpoint->fd >= 0 && used + 1 + strlen(text) < sizeof addresses->listeners)
+            used += (size_t)snprintf(addresses->listeners + used,
+                sizeof addresses->listeners - used, "%s%s", used > 0 ? "," : "", text);
+    }
 }

@@ -7,6 +7,7 @@
 #ifndef NETWORK_TCP_LISTENER_H
 #define NETWORK_TCP_LISTENER_H
 
+struct node_addresses;
 struct server;
 struct tcp_listener;
 
@@ -28,5 +29,11 @@ void tcp_listener_close(struct tcp_listener **listener);
 
 /** Returns the bound addresses, such as "127.0.0.1:9092,[::1]:9092", or "" if none. Borrowed. */
 const char *tcp_listener_addresses(const struct tcp_listener *listener);
+
+/**
+ * Sets addresses->listeners, for the other brokers to advertise. A wildcard host becomes
+ * addresses->host. If that is empty, as on a single broker, so is the list.
+ */
+void tcp_listener_advertise(const struct tcp_listener *listener, struct node_addresses *addresses);
 
 #endif

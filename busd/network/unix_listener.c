@@ -193,8 +193,8 @@ identify_client(struct connection *c, uint8_t key[ENTITY_KEY_BYTES])
     return options->is_system ? api_check_service_member(options->api, &c->session) : 0;
 }
 
-static void
-set_user_limits(const struct settings *settings, struct quota_entity *user)
+void
+unix_listener_set_limits(const struct settings *settings, struct quota_entity *user)
 {
     resource_limit_set(&user->limits, RESOURCE_REQUESTS,
         settings_int(settings, BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER),
@@ -237,11 +237,14 @@ static const struct connection_kind kind = {
     .entity_name = "the user",
     .may_idle = true,
     .identify = identify_client,
-    .set_limits = set_user_limits,
+    .set_limits = unix_listener_set_limits,
     .configure = configure_connection,
     .has_capacity = fd_passing_has_capacity,
     .fini = fini_connection,
-    .ops = {.respond = connection_respond, .pipeline = connection_pipeline, .kick_fd = on_kick_fd},
+    .ops = {.respond = connection_respond,
+        .pipeline = connection_pipeline,
+        .kick_fd = on_kick_fd,
+        .route = connection_route},
 };
 
 /* ---- accepting ------------------------------------------------------------------------------- */

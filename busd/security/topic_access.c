@@ -5,11 +5,19 @@
 
 #include "config/setting_value.h"
 
+#include <assert.h>
 #include <string.h>
 
 static bool
-in_group(const struct access_client *client, uint32_t gid)
+in_group(const struct access_client *client, const char *name, const struct user_resolver *resolver)
 {
+    static_assert(ACCESS_GROUP_BYTES == ACCESS_NAME_BYTES_MAX + 1, "any listed name fits");
+    for (size_t i = 0; i < client->group_name_count; i++)
+        if (strcmp(client->group_names[i], name) == 0)
+            return true;
+    uint32_t gid;
+    if (client->gid_count == 0 || !resolver->gid_of(resolver->context, name, &gid))
+        return false;
     for (size_t i = 0; i < client->gid_count; i++)
         if (client->gids[i] == gid)
             return true;
@@ -31,7 +39,7 @@ item_matches(const char *item, size_t n, const struct access_client *client,
         return client->name ? strcmp(name, client->name) == 0
                             : resolver->uid_of(resolver->context, name, &id) && id == client->uid;
     if (kind == ACCESS_WORD_GROUP)
-        return resolver->gid_of(resolver->context, name, &id) && in_group(client, id);
+        return in_group(client, name, resolver);
     return false;
 }
 

@@ -10,6 +10,8 @@
 
 struct settings;
 
+enum { ACCESS_GROUP_BYTES = 65 }; /* the longest group name in an access list, and the NUL */
+
 /** The rights of a client. `direct` implies the other two, which are independent of each other. */
 struct topic_access {
     bool read;       /* map for reading, or fetch */
@@ -22,6 +24,8 @@ struct access_client {
     uint32_t uid;
     const uint32_t *gids; /* borrowed; primary group first */
     size_t gid_count;
+    const char (*group_names)[ACCESS_GROUP_BYTES]; /* borrowed; for a client on another host */
+    size_t group_name_count;
     const char *name; /* name authenticated by other means than the uid, or NULL */
     bool is_self;     /* busd's own uid, root, or one of super.users */
 };
@@ -32,6 +36,8 @@ struct user_resolver {
     bool (*gid_of)(void *context, const char *name, uint32_t *gid);
     /* Stores the name of `uid` in a buffer of size `bytes`. If NULL, no user has a name. */
     bool (*name_of)(void *context, uint32_t uid, char *name, size_t bytes);
+    /* Likewise for a group. */
+    bool (*group_name_of)(void *context, uint32_t gid, char *name, size_t bytes);
     void *context;
 };
 

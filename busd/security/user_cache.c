@@ -92,11 +92,31 @@ name_of(void *context, uint32_t uid, char *name, size_t bytes)
     return exists;
 }
 
+/** Looks up the name of a gid. Not cached, because it is called only when a tunnel opens. */
+static bool
+group_name_of(void *context, uint32_t gid, char *name, size_t bytes)
+{
+    struct group group, *found = NULL;
+    char *buffer = malloc(ENTRY_BYTES_MAX);
+    (void)context;
+    if (!buffer)
+        return false;
+    bool exists = getgrgid_r(gid, &group, buffer, ENTRY_BYTES_MAX, &found) == 0 && found &&
+                  strlen(group.gr_name) < bytes;
+    if (exists)
+        memcpy(name, group.gr_name, strlen(group.gr_name) + 1);
+    free(buffer);
+    return exists;
+}
+
 void
 user_cache_init(struct user_cache *cache)
 {
-    *cache = (struct user_cache){
-        .resolver = {.uid_of = uid_of, .gid_of = gid_of, .name_of = name_of, .context = cache}};
+    *cache = (struct user_cache){.resolver = {.uid_of = uid_of,
+                                     .gid_of = gid_of,
+                                     .name_of = name_of,
+                                     .group_name_of = group_name_of,
+                                     .context = cache}};
 }
 
 void

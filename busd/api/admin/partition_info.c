@@ -17,8 +17,12 @@ is_live(const struct api_request *r, const struct node_info *node)
 bool
 broker_is_listed(const struct api_request *r, const struct node_info *node)
 {
+    struct broker_address address;
+    if (!is_live(r, node))
+        return false;
+    placement_locate(r->api, r->session, node, &address);
     /* libbus reaches every broker through this one, and needs no address. */
-    return is_live(r, node) && (!r->session->listener || placement_node_address(r, node).port > 0);
+    return !r->session->listener || address.port > 0;
 }
 
 int32_t

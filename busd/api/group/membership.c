@@ -271,11 +271,18 @@ copy_protocols(struct api_request *r)
     return protocols;
 }
 
-/** Returns the client host in Kafka's format ("/address"), or "unix:pid" on the Unix socket. */
+/**
+ * Returns the client host in Kafka's format ("/address"), or "unix:pid" on the Unix socket, or
+ * "unix:pid@broker" on that of another broker.
+ */
 static const char *
 host_of(const struct api_request *r, char buffer[HOST_BYTES])
 {
-    snprintf(buffer, HOST_BYTES, "unix:%" PRId64, (int64_t)r->session->pid);
+    const struct remote_client *remote = r->session->remote;
+    if (remote)
+        snprintf(buffer, HOST_BYTES, "unix:%d@%d", (int)r->session->pid, remote->node);
+    else
+        snprintf(buffer, HOST_BYTES, "unix:%d", (int)r->session->pid);
     return r->session->listener_kind == API_LISTENER_UNIX ? buffer : r->session->address;
 }
 

@@ -100,6 +100,8 @@ authorize_names_super_user(const struct api *api, const char *name)
 static bool
 is_root_or_self(const struct api *api, const struct session *session)
 {
+    if (session->remote)
+        return session->remote->is_self;
     return session->uid == api->deps.own_uid || session->uid == 0;
 }
 
@@ -107,12 +109,16 @@ struct access_client
 authorize_credentials(const struct api *api, struct session *session)
 {
     /* Over TCP, user:NAME can match only a SASL user, because no client has a uid. */
-    bool named =
-        session->listener_kind != API_LISTENER_UNIX && session->listener && session->listener->sasl;
+    const struct remote_client *remote = session->remote;
+    bool named = session->listener_kind == API_LISTENER_UNIX
+                     ? remote != NULL
+                     : session->listener && session->listener->sasl;
     return (struct access_client){
         .uid = session->uid,
         .gids = session->groups,
         .gid_count = (size_t)session->group_count,
+        .group_names = remote ? remote->groups : NULL,
+        .group_name_count = remote ? (size_t)remote->group_count : 0,
         .name = named ? session->principal + sizeof user_prefix - 1 : NULL,
         .is_self = is_root_or_self(api, session) || is_super_user(api, session),
     };
@@ -135,7 +141,22 @@ bool
 authorize_is_super(const struct api *api, struct session *session)
 {
     return is_root_or_self(api, session) || authorize_is_member(api, session, ADMIN_GROUP) ||
-           is_super_user(api, session);
+           (session->remote && session->remote->is_admin) || is_super_user(api, session);
+}
+
+void
+authorize_describe(
+    const struct api *api, const struct session *session, struct remote_client *client)
+{
+    const struct user_resolver *names = api->deps.names;
+    *client = (struct remote_client){.is_self = is_root_or_self(api, session),
+        .is_admin = authorize_is_member(api, session, ADMIN_GROUP),
+        .group_count = session->group_count};
+    for (int i = 0; i < session->group_count; i++)
+        if (!names->group_name_of || !names->group_name_of(names->context, session->groups[i],
+                                         client->groups[i], sizeof client->groups[i]))
+            snprintf(
+                client->groups[i], sizeof client->groups[i], "%u", (unsigned)session->groups[i]);
 }
 
 /* ---- decisions ------------------------------------------------------------------------------- */

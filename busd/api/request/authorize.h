@@ -19,6 +19,7 @@
 struct topic_access;
 struct access_client;
 struct api;
+struct remote_client;
 struct session;
 struct api_request;
 struct topic_image;
@@ -44,6 +45,13 @@ bool authorize_is_member(const struct api *api, const struct session *session, c
 
 /** Returns true if the session belongs to a super user. */
 bool authorize_is_super(const struct api *api, struct session *session);
+
+/**
+ * Describes a client of the Unix socket for another broker. A group without a name is called by its
+ * number, as a user is. Blocks: to look up the groups.
+ */
+void authorize_describe(
+    const struct api *api, const struct session *session, struct remote_client *client);
 
 /** Returns true if super.users lists the principal of the SASL user `name`. */
 bool authorize_names_super_user(const struct api *api, const char *name);

@@ -70,6 +70,7 @@ request_handler handle_open_segment;
 request_handler handle_produce;
 request_handler handle_report_stall;
 request_handler handle_resolve_appends;
+request_handler handle_route;
 request_handler handle_sasl_authenticate;
 request_handler handle_sasl_handshake;
 request_handler handle_sync_group;

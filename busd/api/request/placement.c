@@ -8,6 +8,9 @@
 #include "controller/controller.h"
 #include "metadata/record.h"
 
+#include <stdio.h>
+#include <string.h>
+
 int32_t
 placement_default_factor(const struct api_request *r)
 {
@@ -65,11 +68,75 @@ placement_assign(const struct api_request *r, const int32_t *nodes, int32_t coun
     return 0;
 }
 
-struct placement_address
-placement_node_address(const struct api_request *r, const struct node_info *node)
+/* ---- addresses ------------------------------------------------------------------------------- */
+
+static void
+set_address(struct broker_address *address, const char *host, int32_t port)
 {
-    const struct listener_info *listener = r->session->listener;
-    if (listener && node->id == controller_node_id(r->api->deps.controller))
-        return (struct placement_address){listener->host, listener->port};
-    return (struct placement_address){node->addresses.host, node->addresses.port};
+    snprintf(address->host, sizeof address->host, "%s", host);
+    address->port = port;
+}
+
+/** Selects one of another node's listeners. Returns false if the client can reach none of them. */
+static bool
+select_listener(const struct listener_info *used, const struct node_info *own,
+    const struct node_info *node, struct broker_address *address)
+{
+    struct endpoint listeners[LISTENERS_MAX];
+    int count = endpoint_parse_list(node->addresses.listeners, listeners);
+    const char *host = node->addresses.host;
+    bool is_same_host =
+        endpoint_is_loopback(host) || (own && strcmp(own->addresses.host, host) == 0);
+    /* Brokers in containers advertise loopback ports of their host for listeners that are public.
+     */
+    bool reaches_loopback = endpoint_is_loopback(used->host) && (is_same_host || !used->loopback);
+    const struct endpoint *best = NULL;
+    for (int i = 0; i < count; i++) {
+        const struct endpoint *listener = &listeners[i];
+        if (listener->sasl != used->sasl || listener->tls != used->tls)
+            continue;
+        bool is_loopback = endpoint_is_loopback(listener->host);
+        if (is_loopback && reaches_loopback) {
+            best = listener;
+            break;
+        }
+        if (!is_loopback && !best)
+            best = listener;
+    }
+    if (best)
+        set_address(address, best->host, best->port);
+    return best != NULL;
+}
+
+void
+placement_locate(const struct api *api, struct session *session, const struct node_info *node,
+    struct broker_address *address)
+{
+    const struct controller *controller = api->deps.controller;
+    const struct listener_info *used = session->listener;
+    int32_t own = controller_node_id(controller);
+    *address = (struct broker_address){.node = node->id, .port = -1};
+    if (!used) {
+        set_address(address, node->addresses.host, node->addresses.port);
+    } else if (session->remote) {
+        for (int32_t i = 0; i < session->remote->broker_count; i++)
+            if (session->remote->brokers[i].node == node->id)
+                *address = session->remote->brokers[i];
+    } else if (node->id == own) {
+        set_address(address, used->host, used->port);
+    } else if (!select_listener(used, image_find_node(&controller->image, own), node, address) &&
+               session->ops->tunnel_port) {
+        int port = session->ops->tunnel_port(session, node->id);
+        if (port > 0)
+            set_address(address, used->host, port);
+    }
+}
+
+struct placement_address
+placement_node_address(struct api_request *r, const struct node_info *node)
+{
+    struct broker_address address;
+    placement_locate(r->api, r->session, node, &address);
+    const char *host = arena_string(&r->arena, address.host, strlen(address.host));
+    return (struct placement_address){host ? host : "", host ? address.port : -1};
 }

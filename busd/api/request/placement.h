@@ -6,7 +6,10 @@
 
 #include <stdint.h>
 
+struct api;
 struct api_request;
+struct broker_address;
+struct session;
 struct metadata_record;
 struct node_info;
 struct replica_assignment;
@@ -32,17 +35,23 @@ void placement_extend(
 int placement_assign(const struct api_request *r, const int32_t *nodes, int32_t count,
     struct replica_assignment *assignment);
 
+/**
+ * Finds the address at which a session's client reaches a node. For a Kafka client, that is its own
+ * listener, or the other node's listener with the same protocol, or else a local port that leads to
+ * that node through a tunnel. If there is none, the host is "" and the port is -1. A libbus client
+ * is told the node's cluster.listener, for display only.
+ */
+void placement_locate(const struct api *api, struct session *session, const struct node_info *node,
+    struct broker_address *address);
+
 /** The address of a node, as advertised to a client. */
 struct placement_address {
-    const char *host; /* borrowed from the session or the metadata */
+    const char *host; /* in the request's arena */
     int32_t port;
 };
 
-/**
- * Returns the address at which the client reaches a node: that of the client's listener for this
- * node, and the registered address for any other.
- */
+/** Returns the result of placement_locate() for a response. */
 struct placement_address placement_node_address(
-    const struct api_request *r, const struct node_info *node);
+    struct api_request *r, const struct node_info *node);
 
 #endif

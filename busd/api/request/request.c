@@ -34,6 +34,13 @@ encoded_response_fini(struct encoded_response *response)
     buf_fini(&response->frame);
 }
 
+bool
+session_offers(const struct session *session, const struct api_info *info)
+{
+    return (info->listeners & session->listener_kind) &&
+           (!session->remote || (info->listeners & API_LISTENER_PEER));
+}
+
 int64_t
 request_now_ms(const struct api_request *r)
 {

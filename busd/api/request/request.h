@@ -97,6 +97,9 @@ typedef int request_handler(struct api_request *r);
  */
 void request_wait(struct api_request *r, struct wait_list *list);
 
+/** Returns true if an API is available to a session, given its listener. */
+bool session_offers(const struct session *session, const struct api_info *info);
+
 /** Returns the monotonic time in milliseconds. */
 int64_t request_now_ms(const struct api_request *r);
 

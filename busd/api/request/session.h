@@ -7,13 +7,14 @@
 
 #include "base/buf.h"
 #include "base/trace.h"
+#include "config/endpoint.h"
+#include "security/topic_access.h"
 
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <sys/types.h>
 
-struct user_resolver;
 struct api;
 struct api_attachment;
 struct file_region;
@@ -81,6 +82,16 @@ struct session_ops {
      * readable. NULL if the connection cannot pass fds.
      */
     int (*kick_fd)(struct session *session);
+    /**
+     * Has broker `node` serve the connection once the current response has been sent. Returns 0 or
+     * BROKER_NOT_AVAILABLE. NULL if the connection cannot be routed.
+     */
+    int (*route)(struct session *session, int32_t node);
+    /**
+     * Returns a port, on the address of the client's listener, that leads to broker `node` through
+     * a tunnel, or a negative error. NULL except for TCP.
+     */
+    int (*tunnel_port)(struct session *session, int32_t node);
 };
 
 /** The TCP endpoint that a client connected to: its advertised address and security protocol. */
@@ -91,6 +102,25 @@ struct listener_info {
     bool loopback; /* bound to a loopback address */
     bool tls;      /* traffic is encrypted */
     bool sasl;     /* clients must authenticate with SASL */
+};
+
+/** The address at which a Kafka client reaches a broker. */
+struct broker_address {
+    int32_t node;
+    int32_t port; /* -1 if there is none */
+    char host[ENDPOINT_HOST_BYTES_MAX + 1];
+};
+
+/** What another broker has found out about its client. Ids of users and groups stay on their host.
+ */
+struct remote_client {
+    int32_t node;  /* the broker that the client is connected to */
+    bool is_self;  /* runs as root or as that broker's own user */
+    bool is_admin; /* is in the group of administrators */
+    int group_count;
+    char groups[API_GROUPS_MAX][ACCESS_GROUP_BYTES];
+    int32_t broker_count;
+    struct broker_address *brokers; /* what that broker advertises to the client */
 };
 
 /**
@@ -112,6 +142,9 @@ struct session {
     const char *address;           /* in Kafka's format, "/192.0.2.1"; "" on the Unix socket */
     uint64_t network;              /* source network; see security/login_limiter.h */
     const struct listener_info *listener; /* borrowed; NULL on the Unix socket */
+    /* Borrowed; NULL unless the client comes through a tunnel. It then has the listener kind that
+     * it has at its own broker, but no uid or gids. */
+    const struct remote_client *remote;
 
     /* Initialized by the connection, then updated by the API. */
     char principal[API_PRINCIPAL_BYTES]; /* "User:anna", or "User:ANONYMOUS" */

@@ -90,6 +90,15 @@ address_port(const struct address *address)
 }
 
 void
+address_set_port(struct address *address, uint16_t port)
+{
+    if (address->any.sa_family == AF_INET6)
+        address->v6.sin6_port = htons(port);
+    else
+        address->v4.sin_port = htons(port);
+}
+
+void
 address_text(const struct address *address, char text[ADDRESS_TEXT_BYTES])
 {
     char host[ADDRESS_TEXT_BYTES];

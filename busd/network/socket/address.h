@@ -36,6 +36,9 @@ void address_host(const struct address *address, char text[ADDRESS_TEXT_BYTES]);
 /** Returns the port in host byte order. */
 uint16_t address_port(const struct address *address);
 
+/** Sets the port, given in host byte order. */
+void address_set_port(struct address *address, uint16_t port);
+
 /** Formats host and port: "192.0.2.1:4711", "[::1]:4711". */
 void address_text(const struct address *address, char text[ADDRESS_TEXT_BYTES]);
 

@@ -41,11 +41,12 @@ access_text(const struct settings *topic, const struct access_client *client)
 static const uint32_t no_groups[] = {7};
 static const uint32_t direct_group[] = {7, 60};
 static const uint32_t staff_group[] = {50};
-static const struct access_client self = {0, no_groups, 1, NULL, true};
-static const struct access_client anna = {1000, no_groups, 1, NULL, false};
-static const struct access_client trusted = {1001, direct_group, 2, NULL, false};
-static const struct access_client staff = {1002, staff_group, 1, NULL, false};
-static const struct access_client other_user = {1003, NULL, 0, NULL, false};
+static const struct access_client self = {
+    .uid = 0, .gids = no_groups, .gid_count = 1, .is_self = true};
+static const struct access_client anna = {.uid = 1000, .gids = no_groups, .gid_count = 1};
+static const struct access_client trusted = {.uid = 1001, .gids = direct_group, .gid_count = 2};
+static const struct access_client staff = {.uid = 1002, .gids = staff_group, .gid_count = 1};
+static const struct access_client other_user = {.uid = 1003};
 
 static void
 test_default(void)
