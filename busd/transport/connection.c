@@ -356,10 +356,10 @@ destroy(struct peer_connection *connection)
         nng_aio_stop(operations[i]);
         nng_aio_free(operations[i]);
     }
-    if (connection->stream)
-        nng_stream_free(connection->stream);
     if (connection->dialer)
         nng_stream_dialer_free(connection->dialer);
+    if (connection->stream)
+        nng_stream_free(connection->stream);
     while (connection->outgoing)
         drop_first_outgoing(connection);
     SSL_free(connection->tls);
