@@ -162,6 +162,9 @@ tests_unit_unit_SOURCES += \
 	tests/unit/runtime/test_worker.c
 
 tests_unit_unit_SOURCES += \
+	tests/unit/transport/test_transport.c
+
+tests_unit_unit_SOURCES += \
 	tests/unit/security/test_acl.c \
 	tests/unit/security/test_login_limiter.c \
 	tests/unit/security/test_sasl.c \
