@@ -236,6 +236,8 @@ libclient_la_SOURCES += \
 	libbus/admin/cluster.c \
 	libbus/admin/compact.c \
 	libbus/admin/configs.c \
+	libbus/admin/fan_out.c \
+	libbus/admin/fan_out.h \
 	libbus/admin/group_offsets.c \
 	libbus/admin/group_offsets_alter.c \
 	libbus/admin/group_request.c \

@@ -1,16 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Admin API: starting log compaction and querying its progress.
  */
+#include "admin/fan_out.h"
+#include "admin/group_request.h"
 #include "base/err.h"
 #include "base/programs.h"
-#include "client/bus.h"
 #include "client/metadata.h"
 
 #include <bus/admin.h>
 #include <stdlib.h>
 
 struct bus_compactions {
-    struct conn_response *response; /* owned */
+    struct response_list responses;
+    struct compact_topic_response *merged; /* the local broker's, with the entries of the others */
 };
 
 /* A start fails if any partition fails. A status query still reports the healthy partitions. */
@@ -40,33 +42,108 @@ check_response(const char *topic, const struct compact_topic_response *response,
     return rc;
 }
 
-/* Sends CompactTopic. On success the caller owns the response. */
+/* The partitions that the local broker does not lead. */
+struct elsewhere {
+    struct bus *bus;
+    struct bus_compactions *compactions;
+    struct compact_topic_request request;
+    struct compact_topic_response_partition **entries; /* in compactions->merged */
+    int64_t deadline_ns;
+};
+
+static const char *
+partition_of(void *context, size_t item, int32_t *partition)
+{
+    const struct elsewhere *elsewhere = context;
+    *partition = elsewhere->entries[item]->partition;
+    return elsewhere->request.topic;
+}
+
 static int
-send_request(struct bus *bus, const char *topic, int32_t partition, bool start,
-    struct conn_response **response)
+send_chunk(void *context, int32_t node, const size_t *items, size_t count, int *errors)
+{
+    const struct elsewhere *elsewhere = context;
+    int32_t partitions[PARTITIONS_PER_REQUEST];
+    for (size_t i = 0; i < count; i++)
+        partitions[i] = elsewhere->entries[items[i]]->partition;
+    struct compact_topic_request request = elsewhere->request;
+    request.partitions = partitions;
+    request.partitions_count = (int32_t)count;
+    void *message;
+    int rc = response_list_call(&elsewhere->compactions->responses, elsewhere->bus, node,
+        API_COMPACT_TOPIC, &request, elsewhere->deadline_ns, &message);
+    if (rc < 0)
+        return rc;
+    const struct compact_topic_response *response = message;
+    if (response->error_code != 0)
+        return check_response(request.topic, response, request.start);
+    for (size_t i = 0; i < count; i++) {
+        if (i >= (size_t)response->partitions_count ||
+            response->partitions[i].partition != partitions[i])
+            return err_set(BUS_ERR_UNKNOWN_SERVER_ERROR,
+                "the response from busd does not match the requested partitions");
+        *elsewhere->entries[items[i]] = response->partitions[i];
+        errors[items[i]] = err_from_wire(response->partitions[i].error_code);
+    }
+    return 0;
+}
+
+static int
+ask_other_leaders(struct elsewhere *elsewhere)
+{
+    struct compact_topic_response *merged = elsewhere->compactions->merged;
+    struct fan_out fan_out = {.bus = elsewhere->bus,
+        .deadline_ns = elsewhere->deadline_ns,
+        .chunk_max = PARTITIONS_PER_REQUEST,
+        .context = elsewhere,
+        .key_of = partition_of,
+        .send = send_chunk};
+    elsewhere->entries = calloc((size_t)merged->partitions_count + 1, sizeof *elsewhere->entries);
+    int *errors = calloc((size_t)merged->partitions_count + 1, sizeof *errors);
+    int rc = elsewhere->entries && errors ? 0 : err_no_memory();
+    for (int32_t i = 0; rc == 0 && i < merged->partitions_count; i++)
+        if (router_is_retriable(err_from_wire(merged->partitions[i].error_code)))
+            elsewhere->entries[fan_out.count++] = &merged->partitions[i];
+    if (rc == 0)
+        rc = fan_out_run(&fan_out, errors);
+    for (size_t i = 0; rc == 0 && i < fan_out.count; i++)
+        elsewhere->entries[i]->error_code = err_to_wire(errors[i]);
+    free(elsewhere->entries);
+    free(errors);
+    return rc;
+}
+
+/* Sends CompactTopic to the local broker, and then to the leaders of the remaining partitions. */
+static int
+send_requests(struct bus *bus, const char *topic, int32_t partition, bool start,
+    struct bus_compactions *compactions)
 {
     struct compact_topic_request request = {.topic = topic,
         .start = start,
         .partitions = &partition,
         .partitions_count = partition == BUS_PARTITION_ANY ? 0 : 1};
+    int64_t deadline_ns = bus_request_deadline_ns(bus);
+    struct conn_response *response;
     /* The request is idempotent: data that is already compacted is skipped. */
     int rc = conn_call(bus->conn, API_COMPACT_TOPIC, &request, CONN_WAIT_RESTART | CONN_RETRY,
-        bus_request_deadline_ns(bus), response);
+        deadline_ns, &response);
+    if (rc == 0) {
+        compactions->merged = response->message;
+        rc = response_list_add(&compactions->responses, response);
+    }
+    if (rc == 0 && router_is_cluster(bus))
+        rc = ask_other_leaders(&(struct elsewhere){bus, compactions, request, NULL, deadline_ns});
     if (rc < 0)
         return err_prefix(rc, "topic %.100s", topic);
-    rc = check_response(topic, (*response)->message, start);
-    if (rc < 0)
-        conn_response_free(response);
-    return rc;
+    return check_response(topic, compactions->merged, start);
 }
 
 int
 bus_topic_compact(struct bus *bus, const char *topic, int32_t partition)
 {
-    struct conn_response *response;
-    int rc = send_request(bus, topic, partition, true, &response);
-    if (rc == 0)
-        conn_response_free(&response);
+    struct bus_compactions compactions = {0};
+    int rc = send_requests(bus, topic, partition, true, &compactions);
+    response_list_fini(&compactions.responses);
     return rc;
 }
 
@@ -74,15 +151,12 @@ int
 bus_compactions_fetch(
     struct bus *bus, const char *topic, int32_t partition, struct bus_compactions **compactions)
 {
-    *compactions = NULL;
-    struct bus_compactions *snapshot = calloc(1, sizeof *snapshot);
-    if (!snapshot)
+    *compactions = calloc(1, sizeof **compactions);
+    if (!*compactions)
         return err_no_memory();
-    int rc = send_request(bus, topic, partition, false, &snapshot->response);
-    if (rc == 0)
-        *compactions = snapshot;
-    else
-        free(snapshot);
+    int rc = send_requests(bus, topic, partition, false, *compactions);
+    if (rc < 0)
+        bus_compactions_free(compactions);
     return rc;
 }
 
@@ -92,7 +166,7 @@ bus_compactions_free(struct bus_compactions **compactions)
     struct bus_compactions *old = *compactions;
     *compactions = NULL;
     if (old)
-        conn_response_free(&old->response);
+        response_list_fini(&old->responses);
     free(old);
 }
 
@@ -100,7 +174,7 @@ int
 bus_compactions_get(
     const struct bus_compactions *compactions, size_t index, struct bus_compaction *compaction)
 {
-    const struct compact_topic_response *response = compactions->response->message;
+    const struct compact_topic_response *response = compactions->merged;
     if (index >= (size_t)response->partitions_count)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "index out of range: there are %d partitions",
             response->partitions_count);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Admin API: groups' committed offsets, with each partition's log offsets and lag.
  */
+#include "admin/fan_out.h"
 #include "admin/group_request.h"
 #include "base/array.h"
 #include "base/err.h"
@@ -10,8 +11,11 @@
 #include <stdlib.h>
 #include <string.h>
 
+enum { NAMES_MEMORY_MAX = 64 << 20 };
+
 struct bus_commits {
     struct response_list responses; /* the items' strings point into these */
+    struct arena arena;             /* or here, for the name of a group that failed */
     struct bus_commit_state *items; /* owned */
     size_t count, capacity;
 };
@@ -24,16 +28,6 @@ compare_partitions(const char *topic, int32_t partition, const char *other, int3
 }
 
 /* ---- committed offsets ----------------------------------------------------------------------- */
-
-static int16_t
-fetch_error(const void *message)
-{
-    const struct offset_fetch_response *response = message;
-    for (int32_t i = 0; i < response->groups_count; i++)
-        if (response->groups[i].error_code == BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
-            return BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
-    return 0;
-}
 
 static int
 add_item(struct bus_commits *commits, const struct bus_commit_state *item)
@@ -61,6 +55,9 @@ add_partition(struct bus_commits *commits, const char *group, const char *topic,
 static int
 add_group_error(struct bus_commits *commits, const char *group, int16_t error)
 {
+    group = arena_string(&commits->arena, group, strlen(group));
+    if (!group)
+        return -BUS_ERR_NO_MEMORY;
     const struct bus_commit_state item = {.group = group,
         .topic = "",
         .metadata = "",
@@ -115,29 +112,72 @@ add_group(struct bus_commits *commits, const struct offset_fetch_response_group 
     return rc;
 }
 
-static int
-fetch_chunk(struct bus *bus, const char *const *names, size_t count, int64_t deadline_ns,
-    struct bus_commits *commits)
+struct fetching {
+    struct bus *bus;
+    struct bus_commits *commits;
+    const char *const *names;
+    const struct offset_fetch_response_group **results; /* one for each name */
+    int64_t deadline_ns;
+};
+
+static const char *
+name_of(void *context, size_t item, int32_t *partition)
 {
+    const struct fetching *fetching = context;
+    (void)partition;
+    return fetching->names[item];
+}
+
+static int
+fetch_chunk(void *context, int32_t node, const size_t *items, size_t count, int *errors)
+{
+    const struct fetching *fetching = context;
     struct offset_fetch_request_group groups[GROUPS_PER_REQUEST];
     for (size_t i = 0; i < count; i++)
         groups[i] = (struct offset_fetch_request_group){
-            .group_id = names[i], .member_epoch = -1, .topics_count = -1};
+            .group_id = fetching->names[items[i]], .member_epoch = -1, .topics_count = -1};
     struct offset_fetch_request request = {
         .group_id = "", .topics_count = -1, .groups = groups, .groups_count = (int32_t)count};
-    struct conn_response *response;
-    int rc = groups_call(bus, API_OFFSET_FETCH, &request, CONN_WAIT_RESTART | CONN_RETRY,
-        fetch_error, deadline_ns, &response);
-    if (rc == 0)
-        rc = response_list_add(&commits->responses, response);
+    void *message;
+    int rc = response_list_call(&fetching->commits->responses, fetching->bus, node,
+        API_OFFSET_FETCH, &request, fetching->deadline_ns, &message);
     if (rc < 0)
         return rc;
-    const struct offset_fetch_response *body = response->message;
-    for (size_t i = 0; rc == 0 && i < count; i++) {
-        bool has_result =
-            i < (size_t)body->groups_count && strcmp(body->groups[i].group_id, names[i]) == 0;
-        rc = has_result ? add_group(commits, &body->groups[i]) : group_missing_result(names[i]);
+    const struct offset_fetch_response *body = message;
+    for (size_t i = 0; i < count; i++) {
+        if (i >= (size_t)body->groups_count ||
+            strcmp(body->groups[i].group_id, groups[i].group_id) != 0)
+            return group_missing_result(groups[i].group_id);
+        fetching->results[items[i]] = &body->groups[i];
+        errors[items[i]] = err_from_wire(body->groups[i].error_code);
     }
+    return 0;
+}
+
+static int
+fetch_all(struct bus *bus, const char *const *names, size_t count, int64_t deadline_ns,
+    struct bus_commits *commits)
+{
+    struct fetching fetching = {
+        bus, commits, names, calloc(count + 1, sizeof *fetching.results), deadline_ns};
+    const struct fan_out fan_out = {.bus = bus,
+        .deadline_ns = deadline_ns,
+        .count = count,
+        .chunk_max = GROUPS_PER_REQUEST,
+        .context = &fetching,
+        .key_of = name_of,
+        .send = fetch_chunk,
+        .by_group = true};
+    int *errors = calloc(count + 1, sizeof *errors);
+    int rc = errors && fetching.results ? fan_out_run(&fan_out, errors) : err_no_memory();
+    for (size_t i = 0; rc == 0 && i < count; i++) {
+        const struct offset_fetch_response_group *result = fetching.results[i];
+        bool is_current = result && err_from_wire(result->error_code) == errors[i];
+        rc = is_current ? add_group(commits, result)
+                        : add_group_error(commits, names[i], err_to_wire(errors[i]));
+    }
+    free(errors);
+    free(fetching.results);
     return rc;
 }
 
@@ -218,12 +258,8 @@ bus_commits_fetch(
     struct bus_commits *snapshot = calloc(1, sizeof *snapshot);
     if (!snapshot)
         return err_no_memory();
-    int rc = 0;
-    for (size_t at = 0; rc == 0 && at < count; at += GROUPS_PER_REQUEST) {
-        size_t left = count - at;
-        rc = fetch_chunk(bus, groups + at, left < GROUPS_PER_REQUEST ? left : GROUPS_PER_REQUEST,
-            deadline_ns, snapshot);
-    }
+    arena_init(&snapshot->arena, NAMES_MEMORY_MAX);
+    int rc = fetch_all(bus, groups, count, deadline_ns, snapshot);
     if (rc == 0)
         rc = find_ends(bus, snapshot, deadline_ns);
     if (rc < 0)
@@ -240,6 +276,7 @@ bus_commits_free(struct bus_commits **commits)
     if (!old)
         return;
     response_list_fini(&old->responses);
+    arena_fini(&old->arena);
     free(old->items);
     free(old);
 }

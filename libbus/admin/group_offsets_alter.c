@@ -81,8 +81,8 @@ commit_chunk(const struct chunk *chunk)
         .topics = topics,
         .topics_count = (int32_t)chunk->count};
     struct conn_response *response;
-    int rc = groups_call(chunk->bus, API_OFFSET_COMMIT, &request, CONN_WAIT_RESTART | CONN_RETRY,
-        commit_error, chunk->deadline_ns, &response);
+    int rc = groups_call(chunk->bus, chunk->group, API_OFFSET_COMMIT, &request,
+        CONN_WAIT_RESTART | CONN_RETRY, commit_error, chunk->deadline_ns, &response);
     if (rc < 0)
         return rc;
     rc = parse_commit_response(chunk, response->message);
@@ -127,7 +127,7 @@ delete_chunk(const struct chunk *chunk)
     struct offset_delete_request request = {
         .group_id = chunk->group, .topics = topics, .topics_count = (int32_t)chunk->count};
     struct conn_response *response;
-    int rc = groups_call(chunk->bus, API_OFFSET_DELETE, &request,
+    int rc = groups_call(chunk->bus, chunk->group, API_OFFSET_DELETE, &request,
         CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, delete_error, chunk->deadline_ns, &response);
     if (rc < 0)
         return rc;

@@ -9,9 +9,6 @@
 #include "base/programs.h"
 
 #include <stdlib.h>
-#include <time.h>
-
-enum { LOADING_PAUSE_MS = 10 }; /* between requests while busd is loading */
 
 int
 response_list_add(struct response_list *responses, struct conn_response *response)
@@ -34,22 +31,33 @@ response_list_fini(struct response_list *responses)
 }
 
 int
-groups_call(struct bus *bus, int16_t api_key, const void *request, unsigned flags,
-    int16_t (*error_of)(const void *body), int64_t deadline_ns, struct conn_response **response)
+response_list_call(struct response_list *responses, struct bus *bus, int32_t node, int16_t api_key,
+    const void *request, int64_t deadline_ns, void **message)
 {
+    const struct routed_call call = {
+        .api_key = api_key, .request = request, .flags = CONN_WAIT_RESTART | CONN_RETRY};
+    struct conn_response *response;
+    int rc = router_call_node(bus, node, &call, deadline_ns, &response);
+    if (rc < 0)
+        return rc;
+    *message = response->message;
+    return response_list_add(responses, response);
+}
+
+int
+groups_call(struct bus *bus, const char *group, int16_t api_key, const void *request,
+    unsigned flags, int16_t (*error_of)(const void *body), int64_t deadline_ns,
+    struct conn_response **response)
+{
+    const struct routed_call call = {api_key, request, flags, error_of};
     /* Loading can take long. Use only half the time, since the caller may have more requests. */
-    int64_t now_ns = clock_mono_ns();
-    int64_t retry_until_ns = now_ns + (deadline_ns - now_ns) / 2;
+    int64_t retry_until_ns = (clock_mono_ns() + deadline_ns) / 2;
     for (;;) {
-        int rc = conn_call(bus->conn, api_key, request, flags, deadline_ns, response);
-        if (rc < 0)
+        int rc = router_call_coordinator(bus, group, &call, deadline_ns, response);
+        if (rc < 0 || error_of((*response)->message) != BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS ||
+            !router_pause(retry_until_ns))
             return rc;
-        if (error_of((*response)->message) != BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS ||
-            clock_mono_ns() >= retry_until_ns)
-            return 0;
         conn_response_free(response);
-        struct timespec pause = {.tv_nsec = LOADING_PAUSE_MS * NS_PER_MS};
-        nanosleep(&pause, NULL);
     }
 }
 

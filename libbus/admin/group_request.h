@@ -5,7 +5,7 @@
 #ifndef ADMIN_GROUP_REQUEST_H
 #define ADMIN_GROUP_REQUEST_H
 
-#include "client/bus.h"
+#include "client/router.h"
 
 enum {
     GROUPS_PER_REQUEST = 200,
@@ -25,11 +25,19 @@ int response_list_add(struct response_list *responses, struct conn_response *res
 void response_list_fini(struct response_list *responses);
 
 /**
- * Like conn_call(), but retries while busd is still loading the groups. `error_of` extracts the
- * relevant error code from a response.
+ * Like router_call_coordinator(), but also retries while a single broker is loading the groups.
+ * `error_of` extracts the relevant error code from a response.
  */
-int groups_call(struct bus *bus, int16_t api_key, const void *request, unsigned flags,
-    int16_t (*error_of)(const void *body), int64_t deadline_ns, struct conn_response **response);
+int groups_call(struct bus *bus, const char *group, int16_t api_key, const void *request,
+    unsigned flags, int16_t (*error_of)(const void *body), int64_t deadline_ns,
+    struct conn_response **response);
+
+/**
+ * Sends an idempotent request to one broker, like router_call_node(), and adds the response to
+ * `responses`. On success, `*message` is its body.
+ */
+int response_list_call(struct response_list *responses, struct bus *bus, int32_t node,
+    int16_t api_key, const void *request, int64_t deadline_ns, void **message);
 
 /**
  * Converts a group's error code into an error with the group's name and a hint. Returns 0 for 0.

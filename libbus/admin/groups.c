@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Admin API: listing, describing and deleting groups, and removing members.
  */
+#include "admin/fan_out.h"
 #include "admin/group_request.h"
+#include "base/array.h"
 #include "base/bytes.h"
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/programs.h"
 #include "protocol/wire.h"
@@ -33,7 +36,7 @@ struct bus_groups {
     struct response_list responses; /* names and members point into these */
     struct arena arena;
     struct group *items; /* owned */
-    size_t count;
+    size_t count, capacity;
 };
 
 /* ---- assignments ---------------------------------------------------------------------------- */
@@ -103,29 +106,41 @@ read_assignments(struct arena *arena, struct group *group)
 
 /* ---- describing ----------------------------------------------------------------------------- */
 
-static int16_t
-describe_error(const void *message)
+struct describing {
+    struct bus *bus;
+    struct bus_groups *groups;
+    int64_t deadline_ns;
+};
+
+static const char *
+name_of(void *context, size_t item, int32_t *partition)
 {
-    const struct describe_groups_response *response = message;
-    for (int32_t i = 0; i < response->groups_count; i++)
-        if (response->groups[i].error_code == BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
-            return BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
-    return 0;
+    const struct describing *describing = context;
+    (void)partition;
+    return describing->groups->items[item].name;
 }
 
 /* The results must be in the order of the request; anything else counts as missing. */
 static int
-parse_descriptions(struct bus_groups *groups, size_t first, size_t count,
-    const struct describe_groups_response *response)
+describe_chunk(void *context, int32_t node, const size_t *items, size_t count, int *errors)
 {
-    int rc = 0;
+    const struct describing *describing = context;
+    struct bus_groups *groups = describing->groups;
+    const char *names[GROUPS_PER_REQUEST];
+    for (size_t i = 0; i < count; i++)
+        names[i] = groups->items[items[i]].name;
+    struct describe_groups_request request = {.groups = names, .groups_count = (int32_t)count};
+    void *message = NULL;
+    int rc = response_list_call(&groups->responses, describing->bus, node, API_DESCRIBE_GROUPS,
+        &request, describing->deadline_ns, &message);
+    const struct describe_groups_response *response = message;
     for (size_t i = 0; rc == 0 && i < count; i++) {
-        struct group *group = &groups->items[first + i];
+        struct group *group = &groups->items[items[i]];
         const struct describe_groups_response_group *description =
             i < (size_t)response->groups_count ? &response->groups[i] : NULL;
         if (!description || strcmp(description->group_id, group->name) != 0)
             return group_missing_result(group->name);
-        group->error = description->error_code;
+        errors[items[i]] = err_from_wire(description->error_code);
         if (description->error_code != 0)
             continue;
         group->description = description;
@@ -135,41 +150,26 @@ parse_descriptions(struct bus_groups *groups, size_t first, size_t count,
 }
 
 static int
-describe_chunk(
-    struct bus *bus, struct bus_groups *groups, size_t first, size_t count, int64_t deadline_ns)
-{
-    const char *names[GROUPS_PER_REQUEST];
-    struct conn_response *response;
-    for (size_t i = 0; i < count; i++)
-        names[i] = groups->items[first + i].name;
-    struct describe_groups_request request = {.groups = names, .groups_count = (int32_t)count};
-    int rc = groups_call(bus, API_DESCRIBE_GROUPS, &request, CONN_WAIT_RESTART | CONN_RETRY,
-        describe_error, deadline_ns, &response);
-    if (rc == 0)
-        rc = response_list_add(&groups->responses, response);
-    return rc < 0 ? rc : parse_descriptions(groups, first, count, response->message);
-}
-
-static int
 describe_all(struct bus *bus, struct bus_groups *groups, int64_t deadline_ns)
 {
-    int rc = 0;
-    for (size_t at = 0; rc == 0 && at < groups->count; at += GROUPS_PER_REQUEST) {
-        size_t left = groups->count - at;
-        rc = describe_chunk(
-            bus, groups, at, left < GROUPS_PER_REQUEST ? left : GROUPS_PER_REQUEST, deadline_ns);
-    }
+    struct describing describing = {bus, groups, deadline_ns};
+    const struct fan_out fan_out = {.bus = bus,
+        .deadline_ns = deadline_ns,
+        .count = groups->count,
+        .chunk_max = GROUPS_PER_REQUEST,
+        .context = &describing,
+        .key_of = name_of,
+        .send = describe_chunk,
+        .by_group = true};
+    int *errors = calloc(groups->count + 1, sizeof *errors);
+    int rc = errors ? fan_out_run(&fan_out, errors) : err_no_memory();
+    for (size_t i = 0; rc == 0 && i < groups->count; i++)
+        groups->items[i].error = err_to_wire(errors[i]);
+    free(errors);
     return rc;
 }
 
 /* ---- listing -------------------------------------------------------------------------------- */
-
-static int16_t
-list_error(const void *message)
-{
-    const struct list_groups_response *response = message;
-    return response->error_code;
-}
 
 static int
 by_name(const void *a, const void *b)
@@ -178,27 +178,59 @@ by_name(const void *a, const void *b)
     return strcmp(left->name, right->name);
 }
 
+/* Adds the groups that one broker coordinates. */
+static int
+list_broker(struct bus *bus, int32_t node, struct bus_groups *groups, int64_t deadline_ns)
+{
+    struct list_groups_request request = {0};
+    void *message;
+    int rc = response_list_call(
+        &groups->responses, bus, node, API_LIST_GROUPS, &request, deadline_ns, &message);
+    if (rc < 0)
+        return rc;
+    const struct list_groups_response *response = message;
+    rc = conn_server_error(response->error_code, NULL);
+    for (int32_t i = 0; rc == 0 && i < response->groups_count; i++) {
+        if (!ARRAY_RESERVE(groups->items, groups->capacity, groups->count + 1))
+            return -BUS_ERR_NO_MEMORY;
+        groups->items[groups->count++] = (struct group){.name = response->groups[i].group_id};
+    }
+    return rc;
+}
+
+/* Starts again if a broker fails, since another one then takes over its groups. */
 static int
 list_all(struct bus *bus, struct bus_groups *groups, int64_t deadline_ns)
 {
-    struct list_groups_request request = {0};
-    struct conn_response *response;
-    int rc = groups_call(bus, API_LIST_GROUPS, &request, CONN_WAIT_RESTART | CONN_RETRY, list_error,
-        deadline_ns, &response);
-    if (rc == 0)
-        rc = response_list_add(&groups->responses, response);
-    if (rc < 0)
+    int64_t loading_until_ns = (clock_mono_ns() + deadline_ns) / 2;
+    int64_t retry_until_ns = router_retry_deadline_ns(bus, CONN_WAIT_RESTART, deadline_ns);
+    int rc;
+    bool retry;
+    do {
+        int32_t nodes[ROUTER_NODES_MAX];
+        int count = router_list_nodes(bus, deadline_ns, nodes);
+        if (count < 0)
+            return count;
+        response_list_fini(&groups->responses);
+        groups->count = 0;
+        rc = 0;
+        for (int i = 0; rc == 0 && i < count; i++)
+            rc = list_broker(bus, nodes[i], groups, deadline_ns);
+        if (rc == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
+            retry = router_pause(loading_until_ns);
+        else
+            retry = (router_is_retriable(rc) || rc == -BUS_ERR_NETWORK_EXCEPTION) &&
+                    router_is_cluster(bus) && router_pause(retry_until_ns);
+    } while (retry);
+    if (rc < 0 || groups->count == 0)
         return rc;
-    const struct list_groups_response *body = response->message;
-    rc = conn_server_error(body->error_code, NULL);
-    if (rc < 0)
-        return rc;
-    groups->items = calloc((size_t)body->groups_count + 1, sizeof *groups->items);
-    if (!groups->items)
-        return err_no_memory();
-    for (int32_t i = 0; i < body->groups_count; i++)
-        groups->items[groups->count++].name = body->groups[i].group_id;
+    /* A group whose coordinator has just changed may be listed twice. */
     qsort(groups->items, groups->count, sizeof *groups->items, by_name);
+    size_t distinct = 1;
+    for (size_t i = 1; i < groups->count; i++)
+        if (by_name(&groups->items[distinct - 1], &groups->items[i]) != 0)
+            groups->items[distinct++] = groups->items[i];
+    groups->count = distinct;
     return 0;
 }
 
@@ -355,8 +387,9 @@ bus_group_delete(struct bus *bus, const char *group)
 {
     struct delete_groups_request request = {.groups_names = &group, .groups_names_count = 1};
     struct conn_response *response;
-    int rc = groups_call(bus, API_DELETE_GROUPS, &request, CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT,
-        delete_error, bus_request_deadline_ns(bus), &response);
+    int rc = groups_call(bus, group, API_DELETE_GROUPS, &request,
+        CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, delete_error, bus_request_deadline_ns(bus),
+        &response);
     if (rc < 0)
         return err_prefix(rc, "cannot delete group %.200s", group);
     const struct delete_groups_response *body = response->message;
@@ -389,8 +422,9 @@ bus_group_remove_member(struct bus *bus, const char *group, const char *member)
     struct leave_group_request request = {
         .group_id = group, .member_id = member, .members = candidates, .members_count = 2};
     struct conn_response *response;
-    int rc = groups_call(bus, API_LEAVE_GROUP, &request, CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT,
-        removal_error, bus_request_deadline_ns(bus), &response);
+    int rc =
+        groups_call(bus, group, API_LEAVE_GROUP, &request, CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT,
+            removal_error, bus_request_deadline_ns(bus), &response);
     if (rc < 0)
         return err_prefix(rc, "cannot remove a member of group %.200s", group);
     int16_t error = removal_error(response->message);

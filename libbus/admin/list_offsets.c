@@ -3,6 +3,7 @@
  * repeated queries for a partition go into later rounds.
  */
 #include "client/list_offsets.h"
+#include "admin/fan_out.h"
 #include "admin/group_request.h"
 #include "base/err.h"
 
@@ -54,36 +55,42 @@ assign_rounds(struct lookup *lookups, size_t count)
     qsort(lookups, count, sizeof *lookups, by_round);
 }
 
-/* Returns how many of the lookups fit into one request, which covers a single round. */
-static size_t
-chunk_length(const struct lookup *lookups, size_t count)
+/* The lookups of one round. */
+struct round {
+    struct bus *bus;
+    const struct lookup *lookups;
+    int64_t deadline_ns;
+};
+
+static const char *
+partition_of(void *context, size_t item, int32_t *partition)
 {
-    size_t n = 1;
-    while (n < count && n < PARTITIONS_PER_REQUEST && lookups[n].round == lookups[0].round)
-        n++;
-    return n;
+    const struct round *round = context;
+    *partition = round->lookups[item].query->partition;
+    return round->lookups[item].query->topic;
 }
 
 static bool
-record_result(struct lookup *lookup, const char *topic,
-    const struct list_offsets_response_topic_partition *item)
+record_result(struct bus_offset_query *query, const char *topic,
+    const struct list_offsets_response_topic_partition *result, int *error)
 {
-    struct bus_offset_query *query = lookup->query;
-    query->error = -err_from_wire(item->error_code);
-    query->offset = item->error_code == 0 ? item->offset : -1;
-    query->found_ms = item->error_code == 0 ? item->timestamp : -1;
-    return item->partition_index == query->partition && topic && strcmp(topic, query->topic) == 0;
+    *error = err_from_wire(result->error_code);
+    query->offset = result->offset;
+    query->found_ms = result->timestamp;
+    return result->partition_index == query->partition && topic && strcmp(topic, query->topic) == 0;
 }
 
 static int
-parse_response(struct lookup *lookups, size_t count, const struct list_offsets_response *response)
+parse_response(const struct round *round, const size_t *items, size_t count,
+    const struct list_offsets_response *response, int *errors)
 {
     size_t at = 0;
     bool ok = true;
     for (int32_t i = 0; ok && i < response->topics_count; i++) {
         const struct list_offsets_response_topic *topic = &response->topics[i];
         for (int32_t j = 0; ok && j < topic->partitions_count; j++, at++)
-            ok = at < count && record_result(&lookups[at], topic->name, &topic->partitions[j]);
+            ok = at < count && record_result(round->lookups[items[at]].query, topic->name,
+                                   &topic->partitions[j], &errors[items[at]]);
     }
     if (ok && at == count)
         return 0;
@@ -92,18 +99,19 @@ parse_response(struct lookup *lookups, size_t count, const struct list_offsets_r
 }
 
 static int
-query_chunk(struct bus *bus, struct lookup *lookups, size_t count, int64_t deadline_ns)
+query_chunk(void *context, int32_t node, const size_t *items, size_t count, int *errors)
 {
+    const struct round *round = context;
     struct list_offsets_request_topic topics[PARTITIONS_PER_REQUEST];
     struct list_offsets_request_topic_partition partitions[PARTITIONS_PER_REQUEST];
     int32_t topic_count = 0;
     for (size_t i = 0; i < count; i++) {
-        const struct bus_offset_query *query = lookups[i].query;
+        const struct bus_offset_query *query = round->lookups[items[i]].query;
         partitions[i] =
             (struct list_offsets_request_topic_partition){.partition_index = query->partition,
                 .current_leader_epoch = -1,
                 .timestamp = query->timestamp_ms};
-        if (i == 0 || strcmp(query->topic, lookups[i - 1].query->topic) != 0)
+        if (i == 0 || strcmp(query->topic, topics[topic_count - 1].name) != 0)
             topics[topic_count++] = (struct list_offsets_request_topic){
                 .name = query->topic, .partitions = &partitions[i]};
         topics[topic_count - 1].partitions_count++;
@@ -111,13 +119,14 @@ query_chunk(struct bus *bus, struct lookup *lookups, size_t count, int64_t deadl
     struct list_offsets_request request = {.replica_id = -1,
         .topics = topics,
         .topics_count = topic_count,
-        .timeout_ms = (int32_t)bus->settings.request_timeout_ms};
+        .timeout_ms = (int32_t)round->bus->settings.request_timeout_ms};
+    const struct routed_call call = {
+        .api_key = API_LIST_OFFSETS, .request = &request, .flags = CONN_WAIT_RESTART | CONN_RETRY};
     struct conn_response *response;
-    int rc = conn_call(bus->conn, API_LIST_OFFSETS, &request, CONN_WAIT_RESTART | CONN_RETRY,
-        deadline_ns, &response);
+    int rc = router_call_node(round->bus, node, &call, round->deadline_ns, &response);
     if (rc < 0)
         return err_prefix(rc, "cannot list the offsets of %zu partitions", count);
-    rc = parse_response(lookups, count, response->message);
+    rc = parse_response(round, items, count, response->message, errors);
     conn_response_free(&response);
     return rc;
 }
@@ -127,17 +136,37 @@ list_offsets_many(
     struct bus *bus, struct bus_offset_query *queries, size_t count, int64_t deadline_ns)
 {
     struct lookup *lookups = calloc(count + 1, sizeof *lookups);
-    if (!lookups)
+    int *errors = calloc(count + 1, sizeof *errors);
+    if (!lookups || !errors) {
+        free(lookups);
+        free(errors);
         return err_no_memory();
+    }
     for (size_t i = 0; i < count; i++)
         lookups[i].query = &queries[i];
     assign_rounds(lookups, count);
     int rc = 0;
     for (size_t at = 0, n; rc == 0 && at < count; at += n) {
-        n = chunk_length(lookups + at, count - at);
-        rc = query_chunk(bus, lookups + at, n, deadline_ns);
+        for (n = 1; at + n < count && lookups[at + n].round == lookups[at].round;)
+            n++;
+        struct round round = {bus, lookups + at, deadline_ns};
+        const struct fan_out fan_out = {.bus = bus,
+            .deadline_ns = deadline_ns,
+            .count = n,
+            .chunk_max = PARTITIONS_PER_REQUEST,
+            .context = &round,
+            .key_of = partition_of,
+            .send = query_chunk};
+        rc = fan_out_run(&fan_out, errors + at);
+    }
+    for (size_t i = 0; rc == 0 && i < count; i++) {
+        struct bus_offset_query *query = lookups[i].query;
+        query->error = -errors[i];
+        if (query->error)
+            query->offset = query->found_ms = -1;
     }
     free(lookups);
+    free(errors);
     return rc;
 }
 

@@ -1,72 +1,103 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Admin API: partition sizes and disk space (DescribeLogDirs).
  */
+#include "admin/group_request.h"
+#include "base/array.h"
 #include "base/err.h"
-#include "client/bus.h"
 
 #include <bus/admin.h>
 #include <stdlib.h>
+#include <string.h>
 
 struct bus_sizes {
-    struct conn_response *response; /* owned; the names point into it */
+    struct response_list responses; /* the names point into these */
     struct bus_size *items;         /* owned */
-    size_t count;
+    size_t count, capacity;
     int64_t total_bytes;
     int64_t usable_bytes;
 };
 
-static size_t
-count_items(const struct describe_log_dirs_response *response)
-{
-    size_t count = 0;
-    for (int32_t i = 0; i < response->results_count; i++)
-        for (int32_t j = 0; j < response->results[i].topics_count; j++)
-            count += (size_t)response->results[i].topics[j].partitions_count;
-    return count;
-}
-
-static void
+static int
 add_topic(struct bus_sizes *sizes, const struct describe_log_dirs_response_result_topic *topic)
 {
-    for (int32_t i = 0; i < topic->partitions_count; i++)
+    for (int32_t i = 0; i < topic->partitions_count; i++) {
+        if (!ARRAY_RESERVE(sizes->items, sizes->capacity, sizes->count + 1))
+            return -BUS_ERR_NO_MEMORY;
         sizes->items[sizes->count++] = (struct bus_size){.topic = topic->name,
             .partition = topic->partitions[i].partition_index,
             .bytes = topic->partitions[i].partition_size};
+    }
+    return 0;
 }
 
-/* busd has a single data directory, so an error for it fails the call. */
+/* Adds the replicas of one broker. It has a single data directory, so an error for that fails. */
 static int
-parse_response(struct bus_sizes *sizes)
+add_broker(struct bus *bus, int32_t node, int64_t deadline_ns, struct bus_sizes *sizes)
 {
-    const struct describe_log_dirs_response *response = sizes->response->message;
-    int rc = conn_server_error(response->error_code, NULL);
-    sizes->items = calloc(count_items(response) + 1, sizeof *sizes->items);
-    if (!sizes->items)
-        return err_no_memory();
+    /* A null list means all topics. */
+    struct describe_log_dirs_request request = {.topics_count = -1};
+    void *message;
+    int rc = response_list_call(
+        &sizes->responses, bus, node, API_DESCRIBE_LOG_DIRS, &request, deadline_ns, &message);
+    if (rc < 0)
+        return rc;
+    const struct describe_log_dirs_response *response = message;
+    rc = conn_server_error(response->error_code, NULL);
     for (int32_t i = 0; i < response->results_count && rc == 0; i++) {
         rc = conn_server_error(response->results[i].error_code, NULL);
-        sizes->total_bytes = response->results[i].total_bytes;
-        sizes->usable_bytes = response->results[i].usable_bytes;
-        for (int32_t j = 0; j < response->results[i].topics_count; j++)
-            add_topic(sizes, &response->results[i].topics[j]);
+        if (node == router_local_node(bus) || !router_is_cluster(bus)) {
+            sizes->total_bytes = response->results[i].total_bytes;
+            sizes->usable_bytes = response->results[i].usable_bytes;
+        }
+        for (int32_t j = 0; j < response->results[i].topics_count && rc == 0; j++)
+            rc = add_topic(sizes, &response->results[i].topics[j]);
     }
     return rc;
+}
+
+static int
+by_partition(const void *a, const void *b)
+{
+    const struct bus_size *left = a, *right = b;
+    int order = strcmp(left->topic, right->topic);
+    if (order != 0)
+        return order;
+    return (left->partition > right->partition) - (left->partition < right->partition);
+}
+
+/* Keeps one entry for each partition: that of its largest replica. */
+static void
+merge_replicas(struct bus_sizes *sizes)
+{
+    qsort(sizes->items, sizes->count, sizeof *sizes->items, by_partition);
+    struct bus_size *last = sizes->items;
+    for (size_t i = 1; i < sizes->count; i++) {
+        if (by_partition(last, &sizes->items[i]) != 0)
+            *++last = sizes->items[i];
+        else if (sizes->items[i].bytes > last->bytes)
+            last->bytes = sizes->items[i].bytes;
+    }
+    sizes->count = (size_t)(last - sizes->items) + 1;
 }
 
 int
 bus_sizes_fetch(struct bus *bus, struct bus_sizes **sizes)
 {
-    /* A null list means all topics. */
-    struct describe_log_dirs_request request = {.topics_count = -1};
+    int64_t deadline_ns = bus_request_deadline_ns(bus);
     *sizes = NULL;
     struct bus_sizes *snapshot = calloc(1, sizeof *snapshot);
     if (!snapshot)
         return err_no_memory();
     snapshot->total_bytes = snapshot->usable_bytes = -1;
-    int rc = conn_call(bus->conn, API_DESCRIBE_LOG_DIRS, &request, CONN_WAIT_RESTART | CONN_RETRY,
-        bus_request_deadline_ns(bus), &snapshot->response);
-    if (rc == 0)
-        rc = parse_response(snapshot);
+    int32_t nodes[ROUTER_NODES_MAX];
+    int count = router_list_nodes(bus, deadline_ns, nodes);
+    int rc = count < 0 ? count : add_broker(bus, nodes[0], deadline_ns, snapshot);
+    /* Another broker that fails only leaves its replicas out. */
+    for (int i = 1; i < count && rc == 0; i++)
+        if (add_broker(bus, nodes[i], deadline_ns, snapshot) == -BUS_ERR_NO_MEMORY)
+            rc = -BUS_ERR_NO_MEMORY;
+    if (rc == 0 && count > 1 && snapshot->count > 0)
+        merge_replicas(snapshot);
     if (rc == 0)
         *sizes = snapshot;
     else
@@ -81,7 +112,7 @@ bus_sizes_free(struct bus_sizes **sizes)
     *sizes = NULL;
     if (!old)
         return;
-    conn_response_free(&old->response);
+    response_list_fini(&old->responses);
     free(old->items);
     free(old);
 }

@@ -218,7 +218,8 @@ struct bus_size {
 
 /**
  * Fetches the sizes of all partitions that the caller is authorized to describe. Partitions that
- * busd cannot open are omitted. The caller frees the result.
+ * busd cannot open are omitted. In a cluster, a partition has the size of its largest replica among
+ * the brokers that respond. The caller frees the result.
  */
 int bus_sizes_fetch(struct bus *bus, struct bus_sizes **sizes);
 
@@ -232,8 +233,8 @@ void bus_sizes_free(struct bus_sizes **sizes);
 int bus_sizes_get(const struct bus_sizes *sizes, size_t index, struct bus_size *size);
 
 /**
- * Reports the size of the file system that holds the data directory, and how much of it busd can
- * still use. Either is -1 if unknown.
+ * Reports the size of the file system that holds the local data directory, and how much of it busd
+ * can still use. Either is -1 if unknown.
  */
 void bus_sizes_disk(const struct bus_sizes *sizes, int64_t *total_bytes, int64_t *usable_bytes);
 

@@ -179,7 +179,7 @@ struct bus_offset_query {
 /**
  * Looks up offsets in many partitions with as few requests as possible. Returns 0 if busd
  * responded, even if some queries failed; check the `error` field of each. Queries for the same
- * partition are evaluated in order.
+ * partition are evaluated in order. A partition without a leader has LEADER_NOT_AVAILABLE.
  */
 int bus_offsets_find(struct bus *bus, struct bus_offset_query *queries, size_t count);
 

@@ -125,6 +125,23 @@ state_from_list_offsets(struct bus *bus, const char *topic, int32_t partition, i
     return 0;
 }
 
+/* Gets the offsets in a cluster, where only the leader knows the end that consumers see. */
+static int
+state_from_leader(struct bus *bus, const char *topic, int32_t partition, int64_t deadline_ns,
+    struct bus_partition_state *state)
+{
+    if (state->leader < 0)
+        return partition_error(topic, partition, BUS_ERR_LEADER_NOT_AVAILABLE);
+    struct offset_query query = {
+        .topic = topic, .partition = partition, .timestamp_ms = BUS_OFFSET_END, .durable = true};
+    struct offset_result found;
+    int rc = list_offsets(bus, &query, deadline_ns, &found);
+    if (rc < 0)
+        return rc;
+    state->durable_offset = found.offset;
+    return state_from_list_offsets(bus, topic, partition, deadline_ns, state);
+}
+
 static int
 find_leader(struct bus *bus, const char *topic, int32_t partition, int64_t deadline_ns,
     struct bus_partition_state *state)
@@ -165,18 +182,15 @@ bus_partition_state(
     int rc = find_leader(bus, topic, partition, deadline_ns, state);
     if (rc < 0)
         return rc;
-    if (router_is_cluster(bus) && state->leader < 0)
-        return partition_error(topic, partition, BUS_ERR_LEADER_NOT_AVAILABLE);
-    if (router_is_cluster(bus) && state->leader != router_local_node(bus))
-        return state_from_list_offsets(bus, topic, partition, deadline_ns, state);
+    if (router_is_cluster(bus))
+        return state_from_leader(bus, topic, partition, deadline_ns, state);
     struct attachment attachment;
     attachment_init(&attachment, bus, topic, partition, ATTACH_READ);
     rc = attachment_attach(&attachment, CONN_WAIT_RESTART | CONN_RETRY, deadline_ns);
     if (rc == ATTACH_DONE)
         rc = state_from_page(&attachment, state);
     attachment_fini(&attachment);
-    if (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED ||
-        (router_is_cluster(bus) && router_is_retriable(rc)))
+    if (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
         rc = state_from_list_offsets(bus, topic, partition, deadline_ns, state);
     return rc;
 }

@@ -1,0 +1,139 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Splitting a request by leader or coordinator, in passes over the items that have no outcome yet.
+ */
+#include "admin/fan_out.h"
+
+#include "base/clock.h"
+#include "base/err.h"
+#include "client/router.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    FAIL_OVER_MS = 2000,
+    NODE_DONE = -1,    /* the item has its outcome */
+    NODE_UNKNOWN = -2, /* the item waits for the next pass */
+};
+
+struct progress {
+    const struct fan_out *fan_out;
+    int *errors;
+    int32_t *nodes; /* for each item: its broker in this pass, or NODE_* */
+    size_t *chunk;
+};
+
+/* Returns true if the error says that a broker was not reached, not that it rejected something. */
+static bool
+is_unreachable(int rc)
+{
+    return rc == -BUS_ERR_DAEMON_UNAVAILABLE || rc == -BUS_ERR_NETWORK_EXCEPTION;
+}
+
+/* Finds the broker of each item that waits for this pass. */
+static int
+locate(struct progress *progress, bool refresh)
+{
+    const struct fan_out *f = progress->fan_out;
+    const char *refreshed = NULL;
+    for (size_t i = 0; i < f->count; i++) {
+        if (progress->nodes[i] != NODE_UNKNOWN)
+            continue;
+        int32_t partition = 0;
+        const char *key = f->key_of(f->context, i, &partition);
+        struct partition_route route = {.leader = -1};
+        int rc = f->by_group ? router_find_coordinator(f->bus, key, f->deadline_ns, &route.leader)
+                             : router_find_leader(f->bus, key, partition,
+                                   refresh && !(refreshed && strcmp(key, refreshed) == 0),
+                                   f->deadline_ns, &route);
+        refreshed = key;
+        if (is_unreachable(rc) || rc == -BUS_ERR_REQUEST_TIMED_OUT || rc == -BUS_ERR_NO_MEMORY ||
+            rc == -BUS_ERR_WRONG_STATE)
+            return rc;
+        progress->errors[i] = rc == 0 && route.leader < 0 ? -BUS_ERR_LEADER_NOT_AVAILABLE : rc;
+        if (progress->errors[i] == 0)
+            progress->nodes[i] = route.leader;
+        else if (!router_is_retriable(rc))
+            progress->nodes[i] = NODE_DONE;
+    }
+    return 0;
+}
+
+/* Sends one request for item `first` and the following ones that have the same broker. */
+static int
+send_chunk(struct progress *progress, size_t first)
+{
+    const struct fan_out *f = progress->fan_out;
+    int32_t node = progress->nodes[first];
+    size_t count = 0;
+    for (size_t i = first; i < f->count && count < f->chunk_max; i++)
+        if (progress->nodes[i] == node)
+            progress->chunk[count++] = i;
+    int rc = f->send(f->context, node, progress->chunk, count, progress->errors);
+    bool is_cluster = router_is_cluster(f->bus);
+    if (rc < 0 && !(is_cluster && is_unreachable(rc)))
+        return rc;
+    for (size_t i = 0; i < count; i++) {
+        int *error = &progress->errors[progress->chunk[i]];
+        if (rc < 0)
+            *error =
+                f->by_group ? -BUS_ERR_COORDINATOR_NOT_AVAILABLE : -BUS_ERR_LEADER_NOT_AVAILABLE;
+        bool retry = is_cluster ? router_is_retriable(*error)
+                                : *error == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
+        progress->nodes[progress->chunk[i]] = retry ? NODE_UNKNOWN : NODE_DONE;
+    }
+    return 0;
+}
+
+static int
+run_passes(struct progress *progress)
+{
+    const struct fan_out *f = progress->fan_out;
+    /* Loading can take long. Use only half the time, since the caller may have more requests. */
+    int64_t loading_until_ns = (clock_mono_ns() + f->deadline_ns) / 2, retry_until_ns = 0;
+    for (bool refresh = false;; refresh = true) {
+        int rc = locate(progress, refresh);
+        if (is_unreachable(rc)) {
+            rc = conn_await(
+                f->bus->conn, router_retry_deadline_ns(f->bus, CONN_WAIT_RESTART, f->deadline_ns));
+            if (rc < 0)
+                return rc;
+        }
+        for (size_t i = 0; rc == 0 && i < f->count; i++)
+            if (progress->nodes[i] >= 0)
+                rc = send_chunk(progress, i);
+        if (rc < 0)
+            return rc;
+        /* The first pass may have lasted until a broker was fenced, so count from its end. */
+        if (!refresh)
+            retry_until_ns = clock_mono_ns() + FAIL_OVER_MS * NS_PER_MS;
+        int64_t until_ns = 0;
+        for (size_t i = 0; i < f->count; i++) {
+            bool is_loading = progress->errors[i] == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
+            int64_t item_ns = is_loading ? loading_until_ns : retry_until_ns;
+            if (progress->nodes[i] == NODE_UNKNOWN && item_ns > until_ns)
+                until_ns = item_ns;
+        }
+        if (!router_pause(until_ns < f->deadline_ns ? until_ns : f->deadline_ns))
+            return 0;
+    }
+}
+
+int
+fan_out_run(const struct fan_out *fan_out, int *errors)
+{
+    struct progress progress = {.fan_out = fan_out,
+        .errors = errors,
+        .nodes = calloc(fan_out->count + 1, sizeof *progress.nodes),
+        .chunk = calloc(fan_out->chunk_max, sizeof *progress.chunk)};
+    int rc = progress.nodes && progress.chunk ? 0 : err_no_memory();
+    for (size_t i = 0; rc == 0 && i < fan_out->count; i++) {
+        progress.nodes[i] = NODE_UNKNOWN;
+        errors[i] = -BUS_ERR_DAEMON_UNAVAILABLE;
+    }
+    if (rc == 0)
+        rc = run_passes(&progress);
+    free(progress.nodes);
+    free(progress.chunk);
+    return rc;
+}
