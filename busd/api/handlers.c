@@ -57,12 +57,12 @@ const struct handler_entry handler_table[] = {
     {API_DETACH_PARTITION, handle_detach_partition},
     {API_REPORT_STALL, handle_report_stall},
     {API_DAEMON_STATUS, handle_daemon_status},
-    {API_INVITE_BROKER, handle_invite_broker},
     {API_COMPACT_TOPIC, handle_compact_topic},
     {API_ROUTE, handle_route},
     {API_RESOLVE_APPENDS, handle_resolve_appends},
     {API_ATTACH_BROKER, handle_attach_broker},
     {API_CLUSTER_STATUS, handle_cluster_status},
+    {API_INVITE_BROKER, handle_invite_broker},
 };
 
 const size_t handler_table_count = sizeof handler_table / sizeof handler_table[0];
