@@ -227,10 +227,14 @@ libbusd_la_SOURCES += \
 	busd/partition/topic_deletion.h
 
 libbusd_la_SOURCES += \
+	busd/replication/divergence.c \
+	busd/replication/divergence.h \
+	busd/replication/isr.c \
+	busd/replication/isr.h \
 	busd/replication/replica.c \
 	busd/replication/replica.h \
 	busd/replication/replication.c \
-	busd/replication/replication.h
+	busd/replication/replication.h \
 
 libbusd_la_SOURCES += \
 	busd/coordinator/offsets/cache.c \

@@ -149,6 +149,10 @@ tests_unit_unit_SOURCES += \
 	tests/unit/quota/test_token_bucket.c
 
 tests_unit_unit_SOURCES += \
+	tests/unit/replication/test_divergence.c \
+	tests/unit/replication/test_isr.c
+
+tests_unit_unit_SOURCES += \
 	tests/unit/record/test_batch.c \
 	tests/unit/record/test_builder.c \
 	tests/unit/record/test_codec.c \

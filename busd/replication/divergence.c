@@ -1,0 +1,33 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The rules by which a follower's log becomes a prefix of its leader's.
+ */
+#include "replication/divergence.h"
+
+enum divergence
+divergence_check(const struct follower_log *follower, const struct leader_log *leader)
+{
+    if (follower->end_offset < leader->start_offset)
+        return DIVERGENCE_RESTART;
+    if (follower->last_epoch < 0) {
+        /* An empty log has no epoch to compare. The end of an electable replica is valid and
+         * must not fall. On any other, its end may date from before an unclean election. */
+        bool is_valid = leader->is_electable ? follower->end_offset <= leader->end_offset
+                                             : follower->end_offset == leader->start_offset;
+        return is_valid ? DIVERGENCE_NONE : DIVERGENCE_RESTART;
+    }
+    if (leader->epoch_end.epoch != follower->last_epoch ||
+        leader->epoch_end.end_offset < follower->end_offset)
+        return DIVERGENCE_TRUNCATE;
+    /* Compaction stays below the high watermark, so a follower that has reached it missed nothing.
+     */
+    if (follower->is_stale && !leader->is_electable &&
+        follower->end_offset < leader->high_watermark)
+        return DIVERGENCE_RESTART;
+    return DIVERGENCE_NONE;
+}
+
+int64_t
+divergence_offset(struct epoch_end leader, struct epoch_end own)
+{
+    return own.end_offset < leader.end_offset ? own.end_offset : leader.end_offset;
+}

@@ -1,0 +1,362 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The rules of a partition's leader.
+ *
+ * A committed record must be on every replica that a clean election can choose. The controller may
+ * apply a proposal long before the leader learns of it, so the watermarks wait for the union of the
+ * ISR and the proposed one (KIP-497). Eligible replicas do not fetch, so the watermarks stand still
+ * while the ISR is small enough for any to exist (KIP-966).
+ */
+#include "replication/isr.h"
+
+#include "base/check.h"
+
+static int64_t
+min64(int64_t a, int64_t b)
+{
+    return a < b ? a : b;
+}
+
+static int64_t
+max64(int64_t a, int64_t b)
+{
+    return a > b ? a : b;
+}
+
+int64_t
+running_clock_read(struct running_clock *clock, int64_t mono_ms)
+{
+    int64_t elapsed_ms = mono_ms - clock->last_mono_ms;
+    clock->last_mono_ms = mono_ms;
+    clock->running_ms += elapsed_ms > 2 * ISR_TICK_MS ? ISR_TICK_MS : elapsed_ms;
+    return clock->running_ms;
+}
+
+/* ---- followers ------------------------------------------------------------------------------- */
+
+static bool
+is_in_isr(const struct partition_info *partition, int32_t node)
+{
+    return nodes_contain(partition->isr, partition->isr_count, node);
+}
+
+int
+isr_find_follower(const struct isr_state *state, int32_t node)
+{
+    for (int i = 0; i < state->follower_count; i++)
+        if (state->followers[i].node == node)
+            return i;
+    return -1;
+}
+
+/* Replicas can be added during an epoch, but not removed. */
+static void
+add_followers(struct isr_state *state, const struct isr_input *input)
+{
+    for (int i = 0; i < input->partition->replica_count; i++) {
+        int32_t node = input->partition->replicas[i];
+        if (node == input->image->local_node || isr_find_follower(state, node) >= 0)
+            continue;
+        MUST(state->follower_count < CLUSTER_REPLICAS_MAX);
+        state->followers[state->follower_count++] =
+            (struct follower_state){.node = node, .caught_up_ms = input->now_ms};
+    }
+}
+
+static void
+set_target(const struct isr_state *state, struct follower_state *follower, int64_t now_ms)
+{
+    follower->target_ms = now_ms;
+    follower->target_end = state->end_offset;
+    follower->target_durable = state->flush_wanted;
+}
+
+void
+isr_report(struct isr_state *state, int index, const struct follower_report *report, int64_t now_ms)
+{
+    MUST(index >= 0 && index < state->follower_count);
+    struct follower_state *follower = &state->followers[index];
+    if (!follower->has_reported)
+        set_target(state, follower, now_ms);
+    follower->has_reported = true;
+    follower->report = *report;
+}
+
+void
+isr_forget(struct isr_state *state, int index)
+{
+    MUST(index >= 0 && index < state->follower_count);
+    state->followers[index].has_reported = false;
+    state->followers[index].has_caught_up = false;
+}
+
+static bool
+has_reached(const struct follower_state *follower, int64_t end_offset, int64_t durable_offset)
+{
+    return follower->has_reported && follower->report.end_offset >= end_offset &&
+           follower->report.durable_offset >= durable_offset;
+}
+
+/*
+ * Advances caught_up_ms. Under constant load a follower never has everything, but it reaches what
+ * the leader had a moment ago. Flushes count too, or a follower with a stalled disk would block
+ * acks=all for ever. Returns true if the follower needs a new target.
+ */
+static bool
+track_lag(const struct isr_state *state, struct follower_state *follower, int64_t now_ms)
+{
+    if (has_reached(follower, state->end_offset, state->flush_wanted))
+        follower->caught_up_ms = now_ms; /* however long the partition has been idle */
+    else if (has_reached(follower, follower->target_end, follower->target_durable))
+        follower->caught_up_ms = follower->target_ms;
+    else
+        return false;
+    follower->has_caught_up = true;
+    return true;
+}
+
+static bool
+is_available(const struct isr_input *input, const struct follower_state *follower)
+{
+    const struct node_info *node = image_find_node(input->image, follower->node);
+    return node && !node->is_fenced && !follower->report.is_stopping;
+}
+
+/*
+ * Returns true for a follower outside the ISR that is close behind. The watermarks wait for it,
+ * because the slowest follower could otherwise chase them for as long as producers keep writing.
+ */
+static bool
+is_joining(const struct isr_input *input, const struct follower_state *follower)
+{
+    return !is_in_isr(input->partition, follower->node) && follower->has_caught_up &&
+           input->now_ms - follower->caught_up_ms <= min64(ISR_JOIN_LAG_MS, input->lag_max_ms) &&
+           is_available(input, follower) &&
+           image_find_node(input->image, follower->node)->epoch == follower->report.node_epoch;
+}
+
+static bool
+may_be_in_isr(const struct isr_state *state, const struct partition_info *partition, int32_t node)
+{
+    const struct replica_assignment *proposed = &state->proposal.isr;
+    return is_in_isr(partition, node) || state->is_resuming ||
+           (state->is_pending && nodes_contain(proposed->nodes, proposed->count, node));
+}
+
+bool
+isr_is_electable(
+    const struct isr_state *state, const struct partition_info *partition, int32_t node)
+{
+    return may_be_in_isr(state, partition, node) ||
+           nodes_contain(partition->eligible, partition->eligible_count, node);
+}
+
+/* ---- watermarks ------------------------------------------------------------------------------ */
+
+static void
+advance_watermarks(struct isr_state *state, const struct isr_input *input)
+{
+    int64_t end = input->end_offset, durable = input->end_offset;
+    bool may_advance = input->partition->isr_count >= input->min_isr;
+    for (int i = 0; i < state->follower_count; i++) {
+        const struct follower_state *follower = &state->followers[i];
+        if (!may_be_in_isr(state, input->partition, follower->node) && !is_joining(input, follower))
+            continue;
+        may_advance = may_advance && follower->has_reported;
+        end = min64(end, follower->report.end_offset);
+        durable = min64(durable, follower->report.durable_offset);
+    }
+    if (may_advance) {
+        state->high_watermark = max64(state->high_watermark, end);
+        state->replicated_offset =
+            max64(state->replicated_offset, input->flushes ? min64(durable, end) : end);
+    }
+    int64_t own = input->flushes ? input->durable_offset : input->end_offset;
+    state->committed_offset = max64(state->committed_offset, min64(state->replicated_offset, own));
+}
+
+/*
+ * Returns the offset up to which a new ISR member must have flushed. An earlier leader may have
+ * committed more than this one knows, but nothing that this one lacked.
+ */
+static int64_t
+required_durable_offset(const struct isr_state *state, const struct isr_input *input)
+{
+    return input->flushes ? max64(state->replicated_offset, state->first_end_offset) : 0;
+}
+
+bool
+isr_is_epoch_committed(const struct isr_state *state, const struct partition_info *partition)
+{
+    for (int i = 0; i < state->follower_count; i++)
+        if (is_in_isr(partition, state->followers[i].node) && !state->followers[i].has_reported)
+            return false;
+    return state->committed_offset >= state->first_end_offset;
+}
+
+/* ---- the handover ---------------------------------------------------------------------------- */
+
+static bool
+is_preferred_leader_due(struct isr_state *state, const struct isr_input *input)
+{
+    int index = isr_find_follower(state, input->partition->replicas[0]);
+    const struct follower_state *preferred = index < 0 ? NULL : &state->followers[index];
+    if (!preferred || input->imbalance_ms == 0 || !preferred->has_caught_up ||
+        !is_in_isr(input->partition, preferred->node) || !is_available(input, preferred)) {
+        state->preferred_ms = input->now_ms;
+        return false;
+    }
+    return input->now_ms - state->preferred_ms >= input->imbalance_ms &&
+           input->now_ms - preferred->caught_up_ms <= ISR_JOIN_LAG_MS;
+}
+
+/* Returns the first follower that could lead and has the whole log, or -1. Sets may_stop. */
+static int32_t
+find_successor(struct isr_state *state, const struct isr_input *input)
+{
+    int32_t successor = -1;
+    state->may_stop = input->is_stopping;
+    for (int i = 0; i < state->follower_count; i++) {
+        const struct follower_state *follower = &state->followers[i];
+        if (!is_in_isr(input->partition, follower->node))
+            continue;
+        bool has_all = has_reached(follower, input->end_offset, 0);
+        bool is_candidate = is_available(input, follower) &&
+                            (input->is_stopping || follower->node == input->partition->replicas[0]);
+        if (is_candidate || (follower->has_reported && !has_all))
+            state->may_stop = false;
+        if (is_candidate && has_all && successor < 0)
+            successor = follower->node;
+    }
+    return successor;
+}
+
+/*
+ * Returns the leader to propose. Appends stop first, and do not resume while the proposal may be
+ * applied, so that the successor has every record, also those with acks=1.
+ */
+static int32_t
+step_handover(struct isr_state *state, const struct isr_input *input)
+{
+    int32_t self = input->image->local_node;
+    if (!state->is_handing_over) {
+        state->is_handing_over = input->is_stopping || is_preferred_leader_due(state, input);
+        state->handover_ms = input->now_ms;
+        return self;
+    }
+    if (!input->is_sealed)
+        return self;
+    int64_t elapsed_ms = input->now_ms - state->handover_ms;
+    int32_t successor = find_successor(state, input);
+    /* Give the producers that are waiting for a commit their answer, if it is coming. */
+    bool is_drained = state->high_watermark >= input->end_offset &&
+                      state->committed_offset >= input->flush_wanted;
+    if (successor >= 0 && (is_drained || elapsed_ms >= ISR_HANDOVER_TIMEOUT_MS / 2))
+        return successor;
+    if (!input->is_stopping && elapsed_ms >= ISR_HANDOVER_TIMEOUT_MS) {
+        state->is_handing_over = false;
+        state->preferred_ms = input->now_ms;
+    }
+    return self;
+}
+
+/* ---- proposals ------------------------------------------------------------------------------- */
+
+static bool
+belongs_in_isr(const struct isr_state *state, const struct isr_input *input,
+    const struct follower_state *follower)
+{
+    if (is_in_isr(input->partition, follower->node))
+        return input->now_ms - follower->caught_up_ms <= input->lag_max_ms;
+    return is_joining(input, follower) &&
+           has_reached(follower, max64(state->high_watermark, state->first_end_offset),
+               required_durable_offset(state, input));
+}
+
+/* Fills in state->proposal. Returns true if it differs from the metadata. */
+static bool
+build_proposal(struct isr_state *state, const struct isr_input *input, int32_t leader)
+{
+    const struct partition_info *partition = input->partition;
+    struct partition_change *change = &state->proposal;
+    bool differs = leader != partition->leader;
+    *change =
+        (struct partition_change){.partition_epoch = partition->partition_epoch, .leader = leader};
+    for (int i = 0; i < partition->replica_count; i++) {
+        int32_t node = partition->replicas[i];
+        int index = isr_find_follower(state, node);
+        bool belongs =
+            index < 0 || node == leader || belongs_in_isr(state, input, &state->followers[index]);
+        differs = differs || belongs != is_in_isr(partition, node);
+        if (!belongs)
+            continue;
+        change->node_epochs[change->isr.count] =
+            index < 0 ? 0 : state->followers[index].report.node_epoch;
+        change->isr.nodes[change->isr.count++] = node;
+    }
+    return differs;
+}
+
+/* Ends the proposal. Its partition epoch has passed, so no copy of it can be applied any more. */
+static void
+settle_proposal(struct isr_state *state, const struct isr_input *input)
+{
+    const struct partition_change *change = &state->proposal;
+    bool was_applied = change->leader == input->partition->leader &&
+                       change->isr.count == input->partition->isr_count;
+    state->is_pending = state->is_resuming = false;
+    state->propose_ms = input->now_ms + (was_applied ? 0 : ISR_REFUSED_BACKOFF_MS);
+}
+
+void
+isr_init(struct isr_state *state, const struct isr_input *input, int64_t high_watermark,
+    int64_t replicated_offset, bool is_restart)
+{
+    MUST(input->partition->leader == input->image->local_node);
+    MUST(replicated_offset <= high_watermark && high_watermark <= input->end_offset);
+    *state = (struct isr_state){
+        .high_watermark = high_watermark,
+        .replicated_offset = replicated_offset,
+        .leader_epoch = input->partition->leader_epoch,
+        .first_end_offset = input->end_offset,
+        .end_offset = input->end_offset,
+        .propose_ms = input->now_ms,
+        .preferred_ms = input->now_ms,
+    };
+    add_followers(state, input);
+    /* The earlier run may have proposed to add any replica. A proposal that changes nothing raises
+     * the partition epoch, which invalidates that one. */
+    if (is_restart && input->partition->isr_count < input->partition->replica_count) {
+        build_proposal(state, input, input->partition->leader);
+        state->is_pending = state->is_resuming = true;
+    }
+}
+
+bool
+isr_step(struct isr_state *state, const struct isr_input *input)
+{
+    MUST(input->partition->leader == input->image->local_node);
+    MUST(input->partition->leader_epoch == state->leader_epoch);
+    add_followers(state, input);
+    if (state->is_pending && input->partition->partition_epoch != state->proposal.partition_epoch)
+        settle_proposal(state, input);
+
+    bool needs_target[CLUSTER_REPLICAS_MAX];
+    for (int i = 0; i < state->follower_count; i++)
+        needs_target[i] = track_lag(state, &state->followers[i], input->now_ms);
+    advance_watermarks(state, input);
+    state->end_offset = input->end_offset;
+    state->flush_wanted =
+        input->flushes ? max64(input->flush_wanted, required_durable_offset(state, input)) : 0;
+    for (int i = 0; i < state->follower_count; i++)
+        if (needs_target[i])
+            set_target(state, &state->followers[i], input->now_ms);
+
+    state->may_stop = false;
+    int32_t leader = state->is_pending ? -1 : step_handover(state, input);
+    if (input->now_ms < state->propose_ms ||
+        (!state->is_pending && !build_proposal(state, input, leader)))
+        return false;
+    state->is_pending = true;
+    state->propose_ms = input->now_ms + ISR_PROPOSAL_TIMEOUT_MS;
+    return true;
+}
