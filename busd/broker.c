@@ -15,6 +15,7 @@ static void
 on_metadata_change(void *context, const struct metadata_delta *delta)
 {
     struct broker *broker = context;
+    replication_on_metadata_change(broker->replication, delta);
     switch (delta->type) {
     case METADATA_TOPIC_DELETE:
         log_cache_delete_topic(&broker->cache, delta->topic);

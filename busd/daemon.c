@@ -13,6 +13,7 @@
 #include "config/config_file.h"
 #include "controller/controller.h"
 #include "directories.h"
+#include "graceful_stop.h"
 #include "metastore/metastore.h"
 #include "network/server.h"
 #include "network/tcp_listener.h"
@@ -802,6 +803,7 @@ daemon_run(struct config *config, int64_t start_ns)
     if (rc == 0) {
         announce_ready(d);
         loop_run(d->loop);
+        graceful_stop(&d->broker, d->loop);
     }
     char reason[ERR_TEXT_BYTES_MAX];
     err_save(reason, sizeof reason);

@@ -229,12 +229,18 @@ libbusd_la_SOURCES += \
 libbusd_la_SOURCES += \
 	busd/replication/divergence.c \
 	busd/replication/divergence.h \
+	busd/replication/follower.c \
+	busd/replication/internal.h \
 	busd/replication/isr.c \
 	busd/replication/isr.h \
+	busd/replication/leader.c \
+	busd/replication/peers.c \
+	busd/replication/proposals.c \
 	busd/replication/replica.c \
 	busd/replication/replica.h \
 	busd/replication/replication.c \
 	busd/replication/replication.h \
+	busd/replication/roles.c
 
 libbusd_la_SOURCES += \
 	busd/coordinator/offsets/cache.c \
@@ -396,6 +402,8 @@ libbusd_la_SOURCES += \
 	busd/daemon.h \
 	busd/directories.c \
 	busd/directories.h \
+	busd/graceful_stop.c \
+	busd/graceful_stop.h \
 	busd/sd_notify.c \
 	busd/sd_notify.h
 

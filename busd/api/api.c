@@ -75,5 +75,6 @@ api_check_service_member(const struct api *api, struct session *session)
 void
 api_kicked(struct api *api, struct session *session)
 {
+    attach_replicate(session);
     attach_preallocate(&api->deps, session);
 }

@@ -76,7 +76,7 @@ log_cache_find(struct log_cache *cache, const uint8_t *topic_id, int32_t partiti
 /* ---- opening and closing -------------------------------------------------------------------- */
 
 static uint32_t
-flags_of(const struct settings *settings, const struct partition_info *partition)
+flags_of(const struct settings *settings)
 {
     uint32_t flags = 0;
     if (settings_int(settings, TOPIC_MESSAGE_TIMESTAMP_TYPE) == TOPIC_LOG_APPEND_TIME)
@@ -87,9 +87,15 @@ flags_of(const struct settings *settings, const struct partition_info *partition
         flags |= SHM_FLAG_FLUSH_ON_ACK;
     if (settings_list_has(settings, TOPIC_CLEANUP_POLICY, "compact"))
         flags |= SHM_FLAG_COMPACTED;
-    if (partition->replica_count > 1)
-        flags |= SHM_FLAG_REPLICATED;
     return flags;
+}
+
+static enum log_role
+role_of(const struct metadata_image *image, const struct partition_info *partition)
+{
+    if (partition->replica_count == 1)
+        return LOG_ROLE_UNREPLICATED;
+    return partition->leader == image->local_node ? LOG_ROLE_LEADER : LOG_ROLE_FOLLOWER;
 }
 
 static struct cleanup_config
@@ -116,7 +122,8 @@ options_of(const struct log_cache *cache, const struct topic_image *topic, int32
     struct log_options options = {
         .topic = topic->name,
         .partition = index,
-        .flags = flags_of(settings, partition),
+        .flags = flags_of(settings),
+        .role = role_of(cache->image, partition),
         .leader_epoch = image_leader_epoch(cache->image, partition),
         .max_message_bytes = (uint32_t)settings_int(settings, TOPIC_MAX_MESSAGE_BYTES),
         .segment_bytes = (uint32_t)settings_int(settings, TOPIC_SEGMENT_BYTES),
@@ -405,7 +412,7 @@ start_flush(struct cached_log *log)
     log->flush.offset = log->flush.target;
     log->flush.target = 0;
     log->flush.is_cut = false;
-    if (worker_post(log->cache->flusher, flush_job, log) < 0) {
+    if (worker_post(log->flusher ? log->flusher : log->cache->flusher, flush_job, log) < 0) {
         log->flush.target = log->flush.offset; /* the waiting request retries when woken */
         return;
     }
@@ -508,6 +515,8 @@ bool
 log_cache_ensure_watched(struct cached_log *log)
 {
     struct log_bounds bounds;
+    if (log->replica)
+        return true; /* replication wakes the readers when the high watermark moves */
     if (!log->cache->watcher || !log_cache_is_live(log) || log_bounds(log->log, &bounds) < 0)
         return false;
     if (log->watch && watch_item_generation(log->watch) == bounds.generation)

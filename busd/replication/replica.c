@@ -4,45 +4,105 @@
 #include "replication/replica.h"
 
 #include "base/err.h"
-#include "partition/log_cache.h"
-#include "storage/log/log.h"
+#include "replication/internal.h"
+
+#include <string.h>
+
+/* A log can be open, or belong to a partition that has gained replicas, before it has a replica. */
+static bool
+is_unreplicated(const struct cached_log *log)
+{
+    struct uuid id;
+    if (log->replica || (log_options(log->log)->flags & SHM_FLAG_REPLICATED))
+        return false;
+    if (log->cache->image->node_count <= 1)
+        return true;
+    memcpy(id.b, log->topic_id, sizeof id.b);
+    const struct topic_image *topic = image_find_topic_by_id(log->cache->image, &id);
+    return !topic || topic->partitions[log->partition].replica_count == 1;
+}
+
+static bool
+is_leading(const struct cached_log *log)
+{
+    return log->replica && role_is(log->replica, REPLICA_LEADING);
+}
+
+static int
+not_leader(const struct cached_log *log, const char *why)
+{
+    return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "topic %s partition %d: node %d %s",
+        log_options(log->log)->topic, log->partition, log->cache->image->local_node, why);
+}
+
+static int
+too_few_replicas(const struct replica *replica, enum bus_err code)
+{
+    return err_set(code,
+        "topic %s partition %d has %d in-sync replicas, fewer than min.insync.replicas=%lld",
+        replica->topic->name, replica->index, replica_partition(replica)->isr_count,
+        (long long)settings_int(&replica->topic->settings, TOPIC_MIN_INSYNC_REPLICAS));
+}
 
 int
 replica_check_leader(const struct cached_log *log)
 {
-    (void)log;
-    return 0;
+    if (is_unreplicated(log))
+        return 0;
+    if (!is_leading(log))
+        return not_leader(log, "does not lead it at the moment");
+    return log->replica->isr.is_handing_over ? not_leader(log, "is handing it over") : 0;
 }
 
 int
 replica_check_append(const struct cached_log *log, bool acks_all)
 {
-    (void)acks_all;
-    return replica_check_leader(log);
+    const struct replica *replica = log->replica;
+    int rc = replica_check_leader(log);
+    if (rc < 0 || !replica)
+        return rc;
+    const struct replication *r = replica->owner;
+    if (replication_now_ms(r) >= controller_lease_ms(r->options.controller))
+        return not_leader(log, "has no contact with the controller, so it takes no writes");
+    if (acks_all && !image_has_min_isr(replica->topic, replica_partition(replica)))
+        return too_few_replicas(replica, BUS_ERR_NOT_ENOUGH_REPLICAS);
+    return 0;
 }
 
 bool
 replica_is_readable(const struct cached_log *log)
 {
-    return !log->replica;
+    const struct replica *replica = log->replica;
+    if (!replica)
+        return is_unreplicated(log);
+    const struct partition_info *p = replica_partition(replica);
+    return role_is(replica, REPLICA_LEADING) ||
+           (role_is(replica, REPLICA_FOLLOWING) && replica->fetcher.was_accepted &&
+               nodes_contain(p->isr, p->isr_count, replica->owner->image->local_node));
 }
 
 void
 replica_on_append(struct cached_log *log)
 {
-    /* The append watcher would report this append too, but later, and not for every log. */
-    wait_list_wake(&log->append_waiters);
+    struct replica *replica = log->replica;
+    struct log_bounds bounds;
+    /* The append watcher would report an unreplicated append too, but later, and not for every log.
+     * A kick does not say which log has grown, so most of them are filtered out here. */
+    if (!replica)
+        wait_list_wake(&log->append_waiters);
+    else if (log_bounds(log->log, &bounds) < 0 || bounds.end_offset != replica->isr.end_offset)
+        task_wake(&replica->task);
 }
 
 int
-replica_check_commit(struct cached_log *log, int32_t leader_epoch, int64_t end_offset)
+replica_check_flush(struct cached_log *log, int64_t end_offset)
 {
     struct log_bounds bounds;
-    (void)leader_epoch;
-    if (!log_cache_flushes_on_ack(log))
-        return 0;
-    log_cache_request_flush(log, end_offset);
     int rc = log_bounds(log->log, &bounds);
+    if (rc == 0 && bounds.durable_offset < end_offset && bounds.state == SHM_STATE_OPEN) {
+        log_cache_request_flush(log, end_offset);
+        rc = log_bounds(log->log, &bounds); /* an inline worker has finished already */
+    }
     if (rc < 0 || bounds.durable_offset >= end_offset)
         return rc;
     if (bounds.state == SHM_STATE_OFFLINE)
@@ -52,11 +112,37 @@ replica_check_commit(struct cached_log *log, int32_t leader_epoch, int64_t end_o
     return REPLICA_PENDING;
 }
 
+int
+replica_check_commit(struct cached_log *log, int32_t leader_epoch, int64_t end_offset)
+{
+    struct replica *replica = log->replica;
+    bool flushes = log_cache_flushes_on_ack(log);
+    if (is_unreplicated(log))
+        return flushes ? replica_check_flush(log, end_offset) : 0;
+    bool is_same_epoch = replica && replica->isr.leader_epoch == leader_epoch;
+    if (is_same_epoch && replica->isr.committed_offset >= end_offset)
+        return 0;
+    if (!is_same_epoch || !is_leading(log))
+        return not_leader(log, "stopped leading it before the records were committed");
+    if (!image_has_min_isr(replica->topic, replica_partition(replica)))
+        return too_few_replicas(replica, BUS_ERR_NOT_ENOUGH_REPLICAS_AFTER_APPEND);
+    if (end_offset > replica->flush_wanted) {
+        replica->flush_wanted = end_offset;
+        task_wake(&replica->task);
+    }
+    int rc = flushes ? replica_check_flush(log, end_offset) : 0;
+    if (log->flush.running)
+        wait_list_add(&log->flush_waiters, &replica->flush_waiter, &replica->task);
+    return rc < 0 ? rc : REPLICA_PENDING;
+}
+
 int64_t
 replica_committed_offset(const struct cached_log *log)
 {
     struct log_bounds bounds;
-    if (log_bounds(log->log, &bounds) < 0)
+    if (log->replica)
+        return log->replica->committed_offset;
+    if (!is_unreplicated(log) || log_bounds(log->log, &bounds) < 0)
         return 0;
     return log_cache_flushes_on_ack(log) ? bounds.durable_offset : bounds.end_offset;
 }
@@ -64,11 +150,29 @@ replica_committed_offset(const struct cached_log *log)
 bool
 replica_is_hw_current(const struct cached_log *log)
 {
-    return !log->replica;
+    struct log_bounds bounds;
+    return is_unreplicated(log) || (is_leading(log) && log_bounds(log->log, &bounds) == 0 &&
+                                       bounds.visible_offset >= log->replica->epoch_start_offset);
 }
 
 bool
 replica_is_epoch_committed(struct cached_log *log)
 {
-    return !log->replica;
+    return is_unreplicated(log) || (is_leading(log) && log->replica->is_epoch_committed);
+}
+
+bool
+replica_is_start_replicated(struct cached_log *log, int64_t start_offset)
+{
+    struct replica *replica = log->replica;
+    if (replica)
+        task_wake(&replica->task);
+    for (int i = 0; replica && i < replica->isr.follower_count; i++) {
+        const struct follower_state *follower = &replica->isr.followers[i];
+        const struct partition_info *p = replica_partition(replica);
+        if (nodes_contain(p->isr, p->isr_count, follower->node) &&
+            (!follower->has_reported || follower->report.start_offset < start_offset))
+            return false;
+    }
+    return true;
 }

@@ -42,6 +42,12 @@ void replica_on_append(struct cached_log *log);
 enum { REPLICA_PENDING = 1 };
 
 /**
+ * Checks that the records below `end_offset` are on the local stable storage. Returns 0,
+ * REPLICA_PENDING after requesting a flush (wait in commit_waiters), or a storage error.
+ */
+int replica_check_flush(struct cached_log *log, int64_t end_offset);
+
+/**
  * Checks, for acks=all, the records below `end_offset` that were appended in `leader_epoch`.
  * Returns 0 if they are committed; REPLICA_PENDING after requesting the flushes (wait in
  * commit_waiters); NOT_LEADER_OR_FOLLOWER if the epoch has ended; NOT_ENOUGH_REPLICAS_AFTER_APPEND;
@@ -60,9 +66,15 @@ bool replica_is_hw_current(const struct cached_log *log);
 
 /**
  * Returns true once the start of the leader's epoch is committed and every ISR member has reported
- * in this epoch, so that no clean election can change the log before that start. Requests the
- * flushes that this needs.
+ * in this epoch, so that no clean election can change the log before that start. A new leader
+ * requests the flushes that this needs by itself.
  */
 bool replica_is_epoch_committed(struct cached_log *log);
+
+/**
+ * Returns true once the log of every follower in the ISR starts at `start_offset` or later. Sends
+ * them the leader's start offset meanwhile.
+ */
+bool replica_is_start_replicated(struct cached_log *log, int64_t start_offset);
 
 #endif

@@ -1,27 +1,317 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The replication component: its life cycle and the broker page.
+ * The replication component: its life cycle, the table of replicas, the sweep and the broker page.
  */
-#include "replication/replication.h"
-
 #include "base/err.h"
+#include "base/trace.h"
+#include "replication/internal.h"
+#include "replication/replica.h"
+#include "runtime/clock_source.h"
+#include "runtime/worker.h"
 #include "shm/broker_page.h"
+#include "storage/log/replica.h"
+#include "transport/transport.h"
 
 #include <stdlib.h>
 #include <unistd.h>
 
-struct replication {
-    struct replication_options options;
-    struct shm_broker_page *page; /* NULL until a client requests it */
-    int page_fd;
+enum {
+    SWEEPS_PER_FULL_SWEEP = 10,
+    PAGE_LEASE_MS = 250, /* how long direct writers continue after busd has died */
+    FLUSH_JOBS_MAX = 65536,
 };
+
+int64_t
+replication_now_ms(const struct replication *r)
+{
+    return clock_source_mono_ms(r->options.clock);
+}
+
+/* ---- the table of replicas ------------------------------------------------------------------- */
+
+struct replica *
+replication_find(const struct replication *r, const struct uuid *topic_id, int32_t partition)
+{
+    uint8_t key[PARTITION_KEY_BYTES];
+    struct replica *replica;
+    partition_key(topic_id->b, partition, key);
+    HASH_FIND(hh, r->replicas, key, sizeof key, replica);
+    return replica;
+}
+
+static struct replica *
+add_replica(struct replication *r, const struct topic_image *topic, int32_t index)
+{
+    struct replica *replica = malloc(sizeof *replica);
+    if (!replica)
+        return NULL;
+    *replica = (struct replica){.owner = r,
+        .topic = topic,
+        .index = index,
+        .led_epoch = -1,
+        .failing_ms = -1,
+        .in_sync_wall_ms = -1,
+        .isr.leader_epoch = -1};
+    partition_key(topic->id.b, index, replica->key);
+    if (task_init(&replica->task, r->options.tasks, TASK_REQUEST, role_run, replica) == 0)
+        HASH_ADD(hh, r->replicas, key, sizeof replica->key, replica);
+    if (hash_added(&replica->hh))
+        return replica;
+    task_fini(&replica->task);
+    free(replica);
+    return NULL;
+}
+
+static void
+remove_replica(struct replica *replica)
+{
+    role_close(replica);
+    HASH_DEL(replica->owner->replicas, replica);
+    task_fini(&replica->task);
+    free(replica);
+}
+
+static void
+scan_topic(struct replication *r, const struct topic_image *topic)
+{
+    for (int32_t i = 0; i < topic->partition_count; i++) {
+        const struct partition_info *p = &topic->partitions[i];
+        if (p->replica_count == 1 ||
+            !nodes_contain(p->replicas, p->replica_count, r->image->local_node))
+            continue;
+        struct replica *replica = replication_find(r, &topic->id, i);
+        if (replica || (replica = add_replica(r, topic, i)))
+            role_on_metadata_change(replica);
+        else
+            r->needs_scan = true;
+    }
+}
+
+static void
+scan_all_topics(struct replication *r)
+{
+    r->needs_scan = false;
+    for (size_t i = 0; i < r->image->topic_count; i++)
+        scan_topic(r, image_topic_at(r->image, i));
+}
+
+void
+replication_on_metadata_change(struct replication *r, const struct metadata_delta *delta)
+{
+    switch (delta->type) {
+    case METADATA_TOPIC_DELETE:
+        for (int32_t i = 0; r->replicas && i < delta->topic->partition_count; i++) {
+            struct replica *replica = replication_find(r, &delta->topic->id, i);
+            if (replica)
+                remove_replica(replica);
+        }
+        break;
+    case METADATA_TOPIC_CREATE:
+    case METADATA_TOPIC_ADD_PARTITIONS:
+    case METADATA_TOPIC_ALTER:
+    case METADATA_TOPIC_ADD_REPLICAS:
+        scan_topic(r, delta->topic);
+        break;
+    case METADATA_PARTITION_CHANGE:
+        for (size_t i = 0; i < delta->change_count; i++)
+            scan_topic(r, delta->changes[i].topic);
+        break;
+    case METADATA_ACL_ADD:
+    case METADATA_ACL_REMOVE:
+    case METADATA_USER_SET:
+    case METADATA_USER_REMOVE:
+        break;
+    default: /* settings and the state of nodes concern all replicas */
+        scan_all_topics(r);
+        break;
+    }
+}
+
+/* ---- logs ------------------------------------------------------------------------------------ */
+
+/*
+ * A follower flushes for its leaders' producers, who cannot share that work as direct writers do.
+ * On the common flusher, each commit would wait for the flushes of all other partitions, and for
+ * the background pass.
+ */
+struct worker *
+replication_assign_flusher(struct replication *r)
+{
+    static const struct worker_options options = {
+        .name = "busd-replica", .jobs_max = FLUSH_JOBS_MAX};
+    struct worker **flusher = &r->flushers[r->opened_count++ % REPLICATION_FLUSHERS];
+    if (!*flusher && r->options.cache->flusher != worker_inline() &&
+        worker_start(&options, flusher) < 0)
+        trace(TRACE_WARNING, "cannot start a thread to flush replicas: %s", err_text());
+    return *flusher;
+}
+
+/* Starts a new leader epoch for an unreplicated log that is about to reuse lost offsets. */
+static void
+count_unreplicated_loss(struct replication *r, struct cached_log *log)
+{
+    if (controller_count_restart(r->options.controller) < 0)
+        trace(TRACE_WARNING,
+            "topic %s partition %d has lost records, but clients will not see a new leader epoch: "
+            "%s",
+            log_options(log->log)->topic, log->partition, err_text());
+    else
+        log_cache_configure(r->options.cache, NULL);
+    (void)log_clear_loss(log->log); /* otherwise the loss is counted again, which does no harm */
+}
+
+int
+replication_get_leader_log(struct replication *r, const struct topic_image *topic,
+    int32_t partition, struct cached_log **log)
+{
+    const struct partition_info *p = &topic->partitions[partition];
+    if (p->leader < 0)
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
+            "topic %s partition %d has no leader: start node %d, which was in sync last",
+            topic->name, partition, p->isr[0]);
+    if (p->leader != r->image->local_node)
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "topic %s partition %d is led by node %d",
+            topic->name, partition, p->leader);
+    struct replica *replica =
+        p->replica_count > 1 ? replication_find(r, &topic->id, partition) : NULL;
+    if (replica && replica->is_queued)
+        role_reconcile(replica);
+    int rc = log_cache_get(r->options.cache, topic, partition, log);
+    if (rc == 0 && p->replica_count == 1 && log_has_loss((*log)->log))
+        count_unreplicated_loss(r, *log);
+    return rc < 0 ? rc : replica_check_leader(*log);
+}
+
+/* ---- the broker page and the sweep ----------------------------------------------------------- */
+
+void
+replication_publish(struct replication *r)
+{
+    const struct controller *controller = r->options.controller;
+    if (!r->page)
+        return;
+    /* Release: pairs with the loads of the clients. The lease thus follows the fencing of pages. */
+    atomic_store_explicit(
+        &r->page->broker_count, (uint32_t)r->image->node_count, memory_order_release);
+    atomic_store_explicit(
+        &r->page->metadata_index, controller->applied_index, memory_order_release);
+    if (!r->replicas || r->lease_blockers > 0 || !controller_is_registered(controller))
+        return;
+    int64_t lease_ms = controller_lease_ms(controller);
+    int64_t limit_ms = replication_now_ms(r) + PAGE_LEASE_MS;
+    atomic_store_explicit(
+        &r->page->lease_ms, lease_ms < limit_ms ? lease_ms : limit_ms, memory_order_release);
+}
+
+int
+replication_broker_page_fd(struct replication *r)
+{
+    if (!r->page) {
+        r->page_fd = shm_broker_page_create(&r->page);
+        replication_publish(r);
+    }
+    return r->page_fd;
+}
+
+/*
+ * Finds what nothing announces: the append of a writer that died before its kick, the end of a
+ * background flush, a timeout, and a damaged log. Idle replicas are visited less often.
+ */
+static void
+sweep(struct replication *r, int64_t now_ms)
+{
+    bool is_full = ++r->sweep_count % SWEEPS_PER_FULL_SWEEP == 0;
+    r->next_sweep_ms = now_ms + ISR_TICK_MS;
+    running_clock_read(&r->clock, now_ms);
+    for (struct replica *replica = r->replicas; replica; replica = replica->hh.next)
+        if (is_full || replica->is_busy)
+            role_run(replica);
+        else if (replica->role == REPLICA_LEADING)
+            replica_on_append(replica->log);
+    if (is_full && r->records.capacity > 0)
+        buf_fini(&r->records);
+}
+
+/* Runs periodically while there are replicas, and after the controller has applied entries. */
+static void
+run_sweep_task(void *context)
+{
+    struct replication *r = context;
+    struct controller *controller = r->options.controller;
+    int64_t now_ms = replication_now_ms(r);
+    if (r->needs_scan || r->is_registered != controller_is_registered(controller)) {
+        r->is_registered = controller_is_registered(controller);
+        scan_all_topics(r);
+    }
+    if (now_ms >= r->next_sweep_ms)
+        sweep(r, now_ms);
+    replication_publish(r);
+    wait_list_add(&controller->apply_waiters, &r->apply_waiter, &r->sweep_task);
+    wait_list_add(&controller->lease_waiters, &r->lease_waiter, &r->sweep_task);
+    if (r->replicas || r->needs_scan)
+        task_set_deadline(&r->sweep_task, r->next_sweep_ms);
+}
+
+/* ---- start and stop -------------------------------------------------------------------------- */
+
+void
+replication_hand_over(struct replication *r)
+{
+    r->is_stopping = true;
+    scan_all_topics(r);
+}
+
+bool
+replication_is_handed_over(const struct replication *r)
+{
+    for (const struct replica *replica = r->replicas; replica; replica = replica->hh.next) {
+        const struct partition_info *p = replica_partition(replica);
+        if (p->leader == r->image->local_node && replica->log && replica->loss == LOSS_NONE &&
+            !(role_is(replica, REPLICA_LEADING) && replica->isr.may_stop))
+            return false;
+    }
+    return true;
+}
+
+/** Thread: any. */
+static void
+wake_receiver(void *context)
+{
+    struct replication *r = context;
+    task_wake(&r->receive_task);
+}
 
 int
 replication_new(const struct replication_options *options, struct replication **replication)
 {
-    *replication = calloc(1, sizeof **replication);
-    if (!*replication)
+    struct replication *r = *replication = calloc(1, sizeof *r);
+    if (!r)
         return err_no_memory();
-    (*replication)->options = *options;
+    r->options = *options;
+    r->image = &options->controller->image;
+    /* Tasks of the lower priority run in turn, so these collect the work of many replicas. */
+    struct task_queue *tasks = options->tasks;
+    bool ok = task_init(&r->reconcile_task, tasks, TASK_REQUEST, role_reconcile_queued, r) == 0 &&
+              task_init(&r->propose_task, tasks, TASK_REQUEST, proposals_run, r) == 0 &&
+              task_init(&r->send_task, tasks, TASK_REQUEST, peers_send, r) == 0 &&
+              task_init(&r->receive_task, tasks, TASK_SYSTEM, peers_receive, r) == 0 &&
+              task_init(&r->sweep_task, tasks, TASK_SYSTEM, run_sweep_task, r) == 0;
+    if (ok)
+        scan_all_topics(r);
+    if (!ok || r->needs_scan) {
+        replication_free(replication);
+        return err_no_memory();
+    }
+    for (struct replica *replica = r->replicas; replica; replica = replica->hh.next) {
+        replica->led_epoch = replica_partition(replica)->leader_epoch;
+        replica->blocks_lease = true; /* the page of an earlier run may still have writers */
+        r->lease_blockers++;
+    }
+    run_sweep_task(r);
+    r->transport = options->controller->transport;
+    if (r->transport) {
+        transport_subscribe(r->transport, PEER_REPLICATION, wake_receiver, r);
+        wake_receiver(r);
+    }
     return 0;
 }
 
@@ -29,18 +319,33 @@ void
 replication_free(struct replication **replication)
 {
     struct replication *r = *replication;
-    if (r && r->page) {
+    if (!r)
+        return;
+    if (r->transport)
+        transport_subscribe(r->transport, PEER_REPLICATION, NULL, NULL);
+    r->transport = NULL;
+    controller_cancel(&r->loss_report);
+    while (r->replicas)
+        remove_replica(r->replicas);
+    for (int i = 0; i < REPLICATION_FLUSHERS; i++)
+        worker_stop(&r->flushers[i]);
+    wait_list_remove(&r->apply_waiter);
+    wait_list_remove(&r->lease_waiter);
+    task_fini(&r->reconcile_task);
+    task_fini(&r->propose_task);
+    task_fini(&r->send_task);
+    task_fini(&r->receive_task);
+    task_fini(&r->sweep_task);
+    if (r->page) {
+        /* Release: pairs with the loads of the writers. */
+        atomic_store_explicit(&r->page->lease_ms, 0, memory_order_release);
         shm_broker_page_unmap(r->page);
         close(r->page_fd);
     }
+    buf_fini(&r->records);
+    free(r->changes);
+    free(r->data_entries);
+    free(r->fetch_entries);
     free(r);
     *replication = NULL;
-}
-
-int
-replication_broker_page_fd(struct replication *r)
-{
-    if (!r->page)
-        r->page_fd = shm_broker_page_create(&r->page);
-    return r->page_fd;
 }

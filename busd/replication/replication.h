@@ -1,18 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The replication component of a broker. It owns the broker page.
+ * The replication component of a broker. It keeps the log of every replicated partition open in the
+ * role that the metadata assigns, exchanges records with the other brokers, proposes changes to the
+ * ISRs that it leads, and owns the broker page. Without such partitions it has no timer or thread.
  *
  * Thread: event loop.
  */
 #ifndef REPLICATION_REPLICATION_H
 #define REPLICATION_REPLICATION_H
 
+#include <stdbool.h>
+#include <stdint.h>
+
+struct cached_log;
 struct clock_source;
 struct controller;
 struct log_cache;
+struct metadata_delta;
 struct replication;
 struct task_queue;
+struct topic_image;
 
-/** What replication uses. Everything is borrowed and must outlive it. */
+/** What replication uses. Everything is borrowed and must outlive it, also the transport. */
 struct replication_options {
     const struct clock_source *clock;
     struct task_queue *tasks;
@@ -20,13 +28,34 @@ struct replication_options {
     struct log_cache *cache;
 };
 
-/** Creates the component in *replication. Returns 0 or -BUS_ERR_NO_MEMORY. */
+/**
+ * Creates the component in *replication, before the controller applies any entry. The logs are
+ * opened later, in time slices. Returns 0 or -BUS_ERR_NO_MEMORY.
+ */
 int replication_new(const struct replication_options *options, struct replication **replication);
 
-/** Frees the component and sets the pointer, which may be NULL, to NULL. */
+/** Frees the component and sets the pointer, which may be NULL, to NULL. Blocks: for flushes. */
 void replication_free(struct replication **replication);
+
+/** Acts on a change of the metadata. Call it before a deleted topic's logs leave the cache. */
+void replication_on_metadata_change(
+    struct replication *replication, const struct metadata_delta *delta);
+
+/**
+ * Looks up the log of an existing partition for a client's request, which only the leader serves.
+ * Returns 0, -BUS_ERR_NOT_LEADER_OR_FOLLOWER or an error of log_cache_get(). Blocks: for the disk,
+ * if the log must be opened or change its role.
+ */
+int replication_get_leader_log(struct replication *replication, const struct topic_image *topic,
+    int32_t partition, struct cached_log **log);
 
 /** Returns the descriptor of the broker page (borrowed), creating it on first use, or an error. */
 int replication_broker_page_fd(struct replication *replication);
+
+/** Begins a graceful stop: stops appends to replicated partitions for good, and hands them over. */
+void replication_hand_over(struct replication *replication);
+
+/** Returns true if every partition has been handed over, or has no follower that could take it. */
+bool replication_is_handed_over(const struct replication *replication);
 
 #endif

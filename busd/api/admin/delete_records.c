@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * DeleteRecords: advances the log start offset of partitions.
+ * DeleteRecords: advances the log start offset of partitions. As in Kafka, the response waits for
+ * the followers, so that a fail-over does not bring the records back.
  */
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
@@ -9,8 +10,15 @@
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "protocol/wire.h"
+#include "replication/replica.h"
 #include "security/topic_access.h"
 #include "storage/manager/manager.h"
+
+struct deletion {
+    struct partition_iter iter;
+    int64_t expires_ms;
+    int64_t start; /* the new start offset of the current partition; -1 until it is set here */
+};
 
 /**
  * Checks that the client may delete records. Without ACLs, that takes direct write access, with
@@ -35,10 +43,12 @@ check_delete(const struct api_request *r, const struct topic_image *topic)
     return 0;
 }
 
+/** Returns 0, LOG_DELETE_RECORDS_BUSY if it must be called again, or a negative error. */
 static int
 delete_below(struct api_request *r, const struct topic_image *topic,
-    const struct delete_records_request_topic_partition *requested, int64_t *start)
+    const struct delete_records_request_topic_partition *requested)
 {
+    struct deletion *deletion = r->state;
     struct cached_log *log;
     int rc = check_delete(r, topic);
     if (rc == 0)
@@ -48,7 +58,17 @@ delete_below(struct api_request *r, const struct topic_image *topic,
     if (requested->offset < -1)
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE, "topic %s partition %d has no offset %lld",
             topic->name, requested->partition_index, (long long)requested->offset);
-    return log_delete_records(log->log, requested->offset, start);
+    int64_t start = deletion->start;
+    if (start < 0 && (rc = log_delete_records(log->log, requested->offset, &start)) != 0)
+        return rc;
+    deletion->start = start;
+    if (replica_is_start_replicated(log, start))
+        return 0;
+    if (request_now_ms(r) < deletion->expires_ms)
+        return LOG_DELETE_RECORDS_BUSY;
+    return err_set(BUS_ERR_REQUEST_TIMED_OUT,
+        "the leader of topic %s partition %d has deleted the records, but not all followers have",
+        topic->name, requested->partition_index);
 }
 
 static int32_t
@@ -80,8 +100,8 @@ visit_partition(struct api_request *r, int32_t topic, int32_t partition)
     struct delete_records_response *out = r->response;
     struct delete_records_response_topic_partition *entry =
         &out->topics[topic].partitions[partition];
-    int64_t start = -1;
-    int rc = found_topic ? delete_below(r, found_topic, &requested->partitions[partition], &start)
+    struct deletion *deletion = r->state;
+    int rc = found_topic ? delete_below(r, found_topic, &requested->partitions[partition])
                          : request_missing_topic(r, requested->name);
     if (rc == LOG_DELETE_RECORDS_BUSY) {
         partition_iter_retry(r);
@@ -89,7 +109,8 @@ visit_partition(struct api_request *r, int32_t topic, int32_t partition)
     }
     entry->partition_index = requested->partitions[partition].partition_index;
     entry->error_code = request_error_code(r, rc);
-    entry->low_watermark = rc < 0 ? -1 : start;
+    entry->low_watermark = rc < 0 ? -1 : deletion->start;
+    deletion->start = -1;
 }
 
 int
@@ -99,6 +120,11 @@ handle_delete_records(struct api_request *r)
         .count = count_partitions, .begin = begin_topic, .visit = visit_partition};
     const struct delete_records_request *request = r->message;
     struct delete_records_response *out = r->response;
+    struct deletion *deletion = r->state = arena_alloc(&r->arena, sizeof *deletion);
+    if (!deletion)
+        return -BUS_ERR_NO_MEMORY;
+    deletion->start = -1;
+    deletion->expires_ms = request_now_ms(r) + request->timeout_ms;
     out->topics =
         wire_array(&delete_records_response_topic_schema, &r->arena, (size_t)request->topics_count);
     return out->topics ? partition_iter_run(r, &ops, request->topics_count) : -BUS_ERR_NO_MEMORY;

@@ -8,6 +8,7 @@
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/partition_iter.h"
+#include "api/request/placement.h"
 #include "base/err.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
@@ -208,6 +209,34 @@ init_partition_response(const struct api_request *r,
     out->records = (struct bytes){NULL, 0};
 }
 
+/** Names another leader and its address, so that the client can retry there at once (KIP-951). */
+static void
+add_current_leader(struct api_request *r, const struct topic_image *topic,
+    struct fetch_response_topic_partition *out)
+{
+    struct fetch_response *response = r->response;
+    int32_t epoch;
+    const struct node_info *leader = request_other_leader(r, topic, out->partition_index, &epoch);
+    if (leader && !response->node_endpoints)
+        response->node_endpoints =
+            wire_array(&fetch_response_node_endpoint_schema, &r->arena, CLUSTER_NODES_MAX);
+    if (leader && response->node_endpoints)
+        out->current_leader =
+            wire_array(&fetch_response_topic_partition_current_leader_schema, &r->arena, 1);
+    if (!out->current_leader)
+        return;
+    out->current_leader->leader_id = leader->id;
+    out->current_leader->leader_epoch = epoch;
+    for (int32_t i = 0; i < response->node_endpoints_count; i++)
+        if (response->node_endpoints[i].node_id == leader->id)
+            return;
+    struct placement_address address = placement_node_address(r, leader);
+    if (address.port > 0)
+        response->node_endpoints[response->node_endpoints_count++] =
+            (struct fetch_response_node_endpoint){
+                .node_id = leader->id, .host = address.host, .port = address.port};
+}
+
 static void
 read_topic(struct api_request *r, const struct fetch_request_topic *requested,
     struct fetch_response_topic *out, size_t *index)
@@ -223,6 +252,8 @@ read_topic(struct api_request *r, const struct fetch_request_topic *requested,
             topic ? read_partition(r, topic, &requested->partitions[i], slice, entry) : missing;
         f->failed = f->failed || rc < 0;
         entry->error_code = request_error_code(r, rc);
+        if (rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER)
+            add_current_leader(r, topic, entry);
         /* Kafka's Java consumer fails on LEADER_NOT_AVAILABLE in a fetch, so use the code that it
          * retries. */
         if (entry->error_code == BUS_ERR_LEADER_NOT_AVAILABLE)
@@ -424,7 +455,7 @@ init_fetch(struct api_request *r)
         return f->isolation;
     if (is_from_replica(request))
         return err_set(BUS_ERR_REPLICA_NOT_AVAILABLE,
-            "fetching as a replica is not supported: this node has no followers");
+            "fetching as a replica is not supported: brokers replicate over cluster.listener");
     if (wants_session(request))
         return err_set(BUS_ERR_FETCH_SESSION_ID_NOT_FOUND,
             "unknown fetch session %d: send a full fetch request", request->session_id);

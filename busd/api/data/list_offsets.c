@@ -8,6 +8,7 @@
 #include "base/err.h"
 #include "partition/log_cache.h"
 #include "protocol/wire.h"
+#include "replication/replica.h"
 #include "storage/log/log.h"
 
 /** Negative timestamps with a special meaning. */
@@ -18,6 +19,8 @@ enum {
     AT_EARLIEST_LOCAL = -4, /* since version 8; all storage is local */
     AT_LATEST_TIERED = -5,  /* since version 9; there is no tiered storage */
 };
+
+enum { NOT_AVAILABLE_FROM_VERSION = 5 }; /* first version with OFFSET_NOT_AVAILABLE */
 
 static int
 find_latest(
@@ -62,6 +65,25 @@ find_special_offset(
         (long long)timestamp);
 }
 
+/**
+ * Refuses an answer that depends on the high watermark of a new leader, which may still be below
+ * the one that its predecessor reported (KIP-207).
+ */
+static int
+check_high_watermark(const struct api_request *r, const struct cached_log *log, int64_t timestamp,
+    const struct timestamp_offset *found)
+{
+    bool depends = timestamp == AT_LATEST || timestamp == AT_MAX_TIMESTAMP ||
+                   (timestamp >= 0 && found->offset < 0);
+    if (!depends || replica_is_hw_current(log))
+        return 0;
+    return err_set(r->header.api_version >= NOT_AVAILABLE_FROM_VERSION
+                       ? BUS_ERR_OFFSET_NOT_AVAILABLE
+                       : BUS_ERR_LEADER_NOT_AVAILABLE,
+        "topic %s partition %d has a new leader, whose followers have not caught up yet",
+        log_options(log->log)->topic, log->partition);
+}
+
 static int
 find_offset(struct api_request *r, const struct topic_image *topic,
     const struct list_offsets_request_topic_partition *requested, struct timestamp_offset *found)
@@ -75,8 +97,9 @@ find_offset(struct api_request *r, const struct topic_image *topic,
             r, topic, requested->partition_index, requested->current_leader_epoch);
     if (rc < 0)
         return rc;
-    return requested->timestamp < 0 ? find_special_offset(r, log->log, requested->timestamp, found)
-                                    : log_find_time(log->log, requested->timestamp, found);
+    rc = requested->timestamp < 0 ? find_special_offset(r, log->log, requested->timestamp, found)
+                                  : log_find_time(log->log, requested->timestamp, found);
+    return rc < 0 ? rc : check_high_watermark(r, log, requested->timestamp, found);
 }
 
 static int32_t

@@ -2,11 +2,12 @@
  * Produce: appends records for clients that cannot or may not append directly.
  *
  * Each partition of a request advances independently: it is validated, appended and, with acks=all,
- * flushed. The request is parked while any partition waits for the append lock or a flush.
+ * committed. The request is parked while any partition waits for the append lock or its commit.
  */
 #include "api/data/produce_validate.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/request/placement.h"
 #include "api/request/throttle.h"
 #include "base/err.h"
 #include "metadata/image.h"
@@ -15,18 +16,19 @@
 #include "partition/producer_tracker.h"
 #include "protocol/wire.h"
 #include "record/batch_header.h"
+#include "replication/replica.h"
 #include "shm/append.h"
 #include "storage/log/log.h"
 
 #include <string.h>
 
 enum {
-    LOCK_TIMEOUT_MS = 2, /* how long the first attempt may block on an append lock */
-    FLUSH_POLL_MS = 100, /* fallback in case a flush notification is missed */
+    LOCK_TIMEOUT_MS = 2,  /* how long the first attempt may block on an append lock */
+    COMMIT_POLL_MS = 100, /* fallback in case a notification is missed */
     ACKS_ALL = -1,
 };
 
-enum partition_step { PARTITION_CHECK, PARTITION_APPEND, PARTITION_FLUSH, PARTITION_DONE };
+enum partition_step { PARTITION_CHECK, PARTITION_APPEND, PARTITION_COMMIT, PARTITION_DONE };
 
 /** One partition of the request. */
 struct produce_partition {
@@ -35,10 +37,12 @@ struct produce_partition {
     struct bytes records;           /* in the frame, or in the arena once parked */
     uint32_t offsets;               /* number of offsets in the batch */
     int64_t end_offset;             /* offset after the batch, once appended */
+    int32_t leader_epoch;           /* in which it was appended, or found to be a duplicate */
+    bool must_flush;                /* because of flush_messages */
     int64_t flush_messages;         /* flush when this many records are unflushed */
     struct batch_metadata producer; /* producer_id is -1 if not idempotent */
     enum partition_step step;
-    struct waiter flush_waiter; /* in the flush_waiters of its log, in step PARTITION_FLUSH */
+    struct waiter commit_waiter; /* in the commit_waiters of its log, in step PARTITION_COMMIT */
     struct produce_response_topic_partition *out;
 };
 
@@ -72,6 +76,34 @@ is_bad_data(int rc)
     }
 }
 
+/** Names another leader and its address, so that the client can retry there at once (KIP-951). */
+static void
+add_current_leader(struct api_request *r, const struct topic_image *topic,
+    struct produce_response_topic_partition *out)
+{
+    struct produce_response *response = r->response;
+    int32_t epoch;
+    const struct node_info *leader = request_other_leader(r, topic, out->index, &epoch);
+    if (leader && !response->node_endpoints)
+        response->node_endpoints =
+            wire_array(&produce_response_node_endpoint_schema, &r->arena, CLUSTER_NODES_MAX);
+    if (leader && response->node_endpoints)
+        out->current_leader =
+            wire_array(&produce_response_topic_partition_current_leader_schema, &r->arena, 1);
+    if (!out->current_leader)
+        return;
+    out->current_leader->leader_id = leader->id;
+    out->current_leader->leader_epoch = epoch;
+    for (int32_t i = 0; i < response->node_endpoints_count; i++)
+        if (response->node_endpoints[i].node_id == leader->id)
+            return;
+    struct placement_address address = placement_node_address(r, leader);
+    if (address.port > 0)
+        response->node_endpoints[response->node_endpoints_count++] =
+            (struct produce_response_node_endpoint){
+                .node_id = leader->id, .host = address.host, .port = address.port};
+}
+
 static void
 fail_partition(struct api_request *r, struct produce_partition *partition, int rc)
 {
@@ -83,6 +115,8 @@ fail_partition(struct api_request *r, struct produce_partition *partition, int r
     partition->out->error_message = request_error_text(r);
     partition->out->base_offset = -1;
     p->failed = true;
+    if (rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER)
+        add_current_leader(r, request_find_topic(r, partition->topic), partition->out);
 }
 
 /* ---- validation ------------------------------------------------------------------------------ */
@@ -110,7 +144,8 @@ check_topic(const struct api_request *r, const struct topic_image *topic, int32_
             "cannot write to topic %s: it is internal to busd", topic->name);
     const struct partition_info *partition = image_find_partition(topic, index);
     int64_t min_isr = settings_int(&topic->settings, TOPIC_MIN_INSYNC_REPLICAS);
-    if (request->acks == ACKS_ALL && partition && partition->isr_count < min_isr)
+    if (request->acks == ACKS_ALL && partition &&
+        partition->leader == request_cluster(r)->local_node && !image_has_min_isr(topic, partition))
         return err_set(BUS_ERR_NOT_ENOUGH_REPLICAS,
             "topic %s partition %d has %d in-sync replicas, fewer than min.insync.replicas=%lld",
             topic->name, index, partition->isr_count, (long long)min_isr);
@@ -171,7 +206,7 @@ check_partitions(struct api_request *r)
     return p->checked < p->count;
 }
 
-/* ---- append and flush ----------------------------------------------------------------------- */
+/* ---- append and commit ---------------------------------------------------------------------- */
 
 static int
 find_log(struct api_request *r, const struct produce_partition *partition, struct cached_log **log)
@@ -181,16 +216,11 @@ find_log(struct api_request *r, const struct produce_partition *partition, struc
     if (!topic)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
             "the topic was deleted while the request was in progress");
+    /* A commit can complete during a handover, or be noticed after it. */
+    *log = log_cache_find(r->api->deps.cache, topic->id.b, partition->out->index);
+    if (*log && (*log)->replica && partition->step == PARTITION_COMMIT)
+        return 0;
     return request_get_log(r, topic, partition->out->index, log);
-}
-
-static bool
-waits_for_flush(const struct api_request *r, const struct produce_partition *partition,
-    const struct cached_log *log, int64_t durable_offset)
-{
-    const struct produce_request *request = r->message;
-    return (request->acks == ACKS_ALL && log_cache_flushes_on_ack(log)) ||
-           partition->end_offset - durable_offset >= partition->flush_messages;
 }
 
 /**
@@ -215,8 +245,14 @@ append_once(struct api_request *r, struct produce_partition *partition, struct c
     if (rc == PRODUCER_STATE_DUPLICATE) {
         result->base_offset = original.base_offset;
         result->log_append_time_ms = original.append_time_ms;
+        result->leader_epoch = log_options(log->log)->leader_epoch;
         return LOG_APPENDED;
     }
+    /* A client renumbers its batches after this error, so the log that causes it must be final. */
+    if (rc == -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER && !replica_is_epoch_committed(log))
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
+            "topic %s partition %d has a new leader, whose followers have not caught up yet",
+            partition->topic, log->partition);
     if (rc != PRODUCER_STATE_NEW)
         return rc < 0 ? rc : LOG_APPEND_BUSY;
     rc = log_append(log->log, &batch, p->copied || p->busy ? 0 : LOCK_TIMEOUT_MS, result);
@@ -236,45 +272,47 @@ append_partition(struct api_request *r, struct produce_partition *partition)
     struct append_result result;
     struct log_bounds bounds = {0};
     struct produce *p = r->state;
+    const struct produce_request *request = r->message;
     int rc = find_log(r, partition, &log);
+    if (rc == 0)
+        rc = replica_check_append(log, request->acks == ACKS_ALL);
     if (rc == 0)
         rc = append_once(r, partition, log, &result);
     p->busy = p->busy || rc == LOG_APPEND_BUSY;
     if (rc < 0 || rc == LOG_APPEND_BUSY)
         return rc < 0 ? rc : 0;
-    /* The append watcher would report this append too, but later, and not for every log. */
-    wait_list_wake(&log->append_waiters);
+    replica_on_append(log);
+    partition->leader_epoch = result.leader_epoch;
     partition->out->base_offset = result.base_offset;
     partition->out->log_append_time_ms = result.log_append_time_ms;
     partition->end_offset = result.base_offset + partition->offsets;
     if (log_bounds(log->log, &bounds) == 0)
         partition->out->log_start_offset = bounds.start_offset;
-    partition->step = waits_for_flush(r, partition, log, bounds.durable_offset) ? PARTITION_FLUSH
-                                                                                : PARTITION_DONE;
+    partition->must_flush =
+        partition->end_offset - bounds.durable_offset >= partition->flush_messages;
+    partition->step =
+        request->acks == ACKS_ALL || partition->must_flush ? PARTITION_COMMIT : PARTITION_DONE;
     return 0;
 }
 
+/** Checks the batch, or the original of a duplicate. Returns like append_partition(). */
 static int
-flush_partition(struct api_request *r, struct produce_partition *partition)
+commit_partition(struct api_request *r, struct produce_partition *partition)
 {
+    const struct produce_request *request = r->message;
     struct cached_log *log;
-    struct log_bounds bounds;
     int rc = find_log(r, partition, &log);
-    if (rc < 0)
-        return rc;
-    log_cache_request_flush(log, partition->end_offset);
-    rc = log_bounds(log->log, &bounds);
-    if (rc < 0)
-        return rc;
-    if (bounds.durable_offset >= partition->end_offset)
+    if (rc == 0 && request->acks == ACKS_ALL)
+        rc = replica_check_commit(log, partition->leader_epoch, partition->end_offset);
+    else if (rc == 0)
+        rc = replica_check_leader(log);
+    if (rc == 0 && partition->must_flush)
+        rc = replica_check_flush(log, partition->end_offset);
+    if (rc == 0)
         partition->step = PARTITION_DONE;
-    else if (bounds.state == SHM_STATE_OFFLINE)
-        return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
-            "topic %s partition %d is offline after a failed flush: see the busd log",
-            log_options(log->log)->topic, log->partition);
-    else
-        wait_list_add(&log->flush_waiters, &partition->flush_waiter, &r->task);
-    return 0;
+    else if (rc == REPLICA_PENDING)
+        wait_list_add(&log->commit_waiters, &partition->commit_waiter, &r->task);
+    return rc < 0 ? rc : 0;
 }
 
 static void
@@ -284,13 +322,13 @@ advance_partition(struct api_request *r, struct produce_partition *partition)
     int rc = 0;
     if (partition->step == PARTITION_APPEND)
         rc = append_partition(r, partition);
-    if (rc == 0 && partition->step == PARTITION_FLUSH)
-        rc = flush_partition(r, partition);
+    if (rc == 0 && partition->step == PARTITION_COMMIT)
+        rc = commit_partition(r, partition);
     if (rc == 0 && partition->step != PARTITION_DONE && request_now_ms(r) >= p->expires_ms)
-        rc = err_set(
-            BUS_ERR_REQUEST_TIMED_OUT, partition->step == PARTITION_APPEND
-                                           ? "timed out waiting for the append lock"
-                                           : "the records were appended, but the flush timed out");
+        rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
+            partition->step == PARTITION_APPEND
+                ? "timed out waiting for the append lock"
+                : "the records were appended, but their flush or replication timed out");
     if (rc < 0)
         fail_partition(r, partition, rc);
 }
@@ -340,14 +378,14 @@ continue_produce(struct api_request *r)
     struct produce *p = r->state;
     bool more = check_partitions(r);
     bool awaits_lock = false;
-    bool awaits_flush = false;
+    bool awaits_commit = false;
     for (size_t i = 0; i < p->checked; i++) {
         if (p->partitions[i].step != PARTITION_DONE)
             advance_partition(r, &p->partitions[i]);
         awaits_lock = awaits_lock || p->partitions[i].step == PARTITION_APPEND;
-        awaits_flush = awaits_flush || p->partitions[i].step == PARTITION_FLUSH;
+        awaits_commit = awaits_commit || p->partitions[i].step == PARTITION_COMMIT;
     }
-    if (p->checked == p->count && !awaits_lock && !awaits_flush)
+    if (p->checked == p->count && !awaits_lock && !awaits_commit)
         return finish_produce(r);
     int rc = copy_pending_records(r);
     if (rc < 0)
@@ -355,8 +393,8 @@ continue_produce(struct api_request *r)
     int64_t now_ms = request_now_ms(r);
     r->wake = continue_produce;
     r->can_pipeline = p->checked == p->count && !awaits_lock && !throttle_limits_produce(r);
-    r->deadline_ms = now_ms + (more ? 0 : awaits_lock ? LOG_RETRY_MS : FLUSH_POLL_MS);
-    if ((awaits_lock || awaits_flush) && p->expires_ms < r->deadline_ms)
+    r->deadline_ms = now_ms + (more ? 0 : awaits_lock ? LOG_RETRY_MS : COMMIT_POLL_MS);
+    if ((awaits_lock || awaits_commit) && p->expires_ms < r->deadline_ms)
         r->deadline_ms = p->expires_ms;
     return HANDLED_PARKED;
 }
@@ -366,7 +404,7 @@ end_produce(struct api_request *r)
 {
     struct produce *p = r->state;
     for (size_t i = 0; i < p->count; i++)
-        wait_list_remove(&p->partitions[i].flush_waiter);
+        wait_list_remove(&p->partitions[i].commit_waiter);
     produce_validate_end(&p->validation);
 }
 

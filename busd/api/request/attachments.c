@@ -12,6 +12,7 @@
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "quota/resource_limit.h"
+#include "replication/replica.h"
 #include "runtime/clock_source.h"
 #include "security/topic_access.h"
 #include "storage/log/log.h"
@@ -271,6 +272,14 @@ attach_reauthorize(struct api *api)
     int64_t retry_ms =
         clock_source_mono_ms(api->deps.clock) + (state.busy ? LOG_RETRY_MS : REVOKE_RETRY_MS);
     task_set_deadline(&api->reauthorize_task, state.busy || state.failed ? retry_ms : -1);
+}
+
+void
+attach_replicate(struct session *session)
+{
+    for (struct api_attachment *a = session->attachments; a; a = a->hh.next)
+        if (a->writable && a->log->replica)
+            replica_on_append(a->log);
 }
 
 void

@@ -41,6 +41,9 @@ bool attach_may_write(
 /** Ends all attachments of a session. */
 void attach_end_all(struct session *session);
 
+/** Has the followers get what was appended to the session's writable logs. */
+void attach_replicate(struct session *session);
+
 /** Preallocates, or asks log maintenance to, for the session's writable logs that need it. */
 void attach_preallocate(const struct api_deps *deps, struct session *session);
 

@@ -13,6 +13,7 @@
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "protocol/apis.h"
+#include "replication/replication.h"
 #include "security/topic_access.h"
 
 #include <string.h>
@@ -310,10 +311,19 @@ request_get_log(struct api_request *r, const struct topic_image *topic, int32_t 
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
             "topic %s has no partition %d: it has %d, numbered from 0", topic->name, partition,
             topic->partition_count);
-    if (p->leader != controller_node_id(r->api->deps.controller))
-        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "topic %s partition %d is led by node %d",
-            topic->name, partition, p->leader);
-    return log_cache_get(r->api->deps.cache, topic, partition, log);
+    return replication_get_leader_log(r->api->deps.replication, topic, partition, log);
+}
+
+const struct node_info *
+request_other_leader(
+    const struct api_request *r, const struct topic_image *topic, int32_t partition, int32_t *epoch)
+{
+    const struct metadata_image *image = request_cluster(r);
+    const struct partition_info *p = topic ? image_find_partition(topic, partition) : NULL;
+    if (!p || p->leader == image->local_node)
+        return NULL;
+    *epoch = image_leader_epoch(image, p);
+    return image_find_node(image, image_leader(image, p));
 }
 
 int

@@ -8,6 +8,7 @@
 #include "security/acl.h"
 
 struct api_request;
+struct node_info;
 struct setting_change;
 struct topic_access;
 struct topic_image;
@@ -108,12 +109,19 @@ int request_missing_topic(const struct api_request *r, const char *name);
 struct topic_image *request_find_topic_by_id(const struct api_request *r, const struct uuid *id);
 
 /**
- * Looks up the log of a partition, opening it if necessary. Returns 0,
+ * Looks up the log of a partition that this broker leads, opening it if necessary. Returns 0,
  * -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, -BUS_ERR_NOT_LEADER_OR_FOLLOWER or an error of
  * log_cache_get().
  */
 int request_get_log(struct api_request *r, const struct topic_image *topic, int32_t partition,
     struct cached_log **log);
+
+/**
+ * Returns the leader of a partition (borrowed) and sets its epoch if that is another broker;
+ * otherwise returns NULL. `topic` may be NULL.
+ */
+const struct node_info *request_other_leader(const struct api_request *r,
+    const struct topic_image *topic, int32_t partition, int32_t *epoch);
 
 /**
  * Checks the number of partitions in a request. Each costs a lookup and possibly disk I/O, so a

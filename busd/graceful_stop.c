@@ -1,0 +1,76 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The steps of a graceful stop in a cluster.
+ */
+#include "graceful_stop.h"
+
+#include "base/clock.h"
+#include "base/trace.h"
+#include "broker.h"
+#include "replication/replication.h"
+#include "runtime/loop.h"
+
+enum {
+    POLL_MS = 1,
+    HANDOVER_TIMEOUT_MS = 5000,
+    LEAVE_TIMEOUT_MS = 2000,
+};
+
+struct stop {
+    struct broker *broker;
+    struct loop *loop;
+    int64_t deadline_ms;
+    bool is_leaving;
+};
+
+/** Returns false if too few voters are connected for any proposal to succeed. */
+static bool
+has_quorum(const struct controller *controller)
+{
+    struct quorum_status status;
+    size_t voters = 0, connected = 0;
+    controller_status(controller, &status);
+    for (size_t i = 0; i < status.member_count; i++) {
+        const struct quorum_member *member = &status.members[i];
+        voters += member->is_voter;
+        connected += member->is_voter &&
+                     (member->is_connected || member->node == controller_node_id(controller));
+    }
+    return status.controller >= 0 || 2 * connected > voters;
+}
+
+static void
+on_timer(void *context)
+{
+    struct stop *stop = context;
+    struct controller *controller = stop->broker->controller;
+    int64_t now_ms = clock_mono_ms();
+    if (stop->is_leaving) {
+        if (controller_has_left(controller) || now_ms >= stop->deadline_ms)
+            loop_stop(stop->loop);
+        return;
+    }
+    if (!replication_is_handed_over(stop->broker->replication)) {
+        if (now_ms < stop->deadline_ms && has_quorum(controller))
+            return;
+        trace(TRACE_WARNING, "stopping without having handed over all partitions, because %s",
+            now_ms < stop->deadline_ms ? "there is no quorum" : "that takes too long");
+    }
+    stop->is_leaving = true;
+    stop->deadline_ms = now_ms + LEAVE_TIMEOUT_MS;
+    controller_leave(controller);
+}
+
+void
+graceful_stop(struct broker *broker, struct loop *loop)
+{
+    struct stop stop = {
+        .broker = broker, .loop = loop, .deadline_ms = clock_mono_ms() + HANDOVER_TIMEOUT_MS};
+    struct loop_timer *timer;
+    if (!broker->controller->transport || broker->controller->image.node_count <= 1 ||
+        loop_timer_new(loop, on_timer, &stop, &timer) < 0)
+        return;
+    replication_hand_over(broker->replication);
+    loop_timer_start(timer, POLL_MS, POLL_MS);
+    loop_run(loop); /* another signal ends it early */
+    loop_timer_free(&timer);
+}

@@ -1,0 +1,348 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A replica that follows: it makes its log a prefix of the leader's, appends what the leader sends,
+ * flushes when producers wait, and reports its progress.
+ */
+#include "base/err.h"
+#include "base/list.h"
+#include "replication/internal.h"
+#include "runtime/clock_source.h"
+#include "storage/log/replica.h"
+#include "transport/transport.h"
+
+#include <inttypes.h>
+
+/* A leader usually refuses a fetch because it has not yet applied the same metadata. */
+enum { BACKOFF_MIN_MS = 2, BACKOFF_MAX_MS = 250 };
+
+static int64_t
+min64(int64_t a, int64_t b)
+{
+    return a < b ? a : b;
+}
+
+static void
+queue_report(struct replica *replica, struct replication_peer *peer)
+{
+    if (replica->fetcher.queued)
+        return;
+    DL_APPEND2(peer->reports, replica, report_prev, report_next);
+    replica->fetcher.queued = peer;
+    task_wake(&replica->owner->send_task);
+}
+
+static void
+dequeue_report(struct replica *replica)
+{
+    if (replica->fetcher.queued)
+        DL_DELETE2(replica->fetcher.queued->reports, replica, report_prev, report_next);
+    replica->fetcher.queued = NULL;
+}
+
+static void
+free_backlog(struct replica *replica)
+{
+    replica->owner->backlog_bytes -= replica->fetcher.backlog.length;
+    buf_fini(&replica->fetcher.backlog);
+}
+
+void
+follower_stop(struct replica *replica, bool forget)
+{
+    struct fetcher *fetcher = &replica->fetcher;
+    dequeue_report(replica);
+    free_backlog(replica);
+    *fetcher = forget ? (struct fetcher){0}
+                      : (struct fetcher){.was_accepted = fetcher->was_accepted,
+                            .backoff_ms = fetcher->backoff_ms};
+}
+
+/* Abandons the fetch, and starts another after `delay_ms`. */
+static void
+retry_fetch(struct replica *replica, int64_t delay_ms)
+{
+    follower_stop(replica, false);
+    replica->fetcher.retry_ms = replication_now_ms(replica->owner) + delay_ms;
+    task_wake(&replica->task);
+}
+
+static void
+back_off(struct replica *replica)
+{
+    struct fetcher *fetcher = &replica->fetcher;
+    fetcher->backoff_ms = min64(2 * fetcher->backoff_ms + BACKOFF_MIN_MS, BACKOFF_MAX_MS);
+    retry_fetch(replica, fetcher->backoff_ms);
+}
+
+/* ---- appending ------------------------------------------------------------------------------- */
+
+/* Returns 0, LOG_REPLICA_BUSY, or an error after which the fetch has been abandoned. */
+static int
+append(struct replica *replica, const uint8_t *batches, size_t n)
+{
+    const struct partition_info *p = replica_partition(replica);
+    int rc = log_append_replica(replica->log->log, batches, n);
+    if (rc == 0) {
+        replica->logged_error = false;
+        replica->fetcher.backoff_ms = 0;
+    }
+    if (rc >= 0)
+        return rc;
+    role_log_error(replica, "append the leader's records");
+    if (rc != -BUS_ERR_DISK_FULL) {
+        back_off(replica);
+        return rc;
+    }
+    retry_fetch(replica, REPLICATION_ERROR_RETRY_MS);
+    /* The producers need not wait for replica.lag.time.max.ms. */
+    if (nodes_contain(p->isr, p->isr_count, replica->owner->image->local_node))
+        role_report_loss(replica);
+    return rc;
+}
+
+static void
+add_batches(struct replica *replica, const uint8_t *batches, size_t n)
+{
+    struct buf *backlog = &replica->fetcher.backlog;
+    size_t before = backlog->length;
+    if (before == 0 && append(replica, batches, n) != LOG_REPLICA_BUSY)
+        return;
+    buf_put(backlog, batches, n);
+    replica->owner->backlog_bytes += backlog->length - before;
+    if (buf_failed(backlog))
+        back_off(replica);
+}
+
+/* ---- the task -------------------------------------------------------------------------------- */
+
+static struct follower_report
+report_of(const struct replica *replica, const struct log_bounds *bounds)
+{
+    const struct replication *r = replica->owner;
+    const struct node_info *self = image_find_node(r->image, r->image->local_node);
+    return (struct follower_report){.start_offset = bounds->start_offset,
+        .end_offset = bounds->end_offset,
+        .durable_offset = bounds->durable_offset,
+        .node_epoch = self ? self->epoch : -1,
+        .is_stopping = r->is_stopping};
+}
+
+static bool
+reports_differ(const struct follower_report *a, const struct follower_report *b)
+{
+    return a->start_offset != b->start_offset || a->end_offset != b->end_offset ||
+           a->durable_offset != b->durable_offset || a->node_epoch != b->node_epoch ||
+           a->is_stopping != b->is_stopping;
+}
+
+/* Applies the leader's watermarks, as far as the local log reaches. */
+static void
+follow_watermarks(struct replica *replica, const struct log_bounds *bounds)
+{
+    const struct fetcher *fetcher = &replica->fetcher;
+    struct cached_log *log = replica->log;
+    int64_t high_watermark = min64(fetcher->high_watermark, bounds->end_offset);
+    int64_t committed = min64(fetcher->committed_offset, high_watermark);
+    if (log_cache_flushes_on_ack(log))
+        committed = min64(committed, bounds->durable_offset);
+    if (high_watermark > bounds->visible_offset || committed > replica->committed_offset) {
+        log_set_watermarks(log->log, high_watermark, committed);
+        if (committed > replica->committed_offset)
+            replica->committed_offset = committed;
+        wait_list_wake(&log->append_waiters);
+        wait_list_wake(&log->commit_waiters);
+    }
+    if (min64(fetcher->start_offset, high_watermark) > bounds->start_offset) {
+        log_raise_start_offset(log->log, fetcher->start_offset);
+        replica->is_busy = true; /* the next sweep reports it */
+    }
+    if (bounds->end_offset >= fetcher->high_watermark)
+        replica->in_sync_wall_ms = clock_source_wall_ms(replica->owner->options.clock);
+}
+
+void
+follower_run(struct replica *replica)
+{
+    struct fetcher *fetcher = &replica->fetcher;
+    struct replication_peer *peer = peers_find(replica->owner, replica->leader);
+    struct log_bounds bounds;
+    if (!peer || !peer->outbound)
+        return;
+    if (fetcher->state == FETCH_NONE && replication_now_ms(replica->owner) < fetcher->retry_ms) {
+        task_set_deadline(&replica->task, fetcher->retry_ms);
+    } else if (fetcher->state == FETCH_NONE) {
+        fetcher->state = FETCH_QUEUED;
+        queue_report(replica, peer);
+    }
+    if (fetcher->state != FETCH_ACCEPTED)
+        return;
+
+    int rc = fetcher->backlog.length > 0
+                 ? append(replica, fetcher->backlog.data, fetcher->backlog.length)
+                 : 0;
+    if (rc == LOG_REPLICA_BUSY)
+        task_set_deadline(
+            &replica->task, replication_now_ms(replica->owner) + REPLICATION_BUSY_RETRY_MS);
+    else
+        free_backlog(replica);
+    if (rc < 0 || log_bounds(replica->log->log, &bounds) < 0)
+        return;
+    if (min64(fetcher->flush_wanted, bounds.end_offset) > bounds.durable_offset)
+        log_cache_request_flush(replica->log, min64(fetcher->flush_wanted, bounds.end_offset));
+    replica->is_busy = bounds.durable_offset < bounds.end_offset;
+    follow_watermarks(replica, &bounds);
+    struct follower_report report = report_of(replica, &bounds);
+    if (reports_differ(&report, &fetcher->report)) {
+        fetcher->report = report;
+        queue_report(replica, peer);
+    }
+}
+
+/* ---- messages to the leader ------------------------------------------------------------------ */
+
+/*
+ * Returns true if the leader may have dropped tombstones that this log has never seen. After a
+ * restart, the newest record gives the last time at which the log is known to have been in sync.
+ */
+static bool
+is_stale(struct replica *replica, int32_t last_epoch)
+{
+    const struct cleanup_config *cleanup = &log_options(replica->log->log)->cleanup;
+    int64_t now_ms = clock_source_wall_ms(replica->owner->options.clock);
+    struct timestamp_offset newest;
+    if (last_epoch < 0)
+        replica->in_sync_wall_ms = now_ms;
+    if (!cleanup->compact)
+        return false;
+    if (replica->in_sync_wall_ms < 0)
+        replica->in_sync_wall_ms =
+            log_find_max_time(replica->log->log, &newest) == 0 && newest.timestamp > 0
+                ? min64(newest.timestamp, now_ms)
+                : 0;
+    return now_ms - replica->in_sync_wall_ms > cleanup->delete_retention_ms;
+}
+
+/* Returns false if the replica has nothing to send after all. */
+static bool
+fill_entry(struct replica *replica, struct peer_replica_fetch_partition *entry)
+{
+    struct fetcher *fetcher = &replica->fetcher;
+    struct log_bounds bounds;
+    *entry = (struct peer_replica_fetch_partition){.topic_id = replica->topic->id,
+        .partition = replica->index,
+        .leader_epoch = replica->leader_epoch,
+        .is_first = fetcher->state == FETCH_QUEUED};
+    int rc = entry->is_first ? log_bounds(replica->log->log, &bounds) : 0;
+    if (rc == 0 && entry->is_first) {
+        fetcher->state = FETCH_REQUESTED;
+        fetcher->fetch_id = ++replica->owner->last_fetch_id;
+        fetcher->report = report_of(replica, &bounds);
+        entry->last_epoch = log_last_epoch(replica->log->log);
+        entry->is_stale = is_stale(replica, entry->last_epoch);
+    }
+    if (rc < 0 || !role_is(replica, REPLICA_FOLLOWING)) {
+        back_off(replica);
+        return false;
+    }
+    entry->fetch_id = fetcher->fetch_id;
+    entry->node_epoch = fetcher->report.node_epoch;
+    entry->start_offset = fetcher->report.start_offset;
+    entry->end_offset = fetcher->report.end_offset;
+    entry->durable_offset = fetcher->report.durable_offset;
+    return true;
+}
+
+void
+follower_send(struct replication *r, struct replication_peer *peer)
+{
+    struct peer_replica_fetch fetch = {
+        .is_stopping = r->is_stopping, .partitions = r->fetch_entries};
+    while (peer->reports && fetch.partitions_count < REPLICATION_BATCH_MAX) {
+        struct replica *replica = peer->reports;
+        dequeue_report(replica);
+        fetch.partitions_count += fill_entry(replica, &fetch.partitions[fetch.partitions_count]);
+    }
+    transport_send(r->transport, peer->outbound, PEER_REPLICA_FETCH, &fetch);
+}
+
+/* ---- messages from the leader ---------------------------------------------------------------- */
+
+static void
+request_cut(struct replica *replica, enum replica_cut cut, int64_t offset)
+{
+    follower_stop(replica, true);
+    replica->cut = cut;
+    replica->cut_offset = offset;
+}
+
+static void
+on_diverging(struct replica *replica, struct epoch_end leader)
+{
+    struct log_epoch_end own = {-1, -1};
+    int rc = log_find_epoch_end(replica->log->log, leader.epoch, &own);
+    int64_t offset =
+        divergence_offset(leader, (struct epoch_end){own.leader_epoch, own.end_offset});
+    if (rc == 0 && offset >= 0 && offset < replica->fetcher.report.end_offset) {
+        request_cut(replica, CUT_TRUNCATE, offset);
+        return;
+    }
+    if (rc == 0)
+        err_set(BUS_ERR_CORRUPT_MESSAGE,
+            "the leader's epoch %d ends at offset %" PRId64 ", which explains no divergence",
+            leader.epoch, leader.end_offset);
+    role_log_error(replica, "truncate the replica");
+    back_off(replica);
+}
+
+static void
+on_entry(struct replica *replica, const struct peer_replica_data_partition *in)
+{
+    struct fetcher *fetcher = &replica->fetcher;
+    bool is_answer = fetcher->state == FETCH_REQUESTED;
+    if (is_answer && in->is_diverging) {
+        on_diverging(replica, (struct epoch_end){in->diverging_epoch, in->diverging_offset});
+    } else if (is_answer && in->error_code == BUS_ERR_OFFSET_OUT_OF_RANGE &&
+               in->start_offset >= 0) {
+        request_cut(replica, CUT_RESTART, in->start_offset);
+    } else if (in->error_code != 0 || in->is_diverging) {
+        back_off(replica);
+    } else {
+        if (!fetcher->was_accepted)
+            wait_list_wake(&replica->log->commit_waiters);
+        fetcher->state = FETCH_ACCEPTED;
+        fetcher->was_accepted = true;
+        fetcher->high_watermark = in->high_watermark;
+        fetcher->committed_offset = in->committed_offset;
+        fetcher->start_offset = in->start_offset;
+        fetcher->flush_wanted = in->flush_wanted;
+        if (in->records.len > 0)
+            add_batches(replica, in->records.data, (size_t)in->records.len);
+    }
+    role_run(replica); /* start the flush before the next partition is written */
+}
+
+void
+follower_on_data(
+    struct replication *r, struct replication_peer *peer, const struct peer_replica_data *data)
+{
+    struct peer_replica_fetch stops = {
+        .is_stopping = r->is_stopping, .partitions = r->fetch_entries};
+    for (int32_t i = 0; i < data->partitions_count; i++) {
+        const struct peer_replica_data_partition *in = &data->partitions[i];
+        struct replica *replica = replication_find(r, &in->topic_id, in->partition);
+        if (replica && replica->fetcher.state >= FETCH_REQUESTED &&
+            replica->fetcher.fetch_id == in->fetch_id && replica->leader == peer->node &&
+            role_is(replica, REPLICA_FOLLOWING))
+            on_entry(replica, in);
+        else if (replica && replica->fetcher.fetch_id == in->fetch_id)
+            retry_fetch(replica, 0); /* what follows must not be appended without these batches */
+        else if (in->error_code == 0)
+            stops.partitions[stops.partitions_count++] =
+                (struct peer_replica_fetch_partition){.topic_id = in->topic_id,
+                    .partition = in->partition,
+                    .fetch_id = in->fetch_id,
+                    .end_offset = -1,
+                    .durable_offset = -1};
+    }
+    if (stops.partitions_count > 0)
+        transport_send(r->transport, peer->outbound, PEER_REPLICA_FETCH, &stops);
+}

@@ -1,0 +1,432 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A replica that leads: it runs the rules of isr.h, and streams its log to the followers.
+ */
+#include "base/err.h"
+#include "base/list.h"
+#include "base/trace.h"
+#include "record/batch_header.h"
+#include "replication/internal.h"
+#include "runtime/clock_source.h"
+#include "storage/log/replica.h"
+#include "transport/transport.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+/* Records per message, unless one batch is larger. This is also one turn of a partition. */
+enum { MESSAGE_BYTES_MAX = 512 << 10 };
+
+/* ---- streams --------------------------------------------------------------------------------- */
+
+static void
+queue_stream(struct stream *stream)
+{
+    if (stream->is_queued)
+        return;
+    DL_APPEND(stream->peer->streams, stream);
+    stream->is_queued = true;
+    task_wake(&stream->replica->owner->send_task);
+}
+
+static void
+dequeue_stream(struct stream *stream)
+{
+    if (stream->is_queued)
+        DL_DELETE(stream->peer->streams, stream);
+    stream->is_queued = false;
+}
+
+static void
+close_stream(struct replica *replica, int index)
+{
+    dequeue_stream(&replica->streams[index]);
+    replica->streams[index].peer = NULL;
+    isr_forget(&replica->isr, index);
+    task_wake(&replica->task);
+}
+
+void
+leader_on_disconnect(struct replica *replica, const struct replication_peer *peer)
+{
+    int index = isr_find_follower(&replica->isr, peer->node);
+    if (index >= 0)
+        close_stream(replica, index);
+}
+
+static struct peer_replica_data_partition
+entry_of(const struct stream *stream)
+{
+    return (struct peer_replica_data_partition){.topic_id = stream->replica->topic->id,
+        .partition = stream->replica->index,
+        .fetch_id = stream->fetch_id};
+}
+
+void
+leader_stop(struct replica *replica)
+{
+    struct transport *transport = replica->owner->transport;
+    /* The followers learn of a new epoch from the metadata. Otherwise they must be told. */
+    bool tells = transport && replica->leader_epoch == replica_partition(replica)->leader_epoch;
+    for (int i = 0; i < replica->isr.follower_count; i++) {
+        struct stream *stream = &replica->streams[i];
+        if (stream->peer && tells) {
+            struct peer_replica_data_partition entry = entry_of(stream);
+            entry.error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+            transport_send(transport, stream->peer->inbound, PEER_REPLICA_DATA,
+                &(struct peer_replica_data){.partitions = &entry, .partitions_count = 1});
+        }
+        close_stream(replica, i);
+    }
+}
+
+/* ---- the rules ------------------------------------------------------------------------------- */
+
+static int64_t
+running_ms(struct replication *r)
+{
+    return running_clock_read(&r->clock, replication_now_ms(r));
+}
+
+static struct isr_input
+input_of(const struct replica *replica, const struct log_bounds *bounds)
+{
+    struct replication *r = replica->owner;
+    const struct partition_info *partition = replica_partition(replica);
+    const struct settings *settings = &r->image->settings;
+    return (struct isr_input){
+        .image = r->image,
+        .partition = partition,
+        .min_isr = image_min_isr(replica->topic, partition),
+        .lag_max_ms = settings_int(settings, BROKER_REPLICA_LAG_TIME_MAX_MS),
+        .imbalance_ms = settings_int(settings, BROKER_LEADER_IMBALANCE_CHECK_INTERVAL_MS),
+        .now_ms = running_ms(r),
+        .end_offset = bounds->end_offset,
+        .durable_offset = bounds->durable_offset,
+        .flush_wanted = bounds->flush_wanted > replica->flush_wanted ? bounds->flush_wanted
+                                                                     : replica->flush_wanted,
+        .flushes = log_cache_flushes_on_ack(replica->log),
+        .is_sealed = bounds->role == LOG_ROLE_FOLLOWER,
+        .is_stopping = r->is_stopping,
+    };
+}
+
+void
+leader_start(struct replica *replica, const struct log_bounds *bounds)
+{
+    replica->epoch_start_offset = bounds->epoch_start_offset;
+    replica->flush_wanted = 0;
+    struct isr_input input = input_of(replica, bounds);
+    isr_init(&replica->isr, &input, bounds->visible_offset, bounds->replicated_offset,
+        replica->led_epoch == replica->leader_epoch);
+    replica->led_epoch = replica->leader_epoch;
+    replica->is_epoch_committed = false;
+}
+
+static void
+log_proposal(const struct replica *replica)
+{
+    const struct partition_change *change = &replica->isr.proposal;
+    char nodes[CLUSTER_REPLICAS_MAX * sizeof "-2147483648,"] = "";
+    for (int i = 0, at = 0; i < change->isr.count; i++)
+        at += snprintf(
+            nodes + at, sizeof nodes - (size_t)at, "%s%d", i ? "," : "", change->isr.nodes[i]);
+    bool shrinks = change->isr.count < replica_partition(replica)->isr_count;
+    trace(shrinks ? TRACE_WARNING : TRACE_INFO,
+        "topic %s partition %d: proposing leader %d with the in-sync replicas %s%s",
+        replica->topic->name, replica->index, change->leader, nodes,
+        shrinks ? ", because a follower lags by more than replica.lag.time.max.ms" : "");
+}
+
+/* Publishes the outputs of a step to the control page and to the waiting requests. */
+static void
+publish_state(struct replica *replica, const struct log_bounds *bounds)
+{
+    const struct isr_state *isr = &replica->isr;
+    const struct partition_info *partition = replica_partition(replica);
+    struct cached_log *log = replica->log;
+    bool is_below = !image_has_min_isr(replica->topic, partition);
+    bool is_epoch_committed = isr_is_epoch_committed(isr, partition);
+    bool hw_moved = isr->high_watermark > bounds->visible_offset;
+    if (hw_moved || isr->replicated_offset > bounds->replicated_offset)
+        log_set_watermarks(log->log, isr->high_watermark, isr->replicated_offset);
+    log_set_below_min_isr(log->log, is_below);
+    if (hw_moved)
+        wait_list_wake(&log->append_waiters);
+    if (hw_moved || isr->committed_offset > replica->committed_offset ||
+        is_below != replica->is_below_min_isr || is_epoch_committed != replica->is_epoch_committed)
+        wait_list_wake(&log->commit_waiters);
+    if (isr->committed_offset > replica->committed_offset)
+        replica->committed_offset = isr->committed_offset;
+    replica->is_below_min_isr = is_below;
+    replica->is_epoch_committed = is_epoch_committed;
+}
+
+/*
+ * Queues the streams that have news. No producer waits for a follower to learn the committed
+ * offset, so that alone is sent at most once per sweep. Returns true if a follower waits for
+ * records, or if none will report.
+ */
+static bool
+queue_streams(struct replica *replica, const struct log_bounds *bounds)
+{
+    const struct isr_state *isr = &replica->isr;
+    bool is_streaming = false, is_awaited = replica_partition(replica)->isr_count == 1;
+    for (int i = 0; i < isr->follower_count; i++) {
+        struct stream *stream = &replica->streams[i];
+        if (!stream->peer)
+            continue;
+        bool lacks_commit = stream->committed_offset < isr->committed_offset;
+        if (stream->next_offset < bounds->end_offset ||
+            stream->high_watermark < isr->high_watermark ||
+            stream->flush_wanted < isr->flush_wanted ||
+            stream->start_offset < bounds->start_offset ||
+            (lacks_commit && stream->sweep_count != replica->owner->sweep_count))
+            queue_stream(stream);
+        replica->is_busy = replica->is_busy || lacks_commit;
+        is_streaming = true;
+        is_awaited = is_awaited || isr->followers[i].report.end_offset >= bounds->end_offset;
+    }
+    return is_awaited || !is_streaming;
+}
+
+void
+leader_run(struct replica *replica, const struct log_bounds *bounds)
+{
+    struct isr_state *isr = &replica->isr;
+    struct isr_input input = input_of(replica, bounds);
+    bool was_pending = isr->is_pending;
+    int32_t pending_epoch = isr->proposal.partition_epoch;
+    if (isr_step(isr, &input)) {
+        if (!was_pending || pending_epoch != isr->proposal.partition_epoch)
+            log_proposal(replica);
+        proposals_add(replica);
+    }
+    publish_state(replica, bounds);
+    replica->in_sync_wall_ms = clock_source_wall_ms(replica->owner->options.clock);
+    replica->is_busy =
+        isr->committed_offset < bounds->end_offset || isr->is_pending || isr->is_handing_over;
+
+    /* Direct writers flush for themselves, unless the handover has ended their page. */
+    int64_t needed = input.is_sealed ? input.flush_wanted : 0;
+    if (needed < isr->first_end_offset)
+        needed = isr->first_end_offset;
+    if (input.flushes && bounds->durable_offset < needed && bounds->state == SHM_STATE_OPEN)
+        log_cache_request_flush(replica->log, needed);
+
+    /* While every follower is busy, its next report makes this task look at the log again. */
+    if (queue_streams(replica, bounds) && log_arm(replica->log->log) > bounds->end_offset)
+        task_wake(&replica->task);
+}
+
+/* ---- messages from followers ----------------------------------------------------------------- */
+
+/* Checks the follower's log and opens its stream. Returns false after describing why not. */
+static bool
+start_stream(struct replica *replica, int index, struct replication_peer *peer,
+    const struct peer_replica_fetch_partition *in, struct peer_replica_data_partition *out)
+{
+    struct log *log = replica->log->log;
+    struct log_bounds bounds;
+    struct log_epoch_end end = {-1, -1};
+    int32_t epoch = in->last_epoch < in->leader_epoch ? in->last_epoch : in->leader_epoch;
+    close_stream(replica, index);
+    if (log_bounds(log, &bounds) < 0 || log_find_epoch_end(log, epoch, &end) < 0 ||
+        (epoch >= 0 && end.leader_epoch < 0))
+        return false;
+    struct follower_log follower = {in->end_offset, in->last_epoch, in->is_stale};
+    struct leader_log leader = {.start_offset = bounds.start_offset,
+        .high_watermark = bounds.visible_offset,
+        .end_offset = bounds.end_offset,
+        .epoch_end = {end.leader_epoch, end.end_offset},
+        .is_electable = isr_is_electable(&replica->isr, replica_partition(replica), peer->node)};
+    switch (divergence_check(&follower, &leader)) {
+    case DIVERGENCE_TRUNCATE:
+        out->error_code = 0;
+        out->is_diverging = true;
+        out->diverging_epoch = end.leader_epoch;
+        out->diverging_offset = end.end_offset;
+        return false;
+    case DIVERGENCE_RESTART:
+        out->error_code = BUS_ERR_OFFSET_OUT_OF_RANGE;
+        out->start_offset = bounds.start_offset;
+        return false;
+    case DIVERGENCE_NONE:
+        break;
+    }
+    replica->streams[index] = (struct stream){
+        .replica = replica, .peer = peer, .fetch_id = in->fetch_id, .next_offset = in->end_offset};
+    queue_stream(&replica->streams[index]);
+    return true;
+}
+
+/* Returns false if `out` must be sent to refuse a fetch. */
+static bool
+on_entry(struct replication *r, struct replication_peer *peer,
+    const struct peer_replica_fetch *fetch, const struct peer_replica_fetch_partition *in,
+    struct peer_replica_data_partition *out)
+{
+    struct replica *replica = replication_find(r, &in->topic_id, in->partition);
+    int index = replica && role_is(replica, REPLICA_LEADING) &&
+                        (!in->is_first || replica->leader_epoch == in->leader_epoch)
+                    ? isr_find_follower(&replica->isr, peer->node)
+                    : -1;
+    if (in->is_first && (index < 0 || !start_stream(replica, index, peer, in, out)))
+        return false;
+    struct stream *stream = index < 0 ? NULL : &replica->streams[index];
+    if (!stream || !stream->peer || stream->fetch_id != in->fetch_id)
+        return true; /* that fetch has ended, and the follower learns of it */
+    if (in->end_offset > stream->next_offset || in->durable_offset > in->end_offset) {
+        transport_close(r->transport, peer->inbound, "a follower reported records it was not sent");
+    } else if (in->end_offset < 0) {
+        close_stream(replica, index);
+    } else {
+        struct follower_report report = {.start_offset = in->start_offset,
+            .end_offset = in->end_offset,
+            .durable_offset = in->durable_offset,
+            .node_epoch = in->node_epoch,
+            .is_stopping = fetch->is_stopping};
+        isr_report(&replica->isr, index, &report, running_ms(r));
+        task_wake(&replica->task);
+    }
+    return true;
+}
+
+void
+leader_on_fetch(
+    struct replication *r, struct replication_peer *peer, const struct peer_replica_fetch *fetch)
+{
+    struct peer_replica_data refusals = {.partitions = r->data_entries};
+    for (int32_t i = 0; i < fetch->partitions_count; i++) {
+        const struct peer_replica_fetch_partition *in = &fetch->partitions[i];
+        struct peer_replica_data_partition *out = &refusals.partitions[refusals.partitions_count];
+        *out = (struct peer_replica_data_partition){.topic_id = in->topic_id,
+            .partition = in->partition,
+            .fetch_id = in->fetch_id,
+            .error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER};
+        refusals.partitions_count += !on_entry(r, peer, fetch, in, out);
+    }
+    if (refusals.partitions_count > 0)
+        transport_send(r->transport, peer->inbound, PEER_REPLICA_DATA, &refusals);
+}
+
+/* ---- messages to followers ------------------------------------------------------------------- */
+
+/*
+ * Returns the size of the leading batches that are not from this epoch or carry its number. A
+ * direct writer stamps the epoch itself, and no CRC covers it.
+ */
+static size_t
+count_valid_bytes(
+    const struct replica *replica, const uint8_t *batches, size_t n, int64_t *next_offset)
+{
+    struct batch_header header;
+    size_t at = 0;
+    while (at < n && batch_header_read(batches + at, n - at, &header) == BATCH_OK &&
+           (header.base_offset < replica->epoch_start_offset ||
+               header.leader_epoch == replica->leader_epoch)) {
+        at += batch_bytes(&header);
+        *next_offset = batch_next_offset(&header);
+    }
+    return at;
+}
+
+/*
+ * Appends the next batches of a stream to r->records; log_read() has checked their CRCs. Returns an
+ * enum log_read_status or an error. The bounds are read last, so that they cover those batches.
+ */
+static int
+read_batches(struct stream *stream, struct log_bounds *bounds)
+{
+    struct replica *replica = stream->replica;
+    struct buf *records = &replica->owner->records;
+    size_t before = records->length;
+    struct log_read_options options = {.offset = stream->next_offset,
+        .max_bytes = MESSAGE_BYTES_MAX - before,
+        .isolation = LOG_READ_END,
+        .at_least_one = before == 0};
+    struct log_slice slice;
+    int status = log_read(replica->log->log, &options, &slice);
+    int rc = status < 0 ? status : log_slice_copy(&slice, records);
+    log_slice_release(&slice);
+    if (rc == 0)
+        rc = log_bounds(replica->log->log, bounds);
+    if (!role_is(replica, REPLICA_LEADING))
+        rc = -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+    size_t n = records->length - before;
+    records->length = before;
+    if (rc < 0 || n == 0)
+        return rc < 0 ? rc : status;
+    records->length += count_valid_bytes(replica, records->data + before, n, &stream->next_offset);
+    if (records->length == before)
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the batch at offset %" PRId64 " has a wrong epoch",
+            stream->next_offset);
+    return LOG_READ_OK;
+}
+
+/*
+ * A direct writer has appended something that is not a batch. No consumer has seen it and no
+ * follower can get past it, so the epoch ends there. Older damage is not repaired.
+ */
+static void
+on_corrupt_batch(struct replica *replica, int64_t offset)
+{
+    struct log_bounds bounds;
+    role_log_error(replica, "send records to a follower");
+    if (log_bounds(replica->log->log, &bounds) < 0 || offset < bounds.visible_offset ||
+        offset < replica->epoch_start_offset)
+        return;
+    role_report_loss(replica);
+    replica->cut = CUT_TRUNCATE;
+    replica->cut_offset = offset;
+}
+
+/* Fills in a stream's entry. Returns false if its next batch needs a message of its own. */
+static bool
+fill_entry(struct stream *stream, struct peer_replica_data_partition *entry)
+{
+    struct replica *replica = stream->replica;
+    const struct isr_state *isr = &replica->isr;
+    struct log_bounds bounds;
+    size_t before = replica->owner->records.length;
+    int rc = read_batches(stream, &bounds);
+    if (rc == LOG_READ_TOO_SMALL)
+        return false;
+    dequeue_stream(stream);
+    *entry = entry_of(stream);
+    if (rc < 0) {
+        /* The next fetch finds out what to do, also if the follower has fallen behind the start. */
+        entry->error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+        close_stream(replica, (int)(stream - replica->streams));
+        if (rc == -BUS_ERR_CORRUPT_MESSAGE)
+            on_corrupt_batch(replica, stream->next_offset);
+        return true;
+    }
+    entry->records.len = (int32_t)(replica->owner->records.length - before);
+    entry->high_watermark = stream->high_watermark = isr->high_watermark;
+    entry->committed_offset = stream->committed_offset = isr->committed_offset;
+    entry->start_offset = stream->start_offset = bounds.start_offset;
+    entry->flush_wanted = stream->flush_wanted =
+        bounds.flush_wanted > isr->flush_wanted ? bounds.flush_wanted : isr->flush_wanted;
+    stream->sweep_count = replica->owner->sweep_count;
+    if (entry->records.len > 0 && stream->next_offset < bounds.end_offset)
+        queue_stream(stream);
+    return true;
+}
+
+void
+leader_send(struct replication *r, struct replication_peer *peer)
+{
+    struct peer_replica_data data = {.partitions = r->data_entries};
+    buf_clear(&r->records);
+    while (peer->streams && data.partitions_count < REPLICATION_BATCH_MAX &&
+           r->records.length < MESSAGE_BYTES_MAX &&
+           fill_entry(peer->streams, &data.partitions[data.partitions_count]))
+        data.partitions_count++;
+    size_t at = 0;
+    for (int32_t i = 0; i < data.partitions_count; i++) {
+        struct bytes *records = &data.partitions[i].records;
+        records->data = records->len > 0 ? r->records.data + at : NULL;
+        at += (size_t)records->len;
+    }
+    transport_send(r->transport, peer->inbound, PEER_REPLICA_DATA, &data);
+}

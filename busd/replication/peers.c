@@ -1,0 +1,130 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The connections over which replicas are fetched: their events, and the turns of their queues.
+ */
+#include "replication/internal.h"
+#include "transport/transport.h"
+
+#include <stdlib.h>
+
+/* Nothing more is received while logs that maintenance holds have this much waiting. */
+enum { BACKLOG_BYTES_MAX = 16 << 20 };
+
+struct replication_peer *
+peers_find(struct replication *r, int32_t node)
+{
+    for (int i = 0; i < r->peer_count; i++)
+        if (r->peers[i].node == node)
+            return &r->peers[i];
+    return NULL;
+}
+
+static struct replication_peer *
+add_peer(struct replication *r, int32_t node)
+{
+    if (!r->data_entries)
+        r->data_entries = calloc(REPLICATION_BATCH_MAX, sizeof *r->data_entries);
+    if (!r->fetch_entries)
+        r->fetch_entries = calloc(REPLICATION_BATCH_MAX, sizeof *r->fetch_entries);
+    if (!r->data_entries || !r->fetch_entries || r->peer_count == CLUSTER_NODES_MAX)
+        return NULL;
+    r->peers[r->peer_count] = (struct replication_peer){.node = node};
+    return &r->peers[r->peer_count++];
+}
+
+/* Ends all fetches of the old connection, in one direction. `connection` is the new one, or 0. */
+static void
+set_connection(
+    struct replication *r, struct replication_peer *peer, bool outbound, uint64_t connection)
+{
+    *(outbound ? &peer->outbound : &peer->inbound) = connection;
+    for (struct replica *replica = r->replicas; replica; replica = replica->hh.next) {
+        if (!outbound && replica->role == REPLICA_LEADING) {
+            leader_on_disconnect(replica, peer);
+        } else if (outbound && replica->role == REPLICA_FOLLOWING &&
+                   replica->leader == peer->node) {
+            follower_stop(replica, false);
+            task_wake(&replica->task);
+        }
+    }
+}
+
+static void
+on_message(struct replication *r, struct replication_peer *peer, const struct transport_event *e)
+{
+    const struct peer_replica_fetch *fetch = e->message;
+    const struct peer_replica_data *data = e->message;
+    if (e->message_type == PEER_REPLICA_FETCH && e->connection == peer->inbound &&
+        fetch->partitions_count <= REPLICATION_BATCH_MAX)
+        leader_on_fetch(r, peer, fetch);
+    else if (e->message_type == PEER_REPLICA_DATA && e->connection == peer->outbound &&
+             data->partitions_count <= REPLICATION_BATCH_MAX)
+        follower_on_data(r, peer, data);
+    else
+        transport_close(r->transport, e->connection, "unexpected replication message");
+}
+
+static void
+on_event(struct replication *r, const struct transport_event *event)
+{
+    struct replication_peer *peer = peers_find(r, event->node);
+    if (!peer && event->type == TRANSPORT_CONNECTED && !(peer = add_peer(r, event->node)))
+        transport_close(r->transport, event->connection, "out of memory");
+    if (!peer)
+        return;
+    switch (event->type) {
+    case TRANSPORT_CONNECTED:
+        set_connection(r, peer, event->outbound, event->connection);
+        break;
+    case TRANSPORT_CLOSED:
+        set_connection(r, peer, event->outbound, 0);
+        break;
+    case TRANSPORT_MESSAGE:
+        on_message(r, peer, event);
+        break;
+    case TRANSPORT_WRITABLE:
+        task_wake(&r->send_task);
+        break;
+    case TRANSPORT_REFUSED:
+        break;
+    }
+}
+
+void
+peers_receive(void *context)
+{
+    struct replication *r = context;
+    struct transport_event event;
+    int64_t until_ms = replication_now_ms(r) + REPLICATION_SLICE_MS;
+    while (r->backlog_bytes < BACKLOG_BYTES_MAX) {
+        if (!transport_next(r->transport, PEER_REPLICATION, &event))
+            return;
+        on_event(r, &event);
+        transport_event_fini(r->transport, &event);
+        if (replication_now_ms(r) >= until_ms) {
+            task_wake(&r->receive_task);
+            return;
+        }
+    }
+    task_set_deadline(&r->receive_task, replication_now_ms(r) + REPLICATION_BUSY_RETRY_MS);
+}
+
+/* Sends one message in each direction to each peer, and then lets other tasks run. */
+void
+peers_send(void *context)
+{
+    struct replication *r = context;
+    bool has_more = false;
+    for (int i = 0; i < r->peer_count; i++) {
+        struct replication_peer *peer = &r->peers[i];
+        if (peer->reports && transport_is_writable(r->transport, peer->outbound)) {
+            follower_send(r, peer);
+            has_more = has_more || peer->reports;
+        }
+        if (peer->streams && transport_is_writable(r->transport, peer->inbound)) {
+            leader_send(r, peer);
+            has_more = has_more || peer->streams;
+        }
+    }
+    if (has_more)
+        task_wake(&r->send_task);
+}

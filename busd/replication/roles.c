@@ -1,0 +1,369 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Gives each replica the role that the metadata and the state of its log call for.
+ *
+ * Opening a log, cutting it and changing its role take flushes. Such replicas wait in one queue, so
+ * that a thousand of them do not hold up the replication of the others.
+ */
+#include "base/err.h"
+#include "base/list.h"
+#include "base/trace.h"
+#include "replication/internal.h"
+#include "storage/log/replica.h"
+
+#include <inttypes.h>
+
+enum { UNUSABLE_AFTER_MS = 1000 }; /* a log that fails for longer leaves the ISR */
+
+static int32_t
+current_epoch(const struct replica *replica)
+{
+    return image_leader_epoch(replica->owner->image, replica_partition(replica));
+}
+
+static bool
+is_assigned_leader(const struct replica *replica)
+{
+    return replica_partition(replica)->leader == replica->owner->image->local_node;
+}
+
+static enum replica_role
+wanted_role(const struct replica *replica)
+{
+    const struct partition_info *p = replica_partition(replica);
+    /* The two epochs differ until the followers can know about a restart of the only copy. */
+    if (!replica->log || replica->loss != LOSS_NONE || p->leader < 0 ||
+        !controller_is_registered(replica->owner->options.controller) ||
+        current_epoch(replica) != p->leader_epoch)
+        return REPLICA_IDLE;
+    return is_assigned_leader(replica) ? REPLICA_LEADING : REPLICA_FOLLOWING;
+}
+
+static bool
+has_wanted_role(const struct replica *replica)
+{
+    const struct partition_info *p = replica_partition(replica);
+    return replica->role == wanted_role(replica) &&
+           (replica->role == REPLICA_IDLE ||
+               (replica->leader == p->leader && replica->leader_epoch == p->leader_epoch));
+}
+
+/*
+ * A leader that is not yet registered keeps its page, and with it its direct writers, since the
+ * lease stops them. During a handover, the role of a follower keeps all writers out.
+ */
+static enum log_role
+wanted_log_role(const struct replica *replica)
+{
+    bool is_handing_over = replica->role == REPLICA_LEADING && replica->isr.is_handing_over;
+    return is_assigned_leader(replica) && replica->loss == LOSS_NONE && !is_handing_over
+               ? LOG_ROLE_LEADER
+               : LOG_ROLE_FOLLOWER;
+}
+
+static bool
+has_wanted_log_role(const struct replica *replica, const struct log_bounds *bounds)
+{
+    return bounds->role == wanted_log_role(replica) &&
+           bounds->leader_epoch == current_epoch(replica);
+}
+
+bool
+role_is(const struct replica *replica, enum replica_role role)
+{
+    return replica->role == role && has_wanted_role(replica) && !log_has_loss(replica->log->log);
+}
+
+static void
+stop_role(struct replica *replica)
+{
+    if (replica->role == REPLICA_IDLE)
+        return;
+    if (replica->role == REPLICA_LEADING) {
+        leader_stop(replica);
+    } else {
+        follower_stop(replica, true);
+        replica->cut = CUT_NONE; /* only the current leader may ask for one */
+    }
+    replica->role = REPLICA_IDLE;
+    wait_list_wake(&replica->log->append_waiters);
+    wait_list_wake(&replica->log->commit_waiters);
+}
+
+static void
+set_blocks_lease(struct replica *replica, bool blocks)
+{
+    replica->owner->lease_blockers += blocks - replica->blocks_lease;
+    replica->blocks_lease = blocks;
+}
+
+static void
+dequeue(struct replica *replica)
+{
+    if (replica->is_queued)
+        DL_DELETE(replica->owner->unreconciled, replica);
+    replica->is_queued = false;
+}
+
+static void
+enqueue(struct replica *replica)
+{
+    struct replication *r = replica->owner;
+    if (replica->is_queued)
+        return;
+    if (replication_now_ms(r) < replica->retry_ms) {
+        task_set_deadline(&replica->task, replica->retry_ms);
+        return;
+    }
+    /* A fail-over should not wait for the logs of a new topic to be created. */
+    if (replica->log)
+        DL_PREPEND(r->unreconciled, replica);
+    else
+        DL_APPEND(r->unreconciled, replica);
+    replica->is_queued = true;
+    task_wake(&r->reconcile_task);
+}
+
+/* ---- failures -------------------------------------------------------------------------------- */
+
+void
+role_log_error(struct replica *replica, const char *what)
+{
+    if (!replica->logged_error)
+        trace(TRACE_ERROR, "topic %s partition %d: cannot %s: %s", replica->topic->name,
+            replica->index, what, err_text());
+    replica->logged_error = true;
+}
+
+void
+role_report_loss(struct replica *replica)
+{
+    if (replica->loss != LOSS_NONE)
+        return;
+    replica->loss = LOSS_FOUND;
+    replica->owner->has_loss = true;
+    stop_role(replica);
+    task_wake(&replica->owner->propose_task);
+    task_wake(&replica->task);
+}
+
+/* Makes way for the other replicas. The only one that can be elected stays, so this ends. */
+static void
+report_unusable(struct replica *replica)
+{
+    const struct partition_info *p = replica_partition(replica);
+    int32_t self = replica->owner->image->local_node;
+    if (p->isr_count + p->eligible_count > 1 &&
+        (nodes_contain(p->isr, p->isr_count, self) ||
+            nodes_contain(p->eligible, p->eligible_count, self)))
+        role_report_loss(replica);
+}
+
+static void
+note_failure(struct replica *replica)
+{
+    int64_t now_ms = replication_now_ms(replica->owner);
+    if (replica->failing_ms < 0)
+        replica->failing_ms = now_ms;
+    if (now_ms - replica->failing_ms >= UNUSABLE_AFTER_MS)
+        report_unusable(replica);
+}
+
+/* Reads the bounds, and reports what is wrong with the log. Returns 0 or an error. */
+static int
+inspect_log(struct replica *replica, struct log_bounds *bounds)
+{
+    int rc = log_bounds(replica->log->log, bounds);
+    if (replica->loss == LOSS_NONE && log_has_loss(replica->log->log))
+        role_report_loss(replica);
+    else if (rc == 0 && bounds->state == SHM_STATE_OFFLINE)
+        report_unusable(replica);
+    return rc;
+}
+
+/* ---- reconciling ----------------------------------------------------------------------------- */
+
+static int
+open_log(struct replica *replica)
+{
+    struct cached_log *log;
+    int rc = log_cache_get(replica->owner->options.cache, replica->topic, replica->index, &log);
+    if (rc < 0)
+        return rc;
+    log_cache_pin(log);
+    log->replica = replica;
+    log->flusher = replication_assign_flusher(replica->owner);
+    replica->log = log;
+    return 0;
+}
+
+/* Returns 0, LOG_REPLICA_BUSY or an error. */
+static int
+cut_log(struct replica *replica, const struct log_bounds *bounds)
+{
+    int64_t offset = replica->cut_offset;
+    bool restarts = replica->cut == CUT_RESTART || offset < bounds->start_offset;
+    int rc = restarts ? log_cache_restart_at(replica->log, offset)
+                      : log_cache_truncate(replica->log, offset);
+    if (rc != 0)
+        return rc;
+    if (restarts)
+        trace(TRACE_NOTICE,
+            "topic %s partition %d: discarded the replica, which ended at offset %" PRId64
+            "; copying it again from offset %" PRId64,
+            replica->topic->name, replica->index, bounds->end_offset, offset);
+    else
+        trace(offset < bounds->visible_offset ? TRACE_WARNING : TRACE_NOTICE,
+            "topic %s partition %d: truncated the replica from offset %" PRId64 " to %" PRId64
+            "; its high watermark was %" PRId64,
+            replica->topic->name, replica->index, bounds->end_offset, offset,
+            bounds->visible_offset);
+    replica->cut = CUT_NONE;
+    if (replica->committed_offset > offset)
+        replica->committed_offset = offset;
+    wait_list_wake(&replica->log->commit_waiters);
+    return 0;
+}
+
+/* A leader may cut its log only after its epoch has ended, or it would reuse offsets in it. */
+static bool
+is_cut_due(const struct replica *replica)
+{
+    return replica->cut != CUT_NONE &&
+           (replica->loss == LOSS_NONE || replica->loss == LOSS_APPLIED);
+}
+
+static void
+start_role(struct replica *replica, const struct log_bounds *bounds)
+{
+    const struct partition_info *p = replica_partition(replica);
+    replica->role = wanted_role(replica);
+    replica->leader = p->leader;
+    replica->leader_epoch = p->leader_epoch;
+    if (replica->committed_offset > bounds->end_offset)
+        replica->committed_offset = bounds->end_offset; /* after a loss */
+    trace(TRACE_DEBUG, "topic %s partition %d: node %d leads in epoch %d; the log ends at %" PRId64,
+        replica->topic->name, replica->index, p->leader, p->leader_epoch, bounds->end_offset);
+    if (replica->role == REPLICA_LEADING)
+        leader_start(replica, bounds);
+    wait_list_wake(&replica->log->commit_waiters);
+}
+
+/* Returns 0, LOG_REPLICA_BUSY or an error. */
+static int
+reconcile(struct replica *replica)
+{
+    struct log_bounds bounds;
+    int rc = replica->log ? 0 : open_log(replica);
+    if (rc == 0)
+        rc = inspect_log(replica, &bounds);
+    if (!has_wanted_role(replica))
+        stop_role(replica);
+    if (rc == 0 && !has_wanted_log_role(replica, &bounds))
+        rc = log_set_role(replica->log->log, wanted_log_role(replica), current_epoch(replica));
+    if (rc == 0 && is_cut_due(replica))
+        rc = cut_log(replica, &bounds);
+    if (rc == 0 && replica->loss == LOSS_APPLIED) {
+        rc = log_clear_loss(replica->log->log);
+        if (rc == 0)
+            replica->loss = LOSS_NONE;
+        return rc < 0 ? rc : LOG_REPLICA_BUSY; /* the log may need another role now */
+    }
+    if (rc == 0)
+        rc = log_bounds(replica->log->log, &bounds);
+    if (rc == 0 && !has_wanted_role(replica))
+        start_role(replica, &bounds);
+    return rc;
+}
+
+void
+role_reconcile(struct replica *replica)
+{
+    dequeue(replica);
+    int rc = reconcile(replica);
+    /* One broken log must not stop the writers of all the others. */
+    if (rc != LOG_REPLICA_BUSY)
+        set_blocks_lease(replica, false);
+    if (rc == 0) {
+        role_run(replica);
+        return;
+    }
+    /* The files of an earlier topic with the same name may still be being deleted. */
+    bool is_waiting = rc > 0 || rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+    bool is_brief = is_waiting || rc == -BUS_ERR_PARTITION_OFFLINE;
+    if (!is_brief)
+        role_log_error(replica, "use the replica");
+    if (!is_waiting)
+        note_failure(replica);
+    int64_t delay_ms = is_brief ? LOG_RETRY_MS : REPLICATION_ERROR_RETRY_MS;
+    replica->retry_ms =
+        replication_now_ms(replica->owner) + (rc > 0 ? REPLICATION_BUSY_RETRY_MS : delay_ms);
+    task_set_deadline(&replica->task, replica->retry_ms);
+}
+
+void
+role_reconcile_queued(void *context)
+{
+    struct replication *r = context;
+    int64_t until_ms = replication_now_ms(r) + REPLICATION_SLICE_MS;
+    while (r->unreconciled && replication_now_ms(r) < until_ms)
+        role_reconcile(r->unreconciled);
+    if (r->unreconciled)
+        task_wake(&r->reconcile_task);
+    replication_publish(r);
+}
+
+void
+role_run(void *context)
+{
+    struct replica *replica = context;
+    struct log_bounds bounds;
+    replica->is_busy = true;
+    if (replica->log && inspect_log(replica, &bounds) < 0 && has_wanted_role(replica)) {
+        note_failure(replica); /* its control page is being replaced */
+        return;
+    }
+    if (!replica->log || !has_wanted_role(replica) || !has_wanted_log_role(replica, &bounds) ||
+        replica->blocks_lease || is_cut_due(replica) || replica->loss == LOSS_APPLIED) {
+        enqueue(replica);
+        return;
+    }
+    replica->is_busy = false;
+    replica->failing_ms = -1;
+    if (replica->role == REPLICA_LEADING)
+        leader_run(replica, &bounds);
+    else if (replica->role == REPLICA_FOLLOWING && bounds.state == SHM_STATE_OPEN)
+        follower_run(replica);
+    else if (replica->role == REPLICA_FOLLOWING)
+        follower_stop(replica, true);
+    if (replica->role == REPLICA_LEADING && !has_wanted_log_role(replica, &bounds))
+        enqueue(replica);
+    if (replica->log->flush.running)
+        wait_list_add(&replica->log->flush_waiters, &replica->flush_waiter, &replica->task);
+}
+
+void
+role_on_metadata_change(struct replica *replica)
+{
+    const struct log_options *log = replica->log ? log_options(replica->log->log) : NULL;
+    if (log && log->role == LOG_ROLE_LEADER &&
+        (!is_assigned_leader(replica) || log->leader_epoch != current_epoch(replica)))
+        set_blocks_lease(replica, true);
+    if (log && has_wanted_role(replica) && !replica->blocks_lease)
+        task_wake(&replica->task);
+    else
+        enqueue(replica);
+}
+
+void
+role_close(struct replica *replica)
+{
+    dequeue(replica);
+    set_blocks_lease(replica, false);
+    stop_role(replica);
+    wait_list_remove(&replica->flush_waiter);
+    if (!replica->log)
+        return;
+    replica->log->replica = NULL;
+    replica->log->flusher = NULL;
+    log_cache_unpin(replica->log);
+}
