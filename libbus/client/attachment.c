@@ -37,6 +37,7 @@ attachment_init(struct attachment *attachment, struct bus *bus, const char *topi
         .topic = topic,
         .partition = partition,
         .access = access,
+        .query_epoch = -1,
         .current_epoch = conn_epoch_word(bus->conn),
         .kick_fd = -1,
         .lock_fd = -1};
@@ -470,6 +471,8 @@ apply_attach_response(struct attachment *attachment, struct conn_response *respo
     rc = register_topic(attachment, &body->topic_id);
     if (rc < 0)
         return rc;
+    attachment->found_epoch = body->leader_epoch;
+    attachment->found_epoch_end = body->epoch_end_offset;
     if (attachment->access == ATTACH_WRITE) {
         close_fd(&attachment->kick_fd);
         attachment->kick_fd = conn_response_take_fd(response, FD_KICK);
@@ -488,6 +491,7 @@ attach_once(struct attachment *attachment, unsigned flags, int64_t deadline_ns)
     struct attach_partition_request request = {.topic_name = attachment->topic,
         .partition = attachment->partition,
         .access = (int8_t)attachment->access,
+        .leader_epoch = attachment->query_epoch,
         .layout_version = SHM_LAYOUT_VERSION};
     uint32_t epoch = conn_epoch(attachment->bus->conn);
     struct conn_response *response;

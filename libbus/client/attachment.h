@@ -29,6 +29,10 @@ struct attachment {
     const char *topic; /* borrowed; must outlive the attachment */
     int32_t partition;
     enum attach_access access;
+    /* A reader's check for truncation: each attach looks `query_epoch` up (unless it is -1) in the
+     * generation that it maps, with the result of OffsetForLeaderEpoch. */
+    int32_t query_epoch, found_epoch;
+    int64_t found_epoch_end;
     struct uuid topic_id;
     uint32_t generation;
     uint32_t epoch;                        /* connection epoch at the last attach */

@@ -9,6 +9,7 @@
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "protocol/wire.h"
+#include "replication/replica.h"
 #include "security/topic_access.h"
 #include "shm/control.h"
 #include "storage/log/log.h"
@@ -33,6 +34,17 @@ check_layout(int32_t version)
         "shared-memory layout mismatch: the client uses version %d and busd uses %d; run the same "
         "shmbus version on both",
         version, SHM_LAYOUT_VERSION);
+}
+
+/** Gets the log to map. Writers need the leader; any in-sync replica serves readers. */
+static int
+get_log(struct api_request *r, const struct topic_image *topic, int32_t partition, bool is_reader,
+    struct cached_log **log)
+{
+    *log = is_reader ? log_cache_find(r->api->deps.cache, topic->id.b, partition) : NULL;
+    if (*log && (*log)->replica && replica_is_readable(*log))
+        return 0;
+    return request_get_log(r, topic, partition, log);
 }
 
 /* ---- AttachPartition ------------------------------------------------------------------------ */
@@ -103,6 +115,23 @@ add_attachment_fds(struct api_request *r, struct log_attachment *a, bool writabl
     return 0;
 }
 
+/**
+ * Reports where the reader's epoch ends in this replica. A truncation ends the shm generation, so
+ * the result holds for as long as the reader can use the control page.
+ */
+static int
+add_epoch_end(struct api_request *r, struct cached_log *log)
+{
+    const struct attach_partition_request *request = r->message;
+    struct attach_partition_response *out = r->response;
+    struct log_epoch_end end = {-1, -1};
+    int rc =
+        request->leader_epoch < 0 ? 0 : log_find_epoch_end(log->log, request->leader_epoch, &end);
+    out->leader_epoch = end.leader_epoch;
+    out->epoch_end_offset = end.end_offset;
+    return rc;
+}
+
 static int
 map_log(struct api_request *r, struct cached_log *log, bool writable)
 {
@@ -116,7 +145,9 @@ map_log(struct api_request *r, struct cached_log *log, bool writable)
     if (rc < 0)
         return rc;
     out->generation = (int32_t)attachment.generation;
-    rc = attach_record_grant(r->api, r->session, log, writable);
+    rc = add_epoch_end(r, log);
+    if (rc == 0)
+        rc = attach_record_grant(r->api, r->session, log, writable);
     if (rc == 0)
         rc = add_attachment_fds(r, &attachment, writable);
     log_attachment_close(&attachment);
@@ -138,7 +169,7 @@ attach(struct api_request *r)
     int granted = grant_access(r, topic, &out->mediated);
     if (granted < 0)
         return granted;
-    rc = request_get_log(r, topic, request->partition, &log);
+    rc = get_log(r, topic, request->partition, granted == ATTACH_READ, &log);
     if (rc < 0)
         return rc;
     /* An older library cannot map a replicated page, but it can write through the broker. */
@@ -213,7 +244,7 @@ open_segment(struct api_request *r, struct log_segment *segment)
     rc = writable ? 0 : check_topic_read(r, topic);
     struct cached_log *log;
     if (rc == 0)
-        rc = request_get_log(r, topic, request->partition, &log);
+        rc = get_log(r, topic, request->partition, !writable, &log);
     if (rc < 0)
         return rc;
     struct log_segment_query requested = {
