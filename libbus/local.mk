@@ -223,11 +223,14 @@ libclient_la_SOURCES += \
 	libbus/consumer/consumer.h \
 	libbus/consumer/consumer_eventfd.c \
 	libbus/consumer/consumer_wait.c \
+	libbus/consumer/fetcher.c \
+	libbus/consumer/fetcher.h \
 	libbus/consumer/membership.c \
 	libbus/consumer/membership.h \
 	libbus/consumer/membership_leader.c \
 	libbus/consumer/membership_poll.c \
 	libbus/consumer/partition_reader.c \
+	libbus/consumer/reader_source.c \
 	libbus/consumer/rebalance.c \
 	libbus/consumer/subscribe.c
 

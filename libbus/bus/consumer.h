@@ -1,10 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * libbus: the zero-copy consumer.
  *
- * bus_poll() returns records that point into the mapped log or, for a compressed batch, into a
- * buffer owned by the consumer. A record's topic, key, value and headers remain valid until the
- * next call to bus_poll(), bus_assign(), bus_unsubscribe(), bus_seek(), bus_seek_time() or
+ * bus_poll() returns records that point into the mapped log or, for a compressed or fetched batch,
+ * into a buffer owned by the consumer. A record's topic, key, value and headers remain valid until
+ * the next call to bus_poll(), bus_assign(), bus_unsubscribe(), bus_seek(), bus_seek_time() or
  * bus_consumer_close() on the same consumer. They must not be modified.
+ *
+ * In a cluster, a partition is read in place if the local broker has an in-sync replica of it, and
+ * is otherwise fetched from its leader. The consumer switches between the two and follows leaders
+ * and coordinators by itself. A call that needs one of them waits briefly for a fail-over, as for a
+ * restart of busd, and then fails with a retriable error such as LEADER_NOT_AVAILABLE.
  *
  * Functions that take a partition fail with WRONG_STATE if it is not assigned. Functions for
  * committed offsets are exempt, except that a group member may commit only its own partitions.
@@ -104,16 +109,19 @@ int bus_assign(
  * A failure in one partition does not affect the others:
  * - A position that is out of range is reset according to `auto.offset.reset`. With `none`, the
  *   call fails with OFFSET_OUT_OF_RANGE.
+ * - If the log has lost records before the position, as after an unclean leader election, the
+ *   position goes back to the first offset that differs (KIP-320). With auto.offset.reset=none, the
+ *   call instead fails with OFFSET_OUT_OF_RANGE until a seek, and the message names that offset.
  * - Corrupt data fails with CORRUPT_MESSAGE, and the message names the partition and offset. The
  *   position does not advance; seek past the corrupt batch to continue.
  * - A deleted topic fails with UNKNOWN_TOPIC_OR_PARTITION.
- * - If a partition needs busd (typically for the next segment) and busd is unreachable, the
- *   consumer waits and reports no error.
+ * - If a partition needs busd (typically for the next segment) and busd is unreachable, or if it
+ *   has no leader, the consumer waits and reports no error.
  *
  * Thread: owner. Blocks: up to `timeout_ms`, plus at most half a second per partition if busd is
- * needed (for an unmapped segment, or after a restart) and does not respond. Before partitions are
- * revoked, a group member commits their positions and waits up to `request.timeout.ms` for commits
- * in flight.
+ * needed (for an unmapped segment, or after a restart or an election) and does not respond. Before
+ * partitions are revoked, a group member commits their positions and waits up to
+ * `request.timeout.ms` for commits in flight.
  */
 int bus_poll(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms);
@@ -121,7 +129,8 @@ int bus_poll(
 /**
  * Sets the position of an assigned partition to `offset`, BUS_OFFSET_BEGINNING or BUS_OFFSET_END.
  * The next poll locates the offset through busd's index or, if busd is unreachable, in the mapped
- * segments. Thread: owner. Blocks: no, except that BUS_OFFSET_END blocks like bus_end_offset().
+ * segments. Thread: owner. Blocks: no, except that BUS_OFFSET_END blocks like bus_end_offset(),
+ * and BUS_OFFSET_BEGINNING of a fetched partition up to `request.timeout.ms`.
  */
 int bus_seek(struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t offset);
 
@@ -141,9 +150,13 @@ int bus_position(
     struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t *offset);
 
 /**
- * Gets the end offset that is currently visible at the consumer's isolation.level. Thread: owner.
- * Blocks: only if the log continues on a control page that bus_poll() has not reached yet, and then
- * for at most half a second.
+ * Gets the end offset that is currently visible at the consumer's isolation.level. The leader is
+ * asked if the partition is replicated or fetched; if it does not respond, the result is the last
+ * end that the consumer has seen.
+ *
+ * Thread: owner. Blocks: for at most half a second, to ask the leader or if the log continues on a
+ * control page that bus_poll() has not reached yet; up to `request.timeout.ms` if the consumer has
+ * seen no end yet.
  */
 int bus_end_offset(
     struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t *offset);
@@ -254,6 +267,8 @@ typedef void bus_commit_callback(void *context, struct bus_consumer *consumer, i
  * Commits like bus_commit_offsets(), or like bus_commit_sync() if `offsets` is NULL, but returns as
  * soon as the request is queued. The offsets are copied. `callback` may be NULL and is called once
  * with the result. A failed commit is not retried, because the next commit supersedes it.
+ * In a cluster, however, a commit that does not reach the coordinator is sent again by later polls,
+ * in order and for up to `request.timeout.ms`. The first commit also waits for the next poll.
  *
  * Fails with QUEUE_FULL if 1000 commits are in flight, DAEMON_UNAVAILABLE, or any error of
  * bus_commit_offsets(); the callback is not called in these cases. Thread: owner. Blocks: no.

@@ -12,8 +12,6 @@
 
 #include <bus/admin.h>
 
-enum { READ_DURABLE = 2 }; /* busd's extension to Kafka's isolation levels */
-
 static int
 partition_error(const char *topic, int32_t partition, int16_t wire)
 {
@@ -43,7 +41,7 @@ list_offsets(struct bus *bus, const struct offset_query *query, int64_t deadline
     struct list_offsets_request_topic topic = {
         .name = query->topic, .partitions = &partition, .partitions_count = 1};
     struct list_offsets_request request = {.replica_id = -1,
-        .isolation_level = query->durable ? READ_DURABLE : 0,
+        .isolation_level = query->durable ? ISOLATION_LEVEL_DURABLE : 0,
         .topics = &topic,
         .topics_count = 1,
         .timeout_ms = (int32_t)bus->settings.request_timeout_ms};

@@ -8,6 +8,8 @@
 
 #include <bus/groups.h>
 
+enum { ISOLATION_LEVEL_DURABLE = 2 }; /* busd's extension to Kafka's isolation levels */
+
 struct offset_query {
     const char *topic;
     int32_t partition;

@@ -161,13 +161,15 @@ cached_topic_new(
     topic->expires_ms = clock_mono_ms() + bus->settings.metadata_max_age_ms;
     topic->partition_count = count;
     for (int32_t i = 0; i < count; i++)
-        topic->routes[i] = (struct partition_route){.leader = -1, .leader_epoch = -1};
+        topic->routes[i] =
+            (struct partition_route){.topic_id = from->topic_id, .leader = -1, .leader_epoch = -1};
     for (int32_t i = 0; i < count; i++) {
         const struct metadata_response_topic_partition *entry = &from->partitions[i];
         if (entry->partition_index < 0 || entry->partition_index >= count)
             continue;
         struct partition_route *route = &topic->routes[entry->partition_index];
-        *route = (struct partition_route){.leader = entry->leader_id,
+        *route = (struct partition_route){.topic_id = from->topic_id,
+            .leader = entry->leader_id,
             .leader_epoch = entry->leader_epoch,
             .is_replicated = entry->replica_nodes_count > 1,
             .is_local_in_sync = entry->leader_id == local};

@@ -39,6 +39,7 @@ int32_t router_local_node(const struct bus *bus);
 int router_conn(struct bus *bus, int32_t node, struct conn **conn);
 
 struct partition_route {
+    struct uuid topic_id; /* zero with a single broker */
     int32_t leader;       /* -1: none at present */
     int32_t leader_epoch; /* -1 with a single broker */
     bool is_replicated;

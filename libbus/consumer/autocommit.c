@@ -45,13 +45,14 @@ autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns
 
 /*
  * Returns true for errors that clear by themselves: busd rejects commits between JoinGroup and
- * SyncGroup, while it loads offsets, and when the disk exceeds offsets.commit.timeout.ms.
+ * SyncGroup, while the coordinator moves or loads offsets, and when the disk exceeds
+ * offsets.commit.timeout.ms.
  */
 static bool
 is_transient(int rc)
 {
     return rc == -BUS_ERR_REBALANCE_IN_PROGRESS || rc == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS ||
-           rc == -BUS_ERR_COORDINATOR_NOT_AVAILABLE;
+           rc == -BUS_ERR_COORDINATOR_NOT_AVAILABLE || rc == -BUS_ERR_NOT_COORDINATOR;
 }
 
 void

@@ -15,24 +15,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { COMMIT_BYTES_MAX = 64 << 20 };
-
-/* An asynchronous commit that is in flight or waiting for its callback. */
-struct commit {
-    struct commit *prev, *next;
-    struct bus_consumer *consumer;
-    uint64_t call;
-    int32_t generation;
-    bus_commit_callback *done; /* may be NULL */
-    void *context;
-    uint64_t seq;              /* from record_sent(); 0: nothing was sent */
-    int filter_error;          /* why an offset was omitted (see `text`), or 0 */
-    _Atomic bool has_response; /* publishes the fields below */
-    int rc;                    /* the error if there is no response; see `text` */
-    char text[ERR_TEXT_BYTES_MAX];
-    struct conn_response *response; /* owned */
-    size_t count;
-    struct bus_assignment offsets[]; /* sorted; followed by the topic names */
+enum {
+    COMMIT_BYTES_MAX = 64 << 20,
+    RESEND_MS = 20, /* between attempts to reach the coordinator */
 };
 
 /* An OffsetCommit request and the memory that it points to. */
@@ -41,6 +26,31 @@ struct commit_request {
     struct arena arena;
     char id[MEMBER_ID_BYTES_MAX];
 };
+
+/* An asynchronous commit that is unsent, in flight or waiting for its callback. */
+struct commit {
+    struct commit *prev, *next;
+    struct bus_consumer *consumer;
+    /* Built once: a commit of an earlier generation must not be resent as one of the current. */
+    struct commit_request commit_req;
+    struct conn *conn; /* borrowed: on which `call` was started; NULL if there is no call */
+    uint64_t call;
+    int64_t deadline_ns;       /* it is not sent again after this time */
+    bool is_final;             /* the result will not change */
+    bus_commit_callback *done; /* may be NULL */
+    void *context;
+    uint64_t seq;     /* from record_sent(); 0: nothing was sent */
+    int filter_error; /* why an offset was omitted, or 0 */
+    char filter_text[ERR_TEXT_BYTES_MAX];
+    _Atomic bool has_response; /* publishes the fields below */
+    int rc;                    /* the error if there is no response; see `text` */
+    char text[ERR_TEXT_BYTES_MAX];
+    struct conn_response *response; /* owned */
+    size_t count;
+    struct bus_assignment offsets[]; /* sorted; followed by the topic names */
+};
+
+static void settle_queue(struct bus_consumer *consumer, int64_t deadline_ns);
 
 /* ---- the request ----------------------------------------------------------------------------- */
 
@@ -79,7 +89,7 @@ fill_request(struct offset_commit_request *request, const struct bus_assignment 
     return 0;
 }
 
-/* Adds leader epochs, so that the next consumer can detect truncation; see commit_fetch.c. */
+/* Adds leader epochs, so that the next consumer can detect truncation (KIP-320). */
 static void
 fill_epochs(const struct bus_consumer *consumer, const struct offset_commit_request *request,
     const struct bus_assignment *sorted, size_t count)
@@ -91,7 +101,7 @@ fill_epochs(const struct bus_consumer *consumer, const struct offset_commit_requ
         /* The partitions of all topics are in one array. */
         if (found)
             request->topics[0].partitions[found - sorted].committed_leader_epoch =
-                reader_leader_epoch(reader);
+                reader_leader_epoch(reader, found->offset);
     }
 }
 
@@ -157,6 +167,14 @@ first_error(const struct offset_commit_response *response, const char **topic, i
     return 0;
 }
 
+static int16_t
+response_error(const void *response)
+{
+    const char *topic;
+    int32_t partition;
+    return first_error(response, &topic, &partition);
+}
+
 /* Converts the response to a commit made in `generation` into 0 or a negative error. */
 static int
 check_response(struct bus_consumer *consumer, int32_t generation,
@@ -220,12 +238,18 @@ commit_list(struct bus_consumer *consumer, struct bus_assignment *list, size_t c
     struct conn_response *response = NULL;
     if (count == 0)
         return 0;
+    /* An earlier commit that is sent again later would overwrite this one. */
+    if (router_is_cluster(consumer->bus))
+        settle_queue(consumer, deadline_ns);
+    const char *group = consumer->settings.group_id;
+    struct routed_call call = {
+        API_OFFSET_COMMIT, &commit_req.request, flags | CONN_RETRY, response_error};
     int rc = commit_request_init(&commit_req, consumer, list, count);
     uint64_t seq = record_sent(consumer, list, count);
     if (rc == 0)
-        rc = err_prefix(conn_call(consumer->bus->conn, API_OFFSET_COMMIT, &commit_req.request,
-                            flags | CONN_RETRY, deadline_ns, &response),
-            "group %s", commit_req.request.group_id);
+        rc =
+            err_prefix(router_call_coordinator(consumer->bus, group, &call, deadline_ns, &response),
+                "group %s", group);
     if (rc == 0)
         rc = check_response(
             consumer, commit_req.request.generation_id_or_member_epoch, response->message);
@@ -244,9 +268,7 @@ should_commit(const struct partition_reader *reader, enum commit_scope scope)
         return false;
     if (scope == COMMIT_ALL || reader->position != reader->committed)
         return true;
-    const struct attachment *attachment = &reader->attachment;
-    return scope == COMMIT_CURRENT && conn_is_connected(attachment->bus->conn) &&
-           !attachment_is_stale(attachment) && !reader_is_fenced(reader);
+    return scope == COMMIT_CURRENT && reader_is_current(reader);
 }
 
 static size_t
@@ -348,24 +370,164 @@ commit_new(struct bus_consumer *consumer, const struct bus_assignment *offsets, 
     }
     commit->consumer = consumer;
     commit->count = count;
+    commit->deadline_ns = consumer_deadline_ns(consumer);
     return commit;
 }
 
-static int
-send_commit(struct commit *commit)
+static void
+commit_free(struct commit *commit)
 {
-    struct commit_request commit_req;
-    struct bus_consumer *consumer = commit->consumer;
-    int rc = commit_request_init(&commit_req, consumer, commit->offsets, commit->count);
-    commit->generation = commit_req.request.generation_id_or_member_epoch;
-    commit->seq = record_sent(consumer, commit->offsets, commit->count);
+    if (commit->count > 0)
+        commit_request_fini(&commit->commit_req);
+    conn_response_free(&commit->response);
+    free(commit);
+}
+
+static int
+send_commit(struct commit *commit, struct conn *conn)
+{
+    const struct offset_commit_request *request = &commit->commit_req.request;
+    int rc = conn_start(conn, API_OFFSET_COMMIT, request, on_response, commit, &commit->call);
     if (rc == 0)
-        rc = err_prefix(conn_start(consumer->bus->conn, API_OFFSET_COMMIT, &commit_req.request,
-                            on_response, commit, &commit->call),
-            "group %s", commit_req.request.group_id);
+        commit->conn = conn;
+    return err_prefix(rc, "group %s", request->group_id);
+}
+
+/* On return, the connection's thread no longer touches the commit. */
+static void
+end_call(struct commit *commit)
+{
+    if (commit->conn)
+        conn_cancel(commit->conn, commit->call);
+    commit->conn = NULL;
+}
+
+/* Returns true if a commit that has failed with `rc` will be sent again. */
+static bool
+will_retry(const struct commit *commit, int rc)
+{
+    const struct bus *bus = commit->consumer->bus;
+    return (router_is_retriable(rc) || rc == -BUS_ERR_NETWORK_EXCEPTION ||
+               rc == -BUS_ERR_REQUEST_TIMED_OUT) &&
+           router_is_cluster(bus) && conn_is_connected(bus->conn) &&
+           clock_mono_ns() < commit->deadline_ns;
+}
+
+/*
+ * Marks the leading commits that have their result as final. If the next one must be sent again,
+ * makes it and all later ones unsent. Returns the first commit that is not final, or NULL.
+ */
+static struct commit *
+check_results(struct commit_queue *commits)
+{
+    struct commit *first = commits->first;
+    for (;; first = first->next) {
+        if (!first || !has_response(first))
+            return first;
+        int rc =
+            first->response ? err_from_wire(response_error(first->response->message)) : first->rc;
+        if (!first->is_final && will_retry(first, rc))
+            break;
+        first->is_final = true;
+    }
+    for (struct commit *commit = first; commit; commit = commit->next) {
+        if (commit->count == 0)
+            continue;
+        end_call(commit);
+        conn_response_free(&commit->response);
+        /* Relaxed: the next conn_start() orders it. */
+        atomic_store_explicit(&commit->has_response, false, memory_order_relaxed);
+    }
+    commits->conn = NULL;
+    commits->retry_ns = clock_mono_ns() + RESEND_MS * NS_PER_MS;
+    return first;
+}
+
+/* Sends the unsent commits in order, after finding the coordinator if necessary. */
+static void
+send_unsent(struct bus_consumer *consumer)
+{
+    struct commit_queue *commits = &consumer->commits;
+    const char *group = consumer->settings.group_id;
+    int32_t node;
+    int rc = 0;
+    if (!commits->conn) {
+        rc = router_find_coordinator(consumer->bus, group, reader_deadline_ns(), &node);
+        rc = err_prefix(
+            rc < 0 ? rc : router_conn(consumer->bus, node, &commits->conn), "group %s", group);
+    }
+    commits->retry_ns = 0;
+    for (struct commit *commit = commits->first; commit; commit = commit->next) {
+        if (commit->conn || has_response(commit))
+            continue;
+        if (rc == 0)
+            rc = send_commit(commit, commits->conn);
+        if (rc < 0 && will_retry(commit, rc))
+            commits->retry_ns = clock_mono_ns() + RESEND_MS * NS_PER_MS;
+        else if (rc < 0)
+            on_response(commit, rc, NULL);
+    }
+    if (rc < 0)
+        commits->conn = NULL;
+}
+
+/* Sends and resends commits as needed. Returns the first one that is not final, or NULL. */
+static struct commit *
+advance_queue(struct bus_consumer *consumer)
+{
+    struct commit_queue *commits = &consumer->commits;
+    struct commit *pending = check_results(commits);
+    if (commits->retry_ns == 0 || clock_mono_ns() < commits->retry_ns)
+        return pending;
+    send_unsent(consumer);
+    return check_results(commits);
+}
+
+/* Waits until all commits are final, without running callbacks. They fail at the deadline. */
+static void
+settle_queue(struct bus_consumer *consumer, int64_t deadline_ns)
+{
+    struct wait_set set;
+    wait_init(&set);
+    wait_add_word(&set, &consumer->group_word);
+    for (;;) {
+        wait_begin(&set);
+        if (!advance_queue(consumer))
+            return;
+        if (clock_mono_ns() >= deadline_ns)
+            break;
+        int64_t retry_ns = consumer->commits.retry_ns;
+        wait_sleep(&set, retry_ns != 0 && retry_ns < deadline_ns ? retry_ns : deadline_ns);
+    }
+    for (struct commit *commit = consumer->commits.first; commit; commit = commit->next) {
+        end_call(commit);
+        if (!has_response(commit))
+            on_response(commit,
+                err_set(BUS_ERR_REQUEST_TIMED_OUT,
+                    "timed out waiting for busd to acknowledge the commit"),
+                NULL);
+        commit->is_final = true;
+    }
+    consumer->commits.retry_ns = 0;
+}
+
+/* Builds the request and sends it. In a cluster, it may leave the sending to the next poll. */
+static int
+start_commit(struct commit *commit)
+{
+    struct bus_consumer *consumer = commit->consumer;
+    struct commit_queue *commits = &consumer->commits;
+    int rc = commit_request_init(&commit->commit_req, consumer, commit->offsets, commit->count);
+    commit->seq = record_sent(consumer, commit->offsets, commit->count);
+    if (rc == 0 && !router_is_cluster(consumer->bus)) {
+        rc = send_commit(commit, consumer->bus->conn);
+    } else if (rc == 0 && commits->retry_ns == 0 &&
+               (!commits->conn || send_commit(commit, commits->conn) < 0)) {
+        commits->retry_ns = clock_mono_ns();
+        wait_word_wake(&consumer->group_word);
+    }
     if (rc < 0)
         record_result(consumer, commit->seq, rc);
-    commit_request_fini(&commit_req);
     return rc;
 }
 
@@ -383,16 +545,16 @@ enqueue_commit(struct bus_consumer *consumer, const struct filtered_offsets *fil
     if (!commit)
         return -BUS_ERR_NO_MEMORY;
     commit->filter_error = filtered->failure;
-    memcpy(commit->text, filtered->text, sizeof commit->text);
+    memcpy(commit->filter_text, filtered->text, sizeof commit->filter_text);
     commit->done = done;
     commit->context = context;
     int rc = 0;
     if (count > 0)
-        rc = send_commit(commit);
+        rc = start_commit(commit);
     else
         on_response(commit, 0, NULL);
     if (rc < 0) {
-        free(commit);
+        commit_free(commit);
         return rc;
     }
     DL_APPEND(commits->first, commit);
@@ -461,33 +623,33 @@ complete_first(struct bus_consumer *consumer)
 {
     struct commit_queue *commits = &consumer->commits;
     struct commit *commit = commits->first;
-    MUST(commits->count > 0 && has_response(commit));
+    MUST(commits->count > 0 && commit->is_final);
     DL_DELETE(commits->first, commit);
     commits->count--;
-    /* Wait until the connection's thread has left on_response(). */
-    conn_cancel(consumer->bus->conn, commit->call);
+    end_call(commit);
     int rc = commit->rc;
     if (rc < 0)
         err_set((enum bus_err) - rc, "%s", commit->text);
     else if (commit->response)
-        rc = check_response(consumer, commit->generation, commit->response->message);
+        rc = check_response(consumer, commit->commit_req.request.generation_id_or_member_epoch,
+            commit->response->message);
     if (rc < 0)
         delay_autocommit(consumer);
     if (commit->count > 0)
         record_result(consumer, commit->seq, rc);
     if (rc == 0 && commit->filter_error < 0)
-        rc = err_set((enum bus_err) - commit->filter_error, "%s", commit->text);
+        rc = err_set((enum bus_err) - commit->filter_error, "%s", commit->filter_text);
     if (commit->done)
         run_callback(commit, rc);
-    conn_response_free(&commit->response);
-    free(commit);
+    commit_free(commit);
 }
 
 bool
 commit_queue_dispatch(struct bus_consumer *consumer)
 {
     bool any = false;
-    for (; consumer->commits.first && has_response(consumer->commits.first); any = true)
+    advance_queue(consumer);
+    for (; consumer->commits.first && consumer->commits.first->is_final; any = true)
         complete_first(consumer);
     return any;
 }
@@ -495,23 +657,8 @@ commit_queue_dispatch(struct bus_consumer *consumer)
 void
 commit_queue_drain(struct bus_consumer *consumer, int64_t deadline_ns)
 {
-    struct wait_set set;
     while (consumer->commits.first) {
-        struct commit *first = consumer->commits.first;
-        wait_init(&set);
-        wait_add_word(&set, &consumer->group_word);
-        wait_begin(&set);
-        if (has_response(first)) {
-            complete_first(consumer);
-        } else if (clock_mono_ns() < deadline_ns) {
-            wait_sleep(&set, deadline_ns);
-        } else {
-            conn_cancel(consumer->bus->conn, first->call);
-            if (!has_response(first))
-                on_response(first,
-                    err_set(BUS_ERR_REQUEST_TIMED_OUT,
-                        "timed out waiting for busd to acknowledge the commit"),
-                    NULL);
-        }
+        settle_queue(consumer, deadline_ns);
+        commit_queue_dispatch(consumer);
     }
 }

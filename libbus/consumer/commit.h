@@ -3,6 +3,9 @@
  *
  * Each asynchronous commit is a struct commit in the consumer's queue, in call order. The
  * connection's thread stores the response, and the application's thread runs the callback.
+ *
+ * In a cluster, a commit that does not reach the coordinator is sent again, together with all later
+ * ones, so that the latest commit is applied last. A synchronous commit waits for the queue.
  */
 #ifndef CONSUMER_COMMIT_H
 #define CONSUMER_COMMIT_H
@@ -35,8 +38,8 @@ int commit_positions_async(struct bus_consumer *consumer, enum commit_scope scop
     bus_commit_callback *done, void *context);
 
 /**
- * Runs the callbacks of completed commits. Returns true if any commit completed. Thread: owner.
- * Blocks: no.
+ * Sends the commits that wait for a coordinator, and runs the callbacks of completed ones. Returns
+ * true if any commit completed. Thread: owner. Blocks: up to half a second, to find a coordinator.
  */
 bool commit_queue_dispatch(struct bus_consumer *consumer);
 
@@ -47,10 +50,11 @@ bool commit_queue_dispatch(struct bus_consumer *consumer);
 void commit_queue_drain(struct bus_consumer *consumer, int64_t deadline_ns);
 
 /**
- * Fetches the committed offsets of `count` partitions into `offsets[].offset` (-1 if none). Fails
- * with busd's error. Thread: owner. Blocks: until `deadline_ns`.
+ * Fetches the committed offsets of `count` partitions into `offsets[].offset`, and their leader
+ * epochs into `epochs` (each -1 if there is none). Fails with the coordinator's error, or as
+ * router_call_coordinator() does. Thread: owner. Blocks: until `deadline_ns`.
  */
-int commit_fetch(struct bus_consumer *consumer, struct bus_assignment *offsets, size_t count,
-    int64_t deadline_ns);
+int commit_fetch(struct bus_consumer *consumer, struct bus_assignment *offsets, int32_t *epochs,
+    size_t count, int64_t deadline_ns);
 
 #endif

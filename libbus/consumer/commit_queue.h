@@ -7,12 +7,23 @@
 #include <stdint.h>
 
 struct commit;
+struct conn;
 
 /** Empty when zeroed. Only the owner's thread modifies it. */
 struct commit_queue {
     struct commit *first; /* owned; in call order */
     int count;
     uint64_t last_seq; /* number of commits sent, including synchronous ones */
+    struct conn *conn; /* in a cluster: to the coordinator; borrowed; NULL: must be looked up */
+    int64_t retry_ns;  /* when to try the unsent commits; 0: there are none */
 };
+
+/** Lowers `until_ns` to when a poll must send the commits that wait for a coordinator. */
+static inline void
+commit_queue_lower_to_retry(const struct commit_queue *commits, int64_t *until_ns)
+{
+    if (commits->retry_ns != 0 && commits->retry_ns < *until_ns)
+        *until_ns = commits->retry_ns;
+}
 
 #endif

@@ -19,10 +19,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum {
-    END_WAIT_MS = 500,      /* for busd to report a log's end offset */
-    POLLS_PER_RELEASE = 32, /* a consumer that is never idle reads the clock this rarely */
-};
+enum { POLLS_PER_RELEASE = 32 }; /* a consumer that is never idle reads the clock this rarely */
 
 int
 bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_consumer **consumer)
@@ -60,6 +57,14 @@ consumer_deadline_ns(const struct bus_consumer *consumer)
                           : bus_request_deadline_ns(consumer->bus);
 }
 
+void
+consumer_unlock_changed(struct bus_consumer *consumer)
+{
+    if (consumer->fetcher.is_active)
+        fetcher_wake(&consumer->fetcher);
+    fd_watcher_unlock_and_wake(consumer);
+}
+
 static void
 free_readers(struct partition_reader **readers, size_t count)
 {
@@ -85,6 +90,7 @@ bus_consumer_close(struct bus_consumer **consumer)
     commit_queue_drain(old, deadline_ns);
     *consumer = NULL;
     fd_watcher_stop(old);
+    fetcher_fini(&old->fetcher);
     free_readers(old->readers, old->count);
     pthread_cond_destroy(&old->armed_cond);
     pthread_mutex_destroy(&old->lock);
@@ -122,7 +128,7 @@ open_readers(const struct bus_consumer *consumer, const struct bus_assignment *a
         readers[i] = reader_new(consumer->bus, assignment->topic, assignment->partition);
         if (!readers[i])
             return -BUS_ERR_NO_MEMORY;
-        int rc = reader_open(readers[i], consumer, assignment->offset, strict, deadline_ns);
+        int rc = reader_open(readers[i], consumer, assignment->offset, -1, strict, deadline_ns);
         if (rc < 0)
             return rc;
     }
@@ -156,7 +162,7 @@ bus_assign(struct bus_consumer *consumer, const struct bus_assignment *assignmen
     consumer->readers = readers;
     consumer->count = count;
     consumer->next_index = 0;
-    fd_watcher_unlock_and_wake(consumer);
+    consumer_unlock_changed(consumer);
     free_readers(old, old_count);
     return 0;
 }
@@ -175,42 +181,20 @@ consumer_find_reader(const struct bus_consumer *consumer, const char *topic, int
     return err_set(BUS_ERR_WRONG_STATE, "%s-%d is not assigned to this consumer", topic, partition);
 }
 
-/*
- * Reads the end offset from the control page. If the page is fenced (after an eviction, for
- * example), queries busd instead: reattaching would invalidate the records of the last poll.
- */
-static int
-find_end(const struct partition_reader *reader, const struct bus_consumer *consumer, int64_t *end)
-{
-    int rc = reader_end_offset(reader, consumer, end);
-    if (!reader_is_fenced(reader))
-        return rc;
-    struct offset_query query = {.topic = reader->topic,
-        .partition = reader->partition,
-        .timestamp_ms = -1,
-        .durable = consumer->isolation == CURSOR_DURABLE};
-    struct offset_result found;
-    int64_t deadline_ns = clock_mono_ns() + END_WAIT_MS * NS_PER_MS;
-    int query_rc = list_offsets(consumer->bus, &query, deadline_ns, &found);
-    if (query_rc < 0)
-        return rc < 0 ? query_rc : 0;
-    if (rc < 0 || found.offset > *end)
-        *end = found.offset;
-    return 0;
-}
-
 int
 bus_seek(struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t offset)
 {
     struct partition_reader *reader;
     int rc = consumer_find_reader(consumer, topic, partition, &reader);
     if (rc == 0 && offset == BUS_OFFSET_END)
-        rc = find_end(reader, consumer, &offset);
+        rc = reader_find_end(reader, consumer, &offset);
+    else if (rc == 0 && offset == BUS_OFFSET_BEGINNING)
+        rc = reader_resolve(reader, consumer, consumer_deadline_ns(consumer), &offset);
     if (rc < 0)
         return rc;
     fd_watcher_lock(consumer);
     rc = reader_seek(reader, consumer, offset);
-    fd_watcher_unlock_and_wake(consumer);
+    consumer_unlock_changed(consumer);
     return rc;
 }
 
@@ -228,7 +212,7 @@ bus_seek_time(
         .topic = topic, .partition = partition, .timestamp_ms = timestamp_ms};
     struct offset_result found;
     int64_t end; /* read before the query: later records are recent enough */
-    rc = find_end(reader, consumer, &end);
+    rc = reader_find_end(reader, consumer, &end);
     if (rc == 0)
         rc = list_offsets(consumer->bus, &query, consumer_deadline_ns(consumer), &found);
     if (rc < 0)
@@ -255,7 +239,7 @@ bus_end_offset(struct bus_consumer *consumer, const char *topic, int32_t partiti
 {
     struct partition_reader *reader;
     int rc = consumer_find_reader(consumer, topic, partition, &reader);
-    return rc < 0 ? rc : find_end(reader, consumer, offset);
+    return rc < 0 ? rc : reader_find_end(reader, consumer, offset);
 }
 
 static int
@@ -267,7 +251,7 @@ set_paused(struct bus_consumer *consumer, const char *topic, int32_t partition, 
         return rc;
     fd_watcher_lock(consumer);
     reader->paused = paused;
-    fd_watcher_unlock_and_wake(consumer);
+    consumer_unlock_changed(consumer);
     return 0;
 }
 
@@ -306,16 +290,16 @@ bus_record_header(const struct bus_record *record, int32_t index, struct bus_rec
     return 0;
 }
 
-int
-consumer_read_next(struct bus_consumer *consumer, struct bus_record *records, int max)
+static int
+read_round(struct bus_consumer *consumer, struct bus_record *records, int max)
 {
     size_t count = consumer->count;
     for (size_t i = 0; i < count; i++) {
         struct partition_reader *reader = consumer->readers[consumer->next_index];
         if (++consumer->next_index >= count)
             consumer->next_index = 0;
-        int rc =
-            reader->paused ? reader_refresh(reader) : reader_read(reader, consumer, records, max);
+        int rc = reader->paused ? reader_refresh(reader, consumer)
+                                : reader_read(reader, consumer, records, max);
         if (rc > 0)
             consumer->last_read = reader;
         else if (rc < 0) /* the application may not poll again */
@@ -324,6 +308,19 @@ consumer_read_next(struct bus_consumer *consumer, struct bus_record *records, in
             return rc;
     }
     return 0;
+}
+
+int
+consumer_read_next(struct bus_consumer *consumer, struct bus_record *records, int max)
+{
+    /* The fetcher runs first, so that busy local partitions do not starve the others. */
+    if (__builtin_expect(consumer->fetcher.is_active, 0))
+        fetcher_run(consumer);
+    int rc = read_round(consumer, records, max);
+    /* Readers may have made room for a response, or asked for a request. */
+    if (rc == 0 && __builtin_expect(consumer->fetcher.is_active, 0) && fetcher_run(consumer))
+        rc = read_round(consumer, records, max);
+    return rc;
 }
 
 /* Avoids reading the clock for a non-blocking poll. */
@@ -384,6 +381,7 @@ poll_group(struct bus_consumer *consumer, int64_t *until_ns)
         else
             poll_standalone(consumer, until_ns);
     } while (commit_queue_dispatch(consumer) && rc == 0);
+    commit_queue_lower_to_retry(&consumer->commits, until_ns);
     return rc;
 }
 

@@ -1,16 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Consumer internals.
  *
- * Each assigned partition has a partition reader: a read-only attachment, a cursor over the batches
- * and, while a batch is being returned, an iterator over its records. Polls visit the readers
- * round-robin.
+ * Each assigned partition has a partition reader. It gets batches from a cursor over a read-only
+ * attachment or, in a cluster, from the fetcher. While a batch is being returned, it has an
+ * iterator over its records. Polls visit the readers round-robin.
  */
 #ifndef CONSUMER_CONSUMER_H
 #define CONSUMER_CONSUMER_H
 
 #include "base/clock.h"
 #include "client/attachment.h"
+#include "client/router.h"
 #include "consumer/commit_queue.h"
+#include "consumer/fetcher.h"
 #include "record/batch.h"
 #include "shm/cursor.h"
 #include "shm/wait.h"
@@ -21,6 +23,7 @@
 enum {
     CONSUMER_RECORDS_MAX = 100000, /* per poll */
     CONSUMER_PARTITIONS_MAX = 10000,
+    READER_BUSD_WAIT_MS = 500, /* for a response, inside a poll */
 };
 
 struct membership;
@@ -35,19 +38,32 @@ struct partition_reader {
     bool deleted;           /* reported by busd; cleared by the next read */
     bool deletion_reported; /* members only: a poll returned the deletion */
     bool lacks_position;    /* members only: no committed offset, and auto.offset.reset=none */
+    bool is_fetching;       /* batches come from the leader, and nothing is attached */
+    bool is_routed;         /* fetching, or attached to a replicated log: `route` matters */
     char *topic;            /* owned */
     int32_t partition;
-    int64_t position;         /* the next offset to return */
-    int64_t committed;        /* the group's committed offset; -1: unknown */
-    int64_t sent;             /* offset in the latest commit while in flight, or -1 */
-    uint64_t commit_seq;      /* sequence number of that commit */
-    int64_t batch_next;       /* end offset of the batch in `iter` */
-    int64_t live_from;        /* records from here on were appended after we attached */
-    int64_t retry_ns;         /* back off until this time; 0: no backoff */
-    int64_t offline_since_ns; /* when reattaching began to fail with PARTITION_OFFLINE, or 0 */
+    int32_t epoch;        /* leader epoch of the last batch read, or of the commit; -1: unknown */
+    int64_t truncated_at; /* with auto.offset.reset=none, where the log has diverged; or -1 */
+    int64_t position;     /* the next offset to return */
+    int64_t committed;    /* the group's committed offset; -1: unknown */
+    int64_t sent;         /* offset in the latest commit while in flight, or -1 */
+    uint64_t commit_seq;  /* sequence number of that commit */
+    int64_t batch_next;   /* end offset of the batch in `iter` */
+    int64_t live_from;    /* records from here on were appended after we attached */
+    int64_t retry_ns;     /* back off until this time; 0: no backoff */
+    int64_t waiting_since_ns; /* see reader_has_waited(); 0: not waiting */
     int64_t next_refresh_ns;  /* reader_refresh() backs off until this time */
     struct buf compressed;    /* a private copy of a compressed batch */
     struct buf decompressed;  /* its records */
+
+    bool has_topic_id;
+    struct uuid topic_id; /* of the topic when the reader was opened */
+    struct partition_route route;
+    int64_t route_index;       /* the local broker's metadata index before `route` was looked up */
+    uint32_t route_conn_epoch; /* the connection's epoch at that time; 0: never looked up */
+    int64_t next_attach_ns;    /* while fetching: when to try the local replica again */
+    int64_t known_end;         /* the end that the leader reported last, or -1 */
+    struct fetch_state fetch;
 };
 
 struct bus_consumer {
@@ -62,6 +78,7 @@ struct bus_consumer {
     unsigned waits;        /* number of waits so far */
     _Atomic uint32_t wake; /* bumped by bus_wakeup() */
     uint32_t wake_seen;
+    struct fetcher fetcher;
 
     /* The reader that the records of the last poll came from, or NULL. Never dereferenced. */
     const struct partition_reader *last_read;
@@ -115,6 +132,13 @@ consumer_commit_ns(const struct bus_consumer *consumer)
     return timed ? consumer->next_commit_ms * NS_PER_MS : INT64_MAX;
 }
 
+/** Returns the deadline for a request to busd that starts now, inside a poll. */
+static inline int64_t
+reader_deadline_ns(void)
+{
+    return clock_mono_ns() + READER_BUSD_WAIT_MS * NS_PER_MS;
+}
+
 /** Acknowledges the notification in group_word, before handling it. Thread: owner. */
 void consumer_ack_notification(struct bus_consumer *consumer);
 
@@ -128,6 +152,9 @@ int64_t consumer_deadline_ns(const struct bus_consumer *consumer);
 int consumer_find_reader(const struct bus_consumer *consumer, const char *topic, int32_t partition,
     struct partition_reader **reader);
 
+/** Releases the watcher lock after a change to the readers, their positions or their pauses. */
+void consumer_unlock_changed(struct bus_consumer *consumer);
+
 /* ---- partition_reader.c ---------------------------------------------------------------------- */
 
 /** Returns a new, unattached reader, or NULL if out of memory. */
@@ -137,35 +164,65 @@ struct partition_reader *reader_new(struct bus *bus, const char *topic, int32_t 
 void reader_free(struct partition_reader **reader);
 
 /**
- * Attaches and seeks to `offset`, which may be BUS_OFFSET_BEGINNING or BUS_OFFSET_END. Fails as
- * attachment_attach() does or, if `strict`, with OFFSET_OUT_OF_RANGE. Blocks: until `deadline_ns`.
+ * Attaches or finds the leader, and seeks to `offset`, which may be BUS_OFFSET_BEGINNING or
+ * BUS_OFFSET_END. `epoch` is the leader epoch that was committed with the offset, or -1. Fails as
+ * attachment_attach() or list_offsets() does or, if `strict`, with OFFSET_OUT_OF_RANGE. Blocks:
+ * until `deadline_ns`.
  */
 int reader_open(struct partition_reader *reader, const struct bus_consumer *consumer,
-    int64_t offset, bool strict, int64_t deadline_ns);
+    int64_t offset, int32_t epoch, bool strict, int64_t deadline_ns);
 
 /**
- * Seeks to an offset, BUS_OFFSET_BEGINNING or BUS_OFFSET_END. Returns 0, INVALID_ARGUMENT, or
- * CORRUPT_MESSAGE if the control page is corrupt.
+ * Seeks to an offset or, unless the reader is fetching, to BUS_OFFSET_BEGINNING or BUS_OFFSET_END
+ * of the control page. Returns 0, INVALID_ARGUMENT, or CORRUPT_MESSAGE if that page is corrupt.
  */
 int reader_seek(
     struct partition_reader *reader, const struct bus_consumer *consumer, int64_t offset);
 
-/** Gets the offset up to which this consumer may read. Returns 0 or CORRUPT_MESSAGE. */
-int reader_end_offset(
+/** Discards the current batch and all fetched ones, and continues at `offset`. Keeps the epoch. */
+void reader_set_position(struct partition_reader *reader, int64_t offset);
+
+/** Returns the log start offset in the control page. The reader must not be fetching. */
+int64_t reader_page_start(const struct partition_reader *reader);
+
+/** Gets the offset up to which the control page allows reading. Returns 0 or CORRUPT_MESSAGE. */
+int reader_page_end(
     const struct partition_reader *reader, const struct bus_consumer *consumer, int64_t *end);
+
+/** Returns the leader epoch in the control page, or -1. The reader must not be fetching. */
+int32_t reader_page_epoch(const struct partition_reader *reader);
+
+/** Returns true if the error may clear by itself, so that a poll need not report it. */
+bool reader_is_transient(int rc);
+
+/** Makes the reader back off briefly. Returns 0. */
+int reader_back_off(struct partition_reader *reader);
+
+/** Backs off after an error. Returns 0 if it is transient, and otherwise the error. */
+int reader_fail(struct partition_reader *reader, int rc);
+
+/**
+ * Starts a timer for a condition that should soon end, unless it is running. Returns true after
+ * REPLACE_WAIT_MS. Clearing `waiting_since_ns` stops the timer.
+ */
+bool reader_has_waited(struct partition_reader *reader);
 
 /**
  * Reads up to `max` records from one batch. Returns the count (0 if none is available) or a
  * negative error.
  */
-int reader_read(struct partition_reader *reader, const struct bus_consumer *consumer,
+int reader_read(struct partition_reader *reader, struct bus_consumer *consumer,
     struct bus_record *records, int max);
 
 /**
- * Reattaches a paused reader when needed, so that a commit knows whether the topic is still the
- * same. Called instead of reader_read(). Returns 0; errors surface when reading resumes.
+ * Reattaches a paused reader or looks up its route when needed, so that a commit knows whether the
+ * topic is still the same. Called instead of reader_read(). Returns 0; errors surface when reading
+ * resumes.
  */
-int reader_refresh(struct partition_reader *reader);
+int reader_refresh(struct partition_reader *reader, const struct bus_consumer *consumer);
+
+/** Returns true if busd is up and is known to have the same topic that the reader opened. */
+bool reader_is_current(const struct partition_reader *reader);
 
 /**
  * Releases the reader's deleted segments without changing its position. If `has_live_records`, the
@@ -174,8 +231,8 @@ int reader_refresh(struct partition_reader *reader);
  */
 void reader_release_deleted(struct partition_reader *reader, bool has_live_records);
 
-/** Returns the log's leader epoch, for a commit, or -1 if it is unknown. */
-int32_t reader_leader_epoch(const struct partition_reader *reader);
+/** Returns the leader epoch to commit with `offset`, or -1 if it is unknown. */
+int32_t reader_leader_epoch(const struct partition_reader *reader, int64_t offset);
 
 /** Returns true if the reader's topic was deleted. */
 bool reader_is_deleted(const struct partition_reader *reader);
@@ -185,6 +242,74 @@ bool reader_is_fenced(const struct partition_reader *reader);
 
 /** Returns true if reader_read() may make progress at `now_ns`. */
 bool reader_ready(const struct partition_reader *reader, int64_t now_ns);
+
+/* ---- reader_source.c ------------------------------------------------------------------------- */
+
+/**
+ * Attaches a new reader and checks its position and epoch, or else starts fetching and finds the
+ * leader. Fails as attachment_attach() does. Blocks: until `deadline_ns`.
+ */
+int reader_connect(struct partition_reader *reader, int64_t deadline_ns);
+
+/**
+ * Attaches again, within a poll. Returns ATTACH_DONE if the control page is the same;
+ * ATTACH_CHANGED if the position was checked against another one, or if the reader is fetching; or
+ * an error of attachment_attach(). Blocks: up to READER_BUSD_WAIT_MS.
+ */
+int reader_attach(struct partition_reader *reader, const struct bus_consumer *consumer);
+
+/** Detaches, so that the reader continues with Fetch. Invalidates its records. Blocks: no. */
+void reader_start_fetching(struct partition_reader *reader);
+
+/** Returns true if the route may have changed, and busd is there to ask. Makes no system call. */
+bool reader_route_is_stale(const struct partition_reader *reader);
+
+/**
+ * Looks the route up. Fails with UNKNOWN_TOPIC_OR_PARTITION if the topic was deleted or recreated,
+ * or as router_find_leader() does. Blocks: until `deadline_ns`.
+ */
+int reader_update_route(struct partition_reader *reader, int64_t deadline_ns);
+
+/**
+ * Looks the route up, and starts fetching if the local replica has left the ISR. Returns 1 in that
+ * case, 0 otherwise, or an error for the application. Blocks: up to READER_BUSD_WAIT_MS.
+ */
+int reader_check_replica(struct partition_reader *reader);
+
+/**
+ * Continues a fetching reader that has no batch left: handles the outcome of the last request,
+ * returns to the local replica, or asks the fetcher for more. Returns 1 to read again, 0 to wait,
+ * or an error for the application. Blocks: for busd, as bus_poll() may.
+ */
+int reader_refill(struct partition_reader *reader, struct bus_consumer *consumer);
+
+/** Returns true if a fetching reader has a batch, or reader_refill() has work at `now_ns`. */
+bool reader_fetch_ready(const struct partition_reader *reader, int64_t now_ns);
+
+/** Gets the end offset as bus_end_offset() does. */
+int reader_find_end(
+    struct partition_reader *reader, const struct bus_consumer *consumer, int64_t *end);
+
+/**
+ * Replaces BUS_OFFSET_BEGINNING or BUS_OFFSET_END with an offset, if reader_seek() could not take
+ * it from the control page. Fails as list_offsets() does. Blocks: until `deadline_ns`.
+ */
+int reader_resolve(struct partition_reader *reader, const struct bus_consumer *consumer,
+    int64_t deadline_ns, int64_t *offset);
+
+/**
+ * Asks the leader for bounds that show whether the position is in range. Fails as list_offsets()
+ * does. Blocks: until `deadline_ns`.
+ */
+int reader_leader_bounds(
+    const struct partition_reader *reader, int64_t deadline_ns, int64_t *start, int64_t *end);
+
+/**
+ * Asks the leader where a leader epoch ends. `end` is -1 if its response does not say. Fails as
+ * router_call_leader() does. Blocks: until `deadline_ns`.
+ */
+int reader_find_epoch_end(struct bus *bus, const char *topic, int32_t partition, int32_t epoch,
+    int64_t deadline_ns, int64_t *end);
 
 /* ---- consumer_wait.c ------------------------------------------------------------------------- */
 

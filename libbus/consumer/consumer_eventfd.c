@@ -27,11 +27,12 @@ fd_watcher_unlock_and_wake(struct bus_consumer *consumer)
     wait_word_wake(&consumer->watch_word);
 }
 
-/* Sets the timer for automatic commits. For a member, the membership thread does this. */
+/* Sets the timer for commits. The automatic ones of a member are left to its thread. */
 static void
 set_alarm(struct bus_consumer *consumer)
 {
     consumer->alarm_ns = consumer->membership ? INT64_MAX : consumer_commit_ns(consumer);
+    commit_queue_lower_to_retry(&consumer->commits, &consumer->alarm_ns);
 }
 
 void

@@ -22,11 +22,23 @@ lower_to_retry(const struct partition_reader *reader, int64_t *next_ns)
         *next_ns = reader->retry_ns;
 }
 
+/* Lowers `next_ns` to when the fetcher must run. */
+static void
+lower_to_fetcher(const struct fetcher *fetcher, int64_t *next_ns)
+{
+    if (fetcher->is_active && fetcher->due_ns < *next_ns)
+        *next_ns = fetcher->due_ns;
+}
+
 bool
 consumer_ready(const struct bus_consumer *consumer, int64_t now_ns, int64_t *next_ns)
 {
+    const struct fetcher *fetcher = &consumer->fetcher;
     if (consumer_is_notified(consumer))
         return true;
+    if (fetcher->is_active && (fetcher_is_notified(fetcher) || now_ns >= fetcher->due_ns))
+        return true;
+    lower_to_fetcher(fetcher, next_ns);
     for (size_t i = 0; i < consumer->count; i++) {
         const struct partition_reader *reader = consumer->readers[i];
         if (reader_ready(reader, now_ns))
@@ -40,10 +52,12 @@ bool
 consumer_wait_set(const struct bus_consumer *consumer, struct wait_set *set)
 {
     bool complete = wait_add_word(set, &consumer->group_word);
+    if (consumer->fetcher.is_active)
+        complete = wait_add_word(set, &consumer->fetcher.word);
     for (size_t i = 0; i < consumer->count && complete; i++) {
         const struct partition_reader *reader = consumer->readers[i];
         const struct shm_partition *view = &reader->attachment.view;
-        if (reader->paused)
+        if (reader->paused || reader->is_fetching)
             continue;
         complete = wait_add(set, view);
         if (complete && consumer->isolation == CURSOR_DURABLE)
@@ -69,6 +83,7 @@ read_if_ready(struct bus_consumer *consumer, struct bus_record *records, int max
             reader->retry_ns = now_ns + FALSE_ALARM_MS * NS_PER_MS;
         lower_to_retry(reader, next_ns);
     }
+    lower_to_fetcher(&consumer->fetcher, next_ns);
     return rc;
 }
 
@@ -81,7 +96,7 @@ any_ready(const struct bus_consumer *consumer)
         if (reader->retry_ns == 0 && reader_ready(reader, 0))
             return true;
     }
-    return false;
+    return consumer->fetcher.is_active && fetcher_is_notified(&consumer->fetcher);
 }
 
 /* Spins for up to the current budget. Returns 1 if a reader became ready, else 0. */

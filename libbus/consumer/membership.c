@@ -70,10 +70,11 @@ wait_until_ns(struct membership *membership, int64_t until_ns)
     pthread_cond_timedwait(&membership->changed, &membership->lock, &until);
 }
 
-/* Records when busd was found not running (0: not known). Returns NULL. */
+/* Records that a request was not sent, and when no coordinator ran (0: not known). Returns NULL. */
 static struct conn_response *
-record_coordinator_down(struct membership *membership, int64_t absent_ms)
+record_unsent(struct membership *membership, int64_t absent_ms)
 {
+    membership->is_coordinator_known = false;
     pthread_mutex_lock(&membership->lock);
     member_on_coordinator_down(&membership->member, absent_ms);
     pthread_mutex_unlock(&membership->lock);
@@ -119,6 +120,39 @@ await_response(struct membership *membership, int64_t until_ns)
     }
 }
 
+/* Makes `conn` lead to the coordinator, which in a cluster may have moved. */
+static int
+connect_to_coordinator(struct membership *membership)
+{
+    struct bus *bus = membership->consumer->bus;
+    if (!router_is_cluster(bus))
+        return membership->conn ? 0 : conn_open(&membership->settings, &membership->conn);
+    if (membership->conn && membership->is_coordinator_known)
+        return 0;
+    int32_t node;
+    int rc =
+        router_find_coordinator(bus, membership->settings.group_id, reader_deadline_ns(), &node);
+    /* The lookup shares the application's connection, where it may wait behind a slow request. */
+    if (reader_is_transient(rc))
+        return membership->conn ? 0 : rc;
+    if (rc < 0) /* any broker rejects the request itself for the same reason, such as the ACLs */
+        node = router_local_node(bus);
+    if (node != membership->coordinator)
+        conn_close(&membership->conn);
+    membership->coordinator = node;
+    rc = membership->conn ? 0 : conn_open_routed(&membership->settings, node, &membership->conn);
+    return rc < 0 ? rc : conn_await_attempt(membership->conn, reader_deadline_ns());
+}
+
+/* Notes whether a response has come from the coordinator. Returns its error code. */
+static int16_t
+check_coordinator(struct membership *membership, int16_t error)
+{
+    membership->is_coordinator_known =
+        error != BUS_ERR_NOT_COORDINATOR && error != BUS_ERR_COORDINATOR_NOT_AVAILABLE;
+    return error;
+}
+
 struct conn_response *
 membership_request(struct membership *membership, int16_t api_key, const void *request,
     int64_t timeout_ms, bool *was_sent)
@@ -126,14 +160,16 @@ membership_request(struct membership *membership, int16_t api_key, const void *r
     uint64_t call;
     int64_t until_ns = clock_mono_ns() + timeout_ms * NS_PER_MS;
     *was_sent = false;
-    int rc = membership->conn ? 0 : conn_open(&membership->settings, &membership->conn);
+    int rc = connect_to_coordinator(membership);
+    /* In a cluster, the other brokers may reassign the partitions while the local one is down. */
+    bool is_absent =
+        rc == -BUS_ERR_DAEMON_UNAVAILABLE && !router_is_cluster(membership->consumer->bus);
     if (rc < 0)
-        return record_coordinator_down(
-            membership, rc == -BUS_ERR_DAEMON_UNAVAILABLE ? clock_mono_ms() : 0);
+        return record_unsent(membership, is_absent ? clock_mono_ms() : 0);
     membership->has_response = false;
     membership->response = NULL;
     if (conn_start(membership->conn, api_key, request, on_response, membership, &call) < 0)
-        return record_coordinator_down(membership, conn_absent_ms(membership->conn));
+        return record_unsent(membership, conn_absent_ms(membership->conn));
     *was_sent = true;
     pthread_mutex_lock(&membership->lock);
     membership->awake_ms = clock_mono_ms();
@@ -145,6 +181,7 @@ membership_request(struct membership *membership, int16_t api_key, const void *r
         conn_close(&membership->conn); /* busd may still have the request parked */
     struct conn_response *response = membership->response;
     membership->response = NULL;
+    membership->is_coordinator_known &= response != NULL;
     return response;
 }
 
@@ -191,7 +228,7 @@ record_join(struct membership *membership, const struct join_group_response *res
     int found = response->protocol_name
                     ? assign_find(response->protocol_name, strlen(response->protocol_name))
                     : -1;
-    if (response->error_code != 0)
+    if (check_coordinator(membership, response->error_code) != 0)
         return response->error_code;
     if (found < 0)
         return BUS_ERR_INCONSISTENT_GROUP_PROTOCOL;
@@ -275,7 +312,7 @@ check_topics(struct membership *membership)
 static int16_t
 record_assignment(struct membership *membership, const struct sync_group_response *response)
 {
-    if (response->error_code != 0)
+    if (check_coordinator(membership, response->error_code) != 0)
         return response->error_code;
     struct arena arena;
     struct assign_list list;
@@ -337,7 +374,8 @@ send_heartbeat(struct membership *membership)
     pthread_mutex_lock(&membership->lock);
     if (response) {
         const struct heartbeat_response *body = response->message;
-        member_on_heartbeat_response(&membership->member, clock_mono_ms(), body->error_code);
+        member_on_heartbeat_response(
+            &membership->member, clock_mono_ms(), check_coordinator(membership, body->error_code));
     } else {
         member_on_disconnect(
             &membership->member, clock_mono_ms(), was_sent ? membership->awake_ms : -1);
@@ -602,6 +640,7 @@ membership_init(struct membership *membership, struct bus_consumer *consumer)
         .is_cooperative =
             membership->strategy_count == 1 && membership->strategies[0] == ASSIGN_COOPERATIVE};
     member_init(&membership->member, &config);
+    membership->coordinator = router_local_node(consumer->bus);
     return conn_open(&membership->settings, &membership->conn);
 }
 
@@ -627,6 +666,12 @@ membership_start(struct bus_consumer *consumer, const char *const *topics, size_
     return 0;
 }
 
+static int16_t
+leave_error(const void *response)
+{
+    return ((const struct leave_group_response *)response)->error_code;
+}
+
 static void
 send_final_leave(struct membership *membership)
 {
@@ -634,7 +679,12 @@ send_final_leave(struct membership *membership)
     struct leave_group_request request;
     struct conn_response *response;
     leave_request(membership, membership->member.id, &member, &request);
-    if (conn_call(membership->consumer->bus->conn, API_LEAVE_GROUP, &request, 0,
+    /* Follow a coordinator that is moving, or the group would wait for the session to expire. */
+    struct bus *bus = membership->consumer->bus;
+    bool follows = router_is_cluster(bus) && conn_is_connected(bus->conn);
+    struct routed_call call = {
+        API_LEAVE_GROUP, &request, follows ? CONN_WAIT | CONN_RETRY : 0, leave_error};
+    if (router_call_coordinator(bus, request.group_id, &call,
             clock_mono_ns() + LEAVE_TIMEOUT_MS * NS_PER_MS, &response) == 0)
         conn_response_free(&response);
 }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A consumer's group membership. It has its own connection, because JoinGroup blocks in busd until
- * the other members join, and its own thread, which sends the requests that struct member calls
- * for. The application's thread does its part in bus_poll().
+ * A consumer's group membership. It has its own connection to the coordinator, because JoinGroup
+ * blocks there until the other members join, and its own thread, which sends the requests that
+ * struct member calls for. The application's thread does its part in bus_poll().
  *
  * `lock` protects all fields except those marked as atomic or owned by one thread. Never call
  * conn_*() functions while holding it.
@@ -40,7 +40,9 @@ struct membership {
     _Atomic int64_t retry_ms;  /* see membership_retry_ms() */
 
     /* Owned by the membership thread. */
-    struct conn *conn;                   /* NULL: must be reopened */
+    struct conn *conn;                   /* to the coordinator; NULL: must be reopened */
+    int32_t coordinator;                 /* the broker that `conn` leads to */
+    bool is_coordinator_known;           /* false: look it up before the next request */
     struct conn_response *join_response; /* owned: the response that made us the leader */
     enum assign_strategy strategy;       /* chosen for this generation */
     bool skips_assignment;

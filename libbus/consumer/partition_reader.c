@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Partition reader: returns records from one partition's mapped log, and handles reattaching,
- * offset resets and corrupt batches.
+ * Partition reader: returns the records of one partition from its mapped log or from fetched
+ * batches, and handles reattaching, offset resets and corrupt batches.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -11,7 +11,6 @@
 #include <string.h>
 
 enum {
-    BUSD_WAIT_MS = 500,     /* for a response, inside a poll */
     RETRY_MS = 20,          /* backoff for a reader that needs busd */
     PAUSED_RETRY_MS = 1000, /* backoff for a paused reader */
 };
@@ -29,7 +28,8 @@ reader_new(struct bus *bus, const char *topic, int32_t partition)
     }
     reader->topic = name;
     reader->partition = partition;
-    reader->committed = reader->sent = -1;
+    reader->committed = reader->sent = reader->truncated_at = reader->known_end = -1;
+    reader->epoch = reader->route.leader = -1;
     attachment_init(&reader->attachment, bus, name, partition, ATTACH_READ);
     buf_init(&reader->compressed);
     buf_init(&reader->decompressed);
@@ -45,6 +45,7 @@ reader_free(struct partition_reader **reader)
         return;
     cursor_fini(&old->cursor);
     attachment_fini(&old->attachment);
+    fetch_state_reset(&old->fetch);
     buf_fini(&old->compressed);
     buf_fini(&old->decompressed);
     free(old->topic);
@@ -58,13 +59,29 @@ control_of(const struct partition_reader *reader)
 }
 
 int32_t
-reader_leader_epoch(const struct partition_reader *reader)
+reader_page_epoch(const struct partition_reader *reader)
 {
-    const struct shm_control *control = control_of(reader);
     /* Relaxed: the next consumer of this position is in this epoch or a later one. */
-    int32_t epoch =
-        control ? atomic_load_explicit(&control->leader_epoch, memory_order_relaxed) : -1;
+    int32_t epoch = atomic_load_explicit(&control_of(reader)->leader_epoch, memory_order_relaxed);
     return epoch < 0 ? -1 : epoch;
+}
+
+/*
+ * Returns true if the page's epoch holds for every offset. That is so for an unreplicated log: no
+ * other history of it exists, and its epoch is known even if no batch has been read.
+ */
+static bool
+uses_page_epoch(const struct partition_reader *reader)
+{
+    return !reader->is_routed && reader->truncated_at < 0 && !reader_is_fenced(reader);
+}
+
+int32_t
+reader_leader_epoch(const struct partition_reader *reader, int64_t offset)
+{
+    if (uses_page_epoch(reader))
+        return reader_page_epoch(reader);
+    return offset <= reader->position ? reader->epoch : -1;
 }
 
 bool
@@ -83,14 +100,14 @@ reader_is_fenced(const struct partition_reader *reader)
     return control && shm_control_is_fenced(control);
 }
 
-static int64_t
-log_start_offset(const struct partition_reader *reader)
+int64_t
+reader_page_start(const struct partition_reader *reader)
 {
     return atomic_load_explicit(&control_of(reader)->log_start_offset, memory_order_relaxed);
 }
 
 int
-reader_end_offset(
+reader_page_end(
     const struct partition_reader *reader, const struct bus_consumer *consumer, int64_t *end)
 {
     struct shm_tail tail;
@@ -109,97 +126,113 @@ reader_end_offset(
     return 0;
 }
 
-static void
-set_position(struct partition_reader *reader, int64_t offset)
+void
+reader_set_position(struct partition_reader *reader, int64_t offset)
 {
     reader->in_batch = false;
     reader->corrupt = false;
-    reader->lacks_position = false;
     reader->position = offset;
     reader->retry_ns = 0;
     cursor_seek(&reader->cursor, offset);
+    fetch_state_reset(&reader->fetch);
 }
 
 int
 reader_seek(struct partition_reader *reader, const struct bus_consumer *consumer, int64_t offset)
 {
     int64_t end = 0;
+    bool is_bound = offset == BUS_OFFSET_BEGINNING || offset == BUS_OFFSET_END;
+    if (offset < 0 && (!is_bound || reader->is_fetching))
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid offset %lld", (long long)offset);
     /* An absolute offset does not depend on the control page, which busd may have replaced. */
-    int rc = offset < 0 ? reader_end_offset(reader, consumer, &end) : 0;
+    int rc = is_bound ? reader_page_end(reader, consumer, &end) : 0;
     if (rc < 0)
         return rc;
-    if (offset == BUS_OFFSET_BEGINNING)
-        offset = log_start_offset(reader);
-    else if (offset == BUS_OFFSET_END)
-        offset = end;
-    else if (offset < 0)
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid offset %lld", (long long)offset);
-    set_position(reader, offset);
+    if (is_bound)
+        offset = offset == BUS_OFFSET_END ? end : reader_page_start(reader);
+    reader_set_position(reader, offset);
+    reader->lacks_position = false;
+    reader->truncated_at = -1;
+    reader->epoch = uses_page_epoch(reader) ? reader_page_epoch(reader) : -1;
     return 0;
 }
 
 static int
-check_range(const struct partition_reader *reader)
+check_range(const struct partition_reader *reader, int64_t deadline_ns)
 {
-    struct shm_tail tail;
-    int rc = shm_partition_tail(&reader->attachment.view, &tail);
-    if (rc < 0 ||
-        (reader->position >= log_start_offset(reader) && reader->position <= tail.end_offset))
+    struct shm_tail tail = {0};
+    int64_t start = 0;
+    int rc;
+    if (reader->is_fetching) {
+        rc = reader_leader_bounds(reader, deadline_ns, &start, &tail.end_offset);
+    } else {
+        rc = shm_partition_tail(&reader->attachment.view, &tail);
+        start = reader_page_start(reader);
+    }
+    if (rc < 0 || (reader->position >= start && reader->position <= tail.end_offset))
         return rc;
     return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
         "%s-%d has offsets %lld to %lld; offset %lld is out of range", reader->topic,
-        reader->partition, (long long)log_start_offset(reader), (long long)tail.end_offset,
+        reader->partition, (long long)start, (long long)tail.end_offset,
         (long long)reader->position);
 }
 
 int
 reader_open(struct partition_reader *reader, const struct bus_consumer *consumer, int64_t offset,
-    bool strict, int64_t deadline_ns)
+    int32_t epoch, bool strict, int64_t deadline_ns)
 {
-    int rc = attachment_attach(&reader->attachment, CONN_WAIT, deadline_ns);
+    struct shm_tail tail;
+    bool is_bound = offset < 0;
+    cursor_init(&reader->cursor, &reader->attachment.view, 0, consumer->isolation);
+    reader->position = offset;
+    reader->epoch = is_bound ? -1 : epoch;
+    int rc = reader_connect(reader, deadline_ns);
+    if (rc == 0 && !reader->is_fetching)
+        rc = err_prefix(shm_partition_tail(&reader->attachment.view, &tail), "%s-%d", reader->topic,
+            reader->partition);
     if (rc < 0)
         return rc;
-    cursor_init(&reader->cursor, &reader->attachment.view, 0, consumer->isolation);
-    struct shm_tail tail;
-    rc = shm_partition_tail(&reader->attachment.view, &tail);
-    if (rc < 0)
-        return err_prefix(rc, "%s-%d", reader->topic, reader->partition);
-    reader->live_from = tail.end_offset;
-    rc = reader_seek(reader, consumer, offset);
-    return rc == 0 && strict ? check_range(reader) : rc;
+    if (!is_bound)
+        return strict ? check_range(reader, deadline_ns) : 0;
+    rc = reader_resolve(reader, consumer, deadline_ns, &offset);
+    return rc < 0 ? rc : reader_seek(reader, consumer, offset);
 }
 
-/* Makes the reader back off briefly. Returns 0. */
-static int
-back_off(struct partition_reader *reader)
+int
+reader_back_off(struct partition_reader *reader)
 {
     reader->retry_ns = clock_mono_ns() + RETRY_MS * NS_PER_MS;
     return 0;
 }
 
-/* Returns true if the error may clear by itself, so that a poll need not report it. */
-static bool
-is_transient(int rc)
+bool
+reader_is_transient(int rc)
 {
-    switch (-rc) {
-    case BUS_ERR_DAEMON_UNAVAILABLE:
-    case BUS_ERR_NETWORK_EXCEPTION:
-    case BUS_ERR_REQUEST_TIMED_OUT:
-    case BUS_ERR_RESOURCE_NOT_FOUND:
-    case BUS_ERR_LEADER_NOT_AVAILABLE:
-    case BUS_ERR_NOT_LEADER_OR_FOLLOWER:
-        return true;
-    default:
-        return false;
-    }
+    return router_is_retriable(rc) || rc == -BUS_ERR_NETWORK_EXCEPTION ||
+           rc == -BUS_ERR_REQUEST_TIMED_OUT || rc == -BUS_ERR_RESOURCE_NOT_FOUND;
 }
 
 /* Returns an error for the application, and backs off so that other readers are not starved. */
 static int
 report_error(struct partition_reader *reader, int rc)
 {
-    back_off(reader);
+    reader_back_off(reader);
     return err_prefix(rc, "%s-%d", reader->topic, reader->partition);
+}
+
+int
+reader_fail(struct partition_reader *reader, int rc)
+{
+    return reader_is_transient(rc) ? reader_back_off(reader) : report_error(reader, rc);
+}
+
+bool
+reader_has_waited(struct partition_reader *reader)
+{
+    int64_t now_ns = clock_mono_ns();
+    if (reader->waiting_since_ns == 0)
+        reader->waiting_since_ns = now_ns;
+    return now_ns - reader->waiting_since_ns >= REPLACE_WAIT_MS * NS_PER_MS;
 }
 
 /*
@@ -207,44 +240,39 @@ report_error(struct partition_reader *reader, int rc)
  * to back off, or a negative error.
  */
 static int
-reattach(struct partition_reader *reader, bool fenced)
+reattach(struct partition_reader *reader, const struct bus_consumer *consumer, bool fenced)
 {
-    int64_t deadline_ns = clock_mono_ns() + BUSD_WAIT_MS * NS_PER_MS;
-    int rc = attachment_attach(&reader->attachment, 0, deadline_ns);
+    int rc = reader_attach(reader, consumer);
     if (rc == -BUS_ERR_PARTITION_OFFLINE) {
         /* busd is probably replacing the control page. Report it only if it lasts. */
-        int64_t now_ns = clock_mono_ns();
-        if (reader->offline_since_ns == 0)
-            reader->offline_since_ns = now_ns;
-        back_off(reader);
-        return now_ns - reader->offline_since_ns < REPLACE_WAIT_MS * NS_PER_MS ? 0 : rc;
+        reader_back_off(reader);
+        return reader_has_waited(reader) ? rc : 0;
     }
-    reader->offline_since_ns = 0;
-    if (rc == ATTACH_CHANGED) {
-        set_position(reader, reader->position);
+    reader->waiting_since_ns = 0;
+    if (rc == ATTACH_CHANGED || (rc == ATTACH_DONE && !fenced))
         return 1;
-    }
-    bool unchanged = rc == ATTACH_DONE && !fenced;
-    if (unchanged)
-        return 1;
-    back_off(reader);
-    return rc < 0 && !is_transient(rc) ? rc : 0;
+    reader_back_off(reader);
+    return rc < 0 && !reader_is_transient(rc) ? rc : 0;
 }
 
 /*
- * Handles a position outside the log. Returns 1 if auto.offset.reset was applied or the log
- * continues in a new control page; 0 if a writer overwrote the log's bounds, which busd will
- * repair; or a negative error.
+ * Handles a position outside the mapped log. Returns 1 if auto.offset.reset was applied, the log
+ * continues in a new control page, or the leader will decide; 0 if a writer overwrote the log's
+ * bounds, which busd will repair; or a negative error.
  */
 static int
 reset_position(struct partition_reader *reader, const struct bus_consumer *consumer)
 {
+    if (reader->is_routed) {
+        reader_start_fetching(reader);
+        return 1;
+    }
     struct shm_tail tail = {0};
-    int64_t start = log_start_offset(reader);
+    int64_t start = reader_page_start(reader);
     bool known = shm_partition_tail(&reader->attachment.view, &tail) == 0;
     bool past_fenced_end = reader->position > tail.end_offset && tail.state == SHM_STATE_FENCED;
     if (known && (start > tail.end_offset || past_fenced_end))
-        return reattach(reader, true);
+        return reattach(reader, consumer, true);
     if (known && reader->position >= start && reader->position <= tail.end_offset)
         return 1;
     if (consumer->settings.auto_offset_reset == SETTING_RESET_NONE)
@@ -262,11 +290,11 @@ report_corrupt_batch(struct partition_reader *reader, int64_t next_offset, int r
     if (rc != -BUS_ERR_NO_MEMORY)
         err_prefix(rc, "corrupt batch at offset %lld (seek to %lld to skip it)",
             (long long)position, (long long)next_offset);
-    set_position(reader, position);
+    reader_set_position(reader, position);
     return report_error(reader, rc);
 }
 
-/* Starts reading a batch. Returns 1 if it has records, 0 if it is skipped, or a negative error. */
+/* Starts reading a batch, or skips one without records. Returns 1 or a negative error. */
 static int
 begin_batch(struct partition_reader *reader, const struct bus_consumer *consumer,
     const uint8_t *bytes, const struct batch_header *header)
@@ -276,11 +304,13 @@ begin_batch(struct partition_reader *reader, const struct bus_consumer *consumer
     int check = consumer->settings.check_crcs;
     int rc = 0;
     reader->batch_next = next;
+    if (header->leader_epoch > reader->epoch)
+        reader->epoch = header->leader_epoch;
     if ((header->attributes & BATCH_ATTR_CONTROL) || header->count == 0) {
         reader->position = next;
-        return 0;
+        return 1;
     }
-    if (batch_codec(header) != 0) {
+    if (batch_codec(header) != 0 && !reader->is_fetching) {
         /* Copy the batch, so that a writer cannot modify it during decompression. */
         buf_clear(&reader->compressed);
         buf_put(&reader->compressed, bytes, size);
@@ -306,58 +336,89 @@ begin_batch(struct partition_reader *reader, const struct bus_consumer *consumer
  * Returns true if there is a newer one to read from; otherwise preserves the error text.
  */
 static bool
-try_next_generation(struct partition_reader *reader)
+try_next_generation(struct partition_reader *reader, const struct bus_consumer *consumer)
 {
     char text[ERR_TEXT_BYTES_MAX];
     memcpy(text, err_text(), sizeof text);
-    int64_t deadline_ns = clock_mono_ns() + BUSD_WAIT_MS * NS_PER_MS;
-    if (attachment_attach(&reader->attachment, 0, deadline_ns) == ATTACH_CHANGED) {
-        set_position(reader, reader->position);
+    if (reader_attach(reader, consumer) == ATTACH_CHANGED)
         return true;
-    }
     err_set(BUS_ERR_CORRUPT_MESSAGE, "%s", text);
     return false;
 }
 
-/* Advances to the next batch. Returns 1 if there is one, 0 if not, or a negative error. */
+/* Continues in the mapped log. Returns like advance(). */
 static int
-next_batch(struct partition_reader *reader, const struct bus_consumer *consumer)
+advance_in_place(struct partition_reader *reader, const struct bus_consumer *consumer)
+{
+    if (__builtin_expect(attachment_is_stale(&reader->attachment), 0)) {
+        int rc = reattach(reader, consumer, false);
+        if (rc != 0)
+            return rc;
+    }
+    const uint8_t *bytes;
+    struct batch_header header;
+    int rc = cursor_next(&reader->cursor, &bytes, &header);
+    /* What is below the local high watermark is valid even if the replica has left the ISR. */
+    if (rc == CURSOR_EMPTY)
+        return reader->is_routed && reader_route_is_stale(reader) ? reader_check_replica(reader)
+                                                                  : 0;
+    if (rc == CURSOR_BATCH)
+        rc = begin_batch(reader, consumer, bytes, &header);
+    else if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
+        rc = reset_position(reader, consumer);
+    else if (rc == CURSOR_FENCED || rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER ||
+             rc == -BUS_ERR_UNKNOWN_TOPIC_ID)
+        rc = reattach(reader, consumer, true);
+    else if (rc != -BUS_ERR_CORRUPT_MESSAGE)
+        return reader_fail(reader, rc);
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE)
+        rc = try_next_generation(reader, consumer) ? 1 : report_error(reader, rc);
+    return rc;
+}
+
+/* Returns true if the reader cannot continue until the application seeks. */
+static bool
+needs_seek(const struct partition_reader *reader)
+{
+    return reader->lacks_position || reader->truncated_at >= 0;
+}
+
+static int
+report_needs_seek(struct partition_reader *reader)
+{
+    if (reader->lacks_position)
+        err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
+            "the group has no committed offset and auto.offset.reset=none: seek to an offset");
+    else
+        err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
+            "the log was truncated at offset %lld, before the position %lld, and may have other "
+            "records there now: seek to %lld to read them",
+            (long long)reader->truncated_at, (long long)reader->position,
+            (long long)reader->truncated_at);
+    return report_error(reader, -BUS_ERR_OFFSET_OUT_OF_RANGE);
+}
+
+/*
+ * Takes one step towards the next batch, and sets `in_batch` once it is there. Returns 1 after
+ * progress, 0 if the reader must wait, or a negative error.
+ */
+static int
+advance(struct partition_reader *reader, struct bus_consumer *consumer)
 {
     if (__builtin_expect(reader->retry_ns != 0, 0)) {
         if (clock_mono_ns() < reader->retry_ns)
             return 0;
         reader->retry_ns = 0;
     }
-    if (__builtin_expect(reader->lacks_position, 0))
-        return report_error(reader,
-            err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
-                "the group has no committed offset and auto.offset.reset=none: seek to an offset"));
-    if (__builtin_expect(attachment_is_stale(&reader->attachment), 0)) {
-        int rc = reattach(reader, false);
-        if (rc < 0)
-            return rc;
-    }
-    for (;;) {
-        const uint8_t *bytes;
-        struct batch_header header;
-        int rc = cursor_next(&reader->cursor, &bytes, &header);
-        if (rc == CURSOR_EMPTY)
-            return 0;
-        if (rc == CURSOR_BATCH)
-            rc = begin_batch(reader, consumer, bytes, &header);
-        else if (rc == CURSOR_FENCED)
-            rc = reattach(reader, true);
-        else if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
-            rc = reset_position(reader, consumer);
-        else if (rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER || rc == -BUS_ERR_UNKNOWN_TOPIC_ID)
-            rc = reattach(reader, true);
-        else if (rc != -BUS_ERR_CORRUPT_MESSAGE)
-            return is_transient(rc) ? back_off(reader) : report_error(reader, rc);
-        if (rc == -BUS_ERR_CORRUPT_MESSAGE)
-            rc = try_next_generation(reader) ? 0 : report_error(reader, rc);
-        if (rc < 0 || reader->in_batch || reader->retry_ns != 0)
-            return reader->in_batch ? 1 : rc;
-    }
+    if (__builtin_expect(needs_seek(reader), 0))
+        return report_needs_seek(reader);
+    if (__builtin_expect(!reader->is_fetching, 1))
+        return advance_in_place(reader, consumer);
+    const uint8_t *bytes;
+    struct batch_header header;
+    if (fetch_state_next(&reader->fetch, &bytes, &header))
+        return begin_batch(reader, consumer, bytes, &header);
+    return reader_refill(reader, consumer);
 }
 
 static void
@@ -415,7 +476,7 @@ take_records(struct partition_reader *reader, struct bus_record *records, int ma
 }
 
 int
-reader_read(struct partition_reader *reader, const struct bus_consumer *consumer,
+reader_read(struct partition_reader *reader, struct bus_consumer *consumer,
     struct bus_record *records, int max)
 {
     if (__builtin_expect(reader->deletion_reported, 0))
@@ -425,13 +486,15 @@ reader_read(struct partition_reader *reader, const struct bus_consumer *consumer
             return report_corrupt_batch(reader, reader->batch_next,
                 err_set(BUS_ERR_CORRUPT_MESSAGE, "a record is malformed"));
         if (!reader->in_batch) {
-            int rc = next_batch(reader, consumer);
+            int rc = advance(reader, consumer);
             if (rc != 0)
                 reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
             reader->deletion_reported =
                 consumer->membership && rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
             if (rc <= 0)
                 return rc;
+            if (!reader->in_batch)
+                continue;
         }
         int taken = take_records(reader, records, max);
         if (taken != 0)
@@ -447,23 +510,39 @@ reader_release_deleted(struct partition_reader *reader, bool has_live_records)
     if (has_live_records || !segment ||
         !attachment_segment_is_deleted(&reader->attachment, segment->seq, segment->fd))
         return;
-    /* Not set_position(): this may be the watcher thread, and the application's thread reads the
-     * position without the lock. */
+    /* Not reader_set_position(): this may be the watcher thread, and the application's thread reads
+     * the position without the lock. */
     reader->in_batch = false;
     reader->corrupt = false;
     cursor_seek(&reader->cursor, reader->position);
 }
 
-int
-reader_refresh(struct partition_reader *reader)
+/* Returns true if the reader must ask busd before it knows that the topic is still the same. */
+static bool
+is_stale(const struct partition_reader *reader)
 {
-    bool fenced = reader_is_fenced(reader);
-    if (!(fenced || attachment_is_stale(&reader->attachment)) || reader->deleted ||
-        reader->lacks_position || clock_mono_ns() < reader->next_refresh_ns)
+    if (reader->is_fetching)
+        return reader_route_is_stale(reader);
+    return reader_is_fenced(reader) || attachment_is_stale(&reader->attachment);
+}
+
+bool
+reader_is_current(const struct partition_reader *reader)
+{
+    return conn_is_connected(reader->attachment.bus->conn) && !is_stale(reader);
+}
+
+int
+reader_refresh(struct partition_reader *reader, const struct bus_consumer *consumer)
+{
+    if (!is_stale(reader) || reader->deleted || reader->lacks_position ||
+        clock_mono_ns() < reader->next_refresh_ns)
         return 0;
-    int rc = reattach(reader, fenced);
+    int rc = reader->is_fetching ? reader_update_route(reader, reader_deadline_ns())
+                                 : reattach(reader, consumer, reader_is_fenced(reader));
+    bool is_done = reader->is_fetching ? rc >= 0 : rc > 0;
     reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
-    reader->next_refresh_ns = rc > 0 ? 0 : clock_mono_ns() + PAUSED_RETRY_MS * NS_PER_MS;
+    reader->next_refresh_ns = is_done ? 0 : clock_mono_ns() + PAUSED_RETRY_MS * NS_PER_MS;
     return 0;
 }
 
@@ -474,6 +553,10 @@ reader_ready(const struct partition_reader *reader, int64_t now_ns)
         return false;
     if (reader->retry_ns != 0)
         return reader->retry_ns <= now_ns;
-    return reader->in_batch || cursor_ready(&reader->cursor) ||
-           attachment_is_stale(&reader->attachment) || reader->lacks_position;
+    if (reader->in_batch || needs_seek(reader))
+        return true;
+    if (reader->is_fetching)
+        return reader_fetch_ready(reader, now_ns);
+    return cursor_ready(&reader->cursor) || attachment_is_stale(&reader->attachment) ||
+           (reader->is_routed && reader_route_is_stale(reader));
 }

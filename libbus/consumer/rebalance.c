@@ -10,8 +10,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { OPEN_WAIT_MS = 500 }; /* for busd, per partition */
-
 /* A list of readers, with preallocated space for the callback's arguments. */
 struct reader_list {
     struct partition_reader **items;
@@ -21,7 +19,8 @@ struct reader_list {
 
 struct assignment_change {
     struct reader_list kept, revoked, added;
-    int failure; /* the first non-transient error; see `text` */
+    int32_t *epochs; /* of the commits of the partitions to add */
+    int failure;     /* the first non-transient error; see `text` */
     char text[ERR_TEXT_BYTES_MAX];
     bool missing; /* some partition could not be opened */
 };
@@ -74,7 +73,7 @@ install_readers(
     consumer->readers = list->items;
     consumer->count = list->count;
     consumer->next_index = 0;
-    fd_watcher_unlock_and_wake(consumer);
+    consumer_unlock_changed(consumer);
     list->items = NULL;
     for (size_t i = 0; i < revoked->count; i++)
         reader_free(&revoked->items[i]);
@@ -139,25 +138,9 @@ has_reader(const struct bus_consumer *consumer, const struct assign_partition *e
            !reader->deletion_reported;
 }
 
-/* Returns true if busd is only temporarily unable to serve the request. */
-static bool
-is_transient(int rc)
-{
-    return rc == -BUS_ERR_DAEMON_UNAVAILABLE || rc == -BUS_ERR_NETWORK_EXCEPTION ||
-           rc == -BUS_ERR_REQUEST_TIMED_OUT || rc == -BUS_ERR_LEADER_NOT_AVAILABLE ||
-           rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER || rc == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS ||
-           rc == -BUS_ERR_COORDINATOR_NOT_AVAILABLE;
-}
-
-static int64_t
-open_deadline_ns(void)
-{
-    return clock_mono_ns() + OPEN_WAIT_MS * NS_PER_MS;
-}
-
 /* Opens a partition at the group's committed offset. */
 static int
-open_reader(struct bus_consumer *consumer, const struct bus_assignment *entry,
+open_reader(struct bus_consumer *consumer, const struct bus_assignment *entry, int32_t epoch,
     struct partition_reader **reader)
 {
     int reset = consumer->settings.auto_offset_reset;
@@ -167,7 +150,7 @@ open_reader(struct bus_consumer *consumer, const struct bus_assignment *entry,
     *reader = reader_new(consumer->bus, entry->topic, entry->partition);
     if (!*reader)
         return -BUS_ERR_NO_MEMORY;
-    int rc = reader_open(*reader, consumer, offset, false, open_deadline_ns());
+    int rc = reader_open(*reader, consumer, offset, epoch, false, reader_deadline_ns());
     if (rc < 0) {
         reader_free(reader);
         return err_prefix(rc, "%s-%d", entry->topic, entry->partition);
@@ -181,7 +164,7 @@ static void
 record_failure(struct assignment_change *change, int rc)
 {
     change->missing = true;
-    if (change->failure < 0 || is_transient(rc))
+    if (change->failure < 0 || reader_is_transient(rc))
         return;
     change->failure = rc;
     memcpy(change->text, err_text(), sizeof change->text);
@@ -199,14 +182,14 @@ open_added(struct membership *membership, struct assignment_change *change)
         if (!has_reader(consumer, &assignment->items[i]))
             offsets[count++] = (struct bus_assignment){
                 assignment->items[i].topic, assignment->items[i].partition, BUS_OFFSET_END};
-    int rc = commit_fetch(consumer, offsets, count, open_deadline_ns());
+    int rc = commit_fetch(consumer, offsets, change->epochs, count, reader_deadline_ns());
     if (rc < 0) {
         record_failure(change, rc);
         return;
     }
     for (size_t i = 0; i < count; i++) {
         struct partition_reader *reader;
-        rc = open_reader(consumer, &offsets[i], &reader);
+        rc = open_reader(consumer, &offsets[i], change->epochs[i], &reader);
         if (rc == 0)
             reader_list_add(&change->added, reader);
         else
@@ -218,8 +201,8 @@ static int
 change_init(struct assignment_change *change, const struct membership *membership)
 {
     size_t have = membership->consumer->count, get = membership->assignment.count;
-    *change = (struct assignment_change){0};
-    int rc = reader_list_init(&change->kept, have + get);
+    *change = (struct assignment_change){.epochs = calloc(get + 1, sizeof *change->epochs)};
+    int rc = change->epochs ? reader_list_init(&change->kept, have + get) : err_no_memory();
     if (rc == 0)
         rc = reader_list_init(&change->revoked, have);
     return rc < 0 ? rc : reader_list_init(&change->added, get);
@@ -298,5 +281,6 @@ membership_apply_assignment(struct membership *membership, bool *revoked, bool *
     reader_list_fini(&change.kept);
     reader_list_fini(&change.revoked);
     reader_list_fini(&change.added);
+    free(change.epochs);
     return rc;
 }

@@ -245,9 +245,14 @@ handle_common_error(struct member *member, int64_t now_ms, int16_t error)
     switch (error) {
     case BUS_ERR_NONE:
         return false;
+    case BUS_ERR_NOT_COORDINATOR:
+        /* As after a restart, the next coordinator knows only what this one has stored. */
+        if (member->id_state == MEMBER_ID_PENDING && member->id[0] != '\0')
+            member->id_state = MEMBER_ID_IN_DOUBT;
+        member->next_ms = member->next_heartbeat_ms = now_ms + member->config.retry_ms;
+        return true;
     case BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS:
     case BUS_ERR_COORDINATOR_NOT_AVAILABLE:
-    case BUS_ERR_NOT_COORDINATOR:
         member->next_ms = now_ms + member->config.retry_ms;
         return true;
     case BUS_ERR_UNKNOWN_MEMBER_ID:

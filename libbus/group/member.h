@@ -51,7 +51,7 @@ enum member_action {
 enum member_id_state {
     MEMBER_ID_STORED,
     MEMBER_ID_PENDING,
-    MEMBER_ID_IN_DOUBT, /* it was pending when the connection broke */
+    MEMBER_ID_IN_DOUBT, /* it was pending when the connection broke or the coordinator moved */
 };
 
 struct member_config {
@@ -149,7 +149,8 @@ void member_on_disconnect(struct member *member, int64_t now_ms, int64_t held_ms
 
 /**
  * Records that no coordinator was running at `down_ms`. The partitions cannot have been reassigned
- * by then, and the next coordinator gives every member a new session.
+ * by then, and the next coordinator gives every member a new session. Only a client of a single
+ * broker can know that.
  */
 void member_on_coordinator_down(struct member *member, int64_t down_ms);
 

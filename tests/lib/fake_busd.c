@@ -120,9 +120,13 @@ handle_metadata(struct fake_busd *fake, const struct fake_request *request)
     bool known = strcmp(name, "t") == 0;
     struct metadata_response_topic_partition partitions[1 + FAKE_OTHERS_MAX] = {0};
     int count = 1 + fake->other_count;
+    int32_t local = 0;
     for (int i = 0; i < count; i++)
-        partitions[i] = (struct metadata_response_topic_partition){
-            .partition_index = i, .leader_id = fake->leader, .leader_epoch = fake->leader_epoch};
+        partitions[i] = (struct metadata_response_topic_partition){.partition_index = i,
+            .leader_id = fake->leader,
+            .leader_epoch = fake->leader_epoch,
+            .isr_nodes = &local,
+            .isr_nodes_count = fake->is_local_in_sync};
     struct metadata_response_topic topic = {.name = name,
         .partitions = partitions,
         .partitions_count = known ? count : 0,
@@ -181,6 +185,8 @@ handle_attach(struct fake_busd *fake, const struct fake_request *request)
         }
         struct shm_tail tail;
         shm_partition_tail(view_of(fake, body->partition), &tail);
+        response.leader_epoch = body->leader_epoch;
+        response.epoch_end_offset = fake->epoch_end > 0 ? fake->epoch_end : tail.end_offset;
         for (int64_t seq = tail.seq; seq <= tail.seq + (tail.has_spare && write); seq++) {
             segments[response.segments_count++] =
                 (struct attach_partition_response_segment){.seq = seq,

@@ -46,6 +46,8 @@ struct fake_busd {
     _Atomic int32_t leader, leader_epoch; /* of all partitions, as Metadata reports them */
     _Atomic int32_t coordinator;          /* of all groups; -1: not available */
     _Atomic int32_t unreachable;          /* Route to this broker fails; 0: none */
+    _Atomic bool is_local_in_sync;        /* Metadata lists broker 0 in the ISRs */
+    _Atomic int64_t epoch_end;            /* of a reader's epoch, on attaching; 0: the log's end */
     _Atomic(fake_hook *) hook;            /* may be NULL */
     void *context;                        /* for the hook */
     void (*on_thread_start)(void);        /* may be NULL */

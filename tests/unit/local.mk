@@ -74,7 +74,9 @@ tests_unit_unit_SOURCES += \
 	tests/unit/client/test_assignor.c \
 	tests/unit/client/test_client_conn.c \
 	tests/unit/client/test_client_consumer.c \
+	tests/unit/client/test_client_coordinator.c \
 	tests/unit/client/test_client_failover.c \
+	tests/unit/client/test_client_fetch.c \
 	tests/unit/client/test_client_groups.c \
 	tests/unit/client/test_client_idempotence.c \
 	tests/unit/client/test_client_member.c \

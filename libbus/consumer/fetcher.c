@@ -1,0 +1,405 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Fetch requests to the leaders of a consumer's partitions; see fetcher.h.
+ *
+ * A connection responds in order and a request cannot be recalled, so a partition that is assigned,
+ * resumed or repositioned would have to wait for the long poll in flight. Therefore a request waits
+ * only briefly as long as responses bring records. A long poll follows an empty response, and if a
+ * partition is missing from it, the fetcher cancels it by closing the connection.
+ */
+#include "consumer/fetcher.h"
+
+#include "base/check.h"
+#include "base/clock.h"
+#include "base/err.h"
+#include "base/list.h"
+#include "client/list_offsets.h"
+#include "consumer/consumer.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    SHORT_WAIT_MS = 20,
+    LONG_WAIT_MS = 5000,
+    BACKOFF_MS_MAX = 20, /* between attempts to send; the first is 1 ms */
+    REQUEST_BYTES_MAX = 64 << 20,
+};
+
+struct leader_conn {
+    struct leader_conn *next;
+    struct fetcher *fetcher;
+    int32_t node;
+    struct conn *conn;  /* owned; NULL: must be opened */
+    bool is_used;       /* a reader has this leader */
+    bool is_quiet;      /* the last response had neither records nor errors */
+    size_t first_index; /* the reader with which the next request starts */
+    int64_t backoff_ms;
+    int64_t retry_ns; /* send nothing before this time */
+
+    /* The request in flight. */
+    uint64_t request_id; /* 0: none */
+    bool is_long_poll;
+    int64_t deadline_ns;
+    _Atomic bool is_complete;       /* publishes `response` */
+    struct conn_response *response; /* owned; NULL if the connection was lost */
+};
+
+bool
+fetch_state_next(struct fetch_state *fetch, const uint8_t **bytes, struct batch_header *header)
+{
+    if (fetch->at == fetch->size)
+        return false;
+    *bytes = fetch->batches + fetch->at;
+    int rc = batch_header_read(*bytes, fetch->size - fetch->at, header);
+    MUST(rc == BATCH_OK); /* store_batches() has checked it */
+    fetch->at += batch_bytes(header);
+    return true;
+}
+
+void
+fetch_state_reset(struct fetch_state *fetch)
+{
+    free(fetch->batches);
+    *fetch = (struct fetch_state){0};
+}
+
+static bool
+is_led_by(const struct partition_reader *reader, const struct leader_conn *leader)
+{
+    return reader->is_fetching && reader->route.leader == leader->node;
+}
+
+/* Returns true if the next request to the leader will include the reader's partition. */
+static bool
+is_wanted(const struct partition_reader *reader, const struct leader_conn *leader)
+{
+    return is_led_by(reader, leader) && reader->fetch.is_wanted && !reader->paused;
+}
+
+static void
+fail_partition(struct fetch_state *fetch, int rc)
+{
+    fetch->is_wanted = false;
+    fetch->error = rc;
+}
+
+static void
+lower_due(struct fetcher *fetcher, int64_t due_ns)
+{
+    if (due_ns < fetcher->due_ns)
+        fetcher->due_ns = due_ns;
+}
+
+static void
+back_off(struct leader_conn *leader, int64_t now_ns)
+{
+    int64_t longer_ms = leader->backoff_ms > 0 ? leader->backoff_ms * 2 : 1;
+    leader->backoff_ms = longer_ms < BACKOFF_MS_MAX ? longer_ms : BACKOFF_MS_MAX;
+    leader->retry_ns = now_ns + leader->backoff_ms * NS_PER_MS;
+}
+
+/* ---- responses ------------------------------------------------------------------------------- */
+
+/* Runs on the connection's thread. */
+static void
+on_response(void *context, int rc, struct conn_response *response)
+{
+    struct leader_conn *leader = context;
+    (void)rc; /* every failure of a call that was started leads to a retry */
+    leader->response = response;
+    /* Release: pairs with the load in finish_request(). */
+    atomic_store_explicit(&leader->is_complete, true, memory_order_release);
+    wait_word_wake(&leader->fetcher->word);
+}
+
+/*
+ * Copies the batches that precede any corrupt or partial one, so that a paused partition does not
+ * hold the whole response. The corrupt one is reported when it comes first.
+ */
+static int
+store_batches(struct fetch_state *fetch, const struct fetch_response_topic_partition *entry)
+{
+    size_t available = entry->records.len > 0 ? (size_t)entry->records.len : 0, size = 0;
+    int64_t offset = fetch->offset;
+    int32_t epoch = fetch->epoch;
+    while (size < available) {
+        struct batch_header header;
+        if (batch_header_read(entry->records.data + size, available - size, &header) != BATCH_OK)
+            break;
+        /* The CRC does not cover the base offset. */
+        int64_t next = batch_next_offset(&header);
+        if (next <= offset || next > entry->high_watermark)
+            break;
+        offset = next;
+        epoch = header.leader_epoch > epoch ? header.leader_epoch : epoch;
+        size += batch_bytes(&header);
+    }
+    if (size == 0)
+        return available == 0 ? 0 : -BUS_ERR_CORRUPT_MESSAGE;
+    fetch->batches = malloc(size);
+    if (!fetch->batches)
+        return -BUS_ERR_NO_MEMORY;
+    memcpy(fetch->batches, entry->records.data, size);
+    fetch->size = size;
+    fetch->offset = offset;
+    fetch->epoch = epoch;
+    return 0;
+}
+
+/* Passes the reader its part of a response, which is in the order of the request. */
+static int
+deliver(struct partition_reader *reader, const struct fetch_response *response)
+{
+    struct fetch_state *fetch = &reader->fetch;
+    if (response->error_code != 0)
+        return err_from_wire(response->error_code);
+    if (fetch->topic_index >= response->responses_count ||
+        fetch->partition_index >= response->responses[fetch->topic_index].partitions_count)
+        return -BUS_ERR_UNKNOWN_SERVER_ERROR;
+    const struct fetch_response_topic_partition *entry =
+        &response->responses[fetch->topic_index].partitions[fetch->partition_index];
+    if (entry->partition_index != reader->partition)
+        return -BUS_ERR_UNKNOWN_SERVER_ERROR;
+    if (entry->error_code != 0)
+        return err_from_wire(entry->error_code);
+    reader->known_end = entry->last_stable_offset; /* the end at our isolation level */
+    if (!entry->diverging_epoch || entry->diverging_epoch->end_offset < 0)
+        return store_batches(fetch, entry);
+    fetch->is_wanted = false;
+    fetch->has_diverged = true;
+    fetch->divergence =
+        (struct epoch_end){entry->diverging_epoch->epoch, entry->diverging_epoch->end_offset};
+    return 0;
+}
+
+/* Distributes the response. Returns false if readers are still using the previous one. */
+static bool
+distribute(const struct bus_consumer *consumer, struct leader_conn *leader)
+{
+    for (size_t i = 0; i < consumer->count; i++) {
+        const struct partition_reader *reader = consumer->readers[i];
+        const struct fetch_state *fetch = &reader->fetch;
+        if (fetch->request_id == leader->request_id && fetch->batches && !reader->paused)
+            return false;
+    }
+    leader->is_quiet = true;
+    for (size_t i = 0; i < consumer->count; i++) {
+        struct fetch_state *fetch = &consumer->readers[i]->fetch;
+        /* A reader that was paused with unread batches fetches this part again later. */
+        if (fetch->request_id != leader->request_id || fetch->batches)
+            continue;
+        int rc = deliver(consumer->readers[i], leader->response->message);
+        if (rc < 0)
+            fail_partition(fetch, rc);
+        leader->is_quiet &= fetch->is_wanted && !fetch->batches;
+    }
+    return true;
+}
+
+static bool
+lacks_partition(const struct bus_consumer *consumer, const struct leader_conn *leader)
+{
+    for (size_t i = 0; i < consumer->count; i++) {
+        const struct partition_reader *reader = consumer->readers[i];
+        if (is_wanted(reader, leader) && reader->fetch.request_id != leader->request_id)
+            return true;
+    }
+    return false;
+}
+
+/* Ends the request in flight if it has completed, is overdue or is in the way. */
+static void
+finish_request(struct bus_consumer *consumer, struct leader_conn *leader, int64_t now_ns)
+{
+    /* Acquire: pairs with on_response(). */
+    if (!atomic_load_explicit(&leader->is_complete, memory_order_acquire)) {
+        if (now_ns < leader->deadline_ns &&
+            !(leader->is_long_poll && lacks_partition(consumer, leader))) {
+            lower_due(&consumer->fetcher, leader->deadline_ns);
+            return;
+        }
+        conn_close(&leader->conn);
+        leader->is_quiet = false;
+    } else if (!leader->response) {
+        back_off(leader, now_ns);
+    } else if (distribute(consumer, leader)) {
+        leader->backoff_ms = 0;
+    } else {
+        return; /* the last reader to free its buffer wakes the fetcher */
+    }
+    conn_response_free(&leader->response);
+    leader->request_id = 0;
+}
+
+/* ---- requests -------------------------------------------------------------------------------- */
+
+/*
+ * Lists the wanted partitions. Each request starts with another one, since only the first is sure
+ * to get a batch that exceeds the size limits (KIP-74).
+ */
+static int
+fill_partitions(struct bus_consumer *consumer, struct leader_conn *leader, uint64_t request_id,
+    struct fetch_request *request, struct arena *arena)
+{
+    size_t count = consumer->count, start = leader->first_index;
+    struct fetch_request_topic *topic = NULL;
+    struct fetch_request_topic_partition *entry = arena_array(arena, count, sizeof *entry);
+    request->topics = arena_array(arena, count, sizeof *request->topics);
+    if (!entry || !request->topics)
+        return -BUS_ERR_NO_MEMORY;
+    for (size_t i = start; i < start + count; i++) {
+        struct partition_reader *reader = consumer->readers[i % count];
+        if (!is_wanted(reader, leader))
+            continue;
+        if (!topic)
+            leader->first_index = (i + 1) % count;
+        if (!topic || memcmp(&topic->topic_id, &reader->topic_id, sizeof topic->topic_id) != 0) {
+            topic = &request->topics[request->topics_count++];
+            *topic = (struct fetch_request_topic){
+                .topic = reader->topic, .topic_id = reader->topic_id, .partitions = entry};
+        }
+        /* A tunneled request waits until the leader's metadata is as recent as the local broker's,
+         * so it needs no current epoch to be safe from a stale leader. */
+        *entry++ = (struct fetch_request_topic_partition){.partition = reader->partition,
+            .current_leader_epoch = -1,
+            .fetch_offset = reader->fetch.offset,
+            .last_fetched_epoch = reader->fetch.epoch,
+            .log_start_offset = -1,
+            .partition_max_bytes = (int32_t)consumer->settings.max_partition_fetch_bytes};
+        reader->fetch.request_id = request_id;
+        reader->fetch.topic_index = request->topics_count - 1;
+        reader->fetch.partition_index = topic->partitions_count++;
+    }
+    return 0;
+}
+
+static int
+send_request(struct bus_consumer *consumer, struct leader_conn *leader, int64_t now_ns)
+{
+    uint64_t request_id = ++consumer->fetcher.last_request_id;
+    int64_t max_bytes = consumer->settings.fetch_max_bytes;
+    struct fetch_request request = {.replica_id = -1,
+        .max_wait_ms = leader->is_long_poll ? LONG_WAIT_MS : SHORT_WAIT_MS,
+        .min_bytes = 1,
+        .max_bytes = max_bytes > 0 ? (int32_t)max_bytes : 1, /* with 0, busd would not wait */
+        .isolation_level = consumer->isolation == CURSOR_DURABLE ? ISOLATION_LEVEL_DURABLE : 0,
+        .session_epoch = -1,
+        .rack_id = ""};
+    struct arena arena;
+    arena_init(&arena, REQUEST_BYTES_MAX);
+    /* Relaxed: the connection's lock orders it before the callback. */
+    atomic_store_explicit(&leader->is_complete, false, memory_order_relaxed);
+    int rc = fill_partitions(consumer, leader, request_id, &request, &arena);
+    if (rc == 0)
+        rc = conn_start(leader->conn, API_FETCH, &request, on_response, leader, NULL);
+    arena_fini(&arena);
+    if (rc < 0)
+        return rc;
+    leader->request_id = request_id;
+    leader->deadline_ns =
+        now_ns + (request.max_wait_ms + consumer->bus->settings.request_timeout_ms) * NS_PER_MS;
+    return 0;
+}
+
+/* Sends a request if a partition wants one. Returns true if partitions have failed instead. */
+static bool
+start_request(struct bus_consumer *consumer, struct leader_conn *leader, int64_t now_ns)
+{
+    bool any_wanted = false, any_backing_off = false;
+    for (size_t i = 0; i < consumer->count; i++) {
+        const struct partition_reader *reader = consumer->readers[i];
+        any_wanted |= is_wanted(reader, leader);
+        any_backing_off |= is_led_by(reader, leader) && !reader->fetch.is_wanted &&
+                           !reader->paused && !reader->deletion_reported;
+    }
+    if (!any_wanted)
+        return false;
+    leader->is_long_poll = leader->is_quiet && !any_backing_off;
+    int rc = 0;
+    if (!leader->conn) {
+        rc = conn_open_routed(&consumer->bus->settings, leader->node, &leader->conn);
+        back_off(leader, now_ns); /* it connects in the background */
+    } else if (now_ns >= leader->retry_ns && (rc = send_request(consumer, leader, now_ns)) < 0) {
+        back_off(leader, now_ns);
+    }
+    lower_due(&consumer->fetcher, leader->request_id != 0 ? leader->deadline_ns : leader->retry_ns);
+    if (rc == 0 || rc == -BUS_ERR_DAEMON_UNAVAILABLE)
+        return false;
+    for (size_t i = 0; i < consumer->count; i++)
+        if (is_wanted(consumer->readers[i], leader))
+            fail_partition(&consumer->readers[i]->fetch, rc);
+    return true;
+}
+
+/* ---- leaders --------------------------------------------------------------------------------- */
+
+static void
+remove_leader(struct fetcher *fetcher, struct leader_conn *leader)
+{
+    LL_DELETE(fetcher->leaders, leader);
+    conn_close(&leader->conn);
+    conn_response_free(&leader->response);
+    free(leader);
+}
+
+/* Marks the leaders that readers have, and adds those that are missing. */
+static void
+mark_leaders(struct bus_consumer *consumer)
+{
+    struct fetcher *fetcher = &consumer->fetcher;
+    struct leader_conn *leader;
+    for (leader = fetcher->leaders; leader; leader = leader->next)
+        leader->is_used = false;
+    for (size_t i = 0; i < consumer->count; i++) {
+        struct partition_reader *reader = consumer->readers[i];
+        if (!reader->is_fetching || reader->route.leader < 0)
+            continue;
+        LL_SEARCH_SCALAR(fetcher->leaders, leader, node, reader->route.leader);
+        if (!leader && (leader = calloc(1, sizeof *leader))) {
+            leader->fetcher = fetcher;
+            leader->node = reader->route.leader;
+            LL_PREPEND(fetcher->leaders, leader);
+        }
+        if (leader)
+            leader->is_used = true;
+        else
+            fail_partition(&reader->fetch, -BUS_ERR_NO_MEMORY);
+    }
+}
+
+bool
+fetcher_run(struct bus_consumer *consumer)
+{
+    struct fetcher *fetcher = &consumer->fetcher;
+    /* Acquire: pairs with wait_word_wake() in on_response(). */
+    uint32_t word = atomic_load_explicit(&fetcher->word, memory_order_acquire);
+    int64_t now_ns = clock_mono_ns();
+    if (word == fetcher->seen && now_ns < fetcher->due_ns)
+        return false;
+    fetcher->seen = word;
+    fetcher->due_ns = INT64_MAX;
+    mark_leaders(consumer);
+    bool has_news = false;
+    for (struct leader_conn *leader = fetcher->leaders, *next; leader; leader = next) {
+        next = leader->next;
+        if (!leader->is_used) {
+            remove_leader(fetcher, leader);
+            continue;
+        }
+        if (leader->request_id != 0) {
+            finish_request(consumer, leader, now_ns);
+            has_news |= leader->request_id == 0 && !leader->is_quiet;
+        }
+        if (leader->request_id == 0)
+            has_news |= start_request(consumer, leader, now_ns);
+    }
+    fetcher->is_active = fetcher->leaders != NULL;
+    return has_news;
+}
+
+void
+fetcher_fini(struct fetcher *fetcher)
+{
+    while (fetcher->leaders)
+        remove_leader(fetcher, fetcher->leaders);
+}

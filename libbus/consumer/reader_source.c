@@ -1,0 +1,423 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Where a partition reader gets its batches: in place from the local replica, or from the leader.
+ *
+ * A reader reads in place while the local replica is in sync and holds its position. Whatever such
+ * a replica cannot vouch for, the reader asks the leader with Fetch, so that only the leader
+ * reports a position as out of range or truncated. An unreplicated log is its own leader.
+ */
+#include "base/clock.h"
+#include "base/err.h"
+#include "client/list_offsets.h"
+#include "client/local_broker.h"
+#include "consumer/consumer.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum { ATTACH_RETRY_MS = 200 }; /* for an in-sync replica that could not serve the position */
+
+/* Remembers the topic's id on the first call, and later fails if it has changed. */
+static int
+check_topic_id(struct partition_reader *reader, const struct uuid *topic_id)
+{
+    if (!reader->has_topic_id)
+        reader->topic_id = *topic_id;
+    reader->has_topic_id = true;
+    if (memcmp(&reader->topic_id, topic_id, sizeof *topic_id) == 0)
+        return 0;
+    return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
+        "topic %s was deleted and recreated: assign it again to read the new topic", reader->topic);
+}
+
+/*
+ * Handles the end of the reader's epoch, as the leader reports it (KIP-320). If it is below the
+ * position, the log has lost records that the reader has passed, and may have others there now.
+ */
+static void
+apply_epoch_end(struct partition_reader *reader, struct epoch_end end, bool may_rewind)
+{
+    bool is_truncated = end.offset < reader->position;
+    if (is_truncated && !may_rewind) {
+        reader->truncated_at = end.offset;
+        return;
+    }
+    reader->epoch = end.epoch;
+    reader_set_position(reader, is_truncated ? end.offset : reader->position);
+}
+
+static bool
+may_rewind(const struct bus_consumer *consumer)
+{
+    return consumer->settings.auto_offset_reset != SETTING_RESET_NONE;
+}
+
+/* ---- routes ---------------------------------------------------------------------------------- */
+
+bool
+reader_route_is_stale(const struct partition_reader *reader)
+{
+    const struct bus *bus = reader->attachment.bus;
+    if (reader->route_index == local_broker_metadata_index(bus) &&
+        reader->route_conn_epoch == conn_epoch(bus->conn))
+        return false;
+    return conn_is_connected(bus->conn);
+}
+
+int
+reader_update_route(struct partition_reader *reader, int64_t deadline_ns)
+{
+    struct bus *bus = reader->attachment.bus;
+    struct partition_route route;
+    uint32_t epoch = conn_epoch(bus->conn);
+    int rc = local_broker_attach(bus, deadline_ns);
+    int64_t index = local_broker_metadata_index(bus);
+    if (rc == 0)
+        rc = router_find_leader(bus, reader->topic, reader->partition, false, deadline_ns, &route);
+    if (rc == 0)
+        rc = check_topic_id(reader, &route.topic_id);
+    if (rc < 0)
+        return rc;
+    if (reader->is_fetching && route.leader != reader->route.leader)
+        reader_set_position(reader, reader->position);
+    reader->route = route;
+    reader->route_index = index;
+    reader->route_conn_epoch = epoch;
+    return 0;
+}
+
+static void
+detach(struct partition_reader *reader)
+{
+    struct bus *bus = reader->attachment.bus;
+    attachment_fini(&reader->attachment);
+    attachment_init(&reader->attachment, bus, reader->topic, reader->partition, ATTACH_READ);
+    reader->next_attach_ns = clock_mono_ns() + ATTACH_RETRY_MS * NS_PER_MS;
+}
+
+void
+reader_start_fetching(struct partition_reader *reader)
+{
+    if (!reader->is_fetching)
+        reader_set_position(reader, reader->position);
+    detach(reader);
+    reader->is_fetching = reader->is_routed = true;
+    reader->live_from = INT64_MAX;
+}
+
+int
+reader_check_replica(struct partition_reader *reader)
+{
+    int rc = reader_update_route(reader, reader_deadline_ns());
+    if (rc < 0)
+        return reader_fail(reader, rc);
+    if (reader->route.is_local_in_sync)
+        return 0;
+    reader_start_fetching(reader);
+    return 1;
+}
+
+/* ---- attaching ------------------------------------------------------------------------------- */
+
+/* Returns true if the attached replica has the position, and before it what the reader has read. */
+static bool
+holds_position(const struct partition_reader *reader)
+{
+    const struct attachment *attachment = &reader->attachment;
+    struct shm_tail tail;
+    if (reader->position < 0)
+        return true; /* reader_open() has yet to find the beginning or the end */
+    if (shm_partition_tail(&attachment->view, &tail) < 0 ||
+        reader->position < reader_page_start(reader) || reader->position > tail.end_offset)
+        return false;
+    return reader->epoch < 0 || (attachment->found_epoch == reader->epoch &&
+                                    attachment->found_epoch_end >= reader->position);
+}
+
+/* Continues on a control page that the reader has not used before, if its position allows that. */
+static void
+adopt_page(struct partition_reader *reader, bool may_rewind)
+{
+    const struct attachment *attachment = &reader->attachment;
+    /* Relaxed: busd set it before it passed the page. */
+    uint32_t flags = atomic_load_explicit(&attachment->view.control->flags, memory_order_relaxed);
+    reader->is_routed = (flags & SHM_FLAG_REPLICATED) && router_is_cluster(attachment->bus);
+    if (reader->is_routed && !holds_position(reader)) {
+        reader_start_fetching(reader);
+        return;
+    }
+    reader->is_fetching = false;
+    reader_set_position(reader, reader->position);
+    if (reader->is_routed)
+        return;
+    /* Within the current epoch nothing is lost, so a position past the end is just out of range. */
+    int32_t current = reader_page_epoch(reader);
+    if (reader->epoch >= 0 && reader->epoch < current && attachment->found_epoch_end >= 0)
+        apply_epoch_end(reader,
+            (struct epoch_end){attachment->found_epoch, attachment->found_epoch_end}, may_rewind);
+    if (reader->truncated_at < 0)
+        reader->epoch = current;
+}
+
+/* Returns true if the leader may serve a reader whose attach has failed with `rc`. */
+static bool
+should_fetch(const struct partition_reader *reader, int rc)
+{
+    return router_is_cluster(reader->attachment.bus) &&
+           (rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER || rc == -BUS_ERR_LEADER_NOT_AVAILABLE ||
+               (rc == -BUS_ERR_PARTITION_OFFLINE && reader->is_routed));
+}
+
+/* Implements reader_attach(). `flags` are those of conn_call(). */
+static int
+attach(struct partition_reader *reader, bool may_rewind, unsigned flags, int64_t deadline_ns)
+{
+    struct attachment *attachment = &reader->attachment;
+    bool was_mapped = attachment->mapped;
+    attachment->query_epoch = reader->epoch;
+    int rc = attachment_attach(attachment, flags, deadline_ns);
+    if (should_fetch(reader, rc)) {
+        reader_start_fetching(reader);
+        return ATTACH_CHANGED;
+    }
+    if (rc < 0 || (rc == ATTACH_DONE && was_mapped))
+        return rc;
+    /* An attachment that was mapped before has compared the ids itself. */
+    if (!was_mapped && (rc = check_topic_id(reader, &attachment->topic_id)) < 0) {
+        detach(reader);
+        return rc;
+    }
+    struct shm_tail tail;
+    if (!was_mapped && shm_partition_tail(&attachment->view, &tail) == 0)
+        reader->live_from = tail.end_offset;
+    adopt_page(reader, may_rewind);
+    return ATTACH_CHANGED;
+}
+
+int
+reader_attach(struct partition_reader *reader, const struct bus_consumer *consumer)
+{
+    return attach(reader, may_rewind(consumer), 0, reader_deadline_ns());
+}
+
+int
+reader_connect(struct partition_reader *reader, int64_t deadline_ns)
+{
+    for (;;) {
+        /* A commit past the end of an unreplicated log is corrected even with reset=none. */
+        int rc = attach(reader, true, CONN_WAIT, deadline_ns);
+        if (rc < 0 || !reader->is_fetching)
+            return rc < 0 ? rc : 0;
+        rc = reader_update_route(reader, deadline_ns);
+        if (!reader_is_transient(rc) || !router_pause(deadline_ns))
+            return rc;
+    }
+}
+
+/* ---- offsets --------------------------------------------------------------------------------- */
+
+static int
+ask_leader(const struct partition_reader *reader, int64_t which, bool durable, int64_t deadline_ns,
+    struct offset_result *found)
+{
+    struct offset_query query = {.topic = reader->topic,
+        .partition = reader->partition,
+        .timestamp_ms = which,
+        .durable = durable};
+    return list_offsets(reader->attachment.bus, &query, deadline_ns, found);
+}
+
+int
+reader_find_end(struct partition_reader *reader, const struct bus_consumer *consumer, int64_t *end)
+{
+    *end = -1;
+    int rc = reader->is_fetching ? 0 : reader_page_end(reader, consumer, end);
+    /* A fenced page may not show the end, but reattaching would invalidate the last records. */
+    if (!reader->is_routed && !reader_is_fenced(reader))
+        return rc;
+    if (reader->is_routed && reader->known_end > *end)
+        *end = reader->known_end;
+    bool is_known = rc == 0 && *end >= 0;
+    if (is_known && reader->is_routed && !conn_is_connected(consumer->bus->conn))
+        return 0;
+    int64_t deadline_ns =
+        is_known || !reader->is_fetching ? reader_deadline_ns() : consumer_deadline_ns(consumer);
+    struct offset_result found;
+    rc = ask_leader(
+        reader, BUS_OFFSET_END, consumer->isolation == CURSOR_DURABLE, deadline_ns, &found);
+    if (rc < 0)
+        return is_known ? 0 : rc;
+    if (reader->is_routed || !is_known || found.offset > *end)
+        *end = reader->known_end = found.offset;
+    return 0;
+}
+
+int
+reader_resolve(struct partition_reader *reader, const struct bus_consumer *consumer,
+    int64_t deadline_ns, int64_t *offset)
+{
+    if (*offset != BUS_OFFSET_BEGINNING && *offset != BUS_OFFSET_END)
+        return 0;
+    if (!reader->is_fetching)
+        return *offset == BUS_OFFSET_END ? reader_find_end(reader, consumer, offset) : 0;
+    struct offset_result found;
+    int rc =
+        ask_leader(reader, *offset, consumer->isolation == CURSOR_DURABLE, deadline_ns, &found);
+    if (rc == 0)
+        *offset = found.offset;
+    return rc;
+}
+
+int
+reader_leader_bounds(
+    const struct partition_reader *reader, int64_t deadline_ns, int64_t *start, int64_t *end)
+{
+    struct offset_result found;
+    int rc = ask_leader(reader, BUS_OFFSET_BEGINNING, false, deadline_ns, &found);
+    if (rc < 0)
+        return rc;
+    *start = found.offset;
+    rc = ask_leader(reader, BUS_OFFSET_END, false, deadline_ns, &found);
+    if (rc < 0)
+        return rc;
+    *end = found.offset;
+    if (reader->position <= *end)
+        return 0;
+    /* A position above the high watermark is in range up to the end of the leader's log. */
+    int64_t log_end;
+    rc = reader_find_epoch_end(reader->attachment.bus, reader->topic, reader->partition,
+        found.leader_epoch, deadline_ns, &log_end);
+    if (rc == 0 && log_end > *end)
+        *end = log_end;
+    return rc;
+}
+
+static int16_t
+epoch_end_error(const void *response)
+{
+    const struct offset_for_leader_epoch_response *body = response;
+    if (body->topics_count != 1 || body->topics[0].partitions_count != 1)
+        return 0;
+    return body->topics[0].partitions[0].error_code;
+}
+
+int
+reader_find_epoch_end(struct bus *bus, const char *topic, int32_t partition, int32_t epoch,
+    int64_t deadline_ns, int64_t *end)
+{
+    struct offset_for_leader_epoch_request_topic_partition entry = {
+        .partition = partition, .current_leader_epoch = -1, .leader_epoch = epoch};
+    struct offset_for_leader_epoch_request_topic request_topic = {
+        .topic = topic, .partitions = &entry, .partitions_count = 1};
+    struct offset_for_leader_epoch_request request = {
+        .replica_id = -1, .topics = &request_topic, .topics_count = 1};
+    struct routed_call call = {
+        API_OFFSET_FOR_LEADER_EPOCH, &request, CONN_WAIT_RESTART | CONN_RETRY, epoch_end_error};
+    struct conn_response *response;
+    int rc = router_call_leader(bus, topic, partition, &call, deadline_ns, &response);
+    if (rc < 0)
+        return err_prefix(rc, "%s-%d", topic, partition);
+    const struct offset_for_leader_epoch_response *body = response->message;
+    rc = conn_server_error(epoch_end_error(body), NULL);
+    *end = -1;
+    if (rc == 0 && body->topics_count == 1 && body->topics[0].partitions_count == 1)
+        *end = body->topics[0].partitions[0].end_offset;
+    conn_response_free(&response);
+    return router_is_retriable(rc) ? err_prefix(rc, "%s-%d", topic, partition) : 0;
+}
+
+/* ---- fetching -------------------------------------------------------------------------------- */
+
+/* Handles the leader's OFFSET_OUT_OF_RANGE. Returns like reader_refill(). */
+static int
+reset_position(struct partition_reader *reader, const struct bus_consumer *consumer)
+{
+    /* The leader also says so if it does not know our epoch. A commit can be ahead of this broker's
+     * metadata for a moment; if that lasts, the epoch comes from another log. */
+    if (reader->epoch > reader->route.leader_epoch) {
+        if (!reader_has_waited(reader))
+            return reader_back_off(reader);
+        reader->epoch = -1;
+        reader->waiting_since_ns = 0;
+        return 1;
+    }
+    if (consumer->settings.auto_offset_reset == SETTING_RESET_NONE)
+        return reader_fail(reader, err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
+                                       "offset %lld is out of range: seek to an offset in the log",
+                                       (long long)reader->position));
+    bool earliest = consumer->settings.auto_offset_reset == SETTING_RESET_EARLIEST;
+    int64_t offset = earliest ? BUS_OFFSET_BEGINNING : BUS_OFFSET_END;
+    int rc = reader_resolve(reader, consumer, reader_deadline_ns(), &offset);
+    if (rc == 0)
+        rc = reader_seek(reader, consumer, offset);
+    return rc < 0 ? reader_fail(reader, rc) : 1;
+}
+
+/* Handles an error of the fetcher. Returns like reader_refill(). */
+static int
+handle_fetch_error(struct partition_reader *reader, const struct bus_consumer *consumer, int rc)
+{
+    fetch_state_reset(&reader->fetch);
+    /* The leader will probably repair its log, or be replaced. */
+    if ((rc == -BUS_ERR_PARTITION_OFFLINE || rc == -BUS_ERR_KAFKA_STORAGE_ERROR) &&
+        !reader_has_waited(reader))
+        return reader_back_off(reader);
+    switch (-rc) {
+    case BUS_ERR_OFFSET_OUT_OF_RANGE:
+        return reset_position(reader, consumer);
+    case BUS_ERR_UNKNOWN_TOPIC_ID:
+        rc = err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
+        break;
+    case BUS_ERR_CORRUPT_MESSAGE:
+        err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt data at offset %lld; seek past it to continue",
+            (long long)reader->position);
+        break;
+    default:
+        err_set((enum bus_err) - rc, "cannot fetch from broker %d: %s", reader->route.leader,
+            bus_err_text(rc));
+    }
+    return reader_fail(reader, rc);
+}
+
+int
+reader_refill(struct partition_reader *reader, struct bus_consumer *consumer)
+{
+    struct fetch_state *fetch = &reader->fetch;
+    if (fetch->batches) {
+        free(fetch->batches);
+        fetch->batches = NULL;
+        fetch->size = fetch->at = 0;
+        reader->waiting_since_ns = 0;
+        fetcher_wake(&consumer->fetcher);
+    }
+    int rc = reader_route_is_stale(reader) ? reader_update_route(reader, reader_deadline_ns()) : 0;
+    if (rc < 0)
+        return reader_fail(reader, rc);
+    if (fetch->error < 0)
+        return handle_fetch_error(reader, consumer, fetch->error);
+    if (fetch->has_diverged) {
+        fetch->has_diverged = false;
+        apply_epoch_end(reader, fetch->divergence, may_rewind(consumer));
+        return 1;
+    }
+    if (reader->route.is_local_in_sync && clock_mono_ns() >= reader->next_attach_ns) {
+        /* If this fails, Fetch either works or reports the same error. */
+        (void)reader_attach(reader, consumer);
+        reader->next_attach_ns = clock_mono_ns() + ATTACH_RETRY_MS * NS_PER_MS;
+    }
+    if (fetch->is_wanted)
+        return 0;
+    fetcher_wake(&consumer->fetcher); /* also to close a connection that is no longer needed */
+    if (!reader->is_fetching)
+        return 1;
+    fetch->is_wanted = true;
+    fetch->offset = reader->position;
+    fetch->epoch = reader->epoch;
+    return 0;
+}
+
+bool
+reader_fetch_ready(const struct partition_reader *reader, int64_t now_ns)
+{
+    return reader->fetch.batches || !reader->fetch.is_wanted || reader_route_is_stale(reader) ||
+           (reader->route.is_local_in_sync && now_ns >= reader->next_attach_ns);
+}
