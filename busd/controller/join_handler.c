@@ -13,6 +13,7 @@
 #include "protocol/messages.h"
 #include "transport/key.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -124,7 +125,7 @@ check_request(const struct peer_join_request *request, const uint8_t *invitation
     int rc = key_hash(&key);
     *addresses = (struct node_addresses){.port = request->port};
     memcpy(addresses->key, key.hash, sizeof addresses->key);
-    strcpy(addresses->host, request->host);
+    snprintf(addresses->host, sizeof addresses->host, "%s", request->host);
     return rc;
 }
 

@@ -139,7 +139,7 @@ add_inbound(struct transport *transport, nng_stream *stream)
     nng_sockaddr from;
     char host[INET6_ADDRSTRLEN];
     if (nng_stream_get_addr(stream, NNG_OPT_REMADDR, &from) != 0)
-        strcpy(connection->address, "an unknown address");
+        snprintf(connection->address, sizeof connection->address, "an unknown address");
     else if (from.s_family == NNG_AF_INET)
         format_address(connection->address,
             inet_ntop(AF_INET, &from.s_in.sa_addr, host, sizeof host), ntohs(from.s_in.sa_port));

@@ -4,6 +4,7 @@
  */
 #include "config.h"
 
+#include "base/programs.h"
 #include "transport/internal.h"
 #include "transport/key.h"
 
@@ -34,7 +35,7 @@ check_key(struct peer_connection *connection, const X509 *certificate)
     return transport_knows_key(connection->transport, key.hash)
                ? NULL
                : "its key belongs to no known member or invitation of this cluster; a new broker "
-                 "needs a token from `busctl cluster invite`";
+                 "needs a token from `" BUSCTL " cluster invite`";
 }
 
 /** Replaces OpenSSL's check of the chain. OpenSSL still verifies that the peer holds the key. */
@@ -125,7 +126,7 @@ peer_tls_explain(struct peer_connection *connection)
         snprintf(reason, size, "it expected another broker at this address");
     } else if (connection->channel == PEER_JOINING) {
         snprintf(reason, size,
-            "that broker does not know the token; get a new one with `busctl cluster invite`");
+            "that broker does not know the token; get a new one with `" BUSCTL " cluster invite`");
     } else {
         snprintf(reason, size,
             "that broker does not know this broker's key; it learns new keys from the other "

@@ -14,6 +14,7 @@
 
 #include <errno.h>
 #include <openssl/ssl.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/random.h>
@@ -36,8 +37,8 @@ transport_new(const struct transport_options *options, struct transport **result
     if (!transport)
         return err_no_memory();
     memcpy(transport->seed, options->seed, PEER_SEED_BYTES);
-    strcpy(transport->cluster_id, options->cluster_id);
-    strcpy(transport->host, options->host);
+    snprintf(transport->cluster_id, sizeof transport->cluster_id, "%s", options->cluster_id);
+    snprintf(transport->host, sizeof transport->host, "%s", options->host);
     transport->self = (struct transport_peer){
         .node = options->node, .host = transport->host, .port = options->port};
     memcpy(transport->self.key, key.hash, PEER_KEY_BYTES);
@@ -154,7 +155,7 @@ transport_set_peers(
         for (size_t i = 0; i < count; i++) {
             list->members[i].node = peers[i].node;
             memcpy(list->members[i].key, peers[i].key, PEER_KEY_BYTES);
-            strcpy(list->members[i].host, peers[i].host);
+            snprintf(list->members[i].host, sizeof list->members[i].host, "%s", peers[i].host);
             list->members[i].port = peers[i].port;
         }
         transport->members_changed = true;

@@ -11,6 +11,7 @@
 #include "transport/key.h"
 #include "transport/token.h"
 
+#include <stdio.h>
 #include <string.h>
 
 enum { INVITATION_LIFETIME_MS = 3600 * 1000 };
@@ -65,8 +66,9 @@ make_token(struct api_request *r, struct metadata_record *record)
     struct join_token token = {.port = self->port};
     struct public_key key;
     char text[TOKEN_TEXT_BYTES];
-    strcpy(token.host, self->host);
-    strcpy(token.cluster_id, metastore_identity(controller->metastore)->cluster_id);
+    snprintf(token.host, sizeof token.host, "%s", self->host);
+    snprintf(token.cluster_id, sizeof token.cluster_id, "%s",
+        metastore_identity(controller->metastore)->cluster_id);
     memcpy(token.key, self->key, sizeof token.key);
     int rc = key_generate(token.seed);
     if (rc == 0)
