@@ -171,6 +171,10 @@ log_close(struct log **log)
         return;
     unregister_log(old);
     compaction_detach(old);
+    /* The page can be saved only if the active segment has its name. A replica that has to do
+     * without the page reports a loss. */
+    if (log_is_replicated(old) && !old->deleted && !old->corrupt)
+        (void)prealloc_rename_spares(old);
     prealloc_trim_on_close(old);
     saved_page_store(old);
     log_free(old);

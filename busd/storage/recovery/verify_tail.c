@@ -119,6 +119,7 @@ verify_segment(struct scan *scan, struct segment *segment)
     if (rc < 0)
         return rc;
     rc = batch_reader_init(&reader, file->fd, scan->position, segment->allocated);
+    reader.allow_gaps = log_is_replicated(scan->log); /* batch_continues_log() decides */
     while (rc >= 0 && scan->offset != segment->next_offset) {
         rc = batch_reader_next(&reader);
         scan->is_cut = rc != READER_END;
