@@ -179,16 +179,19 @@ class Segment:
         self.batches = []
         self.data = b""
 
-    def read(self, end_offset):
+    def read(self, end_offset, rewritten=0):
         """Reads the batches up to `end_offset` or, if it is None, as long as they are
-        consecutive."""
+        consecutive. Gaps are allowed below the offset `rewritten`."""
         data = self.data = self.path.read_bytes()
         position, offset = 0, self.base_offset
         while offset != end_offset:
             try:
                 batch = Batch(data, position)
                 batch.check()
-                expect(batch.base_offset == offset, f"offset {batch.base_offset}, not {offset}")
+                expect(
+                    batch.base_offset == offset or offset < batch.base_offset <= rewritten,
+                    f"offset {batch.base_offset}, not {offset}",
+                )
             except CorruptError as error:
                 if end_offset is None:
                     break
@@ -234,9 +237,12 @@ class Partition:
                 found[base] = Segment(path, base)
         self.segments = [found[base] for base in sorted(found)]
         following = [segment.base_offset for segment in self.segments[1:]] + [None]
+        checkpoint = directory / "cleaner-checkpoint"
+        words = checkpoint.read_text().split() if checkpoint.exists() else ["rewritten", "0"]
+        rewritten = int(words[words.index("rewritten") + 1])
         self.end = 0
         for segment, end in zip(self.segments, following):
-            self.end = segment.read(end)
+            self.end = segment.read(end, rewritten)
 
     def batches(self):
         for segment in self.segments:
@@ -282,7 +288,7 @@ class ControlPage:
     def __init__(self, data):
         expect(len(data) == 4096, "wrong page size")
         magic, layout, self.partition = struct.unpack_from("=QIi", data, 0)
-        expect(magic == 0x6C74632D73756273 and layout == 1, f"magic {magic:x}, layout {layout}")
+        expect(magic == 0x6C74632D73756273 and layout in (1, 2), f"magic {magic:x}, layout {layout}")
         (self.state,) = struct.unpack_from("=I", data, 64)
         (self.active,) = struct.unpack_from("=q", data, 192)
         (self.durable_offset,) = struct.unpack_from("=q", data, 320)

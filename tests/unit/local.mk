@@ -110,6 +110,8 @@ tests_unit_unit_SOURCES += \
 	tests/unit/fixture/cleaner.h \
 	tests/unit/fixture/crc_spy.c \
 	tests/unit/fixture/crc_spy.h \
+	tests/unit/fixture/follower.c \
+	tests/unit/fixture/follower.h \
 	tests/unit/fixture/group.c \
 	tests/unit/fixture/group.h \
 	tests/unit/fixture/message_filler.c \
@@ -195,8 +197,10 @@ tests_unit_unit_SOURCES += \
 	tests/unit/storage/test_range_set.c \
 	tests/unit/storage/test_read.c \
 	tests/unit/storage/test_recovery.c \
+	tests/unit/storage/test_replica.c \
 	tests/unit/storage/test_segment_age.c \
 	tests/unit/storage/test_trash.c \
+	tests/unit/storage/test_truncate.c \
 	tests/unit/storage/test_zero_fill.c
 
 TESTS += tests/unit/cxx_headers.sh

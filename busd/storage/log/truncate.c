@@ -266,7 +266,7 @@ cut_log(struct log *log, int64_t offset, bool restarts)
     pthread_mutex_unlock(&log->mutex);
     trash_wake_deleter(log);
     if (rc == 0)
-        trace(TRACE_NOTICE, "%s: %s the log at offset %" PRId64 "; it ended at offset %" PRId64,
+        trace(TRACE_DEBUG, "%s: %s the log at offset %" PRId64 "; it ended at offset %" PRId64,
             log->name, cut.restarts ? "restarted" : "truncated", cut.offset, tail.end_offset);
     return rc;
 }

@@ -7,11 +7,14 @@
 #include "metastore/metastore.h"
 #include "partition/producer_state.h"
 #include "partition/producer_tracker.h"
+#include "record/batch_header.h"
 #include "shm/append.h"
+#include "storage/log/replica.h"
 #include "storage/manager/manager.h"
 #include "unit/fixture/api.h"
 #include "unit/fixture/storage.h"
 
+#include <stdlib.h>
 #include <string.h>
 
 static struct api_fixture f;
@@ -524,10 +527,72 @@ test_log_append_time(void)
     tear_down();
 }
 
+/** Appends one record to a follower, as if its leader had sent it. */
+static void
+replicate(struct cached_log *log, int64_t id, int32_t sequence, int64_t offset)
+{
+    struct bytes batch = make_batch(id, 0, sequence, 1);
+    uint8_t *copy = malloc((size_t)batch.len);
+    memcpy(copy, batch.data, (size_t)batch.len);
+    batch_patch(copy, offset, 50);
+    CU_ASSERT_EQUAL(log_append_replica(log->log, copy, (size_t)batch.len), 0);
+    free(copy);
+}
+
+/** Returns the offset of the original if the batch is a duplicate, -1 if it is new, or an error. */
+static int64_t
+find_original(struct cached_log *log, int64_t id, int32_t sequence)
+{
+    struct batch_metadata batch = {.producer_id = id, .first_sequence = sequence}, original;
+    int rc;
+    do
+        rc = trackers_check_batch(f.broker.trackers, log, &batch, &original);
+    while (rc == TRACKER_CATCHING_UP);
+    return rc == PRODUCER_STATE_DUPLICATE ? original.base_offset
+           : rc == PRODUCER_STATE_NEW     ? -1
+                                          : rc;
+}
+
+/** The saved snapshot is missing (0), below the cut (1), or above it (2). */
+static void
+test_truncated_follower(void)
+{
+    for (int snapshot = 0; snapshot < 3; snapshot++) {
+        struct cached_log *log;
+        set_up(NULL);
+        const struct topic_image *topic = image_find_topic(&f.controller.image, "t");
+        CU_ASSERT_EQUAL_FATAL(log_cache_get(&f.broker.cache, topic, 0, &log), 0);
+        CU_ASSERT_EQUAL_FATAL(log_set_role(log->log, LOG_ROLE_FOLLOWER, 50), 0);
+        for (int i = 0; i < 10; i++) {
+            replicate(log, 5, i, i);
+            CU_ASSERT_EQUAL(find_original(log, 5, i), i);
+            if ((snapshot == 1 && i == 1) || (snapshot == 2 && i == 9)) {
+                log_set_watermarks(log->log, i + 1, 0);
+                CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
+                trackers_checkpoint(f.broker.trackers);
+            }
+        }
+        CU_ASSERT_EQUAL(log_cache_truncate(log, 3), 0);
+        CU_ASSERT_EQUAL(log->truncated_to, 3);
+        for (int i = 3; i < 12; i++)
+            replicate(log, 6, i, i);
+        CU_ASSERT_EQUAL(find_original(log, 5, 0), 0);
+        CU_ASSERT_EQUAL(find_original(log, 5, 2), 2);
+        CU_ASSERT_EQUAL(find_original(log, 5, 3), -1);
+        CU_ASSERT_EQUAL(find_original(log, 5, 6), -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
+        CU_ASSERT_EQUAL(find_original(log, 6, 11), 11);
+        trackers_checkpoint(f.broker.trackers);
+        CU_ASSERT_EQUAL(log_cache_restart_at(log, 12), 0);
+        CU_ASSERT_EQUAL(find_original(log, 6, 11), -1);
+        tear_down();
+    }
+}
+
 static const struct unit_case cases[] = {
     {"producer ids are never reused", test_ids},
     {"a duplicate gets the offset of the original", test_duplicates},
     {"batches of direct producers are tracked", test_direct},
+    {"a follower's producer state follows a truncation", test_truncated_follower},
     {"producer state survives a restart", test_restart},
     {"producer state survives the deletion of records", test_records_deleted},
     {"a snapshot that diverges from the log is discarded", test_diverged_snapshot},
