@@ -43,6 +43,13 @@ on_metadata_change(void *context, const struct metadata_delta *delta)
     }
 }
 
+static int
+prepare_deletion(void *context, const struct topic_image *topic)
+{
+    struct broker *broker = context;
+    return topic_deletions_prepare(&broker->cache.deletions, topic);
+}
+
 /** The coordinator does not exist yet while the offsets are being opened. */
 static enum offsets_usage
 usage(void *context, const char *group, offsets_topic_read *each, void *each_context)
@@ -159,7 +166,9 @@ int
 broker_open(struct broker *broker, const struct broker_options *options)
 {
     *broker = (struct broker){.controller = options->api.controller,
-        .listener = {.changed = on_metadata_change, .context = broker}};
+        .listener = {.changed = on_metadata_change,
+            .context = broker,
+            .prepare_deletion = prepare_deletion}};
     const struct task_queue_options tasks = {
         .clock = options->api.clock,
         .loop = options->loop,

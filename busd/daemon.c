@@ -84,6 +84,8 @@ struct daemon {
     bool flush_failed;         /* flusher: the error was logged */
     bool trash_failed;         /* deleter: the error was logged */
     bool backup_failed;        /* maintenance thread: the error was logged */
+    int failure;               /* the error that stopped the loop, or 0 */
+    char failure_text[ERR_TEXT_BYTES_MAX];
 };
 
 /** Returns the effective broker settings: dynamic values override the file and the flags. */
@@ -308,58 +310,47 @@ on_metadata_changed(void *context, const struct metadata_delta *delta)
         apply_settings(context);
 }
 
-/** Registers this node in the cluster metadata on its first start. */
-static int
-register_node(struct daemon *d)
-{
-    int32_t node = controller_node_id(&d->controller);
-    if (settings_int(&d->config->settings, BROKER_NODE_ID) != node)
-        trace(TRACE_WARNING,
-            "ignoring node.id=%" PRId64 ": this data directory belongs to node %" PRId32,
-            settings_int(&d->config->settings, BROKER_NODE_ID), node);
-    if (image_find_node(&d->controller.image, node))
-        return 0;
-    struct metadata_record record = {.type = METADATA_NODE_REGISTER, .node = node};
-    return controller_propose_and_wait(&d->controller, &record);
-}
-
-/**
- * Records that the machine has rebooted; see image_leader_epoch(). If the disk is full, busd
- * starts anyway and records the reboot on its next start.
- */
-static int
-record_boot(struct daemon *d)
-{
-    struct metadata_record record = {
-        .type = METADATA_NODE_REGISTER, .node = controller_node_id(&d->controller)};
-    const struct node_info *node = image_find_node(&d->controller.image, record.node);
-    int rc = shm_boot_id(record.id.b);
-    if (rc < 0 || memcmp(&node->boot, &record.id, sizeof record.id) == 0)
-        return rc;
-    static const struct uuid unknown;
-    record.count = node->boots + (memcmp(&node->boot, &unknown, sizeof unknown) != 0);
-    if (controller_propose_and_wait(&d->controller, &record) < 0)
-        trace(TRACE_WARNING,
-            "cannot record the reboot, so clients will not see a new leader epoch: %s", err_text());
-    return 0;
-}
-
 static int
 start_controller(struct daemon *d)
 {
-    int rc = controller_open(&d->controller, d->metastore, &d->config->settings);
+    struct uuid boot;
+    int rc = shm_boot_id(boot.b);
+    if (rc == 0)
+        rc = controller_open(&d->controller, d->metastore, &d->config->settings);
     if (rc < 0)
-        return err_prefix(rc, "metadata in %s/meta", d->data_dir);
+        return rc;
     d->metadata_listener =
         (struct controller_listener){.changed = on_metadata_changed, .context = d};
     controller_listen(&d->controller, &d->metadata_listener);
     set_trace_level(effective_settings(d));
-    rc = register_node(d);
-    if (rc == 0)
-        rc = record_boot(d);
-    if (rc < 0)
-        controller_close(&d->controller);
-    return rc;
+    controller_set_boot(&d->controller, &boot);
+    int64_t node_id = settings_int(&d->config->settings, BROKER_NODE_ID);
+    if (node_id != controller_node_id(&d->controller) &&
+        (!controller_is_member(&d->controller) ||
+            settings_is_set(&d->config->settings, BROKER_NODE_ID)))
+        trace(TRACE_WARNING,
+            "ignoring node.id=%" PRId64 ": this data directory belongs to node %" PRId32, node_id,
+            controller_node_id(&d->controller));
+    return 0;
+}
+
+/** Stops busd, because it cannot apply an entry of the metadata log. */
+static void
+on_consensus_failure(void *context, int rc)
+{
+    struct daemon *d = context;
+    d->failure = rc;
+    err_save(d->failure_text, sizeof d->failure_text);
+    loop_stop(d->loop);
+}
+
+/** The thread stops with the broker. */
+static int
+start_consensus(struct daemon *d)
+{
+    if (!d->controller.transport)
+        controller_register(&d->controller, &(struct node_addresses){0});
+    return controller_start_thread(&d->controller, on_consensus_failure, d);
 }
 
 static void
@@ -764,6 +755,7 @@ static const struct component components[] = {
     {start_validator, stop_validator},
     {start_maintenance, stop_maintenance},
     {start_api, stop_api},
+    {start_consensus, NULL},
     {start_listeners, stop_listeners},
     {start_cleaner, stop_cleaner},
     {start_idle_scan, stop_idle_scan},
@@ -803,7 +795,10 @@ daemon_run(struct config *config, int64_t start_ns)
     if (rc == 0) {
         announce_ready(d);
         loop_run(d->loop);
-        graceful_stop(&d->broker, d->loop);
+        if (d->failure < 0)
+            rc = err_set((enum bus_err) - d->failure, "%s", d->failure_text);
+        else
+            graceful_stop(&d->broker, d->loop);
     }
     char reason[ERR_TEXT_BYTES_MAX];
     err_save(reason, sizeof reason);

@@ -29,7 +29,10 @@ libbusd_la_SOURCES += \
 	busd/metastore/lmdb_verify.c \
 	busd/metastore/metastore.c \
 	busd/metastore/metastore.h \
-	busd/metastore/pending_deletions.c
+	busd/metastore/metastore_internal.h \
+	busd/metastore/pending_deletions.c \
+	busd/metastore/raft_store.c \
+	busd/metastore/raft_store.h
 
 libbusd_la_SOURCES += \
 	busd/config/broker.def \
@@ -75,6 +78,20 @@ libbusd_la_SOURCES += \
 	busd/storage/shm/reclaim.c \
 	busd/storage/shm/shm_dir.c \
 	busd/storage/shm/shm_dir.h
+
+libbusd_la_SOURCES += \
+	busd/raft/consensus.c \
+	busd/raft/consensus.h \
+	busd/raft/decisions.c \
+	busd/raft/heartbeat.c \
+	busd/raft/metadata_log.c \
+	busd/raft/metadata_log.h \
+	busd/raft/proposals.c \
+	busd/raft/quorum.c \
+	busd/raft/quorum.h \
+	busd/raft/quorum_internal.h \
+	busd/raft/raft_node.c \
+	busd/raft/raft_node.h
 
 libbusd_la_SOURCES += \
 	busd/quota/fair_share.c \
@@ -205,10 +222,17 @@ libbusd_la_SOURCES += \
 	busd/storage/manager/zero_fill.c
 
 libbusd_la_SOURCES += \
+	busd/controller/apply.c \
 	busd/controller/controller.c \
 	busd/controller/controller.h \
+	busd/controller/controller_internal.h \
+	busd/controller/image_store.c \
+	busd/controller/image_store.h \
 	busd/controller/join_handler.c \
-	busd/controller/join_handler.h
+	busd/controller/join_handler.h \
+	busd/controller/local_node.c \
+	busd/controller/proposal.c \
+	busd/controller/startup.c
 
 libbusd_la_SOURCES += \
 	busd/partition/append_watcher.c \

@@ -1,55 +1,225 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The single-node controller: connects the metadata image to the metastore.
+ * The controller's task: takes what the quorum has committed, applies and saves it, and reports the
+ * new state to the quorum and the transport.
  */
-#include "controller/controller.h"
-
-#include "base/array.h"
-#include "base/buf.h"
+#include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
-#include "metadata/pending_deletion.h"
+#include "base/trace.h"
+#include "controller/controller_internal.h"
 #include "metastore/metastore.h"
-#include "protocol/arena.h"
+#include "raft/consensus.h"
+#include "runtime/clock_source.h"
+#include "transport/transport.h"
 
 #include <errno.h>
-#include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
-
-_Static_assert((int)IMAGE_KEY_BYTES_MAX <= (int)METASTORE_KEY_BYTES_MAX,
-    "the metastore can hold every key of the metadata image");
 #include <sys/random.h>
 
-static int
-load_entry(void *context, const struct metastore_entry *from)
-{
-    struct image_entry entry = {.value = from->value, .value_bytes = from->value_bytes};
-    if (from->key_bytes > sizeof entry.key)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE,
-            "metadata entry has an invalid key length of %zu bytes", from->key_bytes);
-    memcpy(entry.key, from->key, from->key_bytes);
-    entry.key_bytes = from->key_bytes;
-    return image_load_entry(context, &entry);
-}
+_Static_assert((int)CLUSTER_NODES_MAX == QUORUM_NODES_MAX, "every broker can be a member");
 
-int
-controller_open(struct controller *controller, struct metastore *metastore,
-    const struct settings *static_settings)
+enum {
+    RETRY_MS = 1000,    /* after memory or the disk has failed */
+    TIME_SLICE_MS = 20, /* for applying entries, after which requests are served */
+};
+
+int64_t
+controller_now_ms(const struct controller *controller)
 {
-    *controller = (struct controller){.metastore = metastore};
-    image_init(&controller->image, static_settings);
-    int rc = metastore_each_entry(metastore, load_entry, &controller->image);
-    controller->image.local_node = controller_node_id(controller);
-    if (rc < 0)
-        image_fini(&controller->image);
-    return rc;
+    return controller->clock ? clock_source_mono_ms(controller->clock) : 0;
 }
 
 void
-controller_close(struct controller *controller)
+controller_wake(struct controller *controller)
 {
-    image_fini(&controller->image);
-    *controller = (struct controller){0};
+    if (controller->clock)
+        task_wake(&controller->task);
+}
+
+int
+controller_save(struct controller *controller)
+{
+    int rc =
+        image_store_save(&controller->store, &controller->image, controller->applied_index, NULL);
+    if (rc < 0) {
+        controller->save_retry_ms = controller_now_ms(controller) + RETRY_MS;
+        controller_wake(controller);
+    }
+    return rc;
+}
+
+/* ---- reporting the state --------------------------------------------------------------------- */
+
+void
+controller_get_view(const struct controller *controller, struct quorum_view *view)
+{
+    const struct metadata_image *image = &controller->image;
+    *view = (struct quorum_view){
+        .applied_index = controller->applied_index,
+        .session_timeout_ms = settings_int(&image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS),
+        .restart_grace_ms = settings_int(&image->settings, BROKER_BROKER_RESTART_GRACE_MS),
+        .voters = settings_int(&image->settings, BROKER_CLUSTER_VOTERS),
+        .is_registered = controller->registration.is_done,
+        .is_leaving = controller->is_leaving,
+    };
+    /* A broker that cannot hear the others makes no decisions about them. */
+    for (const struct node_info *node = image->nodes; node < image->nodes + image->node_count;
+         node++)
+        if (controller->transport || node->id == image->local_node)
+            view->nodes[view->node_count++] =
+                (struct quorum_node){node->id, node->raft_id, node->is_fenced};
+}
+
+static void
+update_transport(const struct controller *controller)
+{
+    const struct metadata_image *image = &controller->image;
+    if (!controller->transport || image->node_count == 0)
+        return;
+    struct transport_peer peers[CLUSTER_NODES_MAX];
+    for (size_t i = 0; i < image->node_count; i++) {
+        const struct node_addresses *addresses = &image->nodes[i].addresses;
+        peers[i] = (struct transport_peer){
+            .node = image->nodes[i].id, .host = addresses->host, .port = addresses->port};
+        memcpy(peers[i].key, addresses->key, sizeof peers[i].key);
+    }
+    if (transport_set_peers(
+            controller->transport, controller->applied_index, peers, image->node_count) < 0)
+        trace(TRACE_ERROR, "cannot update the list of brokers: %s", err_text());
+    transport_set_silence(
+        controller->transport, settings_int(&image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS));
+}
+
+static void
+send_view(struct controller *controller)
+{
+    struct quorum_view view;
+    controller_get_view(controller, &view);
+    consensus_set_view(controller->consensus, &view);
+}
+
+/* ---- applying -------------------------------------------------------------------------------- */
+
+static int
+apply_items(struct controller *controller)
+{
+    int64_t end_ms = controller_now_ms(controller) + TIME_SLICE_MS;
+    int count = 0;
+    for (struct quorum_item *item; (item = controller->items); count++) {
+        if (count > 0 && controller_now_ms(controller) >= end_ms) {
+            controller_wake(controller);
+            break;
+        }
+        int rc = apply_item(controller, item);
+        if (rc < 0)
+            return rc;
+        DL_DELETE(controller->items, item);
+        free(item);
+    }
+    return count;
+}
+
+int
+controller_process(struct controller *controller)
+{
+    MUST(!controller->is_applying);
+    int64_t old_index = controller->applied_index;
+    consensus_poll(controller->consensus);
+    consensus_take_items(controller->consensus, &controller->items);
+    controller->is_applying = true;
+    int rc = apply_items(controller);
+    controller->is_applying = false;
+    char reason[ERR_TEXT_BYTES_MAX];
+    err_save(reason, sizeof reason);
+
+    if (controller->applied_index > old_index) {
+        update_transport(controller);
+        send_view(controller);
+        wait_list_wake(&controller->apply_waiters);
+    }
+    if (controller->store.failure < 0 ? controller_now_ms(controller) >= controller->save_retry_ms
+                                      : controller->store.saved_index < controller->applied_index)
+        controller_save(controller);
+    unsigned notices = consensus_take_notices(controller->consensus);
+    if (notices & CONSENSUS_WANTS_SNAPSHOT)
+        apply_offer_snapshot(controller);
+    if (notices & CONSENSUS_LEASE_RENEWED)
+        wait_list_wake(&controller->lease_waiters);
+    return rc < 0 ? err_set((enum bus_err) - rc, "%s", reason) : rc;
+}
+
+static int64_t
+earlier(int64_t a, int64_t b)
+{
+    return a < b ? a : b;
+}
+
+/** An entry is never skipped: it is tried again, or busd stops. */
+static void
+run(void *context)
+{
+    struct controller *controller = context;
+    int rc = controller_process(controller);
+    if (rc < 0 && rc != -BUS_ERR_NO_MEMORY && controller->on_failure)
+        controller->on_failure(controller->failure_context, rc);
+    int64_t now_ms = controller_now_ms(controller);
+    int64_t deadline_ms = earlier(local_node_register(controller), proposal_expire_all(controller));
+    if (rc < 0)
+        deadline_ms = earlier(deadline_ms, now_ms + RETRY_MS);
+    else
+        send_view(controller);
+    if (controller->store.failure < 0)
+        deadline_ms = earlier(deadline_ms, controller->save_retry_ms);
+    if (controller->transport && controller_is_member(controller))
+        deadline_ms = earlier(deadline_ms, now_ms + QUORUM_VIEW_INTERVAL_MS);
+    task_set_deadline(&controller->task, deadline_ms == INT64_MAX ? -1 : deadline_ms);
+    if (rc > 0 && controller->proposals) /* without a thread, nothing else runs the quorum */
+        controller_wake(controller);
+}
+
+/* ---- starting and stopping ------------------------------------------------------------------- */
+
+void
+controller_set_transport(struct controller *controller, struct transport *transport)
+{
+    MUST(!controller->clock);
+    controller->transport = transport;
+    update_transport(controller);
+}
+
+int
+controller_start(
+    struct controller *controller, struct task_queue *tasks, const struct clock_source *clock)
+{
+    int rc = task_init(&controller->task, tasks, TASK_SYSTEM, run, controller);
+    if (rc < 0)
+        return rc;
+    controller->clock = clock;
+    consensus_attach(controller->consensus, clock, &controller->task);
+    return 0;
+}
+
+int
+controller_start_thread(
+    struct controller *controller, void (*on_failure)(void *context, int rc), void *context)
+{
+    controller->on_failure = on_failure;
+    controller->failure_context = context;
+    send_view(controller);
+    controller_wake(controller);
+    return consensus_start_thread(controller->consensus, controller->transport);
+}
+
+void
+controller_stop(struct controller *controller)
+{
+    if (!controller->clock)
+        return;
+    consensus_detach(controller->consensus);
+    proposal_free_all(controller);
+    task_fini(&controller->task);
+    controller->clock = NULL;
 }
 
 void
@@ -58,330 +228,19 @@ controller_listen(struct controller *controller, struct controller_listener *lis
     LL_APPEND(controller->listeners, listener);
 }
 
-int
-controller_check(struct controller *controller, const struct metadata_record *record)
-{
-    struct metadata_delta delta;
-    struct metadata_record limited = *record;
-    limited.limit = metadata_record_limit(record->type, &controller->image.settings);
-    int rc = image_prepare(&controller->image, &limited, &delta);
-    if (rc == 0)
-        metadata_delta_fini(&delta);
-    return rc;
-}
-
-/**
- * Returns true if a change must work on a full disk: an operator has to be able to start busd,
- * delete topics, lower retention and revoke access.
- */
-static bool
-may_use_reserve(enum metadata_record_type type)
-{
-    return type != METADATA_TOPIC_CREATE && type != METADATA_TOPIC_ADD_PARTITIONS;
-}
-
-/** Copies of the entries of one transaction. */
-struct entry_list {
-    struct metastore_entry *items; /* each key and its value are one allocation */
-    size_t count, capacity;
-};
-
-static int
-add_entry(void *context, const struct image_entry *entry)
-{
-    struct entry_list *list = context;
-    if (!ARRAY_RESERVE(list->items, list->capacity, list->count + 1))
-        return -BUS_ERR_NO_MEMORY;
-    uint8_t *copy = malloc(entry->key_bytes + entry->value_bytes);
-    if (!copy)
-        return err_no_memory();
-    memcpy(copy, entry->key, entry->key_bytes);
-    if (entry->value_bytes > 0)
-        memcpy(copy + entry->key_bytes, entry->value, entry->value_bytes);
-    list->items[list->count++] = (struct metastore_entry){
-        copy, copy + entry->key_bytes, entry->key_bytes, entry->value_bytes};
-    return 0;
-}
-
-static void
-entry_list_fini(struct entry_list *list)
-{
-    for (size_t i = 0; i < list->count; i++)
-        free((void *)list->items[i].key);
-    free(list->items);
-}
-
-static int
-save_local(struct controller *controller)
-{
-    struct entry_list entries = {0};
-    int rc = image_encode_local(&controller->image, add_entry, &entries);
-    struct metastore_change change = {.record = "",
-        .record_bytes = 1,
-        .entries = entries.items,
-        .entry_count = entries.count,
-        .may_use_reserve = true};
-    int64_t index;
-    if (rc == 0)
-        rc = metastore_commit(controller->metastore, &change, &index);
-    entry_list_fini(&entries);
-    return rc;
-}
-
-/** Commits the record and the entries it changes; for a topic deletion, also the pending deletion.
- */
-static int
-persist_record(struct controller *controller, const struct metadata_record *record,
-    const struct metadata_delta *delta)
-{
-    struct buf bytes, deletion_bytes;
-    struct entry_list entries = {0};
-    buf_init(&bytes);
-    buf_init(&deletion_bytes);
-    int rc = metadata_record_encode(record, &bytes);
-    if (rc == 0)
-        rc = image_encode_delta(delta, add_entry, &entries);
-    if (rc == 0 && delta->type == METADATA_TOPIC_DELETE) {
-        struct pending_deletion deletion = pending_deletion_from_topic(delta->topic);
-        rc = pending_deletion_encode(&deletion, &deletion_bytes);
-    }
-    if (rc == 0) {
-        struct metastore_entry deletion_entry = {
-            &record->id, deletion_bytes.data, sizeof record->id, deletion_bytes.length};
-        struct metastore_change change = {.record = bytes.data,
-            .record_bytes = bytes.length,
-            .entries = entries.items,
-            .entry_count = entries.count,
-            .deletion = deletion_bytes.length > 0 ? &deletion_entry : NULL,
-            .may_use_reserve = may_use_reserve(record->type)};
-        int64_t index;
-        rc = metastore_commit(controller->metastore, &change, &index);
-    }
-    buf_fini(&bytes);
-    entry_list_fini(&entries);
-    buf_fini(&deletion_bytes);
-    return rc;
-}
-
-struct proposal {
-    struct buf bytes;
-    proposal_callback *done;
-    void *context;
-    struct proposal *prev, *next;
-};
-
-/** Applies a record, and reports success to `proposal`, which may be NULL. */
-static int
-apply(struct controller *controller, const struct metadata_record *record,
-    const struct proposal *proposal)
-{
-    struct metadata_delta delta;
-    struct metadata_record limited = *record;
-    limited.limit = metadata_record_limit(record->type, &controller->image.settings);
-    int rc = image_prepare(&controller->image, &limited, &delta);
-    if (rc < 0)
-        return rc;
-    rc = persist_record(controller, record, &delta);
-    if (rc == 0) {
-        image_commit(&controller->image, &delta);
-        controller->applied_index++;
-        for (struct controller_listener *at = controller->listeners; at; at = at->next)
-            at->changed(at->context, &delta);
-        if (proposal && proposal->done)
-            proposal->done(proposal->context, 0, &delta);
-        wait_list_wake(&controller->apply_waiters);
-    }
-    metadata_delta_fini(&delta);
-    return rc;
-}
-
-static void
-free_first_proposal(struct controller *controller)
-{
-    struct proposal *proposal = controller->proposals;
-    DL_DELETE(controller->proposals, proposal);
-    buf_fini(&proposal->bytes);
-    free(proposal);
-}
-
-static void
-apply_proposals(void *context)
-{
-    struct controller *controller = context;
-    for (struct proposal *proposal; (proposal = controller->proposals);) {
-        struct metadata_record record;
-        struct arena arena;
-        arena_init(&arena, 16 * METADATA_RECORD_BYTES_MAX);
-        int rc =
-            metadata_record_decode(proposal->bytes.data, proposal->bytes.length, &record, &arena);
-        if (rc == 0)
-            rc = apply(controller, &record, proposal);
-        if (rc < 0 && proposal->done)
-            proposal->done(proposal->context, rc, NULL);
-        arena_fini(&arena);
-        free_first_proposal(controller);
-    }
-}
-
-int
-controller_start(
-    struct controller *controller, struct task_queue *tasks, const struct clock_source *clock)
-{
-    (void)clock;
-    return task_init(&controller->task, tasks, TASK_SYSTEM, apply_proposals, controller);
-}
-
-void
-controller_stop(struct controller *controller)
-{
-    while (controller->proposals)
-        free_first_proposal(controller);
-    task_fini(&controller->task);
-}
-
-int
-controller_propose(struct controller *controller, const struct metadata_record *record,
-    int64_t deadline_mono_ms, proposal_callback *done, void *context, struct proposal **handle)
-{
-    (void)deadline_mono_ms; /* a single broker waits for nothing but its disk */
-    struct proposal *proposal = malloc(sizeof *proposal);
-    if (!proposal)
-        return err_no_memory();
-    *proposal = (struct proposal){.done = done, .context = context};
-    int rc = metadata_record_encode(record, &proposal->bytes);
-    if (rc < 0) {
-        buf_fini(&proposal->bytes);
-        free(proposal);
-        return rc;
-    }
-    DL_APPEND(controller->proposals, proposal);
-    task_wake(&controller->task);
-    if (handle)
-        *handle = proposal;
-    return 0;
-}
-
-void
-controller_cancel(struct proposal **handle)
-{
-    if (*handle)
-        (*handle)->done = NULL;
-    *handle = NULL;
-}
-
-int
-controller_propose_and_wait(struct controller *controller, const struct metadata_record *record)
-{
-    return apply(controller, record, NULL);
-}
-
-void
-controller_register(struct controller *controller, const struct node_addresses *addresses)
-{
-    const struct node_info *node =
-        image_find_node(&controller->image, controller_node_id(controller));
-    struct metadata_record record = {.type = METADATA_NODE_REGISTER,
-        .node = node->id,
-        .id = node->boot,
-        .count = node->boots,
-        .addresses = addresses};
-    if (memcmp(&node->addresses, addresses, sizeof *addresses) != 0)
-        apply(controller, &record, NULL);
-}
-
-bool
-controller_is_registered(const struct controller *controller)
-{
-    return image_find_node(&controller->image, controller_node_id(controller)) != NULL;
-}
-
-int64_t
-controller_lease_ms(const struct controller *controller)
-{
-    return controller->image.node_count == 1 ? INT64_MAX : 0;
-}
-
-int
-controller_count_restart(struct controller *controller)
-{
-    controller->image.local_boots++;
-    return save_local(controller);
-}
-
-int64_t
-controller_next_producer_id(struct controller *controller)
-{
-    enum { BLOCK = 1000 };
-    if (controller->producer_ids_left == 0) {
-        controller->image.next_producer_id += BLOCK;
-        int rc = save_local(controller);
-        if (rc < 0)
-            return rc;
-        controller->producer_ids_left = BLOCK;
-    }
-    return controller->image.next_producer_id - controller->producer_ids_left--;
-}
-
-void
-controller_leave(struct controller *controller)
-{
-    (void)controller; /* a single broker has nothing to give up */
-}
-
-bool
-controller_has_left(const struct controller *controller)
-{
-    return controller->image.node_count == 1;
-}
-
-void
-controller_status(const struct controller *controller, struct quorum_status *status)
-{
-    int32_t node = controller_node_id(controller);
-    *status = (struct quorum_status){.controller = node,
-        .term = 1,
-        .commit_index = controller->applied_index,
-        .last_index = controller->applied_index,
-        .member_count = 1,
-        .members = {{node, true, true, 0, controller->applied_index}}};
-}
-
-struct deletion_visitor {
-    int (*each)(void *context, const struct pending_deletion *deletion);
-    void *context;
-};
-
-static int
-visit_deletion(void *context, const struct metastore_entry *entry)
-{
-    const struct deletion_visitor *visit = context;
-    struct pending_deletion deletion;
-    struct uuid id;
-    if (entry->key_bytes != sizeof id)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt pending deletion entry");
-    memcpy(&id, entry->key, sizeof id);
-    int rc = pending_deletion_decode(&id, entry->value, entry->value_bytes, &deletion);
-    return rc < 0 ? rc : visit->each(visit->context, &deletion);
-}
+/* ---- deleted topics and ids ------------------------------------------------------------------ */
 
 int
 controller_each_deletion(struct controller *controller,
     int (*each)(void *context, const struct pending_deletion *deletion), void *context)
 {
-    struct deletion_visitor visit = {each, context};
-    return metastore_each_deletion(controller->metastore, visit_deletion, &visit);
+    return image_store_each_deletion(&controller->store, each, context);
 }
 
 int
 controller_finish_deletion(struct controller *controller, const struct uuid *id)
 {
     return metastore_finish_deletion(controller->metastore, id->b);
-}
-
-int32_t
-controller_node_id(const struct controller *controller)
-{
-    return metastore_identity(controller->metastore)->node_id;
 }
 
 int

@@ -7,12 +7,15 @@
 #ifndef CONTROLLER_CONTROLLER_H
 #define CONTROLLER_CONTROLLER_H
 
+#include "controller/image_store.h"
 #include "metadata/image.h"
+#include "raft/quorum.h"
 #include "runtime/task.h"
 
 struct clock_source;
-struct pending_deletion;
+struct consensus;
 struct proposal;
+struct raft_store;
 struct transport;
 
 /** A subscriber to committed changes. */
@@ -20,6 +23,8 @@ struct controller_listener {
     void (*changed)(void *context, const struct metadata_delta *delta);
     void *context;
     struct controller_listener *next; /* set by controller_listen() */
+    /** Optional. Allocates what `changed` needs for a TOPIC_DELETE. Returns 0 or NO_MEMORY. */
+    int (*prepare_deletion)(void *context, const struct topic_image *topic);
 };
 
 struct controller {
@@ -33,26 +38,70 @@ struct controller {
     struct transport *transport; /* borrowed; NULL without a cluster.listener */
 
     /* Private. */
+    const struct settings *static_settings;
+    struct image_store store;
+    int64_t save_retry_ms;
+    struct raft_store *raft_store;
+    struct consensus *consensus;
+    const struct clock_source *clock; /* NULL while it is not started */
     struct task task;
-    struct proposal *proposals;
-    int64_t producer_ids_left;
+    void (*on_failure)(void *context, int rc);
+    void *failure_context;
+    struct quorum_item *items; /* delivered and not yet applied */
+    bool is_applying;
+    struct proposal *proposals; /* in order */
+    int64_t last_sequence;
+    struct registration {
+        struct node_addresses addresses;
+        bool is_wanted, is_pending, is_done;
+        int64_t retry_ms; /* 0 unless the last attempt failed */
+    } registration;
+    bool is_leaving;
+    int64_t producer_ids_left; /* of those that are reserved */
 };
 
 /**
- * Loads the image from `metastore`. For `static_settings` see image_init(). Borrows both. Returns 0
- * or a negative error.
+ * Loads the image from `metastore`, opens the metadata log next to it, and applies the entries that
+ * are known to be committed. A single broker that has no log gets a new one. For `static_settings`
+ * see image_init(). Borrows both. The controller must not be moved afterwards. Returns 0 or a
+ * negative error. Blocks on disk I/O.
  */
 int controller_open(struct controller *controller, struct metastore *metastore,
     const struct settings *static_settings);
 
-/** Frees the image. */
+/** Closes the log and frees the image. Does nothing if it is closed. Blocks on disk I/O. */
 void controller_close(struct controller *controller);
+
+/** Returns true if this broker has joined a cluster, or if another one has joined it. */
+bool controller_is_member(const struct controller *controller);
+
+/**
+ * Durably turns a single broker without topics into a standby of a cluster, before the controller
+ * is started. The image is then empty until a snapshot arrives. Returns 0, or a negative error
+ * after which the controller can only be closed. Blocks on disk I/O.
+ */
+int controller_join(
+    struct controller *controller, const char *cluster_id, int32_t node, int64_t raft_id);
+
+/**
+ * Sets the transport, which is borrowed until controller_stop(), before the controller is started.
+ * The controller keeps its peers and its timeout equal to those in the image.
+ */
+void controller_set_transport(struct controller *controller, struct transport *transport);
 
 /** Starts to apply entries in a task. Borrows both arguments. Returns 0 or a negative error. */
 int controller_start(
     struct controller *controller, struct task_queue *tasks, const struct clock_source *clock);
 
-/** Stops applying entries, and cancels all proposals. Does nothing if it was not started. */
+/**
+ * Moves Raft from that task to a thread of its own, and connects it to the transport. `on_failure`
+ * is called, with err_text() set, for an entry that can never be applied; busd must then stop.
+ * Returns 0 or a negative error.
+ */
+int controller_start_thread(
+    struct controller *controller, void (*on_failure)(void *context, int rc), void *context);
+
+/** Stops the thread and the task, and cancels all proposals. Accepts one that was not started. */
 void controller_stop(struct controller *controller);
 
 /** Adds a listener, borrowed until controller_close(). Listeners run in the order of addition. */
@@ -89,8 +138,8 @@ int controller_propose(struct controller *controller, const struct metadata_reco
 void controller_cancel(struct proposal **handle);
 
 /**
- * Validates and proposes a record, and returns its outcome. Meant for tests; a listener or a
- * callback must not call it. Blocks, and applies entries meanwhile.
+ * Validates and proposes a record, and returns its outcome. Meant for a single broker; a listener
+ * or a callback must not call it. Blocks, and applies other entries meanwhile.
  */
 int controller_propose_and_wait(
     struct controller *controller, const struct metadata_record *record);
@@ -114,6 +163,12 @@ int controller_finish_deletion(struct controller *controller, const struct uuid 
 
 /** Returns the id of this node. */
 int32_t controller_node_id(const struct controller *controller);
+
+/**
+ * Counts a reboot if `boot` is not the machine's last boot id, which raises image_leader_epoch().
+ * If the count cannot be stored, that is logged and retried. Blocks on disk I/O.
+ */
+void controller_set_boot(struct controller *controller, const struct uuid *boot);
 
 /** Registers this start of the broker, with the addresses of its open listeners. */
 void controller_register(struct controller *controller, const struct node_addresses *addresses);
@@ -151,19 +206,6 @@ void controller_leave(struct controller *controller);
 
 /** Returns true once controller_leave() has taken effect, or cannot for lack of a quorum. */
 bool controller_has_left(const struct controller *controller);
-
-/** What this broker knows about the quorum, for ClusterStatus, DescribeQuorum and Metadata. */
-struct quorum_status {
-    int32_t controller; /* node id, or -1 if none is known and alive */
-    int64_t term, commit_index, last_index;
-    size_t member_count;
-    struct quorum_member {
-        int32_t node;
-        bool is_voter, is_connected;
-        int64_t silent_ms;     /* since its last heartbeat; 0 for this broker */
-        int64_t applied_index; /* as of that heartbeat */
-    } members[CLUSTER_NODES_MAX];
-};
 
 /** Fills in the status, with one member for each node of the image. */
 void controller_status(const struct controller *controller, struct quorum_status *status);

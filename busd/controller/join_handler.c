@@ -195,7 +195,8 @@ int
 join_handler_start(
     struct join_handler *handler, struct controller *controller, struct task_queue *tasks)
 {
-    *handler = (struct join_handler){.listener = {on_metadata_changed, handler, NULL}};
+    *handler =
+        (struct join_handler){.listener = {.changed = on_metadata_changed, .context = handler}};
     int rc = task_init(&handler->task, tasks, TASK_REQUEST, run, handler);
     if (rc < 0)
         return rc;

@@ -14,7 +14,7 @@
 #include "base/hex.h"
 #include "base/programs.h"
 #include "base/trace.h"
-#include "metastore/env.h"
+#include "metastore/metastore_internal.h"
 #include "record/crc32c.h"
 
 #include <errno.h>
@@ -74,7 +74,7 @@ static int
 replace_backup(const struct metastore *metastore, const struct buf *content)
 {
     char path[PATH_BYTES_MAX];
-    snprintf(path, sizeof path, "%s/backup", metastore->dir);
+    snprintf(path, sizeof path, "%s/backup", metastore->env.dir);
     return file_replace(path, content->data, content->length, FILE_SYNC_ALL);
 }
 
@@ -111,7 +111,7 @@ backup_is_current(const struct metastore *metastore, const struct buf *content)
 {
     char path[PATH_BYTES_MAX];
     struct buf existing;
-    snprintf(path, sizeof path, "%s/backup", metastore->dir);
+    snprintf(path, sizeof path, "%s/backup", metastore->env.dir);
     buf_init(&existing);
     bool same = read_all(path, &existing) == 0 && existing.length == content->length &&
                 memcmp(existing.data, content->data, content->length) == 0;
@@ -181,7 +181,7 @@ parse_entry(struct metastore *metastore, MDB_txn *txn, char *at)
     entry.value_bytes = parse_hex(&at);
     if (entry.value_bytes == 0 || *at != '\0')
         return bad_line(line);
-    return env_put(metastore, txn, TABLE_STATE, &entry);
+    return env_put(&metastore->env, txn, TABLE_STATE, &entry);
 }
 
 static int
@@ -243,7 +243,7 @@ parse_lines(struct metastore *metastore, MDB_txn *txn, char *lines)
     int rc = 0;
     for (char *line; rc == 0 && (line = strsep(&lines, "\n")) && *line;)
         rc = parse_line(metastore, txn, line);
-    return rc < 0 ? rc : env_put_identity(metastore, txn);
+    return rc < 0 ? rc : metastore_put_identity(metastore, txn, &metastore->identity);
 }
 
 static int
@@ -259,14 +259,14 @@ backup_restore(struct metastore *metastore, MDB_txn *txn)
 {
     char path[PATH_BYTES_MAX];
     struct buf content;
-    snprintf(path, sizeof path, "%s/backup", metastore->dir);
+    snprintf(path, sizeof path, "%s/backup", metastore->env.dir);
     buf_init(&content);
     int rc = read_all(path, &content);
     if (rc == 0) {
         rc = err_prefix(restore(metastore, txn, &content), "%s", path);
         if (rc == 0)
             trace(TRACE_WARNING, "%s/data.mdb was missing: restored the metadata from %s",
-                metastore->dir, path);
+                metastore->env.dir, path);
     }
     buf_fini(&content);
     return rc;
@@ -279,7 +279,7 @@ backup_is_usable(const struct metastore *metastore)
     char path[PATH_BYTES_MAX];
     char *lines;
     struct buf content;
-    snprintf(path, sizeof path, "%s/backup", metastore->dir);
+    snprintf(path, sizeof path, "%s/backup", metastore->env.dir);
     buf_init(&content);
     int rc = read_all(path, &content);
     if (rc == 0)
@@ -295,8 +295,9 @@ backup_is_usable(const struct metastore *metastore)
 static const char *
 without_dir(const struct metastore *metastore, const char *reason)
 {
-    size_t n = strlen(metastore->dir);
-    return strncmp(reason, metastore->dir, n) == 0 && reason[n] == '/' ? reason + n + 1 : reason;
+    size_t n = strlen(metastore->env.dir);
+    return strncmp(reason, metastore->env.dir, n) == 0 && reason[n] == '/' ? reason + n + 1
+                                                                           : reason;
 }
 
 int
@@ -311,10 +312,10 @@ backup_hint(const struct metastore *metastore, int rc)
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
             "%s. To restore the metadata from its backup, run: cd %s && mv data.mdb "
             "data.mdb.corrupt, then restart busd",
-            reason, metastore->dir);
+            reason, metastore->env.dir);
     return err_set(BUS_ERR_CORRUPT_MESSAGE,
         "%s. No usable backup exists: restore an older copy of meta, or cd %s && mkdir "
-        "lost && mv meta topics lost, and start busd again, without topics; " BUSCTL
+        "lost && mv meta raft topics lost, and start busd again, without topics; " BUSCTL
         " log dump -r reads lost/topics",
         reason, metastore->data_dir);
 }

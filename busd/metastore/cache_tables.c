@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
-#include "metastore/env.h"
+#include "metastore/metastore_internal.h"
 
 static enum table
 table_of(enum metastore_table table)
@@ -28,15 +28,16 @@ metastore_table_save(struct metastore *metastore, enum metastore_table table,
     const struct metastore_entry *entries, size_t count)
 {
     MDB_txn *txn;
-    int rc = env_begin(metastore, true, &txn);
+    int rc = env_begin(&metastore->env, true, &txn);
     if (rc < 0)
         return rc;
     if (!only_deletes(entries, count))
-        rc = env_check_reserve(metastore);
+        rc = env_check_reserve(&metastore->env);
     for (size_t i = 0; rc == 0 && i < count; i++)
-        rc = entries[i].value_bytes > 0 ? env_put(metastore, txn, table_of(table), &entries[i])
-                                        : env_remove(metastore, txn, table_of(table), &entries[i]);
-    return env_end(metastore, txn, rc);
+        rc = entries[i].value_bytes > 0
+                 ? env_put(&metastore->env, txn, table_of(table), &entries[i])
+                 : env_remove(&metastore->env, txn, table_of(table), &entries[i]);
+    return env_end(&metastore->env, txn, rc);
 }
 
 int64_t
@@ -44,13 +45,13 @@ metastore_table_bytes(struct metastore *metastore, enum metastore_table table)
 {
     MDB_txn *txn;
     MDB_stat stat;
-    int rc = env_begin(metastore, false, &txn);
+    int rc = env_begin(&metastore->env, false, &txn);
     if (rc < 0)
         return rc;
-    rc = mdb_stat(txn, metastore->tables[table_of(table)], &stat);
-    env_end_read(metastore, txn);
+    rc = mdb_stat(txn, metastore->env.tables[table_of(table)], &stat);
+    env_end_read(&metastore->env, txn);
     if (rc != 0)
-        return env_error(metastore, rc, "cannot read table statistics");
+        return env_error(&metastore->env, rc, "cannot read table statistics");
     size_t pages = stat.ms_branch_pages + stat.ms_leaf_pages + stat.ms_overflow_pages;
     return (int64_t)(pages * stat.ms_psize);
 }
@@ -59,7 +60,7 @@ int
 metastore_table_each(struct metastore *metastore, enum metastore_table table,
     int (*each)(void *context, const struct metastore_entry *entry), void *context)
 {
-    return env_each(metastore, table_of(table), each, context);
+    return env_each(&metastore->env, table_of(table), each, context);
 }
 
 int
@@ -67,14 +68,14 @@ metastore_table_load(struct metastore *metastore, enum metastore_table table,
     const struct metastore_entry *entry, struct buf *out)
 {
     MDB_txn *txn;
-    int rc = env_begin(metastore, false, &txn);
+    int rc = env_begin(&metastore->env, false, &txn);
     if (rc < 0)
         return rc;
     struct metastore_entry found = *entry;
-    rc = env_get(metastore, txn, table_of(table), &found);
+    rc = env_get(&metastore->env, txn, table_of(table), &found);
     if (rc == ENV_FOUND)
         buf_put(out, found.value, found.value_bytes);
-    env_end_read(metastore, txn);
+    env_end_read(&metastore->env, txn);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         trace(TRACE_WARNING, "%s; rebuilding the entry from the log", err_text());
     if (rc == -BUS_ERR_CORRUPT_MESSAGE || rc == ENV_NONE)
@@ -86,9 +87,8 @@ int
 metastore_table_clear(struct metastore *metastore, enum metastore_table table)
 {
     MDB_txn *txn;
-    int rc = env_begin(metastore, true, &txn);
+    int rc = env_begin(&metastore->env, true, &txn);
     if (rc < 0)
         return rc;
-    rc = mdb_drop(txn, metastore->tables[table_of(table)], 0);
-    return env_end(metastore, txn, rc == 0 ? 0 : env_error(metastore, rc, "cannot clear a table"));
+    return env_end(&metastore->env, txn, env_clear(&metastore->env, txn, table_of(table)));
 }

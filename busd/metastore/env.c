@@ -1,17 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0
- * LMDB transactions, error translation, checksummed entries, and the metadata log.
+ * Opening LMDB, transactions, error translation, and checksummed entries.
  */
 #include "metastore/env.h"
 
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "base/trace.h"
 #include "record/crc32c.h"
 
 #include <errno.h>
 #include <fcntl.h>
-#include <inttypes.h>
+#include <stdio.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <sys/statvfs.h>
 
 enum {
@@ -22,56 +24,160 @@ enum {
 
 /* LMDB reports a short write as EIO, even if the cause is that the disk has just filled up. */
 static int
-real_errno(const struct metastore *metastore, int errnum)
+real_errno(const struct env *env, int errnum)
 {
     struct statvfs disk;
-    bool full = errnum == EIO && statvfs(metastore->dir, &disk) == 0 &&
+    bool full = errnum == EIO && statvfs(env->dir, &disk) == 0 &&
                 (uint64_t)disk.f_bavail * disk.f_frsize < FULL_BYTES;
     return full ? ENOSPC : errnum;
 }
 
 int
-env_error(const struct metastore *metastore, int rc, const char *what)
+env_error(const struct env *env, int rc, const char *what)
 {
     switch (rc) {
     case MDB_MAP_FULL:
         return err_set(BUS_ERR_DISK_FULL,
             "%s: %s has reached metadata.map.bytes=%zu; raise it in busd.conf and restart", what,
-            metastore->dir, metastore->map_bytes);
+            env->dir, env->map_bytes);
     case MDB_VERSION_MISMATCH:
         return err_set(BUS_ERR_DATA_VERSION,
             "%s: %s/data.mdb has an unsupported LMDB format version; start the busd that wrote it",
-            what, metastore->dir);
+            what, env->dir);
     case MDB_CORRUPTED:
     case MDB_INVALID:
     case MDB_PAGE_NOTFOUND:
-        return err_set(BUS_ERR_CORRUPT_MESSAGE,
-            "%s: %s/data.mdb is corrupt (%s); stop busd, move the file away and restart to restore "
-            "the metadata from %s/backup",
-            what, metastore->dir, mdb_strerror(rc), metastore->dir);
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "%s: %s/data.mdb is corrupt (%s); %s", what,
+            env->dir, mdb_strerror(rc), env->remedy);
     case MDB_PANIC:
         return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
             "%s: an earlier write to %s/data.mdb failed, and writes are disabled until the file "
             "can be reopened; check that the disk works and has free space",
-            what, metastore->dir);
+            what, env->dir);
     default:
         if (rc > 0)
-            return err_sys(real_errno(metastore, rc), "%s: %s/data.mdb", what, metastore->dir);
-        return err_set(
-            BUS_ERR_SYSTEM, "%s: %s/data.mdb: %s", what, metastore->dir, mdb_strerror(rc));
+            return err_sys(real_errno(env, rc), "%s: %s/data.mdb", what, env->dir);
+        return err_set(BUS_ERR_SYSTEM, "%s: %s/data.mdb: %s", what, env->dir, mdb_strerror(rc));
     }
 }
 
+/* ---- opening --------------------------------------------------------------------------------- */
+
+static int
+verify_file(const struct env *env)
+{
+    char path[DIR_BYTES_MAX + sizeof "/data.mdb"];
+    snprintf(path, sizeof path, "%s/data.mdb", env->dir);
+    return lmdb_verify(path);
+}
+
+static int
+open_lmdb(struct env *env)
+{
+    MUST(!env->lmdb);
+    int rc = mdb_env_create(&env->lmdb);
+    if (rc == 0)
+        rc = mdb_env_set_mapsize(env->lmdb, env->map_bytes);
+    if (rc == 0)
+        rc = mdb_env_set_maxdbs(env->lmdb, ENV_TABLES_MAX);
+    if (rc == 0)
+        rc = mdb_env_open(env->lmdb, env->dir, MDB_NOTLS, 0600);
+    return rc == 0 ? 0 : env_error(env, rc, "cannot open the metadata");
+}
+
+static int
+open_tables(struct env *env, MDB_txn *txn, unsigned flags)
+{
+    for (size_t i = 0; i < env->table_count; i++) {
+        int rc = mdb_dbi_open(txn, env->table_names[i], flags, &env->tables[i]);
+        if (rc != 0)
+            return env_error(env, rc, "cannot open the metadata");
+    }
+    return 0;
+}
+
+int
+env_open(struct env *env, MDB_txn **txn)
+{
+    MUST(env->table_count <= ENV_TABLES_MAX);
+    pthread_rwlock_init(&env->lock, NULL);
+    if (mkdir(env->dir, 0700) < 0 && errno != EEXIST)
+        return err_sys(errno, "cannot create directory %s", env->dir);
+    int rc = verify_file(env);
+    if (rc >= 0)
+        rc = open_lmdb(env);
+    if (rc == 0)
+        rc = env_begin(env, true, txn);
+    if (rc < 0)
+        return rc;
+    rc = open_tables(env, *txn, MDB_CREATE);
+    return rc < 0 ? env_end(env, *txn, rc) : 0;
+}
+
+void
+env_close(struct env *env)
+{
+    mdb_env_close(env->lmdb);
+    pthread_rwlock_destroy(&env->lock);
+}
+
+static int
+open_again(struct env *env)
+{
+    int rc = verify_file(env);
+    if (rc == VERIFY_NO_FILE)
+        rc = err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "%s/data.mdb is missing: restart busd", env->dir);
+    if (rc == 0)
+        rc = open_lmdb(env);
+    if (rc < 0)
+        return rc;
+    MDB_txn *txn;
+    rc = mdb_txn_begin(env->lmdb, NULL, MDB_RDONLY, &txn);
+    if (rc != 0)
+        return env_error(env, rc, "cannot open the metadata");
+    rc = open_tables(env, txn, 0);
+    /* Table handles stay open only after a commit, even in a read-only transaction. */
+    int committed = mdb_txn_commit(txn);
+    return rc == 0 && committed != 0 ? env_error(env, committed, "cannot open the metadata") : rc;
+}
+
+/**
+ * Closes and reopens the environment, unless another thread has done so since the caller read
+ * `reopen_count`. After an error, the next call tries again.
+ */
+static int
+reopen(struct env *env, uint64_t reopen_count)
+{
+    int rc = 0;
+    pthread_rwlock_wrlock(&env->lock);
+    MUST(reopen_count <= env->reopen_count);
+    if (env->reopen_count == reopen_count) {
+        mdb_env_close(env->lmdb);
+        env->lmdb = NULL;
+        rc = open_again(env);
+        if (rc < 0) {
+            mdb_env_close(env->lmdb);
+            env->lmdb = NULL;
+        } else {
+            trace(TRACE_NOTICE, "reopened %s/data.mdb after a failed write", env->dir);
+        }
+        env->reopen_count++;
+    }
+    pthread_rwlock_unlock(&env->lock);
+    return rc;
+}
+
+/* ---- transactions ---------------------------------------------------------------------------- */
+
 /** Returns an LMDB code. MDB_PANIC also means that the last attempt to reopen failed. */
 static int
-try_begin(struct metastore *metastore, bool write, MDB_txn **txn, uint64_t *reopen_count)
+try_begin(struct env *env, bool write, MDB_txn **txn, uint64_t *reopen_count)
 {
-    pthread_rwlock_rdlock(&metastore->env_lock);
-    *reopen_count = metastore->reopen_count;
-    int rc = metastore->env ? mdb_txn_begin(metastore->env, NULL, write ? 0 : MDB_RDONLY, txn)
-                            : MDB_PANIC;
+    pthread_rwlock_rdlock(&env->lock);
+    *reopen_count = env->reopen_count;
+    int rc = env->lmdb ? mdb_txn_begin(env->lmdb, NULL, write ? 0 : MDB_RDONLY, txn) : MDB_PANIC;
     if (rc != 0)
-        pthread_rwlock_unlock(&metastore->env_lock);
+        pthread_rwlock_unlock(&env->lock);
     return rc;
 }
 
@@ -81,22 +187,22 @@ try_begin(struct metastore *metastore, bool write, MDB_txn **txn, uint64_t *reop
  * calls allocated in its range. Requires a write transaction.
  */
 static void
-extend_reserve(struct metastore *metastore)
+extend_reserve(struct env *env)
 {
     MDB_envinfo info;
     MDB_stat stat;
     int fd;
-    metastore->reserve_is_low = false;
-    if (mdb_env_info(metastore->env, &info) != 0 || mdb_env_stat(metastore->env, &stat) != 0 ||
-        mdb_env_get_fd(metastore->env, &fd) != 0)
+    env->reserve_is_low = false;
+    if (mdb_env_info(env->lmdb, &info) != 0 || mdb_env_stat(env->lmdb, &stat) != 0 ||
+        mdb_env_get_fd(env->lmdb, &fd) != 0)
         return;
     int64_t used = (int64_t)(info.me_last_pgno + 1) * stat.ms_psize;
-    int64_t *reserved = &metastore->reserved_bytes;
+    int64_t *reserved = &env->reserved_bytes;
     if (*reserved < used)
         *reserved = used - used % RESERVE_CHUNK_BYTES;
     for (; *reserved < used + RESERVE_BYTES; *reserved += RESERVE_CHUNK_BYTES) {
         if (fallocate(fd, FALLOC_FL_KEEP_SIZE, *reserved, RESERVE_CHUNK_BYTES) < 0) {
-            metastore->reserve_is_low =
+            env->reserve_is_low =
                 (errno == ENOSPC || errno == EDQUOT) && *reserved < used + RESERVE_BYTES / 2;
             return;
         }
@@ -104,54 +210,56 @@ extend_reserve(struct metastore *metastore)
 }
 
 int
-env_check_reserve(const struct metastore *metastore)
+env_check_reserve(const struct env *env)
 {
-    return metastore->reserve_is_low ? env_error(metastore, ENOSPC, "cannot store metadata") : 0;
+    return env->reserve_is_low ? env_error(env, ENOSPC, "cannot store metadata") : 0;
 }
 
 int
-env_begin(struct metastore *metastore, bool write, MDB_txn **txn)
+env_begin(struct env *env, bool write, MDB_txn **txn)
 {
     uint64_t reopen_count;
-    int rc = try_begin(metastore, write, txn, &reopen_count);
+    int rc = try_begin(env, write, txn, &reopen_count);
     if (rc == MDB_PANIC) {
-        int reopened = env_reopen(metastore, reopen_count);
+        int reopened = reopen(env, reopen_count);
         if (reopened < 0)
             return reopened;
-        rc = try_begin(metastore, write, txn, &reopen_count);
+        rc = try_begin(env, write, txn, &reopen_count);
     }
     if (rc == 0 && write)
-        extend_reserve(metastore);
-    return rc == 0 ? 0 : env_error(metastore, rc, "cannot begin a transaction");
+        extend_reserve(env);
+    return rc == 0 ? 0 : env_error(env, rc, "cannot begin a transaction");
 }
 
-int
-env_commit(struct metastore *metastore, MDB_txn *txn, int rc)
+static int
+commit_or_abort(struct env *env, MDB_txn *txn, int rc)
 {
-    MUST(mdb_txn_env(txn) == metastore->env);
+    MUST(mdb_txn_env(txn) == env->lmdb);
     if (rc < 0) {
         mdb_txn_abort(txn);
         return rc;
     }
     int committed = mdb_txn_commit(txn);
-    return committed == 0 ? rc : env_error(metastore, committed, "cannot store metadata");
+    return committed == 0 ? rc : env_error(env, committed, "cannot store metadata");
 }
 
 int
-env_end(struct metastore *metastore, MDB_txn *txn, int rc)
+env_end(struct env *env, MDB_txn *txn, int rc)
 {
-    rc = env_commit(metastore, txn, rc);
-    pthread_rwlock_unlock(&metastore->env_lock);
+    rc = commit_or_abort(env, txn, rc);
+    pthread_rwlock_unlock(&env->lock);
     return rc;
 }
 
 void
-env_end_read(struct metastore *metastore, MDB_txn *txn)
+env_end_read(struct env *env, MDB_txn *txn)
 {
-    MUST(mdb_txn_env(txn) == metastore->env);
+    MUST(mdb_txn_env(txn) == env->lmdb);
     mdb_txn_abort(txn);
-    pthread_rwlock_unlock(&metastore->env_lock);
+    pthread_rwlock_unlock(&env->lock);
 }
+
+/* ---- entries --------------------------------------------------------------------------------- */
 
 static uint32_t
 crc_of(const void *key, size_t key_bytes, const void *value, size_t value_bytes)
@@ -160,8 +268,7 @@ crc_of(const void *key, size_t key_bytes, const void *value, size_t value_bytes)
 }
 
 int
-env_put(struct metastore *metastore, MDB_txn *txn, enum table table,
-    const struct metastore_entry *entry)
+env_put(struct env *env, MDB_txn *txn, unsigned table, const struct metastore_entry *entry)
 {
     if (entry->key_bytes == 0 || entry->key_bytes > METASTORE_KEY_BYTES_MAX ||
         entry->value_bytes > METASTORE_VALUE_BYTES_MAX)
@@ -171,9 +278,9 @@ env_put(struct metastore *metastore, MDB_txn *txn, enum table table,
             METASTORE_VALUE_BYTES_MAX);
     MDB_val key = {entry->key_bytes, (void *)(uintptr_t)entry->key};
     MDB_val value = {CRC_BYTES + entry->value_bytes, NULL};
-    int rc = mdb_put(txn, metastore->tables[table], &key, &value, MDB_RESERVE);
+    int rc = mdb_put(txn, env->tables[table], &key, &value, MDB_RESERVE);
     if (rc != 0)
-        return env_error(metastore, rc, "cannot store metadata");
+        return env_error(env, rc, "cannot store metadata");
     uint8_t *at = value.mv_data;
     bytes_put_u32(at, crc_of(entry->key, entry->key_bytes, entry->value, entry->value_bytes));
     if (entry->value_bytes > 0)
@@ -182,17 +289,23 @@ env_put(struct metastore *metastore, MDB_txn *txn, enum table table,
 }
 
 int
-env_remove(struct metastore *metastore, MDB_txn *txn, enum table table,
-    const struct metastore_entry *entry)
+env_remove(struct env *env, MDB_txn *txn, unsigned table, const struct metastore_entry *entry)
 {
     MDB_val key = {entry->key_bytes, (void *)(uintptr_t)entry->key};
-    int rc = mdb_del(txn, metastore->tables[table], &key, NULL);
-    return rc == 0 || rc == MDB_NOTFOUND ? 0 : env_error(metastore, rc, "cannot delete metadata");
+    int rc = mdb_del(txn, env->tables[table], &key, NULL);
+    return rc == 0 || rc == MDB_NOTFOUND ? 0 : env_error(env, rc, "cannot delete metadata");
 }
 
 int
-env_decode_value(const struct metastore *metastore, const MDB_val *key, const MDB_val *value,
-    struct metastore_entry *entry)
+env_clear(struct env *env, MDB_txn *txn, unsigned table)
+{
+    int rc = mdb_drop(txn, env->tables[table], 0);
+    return rc == 0 ? 0 : env_error(env, rc, "cannot clear a table");
+}
+
+int
+env_decode_value(
+    const struct env *env, const MDB_val *key, const MDB_val *value, struct metastore_entry *entry)
 {
     const uint8_t *at = value->mv_data;
     entry->key = key->mv_data;
@@ -202,117 +315,55 @@ env_decode_value(const struct metastore *metastore, const MDB_val *key, const MD
     if (value->mv_size >= CRC_BYTES &&
         bytes_get_u32(at) == crc_of(entry->key, entry->key_bytes, entry->value, entry->value_bytes))
         return 0;
-    return err_set(BUS_ERR_CORRUPT_MESSAGE,
-        "checksum mismatch in %s/data.mdb; stop busd, move the file away and restart to restore "
-        "the metadata from %s/backup",
-        metastore->dir, metastore->dir);
+    return err_set(
+        BUS_ERR_CORRUPT_MESSAGE, "checksum mismatch in %s/data.mdb; %s", env->dir, env->remedy);
 }
 
 int
-env_get(struct metastore *metastore, MDB_txn *txn, enum table table, struct metastore_entry *entry)
+env_get(struct env *env, MDB_txn *txn, unsigned table, struct metastore_entry *entry)
 {
     MDB_val key = {entry->key_bytes, (void *)(uintptr_t)entry->key};
     MDB_val value;
-    int rc = mdb_get(txn, metastore->tables[table], &key, &value);
+    int rc = mdb_get(txn, env->tables[table], &key, &value);
     if (rc == MDB_NOTFOUND)
         return ENV_NONE;
-    return rc == 0 ? env_decode_value(metastore, &key, &value, entry)
-                   : env_error(metastore, rc, "cannot read metadata");
-}
-
-/* ---- the metadata log ----------------------------------------------------------------------- */
-
-/** Reads the index at one end of the log. Leaves `*index` unchanged if the log is empty. */
-static int
-log_end(struct metastore *metastore, MDB_cursor *cursor, MDB_cursor_op op, int64_t *index)
-{
-    MDB_val key, value;
-    struct metastore_entry entry;
-    int rc = mdb_cursor_get(cursor, &key, &value, op);
-    if (rc == MDB_NOTFOUND)
-        return 0;
-    if (rc != 0)
-        return env_error(metastore, rc, "cannot read the metadata log");
-    rc = env_decode_value(metastore, &key, &value, &entry);
-    if (rc == 0 && entry.key_bytes != LOG_KEY_BYTES)
-        rc = env_error(metastore, MDB_CORRUPTED, "cannot read the metadata log");
-    if (rc == 0)
-        *index = bytes_get_i64(entry.key);
-    return rc;
+    return rc == 0 ? env_decode_value(env, &key, &value, entry)
+                   : env_error(env, rc, "cannot read metadata");
 }
 
 static int
-iterate_cursor(struct metastore *metastore, MDB_cursor *cursor,
+iterate_cursor(struct env *env, MDB_cursor *cursor,
     int (*each)(void *context, const struct metastore_entry *entry), void *context)
 {
     MDB_val key, value;
     int rc;
     while ((rc = mdb_cursor_get(cursor, &key, &value, MDB_NEXT)) == 0) {
         struct metastore_entry entry;
-        int result = env_decode_value(metastore, &key, &value, &entry);
+        int result = env_decode_value(env, &key, &value, &entry);
         if (result == 0)
             result = each(context, &entry);
         if (result < 0)
             return result;
     }
-    return rc == MDB_NOTFOUND ? 0 : env_error(metastore, rc, "cannot read metadata");
+    return rc == MDB_NOTFOUND ? 0 : env_error(env, rc, "cannot read metadata");
 }
 
 int
-env_each(struct metastore *metastore, enum table table,
+env_each(struct env *env, unsigned table,
     int (*each)(void *context, const struct metastore_entry *entry), void *context)
 {
     MDB_txn *txn;
     MDB_cursor *cursor;
-    int rc = env_begin(metastore, false, &txn);
+    int rc = env_begin(env, false, &txn);
     if (rc < 0)
         return rc;
-    rc = mdb_cursor_open(txn, metastore->tables[table], &cursor);
+    rc = mdb_cursor_open(txn, env->tables[table], &cursor);
     if (rc == 0) {
-        rc = iterate_cursor(metastore, cursor, each, context);
+        rc = iterate_cursor(env, cursor, each, context);
         mdb_cursor_close(cursor);
     } else {
-        rc = env_error(metastore, rc, "cannot read metadata");
+        rc = env_error(env, rc, "cannot read metadata");
     }
-    env_end_read(metastore, txn);
-    return rc;
-}
-
-int
-env_log_range(struct metastore *metastore, MDB_txn *txn, int64_t *first, int64_t *last)
-{
-    MDB_cursor *cursor;
-    *first = 0;
-    *last = -1;
-    int rc = mdb_cursor_open(txn, metastore->tables[TABLE_LOG], &cursor);
-    if (rc != 0)
-        return env_error(metastore, rc, "cannot read the metadata log");
-    rc = log_end(metastore, cursor, MDB_FIRST, first);
-    if (rc == 0)
-        rc = log_end(metastore, cursor, MDB_LAST, last);
-    mdb_cursor_close(cursor);
-    if (rc == 0 && (*first < 0 || *last == INT64_MAX || *last < *first - 1 ||
-                       *last - *first >= LOG_RECORDS_MAX))
-        rc = env_error(metastore, MDB_CORRUPTED, "cannot read the metadata log");
-    return rc;
-}
-
-int
-env_log_append(struct metastore *metastore, MDB_txn *txn, const struct metastore_change *change,
-    int64_t *index)
-{
-    int64_t first, last;
-    int rc = env_log_range(metastore, txn, &first, &last);
-    if (rc < 0)
-        return rc;
-    uint8_t key[LOG_KEY_BYTES];
-    bytes_put_i64(key, last + 1);
-    struct metastore_entry entry = {key, change->record, sizeof key, change->record_bytes};
-    rc = env_put(metastore, txn, TABLE_LOG, &entry);
-    if (rc == 0 && last + 1 - first >= LOG_RECORDS_MAX) {
-        bytes_put_i64(key, first);
-        rc = env_remove(metastore, txn, TABLE_LOG, &entry);
-    }
-    *index = last + 1;
+    env_end_read(env, txn);
     return rc;
 }

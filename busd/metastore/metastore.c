@@ -8,7 +8,7 @@
 #include "base/err.h"
 #include "base/file.h"
 #include "base/trace.h"
-#include "metastore/env.h"
+#include "metastore/metastore_internal.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -22,6 +22,7 @@
 #include <unistd.h>
 
 enum {
+    IDENTITY_VERSION = 1,
     IDENTITY_BYTES = 1 + 4 + 16 + METASTORE_CLUSTER_ID_BYTES, /* version, node, instance, cluster */
     CHECKPOINT_KEY_BYTES = 16 + 4,
     CHECKPOINT_FORMAT_1_BYTES = 56,
@@ -30,7 +31,6 @@ enum {
 
 static const char *const table_names[TABLES] = {
     [TABLE_IDENTITY] = "identity",
-    [TABLE_LOG] = "log",
     [TABLE_STATE] = "rows",
     [TABLE_CHECKPOINTS] = "checkpoints",
     [TABLE_DELETIONS] = "removals",
@@ -79,15 +79,16 @@ make_identity(struct metastore *metastore, int32_t node_id)
 }
 
 int
-env_put_identity(struct metastore *metastore, MDB_txn *txn)
+metastore_put_identity(
+    struct metastore *metastore, MDB_txn *txn, const struct metastore_identity *identity)
 {
     uint8_t bytes[IDENTITY_BYTES];
-    bytes[0] = METASTORE_FORMAT_VERSION;
-    bytes_put_i32(bytes + 1, metastore->identity.node_id);
-    memcpy(bytes + 5, metastore->identity.instance_id, 16);
-    memcpy(bytes + 21, metastore->identity.cluster_id, METASTORE_CLUSTER_ID_BYTES);
+    bytes[0] = IDENTITY_VERSION;
+    bytes_put_i32(bytes + 1, identity->node_id);
+    memcpy(bytes + 5, identity->instance_id, 16);
+    memcpy(bytes + 21, identity->cluster_id, METASTORE_CLUSTER_ID_BYTES);
     struct metastore_entry entry = {"identity", bytes, 8, sizeof bytes};
-    return env_put(metastore, txn, TABLE_IDENTITY, &entry);
+    return env_put(&metastore->env, txn, TABLE_IDENTITY, &entry);
 }
 
 /** Reads the stored identity. Returns ENV_FOUND, ENV_NONE or a negative error. */
@@ -95,18 +96,18 @@ static int
 get_identity(struct metastore *metastore, MDB_txn *txn, struct metastore_identity *identity)
 {
     struct metastore_entry entry = {.key = "identity", .key_bytes = 8};
-    int rc = env_get(metastore, txn, TABLE_IDENTITY, &entry);
+    int rc = env_get(&metastore->env, txn, TABLE_IDENTITY, &entry);
     if (rc != ENV_FOUND)
         return rc;
     const uint8_t *bytes = entry.value;
-    if (entry.value_bytes > 0 && bytes[0] > METASTORE_FORMAT_VERSION)
+    if (entry.value_bytes > 0 && bytes[0] > IDENTITY_VERSION)
         return err_set(BUS_ERR_DATA_VERSION,
             "%s was written by a newer busd (format version %u, this one supports %d); start that "
             "version",
-            metastore->dir, bytes[0], METASTORE_FORMAT_VERSION);
+            metastore->env.dir, bytes[0], IDENTITY_VERSION);
     if (entry.value_bytes != IDENTITY_BYTES)
-        return err_set(
-            BUS_ERR_CORRUPT_MESSAGE, "%s/data.mdb: the node identity is corrupt", metastore->dir);
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "%s/data.mdb: the node identity is corrupt",
+            metastore->env.dir);
     identity->node_id = bytes_get_i32(bytes + 1);
     memcpy(identity->instance_id, bytes + 5, 16);
     memcpy(identity->cluster_id, bytes + 21, METASTORE_CLUSTER_ID_BYTES);
@@ -119,32 +120,13 @@ metastore_identity(const struct metastore *metastore)
     return &metastore->identity;
 }
 
+const char *
+metastore_dir(const struct metastore *metastore)
+{
+    return metastore->env.dir;
+}
+
 /* ---- open, close ---------------------------------------------------------------------------- */
-
-static int
-open_tables(struct metastore *metastore, MDB_txn *txn, unsigned flags)
-{
-    for (int i = 0; i < TABLES; i++) {
-        int rc = mdb_dbi_open(txn, table_names[i], flags, &metastore->tables[i]);
-        if (rc != 0)
-            return env_error(metastore, rc, "cannot open the metadata");
-    }
-    return 0;
-}
-
-static int
-open_env(struct metastore *metastore)
-{
-    MUST(!metastore->env);
-    int rc = mdb_env_create(&metastore->env);
-    if (rc == 0)
-        rc = mdb_env_set_mapsize(metastore->env, metastore->map_bytes);
-    if (rc == 0)
-        rc = mdb_env_set_maxdbs(metastore->env, TABLES);
-    if (rc == 0)
-        rc = mdb_env_open(metastore->env, metastore->dir, MDB_NOTLS, 0600);
-    return rc == 0 ? 0 : env_error(metastore, rc, "cannot open the metadata");
-}
 
 /**
  * Makes the directory entries of a new environment durable. LMDB syncs only file contents, so a
@@ -153,7 +135,7 @@ open_env(struct metastore *metastore)
 static int
 sync_directories(const struct metastore *metastore)
 {
-    int rc = file_sync_dir(metastore->dir);
+    int rc = file_sync_dir(metastore->env.dir);
     return rc < 0 ? rc : file_sync_dir(metastore->data_dir);
 }
 
@@ -195,125 +177,35 @@ initialize_env(struct metastore *metastore, MDB_txn *txn, int32_t node_id)
     if (rc == 0)
         rc = make_identity(metastore, node_id);
     if (rc == 0)
-        rc = env_put_identity(metastore, txn);
+        rc = metastore_put_identity(metastore, txn, &metastore->identity);
     return rc;
 }
 
-/** Opens the tables and reads the identity. */
+/** Deletes the table in which format 1 kept the latest records. */
 static int
-open_content(struct metastore *metastore, int32_t node_id)
+drop_old_log(struct metastore *metastore, MDB_txn *txn)
 {
-    MDB_txn *txn;
-    int rc = env_begin(metastore, true, &txn);
-    if (rc < 0)
-        return rc;
-    rc = open_tables(metastore, txn, MDB_CREATE);
+    MDB_dbi log;
+    int rc = mdb_dbi_open(txn, "log", 0, &log);
     if (rc == 0)
-        rc = get_identity(metastore, txn, &metastore->identity);
-    if (rc == ENV_NONE)
-        rc = initialize_env(metastore, txn, node_id);
-    int64_t first;
-    if (rc == 0)
-        rc = env_log_range(metastore, txn, &first, &metastore->log_last);
-    return env_end(metastore, txn, rc);
-}
-
-static int
-make_dir(const char *dir)
-{
-    if (mkdir(dir, 0700) == 0 || errno == EEXIST)
-        return 0;
-    return err_sys(errno, "cannot create directory %s", dir);
-}
-
-static int
-check_file(const struct metastore *metastore)
-{
-    char path[PATH_BYTES_MAX];
-    snprintf(path, sizeof path, "%s/data.mdb", metastore->dir);
-    return backup_hint(metastore, lmdb_verify(path));
+        rc = mdb_drop(txn, log, 1);
+    return rc == 0 || rc == MDB_NOTFOUND ? 0
+                                         : env_error(&metastore->env, rc, "cannot delete metadata");
 }
 
 static int
 open_all(struct metastore *metastore, int32_t node_id)
 {
-    int rc = make_dir(metastore->dir);
-    if (rc < 0)
-        return rc;
-    rc = check_file(metastore);
-    if (rc >= 0)
-        rc = open_env(metastore);
-    return rc < 0 ? rc : open_content(metastore, node_id);
-}
-
-/**
- * Checks that the reopened file holds exactly what was committed. A write that LMDB reported as
- * failed may have reached the file nevertheless.
- */
-static int
-check_unchanged(struct metastore *metastore, MDB_txn *txn)
-{
-    /* Use a copy: other threads read the identity without a lock. */
-    struct metastore_identity identity = metastore->identity;
-    int64_t first, last;
-    int rc = get_identity(metastore, txn, &identity);
-    if (rc == 0)
-        rc = env_log_range(metastore, txn, &first, &last);
-    bool same = rc == 0 && last == metastore->log_last &&
-                memcmp(&identity, &metastore->identity, sizeof identity) == 0;
-    if (rc < 0 || same)
-        return rc;
-    return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
-        "%s/data.mdb contains a change that was reported as failed, or lacks a committed one: "
-        "restart busd to continue with the contents of the file",
-        metastore->dir);
-}
-
-static int
-reopen_env(struct metastore *metastore)
-{
-    int rc = check_file(metastore);
-    if (rc == VERIFY_NO_FILE)
-        rc = err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
-            "%s/data.mdb is missing: restart busd to restore it from %s/backup", metastore->dir,
-            metastore->dir);
-    if (rc == 0)
-        rc = open_env(metastore);
-    if (rc < 0)
-        return rc;
     MDB_txn *txn;
-    rc = mdb_txn_begin(metastore->env, NULL, MDB_RDONLY, &txn);
-    if (rc != 0)
-        return env_error(metastore, rc, "cannot open the metadata");
-    rc = open_tables(metastore, txn, 0);
+    int rc = env_open(&metastore->env, &txn);
+    if (rc < 0)
+        return backup_hint(metastore, rc);
+    rc = get_identity(metastore, txn, &metastore->identity);
+    if (rc == ENV_NONE)
+        rc = initialize_env(metastore, txn, node_id);
     if (rc == 0)
-        rc = check_unchanged(metastore, txn);
-    /* Table handles stay open only after a commit, even in a read-only transaction. */
-    int committed = mdb_txn_commit(txn);
-    return rc == 0 && committed != 0 ? env_error(metastore, committed, "cannot open the metadata")
-                                     : rc;
-}
-
-int
-env_reopen(struct metastore *metastore, uint64_t reopen_count)
-{
-    int rc = 0;
-    pthread_rwlock_wrlock(&metastore->env_lock);
-    MUST(reopen_count <= metastore->reopen_count);
-    if (metastore->reopen_count == reopen_count) {
-        mdb_env_close(metastore->env);
-        metastore->env = NULL;
-        rc = reopen_env(metastore);
-        if (rc < 0) {
-            mdb_env_close(metastore->env);
-            metastore->env = NULL;
-        } else {
-            trace(TRACE_NOTICE, "reopened %s/data.mdb after a failed write", metastore->dir);
-        }
-        metastore->reopen_count++;
-    }
-    pthread_rwlock_unlock(&metastore->env_lock);
-    return rc;
+        rc = drop_old_log(metastore, txn);
+    return env_end(&metastore->env, txn, rc);
 }
 
 /** Derives the data directory from the path, because "dir/.." is wrong if `dir` is a symlink. */
@@ -322,7 +214,7 @@ set_dirs(struct metastore *metastore, const char *dir)
 {
     MUST(strlen(dir) <= DIR_BYTES_MAX);
     const char *slash = strrchr(dir, '/');
-    snprintf(metastore->dir, sizeof metastore->dir, "%s", dir);
+    snprintf(metastore->env.dir, sizeof metastore->env.dir, "%s", dir);
     if (slash)
         memcpy(metastore->data_dir, dir, (size_t)(slash - dir) + 1);
     else
@@ -339,14 +231,16 @@ metastore_open(const struct metastore_options *options, struct metastore **metas
     if (!m)
         return err_no_memory();
     set_dirs(m, options->dir);
-    m->map_bytes = options->map_bytes;
+    m->env.map_bytes = options->map_bytes;
+    m->env.table_names = table_names;
+    m->env.table_count = TABLES;
+    m->env.remedy =
+        "stop busd, move the file away and restart to restore the metadata from its backup";
     pthread_mutex_init(&m->backup_mutex, NULL);
-    pthread_rwlock_init(&m->env_lock, NULL);
     int rc = open_all(m, options->node_id);
     if (rc < 0) {
-        mdb_env_close(m->env);
+        env_close(&m->env);
         pthread_mutex_destroy(&m->backup_mutex);
-        pthread_rwlock_destroy(&m->env_lock);
         free(m);
         return rc;
     }
@@ -364,47 +258,35 @@ metastore_close(struct metastore **metastore)
         return;
     if (metastore_backup(*metastore) < 0)
         trace(TRACE_WARNING, "%s", err_text());
-    mdb_env_close((*metastore)->env);
+    env_close(&(*metastore)->env);
     pthread_mutex_destroy(&(*metastore)->backup_mutex);
-    pthread_rwlock_destroy(&(*metastore)->env_lock);
     free(*metastore);
     *metastore = NULL;
 }
 
-/* ---- state entries and metadata log ---------------------------------------------------------- */
-
-static int
-put_entries(struct metastore *metastore, MDB_txn *txn, const struct metastore_change *change)
-{
-    int rc = 0;
-    for (size_t i = 0; rc == 0 && i < change->entry_count; i++) {
-        const struct metastore_entry *entry = &change->entries[i];
-        rc = entry->value_bytes > 0 ? env_put(metastore, txn, TABLE_STATE, entry)
-                                    : env_remove(metastore, txn, TABLE_STATE, entry);
-    }
-    return rc;
-}
+/* ---- state entries --------------------------------------------------------------------------- */
 
 int
-metastore_commit(struct metastore *metastore, const struct metastore_change *change, int64_t *index)
+metastore_commit(struct metastore *metastore, const struct metastore_change *change)
 {
     MDB_txn *txn;
-    int rc = env_begin(metastore, true, &txn);
+    int rc = env_begin(&metastore->env, true, &txn);
     if (rc < 0)
         return rc;
-    if (!change->may_use_reserve)
-        rc = env_check_reserve(metastore);
-    if (rc == 0)
-        rc = env_log_append(metastore, txn, change, index);
-    if (rc == 0)
-        rc = put_entries(metastore, txn, change);
-    if (rc == 0 && change->deletion)
-        rc = env_put(metastore, txn, TABLE_DELETIONS, change->deletion);
-    rc = env_commit(metastore, txn, rc);
-    /* Update log_last before unlocking, so that env_reopen() sees it agree with the file. */
-    if (rc == 0)
-        metastore->log_last = *index;
-    pthread_rwlock_unlock(&metastore->env_lock);
+    if (change->replaces_all)
+        rc = env_clear(&metastore->env, txn, TABLE_STATE);
+    for (size_t i = 0; rc == 0 && i < change->entry_count; i++) {
+        const struct metastore_entry *entry = &change->entries[i];
+        rc = entry->value_bytes > 0 ? env_put(&metastore->env, txn, TABLE_STATE, entry)
+                                    : env_remove(&metastore->env, txn, TABLE_STATE, entry);
+    }
+    for (size_t i = 0; rc == 0 && i < change->deletion_count; i++)
+        rc = env_put(&metastore->env, txn, TABLE_DELETIONS, &change->deletions[i]);
+    if (rc == 0 && change->identity)
+        rc = metastore_put_identity(metastore, txn, change->identity);
+    rc = env_end(&metastore->env, txn, rc);
+    if (rc == 0 && change->identity)
+        metastore->identity = *change->identity;
     /* Release: pairs with the exchange in metastore_backup(), which then sees the commit. */
     if (rc == 0)
         atomic_store_explicit(&metastore->backup_due, true, memory_order_release);
@@ -412,42 +294,18 @@ metastore_commit(struct metastore *metastore, const struct metastore_change *cha
 }
 
 int
+metastore_check_space(struct metastore *metastore)
+{
+    MDB_txn *txn;
+    int rc = env_begin(&metastore->env, true, &txn);
+    return rc < 0 ? rc : env_end(&metastore->env, txn, env_check_reserve(&metastore->env));
+}
+
+int
 metastore_each_entry(struct metastore *metastore,
     int (*each)(void *context, const struct metastore_entry *entry), void *context)
 {
-    return env_each(metastore, TABLE_STATE, each, context);
-}
-
-int
-metastore_log_range(struct metastore *metastore, int64_t *first, int64_t *last)
-{
-    MDB_txn *txn;
-    int rc = env_begin(metastore, false, &txn);
-    if (rc < 0)
-        return rc;
-    rc = env_log_range(metastore, txn, first, last);
-    env_end_read(metastore, txn);
-    return rc;
-}
-
-int
-metastore_log_read(struct metastore *metastore, int64_t index,
-    int (*each)(void *context, const void *record, size_t n), void *context)
-{
-    MDB_txn *txn;
-    int rc = env_begin(metastore, false, &txn);
-    if (rc < 0)
-        return rc;
-    uint8_t key[LOG_KEY_BYTES];
-    bytes_put_i64(key, index);
-    struct metastore_entry entry = {.key = key, .key_bytes = sizeof key};
-    rc = env_get(metastore, txn, TABLE_LOG, &entry);
-    if (rc == ENV_FOUND)
-        rc = each(context, entry.value, entry.value_bytes);
-    else if (rc == ENV_NONE)
-        rc = err_set(BUS_ERR_OFFSET_OUT_OF_RANGE, "the metadata log has no record %" PRId64, index);
-    env_end_read(metastore, txn);
-    return rc;
+    return env_each(&metastore->env, TABLE_STATE, each, context);
 }
 
 /* ---- checkpoints ---------------------------------------------------------------------------- */
@@ -464,13 +322,13 @@ metastore_checkpoint_load(struct metastore *metastore, const uint8_t topic_id[16
     int32_t partition, void *bytes, size_t byte_count)
 {
     MDB_txn *txn;
-    int rc = env_begin(metastore, false, &txn);
+    int rc = env_begin(&metastore->env, false, &txn);
     if (rc < 0)
         return rc;
     uint8_t key[CHECKPOINT_KEY_BYTES];
     checkpoint_key(key, topic_id, partition);
     struct metastore_entry entry = {.key = key, .key_bytes = sizeof key};
-    rc = env_get(metastore, txn, TABLE_CHECKPOINTS, &entry);
+    rc = env_get(&metastore->env, txn, TABLE_CHECKPOINTS, &entry);
     if (rc == ENV_FOUND &&
         (entry.value_bytes == byte_count ||
             (entry.value_bytes == CHECKPOINT_FORMAT_1_BYTES && entry.value_bytes < byte_count))) {
@@ -484,7 +342,7 @@ metastore_checkpoint_load(struct metastore *metastore, const uint8_t topic_id[16
     } else if (rc == ENV_NONE) {
         rc = METASTORE_CHECKPOINT_NONE;
     }
-    env_end_read(metastore, txn);
+    env_end_read(&metastore->env, txn);
     return rc;
 }
 
@@ -493,7 +351,7 @@ metastore_checkpoints_save(
     struct metastore *metastore, const struct metastore_checkpoint *checkpoints, size_t count)
 {
     MDB_txn *txn;
-    int rc = env_begin(metastore, true, &txn);
+    int rc = env_begin(&metastore->env, true, &txn);
     if (rc < 0)
         return rc;
     for (size_t i = 0; rc == 0 && i < count; i++) {
@@ -501,8 +359,8 @@ metastore_checkpoints_save(
         checkpoint_key(key, checkpoints[i].topic_id, checkpoints[i].partition);
         struct metastore_entry entry = {
             key, checkpoints[i].bytes, sizeof key, checkpoints[i].byte_count};
-        rc = entry.value ? env_put(metastore, txn, TABLE_CHECKPOINTS, &entry)
-                         : env_remove(metastore, txn, TABLE_CHECKPOINTS, &entry);
+        rc = entry.value ? env_put(&metastore->env, txn, TABLE_CHECKPOINTS, &entry)
+                         : env_remove(&metastore->env, txn, TABLE_CHECKPOINTS, &entry);
     }
-    return env_end(metastore, txn, rc);
+    return env_end(&metastore->env, txn, rc);
 }

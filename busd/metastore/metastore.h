@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The metastore: busd's persistent state other than the logs, in an LMDB environment in
- * <data>/meta. It holds the metadata log (index -> record), the resulting state (opaque entries),
+ * <data>/meta. It holds the state that results from the metadata log (opaque entries),
  * partition checkpoints, and the node identity. Every value has a CRC.
  *
  * meta/backup is a copy of the identity and the state, replaced atomically after each change. A
@@ -25,11 +25,11 @@ struct metastore_options {
 
 enum {
     METASTORE_KEY_BYTES_MAX = 511,       /* key of an entry; LMDB's limit */
-    METASTORE_VALUE_BYTES_MAX = 1 << 24, /* value of an entry, or a record */
+    METASTORE_VALUE_BYTES_MAX = 1 << 24, /* value of an entry */
     METASTORE_CLUSTER_ID_BYTES = 22,     /* 16 random bytes in base64url, as in Kafka */
 };
 
-/** The identity of this node. Generated on the first start and never changed. */
+/** The identity of this node. Generated on the first start, and changed only by joining. */
 struct metastore_identity {
     char cluster_id[METASTORE_CLUSTER_ID_BYTES + 1];
     uint8_t instance_id[16]; /* identifies this data directory */
@@ -52,6 +52,9 @@ void metastore_close(struct metastore **metastore);
 /** Returns the identity of this node (borrowed). Thread: any. */
 const struct metastore_identity *metastore_identity(const struct metastore *metastore);
 
+/** Returns the directory of the metastore (borrowed). Thread: any. */
+const char *metastore_dir(const struct metastore *metastore);
+
 /** A key and its value, both borrowed. When writing, a `value_bytes` of 0 deletes the key. */
 struct metastore_entry {
     const void *key;
@@ -60,25 +63,31 @@ struct metastore_entry {
     size_t value_bytes;
 };
 
-/** The input of a commit: an encoded record for the log, and the state entries that it changes. */
+/** The input of a commit. */
 struct metastore_change {
-    const void *record;
-    size_t record_bytes;
-    const struct metastore_entry *entries;
+    const struct metastore_entry *entries; /* applied in order */
     size_t entry_count;
-    /* NULL, or the id of a deleted topic and its opaque pending deletion, which is kept until
+    bool replaces_all; /* all other entries are deleted */
+    /* The id of each deleted topic and its opaque pending deletion, which is kept until
      * metastore_finish_deletion(). */
-    const struct metastore_entry *deletion;
-    bool may_use_reserve; /* may use the last of the space that is preallocated for a full disk */
+    const struct metastore_entry *deletions;
+    size_t deletion_count;
+    /* NULL, or a new identity; then no other thread may be using the metastore. */
+    const struct metastore_identity *identity;
 };
 
 /**
- * Appends the record to the metadata log and updates the entries, in one durable transaction. Sets
- * `*index` to the record's index in the log. Returns 0, or DISK_FULL, KAFKA_STORAGE_ERROR or
- * SYSTEM, in which case nothing has changed. Thread: any. Blocks on disk I/O.
+ * Makes a change in one durable transaction, which may use the space that is preallocated for a
+ * full disk. Returns 0, or DISK_FULL, KAFKA_STORAGE_ERROR or SYSTEM. Thread: any. Blocks on disk
+ * I/O.
  */
-int metastore_commit(
-    struct metastore *metastore, const struct metastore_change *change, int64_t *index);
+int metastore_commit(struct metastore *metastore, const struct metastore_change *change);
+
+/**
+ * Returns DISK_FULL if what is left of that space must be kept for changes that free some, and
+ * otherwise 0 or another error. Thread: any. Blocks: while another thread writes.
+ */
+int metastore_check_space(struct metastore *metastore);
 
 /**
  * Calls `each` for every state entry in key order. Stops at the first error of `each` and returns
@@ -86,13 +95,6 @@ int metastore_commit(
  */
 int metastore_each_entry(struct metastore *metastore,
     int (*each)(void *context, const struct metastore_entry *entry), void *context);
-
-/** Stores the first and last index of the metadata log, or 0 and -1 if it is empty. */
-int metastore_log_range(struct metastore *metastore, int64_t *first, int64_t *last);
-
-/** Calls `each` with the record at `index`. Returns OFFSET_OUT_OF_RANGE if there is none. */
-int metastore_log_read(struct metastore *metastore, int64_t index,
-    int (*each)(void *context, const void *record, size_t n), void *context);
 
 /** The checkpoint of a partition. Only the storage layer interprets `bytes`. */
 struct metastore_checkpoint {

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The table of pending deletions: deleted topics whose files may still exist.
  */
-#include "metastore/env.h"
+#include "metastore/metastore_internal.h"
 
 #include <string.h>
 
@@ -11,7 +11,7 @@ int
 metastore_each_deletion(struct metastore *metastore,
     int (*each)(void *context, const struct metastore_entry *entry), void *context)
 {
-    return env_each(metastore, TABLE_DELETIONS, each, context);
+    return env_each(&metastore->env, TABLE_DELETIONS, each, context);
 }
 
 /** Deletes all checkpoints of a topic. */
@@ -21,9 +21,9 @@ delete_checkpoints(
 {
     MDB_cursor *cursor;
     MDB_val key = {TOPIC_ID_BYTES, (void *)(uintptr_t)topic_id}, value;
-    int rc = mdb_cursor_open(txn, metastore->tables[TABLE_CHECKPOINTS], &cursor);
+    int rc = mdb_cursor_open(txn, metastore->env.tables[TABLE_CHECKPOINTS], &cursor);
     if (rc != 0)
-        return env_error(metastore, rc, "cannot delete metadata");
+        return env_error(&metastore->env, rc, "cannot delete metadata");
     rc = mdb_cursor_get(cursor, &key, &value, MDB_SET_RANGE);
     while (rc == 0 && key.mv_size > TOPIC_ID_BYTES &&
            memcmp(key.mv_data, topic_id, TOPIC_ID_BYTES) == 0) {
@@ -33,7 +33,8 @@ delete_checkpoints(
             rc = mdb_cursor_get(cursor, &key, &value, MDB_NEXT);
     }
     mdb_cursor_close(cursor);
-    return rc == 0 || rc == MDB_NOTFOUND ? 0 : env_error(metastore, rc, "cannot delete metadata");
+    return rc == 0 || rc == MDB_NOTFOUND ? 0
+                                         : env_error(&metastore->env, rc, "cannot delete metadata");
 }
 
 int
@@ -41,11 +42,11 @@ metastore_finish_deletion(struct metastore *metastore, const uint8_t topic_id[TO
 {
     MDB_txn *txn;
     struct metastore_entry entry = {.key = topic_id, .key_bytes = TOPIC_ID_BYTES};
-    int rc = env_begin(metastore, true, &txn);
+    int rc = env_begin(&metastore->env, true, &txn);
     if (rc < 0)
         return rc;
     rc = delete_checkpoints(metastore, txn, topic_id);
     if (rc == 0)
-        rc = env_remove(metastore, txn, TABLE_DELETIONS, &entry);
-    return env_end(metastore, txn, rc);
+        rc = env_remove(&metastore->env, txn, TABLE_DELETIONS, &entry);
+    return env_end(&metastore->env, txn, rc);
 }

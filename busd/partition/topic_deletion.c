@@ -109,21 +109,34 @@ topic_deletion_free(struct topic_deletion *deletion)
     free(deletion);
 }
 
+static struct topic_deletion *
+find_prepared(const struct topic_deletions *deletions, const struct pending_deletion *pending)
+{
+    struct topic_deletion *deletion = deletions->prepared;
+    while (deletion && memcmp(&deletion->pending.id, &pending->id, sizeof pending->id) != 0)
+        deletion = deletion->next;
+    return deletion;
+}
+
 int
 topic_deletions_prepare(struct topic_deletions *deletions, const struct topic_image *topic)
 {
     struct pending_deletion pending = pending_deletion_from_topic(topic);
-    topic_deletion_free(deletions->prepared);
-    deletions->prepared = alloc_deletion(deletions, &pending);
-    return deletions->prepared ? 0 : err_no_memory();
+    if (find_prepared(deletions, &pending))
+        return 0;
+    struct topic_deletion *deletion = alloc_deletion(deletions, &pending);
+    if (!deletion)
+        return err_no_memory();
+    DL_PREPEND(deletions->prepared, deletion);
+    return 0;
 }
 
 struct topic_deletion *
 topic_deletion_new(struct topic_deletions *deletions, const struct pending_deletion *pending)
 {
-    struct topic_deletion *deletion = deletions->prepared;
-    if (deletion && memcmp(&deletion->pending.id, &pending->id, sizeof pending->id) == 0)
-        deletions->prepared = NULL;
+    struct topic_deletion *deletion = find_prepared(deletions, pending);
+    if (deletion)
+        DL_DELETE(deletions->prepared, deletion);
     else
         deletion = alloc_deletion(deletions, pending);
     if (!deletion)
@@ -191,12 +204,12 @@ void
 topic_deletions_fini(struct topic_deletions *deletions)
 {
     worker_drain(deletions->deleter);
+    DL_CONCAT(deletions->all, deletions->prepared);
     while (deletions->all) {
         struct topic_deletion *deletion = deletions->all;
         DL_DELETE(deletions->all, deletion);
         topic_deletion_free(deletion);
     }
-    topic_deletion_free(deletions->prepared);
     task_fini(&deletions->task);
     pthread_mutex_destroy(&deletions->lock);
     *deletions = (struct topic_deletions){0};

@@ -67,7 +67,6 @@ use(struct metastore *metastore)
 {
     static char large[6000];
     unsigned sum = 0;
-    int64_t index;
     struct metastore_checkpoint checkpoint = {.bytes = "12345678", .byte_count = 8};
     memset(large, 'x', sizeof large);
     metastore_each_entry(metastore, touch, &sum);
@@ -75,8 +74,8 @@ use(struct metastore *metastore)
     for (int i = 0; i < 6; i++) {
         char key = (char)('a' + i);
         struct metastore_entry entry = {&key, large, 1, i % 2 ? sizeof large : 10};
-        struct metastore_change change = {"command", 7, &entry, 1, NULL, false};
-        if (metastore_commit(metastore, &change, &index) < 0)
+        struct metastore_change change = {.entries = &entry, .entry_count = 1};
+        if (metastore_commit(metastore, &change) < 0)
             break;
     }
     metastore_each_entry(metastore, touch, &sum);

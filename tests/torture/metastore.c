@@ -30,9 +30,8 @@ static int
 commit(struct metastore *metastore)
 {
     struct metastore_entry entry = {"key", "value", 3, 5};
-    struct metastore_change change = {"command", 7, &entry, 1, NULL, false};
-    int64_t index;
-    return metastore_commit(metastore, &change, &index);
+    struct metastore_change change = {.entries = &entry, .entry_count = 1};
+    return metastore_commit(metastore, &change);
 }
 
 static const char *

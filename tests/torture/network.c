@@ -80,7 +80,9 @@ prepare(struct fixture *fixture, bool tcp)
     if (!mkdtemp(fixture->dir))
         return false;
     snprintf(fixture->path, sizeof fixture->path, "%s/bus.sock", fixture->dir);
-    struct metastore_options options = {fixture->dir, 1 << 20, 1};
+    char meta[96];
+    snprintf(meta, sizeof meta, "%s/meta", fixture->dir);
+    struct metastore_options options = {meta, 1 << 20, 1};
     settings_init(&fixture->fixed, &setting_table_broker, SETTING_FROM_STATIC, NULL);
     if (settings_set(&fixture->fixed, BROKER_LISTENERS, "127.0.0.1:0") < 0 ||
         metastore_open(&options, &fixture->metastore) < 0 ||
@@ -95,7 +97,8 @@ prepare(struct fixture *fixture, bool tcp)
 static void
 clean_up(struct fixture *fixture)
 {
-    static const char *const names[] = {"data.mdb", "lock.mdb", "backup", "bus.sock"};
+    static const char *const names[] = {"meta/data.mdb", "meta/lock.mdb", "meta/backup", "meta",
+        "raft/data.mdb", "raft/lock.mdb", "raft", "bus.sock"};
     close(fixture->client);
     loop_free(&fixture->loop);
     controller_close(&fixture->controller);
@@ -104,7 +107,7 @@ clean_up(struct fixture *fixture)
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
         char path[96];
         snprintf(path, sizeof path, "%s/%s", fixture->dir, names[i]);
-        unlink(path);
+        remove(path);
     }
     rmdir(fixture->dir);
 }

@@ -60,7 +60,7 @@ prepare_deletion(struct api_request *r, int32_t index, struct metadata_record *r
     *record = (struct metadata_record){.type = METADATA_TOPIC_DELETE, .id = topic->id};
     out->topic_id = topic->id;
     out->name = arena_string(&r->arena, topic->name, strlen(topic->name));
-    return topic_deletions_prepare(&r->api->deps.cache->deletions, topic);
+    return 0;
 }
 
 static int

@@ -53,7 +53,7 @@ corrupt_format_error(const struct log_manager *manager, const char *why)
         why, manager->data_dir);
 }
 
-/* "shmbus-data <version>\ninstance <32 hex digits>\n" */
+/** Parses "shmbus-data <version>\ninstance <32 hex digits>\n". Returns the version or an error. */
 static int
 parse_format(struct log_manager *manager, const char *text)
 {
@@ -67,19 +67,25 @@ parse_format(struct log_manager *manager, const char *text)
             manager->data_dir, version, DATA_FORMAT_VERSION);
     if (version < 1 || at == 0 || !hex_parse(manager->instance, text + at, STORAGE_ID_BYTES))
         return corrupt_format_error(manager, "the instance id is missing or invalid");
-    return 0;
+    return version;
+}
+
+static int
+write_format(struct log_manager *manager, const char *path)
+{
+    char text[FORMAT_TEXT_BYTES];
+    char hex[HEX_BYTES(STORAGE_ID_BYTES)];
+    snprintf(text, sizeof text, "shmbus-data %d\ninstance %s\n", DATA_FORMAT_VERSION,
+        hex_format(hex, manager->instance, STORAGE_ID_BYTES));
+    return file_replace(path, text, strlen(text), FILE_SYNC_ALL);
 }
 
 static int
 create_format(struct log_manager *manager, const char *path)
 {
-    char text[FORMAT_TEXT_BYTES];
     if (getrandom(manager->instance, STORAGE_ID_BYTES, 0) != STORAGE_ID_BYTES)
         return err_sys(errno, "cannot generate an instance id");
-    char hex[HEX_BYTES(STORAGE_ID_BYTES)];
-    snprintf(text, sizeof text, "shmbus-data %d\ninstance %s\n", DATA_FORMAT_VERSION,
-        hex_format(hex, manager->instance, STORAGE_ID_BYTES));
-    return file_replace(path, text, strlen(text), FILE_SYNC_ALL);
+    return write_format(manager, path);
 }
 
 static int
@@ -99,6 +105,9 @@ load_format(struct log_manager *manager)
         rc = parse_format(manager, text);
     if (fd >= 0)
         close(fd);
+    /* An upgrade starts here, so that an older busd refuses a directory that is half upgraded. */
+    if (rc > 0)
+        rc = rc < DATA_FORMAT_VERSION ? write_format(manager, path) : 0;
     free(path);
     return rc;
 }

@@ -11,7 +11,7 @@
 
 enum {
     STORAGE_ID_BYTES = 16,   /* size of a topic id or instance id */
-    DATA_FORMAT_VERSION = 1, /* stored in <data>/format */
+    DATA_FORMAT_VERSION = 2, /* stored in <data>/format */
 };
 
 struct log;

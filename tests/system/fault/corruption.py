@@ -509,7 +509,7 @@ def expect_startup_error(bus, *words):
 def formats(template):
     cases = (
         (b"", ("format file is corrupt",)),
-        (b"shmbus-data 2\ninstance 00\n", ("upgrade busd", "format version 2")),
+        (b"shmbus-data 3\ninstance 00\n", ("upgrade busd", "format version 3")),
         (b"shmbus-data 99\n", ("upgrade busd", "format version 99")),
         (b"shmbus-data 0\ninstance " + b"0" * 32 + b"\n", ("format",)),
         (b"shmbus-data 1\ninstance xyz\n", ("format file is corrupt",)),

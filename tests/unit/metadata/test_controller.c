@@ -5,8 +5,10 @@
 
 #include "base/err.h"
 #include "metastore/metastore.h"
+#include "runtime/clock_source.h"
 #include "unit/unit.h"
 
+#include <ftw.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -14,18 +16,35 @@
 
 struct fixture {
     char dir[64];
+    size_t map_bytes;
     struct metastore *metastore;
     struct controller controller;
     struct controller_listener first, second;
     char events[256];
 };
 
+static const char *
+path_of(const struct fixture *fixture, const char *name)
+{
+    static char paths[2][128];
+    static int next;
+    char *path = paths[next++ % 2];
+    snprintf(path, sizeof paths[0], "%s/%s", fixture->dir, name);
+    return path;
+}
+
+static int
+try_open(struct fixture *fixture)
+{
+    struct metastore_options options = {path_of(fixture, "meta"), fixture->map_bytes, 1};
+    CU_ASSERT_EQUAL_FATAL(metastore_open(&options, &fixture->metastore), 0);
+    return controller_open(&fixture->controller, fixture->metastore, NULL);
+}
+
 static void
 open_fixture(struct fixture *fixture)
 {
-    struct metastore_options options = {fixture->dir, 16 << 20, 1};
-    CU_ASSERT_EQUAL_FATAL(metastore_open(&options, &fixture->metastore), 0);
-    CU_ASSERT_EQUAL_FATAL(controller_open(&fixture->controller, fixture->metastore, NULL), 0);
+    CU_ASSERT_EQUAL_FATAL(try_open(fixture), 0);
 }
 
 static void
@@ -38,24 +57,31 @@ close_fixture(struct fixture *fixture)
 static void
 begin(struct fixture *fixture)
 {
-    *fixture = (struct fixture){.dir = "/tmp/shmbus-test-controller-XXXXXX"};
+    *fixture = (struct fixture){.dir = "/tmp/shmbus-test-controller-XXXXXX", .map_bytes = 16 << 20};
     CU_ASSERT_PTR_NOT_NULL_FATAL(mkdtemp(fixture->dir));
     open_fixture(fixture);
-    struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = 1};
-    CU_ASSERT_EQUAL_FATAL(controller_propose_and_wait(&fixture->controller, &node), 0);
+}
+
+static int
+remove_entry(const char *path, const struct stat *st, int type, struct FTW *ftw)
+{
+    (void)st;
+    (void)type;
+    (void)ftw;
+    return remove(path);
+}
+
+static void
+remove_tree(const char *path)
+{
+    CU_ASSERT_EQUAL(nftw(path, remove_entry, 16, FTW_DEPTH | FTW_PHYS), 0);
 }
 
 static void
 end(struct fixture *fixture)
 {
-    static const char *const names[] = {"data.mdb", "lock.mdb", "backup"};
     close_fixture(fixture);
-    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
-        char path[128];
-        snprintf(path, sizeof path, "%s/%s", fixture->dir, names[i]);
-        unlink(path);
-    }
-    CU_ASSERT_EQUAL(rmdir(fixture->dir), 0);
+    remove_tree(fixture->dir);
 }
 
 static int
@@ -130,41 +156,186 @@ test_listeners(void)
     end(&fixture);
 }
 
-/** A record that cannot be stored changes nothing. */
+/** What is in the log is applied even if the image cannot be saved, but nothing more is created. */
 static void
-test_full_disk(void)
+test_full_map(void)
 {
     struct fixture fixture;
-    struct metastore *metastore;
-    char dir[] = "/tmp/shmbus-test-controller-XXXXXX";
-    CU_ASSERT_PTR_NOT_NULL_FATAL(mkdtemp(dir));
-    struct metastore_options options = {dir, 100 * 4096, 1};
-    CU_ASSERT_EQUAL_FATAL(metastore_open(&options, &metastore), 0);
-    CU_ASSERT_EQUAL_FATAL(controller_open(&fixture.controller, metastore, NULL), 0);
-    struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = 1};
-    CU_ASSERT_EQUAL(controller_propose_and_wait(&fixture.controller, &node), 0);
-    struct uuid id = {{9}};
-    struct metadata_record record = {.type = METADATA_TOPIC_CREATE,
-        .name = "large",
-        .id = id,
-        .count = 10000,
-        .replicas = {{1}, 1}};
+    struct uuid id;
+    begin(&fixture);
+    close_fixture(&fixture);
+    fixture.map_bytes = 60 * 4096;
+    open_fixture(&fixture);
+    struct metadata_record record = {
+        .type = METADATA_TOPIC_CREATE, .name = "large", .id = {{9}}, .count = 10000};
     CU_ASSERT_EQUAL(controller_propose_and_wait(&fixture.controller, &record), 0);
-    record.id.b[0]++;
-    record.name = "larger";
-    for (int i = 0; i < 4; i++)
-        CU_ASSERT(controller_propose_and_wait(&fixture.controller, &record) < 0);
+    for (int i = 0; i < 2; i++) {
+        CU_ASSERT_PTR_NOT_NULL(image_find_topic(&fixture.controller.image, "large"));
+        CU_ASSERT_EQUAL(create(&fixture, "small", &id), -BUS_ERR_DISK_FULL);
+        CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "metadata.map.bytes"));
+        CU_ASSERT_EQUAL(fixture.controller.image.topic_count, 1);
+        close_fixture(&fixture);
+        open_fixture(&fixture);
+    }
+    record = (struct metadata_record){.type = METADATA_TOPIC_DELETE, .id = record.id};
+    CU_ASSERT_EQUAL(controller_propose_and_wait(&fixture.controller, &record), 0);
+    close_fixture(&fixture);
+    fixture.map_bytes = 16 << 20;
+    open_fixture(&fixture);
+    CU_ASSERT_EQUAL(create(&fixture, "small", &id), 0);
     CU_ASSERT_EQUAL(fixture.controller.image.topic_count, 1);
-    CU_ASSERT_PTR_NULL(image_find_topic(&fixture.controller.image, "larger"));
-    fixture.metastore = metastore;
-    snprintf(fixture.dir, sizeof fixture.dir, "%s", dir);
+    end(&fixture);
+}
+
+static void
+ignore_deadline(void *context, int64_t deadline_ms)
+{
+    (void)context;
+    (void)deadline_ms;
+}
+
+static void
+count_outcome(void *context, int rc, const struct metadata_delta *delta)
+{
+    int *count = context;
+    CU_ASSERT(rc == 0 && delta->committed);
+    ++*count;
+}
+
+/** Proposes the creation of the topics t0, t1, …, and waits for all of them. */
+static void
+create_many(struct fixture *fixture, int count)
+{
+    struct task_queue *tasks;
+    struct task_queue_options options = {.clock = &clock_source_system, .arm = ignore_deadline};
+    CU_ASSERT_EQUAL_FATAL(task_queue_new(&options, &tasks), 0);
+    CU_ASSERT_EQUAL_FATAL(controller_start(&fixture->controller, tasks, &clock_source_system), 0);
+    int done = 0;
+    for (int i = 0; i < count; i++) {
+        char name[16];
+        snprintf(name, sizeof name, "t%d", i);
+        struct metadata_record record = {.type = METADATA_TOPIC_CREATE, .name = name, .count = 1};
+        CU_ASSERT_FATAL(
+            controller_new_id(&record.id) == 0 &&
+            controller_propose(&fixture->controller, &record, -1, count_outcome, &done, NULL) == 0);
+    }
+    CU_ASSERT_EQUAL(done, 0);
+    for (int i = 0; i < 2 * count; i++)
+        task_queue_run(tasks);
+    CU_ASSERT_EQUAL(done, count);
+    controller_stop(&fixture->controller);
+    task_queue_free(&tasks);
+}
+
+static int
+count_deletion(void *context, const struct pending_deletion *deletion)
+{
+    CU_ASSERT_STRING_EQUAL(deletion->topic, "gone");
+    ++*(int *)context;
+    return 0;
+}
+
+/** Restores the metastore from an old backup, after `count` more topics and a deletion. */
+static void
+catch_up(int count)
+{
+    struct fixture fixture;
+    struct metadata_record deletion = {.type = METADATA_TOPIC_DELETE};
+    begin(&fixture);
+    CU_ASSERT_EQUAL(create(&fixture, "gone", &deletion.id), 0);
+    CU_ASSERT_EQUAL(metastore_backup(fixture.metastore), 0);
+    CU_ASSERT_EQUAL(link(path_of(&fixture, "meta/backup"), path_of(&fixture, "old")), 0);
+    CU_ASSERT_EQUAL(controller_propose_and_wait(&fixture.controller, &deletion), 0);
+    create_many(&fixture, count);
+    struct uuid id;
+    CU_ASSERT_EQUAL(create(&fixture, "last", &id), 0);
+    int64_t index = fixture.controller.applied_index;
+    close_fixture(&fixture);
+    CU_ASSERT_EQUAL(rename(path_of(&fixture, "old"), path_of(&fixture, "meta/backup")), 0);
+    CU_ASSERT_EQUAL(unlink(path_of(&fixture, "meta/data.mdb")), 0);
+    for (int i = 0; i < 2; i++) {
+        int deletions = 0;
+        open_fixture(&fixture);
+        CU_ASSERT_EQUAL(fixture.controller.applied_index, index);
+        CU_ASSERT_EQUAL(fixture.controller.image.topic_count, (size_t)count + 1);
+        CU_ASSERT_EQUAL(
+            controller_each_deletion(&fixture.controller, count_deletion, &deletions), 0);
+        CU_ASSERT_EQUAL(deletions, 1);
+        close_fixture(&fixture);
+    }
+    remove_tree(fixture.dir);
+}
+
+static void
+test_replay(void)
+{
+    catch_up(10);
+}
+
+static void
+test_snapshot(void)
+{
+    catch_up(4500);
+}
+
+static void
+test_lost_log(void)
+{
+    struct fixture fixture;
+    struct uuid id;
+    begin(&fixture);
+    CU_ASSERT_EQUAL(create(&fixture, "a", &id), 0);
+    close_fixture(&fixture);
+    remove_tree(path_of(&fixture, "raft"));
+    open_fixture(&fixture);
+    CU_ASSERT_EQUAL(create(&fixture, "b", &id), 0);
+    CU_ASSERT_EQUAL(fixture.controller.image.topic_count, 2);
+
+    struct metadata_record other = {.type = METADATA_NODE_REGISTER, .node = 2};
+    CU_ASSERT_EQUAL(controller_propose_and_wait(&fixture.controller, &other), 0);
+    close_fixture(&fixture);
+    remove_tree(path_of(&fixture, "raft"));
+    for (int i = 0; i < 2; i++) {
+        CU_ASSERT_EQUAL(try_open(&fixture), -BUS_ERR_CORRUPT_MESSAGE);
+        CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "forgotten its votes"));
+        close_fixture(&fixture);
+    }
+    remove_tree(path_of(&fixture, "meta"));
+    CU_ASSERT_EQUAL(try_open(&fixture), -BUS_ERR_CORRUPT_MESSAGE);
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "belongs to other metadata"));
+    end(&fixture);
+}
+
+static void
+test_join(void)
+{
+    struct fixture fixture;
+    begin(&fixture);
+    CU_ASSERT_EQUAL(controller_next_producer_id(&fixture.controller), 0);
+    CU_ASSERT(!controller_is_member(&fixture.controller));
+    close_fixture(&fixture);
+    open_fixture(&fixture);
+    CU_ASSERT_EQUAL(controller_next_producer_id(&fixture.controller), 1000);
+    CU_ASSERT_EQUAL(controller_join(&fixture.controller, "AAAAAAAAAAAAAAAAAAAAAA", 7, 3), 0);
+    for (int64_t i = 0; i < 2; i++) {
+        CU_ASSERT(controller_is_member(&fixture.controller));
+        CU_ASSERT_EQUAL(controller_node_id(&fixture.controller), 7);
+        CU_ASSERT_EQUAL(fixture.controller.image.node_count, 0);
+        CU_ASSERT_EQUAL(controller_next_producer_id(&fixture.controller), (2LL << 32) + i * 1000);
+        close_fixture(&fixture);
+        open_fixture(&fixture);
+    }
     end(&fixture);
 }
 
 static const struct unit_case cases[] = {
     {"the image survives a restart", test_state_persists},
     {"listeners are notified in order, and only of committed changes", test_listeners},
-    {"a record that cannot be stored changes nothing", test_full_disk},
+    {"a full metastore refuses new topics, but not a deletion", test_full_map},
+    {"an old image catches up from the log", test_replay},
+    {"an old image catches up from a snapshot", test_snapshot},
+    {"only a single broker may lose its log", test_lost_log},
+    {"a broker that joins gets a new identity and block of producer ids", test_join},
     {NULL, NULL},
 };
 

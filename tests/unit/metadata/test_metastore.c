@@ -49,11 +49,11 @@ open_metastore(struct metastore **metastore)
 }
 
 static int
-commit(struct metastore *metastore, const char *key, const char *value, int64_t *index)
+commit(struct metastore *metastore, const char *key, const char *value)
 {
     struct metastore_entry entry = {key, value, strlen(key), strlen(value)};
-    struct metastore_change change = {"command", 7, &entry, 1, NULL, false};
-    return metastore_commit(metastore, &change, index);
+    struct metastore_change change = {.entries = &entry, .entry_count = 1};
+    return metastore_commit(metastore, &change);
 }
 
 /** Appends an entry to the text as "key=value;". */
@@ -77,42 +77,22 @@ all_entries(struct metastore *metastore)
     return text;
 }
 
-static int
-check_record(void *context, const void *command, size_t n)
-{
-    (void)context;
-    CU_ASSERT_EQUAL(n, 7);
-    CU_ASSERT_EQUAL(memcmp(command, "command", 7), 0);
-    return 0;
-}
-
 static void
-test_entries_and_log(void)
+test_entries(void)
 {
     struct metastore *metastore;
-    int64_t index, first, last;
     make_dir();
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
-    CU_ASSERT_EQUAL(metastore_log_range(metastore, &first, &last), 0);
-    CU_ASSERT_EQUAL(last, -1);
-    CU_ASSERT_EQUAL(commit(metastore, "b", "2", &index), 0);
-    CU_ASSERT_EQUAL(index, 0);
-    CU_ASSERT_EQUAL(commit(metastore, "a", "1", &index), 0);
-    CU_ASSERT_EQUAL(commit(metastore, "b", "3", &index), 0);
-    CU_ASSERT_EQUAL(index, 2);
+    CU_ASSERT_EQUAL(commit(metastore, "b", "2"), 0);
+    CU_ASSERT_EQUAL(commit(metastore, "a", "1"), 0);
+    CU_ASSERT_EQUAL(commit(metastore, "b", "3"), 0);
     CU_ASSERT_STRING_EQUAL(all_entries(metastore), "a=1;b=3;");
     metastore_close(&metastore);
     CU_ASSERT_PTR_NULL(metastore);
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
-    CU_ASSERT_EQUAL(commit(metastore, "a", "", &index), 0);
-    CU_ASSERT_EQUAL(commit(metastore, "gone", "", &index), 0);
+    CU_ASSERT_EQUAL(commit(metastore, "a", ""), 0);
+    CU_ASSERT_EQUAL(commit(metastore, "gone", ""), 0);
     CU_ASSERT_STRING_EQUAL(all_entries(metastore), "b=3;");
-    CU_ASSERT_EQUAL(metastore_log_range(metastore, &first, &last), 0);
-    CU_ASSERT_EQUAL(first, 0);
-    CU_ASSERT_EQUAL(last, 4);
-    CU_ASSERT_EQUAL(metastore_log_read(metastore, 4, check_record, NULL), 0);
-    CU_ASSERT_EQUAL(
-        metastore_log_read(metastore, 5, check_record, NULL), -BUS_ERR_OFFSET_OUT_OF_RANGE);
     metastore_close(&metastore);
     metastore_close(&metastore);
     remove_dir();
@@ -172,20 +152,23 @@ test_checkpoints(void)
 }
 
 static void
-test_log_is_trimmed(void)
+test_replace_all(void)
 {
     struct metastore *metastore;
-    int64_t index, first, last;
     make_dir();
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
-    for (int i = 0; i < 4100; i++)
-        if (commit(metastore, "k", "v", &index) < 0)
-            CU_FAIL_FATAL("a commit failed");
-    CU_ASSERT_EQUAL(metastore_log_range(metastore, &first, &last), 0);
-    CU_ASSERT_EQUAL(last, 4099);
-    CU_ASSERT_EQUAL(first, 4);
+    for (int i = 0; i < 100; i++)
+        CU_ASSERT_EQUAL(commit(metastore, "k", "v"), 0);
+    struct metastore_identity identity = *metastore_identity(metastore);
+    identity.node_id++;
+    struct metastore_entry entry = {"a", "1", 1, 1};
+    struct metastore_change change = {
+        .entries = &entry, .entry_count = 1, .replaces_all = true, .identity = &identity};
+    CU_ASSERT_EQUAL(metastore_commit(metastore, &change), 0);
     metastore_close(&metastore);
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0); /* also verifies the free-page lists */
+    CU_ASSERT_STRING_EQUAL(all_entries(metastore), "a=1;");
+    CU_ASSERT_EQUAL(metastore_identity(metastore)->node_id, identity.node_id);
     metastore_close(&metastore);
     remove_dir();
 }
@@ -196,7 +179,6 @@ test_full(void)
     static char large[1 << 16];
     struct metastore_options options = {dir, 1 << 20, 1};
     struct metastore *metastore;
-    int64_t index;
     int rc = 0;
     make_dir();
     CU_ASSERT_EQUAL_FATAL(metastore_open(&options, &metastore), 0);
@@ -204,15 +186,15 @@ test_full(void)
     char key[16];
     for (int i = 0; rc == 0 && i < 100; i++) {
         snprintf(key, sizeof key, "k%d", i);
-        rc = commit(metastore, key, large, &index);
+        rc = commit(metastore, key, large);
     }
     CU_ASSERT_EQUAL(rc, -BUS_ERR_DISK_FULL);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "metadata.map.bytes"));
-    CU_ASSERT_EQUAL(commit(metastore, "k1", "", &index), 0);
-    CU_ASSERT_EQUAL(commit(metastore, "k2", "small", &index), 0);
+    CU_ASSERT_EQUAL(commit(metastore, "k1", ""), 0);
+    CU_ASSERT_EQUAL(commit(metastore, "k2", "small"), 0);
     struct metastore_entry entry = {"", "v", 0, 1};
-    struct metastore_change change = {"c", 1, &entry, 1, NULL, false};
-    CU_ASSERT_EQUAL(metastore_commit(metastore, &change, &index), -BUS_ERR_INVALID_ARGUMENT);
+    struct metastore_change change = {.entries = &entry, .entry_count = 1};
+    CU_ASSERT_EQUAL(metastore_commit(metastore, &change), -BUS_ERR_INVALID_ARGUMENT);
     metastore_close(&metastore);
     CU_ASSERT_EQUAL_FATAL(metastore_open(&options, &metastore), 0);
     metastore_close(&metastore);
@@ -223,11 +205,10 @@ static void
 test_backup(void)
 {
     struct metastore *metastore;
-    int64_t index;
     make_dir();
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
-    CU_ASSERT_EQUAL(commit(metastore, "a", "1", &index), 0);
-    CU_ASSERT_EQUAL(commit(metastore, "b", "2", &index), 0);
+    CU_ASSERT_EQUAL(commit(metastore, "a", "1"), 0);
+    CU_ASSERT_EQUAL(commit(metastore, "b", "2"), 0);
     struct metastore_identity original = *metastore_identity(metastore);
     metastore_close(&metastore);
     CU_ASSERT_EQUAL(unlink(path_of("data.mdb")), 0);
@@ -264,15 +245,14 @@ static void
 test_late_backup(void)
 {
     struct metastore *metastore;
-    int64_t index;
     uint8_t old[4096];
     make_dir();
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
-    CU_ASSERT_EQUAL(commit(metastore, "a", "1", &index), 0);
+    CU_ASSERT_EQUAL(commit(metastore, "a", "1"), 0);
     metastore_close(&metastore);
     size_t n = read_file("backup", old, sizeof old);
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
-    CU_ASSERT_EQUAL(commit(metastore, "b", "2", &index), 0);
+    CU_ASSERT_EQUAL(commit(metastore, "b", "2"), 0);
     metastore_close(&metastore);
     write_file("backup", old, n);
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
@@ -290,10 +270,9 @@ test_corrupt_backup(void)
 {
     static uint8_t good[4096], bad[4096];
     struct metastore *metastore;
-    int64_t index;
     make_dir();
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
-    CU_ASSERT_EQUAL(commit(metastore, "a", "1", &index), 0);
+    CU_ASSERT_EQUAL(commit(metastore, "a", "1"), 0);
     metastore_close(&metastore);
     size_t n = read_file("backup", good, sizeof good);
     for (size_t i = 0; i < n; i++) {
@@ -321,16 +300,15 @@ make_large(uint8_t *bytes, size_t n)
 {
     static char value[9000];
     struct metastore *metastore;
-    int64_t index;
     char key[16];
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
     for (int i = 0; i < 60; i++) {
         snprintf(key, sizeof key, "key-%d", i * 7 % 60);
         memset(value, 'v', sizeof value - 1);
         value[i % 10 == 0 ? 8999 : 400] = '\0';
-        CU_ASSERT_EQUAL(commit(metastore, key, value, &index), 0);
+        CU_ASSERT_EQUAL(commit(metastore, key, value), 0);
         if (i % 3 == 0)
-            CU_ASSERT_EQUAL(commit(metastore, key, "", &index), 0);
+            CU_ASSERT_EQUAL(commit(metastore, key, ""), 0);
     }
     metastore_close(&metastore);
     return read_file("data.mdb", bytes, n);
@@ -342,7 +320,6 @@ try_corrupt(unsigned *rejected)
 {
     struct metastore *metastore;
     static char text[1024];
-    int64_t index;
     uint8_t id[16] = {0};
     char bytes[8];
     if (open_metastore(&metastore) < 0) {
@@ -353,7 +330,7 @@ try_corrupt(unsigned *rejected)
     metastore_each_entry(metastore, join, text);
     metastore_checkpoint_load(metastore, id, 0, bytes, sizeof bytes);
     for (int i = 0; i < 8; i++)
-        if (commit(metastore, "key-1", "other", &index) < 0)
+        if (commit(metastore, "key-1", "other") < 0)
             break;
     metastore_close(&metastore);
 }
@@ -510,16 +487,16 @@ test_long_dir(void)
     expect_open_failure(data, "/meta && mv data.mdb data.mdb.corrupt, then restart busd");
     snprintf(path, sizeof path, "%s/meta/backup", data);
     CU_ASSERT_EQUAL(unlink(path), 0);
-    expect_open_failure(data, "x/ && mkdir lost && mv meta topics lost, and start busd again");
+    expect_open_failure(data, "x/ && mkdir lost && mv meta raft topics lost, and start busd again");
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "reads lost/topics"));
     nftw(dir, remove_entry, 16, FTW_DEPTH | FTW_PHYS);
 }
 
 static const struct unit_case cases[] = {
-    {"commits update the entries and the log, and persist", test_entries_and_log},
+    {"commits update the entries, and persist", test_entries},
     {"the identity is generated only once", test_identity},
     {"checkpoints are stored and deleted", test_checkpoints},
-    {"the log keeps only its newest records", test_log_is_trimmed},
+    {"a commit can replace all entries and the identity", test_replace_all},
     {"a full map causes a clean failure", test_full},
     {"a missing environment is restored from the backup", test_backup},
     {"a stale backup is updated on the next start", test_late_backup},

@@ -718,7 +718,7 @@ test_data_dir(void)
     static const struct {
         const char *text;
         int rc;
-    } cases[] = {{"shmbus-data 2\ninstance ", -BUS_ERR_DATA_VERSION},
+    } cases[] = {{"shmbus-data 3\ninstance ", -BUS_ERR_DATA_VERSION},
         {"shmbus-data 1\ninstance 12", -BUS_ERR_INVALID_FORMAT},
         {"shmbus-data 1\n", -BUS_ERR_INVALID_FORMAT}, {"", -BUS_ERR_INVALID_FORMAT},
         {"shmbus-data 0\ninstance 0123456789abcdef0123456789abcdef", -BUS_ERR_INVALID_FORMAT},

@@ -1,0 +1,157 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Applies committed entries and snapshots to the image, and notifies the listeners.
+ */
+#include "base/check.h"
+#include "base/err.h"
+#include "controller/controller_internal.h"
+#include "protocol/arena.h"
+#include "raft/consensus.h"
+
+#include <inttypes.h>
+
+enum { RECORD_ARENA_BYTES = 16 * METADATA_RECORD_BYTES_MAX };
+
+static void
+notify(const struct controller *controller, const struct metadata_delta *delta)
+{
+    for (struct controller_listener *at = controller->listeners; at; at = at->next)
+        at->changed(at->context, delta);
+}
+
+static int
+prepare_deletion(struct controller *controller, const struct topic_image *topic)
+{
+    int rc = 0;
+    for (struct controller_listener *at = controller->listeners; at && rc == 0; at = at->next)
+        rc = at->prepare_deletion ? at->prepare_deletion(at->context, topic) : 0;
+    return rc < 0 ? rc : image_store_add_deletion(&controller->store, topic);
+}
+
+static int
+apply_record(struct controller *controller, const struct quorum_item *item,
+    const struct metadata_record *record)
+{
+    struct metadata_delta delta;
+    int rc = image_prepare(&controller->image, record, &delta);
+    if (rc == -BUS_ERR_NO_MEMORY)
+        return rc;
+    if (rc < 0) {
+        controller->applied_index = item->index;
+        proposal_complete(controller, item->sequence, rc, NULL);
+        return 0;
+    }
+    bool is_deletion = delta.type == METADATA_TOPIC_DELETE;
+    rc = is_deletion ? prepare_deletion(controller, delta.topic) : 0;
+    if (rc == 0) {
+        image_store_add_delta(&controller->store, &delta);
+        image_commit(&controller->image, &delta);
+        controller->applied_index = item->index;
+        if (is_deletion) /* the deleter must find the pending deletion in order to drop it */
+            controller_save(controller);
+        notify(controller, &delta);
+        proposal_complete(controller, item->sequence, 0, &delta);
+    }
+    metadata_delta_fini(&delta);
+    return rc;
+}
+
+static int
+apply_entry(struct controller *controller, const struct quorum_item *item)
+{
+    MUST(item->index == controller->applied_index + 1);
+    if (item->size == 0) {
+        controller->applied_index = item->index;
+        return 0;
+    }
+    struct metadata_record record;
+    struct arena arena;
+    arena_init(&arena, RECORD_ARENA_BYTES);
+    int rc = metadata_record_decode(item->data, item->size, &record, &arena);
+    if (rc == 0)
+        rc = apply_record(controller, item, &record);
+    else if (arena.out_of_memory)
+        rc = err_no_memory();
+    arena_fini(&arena);
+    return rc;
+}
+
+struct install {
+    struct controller *controller;
+    int64_t index;
+};
+
+/** A listener may save the image, which must not claim the new index until it is complete. */
+static void
+on_install(void *context, const struct metadata_delta *delta)
+{
+    const struct install *install = context;
+    if (delta->type == METADATA_SNAPSHOT) {
+        install->controller->applied_index = install->index;
+        install->controller->store.is_all_changed = true;
+    }
+    notify(install->controller, delta);
+}
+
+/** The deletions are saved first. If busd then stops, it installs the snapshot when it starts. */
+static int
+apply_snapshot(struct controller *controller, const struct quorum_item *item)
+{
+    struct metadata_image *image = &controller->image, snapshot;
+    size_t deletion_count = controller->store.deletion_count;
+    image_init(&snapshot, controller->static_settings);
+    int rc = snapshot_decode(item->data, item->size, &snapshot);
+    for (size_t i = 0; rc == 0 && i < image->topic_count; i++)
+        if (!image_find_topic_by_id(&snapshot, &image->by_id[i]->id))
+            rc = prepare_deletion(controller, image->by_id[i]);
+    if (rc == 0) {
+        if (controller->store.deletion_count > 0)
+            controller_save(controller);
+        image_install(image, &snapshot, on_install, &(struct install){controller, item->index});
+    } else {
+        controller->store.deletion_count = deletion_count;
+    }
+    image_fini(&snapshot);
+    return rc;
+}
+
+int
+apply_item(struct controller *controller, const struct quorum_item *item)
+{
+    if (item->type == QUORUM_FAILURE) {
+        int rc = err_set((enum bus_err) - item->rc, "%s", (const char *)item->data);
+        proposal_complete(controller, item->sequence, rc, NULL);
+        return 0;
+    }
+    int rc = item->type == QUORUM_SNAPSHOT ? apply_snapshot(controller, item)
+                                           : apply_entry(controller, item);
+    return err_prefix(rc, "cannot apply entry %" PRId64 " of the metadata log", item->index);
+}
+
+void
+apply_offer_snapshot(struct controller *controller)
+{
+    struct buf data = {.limit = INT32_MAX / 2};
+    struct quorum_item *item = NULL;
+    if (snapshot_encode(&controller->image, &data) == 0)
+        item = quorum_item_new(QUORUM_SNAPSHOT, data.data, data.length);
+    buf_fini(&data);
+    if (!item)
+        return;
+    item->index = controller->applied_index;
+    consensus_save_snapshot(controller->consensus, item);
+}
+
+int
+apply_check_encoding(const uint8_t *bytes, size_t size)
+{
+    struct metadata_record record;
+    struct arena arena;
+    arena_init(&arena, RECORD_ARENA_BYTES);
+    int rc = metadata_record_decode(bytes, size, &record, &arena);
+    if (rc < 0)
+        rc = arena.out_of_memory
+                 ? err_no_memory()
+                 : err_set(BUS_ERR_INVALID_REQUEST, "the change has a value that is out of range");
+    arena_fini(&arena);
+    return rc;
+}

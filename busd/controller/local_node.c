@@ -1,0 +1,192 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * This broker as a node of the cluster: its reboots, registration, producer ids, lease and
+ * departure.
+ */
+#include "base/err.h"
+#include "base/trace.h"
+#include "controller/controller_internal.h"
+#include "metastore/metastore.h"
+#include "raft/consensus.h"
+
+#include <string.h>
+
+enum { REGISTER_RETRY_MS = 500, PRODUCER_IDS_PER_WRITE = 1000 };
+
+int32_t
+controller_node_id(const struct controller *controller)
+{
+    return metastore_identity(controller->metastore)->node_id;
+}
+
+static const struct node_info *
+find_self(const struct controller *controller)
+{
+    return image_find_node(&controller->image, controller_node_id(controller));
+}
+
+/* ---- reboots and registration ---------------------------------------------------------------- */
+
+/** The stored count is behind the registered one if the metastore was restored from its backup. */
+static void
+adopt_registered_boots(struct controller *controller)
+{
+    const struct node_info *node = find_self(controller);
+    if (node && controller->image.local_boots < node->boots)
+        controller->image.local_boots = node->boots;
+}
+
+int
+controller_count_restart(struct controller *controller)
+{
+    adopt_registered_boots(controller);
+    if (controller->image.local_boots < CLUSTER_BOOTS_MAX)
+        controller->image.local_boots++;
+    controller_wake(controller); /* to register the new count */
+    return controller_save(controller);
+}
+
+void
+controller_set_boot(struct controller *controller, const struct uuid *boot)
+{
+    static const struct uuid unknown;
+    struct uuid last = controller->image.local_boot;
+    controller->image.local_boot = *boot;
+    if (memcmp(&last, &unknown, sizeof last) == 0)
+        controller_save(controller);
+    else if (memcmp(&last, boot, sizeof last) != 0)
+        controller_count_restart(controller);
+}
+
+static bool
+is_current(const struct controller *controller, const struct node_info *node)
+{
+    const struct node_addresses *a = &node->addresses, *b = &controller->registration.addresses;
+    return memcmp(&node->boot, &controller->image.local_boot, sizeof node->boot) == 0 &&
+           node->boots == controller->image.local_boots &&
+           memcmp(a->key, b->key, sizeof a->key) == 0 && strcmp(a->host, b->host) == 0 &&
+           a->port == b->port && strcmp(a->listeners, b->listeners) == 0;
+}
+
+static void
+on_registered(void *context, int rc, const struct metadata_delta *delta)
+{
+    struct controller *controller = context;
+    struct registration *registration = &controller->registration;
+    (void)delta;
+    if (rc < 0 && rc != -BUS_ERR_REQUEST_TIMED_OUT && registration->retry_ms == 0)
+        trace(TRACE_WARNING, "cannot register this broker, will retry: %s", err_text());
+    registration->is_pending = false;
+    registration->retry_ms = rc < 0 ? controller_now_ms(controller) + REGISTER_RETRY_MS : 0;
+}
+
+int64_t
+local_node_register(struct controller *controller)
+{
+    struct registration *registration = &controller->registration;
+    const struct node_info *node = find_self(controller);
+    if (!node || !registration->is_wanted || registration->is_pending)
+        return INT64_MAX;
+    adopt_registered_boots(controller);
+    if (is_current(controller, node)) {
+        if (!registration->is_done)
+            wait_list_wake(&controller->lease_waiters);
+        registration->is_done = true;
+        return INT64_MAX;
+    }
+    if (controller_now_ms(controller) < registration->retry_ms)
+        return registration->retry_ms;
+    const struct metadata_record record = {.type = METADATA_NODE_REGISTER,
+        .node = node->id,
+        .id = controller->image.local_boot,
+        .count = controller->image.local_boots,
+        .addresses = &registration->addresses};
+    registration->is_pending = true;
+    int rc = controller_propose(controller, &record, -1, on_registered, controller, NULL);
+    if (rc < 0)
+        on_registered(controller, rc, NULL);
+    return rc < 0 ? registration->retry_ms : INT64_MAX;
+}
+
+void
+controller_register(struct controller *controller, const struct node_addresses *addresses)
+{
+    controller->registration.addresses = *addresses;
+    controller->registration.is_wanted = true;
+    controller_wake(controller);
+}
+
+/** Returns true if no other broker can take over from this one. */
+static bool
+is_alone(const struct controller *controller)
+{
+    return !controller->transport || !controller_is_member(controller);
+}
+
+bool
+controller_is_registered(const struct controller *controller)
+{
+    return !controller->transport || controller->registration.is_done;
+}
+
+/* ---- producer ids ---------------------------------------------------------------------------- */
+
+int64_t
+controller_next_producer_id(struct controller *controller)
+{
+    int64_t *reserved_end = &controller->image.next_producer_id;
+    if (controller->producer_ids_left == 0) {
+        if (*reserved_end > UINT32_MAX - PRODUCER_IDS_PER_WRITE)
+            return err_set(BUS_ERR_POLICY_VIOLATION, "this broker has used all its producer ids");
+        *reserved_end += PRODUCER_IDS_PER_WRITE;
+        int rc = controller_save(controller);
+        if (rc < 0) {
+            *reserved_end -= PRODUCER_IDS_PER_WRITE;
+            return rc;
+        }
+        controller->producer_ids_left = PRODUCER_IDS_PER_WRITE;
+    }
+    int64_t block = (controller->store.raft_id - 1) << 32;
+    return block + *reserved_end - controller->producer_ids_left--;
+}
+
+/* ---- the quorum ------------------------------------------------------------------------------ */
+
+int64_t
+controller_lease_ms(const struct controller *controller)
+{
+    return is_alone(controller) ? INT64_MAX : consensus_lease_ms(controller->consensus);
+}
+
+void
+controller_leave(struct controller *controller)
+{
+    controller->is_leaving = true;
+    controller_wake(controller);
+}
+
+bool
+controller_has_left(const struct controller *controller)
+{
+    struct quorum_status status;
+    consensus_get_status(controller->consensus, &status);
+    return is_alone(controller) || status.has_left;
+}
+
+void
+controller_status(const struct controller *controller, struct quorum_status *status)
+{
+    struct quorum_status known;
+    consensus_get_status(controller->consensus, &known);
+    *status = known;
+    /* The image may be ahead of what the quorum was told. */
+    status->member_count = controller->image.node_count;
+    for (size_t i = 0; i < status->member_count; i++) {
+        struct quorum_member *member = &status->members[i];
+        *member = (struct quorum_member){.node = controller->image.nodes[i].id};
+        for (size_t j = 0; j < known.member_count; j++)
+            if (known.members[j].node == member->node)
+                *member = known.members[j];
+        if (member->node == controller_node_id(controller))
+            member->applied_index = controller->applied_index;
+    }
+}

@@ -1,0 +1,193 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Opening and closing the controller: matches the metadata log to the stored image, and creates a
+ * log on the first start, after an upgrade from format 1, and when a broker joins a cluster. Each
+ * of these can be interrupted at any point and repeated.
+ */
+#include "base/check.h"
+#include "base/err.h"
+#include "base/trace.h"
+#include "controller/controller_internal.h"
+#include "metastore/metastore.h"
+#include "metastore/raft_store.h"
+#include "raft/consensus.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+
+bool
+controller_is_member(const struct controller *controller)
+{
+    return controller->store.raft_id > 1 || controller->image.node_count > 1;
+}
+
+static int
+add_local_node(struct controller *controller)
+{
+    struct metadata_record record = {
+        .type = METADATA_NODE_REGISTER, .node = controller_node_id(controller)};
+    struct metadata_delta delta;
+    int rc = image_prepare(&controller->image, &record, &delta);
+    if (rc < 0)
+        return rc;
+    image_commit(&controller->image, &delta);
+    metadata_delta_fini(&delta);
+    return 0;
+}
+
+/** Creates the log of a single broker from a snapshot of the image, and saves that in format 2. */
+static int
+bootstrap(struct controller *controller, struct metadata_log *log)
+{
+    struct raft_member self = {controller->store.raft_id, controller_node_id(controller), true};
+    int rc = image_find_node(&controller->image, self.node) ? 0 : add_local_node(controller);
+    if (rc == 0 && controller->applied_index == 0) {
+        controller->applied_index = 1;
+        controller->store.is_all_changed = true;
+        rc = controller_save(controller);
+    } else if (rc == 0) {
+        trace(TRACE_WARNING, "%s was missing or out of date: creating it from the metadata",
+            raft_store_dir(controller->raft_store));
+    }
+    struct buf data = {0};
+    if (rc == 0)
+        rc = snapshot_encode(&controller->image, &data);
+    if (rc == 0)
+        rc = metadata_log_bootstrap(log, &self, controller->applied_index, log_bytes_of(&data));
+    buf_fini(&data);
+    return rc;
+}
+
+/** Makes sure that the log continues the image. */
+static int
+prepare_log(struct controller *controller, struct metadata_log *log)
+{
+    const char *dir = raft_store_dir(controller->raft_store);
+    bool is_joining = controller->store.raft_id > 1 && controller->applied_index == 0;
+    int rc = 0;
+    if (raft_store_is_foreign(controller->raft_store) && !is_joining)
+        return err_set(BUS_ERR_CORRUPT_MESSAGE,
+            "%s belongs to other metadata than the directory meta next to it: restore that meta, "
+            "or move raft away too and start as a new broker",
+            dir);
+    if (raft_store_is_foreign(controller->raft_store))
+        rc = raft_store_reset(controller->raft_store);
+    if (rc == 0)
+        rc = err_prefix(metadata_log_load(log), "%s", dir);
+    if (rc < 0 || is_joining ||
+        (log->state.last_index > 0 && log->state.last_index >= controller->applied_index))
+        return rc;
+    if (controller_is_member(controller))
+        return err_set(BUS_ERR_CORRUPT_MESSAGE,
+            "%s is missing or out of date, so this broker has forgotten its votes and must not "
+            "take part in its cluster again: put the current directory back, or join as a new "
+            "broker, with an empty data directory and another cluster.listener",
+            dir);
+    return bootstrap(controller, log);
+}
+
+static int
+encode_fence(int32_t node, bool is_fenced, struct buf *out)
+{
+    const struct metadata_record record = {
+        .type = is_fenced ? METADATA_NODE_FENCE : METADATA_NODE_UNFENCE, .node = node};
+    return metadata_record_encode(&record, out);
+}
+
+static int
+open_all(struct controller *controller, const struct settings *static_settings)
+{
+    image_init(&controller->image, static_settings);
+    int rc = image_store_load(&controller->store, controller->metastore, &controller->image);
+    if (rc < 0)
+        return err_prefix(rc, "metadata in %s", metastore_dir(controller->metastore));
+    controller->image.local_node = controller_node_id(controller);
+    controller->applied_index = controller->store.saved_index;
+
+    rc = raft_store_open(controller->metastore, &controller->raft_store);
+    if (rc < 0)
+        return rc;
+    struct metadata_log log = {.store = consensus_log_store(controller->raft_store)};
+    rc = prepare_log(controller, &log);
+    metadata_log_fini(&log);
+    if (rc < 0)
+        return rc;
+
+    const struct consensus_options options = {.store = controller->raft_store,
+        .node = controller_node_id(controller),
+        .raft_id = controller->store.raft_id,
+        .encode_fence = encode_fence};
+    struct quorum_view view;
+    controller_get_view(controller, &view);
+    rc = consensus_new(&options, &view, &controller->consensus);
+    while (rc == 0 && (rc = controller_process(controller)) > 0)
+        rc = 0;
+    return err_prefix(rc, "%s", raft_store_dir(controller->raft_store));
+}
+
+static void
+close_all(struct controller *controller)
+{
+    for (struct quorum_item *item = controller->items, *next; item; item = next) {
+        next = item->next;
+        free(item);
+    }
+    controller->items = NULL;
+    consensus_free(&controller->consensus);
+    raft_store_close(&controller->raft_store);
+    image_store_fini(&controller->store);
+    image_fini(&controller->image);
+}
+
+int
+controller_open(struct controller *controller, struct metastore *metastore,
+    const struct settings *static_settings)
+{
+    *controller = (struct controller){.metastore = metastore, .static_settings = static_settings};
+    int rc = open_all(controller, static_settings);
+    if (rc < 0) {
+        close_all(controller);
+        *controller = (struct controller){0};
+    }
+    return rc;
+}
+
+void
+controller_close(struct controller *controller)
+{
+    if (!controller->metastore)
+        return;
+    controller_stop(controller);
+    proposal_free_all(controller);
+    if (controller->consensus && controller->store.failure < 0)
+        controller_save(controller);
+    close_all(controller);
+    *controller = (struct controller){0};
+}
+
+int
+controller_join(
+    struct controller *controller, const char *cluster_id, int32_t node, int64_t raft_id)
+{
+    MUST(!controller->clock && !controller_is_member(controller));
+    if (strlen(cluster_id) != METASTORE_CLUSTER_ID_BYTES || node < 0 ||
+        node > CLUSTER_NODE_ID_MAX || raft_id < 2 || raft_id > INT32_MAX)
+        return err_set(BUS_ERR_INVALID_REQUEST, "the cluster has assigned invalid ids");
+    struct metastore_identity identity = *metastore_identity(controller->metastore);
+    memcpy(identity.cluster_id, cluster_id, METASTORE_CLUSTER_ID_BYTES);
+    identity.node_id = node;
+
+    struct metadata_image empty;
+    image_init(&empty, controller->static_settings);
+    empty.local_boot = controller->image.local_boot;
+    struct image_store store = {
+        .metastore = controller->metastore, .raft_id = raft_id, .is_all_changed = true};
+    close_all(controller);
+    controller->producer_ids_left = 0;
+    int rc = image_store_save(&store, &empty, 0, &identity);
+    image_store_fini(&store);
+    image_fini(&empty);
+    if (rc == 0) /* a backup from before the join would bring back the single broker */
+        rc = metastore_backup(controller->metastore);
+    return rc < 0 ? rc : open_all(controller, controller->static_settings);
+}

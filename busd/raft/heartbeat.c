@@ -1,0 +1,265 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Heartbeats, the failure detector and the lease. Every broker sends heartbeats to every other, so
+ * a new controller already knows which have been silent. A heartbeat echoes the time of the last
+ * one from its recipient; the controller's heartbeats are thus also its answers.
+ */
+#include "base/trace.h"
+#include "raft/quorum_internal.h"
+
+#include <inttypes.h>
+
+enum { STALL_MS = 5000 }; /* a broker that cannot apply entries for this long is unavailable */
+
+const struct quorum_peer *
+quorum_find_peer(const struct quorum *q, int32_t node)
+{
+    for (size_t i = 0; i < q->peer_count; i++)
+        if (q->peers[i].node == node)
+            return &q->peers[i];
+    return NULL;
+}
+
+struct quorum_peer *
+quorum_get_peer(struct quorum *q, int32_t node)
+{
+    const struct quorum_peer *known = quorum_find_peer(q, node);
+    if (known)
+        return &q->peers[known - q->peers];
+    if (q->peer_count == QUORUM_NODES_MAX)
+        return NULL;
+    q->peers[q->peer_count] = (struct quorum_peer){
+        .node = node, .echo_ms = -1, .heard_ms = q->now_ms, .closed_ms = -1, .fenced_ms = -1};
+    return &q->peers[q->peer_count++];
+}
+
+/* ---- the failure detector -------------------------------------------------------------------- */
+
+bool
+heartbeat_has_expired(const struct quorum *q, int32_t node)
+{
+    const struct quorum_peer *peer = quorum_find_peer(q, node);
+    if (!peer || node == q->options.node)
+        return false;
+    return q->now_ms - peer->heard_ms >= q->view.session_timeout_ms ||
+           (peer->closed_ms >= 0 && q->now_ms - peer->closed_ms >= q->view.restart_grace_ms);
+}
+
+bool
+heartbeat_is_present(const struct quorum *q, int32_t node)
+{
+    const struct quorum_peer *peer = quorum_find_peer(q, node);
+    return node == q->options.node ||
+           (peer && peer->echo_ms >= 0 && peer->closed_ms < 0 && !heartbeat_has_expired(q, node));
+}
+
+bool
+heartbeat_has_majority(const struct quorum *q)
+{
+    const struct membership *membership = &q->raft.membership;
+    size_t present = 0;
+    for (size_t i = 0; i < membership->count; i++)
+        present +=
+            membership->members[i].is_voter && heartbeat_is_present(q, membership->members[i].node);
+    return present > membership_count_voters(membership) / 2;
+}
+
+enum broker_state
+heartbeat_state(const struct quorum *q, int32_t node)
+{
+    const struct quorum_peer *peer = quorum_find_peer(q, node);
+    if (node != q->options.node)
+        return peer ? (enum broker_state)peer->last.state : BROKER_STARTING;
+    bool keeps_failing = q->last_failure_ms - q->first_failure_ms >= STALL_MS &&
+                         q->now_ms - q->last_failure_ms < STALL_MS;
+    if (q->view.is_leaving || keeps_failing || q->now_ms - q->view_ms >= STALL_MS)
+        return BROKER_UNAVAILABLE;
+    return q->view.is_registered ? BROKER_READY : BROKER_STARTING;
+}
+
+int64_t
+heartbeat_applied_index(const struct quorum *q, int32_t node)
+{
+    const struct quorum_peer *peer = quorum_find_peer(q, node);
+    return node == q->options.node ? q->view.applied_index : peer ? peer->last.applied_index : 0;
+}
+
+/* ---- the leader and the lease ---------------------------------------------------------------- */
+
+/** Returns when a voter is last known to have heard from this broker in its term, or -1. */
+static int64_t
+contact_ms(const struct quorum *q, const struct raft_member *member)
+{
+    const struct quorum_peer *peer = quorum_find_peer(q, member->node);
+    if (!member->is_voter)
+        return -1;
+    if (member->node == q->options.node)
+        return q->real_ms;
+    return peer && peer->last.term == q->raft.log.state.term ? peer->echo_ms : -1;
+}
+
+/** Returns the latest real time that contact_ms() reaches for a majority of the voters, or -1. */
+static int64_t
+majority_contact_ms(const struct quorum *q)
+{
+    const struct membership *membership = &q->raft.membership;
+    int64_t latest = -1;
+    for (size_t i = 0; i < membership->count; i++) {
+        int64_t candidate = contact_ms(q, &membership->members[i]);
+        size_t count = 0;
+        for (size_t j = 0; candidate > latest && j < membership->count; j++)
+            count += contact_ms(q, &membership->members[j]) >= candidate;
+        if (count > membership_count_voters(membership) / 2)
+            latest = candidate;
+    }
+    return latest;
+}
+
+static enum quorum_role
+own_role(const struct quorum *q)
+{
+    if (!raft_node_is_leader(&q->raft))
+        return ROLE_FOLLOWER;
+    /* In real time, so that a leader that was stopped grants no lease when it continues. */
+    int64_t contact = majority_contact_ms(q);
+    bool is_current = contact >= 0 && q->real_ms - contact < q->view.session_timeout_ms;
+    return q->raft.commit_index >= q->raft.term_start_index && is_current &&
+                   heartbeat_has_majority(q)
+               ? ROLE_CONTROLLER
+               : ROLE_LEADER;
+}
+
+/** Returns the other broker that is present and claims to lead the latest term, or NULL. */
+static const struct quorum_peer *
+find_leader(const struct quorum *q)
+{
+    const struct quorum_peer *leader = NULL;
+    for (const struct quorum_peer *peer = q->peers; peer < q->peers + q->peer_count; peer++)
+        if (peer->last.role != ROLE_FOLLOWER && heartbeat_is_present(q, peer->node) &&
+            peer->last.term >= (leader ? leader->last.term : q->raft.log.state.term))
+            leader = peer;
+    return leader;
+}
+
+bool
+heartbeat_has_leader(const struct quorum *q)
+{
+    const struct quorum_peer *leader = find_leader(q);
+    return raft_node_is_leader(&q->raft) ||
+           (leader && q->now_ms - leader->heard_ms < q->view.session_timeout_ms / 2);
+}
+
+int32_t
+heartbeat_controller(const struct quorum *q)
+{
+    const struct quorum_peer *leader = find_leader(q);
+    if (leader)
+        return leader->last.role == ROLE_CONTROLLER ? leader->node : -1;
+    return own_role(q) == ROLE_CONTROLLER ? q->options.node : -1;
+}
+
+/**
+ * Extends the lease from a heartbeat sent at `sent_ms`, once `index` is applied. An offer that is
+ * waiting is kept, since under load the newest one might never be reached.
+ */
+static void
+offer_lease(struct quorum *q, int64_t sent_ms, int64_t index)
+{
+    int64_t until_ms = sent_ms + 2 * q->view.session_timeout_ms;
+    if (index <= q->view.applied_index && until_ms > q->lease_ms) {
+        q->lease_ms = until_ms;
+    } else if (index > q->view.applied_index &&
+               (q->offered_lease_ms == 0 || index == q->offered_lease_index)) {
+        q->offered_lease_ms = until_ms;
+        q->offered_lease_index = index;
+    }
+}
+
+void
+heartbeat_on_view(struct quorum *q)
+{
+    if (q->offered_lease_index <= q->view.applied_index) {
+        if (q->offered_lease_ms > q->lease_ms)
+            q->lease_ms = q->offered_lease_ms;
+        q->offered_lease_ms = 0;
+    }
+    for (size_t i = 0; i < q->view.node_count; i++) {
+        struct quorum_peer *peer = quorum_get_peer(q, q->view.nodes[i].node);
+        if (peer && q->view.nodes[i].is_fenced != (peer->fenced_ms >= 0))
+            peer->fenced_ms = q->view.nodes[i].is_fenced ? q->now_ms : -1;
+    }
+}
+
+/* ---- sending and receiving ------------------------------------------------------------------- */
+
+static struct peer_heartbeat
+own_heartbeat(const struct quorum *q)
+{
+    return (struct peer_heartbeat){
+        .incarnation = q->options.incarnation,
+        .sent_ms = q->real_ms,
+        .term = q->raft.log.state.term,
+        .role = (int8_t)own_role(q),
+        .state = (int8_t)heartbeat_state(q, q->options.node),
+        .commit_index = q->raft.commit_index,
+        .applied_index = q->view.applied_index,
+    };
+}
+
+static void
+send_to(struct quorum *q, const struct quorum_peer *peer, struct peer_heartbeat heartbeat)
+{
+    heartbeat.echo_incarnation = peer->last.incarnation;
+    heartbeat.echo_ms = peer->last.sent_ms;
+    if (peer->is_connected)
+        q->options.send(q->options.context, peer->node, PEER_HEARTBEAT, &heartbeat);
+}
+
+void
+heartbeat_send(struct quorum *q, const struct quorum_peer *peer)
+{
+    send_to(q, peer, own_heartbeat(q));
+}
+
+void
+heartbeat_receive(struct quorum *q, struct quorum_peer *peer, const struct peer_heartbeat *in)
+{
+    bool is_new_run = in->incarnation != peer->last.incarnation;
+    bool has_echo = in->echo_incarnation == q->options.incarnation && in->echo_ms >= 0 &&
+                    in->echo_ms <= q->real_ms;
+    if (!is_new_run && in->sent_ms < peer->last.sent_ms)
+        return;
+    peer->last = *in;
+    peer->closed_ms = -1;
+    if (has_echo && in->echo_ms > peer->echo_ms) {
+        peer->echo_ms = in->echo_ms;
+        peer->heard_ms = q->now_ms;
+    }
+    if (has_echo && in->role == ROLE_CONTROLLER && in->term >= q->raft.log.state.term)
+        offer_lease(q, in->echo_ms, in->commit_index);
+    if (is_new_run || !has_echo) /* a broker that starts need not wait for the next round */
+        heartbeat_send(q, peer);
+}
+
+int64_t
+heartbeat_tick(struct quorum *q)
+{
+    struct peer_heartbeat heartbeat = own_heartbeat(q);
+    if (heartbeat.role == ROLE_CONTROLLER)
+        offer_lease(q, majority_contact_ms(q), heartbeat.commit_index);
+    if (heartbeat.role == ROLE_CONTROLLER && q->announced.role != ROLE_CONTROLLER)
+        trace(TRACE_INFO, "this broker is the controller in term %" PRId64, heartbeat.term);
+    if (q->now_ms >= q->next_heartbeat_ms || heartbeat.term != q->announced.term ||
+        heartbeat.role != q->announced.role || heartbeat.state != q->announced.state) {
+        for (size_t i = 0; i < q->peer_count; i++)
+            send_to(q, &q->peers[i], heartbeat);
+        q->announced = heartbeat;
+        q->next_heartbeat_ms = q->now_ms + QUORUM_HEARTBEAT_MS;
+    }
+    int64_t deadline_ms = q->next_heartbeat_ms;
+    for (size_t i = 0; i < q->peer_count; i++) {
+        int64_t grace_end_ms = q->peers[i].closed_ms + q->view.restart_grace_ms;
+        if (q->peers[i].closed_ms >= 0 && grace_end_ms > q->now_ms && grace_end_ms < deadline_ms)
+            deadline_ms = grace_end_ms;
+    }
+    return deadline_ms;
+}

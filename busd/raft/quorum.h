@@ -1,0 +1,135 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * One broker's part in the quorum that orders the metadata log: Raft, heartbeats, the lease, the
+ * forwarding of proposals and, on the leader, the decisions about fencing and voters. It has no
+ * I/O, clock or thread of its own, so a simulator can run whole clusters.
+ *
+ * The caller passes in what happens, calls quorum_tick() after each batch of such calls and at the
+ * time that it returned, and applies the delivered items to the state machine in order. Messages
+ * may be lost, delayed or reordered. Times are monotonic milliseconds. A callback must not call
+ * back into the quorum.
+ */
+#ifndef RAFT_QUORUM_H
+#define RAFT_QUORUM_H
+
+#include "raft/metadata_log.h"
+#include "transport/message.h"
+
+struct quorum;
+
+enum {
+    QUORUM_HEARTBEAT_MS = 50,
+    QUORUM_VIEW_INTERVAL_MS = 1000, /* between calls of quorum_set_view() in a cluster */
+};
+
+enum quorum_item_type {
+    QUORUM_PROPOSAL, /* a record to append */
+    QUORUM_ENTRY,    /* the next committed entry: a record, or nothing if `size` is 0 */
+    QUORUM_SNAPSHOT, /* replaces the state */
+    QUORUM_FAILURE,  /* a proposal that will not be delivered; `data` is the message */
+};
+
+/** What passes between the quorum and the state machine. Released with free(). */
+struct quorum_item {
+    enum quorum_item_type type;
+    int64_t index;       /* ENTRY, SNAPSHOT */
+    int64_t sequence;    /* of this broker's proposal, from 1 and rising; otherwise 0 */
+    int64_t deadline_ms; /* PROPOSAL: it is dropped without notice after this time */
+    bool was_sent;       /* PROPOSAL: a leader may have appended it */
+    int rc;              /* FAILURE */
+    struct quorum_item *prev, *next;
+    size_t size;
+    uint8_t data[];
+};
+
+/** Returns a new item with a copy of `data` and no deadline, or NULL if out of memory. */
+struct quorum_item *quorum_item_new(enum quorum_item_type type, const void *data, size_t size);
+
+struct quorum_options {
+    int32_t node;
+    int64_t raft_id;
+    int64_t incarnation;       /* random, not 0, and different for each run */
+    int64_t applied_index;     /* delivery starts after it */
+    int64_t snapshot_entries;  /* a snapshot is taken after this many entries */
+    unsigned trailing_entries; /* of those, the number that stays in the log */
+    struct log_store store;
+    /** Sends the struct of a PEER_RAFT, PEER_HEARTBEAT or PEER_PROPOSE, or drops it. */
+    void (*send)(void *context, int32_t node, enum peer_message_type type, const void *message);
+    /** Takes ownership of an item for the state machine. */
+    void (*deliver)(void *context, struct quorum_item *item);
+    /** Asks for a later call of quorum_save_snapshot(). */
+    void (*request_snapshot)(void *context);
+    /** Appends the record that fences or unfences a node. Returns 0 or NO_MEMORY. */
+    int (*encode_fence)(int32_t node, bool is_fenced, struct buf *out);
+    void *context;
+};
+
+/** What the quorum needs to know about the state machine and this broker. */
+struct quorum_view {
+    int64_t applied_index;
+    int64_t session_timeout_ms, restart_grace_ms, voters; /* the settings */
+    bool is_registered, is_leaving;
+    size_t node_count;
+    struct quorum_node {
+        int32_t node;
+        int64_t raft_id;
+        bool is_fenced;
+    } nodes[QUORUM_NODES_MAX];
+};
+
+/** What this broker knows about the quorum, for ClusterStatus, DescribeQuorum and Metadata. */
+struct quorum_status {
+    int32_t controller; /* node id, or -1 if none is known and alive */
+    int64_t term, commit_index, last_index;
+    int64_t lease_ms; /* 0 before the first lease, and without heartbeats */
+    bool has_left;    /* is_leaving has taken effect, or cannot for lack of a quorum */
+    size_t member_count;
+    struct quorum_member {
+        int32_t node;
+        bool is_voter, is_connected;
+        int64_t silent_ms;     /* since its last heartbeat; 0 for this broker */
+        int64_t applied_index; /* as of that heartbeat */
+    } members[QUORUM_NODES_MAX];
+};
+
+/**
+ * Starts from the store, which is empty on a broker that has just joined; for the first broker see
+ * metadata_log_bootstrap(). Returns 0, NO_MEMORY, or an error of the log.
+ */
+int quorum_new(const struct quorum_options *options, const struct quorum_view *view, int64_t now_ms,
+    struct quorum **quorum);
+
+/** Frees `*quorum`, which may be NULL, and its pending proposals. */
+void quorum_free(struct quorum **quorum);
+
+/**
+ * Reports the state after items were applied. It also shows that the broker works: one that has
+ * not called this for 5 s asks to be fenced.
+ */
+void quorum_set_view(struct quorum *q, int64_t now_ms, const struct quorum_view *view);
+
+/**
+ * Takes ownership of a proposal. Proposals are delivered in order and at most once, as an ENTRY or
+ * a FAILURE with their sequence number, unless their deadline passes first.
+ */
+void quorum_propose(struct quorum *q, struct quorum_item *proposal);
+
+/** Offers the state at an applied index. It may be ignored, and is then requested again. */
+void quorum_save_snapshot(struct quorum *q, int64_t now_ms, int64_t index, struct bytes data);
+
+/** Reports that messages can be sent to a node, and that earlier ones may have been lost. */
+void quorum_on_connected(struct quorum *q, int64_t now_ms, int32_t node);
+
+/** Reports that the last connection to a node has closed. */
+void quorum_on_closed(struct quorum *q, int64_t now_ms, int32_t node);
+
+/** Handles a message from a node. Its values need not have been checked. */
+void quorum_on_message(struct quorum *q, int64_t now_ms, int32_t node, enum peer_message_type type,
+    const void *message);
+
+/** Does the pending work. Returns the time of the next call, or INT64_MAX if there is no timer. */
+int64_t quorum_tick(struct quorum *q, int64_t now_ms);
+
+/** Fills in the status as of the last call, with one member for each node of the view. */
+void quorum_get_status(const struct quorum *q, struct quorum_status *status);
+
+#endif

@@ -1,0 +1,148 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The state of the quorum, and what its files offer each other. Internal to raft/.
+ */
+#ifndef RAFT_QUORUM_INTERNAL_H
+#define RAFT_QUORUM_INTERNAL_H
+
+#include "protocol/messages.h"
+#include "raft/quorum.h"
+#include "raft/raft_node.h"
+
+/** The Role of a heartbeat. */
+enum quorum_role {
+    ROLE_FOLLOWER = 0,
+    ROLE_LEADER = 1,
+    ROLE_CONTROLLER = 2, /* a leader that has committed in its term and hears from a majority */
+};
+
+/** The State of a heartbeat. */
+enum broker_state {
+    BROKER_STARTING = 0, /* not registered: it is neither fenced nor unfenced */
+    BROKER_READY = 1,
+    BROKER_UNAVAILABLE = 2, /* it is stopping, or cannot apply entries: it asks to be fenced */
+};
+
+/** A broker of the cluster. The entry for this broker has only the last two members. */
+struct quorum_peer {
+    int32_t node;
+    bool is_connected;
+    struct peer_heartbeat last; /* zero until the first one arrives */
+    int64_t echo_ms;   /* the real time at which we sent the last heartbeat that it got, or -1 */
+    int64_t heard_ms;  /* when echo_ms last rose, which takes contact in both directions */
+    int64_t closed_ms; /* when its connections closed, or -1 if it has been heard since */
+    int64_t fenced_ms; /* when it was fenced, or -1 */
+    int64_t catch_up_index; /* what it must apply to be unfenced, or 0 if not yet chosen */
+};
+
+/** The last proposal that a leader has appended for a run of a broker. */
+struct accepted_proposal {
+    int64_t incarnation, sequence;
+};
+
+struct quorum {
+    struct quorum_options options;
+    struct quorum_view view;
+    struct raft_node raft;
+
+    /* The caller's time is `real_ms`. Timeouts use `now_ms`, which leaves out the time in which
+     * this process stood still, because it could not have heard anything then. */
+    int64_t real_ms, now_ms, paused_ms;
+    int64_t due_real_ms; /* what quorum_tick() returned */
+    int64_t view_ms;     /* of the last view */
+
+    /* After a failure, Raft is started again from the store. */
+    int64_t restart_ms;
+    int64_t first_failure_ms, last_failure_ms; /* of a series; -1 if there has been none */
+
+    int64_t delivered_index, delivered_term;
+    int64_t delivered_bytes;     /* since the last snapshot */
+    int64_t next_snapshot_ms;    /* no snapshot is requested before this time */
+    int64_t join_snapshot_index; /* the first standby needs a snapshot from here on; 0: unknown */
+
+    struct quorum_item *proposals;    /* not yet delivered, in order */
+    int64_t sent_sequence, sent_term; /* the end of the last batch, and the term it was sent in */
+    int64_t resend_ms;
+    struct accepted_proposal *accepted; /* in `accepted_term` */
+    size_t accepted_count, accepted_capacity;
+    int64_t accepted_term;
+
+    struct quorum_peer peers[QUORUM_NODES_MAX];
+    size_t peer_count;
+    struct peer_heartbeat announced; /* the last one sent to all */
+    int64_t next_heartbeat_ms;
+    int64_t leaderless_real_ms; /* when the election was last hurried, or -1 with a leader */
+    bool has_new_connection;
+    int64_t lease_ms;
+    int64_t offered_lease_ms, offered_lease_index; /* valid once that index is applied */
+
+    int64_t decided_index; /* of the leader's last decision */
+};
+
+/* ---- heartbeat.c ----------------------------------------------------------------------------- */
+
+/** Returns the entry for a node (borrowed), or NULL. */
+const struct quorum_peer *quorum_find_peer(const struct quorum *q, int32_t node);
+
+/** Returns the entry for a node, which is added if necessary, or NULL if there are too many. */
+struct quorum_peer *quorum_get_peer(struct quorum *q, int32_t node);
+
+/** Returns true if a node has been silent for the session timeout, or gone for the grace period. */
+bool heartbeat_has_expired(const struct quorum *q, int32_t node);
+
+/** Returns true if a node is this one, or is connected and has been heard within the session. */
+bool heartbeat_is_present(const struct quorum *q, int32_t node);
+
+/** Returns true if a majority of the voters is present. */
+bool heartbeat_has_majority(const struct quorum *q);
+
+/** Returns the state that a node reported last, or that of this broker. */
+enum broker_state heartbeat_state(const struct quorum *q, int32_t node);
+
+/** Returns the index that a node reported last as applied, or that of this broker. */
+int64_t heartbeat_applied_index(const struct quorum *q, int32_t node);
+
+/** Returns true if this broker is the leader, or has recently heard from it. */
+bool heartbeat_has_leader(const struct quorum *q);
+
+/** Returns the node id of the controller, or -1. */
+int32_t heartbeat_controller(const struct quorum *q);
+
+/** Sends a heartbeat to one broker. */
+void heartbeat_send(struct quorum *q, const struct quorum_peer *peer);
+
+/** Handles a heartbeat. */
+void heartbeat_receive(
+    struct quorum *q, struct quorum_peer *peer, const struct peer_heartbeat *heartbeat);
+
+/** Takes note of the fenced brokers and the applied index in q->view. */
+void heartbeat_on_view(struct quorum *q);
+
+/** Sends the heartbeats that are due. Returns the next deadline. */
+int64_t heartbeat_tick(struct quorum *q);
+
+/* ---- proposals.c ----------------------------------------------------------------------------- */
+
+/** Appends the proposals that are new, if this broker leads their term. Fails like raft_node.h. */
+int proposals_accept(struct quorum *q, const struct peer_propose *message);
+
+/** Sends or appends the next batch, if it is due. Returns 1 if it did, 0, or fails likewise. */
+int proposals_send(struct quorum *q);
+
+/** Forgets a proposal that has been delivered. */
+void proposals_settle(struct quorum *q, int64_t sequence);
+
+/** Drops the proposals whose deadline has passed. */
+void proposals_expire(struct quorum *q);
+
+/** Delivers a FAILURE with `rc` and err_text() for each proposal that was sent, or for all. */
+void proposals_fail(struct quorum *q, int rc, bool all);
+
+/* ---- decisions.c ----------------------------------------------------------------------------- */
+
+/** On the leader, fences and unfences brokers and chooses the voters. Fails like raft_node.h. */
+int decisions_make(struct quorum *q);
+
+/** Returns true if a broker that is leaving has nothing more to wait for. */
+bool decisions_has_left(const struct quorum *q);
+
+#endif
