@@ -12,8 +12,10 @@
 #include "broker.h"
 #include "config/config_file.h"
 #include "controller/controller.h"
+#include "controller/join_handler.h"
 #include "directories.h"
 #include "graceful_stop.h"
+#include "membership.h"
 #include "metastore/metastore.h"
 #include "network/server.h"
 #include "network/tcp_listener.h"
@@ -28,6 +30,7 @@
 #include "storage/log/data_dir.h"
 #include "storage/manager/clock_monitor.h"
 #include "storage/manager/manager.h"
+#include "transport/transport.h"
 
 #include <bus/errors.h>
 #include <errno.h>
@@ -62,6 +65,8 @@ struct daemon {
     struct metastore *metastore;
     struct controller controller;
     struct controller_listener metadata_listener;
+    struct transport *transport; /* NULL without a cluster.listener */
+    struct join_handler join_handler;
     struct user_cache user_cache;
     struct broker broker;
     struct server *server;
@@ -681,6 +686,51 @@ stop_listeners(struct daemon *d)
     close_listeners(d);
 }
 
+/* ---- connections to other brokers ------------------------------------------------------------ */
+
+static int
+open_transport(struct daemon *d)
+{
+    int rc = membership_open(d->config, d->data_dir, &d->controller, &d->transport);
+    if (d->transport)
+        controller_set_transport(&d->controller, d->transport);
+    return rc;
+}
+
+static void
+close_transport(struct daemon *d)
+{
+    transport_free(&d->transport);
+}
+
+/** Connects to the other brokers, and registers the addresses of this one. */
+static int
+start_peers(struct daemon *d)
+{
+    if (!d->transport)
+        return 0;
+    int rc = join_handler_start(&d->join_handler, &d->controller, d->broker.tasks);
+    if (rc == 0)
+        rc = transport_start(d->transport);
+    if (rc < 0) {
+        join_handler_stop(&d->join_handler);
+        return rc;
+    }
+    const struct transport_peer *self = transport_self(d->transport);
+    struct node_addresses addresses = {.port = self->port};
+    memcpy(addresses.key, self->key, sizeof addresses.key);
+    snprintf(addresses.host, sizeof addresses.host, "%s", self->host);
+    tcp_listener_advertise(d->tcp_listener, &addresses);
+    controller_register(&d->controller, &addresses);
+    return 0;
+}
+
+static void
+stop_admitting(struct daemon *d)
+{
+    join_handler_stop(&d->join_handler);
+}
+
 /* ---- signals -------------------------------------------------------------------------------- */
 
 static void
@@ -749,6 +799,7 @@ static const struct component components[] = {
     {start_storage, stop_storage},
     {start_metastore, stop_metastore},
     {start_controller, stop_controller},
+    {open_transport, close_transport},
     {start_flusher, stop_flusher},
     {start_deleter, stop_deleter},
     {start_auth_worker, stop_auth_worker},
@@ -757,6 +808,7 @@ static const struct component components[] = {
     {start_api, stop_api},
     {start_consensus, NULL},
     {start_listeners, stop_listeners},
+    {start_peers, stop_admitting},
     {start_cleaner, stop_cleaner},
     {start_idle_scan, stop_idle_scan},
     {start_signals, stop_signals},

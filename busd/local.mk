@@ -428,6 +428,8 @@ libbusd_la_SOURCES += \
 	busd/directories.h \
 	busd/graceful_stop.c \
 	busd/graceful_stop.h \
+	busd/membership.c \
+	busd/membership.h \
 	busd/sd_notify.c \
 	busd/sd_notify.h
 

@@ -30,6 +30,8 @@ static const char help[] =
     "  --config FILE       configuration file (default: ~/.config/shmbus/busd.conf\n"
     "                      or /etc/shmbus/busd.conf, if it exists)\n"
     "  --set NAME=VALUE    override a setting of the file; may be repeated\n"
+    "  --join FILE         join a cluster with the token in FILE (-: standard input),\n"
+    "                      from \"" BUSCTL " cluster invite\"; needs cluster.listener\n"
     "  --system            run as the system service: admit only members of the\n"
     "                      shmbus groups, and open no Kafka listener by default\n"
     "  --check-config      validate the configuration and exit\n"

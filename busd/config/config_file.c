@@ -39,6 +39,7 @@ enum {
     FLAG_SOCKET,
     FLAG_CONFIG,
     FLAG_SET,
+    FLAG_JOIN,
     FLAG_SYSTEM,
     FLAG_CHECK,
     FLAG_VERSION,
@@ -50,6 +51,7 @@ static const struct option options[] = {
     {"socket", required_argument, NULL, FLAG_SOCKET},
     {"config", required_argument, NULL, FLAG_CONFIG},
     {"set", required_argument, NULL, FLAG_SET},
+    {"join", required_argument, NULL, FLAG_JOIN},
     {"system", no_argument, NULL, FLAG_SYSTEM},
     {"check-config", no_argument, NULL, FLAG_CHECK},
     {"version", no_argument, NULL, FLAG_VERSION},
@@ -79,6 +81,8 @@ parse_flag(int flag, struct config_flags *flags)
         return parse_path_flag("--socket", &flags->socket);
     case FLAG_CONFIG:
         return parse_path_flag("--config", &flags->file);
+    case FLAG_JOIN:
+        return parse_path_flag("--join", &flags->join);
     case FLAG_SET:
         return add_set(flags, optarg) ? CONFIG_RUN : CONFIG_USAGE;
     case FLAG_SYSTEM:

@@ -15,6 +15,7 @@ struct config_flags {
     const char *file;   /* --config, or NULL for the default paths; all strings are borrowed */
     const char *data;   /* --data, or NULL */
     const char *socket; /* --socket, or NULL */
+    const char *join;   /* --join, or NULL */
     const char *sets[CONFIG_SETS_MAX]; /* "name=value", in command-line order */
     int set_count;
     bool system; /* --system */

@@ -1,0 +1,170 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * What busd does at start-up to take part in a cluster.
+ *
+ * A join survives a crash at any point. The key is saved first, and the cluster gives a key that
+ * asks again the same ids. The list of members is saved next, and the new identity last.
+ */
+#include "config.h"
+
+#include "membership.h"
+
+#include "base/err.h"
+#include "base/trace.h"
+#include "config/config_file.h"
+#include "config/endpoint.h"
+#include "controller/controller.h"
+#include "metastore/metastore.h"
+#include "transport/join.h"
+#include "transport/key.h"
+
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+struct local_member {
+    struct controller *controller;
+    const char *data_dir;
+    struct endpoint listener;
+    uint8_t seed[PEER_SEED_BYTES];
+    char key_path[CONFIG_PATH_BYTES_MAX + 16];
+    char members_path[CONFIG_PATH_BYTES_MAX + 16];
+};
+
+static int
+parse_listener(const char *text, struct endpoint *listener)
+{
+    const char *problem = NULL;
+    if (strstr(text, "://") || endpoint_parse(text, strlen(text), listener) < 0)
+        problem = "expected HOST:PORT, as in host-a:9192 or [2001:db8::1]:9192";
+    else if (listener->host[strspn(listener->host, "0.:")] == '\0')
+        problem = "the other brokers dial this address, so name this host instead of a wildcard";
+    else if (listener->port == 0)
+        problem = "the other brokers dial this address, so choose a fixed port";
+    return problem ? err_set(BUS_ERR_INVALID_CONFIG, "cluster.listener=%s: %s", text, problem) : 0;
+}
+
+static const char *
+cluster_id(const struct local_member *m)
+{
+    return metastore_identity(m->controller->metastore)->cluster_id;
+}
+
+static struct transport_options
+own_options(const struct local_member *m)
+{
+    return (struct transport_options){.seed = m->seed,
+        .cluster_id = cluster_id(m),
+        .node = controller_node_id(m->controller),
+        .host = m->listener.host,
+        .port = m->listener.port,
+        .silence_ms =
+            settings_int(&m->controller->image.settings, BROKER_BROKER_SESSION_TIMEOUT_MS)};
+}
+
+/** Loads the key. A member must still have the one by which the others know it. */
+static int
+load_key(struct local_member *m)
+{
+    if (!controller_is_member(m->controller))
+        return key_file_load(m->key_path, m->seed);
+    const struct node_info *node =
+        image_find_node(&m->controller->image, controller_node_id(m->controller));
+    struct public_key key;
+    bool exists = access(m->key_path, F_OK) == 0;
+    int rc = exists ? key_file_load(m->key_path, m->seed) : 0;
+    if (rc == 0 && exists)
+        rc = key_derive(m->seed, &key);
+    if (rc == 0 &&
+        (!exists || (node && memcmp(node->addresses.key, key.hash, PEER_KEY_BYTES) != 0)))
+        rc = err_set(BUS_ERR_CORRUPT_MESSAGE,
+            "%s is %s: restore it from a backup of this data directory", m->key_path,
+            exists ? "not the key of this broker" : "missing");
+    return rc;
+}
+
+static int
+join(struct local_member *m, const char *token_path)
+{
+    struct join_token token;
+    struct join_result result;
+    struct transport_options self = own_options(m);
+    int rc = token_read(token_path, &token);
+    if (rc < 0)
+        return rc;
+    if (strcmp(token.cluster_id, cluster_id(m)) == 0)
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "cannot join: the token was issued by the broker of %s, or of a copy of it; give the "
+            "new broker an empty data directory with --data",
+            m->data_dir);
+    if (m->controller->image.topic_count > 0)
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "cannot join: %s already has topics, such as %s; use an empty data directory, or "
+            "start busd without --join and delete them",
+            m->data_dir, image_topic_at(&m->controller->image, 0)->name);
+    rc = join_cluster(&token, &self, m->members_path, &result);
+    if (rc == 0)
+        rc = controller_join(m->controller, token.cluster_id, result.node, result.raft_id);
+    if (rc == 0)
+        trace(TRACE_INFO, "joined cluster %s as broker %d", token.cluster_id, result.node);
+    return rc;
+}
+
+/** A member needs its token no longer, but one of another cluster shows a mistake. */
+static int
+check_old_token(const struct local_member *m, const char *token_path)
+{
+    struct join_token token;
+    struct stat status;
+    /* Standard input and pipes could block. */
+    if (strcmp(token_path, "-") == 0 || stat(token_path, &status) < 0 || !S_ISREG(status.st_mode) ||
+        token_read(token_path, &token) < 0 || strcmp(token.cluster_id, cluster_id(m)) == 0)
+        return 0;
+    return err_set(BUS_ERR_INVALID_CONFIG,
+        "cannot join cluster %s: %s belongs to broker %d of another cluster, %s; use an empty data "
+        "directory, or omit --join",
+        token.cluster_id, m->data_dir, controller_node_id(m->controller), cluster_id(m));
+}
+
+static int
+check_no_listener(const struct local_member *m, const char *token_path)
+{
+    if (controller_is_member(m->controller))
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "%s belongs to broker %d of a cluster: start busd with --set "
+            "cluster.listener=HOST:PORT",
+            m->data_dir, controller_node_id(m->controller));
+    if (token_path)
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "--join needs the address at which the other brokers reach this one: add --set "
+            "cluster.listener=HOST:PORT");
+    return 0;
+}
+
+int
+membership_open(const struct config *config, const char *data_dir, struct controller *controller,
+    struct transport **transport)
+{
+    struct local_member m = {.controller = controller, .data_dir = data_dir};
+    const char *listener = settings_text(&config->settings, BROKER_CLUSTER_LISTENER);
+    const char *token_path = config->flags.join;
+    if (listener[0] == '\0')
+        return check_no_listener(&m, token_path);
+    snprintf(m.key_path, sizeof m.key_path, "%s/cluster.key", data_dir);
+    snprintf(m.members_path, sizeof m.members_path, "%s/cluster.members", data_dir);
+    int rc = parse_listener(listener, &m.listener);
+    if (rc == 0)
+        rc = load_key(&m);
+    if (rc == 0 && token_path)
+        rc = controller_is_member(controller) ? check_old_token(&m, token_path)
+                                              : join(&m, token_path);
+    if (rc < 0)
+        return rc;
+    struct transport_options options = own_options(&m);
+    rc = transport_new(&options, transport);
+    if (rc == 0 && controller_is_member(controller) &&
+        !image_find_node(&controller->image, options.node))
+        rc = join_load_members(m.members_path, *transport);
+    if (rc < 0)
+        transport_free(transport);
+    return rc;
+}

@@ -1,0 +1,213 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Brokers join a cluster with a token, also across crashes, and each mistake gets a clear error."""
+
+import contextlib
+import os
+import shutil
+import socket
+import stat
+import struct
+
+import cluster
+import harness
+import tap
+
+
+@contextlib.contextmanager
+def outsider(number=100, **settings):
+    """Returns a broker on the cluster's subnet that the cluster does not count."""
+    address = f"{a.address.rsplit('.', 1)[0]}.{number}"
+    with cluster.Broker(number, address, None, {**cluster.SETTINGS, **settings}) as broker:
+        yield broker
+
+
+def invite(*arguments):
+    return a.busctl("cluster", "invite", *arguments).stdout
+
+
+def give(broker, token):
+    broker.token = broker.directory / "token"
+    broker.token.write_text(token)
+
+
+def expect_failure(broker, *texts, arguments=(), stdin=None):
+    done = broker.run(*broker.command(*arguments), stdin=stdin)
+    assert done.returncode in (1, 78) and all(text in done.stderr for text in texts), done
+
+
+def members():
+    return len(a.status()["brokers"])
+
+
+def bad_listeners():
+    with outsider() as broker:
+        give(broker, invite())
+        for listener, text in (
+            ("", "--join needs the address"),
+            ("0.0.0.0:9192", "instead of a wildcard"),
+            (broker.address, "expected HOST:PORT"),
+            ("192.0.2.77:9192", "an address of this host"),
+            (f"{a.address}:{cluster.PORT}", "choose another port"),
+        ):
+            broker.settings["cluster.listener"] = listener
+            expect_failure(broker, text)
+    assert members() == 1
+
+
+def bad_tokens():
+    token = invite()
+    with outsider() as broker, outsider(101) as other:
+        other.start()
+        flipped = token[:-20] + ("0" if token[-20] != "0" else "1") + token[-19:]
+        for bad, text in (
+            ("", "the token is empty"),
+            (token[:-10], "the token is garbled"),
+            (flipped, "the token is garbled"),
+            (token.replace(f":{cluster.PORT}/", ":1/"), "nothing listens there"),
+            (token.replace(a.address, other.address), "has another key"),
+        ):
+            expect_failure(broker, text, arguments=("--join", "-"), stdin=bad)
+        expect_failure(broker, "takes a file", arguments=("--join", token.strip()))
+        expect_failure(broker, "cluster invite", arguments=("--join", broker.directory / "none"))
+    assert members() == 1
+
+
+def expired_token():
+    with outsider() as broker, outsider(101) as inviter:
+        offset = inviter.directory / "offset"
+        offset.write_bytes(struct.pack("q", 0))
+        # A rule that never matches, to load the shim.
+        env = inviter.environment("before:rename@none:1:EIO", extra={"SHMBUS_WALL": str(offset)})
+        inviter.start(env=env)
+        give(broker, inviter.busctl("cluster", "invite").stdout)
+        with open(offset, "r+b") as file:
+            file.write(struct.pack("q", 7200))
+        expect_failure(broker, "has expired", "cluster invite")
+
+
+def invite_errors():
+    with harness.Bus() as single:
+        single.start()
+        done = single.busctl("cluster", "invite", check=False)
+        assert done.returncode == 1 and "cluster.listener=HOST:PORT" in done.stderr, done
+    if os.geteuid() != 0:
+        raise tap.Skip("running as another user requires root")
+    done = a.run(
+        a.program("busctl"), "--socket", a.socket, "cluster", "invite", preexec=harness.drop_root
+    )
+    assert done.returncode == 1 and "not authorized" in done.stderr and not done.stdout, done
+
+
+def former_single_broker():
+    b = brokers.prepare({"log.retention.ms": 1111111})
+    b.start()
+    b.busctl("topic", "create", "own")
+    assert b.stop() == 0
+    give(b, invite())
+    expect_failure(b, "already has topics, such as own")
+    token, b.token = b.token, None
+    b.start()
+    b.busctl("topic", "delete", "own")
+    assert b.stop() == 0
+    b.token = token
+    b.start()
+    brokers.wait_healthy()
+    assert b.status()["cluster_id"] == a.status()["cluster_id"]
+    assert stat.S_IMODE((b.data / "cluster.key").stat().st_mode) == 0o600
+    # The defaults of topics are those of the first broker's command line.
+    assert "2222222" in b.busctl("topic", "describe", "--all", "before").stdout
+
+
+def used_token():
+    with outsider() as broker:
+        give(broker, brokers.node(2).token.read_text())
+        expect_failure(broker, "has already been used", "cluster invite")
+    assert members() == 2
+
+
+def crashes():
+    c = brokers.prepare()
+    give(c, invite())
+    for fault in (
+        "before:rename@cluster.key:1",
+        "after:rename@cluster.key:1",
+        "before:rename@cluster.members:1",
+        "after:rename@cluster.members:1",
+    ):
+        assert c.launch(env=c.environment(fault=f"{fault}:kill")).wait() == -9, c.busd.tail()
+    # Each later flush in turn, until the broker gets to serve.
+    for flushes in range(1, 100):
+        with contextlib.suppress(RuntimeError):
+            with contextlib.ExitStack() as stack:
+                when = c.directory / "when"
+                when.touch()
+                stack.callback(when.unlink)
+                c.start(env=c.environment(fault=f"after:fdatasync:{flushes}:kill", when=when))
+            break
+        assert c.busd.wait() == -9, c.busd.tail()
+    c.kill()
+    c.token.unlink()
+    c.start()
+    brokers.wait_healthy()
+    assert members() == 3 and c.status()["node"] == 3
+
+
+def bad_restarts():
+    c = brokers.node(3)
+    c.kill()
+    listener, c.settings["cluster.listener"] = c.settings["cluster.listener"], ""
+    expect_failure(c, "belongs to broker 3", "cluster.listener=HOST:PORT")
+    c.settings["cluster.listener"] = listener
+    (c.data / "cluster.key").rename(c.data / "saved")
+    expect_failure(c, "cluster.key is missing")
+    (c.data / "saved").rename(c.data / "cluster.key")
+    with outsider() as other:
+        other.start()
+        give(c, other.busctl("cluster", "invite").stdout)
+    expect_failure(c, "of another cluster")
+    c.token.unlink()
+
+
+def new_address_and_copy():
+    c = brokers.node(3)
+    with outsider() as copy:
+        shutil.copytree(c.data, copy.data)
+        c.settings["cluster.listener"] = f"{c.address}:{cluster.PORT + 1}"
+        c.start()
+        brokers.wait_healthy()
+        copy.start()
+        for node in (1, 2):
+            copy.busd.wait_for_line(f"cannot connect to broker {node} .* a copy of the data dir")
+        c.busctl("topic", "create", "after", "-r", "3")
+        brokers.wait_healthy()
+        assert "after" not in copy.busctl("topic", "list").stdout
+
+
+def unknown_clients():
+    with outsider() as broker:
+        broker.start()
+        for _ in range(20):
+            with socket.create_connection((broker.address, cluster.PORT), harness.TIMEOUT_S) as s:
+                s.sendall(b"GET / HTTP/1.0\r\n\r\n")
+                with contextlib.suppress(ConnectionResetError):
+                    while s.recv(100):
+                        pass
+        broker.busd.wait_for_line("refused a connection .* a port for brokers only")
+        assert broker.stop() == 0 and broker.busd.err().count("refused a connection") < 20
+
+
+with cluster.Cluster(0) as brokers:
+    a = brokers.add({"log.retention.ms": 2222222})
+    a.busctl("topic", "create", "before")
+    tap.run("a broker that cannot listen does not join", bad_listeners)
+    tap.run("garbled tokens, a wrong address and an impostor are reported", bad_tokens)
+    tap.run("a token expires", expired_token)
+    tap.run("inviting takes a cluster.listener and a super user", invite_errors)
+    tap.run("a former single broker joins once it has no topics", former_single_broker)
+    tap.run("a token admits one broker", used_token)
+    tap.run("a join survives a kill at each step, and the loss of the token", crashes)
+    tap.run("a member needs its listener, its key and its own cluster", bad_restarts)
+    tap.run("a member may move, and a copy of it is kept out", new_address_and_copy)
+    tap.run("unknown clients are refused, and logged sparingly", unknown_clients)
+    tap.case("the brokers shut down cleanly", all(b.stop() == 0 for b in brokers), brokers.logs())
+tap.done()
