@@ -14,6 +14,7 @@ SYSTEM_TESTS = \
 	tests/system/cli/top.py \
 	tests/system/cli/tour.py \
 	tests/system/client/embedding.py \
+	tests/system/cluster/consumer.py \
 	tests/system/cluster/join.py \
 	tests/system/daemon/admin.py \
 	tests/system/daemon/background.py \

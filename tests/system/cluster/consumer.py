@@ -1,0 +1,224 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests libbus's consumer in a cluster: reading in place on every in-sync replica and with Fetch
+elsewhere, fail-overs, truncation, and a group with members on all brokers."""
+
+import pathlib
+import struct
+
+import cluster
+import group_member
+import kafka_wire
+import tap
+from group_member import Member, poll_until, poll_until_error, send
+
+SETTINGS = {**group_member.SETTINGS, "leader.imbalance.check.interval.ms": 0}
+INCREMENTAL_ALTER_CONFIGS, RESOURCE_BROKER = 44, 4
+FORMAT = "%o %T %k %s %h\\n"
+
+
+def create(brokers, topic, replicas, *settings, partitions=1):
+    """Creates a topic. Returns the leader of partition 0, its followers, and the other brokers."""
+    options = [word for setting in settings for word in ("-c", setting)]
+    brokers.node(1).busctl("topic", "create", topic, "-p", partitions, "-r", replicas, *options)
+    brokers.wait_healthy()
+    leader = brokers.leader(topic)
+    holders = [brokers.node(node) for node in brokers.partition(topic)["replicas"]]
+    return leader, [b for b in holders if b is not leader], brokers.others(*holders)
+
+
+def set_max_lag(broker, milliseconds):
+    body = struct.pack(">ib", 1, RESOURCE_BROKER) + kafka_wire.text("") + struct.pack(">i", 1)
+    body += kafka_wire.text("replica.lag.time.max.ms") + b"\0" + kafka_wire.text(str(milliseconds))
+    with kafka_wire.Client(str(broker.socket)) as client:
+        response = client.request(INCREMENTAL_ALTER_CONFIGS, 0, body + b"\0")
+    assert struct.unpack_from(">h", response.raw, 12) == (0,), response.raw
+
+
+def assigned(broker, topic, *settings, offset=0):
+    member = Member(broker, *settings)
+    member.do(f"assign {topic} 0 {offset}")
+    return member
+
+
+def is_in_place(member, broker, topic):
+    """Returns true if the member has mapped a segment of the broker's replica."""
+    maps = pathlib.Path(f"/proc/{member.process.popen.pid}/maps").read_text()
+    return f"{broker.partition_dir(topic)}/" in maps
+
+
+def poll_until_in_place(member, broker, topic):
+    poll_until(lambda: is_in_place(member, broker, topic), member)
+
+
+def expect_offsets(offsets, *members):
+    """Polls until each member has read exactly these offsets since the last call."""
+    poll_until(lambda: all(len(member.read) >= len(offsets) for member in members), *members)
+    for member in members:
+        assert [offset for _, _, offset in member.read] == list(offsets), member.read
+        member.read.clear()
+
+
+def end(*members):
+    for member in members:
+        member.end()
+
+
+def same_records(brokers):
+    leader, (follower,), (other,) = create(brokers, "same", 2, "segment.bytes=1048576")
+    lines = [f"key{n}:{n:0600d}\n" for n in range(5000)]
+    for first, codec in zip(range(0, 5000, 1000), ("none", "zstd", "none", "lz4", "none")):
+        options = ("-k", ":", "-H", f"codec={codec}", "--compression", codec)
+        leader.busctl("produce", "same", *options, stdin="".join(lines[first : first + 1000]))
+
+    def consume(broker, *options, topic="same"):
+        return broker.busctl("consume", topic, "-e", "-f", FORMAT, *options).stdout.splitlines()
+
+    records = consume(leader)
+    assert [":".join(record.split()[2:4]) + "\n" for record in records] == lines
+    since = ("-o", "@" + records[3000].split()[1])
+    for broker in (follower, other):
+        assert consume(broker) == records, broker
+        assert consume(broker, "--durable", "-X", "max.partition.fetch.bytes=1") == records
+        assert consume(broker, "-o", "1500:2500") == records[1500:2500], broker
+        assert consume(broker, "-o", "-3") == records[-3:], broker
+        assert consume(broker, *since) == consume(leader, *since), broker
+    other.busctl("replay", "same", "--into", "copy", "--create", "-s", "max", "--keep-timestamps")
+    assert consume(other, topic="copy") == records
+    for broker in brokers:
+        member = assigned(broker, "same", offset=4999)
+        expect_offsets([4999], member)
+        assert is_in_place(member, broker, "same") == (broker is not other), broker
+        assert member.offset("end same 0") == 5000
+        member.end()
+
+
+def deleted_topic(brokers):
+    leader, _, _ = create(brokers, "deleted", 2)
+    members = [assigned(broker, "deleted") for broker in brokers]
+    send(leader, "deleted", 1)
+    expect_offsets([0], *members)
+    leader.busctl("topic", "delete", "-y", "deleted")
+    leader.busctl("topic", "create", "deleted", "-r", 2)
+    send(leader, "deleted", 3)
+    for member in members:
+        poll_until_error(member, "UNKNOWN_TOPIC_OR_PARTITION", "deleted")
+        assert not member.read
+    end(*members)
+
+
+def killed_leader(brokers):
+    leader, (follower,), (other,) = create(brokers, "killed", 2)
+    members = {broker: assigned(broker, "killed", "auto.offset.reset=none") for broker in brokers}
+    send(leader, "killed", 5)
+    expect_offsets(range(5), *members.values())
+    poll_until_in_place(members[leader], leader, "killed")
+    leader.kill()
+    members[leader].do("seek killed 0 2")
+    expect_offsets(range(2, 5), members[leader])
+    brokers.leader("killed", other_than=leader)
+    send(other, "killed", 5)
+    expect_offsets(range(5, 10), members[follower], members[other])
+    leader.start()
+    expect_offsets(range(5, 10), members[leader])
+    brokers.wait_healthy()
+    send(other, "killed", 1)
+    expect_offsets([10], *members.values())
+    poll_until_in_place(members[leader], leader, "killed")
+    end(*members.values())
+
+
+def stalled_follower(brokers):
+    leader, (follower,), _ = create(brokers, "stalled", 2)
+    is_full = follower.directory / "full"
+    follower.stop()
+    fault = "before:pwrite@/stalled-0/:1+:ENOSPC"
+    follower.start(env=follower.environment(fault=fault, when=is_full))
+    brokers.wait_healthy()
+    send(leader, "stalled", 5)
+    member = assigned(follower, "stalled", "auto.offset.reset=none")
+    expect_offsets(range(5), member)
+    poll_until_in_place(member, follower, "stalled")
+    is_full.touch()
+    set_max_lag(leader, 300)
+    send(leader, "stalled", 5)
+    set_max_lag(leader, 10000)
+    expect_offsets(range(5, 10), member)
+    assert not is_in_place(member, follower, "stalled")
+    late = assigned(follower, "stalled", "auto.offset.reset=none", offset=8)
+    expect_offsets([8, 9], late)
+    is_full.unlink()
+    poll_until_in_place(member, follower, "stalled")
+    send(leader, "stalled", 1)
+    expect_offsets([10], member, late)
+    end(member, late)
+
+
+def unclean_election(brokers):
+    """Offsets 3 to 7 are read and then lost. The new leader writes other records up to 12."""
+    settings = ("unclean.leader.election.enable=true", "min.insync.replicas=1")
+    leader, (follower,), (other,) = create(brokers, "unclean", 2, *settings)
+    send(leader, "unclean", 3)
+    follower.kill()
+    brokers.wait_isr("unclean", [leader])
+    send(leader, "unclean", 5)
+    rewinding = [assigned(broker, "unclean") for broker in (leader, other)]
+    strict = [assigned(broker, "unclean", "auto.offset.reset=none") for broker in (leader, other)]
+    committer = assigned(other, "unclean", "group.id=unclean")
+    expect_offsets(range(8), committer, *rewinding, *strict)
+    committer.do("commit")
+    leader.kill()
+    follower.start()
+    brokers.leader("unclean", other_than=leader)
+    send(follower, "unclean", 10)
+    leader.start()
+    brokers.wait_healthy()
+    expect_offsets(range(3, 13), *rewinding)
+    for member in strict:
+        poll_until_error(member, "OFFSET_OUT_OF_RANGE", "truncated at offset 3")
+        member.do("seek unclean 0 3")
+    expect_offsets(range(3, 13), *strict)
+    assert committer.offset("committed unclean 0") == 3
+    successor = group_member.subscribed(follower, "group.id=unclean", topics="unclean")
+    expect_offsets(range(3, 13), successor)
+    end(committer, successor, *rewinding, *strict)
+
+
+def group_on_all_brokers(brokers):
+    """Each broker is killed in turn, so one of the rounds moves the coordinator."""
+    create(brokers, "shared", 2, partitions=3)
+    members = {broker: group_member.subscribed(broker, topics="shared") for broker in brokers}
+    poll_until(lambda: all(len(m.owned) == 1 for m in members.values()), *members.values())
+    generation = members[brokers.node(1)].generation()
+    for offset, victim in enumerate(brokers):
+        for partition in range(3):
+            send(victim, "shared", 1, partition)
+        expect_offsets([offset], *members.values())
+        first, second = (members[broker] for broker in brokers.others(victim))
+        victim.kill()
+        first.do("async")
+        second.do("commit")
+        group_member.poll_until_event(first, "stored")
+        assert first.events.pop() == "stored 1 NONE", first.events
+        for member in (first, second):
+            (partition,) = member.partitions("shared")
+            assert member.offset(f"committed shared {partition}") == offset + 1
+        victim.start()
+        brokers.wait_healthy()
+    for member in members.values():
+        member.do("commit")
+        assert member.generation() == generation, member.events
+    leaver, *others = members.values()
+    leaver.end()
+    poll_until(lambda: sum(len(member.owned) for member in others) == 3, *others)
+    assert [start for member in others for start in member.owned.values()] == [3, 3, 3]
+    end(*others)
+
+
+with cluster.Cluster(3, settings=SETTINGS) as shared:
+    tap.run("every broker returns the same records, in place or by Fetch", same_records, shared)
+    tap.run("every broker reports a topic that was deleted and recreated", deleted_topic, shared)
+    tap.run("consumers continue when the leader is killed", killed_leader, shared)
+    tap.run("a consumer leaves a stalled follower, and returns", stalled_follower, shared)
+    tap.run("consumers detect the truncation by an unclean election", unclean_election, shared)
+    tap.run("a group on three brokers survives the loss of each", group_on_all_brokers, shared)
+tap.done()
