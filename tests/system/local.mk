@@ -14,6 +14,7 @@ SYSTEM_TESTS = \
 	tests/system/cli/top.py \
 	tests/system/cli/tour.py \
 	tests/system/client/embedding.py \
+	tests/system/cluster/admin.py \
 	tests/system/cluster/consumer.py \
 	tests/system/cluster/join.py \
 	tests/system/cluster/routing.py \
@@ -45,7 +46,6 @@ SYSTEM_TESTS = \
 	tests/system/group/member_commits.py \
 	tests/system/group/members.py \
 	tests/system/lib/checker_test.py \
-	tests/system/lib/cluster.py \
 	tests/system/lib/tap_test.py \
 	tests/system/network/fairness.py \
 	tests/system/network/pipelining.py \
@@ -67,6 +67,7 @@ EXTRA_DIST += \
 	tests/system/daemon/outside.c \
 	tests/system/lib/certificates.py \
 	tests/system/lib/checker.py \
+	tests/system/lib/cluster.py \
 	tests/system/lib/disk.py \
 	tests/system/lib/group_member.py \
 	tests/system/lib/harness.py \

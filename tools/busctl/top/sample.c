@@ -161,6 +161,17 @@ find_groups(struct bus *bus, struct top_sample *sample)
     return rc;
 }
 
+/** Returns true if requests to all live brokers would wait for one that is down but not fenced. */
+static bool
+has_silent_broker(const struct bus_cluster *cluster)
+{
+    struct bus_broker_state broker;
+    for (size_t i = 0; cluster && bus_cluster_get(cluster, i, &broker) == 0; i++)
+        if (!broker.is_reachable && !broker.is_fenced)
+            return true;
+    return false;
+}
+
 static int
 fill_sample(struct bus *bus, struct top_sample *sample)
 {
@@ -181,7 +192,8 @@ fill_sample(struct bus *bus, struct top_sample *sample)
         rc = find_offsets(bus, sample, true);
     if (rc == 0)
         rc = find_sizes(bus, sample);
-    return rc == 0 ? find_groups(bus, sample) : rc;
+    /* Without a quorum that lasts, and the topics are still worth showing. */
+    return rc == 0 && !has_silent_broker(sample->cluster) ? find_groups(bus, sample) : rc;
 }
 
 struct top_sample *

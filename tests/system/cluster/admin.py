@@ -1,0 +1,157 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests administration on three brokers: any broker takes any request, replicas are spread
+evenly, and the tools say what is wrong after the loss of one broker and of the quorum."""
+
+import collections
+import json
+import struct
+
+import cluster
+import kafka_wire
+import tap
+
+CREATE_TOPICS = 19
+REQUEST_TIMED_OUT = 7
+
+
+def names(broker):
+    return [row["topic"] for row in broker.json("topic", "list")]
+
+
+def problems(status):
+    return "\n".join(problem["text"] for problem in status["problems"])
+
+
+def fails(broker, *arguments):
+    """Runs a busctl command that must fail, and returns its message."""
+    done = broker.busctl(*arguments, check=False)
+    assert done.returncode == 1, done
+    return done.stderr
+
+
+def healthy(brokers):
+    for broker in brokers:
+        (status,) = broker.json("cluster", "status")
+        assert status["node"] == broker.node and status["problems"] == [], status
+        rows = [(row["id"], row["address"], row["state"]) for row in status["brokers"]]
+        assert rows == [(b.node, f"{b.address}:{cluster.PORT}", "up") for b in brokers], rows
+    assert len({broker.status()["cluster_id"] for broker in brokers}) == 1
+
+
+def any_broker(brokers):
+    """Each command follows the last at once, so it depends on what another broker just did."""
+    a, b, c = brokers
+    for first, second, third in ((a, b, c), (b, c, a), (c, a, b)):
+        first.busctl("topic", "create", "moving", "-r", "2")
+        assert "already exists" in fails(second, "topic", "create", "moving")
+        third.busctl("topic", "alter", "moving", "-p", "2", "-c", "retention.ms=1234567")
+        (topic,) = third.json("topic", "describe", "moving")
+        assert [len(p["replicas"]) for p in topic["partitions"]] == [2, 2], topic
+        assert [row["value"] for row in topic["settings"]] == ["1234567"], topic
+        second.busctl("topic", "delete", "moving")
+    brokers.until(lambda: not any(names(broker) for broker in brokers), "the deletion everywhere")
+
+
+def security(brokers):
+    a, b, c = brokers
+    rule = ["anna", "-t", "guarded", "-o", "read"]
+    a.busctl("acl", "add", *rule)
+    b.busctl("user", "add", "anna", "-f", "-", stdin="a long password\n")
+    brokers.until(lambda: c.json("acl", "list") and c.json("user", "list"), "the ACL and the user")
+    c.busctl("acl", "remove", *rule)
+    a.busctl("user", "delete", "anna")
+    assert a.json("acl", "list") == a.json("user", "list") == []
+
+
+def placement(brokers):
+    a, b, c = brokers
+    b.busctl("topic", "create", "wide", "-p", "6")
+    partitions = b.partitions("wide")
+    assert all(sorted(p["replicas"]) == sorted(p["isr"]) == [1, 2, 3] for p in partitions)
+    assert collections.Counter(p["leader"] for p in partitions) == {1: 2, 2: 2, 3: 2}, partitions
+    assert [(row["leaders"], row["replicas"]) for row in b.status()["brokers"]] == [(2, 6)] * 3
+    c.busctl("topic", "create", "local", "-p", "2", "-r", "1")
+    message = fails(a, "topic", "create", "too-wide", "-r", "4")
+    assert "number of brokers" in message and "cluster invite" in message, message
+    c.busctl("produce", "-p", "0", "local", stdin="one\n")
+    for partitions in (c.partitions("local"), a.partitions("local")):
+        assert [(p["replicas"], p["end_offset"]) for p in partitions] == [([3], 1), ([3], 0)]
+    (frame,) = a.json("top", "-b", "-n", "1", "-d", "0.1")
+    rows = {row["topic"]: (row["leaders"], row["smallest_isr"]) for row in frame["topics"]}
+    assert frame["brokers"] == 3 and rows == {"local": ([3], 1), "wide": ([1, 2, 3], 3)}, frame
+
+
+def kcat_lists(brokers):
+    partitions = brokers.node(1).partitions("wide")
+    expected = {p["partition"]: (p["leader"], p["replicas"]) for p in partitions}
+    for broker in brokers:
+        brokers.until(lambda: "wide" in names(broker), "the topic")
+        done = broker.run("kcat", "-L", "-J", "-t", "wide", "-b", "%s:%d" % broker.kafka()[0])
+        assert done.returncode == 0, done.stderr
+        listing = json.loads(done.stdout)
+        assert [node["id"] for node in listing["brokers"]] == [1, 2, 3], listing
+        assert listing["controllerid"] in (1, 2, 3)
+        found = {
+            p["partition"]: (p["leader"], [node["id"] for node in p["replicas"]])
+            for p in listing["topics"][0]["partitions"]
+        }
+        assert found == expected, found
+
+
+def broker_lost(brokers):
+    a, _, c = brokers
+    c.kill()
+    brokers.until(lambda: a.status()["brokers"][2]["fenced"], "broker 3 to be fenced")
+    status = a.status()
+    assert (status["offline_partitions"], status["under_replicated_partitions"]) == (2, 6), status
+    assert "broker 3 is fenced" in problems(status) and "without a leader" in problems(status)
+    text = a.busctl("cluster", "status", check=False)
+    assert text.returncode == 1 and "error: broker 3" in text.stdout, text
+    assert [(p["leader"], p["end_offset"]) for p in a.partitions("local")] == [(-1, None)] * 2
+    assert all(sorted(p["isr"]) == [1, 2] for p in a.partitions("wide"))
+    rows = {t["topic"]: (t["under_replicated"], t["offline"]) for t in a.json("topic", "list")}
+    assert rows == {"local": (0, 2), "wide": (6, 0)}, rows
+    with kafka_wire.Client(a.kafka()[0]) as client:
+        assert [node for node, _, _ in client.brokers()] == [1, 2]
+    a.busctl("topic", "create", "later", "-r", "2")
+    assert sorted(a.partitions("later")[0]["replicas"]) == [1, 2]
+
+
+def create_with_timeout(broker, topic, timeout_ms):
+    """Sends CreateTopics, and returns the error code and message."""
+    body = struct.pack(">i", 1) + kafka_wire.text(topic) + struct.pack(">ihii", 1, 1, 0, 0)
+    with kafka_wire.Client(broker.kafka()[0]) as client:
+        response = client.request(CREATE_TOPICS, 2, body + struct.pack(">i?", timeout_ms, False))
+    response.number("i")  # throttle time
+    assert response.number("i") == 1 and response.text() == topic
+    return response.number("h"), response.text()
+
+
+def quorum_lost(brokers):
+    a, b, c = brokers
+    b.kill()
+    brokers.until(lambda: "no quorum" in problems(a.status()), "broker 1 to miss the quorum")
+    status = a.status()
+    assert [row["state"] for row in status["brokers"]] == ["up", "unreachable", "fenced"], status
+    assert "1 of 3 voters" in problems(status), status
+    assert all(p["end_offset"] is None for p in a.partitions("wide") if p["leader"] != 1)
+    (frame,) = a.json("top", "-b", "-n", "1", "-d", "0.1")
+    assert frame.get("offline_partitions") == 2, frame
+    code, message = create_with_timeout(a, "never", 200)
+    assert code == REQUEST_TIMED_OUT and "nothing was changed" in message, (code, message)
+    b.start()
+    c.start()
+    brokers.wait_healthy()
+    a.busctl("topic", "delete", "later")
+    assert names(a) == ["local", "wide"]
+
+
+with cluster.Cluster(3, settings={"listeners": "127.0.0.1:0"}) as three:
+    tap.run("cluster status of a healthy cluster", healthy, three)
+    tap.run("any broker changes topics, and sees the changes of the others", any_broker, three)
+    tap.run("any broker changes ACLs and users", security, three)
+    tap.run("replicas are spread evenly, and -r 1 is local", placement, three)
+    tap.run("kcat sees the same cluster through each broker", kcat_lists, three, needs=["kcat"])
+    tap.run("the tools report a lost broker", broker_lost, three)
+    tap.run("without a quorum, the tools respond and a change has no effect", quorum_lost, three)
+tap.done()
