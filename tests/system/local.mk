@@ -16,6 +16,7 @@ SYSTEM_TESTS = \
 	tests/system/client/embedding.py \
 	tests/system/cluster/admin.py \
 	tests/system/cluster/consumer.py \
+	tests/system/cluster/coordinator.py \
 	tests/system/cluster/join.py \
 	tests/system/cluster/routing.py \
 	tests/system/daemon/admin.py \

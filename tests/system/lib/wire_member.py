@@ -156,4 +156,5 @@ class Member:
         response.number("i"), response.number("i"), response.text(), response.number("i")
         response.number("i")
         offset, _, self.metadata = response.number("q"), response.number("i"), response.text()
+        self.fetch_error = response.number("h")
         return offset

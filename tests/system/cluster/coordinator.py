@@ -1,0 +1,134 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The group coordinator moves with the leader of its partition of __consumer_offsets."""
+
+import cluster
+import harness
+import tap
+import wire_member
+
+OFFSETS = "__consumer_offsets"
+FIND_COORDINATOR = 10
+LOADING, NOT_AVAILABLE, NOT_COORDINATOR = 14, 15, 16
+SETTINGS = {
+    **wire_member.SETTINGS,
+    "offsets.topic.num.partitions": 1,
+    "offsets.commit.timeout.ms": 500,
+    "leader.imbalance.check.interval.ms": 0,
+}
+
+
+def find_coordinator(broker):
+    """Returns the node id that a broker names, or None."""
+    client = wire_member.Member(broker, "finder")
+    response = client.request(FIND_COORDINATOR, 0, wire_member.text("g"))
+    client.socket.close()
+    error = response.number("h")
+    assert error in (0, NOT_AVAILABLE), error
+    return None if error else response.number("i")
+
+
+def follow(brokers, member):
+    """Connects the member to the coordinator, once that serves the group."""
+
+    def attempt():
+        node = find_coordinator(brokers.running()[0])
+        if not node or not brokers.node(node).is_running():
+            return False
+        member.bus = brokers.node(node)
+        member.connect()
+        member.committed()  # unlike a heartbeat, this fails while the coordinator is loading
+        return member.fetch_error not in (LOADING, NOT_AVAILABLE, NOT_COORDINATOR)
+
+    brokers.until(attempt, "a coordinator")
+    return member.bus
+
+
+def join(brokers, member):
+    follow(brokers, member)
+    member.start_join()
+    assert member.read_join()[0] == 0
+    member.send_sync({member.id: "all"})
+    assert member.read_sync() == 0
+
+
+def commit(brokers, member, offset):
+    brokers.until(lambda: follow(brokers, member) and member.commit(offset) == 0, "a commit")
+
+
+def grows(brokers, member):
+    """A single broker's offsets and groups survive its growth into a cluster."""
+    first = member.bus
+    first.busctl("topic", "create", "t")
+    join(brokers, member)
+    commit(brokers, member, 7)
+    brokers.add()
+    brokers.add()
+    brokers.wait_isr(OFFSETS, brokers)
+    assert follow(brokers, member) is first
+    assert member.heartbeat() == 0 and member.committed() == 7
+    for other in brokers.others(first):
+        assert find_coordinator(other) == first.node
+        assert wire_member.Member(other, "lost").commit(1) == NOT_COORDINATOR
+
+
+def fails_over(brokers, member):
+    """Each acknowledged commit and the generation survive the coordinator's death."""
+    generation = member.generation
+    for offset in (10, 20, 30):
+        commit(brokers, member, offset)
+        old = member.bus
+        old.kill()
+        assert follow(brokers, member) is not old
+        assert member.heartbeat() == 0 and member.generation == generation
+        assert member.committed() == offset
+        old.start()
+        brokers.wait_healthy()
+
+
+def deposed(brokers, member):
+    """A coordinator that hands over answers the requests that wait for it."""
+    old = follow(brokers, member)
+    waiting = wire_member.Member(old, "waiting", session_ms=60000)
+    waiting.start_join()
+    harness.until(lambda: member.heartbeat() == wire_member.REBALANCE_IN_PROGRESS, "the join")
+    assert old.stop() == 0
+    assert waiting.read_join()[0] == NOT_COORDINATOR
+    follow(brokers, member)
+    assert member.heartbeat() == 0 and member.committed() == 30
+    old.start()
+    brokers.wait_healthy()
+
+
+def needs_two_replicas(brokers, member):
+    """A commit is not acknowledged while only the coordinator can store it."""
+    coordinator = follow(brokers, member)
+    a, b = brokers.others(coordinator)
+    with a.paused(), b.paused():
+        assert member.commit(40) != 0
+        assert member.committed() == 30
+    commit(brokers, member, 41)
+    assert member.committed() == 41
+
+
+def recreated_topic(brokers, member):
+    """A topic inherits no offsets, even if no coordinator saw its predecessor being deleted."""
+    brokers.wait_healthy()
+    coordinator = follow(brokers, member)
+    other = brokers.others(coordinator)[0]
+    with coordinator.paused():
+        other.busctl("topic", "delete", "t")
+        other.busctl("topic", "create", "t")
+        coordinator.kill()
+    follow(brokers, member)
+    assert member.committed() == -1
+
+
+def main():
+    with cluster.Cluster(1, settings=SETTINGS) as brokers:
+        member = wire_member.Member(brokers.node(1), "m", session_ms=120000)
+        for case in (grows, fails_over, deposed, needs_two_replicas, recreated_topic):
+            tap.run(case.__doc__[0].lower() + case.__doc__[1:-1], case, brokers, member)
+    tap.done()
+
+
+main()
