@@ -35,7 +35,7 @@ has_quorum(const struct controller *controller)
         connected += member->is_voter &&
                      (member->is_connected || member->node == controller_node_id(controller));
     }
-    return status.controller >= 0 || 2 * connected > voters;
+    return 2 * connected > voters;
 }
 
 static void

@@ -316,6 +316,8 @@ on_entry(struct replica *replica, const struct peer_replica_data_partition *in)
         fetcher->flush_wanted = in->flush_wanted;
         if (in->records.len > 0)
             add_batches(replica, in->records.data, (size_t)in->records.len);
+        else if (in->high_watermark <= fetcher->report.end_offset)
+            fetcher->backoff_ms = 0;
     }
     role_run(replica); /* start the flush before the next partition is written */
 }
