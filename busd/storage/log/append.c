@@ -122,6 +122,17 @@ log_revoke(struct log *log)
 
 /* ---- appends via the broker ------------------------------------------------------------------ */
 
+int
+log_check_writable(const struct log *log)
+{
+    if (log->options.role == LOG_ROLE_FOLLOWER)
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "this replica is not the leader");
+    /* A rebuild can find the loss at any time, and an append would reuse offsets in this epoch. */
+    if (log->options.role == LOG_ROLE_LEADER && log->has_loss)
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "this replica has lost records");
+    return 0;
+}
+
 /*
  * The caller has verified the CRC, so readers need not verify it again. This applies only if the
  * batch was written exactly at the previous end of the log.
@@ -148,8 +159,8 @@ append_once(struct log *log, const struct append_batch *batch, int64_t deadline_
     int rc = log_tail(log, &tail);
     *generation = log->generation_number;
     log->writers_seen = true;
-    if (rc == 0 && log->options.role == LOG_ROLE_FOLLOWER)
-        rc = err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "this replica is not the leader");
+    if (rc == 0)
+        rc = log_check_writable(log);
     if (rc == 0) {
         prealloc_add_writer(log);
         rc = shm_append(&log->generation->view, batch, deadline_ns, result);

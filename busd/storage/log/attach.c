@@ -144,8 +144,8 @@ attach_locked(struct log *log, enum log_access access, struct log_attachment *at
     int rc = log_tail(log, &tail);
     if (rc < 0)
         return rc;
-    if (writes && log->options.role == LOG_ROLE_FOLLOWER)
-        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "this replica is not the leader");
+    if (writes && (rc = log_check_writable(log)) < 0)
+        return rc;
     if (writes)
         prealloc_add_writer(log);
     log->has_direct_writer |= writes;

@@ -448,6 +448,9 @@ int log_evict(struct log *log);
  */
 int log_evict_if_stalled(struct log *log);
 
+/** Returns 0 if producers may append, or NOT_LEADER_OR_FOLLOWER. Requires log->mutex. */
+int log_check_writable(const struct log *log);
+
 /** Deletes the segments that lie entirely below the log start offset. Returns 0 or an error. */
 int log_delete_old_segments(struct log *log);
 
