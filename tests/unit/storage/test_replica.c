@@ -329,6 +329,12 @@ test_first_replica_added(void)
         else
             follower_fixture_reopen(&f, (enum follower_outage)outage);
         CU_ASSERT_EQUAL(f.storage.log->generation->view.control->layout, SHM_LAYOUT_VERSION);
+        if (outage == FOLLOWER_PAGE_DELETED) { /* it may have lost records, so it must not append */
+            struct log_attachment attachment;
+            CU_ASSERT_EQUAL(log_attach(f.storage.log, LOG_ACCESS_WRITE, &attachment),
+                -BUS_ERR_NOT_LEADER_OR_FOLLOWER);
+            CU_ASSERT_EQUAL(log_clear_loss(f.storage.log), 0);
+        }
         CU_ASSERT_EQUAL(fixture_append(&f.storage, 1, 10, 1), 5);
         CU_ASSERT_EQUAL(bounds().visible_offset, 5);
         follower_fixture_reopen(&f, FOLLOWER_REBOOT);
