@@ -2,16 +2,22 @@
 """Tests libbus's consumer in a cluster: reading in place on every in-sync replica and with Fetch
 elsewhere, fail-overs, truncation, and a group with members on all brokers."""
 
+import os
 import pathlib
 import struct
 
 import cluster
 import group_member
+import harness
 import kafka_wire
 import tap
 from group_member import Member, poll_until, poll_until_error, send
 
-SETTINGS = {**group_member.SETTINGS, "leader.imbalance.check.interval.ms": 0}
+SETTINGS = {
+    **group_member.SETTINGS,
+    "leader.imbalance.check.interval.ms": 0,
+    "socket.mode": "0666",
+}
 INCREMENTAL_ALTER_CONFIGS, RESOURCE_BROKER = 44, 4
 FORMAT = "%o %T %k %s %h\\n"
 
@@ -104,6 +110,23 @@ def deleted_topic(brokers):
         poll_until_error(member, "UNKNOWN_TOPIC_OR_PARTITION", "deleted")
         assert not member.read
     end(*members)
+
+
+def revoked_access(brokers):
+    if os.geteuid() != 0:
+        raise tap.Skip("acting as another user requires root")
+    leader, _, _ = create(brokers, "secret", 2, "access.read=*")
+    readers = []
+    for broker in brokers:
+        command = [broker.program("busctl"), "--socket", broker.socket, "consume", "secret"]
+        env = harness.without_leak_check(broker.environment())
+        readers.append(broker.spawn(command, "reader", env=env, preexec=harness.drop_root))
+    send(leader, "secret", 1)
+    for reader in readers:
+        reader.wait_for_line("^0$")
+    leader.busctl("topic", "alter", "secret", "-c", "access.read=self")
+    for reader in readers:
+        assert reader.wait() != 0 and "access.read" in reader.err(), reader.tail()
 
 
 def killed_leader(brokers):
@@ -217,6 +240,7 @@ def group_on_all_brokers(brokers):
 with cluster.Cluster(3, settings=SETTINGS) as shared:
     tap.run("every broker returns the same records, in place or by Fetch", same_records, shared)
     tap.run("every broker reports a topic that was deleted and recreated", deleted_topic, shared)
+    tap.run("a consumer on any broker loses its access", revoked_access, shared)
     tap.run("consumers continue when the leader is killed", killed_leader, shared)
     tap.run("a consumer leaves a stalled follower, and returns", stalled_follower, shared)
     tap.run("consumers detect the truncation by an unclean election", unclean_election, shared)
