@@ -12,12 +12,12 @@
 #include <string.h>
 
 enum {
-    LOCK_WAIT_MS = 20,          /* for the append lock, before the stall is reported */
-    REATTACH_WAIT_MS = 500,     /* for a response, with the writer lock held */
-    SPACE_WAIT_MS = 20,         /* for preallocation, which takes busd a few ms */
-    SPACE_POLL_US = 100,        /* between checks for preallocated space */
-    HOLD_MS_MAX = 100,          /* a held batch has no delivery.timeout.ms yet */
-    UNCOMMITTED_BACKLOG = 4096, /* after a fail-over, each may need a request of its own */
+    LOCK_WAIT_MS = 20,         /* for the append lock, before the stall is reported */
+    REATTACH_WAIT_MS = 500,    /* for a response, with the writer lock held */
+    SPACE_WAIT_MS = 20,        /* for preallocation, which takes busd a few ms */
+    SPACE_POLL_US = 100,       /* between checks for preallocated space */
+    HOLD_MS_MAX = 100,         /* a held batch has no delivery.timeout.ms yet */
+    UNCOMMITTED_BACKLOG = 256, /* after a fail-over, each may need a request of its own */
     CONTEXTS_MIN = 64,
     HEADERS_ON_STACK = 16,
 };

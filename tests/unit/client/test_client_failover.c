@@ -426,7 +426,11 @@ static void
 test_two_failovers(void)
 {
     set_up(0, DEFAULTS);
-    send_async(500);
+    for (int i = 0; i < 500; i++) {
+        send_async(1);
+        CU_ASSERT_EQUAL(bus_flush(producer, 0), -BUS_ERR_TIMED_OUT); /* one batch each */
+    }
+    CU_ASSERT_EQUAL(local_end(), 500);
     state.silent_node = 1;
     state.resolve_error = BUS_ERR_OFFSET_NOT_AVAILABLE;
     depose_local_leader(1);
