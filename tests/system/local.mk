@@ -18,6 +18,7 @@ SYSTEM_TESTS = \
 	tests/system/cluster/consumer.py \
 	tests/system/cluster/coordinator.py \
 	tests/system/cluster/join.py \
+	tests/system/cluster/producer.py \
 	tests/system/cluster/replication.py \
 	tests/system/cluster/routing.py \
 	tests/system/daemon/admin.py \

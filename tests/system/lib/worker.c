@@ -53,7 +53,7 @@ enum {
     RECORDS_MAX = 512,
     HEADERS_MAX = 16,
     POLL_MS = 100,
-    FLUSH_MS = 60000,
+    FLUSH_MS = 120000,
 };
 
 static volatile sig_atomic_t stopping;

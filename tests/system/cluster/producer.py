@@ -1,0 +1,195 @@
+# SPDX-License-Identifier: Apache-2.0
+"""libbus producers on every broker of a cluster, while the leader of their partition fails.
+
+The producers on the leader append in place, and the others use tunnels. Every record is
+acknowledged, and is in the log once, in order, at the offset that was reported."""
+
+import contextlib
+import itertools
+import pathlib
+import re
+import signal
+
+import cluster
+import harness
+import history
+import tap
+
+IN_DOUBT = 100  # batches; a broker remembers five
+BURST = 2000
+NUMBERS = itertools.count(1)
+
+
+def appends_in_place(worker, topic):
+    """Returns true if the worker has mapped a segment of the topic for writing."""
+    maps = pathlib.Path(f"/proc/{worker.pid}/maps").read_text()
+    return re.search(rf" rw-s .*/topics/{topic}-0/", maps)
+
+
+@contextlib.contextmanager
+def paused(worker):
+    worker.signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        worker.signal(signal.SIGCONT)
+
+
+class Load:
+    """A new topic with a fast and a slow producer on each broker.
+
+    With acks=all, the fast ones are asynchronous. With acks=1, a retry may duplicate a batch, which
+    the checker accepts only if it is a single record."""
+
+    def __init__(self, brokers, acks="all"):
+        self.brokers = brokers
+        self.acks = acks
+        self.topic = f"t{next(NUMBERS)}"
+        brokers.node(1).busctl("topic", "create", self.topic, "-p", 1, "-r", 3)
+        kind = "stream" if acks == "all" else "produce"
+        self.streams = {broker: self.start(broker, kind, 2000) for broker in brokers}
+        self.workers = [self.start(broker, "produce", 5000) for broker in brokers]
+        self.workers += self.streams.values()
+        self.finite = []  # producers that exit by themselves
+
+    def start(self, broker, kind, pause_us):
+        settings = (f"acks={self.acks}", f"worker.pause_us={pause_us}")
+        return broker.worker(kind, self.topic, next(NUMBERS), 0, *settings)
+
+    def __enter__(self):
+        self.wait_in_place()
+        return self
+
+    def __exit__(self, failure, *_):
+        if failure:
+            for worker in self.workers + self.finite:
+                worker.kill()
+            return
+        self.brokers.wait_healthy()
+        self.wait_in_place()
+        self.workers += self.finite
+        for worker in self.workers:
+            assert worker.stop(2 * harness.TIMEOUT_S) == 0, worker.tail()
+            assert worker.count("ack") == worker.count("send"), worker.tail()
+        acks = [line for w in self.workers for line in w.lines() if line.startswith("ack")]
+        last = max(int(line.split()[-1]) for line in acks)
+        # With acks=1, the high watermark follows the acknowledgments.
+        self.brokers.until(
+            lambda: (self.brokers.partition(self.topic)["end_offset"] or 0) > last,
+            "all records to be visible",
+        )
+        log = self.brokers.leader(self.topic).read_all(self.topic)
+        history.expect_valid(self.workers, log, duplicates_allowed=self.acks != "all")
+
+    def catch_up(self, workers):
+        """Waits until the workers have acknowledgments for records that they send from now on."""
+        for worker, sent in [(worker, worker.count("send")) for worker in workers]:
+            worker.until(lambda w, sent=sent: w.count("ack") > sent, "new acknowledgments")
+
+    def wait_in_place(self):
+        """Waits until all producers run, in place on the leader."""
+        self.catch_up(self.workers)
+
+        def find():
+            leader = self.brokers.leader(self.topic)
+            return appends_in_place(self.streams[leader], self.topic)
+
+        self.brokers.until(find, "direct appends on the leader")
+
+    @contextlib.contextmanager
+    def batches_in_doubt(self):
+        """Yields the leader while its followers are stopped and many batches wait for them."""
+        leader = self.brokers.leader(self.topic)
+        stream = self.streams[leader]
+        first, second = self.brokers.others(leader)
+        with first.paused(), second.paused():
+            stream.until(lambda w: w.count("send") - w.count("ack") >= IN_DOUBT, "a backlog")
+            yield leader
+
+    def wait_failover(self, old):
+        """Waits until the producers of the other brokers have continued with a new leader."""
+        leader = self.brokers.leader(self.topic, other_than=old)
+        self.catch_up(self.streams[broker] for broker in self.brokers.others(old))
+        return leader
+
+
+def leader_killed(brokers):
+    """The first leader has truncated its log, and missed two elections, when its producers ask."""
+    with Load(brokers) as load:
+        with load.batches_in_doubt() as first:
+            # Each of these records fills a batch.
+            burst = first.worker("stream", load.topic, next(NUMBERS), BURST, "batch.size=128")
+            burst.until(lambda w: w.count("send") == BURST, "all records to be sent")
+            load.finite.append(burst)
+            first.kill()
+        second = load.wait_failover(first)
+        with paused(load.streams[first]):
+            first.start()
+            brokers.wait_healthy()
+            second.kill()
+            brokers.leader(load.topic, other_than=second)
+            second.start()
+
+
+def leader_stopped(brokers):
+    """The leader continues after it was replaced, and must acknowledge nothing of its own."""
+    with Load(brokers) as load, contextlib.ExitStack() as stopped:
+        with load.batches_in_doubt() as leader:
+            stopped.enter_context(leader.paused())
+        load.wait_failover(leader)
+
+
+def shared_memory_lost(brokers):
+    """The restarted leader cannot fence the page that the producers wait on."""
+    with Load(brokers) as load:
+        with load.batches_in_doubt() as leader:
+            leader.kill()
+            leader.remove_shared_memory()
+            leader.start()
+
+
+def new_generation(brokers):
+    """flush.messages revokes direct access, which ends the shm generation but not the epoch."""
+    with Load(brokers) as load:
+        for change in ("flush.messages=1000000", "flush.messages"):
+            brokers.node(1).busctl("topic", "alter", "-c", change, load.topic)
+            load.catch_up(load.workers)
+        leader = brokers.leader(load.topic)
+        assert leader.stop() == 0, leader.busd.tail()
+        leader.start()
+
+
+def handover(brokers):
+    """A graceful stop loses nothing even with acks=1. Producers on that broker wait for it."""
+    with Load(brokers, acks="1") as load:
+        leader = brokers.leader(load.topic)
+        assert leader.stop() == 0, leader.busd.tail()
+        load.wait_failover(leader)
+        leader.start()
+
+
+def lease_ends(brokers):
+    brokers.node(1).busctl("topic", "create", "leased", "-p", 1, "-r", 3)
+    leader = brokers.leader("leased")
+    settings = ("acks=1", "delivery.timeout.ms=300", "worker.pause_us=2000")
+    worker = leader.worker("produce", "leased", next(NUMBERS), 0, *settings)
+    worker.until(lambda w: w.count("ack") and appends_in_place(w, "leased"), "direct appends")
+    leader.kill()
+    worker.wait_for_lines("fail", 2)
+    acked = worker.count("ack")
+    worker.wait_for_lines("fail", 1)
+    assert worker.count("ack") == acked, worker.tail()
+    assert "lease has ended" in worker.out(), worker.tail()
+    leader.start()
+    worker.wait_for_lines("ack", 5)
+    assert worker.stop() == 0, worker.tail()
+
+
+with cluster.Cluster(3, settings={"broker.session.timeout.ms": 3000}) as shared:
+    tap.run("a graceful stop loses nothing with acks=1", handover, shared)
+    tap.run("a new shm generation in the same epoch", new_generation, shared)
+    tap.run("two leaders are killed with batches in doubt", leader_killed, shared)
+    tap.run("the leader is stopped with batches in doubt", leader_stopped, shared)
+    tap.run("the leader loses its shared memory with batches in doubt", shared_memory_lost, shared)
+    tap.run("acks=1 waits after the lease has ended", lease_ends, shared)
+tap.done()
