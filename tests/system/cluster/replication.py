@@ -301,6 +301,23 @@ def failed_flush(brokers):
         t.wait(c, isr=[a, b, c])
 
 
+def invalid_direct_batch(brokers):
+    a, b, c = ordered(brokers)
+    with Topic(brokers, "invalid", [c, a], min_insync_replicas=2) as t:
+        t.produce(c, batch(b"valid"))
+        a.stop()
+        c.busctl("produce", "--acks", "1", t.name, stdin="invalid")
+        # A direct writer can stamp any epoch, which the CRC does not cover.
+        (path,) = [p for p in c.partition_dir(t.name).glob("0*.log") if b"invalid" in p.read_bytes()]
+        with open(path, "r+b") as segment:
+            segment.seek(segment.read().index(b"invalid") - 67 + 12)
+            segment.write((99).to_bytes(4, "big"))
+        a.start()
+        t.wait(c, leader=a, isr=[a, c])
+        t.produce(a, batch(b"next"))
+        t.wait_stored([a, c], ["valid", "next"])
+
+
 def full_follower(brokers):
     a, b, c = ordered(brokers)
     full = a.directory / "full"
@@ -362,6 +379,7 @@ def main():
             ("a restart within the grace keeps the leader and its epoch", restart_keeps_the_epoch),
             ("a leader that has lost its files steps down", lost_log),
             ("a leader whose flush fails steps down", failed_flush),
+            ("an invalid batch of a direct writer is truncated", invalid_direct_batch),
             ("a follower with a full disk leaves the ISR and returns", full_follower),
             ("a follower that missed a cleanup copies the log again", cleanup),
         ):
