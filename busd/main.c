@@ -9,6 +9,7 @@
 #include "base/programs.h"
 #include "config/config_file.h"
 #include "daemon.h"
+#include "membership.h"
 #include "process/fd.h"
 
 #include <malloc.h>
@@ -60,6 +61,8 @@ check_config(const struct config *config)
     int rc = config_data_dir(&config->settings, data);
     if (rc == 0)
         rc = config_socket_path(&config->settings, socket);
+    if (rc == 0)
+        rc = membership_check_config(config);
     if (rc < 0)
         return report_failure(rc);
     printf("configuration: %s\ndata: %s\nsocket: %s\nall settings are valid\n",

@@ -43,6 +43,14 @@ parse_listener(const char *text, struct endpoint *listener)
     return problem ? err_set(BUS_ERR_INVALID_CONFIG, "cluster.listener=%s: %s", text, problem) : 0;
 }
 
+int
+membership_check_config(const struct config *config)
+{
+    struct endpoint listener;
+    const char *text = settings_text(&config->settings, BROKER_CLUSTER_LISTENER);
+    return text[0] == '\0' ? 0 : parse_listener(text, &listener);
+}
+
 static const char *
 cluster_id(const struct local_member *m)
 {

@@ -9,6 +9,9 @@ struct config;
 struct controller;
 struct transport;
 
+/** Validates cluster.listener, without using it. Returns 0 or INVALID_CONFIG. */
+int membership_check_config(const struct config *config);
+
 /**
  * Joins a cluster if --join asks for it and the data directory is not a member yet. Then creates
  * `*transport`, which the caller starts and frees; it stays NULL without a cluster.listener. Call

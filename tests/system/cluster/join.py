@@ -51,6 +51,8 @@ def bad_listeners():
         ):
             broker.settings["cluster.listener"] = listener
             expect_failure(broker, text)
+        broker.settings["cluster.listener"] = "[::]:9192"
+        expect_failure(broker, "wildcard", arguments=("--check-config",))
     assert members() == 1
 
 
@@ -175,6 +177,10 @@ def new_address_and_copy():
         c.settings["cluster.listener"] = f"{c.address}:{cluster.PORT + 1}"
         c.start()
         brokers.wait_healthy()
+        brokers.until(
+            lambda: all(m["state"] == "up" for b in brokers for m in b.status()["brokers"]),
+            "all brokers to be connected",
+        )
         copy.start()
         for node in (1, 2):
             copy.busd.wait_for_line(f"cannot connect to broker {node} .* a copy of the data dir")
