@@ -132,13 +132,14 @@ def route_errors(a, edge):
 
 
 def new_topic_is_known(brokers, edge):
-    """The serving broker may apply the creation later than the origin."""
-    for i, target in enumerate(brokers.others(edge)):
-        with routed(edge, target) as client:
-            client.api_versions()
-            edge.busctl("topic", "create", f"fresh-{i}", "-r", 1)
-            response = client.request(wire.METADATA, 1, b"\0\0\0\1" + wire.text(f"fresh-{i}"))
-            assert b"\0\0" + wire.text(f"fresh-{i}") in response.raw
+    """The request reaches the serving broker before that has applied the creation."""
+    target = brokers.others(edge, brokers.controller())[0]
+    with routed(edge, target) as client:
+        client.api_versions()
+        with target.paused():
+            edge.busctl("topic", "create", "fresh", "-r", 1)
+            client.send(wire.METADATA, 1, b"\0\0\0\1" + wire.text("fresh"))
+        assert b"\0\0" + wire.text("fresh") in client.receive().raw
 
 
 def rights_by_name(a, edge):
@@ -323,13 +324,21 @@ def broker_dies(brokers, edge):
     assert end_offsets(edge, "lost") == [1]
 
 
-def broker_stops_responding(brokers, edge):
-    """The request is in flight when the broker is fenced, and the new leader serves it."""
+def broker_is_fenced(brokers, edge):
+    """The origin still reaches the broker, so only the fencing can end the request."""
     victim = brokers.leader("spread", 0)
     before = end_offsets(edge, "spread")
-    configure(edge, "broker.session.timeout.ms", 2000)
-    with victim.paused():
-        assert end_offsets(edge, "spread") == before
+    local_topic(victim, "quiet")
+    with routed(edge, victim) as client:
+        client.api_versions()
+        client.send(wire.FETCH, 4, wire.fetch("quiet", 1, 600000))
+        configure(edge, "broker.session.timeout.ms", 2000)
+        for other in brokers.others(victim, edge):
+            brokers.cut(victim, other)
+            brokers.cut(other, victim)
+        assert client.closed()
+    harness.until(lambda: edge.partitions("spread")[0]["leader"] != victim.node, "a new leader")
+    assert end_offsets(edge, "spread") == before
 
 
 def main():
@@ -357,7 +366,7 @@ def main():
         tap.run("a tunnel from a SASL listener requires a login", sasl_stays_required, a, edge)
         tap.run("a tunnel from a TLS listener requires TLS", tls_stays_required, a, edge, authority)
         tap.run("a broker dies during a request", broker_dies, brokers, edge)
-        tap.run("a broker stops responding", broker_stops_responding, brokers, edge)
+        tap.run("a tunnel closes when its broker is fenced", broker_is_fenced, brokers, edge)
     tap.run("brokers on one host share the default listeners", default_listeners_on_one_host)
 
 
