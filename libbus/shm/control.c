@@ -170,7 +170,7 @@ shm_boot_id(uint8_t boot_id[SHM_ID_BYTES])
         if (digit < 0)
             continue;
         uint8_t *byte = &boot_id[digits / 2];
-        *byte = digits % 2 ? (uint8_t)(*byte | digit) : (uint8_t)(digit << 4);
+        *byte = (uint8_t)(digits % 2 ? *byte | digit : digit << 4);
         digits++;
     }
     if (digits < 2 * SHM_ID_BYTES)
