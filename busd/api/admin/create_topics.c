@@ -148,7 +148,7 @@ finish_topic(struct api_request *r, int32_t index, int rc, const struct metadata
 {
     const struct create_topics_request *request = r->message;
     struct create_topics_response *response = r->response;
-    struct create_topics_response_topic *out = &response->topics[response->topics_count++];
+    struct create_topics_response_topic *out = &response->topics[index];
     out->name = request->topics[index].name;
     out->configs_count = -1;
     if (delta) {
@@ -182,10 +182,12 @@ handle_create_topics(struct api_request *r)
     for (int32_t i = 0; i < request->topics_count; i++)
         duplicates_add(duplicates, request->topics[i].name);
     duplicates_sort(duplicates);
+    out->topics_count = request->topics_count;
     const struct proposal_iter iter = {.ops = &ops,
         .count = request->topics_count,
         .timeout_ms = request->timeout_ms,
         .validate_only = request->validate_only,
+        .are_independent = true,
         .context = duplicates};
     return proposal_iter_run(r, &iter);
 }

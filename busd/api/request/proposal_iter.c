@@ -8,6 +8,14 @@
 #include "base/programs.h"
 #include "controller/controller.h"
 
+enum { PENDING_MAX = 128 }; /* of independent items */
+
+struct pending_item {
+    struct api_request *request;
+    int32_t index;
+    struct proposal *proposal; /* NULL: the slot is free */
+};
+
 void *
 proposal_iter_context(const struct api_request *r)
 {
@@ -23,46 +31,56 @@ proposal_iter_may_wait(const struct api_request *r)
 }
 
 static void
-finish_item(struct api_request *r, int rc, const struct metadata_delta *delta)
+finish_item(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
 {
     struct proposal_iter *iter = r->state;
-    rc = iter->ops->finish(r, iter->index, rc, delta);
+    rc = iter->ops->finish(r, index, rc, delta);
     if (rc < 0)
         iter->error = rc;
-    if (rc != PROPOSAL_AGAIN)
-        iter->index++;
+    if (rc == PROPOSAL_AGAIN)
+        iter->index = index;
 }
 
 /** Resumes the request after any proposal. The outcome matters only if it is a timeout. */
 static void
 on_settled(void *context, int rc, const struct metadata_delta *delta)
 {
-    struct api_request *r = context;
-    struct proposal_iter *iter = r->state;
+    struct pending_item *item = context;
+    struct proposal_iter *iter = item->request->state;
     (void)delta;
-    iter->pending = NULL;
-    iter->has_timed_out = rc == -BUS_ERR_REQUEST_TIMED_OUT;
-    task_wake(&r->task);
+    item->proposal = NULL;
+    iter->pending_count--;
+    iter->awaits_barrier = false;
+    iter->has_timed_out = iter->has_timed_out || rc == -BUS_ERR_REQUEST_TIMED_OUT;
+    task_wake(&item->request->task);
 }
 
 static void
 on_outcome(void *context, int rc, const struct metadata_delta *delta)
 {
-    finish_item(context, rc, delta);
+    const struct pending_item *item = context;
+    finish_item(item->request, item->index, rc, delta);
     on_settled(context, rc, delta);
 }
 
 static int
-propose(struct api_request *r, const struct metadata_record *record, proposal_callback *done)
+propose(struct api_request *r, int32_t index, const struct metadata_record *record,
+    proposal_callback *done)
 {
     struct proposal_iter *iter = r->state;
-    return controller_propose(r->api->deps.controller, record, request_now_ms(r) + iter->timeout_ms,
-        done, r, &iter->pending);
+    struct pending_item *item = iter->pending;
+    while (item->proposal)
+        item++;
+    *item = (struct pending_item){r, index, NULL};
+    int rc = controller_propose(r->api->deps.controller, record,
+        request_now_ms(r) + iter->timeout_ms, done, item, &item->proposal);
+    iter->pending_count += rc == 0;
+    return rc;
 }
 
 /** Validates a record, to keep it out of the metadata log if it is invalid, and proposes it. */
 static int
-submit(struct api_request *r, struct metadata_record *record)
+submit(struct api_request *r, int32_t index, struct metadata_record *record)
 {
     const struct proposal_iter *iter = r->state;
     struct metadata_image *image = &r->api->deps.controller->image;
@@ -72,9 +90,9 @@ submit(struct api_request *r, struct metadata_record *record)
     if (rc < 0)
         return rc;
     if (iter->validate_only)
-        finish_item(r, 0, &delta);
+        finish_item(r, index, 0, &delta);
     metadata_delta_fini(&delta);
-    return iter->validate_only ? 0 : propose(r, record, on_outcome);
+    return iter->validate_only ? 0 : propose(r, index, record, on_outcome);
 }
 
 static int
@@ -83,26 +101,28 @@ resume_iteration(struct api_request *r)
     struct proposal_iter *iter = r->state;
     int64_t since_ms = request_now_ms(r);
     r->deadline_ms = -1; /* the controller ends a proposal at its deadline */
-    while (!iter->pending && iter->error == 0 && iter->index < iter->count) {
+    while (!iter->awaits_barrier && iter->pending_count < iter->capacity && iter->error == 0 &&
+           iter->index < iter->count) {
         struct metadata_record record = {0};
         int rc = iter->ops->prepare(r, iter->index, &record);
         if (rc == PROPOSAL_WAIT) {
             r->deadline_ms = iter->started_ms + iter->timeout_ms;
             return HANDLED_PARKED;
         }
+        int32_t index = iter->index++;
         if (rc >= 0 && iter->has_timed_out)
             rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
                 "nothing was changed, because no controller responded within %d ms: a majority of "
                 "the voters must be running; see '" BUSCTL " cluster status'",
                 iter->timeout_ms);
         if (rc == 0)
-            rc = submit(r, &record);
+            rc = submit(r, index, &record);
         if (rc != 0)
-            finish_item(r, rc == PROPOSAL_NONE ? 0 : rc, NULL);
-        if (!iter->pending && request_yields(r, since_ms))
+            finish_item(r, index, rc == PROPOSAL_NONE ? 0 : rc, NULL);
+        if (iter->pending_count < iter->capacity && request_yields(r, since_ms))
             return HANDLED_PARKED;
     }
-    if (iter->pending)
+    if (iter->pending_count > 0)
         return HANDLED_PARKED;
     if (iter->error < 0)
         return err_prefix(iter->error, "cannot complete %s request", r->info->name);
@@ -113,7 +133,8 @@ static void
 cancel_iteration(struct api_request *r)
 {
     struct proposal_iter *iter = r->state;
-    controller_cancel(&iter->pending);
+    for (int32_t i = 0; i < iter->capacity; i++)
+        controller_cancel(&iter->pending[i].proposal);
 }
 
 int
@@ -124,6 +145,10 @@ proposal_iter_run(struct api_request *r, const struct proposal_iter *from)
     if (!iter)
         return -BUS_ERR_NO_MEMORY;
     *iter = *from;
+    iter->capacity = iter->are_independent && iter->count > 1 ? PENDING_MAX : 1;
+    iter->pending = arena_array(&r->arena, (size_t)iter->capacity, sizeof *iter->pending);
+    if (!iter->pending)
+        return -BUS_ERR_NO_MEMORY;
     iter->started_ms = request_now_ms(r);
     /* Clients give up after a request.timeout.ms of their own, which has the same default. They
      * learn the reason only from an earlier response. */
@@ -136,6 +161,7 @@ proposal_iter_run(struct api_request *r, const struct proposal_iter *from)
     /* A record that changes nothing, but is applied after all that were committed before it. */
     const struct metadata_record barrier = {
         .type = METADATA_PARTITION_CHANGE, .node = controller_node_id(r->api->deps.controller)};
-    int rc = image->node_count > 1 && iter->count > 0 ? propose(r, &barrier, on_settled) : 0;
+    iter->awaits_barrier = image->node_count > 1 && iter->count > 0;
+    int rc = iter->awaits_barrier ? propose(r, -1, &barrier, on_settled) : 0;
     return rc < 0 ? rc : resume_iteration(r);
 }

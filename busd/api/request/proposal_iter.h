@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Resumable iteration over the items of a request that changes the metadata. The handler turns each
  * item into a record; the iteration proposes it and parks the request until it has an outcome. One
- * record is pending at a time, so each item sees the effect of those before it.
+ * record is pending at a time, so each item sees the effect of those before it, unless the handler
+ * declares the items independent.
  *
  * In a cluster of several, the iteration first waits until this broker has applied all changes that
  * were complete when the request arrived. So a client may create a topic through one broker and
@@ -18,7 +19,7 @@
 struct api_request;
 struct metadata_delta;
 struct metadata_record;
-struct proposal;
+struct pending_item;
 
 /** Results of the callbacks, besides 0 and negative errors. */
 enum {
@@ -49,11 +50,16 @@ struct proposal_iter {
     int32_t count;      /* of items */
     int32_t timeout_ms; /* the request's TimeoutMs; 0 or less if it sets no limit */
     bool validate_only;
+    /* Several items may be pending, and share flushes. finish() is then called in any order, and
+     * must not return PROPOSAL_AGAIN. */
+    bool are_independent;
     void *context; /* for the handler; see proposal_iter_context() */
 
-    int32_t index;
+    int32_t index; /* of the next item to prepare */
     int64_t started_ms;
-    struct proposal *pending;
+    struct pending_item *pending; /* `capacity` slots */
+    int32_t pending_count, capacity;
+    bool awaits_barrier;
     bool has_timed_out; /* the remaining items fail without being proposed */
     int error;          /* fails the request */
 };
