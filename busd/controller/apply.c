@@ -3,6 +3,7 @@
  */
 #include "base/check.h"
 #include "base/err.h"
+#include "base/trace.h"
 #include "controller/controller_internal.h"
 #include "protocol/arena.h"
 #include "raft/consensus.h"
@@ -107,6 +108,7 @@ apply_snapshot(struct controller *controller, const struct quorum_item *item)
         if (controller->store.deletion_count > 0)
             controller_save(controller);
         image_install(image, &snapshot, on_install, &(struct install){controller, item->index});
+        trace(TRACE_INFO, "installed a snapshot of the metadata at index %" PRId64, item->index);
     } else {
         controller->store.deletion_count = deletion_count;
     }

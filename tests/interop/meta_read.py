@@ -16,7 +16,7 @@ import tap
 import meta_reader
 import reader
 
-CREATE, DELETE, ADD_PARTITIONS, ALTER, NODE_SETTINGS, REGISTER, PRODUCER_IDS = range(1, 8)
+CREATE, DELETE, ADD_PARTITIONS, ALTER, NODE_SETTINGS, REGISTER = range(1, 7)
 ACL_ADD, ACL_REMOVE, USER_SET, USER_REMOVE = range(8, 12)
 PASSWORD = "pencil"
 PARTITIONS = 3
@@ -60,6 +60,8 @@ class Fixture:
         self.add_acls_and_users()
         assert bus.stop() == 0, bus.busd.tail()
         self.meta = meta_reader.Metadata(bus.data / "meta")
+        self.log = meta_reader.Log(bus.data / "raft")
+        self.records = [entry["record"] for entry in self.log.entries.values()]
 
     def add_acls_and_users(self):
         bus = self.bus
@@ -117,22 +119,25 @@ def identity():
 
 
 def log():
-    indexes = [struct.unpack(">q", key)[0] for key in fixture.meta.log]
-    assert indexes == list(range(len(indexes))), indexes
-    actual = [(row["type"], row["name"]) for row in fixture.meta.log.values()]
-    assert (CREATE, "t") in actual and (DELETE, None) in actual and (REGISTER, "") in actual, actual
-    assert (PRODUCER_IDS, None) in actual, actual
-    create = next(row for row in fixture.meta.log.values() if row["name"] == "t")
-    assert create["count"] == len(create["replicas"]) == 1, create
-    add, alter = (
-        row for row in fixture.meta.log.values() if row["type"] in (ADD_PARTITIONS, ALTER)
-    )
+    state, snapshot = fixture.log.state, fixture.log.snapshot
+    (node,) = fixture.meta.identity.values()
+    assert fixture.log.owner == node["instance"] + node["cluster"].encode(), fixture.log.owner
+    assert list(fixture.log.entries) == list(range(2, state["last"] + 1)), state
+    assert fixture.meta.rows[b"x"] == {"applied": state["last"], "raft id": 1}, state
+    assert state["first"] == 2 and snapshot["index"] == snapshot["term"] == 1, (state, snapshot)
+    assert snapshot["members"] == [{"raft id": 1, "node": node["node"], "voter": 1}], snapshot
+    assert sorted(key[:1] for key in snapshot["rows"]) == [b"i", b"n", b"s"], snapshot
+    actual = [(row["type"], row["name"]) for row in fixture.records]
+    assert (CREATE, "t") in actual and (DELETE, None) in actual and (REGISTER, None) in actual, actual
+    create = next(row for row in fixture.records if row["name"] == "t")
+    assert create["count"] == 1 and create["limit"] > 0, create
+    add, alter = (row for row in fixture.records if row["type"] in (ADD_PARTITIONS, ALTER))
     assert add["topic"] == alter["topic"] == create["topic"], (add, alter)
-    assert add["count"] == PARTITIONS and add["replicas"] == create["replicas"], add
+    assert add["count"] == PARTITIONS and add["assignments"] == [], add
     assert alter["settings"] == [(0, "segment.bytes", "1048576")], alter
     assert create["settings"] == [(0, "retention.ms", "86400000")], create
-    deleted_topic = next(row for row in fixture.meta.log.values() if row["name"] == "gone")
-    deleted = next(row for row in fixture.meta.log.values() if row["type"] == DELETE)
+    deleted_topic = next(row for row in fixture.records if row["name"] == "gone")
+    deleted = next(row for row in fixture.records if row["type"] == DELETE)
     assert deleted["topic"] == deleted_topic["topic"], (deleted, deleted_topic)
 
 
@@ -141,7 +146,7 @@ def rows():
     names = {"t", "__consumer_offsets", *(f"many-{i}" for i in range(MANY))}
     assert set(topics) == names, sorted(set(topics) ^ names)
     key, topic = topics["t"]
-    create = next(row for row in fixture.meta.log.values() if row["name"] == "t")
+    create = next(row for row in fixture.records if row["name"] == "t")
     settings = {"retention.ms": "86400000", "segment.bytes": "1048576"}
     assert key == create["topic"] and topic["settings"] == settings, topic
     assert len(topic["partitions"]) == PARTITIONS, topic
@@ -149,19 +154,18 @@ def rows():
     for partition in topic["partitions"]:
         assert partition["leader"] == node["node"], partition
         assert partition["replicas"] == partition["in sync"] == [node["node"]], partition
-    assert fixture.meta.rows[b"n" + struct.pack(">i", node["node"])] == {"host": "", "port": 0}
-    allocated = sum(
-        row["count"] for row in fixture.meta.log.values() if row["type"] == PRODUCER_IDS
-    )
-    assert fixture.meta.rows[b"p"] == allocated > 0, allocated
+    row = fixture.meta.rows[b"n" + struct.pack(">i", node["node"])]
+    assert (row["raft id"], row["fenced"], row["host"], row["port"]) == (1, 0, "", 0), row
+    assert fixture.meta.rows[b"l"] == {"boot": row["boot"], "boots": 0} and any(row["boot"]), row
+    assert fixture.meta.rows[b"p"] == 1000
 
 
 def acls():
     ((key, row),) = ((key, row) for key, row in fixture.meta.rows.items() if key[:1] == b"a")
     expected = {"resource": 2, "pattern": 4, "name": "orders-", "principal": "User:anna"}
     assert row == {**expected, "host": "10.0.0.1", "operation": 3, "permission": 3}, row
-    added = [c for c in fixture.meta.log.values() if c["type"] == ACL_ADD]
-    removed = [c for c in fixture.meta.log.values() if c["type"] == ACL_REMOVE]
+    added = [c for c in fixture.records if c["type"] == ACL_ADD]
+    removed = [c for c in fixture.records if c["type"] == ACL_REMOVE]
     assert [c["topic"] for c in added] == [key[1:], removed[0]["topic"]] and len(removed) == 1
     assert added[0]["more"] == row and added[1]["more"]["permission"] == 2, added
 
@@ -176,11 +180,8 @@ def users():
         stored = hashlib.new(digest, hmac.digest(salted, b"Client Key", digest)).digest()
         assert row["stored key"] == stored and len(row["salt"]) == 32, row
         assert row["server key"] == hmac.digest(salted, b"Server Key", digest), row
-    actual = [
-        (c["type"], c["name"])
-        for c in fixture.meta.log.values()
-        if c["type"] in (USER_SET, USER_REMOVE)
-    ]
+    types = (USER_SET, USER_REMOVE)
+    actual = [(c["type"], c["name"]) for c in fixture.records if c["type"] in types]
     assert actual == [(USER_SET, "anna")] * 2 + [(USER_SET, "gone"), (USER_REMOVE, "gone")], actual
 
 
@@ -211,7 +212,7 @@ def checkpoints():
 
 
 def pending_deletions():
-    deleted_topic = next(row for row in fixture.meta.log.values() if row["name"] == "gone")
+    deleted_topic = next(row for row in fixture.records if row["name"] == "gone")
     expected = {
         deleted_topic["topic"]: {"name": "gone", "partitions": deleted_topic["count"], "memory": 0}
     }

@@ -93,8 +93,8 @@ class Fields:
         length = self.number("h")
         return None if length == -1 else self.take(length).decode()
 
-    def format_version(self):
-        expect(self.number("b") == 1, "unknown format version")
+    def format_version(self, version=1):
+        expect(self.number("b") == version, "unknown format version")
 
     def array(self, fmt, each):
         return [each() for _ in range(self.number(fmt))]
@@ -144,27 +144,44 @@ def metadata_record(f):
     return {**row, "more": more(f)} if more else row
 
 
+def addresses(f):
+    return {"key": f.take(32), "host": f.string(), "port": f.number("i"), "listeners": f.string()}
+
+
+def partition_change(f):
+    row = {"topic": f.uuid(), "partition": f.number("i"), "epoch": f.number("i")}
+    row.update({"leader": f.node(), "in sync": f.array("b", f.node)})
+    return {**row, "node epochs": [f.number("i") for _ in row["in sync"]]}
+
+
 def record_header(f):
-    f.format_version()
-    return {
+    f.format_version(2)
+    row = {
         "type": f.number("b"),
         "name": f.string(),
         "topic": f.uuid(),
         "node": f.node(),
         "count": f.number("i"),
+        "limit": f.number("q"),
+        "factor": f.number("i"),
         "replicas": f.array("b", f.node),
-        "settings": f.array("i", lambda: (f.number("b"), *f.setting())),
+        "assignments": f.array("i", lambda: f.array("b", f.node)),
+        "changes": f.array("i", lambda: partition_change(f)),
+        "addresses": f.array("b", lambda: addresses(f)),
     }
+    if row["type"] in (13, 14):
+        row.update({"invitation": f.take(32), "time": f.number("q")})
+    return {**row, "settings": f.array("i", lambda: (f.number("b"), *f.setting()))}
 
 
 def partition(f):
-    names = ("leader", "leader epoch", "epoch")
-    row = {name: f.number("i") for name in names}
-    return {**row, "replicas": f.array("b", f.node), "in sync": f.array("b", f.node)}
+    row = {name: f.number("i") for name in ("leader", "leader epoch", "epoch")}
+    lists = ("replicas", "in sync", "eligible", "adding")
+    return {**row, **{name: f.array("b", f.node) for name in lists}}
 
 
 def state_entry(key, f):
-    f.format_version()
+    f.format_version(2)
     if key[:1] == b"t" and len(key) == 17:
         return {
             "name": f.string(),
@@ -172,9 +189,17 @@ def state_entry(key, f):
             "settings": dict(f.array("i", f.setting)),
         }
     if key[:1] == b"n" and len(key) == 5:
-        return {"host": f.string(), "port": f.number("i")}
-    if key[:1] == b"r" and len(key) == 5:
+        row = {"raft id": f.number("q"), "epoch": f.number("i"), "fenced": f.number("b")}
+        return {**row, "boot": f.uuid(), "boots": f.number("i"), **addresses(f)}
+    if key == b"i":
+        return {
+            "last raft id": f.number("q"),
+            "invitations": f.array("i", lambda: (f.take(32), f.number("i"), f.number("q"))),
+        }
+    if key == b"l":
         return {"boot": f.uuid(), "boots": f.number("i")}
+    if key == b"x":
+        return {"applied": f.number("q"), "raft id": f.number("q")}
     if key == b"s":
         return dict(f.array("i", f.setting))
     if key[:1] == b"a" and len(key) == 17:
@@ -195,7 +220,7 @@ def checkpoint(data):
 
 
 def pending_deletion(f):
-    f.format_version()
+    f.format_version(2)
     return {"name": f.string(), "partitions": f.number("i"), "memory": f.number("b")}
 
 
@@ -264,7 +289,6 @@ class Metadata:
         }
         decode = {
             "identity": lambda _, data: parse_all(data, identity),
-            "log": lambda _, data: parse_all(data, metadata_record),
             "rows": lambda key, data: parse_all(data, lambda f: state_entry(key, f)),
             "checkpoints": lambda _, data: checkpoint(data),
             "removals": lambda _, data: parse_all(data, pending_deletion),
@@ -275,6 +299,49 @@ class Metadata:
         for table, pairs in self.raw.items():
             rows = {key: decode[table](key, data) for key, data in pairs.items()}
             setattr(self, table, rows)
+
+
+def log_state(f):
+    f.format_version()
+    names = ("term", "vote", "commit", "first", "last", "snapshot bytes")
+    return {name: f.number("q") for name in names}
+
+
+def raft_member(f):
+    return {"raft id": f.number("q"), "node": f.node(), "voter": f.number("b")}
+
+
+def log_entry(f):
+    row = {"term": f.number("q"), "type": f.number("b")}
+    row.update({"incarnation": f.number("q"), "sequence": f.number("q")})
+    if row["type"] == 3:
+        return {**row, "members": [raft_member(f) for _ in range((len(f.data) - f.at) // 13)]}
+    return {**row, "record": metadata_record(f)} if row["type"] == 1 else row
+
+
+def snapshot(f):
+    row = {name: f.number("q") for name in ("index", "term", "members index")}
+    row.update({"members": f.array("B", lambda: raft_member(f)), "rows": {}})
+    while f.at < len(f.data):
+        key_bytes, value_bytes = f.number("I"), f.number("I")
+        key = f.take(key_bytes)
+        row["rows"][key] = parse_all(f.take(value_bytes), lambda f, key=key: state_entry(key, f))
+    return row
+
+
+class Log:
+    """The decoded metadata log: its owner, state, snapshot and entries."""
+
+    def __init__(self, directory):
+        tables = Environment(directory / "data.mdb").tables
+        expect(set(tables) == {"owner", "log"}, f"unexpected tables {sorted(tables)}")
+        self.owner = content(b"owner", tables["owner"][b"owner"])
+        values = {struct.unpack(">q", k)[0]: content(k, v) for k, v in tables["log"].items()}
+        self.state = parse_all(values[0], log_state)
+        self.entries = {k: parse_all(v, log_entry) for k, v in values.items() if k > 0}
+        chunks = b"".join(values[key] for key in sorted(values, reverse=True) if key < 0)
+        expect(len(chunks) == self.state["snapshot bytes"], "wrong snapshot size")
+        self.snapshot = parse_all(chunks, snapshot)
 
 
 def backup(path):

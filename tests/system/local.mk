@@ -16,6 +16,7 @@ SYSTEM_TESTS = \
 	tests/system/client/embedding.py \
 	tests/system/cluster/admin.py \
 	tests/system/cluster/consumer.py \
+	tests/system/cluster/controller.py \
 	tests/system/cluster/coordinator.py \
 	tests/system/cluster/join.py \
 	tests/system/cluster/producer.py \
@@ -44,6 +45,7 @@ SYSTEM_TESTS = \
 	tests/system/fault/shared_memory.py \
 	tests/system/fault/stopped_writer.py \
 	tests/system/fault/stuck_clients.py \
+	tests/system/fault/upgrade.py \
 	tests/system/group/groups.py \
 	tests/system/group/groups_wire.py \
 	tests/system/group/member_commits.py \

@@ -126,6 +126,9 @@ tests_unit_unit_SOURCES += \
 	tests/unit/fixture/write_spy.h
 
 tests_unit_unit_SOURCES += \
+	tests/unit/raft/test_quorum.c
+
+tests_unit_unit_SOURCES += \
 	tests/unit/metadata/test_apply_security.c \
 	tests/unit/metadata/test_controller.c \
 	tests/unit/metadata/test_election.c \
