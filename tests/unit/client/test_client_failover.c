@@ -120,8 +120,10 @@ static void
 on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
 {
     (void)context;
-    if ((intptr_t)opaque == state.delivered)
-        state.deliveries[state.delivered++] = *delivery;
+    if ((intptr_t)opaque != state.delivered)
+        return; /* out of order: the test then misses the record */
+    state.deliveries[state.delivered] = *delivery;
+    state.delivered++;
 }
 
 static struct shm_fixture_options
