@@ -299,7 +299,8 @@ load(void *snapshot, const struct image_entry *entry)
 static void
 describe_delta(void *context, const struct metadata_delta *delta)
 {
-    strcat(context, delta->type == METADATA_TOPIC_DELETE ? delta->topic->name : "!");
+    char *text = context;
+    text[strlen(text)] = delta->type == METADATA_TOPIC_DELETE ? delta->topic->name[0] : '!';
 }
 
 static void
