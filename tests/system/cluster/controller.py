@@ -104,7 +104,8 @@ def lost_log(brokers):
 
 def create_many(broker, count):
     """Creates topics with one request, whose records share flushes."""
-    topics = (kafka_wire.text(f"m{i}") + struct.pack(">ihii", 1, 1, 0, 0) for i in range(count))
+    one_replica = struct.pack(">ihiiiii", -1, -1, 1, 0, 1, broker.node, 0)
+    topics = (kafka_wire.text(f"m{i}") + one_replica for i in range(count))
     body = struct.pack(">i", count) + b"".join(topics) + struct.pack(">i?", 0, False)
     with kafka_wire.Client(broker.kafka()[0]) as client:
         response = client.request(CREATE_TOPICS, 2, body)
