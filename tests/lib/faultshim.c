@@ -26,7 +26,8 @@
  *     status 2 at startup, because a fault that never fires would let every test pass.
  *
  *   SHMBUS_FAULT_WHEN=FILE  count calls only while FILE exists, so that a test can let a program
- *                           start normally and then create FILE.
+ *                           start normally and then create FILE. If FILE is not empty, only the
+ *                           rules that it quotes count calls.
  *   SHMBUS_FAULT_LOG=FILE   append a line "pid when call n action path" when a rule fires.
  *   SHMBUS_WALL=FILE        add an offset in seconds to CLOCK_REALTIME. FILE holds 8 bytes in host
  *                           byte order, which the test may overwrite at any time.
@@ -56,7 +57,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { RULES_MAX = 16, PATH_TEXT_BYTES_MAX = 512 };
+enum { RULES_MAX = 16, RULE_BYTES_MAX = 512, PATH_TEXT_BYTES_MAX = 512 };
 
 #define CALLS(X)                                                                                   \
     X(accept)                                                                                      \
@@ -105,6 +106,7 @@ static const struct {
     {"EAGAIN", EAGAIN}};
 
 struct rule {
+    char text[RULE_BYTES_MAX];
     bool after;
     enum call call;
     char path[128]; /* "" matches every path */
@@ -196,10 +198,11 @@ parse_action(struct rule *rule, const char *text, const char *delay, const char 
 static void
 parse_rule(struct rule *rule, const char *rule_text)
 {
-    char text[512];
+    char text[RULE_BYTES_MAX];
     if (strlen(rule_text) >= sizeof text)
         reject_rule(rule_text, "too long");
     memcpy(text, rule_text, strlen(rule_text) + 1);
+    memcpy(rule->text, rule_text, strlen(rule_text) + 1);
     char *rest = text;
     char *when = strsep(&rest, ":");
     char *call = strsep(&rest, ":");
@@ -257,7 +260,7 @@ read_environment(void)
         shadow_open(dir);
     const char *text = getenv("SHMBUS_FAULT");
     while (text && *text) {
-        char one[512];
+        char one[RULE_BYTES_MAX];
         size_t length = strcspn(text, ";");
         if (length >= sizeof one || rules_count == RULES_MAX)
             reject_rule(text, "too long, or too many rules");
@@ -277,6 +280,23 @@ static bool
 exists(const char *path)
 {
     return syscall(SYS_faccessat, AT_FDCWD, path, 0 /* F_OK */) == 0;
+}
+
+static bool
+is_armed(const struct rule *rule)
+{
+    char text[RULE_BYTES_MAX];
+    if (!arm_path || !exists(arm_path))
+        return !arm_path;
+    int fd = (int)syscall(SYS_openat, AT_FDCWD, arm_path, O_RDONLY | O_CLOEXEC);
+    if (fd < 0)
+        return errno != ENOENT; /* the process may be out of descriptors */
+    ssize_t length = syscall(SYS_read, fd, text, sizeof text - 1);
+    syscall(SYS_close, fd);
+    if (length <= 0)
+        return true;
+    text[length] = '\0';
+    return strstr(text, rule->text) != NULL;
 }
 
 /* Stores the subject's path in `text`, or "" if it has none. */
@@ -362,7 +382,7 @@ inject_fault(bool after, enum call call, const struct subject *subject)
             name_subject(subject, path), named = true;
         if (rule->path[0] && !strstr(path, rule->path))
             continue;
-        if (arm_path && !exists(arm_path))
+        if (!is_armed(rule))
             continue;
         unsigned long count = atomic_fetch_add_explicit(&rule->count, 1, memory_order_relaxed) + 1;
         if (count != rule->n && !(rule->and_later && count > rule->n))

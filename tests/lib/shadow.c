@@ -191,12 +191,19 @@ write_entries(FILE *to, DIR *dir)
     }
 }
 
-/* Other processes may flush the same directory, so replace the listing atomically. */
+/*
+ * Other threads may flush the same directory. The lock keeps an older listing from replacing a
+ * newer one, and the rename keeps a kill from leaving half of one.
+ */
 static void
 flush_entries(int fd, const char *key)
 {
     char path[sizeof shadow_dir + 16 + KEY_BYTES_MAX];
     char tmp_path[sizeof path + 32];
+    int lock = open_raw(shadow_dir, O_RDONLY);
+    while (syscall(SYS_flock, lock, 2 /* LOCK_EX */) < 0)
+        if (errno != EINTR)
+            die(shadow_dir);
     snprintf(path, sizeof path, "%s/dirs/%s", shadow_dir, key);
     snprintf(tmp_path, sizeof tmp_path, "%s.%ld", path, (long)syscall(SYS_gettid));
     int dir_fd = reopen(fd);
@@ -209,6 +216,7 @@ flush_entries(int fd, const char *key)
     closedir(dir);
     if (fclose(to) != 0 || syscall(SYS_renameat, AT_FDCWD, tmp_path, AT_FDCWD, path) < 0)
         die(path);
+    close(lock);
 }
 
 void

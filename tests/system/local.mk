@@ -18,6 +18,7 @@ SYSTEM_TESTS = \
 	tests/system/cluster/consumer.py \
 	tests/system/cluster/controller.py \
 	tests/system/cluster/coordinator.py \
+	tests/system/cluster/faults.py \
 	tests/system/cluster/join.py \
 	tests/system/cluster/producer.py \
 	tests/system/cluster/replication.py \
@@ -73,11 +74,13 @@ EXTRA_DIST += \
 	tests/system/lib/certificates.py \
 	tests/system/lib/checker.py \
 	tests/system/lib/cluster.py \
+	tests/system/lib/cluster_load.py \
 	tests/system/lib/disk.py \
 	tests/system/lib/group_member.py \
 	tests/system/lib/harness.py \
 	tests/system/lib/history.py \
 	tests/system/lib/kafka_wire.py \
+	tests/system/lib/rdkafka_worker.py \
 	tests/system/lib/scram.py \
 	tests/system/lib/small_disk.py \
 	tests/system/lib/tap.py \

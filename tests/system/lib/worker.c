@@ -23,8 +23,10 @@
  *   worker.pause_us=US     produce: the pause between records, which keeps the history short
  *   worker.from=OFFSET     consume: the start offset
  *   worker.give_up_ms=MS   consume: exit after this long without a record
- *   worker.on_corruption=N consume: after CORRUPT_MESSAGE, 0 exits, 1 polls again, and 2 seeks one
- *                          offset ahead in worker.partition and prints "skip PARTITION OFFSET"
+ *   worker.commit_ms=MS    group: commit after a record this often; prints "commit PARTITION
+ * OFFSET" if the coordinator acknowledges it worker.on_corruption=N consume: after CORRUPT_MESSAGE,
+ * 0 exits, 1 polls again, and 2 seeks one offset ahead in worker.partition and prints "skip
+ * PARTITION OFFSET"
  *
  * Each script line is a record: TIMESTAMP KEY VALUE [NAME VALUE]…, with bytes in hexadecimal, "-"
  * for null and "." for empty. An empty line flushes the producer, which starts a new batch.
@@ -67,6 +69,7 @@ static struct {
     long from;
     long idle_timeout_ms;
     long pause_us;
+    long commit_ms;
     long on_corruption;
     struct bus_config *config;
 } options = {.partition = -1, .size = 200, .from = BUS_OFFSET_BEGINNING, .idle_timeout_ms = -1};
@@ -93,7 +96,8 @@ set_worker_option(const char *text)
         long *value;
     } own[] = {{"worker.partition=", &options.partition}, {"worker.size=", &options.size},
         {"worker.from=", &options.from}, {"worker.give_up_ms=", &options.idle_timeout_ms},
-        {"worker.pause_us=", &options.pause_us}, {"worker.on_corruption=", &options.on_corruption}};
+        {"worker.commit_ms=", &options.commit_ms}, {"worker.pause_us=", &options.pause_us},
+        {"worker.on_corruption=", &options.on_corruption}};
     for (size_t i = 0; i < sizeof own / sizeof own[0]; i++) {
         size_t length = strlen(own[i].name);
         if (strncmp(text, own[i].name, length) == 0) {
@@ -407,6 +411,18 @@ print_generation(struct bus_consumer *consumer)
     last_generation = generation;
 }
 
+static void
+commit_if_due(struct bus_consumer *consumer, const struct bus_record *record)
+{
+    static int64_t due_ms;
+    struct bus_assignment next = {options.topic, record->partition, record->offset + 1};
+    if (options.commit_ms == 0 || now_ms() < due_ms)
+        return;
+    if (bus_commit_offsets(consumer, &next, 1) == 0)
+        printf("commit %d %" PRId64 "\n", (int)next.partition, next.offset);
+    due_ms = now_ms() + options.commit_ms;
+}
+
 static int32_t
 subscribe(struct bus_consumer *consumer)
 {
@@ -433,6 +449,8 @@ consume(struct bus *bus, bool in_group)
             print_generation(consumer);
         for (int i = 0; i < got; i++)
             print_record(&records[i]);
+        if (got > 0 && in_group)
+            commit_if_due(consumer, &records[got - 1]);
         seen += got > 0 ? got : 0;
         if (got != 0) { /* skipping corrupt data offset by offset can take long */
             last_ms = now_ms();
