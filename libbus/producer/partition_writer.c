@@ -143,7 +143,8 @@ static int
 attach_in_cluster(struct partition_writer *writer, int rc, int64_t deadline_ns)
 {
     struct bus *bus = writer->topic->producer->bus;
-    bool is_transient = rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+    /* If the log is offline, the response to Produce tells whether another replica takes over. */
+    bool is_transient = rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER || rc == -BUS_ERR_PARTITION_OFFLINE;
     if (rc == ATTACH_DONE || rc == ATTACH_CHANGED) {
         writer->is_replicated = writer_control_flags(writer) & SHM_FLAG_REPLICATED;
         is_transient = writer->is_replicated && local_broker_attach(bus, deadline_ns) < 0;
@@ -295,6 +296,10 @@ append_replicated(struct partition_writer *writer, const struct append_batch *ba
     int rc = commit_check_append(writer, now_ns);
     if (rc == 0)
         rc = shm_append(view, batch, now_ns + LOCK_WAIT_MS * NS_PER_MS, result);
+    if (rc == -BUS_ERR_PARTITION_OFFLINE)
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
+            "the leader's replica is offline because of a failed flush or corrupt data, and no "
+            "other has taken over yet: see the busd log");
     if (rc != APPEND_DONE)
         return rc;
     if (result->must_kick)

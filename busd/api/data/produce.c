@@ -104,6 +104,19 @@ add_current_leader(struct api_request *r, const struct topic_image *topic,
                 .node_id = leader->id, .host = address.host, .port = address.port};
 }
 
+/** Returns true if `rc` ends this broker's leadership, and another replica can be elected. */
+static bool
+causes_failover(struct api_request *r, const struct produce_partition *partition, int rc)
+{
+    if (rc != -BUS_ERR_KAFKA_STORAGE_ERROR && rc != -BUS_ERR_PARTITION_OFFLINE)
+        return false;
+    const struct topic_image *topic = request_find_topic(r, partition->topic);
+    const struct partition_info *p =
+        topic ? image_find_partition(topic, partition->out->index) : NULL;
+    return p &&
+           (p->isr_count + p->eligible_count > 1 || p->leader != request_cluster(r)->local_node);
+}
+
 static void
 fail_partition(struct api_request *r, struct produce_partition *partition, int rc)
 {
@@ -114,6 +127,9 @@ fail_partition(struct api_request *r, struct produce_partition *partition, int r
     partition->out->error_code = request_error_code(r, rc);
     partition->out->error_message = request_error_text(r);
     partition->out->base_offset = -1;
+    /* libbus takes a storage error as final, which it is only for the last replica. */
+    if (causes_failover(r, partition, rc))
+        partition->out->error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
     p->failed = true;
     if (rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER)
         add_current_leader(r, request_find_topic(r, partition->topic), partition->out);
