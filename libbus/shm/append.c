@@ -430,18 +430,24 @@ copy_batch(const struct shm_control *control, const struct append_batch *batch,
 
 /* The space is preallocated, so a short write means a disk failure or a resource limit. */
 static int
-write_batch(const struct shm_control *control, const struct append_batch *batch,
+write_batch(struct shm_partition *view, const struct append_batch *batch,
     const struct append_point *point, struct append_result *result)
 {
     uint8_t head[BATCH_HEADER_BYTES];
     uint8_t *body = (uint8_t *)(uintptr_t)batch->bytes + sizeof head; /* iovec is not const */
     memcpy(head, batch->bytes, sizeof head);
-    stamp_header(control, batch, head, body, result);
+    stamp_header(view->control, batch, head, body, result);
     struct iovec parts[] = {{head, sizeof head}, {body, batch->size_bytes - sizeof head}};
     errno = ENOSPC;
-    if (pwritev(point->segment->fd, parts, 2, point->position) != (ssize_t)batch->size_bytes)
-        return err_sys(errno, "write %zu bytes to a segment", batch->size_bytes);
-    return 0;
+    if (pwritev(point->segment->fd, parts, 2, point->position) == (ssize_t)batch->size_bytes)
+        return 0;
+    int errnum = errno;
+    /* A leader with a broken disk makes way for another replica. Relaxed: the flag never changes.
+     */
+    if ((errnum == EIO || errnum == EROFS) &&
+        (atomic_load_explicit(&view->control->flags, memory_order_relaxed) & SHM_FLAG_REPLICATED))
+        shm_go_offline(view);
+    return err_sys(errnum, "write %zu bytes to a segment", batch->size_bytes);
 }
 
 int
@@ -457,7 +463,7 @@ shm_append(struct shm_partition *view, const struct append_batch *batch, int64_t
         return rc;
     *result = (struct append_result){.base_offset = point.base_offset, .log_append_time_ms = -1};
     bool write = should_use_pwrite(control, batch, &point);
-    rc = write ? write_batch(control, batch, &point, result)
+    rc = write ? write_batch(view, batch, &point, result)
                : copy_batch(control, batch, &point, result);
     if (rc == 0) {
         if (batch->flush)

@@ -294,8 +294,12 @@ write_and_publish(struct log *log, const uint8_t *batches, size_t bytes, int64_t
     errno = ENOSPC; /* for a short write */
     if (pwrite(mapped->fd, batches, bytes, log->end_position) != (ssize_t)bytes) {
         int errnum = errno;
-        /* Whole batches may lie past the end now. The rebuild publishes or erases them. */
-        (void)log_mark_corrupt(log, "a write to the active segment failed");
+        /* Whole batches may lie past the end now. The rebuild publishes or erases them; after a
+         * failure of the disk, the next start does. */
+        if (errnum == EIO || errnum == EROFS)
+            shm_go_offline(view);
+        else
+            (void)log_mark_corrupt(log, "a write to the active segment failed");
         return err_sys(errnum, "%s: cannot write %zu bytes to a segment", log->name, bytes);
     }
     uint64_t seen = SHM_PUBLISHED(log->end_position, log->end_offset - active->base_offset);
