@@ -259,7 +259,7 @@ handle_metadata(struct api_request *r)
         return fill_response(r);
     const struct proposal_iter iter = {.ops = &ops,
         .count = request->topics_count,
-        .timeout_ms = request_cluster(r)->node_count > 1 ? AUTO_CREATE_TIMEOUT_MS : 0,
+        .timeout_ms = controller_is_member(r->api->deps.controller) ? AUTO_CREATE_TIMEOUT_MS : 0,
         .context = arena_array(&r->arena, (size_t)request->topics_count, sizeof(int))};
     return iter.context ? proposal_iter_run(r, &iter) : -BUS_ERR_NO_MEMORY;
 }

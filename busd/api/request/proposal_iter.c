@@ -161,7 +161,8 @@ proposal_iter_run(struct api_request *r, const struct proposal_iter *from)
     /* A record that changes nothing, but is applied after all that were committed before it. */
     const struct metadata_record barrier = {
         .type = METADATA_PARTITION_CHANGE, .node = controller_node_id(r->api->deps.controller)};
-    iter->awaits_barrier = image->node_count > 1 && iter->count > 0;
+    /* A broker that has just joined knows neither the other brokers nor the ACLs yet. */
+    iter->awaits_barrier = controller_is_member(r->api->deps.controller) && iter->count > 0;
     int rc = iter->awaits_barrier ? propose(r, -1, &barrier, on_settled) : 0;
     return rc < 0 ? rc : resume_iteration(r);
 }
