@@ -10,7 +10,10 @@ import struct
 
 import cluster
 import harness
+import kafka_wire as wire
 import tap
+
+DELETE_TOPICS, TOPIC_DELETION_DISABLED = 20, 73
 
 
 @contextlib.contextmanager
@@ -85,6 +88,25 @@ def expired_token():
         with open(offset, "r+b") as file:
             file.write(struct.pack("q", 7200))
         expect_failure(broker, "has expired", "cluster invite")
+
+
+def request_before_metadata():
+    with outsider() as broker, outsider(101, **{"delete.topic.enable": "false"}) as inviter:
+        inviter.start()
+        inviter.busctl("topic", "create", "kept")
+        give(broker, inviter.busctl("cluster", "invite").stdout)
+        # The broker joins, but exits before it connects to the cluster.
+        broker.socket.touch()
+        expect_failure(broker, "joined cluster", "not a socket")
+        broker.socket.unlink()
+        with contextlib.ExitStack() as stack:
+            with inviter.paused():
+                broker.start()
+                client = stack.enter_context(wire.Client(broker.socket))
+                client.send(DELETE_TOPICS, 3, b"\0\0\0\1" + wire.text("kept") + bytes(4))
+                assert "kept" not in broker.busctl("topic", "list").stdout
+            response = client.receive().raw
+        assert response.endswith(struct.pack(">h", TOPIC_DELETION_DISABLED)), response
 
 
 def invite_errors():
@@ -208,6 +230,7 @@ with cluster.Cluster(0) as brokers:
     tap.run("a broker that cannot listen does not join", bad_listeners)
     tap.run("garbled tokens, a wrong address and an impostor are reported", bad_tokens)
     tap.run("a token expires", expired_token)
+    tap.run("a new broker applies the cluster's rules from the start", request_before_metadata)
     tap.run("inviting takes a cluster.listener and a super user", invite_errors)
     tap.run("a former single broker joins once it has no topics", former_single_broker)
     tap.run("a token admits one broker", used_token)
