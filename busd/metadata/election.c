@@ -142,9 +142,10 @@ lose(const struct election *e, struct partition_info *p, bool has_committed)
         isr = first_of(eligible & unfenced_of(e, p) ? eligible & unfenced_of(e, p) : eligible);
     if (isr)
         set_isr(e, p, isr, has_committed ? 0 : node);
-    else if (p->leader == e->node->id)
-        p->leader_epoch++;
+    bool was_leader = p->leader == e->node->id;
     elect(e, p);
+    if (was_leader && p->leader == e->node->id) /* possibly after an unclean election */
+        p->leader_epoch++;
 }
 
 static void

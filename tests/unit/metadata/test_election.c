@@ -224,6 +224,17 @@ test_unclean_election(void)
     set("unclean.leader.election.enable", "true");
     EXPECT("1@4 1/");
     stop_cluster();
+
+    /* A leader that lost records and is elected again must not reuse their offsets in its epoch. */
+    start_with_topic();
+    set("unclean.leader.election.enable", "true");
+    MUST_APPLY(NODE_FENCE, .node = 2);
+    MUST_APPLY(NODE_FENCE, .node = 3);
+    EXPECT("1@0 1/3");
+    struct partition_change lost = {.topic_id = topic_id};
+    MUST_APPLY(REPLICA_LOST, .node = 1, .partitions = &lost, .partition_count = 1);
+    EXPECT("1@1 1/");
+    stop_cluster();
 }
 
 static void
