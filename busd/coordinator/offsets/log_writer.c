@@ -221,6 +221,9 @@ offsets_partition_replay(struct offsets_partition *partition, int64_t end_offset
     }
     if (partition->applied < bounds.start_offset)
         partition->applied = bounds.start_offset;
+    /* A replica that lost committed records will fetch them again, so they must not be skipped. */
+    if (end_offset > bounds.end_offset)
+        end_offset = bounds.end_offset;
     while (rc == 0 && partition->applied < end_offset) {
         rc = replay_chunk(partition, end_offset);
         if (rc == -BUS_ERR_CORRUPT_MESSAGE)
