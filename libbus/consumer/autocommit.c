@@ -35,6 +35,7 @@ autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns
     if (now_ms >= consumer->next_commit_ms) {
         consumer->next_commit_ms = now_ms + consumer->settings.auto_commit_interval_ms;
         bool each_poll = consumer->settings.auto_commit_interval_ms == 0;
+        reader_detect_deletions(consumer->readers, consumer->count, reader_deadline_ns());
         /* If this commit fails, the next one supersedes it. */
         commit_positions_async(
             consumer, each_poll ? COMMIT_UNSENT : autocommit_scope(consumer), NULL, NULL);

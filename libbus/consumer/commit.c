@@ -291,6 +291,7 @@ commit_positions(struct bus_consumer *consumer, struct partition_reader *const *
     struct bus_assignment *list = calloc(count + 1, sizeof *list);
     if (!list)
         return err_no_memory();
+    reader_detect_deletions(readers, count, deadline_ns);
     size_t used = list_positions(readers, count, scope, list);
     int rc = commit_list(consumer, list, used, flags, deadline_ns);
     free(list);
@@ -313,12 +314,14 @@ bus_commit_offsets(
 {
     struct filtered_offsets filtered;
     int rc = check_group(consumer);
-    if (rc == 0)
-        rc = commit_filter(consumer, offsets, count, &filtered);
     if (rc < 0)
         return rc;
-    rc = commit_list(
-        consumer, filtered.list, filtered.count, CONN_WAIT_RESTART, consumer_deadline_ns(consumer));
+    int64_t deadline_ns = consumer_deadline_ns(consumer);
+    reader_detect_deletions(consumer->readers, consumer->count, deadline_ns);
+    rc = commit_filter(consumer, offsets, count, &filtered);
+    if (rc < 0)
+        return rc;
+    rc = commit_list(consumer, filtered.list, filtered.count, CONN_WAIT_RESTART, deadline_ns);
     free(filtered.list);
     return rc == 0 && filtered.failure < 0
                ? err_set((enum bus_err) - filtered.failure, "%s", filtered.text)

@@ -271,6 +271,13 @@ bool reader_route_is_stale(const struct partition_reader *reader);
 int reader_update_route(struct partition_reader *reader, int64_t deadline_ns);
 
 /**
+ * Marks the readers whose topic was deleted since they last read, and that have no control page to
+ * say so. Call it before a commit. Keeps their records valid. Blocks: until `deadline_ns`.
+ */
+void reader_detect_deletions(
+    struct partition_reader *const *readers, size_t count, int64_t deadline_ns);
+
+/**
  * Looks the route up, and starts fetching if the local replica has left the ISR. Returns 1 in that
  * case, 0 otherwise, or an error for the application. Blocks: up to READER_BUSD_WAIT_MS.
  */

@@ -85,6 +85,23 @@ reader_update_route(struct partition_reader *reader, int64_t deadline_ns)
     return 0;
 }
 
+void
+reader_detect_deletions(struct partition_reader *const *readers, size_t count, int64_t deadline_ns)
+{
+    for (size_t i = 0; i < count; i++) {
+        struct partition_reader *reader = readers[i];
+        bool has_page = !reader->is_fetching && !reader_is_fenced(reader);
+        if (!reader->is_routed || has_page || reader->deleted || !reader_route_is_stale(reader))
+            continue;
+        struct partition_route route;
+        int rc = router_find_leader(
+            reader->attachment.bus, reader->topic, reader->partition, false, deadline_ns, &route);
+        if (rc == 0)
+            rc = check_topic_id(reader, &route.topic_id);
+        reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+    }
+}
+
 static void
 detach(struct partition_reader *reader)
 {

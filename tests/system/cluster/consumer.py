@@ -100,13 +100,17 @@ def same_records(brokers):
 
 def deleted_topic(brokers):
     leader, _, _ = create(brokers, "deleted", 2)
-    members = [assigned(broker, "deleted") for broker in brokers]
+    members = [assigned(broker, "deleted", "group.id=deleted") for broker in brokers]
     send(leader, "deleted", 1)
     expect_offsets([0], *members)
     leader.busctl("topic", "delete", "-y", "deleted")
     leader.busctl("topic", "create", "deleted", "-r", 2)
     send(leader, "deleted", 3)
-    for member in members:
+    for broker, member in zip(brokers, members):
+        # An administrative request leaves the broker's metadata up to date.
+        broker.busctl("topic", "alter", "deleted", "-c", "retention.ms=3600000")
+        member.do("commit")
+        assert member.offset("committed deleted 0") == -1, broker
         poll_until_error(member, "UNKNOWN_TOPIC_OR_PARTITION", "deleted")
         assert not member.read
     end(*members)
