@@ -319,7 +319,13 @@ role_run(void *context)
     struct log_bounds bounds;
     replica->is_busy = true;
     if (replica->log && inspect_log(replica, &bounds) < 0 && has_wanted_role(replica)) {
-        note_failure(replica); /* its control page is being replaced */
+        /* Its control page is being replaced. That can fail for a long time, so the replica must
+         * hold up neither the lease nor, with its backlog, the messages for all the others. */
+        if (replica->blocks_lease)
+            enqueue(replica);
+        if (replica->fetcher.backlog.length > 0)
+            follower_stop(replica, false);
+        note_failure(replica);
         return;
     }
     if (!replica->log || !has_wanted_role(replica) || !has_wanted_log_role(replica, &bounds) ||
