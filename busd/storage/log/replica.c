@@ -261,6 +261,9 @@ choose_step(struct log *log, const struct follower_append *append)
     if (tail.state != SHM_STATE_OPEN)
         return err_set(BUS_ERR_PARTITION_OFFLINE,
             "%s is offline after a failed flush; see the busd log", log->name);
+    /* A rebuild can cut the log at any time, and the batches would then follow a false gap. */
+    if (log->has_loss)
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "%s has lost records", log->name);
     log->writers_seen = true;
     prealloc_add_writer(log);
     const struct segment *active = segments_active(log);

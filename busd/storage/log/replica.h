@@ -43,10 +43,11 @@ int64_t log_arm(struct log *log);
  * the log already has. Accepts offset gaps, batches that compaction has emptied, and batches of any
  * size. An empty log also accepts a first batch that starts below its end, and then starts there.
  *
- * Returns 0, LOG_REPLICA_BUSY, DISK_FULL, PARTITION_OFFLINE, NOT_LEADER_OR_FOLLOWER, another
- * storage error, or CORRUPT_MESSAGE (a wrong CRC, offsets or epochs that fall, or an epoch above
- * the log's). Unless it returns 0, it may have appended some of the batches, and may be called
- * again with the same bytes. Blocks: on disk I/O when the preallocated space is used up.
+ * Returns 0, LOG_REPLICA_BUSY, DISK_FULL, PARTITION_OFFLINE, NOT_LEADER_OR_FOLLOWER (also while
+ * log_has_loss()), another storage error, or CORRUPT_MESSAGE (a wrong CRC, offsets or epochs that
+ * fall, or an epoch above the log's). Unless it returns 0, it may have appended some of the
+ * batches, and may be called again with the same bytes. Blocks: on disk I/O when the preallocated
+ * space is used up.
  */
 int log_append_replica(struct log *log, const uint8_t *batches, size_t n);
 

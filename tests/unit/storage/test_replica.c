@@ -41,6 +41,7 @@ test_append(void)
             follower_fixture_reopen(&f, (enum follower_outage)outage);
             follower_fixture_check(&f);
             CU_ASSERT_EQUAL(log_has_loss(f.storage.log), outage == FOLLOWER_PAGE_DELETED);
+            CU_ASSERT_EQUAL(log_clear_loss(f.storage.log), 0);
         }
         CU_ASSERT(fixture_count(&f.storage, ".log") > 5);
         CU_ASSERT_EQUAL(log_append_replica(f.storage.log, f.model.data, f.model.length), 0);
@@ -407,6 +408,9 @@ test_missing_records_are_a_loss(void)
         CU_ASSERT(log_has_loss(f.storage.log));
         CU_ASSERT_EQUAL(bounds().visible_offset, 6);
     }
+    follower_fixture_add(&f, 0, 1, 10);
+    CU_ASSERT_EQUAL(log_append_replica(f.storage.log, f.model.data, f.model.length),
+        -BUS_ERR_NOT_LEADER_OR_FOLLOWER);
     CU_ASSERT_EQUAL(log_clear_loss(f.storage.log), 0);
     follower_fixture_fill(&f, 1);
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);

@@ -156,6 +156,7 @@ test_crash_at_every_call(void)
             if (after % 2 == 0)
                 crash_in_child(NULL, 1 + after * 7 % 23); /* recovery crashes too */
             follower_fixture_reopen(f, i % 2 ? FOLLOWER_REBOOT : FOLLOWER_RESTART);
+            CU_ASSERT_EQUAL(log_clear_loss(f->storage.log), 0);
             check_outcome(operation, !crashed);
             tear_down();
         }
@@ -296,6 +297,7 @@ take_random_step(unsigned *seed)
         follower_fixture_settle(f);
     } else if (what < 15) {
         follower_fixture_reopen(f, (enum follower_outage)(what - 12));
+        CU_ASSERT_EQUAL(log_clear_loss(f->storage.log), 0);
     } else if (rand_r(seed) % 2 == 0) {
         (void)log_mark_corrupt(f->storage.log, "test");
         fixture_maintain(&f->storage);
