@@ -9,14 +9,19 @@ import itertools
 import pathlib
 import re
 import signal
+import sys
 
 import cluster
 import harness
 import history
 import tap
 
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "interop"))
+from wire_client import connection  # noqa: E402
+
 IN_DOUBT = 100  # batches; a broker remembers five
 BURST = 2000
+BROKER_RESOURCE = 4
 NUMBERS = itertools.count(1)
 
 
@@ -168,6 +173,25 @@ def handover(brokers):
         leader.start()
 
 
+def set_restart_grace(broker, milliseconds):
+    change = {"Name": "broker.restart.grace.ms", "Value": str(milliseconds), "ConfigOperation": 0}
+    resource = {"ResourceType": BROKER_RESOURCE, "ResourceName": "", "Configs": [change]}
+    with connection.Client(broker.socket) as client:
+        (row,) = client.call("IncrementalAlterConfigs", 1, Resources=[resource])["Responses"]
+    assert row["ErrorCode"] == 0, row
+
+
+def leader_restarted(brokers):
+    """The producers keep appending to the control page while busd restarts within the grace."""
+    set_restart_grace(brokers.node(1), 600000)
+    for acks in ("all", "1"):
+        with Load(brokers, acks=acks) as load:
+            leader = brokers.leader(load.topic)
+            leader.kill()
+            leader.start()
+    set_restart_grace(brokers.node(1), 200)
+
+
 def lease_ends(brokers):
     brokers.node(1).busctl("topic", "create", "leased", "-p", 1, "-r", 3)
     leader = brokers.leader("leased")
@@ -191,5 +215,6 @@ with cluster.Cluster(3, settings={"broker.session.timeout.ms": 3000}) as shared:
     tap.run("two leaders are killed with batches in doubt", leader_killed, shared)
     tap.run("the leader is stopped with batches in doubt", leader_stopped, shared)
     tap.run("the leader loses its shared memory with batches in doubt", shared_memory_lost, shared)
+    tap.run("the leader restarts within the grace", leader_restarted, shared)
     tap.run("acks=1 waits after the lease has ended", lease_ends, shared)
 tap.done()
