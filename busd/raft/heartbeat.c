@@ -157,30 +157,36 @@ heartbeat_controller(const struct quorum *q)
     return own_role(q) == ROLE_CONTROLLER ? q->options.node : -1;
 }
 
+static void
+extend_lease(struct quorum *q, int64_t sent_ms)
+{
+    int64_t until_ms = sent_ms + 2 * q->view.session_timeout_ms;
+    if (until_ms > q->lease_ms)
+        q->lease_ms = until_ms;
+}
+
 /**
- * Extends the lease from a heartbeat sent at `sent_ms`, once `index` is applied. An offer that is
- * waiting is kept, since under load the newest one might never be reached.
+ * Extends the lease from a heartbeat sent at `sent_ms`, once `index` is applied, and with it the
+ * current session timeout. An offer that is waiting is kept, since under load the newest one might
+ * never be reached.
  */
 static void
 offer_lease(struct quorum *q, int64_t sent_ms, int64_t index)
 {
-    int64_t until_ms = sent_ms + 2 * q->view.session_timeout_ms;
-    if (index <= q->view.applied_index && until_ms > q->lease_ms) {
-        q->lease_ms = until_ms;
-    } else if (index > q->view.applied_index &&
-               (q->offered_lease_ms == 0 || index == q->offered_lease_index)) {
-        q->offered_lease_ms = until_ms;
-        q->offered_lease_index = index;
+    if (index <= q->view.applied_index) {
+        extend_lease(q, sent_ms);
+    } else if (q->offer_index == 0 || index == q->offer_index) {
+        q->offer_sent_ms = sent_ms;
+        q->offer_index = index;
     }
 }
 
 void
 heartbeat_on_view(struct quorum *q)
 {
-    if (q->offered_lease_index <= q->view.applied_index) {
-        if (q->offered_lease_ms > q->lease_ms)
-            q->lease_ms = q->offered_lease_ms;
-        q->offered_lease_ms = 0;
+    if (q->offer_index > 0 && q->offer_index <= q->view.applied_index) {
+        extend_lease(q, q->offer_sent_ms);
+        q->offer_index = 0;
     }
     for (size_t i = 0; i < q->view.node_count; i++) {
         struct quorum_peer *peer = quorum_get_peer(q, q->view.nodes[i].node);

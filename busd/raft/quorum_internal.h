@@ -73,7 +73,7 @@ struct quorum {
     int64_t leaderless_real_ms; /* when the election was last hurried, or -1 with a leader */
     bool has_new_connection;
     int64_t lease_ms;
-    int64_t offered_lease_ms, offered_lease_index; /* valid once that index is applied */
+    int64_t offer_sent_ms, offer_index; /* of a lease that waits for that index; 0 if none */
 
     int64_t decided_index; /* of the leader's last decision */
 };
