@@ -215,7 +215,7 @@ store_snapshot(struct raft_node *n, struct log_state *next, const struct bytes *
     if (rc < 0)
         return rc;
     n->snapshot_index = snapshot.index;
-    n->last_term = snapshot.term;
+    n->last_term = n->snapshot_term = snapshot.term;
     n->membership = snapshot.membership;
     n->membership_index = snapshot.membership_index;
     return 0;
@@ -400,7 +400,7 @@ raft_node_start(struct raft_node *n)
     if (rc < 0)
         return rc;
     n->snapshot_index = snapshot.index;
-    n->last_term = snapshot.term;
+    n->last_term = n->snapshot_term = snapshot.term;
     n->membership = snapshot.membership;
     n->membership_index = snapshot.membership_index;
     if (n->commit_index < n->log.state.commit_index)
@@ -521,6 +521,25 @@ receive_entries(struct raft_node *n, const struct peer_raft *in, struct raft_mes
     return raft_node_start(n);
 }
 
+/**
+ * Drops the entries of a message that the snapshot includes. They are committed, so they match the
+ * leader's. The library would reject them for lack of the previous entry, and the leader would go
+ * further back for ever, since its own snapshot may be older.
+ */
+static struct peer_raft
+skip_compacted(const struct raft_node *n, struct peer_raft in)
+{
+    int64_t count = n->snapshot_index - in.index;
+    if (count <= 0 || in.term < n->log.state.term)
+        return in;
+    in.index = n->snapshot_index;
+    in.log_term = n->snapshot_term;
+    in.entries_count = count < in.entries_count ? in.entries_count - (int32_t)count : 0;
+    if (in.entries_count > 0)
+        in.entries += count;
+    return in;
+}
+
 static int
 receive_snapshot(struct raft_node *n, const struct peer_raft *in, struct raft_message *message)
 {
@@ -615,14 +634,16 @@ raft_node_receive(struct raft_node *n, int32_t from, const struct peer_raft *in,
         (is_from_leader && raft_node_is_leader(n) && in->term == n->log.state.term))
         return ignore_invalid(&message);
     int rc;
-    if (in->type == RAFT_APPEND_ENTRIES)
-        rc = receive_entries(n, in, &message);
-    else if (in->type == RAFT_INSTALL_SNAPSHOT)
+    if (in->type == RAFT_APPEND_ENTRIES) {
+        struct peer_raft rest = skip_compacted(n, *in);
+        rc = receive_entries(n, &rest, &message);
+    } else if (in->type == RAFT_INSTALL_SNAPSHOT) {
         rc = receive_snapshot(n, in, &message);
-    else if (in->type == RAFT_REQUEST_VOTE)
+    } else if (in->type == RAFT_REQUEST_VOTE) {
         rc = receive_vote_request(n, in, &message, has_leader);
-    else
+    } else {
         rc = receive_other(n, in, &message);
+    }
     return rc < 0 ? rc : begin_term(n);
 }
 
@@ -748,5 +769,6 @@ raft_node_compact(struct raft_node *n, int64_t index, struct bytes data, unsigne
     if (rc < 0)
         return rc;
     n->snapshot_index = index;
+    n->snapshot_term = last.term;
     return step(n, &event);
 }

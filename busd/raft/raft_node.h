@@ -40,7 +40,7 @@ struct raft_node {
 
     /* Private. */
     struct raft raft;
-    int64_t last_term; /* of the last entry */
+    int64_t last_term, snapshot_term; /* of the last entry, and of the last one in the snapshot */
     int64_t election_timeout_ms, heartbeat_ms;
     struct follower {
         int64_t told_index;        /* the commit index that it was sent */
