@@ -18,6 +18,10 @@ divergence_check(const struct follower_log *follower, const struct leader_log *l
     if (leader->epoch_end.epoch != follower->last_epoch ||
         leader->epoch_end.end_offset < follower->end_offset)
         return DIVERGENCE_TRUNCATE;
+    /* The two logs have no record in common. A leader that has itself started again at this offset
+     * knows no earlier epoch, so it cannot vouch for the follower's records. */
+    if (!leader->is_electable && follower->end_offset == leader->start_offset)
+        return DIVERGENCE_RESTART;
     /* Compaction stays below the high watermark, so a follower that has reached it missed nothing.
      */
     if (follower->is_stale && !leader->is_electable &&

@@ -81,10 +81,12 @@ test_restarts(void)
         divergence_check(&(struct follower_log){10, -1, true}, &leader), DIVERGENCE_NONE);
     CU_ASSERT_EQUAL(
         divergence_check(&(struct follower_log){50, 3, true}, &leader), DIVERGENCE_NONE);
-    const struct follower_log stale = {49, 3, true}, empty = {20, -1, false};
+    const struct follower_log stale = {49, 3, true}, empty = {20, -1, false}, old = {10, 3, false};
+    CU_ASSERT_EQUAL(divergence_check(&old, &leader), DIVERGENCE_RESTART);
     CU_ASSERT_EQUAL(divergence_check(&stale, &leader), DIVERGENCE_RESTART);
     CU_ASSERT_EQUAL(divergence_check(&empty, &leader), DIVERGENCE_RESTART);
     leader.is_electable = true;
+    CU_ASSERT_EQUAL(divergence_check(&old, &leader), DIVERGENCE_NONE);
     CU_ASSERT_EQUAL(divergence_check(&stale, &leader), DIVERGENCE_NONE);
     CU_ASSERT_EQUAL(divergence_check(&empty, &leader), DIVERGENCE_NONE);
 }
