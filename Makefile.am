@@ -62,6 +62,7 @@ ASAN_TESTS = \
 	tests/system/fault/disk_full.py \
 	tests/unit/unit \
 	tests/fuzz/run.sh \
+	tests/sim/short.sh \
 	tests/interop/wire_bad_data.py \
 	tests/interop/wire_cluster.py \
 	tests/interop/wire_data.py \
@@ -90,7 +91,8 @@ ASAN_TESTS = \
 	tests/system/cli/top.py \
 	tests/system/cli/tour.py \
 	tests/system/daemon/unread.py
-ASAN_NEEDS = tests/unit/unit tests/system/fault/hostile tests/system/lib/member tests/system/lib/worker $(FUZZERS)
+ASAN_NEEDS = tests/unit/unit tests/sim/sim tests/system/fault/hostile \
+	tests/system/lib/member tests/system/lib/worker $(FUZZERS)
 TSAN_TESTS = \
 	tests/unit/threads.sh \
 	tests/system/client/embedding.py \
@@ -145,6 +147,7 @@ all-for-check: all
 SOAK_MINUTES = 60
 EXTRA_DIST += tests/soak.sh
 soak: all-for-check
+	$(MAKE) $(AM_MAKEFLAGS) planted-bugs
 	$(BASH) $(srcdir)/tests/soak.sh $(SOAK_MINUTES)
 
 # For tests/lint/dist.sh.

@@ -5,12 +5,14 @@
 
 #include <getopt.h>
 #include <inttypes.h>
+#include <signal.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-static const struct sim_model *const models[] = {&sim_groups, &sim_producers, &sim_ages};
+static const struct sim_model *const models[] = {
+    &sim_groups, &sim_producers, &sim_ages, &sim_cluster};
 
 enum {
     MODELS = sizeof models / sizeof models[0],
@@ -81,6 +83,17 @@ sim_trace(const struct sim *sim, const char *format, ...)
 
 /* ---- running -------------------------------------------------------------------------------- */
 
+static struct sim *running;
+
+/** Names the seed in which an assertion failed. abort() raises the signal, so stdio is safe. */
+static void
+on_abort(int signal_number)
+{
+    (void)signal_number;
+    if (running)
+        sim_must(running, false, "an assertion failed");
+}
+
 /** Runs one seed. Returns true if it passed. */
 static bool
 run_seed(const struct sim_model *model, const struct options *options, uint64_t seed, int64_t steps)
@@ -92,7 +105,9 @@ run_seed(const struct sim_model *model, const struct options *options, uint64_t 
         .verbose = options->verbose};
     for (int i = 0; i < 8; i++)
         sim_pick(&sim, 2);
+    running = &sim;
     model->run(&sim);
+    running = NULL;
     return !sim.failed;
 }
 
@@ -214,6 +229,7 @@ main(int argc, char **argv)
     int status = read_options(argc, argv, &options);
     if (status != 1)
         return status - 2;
+    signal(SIGABRT, on_abort);
     setvbuf(stdout, NULL, _IOLBF, 0);
     for (size_t i = 0; i < MODELS; i++) {
         if (options.model && strcmp(options.model, models[i]->name) != 0)

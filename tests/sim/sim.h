@@ -30,6 +30,7 @@ struct sim_model {
 extern const struct sim_model sim_groups;
 extern const struct sim_model sim_producers;
 extern const struct sim_model sim_ages;
+extern const struct sim_model sim_cluster;
 
 /** Returns a random number in [0, below). */
 uint32_t sim_pick(struct sim *sim, uint32_t below);

@@ -1,0 +1,75 @@
+#!/bin/bash
+# SPDX-License-Identifier: Apache-2.0
+# `make planted-bugs`: shows that the cluster model finds bugs. Each bug is a substitution in a copy
+# of one source file, whose object replaces the real one in a copy of the simulator. Runs in the
+# build directory, with the commands in COMPILE and LINK and the simulator's objects in INPUTS.
+set -eu
+srcdir=${1:?run make planted-bugs}
+seeds_max=500
+work=$(mktemp -d planted.XXXXXX)
+trap 'rm -rf "$work"' EXIT
+bad=0
+
+# plant NAME FILE OLD NEW FAILURE: replaces OLD, which must occur once, and requires a seed that
+# passes without the bug and fails with it, with a message that matches FAILURE.
+plant() {
+    local name=$1 file=$2 old=$3 new=$4 failure=$5 text seed
+    text=$(<"$srcdir/$file")
+    if [[ $text != *"$old"* || $text == *"$old"*"$old"* ]]; then
+        echo "not ok - $name: $file must contain this exactly once; update $0: $old"
+        bad=1
+        return
+    fi
+    printf '%s\n' "${text%%"$old"*}$new${text#*"$old"}" >"$work/bug.c"
+    eval "$COMPILE -c -o $work/bug.o $work/bug.c"
+    eval "$LINK -o $work/sim $work/bug.o $INPUTS"
+    for ((seed = 1; seed <= seeds_max; seed++)); do
+        if ! "$work/sim" --model cluster --seed "$seed" >"$work/out" 2>&1 &&
+            grep -qE "$failure" "$work/out" &&
+            tests/sim/sim --model cluster --seed "$seed" >/dev/null; then
+            echo "ok - $name: found by seed $seed"
+            grep -E "$failure" "$work/out"
+            return
+        fi
+    done
+    echo "not ok - $name: not found by $seeds_max seeds"
+    bad=1
+}
+
+plant "acknowledge before the followers flush" busd/replication/isr.c \
+    'input->flushes ? min64(durable, end) : end' 'end' \
+    'R2: '
+plant "elect outside the ISR" busd/metadata/election.c \
+    'first_of(eligible_of(p) & unfenced)))' 'first_of(unfenced)))' \
+    'R2: '
+plant "truncate by the high watermark, not by epochs" busd/replication/divergence.c \
+    'if (leader->epoch_end.epoch != follower->last_epoch ||' \
+    'if (follower->end_offset <= leader->high_watermark)
+        return DIVERGENCE_NONE;
+    if (leader->epoch_end.epoch != follower->last_epoch ||' \
+    'R[123]: '
+plant "send a Raft message before the write to the store" busd/raft/raft_node.c \
+    'int rc = store_update(n, update, payload);' \
+    'if (update->messages.n == 1 && update->messages.batch->type != RAFT_APPEND_ENTRIES) {
+        send_message(n, update->messages.batch, answers_old_term);
+        update->messages.n = 0;
+    }
+    int rc = store_update(n, update, payload);' \
+    'has not stored'
+plant "keep the leader epoch after a loss" busd/metadata/election.c \
+    'was_leader && p->leader == e->node->id' 'false' \
+    'R1: '
+plant "keep the leader epoch in an election" busd/metadata/election.c \
+    'p->leader_epoch += node != p->leader;' '' \
+    'R1: '
+plant "commit without the replica that is being added to the ISR" busd/replication/isr.c \
+    'if (!may_be_in_isr(state, input->partition, follower->node) && !is_joining(input, follower))' \
+    'if (!is_in_isr(input->partition, follower->node))' \
+    'R2: '
+plant "commit while the ISR is too small" busd/replication/isr.c \
+    'input->partition->isr_count >= input->min_isr' 'true' \
+    'R2: '
+plant "append a repeated proposal" busd/raft/proposals.c \
+    'proposal->sequence <= accepted->sequence ||' '' \
+    'repeats or precedes'
+exit "$bad"
