@@ -23,6 +23,7 @@ SYSTEM_TESTS = \
 	tests/system/cluster/producer.py \
 	tests/system/cluster/replication.py \
 	tests/system/cluster/routing.py \
+	tests/system/cluster/trouble.py \
 	tests/system/daemon/admin.py \
 	tests/system/daemon/background.py \
 	tests/system/daemon/daemon.py \

@@ -1,0 +1,273 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Trouble that loses nothing: a follower's full disk (F7), too few in-sync replicas, a reboot
+without a quorum, and hostile clients on the cluster port (F15)."""
+
+import base64
+import contextlib
+import os
+import pathlib
+import random
+import socket
+import ssl
+import struct
+import subprocess
+import tempfile
+
+import cluster
+import cluster_load
+import harness
+import history
+import small_disk
+import tap
+
+SEED = int(os.environ.get("SHMBUS_SEED", 1))
+
+# From busd/transport/peer_messages.def and message.h.
+HELLO, KEEP_ALIVE, JOIN_REQUEST, JOIN_RESPONSE = 1, 2, 3, 4
+MEMBERS_ONLY = (20, 21, 22, 40, 41, 60, 61, 62)
+CONTROL, JOINING = 0, 3
+ED25519_PKCS8_PREFIX = bytes.fromhex("302e020100300506032b657004220420")
+
+
+# ---- hostile clients on the cluster port --------------------------------------------------------
+
+
+def tls_context(directory, seed):
+    """Returns a TLS context that presents the Ed25519 key with this seed, or no key."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    if seed:
+        key, certificate = directory / "hostile.key", directory / "hostile.pem"
+        body = base64.b64encode(ED25519_PKCS8_PREFIX + seed).decode()
+        key.write_text(f"-----BEGIN PRIVATE KEY-----\n{body}\n-----END PRIVATE KEY-----\n")
+        command = ["openssl", "req", "-x509", "-key", key, "-subj", "/CN=x", "-out", certificate]
+        subprocess.run(command, check=True, capture_output=True)
+        context.load_cert_chain(certificate, key)
+    return context
+
+
+def compact(data):
+    return bytes([len(data) + 1]) + data
+
+
+def frame(kind, body):
+    return struct.pack(">IB", len(body), kind) + body
+
+
+def hello(cluster_id, node, channel):
+    head = struct.pack(">hhB", 1, 1, 0) + compact(cluster_id.encode())
+    middle = struct.pack(">i16sb", node, b"incarnation", channel) + compact(b"127.0.0.1")
+    return frame(HELLO, head + middle + struct.pack(">iq", 1, 1 << 40) + compact(b"") + b"\0")
+
+
+def join_request(generator):
+    """Returns a request that is well-formed, but has a wrong signature."""
+    keys = compact(generator.randbytes(32)) + compact(generator.randbytes(64))
+    return frame(JOIN_REQUEST, keys + compact(b"127.0.0.1") + struct.pack(">iB", 1, 0))
+
+
+def mutated(generator, data):
+    data = bytearray(data)
+    for _ in range(generator.randint(1, 3)):
+        data[generator.randrange(len(data))] = generator.choice((0, 1, 0x7F, 0x80, 0xFF))
+    return bytes(data)
+
+
+def connect(broker):
+    return socket.create_connection((broker.address, cluster.PORT), harness.TIMEOUT_S)
+
+
+def exchange(broker, context, data, until=None):
+    """Sends the data. Returns the response up to `until`; by default, it half-closes the
+    connection and reads until busd closes it too."""
+    response = b""
+    with contextlib.suppress(ssl.SSLError, ConnectionError), connect(broker) as plain:
+        with context.wrap_socket(plain) if context else plain as link:
+            link.sendall(data)
+            if not until:
+                with contextlib.suppress(OSError):  # busd may have closed it already
+                    socket.socket.shutdown(link, socket.SHUT_WR)  # keeps decrypting
+            while not (until and until in response) and (more := link.recv(4096)):
+                response += more
+    return response
+
+
+def hostile_clients(brokers):
+    generator = random.Random(SEED)
+    a = brokers.node(1)
+    load = cluster_load.Load(brokers)
+    for broker in brokers:
+        load.start_clients(broker)
+    load.wait_recovered()
+    token = a.busctl("cluster", "invite").stdout.strip()
+    *_, cluster_id, secrets = token.split("/")
+    invited = tls_context(a.directory, bytes.fromhex(secrets)[32:64])
+    outsiders = [tls_context(a.directory, seed) for seed in (None, generator.randbytes(32))]
+    greeting = hello(cluster_id, 0, JOINING)
+
+    for data, text in (
+        (hello(cluster_id, 2, CONTROL), b"has not that broker's key"),
+        (greeting + join_request(generator), b"wrong signature"),
+    ):
+        assert text in exchange(a, invited, data, until=text), text
+    for context in outsiders:
+        assert exchange(a, context, greeting, until=cluster_id.encode()) == b""
+
+    with contextlib.ExitStack() as idle:
+        for number in range(60):
+            target = generator.choice(brokers.brokers)
+            noise = generator.randbytes(generator.choice((1, 5, 100, 70000)))
+            idle.enter_context(connect(target))
+            exchange(target, generator.choice((None, *outsiders)), noise)
+            kind = generator.choice((HELLO, KEEP_ALIVE, JOIN_REQUEST, JOIN_RESPONSE, *MEMBERS_ONLY))
+            garbage = (
+                noise,
+                mutated(generator, greeting),
+                greeting + frame(kind, noise),
+                greeting + struct.pack(">IB", generator.choice((1 << 30, 0xFFFFFFFF)), kind),
+                greeting + mutated(generator, join_request(generator)),
+                greeting + join_request(generator) * 20,
+            )
+            exchange(target, invited, garbage[number % len(garbage)])
+        load.wait_recovered()
+        # Idle connections do not keep a member out.
+        c = brokers.node(3)
+        c.kill()
+        c.start()
+        load.wait_recovered()
+    load.finish()
+    assert len(a.status()["brokers"]) == 3
+    a.busctl("topic", "delete", "--yes", cluster_load.TOPIC)
+
+
+# ---- replicas and quorum ------------------------------------------------------------------------
+
+
+def full_follower(brokers, disk):
+    """The disk also holds the follower's metadata, which must catch up afterwards."""
+    if not disk:
+        raise tap.Skip(small_disk.skip_reason("tmpfs"))
+    a, b, c = brokers
+    for topic in ("full-1", "full-2", "full-3"):
+        a.busctl("topic", "create", topic, "-r", 3)
+        if brokers.leader(topic) is not c:
+            break
+    settings = ("acks=all", "worker.size=40000", "worker.pause_us=10000")
+    producers = [broker.worker("produce", topic, broker.node, 0, *settings) for broker in brokers]
+    reader = c.worker("consume", topic, 0, 0)
+    for producer in producers:
+        producer.wait_for_lines("ack", 1)
+
+    disk.fill()
+    try:
+        brokers.wait_isr(topic, [a, b])
+        c.busd.wait_for_line("is full|No space left")
+        for producer in producers:
+            producer.wait_for_lines("ack", 5)
+        reader.wait_for_lines("read", 5)
+        for number in range(3):
+            a.busctl("topic", "create", f"meanwhile-{number}", "-p", 200, "-r", 1)
+        for producer in producers[:2]:
+            producer.wait_for_lines("ack", 5)
+    finally:
+        disk.empty()
+    history.mark_healed(producers + [reader])
+    for producer in producers:
+        producer.wait_for_lines("ack", 2)
+        assert producer.stop() == 0, producer.tail()
+    brokers.wait_healthy()
+    brokers.until(lambda: "meanwhile-2" in c.busctl("topic", "list").stdout, "the new topics")
+    acked = sum(producer.count("ack") for producer in producers)
+    reader.until(lambda _: reader.count("read") >= acked, "the end of the log")
+    assert reader.stop() == 0, reader.tail()
+    history.expect_valid(producers, c.read_all(topic), [reader])
+    copies = [cluster_load.stored_batches(broker, topic, 0) for broker in brokers]
+    assert copies[0] == copies[1] == copies[2]
+    a.busctl("topic", "delete", "--yes", *(f"meanwhile-{number}" for number in range(3)))
+
+
+def produce(broker, topic, value):
+    options = ("--acks", "all", "-X", "delivery.timeout.ms=1500")
+    return broker.busctl("produce", *options, topic, stdin=f"{value}\n", check=False)
+
+
+def too_few_replicas(brokers):
+    a, b, c = brokers
+    a.busctl("topic", "create", "strict", "-r", 3, "-c", "min.insync.replicas=3")
+    a.busctl("produce", "strict", stdin="before\n")
+    assert c.stop() == 0
+    brokers.wait_isr("strict", [a, b])
+    for broker in a, b:  # one appends in place, and the other through a tunnel
+
+        def is_explained(broker=broker):
+            done = produce(broker, "strict", "refused")
+            assert done.returncode == 1, done
+            return "min.insync.replicas" in done.stderr and "cluster status" in done.stderr
+
+        brokers.until(is_explained, f"an error from {broker} that names the remedy")
+    c.start()
+    brokers.wait_healthy()
+    c.busctl("produce", "strict", stdin="after\n")
+    assert b.busctl("consume", "-c", 2, "strict").stdout == "before\nafter\n"
+
+
+def reboot_without_quorum(brokers):
+    if not harness.has_mount_namespaces():
+        raise tap.Skip("creating a mount namespace requires root")
+    a, b, c = brokers
+    a.busctl("topic", "create", "local", "-r", 1)
+    a.busctl("topic", "create", "wide", "-r", 3)
+    a.busctl("produce", "wide", stdin="before\n")
+    b.kill()
+    c.kill()
+    for boot in range(3):
+        if boot:
+            a.kill()
+            a.remove_shared_memory()
+            a.start(preexec=harness.fake_reboot(a.directory))
+        for direct in ("auto", "never"):
+            options = ("--acks", "all", "-X", f"direct={direct}")
+            a.busctl("produce", *options, "local", stdin=f"{boot}\n")
+        assert a.busctl("consume", "-e", "local").stdout.split() == sorted("012"[: boot + 1] * 2)
+    done = produce(a, "wide", "refused")
+    assert done.returncode == 1 and "cluster status" in done.stderr, done
+
+    b.start()
+    c.start()
+    brokers.wait_healthy()
+    for topic in "local", "wide":
+        b.busctl("produce", topic, stdin="after\n")
+    assert c.busctl("consume", "-c", 7, "local").stdout.split() == [*"001122", "after"]
+    assert c.busctl("consume", "-c", 2, "wide").stdout.split() == ["before", "after"]
+    batches = cluster_load.stored_batches(a, "local", 0)
+    epochs = [struct.unpack_from(">i", raw, 12)[0] for _, raw in batches]
+    assert epochs[1] < epochs[2] == epochs[3] < epochs[4] <= epochs[6], epochs
+
+
+def main():
+    with contextlib.ExitStack() as stack:
+        disk = None
+        if not small_disk.skip_reason("tmpfs"):
+            directory = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
+            disk = small_disk.Disk(directory, "tmpfs", size=256 << 20)
+            stack.callback(disk.close)
+        settings = {**cluster_load.SETTINGS, "leader.imbalance.check.interval.ms": 0}
+        brokers = stack.enter_context(cluster.Cluster(2, settings=settings))
+        c = brokers.prepare()
+        c.data = disk.path / "data" if disk else c.data
+        c.token = c.directory / "token"
+        c.token.write_text(brokers.node(1).busctl("cluster", "invite").stdout)
+        c.start()
+        brokers.wait_healthy()
+        for name, case, *arguments in (
+            ("a follower with a full disk leaves the ISR and returns", full_follower, disk),
+            ("acks=all is refused with too few in-sync replicas", too_few_replicas),
+            ("unreplicated topics need no quorum, also after a reboot", reboot_without_quorum),
+        ):
+            tap.run(name, case, brokers, *arguments)
+        tap.run("garbage on the cluster port", hostile_clients, brokers, needs=["openssl"])
+        tap.case("the brokers shut down cleanly", not any(b.stop() for b in brokers), brokers.logs())
+    tap.done()
+
+
+main()
