@@ -117,6 +117,19 @@ def check_faults(directory):
         words[1:5] == ["before", "fdatasync", "1", "EIO"] and words[5].endswith("/a.log"),
         words,
     )
+    with open(os.path.join(directory, "armed"), "w", encoding="utf-8") as quoted:
+        quoted.write("before:fdatasync:4:EIO")
+    finished = run(
+        WRITES,
+        directory,
+        SHMBUS_FAULT="before:pwrite:1:EIO;before:fdatasync:4:EIO",
+        SHMBUS_FAULT_WHEN=os.path.join(directory, "armed"),
+    )
+    case(
+        "arms only the rules that the file quotes",
+        lines(finished) == good[:3] + [f"error 3 {errno.EIO}"],
+        finished,
+    )
     for bad in (
         "before:fdatasinc:1:EIO",
         "fdatasync:1:EIO",

@@ -124,8 +124,8 @@ report_offline(struct log *log, const struct shm_tail *tail)
     bool offline = tail->state == SHM_STATE_OFFLINE;
     if (offline && !log->logged_offline)
         trace(TRACE_ERROR,
-            "%s: partition is offline because a flush of %s failed; it is read-only "
-            "until busd restarts; check the disk before restarting",
+            "%s: partition is offline because a flush or write in %s failed; it is "
+            "read-only until busd restarts; check the disk before restarting",
             log->name, log->dir);
     log->logged_offline = offline;
 }

@@ -32,12 +32,13 @@ import powerloss
 SEED = int(os.environ.get("SHMBUS_SEED", 1))
 BROKERS = int(os.environ.get("SHMBUS_BROKERS", 3))
 ROUNDS_PER_CLUSTER = 40  # bounds the histories
+BROKER_RESOURCE = 4
 
+# Short timeouts make a round cheap. See Nemesis.recover() for machines that cannot keep them.
+TIMEOUTS = {"broker.session.timeout.ms": 600 * SLOWDOWN, "replica.lag.time.max.ms": 800 * SLOWDOWN}
 SETTINGS = {
     **cluster_load.SETTINGS,
     "listeners": None,
-    "broker.session.timeout.ms": 600 * SLOWDOWN,
-    "replica.lag.time.max.ms": 800 * SLOWDOWN,
     "leader.imbalance.check.interval.ms": 1000,
 }
 
@@ -100,6 +101,7 @@ class Nemesis:
             self.hosts[broker].start()
         brokers.wait_healthy()
         self.load = None
+        self.timeout_factor = None
 
     def start_load(self):
         librdkafka = cluster_load.has_librdkafka()
@@ -107,6 +109,28 @@ class Nemesis:
         for broker in self.brokers:
             self.load.start_clients(broker)
         self.load.wait_recovered()
+
+    def scale_timeouts(self, factor):
+        """Sets TIMEOUTS times `factor`. Returns false if the cluster did not confirm that."""
+        if factor != self.timeout_factor:
+            self.note(f"multiply the timeouts by {factor}")
+            configs = [
+                {"Name": name, "Value": str(value * factor), "ConfigOperation": 0}
+                for name, value in TIMEOUTS.items()
+            ]
+            change = [{"ResourceType": BROKER_RESOURCE, "ResourceName": "", "Configs": configs}]
+            broker = self.brokers.node(1)
+            response = cluster_load.call(broker, "IncrementalAlterConfigs", 1, Resources=change)
+            self.timeout_factor = None if response["Responses"][0]["ErrorCode"] else factor
+        return factor == self.timeout_factor
+
+    def recover(self):
+        """Waits until all is well. On an overloaded machine, some broker always misses a short
+        timeout, so a long wait extends them until the next round."""
+        self.note("wait for the recovery")
+        self.load.on_long_wait = lambda: self.scale_timeouts(10)
+        self.load.wait_recovered()
+        self.load.on_long_wait = None
 
     def note(self, text):
         now = time.time()
@@ -443,15 +467,16 @@ def run_rounds(n, rounds):
     for number, fault in rounds:
         name = f"round {number}: {fault.__name__.replace('_', ' ')}"
         started = time.monotonic()
+        n.load.until(lambda: n.scale_timeouts(1), "short timeouts")
         n.note(name)
         try:
             fault(n)
         except tap.Skip as why:
             tap.skip(name, why)
             continue
-        n.note("wait for the recovery")
-        n.load.wait_recovered()
+        n.recover()
         print(f"# {name}: {time.monotonic() - started:.1f} s", flush=True)
+    n.load.until(lambda: n.scale_timeouts(10), "long timeouts")
     print(f"# checked {n.load.finish()} records", flush=True)
     for broker in n.brokers:
         assert n.stop(broker) == 0, broker.busd.tail()

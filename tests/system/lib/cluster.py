@@ -219,11 +219,11 @@ class Cluster:
             f"the ISR of {topic}-{partition} to be {nodes}",
         )
 
-    def wait_healthy(self):
-        """Waits until every broker reports a controller, all voters, and all replicas in sync."""
+    def is_healthy(self):
+        """Returns true if every broker reports a controller, all voters and full ISRs."""
         voters = min(len(self), int(self.settings.get("cluster.voters", 3)))
 
-        def is_healthy(status):
+        def has_no_problem(status):
             return (
                 (status["controller"] or -1) > 0
                 and [member["fenced"] for member in status["brokers"]] == [False] * len(self)
@@ -232,7 +232,10 @@ class Cluster:
                 and not status["offline_partitions"]
             )
 
-        self.until(lambda: all(is_healthy(b.status()) for b in self), "a healthy cluster")
+        return all(has_no_problem(broker.status()) for broker in self)
+
+    def wait_healthy(self):
+        self.until(self.is_healthy, "a healthy cluster")
 
     # ---- the network ----
 

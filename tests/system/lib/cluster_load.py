@@ -31,6 +31,7 @@ TOPIC, GROUP, OFFSETS = "t", "g", "__consumer_offsets"
 PYTHON = "/usr/bin/python3"  # the interpreter that Debian's packages are installed for
 SLOWDOWN = 4 if os.environ.get("SANITIZED") == "yes" else 1
 POLL_S = 0.03
+LONG_WAIT_S = 5
 
 # The settings of brokers. librdkafka uses the default listener, which needs a host per broker.
 SETTINGS = {
@@ -38,12 +39,12 @@ SETTINGS = {
     "group.min.session.timeout.ms": 200,
     "group.initial.rebalance.delay.ms": 0,
 }
-PRODUCER = ("acks=all", "enable.idempotence=true", "delivery.timeout.ms=600000", "worker.size=8000")
+PRODUCER = ("acks=all", "enable.idempotence=true", "delivery.timeout.ms=600000", "worker.size=1500")
 MEMBER = (
     f"group.id={GROUP}",
     "auto.offset.reset=earliest",
     "enable.auto.commit=false",
-    f"session.timeout.ms={1500 * SLOWDOWN}",
+    f"session.timeout.ms={2500 * SLOWDOWN}",
     "heartbeat.interval.ms=100",
 )
 
@@ -59,9 +60,13 @@ def call(broker, name, version, **values):
         return client.call(name, version, **values)
 
 
+def segments(broker, topic, partition):
+    return sorted(broker.partition_dir(topic, partition).glob("[0-9]*.log"))
+
+
 def stored_batches(broker, topic, partition):
     """Returns the base offset and the bytes of each batch in a replica's segment files."""
-    paths = sorted(broker.partition_dir(topic, partition).glob("[0-9]*.log"))
+    paths = segments(broker, topic, partition)
     # A truncated segment ends where the next one begins, whatever else it holds.
     limits = [int(path.stem) for path in paths[1:]] + [1 << 63]
     batches = []
@@ -119,11 +124,14 @@ class Load:
         self.clients = []  # all that ever ran
         self.live = []
         self.down = set()  # the brokers whose busd the test has ended
+        self.on_long_wait = None  # called every LONG_WAIT_S of a wait
         self._numbers = itertools.count(1)
         self._leaders = {}  # (topic, partition, epoch) → node
         self._epochs = collections.Counter()  # (busd, topic, partition) → epoch
         self._committed = collections.Counter()  # partition → offset
-        brokers.node(1).busctl("topic", "create", TOPIC, "-p", self.partitions, "-r", 3)
+        # Small segments roll during faults, and the shim copies a whole file at each flush.
+        small = ("-c", "segment.ms=5000", "-c", "segment.preallocate.bytes=262144")
+        brokers.node(1).busctl("topic", "create", TOPIC, "-p", self.partitions, "-r", 3, *small)
 
     # ---- clients ----
 
@@ -174,8 +182,13 @@ class Load:
 
     def until(self, predicate, what):
         """Like harness.until(), but it watches all processes, and leaves them more CPU time."""
+        since = time.monotonic()
 
         def step():
+            nonlocal since
+            if self.on_long_wait and time.monotonic() > since + LONG_WAIT_S:
+                self.on_long_wait()
+                since = time.monotonic()
             self.update()
             return predicate() or time.sleep(POLL_S)
 
@@ -184,9 +197,11 @@ class Load:
     def view(self, broker):
         """Returns a broker's Metadata rows by topic and partition. Checks that its leader epochs
         never fall, and that all brokers name the same leader for an epoch."""
+        topics = [{"Name": TOPIC}, {"Name": OFFSETS}]
+        response = call(broker, "Metadata", 12, Topics=topics, AllowAutoTopicCreation=False)
         rows = {
             (topic["Name"], row["PartitionIndex"]): row
-            for topic in call(broker, "Metadata", 12, Topics=None)["Topics"]
+            for topic in response["Topics"]
             for row in topic["Partitions"]
         }
         for key, row in rows.items():
@@ -223,13 +238,15 @@ class Load:
     def wait_healthy(self):
         def is_in_sync(broker):
             rows = self.view(broker)
-            return (OFFSETS, 0) in rows and all(
+            return len(rows) == self.partitions + 1 and all(
                 row["LeaderId"] > 0 and len(row["IsrNodes"]) == 3 for row in rows.values()
             )
 
         # Metadata is much cheaper to poll than busctl.
-        self.until(lambda: all(map(is_in_sync, self.brokers)), "all replicas to be in sync")
-        self.brokers.wait_healthy()
+        self.until(
+            lambda: all(map(is_in_sync, self.brokers)) and self.brokers.is_healthy(),
+            "a healthy cluster",
+        )
 
     def wait_recovered(self):
         """Waits for a healthy cluster and for progress of every client."""
@@ -286,13 +303,13 @@ class Load:
     def check_replicas(self, topic, partition, end):
         """Checks that all replicas have the same batches below `end`, in rising leader epochs."""
         nodes = self.view(self.brokers.node(1))[topic, partition]["ReplicaNodes"]
-
-        def below_end(node):
-            batches = stored_batches(self.brokers.node(node), topic, partition)
-            return [batch for batch in batches if batch[0] < end]
-
-        first, *others = map(below_end, nodes)
-        assert first, f"{topic}-{partition} is empty"
+        replicas = [self.brokers.node(node) for node in nodes]
+        copies = [stored_batches(broker, topic, partition) for broker in replicas]
+        assert all(copies), f"a replica of {topic}-{partition} is empty"
+        start = 0
+        if topic == OFFSETS:  # each replica compacts by itself, but never its last segment
+            start = max(int(segments(broker, topic, partition)[-1].stem) for broker in replicas)
+        first, *others = ([b for b in batches if start <= b[0] < end] for batches in copies)
         for node, other in zip(nodes[1:], others):
             for a, b in itertools.zip_longest(first, other):
                 assert a == b, f"{topic}-{partition}: {nodes[0]} has {a!r:.200}, {node} {b!r:.200}"
