@@ -206,13 +206,19 @@ sim_check_read(struct sim_broker *b, int t, int64_t offset)
         b->node, offset);
 }
 
+/** Returns true after a reboot that the controller will take for a loss, but does not know yet. */
+static bool
+has_rebooted(const struct sim_broker *b, int t)
+{
+    return !b->cluster->topics[t].flushes &&
+           image_find_node(&b->cluster->image, b->node)->boots != b->boots;
+}
+
 /** Returns true if a replica has lost records, and the controller has yet to act on that. */
 static bool
 is_loss_unreported(const struct sim_broker *b, int t)
 {
-    return b->logs[t].has_loss || b->process.replicas[t].loss != SIM_INTACT ||
-           (!b->cluster->topics[t].flushes &&
-               image_find_node(&b->cluster->image, b->node)->boots != b->boots);
+    return b->logs[t].has_loss || b->process.replicas[t].loss != SIM_INTACT || has_rebooted(b, t);
 }
 
 /* A partition survives the failure of fewer replicas at a time than min.insync.replicas. */
@@ -230,7 +236,8 @@ sim_check_electable(struct sim_cluster *c, int t)
     if (min_isr < topic->lowest_min_isr)
         topic->lowest_min_isr = min_isr;
     for (int32_t i = 0; i < p->replica_count; i++) {
-        const struct sim_log *log = &c->brokers[p->replicas[i]].logs[t];
+        struct sim_log *log = &c->brokers[p->replicas[i]].logs[t];
+        log->is_damaged |= has_rebooted(&c->brokers[p->replicas[i]], t);
         failed += log->is_failed || log->is_damaged;
         damaged += log->is_damaged;
     }

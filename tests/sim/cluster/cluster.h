@@ -39,6 +39,7 @@ struct sim_records {
     int64_t end;
 };
 
+enum sim_role { SIM_IDLE, SIM_LEADING, SIM_FOLLOWING };
 enum sim_log_role { SIM_LOG_CLOSED, SIM_LOG_UNREPLICATED, SIM_LOG_LEADER, SIM_LOG_FOLLOWER };
 
 /** A log with its control page. It outlives busd. */
@@ -62,7 +63,7 @@ struct sim_replica {
     int number; /* of the topic */
     struct sim_log *log;
     const struct topic_image *topic; /* NULL until this broker has a replica */
-    enum { SIM_IDLE, SIM_LEADING, SIM_FOLLOWING } role;
+    enum sim_role role;
     int32_t leader, leader_epoch, led_epoch;
     int64_t cut_offset; /* or -1 */
     bool cut_restarts;
@@ -306,7 +307,7 @@ void sim_logs_lose_power(struct sim_broker *broker);
 /* ---- replica.c, leader.c and follower.c ------------------------------------------------------ */
 
 /** Returns true if a replica has `role`, the metadata agrees, and its log has lost nothing. */
-bool sim_replica_is(const struct sim_replica *replica, int role);
+bool sim_replica_is(const struct sim_replica *replica, enum sim_role role);
 
 /** Makes a replica idle until it has left the ISR and the eligible replicas. */
 void sim_replica_report_loss(struct sim_replica *replica);

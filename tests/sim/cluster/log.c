@@ -136,8 +136,6 @@ sim_logs_lose_power(struct sim_broker *broker)
         int64_t end = sim_chance(c->sim, 70) ? log->durable
                                              : sim_between(c->sim, log->durable, log->records.end);
         c->topics[t].may_lose_consumed |= end < log->records.end;
-        /* The controller cannot know whether a topic that does not flush has lost anything. */
-        log->is_damaged |= !c->topics[t].flushes && log->role != SIM_LOG_CLOSED;
         if (log->role != SIM_LOG_UNREPLICATED)
             log->high_watermark = log->saved_high_watermark;
         log->saved_high_watermark = log->high_watermark;

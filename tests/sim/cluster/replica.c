@@ -14,7 +14,7 @@ current_epoch(const struct sim_replica *r)
     return image_leader_epoch(&r->broker->process.image, r->topic->partitions);
 }
 
-static int
+static enum sim_role
 wanted_role(const struct sim_replica *r)
 {
     const struct partition_info *p = r->topic->partitions;
@@ -28,7 +28,7 @@ static bool
 has_wanted_role(const struct sim_replica *r)
 {
     const struct partition_info *p = r->topic->partitions;
-    return (int)r->role == wanted_role(r) &&
+    return r->role == wanted_role(r) &&
            (r->role == SIM_IDLE || (r->leader == p->leader && r->leader_epoch == p->leader_epoch));
 }
 
@@ -51,9 +51,9 @@ has_wanted_log_role(const struct sim_replica *r)
 }
 
 bool
-sim_replica_is(const struct sim_replica *r, int role)
+sim_replica_is(const struct sim_replica *r, enum sim_role role)
 {
-    return (int)r->role == role && has_wanted_role(r) && !r->log->has_loss;
+    return r->role == role && has_wanted_role(r) && !r->log->has_loss;
 }
 
 void
