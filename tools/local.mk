@@ -185,8 +185,14 @@ tools_demo_demo_LDADD = $(LIBBUS_LAYERS)
 tools_demo_demo_SOURCES = \
 	tools/demo/clients.c \
 	tools/demo/clients.h \
+	tools/demo/cluster.c \
+	tools/demo/cluster.h \
 	tools/demo/daemon.c \
 	tools/demo/daemon.h \
 	tools/demo/main.c \
+	tools/demo/process.c \
+	tools/demo/process.h \
 	tools/demo/stanzas.c \
-	tools/demo/stanzas.h
+	tools/demo/stanzas.h \
+	tools/demo/stream.c \
+	tools/demo/stream.h

@@ -3,23 +3,16 @@
  */
 #include "demo/clients.h"
 
+#include "base/clock.h"
+
 #include <inttypes.h>
 #include <sched.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
-#include <time.h>
 
 enum { POLL_RECORDS = 256, LOOKUPS = 25, ONE_BY_ONE = 5000 };
-
-static int64_t
-now_ns(void)
-{
-    struct timespec now;
-    clock_gettime(CLOCK_MONOTONIC, &now);
-    return (int64_t)now.tv_sec * 1000000000 + now.tv_nsec;
-}
 
 struct demo_journal *
 demo_journal_new(int64_t total)
@@ -35,26 +28,42 @@ demo_journal_new(int64_t total)
     return journal;
 }
 
-static int
-report_failure(struct demo_journal *journal, const char *role)
+int
+demo_report_failure(_Atomic int *failed, const char *role)
 {
     fprintf(stderr, "demo: %s: %s\n", role, bus_error());
-    atomic_store(&journal->failed, 1);
+    atomic_store(failed, 1);
     return 1;
 }
 
-static int
-open_bus(const char *socket, const char *isolation, struct bus_config **config, struct bus **bus)
+int
+demo_connect(const char *socket, struct bus **bus)
 {
-    *config = bus_config_new();
-    if (!*config)
-        return -1;
-    int rc = bus_config_set(*config, "socket.path", socket);
+    struct bus_config *config = bus_config_new();
+    if (!config)
+        return -BUS_ERR_NO_MEMORY;
+    int rc = bus_config_set(config, "socket.path", socket);
     if (rc == 0)
-        rc = bus_config_set(*config, "acks", "1");
-    if (rc == 0)
-        rc = bus_config_set(*config, "isolation.level", isolation);
-    return rc == 0 ? bus_open(*config, bus) : rc;
+        rc = bus_open(config, bus);
+    bus_config_free(&config);
+    return rc;
+}
+
+void
+demo_message_init(struct demo_message *message, const struct stanzas *stanzas, int64_t number)
+{
+    const struct stanza *stanza = &stanzas->list[(size_t)number % stanzas->count];
+    snprintf(message->number, sizeof message->number, "%" PRId64, number);
+    message->header = (struct bus_header){
+        .key = "number", .value = message->number, .value_size = strlen(message->number)};
+    message->message = (struct bus_message){.partition = BUS_PARTITION_ANY,
+        .timestamp_ms = BUS_TIME_NOW,
+        .key = stanza->key,
+        .key_size = stanza->key_size,
+        .value = stanza->text,
+        .value_size = stanza->text_size,
+        .headers = &message->header,
+        .header_count = 1};
 }
 
 /* Sends one record. The consumer may see it before bus_send() returns, so store the time first. */
@@ -62,21 +71,11 @@ static int
 send_one(struct bus_topic *topic, const struct stanzas *stanzas, struct demo_journal *journal,
     int64_t number)
 {
-    const struct stanza *stanza = &stanzas->list[(size_t)number % stanzas->count];
-    char text[24];
-    snprintf(text, sizeof text, "%" PRId64, number);
-    struct bus_header header = {.key = "number", .value = text, .value_size = strlen(text)};
-    struct bus_message message = {.partition = BUS_PARTITION_ANY,
-        .timestamp_ms = BUS_TIME_NOW,
-        .key = stanza->key,
-        .key_size = stanza->key_size,
-        .value = stanza->text,
-        .value_size = stanza->text_size,
-        .headers = &header,
-        .header_count = 1};
+    struct demo_message message;
+    demo_message_init(&message, stanzas, number);
     struct bus_delivery delivery;
-    *demo_sent_ns(journal, number) = now_ns();
-    int rc = bus_send(topic, &message, &delivery);
+    *demo_sent_ns(journal, number) = clock_mono_ns();
+    int rc = bus_send(topic, &message.message, &delivery);
     if (rc < 0)
         return rc;
     *demo_stanza_at(journal, delivery.partition, delivery.offset) =
@@ -99,19 +98,19 @@ wait_until_read(struct demo_journal *journal, int64_t number)
 int
 demo_produce(const char *socket, const struct stanzas *stanzas, struct demo_journal *journal)
 {
-    struct bus_config *config;
+    struct bus_config *config = bus_config_new();
     struct bus *bus;
     struct bus_producer *producer;
     struct bus_topic *topic;
-    if (open_bus(socket, "read_uncommitted", &config, &bus) < 0 ||
+    if (!config || bus_config_set(config, "acks", "1") < 0 || demo_connect(socket, &bus) < 0 ||
         bus_producer_open(bus, config, &producer) < 0 ||
         bus_producer_topic(producer, DEMO_TOPIC, &topic) < 0)
-        return report_failure(journal, "producer");
-    journal->started_ns = now_ns();
+        return demo_report_failure(&journal->failed, "producer");
+    journal->started_ns = clock_mono_ns();
     for (int64_t number = 0; number < journal->total; number++) {
         wait_until_read(journal, number);
         if (send_one(topic, stanzas, journal, number) < 0)
-            return report_failure(journal, "producer");
+            return demo_report_failure(&journal->failed, "producer");
     }
     bus_producer_close(&producer, 10000);
     bus_close(&bus);
@@ -138,33 +137,40 @@ is_stanza(const struct bus_record *record, const struct stanza *stanza)
            memcmp(record->value, stanza->text, stanza->text_size) == 0;
 }
 
+int64_t
+demo_verify(const struct bus_record *record, const struct stanzas *stanzas)
+{
+    int64_t number = number_of(record);
+    if (number >= 0 && is_stanza(record, &stanzas->list[(size_t)number % stanzas->count]))
+        return number;
+    fprintf(stderr,
+        "demo: the record at offset %" PRId64 " of partition %d differs from what was sent\n",
+        record->offset, (int)record->partition);
+    return -1;
+}
+
 static int
 compare_record(const struct bus_record *record, const struct stanzas *stanzas,
     struct demo_journal *journal, int64_t *next)
 {
-    int64_t number = number_of(record);
-    if (number < 0 || number >= journal->total ||
-        !is_stanza(record, &stanzas->list[(size_t)number % stanzas->count])) {
-        fprintf(stderr,
-            "demo: the record at offset %" PRId64 " of partition %d differs from what was sent\n",
-            record->offset, (int)record->partition);
+    int64_t number = demo_verify(record, stanzas);
+    if (number < 0)
         return -1;
-    }
-    if (record->offset != next[record->partition]++) {
+    if (number >= journal->total || record->offset != next[record->partition]++) {
         fprintf(stderr, "demo: partition %d continues at unexpected offset %" PRId64 "\n",
             (int)record->partition, record->offset);
         return -1;
     }
-    *demo_took_ns(journal, number) = now_ns() - *demo_sent_ns(journal, number);
+    *demo_took_ns(journal, number) = clock_mono_ns() - *demo_sent_ns(journal, number);
     return 0;
 }
 
-static int
-assign_all(struct bus_consumer *consumer)
+int
+demo_assign_all(struct bus_consumer *consumer, int64_t offset)
 {
     struct bus_assignment assignments[DEMO_PARTITIONS];
     for (int i = 0; i < DEMO_PARTITIONS; i++)
-        assignments[i] = (struct bus_assignment){DEMO_TOPIC, i, BUS_OFFSET_BEGINNING};
+        assignments[i] = (struct bus_assignment){DEMO_TOPIC, i, offset};
     return bus_assign(consumer, assignments, DEMO_PARTITIONS);
 }
 
@@ -173,27 +179,25 @@ demo_consume(const char *socket, const struct stanzas *stanzas, struct demo_jour
 {
     static struct bus_record records[POLL_RECORDS];
     int64_t next[DEMO_PARTITIONS] = {0};
-    struct bus_config *config;
     struct bus *bus;
     struct bus_consumer *consumer;
-    if (open_bus(socket, "read_uncommitted", &config, &bus) < 0 ||
-        bus_consumer_open(bus, config, &consumer) < 0 || assign_all(consumer) < 0)
-        return report_failure(journal, "consumer");
+    if (demo_connect(socket, &bus) < 0 || bus_consumer_open(bus, NULL, &consumer) < 0 ||
+        demo_assign_all(consumer, 0) < 0)
+        return demo_report_failure(&journal->failed, "consumer");
     for (int64_t seen = 0; seen < journal->total && !atomic_load(&journal->failed);) {
         int got = bus_poll(consumer, records, POLL_RECORDS, 200);
         if (got < 0)
-            return report_failure(journal, "consumer");
+            return demo_report_failure(&journal->failed, "consumer");
         for (int i = 0; i < got; i++)
             if (compare_record(&records[i], stanzas, journal, next) < 0)
                 return atomic_store(&journal->failed, 1), 1;
         seen += got;
         if (journal->ended_ns == 0 && seen >= journal->streamed)
-            journal->ended_ns = now_ns();
+            journal->ended_ns = clock_mono_ns();
         atomic_store(&journal->read, seen);
     }
     bus_consumer_close(&consumer);
     bus_close(&bus);
-    bus_config_free(&config);
     return atomic_load(&journal->failed);
 }
 
@@ -239,22 +243,19 @@ check_lookup(struct bus_consumer *consumer, const struct stanzas *stanzas,
 int
 demo_check_lookups(const char *socket, const struct stanzas *stanzas, struct demo_journal *journal)
 {
-    struct bus_config *config;
     struct bus *bus;
     struct bus_consumer *consumer;
     int done = 0, rc = 0;
-    if (open_bus(socket, "read_uncommitted", &config, &bus) < 0 ||
-        bus_consumer_open(bus, config, &consumer) < 0)
-        return -report_failure(journal, "lookup");
+    if (demo_connect(socket, &bus) < 0 || bus_consumer_open(bus, NULL, &consumer) < 0)
+        return -demo_report_failure(&journal->failed, "lookup");
     for (int partition = 0; rc == 0 && partition < DEMO_PARTITIONS; partition++) {
         int64_t count = journal->count[partition];
         for (int i = 0; rc == 0 && i < LOOKUPS && i < count; i++, done++)
             rc = check_lookup(consumer, stanzas, journal, partition, count * i / LOOKUPS);
     }
     if (rc == -1)
-        report_failure(journal, "lookup");
+        demo_report_failure(&journal->failed, "lookup");
     bus_consumer_close(&consumer);
     bus_close(&bus);
-    bus_config_free(&config);
     return rc < 0 ? rc : done;
 }

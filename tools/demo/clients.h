@@ -15,6 +15,28 @@ enum { DEMO_PARTITIONS = 4 };
 
 #define DEMO_TOPIC "packages"
 
+/** Opens a connection to the busd at `socket`. Returns 0 or a negative error. */
+int demo_connect(const char *socket, struct bus **bus);
+
+/** Prints bus_error() for a client and sets `failed`. Returns the client's exit status. */
+int demo_report_failure(_Atomic int *failed, const char *role);
+
+/** A message with the storage of its header, which holds the number of the record. */
+struct demo_message {
+    struct bus_message message;
+    struct bus_header header;
+    char number[24];
+};
+
+/** Fills in record `number`, which borrows a stanza. The input repeats. */
+void demo_message_init(struct demo_message *message, const struct stanzas *stanzas, int64_t number);
+
+/** Returns the number of a record, or prints an error and returns -1 if it is not as sent. */
+int64_t demo_verify(const struct bus_record *record, const struct stanzas *stanzas);
+
+/** Assigns all partitions of the topic, from `offset`. Returns 0 or a negative error. */
+int demo_assign_all(struct bus_consumer *consumer, int64_t offset);
+
 /** State shared by the processes of the demo. */
 struct demo_journal {
     _Atomic int64_t sent; /* records acknowledged to the producer */

@@ -3,9 +3,13 @@
  */
 #include "demo/daemon.h"
 
+#include "demo/process.h"
+
 #include <errno.h>
 #include <fcntl.h>
 #include <ftw.h>
+#include <glob.h>
+#include <netinet/in.h>
 #include <poll.h>
 #include <signal.h>
 #include <stdio.h>
@@ -17,7 +21,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { READY_TIMEOUT_MS = 10000 };
+enum { POLL_MS = 100 };
 
 static int
 report_errno(const char *what)
@@ -29,13 +33,39 @@ report_errno(const char *what)
 int
 demo_daemon_prepare(struct demo_daemon *daemon, const char *program)
 {
-    daemon->program = program;
-    daemon->pid = 0;
+    *daemon = (struct demo_daemon){.program = program};
     snprintf(daemon->dir, sizeof daemon->dir, "/var/tmp/shmbus-demo-XXXXXX");
     if (!mkdtemp(daemon->dir))
         return report_errno("cannot create a directory in /var/tmp");
     snprintf(daemon->socket, sizeof daemon->socket, "%s/bus.sock", daemon->dir);
     return 0;
+}
+
+int
+demo_daemon_reserve_port(struct demo_daemon *daemon)
+{
+    /* The socket stays open and never listens. With SO_REUSEADDR, busd can bind the same port, but
+     * the kernel gives it to no other connection while busd is down. */
+    struct sockaddr_in address = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
+    socklen_t size = sizeof address;
+    int on = 1, fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    if (fd < 0 || bind(fd, (struct sockaddr *)&address, size) < 0 ||
+        setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) < 0 ||
+        getsockname(fd, (struct sockaddr *)&address, &size) < 0)
+        return report_errno("cannot find a free port on 127.0.0.1");
+    daemon->port = ntohs(address.sin_port);
+    return 0;
+}
+
+int
+demo_daemon_save_token(struct demo_daemon *daemon, const char *token)
+{
+    snprintf(daemon->token, sizeof daemon->token, "%s/token", daemon->dir);
+    int fd = open(daemon->token, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    int rc = fd < 0 || dprintf(fd, "%s\n", token) < 0 ? report_errno(daemon->token) : 0;
+    if (fd >= 0)
+        close(fd);
+    return rc;
 }
 
 static int
@@ -52,34 +82,53 @@ notify_socket(const struct demo_daemon *daemon, struct sockaddr_un *address)
     return report_errno("cannot create the notification socket");
 }
 
-/* Runs busd without a configuration file or TCP port, to avoid conflicts with other instances. */
+/* Runs busd without a configuration file or Kafka listener, which might conflict with others. */
 static void
 exec_busd(const struct demo_daemon *daemon, const char *notify)
 {
-    char data[96], log_path[96];
+    char data[96], log_path[96], listener[48];
     snprintf(data, sizeof data, "%s/data", daemon->dir);
     snprintf(log_path, sizeof log_path, "%s/busd.log", daemon->dir);
     int fd = open(log_path, O_WRONLY | O_CREAT | O_APPEND, 0600);
     if (fd >= 0)
         dup2(fd, STDERR_FILENO);
     setenv("NOTIFY_SOCKET", notify, 1);
-    execl(daemon->program, daemon->program, "--data", data, "--socket", daemon->socket, "--config",
-        "/dev/null", "--set", "listeners=", (char *)NULL);
+    const char *argv[14] = {daemon->program, "--data", data, "--socket", daemon->socket, "--config",
+        "/dev/null", "--set", "listeners="};
+    size_t count = 9;
+    if (daemon->port != 0) {
+        snprintf(listener, sizeof listener, "cluster.listener=127.0.0.1:%d", daemon->port);
+        argv[count++] = "--set";
+        argv[count++] = listener;
+    }
+    if (daemon->token[0] != '\0') {
+        argv[count++] = "--join";
+        argv[count++] = daemon->token;
+    }
+    execv(daemon->program, (char *const *)argv);
+    report_errno(daemon->program);
     _exit(127);
 }
 
-static int
-wait_until_ready(int fd)
+static bool
+has_exited(pid_t pid)
 {
-    char text[256] = "";
+    siginfo_t info = {0};
+    return waitid(P_PID, (id_t)pid, &info, WEXITED | WNOHANG | WNOWAIT) < 0 || info.si_pid != 0;
+}
+
+static int
+wait_until_ready(int fd, pid_t pid)
+{
+    char text[256];
     struct pollfd event = {.fd = fd, .events = POLLIN};
-    while (!strstr(text, "READY=1")) {
-        if (poll(&event, 1, READY_TIMEOUT_MS) <= 0)
-            return -1;
-        ssize_t got = recv(fd, text, sizeof text - 1, 0);
+    for (int waited_ms = 0; waited_ms < DEMO_TIMEOUT_MS && !has_exited(pid); waited_ms += POLL_MS) {
+        ssize_t got = poll(&event, 1, POLL_MS) > 0 ? recv(fd, text, sizeof text - 1, 0) : 0;
         text[got > 0 ? got : 0] = '\0';
+        if (strstr(text, "READY=1"))
+            return 0;
     }
-    return 0;
+    return -1;
 }
 
 int
@@ -91,10 +140,10 @@ demo_daemon_start(struct demo_daemon *daemon, double *ready_ms)
     if (fd < 0)
         return -1;
     clock_gettime(CLOCK_MONOTONIC, &start);
-    daemon->pid = fork();
+    daemon->pid = demo_fork();
     if (daemon->pid == 0)
         exec_busd(daemon, address.sun_path);
-    int rc = daemon->pid < 0 ? -1 : wait_until_ready(fd);
+    int rc = daemon->pid < 0 ? -1 : wait_until_ready(fd, daemon->pid);
     close(fd);
     if (rc < 0) {
         fprintf(
@@ -126,8 +175,30 @@ remove_one(const char *path, const struct stat *status, int kind, struct FTW *wh
     return remove(path);
 }
 
+/* The name of the directory in /dev/shm has the instance id from the file `format`. */
+static void
+remove_shared_memory(const struct demo_daemon *daemon)
+{
+    char path[96], line[96], instance[33] = "";
+    snprintf(path, sizeof path, "%s/data/format", daemon->dir);
+    FILE *file = fopen(path, "re");
+    if (!file)
+        return;
+    while (fgets(line, sizeof line, file) && sscanf(line, "instance %32[0-9a-f]", instance) != 1)
+        continue;
+    fclose(file);
+    glob_t found;
+    snprintf(path, sizeof path, "/dev/shm/shmbus-%s-*", instance);
+    if (instance[0] == '\0' || glob(path, 0, NULL, &found) != 0)
+        return;
+    for (size_t i = 0; i < found.gl_pathc; i++)
+        nftw(found.gl_pathv[i], remove_one, 16, FTW_DEPTH | FTW_PHYS);
+    globfree(&found);
+}
+
 void
 demo_daemon_clean(struct demo_daemon *daemon)
 {
+    remove_shared_memory(daemon);
     nftw(daemon->dir, remove_one, 16, FTW_DEPTH | FTW_PHYS);
 }

@@ -10,11 +10,23 @@ struct demo_daemon {
     const char *program; /* path of busd */
     char dir[64];        /* holds the data, the socket and the busd log */
     char socket[96];
-    pid_t pid; /* 0 when it is not running */
+    pid_t pid;      /* 0 when it is not running */
+    int port;       /* of its cluster.listener on 127.0.0.1; 0 if it has none */
+    char token[96]; /* the file for --join, or "" */
 };
 
 /** Creates the temporary directory. Returns 0, or prints an error and returns -1. */
 int demo_daemon_prepare(struct demo_daemon *daemon, const char *program);
+
+/**
+ * Gives busd a cluster.listener on a free port, which stays reserved until the demo exits. Returns
+ * 0, or prints an error and returns -1.
+ */
+int demo_daemon_reserve_port(struct demo_daemon *daemon);
+
+/** Saves the token with which busd joins a cluster. Returns 0, or prints an error and returns -1.
+ */
+int demo_daemon_save_token(struct demo_daemon *daemon, const char *token);
 
 /**
  * Starts busd, waits for READY=1 and stores the startup time in `ready_ms`. Returns 0, or prints an
@@ -25,7 +37,7 @@ int demo_daemon_start(struct demo_daemon *daemon, double *ready_ms);
 /** Sends `signal` to busd and waits for it to exit. */
 void demo_daemon_stop(struct demo_daemon *daemon, int signal);
 
-/** Removes the temporary directory. */
+/** Removes the temporary directory, and any shared memory that a killed busd has left. */
 void demo_daemon_clean(struct demo_daemon *daemon);
 
 #endif
