@@ -65,6 +65,7 @@ struct daemon {
     struct metastore *metastore;
     struct controller controller;
     struct controller_listener metadata_listener;
+    bool is_config_compared;     /* with the cluster's shared settings, since it was last read */
     struct transport *transport; /* NULL without a cluster.listener */
     struct join_handler join_handler;
     struct user_cache user_cache;
@@ -308,9 +309,19 @@ apply_settings(struct daemon *d)
     log_manager_configure(d->manager, &config);
 }
 
+/** A joining broker learns the shared settings only after it has started. */
+static void
+compare_config(struct daemon *d)
+{
+    if (!d->is_config_compared)
+        membership_warn_ignored(d->config, &d->controller.image);
+    d->is_config_compared = d->controller.image.settings.ends_shared;
+}
+
 static void
 on_metadata_changed(void *context, const struct metadata_delta *delta)
 {
+    compare_config(context);
     if (delta->type == METADATA_BROKER_ALTER || delta->type == METADATA_SNAPSHOT)
         apply_settings(context);
 }
@@ -328,6 +339,7 @@ start_controller(struct daemon *d)
         (struct controller_listener){.changed = on_metadata_changed, .context = d};
     controller_listen(&d->controller, &d->metadata_listener);
     set_trace_level(effective_settings(d));
+    compare_config(d);
     controller_set_boot(&d->controller, &boot);
     int64_t node_id = settings_int(&d->config->settings, BROKER_NODE_ID);
     if (node_id != controller_node_id(&d->controller) &&
@@ -754,6 +766,7 @@ on_reload(void *context)
         trace(TRACE_INFO, "reloaded the configuration: %s",
             d->config->file[0] ? d->config->file : "no file, command line only");
         user_cache_clear(&d->user_cache);
+        d->is_config_compared = false;
         struct metadata_delta delta = {
             .type = METADATA_BROKER_ALTER, .image = &d->controller.image};
         for (struct controller_listener *at = d->controller.listeners; at; at = at->next)

@@ -9,6 +9,7 @@
 #include "membership.h"
 
 #include "base/err.h"
+#include "base/programs.h"
 #include "base/trace.h"
 #include "config/config_file.h"
 #include "config/endpoint.h"
@@ -175,4 +176,21 @@ membership_open(const struct config *config, const char *data_dir, struct contro
     if (rc < 0)
         transport_free(transport);
     return rc;
+}
+
+void
+membership_warn_ignored(const struct config *config, const struct metadata_image *image)
+{
+    for (unsigned id = 0; image->settings.ends_shared && id < BROKER_SETTINGS; id++) {
+        if (!setting_is_shared(id) || !settings_is_set(&config->settings, id))
+            continue;
+        char own_buffer[SETTING_FORMAT_BYTES], shared_buffer[SETTING_FORMAT_BYTES];
+        const char *own = settings_format(&config->settings, id, own_buffer);
+        const char *shared = settings_format(&image->settings, id, shared_buffer);
+        if (strcmp(own, shared) != 0)
+            trace(TRACE_WARNING,
+                "ignoring %s=%.200s: all brokers share this setting, and the cluster has "
+                "\"%.200s\"; change it with `" BUSCTL " config set`",
+                setting_table_broker.defs[id].name, own, shared);
+    }
 }

@@ -7,6 +7,7 @@
 
 struct config;
 struct controller;
+struct metadata_image;
 struct transport;
 
 /** Validates cluster.listener, without using it. Returns 0 or INVALID_CONFIG. */
@@ -19,5 +20,8 @@ int membership_check_config(const struct config *config);
  */
 int membership_open(const struct config *config, const char *data_dir,
     struct controller *controller, struct transport **transport);
+
+/** Logs a warning for each shared setting in `config` that differs from the cluster's value. */
+void membership_warn_ignored(const struct config *config, const struct metadata_image *image);
 
 #endif

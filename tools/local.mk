@@ -113,6 +113,7 @@ libbusctl_la_SOURCES += \
 libbusctl_la_SOURCES += \
 	tools/busctl/config/explain.c \
 	tools/busctl/config/list.c \
+	tools/busctl/config/set.c \
 	tools/busctl/config/settings.c \
 	tools/busctl/config/settings.h
 

@@ -15,9 +15,9 @@ enum { RESOURCE_TOPIC = 2, RESOURCE_BROKER = 4 };
 enum { OPERATION_SET = 0, OPERATION_DELETE = 1 };
 enum { SOURCE_TOPIC = 1, SOURCE_DEFAULT = 5 };
 
-int
-bus_topic_alter(
-    struct bus *bus, const char *topic, const struct bus_setting *settings, size_t setting_count)
+static int
+alter(struct bus *bus, int8_t type, const char *name, const struct bus_setting *settings,
+    size_t setting_count)
 {
     struct incremental_alter_configs_request_resource_config *configs =
         calloc(setting_count + 1, sizeof *configs);
@@ -28,8 +28,8 @@ bus_topic_alter(
             (struct incremental_alter_configs_request_resource_config){.name = settings[i].name,
                 .config_operation = settings[i].value ? OPERATION_SET : OPERATION_DELETE,
                 .value = settings[i].value};
-    struct incremental_alter_configs_request_resource resource = {.resource_type = RESOURCE_TOPIC,
-        .resource_name = topic,
+    struct incremental_alter_configs_request_resource resource = {.resource_type = type,
+        .resource_name = name,
         .configs = configs,
         .configs_count = (int32_t)setting_count};
     struct incremental_alter_configs_request request = {
@@ -39,15 +39,28 @@ bus_topic_alter(
         CONN_WAIT_RESTART | CONN_RETRY, bus_request_deadline_ns(bus), &response);
     free(configs);
     if (rc < 0)
-        return err_prefix(rc, "topic %.100s", topic);
+        return rc;
     const struct incremental_alter_configs_response *body = response->message;
     if (body->responses_count != 1)
-        rc = err_set(
-            BUS_ERR_UNKNOWN_SERVER_ERROR, "the response from busd has no result for the topic");
+        rc = err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "the response from busd has no result");
     else
         rc = conn_server_error(body->responses[0].error_code, body->responses[0].error_message);
     conn_response_free(&response);
+    return rc;
+}
+
+int
+bus_topic_alter(
+    struct bus *bus, const char *topic, const struct bus_setting *settings, size_t setting_count)
+{
+    int rc = alter(bus, RESOURCE_TOPIC, topic, settings, setting_count);
     return err_prefix(rc, "topic %.100s", topic);
+}
+
+int
+bus_settings_alter(struct bus *bus, const struct bus_setting *settings, size_t setting_count)
+{
+    return alter(bus, RESOURCE_BROKER, "", settings, setting_count);
 }
 
 struct bus_settings {

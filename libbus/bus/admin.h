@@ -138,6 +138,13 @@ int bus_settings_get(
     const struct bus_settings *settings, size_t index, struct bus_setting_state *state);
 
 /**
+ * Changes dynamic settings of busd atomically, on all brokers. The values are stored in the
+ * metadata and override the configuration files; a NULL value removes one. Fails with
+ * INVALID_CONFIG or CLUSTER_AUTHORIZATION_FAILED.
+ */
+int bus_settings_alter(struct bus *bus, const struct bus_setting *settings, size_t setting_count);
+
+/**
  * Finds the offset of the first record whose timestamp is at or after `timestamp_ms`.
  * BUS_OFFSET_BEGINNING and BUS_OFFSET_END select the log start offset and the end offset, and
  * BUS_OFFSET_MAX_TIMESTAMP the record with the largest timestamp. Sets `*offset` to -1 if there is

@@ -767,6 +767,8 @@ COMMANDS = [
     ["bench", "durable"],
     ["config", "list"],
     ["config", "explain"],
+    ["config", "set"],
+    ["config", "unset"],
     ["cluster", "status"],
     ["status"],
     ["top"],

@@ -27,6 +27,8 @@ COMMANDS = (
     "log verify",
     "config list",
     "config explain",
+    "config set",
+    "config unset",
     "status",
     "cluster status",
     "topic alter",
@@ -42,7 +44,7 @@ COMMANDS = (
 )
 QUIET = (
     "produce", "topic create", "topic alter", "topic delete",
-    "group remove-member", "group delete", "group delete-offsets",
+    "group remove-member", "group delete", "group delete-offsets", "config set", "config unset",
 )  # fmt: skip
 LINES = "".join(f"line {i} of many\n" for i in range(1000))
 

@@ -1,0 +1,83 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * `config set` and `config unset`: change the dynamic settings of all brokers.
+ */
+#include "busctl/cli/command.h"
+
+#include <string.h>
+
+static const char *const set_examples[] = {
+    "$0 config set log.retention.ms=3d num.partitions=4",
+    NULL,
+};
+
+static const char *const unset_examples[] = {
+    "$0 config unset log.retention.ms num.partitions",
+    NULL,
+};
+
+static int
+alter(struct ctl *ctl, const struct opt_settings *settings)
+{
+    struct bus *bus;
+    int code = ctl_connect(ctl, &bus);
+    if (code != CTL_OK)
+        return code;
+    int rc = bus_settings_alter(bus, settings->items, settings->count);
+    if (rc < 0)
+        code = ctl_fail_bus(ctl, rc, NULL);
+    bus_close(&bus);
+    return code;
+}
+
+static int
+run(struct ctl *ctl, struct opts *opts, bool is_unset)
+{
+    struct opt_settings settings = {0};
+    if (opts_next(opts) == OPTS_EXIT)
+        return opts->exit_code;
+    int code = opts_expect(opts, 1, -1, "setting");
+    for (char **word = opts_arguments(opts); code == CTL_OK && *word; word++) {
+        if (is_unset && strchr(*word, '='))
+            code = ctl_usage(ctl, "invalid setting '%s': expected a name without a value", *word);
+        else
+            code = opts_setting(opts, *word, is_unset, &settings);
+    }
+    if (code == CTL_OK)
+        code = alter(ctl, &settings);
+    opts_settings_fini(&settings);
+    return code;
+}
+
+static int
+run_set(struct ctl *ctl, struct opts *opts)
+{
+    return run(ctl, opts, false);
+}
+
+static int
+run_unset(struct ctl *ctl, struct opts *opts)
+{
+    return run(ctl, opts, true);
+}
+
+const struct command command_config_set = {
+    .group = "config",
+    .name = "set",
+    .arguments = "NAME=VALUE...",
+    .text = "Change dynamic busd settings on all brokers, overriding their configuration files.",
+    .examples = set_examples,
+    .first = OPT_ANY_SETTING,
+    .others = OPT_ANY_SETTING,
+    .run = run_set,
+};
+
+const struct command command_config_unset = {
+    .group = "config",
+    .name = "unset",
+    .arguments = "NAME...",
+    .text = "Remove busd settings that were made with 'config set'.",
+    .examples = unset_examples,
+    .first = OPT_ANY_SETTING,
+    .others = OPT_ANY_SETTING,
+    .run = run_unset,
+};
