@@ -116,6 +116,13 @@ int bus_producer_topic(struct bus_producer *producer, const char *name, struct b
 int32_t bus_topic_partitions(const struct bus_topic *topic);
 
 /**
+ * Returns true if batches for the partition are currently appended in place, and false if they are
+ * sent to a broker or the partition is not attached. Thread: any, but not in a callback or during a
+ * loan. Blocks: while another thread sends to the partition.
+ */
+bool bus_topic_is_direct(struct bus_topic *topic, int32_t partition);
+
+/**
  * Queues a record and returns. The delivery callback reports the result.
  *
  * While the log has no preallocated space, records wait in the buffer (`buffer.memory`). If the

@@ -168,6 +168,22 @@ bus_topic_partitions(const struct bus_topic *topic)
     return atomic_load_explicit(&topic->partitions, memory_order_relaxed);
 }
 
+bool
+bus_topic_is_direct(struct bus_topic *topic, int32_t partition)
+{
+    if (partition < 0 || partition >= bus_topic_partitions(topic))
+        return false;
+    /* Acquire: pairs with the release that publishes a new writer. */
+    struct partition_writer *writer =
+        atomic_load_explicit(&topic->writers[partition], memory_order_acquire);
+    if (!writer)
+        return false;
+    pthread_mutex_lock(&writer->lock);
+    bool is_direct = writer->mode == WRITE_DIRECT;
+    pthread_mutex_unlock(&writer->lock);
+    return is_direct;
+}
+
 /* ---- refreshing the partition count ---------------------------------------------------------- */
 
 static void

@@ -670,7 +670,8 @@ def bench():
     expected = ["bench", "size", "batch", "msgs_per_s", "bytes_per_s", "floor_bytes_per_s"]
     assert list(row) == expected and (row["size"], row["batch"]) == (50, 10), row
     row = bus.json("bench", "durable", "--producers", "2", "--runs", "1", "--seconds", "1")[0]
-    assert list(row) == expected + ["producers", "p99_us", "floor_fdatasync_p99_us"], row
+    expected += ["producers", "p99_us", "floor_fdatasync_p99_us"]
+    assert list(row) == expected + ["p50_us", "floor_fdatasync_p50_us"], row
     assert row["producers"] == 2 and all(v > 0 for v in row.values() if not isinstance(v, str)), row
     text = bus.busctl("bench", "throughput", *common).stdout
     assert re.search(r"\d", text) and "{" not in text, text

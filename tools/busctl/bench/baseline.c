@@ -182,6 +182,7 @@ disk_measure(const char *directory, size_t group_bytes, uint8_t *bytes, uint32_t
         return rc;
     qsort(samples, count, sizeof *samples, by_value);
     disk->bytes_per_s = (double)count * (double)group_bytes / seconds;
+    disk->p50_us = bench_percentile(samples, count, 0.5) / 1e3;
     disk->p99_us = bench_percentile(samples, count, 0.99) / 1e3;
     return 0;
 }

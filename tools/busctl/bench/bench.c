@@ -11,6 +11,8 @@
 #include <string.h>
 #include <unistd.h>
 
+enum { REPLICAS_MAX = 7 };
+
 /** Parses the value of --pin: "0,1" or "none". */
 static int
 parse_pin(struct bench *bench, struct opts *opts)
@@ -52,6 +54,13 @@ parse_option(struct bench *bench, struct opts *opts, int key)
     case 'R':
         return opts_number(opts, "--readers", 0, WORKERS_MAX / 2, &bench->readers);
     case 'r':
+        return opts_number(opts, "-r", 1, REPLICAS_MAX, &bench->replication_factor);
+    case BENCH_ACKS:
+        bench->acks = opts->value;
+        if (strcmp(bench->acks, "1") != 0 && strcmp(bench->acks, "all") != 0)
+            return ctl_usage(opts->ctl, "invalid --acks '%s': expected 1 or all", bench->acks);
+        return CTL_OK;
+    case BENCH_RUNS:
         return opts_number(opts, "--runs", 1, BENCH_RUNS_MAX, &bench->runs);
     case 'T':
         bench->topic = opts->value;
@@ -93,6 +102,8 @@ bench_parse(struct bench *bench, struct opts *opts)
     }
     if (code == CTL_OK)
         code = opts_expect(opts, 0, 0, "");
+    if (code == CTL_OK && bench->topic && bench->replication_factor > 0)
+        code = ctl_usage(bench->ctl, "-r and --topic are mutually exclusive");
     if (code == CTL_OK)
         code = ctl_out(bench->ctl);
     /* Catch signals so that temporary topics are deleted after the workers have been stopped. */
@@ -124,11 +135,78 @@ bench_topic_open(struct bench *bench, const char *purpose, struct bench_topic *t
     int code = ctl_connect(bench->ctl, &bus);
     if (code != CTL_OK)
         return code;
-    int rc = bus_topic_create(bus, topic->name, 1, bench->settings.items, bench->settings.count);
+    int32_t replicas = bench->replication_factor > 0 ? (int32_t)bench->replication_factor : 1;
+    int rc = bus_topic_create_replicated(
+        bus, topic->name, 1, replicas, bench->settings.items, bench->settings.count);
     if (rc < 0)
         code = ctl_fail_bus(bench->ctl, rc, topic->name);
     bus_close(&bus);
     return code;
+}
+
+static int
+fetch_placement(struct bus *bus, const char *topic, struct bench_placement *placement)
+{
+    struct bus_cluster *cluster;
+    struct bus_cluster_state state;
+    int rc = bus_cluster_fetch(bus, &cluster);
+    if (rc < 0)
+        return rc;
+    bus_cluster_summary(cluster, &state);
+    placement->brokers = state.brokers;
+    placement->local_broker = state.node_id;
+    bus_cluster_free(&cluster);
+
+    struct bus_topics *topics;
+    struct bus_partition_replicas replicas;
+    rc = bus_topics_fetch(bus, topic, &topics);
+    if (rc == 0)
+        rc = bus_topics_replicas(topics, 0, 0, &replicas);
+    if (rc == 0) {
+        placement->replicas = replicas.replica_count;
+        placement->leaders[placement->runs] = replicas.leader;
+    }
+    bus_topics_free(&topics);
+    return rc;
+}
+
+int
+bench_locate(struct bench *bench, const struct bench_topic *topic)
+{
+    struct bus *bus;
+    MUST(bench->placement.runs < BENCH_RUNS_MAX);
+    int code = ctl_connect(bench->ctl, &bus);
+    if (code != CTL_OK)
+        return code;
+    int rc = fetch_placement(bus, topic->name, &bench->placement);
+    /* The benchmark does not need the right to describe the cluster. */
+    if (rc < 0 && rc != -BUS_ERR_CLUSTER_AUTHORIZATION_FAILED)
+        code = ctl_fail_bus(bench->ctl, rc, topic->name);
+    bus_close(&bus);
+    return code;
+}
+
+void
+bench_count_run(struct bench *bench, const struct workers *workers)
+{
+    bench->placement.runs++;
+    bench->placement.direct_runs += workers->shared->reports[0].is_direct;
+}
+
+void
+bench_print_placement(const struct bench *bench)
+{
+    const struct bench_placement *placement = &bench->placement;
+    struct out *out = bench->ctl->out;
+    if (placement->brokers <= 1)
+        return;
+    out_integer(out, "replicas", placement->replicas);
+    out_integer(out, "local_broker", placement->local_broker);
+    out_integers(out, "leaders", placement->leaders, placement->runs);
+    out_text(out, "appends",
+        placement->direct_runs == placement->runs ? "in place"
+        : placement->direct_runs == 0             ? "through the broker"
+                                                  : "mixed");
 }
 
 void
@@ -147,7 +225,8 @@ const int *
 bench_cpus(const struct bench *bench, int count)
 {
     static int cpus[WORKERS_MAX];
-    if (bench->cpu_count == 0 || (count > bench->cpu_count && !bench->pin))
+    if (bench->cpu_count == 0 ||
+        ((count > bench->cpu_count || bench->placement.replicas > 1) && !bench->pin))
         return NULL;
     for (int i = 0; i < count; i++)
         cpus[i] = bench->cpus[i % bench->cpu_count];
@@ -157,7 +236,7 @@ bench_cpus(const struct bench *bench, int count)
 bool
 bench_may_spin(const struct bench *bench, int count)
 {
-    return count <= bench->cpus_allowed;
+    return count <= bench->cpus_allowed && bench->placement.replicas <= 1;
 }
 
 int

@@ -18,6 +18,18 @@ enum {
     BENCH_PIN = OPT_LONG,
     BENCH_BASELINE_ONLY,
     BENCH_DIRECTORY,
+    BENCH_RUNS,
+    BENCH_ACKS,
+};
+
+/** Where the records of a benchmark went. */
+struct bench_placement {
+    int32_t brokers; /* in the cluster */
+    int32_t local_broker;
+    int32_t replicas;
+    int32_t leaders[BENCH_RUNS_MAX]; /* in each run */
+    size_t runs;                     /* that have ended */
+    size_t direct_runs;              /* in which the first producer appended in place */
 };
 
 struct bench {
@@ -29,6 +41,9 @@ struct bench {
     int64_t producers; /* processes */
     int64_t readers;   /* processes */
     int64_t runs;
+    int64_t replication_factor; /* of the temporary topic; 0: one replica */
+    const char *acks;           /* of `bench throughput` */
+    struct bench_placement placement;
     const char *topic;            /* an existing topic; NULL: use a temporary one */
     struct opt_settings settings; /* for the temporary topic */
     bool baseline_only;
@@ -60,6 +75,15 @@ struct bench_topic {
  */
 int bench_topic_open(struct bench *bench, const char *purpose, struct bench_topic *topic);
 
+/** Notes the replicas and the leader of partition 0 before a run. Returns an exit code. */
+int bench_locate(struct bench *bench, const struct bench_topic *topic);
+
+/** Counts a run that bench_locate() has begun and that has succeeded. */
+void bench_count_run(struct bench *bench, const struct workers *workers);
+
+/** Adds the placement to the results, if the cluster has several brokers. */
+void bench_print_placement(const struct bench *bench);
+
 /** Deletes the topic if it is temporary. */
 void bench_topic_close(struct bench *bench, struct bench_topic *topic);
 
@@ -69,7 +93,8 @@ void bench_topic_close(struct bench *bench, struct bench_topic *topic);
  */
 const int *bench_cpus(const struct bench *bench, int count);
 
-/** Returns true if `count` workers may busy-wait, because each has its own CPU. */
+/** Returns true if `count` workers may busy-wait, because each has its own CPU, and no
+ * broker needs one to replicate their records. */
 bool bench_may_spin(const struct bench *bench, int count);
 
 /** Runs the workers to completion. Reports errors and returns an exit code. */
@@ -93,6 +118,7 @@ struct bench_client {
     struct bus_producer *producer;
     struct bus_topic *topic;
     struct bus_consumer *consumer;
+    struct worker_report *report; /* borrowed */
 };
 
 /** The producer settings that differ from the defaults. */
@@ -132,7 +158,7 @@ void bench_prefault(int64_t bytes);
 
 struct bench_disk {
     double bytes_per_s;
-    double p99_us; /* of fdatasync() */
+    double p50_us, p99_us; /* of fdatasync() */
 };
 
 /**

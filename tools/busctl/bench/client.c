@@ -51,7 +51,7 @@ bench_client_open(struct bench_client *client, struct bench_worker *worker,
     const struct bench_producer_options *producer_options, const char *consume_topic)
 {
     const struct bench *bench = worker->context;
-    *client = (struct bench_client){0};
+    *client = (struct bench_client){.report = worker->report};
     int rc = connect_bus(client, bench->ctl->socket);
     if (rc == 0 && producer_options)
         rc = producer_open(client, producer_options);
@@ -64,6 +64,7 @@ bench_client_open(struct bench_client *client, struct bench_worker *worker,
 void
 bench_client_close(struct bench_client *client)
 {
+    client->report->is_direct = client->topic && bus_topic_is_direct(client->topic, 0);
     bus_consumer_close(&client->consumer);
     bus_producer_close(&client->producer, 0);
     bus_close(&client->bus);

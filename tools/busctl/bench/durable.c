@@ -22,7 +22,8 @@ static const struct opt_def options[] = {
     {'b', "batch", "N", "records per batch; default: 1", OPT_NOTHING},
     {'P', "producers", "N", "number of producer processes; default: 16", OPT_NOTHING},
     {'t', "seconds", "N", "duration of each run; default: 3", OPT_NOTHING},
-    {'r', "runs", "N", "report the median of N runs; default: 5", OPT_NOTHING},
+    {'r', "replication-factor", "N", "replicas of the temporary topic; default: 1", OPT_NOTHING},
+    {BENCH_RUNS, "runs", "N", "report the median of N runs; default: 5", OPT_NOTHING},
     {BENCH_PIN, "pin", "none|CPU,CPU",
         "pin the producers to these CPUs, round-robin; default: none", OPT_NOTHING},
     {'T', "topic", "TOPIC", "use an existing topic instead of a temporary one", OPT_TOPIC},
@@ -37,6 +38,7 @@ static const struct opt_def options[] = {
 static const char *const examples[] = {
     "$0 bench durable",
     "$0 bench durable --producers 1 --size 4k --json",
+    "$0 bench durable -r 3 --producers 1",
     "$0 bench durable --floor-only --directory .",
     NULL,
 };
@@ -104,8 +106,8 @@ run_worker(struct bench_worker *worker)
 }
 
 struct results {
-    double rate[BENCH_RUNS_MAX], p99[BENCH_RUNS_MAX];
-    double baseline[BENCH_RUNS_MAX], baseline_p99[BENCH_RUNS_MAX];
+    double rate[BENCH_RUNS_MAX], p50[BENCH_RUNS_MAX], p99[BENCH_RUNS_MAX];
+    double baseline[BENCH_RUNS_MAX], baseline_p50[BENCH_RUNS_MAX], baseline_p99[BENCH_RUNS_MAX];
 };
 
 static void
@@ -121,6 +123,7 @@ evaluate(struct workers *workers, struct results *results, int64_t run)
     uint32_t *sorted;
     size_t count = workers_sort_samples(workers, 0, &sorted);
     results->rate[run] = end > start ? (double)records * 1e9 / (double)(end - start) : 0;
+    results->p50[run] = bench_percentile(sorted, count, 0.5) / 1e3;
     results->p99[run] = bench_percentile(sorted, count, 0.99) / 1e3;
 }
 
@@ -128,7 +131,7 @@ static int
 measure(struct durable *durable, struct results *results, int64_t run)
 {
     struct bench *bench = &durable->bench;
-    struct workers workers;
+    struct workers workers = {0};
     struct workers_options workers_options = {.count = (int)bench->producers,
         .cpus = bench->pin ? bench_cpus(bench, (int)bench->producers) : NULL,
         .samples_max = SAMPLES_MAX,
@@ -137,9 +140,13 @@ measure(struct durable *durable, struct results *results, int64_t run)
     int code = bench_topic_open(bench, "durable", &durable->topic);
     if (code != CTL_OK)
         return code;
-    code = bench_run(bench, &workers, &workers_options);
+    code = bench_locate(bench, &durable->topic);
     if (code == CTL_OK)
+        code = bench_run(bench, &workers, &workers_options);
+    if (code == CTL_OK) {
         evaluate(&workers, results, run);
+        bench_count_run(bench, &workers);
+    }
     workers_fini(&workers);
     bench_topic_close(bench, &durable->topic);
     return code;
@@ -187,6 +194,10 @@ print_results(struct bench *bench, struct results *results)
     if (!bench->baseline_only)
         out_real(out, "p99_us", bench_median(results->p99, runs));
     out_real(out, "floor_fdatasync_p99_us", bench_median(results->baseline_p99, runs));
+    if (!bench->baseline_only)
+        out_real(out, "p50_us", bench_median(results->p50, runs));
+    out_real(out, "floor_fdatasync_p50_us", bench_median(results->baseline_p50, runs));
+    bench_print_placement(bench);
     out_end(out);
 }
 
@@ -202,6 +213,7 @@ run_all(struct durable *durable, struct results *results)
         if (code != CTL_OK)
             break;
         results->baseline[i] = disk.bytes_per_s;
+        results->baseline_p50[i] = disk.p50_us;
         results->baseline_p99[i] = disk.p99_us;
         if (!bench->baseline_only)
             code = measure(durable, results, i);

@@ -9,20 +9,25 @@
 #include <string.h>
 
 enum {
-    WARM_ROUNDS = 20000, /* lets threads start and pages fault in before pinning */
-    WAIT_MS = 100,       /* poll timeout when spinning would starve the other side */
+    ROUNDS = 200000,
+    WARM_ROUNDS = 20000,   /* lets threads start and pages fault in before pinning */
+    REMOTE_SLOWDOWN = 100, /* divides both if the records pass through brokers */
+    WAIT_MS = 100,         /* poll timeout when spinning would starve the other side */
 };
 
 struct latency {
     struct bench bench; /* must be first: the workers' context */
     struct bench_topic ping;
     struct bench_topic pong;
+    int64_t warm_rounds;
 };
 
 static const struct opt_def options[] = {
     {'s', "size", "BYTES", "value size; default: 32", OPT_NOTHING},
-    {'n', "count", "N", "round trips per run; default: 200000", OPT_NOTHING},
-    {'r', "runs", "N", "report the median of N runs; default: 5", OPT_NOTHING},
+    {'n', "count", "N", "round trips per run; default: 200000, or 2000 between brokers",
+        OPT_NOTHING},
+    {'r', "replication-factor", "N", "replicas of the temporary topics; default: 1", OPT_NOTHING},
+    {BENCH_RUNS, "runs", "N", "report the median of N runs; default: 5", OPT_NOTHING},
     {BENCH_PIN, "pin", "none|CPU,CPU",
         "pin the two processes to these CPUs; default: the first two", OPT_NOTHING},
     {'T', "topic", "TOPIC", "send to an existing topic instead of a temporary one", OPT_TOPIC},
@@ -81,8 +86,8 @@ run_round_trips(struct bench_worker *worker, struct bench_client *client, char *
     bool first = worker->index == 0;
     int rc = 0;
     int64_t before = clock_mono_ns();
-    for (int64_t i = 0; i < WARM_ROUNDS + latency->bench.count && rc == 0; i++) {
-        if (i == WARM_ROUNDS / 2)
+    for (int64_t i = 0; i < latency->warm_rounds + latency->bench.count && rc == 0; i++) {
+        if (i == latency->warm_rounds / 2)
             worker_pin(worker);
         if (first)
             rc = send_round(worker, client, value, i);
@@ -91,7 +96,7 @@ run_round_trips(struct bench_worker *worker, struct bench_client *client, char *
         if (rc == 0 && !first)
             rc = send_round(worker, client, value, i);
         int64_t now = clock_mono_ns();
-        if (first && i >= WARM_ROUNDS)
+        if (first && i >= latency->warm_rounds)
             worker_add_sample(worker, now - before);
         before = now;
     }
@@ -129,17 +134,27 @@ measure(struct latency *latency, struct results *results, int64_t run)
     struct bench *bench = &latency->bench;
     struct workers workers;
     uint32_t *sorted;
+    int code = bench_locate(bench, &latency->ping);
+    if (code != CTL_OK)
+        return code;
+    const struct bench_placement *placement = &bench->placement;
+    bool is_local = placement->replicas <= 1 && placement->leaders[run] == placement->local_broker;
+    int divisor = is_local ? 1 : REMOTE_SLOWDOWN;
+    latency->warm_rounds = WARM_ROUNDS / divisor;
+    if (bench->count == 0)
+        bench->count = ROUNDS / divisor;
     struct workers_options workers_options = {.count = 2,
         .cpus = bench_cpus(bench, 2),
         .samples_max = (size_t)bench->count,
         .run_worker = run_worker,
         .context = latency};
-    int code = bench_run(bench, &workers, &workers_options);
+    code = bench_run(bench, &workers, &workers_options);
     if (code == CTL_OK) {
         size_t count = workers_sort_samples(&workers, 0, &sorted);
         results->p50[run] = bench_percentile(sorted, count, 0.5);
         results->p99[run] = bench_percentile(sorted, count, 0.99);
         results->p999[run] = bench_percentile(sorted, count, 0.999);
+        bench_count_run(bench, &workers);
     }
     workers_fini(&workers);
     return code;
@@ -178,6 +193,7 @@ print_results(struct bench *bench, struct results *results)
         out_integer(out, "p999_ns", (int64_t)bench_median(results->p999, runs));
     }
     out_integer(out, "floor_p50_ns", (int64_t)bench_median(results->baseline, runs));
+    bench_print_placement(bench);
     out_end(out);
 }
 
@@ -185,8 +201,7 @@ static int
 run(struct ctl *ctl, struct opts *opts)
 {
     static struct results results;
-    struct latency latency = {
-        .bench = {.ctl = ctl, .size = 32, .batch = 1, .count = 200000, .runs = 5}};
+    struct latency latency = {.bench = {.ctl = ctl, .size = 32, .batch = 1, .runs = 5}};
     struct bench *bench = &latency.bench;
     int code = bench_parse(bench, opts);
     if (code < 0)

@@ -33,7 +33,9 @@ static const struct opt_def options[] = {
     {'R', "readers", "N",
         "number of consumer processes, each reading every record; may be 0; default: 1",
         OPT_NOTHING},
-    {'r', "runs", "N", "report the median of N runs; default: 5", OPT_NOTHING},
+    {BENCH_ACKS, "acks", "1|all", "when a record is acknowledged; default: 1", OPT_NOTHING},
+    {'r', "replication-factor", "N", "replicas of the temporary topic; default: 1", OPT_NOTHING},
+    {BENCH_RUNS, "runs", "N", "report the median of N runs; default: 5", OPT_NOTHING},
     {BENCH_PIN, "pin", "none|CPU,CPU",
         "pin the producers, then the readers, to these CPUs; default: one CPU each, if there are "
         "enough",
@@ -49,6 +51,7 @@ static const char *const examples[] = {
     "$0 bench throughput",
     "$0 bench throughput --size 1k --json",
     "$0 bench throughput --batch 1 --producers 2",
+    "$0 bench throughput -r 3 --acks all --size 1k",
     "$0 bench throughput --readers 4 -c storage.type=memory",
     NULL,
 };
@@ -109,7 +112,7 @@ produce(struct bench_worker *worker)
     const struct throughput *throughput = worker->context;
     const struct bench *bench = &throughput->bench;
     struct bench_producer_options producer_options = {.topic = throughput->topic.name,
-        .acks = "1",
+        .acks = bench->acks,
         .batch_bytes = HEADER_BYTES + bench->batch * (bench->size + RECORD_OVERHEAD_BYTES)};
     struct bench_client client;
     char *block = NULL;
@@ -217,20 +220,23 @@ static int
 measure(struct throughput *throughput, double *rate)
 {
     struct bench *bench = &throughput->bench;
-    struct workers workers;
+    struct workers workers = {0};
     int count = (int)(bench->producers + bench->readers);
-    struct workers_options workers_options = {.count = count,
-        .cpus = bench_cpus(bench, count),
-        .run_worker = run_worker,
-        .context = throughput};
+    struct workers_options workers_options = {
+        .count = count, .run_worker = run_worker, .context = throughput};
     bench_prefault(
         bench->count ? bench->count * (bench->size + RECORD_OVERHEAD_BYTES) : default_bytes);
     int code = bench_topic_open(bench, "throughput", &throughput->topic);
     if (code != CTL_OK)
         return code;
-    code = bench_run(bench, &workers, &workers_options);
+    code = bench_locate(bench, &throughput->topic);
+    workers_options.cpus = bench_cpus(bench, count);
     if (code == CTL_OK)
+        code = bench_run(bench, &workers, &workers_options);
+    if (code == CTL_OK) {
         evaluate(bench, &workers, rate);
+        bench_count_run(bench, &workers);
+    }
     workers_fini(&workers);
     bench_topic_close(bench, &throughput->topic);
     return code;
@@ -251,6 +257,7 @@ print_results(struct bench *bench, struct results *results)
         out_integer(out, "bytes_per_s", (int64_t)(rate * (double)bench->size));
     }
     out_integer(out, "floor_bytes_per_s", (int64_t)bench_median(results->baseline, runs));
+    bench_print_placement(bench);
     out_end(out);
 }
 
@@ -274,7 +281,7 @@ run(struct ctl *ctl, struct opts *opts)
 {
     static struct results results;
     struct throughput throughput = {
-        .bench = {.ctl = ctl, .size = 100, .producers = 1, .readers = 1, .runs = 5}};
+        .bench = {.ctl = ctl, .size = 100, .producers = 1, .readers = 1, .runs = 5, .acks = "1"}};
     struct bench *bench = &throughput.bench;
     int code = bench_parse(bench, opts);
     if (code < 0)

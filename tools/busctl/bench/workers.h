@@ -22,6 +22,7 @@ struct worker_report {
     int64_t end_ns;
     int64_t records;
     size_t samples; /* number collected */
+    bool is_direct; /* its producer appended in place at the end of the run */
 };
 
 /** State shared by all workers. Frequently written fields have their own cache line. */
