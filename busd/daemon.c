@@ -346,7 +346,7 @@ start_controller(struct daemon *d)
         (!controller_is_member(&d->controller) ||
             settings_is_set(&d->config->settings, BROKER_NODE_ID)))
         trace(TRACE_WARNING,
-            "ignoring node.id=%" PRId64 ": this data directory belongs to node %" PRId32, node_id,
+            "ignoring node.id=%" PRId64 ": this data directory belongs to broker %" PRId32, node_id,
             controller_node_id(&d->controller));
     return 0;
 }
@@ -835,7 +835,7 @@ announce_ready(const struct daemon *d)
     const struct metadata_image *image = &d->controller.image;
     trace(TRACE_INFO,
         "ready in %.1f ms: socket %s, data %s, %zu topics with %" PRId64
-        " partitions, cluster %s, node %" PRId32,
+        " partitions, cluster %s, broker %" PRId32,
         (double)(clock_mono_ns() - d->start_ns) / 1e6, d->socket, d->data_dir, image->topic_count,
         image->partition_total, metastore_identity(d->metastore)->cluster_id,
         controller_node_id(&d->controller));

@@ -97,11 +97,11 @@ check_replicas(const struct metadata_image *image, const struct replica_assignme
     for (int32_t i = 0; i < replicas->count; i++) {
         if (!image_find_node(image, replicas->nodes[i]))
             return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
-                "node %" PRId32 " is not part of the cluster", replicas->nodes[i]);
+                "broker %" PRId32 " is not part of the cluster", replicas->nodes[i]);
         for (int32_t j = 0; j < i; j++)
             if (replicas->nodes[i] == replicas->nodes[j])
                 return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
-                    "node %" PRId32 " is listed twice for one partition", replicas->nodes[i]);
+                    "broker %" PRId32 " is listed twice for one partition", replicas->nodes[i]);
     }
     return 0;
 }
@@ -353,7 +353,7 @@ prepare_broker(struct metadata_image *image, const struct metadata_record *recor
 {
     if (record->node != -1 && !image_find_node(image, record->node))
         return err_set(
-            BUS_ERR_INVALID_REQUEST, "node %" PRId32 " is not part of the cluster", record->node);
+            BUS_ERR_INVALID_REQUEST, "broker %" PRId32 " is not part of the cluster", record->node);
     int rc = settings_copy(&delta->settings, &image->settings);
     if (rc == 0)
         rc = apply_setting_changes(&delta->settings, record, false);

@@ -15,7 +15,7 @@
 static int
 unknown_node(int32_t id)
 {
-    return err_set(BUS_ERR_INVALID_REQUEST, "node %" PRId32 " is not part of the cluster", id);
+    return err_set(BUS_ERR_INVALID_REQUEST, "broker %" PRId32 " is not part of the cluster", id);
 }
 
 static int
@@ -43,7 +43,8 @@ add_node(struct metadata_image *image, struct metadata_delta *delta, int32_t id)
 {
     if (id < 0 || id > CLUSTER_NODE_ID_MAX || image->node_count >= CLUSTER_NODES_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "cannot add node %" PRId32 ": a cluster has at most %d brokers, with ids from 0 to %d",
+            "cannot add broker %" PRId32
+            ": a cluster has at most %d brokers, with ids from 0 to %d",
             id, CLUSTER_NODES_MAX, CLUSTER_NODE_ID_MAX);
     int rc = image_reserve_node(image);
     if (rc == 0)
@@ -65,7 +66,8 @@ prepare_register(struct metadata_image *image, const struct metadata_record *rec
         return unknown_node(record->node);
     if (record->count < 0 || record->count > CLUSTER_BOOTS_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "cannot register node %" PRId32 ": its count of reboots is out of range", record->node);
+            "cannot register broker %" PRId32 ": its count of reboots is out of range",
+            record->node);
     int rc = old ? edit_node(delta, old) : add_node(image, delta, record->node);
     if (rc < 0)
         return rc;
@@ -128,7 +130,7 @@ prepare_join(struct metadata_image *image, const struct metadata_record *record,
         const struct node_addresses *member = &image->nodes[i].addresses;
         if (member->port == joiner->port && strcmp(member->host, joiner->host) == 0)
             return err_set(BUS_ERR_INVALID_REQUEST,
-                "node %" PRId32 " already has the address %s:%" PRId32
+                "broker %" PRId32 " already has the address %s:%" PRId32
                 ": choose another cluster.listener",
                 image->nodes[i].id, member->host, member->port);
     }

@@ -57,9 +57,9 @@ fence_and_unfence(struct quorum *q)
         if (!peer || (!has_caught_up(q, peer) && !reason))
             continue;
         if (reason)
-            trace(TRACE_NOTICE, "fencing node %" PRId32 ": %s", node->node, reason);
+            trace(TRACE_NOTICE, "fencing broker %" PRId32 ": %s", node->node, reason);
         else
-            trace(TRACE_NOTICE, "unfencing node %" PRId32 ": it has caught up", node->node);
+            trace(TRACE_NOTICE, "unfencing broker %" PRId32 ": it has caught up", node->node);
         peer->catch_up_index = 0;
         struct buf record = {0};
         rc = q->options.encode_fence(node->node, reason != NULL, &record);
@@ -150,7 +150,7 @@ change_voter(const struct quorum *q, struct membership *next)
     if (!changed)
         return false;
     changed->is_voter = !changed->is_voter;
-    trace(TRACE_NOTICE, "making node %" PRId32 " a %s", changed->node,
+    trace(TRACE_NOTICE, "making broker %" PRId32 " a %s", changed->node,
         changed->is_voter ? "voter" : "standby");
     return true;
 }

@@ -467,7 +467,8 @@ raft_node_tick(struct raft_node *n, bool contact_all)
 static int
 ignore_invalid(const struct raft_message *message)
 {
-    trace(TRACE_WARNING, "ignoring an invalid Raft message from node %s", message->server_address);
+    trace(
+        TRACE_WARNING, "ignoring an invalid Raft message from broker %s", message->server_address);
     return 0;
 }
 

@@ -131,7 +131,8 @@ log_proposal(const struct replica *replica)
         at += snprintf(
             nodes + at, sizeof nodes - (size_t)at, "%s%d", i ? "," : "", change->isr.nodes[i]);
     bool shrinks = change->isr.count < replica_partition(replica)->isr_count;
-    trace(shrinks ? TRACE_WARNING : TRACE_INFO,
+    /* The other changes are routine, and a restart causes several for each partition. */
+    trace(shrinks ? TRACE_WARNING : TRACE_DEBUG,
         "topic %s partition %d: proposing leader %d with the in-sync replicas %s%s",
         replica->topic->name, replica->index, change->leader, nodes,
         shrinks ? ", because a follower lags by more than replica.lag.time.max.ms" : "");

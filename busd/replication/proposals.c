@@ -63,7 +63,7 @@ on_losses_reported(void *context, int rc, const struct metadata_delta *delta)
         if (rc == 0)
             trace(TRACE_WARNING,
                 "topic %s partition %d: reported that the replica has lost records or cannot "
-                "store any more; the leader is node %d",
+                "store any more; the leader is broker %d",
                 replica->topic->name, replica->index, replica_partition(replica)->leader);
         task_wake(&replica->task);
     }

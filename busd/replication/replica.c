@@ -31,7 +31,7 @@ is_leading(const struct cached_log *log)
 static int
 not_leader(const struct cached_log *log, const char *why)
 {
-    return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "topic %s partition %d: node %d %s",
+    return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "topic %s partition %d: broker %d %s",
         log_options(log->log)->topic, log->partition, log->cache->image->local_node, why);
 }
 

@@ -166,10 +166,10 @@ replication_get_leader_log(struct replication *r, const struct topic_image *topi
     const struct partition_info *p = &topic->partitions[partition];
     if (p->leader < 0)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
-            "topic %s partition %d has no leader: start node %d, which was in sync last",
+            "topic %s partition %d has no leader: start broker %d, which was in sync last",
             topic->name, partition, p->isr[0]);
     if (p->leader != r->image->local_node)
-        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "topic %s partition %d is led by node %d",
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "topic %s partition %d is led by broker %d",
             topic->name, partition, p->leader);
     struct replica *replica =
         p->replica_count > 1 ? replication_find(r, &topic->id, partition) : NULL;

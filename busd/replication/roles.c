@@ -241,7 +241,8 @@ start_role(struct replica *replica, const struct log_bounds *bounds)
     replica->leader_epoch = p->leader_epoch;
     if (replica->committed_offset > bounds->end_offset)
         replica->committed_offset = bounds->end_offset; /* after a loss */
-    trace(TRACE_DEBUG, "topic %s partition %d: node %d leads in epoch %d; the log ends at %" PRId64,
+    trace(TRACE_DEBUG,
+        "topic %s partition %d: broker %d leads in epoch %d; the log ends at %" PRId64,
         replica->topic->name, replica->index, p->leader, p->leader_epoch, bounds->end_offset);
     if (replica->role == REPLICA_LEADING)
         leader_start(replica, bounds);

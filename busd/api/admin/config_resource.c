@@ -32,8 +32,9 @@ find_busd(const struct api_request *r, const char *name, struct resource *resour
     bool everywhere = name[0] == '\0';
     if (!everywhere && strcmp(name, own_name) != 0)
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "node \"%s\" is not this node: send the request to that node, or use %d for this node "
-            "or \"\" for all nodes",
+            "broker \"%s\" is not this broker: send the request to that broker, or use %d for this "
+            "broker "
+            "or \"\" for all brokers",
             name, own);
     *resource = (struct resource){
         .settings = &request_cluster(r)->settings,

@@ -187,16 +187,16 @@ handle_update_features(struct api_request *r)
 static int
 unregister(const struct api_request *r, int32_t node)
 {
-    int rc = check_cluster_admin(r, "unregister nodes");
+    int rc = check_cluster_admin(r, "unregister brokers");
     if (rc < 0)
         return rc;
     if (!image_find_node(request_cluster(r), node))
-        return err_set(BUS_ERR_BROKER_ID_NOT_REGISTERED, "node %d is not registered", node);
+        return err_set(BUS_ERR_BROKER_ID_NOT_REGISTERED, "broker %d is not registered", node);
     if (request_cluster(r)->node_count > 1)
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "cannot unregister node %d: removing a broker from a cluster is not supported", node);
+            "cannot unregister broker %d: removing a broker from a cluster is not supported", node);
     return err_set(BUS_ERR_INVALID_REQUEST,
-        "cannot unregister node %d: it is the only node and holds all partitions", node);
+        "cannot unregister broker %d: it is the only broker and holds all partitions", node);
 }
 
 int

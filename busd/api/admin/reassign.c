@@ -51,7 +51,8 @@ elect(const struct api_request *r, const char *name, int32_t index)
         return rc;
     if (!needs_election(r, partition))
         return err_set(BUS_ERR_ELECTION_NOT_NEEDED,
-            "topic %s partition %d already has a leader: node %d", name, index, partition->leader);
+            "topic %s partition %d already has a leader: broker %d", name, index,
+            partition->leader);
     if (request->election_type == ELECTION_UNCLEAN)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "an unclean election on request is not supported: set unclean.leader.election.enable "
@@ -61,10 +62,11 @@ elect(const struct api_request *r, const char *name, int32_t index)
     if (image_leader(request_cluster(r), partition) < 0 ||
         !nodes_contain(partition->isr, partition->isr_count, preferred))
         return err_set(BUS_ERR_PREFERRED_LEADER_NOT_AVAILABLE,
-            "node %d, the preferred leader of topic %s partition %d, is down or not in sync",
+            "broker %d, the preferred leader of topic %s partition %d, is down or not in sync",
             preferred, name, index);
     return err_set(BUS_ERR_INVALID_REQUEST,
-        "an election on request is not supported: node %d becomes the leader of topic %s partition "
+        "an election on request is not supported: broker %d becomes the leader of topic %s "
+        "partition "
         "%d after leader.imbalance.check.interval.ms",
         preferred, name, index);
 }
