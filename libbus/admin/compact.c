@@ -42,7 +42,7 @@ check_response(const char *topic, const struct compact_topic_response *response,
     return rc;
 }
 
-/* The partitions that the local broker does not lead. */
+/* The partitions of which the local broker has no replica in sync. */
 struct elsewhere {
     struct bus *bus;
     struct bus_compactions *compactions;
@@ -113,6 +113,22 @@ ask_other_leaders(struct elsewhere *elsewhere)
     return rc;
 }
 
+/*
+ * Starts compaction on the remaining replicas, because consumers read there too. Errors are
+ * ignored: a replica that misses the request is compacted in the background.
+ */
+static void
+start_on_other_brokers(struct bus *bus, struct compact_topic_request *request, int64_t deadline_ns,
+    struct response_list *responses)
+{
+    int32_t nodes[ROUTER_NODES_MAX];
+    int count = router_list_nodes(bus, deadline_ns, nodes);
+    void *message;
+    for (int i = 1; i < count; i++)
+        (void)response_list_call(
+            responses, bus, nodes[i], API_COMPACT_TOPIC, request, deadline_ns, &message);
+}
+
 /* Sends CompactTopic to the local broker, and then to the leaders of the remaining partitions. */
 static int
 send_requests(struct bus *bus, const char *topic, int32_t partition, bool start,
@@ -135,7 +151,10 @@ send_requests(struct bus *bus, const char *topic, int32_t partition, bool start,
         rc = ask_other_leaders(&(struct elsewhere){bus, compactions, request, NULL, deadline_ns});
     if (rc < 0)
         return err_prefix(rc, "topic %.100s", topic);
-    return check_response(topic, compactions->merged, start);
+    rc = check_response(topic, compactions->merged, start);
+    if (rc == 0 && start && router_is_cluster(bus))
+        start_on_other_brokers(bus, &request, deadline_ns, &compactions->responses);
+    return rc;
 }
 
 int

@@ -167,7 +167,7 @@ int bus_records_delete(struct bus *bus, const char *topic, int32_t partition, in
  * Schedules compaction of one partition, or of all partitions (BUS_PARTITION_ANY), regardless of
  * the dirty ratio, and returns without waiting for it. Records written before the call are
  * compacted, subject to min.compaction.lag.ms. Fails with POLICY_VIOLATION if cleanup.policy does
- * not include compact.
+ * not include compact. In a cluster, this applies to every replica that is in sync.
  */
 int bus_topic_compact(struct bus *bus, const char *topic, int32_t partition);
 
@@ -201,7 +201,8 @@ struct bus_compactions;
 
 /**
  * Fetches the compaction status of one partition, or of all partitions (BUS_PARTITION_ANY). A
- * failed partition is reported as BUS_COMPACTION_UNKNOWN. The caller frees the result.
+ * failed partition is reported as BUS_COMPACTION_UNKNOWN. The status is that of the local replica
+ * if it is in sync, and otherwise the leader's. The caller frees the result.
  */
 int bus_compactions_fetch(
     struct bus *bus, const char *topic, int32_t partition, struct bus_compactions **compactions);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * CompactTopic: starts compaction of a topic and reports its progress.
+ * CompactTopic: starts compaction of a topic and reports its progress. Each replica compacts by
+ * itself, so a follower that is in sync handles the request for its own log.
  */
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
@@ -71,7 +72,7 @@ fill_partition(struct api_request *r, const struct topic_image *topic, int32_t p
 {
     const struct compact_topic_request *request = r->message;
     struct cached_log *log;
-    int rc = request_get_log(r, topic, partition, &log);
+    int rc = request_get_readable_log(r, topic, partition, &log);
     if (rc == 0 && request->start)
         rc = log_request_compaction(log->log);
     out->partition = partition;

@@ -41,10 +41,8 @@ static int
 get_log(struct api_request *r, const struct topic_image *topic, int32_t partition, bool is_reader,
     struct cached_log **log)
 {
-    *log = is_reader ? log_cache_find(r->api->deps.cache, topic->id.b, partition) : NULL;
-    if (*log && (*log)->replica && replica_is_readable(*log))
-        return 0;
-    return request_get_log(r, topic, partition, log);
+    return is_reader ? request_get_readable_log(r, topic, partition, log)
+                     : request_get_log(r, topic, partition, log);
 }
 
 /* ---- AttachPartition ------------------------------------------------------------------------ */

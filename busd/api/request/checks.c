@@ -13,6 +13,7 @@
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "protocol/apis.h"
+#include "replication/replica.h"
 #include "replication/replication.h"
 #include "security/topic_access.h"
 
@@ -312,6 +313,16 @@ request_get_log(struct api_request *r, const struct topic_image *topic, int32_t 
             "topic %s has no partition %d: it has %d, numbered from 0", topic->name, partition,
             topic->partition_count);
     return replication_get_leader_log(r->api->deps.replication, topic, partition, log);
+}
+
+int
+request_get_readable_log(struct api_request *r, const struct topic_image *topic, int32_t partition,
+    struct cached_log **log)
+{
+    *log = log_cache_find(r->api->deps.cache, topic->id.b, partition);
+    if (*log && (*log)->replica && replica_is_readable(*log))
+        return 0;
+    return request_get_log(r, topic, partition, log);
 }
 
 const struct node_info *

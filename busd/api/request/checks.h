@@ -116,6 +116,10 @@ struct topic_image *request_find_topic_by_id(const struct api_request *r, const 
 int request_get_log(struct api_request *r, const struct topic_image *topic, int32_t partition,
     struct cached_log **log);
 
+/** Like request_get_log(), but also returns the log of a follower that is in sync. */
+int request_get_readable_log(struct api_request *r, const struct topic_image *topic,
+    int32_t partition, struct cached_log **log);
+
 /**
  * Returns the leader of a partition (borrowed) and sets its epoch if that is another broker;
  * otherwise returns NULL. `topic` may be NULL.

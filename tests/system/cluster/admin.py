@@ -98,6 +98,23 @@ def kcat_lists(brokers):
         assert found == expected, found
 
 
+def compaction(brokers):
+    a = brokers.node(1)
+    # The ratio keeps the background compaction away.
+    settings = ("-c", "cleanup.policy=compact", "-c", "min.cleanable.dirty.ratio=1")
+    a.busctl("topic", "create", "prices", "-r", 3, *settings)
+    follower = brokers.others(brokers.leader("prices"))[0]
+
+    def values(broker):
+        return broker.busctl("consume", "-e", "prices").stdout.split()
+
+    a.busctl("produce", "-k", ":", "prices", stdin="tea:2\ncake:4\ntea:3\n")
+    follower.busctl("topic", "compact", "prices")
+    assert values(follower) == ["4", "3"]
+    brokers.until(lambda: all(values(b) == ["4", "3"] for b in brokers), "compacted replicas")
+    a.busctl("topic", "delete", "prices")
+
+
 def broker_lost(brokers):
     a, _, c = brokers
     c.kill()
@@ -152,6 +169,7 @@ with cluster.Cluster(3, settings={"listeners": "127.0.0.1:0"}) as three:
     tap.run("any broker changes ACLs and users", security, three)
     tap.run("replicas are spread evenly, and -r 1 is local", placement, three)
     tap.run("kcat sees the same cluster through each broker", kcat_lists, three, needs=["kcat"])
+    tap.run("topic compact reaches every replica", compaction, three)
     tap.run("the tools report a lost broker", broker_lost, three)
     tap.run("without a quorum, the tools respond and a change has no effect", quorum_lost, three)
 tap.done()
