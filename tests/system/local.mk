@@ -19,6 +19,7 @@ SYSTEM_TESTS = \
 	tests/system/cluster/controller.py \
 	tests/system/cluster/coordinator.py \
 	tests/system/cluster/faults.py \
+	tests/system/cluster/demo.py \
 	tests/system/cluster/join.py \
 	tests/system/cluster/producer.py \
 	tests/system/cluster/replication.py \

@@ -4,6 +4,7 @@ evenly, and the tools say what is wrong after the loss of one broker and of the 
 
 import collections
 import json
+import signal
 import struct
 
 import cluster
@@ -115,6 +116,46 @@ def compaction(brokers):
     a.busctl("topic", "delete", "prices")
 
 
+def shared_settings(brokers):
+    a, b, c = brokers
+    warning = 'ignoring log.retention.ms=5000: .* the cluster has "{}"; .* config set'
+
+    def retention(broker):
+        rows = broker.json("config", "list", "--busd")
+        return next(row["value"] for row in rows if row["name"] == "log.retention.ms")
+
+    default = retention(a)
+    c.stop()
+    c.start("--set", "log.retention.ms=5s", "--set", "cluster.voters=3")
+    c.busd.wait_for_line(warning.format(default))
+    assert retention(c) == default
+    b.busctl("config", "set", "log.retention.ms=1h")
+    brokers.until(lambda: all(retention(x) == "3600000" for x in brokers), "the new value")
+    c.busd.signal(signal.SIGHUP)
+    c.busd.wait_for_line(warning.format(3600000))
+    assert c.busd.err().count("all brokers share") == 2, c.busd.err()
+    assert "log.retention.ms" in fails(a, "config", "set", "log.retention.ms=soon")
+    c.busctl("config", "unset", "log.retention.ms")
+    brokers.until(lambda: all(retention(x) == default for x in brokers), "the default")
+    brokers.wait_healthy()
+
+
+def bench(brokers):
+    a = brokers.node(1)
+    once = ("--runs", 1, "--count", 200)
+    (row,) = a.json("bench", "throughput", *once)
+    assert (row["replicas"], row["leaders"], row["appends"]) == (1, [1], "in place"), row
+    (row,) = a.json("bench", "latency", "-r", 3, *once)
+    assert row["replicas"] == 3 and row["p50_ns"] > 0, row
+    a.busctl("topic", "create", "measured", "-r", 3)
+    leader = brokers.leader("measured")
+    other = brokers.others(leader)[0]
+    (row,) = other.json("bench", "throughput", "--acks", "all", "--topic", "measured", *once)
+    placement = (row["local_broker"], row["leaders"], row["appends"])
+    assert placement == (other.node, [leader.node], "through the broker"), row
+    a.busctl("topic", "delete", "measured")
+
+
 def broker_lost(brokers):
     a, _, c = brokers
     c.kill()
@@ -170,6 +211,8 @@ with cluster.Cluster(3, settings={"listeners": "127.0.0.1:0"}) as three:
     tap.run("replicas are spread evenly, and -r 1 is local", placement, three)
     tap.run("kcat sees the same cluster through each broker", kcat_lists, three, needs=["kcat"])
     tap.run("topic compact reaches every replica", compaction, three)
+    tap.run("the benchmarks say where the records go", bench, three)
+    tap.run("config set changes shared settings; a file does not", shared_settings, three)
     tap.run("the tools report a lost broker", broker_lost, three)
     tap.run("without a quorum, the tools respond and a change has no effect", quorum_lost, three)
 tap.done()
