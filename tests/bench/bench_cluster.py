@@ -95,7 +95,7 @@ def bench(brokers, on_leader, *arguments):
 
 def measure_writes(brokers):
     for on_leader in (True, False):
-        options = ("--acks", "all", "--readers", 0, "--batch", 100, "--count", "128k")
+        options = ("--acks", "all", "--readers", 0, "--batch", 100, "--seconds", 2)
         row, where = bench(brokers, on_leader, "throughput", *options)
         print(f"acks=all, 1 KiB, pipelined, {where}: {row['bytes_per_s'] / 1e6:.0f} MB/s")
     for on_leader in (True, False):

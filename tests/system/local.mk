@@ -18,8 +18,8 @@ SYSTEM_TESTS = \
 	tests/system/cluster/consumer.py \
 	tests/system/cluster/controller.py \
 	tests/system/cluster/coordinator.py \
-	tests/system/cluster/faults.py \
 	tests/system/cluster/demo.py \
+	tests/system/cluster/faults.py \
 	tests/system/cluster/join.py \
 	tests/system/cluster/producer.py \
 	tests/system/cluster/replication.py \

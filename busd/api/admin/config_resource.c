@@ -33,8 +33,7 @@ find_busd(const struct api_request *r, const char *name, struct resource *resour
     if (!everywhere && strcmp(name, own_name) != 0)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "broker \"%s\" is not this broker: send the request to that broker, or use %d for this "
-            "broker "
-            "or \"\" for all brokers",
+            "broker or \"\" for all brokers",
             name, own);
     *resource = (struct resource){
         .settings = &request_cluster(r)->settings,

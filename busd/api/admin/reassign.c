@@ -66,8 +66,7 @@ elect(const struct api_request *r, const char *name, int32_t index)
             preferred, name, index);
     return err_set(BUS_ERR_INVALID_REQUEST,
         "an election on request is not supported: broker %d becomes the leader of topic %s "
-        "partition "
-        "%d after leader.imbalance.check.interval.ms",
+        "partition %d after leader.imbalance.check.interval.ms",
         preferred, name, index);
 }
 
