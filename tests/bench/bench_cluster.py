@@ -48,13 +48,14 @@ def longest_pause_ms(producer, is_over=lambda: True):
 
 
 def fail_over_ms(brokers, fault, is_controller):
-    """Signals a leader while a producer on another broker sends one record at a time."""
+    """Signals a leader while a producer on another broker sends single records with acks=all."""
     partitions = create_topic(brokers, "pause")
     controller = brokers.controller()
     leader = controller if is_controller else brokers.others(controller)[0]
     local = brokers.others(leader)[0]
-    command = [harness.BUILD / "tests/system/lib/worker", "produce", local.socket, "pause", "1", "0"]
-    command += ["acks=all", f"worker.partition={partitions[leader]}", "worker.pause_us=1000"]
+    command = [harness.BUILD / "tests/system/lib/worker", "produce", local.socket, "pause"]
+    command += ["1", "0", f"worker.partition={partitions[leader]}", "worker.pause_us=1000"]
+    command += ["acks=all"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as producer:
         try:
             longest_pause_ms(producer)

@@ -59,7 +59,7 @@ def succeeds(bus):
     assert len(re.findall(r"longest pause +\d+ ms", text)) == 2 and "100 stanzas" in text, text
     calls = [call[1:] for call in demo.calls()]
     assert ["--join" in call for call in calls[:3]] == [False, True, True], calls
-    kills = re.findall(r"on broker (\d), consumer on broker (\d)\n +(\w+) killed.* broker (\d)", text)
+    kills = re.findall(r"broker (\d), consumer on broker (\d)\n +(\w+) killed.* broker (\d)", text)
     assert [kill[2] for kill in kills] == ["leader", "controller"], text
     for (producer, consumer, _, victim), restart in zip(kills, calls[3:], strict=True):
         assert {producer, consumer, victim} == set("123"), text
