@@ -75,6 +75,7 @@ static const struct hint {
     {BUS_ERR_DAEMON_UNAVAILABLE, " (--socket)"},
     {BUS_ERR_OFFSET_OUT_OF_RANGE, ": start at an offset in that range, at 'beginning' or at 'end'"},
     {BUS_ERR_PARTITION_OFFLINE, ": see the busd log for the cause"},
+    {BUS_ERR_COORDINATOR_NOT_AVAILABLE, ": see 'cluster status' for brokers that are down"},
     {BUS_ERR_CORRUPT_MESSAGE,
         ": run 'log verify' to find the extent; later records can still be read"},
 };
