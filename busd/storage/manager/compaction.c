@@ -115,6 +115,8 @@ struct selection {
 
 /*
  * Only segments before the checkpoint may be rewritten, since recovery never verifies them again.
+ * On a replica, only a committed record may replace an older one: a record that is merely below the
+ * high watermark can be lost when all replicas lose power.
  */
 static int64_t
 cleanable_limit(struct log *log)
@@ -122,8 +124,8 @@ cleanable_limit(struct log *log)
     struct log_checkpoint checkpoint = log_get_checkpoint(log);
     int64_t limit = checkpoint.generation > 0 ? checkpoint.segment_base : 0;
     pthread_mutex_lock(&log->mutex);
-    if (log_is_replicated(log) && log->high_watermark < limit)
-        limit = log->high_watermark;
+    if (log_is_replicated(log) && log->replicated_offset < limit)
+        limit = log->replicated_offset;
     pthread_mutex_unlock(&log->mutex);
     return limit;
 }

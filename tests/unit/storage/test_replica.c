@@ -352,7 +352,7 @@ test_cleanup_stays_below_the_high_watermark(void)
         .retention_check_ms = 1, .cleaner_enabled = true, .dedupe_bytes = 1 << 16};
     follower_fixture_init(&f);
     follower_fixture_fill(&f, 100);
-    log_set_watermarks(f.storage.log, 100, 0);
+    log_set_watermarks(f.storage.log, 100, 80);
     f.storage.options.cleanup = (struct cleanup_config){.compact = true, .max_lag_ms = INT64_MAX};
     log_configure(f.storage.log, &f.storage.options);
     follower_fixture_settle(&f);
@@ -362,7 +362,7 @@ test_cleanup_stays_below_the_high_watermark(void)
         log_manager_compact(f.storage.manager);
     }
     log_compaction_status(f.storage.log, &status);
-    CU_ASSERT(status.clean_offset > 50 && status.clean_offset <= 100);
+    CU_ASSERT(status.clean_offset > 50 && status.clean_offset <= 80);
     /* An unclean election goes below that. */
     CU_ASSERT_EQUAL(log_truncate(f.storage.log, 50), 0);
     log_compaction_status(f.storage.log, &status);
