@@ -455,7 +455,8 @@ notify_finished(struct offsets_partition *partition)
     while ((job = jobs_pop(&partition->finished))) {
         if (job->rc < 0)
             err_set((enum bus_err) - job->rc,
-                OFFSETS_TOPIC "-%" PRId32 " rejected the append: see the busd log",
+                OFFSETS_TOPIC "-%" PRId32 " rejected the append: it has too few in-sync replicas, "
+                              "has another leader, or the busd log shows an error",
                 partition->index);
         notify_waiter(job, job->rc);
         offsets_job_free(job);
