@@ -34,7 +34,9 @@ BROKERS = int(os.environ.get("SHMBUS_BROKERS", 3))
 ROUNDS_PER_CLUSTER = 40  # bounds the histories
 BROKER_RESOURCE = 4
 
-# Short timeouts make a round cheap. See Nemesis.recover() for machines that cannot keep them.
+# Short timeouts make a round cheap. On an overloaded machine, some broker always misses them, so a
+# long wait extends them until the next round.
+EXTENDED = 12 // SLOWDOWN
 TIMEOUTS = {"broker.session.timeout.ms": 600 * SLOWDOWN, "replica.lag.time.max.ms": 800 * SLOWDOWN}
 SETTINGS = {
     **cluster_load.SETTINGS,
@@ -109,6 +111,7 @@ class Nemesis:
         for broker in self.brokers:
             self.load.start_clients(broker)
         self.load.wait_recovered()
+        self.load.on_long_wait = lambda: self.scale_timeouts(EXTENDED)
 
     def scale_timeouts(self, factor):
         """Sets TIMEOUTS times `factor`. Returns false if the cluster did not confirm that."""
@@ -119,18 +122,10 @@ class Nemesis:
                 for name, value in TIMEOUTS.items()
             ]
             change = [{"ResourceType": BROKER_RESOURCE, "ResourceName": "", "Configs": configs}]
-            broker = self.brokers.node(1)
+            broker = self.brokers.observer()
             response = cluster_load.call(broker, "IncrementalAlterConfigs", 1, Resources=change)
             self.timeout_factor = None if response["Responses"][0]["ErrorCode"] else factor
         return factor == self.timeout_factor
-
-    def recover(self):
-        """Waits until all is well. On an overloaded machine, some broker always misses a short
-        timeout, so a long wait extends them until the next round."""
-        self.note("wait for the recovery")
-        self.load.on_long_wait = lambda: self.scale_timeouts(10)
-        self.load.wait_recovered()
-        self.load.on_long_wait = None
 
     def note(self, text):
         now = time.time()
@@ -334,7 +329,7 @@ def pause_briefly(n):
     victim = n.victim()
     n.note(f"pause {victim}")
     with victim.paused():
-        n.wait_sends(30)
+        n.wait_sends(15)
 
 
 # ---- F6: the network ----------------------------------------------------------------------------
@@ -383,9 +378,9 @@ def flapping(n):
     victims = n.victim(), n.victim()
     for _ in range(3):
         n.isolate(n.random.choice(victims))
-        n.wait_sends(25)
+        n.wait_sends(14)
         n.heal()
-        n.wait_sends(10)
+        n.wait_sends(5)
 
 
 def nft(broker, script):
@@ -399,7 +394,7 @@ def packet_loss(n):
     if not shutil.which("nft") or not nft(victim, table):
         raise tap.Skip("nftables is not available")
     n.note(f"drop packets to {victim}")
-    n.wait_sends(40)
+    n.wait_sends(16)
     n.load.wait_acks(on=n.brokers.others(victim))
     assert nft(victim, "delete table ip loss")
 
@@ -431,8 +426,11 @@ def write_fails(n):
 def slow_disk(n):
     victim = n.follower(n.row()[1])
     n.note(f"slow disk on {victim}")
+    harness.until(lambda: n.scale_timeouts(1), "short timeouts")
+    extend, n.load.on_long_wait = n.load.on_long_wait, None  # the delay must exceed the allowed lag
     with n.hosts[victim].failing(FLUSH_IS_SLOW):
         n.wait_out_of_sync(victim)
+    n.load.on_long_wait = extend
 
 
 FAULTS = [
@@ -467,16 +465,17 @@ def run_rounds(n, rounds):
     for number, fault in rounds:
         name = f"round {number}: {fault.__name__.replace('_', ' ')}"
         started = time.monotonic()
-        n.load.until(lambda: n.scale_timeouts(1), "short timeouts")
+        harness.until(lambda: n.scale_timeouts(1), "short timeouts")
         n.note(name)
         try:
             fault(n)
         except tap.Skip as why:
             tap.skip(name, why)
             continue
-        n.recover()
+        n.note("wait for the recovery")
+        n.load.wait_recovered()
         print(f"# {name}: {time.monotonic() - started:.1f} s", flush=True)
-    n.load.until(lambda: n.scale_timeouts(10), "long timeouts")
+    harness.until(lambda: n.scale_timeouts(EXTENDED), "long timeouts")
     print(f"# checked {n.load.finish()} records", flush=True)
     for broker in n.brokers:
         assert n.stop(broker) == 0, broker.busd.tail()

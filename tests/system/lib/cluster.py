@@ -182,9 +182,9 @@ class Cluster:
         return [broker for broker in self if broker not in brokers]
 
     def until(self, predicate, what):
-        return harness.until(predicate, what, detail=lambda: str(self._observer().status()))
+        return harness.until(predicate, what, detail=lambda: str(self.observer().status()))
 
-    def _observer(self):
+    def observer(self):
         """Returns a running broker with the fewest cut links."""
         return min(self.running(), key=lambda broker: sum(broker in cut for cut in self._cuts))
 
@@ -192,14 +192,14 @@ class Cluster:
         """Waits until there is a controller that runs, and returns it."""
 
         def find():
-            node = self._observer().status()["controller"]
+            node = self.observer().status()["controller"]
             return node and node > 0 and self.node(node).is_running() and self.node(node)
 
         return self.until(find, "a controller")
 
     def partition(self, topic, partition=0, via=None):
         """Returns a partition as `busctl topic describe` lists it."""
-        return (via or self._observer()).partitions(topic)[partition]
+        return (via or self.observer()).partitions(topic)[partition]
 
     def leader(self, topic, partition=0, other_than=None):
         """Waits until a running broker leads the partition, and returns it."""

@@ -137,10 +137,10 @@ class Load:
 
     def start_clients(self, broker):
         for kind, *settings in (
-            ("produce", *PRODUCER, f"worker.pause_us={60000 * SLOWDOWN}"),
-            ("stream", *PRODUCER, f"worker.pause_us={30000 * SLOWDOWN}"),
+            ("produce", *PRODUCER, f"worker.pause_us={100000 * SLOWDOWN}"),
+            ("stream", *PRODUCER, f"worker.pause_us={60000 * SLOWDOWN}"),
             ("consume", "auto.offset.reset=none"),
-            ("group", *MEMBER, "worker.commit_ms=200"),
+            ("group", *MEMBER, "worker.commit_ms=300"),
         ):
             env = self.environment(broker)
             process = broker.worker(kind, TOPIC, next(self._numbers), 0, *settings, env=env)

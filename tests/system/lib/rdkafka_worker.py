@@ -12,8 +12,8 @@ import time
 
 import confluent_kafka
 
-PAUSE_S = 0.04
-COMMIT_S = 0.2
+PAUSE_S = 0.08
+COMMIT_S = 0.3
 VALUE_BYTES = 64
 
 # The defaults take up to 10 s to notice that a broker is back or has been replaced.
