@@ -42,6 +42,13 @@ void replica_on_append(struct cached_log *log);
 enum { REPLICA_PENDING = 1 };
 
 /**
+ * Checks that no other leader was elected before the monotonic time `since_ms`, which a valid lease
+ * does not show. Returns 0; REPLICA_PENDING until the controller has answered a later heartbeat; or
+ * NOT_LEADER_OR_FOLLOWER if the lease ends first.
+ */
+int replica_confirm_leader(const struct cached_log *log, int64_t since_ms);
+
+/**
  * Checks that the records below `end_offset` are on the local stable storage. Returns 0,
  * REPLICA_PENDING after requesting a flush (wait in commit_waiters), or a storage error.
  */

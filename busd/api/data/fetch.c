@@ -14,6 +14,7 @@
 #include "partition/log_cache.h"
 #include "protocol/wire.h"
 #include "record/codec.h"
+#include "replication/replica.h"
 #include "storage/log/log.h"
 
 enum {
@@ -21,6 +22,7 @@ enum {
     CHECK_BYTES_MAX = 2 << 20,  /* directly appended bytes verified per attempt */
     FETCH_POLL_MS = 10,         /* retry interval if a log cannot be watched */
     FETCH_RECHECK_MS = 250,     /* retry interval otherwise */
+    FETCH_CONFIRM_MS = 25,      /* retry interval until the leadership is confirmed */
     FETCH_BACKOFF_FACTOR = 50,  /* a request spends at most 1/50 of its time reading */
     ERROR_FROM_VERSION = 7,     /* first version with a top-level error code */
     ZSTD_FROM_VERSION = 10,
@@ -42,6 +44,7 @@ struct fetch {
     size_t bytes;               /* total of the slices that contain records */
     struct fetch_wait *waits;
     size_t wait_count;
+    int64_t arrived_ms;
     int64_t expires_ms;
     int64_t began_ms;         /* time of the first attempt */
     int64_t read_time_ms;     /* time spent in all attempts */
@@ -50,6 +53,7 @@ struct fetch {
     size_t check_bytes;       /* bytes it may still verify; 0: verification was cut short */
     int isolation;            /* enum log_isolation */
     bool failed;              /* a partition failed in this attempt */
+    bool is_unconfirmed;      /* an error of this attempt awaits replica_confirm_leader() */
     bool more;                /* a partition has more data than it returned */
 };
 
@@ -158,6 +162,20 @@ find_log(struct api_request *r, const struct topic_image *topic,
     return rc;
 }
 
+/**
+ * Returns the error for an offset that is out of range, which makes the client reset its position.
+ * A client that sends no leader epoch (KIP-320) may have read that far from a newer leader.
+ */
+static int
+check_out_of_range(struct api_request *r, const struct cached_log *log,
+    const struct fetch_request_topic_partition *requested)
+{
+    struct fetch *f = r->state;
+    int rc = requested->current_leader_epoch < 0 ? replica_confirm_leader(log, f->arrived_ms) : 0;
+    f->is_unconfirmed = f->is_unconfirmed || rc == REPLICA_PENDING;
+    return rc < 0 ? rc : -BUS_ERR_OFFSET_OUT_OF_RANGE;
+}
+
 static int
 read_partition(struct api_request *r, const struct topic_image *topic,
     const struct fetch_request_topic_partition *requested, struct log_slice *slice,
@@ -173,6 +191,8 @@ read_partition(struct api_request *r, const struct topic_image *topic,
         rc = read_records(r, log->log, requested, slice);
     if (rc == 0)
         rc = log_bounds(log->log, &bounds);
+    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
+        return check_out_of_range(r, log, requested);
     if (rc < 0)
         return rc;
     f->failed = f->failed || out->diverging_epoch;
@@ -280,7 +300,7 @@ read_all_partitions(struct api_request *r)
     struct fetch *f = r->state;
     size_t index = 0;
     release_slices(f);
-    f->failed = f->more = false;
+    f->failed = f->is_unconfirmed = f->more = false;
     f->left = request->max_bytes > 0 ? (size_t)request->max_bytes : 0;
     if (f->left > FETCH_BYTES_MAX)
         f->left = FETCH_BYTES_MAX;
@@ -347,6 +367,12 @@ read_or_park(struct api_request *r)
     read_all_partitions(r);
     r->bytes = f->bytes;
     int64_t now_ms = request_now_ms(r);
+    if (f->is_unconfirmed) {
+        release_slices(f);
+        r->wake = read_or_park;
+        r->deadline_ms = now_ms + FETCH_CONFIRM_MS;
+        return HANDLED_PARKED;
+    }
     /* Most read attempts take less than 1 ms and are measured as 0 or 1 ms, which is correct on
      * average. An attempt that finds nothing after a spurious wake-up is not charged to the client.
      */
@@ -461,6 +487,7 @@ init_fetch(struct api_request *r)
             "unknown fetch session %d: send a full fetch request", request->session_id);
     int64_t limit_ms = settings_int(&request_cluster(r)->settings, BROKER_FETCH_MAX_WAIT_MS);
     int64_t wait_ms = request->max_wait_ms > 0 ? request->max_wait_ms : 0;
+    f->arrived_ms = request_now_ms(r);
     f->expires_ms = request_now_ms(r) + (wait_ms < limit_ms ? wait_ms : limit_ms);
     return 0;
 }

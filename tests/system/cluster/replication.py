@@ -6,6 +6,7 @@ The client speaks Kafka's protocol to one broker at a time, and retries only whe
 import contextlib
 import json
 import pathlib
+import select
 import signal
 import sys
 import time
@@ -18,6 +19,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "interop"))
 from wire_client import batches, connection, fixture  # noqa: E402
 
 NOT_LEADER, TIMED_OUT, NOT_ENOUGH_REPLICAS = 6, 7, 19
+OUT_OF_RANGE = 1
 TOPIC, BROKER = 2, 4  # resource types
 
 
@@ -208,6 +210,20 @@ def old_leader_truncates(brokers):
         t.wait_stored(brokers, ["committed", "new"])
 
 
+def out_of_range_needs_the_controller(brokers):
+    """A leader that was replaced unawares would make a consumer of its successor reset."""
+    a, b, c = ordered(brokers)
+    with Topic(brokers, "range", [a, b, c]) as t, connection.Client(a.socket) as client:
+        t.produce(a, batch(b"only"))
+        partitions = [{"Partition": 0, "FetchOffset": 5, "PartitionMaxBytes": 1000}]
+        with b.paused(), c.paused():
+            client.send("Fetch", 4, Topics=[{"Topic": t.name, "Partitions": partitions}])
+            assert t.fetch(a)["HighWatermark"] == 1
+            assert not select.select([client.link], [], [], 0)[0]
+        (topic,) = client.receive()["Responses"]
+        assert topic["Partitions"][0]["ErrorCode"] == OUT_OF_RANGE, topic
+
+
 def unclean_election(brokers):
     a, b, c = ordered(brokers)
     with Topic(brokers, "unclean", [a, b], min_insync_replicas=1) as t:
@@ -374,6 +390,7 @@ def main():
             ("a stopped follower leaves the ISR and returns", stopped_follower),
             ("acks=all waits for the flush of a follower", commit_needs_every_flush),
             ("a killed leader truncates what only it had", old_leader_truncates),
+            ("only a confirmed leader says out of range", out_of_range_needs_the_controller),
             ("an unclean election happens only if it is enabled", unclean_election),
             ("a handover loses no record with acks=1", handover),
             ("a restart within the grace keeps the leader and its epoch", restart_keeps_the_epoch),
