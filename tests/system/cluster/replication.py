@@ -216,8 +216,9 @@ def out_of_range_needs_the_controller(brokers):
     with Topic(brokers, "range", [a, b, c]) as t, connection.Client(a.socket) as client:
         t.produce(a, batch(b"only"))
         partitions = [{"Partition": 0, "FetchOffset": 5, "PartitionMaxBytes": 1000}]
+        topics = [{"Topic": t.name, "Partitions": partitions}]
         with b.paused(), c.paused():
-            client.send("Fetch", 4, Topics=[{"Topic": t.name, "Partitions": partitions}])
+            client.send("Fetch", 4, ReplicaId=-1, Topics=topics)
             assert t.fetch(a)["HighWatermark"] == 1
             assert not select.select([client.link], [], [], 0)[0]
         (topic,) = client.receive()["Responses"]
