@@ -4,7 +4,7 @@
 import time
 
 
-def wait_until(predicate, seconds=30.0, what="the event"):
+def wait_until(predicate, seconds=30.0, what="the event", interval=0.01):
     """Calls predicate() until it is true and returns its value. Raises TimeoutError on timeout."""
     deadline = time.monotonic() + seconds
     while True:
@@ -13,4 +13,4 @@ def wait_until(predicate, seconds=30.0, what="the event"):
             return value
         if time.monotonic() > deadline:
             raise TimeoutError(f"timed out after {seconds} s waiting for {what}")
-        time.sleep(0.01)
+        time.sleep(interval)

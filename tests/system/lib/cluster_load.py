@@ -23,6 +23,7 @@ import time
 
 import harness
 import history
+import waiting
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
 from wire_client import connection  # noqa: E402
@@ -30,7 +31,7 @@ from wire_client import connection  # noqa: E402
 TOPIC, GROUP, OFFSETS = "t", "g", "__consumer_offsets"
 PYTHON = "/usr/bin/python3"  # the interpreter that Debian's packages are installed for
 SLOWDOWN = 4 if os.environ.get("SANITIZED") == "yes" else 1
-POLL_S = 0.03
+POLL_S = 0.04
 LONG_WAIT_S = 5
 
 # The settings of brokers. librdkafka uses the default listener, which needs a host per broker.
@@ -190,9 +191,9 @@ class Load:
                 self.on_long_wait()
                 since = time.monotonic()
             self.update()
-            return predicate() or time.sleep(POLL_S)
+            return predicate()
 
-        return harness.until(step, what, 2 * harness.TIMEOUT_S)
+        return waiting.wait_until(step, 2 * harness.TIMEOUT_S, what, POLL_S)
 
     def view(self, broker):
         """Returns a broker's Metadata rows by topic and partition. Checks that its leader epochs

@@ -69,8 +69,9 @@ def stream(settings, topic, number):
 
         say("send", number, seq)
         producer.produce(topic, value_of(number, seq), f"{seq % 17}", on_delivery=on_delivery)
-        time.sleep(PAUSE_S)
-        producer.poll(0)
+        due = time.monotonic() + PAUSE_S
+        while (left := due - time.monotonic()) > 0:
+            producer.poll(left + 0.001)  # it rounds down to milliseconds
     producer.flush()
 
 
@@ -102,7 +103,7 @@ def open_consumer(settings):
 def consume(settings, topic, _):
     consumer = open_consumer({"auto.offset.reset": "error", **settings})
     while not (partitions := consumer.list_topics(topic).topics[topic].partitions):
-        time.sleep(PAUSE_S)
+        consumer.poll(PAUSE_S)
     consumer.assign([confluent_kafka.TopicPartition(topic, p, 0) for p in partitions])
     while not stopping:
         if (message := consumer.poll(0.1)) is not None:
