@@ -44,7 +44,7 @@ visible_end(const struct cursor *cursor)
     const struct shm_control *control = cursor->view->control;
     int64_t end = INT64_MAX;
     uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
-    if (flags & SHM_FLAG_REPLICATED)
+    if (cursor->view->is_replicated || (flags & SHM_FLAG_REPLICATED))
         /* Acquire: pairs with the leader's release store once the followers have the batch. */
         end = atomic_load_explicit(&control->high_watermark, memory_order_acquire);
     if (cursor->isolation == CURSOR_DURABLE && !(flags & SHM_FLAG_MEMORY)) {

@@ -77,6 +77,7 @@ shm_partition_init(struct shm_partition *view, struct shm_partition_fds fds, boo
         rc = shm_control_check(control, topic_id, partition);
     view->control = control;
     view->doorbell = doorbell;
+    view->is_replicated = rc == 0 && view->control->layout != SHM_LAYOUT_UNREPLICATED;
     if (rc < 0)
         shm_partition_fini(view);
     return rc;

@@ -36,6 +36,7 @@ struct shm_partition {
     struct shm_control *control; /* mapped read-only in readers */
     struct shm_doorbell *doorbell;
     bool writable;              /* control and segments are mapped for writing */
+    bool is_replicated;         /* as first mapped; a page that busd invalidates reads as zeros */
     _Atomic bool corrupt;       /* set by the guard if the control page is lost */
     _Atomic bool doorbell_lost; /* set by the guard; see shm_partition_restore_doorbell() */
     /* A flush failed after the shm generation had ended, so its successor must be notified. */

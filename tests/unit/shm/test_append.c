@@ -392,6 +392,18 @@ test_isolation(void)
     tear_down();
 }
 
+/* busd truncates a page that it replaces, and the guard then maps zeros. */
+static void
+test_invisible_batch_in_invalidated_page(void)
+{
+    set_up(SHM_FLAG_REPLICATED, 0);
+    CU_ASSERT_EQUAL(append(1, 0, 10), APPEND_DONE);
+    CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
+    memset(writer.control, 0, SHM_PAGE_BYTES);
+    CU_ASSERT_EQUAL(next_status(), CURSOR_FENCED);
+    tear_down();
+}
+
 static void
 test_invisible_batch_in_ended_generation(void)
 {
@@ -707,6 +719,8 @@ static const struct unit_case cases[] = {
     {"seek finds the batch of an offset", test_seek},
     {"readers stop at the durable offset and the high watermark", test_isolation},
     {"a reader at an invisible batch notices a fence", test_invisible_batch_in_ended_generation},
+    {"an invalidated page shows nothing above the high watermark",
+        test_invisible_batch_in_invalidated_page},
     {"an append to a replicated page notifies busd, not readers", test_replicated_page},
     {"corrupt batches are rejected", test_corrupt_batches_are_rejected},
     {"an overwritten control page causes no crash or hang", test_overwritten_control_page},
