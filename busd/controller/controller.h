@@ -187,6 +187,12 @@ bool controller_is_registered(const struct controller *controller);
 int64_t controller_lease_ms(const struct controller *controller);
 
 /**
+ * Returns the monotonic time at which this broker sent that heartbeat. The image has all changes
+ * that were committed before then. It is INT64_MAX in a cluster of one.
+ */
+int64_t controller_answered_ms(const struct controller *controller);
+
+/**
  * Counts a recovery that may have cut an unreplicated log, which raises image_leader_epoch().
  * Returns 0 once the count is durable, or a negative error. Blocks on disk I/O.
  */

@@ -157,6 +157,16 @@ controller_lease_ms(const struct controller *controller)
     return is_alone(controller) ? INT64_MAX : consensus_lease_ms(controller->consensus);
 }
 
+int64_t
+controller_answered_ms(const struct controller *controller)
+{
+    struct quorum_status status;
+    if (is_alone(controller))
+        return INT64_MAX;
+    consensus_get_status(controller->consensus, &status);
+    return status.answered_ms;
+}
+
 void
 controller_leave(struct controller *controller)
 {

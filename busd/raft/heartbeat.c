@@ -163,6 +163,8 @@ extend_lease(struct quorum *q, int64_t sent_ms)
     int64_t until_ms = sent_ms + 2 * q->view.session_timeout_ms;
     if (until_ms > q->lease_ms)
         q->lease_ms = until_ms;
+    if (sent_ms > q->answered_ms)
+        q->answered_ms = sent_ms;
 }
 
 /**

@@ -312,6 +312,7 @@ quorum_get_status(const struct quorum *q, struct quorum_status *status)
     status->commit_index = q->raft.commit_index;
     status->last_index = q->raft.log.state.last_index;
     status->lease_ms = q->lease_ms;
+    status->answered_ms = q->answered_ms;
     status->has_left = q->view.is_leaving && (is_alone(q) || decisions_has_left(q));
     status->member_count = q->view.node_count;
     for (size_t i = 0; i < q->view.node_count; i++) {

@@ -80,8 +80,9 @@ struct quorum_view {
 struct quorum_status {
     int32_t controller; /* node id, or -1 if none is known and alive */
     int64_t term, commit_index, last_index;
-    int64_t lease_ms; /* 0 before the first lease, and without heartbeats */
-    bool has_left;    /* is_leaving has taken effect, or cannot for lack of a quorum */
+    int64_t lease_ms;    /* 0 before the first lease, and without heartbeats */
+    int64_t answered_ms; /* when the last heartbeat that renewed the lease was sent, or 0 */
+    bool has_left;       /* is_leaving has taken effect, or cannot for lack of a quorum */
     size_t member_count;
     struct quorum_member {
         int32_t node;

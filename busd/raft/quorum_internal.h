@@ -72,7 +72,7 @@ struct quorum {
     int64_t next_heartbeat_ms;
     int64_t leaderless_real_ms; /* when the election was last hurried, or -1 with a leader */
     bool has_new_connection;
-    int64_t lease_ms;
+    int64_t lease_ms, answered_ms;
     int64_t offer_sent_ms, offer_index; /* of a lease that waits for that index; 0 if none */
 
     int64_t decided_index; /* of the leader's last decision */

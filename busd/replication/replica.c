@@ -76,9 +76,7 @@ replica_confirm_leader(const struct cached_log *log, int64_t since_ms)
     if (rc < 0 || !log->replica)
         return rc;
     const struct replication *r = log->replica->owner;
-    int64_t session_ms = settings_int(&r->image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS);
-    int64_t answered_ms = controller_lease_ms(r->options.controller) - 2 * session_ms;
-    return answered_ms > since_ms ? 0 : REPLICA_PENDING;
+    return controller_answered_ms(r->options.controller) > since_ms ? 0 : REPLICA_PENDING;
 }
 
 bool
