@@ -121,7 +121,13 @@ def group(settings, topic, _):
     due = 0
     while not stopping:
         message = consumer.poll(0.1)
-        if message is not None and print_message(message) and time.monotonic() >= due:
+        if message is None:
+            continue
+        if message.error() and "Failed to fetch committed offset" in message.error().str():
+            # librdkafka 2.0 does not ask the next coordinator, and leaves the partitions idle.
+            consumer.unsubscribe()
+            consumer.subscribe([topic], on_assign=on_assign)
+        elif print_message(message) and time.monotonic() >= due:
             try:
                 (done,) = consumer.commit(message, asynchronous=False)
                 if not done.error:
