@@ -37,7 +37,8 @@ def api_versions(bus, _):
             "ApiVersions", version, ClientSoftwareName="wire", ClientSoftwareVersion="1.0-x"
         )
         rows = response.pop("ApiKeys")
-        expect_equal(response, {"ErrorCode": 0, **since(version, 1, ThrottleTimeMs=0)})
+        own = since(version, 3, NodeId=1) if bus.transport == "unix" else {}
+        expect_equal(response, {"ErrorCode": 0, **since(version, 1, ThrottleTimeMs=0), **own})
         keys = [row["ApiKey"] for row in rows]
         assert keys == sorted(set(keys)), keys
         for row in rows:
