@@ -703,7 +703,10 @@ stop_listeners(struct daemon *d)
 static int
 open_transport(struct daemon *d)
 {
-    int rc = membership_open(d->config, d->data_dir, &d->controller, &d->transport);
+    /* A join cannot be undone, so a second broker on a host must first get its own socket. */
+    int rc = d->config->flags.join ? unix_listener_prepare(d->socket) : 0;
+    if (rc == 0)
+        rc = membership_open(d->config, d->data_dir, &d->controller, &d->transport);
     if (d->transport)
         controller_set_transport(&d->controller, d->transport);
     return rc;

@@ -88,6 +88,14 @@ remove_stale_socket(const struct sockaddr_un *address)
                : err_sys(errno, "cannot remove stale socket %s", path);
 }
 
+int
+unix_listener_prepare(const char *path)
+{
+    struct sockaddr_un address;
+    int rc = make_address(path, &address);
+    return rc < 0 ? rc : remove_stale_socket(&address);
+}
+
 static int
 bind_socket(int fd, const struct sockaddr_un *address, mode_t mode)
 {

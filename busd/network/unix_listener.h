@@ -17,6 +17,9 @@ struct unix_listener;
  */
 int unix_listener_open(struct server *server, const char *path, struct unix_listener **listener);
 
+/** Removes a stale socket file at `path`. Fails as unix_listener_open() would if it is in use. */
+int unix_listener_prepare(const char *path);
+
 /** Stops accepting connections. */
 void unix_listener_quiesce(struct unix_listener *listener);
 

@@ -56,6 +56,9 @@ def bad_listeners():
             expect_failure(broker, text)
         broker.settings["cluster.listener"] = "[::]:9192"
         expect_failure(broker, "wildcard", arguments=("--check-config",))
+        broker.settings["cluster.listener"] = f"{broker.address}:{cluster.PORT}"
+        broker.socket = a.socket
+        expect_failure(broker, "choose another --socket")
     assert members() == 1
 
 
@@ -96,9 +99,9 @@ def request_before_metadata():
         inviter.busctl("topic", "create", "kept")
         give(broker, inviter.busctl("cluster", "invite").stdout)
         # The broker joins, but exits before it connects to the cluster.
-        broker.socket.touch()
-        expect_failure(broker, "joined cluster", "not a socket")
-        broker.socket.unlink()
+        tls = ("listeners=SSL://127.0.0.1:0", "ssl.certificate.location=/no/such.pem")
+        tls += ("ssl.key.location=/no/such.pem",)
+        expect_failure(broker, "joined cluster", "such.pem", arguments=[f"--set={s}" for s in tls])
         with contextlib.ExitStack() as stack:
             with inviter.paused():
                 broker.start()
