@@ -56,9 +56,14 @@ include tests/lint/local.mk
 # first. AddressSanitizer covers malformed input and the commands. ThreadSanitizer is slower, and
 # covers the threads and shared memory.
 ASAN_TESTS = \
+	tests/system/cluster/faults.py \
 	tests/system/fault/corruption.py \
 	tests/system/fault/hostile.py \
 	tests/system/cli/busctl.py \
+	tests/system/cluster/replication.py \
+	tests/system/cluster/routing.py \
+	tests/system/cluster/join.py \
+	tests/system/cluster/trouble.py \
 	tests/system/fault/disk_full.py \
 	tests/unit/unit \
 	tests/fuzz/run.sh \
@@ -94,8 +99,10 @@ ASAN_TESTS = \
 ASAN_NEEDS = tests/unit/unit tests/sim/sim tests/system/fault/hostile \
 	tests/system/lib/member tests/system/lib/worker $(FUZZERS)
 TSAN_TESTS = \
+	tests/system/cluster/faults.py \
 	tests/unit/threads.sh \
 	tests/system/client/embedding.py \
+	tests/system/cluster/controller.py \
 	tests/system/fault/hostile.py \
 	tests/system/group/member_commits.py \
 	tests/system/group/members.py \
