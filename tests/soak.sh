@@ -2,7 +2,8 @@
 # SPDX-License-Identifier: Apache-2.0
 # `make soak`: injects 1200 faults into clusters, then repeats the other randomized tests with new
 # seeds until one fails or MINUTES more have passed. The round in progress is completed. Fuzzing
-# needs the libFuzzer build that `make check-sanitizers` leaves in asan/. Runs in the build directory.
+# needs the libFuzzer build that `make check-sanitizers` leaves in asan/. Runs in the build
+# directory.
 set -eu
 minutes=${1:?usage: soak.sh MINUTES}
 tests=(tests/system/fault/{client_faults,corruption,hostile,kill_daemon,power_loss}.py)

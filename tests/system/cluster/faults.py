@@ -225,7 +225,8 @@ class Nemesis:
     def power_off(self, brokers):
         self.note(f"power off {brokers}")
         self.load.update()
-        for process in [b.busd for b in brokers] + [c.process for c in self.load.select(on=brokers)]:
+        clients = [client.process for client in self.load.select(on=brokers)]
+        for process in [broker.busd for broker in brokers] + clients:
             process.signal(signal.SIGSTOP)
         for broker in brokers:
             self.isolate(broker)  # a host without power does not close its connections

@@ -266,7 +266,8 @@ def main():
         ):
             tap.run(name, case, brokers, *arguments)
         tap.run("garbage on the cluster port", hostile_clients, brokers, needs=["openssl"])
-        tap.case("the brokers shut down cleanly", not any(b.stop() for b in brokers), brokers.logs())
+        statuses = [broker.stop() for broker in brokers]
+        tap.case("the brokers shut down cleanly", not any(statuses), brokers.logs())
     tap.done()
 
 

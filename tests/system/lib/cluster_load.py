@@ -219,7 +219,7 @@ class Load:
             self.until(lambda: is_done(client), f"{client} to {what}")
 
     def wait_acks(self, on=None):
-        """Waits until the producers have acknowledgements for records that they send from now on."""
+        """Waits until the producers are acknowledged for records that they send from now on."""
         self.update()
         sent = {client: client.counts["send"] for client in self.select("produce", "stream", on=on)}
         self._wait_each(sent, lambda c: c.last_acked >= sent[c], "be acknowledged")

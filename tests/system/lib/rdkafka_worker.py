@@ -62,8 +62,8 @@ def stream(settings, topic, number):
         def on_delivery(error, message, seq=seq):
             if error:
                 say("fail", number, seq, error.name(), error.str())
-            elif message.offset() is None:
-                say("fail", number, seq, "NO_OFFSET")
+            elif message.offset() is None:  # librdkafka inferred it from a later acknowledgement
+                say("ack", number, seq, message.partition(), -1)
             else:
                 say("ack", number, seq, message.partition(), message.offset())
 
