@@ -313,7 +313,7 @@ static void
 test_attach(void)
 {
     struct attach_partition_request request = {
-        .topic_name = "foo", .partition = 1, .access = 2, .layout_version = 1};
+        .topic_name = "foo", .partition = 1, .access = 2, .layout_version = 1, .leader_epoch = -1};
     check(&attach_partition_request_schema, 0, &request, "04'foo' 00000001 02 00000001 00");
     struct attach_partition_response_segment segments[] = {
         {.seq = 4, .base_offset = 100, .reserved_bytes = 4096},
