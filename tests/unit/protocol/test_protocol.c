@@ -325,6 +325,8 @@ test_attach(void)
         .access = 2,
         .segments = segments,
         .segments_count = COUNT(segments),
+        .leader_epoch = -1,
+        .epoch_end_offset = -1,
     };
     check(&attach_partition_response_schema, 0, &response,
         "0000 00 '0123456789abcde'00 00000003 02 00 03"
