@@ -64,11 +64,12 @@ controller_get_view(const struct controller *controller, struct quorum_view *vie
         .is_leaving = controller->is_leaving,
     };
     /* A broker that cannot hear the others makes no decisions about them. */
-    for (const struct node_info *node = image->nodes; node < image->nodes + image->node_count;
-         node++)
+    for (size_t i = 0; i < image->node_count; i++) {
+        const struct node_info *node = &image->nodes[i];
         if (controller->transport || node->id == image->local_node)
             view->nodes[view->node_count++] =
                 (struct quorum_node){node->id, node->raft_id, node->is_fenced};
+    }
 }
 
 static void
