@@ -58,7 +58,7 @@ inner() {
 
 export ASAN_OPTIONS=detect_leaks=1:abort_on_error=0:halt_on_error=1
 export UBSAN_OPTIONS=print_stacktrace=1
-export TSAN_OPTIONS=halt_on_error=1:second_deadlock_stack=1
+export TSAN_OPTIONS=halt_on_error=1:second_deadlock_stack=1:suppressions=$top_srcdir/tests/lib/tsan.supp
 
 work=$top_builddir/asan
 programs=(check_PROGRAMS="$ASAN_NEEDS")

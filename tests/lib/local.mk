@@ -20,4 +20,5 @@ EXTRA_DIST += \
 	tests/lib/offsets_count.h \
 	tests/lib/powerloss.py \
 	tests/lib/summary.sh \
+	tests/lib/tsan.supp \
 	tests/lib/waiting.py

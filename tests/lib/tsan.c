@@ -6,19 +6,6 @@
 #include <sanitizer/tsan_interface.h>
 #include <stddef.h>
 
-__attribute__((visibility("default"))) const char *__tsan_default_suppressions(void);
-
-/**
- * libnng is not instrumented, so its mutexes are seen but its atomic reference counts are not. Its
- * reaper thread then seems to race when it destroys a dialer's mutex. A pattern for the library
- * would also hide races in our callbacks, which run on its threads.
- */
-const char *
-__tsan_default_suppressions(void)
-{
-    return "race_top:pthread_mutex_destroy\n";
-}
-
 /** gcc 12's runtime does not intercept this, and would report the unlock of an unlocked mutex. */
 int
 pthread_mutex_clocklock(pthread_mutex_t *mutex, clockid_t clock, const struct timespec *until)
