@@ -652,7 +652,9 @@ def copies_no_batch(*shape):
     with running_bus(**LARGE) as bus:
         sent = fill(bus, *shape)
         with client(bus) as c:
-            response, moved = bus.trace_io(lambda: c.fetch("t", 0))
+            # The client can have the last byte before strace has seen that call return, but not
+            # the response to another request.
+            (response, _), moved = bus.trace_io(lambda: (c.fetch("t", 0), c.api_versions()))
         by_kernel = [n for name, n in moved if name == "sendfile"]
         copied = sum(n for _, n in moved) - sum(by_kernel)
         assert sum(by_kernel) >= sent and len(response.raw) > sent, moved

@@ -6,11 +6,13 @@
 #include "base/err.h"
 #include "record/batch.h"
 #include "record/codec.h"
+#include "runtime/worker.h"
 #include "shm/append.h"
 #include "storage/manager/manager.h"
 #include "unit/fixture/api.h"
 #include "unit/fixture/crc_spy.h"
 
+#include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -640,9 +642,18 @@ test_direct_producer_wakes(void)
     tear_down();
 }
 
+/** Keeps the flusher busy for as long as the test holds the mutex. */
+static void
+await_mutex(void *mutex)
+{
+    pthread_mutex_lock(mutex);
+    pthread_mutex_unlock(mutex);
+}
+
 static void
 test_flusher_responses(void)
 {
+    static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
     api_fixture_init_threads(&f);
     api_fixture_create_topic(&f, "t", 2, NULL);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
@@ -650,10 +661,11 @@ test_flusher_responses(void)
         struct produce_request_topic_partition entry = {0, api_fixture_batch(&builder, 1, 1, 0)};
         struct produce_request_topic to = {"t", &entry, 1};
         struct produce_request put = {NULL, -1, 30000, &to, 1};
-        int parked = 0;
+        pthread_mutex_lock(&mutex);
+        CU_ASSERT_EQUAL(worker_post(f.flusher, await_mutex, &mutex), 0);
         for (int client = 0; client < API_FIXTURE_CLIENTS; client++)
-            parked += api_fixture_send(&f, client, API_PRODUCE, 9, &put) == API_PARKED;
-        CU_ASSERT(parked > 0);
+            CU_ASSERT_EQUAL(api_fixture_send(&f, client, API_PRODUCE, 9, &put), API_PARKED);
+        pthread_mutex_unlock(&mutex);
         for (int client = 0; client < API_FIXTURE_CLIENTS; client++) {
             api_fixture_await(&f, client);
             const struct produce_response *response = api_fixture_response(&f, client);
