@@ -39,6 +39,8 @@ include libbus/local.mk
 include busd/local.mk
 include tools/local.mk
 include man/local.mk
+include bindings/local.mk
+include examples/local.mk
 
 include tests/unit/local.mk
 include tests/sim/local.mk
@@ -140,6 +142,8 @@ AM_TESTS_ENVIRONMENT = \
 	MAN_PAGES='$(MAN_PAGES)'; FUZZ_TARGETS='$(FUZZERS)'; SANITIZED=$(SANITIZED); \
 	ASAN_TESTS='$(ASAN_TESTS)'; TSAN_TESTS='$(TSAN_TESTS)'; \
 	ASAN_NEEDS='$(ASAN_NEEDS)'; TSAN_NEEDS='$(TSAN_NEEDS)'; \
+	CXX='$(CXX)'; CARGO='$(CARGO)'; HAVE_PYTHON_BINDING=$(HAVE_PYTHON_BINDING); \
+	export CXX CARGO HAVE_PYTHON_BINDING; \
 	export top_srcdir top_builddir CC PYTHON PYTHONDONTWRITEBYTECODE FUZZ_TARGETS SANITIZED; \
 	export ASAN_TESTS TSAN_TESTS ASAN_NEEDS TSAN_NEEDS MAN_PAGES MODE_CFLAGS PYTHONPATH;
 if WITH_SANITIZER

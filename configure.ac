@@ -199,5 +199,48 @@ PKG_CHECK_MODULES([RDKAFKA], [rdkafka], [have_rdkafka=yes],
      AC_MSG_NOTICE([librdkafka is missing, so bench_kafka is not built: apt-get install librdkafka-dev])])
 AM_CONDITIONAL([HAVE_RDKAFKA], [test "x$have_rdkafka" = xyes])
 
+# ---- bindings --------------------------------------------------------------------------------
+
+# SHMBUS_BINDING(OPTION, LANGUAGE, TEST, WHAT, PACKAGES): sets have_OPTION to whether the shell
+# commands TEST succeed, unless --disable-OPTION is given. A binding that was asked for, by
+# --enable-OPTION or by SHMBUS_CHECK=whole as in CI, must be available.
+AC_DEFUN([SHMBUS_BINDING], [
+    AC_ARG_ENABLE([$1], [AS_HELP_STRING([--disable-$1], [omit the $2 binding])])
+    AC_MSG_CHECKING([for $4])
+    have_$1=no
+    AS_IF([test "x$enable_$1" != xno && { $3; } >&AS_MESSAGE_LOG_FD 2>&1], [have_$1=yes])
+    AC_MSG_RESULT([$have_$1])
+    AS_IF([test $have_$1 = yes || test "x$enable_$1" = xno], [],
+        [test "x$enable_$1" = xyes || test "x$SHMBUS_CHECK" = xwhole],
+        [AC_MSG_ERROR([the $2 binding needs $4: apt-get install $5])],
+        [AC_MSG_NOTICE([the $2 binding is disabled, because it needs $4: apt-get install $5])])
+])
+
+# The C++ binding consists of headers, so only the tests run this compiler.
+AC_ARG_VAR([CXX], [C++ compiler command])
+AC_CHECK_TOOLS([CXX], [c++ g++ clang++], [false])
+SHMBUS_BINDING([cxx], [C++],
+    [printf '#include <span>\nstd::span<int> s;\n' | $CXX -std=c++20 -fsyntax-only -x c++ -],
+    [a C++20 compiler], [g++])
+AS_IF([test $have_cxx = no], [CXX=])
+AM_CONDITIONAL([WITH_CXX], [test $have_cxx = yes])
+
+python_include=`$PYTHON -c 'import sysconfig; print(sysconfig.get_path("include"))'`
+AC_SUBST([PYTHON_CPPFLAGS], ["-isystem $python_include"])
+SHMBUS_BINDING([python], [Python],
+    [echo '#include <Python.h>' | $CC $CPPFLAGS $PYTHON_CPPFLAGS -E -o /dev/null -],
+    [the headers of $PYTHON], [python3-dev])
+AC_SUBST([HAVE_PYTHON_BINDING], [$have_python])
+AM_CONDITIONAL([WITH_PYTHON], [test $have_python = yes])
+
+# Applications build the crates themselves, so only the tests run cargo. They prefer the
+# distribution's toolchain, which is usually the oldest.
+AC_ARG_VAR([CARGO], [path of cargo; rustc and rustdoc must be in the same directory])
+AC_PATH_PROG([CARGO], [cargo], [false], [/usr/bin$PATH_SEPARATOR$PATH])
+SHMBUS_BINDING([rust], [Rust],
+    [$CARGO --version && test "`"${CARGO%cargo}rustc" --version | cut -d. -f2`" -ge 63],
+    [Rust 1.63 or newer], [cargo rustc])
+AS_IF([test $have_rust = no], [CARGO=])
+
 AC_CONFIG_FILES([Makefile libbus.pc])
 AC_OUTPUT

@@ -12,8 +12,9 @@ report() {
 }
 
 mapfile -t code < <(files '*.[ch]')
-mapfile -t text < <(files '*.[ch]' '*.def' '*.py' '*.sh' '*.md' '*.ac' '*.am' '*.in' quickstart)
-mapfile -t tests < <(files 'tests/*.c' 'tests/*.h' 'tests/*.py' 'tests/*.sh')
+mapfile -t text < <(files '*.[ch]' '*.def' '*.py' '*.sh' '*.md' '*.ac' '*.am' '*.in' quickstart \
+    '*.[ch]pp' '*.rs' '*.pyi' '*.js')
+mapfile -t tests < <(files 'tests/*.c' 'tests/*.h' 'tests/*.py' 'tests/*.sh' 'bindings/*/tests/*')
 
 calls='sprintf|vsprintf|strcpy|stpcpy|strcat|strncat|strncpy|atoi|atol|atoll|atof|strtok|gets|alloca'
 report "a banned call (use snprintf, memcpy, strtol, strsep or malloc instead)" \
@@ -47,4 +48,8 @@ for file in "${code[@]}"; do
     [[ $license == '/* SPDX-License-Identifier: Apache-2.0' && $opening == '* '?* ]] ||
         report "a file must start with the SPDX line and say what it contains" "$file"
 done
+while IFS= read -r file; do
+    grep -q 'SPDX-License-Identifier: Apache-2.0' <(head -n 2 "$file") ||
+        report "a file must start with the SPDX line" "$file"
+done < <(files '*.[ch]pp' '*.rs' 'bindings/*.py' 'bindings/*.pyi' 'examples/*.py' 'examples/*.js')
 exit "$bad"

@@ -17,5 +17,6 @@ while IFS= read -r file; do
     done
     [ -n "${distributed[$path]:-}" ] ||
         { echo "$file: not in the tarball; list it in a local.mk" && bad=1; }
-done < <(files 'libbus/*' 'busd/*' 'tools/*' 'tests/*' 'man/*' '*.md' | grep -v '/local\.mk$')
+done < <(files 'libbus/*' 'busd/*' 'tools/*' 'tests/*' 'man/*' 'bindings/*' 'examples/*' '*.md' |
+    grep -v '/local\.mk$')
 exit "$bad"

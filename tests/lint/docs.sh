@@ -6,7 +6,7 @@
 . "$(dirname "$0")/files.sh"
 
 bad=0
-mapfile -t headers < <(files 'libbus/*.h' 'busd/*.h' 'tools/*.h' 'tests/*.h')
+mapfile -t headers < <(files 'libbus/*.h' 'busd/*.h' 'tools/*.h' 'tests/*.h' 'bindings/*.h')
 for header in "${headers[@]}"; do
     awk '
         function report(why) { printf "%s:%d: %s\n", FILENAME, at ? at : FNR, why; bad = 1 }

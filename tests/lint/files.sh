@@ -11,7 +11,8 @@ files() {
     if [ -e .git ] && command -v git >/dev/null; then
         list=$(git -c safe.directory='*' ls-files)
     else
-        list=$(find Makefile.am libbus busd tools tests man bindings .ci quickstart -type f 2>/dev/null || true)
+        list=$(find Makefile.am libbus busd tools tests man bindings examples .ci quickstart \
+            -type f 2>/dev/null || true)
     fi
     local path pattern
     while IFS= read -r path; do

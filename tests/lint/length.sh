@@ -13,15 +13,15 @@ while IFS= read -r file; do
         echo "$file: $lines lines, the limit is $file_lines_max"
         bad=1
     fi
-done < <(files '*.[ch]' '*.py' '*.sh' '*.def' quickstart)
+done < <(files '*.[ch]' '*.[ch]pp' '*.rs' '*.py' '*.sh' '*.def' quickstart)
 
 if ! ctags --version 2>/dev/null | grep -q Universal; then
     echo "universal-ctags is missing, so functions were not measured"
     [ "$bad" -eq 0 ] && exit 77
     exit 1
 fi
-mapfile -t sources < <(files '*.[ch]')
-ctags --languages=C --langmap=C:.c.h --kinds-C=f --fields=ne -o - "${sources[@]}" |
+mapfile -t sources < <(files '*.[ch]' '*.[ch]pp')
+ctags --languages=C,C++ --langmap=C:.c.h --kinds-C=f --kinds-C++=f --fields=ne -o - "${sources[@]}" |
     awk -F '\t' -v limit="$function_lines_max" '
         {
             first = last = 0

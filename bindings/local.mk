@@ -1,0 +1,2 @@
+# SPDX-License-Identifier: Apache-2.0
+# The bindings of libbus for other languages. configure decides which of them are enabled.
