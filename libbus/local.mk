@@ -91,6 +91,7 @@ librecord_la_SOURCES = \
 	libbus/record/murmur2.h \
 	libbus/record/once.h \
 	libbus/record/single.c \
+	libbus/record/single.h \
 	libbus/record/varint.c \
 	libbus/record/varint.h
 librecord_la_CFLAGS = $(AM_CFLAGS) $(ZSTD_CFLAGS) $(LZ4_CFLAGS) $(SNAPPY_CFLAGS) $(ZLIB_CFLAGS) \
@@ -186,6 +187,7 @@ libclient_la_SOURCES += \
 	libbus/client/local_broker.h \
 	libbus/client/metadata.c \
 	libbus/client/metadata.h \
+	libbus/client/reserved.h \
 	libbus/client/router.c \
 	libbus/client/router.h \
 	libbus/client/settings.c \

@@ -3,6 +3,7 @@
  */
 #include "base/err.h"
 #include "client/bus.h"
+#include "client/reserved.h"
 
 #include <bus/security.h>
 #include <stdlib.h>
@@ -12,18 +13,37 @@ struct bus_acls {
     bool removed;                   /* the response is from DeleteAcls */
 };
 
+static int
+check_new_acl(const struct bus_acl *acl, size_t index)
+{
+    const char *missing = !acl->resource     ? "resource"
+                          : !acl->name       ? "name"
+                          : !acl->principal  ? "principal"
+                          : !acl->operation  ? "operation"
+                          : !acl->permission ? "permission"
+                                             : NULL;
+    if (missing)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "ACL %zu has no %s", index, missing);
+    return CHECK_RESERVED(acl);
+}
+
 int
 bus_acl_add(struct bus *bus, const struct bus_acl *acls, size_t count)
 {
+    for (size_t i = 0; i < count; i++) {
+        int rc = check_new_acl(&acls[i], i);
+        if (rc < 0)
+            return rc;
+    }
     struct create_acls_request_creation *items = calloc(count + 1, sizeof *items);
     if (!items)
         return err_no_memory();
     for (size_t i = 0; i < count; i++)
         items[i] = (struct create_acls_request_creation){.resource_type = (int8_t)acls[i].resource,
             .resource_name = acls[i].name,
-            .resource_pattern_type = (int8_t)acls[i].pattern,
+            .resource_pattern_type = (int8_t)(acls[i].pattern ? acls[i].pattern : BUS_ACL_LITERAL),
             .principal = acls[i].principal,
-            .host = acls[i].host,
+            .host = acls[i].host ? acls[i].host : "*",
             .operation = (int8_t)acls[i].operation,
             .permission_type = (int8_t)acls[i].permission};
     struct create_acls_request request = {items, (int32_t)count};
@@ -78,16 +98,31 @@ request_acls(
     return rc;
 }
 
+/* Converts an enum of a filter, in which 0 also matches all. ANY has the same value in each. */
+static int8_t
+or_any(int value)
+{
+    return (int8_t)(value ? value : BUS_ACL_ANY_RESOURCE);
+}
+
 int
 bus_acl_remove(struct bus *bus, const struct bus_acl *filter, struct bus_acls **removed)
 {
-    struct delete_acls_request_filter info = {.resource_type_filter = (int8_t)filter->resource,
+    *removed = NULL;
+    int rc = CHECK_RESERVED(filter);
+    if (rc < 0)
+        return rc;
+    if (!filter->resource && !filter->pattern && !filter->name && !filter->principal &&
+        !filter->host && !filter->operation && !filter->permission)
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "the filter is empty: to remove every ACL, set its resource to BUS_ACL_ANY_RESOURCE");
+    struct delete_acls_request_filter info = {.resource_type_filter = or_any((int)filter->resource),
         .resource_name_filter = filter->name,
-        .pattern_type_filter = (int8_t)filter->pattern,
+        .pattern_type_filter = or_any((int)filter->pattern),
         .principal_filter = filter->principal,
         .host_filter = filter->host,
-        .operation = (int8_t)filter->operation,
-        .permission_type = (int8_t)filter->permission};
+        .operation = or_any((int)filter->operation),
+        .permission_type = or_any((int)filter->permission)};
     struct delete_acls_request request = {&info, 1};
     return request_acls(
         bus, API_DELETE_ACLS, &request, CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, removed);
@@ -96,13 +131,17 @@ bus_acl_remove(struct bus *bus, const struct bus_acl *filter, struct bus_acls **
 int
 bus_acls_fetch(struct bus *bus, const struct bus_acl *filter, struct bus_acls **acls)
 {
-    struct describe_acls_request request = {.resource_type_filter = (int8_t)filter->resource,
+    *acls = NULL;
+    int rc = CHECK_RESERVED(filter);
+    if (rc < 0)
+        return rc;
+    struct describe_acls_request request = {.resource_type_filter = or_any((int)filter->resource),
         .resource_name_filter = filter->name,
-        .pattern_type_filter = (int8_t)filter->pattern,
+        .pattern_type_filter = or_any((int)filter->pattern),
         .principal_filter = filter->principal,
         .host_filter = filter->host,
-        .operation = (int8_t)filter->operation,
-        .permission_type = (int8_t)filter->permission};
+        .operation = or_any((int)filter->operation),
+        .permission_type = or_any((int)filter->permission)};
     return request_acls(bus, API_DESCRIBE_ACLS, &request, CONN_WAIT_RESTART | CONN_RETRY, acls);
 }
 
@@ -126,10 +165,13 @@ get_removed(const struct delete_acls_response *response, size_t index, struct bu
             continue;
         }
         const struct delete_acls_response_result_acl *found = &item->matching_acls[index];
-        *acl = (struct bus_acl){(enum bus_acl_resource)found->resource_type,
-            (enum bus_acl_pattern)found->pattern_type, found->resource_name, found->principal,
-            found->host, (enum bus_acl_operation)found->operation,
-            (enum bus_acl_permission)found->permission_type};
+        *acl = (struct bus_acl){.resource = (enum bus_acl_resource)found->resource_type,
+            .pattern = (enum bus_acl_pattern)found->pattern_type,
+            .name = found->resource_name,
+            .principal = found->principal,
+            .host = found->host,
+            .operation = (enum bus_acl_operation)found->operation,
+            .permission = (enum bus_acl_permission)found->permission_type};
         return true;
     }
     return false;
@@ -145,10 +187,13 @@ get_described(const struct describe_acls_response *response, size_t index, struc
             continue;
         }
         const struct describe_acls_response_resource_acl *found = &item->acls[index];
-        *acl = (struct bus_acl){(enum bus_acl_resource)item->resource_type,
-            (enum bus_acl_pattern)item->pattern_type, item->resource_name, found->principal,
-            found->host, (enum bus_acl_operation)found->operation,
-            (enum bus_acl_permission)found->permission_type};
+        *acl = (struct bus_acl){.resource = (enum bus_acl_resource)item->resource_type,
+            .pattern = (enum bus_acl_pattern)item->pattern_type,
+            .name = item->resource_name,
+            .principal = found->principal,
+            .host = found->host,
+            .operation = (enum bus_acl_operation)found->operation,
+            .permission = (enum bus_acl_permission)found->permission_type};
         return true;
     }
     return false;

@@ -3,6 +3,7 @@
  */
 #include "admin/group_request.h"
 #include "base/err.h"
+#include "client/reserved.h"
 
 #include <bus/groups.h>
 #include <stdlib.h>
@@ -172,6 +173,13 @@ apply_all(struct bus *bus, const char *group, struct bus_commit_change *changes,
     struct chunk chunk = {.bus = bus, .group = group, .deadline_ns = bus_request_deadline_ns(bus)};
     for (size_t i = 0; i < count; i++)
         changes[i].error = BUS_ERR_OPERATION_NOT_ATTEMPTED;
+    for (size_t i = 0; i < count; i++) {
+        int rc = CHECK_RESERVED(&changes[i]);
+        if (rc < 0)
+            return rc;
+        if (!changes[i].topic)
+            return err_set(BUS_ERR_INVALID_ARGUMENT, "change %zu has no topic", i);
+    }
     for (size_t at = 0; at < count; at += chunk.count) {
         chunk.changes = changes + at;
         chunk.count = count - at < PARTITIONS_PER_REQUEST ? count - at : PARTITIONS_PER_REQUEST;

@@ -18,8 +18,8 @@ bus_cluster_invite(struct bus *bus, int32_t uses, struct bus_invitation *invitat
     if (rc == 0) {
         const struct invite_broker_response *body = response->message;
         rc = conn_server_error(body->error_code, body->error_message);
+        *invitation = (struct bus_invitation){.expires_ms = body->expires_ms};
         snprintf(invitation->token, sizeof invitation->token, "%s", body->token);
-        invitation->expires_ms = body->expires_ms;
     }
     conn_response_free(&response);
     return err_prefix(rc, "cannot invite a broker");

@@ -6,6 +6,7 @@
 #include "admin/fan_out.h"
 #include "admin/group_request.h"
 #include "base/err.h"
+#include "client/reserved.h"
 
 #include <bus/groups.h>
 #include <stdlib.h>
@@ -173,9 +174,15 @@ list_offsets_many(
 int
 bus_offsets_find(struct bus *bus, struct bus_offset_query *queries, size_t count)
 {
-    for (size_t i = 0; i < count; i++)
+    for (size_t i = 0; i < count; i++) {
+        int rc = CHECK_RESERVED(&queries[i]);
+        if (rc < 0)
+            return rc;
+        if (!queries[i].topic)
+            return err_set(BUS_ERR_INVALID_ARGUMENT, "query %zu has no topic", i);
         if (queries[i].timestamp_ms < BUS_OFFSET_MAX_TIMESTAMP)
             return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid timestamp %lld",
                 (long long)queries[i].timestamp_ms);
+    }
     return list_offsets_many(bus, queries, count, bus_request_deadline_ns(bus));
 }

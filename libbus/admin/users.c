@@ -3,6 +3,7 @@
  */
 #include "base/err.h"
 #include "client/bus.h"
+#include "client/reserved.h"
 
 #include <bus/security.h>
 #include <stdlib.h>
@@ -42,6 +43,9 @@ bus_user_set(struct bus *bus, const char *user, const struct bus_password *passw
             user);
     for (size_t i = 0; i < count; i++) {
         const struct bus_password *p = &passwords[i];
+        int rc = CHECK_RESERVED(p);
+        if (rc < 0)
+            return rc;
         if (p->salt_size > INT16_MAX || p->salted_size > INT16_MAX)
             return err_set(BUS_ERR_INVALID_ARGUMENT, "the salted password is too long");
         items[i] = (struct alter_user_scram_credentials_request_upsertion){.name = user,
@@ -115,9 +119,9 @@ bus_users_get(const struct bus_users *users, size_t index, struct bus_user *user
         const struct describe_user_scram_credentials_response_result *info = &response->results[i];
         for (int32_t j = 0; j < info->credential_infos_count; j++)
             if (at++ == index) {
-                *user = (struct bus_user){info->user,
-                    (enum bus_mechanism)info->credential_infos[j].mechanism,
-                    info->credential_infos[j].iterations};
+                *user = (struct bus_user){.name = info->user,
+                    .mechanism = (enum bus_mechanism)info->credential_infos[j].mechanism,
+                    .iterations = info->credential_infos[j].iterations};
                 return 0;
             }
     }

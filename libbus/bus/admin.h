@@ -90,6 +90,7 @@ struct bus_partition_replicas {
     const int32_t *isr;      /* the replicas that are in sync */
     int32_t replica_count;
     int32_t isr_count;
+    uint64_t reserved[8];
 };
 
 /** Reads a partition of topic `index`. Fails with INVALID_ARGUMENT if either is out of range. */
@@ -106,6 +107,7 @@ struct bus_partition_state {
     int64_t durable_offset;   /* all earlier records are on stable storage */
     int32_t leader;           /* node id */
     int32_t leader_epoch;
+    uint64_t reserved[8];
 };
 
 /** Fetches the state of one partition. In C++, write the type as `struct bus_partition_state`. */
@@ -131,6 +133,7 @@ struct bus_setting_state {
     const char *description;
     bool is_default;
     bool read_only;
+    uint64_t reserved[4];
 };
 
 /** Reads setting `index`. Fails with INVALID_ARGUMENT if the index is out of range. */
@@ -194,6 +197,7 @@ struct bus_compaction {
     int64_t records_removed; /* by the last run */
     /* Why the last run failed, or which corrupt segment it skipped; NULL if neither. Borrowed. */
     const char *failure;
+    uint64_t reserved[4];
 };
 
 /** A snapshot of the compaction status of a topic's partitions. */
@@ -222,6 +226,7 @@ struct bus_size {
     const char *topic;
     int32_t partition;
     int64_t bytes; /* excluding preallocated space */
+    uint64_t reserved[4];
 };
 
 /**
@@ -258,6 +263,7 @@ struct bus_status {
     int32_t connections;
     int64_t memory_bytes; /* busd's memory, excluding mapped logs; -1 if unknown */
     char listeners[512];  /* Kafka listeners, such as "127.0.0.1:9092"; "" if none */
+    uint64_t reserved[16];
 };
 
 /** Fetches the status of busd. In C++, write the type as `struct bus_status`. */
@@ -285,6 +291,7 @@ struct bus_cluster_state {
     int32_t under_replicated_partitions; /* with a replica that is not in sync */
     int32_t under_min_isr_partitions;    /* with a leader, but rejecting acks=all */
     int32_t offline_partitions;          /* without a leader */
+    uint64_t reserved[8];
 };
 
 /** Reads the state of the cluster as a whole. */
@@ -301,6 +308,7 @@ struct bus_broker_state {
     int64_t silent_ms; /* since its last heartbeat; -1 if unknown */
     int32_t leaders;   /* partitions that it leads */
     int32_t replicas;  /* partitions that it stores, including those that it leads */
+    uint64_t reserved[8];
 };
 
 /** Reads broker `index`, in the order of ids. Fails with INVALID_ARGUMENT if out of range. */
@@ -311,6 +319,7 @@ int bus_cluster_get(
 struct bus_invitation {
     char token[512];    /* one line for `busd --join`; its holder can become a broker */
     int64_t expires_ms; /* since the Unix epoch */
+    uint64_t reserved[4];
 };
 
 /**

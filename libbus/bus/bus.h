@@ -8,9 +8,7 @@
  *     struct bus_topic *topic;
  *     bus_producer_open(bus, NULL, &producer);
  *     bus_producer_topic(producer, "greetings", &topic);
- *     bus_send(topic, &(struct bus_message) {
- *         .partition = BUS_PARTITION_ANY, .timestamp_ms = BUS_TIME_NOW,
- *         .value = "hello", .value_size = 5 }, NULL);
+ *     bus_send(topic, &(struct bus_message){.value = "hello", .value_size = 5}, NULL);
  *     bus_producer_close(&producer, 5000);
  *     bus_close(&bus);
  *
@@ -20,6 +18,10 @@
  * - Sizes are in bytes and durations in milliseconds. Timestamps are milliseconds since the Unix
  *   epoch. A timeout of -1 waits indefinitely, and a timeout of 0 does not wait.
  * - String arguments are NUL-terminated and are borrowed for the duration of the call.
+ * - Zero a struct before filling it in, as an initializer does. Zero is the default of every
+ *   optional field. Later versions take new fields from `reserved`, so the size of a struct never
+ *   changes. A nonzero `reserved` fails with INVALID_ARGUMENT, and the library zeroes it in
+ *   results. The few structs without it will never get another field.
  * - The `close` and `free` functions take the address of a handle and set the handle to NULL. They
  *   do nothing if it is already NULL.
  * - "Thread: any" functions may be called concurrently on the same handle. "Thread: owner" calls on

@@ -61,6 +61,7 @@ struct bus_config_info {
     const char *unit;  /* "bytes", "ms", or "" */
     const char *scope; /* "client", "producer", "consumer" */
     const char *description;
+    uint64_t reserved[4];
 };
 
 /**
@@ -77,15 +78,16 @@ int bus_config_info(size_t index, struct bus_config_info *info);
 struct bus;
 
 /**
- * Connects to busd at `socket.path`. The default is the first that exists of
- * $XDG_RUNTIME_DIR/shmbus/bus.sock, /tmp/shmbus-UID/bus.sock and /run/shmbus/bus.sock; root tries
- * /run/shmbus/bus.sock first. `config` may be NULL and is copied.
+ * Connects to busd at `socket.path`. The default is $BUS_SOCKET or, if that is unset or empty, the
+ * first that exists of $XDG_RUNTIME_DIR/shmbus/bus.sock, /tmp/shmbus-UID/bus.sock and
+ * /run/shmbus/bus.sock; root tries /run/shmbus/bus.sock first. `config` may be NULL and is copied.
+ * To wait for a busd that is still starting, set `daemon.wait.ms`.
  *
  * Fails with DAEMON_UNAVAILABLE if busd is not listening, TIMED_OUT if it does not respond,
  * PERMISSION or UNSUPPORTED_VERSION. If the connection is lost later, the handle reconnects
  * automatically, with a backoff between `reconnect.backoff.ms` and `reconnect.backoff.max.ms`.
  *
- * Thread: any. Blocks: up to `socket.connection.setup.timeout.ms`.
+ * Thread: any. Blocks: up to `daemon.wait.ms` plus `socket.connection.setup.timeout.ms`.
  */
 int bus_open(const struct bus_config *config, struct bus **bus);
 
@@ -97,6 +99,35 @@ void bus_close(struct bus **bus);
 
 /** Returns true if the handle is currently connected to busd. Thread: any. Blocks: no. */
 bool bus_connected(const struct bus *bus);
+
+/** How records travel between this process and a partition. */
+enum bus_path {
+    BUS_PATH_UNKNOWN = 0, /* the partition is not attached */
+    BUS_PATH_DIRECT = 1,  /* in place, in the mapped log */
+    BUS_PATH_BROKER = 2,  /* in requests to a broker */
+};
+
+/** The severity of a log message. The values are those of syslog(3). */
+enum bus_log_level {
+    BUS_LOG_ERROR = 3,   /* an operation has failed, such as the delivery of records */
+    BUS_LOG_WARNING = 4, /* the library continues, but more slowly or after a gap */
+    BUS_LOG_INFO = 6,    /* a normal change, or the end of a problem */
+    BUS_LOG_DEBUG = 7,
+};
+
+/**
+ * Receives a log message: one line without a newline, borrowed for the call. It may run on any
+ * thread of the library or the application, but never concurrently for one connection. It must not
+ * call libbus, and should return quickly, because the library may hold locks.
+ */
+typedef void bus_log_callback(void *context, enum bus_log_level level, const char *message);
+
+/**
+ * Sets the log callback of the connection and of its producers and consumers; NULL removes it.
+ * Without one, messages are discarded: the library never prints. On return, the previous callback
+ * is no longer running. Thread: any. Blocks: while the previous callback runs.
+ */
+void bus_on_log(struct bus *bus, bus_log_callback *callback, void *context);
 
 #ifdef __cplusplus
 }

@@ -45,6 +45,7 @@ struct bus_record {
     const void *headers; /* private: see bus_record_header() */
     uint32_t headers_size;
     uint32_t private_bits;
+    uint64_t reserved[2];
 };
 
 /** A header of a consumed record, valid as long as the record. The key is NOT NUL-terminated. */
@@ -67,6 +68,7 @@ struct bus_assignment {
     const char *topic; /* borrowed for the call */
     int32_t partition;
     int64_t offset; /* or BUS_OFFSET_BEGINNING, BUS_OFFSET_END */
+    uint64_t reserved[2];
 };
 
 /**

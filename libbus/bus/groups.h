@@ -39,6 +39,7 @@ struct bus_group_state {
     const char *protocol;      /* the assignor in use; "" unless Stable */
     int32_t members;           /* -1 if `error` is set */
     int32_t error;             /* 0, or the `enum bus_err` that hides the members */
+    uint64_t reserved[4];
 };
 
 /** Reads group `index`. Fails with INVALID_ARGUMENT if the index is out of range. */
@@ -53,6 +54,7 @@ struct bus_member_state {
     /* The number of assigned partitions: 0 during a rebalance, and -1 if the member does not use
      * Kafka's consumer protocol. */
     int32_t partitions;
+    uint64_t reserved[4];
 };
 
 /**
@@ -132,6 +134,7 @@ struct bus_commit_state {
     int32_t partition;
     int32_t leader_epoch; /* at the time of the commit; -1 if unknown */
     int32_t error;        /* 0, or the `enum bus_err` that hides the log's offsets */
+    uint64_t reserved[4];
 };
 
 /** Reads entry `index`. Fails with INVALID_ARGUMENT if the index is out of range. */
@@ -145,6 +148,7 @@ struct bus_commit_change {
     int64_t offset;       /* not negative */
     int32_t partition;
     int32_t error; /* output: 0 on success, or an `enum bus_err` */
+    uint64_t reserved[2];
 };
 
 /**
@@ -174,6 +178,7 @@ struct bus_offset_query {
     int64_t found_ms;     /* output: its timestamp; -1 if none or not queried by time */
     int32_t partition;
     int32_t error; /* output: an `enum bus_err`, or 0 even if no record matches */
+    uint64_t reserved[2];
 };
 
 /**

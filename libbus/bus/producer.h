@@ -34,12 +34,20 @@ struct bus_delivery {
     int32_t partition;
     int64_t offset; /* -1 on error */
     int64_t timestamp_ms;
+    uint64_t reserved[2];
 };
 
-/** A record to send. All data is copied during the call. */
+/**
+ * A record to send. All data is copied during the call. If only the key and the value are set, the
+ * record goes to the partition of its key, as with Kafka's Java client, and has the current time.
+ */
 struct bus_message {
-    int32_t partition;    /* or BUS_PARTITION_ANY: hash the key like Kafka's Java client */
-    int64_t timestamp_ms; /* or BUS_TIME_NOW */
+    /* Needs `has_partition`. Without it, 0 and BUS_PARTITION_ANY let the partitioner choose, and
+     * any other value fails with INVALID_ARGUMENT. */
+    int32_t partition;
+    bool has_partition;
+    bool has_timestamp;   /* needed only to send the timestamp 0 */
+    int64_t timestamp_ms; /* 0 or BUS_TIME_NOW: the current time */
     const void *key;      /* NULL for no key */
     size_t key_size;
     const void *value; /* NULL for a tombstone */
@@ -47,6 +55,7 @@ struct bus_message {
     const struct bus_header *headers;
     size_t header_count;
     void *opaque; /* passed to the delivery callback */
+    uint64_t reserved[2];
 };
 
 /**
@@ -71,8 +80,8 @@ typedef int32_t bus_partitioner(
 struct bus_producer;
 
 /**
- * A producer's handle for a topic, which avoids a name lookup on every send. It is valid until the
- * producer is closed.
+ * A producer's handle for a topic, which avoids a name lookup on every send. It is valid until
+ * bus_topic_close(), or until the producer is closed.
  */
 struct bus_topic;
 
@@ -100,14 +109,26 @@ void bus_producer_set_partitioner(
     struct bus_producer *producer, bus_partitioner *partitioner, void *context);
 
 /**
- * Looks up a topic, and creates it if busd has auto.create.topics.enable set. The handle is owned
- * by the producer. If the topic has at most 16 partitions, all are attached now, so that they can
- * be written while busd is unreachable. Otherwise each is attached on its first record.
+ * Looks up a topic. With `allow.auto.create.topics`, busd may create it. Calls with the same name
+ * return the same handle, and each adds a reference to it. If the topic has at most 16 partitions,
+ * all are attached now, so that they can be written while busd is unreachable. Otherwise each is
+ * attached on its first record.
  *
- * Fails with UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED, LIMIT_REACHED or
- * DAEMON_UNAVAILABLE. Thread: any. Blocks: up to `request.timeout.ms`.
+ * Fails with UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED, LIMIT_REACHED,
+ * DAEMON_UNAVAILABLE or, with direct=require, DIRECT_UNAVAILABLE. Thread: any. Blocks: up to
+ * `request.timeout.ms`.
  */
 int bus_producer_topic(struct bus_producer *producer, const char *name, struct bus_topic **topic);
+
+/**
+ * Drops a reference that bus_producer_topic() returned. Records that were accepted are still
+ * delivered and reported, and bus_flush() waits for them. After the last reference and the last
+ * record, the topic's descriptors and mappings are released. Closing a topic is optional:
+ * bus_producer_close() closes them all, and their handles must not be used afterwards.
+ *
+ * Thread: any, but not in a callback or during a loan. Blocks: no.
+ */
+void bus_topic_close(struct bus_topic **topic);
 
 /**
  * Returns the last known number of partitions. It is refreshed every `metadata.max.age.ms` while
@@ -116,11 +137,12 @@ int bus_producer_topic(struct bus_producer *producer, const char *name, struct b
 int32_t bus_topic_partitions(const struct bus_topic *topic);
 
 /**
- * Returns true if batches for the partition are currently appended in place, and false if they are
- * sent to a broker or the partition is not attached. Thread: any, but not in a callback or during a
- * loan. Blocks: while another thread sends to the partition.
+ * Returns how batches currently reach the partition, as an `enum bus_path`, or fails with
+ * UNKNOWN_TOPIC_OR_PARTITION. Unless `reason` is NULL, it receives a static text that says why.
+ * Thread: any, but not in a callback or during a loan. Blocks: while another thread sends to the
+ * partition.
  */
-bool bus_topic_is_direct(struct bus_topic *topic, int32_t partition);
+int bus_topic_path(struct bus_topic *topic, int32_t partition, const char **reason);
 
 /**
  * Queues a record and returns. The delivery callback reports the result.
@@ -130,7 +152,8 @@ bool bus_topic_is_direct(struct bus_topic *topic, int32_t partition);
  * QUEUE_FULL. It also fails with MESSAGE_TOO_LARGE, INVALID_RECORD (no key on a compacted topic),
  * INVALID_TIMESTAMP, INVALID_ARGUMENT or UNKNOWN_TOPIC_OR_PARTITION (an explicit partition does not
  * exist). If the partition is not attached yet, the call attaches it, which waits for busd up to
- * `max.block.ms` and `request.timeout.ms` and may fail with an error from busd.
+ * `max.block.ms` and `request.timeout.ms` and may fail with an error from busd. With
+ * direct=require, it fails with DIRECT_UNAVAILABLE if the partition cannot be written in place.
  *
  * An accepted record can still fail. The callback and bus_flush() then report DISK_FULL,
  * PARTITION_OFFLINE, KAFKA_STORAGE_ERROR (the flush for acks=all failed),
@@ -164,34 +187,59 @@ int bus_send(
  */
 int bus_flush(struct bus_producer *producer, int timeout_ms);
 
-/** A loan: space in the log into which the application writes one value in place. */
+/** What a producer has done since it was opened. A record counts once its outcome is known. */
+struct bus_producer_counters {
+    uint64_t records;        /* written to the log */
+    uint64_t bytes;          /* in their batches, after compression */
+    uint64_t batches;        /* written to the log */
+    uint64_t direct_records; /* of `records`, those appended in place */
+    uint64_t broker_records; /* of `records`, those sent to a broker */
+    uint64_t failed_records; /* accepted, but not written or not known to be */
+    uint64_t retries;        /* Produce requests that were repeated */
+    uint64_t buffered_bytes; /* the current use of `buffer.memory`; not cumulative */
+    uint64_t reserved[16];
+};
+
+/** Gets the producer's counters. Thread: any. Blocks: no. */
+void bus_producer_get_counters(
+    struct bus_producer *producer, struct bus_producer_counters *counters);
+
+/** The alignment of a loan's value, in bytes. */
+#define BUS_LOAN_ALIGNMENT 16
+
+/**
+ * A loan: space in the log into which the application writes one value in place. In C++, write the
+ * type as `struct bus_loan`, because a function has the same name.
+ */
 struct bus_loan {
-    void *value; /* `value_size` writable bytes, uninitialized */
-    size_t value_size;
-    void *owner; /* private */
+    void *value;       /* `value_size` writable bytes, uninitialized; see BUS_LOAN_ALIGNMENT */
+    size_t value_size; /* may be lowered before the commit */
+    void *owner;       /* private */
+    uint64_t reserved[2];
 };
 
 /**
- * Reserves space in the log for a record with this key and a value of exactly `value_size` bytes.
- * Write the value in place, then call bus_loan_commit() or bus_loan_abort().
+ * Reserves space in the log for a record with the key, headers, partition and timestamp of
+ * `message`, which are copied. message->value must be NULL, and message->value_size is the space to
+ * reserve for the value. Write the value in place, then call bus_loan_commit() or bus_loan_abort().
  *
  * Until then, the thread holds the partition's append lock. It must not call any other function of
  * this producer or send through another producer. If it holds the lock for longer than busd's
  * append.lock.timeout.ms (default 100 ms), busd revokes the loan. If the partition is not mapped
  * for writing or is replicated, the space is private memory, and the commit sends it like
- * bus_send().
+ * bus_send(). The value is then aligned for the producer, but not in the log.
  *
  * Fails like bus_send_async(). Thread: any; one loan per thread. Blocks: to acquire the lock.
  */
-int bus_loan(struct bus_topic *topic, int32_t partition, const void *key, size_t key_size,
-    size_t value_size, struct bus_loan *loan);
+int bus_loan(struct bus_topic *topic, const struct bus_message *message, struct bus_loan *loan);
 
 /**
- * Publishes the loaned record and waits for its acknowledgment according to `acks`. Fails with
- * EVICTED if the loan was revoked, in which case the record is not in the log, or with
- * REQUEST_TIMED_OUT if it may or may not be, as after the loss of the partition's shared memory.
- * Thread: the one that called bus_loan(). Blocks: with acks=all, until the record is flushed and
- * replicated.
+ * Publishes the loaned record with the first loan->value_size bytes as its value, and waits for its
+ * acknowledgment according to `acks`. The loan ends in any case. Fails with INVALID_ARGUMENT if
+ * value_size was raised, with EVICTED if the loan was revoked, in which case the record is not in
+ * the log, or with REQUEST_TIMED_OUT if it may or may not be, as after the loss of the partition's
+ * shared memory. Thread: the one that called bus_loan(). Blocks: with acks=all, until the record is
+ * flushed and replicated.
  */
 int bus_loan_commit(struct bus_loan *loan, struct bus_delivery *delivery);
 

@@ -34,6 +34,7 @@ struct bus_password {
     size_t salt_size;
     const void *salted;
     size_t salted_size;
+    uint64_t reserved[2];
 };
 
 /**
@@ -54,6 +55,7 @@ struct bus_user {
     const char *name; /* borrowed from the snapshot */
     enum bus_mechanism mechanism;
     int32_t iterations;
+    uint64_t reserved[2];
 };
 
 /**
@@ -113,7 +115,11 @@ enum bus_acl_permission {
     BUS_ACL_ALLOW = 3,
 };
 
-/** An ACL binding. In a filter, NULL and the ANY values match all. The strings are borrowed. */
+/**
+ * An ACL binding. In a filter, NULL, 0 and the ANY values match all. In a new ACL, `pattern`
+ * defaults to BUS_ACL_LITERAL and `host` to "*", and the other fields are required. The strings are
+ * borrowed.
+ */
 struct bus_acl {
     enum bus_acl_resource resource;
     enum bus_acl_pattern pattern;
@@ -122,6 +128,7 @@ struct bus_acl {
     const char *host;      /* "*" or an IP address; Unix socket clients are 127.0.0.1 */
     enum bus_acl_operation operation;
     enum bus_acl_permission permission;
+    uint64_t reserved[2];
 };
 
 /** Adds ACLs. Those that already exist are unchanged. Fails with the first rejection. */
@@ -130,7 +137,10 @@ int bus_acl_add(struct bus *bus, const struct bus_acl *acls, size_t count);
 /** A snapshot of ACLs. */
 struct bus_acls;
 
-/** Removes the matching ACLs and returns them in *removed, which the caller frees. */
+/**
+ * Removes the matching ACLs and returns them in *removed, which the caller frees. A filter that is
+ * all zero fails with INVALID_ARGUMENT; to remove every ACL, use BUS_ACL_ANY_RESOURCE.
+ */
 int bus_acl_remove(struct bus *bus, const struct bus_acl *filter, struct bus_acls **removed);
 
 /** Fetches the ACLs that match a filter. The caller frees the result. */

@@ -11,10 +11,12 @@
 #include "process/fork.h"
 #include "shm/broker_page.h"
 
+#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <time.h>
 #include <unistd.h>
 
 const char *
@@ -32,7 +34,10 @@ is_trusted_dir(const char *dir)
            (status.st_uid == geteuid() || status.st_uid == 0);
 }
 
-enum { DIR_BYTES_MAX = 200 };
+enum {
+    DIR_BYTES_MAX = 200,
+    DAEMON_POLL_MS = 20, /* between attempts to connect during daemon.wait.ms */
+};
 
 /* The default socket paths that apply to this process, in the order in which they are tried. */
 struct socket_paths {
@@ -67,8 +72,8 @@ default_socket_paths(struct socket_paths *candidates)
 }
 
 /*
- * If socket.path is unset, picks the first default path that exists. If none exists, picks the
- * first one, so that the error message has a path to name.
+ * If socket.path is unset, picks $BUS_SOCKET or the first default path that exists. If none exists,
+ * picks the first one, so that the error message has a path to name.
  */
 static void
 find_socket(char path[SETTINGS_STRING_BYTES_MAX])
@@ -76,11 +81,53 @@ find_socket(char path[SETTINGS_STRING_BYTES_MAX])
     struct socket_paths candidates;
     if (*path)
         return;
+    /* The caller of a setuid program must not choose the daemon that it trusts. */
+    const char *from_environment = secure_getenv("BUS_SOCKET");
+    if (from_environment && *from_environment) {
+        snprintf(path, SETTINGS_STRING_BYTES_MAX, "%s", from_environment);
+        return;
+    }
     default_socket_paths(&candidates);
     int index = 0;
     while (index < candidates.count && access(candidates.paths[index], F_OK) != 0)
         index++;
     memcpy(path, candidates.paths[index < candidates.count ? index : 0], SETTINGS_STRING_BYTES_MAX);
+}
+
+/* Connects within daemon.wait.ms. Each attempt searches again: busd may appear at any path. */
+static int
+connect_to_daemon(struct bus *bus)
+{
+    struct settings *settings = &bus->settings;
+    bool has_path = *settings->socket_path != '\0';
+    int64_t deadline_ns = settings->daemon_wait_ms < 0
+                              ? INT64_MAX
+                              : clock_mono_ns() + settings->daemon_wait_ms * NS_PER_MS;
+    for (;;) {
+        if (!has_path)
+            *settings->socket_path = '\0';
+        find_socket(settings->socket_path);
+        int rc = conn_open(settings, &bus->conn);
+        if (rc == -BUS_ERR_NETWORK_EXCEPTION)
+            rc = -BUS_ERR_DAEMON_UNAVAILABLE;
+        /* A busd that is recovering its logs may listen before it responds. */
+        if ((rc != -BUS_ERR_DAEMON_UNAVAILABLE && rc != -BUS_ERR_TIMED_OUT) ||
+            clock_mono_ns() >= deadline_ns)
+            return rc;
+        struct timespec pause = {.tv_nsec = DAEMON_POLL_MS * NS_PER_MS};
+        nanosleep(&pause, NULL);
+    }
+}
+
+/* Logs the loss and the return of the connection. Runs on the connection's thread. */
+static void
+log_connection(void *context, bool is_connected)
+{
+    struct bus *bus = context;
+    if (is_connected)
+        client_log(bus, BUS_LOG_INFO, "reconnected to busd at %s", bus->settings.socket_path);
+    else
+        client_log(bus, BUS_LOG_WARNING, "%s", err_text());
 }
 
 int
@@ -92,17 +139,18 @@ bus_open(const struct bus_config *config, struct bus **bus)
         return err_no_memory();
     created->fork_depth = fork_depth;
     settings_from_config(config, &created->settings);
-    find_socket(created->settings.socket_path);
     int rc = router_new(&created->router);
     if (rc == 0)
-        rc = conn_open(&created->settings, &created->conn);
+        rc = connect_to_daemon(created);
     if (rc < 0) {
         router_free(&created->router);
         free(created);
-        return rc == -BUS_ERR_NETWORK_EXCEPTION ? -BUS_ERR_DAEMON_UNAVAILABLE : rc;
+        return rc;
     }
     pthread_mutex_init(&created->attachment_refs_lock, NULL);
     pthread_mutex_init(&created->broker_page_lock, NULL);
+    pthread_mutex_init(&created->log_lock, NULL);
+    conn_observe(created->conn, log_connection, created);
     *bus = created;
     return 0;
 }
@@ -124,7 +172,34 @@ bus_close(struct bus **bus)
     pthread_mutex_destroy(&old->attachment_refs_lock);
     shm_broker_page_unmap(atomic_load_explicit(&old->broker_page, memory_order_relaxed));
     pthread_mutex_destroy(&old->broker_page_lock);
+    pthread_mutex_destroy(&old->log_lock);
     free(old);
+}
+
+void
+bus_on_log(struct bus *bus, bus_log_callback *callback, void *context)
+{
+    if (fork_is_inherited(bus->fork_depth))
+        return;
+    pthread_mutex_lock(&bus->log_lock);
+    bus->log = callback;
+    bus->log_context = context;
+    pthread_mutex_unlock(&bus->log_lock);
+}
+
+void
+client_log(struct bus *bus, enum bus_log_level level, const char *format, ...)
+{
+    pthread_mutex_lock(&bus->log_lock);
+    if (bus->log) {
+        char message[2 * ERR_TEXT_BYTES_MAX];
+        va_list args;
+        va_start(args, format);
+        vsnprintf(message, sizeof message, format, args);
+        va_end(args);
+        bus->log(bus->log_context, level, message);
+    }
+    pthread_mutex_unlock(&bus->log_lock);
 }
 
 bool

@@ -36,7 +36,18 @@ struct bus {
     _Atomic(const struct shm_broker_page *) broker_page; /* NULL until it is needed */
     _Atomic uint32_t broker_page_epoch;                  /* the connection epoch that it is from */
     _Atomic bool has_other_clock;
+
+    pthread_mutex_t log_lock; /* held while the callback runs; no other lock is taken under it */
+    bus_log_callback *log;
+    void *log_context;
 };
+
+/**
+ * Passes a message to the application's log callback, if any. Preserves this thread's error text,
+ * which may be an argument. Thread: any, with any lock held. Blocks: while the callback runs.
+ */
+void client_log(struct bus *bus, enum bus_log_level level, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
 
 /** Returns the CLOCK_MONOTONIC deadline for a request that starts now. */
 int64_t bus_request_deadline_ns(const struct bus *bus);

@@ -198,6 +198,15 @@ conn_wake(struct conn *conn)
 }
 
 void
+conn_observe(struct conn *conn, conn_observer *observer, void *context)
+{
+    pthread_mutex_lock(&conn->lock);
+    conn->observer = observer;
+    conn->observer_context = context;
+    pthread_mutex_unlock(&conn->lock);
+}
+
+void
 conn_task_add(struct conn *conn, struct conn_task *task)
 {
     pthread_mutex_lock(&conn->tasks_lock);

@@ -134,6 +134,15 @@ int conn_await(struct conn *conn, int64_t deadline_ns);
 /** Like conn_await(), but also gives up when a connection attempt fails. */
 int conn_await_attempt(struct conn *conn, int64_t deadline_ns);
 
+/**
+ * Called on the connection's thread, with its lock held, when the connection is lost or established
+ * again. After a loss, the error message says why.
+ */
+typedef void conn_observer(void *context, bool is_connected);
+
+/** Sets the connection's observer. Thread: any. Blocks: no. */
+void conn_observe(struct conn *conn, conn_observer *observer, void *context);
+
 /** Work that the connection's thread does about every two seconds, while it is connected. */
 struct conn_task {
     struct conn_task *prev, *next;

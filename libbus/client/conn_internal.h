@@ -52,6 +52,8 @@ struct conn {
     struct negotiated_versions versions;
     int last_error; /* why the connection is down */
     char last_error_text[ERR_TEXT_BYTES_MAX];
+    conn_observer *observer; /* may be NULL */
+    void *observer_context;
 
     pthread_mutex_t tasks_lock; /* held while the tasks run; taken before any other lock */
     struct conn_task *tasks;

@@ -63,6 +63,8 @@ conn_connect(struct conn *conn)
     conn->backoff_ms = 0;
     atomic_fetch_add_explicit(&conn->epoch, 1, memory_order_relaxed);
     atomic_store_explicit(&conn->connected, true, memory_order_relaxed);
+    if (conn->observer)
+        conn->observer(conn->observer_context, true);
     pthread_cond_broadcast(&conn->changed);
     pthread_mutex_unlock(&conn->lock);
     return 0;
@@ -311,6 +313,8 @@ disconnect(struct conn *conn, int rc)
     pthread_mutex_lock(&conn->lock);
     atomic_store_explicit(&conn->connected, false, memory_order_relaxed);
     conn_record_error(conn, -BUS_ERR_DAEMON_UNAVAILABLE);
+    if (conn->observer)
+        conn->observer(conn->observer_context, false);
     fd_close(conn->fd);
     conn->fd = -1;
     conn_fail_calls(conn);

@@ -96,7 +96,8 @@ fill_epochs(const struct bus_consumer *consumer, const struct offset_commit_requ
 {
     for (size_t i = 0; count > 0 && i < consumer->count; i++) {
         const struct partition_reader *reader = consumer->readers[i];
-        struct bus_assignment key = {reader->topic, reader->partition, 0};
+        struct bus_assignment key = {
+            .topic = reader->topic, .partition = reader->partition, .offset = 0};
         const struct bus_assignment *found = bsearch(&key, sorted, count, sizeof key, by_partition);
         /* The partitions of all topics are in one array. */
         if (found)
@@ -201,7 +202,8 @@ record_sent(struct bus_consumer *consumer, const struct bus_assignment *sorted, 
     uint64_t seq = ++consumer->commits.last_seq;
     for (size_t i = 0; i < consumer->count; i++) {
         struct partition_reader *reader = consumer->readers[i];
-        struct bus_assignment key = {reader->topic, reader->partition, 0};
+        struct bus_assignment key = {
+            .topic = reader->topic, .partition = reader->partition, .offset = 0};
         const struct bus_assignment *found = bsearch(&key, sorted, count, sizeof key, by_partition);
         if (!found)
             continue;

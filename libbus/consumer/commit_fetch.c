@@ -103,7 +103,7 @@ bus_committed(struct bus_consumer *consumer, const char *topic, int32_t partitio
         return fork_error();
     if (!*consumer->settings.group_id)
         return err_set(BUS_ERR_INVALID_GROUP_ID, "the consumer has no group: set group.id");
-    struct bus_assignment committed = {topic, partition, -1};
+    struct bus_assignment committed = {.topic = topic, .partition = partition, .offset = -1};
     int32_t epoch = -1;
     int64_t epoch_end = -1, deadline_ns = consumer_deadline_ns(consumer);
     int rc = commit_fetch(consumer, &committed, &epoch, 1, deadline_ns);

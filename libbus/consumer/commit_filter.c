@@ -2,6 +2,7 @@
  * Validation of explicit commit offsets; see commit_filter.h.
  */
 #include "consumer/commit_filter.h"
+#include "client/reserved.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -14,8 +15,13 @@
 static int
 check_offset(const struct bus_consumer *consumer, const struct bus_assignment *entry)
 {
+    int rc = CHECK_RESERVED(entry);
+    if (rc < 0)
+        return rc;
+    if (!entry->topic)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "an offset to commit has no topic");
     struct partition_reader *reader;
-    int rc = consumer_find_reader(consumer, entry->topic, entry->partition, &reader);
+    rc = consumer_find_reader(consumer, entry->topic, entry->partition, &reader);
     if (rc == 0 && reader_is_deleted(reader))
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "%s-%d: the topic was deleted",
             entry->topic, entry->partition);

@@ -8,6 +8,7 @@
 #include "client/bus.h"
 #include "client/list_offsets.h"
 #include "client/metadata.h"
+#include "client/reserved.h"
 #include "consumer/autocommit.h"
 #include "consumer/commit.h"
 #include "consumer/membership.h"
@@ -105,6 +106,11 @@ check_assignments(const struct bus_assignment *assignments, size_t count)
             CONSUMER_PARTITIONS_MAX);
     for (size_t i = 0; i < count; i++) {
         const struct bus_assignment *assignment = &assignments[i];
+        int rc = CHECK_RESERVED(assignment);
+        if (rc < 0)
+            return rc;
+        if (!assignment->topic)
+            return err_set(BUS_ERR_INVALID_ARGUMENT, "assignment %zu has no topic", i);
         if (assignment->partition < 0 || assignment->offset < BUS_OFFSET_BEGINNING)
             return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid assignment: %s-%d at offset %lld",
                 assignment->topic, assignment->partition, (long long)assignment->offset);

@@ -437,6 +437,7 @@ export_record(
     to->headers = from->headers;
     to->headers_size = (uint32_t)from->headers_bytes;
     to->private_bits = 0;
+    memset(to->reserved, 0, sizeof to->reserved);
 }
 
 /*

@@ -180,8 +180,9 @@ open_added(struct membership *membership, struct assignment_change *change)
     size_t count = 0;
     for (size_t i = 0; i < assignment->count; i++)
         if (!has_reader(consumer, &assignment->items[i]))
-            offsets[count++] = (struct bus_assignment){
-                assignment->items[i].topic, assignment->items[i].partition, BUS_OFFSET_END};
+            offsets[count++] = (struct bus_assignment){.topic = assignment->items[i].topic,
+                .partition = assignment->items[i].partition,
+                .offset = BUS_OFFSET_END};
     int rc = commit_fetch(consumer, offsets, change->epochs, count, reader_deadline_ns());
     if (rc < 0) {
         record_failure(change, rc);

@@ -9,6 +9,7 @@
 #include "producer/producer.h"
 #include "producer/send.h"
 #include "record/batch_header.h"
+#include "record/single.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -19,6 +20,8 @@ enum {
     SPACE_POLL_MS = 2, /* between attempts */
     REATTACH_WAIT_MS = 500,
 };
+
+_Static_assert(BATCH_SINGLE_ALIGNMENT == BUS_LOAN_ALIGNMENT, "the alignment is public");
 
 /* Status returned by try_reserve(). */
 enum { RESERVE_RETRY = 1 };
@@ -32,16 +35,21 @@ struct loan {
     bool has_null_key;
     struct append_loan reservation; /* direct loans only */
     uint8_t *bytes;                 /* the batch: in the log, or owned */
-    size_t size;
+    size_t size;                    /* of the space; from the commit on, of the batch */
+    size_t capacity;                /* for the value */
     int64_t timestamp_ms;
+    struct batch_single single;
 };
 
 static int
-check_size(size_t key_size, size_t value_size)
+check_message(const struct bus_message *message)
 {
-    if (key_size <= INT32_MAX / 2 && value_size <= INT32_MAX / 2)
-        return 0;
-    return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "a loan of %zu bytes is too large", value_size);
+    if (message->value)
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "the message of a loan must have no value: write the value to loan->value instead");
+    if (message->key_size > INT32_MAX / 2 || message->value_size > INT32_MAX / 2)
+        return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "the key or the value of the loan exceeds 1 GiB");
+    return 0;
 }
 
 static void
@@ -49,20 +57,6 @@ sleep_before_retry(void)
 {
     struct timespec pause = {.tv_nsec = SPACE_POLL_MS * NS_PER_MS};
     nanosleep(&pause, NULL);
-}
-
-/* Writes everything except the value. Returns the position of the value in the batch. */
-static size_t
-write_frame(const struct loan *loan, const void *key, size_t key_size, size_t value_size)
-{
-    struct batch_single single = {.ts = loan->timestamp_ms,
-        .key = key,
-        .key_bytes = key ? (int32_t)key_size : -1,
-        .value_bytes = (int32_t)value_size,
-        .producer_id = -1,
-        .producer_epoch = -1,
-        .base_sequence = -1};
-    return batch_single_begin(loan->bytes, &single);
 }
 
 static bool
@@ -145,33 +139,23 @@ reserve_in_log(struct loan *loan)
         pthread_mutex_lock(&writer->lock);
     }
     if (rc == RESERVE_RETRY)
-        return err_prefix(-BUS_ERR_QUEUE_FULL, "%s-%d", writer->topic->name, writer->partition);
+        return -BUS_ERR_QUEUE_FULL;
     loan->direct = rc == 0 && lends_in_place(writer);
     return rc;
 }
 
-static int
-choose_partition(struct bus_topic *topic, int32_t partition, const void *key, size_t key_size)
-{
-    struct bus_message message = {.partition = partition, .key = key, .key_size = key_size};
-    return send_choose_partition(topic, &message);
-}
-
 /* Allocates the loan's space. The writer lock is held; a direct loan keeps it on success. */
 static int
-allocate_loan(struct loan *loan, const void *key, size_t key_size, size_t value_size)
+allocate_loan(struct loan *loan)
 {
     struct partition_writer *writer = loan->writer;
     writer_send(writer); /* preserve the order of earlier records */
     /* The topic may no longer be compacted. */
-    if (!key && writer->needs_key)
+    if (loan->has_null_key && writer->needs_key)
         writer_invalidate_limits(writer);
-    int failed = writer_update_limits(writer);
-    if (failed < 0)
-        return failed;
-    loan->has_null_key = !key;
-    loan->size = batch_single_bytes(key ? (int32_t)key_size : -1, (int32_t)value_size);
-    int rc = lends_in_place(writer) ? reserve_in_log(loan) : 0;
+    int rc = writer_update_limits(writer);
+    if (rc == 0 && lends_in_place(writer))
+        rc = reserve_in_log(loan);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
     if (!loan->direct)
@@ -179,35 +163,60 @@ allocate_loan(struct loan *loan, const void *key, size_t key_size, size_t value_
     return loan->bytes ? 0 : err_no_memory();
 }
 
-int
-bus_loan(struct bus_topic *topic, int32_t partition, const void *key, size_t key_size,
-    size_t value_size, struct bus_loan *loan)
+static int
+begin_loan(struct bus_topic *topic, int32_t partition, const struct builder_record *record,
+    struct bus_loan *loan)
 {
-    *loan = (struct bus_loan){0};
-    int rc = check_size(key_size, value_size);
-    int chosen = rc < 0 ? rc : choose_partition(topic, partition, key, key_size);
-    if (chosen < 0)
-        return chosen;
-    struct loan *state = calloc(1, sizeof *state);
+    size_t size = batch_single_bytes_max(record);
+    if (size > INT32_MAX)
+        return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "the record is larger than 2 GiB");
+    struct loan *state = malloc(sizeof *state);
     if (!state)
         return err_no_memory();
-    rc = send_lock_writer(topic, chosen, &state->writer);
+    *state = (struct loan){.has_null_key = record->key_bytes < 0,
+        .size = size,
+        .capacity = (size_t)record->value_bytes,
+        .timestamp_ms = record->ts};
+    int rc = send_lock_writer(topic, partition, &state->writer);
+    if (rc == 0) {
+        rc = allocate_loan(state);
+        if (rc < 0 || !state->direct)
+            pthread_mutex_unlock(&state->writer->lock);
+    }
     if (rc < 0) {
         free(state);
         return rc;
     }
-    rc = allocate_loan(state, key, key_size, value_size);
-    if (rc < 0 || !state->direct)
-        pthread_mutex_unlock(&state->writer->lock);
-    if (rc < 0) {
-        free(state);
-        return rc;
-    }
-    state->timestamp_ms = clock_wall_coarse_ms();
-    size_t value_at = write_frame(state, key, key_size, value_size);
-    *loan = (struct bus_loan){
-        .value = state->bytes + value_at, .value_size = value_size, .owner = state};
+    *loan = (struct bus_loan){.value = batch_single_begin(&state->single, state->bytes, record),
+        .value_size = state->capacity,
+        .owner = state};
     return 0;
+}
+
+int
+bus_loan(struct bus_topic *topic, const struct bus_message *message, struct bus_loan *loan)
+{
+    *loan = (struct bus_loan){0};
+    int64_t now_ms = 0, timestamp_ms;
+    int rc = check_message(message);
+    if (rc == 0)
+        rc = send_timestamp(message, &now_ms, &timestamp_ms);
+    int partition = rc != 0 ? rc : send_choose_partition(topic, message);
+    if (rc != 0 || partition < 0)
+        return partition;
+    struct builder_header on_stack[HEADERS_ON_STACK], *headers;
+    rc = producer_convert_headers(message, on_stack, &headers);
+    const struct builder_record record = {.ts = timestamp_ms,
+        .key = message->key,
+        .key_bytes = message->key ? (int32_t)message->key_size : -1,
+        .value_bytes = (int32_t)message->value_size,
+        .headers = headers,
+        .header_count = (int32_t)message->header_count};
+    if (rc == 0)
+        rc = begin_loan(topic, partition, &record, loan);
+    if (headers != on_stack)
+        free(headers);
+    return rc;
 }
 
 /* Publishes a direct loan and releases the writer lock. */
@@ -217,12 +226,13 @@ commit_direct(struct loan *loan, struct bus_delivery *delivery)
     struct partition_writer *writer = loan->writer;
     int64_t offset = loan->reservation.base_offset;
     idempotence_stamp_bytes(writer, loan->bytes);
-    batch_single_finish(loan->bytes, loan->size);
+    batch_seal(loan->bytes, loan->size);
     batch_patch(loan->bytes, offset, loan->reservation.leader_epoch);
     if (loan->reservation.log_append_time) {
         loan->timestamp_ms = clock_wall_ms();
         batch_stamp_log_append(loan->bytes, loan->size, loan->timestamp_ms);
     }
+    loan->reservation.size_bytes = loan->size;
     int rc = shm_loan_commit(&writer->attachment.view, &loan->reservation, 1);
     idempotence_advance(writer, 1); /* even on failure: log recovery may find the batch */
     if (rc == APPEND_INDETERMINATE)
@@ -257,7 +267,7 @@ commit_private(struct loan *loan, struct bus_delivery *delivery)
     if (batch) {
         idempotence_stamp_bytes(writer, loan->bytes);
         idempotence_advance(writer, 1);
-        batch_single_finish(loan->bytes, loan->size);
+        batch_seal(loan->bytes, loan->size);
         producer_batch_set_bytes(batch, loan->bytes, loan->size);
         batch->records = 1;
         batch->has_null_key = loan->has_null_key;
@@ -274,12 +284,20 @@ int
 bus_loan_commit(struct bus_loan *loan, struct bus_delivery *delivery)
 {
     struct loan *state = loan->owner;
+    size_t value_size = loan->value_size;
+    if (state && value_size > state->capacity) {
+        size_t capacity = state->capacity;
+        bus_loan_abort(loan);
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "the loan has %zu bytes, but its value_size was raised to %zu", capacity, value_size);
+    }
     *loan = (struct bus_loan){0};
     if (!state)
         return err_set(BUS_ERR_WRONG_STATE, "the loan was already committed or aborted");
     struct bus_producer *producer = state->writer->topic->producer;
     if (fork_is_inherited(producer->fork_depth))
         return fork_error();
+    state->size = batch_single_end(&state->single, value_size);
     struct bus_delivery result = {.partition = state->writer->partition, .offset = -1};
     int rc = state->direct ? commit_direct(state, &result) : commit_private(state, &result);
     if (!state->direct)

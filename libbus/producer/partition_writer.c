@@ -19,7 +19,6 @@ enum {
     HOLD_MS_MAX = 100,         /* a held batch has no delivery.timeout.ms yet */
     UNCOMMITTED_BACKLOG = 256, /* after a fail-over, each may need a request of its own */
     CONTEXTS_MIN = 64,
-    HEADERS_ON_STACK = 16,
 };
 
 int64_t
@@ -339,35 +338,45 @@ grow_contexts(struct partition_writer *writer)
                                                                             : -BUS_ERR_NO_MEMORY;
 }
 
-/* Converts the message's headers to the builder's format and appends the record. */
-static int
-append_with_headers(struct partition_writer *writer, const struct bus_message *message,
-    struct builder_record *record)
+int
+producer_convert_headers(const struct bus_message *message,
+    struct builder_header on_stack[HEADERS_ON_STACK], struct builder_header **converted)
 {
-    struct builder_header stack_headers[HEADERS_ON_STACK], *headers = stack_headers;
+    *converted = on_stack;
     if (message->header_count > INT32_MAX)
         return err_set(
             BUS_ERR_INVALID_ARGUMENT, "too many record headers: %zu", message->header_count);
+    if (message->header_count > 0 && !message->headers)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "header_count is %zu, but headers is NULL",
+            message->header_count);
     if (message->header_count > HEADERS_ON_STACK)
-        headers = calloc(message->header_count, sizeof *headers);
-    if (!headers)
+        *converted = calloc(message->header_count, sizeof **converted);
+    if (!*converted)
         return err_no_memory();
-    int rc = 0;
-    for (size_t i = 0; i < message->header_count && rc == 0; i++) {
+    for (size_t i = 0; i < message->header_count; i++) {
         const struct bus_header *from = &message->headers[i];
         size_t key_size = from->key ? strlen(from->key) : 0;
         if (!from->key || key_size > INT32_MAX || from->value_size > INT32_MAX)
-            rc = err_set(BUS_ERR_INVALID_ARGUMENT, "header %zu has no key or is too long", i);
-        headers[i] = (struct builder_header){.key = from->key,
+            return err_set(BUS_ERR_INVALID_ARGUMENT, "header %zu has no key or is too long", i);
+        (*converted)[i] = (struct builder_header){.key = from->key,
             .key_bytes = (int32_t)key_size,
             .value = from->value,
             .value_bytes = from->value ? (int32_t)from->value_size : -1};
     }
+    return 0;
+}
+
+static int
+append_with_headers(struct partition_writer *writer, const struct bus_message *message,
+    struct builder_record *record)
+{
+    struct builder_header on_stack[HEADERS_ON_STACK], *headers;
+    int rc = producer_convert_headers(message, on_stack, &headers);
     record->headers = headers;
     record->header_count = (int32_t)message->header_count;
     if (rc == 0)
         rc = builder_append(&writer->builder, record);
-    if (headers != stack_headers)
+    if (headers != on_stack)
         free(headers);
     return rc;
 }

@@ -320,6 +320,16 @@ void writer_free(struct partition_writer **writer);
  */
 int writer_open(struct partition_writer *writer, unsigned flags, int64_t deadline_ns);
 
+enum { HEADERS_ON_STACK = 16 };
+
+/**
+ * Converts a message's headers to the builder's format. Sets *converted to `on_stack` or, if that
+ * is too small, to an array that the caller frees even on failure. Returns 0, INVALID_ARGUMENT or
+ * NO_MEMORY.
+ */
+int producer_convert_headers(const struct bus_message *message,
+    struct builder_header on_stack[HEADERS_ON_STACK], struct builder_header **converted);
+
 /** Adds a record, first sending the batch if it is full. Writer lock held, writer open. */
 int writer_add_record(
     struct partition_writer *writer, const struct bus_message *message, int64_t timestamp_ms);

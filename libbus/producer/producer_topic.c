@@ -168,20 +168,27 @@ bus_topic_partitions(const struct bus_topic *topic)
     return atomic_load_explicit(&topic->partitions, memory_order_relaxed);
 }
 
-bool
-bus_topic_is_direct(struct bus_topic *topic, int32_t partition)
+int
+bus_topic_path(struct bus_topic *topic, int32_t partition, const char **reason)
 {
+    if (reason)
+        *reason = "";
+    if (fork_is_inherited(topic->producer->fork_depth))
+        return fork_error();
     if (partition < 0 || partition >= bus_topic_partitions(topic))
-        return false;
+        return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "topic %s has no partition %d",
+            topic->name, partition);
     /* Acquire: pairs with the release that publishes a new writer. */
     struct partition_writer *writer =
         atomic_load_explicit(&topic->writers[partition], memory_order_acquire);
     if (!writer)
-        return false;
+        return BUS_PATH_UNKNOWN;
     pthread_mutex_lock(&writer->lock);
-    bool is_direct = writer->mode == WRITE_DIRECT;
+    enum write_mode mode = writer->mode;
     pthread_mutex_unlock(&writer->lock);
-    return is_direct;
+    return mode == WRITE_DIRECT       ? BUS_PATH_DIRECT
+           : mode == WRITE_VIA_BROKER ? BUS_PATH_BROKER
+                                      : BUS_PATH_UNKNOWN;
 }
 
 /* ---- refreshing the partition count ---------------------------------------------------------- */

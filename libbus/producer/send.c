@@ -3,6 +3,7 @@
  */
 #include "producer/send.h"
 #include "base/clock.h"
+#include "client/reserved.h"
 #include "process/fork.h"
 #include "producer/producer.h"
 #include "record/murmur2.h"
@@ -31,14 +32,22 @@ send_choose_partition(struct bus_topic *topic, const struct bus_message *message
 {
     if (fork_is_inherited(topic->producer->fork_depth))
         return fork_error();
+    int rc = CHECK_RESERVED(message);
+    if (rc < 0)
+        return rc;
     int32_t count = bus_topic_partitions(topic);
-    if (message->partition >= 0) {
+    if (message->has_partition && message->partition >= 0) {
         if (__builtin_expect(message->partition < count, 1))
             return message->partition;
-        int rc = topic_find_partition(topic, message->partition);
+        rc = topic_find_partition(topic, message->partition);
         return rc < 0 ? rc : message->partition;
     }
-    if (message->partition != BUS_PARTITION_ANY)
+    /* A loop over the partitions that lacks has_partition must fail, since 0 cannot. */
+    if (message->partition > 0)
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "the message has partition %d, but has_partition is false: set both, or neither",
+            message->partition);
+    if (message->partition < BUS_PARTITION_ANY)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid partition %d", message->partition);
     if (topic->producer->partitioner)
         return choose_by_callback(topic, message, count);
@@ -90,11 +99,11 @@ memory_is_full(const struct bus_producer *producer)
 int
 send_timestamp(const struct bus_message *message, int64_t *now_ms, int64_t *timestamp_ms)
 {
-    if (message->timestamp_ms >= 0) {
+    if (message->timestamp_ms > 0 || (message->timestamp_ms == 0 && message->has_timestamp)) {
         *timestamp_ms = message->timestamp_ms;
         return 0;
     }
-    if (message->timestamp_ms != BUS_TIME_NOW)
+    if (message->timestamp_ms < BUS_TIME_NOW)
         return err_set(
             BUS_ERR_INVALID_TIMESTAMP, "invalid timestamp %lld", (long long)message->timestamp_ms);
     if (*now_ms == 0)

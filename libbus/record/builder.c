@@ -98,6 +98,15 @@ field_bytes(int32_t bytes)
     return varint_size_i32(bytes < 0 ? -1 : bytes) + clamp_null(bytes);
 }
 
+size_t
+builder_headers_bytes(const struct builder_record *r)
+{
+    size_t bytes = 0;
+    for (int32_t i = 0; i < r->header_count; i++)
+        bytes += field_bytes(r->headers[i].key_bytes) + field_bytes(r->headers[i].value_bytes);
+    return bytes;
+}
+
 /* Computes the encoded size of the headers, including their count. */
 static int
 headers_measure(const struct builder_record *r, size_t *bytes)
@@ -105,12 +114,10 @@ headers_measure(const struct builder_record *r, size_t *bytes)
     if (r->header_count < 0)
         return err_set(
             BUS_ERR_INVALID_ARGUMENT, "record: invalid header count %d", r->header_count);
-    *bytes = varint_size_i32(r->header_count);
-    for (int32_t i = 0; i < r->header_count; i++) {
+    for (int32_t i = 0; i < r->header_count; i++)
         if (r->headers[i].key_bytes < 0)
             return err_set(BUS_ERR_INVALID_ARGUMENT, "record: header %d has no key", i);
-        *bytes += field_bytes(r->headers[i].key_bytes) + field_bytes(r->headers[i].value_bytes);
-    }
+    *bytes = varint_size_i32(r->header_count) + builder_headers_bytes(r);
     return 0;
 }
 
@@ -133,10 +140,9 @@ put_field(uint8_t *p, const void *bytes, int32_t n)
     return p + clamp_null(n);
 }
 
-static uint8_t *
-put_headers(uint8_t *p, const struct builder_record *r)
+uint8_t *
+builder_put_headers(uint8_t *p, const struct builder_record *r)
 {
-    p = varint_put_i32(p, r->header_count);
     for (int32_t i = 0; i < r->header_count; i++) {
         p = put_field(p, r->headers[i].key, r->headers[i].key_bytes);
         p = put_field(p, r->headers[i].value, r->headers[i].value_bytes);
@@ -170,8 +176,8 @@ builder_append_slow(struct batch_builder *b, const struct builder_record *r)
     rc = builder_reserve(b, record_measure(b, r, headers_bytes));
     if (rc != BUILDER_OK)
         return rc;
-    uint8_t *p = builder_encode(b, r, headers_bytes);
-    builder_advance(b, put_headers(p, r), r->ts);
+    uint8_t *p = varint_put_i32(builder_encode(b, r, headers_bytes), r->header_count);
+    builder_advance(b, builder_put_headers(p, r), r->ts);
     return BUILDER_OK;
 }
 

@@ -174,32 +174,10 @@ builder_append(struct batch_builder *b, const struct builder_record *r)
  */
 int builder_finish(struct batch_builder *b, const void **batch, size_t *bytes);
 
-/** A batch of one record without headers, built in place. The caller writes the value. */
-struct batch_single {
-    int64_t ts;          /* ms since the Unix epoch */
-    const void *key;     /* borrowed during batch_single_begin() */
-    int32_t key_bytes;   /* -1: null */
-    int32_t value_bytes; /* must be known in advance; -1: null */
-    bool log_append;
-    int64_t producer_id;    /* -1: none */
-    int16_t producer_epoch; /* -1: none */
-    int32_t base_sequence;  /* -1: none */
-};
+/** Returns the encoded size of a record's headers, excluding their count. */
+size_t builder_headers_bytes(const struct builder_record *r);
 
-/**
- * Returns the size of a single-record batch with these key and value sizes (-1 for null). Only a
- * batch of at most INT32_MAX bytes may be passed to batch_single_begin().
- */
-size_t batch_single_bytes(int32_t key_bytes, int32_t value_bytes);
-
-/**
- * Writes everything except the value and the CRC to `dst`, which must hold batch_single_bytes() and
- * need not be aligned. Returns the byte offset of the value. The base offset is 0 and the leader
- * epoch -1; see batch_patch().
- */
-size_t batch_single_begin(void *dst, const struct batch_single *single);
-
-/** Stores the CRC once the value is in place. `bytes` is batch_single_bytes(). */
-void batch_single_finish(void *dst, size_t bytes);
+/** Encodes a record's headers, excluding their count, and returns the end. */
+uint8_t *builder_put_headers(uint8_t *p, const struct builder_record *r);
 
 #endif

@@ -49,8 +49,8 @@ int shm_append(struct shm_partition *view, const struct append_batch *batch, int
 
 /** Space at the tail of the log, lent from shm_loan_begin() until the commit or abort. */
 struct append_loan {
-    uint8_t *bytes; /* `size_bytes` writable bytes; invalid after commit or abort */
-    size_t size_bytes;
+    uint8_t *bytes;      /* `size_bytes` writable bytes; invalid after commit or abort */
+    size_t size_bytes;   /* the caller may lower it before the commit */
     int64_t base_offset; /* the offset that the batch will have */
     int32_t leader_epoch;
     bool log_append_time;
@@ -61,7 +61,7 @@ struct append_loan {
 };
 
 /**
- * Takes the append lock and lends space for a batch of exactly `size_bytes`. The thread holds the
+ * Takes the append lock and lends space for a batch of at most `size_bytes`. The thread holds the
  * lock until shm_loan_commit() or shm_loan_abort(), and busd evicts it if that takes longer than
  * append.lock.timeout.ms. Returns the same statuses and errors as shm_append().
  */

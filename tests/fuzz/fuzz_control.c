@@ -7,7 +7,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "fuzz/target.h"
-#include "record/builder.h"
+#include "record/single.h"
 #include "shm/append.h"
 #include "shm/cursor.h"
 #include "shm/flush.h"
@@ -131,17 +131,12 @@ static void
 append(struct shm_partition *view)
 {
     uint8_t bytes[256];
-    struct batch_single single = {.ts = 1,
-        .key_bytes = -1,
-        .value_bytes = 10,
-        .producer_id = -1,
-        .producer_epoch = -1,
-        .base_sequence = -1};
-    size_t size = batch_single_bytes(-1, 10);
-    MUST(size <= sizeof bytes);
-    size_t at = batch_single_begin(bytes, &single);
-    memset(bytes + at, 'x', 10);
-    batch_single_finish(bytes, size);
+    struct batch_single single;
+    const struct builder_record record = {.ts = 1, .key_bytes = -1, .value_bytes = 10};
+    MUST(batch_single_bytes_max(&record) <= sizeof bytes);
+    memset(batch_single_begin(&single, bytes, &record), 'x', 10);
+    size_t size = batch_single_end(&single, 10);
+    batch_seal(bytes, size);
     struct append_batch batch = {.bytes = bytes, .size_bytes = size, .offset_count = 1};
     struct append_result result;
     for (int i = 0; i < 3; i++)

@@ -8,7 +8,9 @@
 #include "lib/shm_fixture.h"
 #include "protocol/frame.h"
 
+#include <bus/producer.h>
 #include <pthread.h>
+#include <string.h>
 
 enum { FAKE_CLIENTS_MAX = 8, FAKE_FDS_MAX = 16, FAKE_OTHERS_MAX = 3 };
 
@@ -97,5 +99,17 @@ void fake_respond_produce(const struct fake_request *request, int code, int64_t 
 
 /** Sends raw bytes from a hook. */
 void fake_send(int fd, const void *bytes, size_t size);
+
+/** Returns the message for a loan in partition 0, valid until the next call. `key` may be NULL. */
+static inline const struct bus_message *
+loan_message(const char *key, size_t value_size)
+{
+    static _Thread_local struct bus_message message;
+    message = (struct bus_message){.has_partition = true,
+        .key = key,
+        .key_size = key ? strlen(key) : 0,
+        .value_size = value_size};
+    return &message;
+}
 
 #endif

@@ -60,8 +60,12 @@ open_all(struct fixture *fixture)
 static int
 send_all(struct fixture *fixture, int *taken)
 {
-    struct bus_message message = {
-        .timestamp_ms = 1, .key = "k", .key_size = 1, .value = "value", .value_size = 5};
+    struct bus_message message = {.has_partition = true,
+        .timestamp_ms = 1,
+        .key = "k",
+        .key_size = 1,
+        .value = "value",
+        .value_size = 5};
     int rc = 0;
     for (int i = 0; i < RECORDS && rc == 0; i++) {
         rc = bus_send_async(fixture->topic, &message);
@@ -74,7 +78,8 @@ send_all(struct fixture *fixture, int *taken)
 static int
 read_all(struct fixture *fixture, int expected)
 {
-    struct bus_assignment assignment = {"t", 0, BUS_OFFSET_BEGINNING};
+    struct bus_assignment assignment = {
+        .topic = "t", .partition = 0, .offset = BUS_OFFSET_BEGINNING};
     struct bus_record records[RECORDS + 1];
     int rc = bus_assign(fixture->consumer, &assignment, 1);
     int64_t deadline_ms = clock_mono_ms() + WAIT_MS;

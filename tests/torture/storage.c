@@ -2,7 +2,7 @@
  * Torture scenarios for log storage: appends, recovery and deletion.
  */
 #include "base/err.h"
-#include "record/builder.h"
+#include "record/single.h"
 #include "shm/append.h"
 #include "storage/log/log.h"
 #include "storage/log/log_internal.h"
@@ -225,16 +225,11 @@ set_up(struct fixture *fixture)
     snprintf(fixture->dir, sizeof fixture->dir, "/dev/shm/shmbus-torture-XXXXXX");
     if (!mkdtemp(fixture->dir))
         fixture->dir[0] = '\0';
-    struct batch_single single = {.ts = 5,
-        .key_bytes = -1,
-        .value_bytes = VALUE_BYTES,
-        .producer_id = -1,
-        .producer_epoch = -1,
-        .base_sequence = -1};
-    fixture->batch_bytes = batch_single_bytes(-1, VALUE_BYTES);
-    size_t at = batch_single_begin(fixture->batch, &single);
-    memset(fixture->batch + at, 'x', VALUE_BYTES);
-    batch_single_finish(fixture->batch, fixture->batch_bytes);
+    struct batch_single single;
+    const struct builder_record record = {.ts = 5, .key_bytes = -1, .value_bytes = VALUE_BYTES};
+    memset(batch_single_begin(&single, fixture->batch, &record), 'x', VALUE_BYTES);
+    fixture->batch_bytes = batch_single_end(&single, VALUE_BYTES);
+    batch_seal(fixture->batch, fixture->batch_bytes);
     torture_resume();
 }
 

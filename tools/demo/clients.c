@@ -56,9 +56,7 @@ demo_message_init(struct demo_message *message, const struct stanzas *stanzas, i
     snprintf(message->number, sizeof message->number, "%" PRId64, number);
     message->header = (struct bus_header){
         .key = "number", .value = message->number, .value_size = strlen(message->number)};
-    message->message = (struct bus_message){.partition = BUS_PARTITION_ANY,
-        .timestamp_ms = BUS_TIME_NOW,
-        .key = stanza->key,
+    message->message = (struct bus_message){.key = stanza->key,
         .key_size = stanza->key_size,
         .value = stanza->text,
         .value_size = stanza->text_size,
@@ -170,7 +168,8 @@ demo_assign_all(struct bus_consumer *consumer, int64_t offset)
 {
     struct bus_assignment assignments[DEMO_PARTITIONS];
     for (int i = 0; i < DEMO_PARTITIONS; i++)
-        assignments[i] = (struct bus_assignment){DEMO_TOPIC, i, offset};
+        assignments[i] =
+            (struct bus_assignment){.topic = DEMO_TOPIC, .partition = i, .offset = offset};
     return bus_assign(consumer, assignments, DEMO_PARTITIONS);
 }
 
@@ -217,7 +216,8 @@ check_lookup(struct bus_consumer *consumer, const struct stanzas *stanzas,
     struct demo_journal *journal, int partition, int64_t offset)
 {
     struct bus_record record;
-    struct bus_assignment assignment = {DEMO_TOPIC, partition, offset};
+    struct bus_assignment assignment = {
+        .topic = DEMO_TOPIC, .partition = partition, .offset = offset};
     if (bus_assign(consumer, &assignment, 1) < 0 || first_record(consumer, &record) < 0)
         return -1;
     int64_t stanza = *demo_stanza_at(journal, partition, offset) - 1;

@@ -35,6 +35,7 @@ demo_stream_produce(const char *socket, const struct stanzas *stanzas, struct de
             struct demo_message message;
             demo_message_init(&message, stanzas, number);
             message.message.partition = (int32_t)(number % DEMO_PARTITIONS);
+            message.message.has_partition = true;
             if (bus_send_async(topic, &message.message) < 0)
                 return demo_report_failure(&stream->failed, "producer");
         }

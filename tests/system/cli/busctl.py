@@ -403,15 +403,15 @@ def auto_create_topics():
         settings={**harness.SMALL_SEGMENTS, "auto.create.topics.enable": "true"}
     ) as other:
         other.start()
-        no = ("-X", "allow.auto.create.topics=false")
-        expect_failure(
-            other.busctl("produce", *no, "new", stdin="x\n", check=False), 1, "new", "create"
-        )
+        yes = ("-X", "allow.auto.create.topics=true")
+        expect_failure(other.busctl("produce", "new", stdin="x\n", check=False), 1, "new", "create")
+        expect_failure(other.busctl("consume", "-e", "new", check=False), 1, "new", "create")
         assert other.json("topic", "list") == []
-        other.busctl("produce", "new", stdin="x\n")
+        other.busctl("produce", *yes, "new", stdin="x\n")
         assert other.busctl("consume", "-e", "new").stdout == "x\n"
         member = other.spawn(
-            [other.program("busctl"), "--socket", other.socket, "consume", "-G", "g", "asked"],
+            [other.program("busctl"), "--socket", other.socket, "consume", "-G", "g", "asked"]
+            + list(yes),
             "member",
         )
         other.busd.until(

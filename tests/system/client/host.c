@@ -31,7 +31,7 @@ static struct bus_topic *topic;
 static struct bus_consumer *consumer;
 static struct bus_record record;
 static const struct bus_message message = {
-    .timestamp_ms = BUS_TIME_NOW, .value = "hello", .value_size = 5};
+    .has_partition = true, .timestamp_ms = BUS_TIME_NOW, .value = "hello", .value_size = 5};
 
 static void
 open_producer(void)
@@ -45,7 +45,8 @@ open_producer(void)
 static void
 open_consumer(void)
 {
-    struct bus_assignment assignment = {topic_name, 0, BUS_OFFSET_BEGINNING};
+    struct bus_assignment assignment = {
+        .topic = topic_name, .partition = 0, .offset = BUS_OFFSET_BEGINNING};
     CHECK(bus || bus_open(config, &bus) == 0);
     CHECK(bus_consumer_open(bus, config, &consumer) == 0);
     CHECK(bus_assign(consumer, &assignment, 1) == 0);
@@ -128,7 +129,8 @@ use_inherited_handles(struct bus_loan *loan)
     CHECK(is_rejected(bus_send_async(topic, &message)));
     CHECK(is_rejected(bus_send_many(topic, &message, 1)));
     CHECK(is_rejected(bus_flush(producer, -1)));
-    CHECK(is_rejected(bus_loan(topic, 0, NULL, 0, 1, &new_loan)));
+    CHECK(is_rejected(
+        bus_loan(topic, &(struct bus_message){.has_partition = true, .value_size = 1}, &new_loan)));
     CHECK(is_rejected(bus_loan_commit(loan, NULL)));
     bus_loan_abort(&copy);
     CHECK(is_rejected(bus_poll(consumer, &record, 1, -1)));
@@ -153,7 +155,8 @@ forked(void)
     open_producer();
     open_consumer();
     CHECK(bus_consumer_fd(consumer) >= 0);
-    CHECK(bus_loan(topic, 0, NULL, 0, 1, &loan) == 0);
+    CHECK(
+        bus_loan(topic, &(struct bus_message){.has_partition = true, .value_size = 1}, &loan) == 0);
     pid_t child = fork();
     if (child == 0) {
         await_inspection();

@@ -29,7 +29,6 @@ message(const void *value, size_t value_size)
 {
     struct bus_message result;
     memset(&result, 0, sizeof result);
-    result.timestamp_ms = BUS_TIME_NOW;
     result.value = value;
     result.value_size = value_size;
     return result;

@@ -157,7 +157,7 @@ static int
 do_partition_command(
     const char *verb, const char *topic, int32_t partition, int64_t offset, bool has_partition)
 {
-    struct bus_assignment assignment = {topic, partition, offset};
+    struct bus_assignment assignment = {.topic = topic, .partition = partition, .offset = offset};
     if (strcmp(verb, "assign") == 0)
         return bus_assign(consumer, &assignment, 1);
     if (strcmp(verb, "seek") == 0)

@@ -183,7 +183,7 @@ next_message(long seq)
     int key_size = snprintf(key, sizeof key, "%d-%ld", options.id, seq % 17);
     printf("send %d %ld\n", options.id, seq);
     return (struct bus_message){.partition = (int32_t)options.partition,
-        .timestamp_ms = BUS_TIME_NOW,
+        .has_partition = true,
         .key = key,
         .key_size = (size_t)key_size,
         .value = value,
@@ -267,7 +267,10 @@ static void
 script_record(struct bus_topic *topic, char *line)
 {
     struct bus_header headers[HEADERS_MAX];
-    struct bus_message message = {.partition = (int32_t)options.partition, .headers = headers};
+    struct bus_message message = {.partition = (int32_t)options.partition,
+        .has_partition = true,
+        .has_timestamp = true,
+        .headers = headers};
     message.timestamp_ms = strtoll(strsep(&line, " "), NULL, 10);
     char *key = strsep(&line, " "), *value = strsep(&line, " "), *name;
     if (!key || !value)
@@ -321,7 +324,9 @@ run_loan(struct bus *bus)
     char line[16];
     if (bus_producer_open(bus, options.config, &producer) < 0 ||
         bus_producer_topic(producer, options.topic, &topic) < 0 ||
-        bus_loan(topic, 0, NULL, 0, (size_t)options.size, &loan) < 0)
+        bus_loan(topic,
+            &(struct bus_message){.has_partition = true, .value_size = (size_t)options.size},
+            &loan) < 0)
         die("take a loan");
     value_fill(loan.value, 0);
     memset(loan.value, 'L', loan.value_size); /* invalid on purpose: a consumer reports it */
@@ -357,7 +362,8 @@ assign(struct bus *bus, struct bus_consumer *consumer)
     int count = 0;
     for (int32_t i = 0; i < partitions && count < 256; i++)
         if (options.partition < 0 || options.partition == i)
-            assignments[count++] = (struct bus_assignment){options.topic, i, (int64_t)options.from};
+            assignments[count++] = (struct bus_assignment){
+                .topic = options.topic, .partition = i, .offset = (int64_t)options.from};
     if (bus_assign(consumer, assignments, (size_t)count) < 0)
         die("assign");
     return partitions;
@@ -415,7 +421,8 @@ static void
 commit_if_due(struct bus_consumer *consumer, const struct bus_record *record)
 {
     static int64_t due_ms;
-    struct bus_assignment next = {options.topic, record->partition, record->offset + 1};
+    struct bus_assignment next = {
+        .topic = options.topic, .partition = record->partition, .offset = record->offset + 1};
     if (options.commit_ms == 0 || now_ms() < due_ms)
         return;
     if (bus_commit_offsets(consumer, &next, 1) == 0)

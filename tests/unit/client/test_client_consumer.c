@@ -37,7 +37,7 @@ configure(const char *const *pairs)
 static int
 assign_at(int64_t offset)
 {
-    struct bus_assignment assignment = {"t", 0, offset};
+    struct bus_assignment assignment = {.topic = "t", .partition = 0, .offset = offset};
     return bus_assign(consumer, &assignment, 1);
 }
 
@@ -250,9 +250,10 @@ test_bad_calls(void)
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 0, 0), -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 100001, 0), -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 1, 0), 0);
-    struct bus_assignment duplicates[2] = {{"t", 0, 0}, {"t", 0, 1}};
+    struct bus_assignment duplicates[2] = {
+        {.topic = "t", .partition = 0, .offset = 0}, {.topic = "t", .partition = 0, .offset = 1}};
     CU_ASSERT_EQUAL(bus_assign(consumer, duplicates, 2), -BUS_ERR_INVALID_ARGUMENT);
-    struct bus_assignment unknown = {"nix", 0, 0};
+    struct bus_assignment unknown = {.topic = "nix", .partition = 0, .offset = 0};
     CU_ASSERT_EQUAL(bus_assign(consumer, &unknown, 1), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(assign_at(-3), -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_EQUAL(bus_position(consumer, "t", 0, &offset), -BUS_ERR_WRONG_STATE);
@@ -455,7 +456,7 @@ respond_after_20_ms(struct fake_busd *busd, const struct fake_request *request)
 static void
 test_own_timeout(void)
 {
-    struct bus_assignment three = {"t", 0, 3};
+    struct bus_assignment three = {.topic = "t", .partition = 0, .offset = 3};
     set_up((const char *const[]){
         "group.id", "g", "request.timeout.ms", "1", "default.api.timeout.ms", "600000", NULL});
     fake.hook = respond_after_20_ms;
@@ -477,7 +478,7 @@ count_stored(void *context, struct bus_consumer *from, int rc, const struct bus_
 static void
 test_close_waits_for_commits(void)
 {
-    struct bus_assignment three = {"t", 0, 3};
+    struct bus_assignment three = {.topic = "t", .partition = 0, .offset = 3};
     int stored = 0;
     set_up((const char *const[]){"group.id", "g", NULL});
     closing = gettid();

@@ -173,7 +173,8 @@ tear_down(void)
 static void
 commit_async(int64_t first, int64_t last)
 {
-    for (struct bus_assignment entry = {"t", 0, first}; entry.offset <= last; entry.offset++)
+    for (struct bus_assignment entry = {.topic = "t", .partition = 0, .offset = first};
+         entry.offset <= last; entry.offset++)
         CU_ASSERT_EQUAL(bus_commit_async(consumer, &entry, 1, on_commit, NULL), 0);
 }
 
@@ -214,7 +215,7 @@ test_commits_keep_their_order(void)
         POLL_UNTIL(state.acknowledged == base + 2);
         CU_ASSERT_EQUAL(state.committed, base + 2);
 
-        struct bus_assignment last = {"t", 0, base + 4};
+        struct bus_assignment last = {.topic = "t", .partition = 0, .offset = base + 4};
         state.failing_offset = base + 3;
         commit_async(base + 3, base + 3);
         CU_ASSERT_EQUAL(bus_commit_offsets(consumer, &last, 1), 0);

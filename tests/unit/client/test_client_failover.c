@@ -214,14 +214,16 @@ local_end(void)
 static int
 send_one(struct bus_delivery *delivery)
 {
-    struct bus_message message = {.timestamp_ms = 1, .value = "value", .value_size = 5};
+    struct bus_message message = {
+        .has_partition = true, .timestamp_ms = 1, .value = "value", .value_size = 5};
     return bus_send(topic, &message, delivery);
 }
 
 static void
 send_async(int count)
 {
-    struct bus_message message = {.timestamp_ms = 1, .value = "value", .value_size = 5};
+    struct bus_message message = {
+        .has_partition = true, .timestamp_ms = 1, .value = "value", .value_size = 5};
     while (count-- > 0) {
         message.opaque = (void *)(intptr_t)state.sent++;
         CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
@@ -355,7 +357,7 @@ test_waits_for_replicas(void)
 
     struct bus_loan loan;
     struct bus_delivery delivery;
-    CU_ASSERT_EQUAL_FATAL(bus_loan(topic, 0, NULL, 0, 1, &loan), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_loan(topic, loan_message(NULL, 1), &loan), 0);
     memset(loan.value, 'x', 1);
     CU_ASSERT_EQUAL(bus_loan_commit(&loan, &delivery), 0);
     CU_ASSERT_EQUAL(delivery.offset, 10);

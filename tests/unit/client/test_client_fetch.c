@@ -282,14 +282,15 @@ tear_down(void)
 static int
 assign_at(int64_t offset)
 {
-    struct bus_assignment assignment = {"t", 0, offset};
+    struct bus_assignment assignment = {.topic = "t", .partition = 0, .offset = offset};
     return bus_assign(consumer, &assignment, 1);
 }
 
 static void
 assign_both(void)
 {
-    struct bus_assignment both[] = {{"t", 0, 0}, {"t", 1, 0}};
+    struct bus_assignment both[] = {
+        {.topic = "t", .partition = 0, .offset = 0}, {.topic = "t", .partition = 1, .offset = 0}};
     CU_ASSERT_EQUAL_FATAL(bus_assign(consumer, both, PARTITIONS), 0);
 }
 

@@ -149,7 +149,8 @@ tear_down(void)
 static struct bus_message
 small(void)
 {
-    return (struct bus_message){.partition = 0, .timestamp_ms = 1, .value = "v", .value_size = 1};
+    return (struct bus_message){
+        .has_partition = true, .timestamp_ms = 1, .value = "v", .value_size = 1};
 }
 
 static void
@@ -236,7 +237,7 @@ test_loans(void)
         struct bus_message message = small();
         struct bus_delivery delivery;
         struct bus_loan loan;
-        CU_ASSERT_EQUAL_FATAL(bus_loan(topic, 0, "key", 3, 1, &loan), 0);
+        CU_ASSERT_EQUAL_FATAL(bus_loan(topic, loan_message("key", 1), &loan), 0);
         memcpy(loan.value, "v", 1);
         CU_ASSERT_EQUAL(bus_loan_commit(&loan, &delivery), 0);
         CU_ASSERT_EQUAL(delivery.offset, 2 * i);
@@ -345,7 +346,7 @@ test_log_full(void)
     CU_ASSERT_EQUAL_FATAL(bus_producer_open(bus, config, &producer), 0);
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
     struct bus_message message = {
-        .partition = 0, .timestamp_ms = 1, .value = value, .value_size = sizeof value};
+        .has_partition = true, .timestamp_ms = 1, .value = value, .value_size = sizeof value};
     int rc = 0;
     for (int i = 0; i < 10 && rc == 0; i++)
         rc = bus_send(topic, &message, &delivery);

@@ -127,7 +127,8 @@ write_records(void)
 {
     struct bus_producer *producer;
     struct bus_topic *topic;
-    struct bus_message message = {.timestamp_ms = BUS_TIME_NOW, .value = "v", .value_size = 1};
+    struct bus_message message = {
+        .has_partition = true, .timestamp_ms = BUS_TIME_NOW, .value = "v", .value_size = 1};
     CU_ASSERT_EQUAL_FATAL(bus_producer_open(bus, NULL, &producer), 0);
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
     for (int i = 0; i < RECORDS; i++)
@@ -239,7 +240,7 @@ test_rejected_permanently(void)
 static void
 set_up_each_poll(void)
 {
-    struct bus_assignment all = {"t", 0, RECORDS};
+    struct bus_assignment all = {.topic = "t", .partition = 0, .offset = RECORDS};
     set_up();
     bus_consumer_close(&consumer);
     left = false;

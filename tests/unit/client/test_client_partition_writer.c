@@ -66,8 +66,11 @@ test_deadline(void)
 static struct bus_message
 message_to(int32_t partition)
 {
-    return (struct bus_message){
-        .partition = partition, .timestamp_ms = 1234, .value = "value", .value_size = 5};
+    return (struct bus_message){.partition = partition,
+        .has_partition = true,
+        .timestamp_ms = 1234,
+        .value = "value",
+        .value_size = 5};
 }
 
 static int
@@ -135,14 +138,14 @@ test_recreated_for_loans(void)
     struct bus_loan loan;
     struct bus_delivery delivery;
     set_up((const char *const[]){"acks", "1", NULL});
-    CU_ASSERT_EQUAL_FATAL(bus_loan(topic, 0, NULL, 0, 10, &loan), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_loan(topic, loan_message(NULL, 10), &loan), 0);
     CU_ASSERT_EQUAL(bus_loan_commit(&loan, NULL), 0);
     recreate_topic();
-    int rc = bus_loan(topic, 0, NULL, 0, 10, &loan);
+    int rc = bus_loan(topic, loan_message(NULL, 10), &loan);
     CU_ASSERT(rc == 0 || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     if (rc == 0)
         bus_loan_abort(&loan);
-    CU_ASSERT_EQUAL_FATAL(bus_loan(topic, 0, NULL, 0, 10, &loan), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_loan(topic, loan_message(NULL, 10), &loan), 0);
     memset(loan.value, 'x', 10);
     CU_ASSERT_EQUAL(bus_loan_commit(&loan, &delivery), 0);
     CU_ASSERT_EQUAL(delivery.offset, 0);
@@ -159,7 +162,7 @@ static int
 loan_without_key(void)
 {
     struct bus_loan loan;
-    int rc = bus_loan(topic, 0, NULL, 0, 0, &loan);
+    int rc = bus_loan(topic, loan_message(NULL, 0), &loan);
     return rc < 0 ? rc : bus_loan_commit(&loan, NULL);
 }
 
@@ -488,7 +491,8 @@ test_loan_of_deleted(void)
     struct bus_loan loan;
     set_up((const char *const[]){"max.block.ms", "900000", NULL});
     shm_fence(&fake.view, SHM_STATE_DELETED);
-    CU_ASSERT_EQUAL(bus_loan(topic, 0, NULL, 0, 10, &loan), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CU_ASSERT_EQUAL(
+        bus_loan(topic, loan_message(NULL, 10), &loan), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "t-0"));
     tear_down();
 }
@@ -501,7 +505,7 @@ test_loan_of_fenced(void)
     set_up((const char *const[]){"max.block.ms", "100", NULL});
     shm_fence(&fake.view, SHM_STATE_FENCED);
     int before = fake.requests;
-    CU_ASSERT_EQUAL(bus_loan(topic, 0, NULL, 0, 10, &loan), -BUS_ERR_QUEUE_FULL);
+    CU_ASSERT_EQUAL(bus_loan(topic, loan_message(NULL, 10), &loan), -BUS_ERR_QUEUE_FULL);
     CU_ASSERT(fake.requests - before < 100);
     tear_down();
 }

@@ -272,6 +272,7 @@ test_partitions(void)
     struct bus_message message = message_of("a");
     CU_ASSERT_EQUAL(bus_topic_partitions(topic), 1);
     message.partition = 1;
+    message.has_partition = true;
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "partition 1"));
     message.partition = -2;
@@ -367,6 +368,7 @@ write_many(void *writer)
     for (int32_t i = 0; i < WRITES; i++) {
         struct writing writing = {(int32_t)(intptr_t)writer, i};
         struct bus_message message = {.partition = i % PARTITIONS,
+            .has_partition = true,
             .timestamp_ms = 1234,
             .value = &writing,
             .value_size = sizeof writing};
@@ -388,7 +390,8 @@ read_all_writings(void)
     struct bus_record records[100];
     int32_t next[WRITERS][PARTITIONS];
     for (int32_t i = 0; i < PARTITIONS; i++) {
-        assignments[i] = (struct bus_assignment){"t", i, BUS_OFFSET_BEGINNING};
+        assignments[i] =
+            (struct bus_assignment){.topic = "t", .partition = i, .offset = BUS_OFFSET_BEGINNING};
         for (int writer = 0; writer < WRITERS; writer++)
             next[writer][i] = i;
     }
@@ -545,14 +548,14 @@ check_loans(bool via_broker)
     set_up(via_broker, (const char *const[]){"acks", "1", NULL});
     struct bus_loan loan;
     struct bus_delivery delivery;
-    CU_ASSERT_EQUAL_FATAL(bus_loan(topic, 0, "key", 3, 100, &loan), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_loan(topic, loan_message("key", 100), &loan), 0);
     CU_ASSERT_EQUAL(loan.value_size, 100);
     memset(loan.value, 'v', 100);
     CU_ASSERT_EQUAL(bus_loan_commit(&loan, &delivery), 0);
     CU_ASSERT_EQUAL(delivery.offset, 0);
     CU_ASSERT_PTR_NULL(loan.value);
     CU_ASSERT_EQUAL(bus_loan_commit(&loan, &delivery), -BUS_ERR_WRONG_STATE);
-    CU_ASSERT_EQUAL_FATAL(bus_loan(topic, 0, NULL, 0, 10, &loan), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_loan(topic, loan_message(NULL, 10), &loan), 0);
     bus_loan_abort(&loan);
     bus_loan_abort(&loan);
     send_one("after", 1);

@@ -68,7 +68,8 @@ tear_down(void)
 static int
 send_one(struct bus_delivery *delivery)
 {
-    struct bus_message message = {.timestamp_ms = 1, .value = "value", .value_size = 5};
+    struct bus_message message = {
+        .has_partition = true, .timestamp_ms = 1, .value = "value", .value_size = 5};
     return bus_send(topic, &message, delivery);
 }
 
@@ -77,7 +78,8 @@ static int
 queue_batches(int count)
 {
     static char value[BATCH_BYTES];
-    struct bus_message message = {.timestamp_ms = 1, .value = value, .value_size = sizeof value};
+    struct bus_message message = {
+        .has_partition = true, .timestamp_ms = 1, .value = value, .value_size = sizeof value};
     int rc = 0;
     while (rc == 0 && count-- > 0)
         rc = bus_send_async(topic, &message);

@@ -3,8 +3,10 @@
  */
 #include "base/err.h"
 #include "record/batch.h"
+#include "record/batch_iter.h"
 #include "record/builder.h"
 #include "record/codec.h"
+#include "record/single.h"
 #include "unit/unit.h"
 
 #include <stdlib.h>
@@ -165,6 +167,12 @@ test_single_large(void)
 }
 
 /* Tests key and value sizes around the points where a length needs another byte. */
+static size_t
+field_bytes(int32_t bytes)
+{
+    return varint_size_i32(bytes) + (size_t)(bytes > 0 ? bytes : 0);
+}
+
 static void
 test_sizes(void)
 {
@@ -187,9 +195,9 @@ test_sizes(void)
             CU_ASSERT_EQUAL(builder_append(&b, &r), BUILDER_OK);
         CU_ASSERT_EQUAL(finish(&b, &h), 0);
         CU_ASSERT_EQUAL(h.count, 3);
-        size_t single = batch_single_bytes(r.key_bytes, r.value_bytes);
-        CU_ASSERT_EQUAL(
-            (builder_bytes(&b) - BATCH_HEADER_BYTES), 3 * (single - BATCH_HEADER_BYTES));
+        size_t length = 4 + field_bytes(r.key_bytes) + field_bytes(r.value_bytes);
+        CU_ASSERT_EQUAL((builder_bytes(&b) - BATCH_HEADER_BYTES),
+            3 * (varint_size_i32((int32_t)length) + length));
     }
     builder_fini(&b);
 }
@@ -336,55 +344,77 @@ test_compression(void)
     builder_fini(&b);
 }
 
-/* Checks that a batch built in place, value last, equals the builder's output. */
-static void
-single_like_builder(struct batch_builder *b, int32_t key_bytes, int32_t value_bytes, bool append)
+/* Returns true if a batch that was built in place has `r`, with the value at `value`. */
+static bool
+has_record(const uint8_t *batch, size_t bytes, const struct builder_record *r, const uint8_t *value)
 {
-    static uint8_t bytes[300];
-    memset(bytes, 'z', sizeof bytes);
-    const struct batch_single single = {.ts = 123456,
-        .key = bytes,
-        .key_bytes = key_bytes,
-        .value_bytes = value_bytes,
-        .log_append = append,
-        .producer_id = 4,
-        .producer_epoch = 2,
-        .base_sequence = 1};
-    size_t n = batch_single_bytes(key_bytes, value_bytes);
-    uint8_t *memory = malloc(n + 1);
-    CU_ASSERT_PTR_NOT_NULL_FATAL(memory);
-    uint8_t *dst = memory + 1;
-    size_t at = batch_single_begin(dst, &single);
-    if (value_bytes > 0)
-        memcpy(dst + at, bytes, (size_t)value_bytes);
-    batch_single_finish(dst, n);
-    const struct builder_options options = {
-        .log_append = append, .producer_id = 4, .producer_epoch = 2, .base_sequence = 1};
-    builder_reset(b, &options);
-    const struct builder_record r = {.ts = 123456,
-        .key = bytes,
-        .key_bytes = key_bytes,
-        .value = bytes,
-        .value_bytes = value_bytes};
-    CU_ASSERT_EQUAL(builder_append(b, &r), BUILDER_OK);
-    const void *batch;
-    size_t batch_n;
-    CU_ASSERT_EQUAL(builder_finish(b, &batch, &batch_n), 0);
-    CU_ASSERT(batch_n == n && memcmp(batch, dst, n) == 0);
-    free(memory);
+    struct batch_header h;
+    struct batch_iter it;
+    struct record got;
+    if (batch_header_read(batch, bytes, &h) != BATCH_OK || batch_bytes(&h) != bytes ||
+        batch_verify(batch, bytes, &h, NULL, 0, BATCH_VERIFY_PRODUCE) != 0 ||
+        batch_iter_init(&it, batch, bytes, &h, NULL, 0) != 0 || batch_iter_next(&it, &got) != 1)
+        return false;
+    const uint8_t *p = batch + BATCH_HEADER_BYTES;
+    int32_t length;
+    if (!varint_get_i32(&p, batch + bytes, &length) ||
+        p != batch + BATCH_HEADER_BYTES + varint_size_i32(length))
+        return false; /* sarama would reject it */
+    return got.timestamp == r->ts && got.key_bytes == r->key_bytes &&
+           (r->key_bytes <= 0 || memcmp(got.key, r->key, (size_t)r->key_bytes) == 0) &&
+           (!value || got.value == value) && got.value_bytes == r->value_bytes &&
+           memcmp(got.value, r->value, (size_t)r->value_bytes) == 0 &&
+           got.header_count == r->header_count &&
+           (r->header_count == 0 || memcmp(got.headers, "\2h\2v", 4) == 0);
+}
+
+/* Builds a batch at each of the 16 alignments, and returns true if all are correct. */
+static bool
+builds_in_place(int32_t key_bytes, int32_t capacity, int32_t value_bytes, bool may_move)
+{
+    static const struct builder_header header = {"h", 1, "v", 1};
+    static uint8_t pattern[10000];
+    for (size_t i = 0; !pattern[1] && i < sizeof pattern; i++)
+        pattern[sizeof pattern - 1 - i] = (uint8_t)(i % 251 + 1);
+    bool ok = true;
+    for (size_t shift = 0; shift < 2 * BATCH_SINGLE_ALIGNMENT && ok; shift++) {
+        struct builder_record r = {.ts = 123456,
+            .key = pattern + 7,
+            .key_bytes = key_bytes,
+            .value = pattern,
+            .value_bytes = capacity,
+            .headers = &header,
+            .header_count = shift >= BATCH_SINGLE_ALIGNMENT};
+        size_t space = batch_single_bytes_max(&r);
+        uint8_t *memory = malloc(shift + space);
+        struct batch_single single;
+        uint8_t *value = batch_single_begin(&single, memory + shift, &r);
+        memcpy(value, pattern, (size_t)value_bytes);
+        size_t bytes = batch_single_end(&single, (size_t)value_bytes);
+        batch_seal(memory + shift, bytes);
+        r.value_bytes = value_bytes;
+        ok = (uintptr_t)value % BATCH_SINGLE_ALIGNMENT == 0 && bytes <= space &&
+             has_record(memory + shift, bytes, &r, may_move ? NULL : value);
+        free(memory);
+    }
+    return ok;
 }
 
 static void
 test_single(void)
 {
-    struct batch_builder b;
-    CU_ASSERT_EQUAL_FATAL(builder_init(&b, CAPACITY, BYTES_MAX), 0);
-    for (int32_t value_bytes = -1; value_bytes <= 300; value_bytes++) {
-        single_like_builder(&b, -1, value_bytes, false);
-        single_like_builder(&b, 0, value_bytes, true);
-        single_like_builder(&b, value_bytes, value_bytes, false);
+    static const int32_t keys[] = {-1, 0, 3, 63, 64, 8192};
+    static const int32_t capacities[] = {63, 64, 8191, 8192, 1 << 20};
+    for (size_t k = 0; k < sizeof keys / sizeof keys[0]; k++) {
+        for (int32_t n = 0; n <= 70; n++) {
+            CU_ASSERT(builds_in_place(keys[k], n, n, false));
+            CU_ASSERT(builds_in_place(keys[k], 8130 + n, 8130 + n, false));
+        }
+        for (size_t c = 0; c < sizeof capacities / sizeof capacities[0]; c++)
+            for (int32_t n = 0; n <= 63; n += 9)
+                CU_ASSERT(builds_in_place(keys[k], capacities[c], n, false));
     }
-    builder_fini(&b);
+    CU_ASSERT(builds_in_place(-1, 1 << 27, 5, true));
 }
 
 static const struct unit_case cases[] = {
@@ -399,7 +429,7 @@ static const struct unit_case cases[] = {
     {"options are stored in the header", test_options},
     {"a batch may be finished again", test_finish},
     {"compression is used where it helps", test_compression},
-    {"a batch built in place equals the builder's", test_single},
+    {"a value built in place is aligned, and may shrink", test_single},
     {NULL, NULL},
 };
 

@@ -64,7 +64,8 @@ bench_client_open(struct bench_client *client, struct bench_worker *worker,
 void
 bench_client_close(struct bench_client *client)
 {
-    client->report->is_direct = client->topic && bus_topic_is_direct(client->topic, 0);
+    client->report->is_direct =
+        client->topic && bus_topic_path(client->topic, 0, NULL) == BUS_PATH_DIRECT;
     bus_consumer_close(&client->consumer);
     bus_producer_close(&client->producer, 0);
     bus_close(&client->bus);

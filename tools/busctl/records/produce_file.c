@@ -65,7 +65,7 @@ collect(struct ctl *ctl, struct produce *produce, struct run *run, char *record,
 {
     struct bus_message *message = &run->messages[run->count];
     *message = (struct bus_message){.partition = (int32_t)produce->partition,
-        .timestamp_ms = BUS_TIME_NOW,
+        .has_partition = produce->partition != BUS_PARTITION_ANY,
         .value = record,
         .value_size = size,
         .headers = produce->headers,

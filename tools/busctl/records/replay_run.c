@@ -122,6 +122,8 @@ collect(struct ctl *ctl, struct replay *replay, const struct bus_record *record)
 {
     struct bus_message *message = &replay->messages[replay->collected];
     *message = (struct bus_message){.partition = record->partition,
+        .has_partition = true,
+        .has_timestamp = true,
         .timestamp_ms = stamp(replay, record),
         .key = record->key,
         .key_size = record->key_size,

@@ -19,9 +19,13 @@ add_acls(struct ctl *ctl, struct bus *bus, const struct acl_args *plan, const ch
     for (int i = 0; i < plan->resource_count; i++) {
         struct bus_acl acls[ACL_OPERATIONS_MAX];
         for (int j = 0; j < plan->operation_count; j++)
-            acls[j] = (struct bus_acl){plan->resources[i].type, plan->resources[i].pattern,
-                plan->resources[i].name, principal, plan->host ? plan->host : "*",
-                plan->operations[j], plan->permission};
+            acls[j] = (struct bus_acl){.resource = plan->resources[i].type,
+                .pattern = plan->resources[i].pattern,
+                .name = plan->resources[i].name,
+                .principal = principal,
+                .host = plan->host ? plan->host : "*",
+                .operation = plan->operations[j],
+                .permission = plan->permission};
         int rc = bus_acl_add(bus, acls, (size_t)plan->operation_count);
         if (rc < 0)
             return ctl_fail_bus(ctl, rc, principal);

@@ -115,8 +115,12 @@ password_salt(const struct ctl *ctl, const struct password *password, enum bus_m
 {
     const EVP_MD *hash = mechanism == BUS_SCRAM_SHA_256 ? EVP_sha256() : EVP_sha512();
     int n = mechanism == BUS_SCRAM_SHA_256 ? 32 : 64;
-    salted->credential = (struct bus_password){
-        mechanism, iterations, salted->salt, sizeof salted->salt, salted->salted, (size_t)n};
+    salted->credential = (struct bus_password){.mechanism = mechanism,
+        .iterations = iterations,
+        .salt = salted->salt,
+        .salt_size = sizeof salted->salt,
+        .salted = salted->salted,
+        .salted_size = (size_t)n};
     if (RAND_bytes(salted->salt, sizeof salted->salt) != 1 ||
         PKCS5_PBKDF2_HMAC(password->text, (int)password->bytes, salted->salt,
             (int)sizeof salted->salt, iterations, hash, n, salted->salted) != 1)

@@ -25,7 +25,11 @@ put_partitions(struct ctl *ctl, struct bus *bus, const char *topic, const struct
     bus_cluster_fetch(bus, &cluster); /* optional: the ACLs may deny it */
     out_list(ctl->out, "partitions");
     for (int32_t i = 0; bus_topics_replicas(topics, 0, i, &partition) == 0; i++) {
-        struct bus_partition_state state = {-1, -1, -1, -1, -1};
+        struct bus_partition_state state = {.log_start_offset = -1,
+            .end_offset = -1,
+            .durable_offset = -1,
+            .leader = -1,
+            .leader_epoch = -1};
         int rc = replicas_leader_is_up(cluster, &partition)
                      ? bus_partition_state(bus, topic, i, &state)
                      : 0;
