@@ -220,7 +220,7 @@ AC_DEFUN([SHMBUS_BINDING], [
 AC_ARG_VAR([CXX], [C++ compiler command])
 AC_CHECK_TOOLS([CXX], [c++ g++ clang++], [false])
 SHMBUS_BINDING([cxx], [C++],
-    [printf '#include <span>\nstd::span<int> s;\n' | $CXX -std=c++20 -fsyntax-only -x c++ -],
+    [printf '@%:@include <span>\nstd::span<int> s;\n' | $CXX -std=c++20 -fsyntax-only -x c++ -],
     [a C++20 compiler], [g++])
 AS_IF([test $have_cxx = no], [CXX=])
 AM_CONDITIONAL([WITH_CXX], [test $have_cxx = yes])
@@ -228,7 +228,7 @@ AM_CONDITIONAL([WITH_CXX], [test $have_cxx = yes])
 python_include=`$PYTHON -c 'import sysconfig; print(sysconfig.get_path("include"))'`
 AC_SUBST([PYTHON_CPPFLAGS], ["-isystem $python_include"])
 SHMBUS_BINDING([python], [Python],
-    [echo '#include <Python.h>' | $CC $CPPFLAGS $PYTHON_CPPFLAGS -E -o /dev/null -],
+    [echo '@%:@include <Python.h>' | $CC $CPPFLAGS $PYTHON_CPPFLAGS -E -o /dev/null -],
     [the headers of $PYTHON], [python3-dev])
 AC_SUBST([HAVE_PYTHON_BINDING], [$have_python])
 AM_CONDITIONAL([WITH_PYTHON], [test $have_python = yes])
