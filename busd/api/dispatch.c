@@ -2,6 +2,7 @@
  * Decodes a request frame and calls its handler.
  */
 #include "api/api.h"
+#include "api/group/membership.h"
 #include "api/request/attachments.h"
 #include "api/request/handlers.h"
 #include "api/request/throttle.h"
@@ -160,6 +161,7 @@ api_session_closed(struct api *api, struct session *session)
         request_cancel(session->requests);
     group_drop_pending_ids(coordinator_groups(api->deps.coordinator),
         clock_source_mono_ms(api->deps.clock), &session->pending_ids);
+    membership_end_session(api, session);
     attach_end_all(session);
     sasl_end(session);
     throttle_release_session(api, session);

@@ -63,6 +63,7 @@ const struct handler_entry handler_table[] = {
     {API_ATTACH_BROKER, handle_attach_broker},
     {API_CLUSTER_STATUS, handle_cluster_status},
     {API_INVITE_BROKER, handle_invite_broker},
+    {API_LEAVE_ON_DISCONNECT, handle_leave_on_disconnect},
 };
 
 const size_t handler_table_count = sizeof handler_table / sizeof handler_table[0];

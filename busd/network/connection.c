@@ -446,6 +446,14 @@ log_truncated_request(struct connection *c)
         server_log(c->server, c->name, "client disconnected in the middle of a request");
 }
 
+/** Returns true if the client has ended a finished connection, after complete requests only. */
+static bool
+is_closed_by_client(const struct connection *c)
+{
+    return c->half_closed && !c->broken && !c->closing && frame_reader_buffered(&c->reader) == 0 &&
+           (!c->session.remote || c->origin_read_eof);
+}
+
 void
 connection_update(struct connection *c)
 {
@@ -454,6 +462,7 @@ connection_update(struct connection *c)
         return;
     if (is_finished(c)) {
         log_truncated_request(c);
+        c->session.is_closed_by_client = is_closed_by_client(c);
         connection_free(c);
         return;
     }

@@ -118,6 +118,7 @@ struct connection {
     bool busy;                /* inside handle_frames(), which sends responses at its end */
     bool closing;             /* close once all responses are sent */
     bool half_closed;         /* read end of file; close after the last response */
+    bool origin_read_eof;     /* through a tunnel: that end of file comes from the client */
     bool hung_up;             /* the client shut down its side or disconnected */
     bool discards_responses;  /* a send has failed because the client has disconnected */
     bool broken;              /* close at the next connection_update() */

@@ -280,6 +280,8 @@ write_chunks(struct tunnel *t)
     if (!t->chunks && t->shuts_down) {
         shutdown(t->stream->fd, SHUT_WR);
         t->shuts_down = false;
+        if (!t->output_ended)
+            t->connection->origin_read_eof = true;
     }
 }
 

@@ -1,21 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0
- * FindCoordinator, JoinGroup, SyncGroup, Heartbeat and LeaveGroup.
+ * FindCoordinator, JoinGroup, SyncGroup, Heartbeat, LeaveGroup and LeaveOnDisconnect.
  */
 #include "api/group/membership.h"
 #include "api/group/group_authorize.h"
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
 #include "api/request/request.h"
+#include "base/err.h"
 #include "controller/controller.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
 #include "coordinator/group/subscription.h"
 #include "metadata/image.h"
 #include "protocol/wire.h"
+#include "runtime/clock_source.h"
 
 #include <bus/errors.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 enum {
@@ -26,6 +29,7 @@ enum {
     SKIP_FROM_VERSION = 9,
     ONE_MEMBER_UNTIL_VERSION = 2,
     ID_NAME_BYTES_MAX = 255, /* bytes of the client id used in a member id */
+    ID_BYTES_MAX = 512,
     HOST_BYTES = 32,
     CREATION_WAIT_MS = 1000,
 };
@@ -333,6 +337,7 @@ handle_join_group(struct api_request *r)
         .rebalance_timeout_ms = request->rebalance_timeout_ms,
         .needs_known_id = r->header.api_version >= KNOWN_ID_FROM_VERSION,
         .skips_assignment = r->header.api_version >= SKIP_FROM_VERSION,
+        .is_local = r->session->listener_kind == API_LISTENER_UNIX,
     };
     enum bus_err error = check_join(r);
     if (error) {
@@ -487,4 +492,52 @@ handle_leave_group(struct api_request *r)
         error = leave_group(r, request->member_id, NULL);
     out->error_code = member_code(r, request->group_id, error);
     return HANDLED_DONE;
+}
+
+/* ---- LeaveOnDisconnect ----------------------------------------------------------------------- */
+
+/** The member that leaves its group when the client disconnects. It need not exist. */
+struct session_member {
+    char group_id[ID_BYTES_MAX];
+    char member_id[ID_BYTES_MAX];
+};
+
+int
+handle_leave_on_disconnect(struct api_request *r)
+{
+    const struct leave_on_disconnect_request *request = r->message;
+    struct leave_on_disconnect_response *out = r->response;
+    free(r->session->member);
+    r->session->member = NULL;
+    if (request->member_id[0] == '\0')
+        return HANDLED_DONE;
+    /* As in LeaveGroup, the member id is secret and proves identity. */
+    enum bus_err error = coordinator_check_acls(r, request->group_id, ACL_READ);
+    if (strlen(request->group_id) >= ID_BYTES_MAX || strlen(request->member_id) >= ID_BYTES_MAX)
+        error = BUS_ERR_INVALID_REQUEST;
+    out->error_code = coordinator_error_code(r, error);
+    if (error)
+        return HANDLED_DONE;
+    struct session_member *member = malloc(sizeof *member);
+    if (!member)
+        return err_no_memory();
+    snprintf(member->group_id, sizeof member->group_id, "%s", request->group_id);
+    snprintf(member->member_id, sizeof member->member_id, "%s", request->member_id);
+    r->session->member = member;
+    return HANDLED_DONE;
+}
+
+void
+membership_end_session(struct api *api, struct session *session)
+{
+    struct session_member *member = session->member;
+    session->member = NULL;
+    if (member && session->is_closed_by_client) {
+        const struct group_member_ref ref = {member->group_id, member->member_id, NULL, -1};
+        struct groups *groups = coordinator_groups(api->deps.coordinator);
+        if (group_leave(groups, clock_source_mono_ms(api->deps.clock), &ref) == BUS_ERR_NONE)
+            trace(TRACE_INFO, "group %s: removed a member whose process has ended (%s)",
+                member->group_id, session->name);
+    }
+    free(member);
 }

@@ -146,6 +146,15 @@ check_commit(const struct api_request *r)
     return r->header.api_version < NOT_FOUND_FROM_VERSION ? BUS_ERR_ILLEGAL_GENERATION : error;
 }
 
+/** Returns true if the client has named a topic id, and the topic now has another one. */
+static bool
+is_recreated(const struct api_request *r, const char *name, const struct uuid *id)
+{
+    static const struct uuid none;
+    return memcmp(id, &none, sizeof none) != 0 &&
+           memcmp(id, &request_find_topic(r, name)->id, sizeof *id) != 0;
+}
+
 static int
 check_commit_partition(const struct api_request *r, const char *topic,
     const struct offset_commit_request_topic_partition *entry)
@@ -155,6 +164,8 @@ check_commit_partition(const struct api_request *r, const char *topic,
     int rc = check_partition(r, topic, entry->partition_index);
     if (rc < 0)
         return rc;
+    if (is_recreated(r, topic, &entry->topic_id))
+        return -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
     if (entry->committed_metadata &&
         (int64_t)wire_text_bytes(entry->committed_metadata) > metadata_max)
         return -BUS_ERR_OFFSET_METADATA_TOO_LARGE;

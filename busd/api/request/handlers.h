@@ -57,6 +57,7 @@ request_handler handle_init_producer_id;
 request_handler handle_invite_broker;
 request_handler handle_join_group;
 request_handler handle_leave_group;
+request_handler handle_leave_on_disconnect;
 request_handler handle_list_groups;
 request_handler handle_list_offsets;
 request_handler handle_list_partition_reassignments;

@@ -30,6 +30,7 @@ struct producer_trackers;
 struct replication;
 struct resource_limit;
 struct log_manager;
+struct session_member;
 struct task_queue;
 struct client_quota;
 struct worker;
@@ -145,6 +146,9 @@ struct session {
     /* Borrowed; NULL unless the client comes through a tunnel. It then has the listener kind that
      * it has at its own broker, but no uid or gids. */
     const struct remote_client *remote;
+    /* Set before api_session_closed() if the client itself has closed the connection, and all that
+     * it sent has been handled. False if a broker closed it, or if a tunnel broke. */
+    bool is_closed_by_client;
 
     /* Initialized by the connection, then updated by the API. */
     char principal[API_PRINCIPAL_BYTES]; /* "User:anna", or "User:ANONYMOUS" */
@@ -162,6 +166,7 @@ struct session {
     struct session *attached_next, *attached_previous;
     struct api_sasl *sasl;                /* owned; NULL until the first handshake */
     struct group_pending_id *pending_ids; /* list of member ids issued but not yet joined */
+    struct session_member *member;        /* owned; from LeaveOnDisconnect; may be NULL */
     struct client_quota *client_quota;    /* usage of its user; NULL if no quota has applied */
 
     struct log_limit bad_data_limit; /* log lines about its rejected record batches */

@@ -25,6 +25,7 @@ enum {
     GROUP_PROTOCOLS_MAX = 64,  /* per member */
     GROUP_PENDING_IDS_MAX = 8, /* member ids issued to a connection but not yet used to join */
     GROUP_NEW_MEMBER_TIMEOUT_MS = 300000, /* how long a new member's join may stay parked */
+    GROUP_LOCAL_DELAY_MS = 100,           /* limit of the initial delay if all members are local */
     GROUP_PRECHECK_MS = 500, /* first expiry check, this long before the session ends */
     GROUP_READ_MS = 2,       /* second check; allows one loop iteration to read all sockets */
     GROUP_STALL_MS = 100, /* a tick this late means that busd stalled; the delay is not counted */
@@ -120,6 +121,7 @@ struct group {
     int64_t save_retry_ms;    /* EMPTY: when to retry that save, or INT64_MAX */
     bool is_initial;          /* PREPARING after EMPTY: the initial delay applies */
     bool has_new_member;      /* a member joined during the initial delay */
+    bool is_local;            /* all members that joined since it was empty are local */
     struct heap_node timer;   /* in groups.timers while it has a deadline, which is the key */
 };
 
@@ -229,6 +231,7 @@ struct group_join {
     int32_t rebalance_timeout_ms; /* if negative, the session timeout is used */
     bool needs_known_id;          /* v4 and later: a new dynamic member first receives its id */
     bool skips_assignment;        /* v9 and later */
+    bool is_local;                /* the client uses the Unix socket of a broker */
 };
 
 /** Handles a JoinGroup. Calls ops.joined exactly once, now or later, unless it is cancelled. */

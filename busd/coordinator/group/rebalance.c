@@ -48,6 +48,18 @@ stop_sync_timer(struct group *group)
 }
 
 void
+group_start_initial_delay(const struct groups *groups, struct group *group, int64_t time_ms)
+{
+    int64_t delay_ms = groups->config.initial_delay_ms;
+    int64_t limit_ms = max_rebalance_timeout_ms(group);
+    if (group->is_local)
+        limit_ms = delay_ms = min_ms(delay_ms, GROUP_LOCAL_DELAY_MS);
+    group->has_new_member = false;
+    group->wait_left_ms = limit_ms > delay_ms ? limit_ms - delay_ms : 0;
+    group->rebalance_ms = time_ms + delay_ms;
+}
+
+void
 group_prepare_rebalance(struct groups *groups, struct group *group, int64_t time_ms)
 {
     if (group->state == GROUP_PREPARING)
@@ -55,20 +67,17 @@ group_prepare_rebalance(struct groups *groups, struct group *group, int64_t time
     if (group->state == GROUP_COMPLETING)
         drop_assignment(groups, group, time_ms);
     stop_sync_timer(group);
-    int64_t wait_ms = max_rebalance_timeout_ms(group);
     group->is_initial = group->state == GROUP_EMPTY;
     group->has_new_member = false;
-    if (group->is_initial) {
-        int64_t delay_ms = groups->config.initial_delay_ms;
-        group->wait_left_ms = wait_ms > delay_ms ? wait_ms - delay_ms : 0;
-        wait_ms = delay_ms;
-    }
+    if (group->is_initial)
+        group_start_initial_delay(groups, group, time_ms);
+    else
+        group->rebalance_ms = time_ms + max_rebalance_timeout_ms(group);
     /* A static member that waits for its replacement to be saved now counts as having joined. */
     for (struct group_member *m = group->first; m; m = m->next)
         m->save = 0;
     group->state = GROUP_PREPARING;
     group->save_retry_ms = INT64_MAX;
-    group->rebalance_ms = time_ms + wait_ms;
 }
 
 /* ---- completing the join phase --------------------------------------------------------------- */

@@ -206,6 +206,8 @@ static void
 test_generation(void)
 {
     set_up();
+    /* Kafka clients wait for the whole initial delay, which the second one extends. */
+    f.clients[0].session.listener_kind = f.clients[2].session.listener_kind = API_LISTENER_TCP;
     join_new_member(0);
     join_new_member(2);
     advance(5999);

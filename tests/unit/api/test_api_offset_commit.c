@@ -4,6 +4,7 @@
 #include "api/request/request.h"
 #include "base/bytes.h"
 #include "base/err.h"
+#include "coordinator/group/group.h"
 #include "coordinator/offsets/offsets.h"
 #include "unit/fixture/api.h"
 
@@ -112,7 +113,7 @@ become_member(const void *subscription, size_t n)
         .protocols = &range,
         .protocols_count = 1};
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_JOIN_GROUP, 3, &join), API_PARKED);
-    api_fixture_advance(&f, 3000);
+    api_fixture_advance(&f, GROUP_LOCAL_DELAY_MS);
     const struct join_group_response *joined = api_fixture_response(&f, 0);
     CU_ASSERT_PTR_NOT_NULL_FATAL(joined);
     snprintf(id, sizeof id, "%s", joined->member_id);
@@ -212,6 +213,30 @@ test_commit_rejected(void)
     CU_ASSERT_EQUAL(commit(0, 9, &ghost, "t", 0, 1, NULL), BUS_ERR_GROUP_ID_NOT_FOUND);
     ghost.group = "g";
     CU_ASSERT_EQUAL(commit(0, 9, &ghost, "t", 0, 1, NULL), BUS_ERR_UNKNOWN_MEMBER_ID);
+    api_fixture_fini(&f);
+}
+
+static void
+test_commit_with_topic_id(void)
+{
+    set_up();
+    struct offset_commit_request_topic_partition entry = {.committed_offset = 7};
+    struct offset_commit_request_topic topic = {"t", &entry, 1};
+    struct offset_commit_request request = {.group_id = "g",
+        .generation_id_or_member_epoch = -1,
+        .member_id = "",
+        .topics = &topic,
+        .topics_count = 1};
+    for (int is_same = 0; is_same < 2; is_same++) {
+        entry.topic_id = api_fixture_topic_id(&f, is_same ? "t" : "u");
+        if (api_fixture_send(&f, 0, API_OFFSET_COMMIT, 9, &request) == API_PARKED)
+            api_fixture_advance(&f, 0);
+        const struct offset_commit_response *response = api_fixture_response(&f, 0);
+        CU_ASSERT_PTR_NOT_NULL_FATAL(response);
+        CU_ASSERT_EQUAL(response->topics[0].partitions[0].error_code,
+            is_same ? 0 : BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+        CU_ASSERT_EQUAL(fetched("t", 0), is_same ? 7 : -1);
+    }
     api_fixture_fini(&f);
 }
 
@@ -534,6 +559,7 @@ static const struct unit_case cases[] = {
     {"an uncommitted offset is -1, not an error", test_nothing_committed},
     {"fetches all offsets of a group, also after a restart", test_fetch_all},
     {"rejects invalid commits per partition", test_commit_rejected},
+    {"rejects an offset that names another topic id", test_commit_with_topic_id},
     {"stores negative offsets as given", test_commit_negative_offset},
     {"only members can commit to an active group", test_commit_of_members},
     {"a commit completes after its client disconnects", test_disconnect_while_committing},
