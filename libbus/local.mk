@@ -167,7 +167,9 @@ libclient_la_SOURCES += \
 	libbus/group/assignor.h \
 	libbus/group/consumer_protocol.c \
 	libbus/group/member.c \
-	libbus/group/member.h
+	libbus/group/member.h \
+	libbus/group/subscribed_topics.c \
+	libbus/group/subscribed_topics.h
 
 libclient_la_SOURCES += \
 	libbus/client/attachment.c \
@@ -213,6 +215,7 @@ libclient_la_SOURCES += \
 	libbus/producer/writer_limits.c
 
 libclient_la_SOURCES += \
+	libbus/consumer/assign.c \
 	libbus/consumer/autocommit.c \
 	libbus/consumer/autocommit.h \
 	libbus/consumer/commit.c \
@@ -230,10 +233,12 @@ libclient_la_SOURCES += \
 	libbus/consumer/membership.c \
 	libbus/consumer/membership.h \
 	libbus/consumer/membership_leader.c \
+	libbus/consumer/membership_patterns.c \
 	libbus/consumer/membership_poll.c \
 	libbus/consumer/partition_reader.c \
 	libbus/consumer/reader_source.c \
 	libbus/consumer/rebalance.c \
+	libbus/consumer/report.c \
 	libbus/consumer/subscribe.c
 
 libclient_la_SOURCES += \

@@ -4,7 +4,8 @@
  * bus_poll() returns records that point into the mapped log or, for a compressed or fetched batch,
  * into a buffer owned by the consumer. A record's topic, key, value and headers remain valid until
  * the next call to bus_poll(), bus_assign(), bus_unsubscribe(), bus_seek(), bus_seek_time() or
- * bus_consumer_close() on the same consumer. They must not be modified.
+ * bus_consumer_close() on the same consumer. They must not be modified. Values have no particular
+ * alignment, unless `value.alignment` is set.
  *
  * In a cluster, a partition is read in place if the local broker has an in-sync replica of it, and
  * is otherwise fetched from its leader. The consumer switches between the two and follows leaders
@@ -63,11 +64,14 @@ struct bus_record_header {
 int bus_record_header(
     const struct bus_record *record, int32_t index, struct bus_record_header *header);
 
+/** As the partition in bus_assign(): every partition of the topic. */
+#define BUS_PARTITION_ALL (-2)
+
 /** A partition and a position in it. */
 struct bus_assignment {
     const char *topic; /* borrowed for the call */
-    int32_t partition;
-    int64_t offset; /* or BUS_OFFSET_BEGINNING, BUS_OFFSET_END */
+    int32_t partition; /* or, for bus_assign(), BUS_PARTITION_ALL */
+    int64_t offset;    /* or BUS_OFFSET_BEGINNING, BUS_OFFSET_END */
     uint64_t reserved[2];
 };
 
@@ -87,6 +91,10 @@ void bus_consumer_close(struct bus_consumer **consumer);
 
 /**
  * Replaces the consumer's assignment. A `count` of 0 clears it.
+ *
+ * BUS_PARTITION_ALL assigns every partition of a topic at the given offset, except those that have
+ * an entry of their own. Partitions that are added to the topic later are assigned by bus_poll()
+ * within about a second, and are read from their beginning.
  *
  * Fails with UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED, LIMIT_REACHED (file
  * descriptors), LAYOUT_VERSION (busd and the library are incompatible) or DAEMON_UNAVAILABLE, and
@@ -109,8 +117,8 @@ int bus_assign(
  * the number of records, or 0 on timeout.
  *
  * A failure in one partition does not affect the others:
- * - A position that is out of range is reset according to `auto.offset.reset`. With `none`, the
- *   call fails with OFFSET_OUT_OF_RANGE.
+ * - A position that is out of range is reset according to `auto.offset.reset`; see
+ *   bus_on_reset(). With `none`, the call fails with OFFSET_OUT_OF_RANGE.
  * - If the log has lost records before the position, as after an unclean leader election, the
  *   position goes back to the first offset that differs (KIP-320). With auto.offset.reset=none, the
  *   call instead fails with OFFSET_OUT_OF_RANGE until a seek, and the message names that offset.
@@ -187,6 +195,51 @@ int bus_consumer_fd(struct bus_consumer *consumer);
  */
 void bus_wakeup(struct bus_consumer *consumer);
 
+/**
+ * Called from within bus_poll() when the consumer has moved a position by itself, from offset
+ * `from` to offset `to`. If `to` is greater, the records in between were skipped, typically because
+ * retention deleted them before they were read. If it is smaller, the position was beyond the end
+ * of the log, or the log was truncated. The callback runs before any record at the new position is
+ * returned, must not block, and may call no consumer function but bus_wakeup() and
+ * bus_consumer_get_counters(). `topic` is borrowed for the call.
+ */
+typedef void bus_reset_callback(
+    void *context, const char *topic, int32_t partition, int64_t from, int64_t to);
+
+/**
+ * Sets the reset callback; NULL removes it. Each reset is also logged as a warning and counted.
+ * Thread: owner. Blocks: no.
+ */
+void bus_on_reset(struct bus_consumer *consumer, bus_reset_callback *callback, void *context);
+
+/**
+ * Returns how an assigned partition is read at present: BUS_PATH_DIRECT (in place) or
+ * BUS_PATH_BROKER (fetched from its leader). Unless `reason` is NULL, it receives a static text
+ * that says why. Thread: owner. Blocks: no.
+ */
+int bus_consumer_path(
+    struct bus_consumer *consumer, const char *topic, int32_t partition, const char **reason);
+
+/** What a consumer has done since it was opened. */
+struct bus_consumer_counters {
+    uint64_t records;         /* returned by bus_poll() */
+    uint64_t bytes;           /* in their keys and values */
+    uint64_t direct_records;  /* of `records`, those read from the mapped log */
+    uint64_t broker_records;  /* of `records`, those fetched from a leader */
+    uint64_t copied_values;   /* values that were copied for `value.alignment` */
+    uint64_t offset_resets;   /* see bus_reset_callback */
+    uint64_t skipped_records; /* offsets that those resets skipped */
+    uint64_t rebalances;      /* assignments received from the group */
+    uint64_t lost_partitions; /* see BUS_LOST */
+    uint64_t commits;         /* successful commits, including automatic ones */
+    uint64_t failed_commits;
+    uint64_t reserved[13];
+};
+
+/** Gets the consumer's counters. Thread: any. Blocks: no. */
+void bus_consumer_get_counters(
+    struct bus_consumer *consumer, struct bus_consumer_counters *counters);
+
 /** The kind of change to a group member's assignment. */
 enum bus_rebalance {
     BUS_ASSIGNED, /* assigned at the given offsets; at -1, the application must seek */
@@ -210,6 +263,12 @@ void bus_on_rebalance(
  * Subscribes to `topics` as a member of the group `group.id`, or changes the subscription. The
  * group distributes the partitions among its members.
  *
+ * A name that starts with ^ is a pattern: a POSIX extended regular expression, which must match the
+ * start of a topic's name; end it with $ to match the whole name. It stands for the topics that the
+ * client may describe, except internal ones. The member notices new and deleted topics within about
+ * a second. Neither a pattern that matches nothing nor the deletion of a topic that matched is an
+ * error.
+ *
  * The member has its own connection and a thread that sends heartbeats. It leaves the group if
  * bus_poll() is not called for `max.poll.interval.ms`, or if a callback takes that long. Partitions
  * are assigned and revoked within bus_poll(). They start at the group's committed offset or, if
@@ -220,7 +279,11 @@ void bus_on_rebalance(
  * With `enable.auto.commit`, positions are committed every `auto.commit.interval.ms` and before a
  * partition is revoked. Records returned by bus_poll() count as processed when it is next called.
  *
- * Fails with INVALID_GROUP_ID (no group.id), INVALID_ARGUMENT, INVALID_CONFIG
+ * If the process ends without closing the consumer, its partitions are reassigned at once, unless
+ * it is a static member (`group.instance.id`).
+ *
+ * Fails with INVALID_GROUP_ID (no group.id), INVALID_ARGUMENT (such as a malformed pattern),
+ * INVALID_CONFIG
  * (`heartbeat.interval.ms` is not below `session.timeout.ms`, or `partition.assignment.strategy` is
  * unknown), WRONG_STATE (after bus_assign()), or any error of bus_open(). Thread: owner. Blocks: to
  * connect, up to `socket.connection.setup.timeout.ms`.

@@ -88,6 +88,22 @@ local_broker_metadata_index(const struct bus *bus)
     return page ? atomic_load_explicit(&page->metadata_index, memory_order_acquire) : -1;
 }
 
+struct metadata_version
+local_broker_get_version(struct bus *bus, int64_t deadline_ns)
+{
+    uint32_t epoch = conn_epoch(bus->conn);
+    if (local_broker_attach(bus, deadline_ns) < 0)
+        return (struct metadata_version){0};
+    return (struct metadata_version){epoch, local_broker_metadata_index(bus)};
+}
+
+bool
+local_broker_has_version(const struct bus *bus, struct metadata_version version)
+{
+    return version.conn_epoch == conn_epoch(bus->conn) &&
+           version.index == local_broker_metadata_index(bus);
+}
+
 int64_t
 local_broker_lease_ms(const struct bus *bus)
 {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A client's mapping of the broker page (shm/broker_page.h). It is requested on first use, so a
- * client of a single broker never has one.
+ * A client's mapping of the broker page (shm/broker_page.h). It is requested on first use; a
+ * client of a single broker needs it only to watch for new topics and partitions.
  */
 #ifndef CLIENT_LOCAL_BROKER_H
 #define CLIENT_LOCAL_BROKER_H
@@ -19,6 +19,22 @@ int local_broker_attach(struct bus *bus, int64_t deadline_ns);
  * mapped. Read it before looking them up. Thread: any. Blocks: no.
  */
 int64_t local_broker_metadata_index(const struct bus *bus);
+
+/** A state of the local broker's metadata. A zeroed one is never current. */
+struct metadata_version {
+    uint32_t conn_epoch;
+    int64_t index;
+};
+
+/**
+ * Returns the current version, after mapping the broker page if necessary, or a zeroed one if that
+ * fails. Call it before requesting the metadata. Thread: any but the connection's. Blocks: until
+ * `deadline_ns`.
+ */
+struct metadata_version local_broker_get_version(struct bus *bus, int64_t deadline_ns);
+
+/** Returns true if the metadata has not changed since `version`. Thread: any. Blocks: no. */
+bool local_broker_has_version(const struct bus *bus, struct metadata_version version);
 
 /**
  * Returns the end of the lease (CLOCK_MONOTONIC, in ms), or 0 if no page is mapped. Thread: any.

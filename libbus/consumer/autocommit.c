@@ -37,8 +37,8 @@ autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns
         bool each_poll = consumer->settings.auto_commit_interval_ms == 0;
         reader_detect_deletions(consumer->readers, consumer->count, reader_deadline_ns());
         /* If this commit fails, the next one supersedes it. */
-        commit_positions_async(
-            consumer, each_poll ? COMMIT_UNSENT : autocommit_scope(consumer), NULL, NULL);
+        enum commit_scope scope = each_poll ? COMMIT_UNSENT : autocommit_scope(consumer);
+        commit_log_failure(consumer, commit_positions_async(consumer, scope, NULL, NULL));
     }
     if (consumer_commit_ns(consumer) < *until_ns)
         *until_ns = consumer_commit_ns(consumer);
@@ -62,9 +62,14 @@ autocommit_final(struct bus_consumer *consumer, struct partition_reader *const *
 {
     const struct timespec pause = {.tv_nsec = RETRY_MS * NS_PER_MS};
     enum commit_scope scope = autocommit_scope(consumer);
-    while (consumer->auto_commit &&
-           is_transient(
-               commit_positions(consumer, readers, count, scope, CONN_WAIT_RESTART, deadline_ns)) &&
-           clock_mono_ns() < deadline_ns)
+    if (!consumer->auto_commit)
+        return;
+    for (;;) {
+        int rc = commit_positions(consumer, readers, count, scope, CONN_WAIT_RESTART, deadline_ns);
+        if (!is_transient(rc) || clock_mono_ns() >= deadline_ns) {
+            commit_log_failure(consumer, rc);
+            return;
+        }
         nanosleep(&pause, NULL);
+    }
 }

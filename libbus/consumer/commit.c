@@ -89,9 +89,13 @@ fill_request(struct offset_commit_request *request, const struct bus_assignment 
     return 0;
 }
 
-/* Adds leader epochs, so that the next consumer can detect truncation (KIP-320). */
+/*
+ * Says which log each offset belongs to. The leader epoch lets the next consumer detect truncation
+ * (KIP-320). The topic id lets the coordinator reject the offset if the topic was recreated, which
+ * can happen at any time before the request arrives.
+ */
 static void
-fill_epochs(const struct bus_consumer *consumer, const struct offset_commit_request *request,
+identify_logs(const struct bus_consumer *consumer, const struct offset_commit_request *request,
     const struct bus_assignment *sorted, size_t count)
 {
     for (size_t i = 0; count > 0 && i < consumer->count; i++) {
@@ -99,10 +103,13 @@ fill_epochs(const struct bus_consumer *consumer, const struct offset_commit_requ
         struct bus_assignment key = {
             .topic = reader->topic, .partition = reader->partition, .offset = 0};
         const struct bus_assignment *found = bsearch(&key, sorted, count, sizeof key, by_partition);
+        if (!found)
+            continue;
         /* The partitions of all topics are in one array. */
-        if (found)
-            request->topics[0].partitions[found - sorted].committed_leader_epoch =
-                reader_leader_epoch(reader, found->offset);
+        struct offset_commit_request_topic_partition *entry =
+            &request->topics[0].partitions[found - sorted];
+        entry->committed_leader_epoch = reader_leader_epoch(reader, found->offset);
+        entry->topic_id = reader->topic_id;
     }
 }
 
@@ -131,7 +138,7 @@ commit_request_init(struct commit_request *commit_req, const struct bus_consumer
     qsort(list, count, sizeof *list, by_partition);
     int rc = fill_request(&commit_req->request, list, count, &commit_req->arena);
     if (rc == 0)
-        fill_epochs(consumer, &commit_req->request, list, count);
+        identify_logs(consumer, &commit_req->request, list, count);
     return rc;
 }
 
@@ -221,6 +228,9 @@ record_sent(struct bus_consumer *consumer, const struct bus_assignment *sorted, 
 static void
 record_result(struct bus_consumer *consumer, uint64_t seq, int rc)
 {
+    consumer_count(rc == 0 ? &consumer->counters.commits : &consumer->counters.failed_commits, 1);
+    if (rc == 0)
+        consumer->commit_failure_logged = false;
     for (size_t i = 0; i < consumer->count; i++) {
         struct partition_reader *reader = consumer->readers[i];
         if (reader->commit_seq != seq)
@@ -228,6 +238,15 @@ record_result(struct bus_consumer *consumer, uint64_t seq, int rc)
         reader->committed = rc == 0 ? reader->sent : -1;
         reader->sent = -1;
     }
+}
+
+void
+commit_log_failure(struct bus_consumer *consumer, int rc)
+{
+    if (rc >= 0 || consumer->commit_failure_logged)
+        return;
+    consumer->commit_failure_logged = true;
+    client_log(consumer->bus, BUS_LOG_WARNING, "cannot commit offsets: %s", err_text());
 }
 
 /* ---- synchronous commits --------------------------------------------------------------------- */
@@ -646,6 +665,8 @@ complete_first(struct bus_consumer *consumer)
         rc = err_set((enum bus_err) - commit->filter_error, "%s", commit->filter_text);
     if (commit->done)
         run_callback(commit, rc);
+    else
+        commit_log_failure(consumer, rc);
     commit_free(commit);
 }
 

@@ -38,6 +38,12 @@ int commit_positions_async(struct bus_consumer *consumer, enum commit_scope scop
     bus_commit_callback *done, void *context);
 
 /**
+ * Logs the failure of a commit whose result the application does not see, if `rc` is negative. Of a
+ * series of failures, only the first is logged. Thread: owner.
+ */
+void commit_log_failure(struct bus_consumer *consumer, int rc);
+
+/**
  * Sends the commits that wait for a coordinator, and runs the callbacks of completed ones. Returns
  * true if any commit completed. Thread: owner. Blocks: up to half a second, to find a coordinator.
  */

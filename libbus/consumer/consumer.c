@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The consumer's public calls: open, assign, seek, pause and poll.
+ * The consumer's public calls: open, seek, pause and poll.
  */
 #include "consumer/consumer.h"
 
@@ -7,8 +7,6 @@
 #include "base/err.h"
 #include "client/bus.h"
 #include "client/list_offsets.h"
-#include "client/metadata.h"
-#include "client/reserved.h"
 #include "consumer/autocommit.h"
 #include "consumer/commit.h"
 #include "consumer/membership.h"
@@ -66,14 +64,6 @@ consumer_unlock_changed(struct bus_consumer *consumer)
     fd_watcher_unlock_and_wake(consumer);
 }
 
-static void
-free_readers(struct partition_reader **readers, size_t count)
-{
-    for (size_t i = 0; readers && i < count; i++)
-        reader_free(&readers[i]);
-    free(readers);
-}
-
 void
 bus_consumer_close(struct bus_consumer **consumer)
 {
@@ -92,85 +82,10 @@ bus_consumer_close(struct bus_consumer **consumer)
     *consumer = NULL;
     fd_watcher_stop(old);
     fetcher_fini(&old->fetcher);
-    free_readers(old->readers, old->count);
+    assignment_free(old->readers, old->count, old->whole_topics);
     pthread_cond_destroy(&old->armed_cond);
     pthread_mutex_destroy(&old->lock);
     free(old);
-}
-
-static int
-check_assignments(const struct bus_assignment *assignments, size_t count)
-{
-    if (count > CONSUMER_PARTITIONS_MAX)
-        return err_set(BUS_ERR_LIMIT_REACHED, "a consumer can have at most %d partitions",
-            CONSUMER_PARTITIONS_MAX);
-    for (size_t i = 0; i < count; i++) {
-        const struct bus_assignment *assignment = &assignments[i];
-        int rc = CHECK_RESERVED(assignment);
-        if (rc < 0)
-            return rc;
-        if (!assignment->topic)
-            return err_set(BUS_ERR_INVALID_ARGUMENT, "assignment %zu has no topic", i);
-        if (assignment->partition < 0 || assignment->offset < BUS_OFFSET_BEGINNING)
-            return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid assignment: %s-%d at offset %lld",
-                assignment->topic, assignment->partition, (long long)assignment->offset);
-        for (size_t j = 0; j < i; j++)
-            if (assignments[j].partition == assignment->partition &&
-                strcmp(assignments[j].topic, assignment->topic) == 0)
-                return err_set(BUS_ERR_INVALID_ARGUMENT, "%s-%d is assigned twice",
-                    assignment->topic, assignment->partition);
-    }
-    return 0;
-}
-
-static int
-open_readers(const struct bus_consumer *consumer, const struct bus_assignment *assignments,
-    struct partition_reader **readers, size_t count)
-{
-    int64_t deadline_ns = consumer_deadline_ns(consumer);
-    bool strict = consumer->settings.auto_offset_reset == SETTING_RESET_NONE;
-    for (size_t i = 0; i < count; i++) {
-        const struct bus_assignment *assignment = &assignments[i];
-        readers[i] = reader_new(consumer->bus, assignment->topic, assignment->partition);
-        if (!readers[i])
-            return -BUS_ERR_NO_MEMORY;
-        int rc = reader_open(readers[i], consumer, assignment->offset, -1, strict, deadline_ns);
-        if (rc < 0)
-            return rc;
-    }
-    return 0;
-}
-
-int
-bus_assign(struct bus_consumer *consumer, const struct bus_assignment *assignments, size_t count)
-{
-    if (fork_is_inherited(consumer->fork_depth))
-        return fork_error();
-    int rc = check_assignments(assignments, count);
-    if (rc == 0 && consumer->membership)
-        rc = err_set(BUS_ERR_WRONG_STATE,
-            "cannot assign partitions while subscribed to a group: call bus_unsubscribe() first");
-    if (rc < 0)
-        return rc;
-    struct partition_reader **readers = calloc(count + 1, sizeof *readers);
-    if (!readers)
-        return err_no_memory();
-    rc = open_readers(consumer, assignments, readers, count);
-    if (rc < 0) {
-        free_readers(readers, count);
-        return rc;
-    }
-    autocommit_final(consumer, consumer->readers, consumer->count, consumer_deadline_ns(consumer));
-    autocommit_start(consumer);
-    fd_watcher_lock(consumer);
-    struct partition_reader **old = consumer->readers;
-    size_t old_count = consumer->count;
-    consumer->readers = readers;
-    consumer->count = count;
-    consumer->next_index = 0;
-    consumer_unlock_changed(consumer);
-    free_readers(old, old_count);
-    return 0;
 }
 
 int
@@ -366,12 +281,13 @@ consumer_ack_notification(struct bus_consumer *consumer)
 }
 
 /* The counterpart of membership_poll() for partitions assigned with bus_assign(). */
-static void
+static int
 poll_standalone(struct bus_consumer *consumer, int64_t *until_ns)
 {
     if (consumer_is_notified(consumer))
         consumer_ack_notification(consumer);
     autocommit_poll(consumer, clock_mono_ms(), until_ns);
+    return assignment_poll(consumer, until_ns);
 }
 
 /* Does the group work that precedes reading. Lowers `until_ns` to when more is due. */
@@ -385,18 +301,25 @@ poll_group(struct bus_consumer *consumer, int64_t *until_ns)
         if (consumer->membership)
             rc = membership_poll(consumer->membership, until_ns);
         else
-            poll_standalone(consumer, until_ns);
+            rc = poll_standalone(consumer, until_ns);
     } while (commit_queue_dispatch(consumer) && rc == 0);
     commit_queue_lower_to_retry(&consumer->commits, until_ns);
     return rc;
 }
 
-/* A member reports a deleted topic once; the group then revokes the partition. */
-static void
+/*
+ * A member reports a deleted topic once; the group then revokes the partition. Returns true if the
+ * topic only matched a pattern, in which case its deletion is no error.
+ */
+static bool
 check_topic_deleted(struct bus_consumer *consumer, int rc)
 {
-    if (consumer->membership && rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
-        membership_on_topic_deleted(consumer->membership);
+    if (!consumer->membership || rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
+        return false;
+    membership_on_topic_deleted(consumer->membership);
+    /* read_round() has just moved past the reader that failed. */
+    size_t index = (consumer->next_index + consumer->count - 1) % consumer->count;
+    return membership_is_pattern_match(consumer->membership, consumer->readers[index]->topic);
 }
 
 /*
@@ -437,7 +360,8 @@ poll_with_group(struct bus_consumer *consumer, struct bus_record *records, int m
             return 0;
         }
         rc = poll_readers(consumer, records, max, wait, until_ns);
-        check_topic_deleted(consumer, rc);
+        if (check_topic_deleted(consumer, rc))
+            continue;
         if (rc != 0 || !wait || consumer_is_woken(consumer) || clock_mono_ns() >= deadline_ns)
             return rc;
     }
@@ -468,7 +392,7 @@ bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max_reco
     struct membership *membership = consumer->membership;
     /* A pending notification takes the slow path too, so that it is acknowledged. */
     if (!membership && !consumer->auto_commit && !consumer->commits.first &&
-        !consumer_is_notified(consumer))
+        !consumer->whole_topics && !consumer_is_notified(consumer))
         return consume_wakeup(
             consumer, wait, poll_readers(consumer, records, max_records, wait, deadline_ns));
     if (membership)

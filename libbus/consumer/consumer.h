@@ -10,6 +10,7 @@
 
 #include "base/clock.h"
 #include "client/attachment.h"
+#include "client/local_broker.h"
 #include "client/router.h"
 #include "consumer/commit_queue.h"
 #include "consumer/fetcher.h"
@@ -24,9 +25,11 @@ enum {
     CONSUMER_RECORDS_MAX = 100000, /* per poll */
     CONSUMER_PARTITIONS_MAX = 10000,
     READER_BUSD_WAIT_MS = 500, /* for a response, inside a poll */
+    METADATA_CHECK_MS = 500,   /* between checks for new topics and partitions */
 };
 
 struct membership;
+struct whole_topic;
 
 struct partition_reader {
     struct attachment attachment;
@@ -40,21 +43,25 @@ struct partition_reader {
     bool lacks_position;    /* members only: no committed offset, and auto.offset.reset=none */
     bool is_fetching;       /* batches come from the leader, and nothing is attached */
     bool is_routed;         /* fetching, or attached to a replicated log: `route` matters */
+    bool reported_fetching; /* `is_fetching`, as last logged */
     char *topic;            /* owned */
     int32_t partition;
     int32_t epoch;        /* leader epoch of the last batch read, or of the commit; -1: unknown */
     int64_t truncated_at; /* with auto.offset.reset=none, where the log has diverged; or -1 */
-    int64_t position;     /* the next offset to return */
-    int64_t committed;    /* the group's committed offset; -1: unknown */
-    int64_t sent;         /* offset in the latest commit while in flight, or -1 */
-    uint64_t commit_seq;  /* sequence number of that commit */
-    int64_t batch_next;   /* end offset of the batch in `iter` */
-    int64_t live_from;    /* records from here on were appended after we attached */
-    int64_t retry_ns;     /* back off until this time; 0: no backoff */
+    int64_t reset_from;   /* the position before a reset that is yet to be reported, or -1 */
+    int64_t reset_to;
+    int64_t position;         /* the next offset to return */
+    int64_t committed;        /* the group's committed offset; -1: unknown */
+    int64_t sent;             /* offset in the latest commit while in flight, or -1 */
+    uint64_t commit_seq;      /* sequence number of that commit */
+    int64_t batch_next;       /* end offset of the batch in `iter` */
+    int64_t live_from;        /* records from here on were appended after we attached */
+    int64_t retry_ns;         /* back off until this time; 0: no backoff */
     int64_t waiting_since_ns; /* see reader_has_waited(); 0: not waiting */
     int64_t next_refresh_ns;  /* reader_refresh() backs off until this time */
     struct buf compressed;    /* a private copy of a compressed batch */
     struct buf decompressed;  /* its records */
+    struct buf aligned;       /* the values of the last read that were copied for value.alignment */
 
     bool has_topic_id;
     struct uuid topic_id; /* of the topic when the reader was opened */
@@ -64,6 +71,13 @@ struct partition_reader {
     int64_t next_attach_ns;    /* while fetching: when to try the local replica again */
     int64_t known_end;         /* the end that the leader reported last, or -1 */
     struct fetch_state fetch;
+};
+
+/** See struct bus_consumer_counters. Only the owner's thread writes them. */
+struct consumer_counters {
+    _Atomic uint64_t bytes, direct_records, broker_records, copied_values;
+    _Atomic uint64_t offset_resets, skipped_records;
+    _Atomic uint64_t rebalances, lost_partitions, commits, failed_commits;
 };
 
 struct bus_consumer {
@@ -79,6 +93,13 @@ struct bus_consumer {
     _Atomic uint32_t wake; /* bumped by bus_wakeup() */
     uint32_t wake_seen;
     struct fetcher fetcher;
+    struct consumer_counters counters;
+    bus_reset_callback *on_reset;
+    void *on_reset_context;
+
+    struct whole_topic *whole_topics;             /* owned: assigned with BUS_PARTITION_ALL */
+    struct metadata_version whole_topics_version; /* all their partitions in it are assigned */
+    int64_t next_topic_check_ns;                  /* they are not looked up before this time */
 
     /* The reader that the records of the last poll came from, or NULL. Never dereferenced. */
     const struct partition_reader *last_read;
@@ -88,6 +109,7 @@ struct bus_consumer {
     struct membership *membership; /* owned; NULL: not subscribed */
     struct commit_queue commits;
     bool auto_commit;            /* enable.auto.commit, with a group.id */
+    bool commit_failure_logged;  /* since the last successful commit */
     int64_t next_commit_ms;      /* when the next automatic commit is due */
     _Atomic uint32_t group_word; /* bumped when the group or a commit needs the application */
     uint32_t group_seen;
@@ -105,6 +127,15 @@ struct bus_consumer {
     bool stopping;
     _Atomic uint32_t watch_word; /* wakes the watcher */
 };
+
+/** Adds to one of the consumer's counters. Thread: owner. */
+static inline void
+consumer_count(_Atomic uint64_t *counter, uint64_t amount)
+{
+    /* Relaxed: it publishes no other data. With a single writer, no atomic addition is needed. */
+    uint64_t value = atomic_load_explicit(counter, memory_order_relaxed);
+    atomic_store_explicit(counter, value + amount, memory_order_relaxed);
+}
 
 /** Returns true if group_word has changed since the last consumer_ack_notification(). */
 static inline bool
@@ -155,6 +186,29 @@ int consumer_find_reader(const struct bus_consumer *consumer, const char *topic,
 /** Releases the watcher lock after a change to the readers, their positions or their pauses. */
 void consumer_unlock_changed(struct bus_consumer *consumer);
 
+/* ---- assign.c -------------------------------------------------------------------------------- */
+
+/** Frees the readers of an assignment, their array and its whole topics. */
+void assignment_free(struct partition_reader **readers, size_t count, struct whole_topic *topics);
+
+/** Returns true if a poll at `now_ns` would look for new partitions. Makes no system call. */
+bool assignment_needs_check(const struct bus_consumer *consumer, int64_t now_ns);
+
+/**
+ * Assigns the new partitions of whole topics, and lowers `until_ns` to when it must be called
+ * again. Returns 0, or the error of a partition that cannot be opened. Thread: owner. Blocks: for
+ * busd, if the metadata has changed.
+ */
+int assignment_poll(struct bus_consumer *consumer, int64_t *until_ns);
+
+/* ---- report.c -------------------------------------------------------------------------------- */
+
+/** Counts and logs the reader's pending reset, and runs the callback. Thread: owner. */
+void report_reset(struct bus_consumer *consumer, struct partition_reader *reader);
+
+/** Logs that the reader has changed between reading in place and fetching. Thread: owner. */
+void report_path(const struct bus_consumer *consumer, struct partition_reader *reader);
+
 /* ---- partition_reader.c ---------------------------------------------------------------------- */
 
 /** Returns a new, unattached reader, or NULL if out of memory. */
@@ -181,6 +235,9 @@ int reader_seek(
 
 /** Discards the current batch and all fetched ones, and continues at `offset`. Keeps the epoch. */
 void reader_set_position(struct partition_reader *reader, int64_t offset);
+
+/** Notes that the reader itself has moved its position from `from`. The next read reports it. */
+void reader_note_reset(struct partition_reader *reader, int64_t from);
 
 /** Returns the log start offset in the control page. The reader must not be fetching. */
 int64_t reader_page_start(const struct partition_reader *reader);

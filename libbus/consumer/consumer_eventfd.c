@@ -71,7 +71,8 @@ watcher_main(void *arg)
         wait_add_word(&set, &consumer->watch_word);
         bool complete = consumer_wait_set(consumer, &set);
         wait_begin(&set);
-        if (now_ns >= consumer->alarm_ns || consumer_ready(consumer, now_ns, &until_ns)) {
+        if (now_ns >= consumer->alarm_ns || assignment_needs_check(consumer, now_ns) ||
+            consumer_ready(consumer, now_ns, &until_ns)) {
             raise_event(consumer);
             continue;
         }

@@ -10,6 +10,7 @@
 #include "process/thread.h"
 #include "shm/wait.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -120,6 +121,45 @@ await_response(struct membership *membership, int64_t until_ns)
     }
 }
 
+/*
+ * Has the coordinator remove member `id` when the connection closes, or no member if `id` is "".
+ * Does not wait for the response: if the request fails, a dead member's session expires as usual.
+ */
+static void
+leave_on_disconnect(struct membership *membership, const char *id)
+{
+    uint32_t epoch = conn_epoch(membership->conn);
+    struct leave_on_disconnect_request request = {
+        .group_id = membership->settings.group_id, .member_id = id};
+    if (conn_start(membership->conn, API_LEAVE_ON_DISCONNECT, &request, NULL, NULL, NULL) < 0)
+        return;
+    membership->leave_epoch = epoch;
+    snprintf(membership->leave_id, sizeof membership->leave_id, "%s", id);
+}
+
+/* Repeats LeaveOnDisconnect after a change of the member id or of the connection. */
+static void
+update_leave_on_disconnect(struct membership *membership)
+{
+    char id[MEMBER_ID_BYTES_MAX];
+    int32_t generation;
+    membership_identity(membership, id, &generation);
+    bool is_current = membership->leave_epoch == conn_epoch(membership->conn) &&
+                      strcmp(membership->leave_id, id) == 0;
+    if (!is_current && *id && !*membership->settings.group_instance_id)
+        leave_on_disconnect(membership, id);
+}
+
+/* Closes the connection in a way that the coordinator does not take for the end of the process. */
+static void
+close_connection(struct membership *membership)
+{
+    if (membership->leave_epoch != 0)
+        leave_on_disconnect(membership, "");
+    membership->leave_epoch = 0;
+    conn_close(&membership->conn);
+}
+
 /* Makes `conn` lead to the coordinator, which in a cluster may have moved. */
 static int
 connect_to_coordinator(struct membership *membership)
@@ -138,7 +178,7 @@ connect_to_coordinator(struct membership *membership)
     if (rc < 0) /* any broker rejects the request itself for the same reason, such as the ACLs */
         node = router_local_node(bus);
     if (node != membership->coordinator)
-        conn_close(&membership->conn);
+        close_connection(membership);
     membership->coordinator = node;
     rc = membership->conn ? 0 : conn_open_routed(&membership->settings, node, &membership->conn);
     return rc < 0 ? rc : conn_await_attempt(membership->conn, reader_deadline_ns());
@@ -166,6 +206,7 @@ membership_request(struct membership *membership, int16_t api_key, const void *r
         rc == -BUS_ERR_DAEMON_UNAVAILABLE && !router_is_cluster(membership->consumer->bus);
     if (rc < 0)
         return record_unsent(membership, is_absent ? clock_mono_ms() : 0);
+    update_leave_on_disconnect(membership);
     membership->has_response = false;
     membership->response = NULL;
     if (conn_start(membership->conn, api_key, request, on_response, membership, &call) < 0)
@@ -178,7 +219,7 @@ membership_request(struct membership *membership, int16_t api_key, const void *r
     /* Once this returns, the connection's thread no longer touches the response. */
     conn_cancel(membership->conn, call);
     if (!membership->has_response)
-        conn_close(&membership->conn); /* busd may still have the request parked */
+        close_connection(membership); /* busd may still have the request parked */
     struct conn_response *response = membership->response;
     membership->response = NULL;
     membership->is_coordinator_known &= response != NULL;
@@ -213,8 +254,8 @@ put_protocols(struct membership *membership, struct buf bufs[ASSIGN_STRATEGIES],
     for (int i = 0; rc == 0 && i < membership->strategy_count; i++) {
         enum assign_strategy strategy = membership->strategies[i];
         bool sends_owned = strategy == ASSIGN_STICKY || membership->member.config.is_cooperative;
-        rc = assign_encode_subscription(strategy, (const char *const *)membership->topics,
-            membership->topic_count, sends_owned ? &membership->owned : &none,
+        rc = assign_encode_subscription(strategy, membership->subscribed.topics,
+            membership->subscribed.topic_count, sends_owned ? &membership->owned : &none,
             sends_owned ? membership->assignment_generation : -1, &bufs[i]);
         protocols[i] = (struct join_group_request_protocol){
             .name = assign_name(strategy), .metadata = {bufs[i].data, (int32_t)bufs[i].length}};
@@ -251,6 +292,8 @@ send_join(struct membership *membership)
     char id[MEMBER_ID_BYTES_MAX];
     for (int i = 0; i < ASSIGN_STRATEGIES; i++)
         buf_init(&bufs[i]);
+    /* If this fails, the member joins with the last matches, and a later check corrects them. */
+    (void)membership_expand_patterns(membership);
     pthread_mutex_lock(&membership->lock);
     int rc = put_protocols(membership, bufs, protocols);
     memcpy(id, membership->member.id, sizeof id);
@@ -405,6 +448,10 @@ send_leave(struct membership *membership)
     int32_t generation;
     membership_identity(membership, id, &generation);
     leave_request(membership, id, &member, &request);
+    client_log(membership->consumer->bus, BUS_LOG_WARNING,
+        "group %s: leaving until the next poll, because bus_poll() was not called for "
+        "max.poll.interval.ms=%lld: poll more often, or raise that setting",
+        request.group_id, (long long)membership->settings.max_poll_interval_ms);
     bool was_sent;
     struct conn_response *response =
         membership_request(membership, API_LEAVE_GROUP, &request, RESPONSE_TIMEOUT_MS, &was_sent);
@@ -487,6 +534,7 @@ run_once(struct membership *membership)
     membership->member.polled_ms = polled_ms;
     int64_t now_ms = clock_mono_ms();
     enum member_request kind = member_next(&membership->member, now_ms, &until_ms);
+    int64_t check_ms = membership_pattern_check_ms(membership);
     publish_lease(membership, now_ms);
     if (kind != MEMBER_SEND_NOTHING) {
         pthread_mutex_unlock(&membership->lock);
@@ -496,7 +544,10 @@ run_once(struct membership *membership)
         membership->notified = !membership->notified;
         if (membership->notified)
             notify_application(membership);
+    } else if (now_ms >= check_ms) {
+        membership_check_patterns(membership);
     } else {
+        until_ms = check_ms < until_ms ? check_ms : until_ms;
         wait_until_ms(membership, remind_ms < until_ms ? remind_ms : until_ms);
     }
 }
@@ -544,29 +595,17 @@ membership_on_commit_response(struct membership *membership, int32_t generation,
     return error == BUS_ERR_ILLEGAL_GENERATION && !is_lost ? BUS_ERR_REBALANCE_IN_PROGRESS : error;
 }
 
-static void
-free_topics(char **topics, size_t count)
-{
-    for (size_t i = 0; topics && i < count; i++)
-        free(topics[i]);
-    free(topics);
-}
-
 int
 membership_subscribe(struct membership *membership, const char *const *topics, size_t count)
 {
-    char **copy = calloc(count + 1, sizeof *copy);
-    size_t copied = 0;
-    while (copy && copied < count && (copy[copied] = strdup(topics[copied])))
-        copied++;
-    if (copied < count || !copy) {
-        free_topics(copy, copied);
-        return err_no_memory();
-    }
+    struct subscribed_topics subscribed;
+    int rc = subscribed_topics_init(&subscribed, topics, count);
+    if (rc < 0)
+        return rc;
     pthread_mutex_lock(&membership->lock);
-    free_topics(membership->topics, membership->topic_count);
-    membership->topics = copy;
-    membership->topic_count = count;
+    subscribed_topics_fini(&membership->subscribed);
+    membership->subscribed = subscribed;
+    membership->expanded_version = (struct metadata_version){0};
     membership->failure = 0;
     member_subscribe(&membership->member, clock_mono_ms());
     notify_if_needed(membership);
@@ -582,7 +621,7 @@ membership_free(struct membership *membership)
     conn_response_free(&membership->response);
     arena_fini(&membership->plan_arena);
     arena_fini(&membership->assignment_arena);
-    free_topics(membership->topics, membership->topic_count);
+    subscribed_topics_fini(&membership->subscribed);
     pthread_cond_destroy(&membership->changed);
     pthread_mutex_destroy(&membership->lock);
     free(membership);

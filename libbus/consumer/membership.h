@@ -12,6 +12,7 @@
 #include "consumer/consumer.h"
 #include "group/assignor.h"
 #include "group/member.h"
+#include "group/subscribed_topics.h"
 
 enum { PLAN_BYTES_MAX = 256 << 20 }; /* memory limit for the leader's assignment work */
 
@@ -23,8 +24,8 @@ struct membership {
     pthread_mutex_t lock;
     pthread_cond_t changed; /* wakes the membership thread */
     struct member member;
-    char **topics; /* owned: the subscription */
-    size_t topic_count;
+    struct subscribed_topics subscribed;      /* only the application changes the entries */
+    struct metadata_version expanded_version; /* in which the patterns were last expanded */
     struct arena assignment_arena;
     struct assign_list assignment; /* from the last SyncGroup; in assignment_arena */
     struct assign_list owned;      /* the subset that was opened; in assignment_arena */
@@ -43,11 +44,14 @@ struct membership {
     struct conn *conn;                   /* to the coordinator; NULL: must be reopened */
     int32_t coordinator;                 /* the broker that `conn` leads to */
     bool is_coordinator_known;           /* false: look it up before the next request */
+    uint32_t leave_epoch;                /* of `conn` at the last LeaveOnDisconnect; 0: none */
+    char leave_id[MEMBER_ID_BYTES_MAX];  /* the member id in that request */
     struct conn_response *join_response; /* owned: the response that made us the leader */
     enum assign_strategy strategy;       /* chosen for this generation */
     bool skips_assignment;
     int64_t awake_ms;    /* when the thread last ran while waiting for busd */
     int64_t reminded_ms; /* the polled_ms for which a reminder was sent */
+    int64_t next_pattern_check_ms;
     struct arena plan_arena;
     struct sync_group_request_assignment *plan; /* leader only; in plan_arena */
     int32_t plan_count;
@@ -62,12 +66,12 @@ struct membership {
 };
 
 /**
- * Starts a member subscribed to `topics`. Fails with INVALID_CONFIG or as conn_open() does. Blocks:
- * while connecting.
+ * Starts a member subscribed to `topics`. Fails with INVALID_ARGUMENT, INVALID_CONFIG or as
+ * conn_open() does. Blocks: while connecting.
  */
 int membership_start(struct bus_consumer *consumer, const char *const *topics, size_t count);
 
-/** Replaces the subscription. Returns 0 or NO_MEMORY. Thread: owner. */
+/** Replaces the subscription. Returns 0, INVALID_ARGUMENT or NO_MEMORY. Thread: owner. */
 int membership_subscribe(struct membership *membership, const char *const *topics, size_t count);
 
 /** Returns when to retry the partitions that could not be opened, or INT64_MAX. */
@@ -113,6 +117,26 @@ int16_t membership_on_commit_response(
  */
 struct conn_response *membership_request(struct membership *membership, int16_t api_key,
     const void *request, int64_t timeout_ms, bool *was_sent);
+
+/* ---- membership_patterns.c ------------------------------------------------------------------- */
+
+/**
+ * Expands the patterns of the subscription, unless the metadata is unchanged. Returns 1 if the
+ * topics have changed, 0 if not, or an error. Thread: membership. Blocks: up to a second.
+ */
+int membership_expand_patterns(struct membership *membership);
+
+/** Returns when membership_check_patterns() is due, or INT64_MAX. Thread: membership. Lock held. */
+int64_t membership_pattern_check_ms(const struct membership *membership);
+
+/**
+ * Makes a stable member rejoin if its patterns now match other topics. Thread: membership. Lock
+ * held, but released while it blocks for up to a second.
+ */
+void membership_check_patterns(struct membership *membership);
+
+/** Returns true if an assigned topic is subscribed to only through a pattern. Thread: any. */
+bool membership_is_pattern_match(struct membership *membership, const char *topic);
 
 /* ---- membership_poll.c ----------------------------------------------------------------------- */
 

@@ -63,9 +63,13 @@ fetch_topics(struct membership *membership, struct metadata_request_topic *reque
     const char **names = membership->group_topics + first;
     for (size_t i = 0; i < count; i++)
         requested[i].name = topics[first + i].name = names[i];
+    /* A topic that matched a pattern must not come back after its deletion. */
+    pthread_mutex_lock(&membership->lock);
+    bool may_create = membership->subscribed.pattern_count == 0;
+    pthread_mutex_unlock(&membership->lock);
     struct metadata_request request = {.topics = requested,
         .topics_count = (int32_t)count,
-        .allow_auto_topic_creation = membership->settings.allow_auto_create_topics};
+        .allow_auto_topic_creation = may_create && membership->settings.allow_auto_create_topics};
     bool was_sent;
     struct conn_response *response = membership_request(
         membership, API_METADATA, &request, membership->settings.request_timeout_ms, &was_sent);

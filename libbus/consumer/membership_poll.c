@@ -40,8 +40,10 @@ list_topics(const struct membership *membership, char *text, size_t size)
 {
     size_t n = 0;
     text[0] = '\0';
-    for (size_t i = 0; i < membership->topic_count && n < size; i++)
-        n += (size_t)snprintf(text + n, size - n, "%s%s", i > 0 ? ", " : "", membership->topics[i]);
+    const struct subscribed_topics *subscribed = &membership->subscribed;
+    for (size_t i = 0; i < subscribed->entry_count && n < size; i++)
+        n +=
+            (size_t)snprintf(text + n, size - n, "%s%s", i > 0 ? ", " : "", subscribed->entries[i]);
     return text;
 }
 
@@ -150,6 +152,7 @@ run_pending_action(struct membership *membership, int64_t now_ms)
     enum member_action action = get_pending_action(membership, now_ms);
     int rc = 0;
     if (action == MEMBER_ACTION_ASSIGN) {
+        consumer_count(&membership->consumer->counters.rebalances, 1);
         rc = apply_assignment(membership, true);
         action =
             get_pending_action(membership, now_ms); /* an outdated assignment is revoked at once */

@@ -13,6 +13,7 @@
 enum {
     RETRY_MS = 20,          /* backoff for a reader that needs busd */
     PAUSED_RETRY_MS = 1000, /* backoff for a paused reader */
+    VALUE_ALIGNMENT = 16,
 };
 
 struct partition_reader *
@@ -29,10 +30,12 @@ reader_new(struct bus *bus, const char *topic, int32_t partition)
     reader->topic = name;
     reader->partition = partition;
     reader->committed = reader->sent = reader->truncated_at = reader->known_end = -1;
+    reader->reset_from = -1;
     reader->epoch = reader->route.leader = -1;
     attachment_init(&reader->attachment, bus, name, partition, ATTACH_READ);
     buf_init(&reader->compressed);
     buf_init(&reader->decompressed);
+    buf_init(&reader->aligned);
     return reader;
 }
 
@@ -48,6 +51,7 @@ reader_free(struct partition_reader **reader)
     fetch_state_reset(&old->fetch);
     buf_fini(&old->compressed);
     buf_fini(&old->decompressed);
+    buf_fini(&old->aligned);
     free(old->topic);
     free(old);
 }
@@ -135,6 +139,14 @@ reader_set_position(struct partition_reader *reader, int64_t offset)
     reader->retry_ns = 0;
     cursor_seek(&reader->cursor, offset);
     fetch_state_reset(&reader->fetch);
+}
+
+void
+reader_note_reset(struct partition_reader *reader, int64_t from)
+{
+    if (reader->reset_from < 0)
+        reader->reset_from = from;
+    reader->reset_to = reader->position;
 }
 
 int
@@ -278,8 +290,12 @@ reset_position(struct partition_reader *reader, const struct bus_consumer *consu
     if (consumer->settings.auto_offset_reset == SETTING_RESET_NONE)
         return report_error(reader, -BUS_ERR_OFFSET_OUT_OF_RANGE);
     bool earliest = consumer->settings.auto_offset_reset == SETTING_RESET_EARLIEST;
+    int64_t from = reader->position;
     int rc = reader_seek(reader, consumer, earliest ? BUS_OFFSET_BEGINNING : BUS_OFFSET_END);
-    return rc < 0 ? report_error(reader, rc) : 1;
+    if (rc < 0)
+        return report_error(reader, rc);
+    reader_note_reset(reader, from);
+    return 1;
 }
 
 /* Reports a batch that failed validation. The position stays, so the next read hits it again. */
@@ -405,6 +421,10 @@ report_needs_seek(struct partition_reader *reader)
 static int
 advance(struct partition_reader *reader, struct bus_consumer *consumer)
 {
+    if (__builtin_expect(reader->reset_from >= 0, 0))
+        report_reset(consumer, reader);
+    if (__builtin_expect(reader->is_fetching != reader->reported_fetching, 0))
+        report_path(consumer, reader);
     if (__builtin_expect(reader->retry_ns != 0, 0)) {
         if (clock_mono_ns() < reader->retry_ns)
             return 0;
@@ -476,6 +496,61 @@ take_records(struct partition_reader *reader, struct bus_record *records, int ma
     return taken;
 }
 
+static bool
+is_misaligned(const void *value)
+{
+    return (uintptr_t)value % VALUE_ALIGNMENT != 0;
+}
+
+/* Copies the values that are not aligned. Returns their number, or NO_MEMORY. */
+static int
+align_values(struct partition_reader *reader, struct bus_record *records, int count)
+{
+    size_t bytes = 0;
+    for (int i = 0; i < count; i++)
+        if (is_misaligned(records[i].value))
+            bytes += (size_t)records[i].value_size + VALUE_ALIGNMENT;
+    if (bytes == 0)
+        return 0;
+    buf_clear(&reader->aligned);
+    if (buf_reserve(&reader->aligned, bytes) < 0)
+        return err_no_memory();
+    uint8_t *at = reader->aligned.data;
+    int copied = 0;
+    for (int i = 0; i < count; i++) {
+        if (!is_misaligned(records[i].value))
+            continue;
+        at += -(uintptr_t)at % VALUE_ALIGNMENT;
+        records[i].value = memcpy(at, records[i].value, records[i].value_size);
+        at += records[i].value_size;
+        copied++;
+    }
+    return copied;
+}
+
+/* Aligns and counts the records that a read is about to return. Returns `count` or an error. */
+static int
+finish_read(struct partition_reader *reader, struct bus_consumer *consumer,
+    struct bus_record *records, int count)
+{
+    struct consumer_counters *counters = &consumer->counters;
+    if (consumer->settings.value_alignment == SETTING_ALIGNMENT_16) {
+        int copied = align_values(reader, records, count);
+        if (copied < 0) {
+            reader_set_position(reader, records[0].offset);
+            return report_error(reader, copied);
+        }
+        consumer_count(&counters->copied_values, (uint64_t)copied);
+    }
+    uint64_t bytes = 0;
+    for (int i = 0; i < count; i++)
+        bytes += (uint64_t)records[i].key_size + records[i].value_size;
+    consumer_count(&counters->bytes, bytes);
+    consumer_count(reader->is_fetching ? &counters->broker_records : &counters->direct_records,
+        (uint64_t)count);
+    return count;
+}
+
 int
 reader_read(struct partition_reader *reader, struct bus_consumer *consumer,
     struct bus_record *records, int max)
@@ -499,7 +574,7 @@ reader_read(struct partition_reader *reader, struct bus_consumer *consumer,
         }
         int taken = take_records(reader, records, max);
         if (taken != 0)
-            return taken;
+            return taken < 0 ? taken : finish_read(reader, consumer, records, taken);
     }
 }
 

@@ -41,8 +41,11 @@ apply_epoch_end(struct partition_reader *reader, struct epoch_end end, bool may_
         reader->truncated_at = end.offset;
         return;
     }
+    int64_t from = reader->position;
     reader->epoch = end.epoch;
-    reader_set_position(reader, is_truncated ? end.offset : reader->position);
+    reader_set_position(reader, is_truncated ? end.offset : from);
+    if (is_truncated)
+        reader_note_reset(reader, from);
 }
 
 static bool
@@ -363,10 +366,14 @@ reset_position(struct partition_reader *reader, const struct bus_consumer *consu
                                        (long long)reader->position));
     bool earliest = consumer->settings.auto_offset_reset == SETTING_RESET_EARLIEST;
     int64_t offset = earliest ? BUS_OFFSET_BEGINNING : BUS_OFFSET_END;
+    int64_t from = reader->position;
     int rc = reader_resolve(reader, consumer, reader_deadline_ns(), &offset);
     if (rc == 0)
         rc = reader_seek(reader, consumer, offset);
-    return rc < 0 ? reader_fail(reader, rc) : 1;
+    if (rc < 0)
+        return reader_fail(reader, rc);
+    reader_note_reset(reader, from);
+    return 1;
 }
 
 /* Handles an error of the fetcher. Returns like reader_refill(). */

@@ -7,6 +7,7 @@
 #include "consumer/commit.h"
 #include "consumer/membership.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -48,9 +49,34 @@ reader_list_add(struct reader_list *list, struct partition_reader *reader)
 }
 
 static void
+log_change(struct bus_consumer *consumer, enum bus_rebalance what, const struct reader_list *list)
+{
+    const char *group = consumer->settings.group_id;
+    char names[200];
+    size_t n = 0;
+    for (size_t i = 0; i < list->count && n < sizeof names; i++)
+        n += (size_t)snprintf(names + n, sizeof names - n, "%s%s-%d", i > 0 ? ", " : "",
+            list->items[i]->topic, list->items[i]->partition);
+    const char *more = n < sizeof names ? "" : "...";
+    if (what == BUS_LOST)
+        client_log(consumer->bus, BUS_LOG_WARNING,
+            "group %s: lost %s%s, because the membership has ended; records after the last commit "
+            "will be read again",
+            group, names, more);
+    else
+        client_log(consumer->bus, BUS_LOG_INFO, "group %s: %s %s%s", group,
+            what == BUS_ASSIGNED ? "assigned" : "revoked", names, more);
+}
+
+static void
 run_callback(struct bus_consumer *consumer, enum bus_rebalance what, const struct reader_list *list)
 {
-    if (!consumer->rebalanced || list->count == 0)
+    if (list->count == 0)
+        return;
+    log_change(consumer, what, list);
+    if (what == BUS_LOST)
+        consumer_count(&consumer->counters.lost_partitions, list->count);
+    if (!consumer->rebalanced)
         return;
     for (size_t i = 0; i < list->count; i++)
         list->callback_args[i] = (struct bus_assignment){.topic = list->items[i]->topic,
@@ -190,9 +216,13 @@ open_added(struct membership *membership, struct assignment_change *change)
     }
     for (size_t i = 0; i < count; i++) {
         struct partition_reader *reader;
+        const char *topic = offsets[i].topic;
         rc = open_reader(consumer, &offsets[i], change->epochs[i], &reader);
         if (rc == 0)
             reader_list_add(&change->added, reader);
+        else if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION &&
+                 membership_is_pattern_match(membership, topic))
+            change->missing = true; /* just deleted, which is no error */
         else
             record_failure(change, rc);
     }

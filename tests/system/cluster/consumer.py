@@ -94,6 +94,9 @@ def same_records(brokers):
         member = assigned(broker, "same", offset=4999)
         expect_offsets([4999], member)
         assert is_in_place(member, broker, "same") == (broker is not other), broker
+        path = "broker" if broker is other else "direct"
+        assert member.do("path same 0")[0].startswith(f"path {path} ")
+        assert member.counters()[f"{path}_records"] == 1
         assert member.offset("end same 0") == 5000
         member.end()
 
@@ -109,7 +112,8 @@ def deleted_topic(brokers):
     for broker, member in zip(brokers, members):
         # An administrative request leaves the broker's metadata up to date.
         broker.busctl("topic", "alter", "deleted", "-c", "retention.ms=3600000")
-        member.do("commit")
+        member.do("async")
+        member.do("commit")  # also waits for the asynchronous one
         assert member.offset("committed deleted 0") == -1, broker
         poll_until_error(member, "UNKNOWN_TOPIC_OR_PARTITION", "deleted")
         assert not member.read
@@ -200,6 +204,7 @@ def unclean_election(brokers):
     leader.start()
     brokers.wait_healthy()
     expect_offsets(range(3, 13), *rewinding)
+    assert [member.counters()["offset_resets"] for member in rewinding] == [1, 1]
     for member in strict:
         poll_until_error(member, "OFFSET_OUT_OF_RANGE", "truncated at offset 3")
         member.do("seek unclean 0 3")
@@ -241,9 +246,35 @@ def group_on_all_brokers(brokers):
     end(*others)
 
 
+def killed_members(brokers):
+    """Two of the three members reach the coordinator through a tunnel."""
+    settings = ("group.id=dying", "session.timeout.ms=1800000")
+    members = [group_member.subscribed(b, *settings, topics="^dying") for b in brokers]
+    create(brokers, "dying", 2, partitions=3)
+    poll_until(lambda: all(len(member.owned) == 1 for member in members), *members)
+    while members:
+        members.pop().process.kill()
+        poll_until(lambda: not members or sum(len(m.owned) for m in members) == 3, *members)
+    describe = ("group", "describe", "dying")
+    brokers.until(lambda: brokers.node(1).json(*describe)[0]["state"] == "Empty", "an empty group")
+
+
+def fetching_consumer_reports_reset(brokers):
+    leader, _, (other, _) = create(brokers, "cut", 1)
+    send(leader, "cut", 5)
+    leader.busctl("topic", "delete-records", "-y", "--before", "offset", "4", "cut")
+    member = assigned(other, "cut", offset=1)
+    member.do("verbose")
+    assert member.do("poll -1") == ["reset cut 0 1 4", "read cut 0 4"]
+    assert "cut-0: fetching from the leader: the local broker has no" in member.process.err()
+    member.end()
+
+
 with cluster.Cluster(3, settings=SETTINGS) as shared:
     tap.run("every broker returns the same records, in place or by Fetch", same_records, shared)
     tap.run("every broker reports a topic that was deleted and recreated", deleted_topic, shared)
+    tap.run("a fetching consumer reports a reset", fetching_consumer_reports_reset, shared)
+    tap.run("a killed member on any broker is removed at once", killed_members, shared)
     tap.run("a consumer on any broker loses its access", revoked_access, shared)
     tap.run("consumers continue when the leader is killed", killed_leader, shared)
     tap.run("a consumer leaves a stalled follower, and returns", stalled_follower, shared)

@@ -83,7 +83,7 @@ def session_timeout():
         bus.busd.signal(signal.SIGSTOP)
         bus.busd.wait_stopped()
         poll_until_event(one, "lost")
-        assert one.owned == {}
+        assert one.owned == {} and one.counters()["lost_partitions"] == 1
         bus.busd.signal(signal.SIGCONT)
         poll_until(lambda: one.owned, one)
         assert one.events == ["assigned t 0 0", "lost t 0 5", "assigned t 0 0"], one.events

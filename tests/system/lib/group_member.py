@@ -8,7 +8,6 @@ import harness
 SETTINGS = {"group.min.session.timeout.ms": 200, "group.initial.rebalance.delay.ms": 0}
 MEMBER = (
     "group.id=g",
-    "auto.offset.reset=earliest",
     "heartbeat.interval.ms=50",
     "enable.auto.commit=false",
     "metadata.max.age.ms=100",
@@ -77,6 +76,10 @@ class Member:
     def generation(self):
         (line,) = self.do("member")
         return int(line.split()[1])
+
+    def counters(self):
+        (line,) = self.do("counters")
+        return {name: int(value) for name, value in (w.split("=") for w in line.split()[1:])}
 
     def partitions(self, topic="t"):
         return sorted(int(p) for name, p in self.owned if name == topic)

@@ -18,6 +18,10 @@
  *   seek TOPIC PARTITION OFFSET          pause TOPIC PARTITION   resume TOPIC PARTITION
  *   member                     prints "member GENERATION ID"
  *   link                       prints "connected" or "disconnected"
+ *   path TOPIC PARTITION       prints "path direct|broker REASON"
+ *   counters                   prints "counters NAME=VALUE…"
+ *   verbose                    from now on, prints "reset TOPIC PARTITION FROM TO", and writes
+ *                              log messages to standard error as "LEVEL MESSAGE"
  *   close
  *
  * Callbacks print "assigned|revoked|lost TOPIC PARTITION OFFSET" and "stored COUNT ERROR TEXT".
@@ -77,6 +81,60 @@ on_commit(void *context, struct bus_consumer *from, int rc, const struct bus_ass
     printf(
         "stored %zu %s %s\n", count, rc < 0 ? bus_err_name(rc) : "NONE", rc < 0 ? bus_error() : "");
     maybe_hang();
+}
+
+static void
+on_reset(void *context, const char *topic, int32_t partition, int64_t from, int64_t to)
+{
+    (void)context;
+    printf("reset %s %d %" PRId64 " %" PRId64 "\n", topic, (int)partition, from, to);
+}
+
+static void
+on_log(void *context, enum bus_log_level level, const char *message)
+{
+    (void)context;
+    fprintf(stderr, "%d %s\n", (int)level, message);
+}
+
+static int
+do_verbose(void)
+{
+    bus_on_reset(consumer, on_reset, NULL);
+    bus_on_log(bus, on_log, NULL);
+    return 0;
+}
+
+static int
+do_counters(void)
+{
+    struct bus_consumer_counters counters;
+    bus_consumer_get_counters(consumer, &counters);
+    fputs("counters", stdout);
+#define PRINT(name) printf(" " #name "=%" PRIu64, counters.name)
+    PRINT(records);
+    PRINT(bytes);
+    PRINT(direct_records);
+    PRINT(broker_records);
+    PRINT(offset_resets);
+    PRINT(skipped_records);
+    PRINT(rebalances);
+    PRINT(lost_partitions);
+    PRINT(commits);
+    PRINT(failed_commits);
+#undef PRINT
+    putchar('\n');
+    return 0;
+}
+
+static int
+do_path(const char *topic, int32_t partition)
+{
+    const char *reason;
+    int path = bus_consumer_path(consumer, topic, partition, &reason);
+    if (path >= 0)
+        printf("path %s %s\n", path == BUS_PATH_DIRECT ? "direct" : "broker", reason);
+    return path;
 }
 
 static int
@@ -162,6 +220,8 @@ do_partition_command(
         return bus_assign(consumer, &assignment, 1);
     if (strcmp(verb, "seek") == 0)
         return bus_seek(consumer, topic, partition, offset);
+    if (strcmp(verb, "path") == 0)
+        return do_path(topic, partition);
     if (strcmp(verb, "pause") == 0)
         return bus_pause(consumer, topic, partition);
     if (strcmp(verb, "resume") == 0)
@@ -187,6 +247,10 @@ dispatch_command(const char *const *words, int count)
         return bus_unsubscribe(consumer);
     if (strcmp(verb, "member") == 0)
         return do_member();
+    if (strcmp(verb, "verbose") == 0)
+        return do_verbose();
+    if (strcmp(verb, "counters") == 0)
+        return do_counters();
     if (strcmp(verb, "link") == 0) {
         puts(bus_connected(bus) ? "connected" : "disconnected");
         return 0;

@@ -266,6 +266,26 @@ test_bad_calls(void)
 }
 
 static void
+test_aligned_values(void)
+{
+    set_up((const char *const[]){"value.alignment", "16", NULL});
+    append(100, 0, CODEC_NONE);
+    append(100, 100, CODEC_ZSTD);
+    CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+    for (int first = 0; first < 200; first += 50) {
+        expect(first, 50, 50);
+        for (int i = 0; i < 50; i++)
+            CU_ASSERT_EQUAL((uintptr_t)records[i].value % 16, 0);
+    }
+    struct bus_consumer_counters counters;
+    bus_consumer_get_counters(consumer, &counters);
+    CU_ASSERT_EQUAL(counters.records, 200);
+    /* Some values happen to be aligned in place. */
+    CU_ASSERT(counters.copied_values > 0 && counters.copied_values < 200);
+    tear_down();
+}
+
+static void
 test_out_of_range(void)
 {
     set_up((const char *const[]){"auto.offset.reset", "earliest", NULL});
@@ -727,6 +747,7 @@ static const struct unit_case cases[] = {
     {"finds the end although its control page was replaced", test_seek_after_rebuild},
     {"returns record headers", test_headers},
     {"rejects invalid calls", test_bad_calls},
+    {"aligns values on request", test_aligned_values},
     {"applies auto.offset.reset", test_out_of_range},
     {"applies auto.offset.reset when the log start advances", test_start_moves_on},
     {"skips paused partitions", test_pause},

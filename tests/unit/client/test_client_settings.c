@@ -126,7 +126,7 @@ test_promised_defaults(void)
         {"delivery.timeout.ms", "120000"},
         {"max.in.flight.requests.per.connection", "5"},
         {"retries", "2147483647"},
-        {"auto.offset.reset", "latest"},
+        {"auto.offset.reset", "earliest"},
         {"enable.auto.commit", "true"},
         {"auto.commit.interval.ms", "5000"},
         {"session.timeout.ms", "45000"},
