@@ -17,6 +17,7 @@ FORMAT = "%p %o\\n"
 class Group:
     def __init__(self, broker, name, strategy):
         self.broker, self.name, self.sent = broker, name, 0
+        self.subscription = name
         self.settings = []
         for setting in (f"partition.assignment.strategy={strategy}", "heartbeat.interval.ms=100"):
             self.settings += ["-X", setting]
@@ -25,7 +26,7 @@ class Group:
 
     def kcat(self):
         command = ["kcat", "-u", "-b", self.broker.address, "-G", self.name, "-f", FORMAT]
-        return self.broker.spawn([*command, *self.settings, self.name])
+        return self.broker.spawn([*command, *self.settings, self.subscription])
 
     def busctl(self):
         program = harness.BUILD / "tools/busctl/busctl"
@@ -39,7 +40,7 @@ class Group:
             "-f",
             FORMAT,
         ]
-        return self.broker.spawn([*command, *self.settings, self.name])
+        return self.broker.spawn([*command, *self.settings, self.subscription])
 
     def wait_assigned(self, local, count):
         """Waits until the libbus member reports that it owns `count` partitions."""
@@ -93,9 +94,28 @@ def libbus_leads(broker, strategy):
     assert other.stop() == 0, other.tail()
 
 
+def patterns(broker, leader_kind):
+    """Both members subscribe by pattern, and a second topic comes and goes."""
+    group = Group(broker, f"pattern-{leader_kind}", "range")
+    group.subscription = f"^{group.name}.*"
+    first = getattr(group, leader_kind)()
+    group.produce_and_read(first)
+    local, other = (first, group.kcat()) if leader_kind == "busctl" else (group.busctl(), first)
+    group.wait_assigned(local, PARTITIONS // 2)
+    broker.bus.busctl("topic", "create", f"{group.name}-new")
+    broker.bus.busctl("produce", f"{group.name}-new", stdin="x\n")
+    local.until(lambda p: f"{group.name}-new-0@" in p.err() or "-new [0]" in other.err(), "the topic")
+    broker.bus.busctl("topic", "delete", "-y", f"{group.name}-new")
+    group.produce_and_read(local, other)
+    other.stop()
+    assert local.stop() == 0, local.tail()
+
+
 kafka_bus.needs("kcat")
 with kafka_bus.Broker() as shared:
     for name in ("range", "roundrobin", "cooperative-sticky"):
         tap.run(f"{name}: kcat leads", kcat_leads, shared, name)
         tap.run(f"{name}: libbus leads", libbus_leads, shared, name)
+    for kind in ("kcat", "busctl"):
+        tap.run(f"patterns: {kind} leads", patterns, shared, kind)
 tap.done()

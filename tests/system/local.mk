@@ -51,8 +51,10 @@ SYSTEM_TESTS = \
 	tests/system/fault/upgrade.py \
 	tests/system/group/groups.py \
 	tests/system/group/groups_wire.py \
+	tests/system/group/local_members.py \
 	tests/system/group/member_commits.py \
 	tests/system/group/members.py \
+	tests/system/group/subscriptions.py \
 	tests/system/lib/checker_test.py \
 	tests/system/lib/tap_test.py \
 	tests/system/network/fairness.py \

@@ -67,6 +67,7 @@ static const char *const examples[] = {
     "$0 consume -o -5 -p 0 -e orders",
     "$0 consume -o @-1h:@-30m logs",
     "$0 consume -G billing orders payments",
+    "$0 consume -G audit '^orders|^payments'",
     NULL,
 };
 
@@ -128,8 +129,12 @@ expect_topics(struct opts *opts, bool is_member)
 {
     int code = opts_expect(opts, 1, -1, is_member ? "topic names" : "topic name");
     char **topics = opts_arguments(opts);
-    if (code != CTL_OK || is_member || !topics[1])
+    if (code != CTL_OK || is_member)
         return code;
+    if (topics[0][0] == '^')
+        return ctl_usage(opts->ctl, "the pattern '%s' requires -G GROUP", topics[0]);
+    if (!topics[1])
+        return CTL_OK;
     return ctl_usage(
         opts->ctl, "unexpected argument '%s': reading several topics requires -G GROUP", topics[1]);
 }
@@ -226,6 +231,7 @@ run_standalone(struct ctl *ctl, struct opts *opts, struct consume *consume, stru
     int rc = bus_consumer_open(bus, consume->config, &consume->consumer);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
+    bus_on_reset(consume->consumer, consume_report_reset, ctl);
     code = consume_ranges_assign(ctl, consume->consumer, &consume->ranges);
     if (code == CTL_OK) {
         interrupt_catch(consume->consumer);

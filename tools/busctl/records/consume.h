@@ -57,6 +57,10 @@ bool consume_ranges_done(
 /** Prints a record with `format`, or as JSON. Returns an exit code; the caller checks ferror(). */
 int consume_print(struct ctl *ctl, const struct format *format, const struct bus_record *record);
 
+/** Implements bus_reset_callback: reports the reset on stderr. `context` is the struct ctl. */
+void consume_report_reset(
+    void *context, const char *topic, int32_t partition, int64_t from, int64_t to);
+
 /** Returns true if stdout is a pipe whose reader has closed it. Does not write to it. */
 bool consume_stdout_is_closed(void);
 

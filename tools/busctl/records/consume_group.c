@@ -37,6 +37,7 @@ struct group_consumer {
     int64_t commit_ms;        /* time of the next periodic commit */
     int32_t empty_generation; /* generation with an empty assignment; -1: not empty */
     int64_t empty_ms;         /* when the assignment became empty */
+    bool reported_empty;      /* see report_no_assignment() */
     bool needs_commit;        /* records printed or partitions assigned since the last commit */
     bool partly_printed;      /* printing failed in the middle of a poll's records */
     bool stdout_closed;       /* buffered output will never be read */
@@ -147,6 +148,19 @@ has_no_assignment(struct group_consumer *g)
     return generation >= 0 && clock_mono_ms() - g->empty_ms >= EMPTY_MS;
 }
 
+/** Says once that the member has nothing to read: a mistyped pattern should not hang silently. */
+static void
+report_no_assignment(struct group_consumer *g)
+{
+    if (g->reported_empty || !has_no_assignment(g))
+        return;
+    g->reported_empty = true;
+    ctl_note(g->ctl,
+        "group %s: no partitions are assigned to this member: no topic matches, or other members "
+        "have all partitions",
+        g->request->group);
+}
+
 static bool
 is_at_end(struct group_consumer *g)
 {
@@ -217,6 +231,7 @@ consume_loop(struct group_consumer *g)
         if (code == CTL_OK && g->needs_commit && clock_mono_ms() >= g->commit_ms &&
             bus_connected(g->bus))
             code = commit(g, false);
+        report_no_assignment(g);
     }
     return code;
 }
@@ -226,6 +241,8 @@ static int
 check_topics(struct ctl *ctl, struct bus *bus, const struct consume_group *request)
 {
     for (size_t i = 0; i < request->topic_count; i++) {
+        if (request->topics[i][0] == '^')
+            continue;
         struct bus_topics *topics;
         int rc = bus_topics_fetch(bus, request->topics[i], &topics);
         if (rc == 0)
@@ -242,6 +259,7 @@ static int
 run(struct group_consumer *g)
 {
     bus_on_rebalance(g->consumer, on_rebalance, g);
+    bus_on_reset(g->consumer, consume_report_reset, g->ctl);
     int rc = bus_subscribe(
         g->consumer, (const char *const *)g->request->topics, g->request->topic_count);
     if (rc < 0)

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Prints a consumed record as formatted text or JSON.
+ * Prints a consumed record as formatted text or JSON, and reports offset resets.
  */
 #include "busctl/records/consume.h"
 
@@ -45,6 +45,22 @@ consume_print(struct ctl *ctl, const struct format *format, const struct bus_rec
     else if (print_json(ctl->out, record) != CTL_OK)
         return ctl_no_memory(ctl);
     return CTL_OK;
+}
+
+void
+consume_report_reset(void *context, const char *topic, int32_t partition, int64_t from, int64_t to)
+{
+    const struct ctl *ctl = context;
+    if (to > from)
+        ctl_note(ctl,
+            "%s-%d: skipped offsets %lld to %lld, because records were deleted before they were "
+            "read",
+            topic, (int)partition, (long long)from, (long long)to - 1);
+    else
+        ctl_note(ctl,
+            "%s-%d: went back from offset %lld to %lld, because the log ends before that position "
+            "or was truncated",
+            topic, (int)partition, (long long)from, (long long)to);
 }
 
 bool

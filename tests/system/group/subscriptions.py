@@ -1,0 +1,153 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests subscriptions by pattern, the assignment of whole topics, and what a consumer reports:
+offset resets, log messages and counters."""
+
+import signal
+
+import harness
+import tap
+from group_member import Member, create_topic, poll_until, poll_until_error, send, start_bus
+from group_member import subscribed
+
+ALL, BEGINNING, END = -2, -2, -1
+RARELY = "metadata.max.age.ms=3600000"  # no case may depend on the periodic refresh
+
+
+def topics_of(*members):
+    return sorted(topic for member in members for topic, _ in member.owned)
+
+
+def follows_topics(bus, strategy):
+    """Every poll must succeed, also when a topic is deleted."""
+    name = strategy[:5]
+    a, b, c = (f"{name}.{n}" for n in range(3))
+    settings = (RARELY, f"group.id={name}", f"partition.assignment.strategy={strategy}")
+    settings += ("allow.auto.create.topics=true",)
+    one, two = (subscribed(bus, *settings, topics=f"^{name}\\.[0-9]+$") for _ in range(2))
+    poll_until(lambda: one.generation() == two.generation() > 0, one, two)
+    for topic in (f"x{a}", f"{a}x", a, b):
+        create_topic(bus, topic, records=1)
+    poll_until(lambda: {r[0] for r in one.read + two.read} == {a, b}, one, two)
+    bus.busctl("topic", "alter", b, "-p", "2")
+    poll_until(lambda: topics_of(one, two) == [a, b, b], one, two)
+    bus.busctl("topic", "delete", "-y", a)
+    poll_until(lambda: topics_of(one, two) == [b, b], one, two)
+    bus.kill()
+    bus.start()
+    create_topic(bus, c)
+    poll_until(lambda: topics_of(one, two) == [b, b, c], one, two)
+    assert a not in bus.busctl("topic", "list").stdout.split()
+    one.end()
+    two.end()
+
+
+def names_and_patterns(bus):
+    for topic in ("named", "both", "bother"):
+        create_topic(bus, topic)
+    one = subscribed(bus, RARELY, "group.id=mixed", topics="^__ named both ^both")
+    poll_until(lambda: one.owned, one)
+    assert topics_of(one) == ["both", "bother", "named"] and one.generation() == 1
+    one.expect_error("subscribe ^a(", "INVALID_ARGUMENT", "^a(", "POSIX")
+    one.expect_error("subscribe ^a\\d+", "INVALID_ARGUMENT", "[0-9]")
+    one.do("subscribe ^bother")
+    poll_until(lambda: topics_of(one) == ["bother"], one)
+    assert one.counters()["rebalances"] == 2
+    one.end()
+
+
+def busctl_takes_patterns(bus):
+    create_topic(bus, "cli.a", records=2)
+    create_topic(bus, "cli.b", records=1)
+    printed = bus.busctl("consume", "-G", "cli", "-e", "-f", "%t\\n", "^cli\\.").stdout
+    assert sorted(printed.split()) == ["cli.a", "cli.a", "cli.b"]
+    assert "no topic matches" in bus.busctl("consume", "-G", "cli", "-e", "^typo").stderr
+    assert "requires -G" in bus.busctl("consume", "^cli", check=False).stderr
+
+
+def whole_topic(bus):
+    create_topic(bus, "whole", partitions=2, records=3)
+    one = Member(bus, RARELY)
+    one.expect_error(f"assign absent {ALL} 0", "UNKNOWN_TOPIC_OR_PARTITION", "absent")
+    one.do(f"assign whole {ALL} {END}")
+    assert [one.offset(f"position whole {n}") for n in range(2)] == [3, 0]
+    # One poll finds the partition, and reads it from its beginning.
+    one.send("poll -1")
+    bus.busctl("topic", "alter", "whole", "-p", "3")
+    send(bus, "whole", 1, partition=2)
+    assert one.receive()[0] == "read whole 2 0"
+    one.do("wait 0")
+    one.do("poll 0")
+    bus.busctl("topic", "alter", "whole", "-p", "4")
+    send(bus, "whole", 1, partition=3)
+    while len(one.read) < 2:
+        assert one.do("wait 60000") == ["readable"]
+        one.do("poll 0")
+    assert one.read[1] == ("whole", 3, 0)
+    bus.busctl("topic", "delete", "-y", "whole")
+    poll_until_error(one, "UNKNOWN_TOPIC_OR_PARTITION", "whole")
+    one.end()
+
+
+def reports_resets(bus):
+    create_topic(bus, "cut", records=10)
+    Member(bus, "group.id=cut").do("commit cut 0 2")
+    Member(bus, "group.id=cli-cut").do("commit cut 0 2")
+    bus.busctl("topic", "delete-records", "-y", "--before", "offset", "7", "cut")
+    one = Member(bus, "group.id=cut")
+    one.do("verbose")
+    one.do("subscribe cut")
+    assert one.do("poll -1")[:3] == ["assigned cut 0 2", "reset cut 0 2 7", "read cut 0 7"]
+    one.do("commit")
+    assert "6 group cut: assigned cut-0\n4 cut-0: skipped offsets 2 to 6" in one.process.err()
+    counters = {name: value for name, value in one.counters().items() if value}
+    expected = {"records": 3, "bytes": 3, "direct_records": 3, "rebalances": 1, "commits": 1}
+    assert counters == {**expected, "offset_resets": 1, "skipped_records": 5}, counters
+    assert one.do("path cut 0")[0].startswith("path direct ")
+    one.expect_error("path cut 1", "WRONG_STATE")
+    one.do("seek cut 0 20")
+    assert one.do("poll -1")[0] == "reset cut 0 20 7"
+    assert one.counters()["skipped_records"] == 5
+    one.end()
+    said = bus.busctl("consume", "-G", "cli-cut", "-e", "cut").stderr
+    assert "cut-0: skipped offsets 2 to 6" in said, said
+
+
+def busctl_reports_resets(bus):
+    create_topic(bus, "overtaken", records=1)
+    command = [bus.program("busctl"), "--socket", bus.socket, "consume", "-c", "2", "overtaken"]
+    reader = bus.spawn(command, "reader", env=bus.environment())
+    reader.wait_for_line("^0$")
+    reader.signal(signal.SIGSTOP)
+    reader.wait_stopped()
+    send(bus, "overtaken", 5)
+    bus.busctl("topic", "delete-records", "-y", "--before", "offset", "5", "overtaken")
+    reader.signal(signal.SIGCONT)
+    assert reader.wait() == 0 and reader.lines() == ["0", "4"], reader.tail()
+    assert "overtaken-0: skipped offsets 1 to 4" in reader.err(), reader.tail()
+
+
+def logs_failed_commits(bus):
+    """The group has a member, so it rejects the automatic commits of another consumer."""
+    create_topic(bus, "taken", records=1)
+    owner = subscribed(bus, "group.id=taken", topics="taken")
+    poll_until(lambda: owner.owned, owner)
+    one = Member(bus, "group.id=taken", "enable.auto.commit=true", "auto.commit.interval.ms=10")
+    one.do("verbose")
+    one.do(f"assign taken 0 {BEGINNING}")
+    poll_until(lambda: one.counters()["failed_commits"] >= 2, one)
+    assert one.process.err().count("4 cannot commit offsets: group taken") == 1, one.process.err()
+    one.end()
+    owner.end()
+
+
+with harness.Bus() as shared:
+    start_bus(shared)
+    for each in ("range", "cooperative-sticky"):
+        tap.run(f"{each}: a pattern follows new and deleted topics", follows_topics, shared, each)
+    tap.run("a subscription mixes names and patterns", names_and_patterns, shared)
+    tap.run("busctl consume -G takes patterns", busctl_takes_patterns, shared)
+    tap.run("a whole topic is assigned, with its later partitions", whole_topic, shared)
+    tap.run("a reset reaches the callback, the log and the counters", reports_resets, shared)
+    tap.run("busctl consume reports skipped records", busctl_reports_resets, shared)
+    tap.run("failed automatic commits are logged once", logs_failed_commits, shared)
+tap.done()
