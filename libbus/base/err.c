@@ -11,6 +11,9 @@
 #include <stdio.h>
 #include <string.h>
 
+/* A message is composed in a buffer of this size first, because an argument may be the old one. */
+enum { DRAFT_BYTES = ERR_TEXT_BYTES_MAX + 1 };
+
 static _Thread_local char thread_message[ERR_TEXT_BYTES_MAX];
 
 struct error_def {
@@ -69,14 +72,27 @@ err_text(void)
     return thread_message;
 }
 
+/* Sets the message to `text`. If that is too long, cuts it between two UTF-8 characters. */
+static void
+store(const char *text)
+{
+    size_t length = strnlen(text, sizeof thread_message - 1);
+    while (length > 0 && ((unsigned char)text[length] & 0xc0) == 0x80)
+        length--;
+    memcpy(thread_message, text, length);
+    thread_message[length] = '\0';
+}
+
 int
 err_set(enum bus_err code, const char *format, ...)
 {
     MUST((int)code > 0);
+    char text[DRAFT_BYTES];
     va_list args;
     va_start(args, format);
-    vsnprintf(thread_message, sizeof thread_message, format, args);
+    vsnprintf(text, sizeof text, format, args);
     va_end(args);
+    store(text);
     return -(int)code;
 }
 
@@ -121,14 +137,51 @@ errno_hint(int errnum)
 int
 err_sys(int errnum, const char *format, ...)
 {
+    char text[DRAFT_BYTES];
     va_list args;
     va_start(args, format);
-    int used = vsnprintf(thread_message, sizeof thread_message, format, args);
+    vsnprintf(text, sizeof text, format, args);
     va_end(args);
-    if (used >= 0 && used < ERR_TEXT_BYTES_MAX)
-        snprintf(thread_message + used, sizeof thread_message - (size_t)used, ": %s%s",
-            strerror(errnum), errno_hint(errnum));
-    return -(int)err_from_errno(errnum);
+    return err_set(err_from_errno(errnum), "%s: %s%s", text, strerror(errnum), errno_hint(errnum));
+}
+
+/* Returns the length of the first part of a message. Parts are separated by ": ". */
+static size_t
+part_length(const char *text)
+{
+    const char *end = strstr(text, ": ");
+    return end ? (size_t)(end - text) : strlen(text);
+}
+
+static const char *
+next_part(const char *text)
+{
+    text += part_length(text);
+    return *text ? text + 2 : text;
+}
+
+/* Returns true if the first part of `part` is also a part of `text`. */
+static bool
+has_part(const char *text, const char *part)
+{
+    size_t length = part_length(part);
+    for (; *text; text = next_part(text))
+        if (part_length(text) == length && memcmp(text, part, length) == 0)
+            return true;
+    return false;
+}
+
+/* Sets the message to `head`, followed by the parts of `tail` that `head` does not have. */
+static void
+store_joined(const char *head, const char *tail)
+{
+    char text[DRAFT_BYTES];
+    int used = snprintf(text, sizeof text, "%s", head);
+    for (; *tail && used >= 0 && used < DRAFT_BYTES; tail = next_part(tail))
+        if (!has_part(head, tail))
+            used += snprintf(
+                text + used, sizeof text - (size_t)used, ": %.*s", (int)part_length(tail), tail);
+    store(text);
 }
 
 int
@@ -136,22 +189,15 @@ err_prefix(int rc, const char *format, ...)
 {
     if (rc >= 0)
         return rc;
-    char cause[ERR_TEXT_BYTES_MAX];
-    memcpy(cause, thread_message, sizeof cause);
+    char prefix[DRAFT_BYTES];
     va_list args;
     va_start(args, format);
-    int used = vsnprintf(thread_message, sizeof thread_message, format, args);
+    vsnprintf(prefix, sizeof prefix, format, args);
     va_end(args);
-    if (used < 0 || used >= ERR_TEXT_BYTES_MAX)
-        return rc;
-    /* Do not repeat a prefix that a callee has already added. */
-    bool has_prefix = strncmp(cause, thread_message, (size_t)used) == 0 &&
-                      (cause[used] == ':' || cause[used] == ' ');
-    if (has_prefix)
-        memcpy(thread_message, cause, sizeof cause);
-    else
-        snprintf(thread_message + used, sizeof thread_message - (size_t)used, ": %.*s",
-            ERR_TEXT_BYTES_MAX - used, cause);
+    /* "topic a is full" does not need the prefix "topic a". */
+    size_t length = strlen(prefix);
+    if (strncmp(thread_message, prefix, length) != 0 || thread_message[length] != ' ')
+        store_joined(prefix, thread_message);
     return rc;
 }
 
@@ -160,14 +206,12 @@ err_hint(int rc, const char *format, ...)
 {
     if (rc >= 0)
         return rc;
-    char hint[ERR_TEXT_BYTES_MAX];
+    char hint[DRAFT_BYTES];
     va_list args;
     va_start(args, format);
     vsnprintf(hint, sizeof hint, format, args);
     va_end(args);
-    int used = (int)strlen(thread_message);
-    snprintf(thread_message + used, sizeof thread_message - (size_t)used, ": %.*s",
-        ERR_TEXT_BYTES_MAX - used, hint);
+    store_joined(thread_message, hint);
     return rc;
 }
 

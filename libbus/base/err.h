@@ -15,10 +15,7 @@
 
 enum { ERR_TEXT_BYTES_MAX = 512 }; /* including the NUL; longer messages are truncated */
 
-/**
- * Sets the message and returns -code. `code` must not be BUS_ERR_NONE, and no argument may be
- * err_text().
- */
+/** Sets the message and returns -code, which must not be 0. An argument may be err_text(). */
 int err_set(enum bus_err code, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
 /**
@@ -27,10 +24,13 @@ int err_set(enum bus_err code, const char *format, ...) __attribute__((format(pr
  */
 int err_sys(int errnum, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
-/** If rc < 0, prepends "prefix: " to the message unless it already has that prefix. Returns rc. */
+/**
+ * If rc < 0, prepends "prefix: " to the message. A part between colons that is in both appears only
+ * once, so callers need not know what their callees add. Returns rc.
+ */
 int err_prefix(int rc, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
-/** If rc < 0, appends ": hint" to the message, to suggest a fix. Returns rc. */
+/** If rc < 0, appends ": hint" to the message, likewise without repeating a part. Returns rc. */
 int err_hint(int rc, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
 /** Reports a failed allocation and returns -BUS_ERR_NO_MEMORY. */

@@ -61,6 +61,24 @@ test_hint(void)
 }
 
 static void
+test_never_garbled_or_repeated(void)
+{
+    int rc = err_set(BUS_ERR_SYSTEM, "the cause");
+    err_set(BUS_ERR_SYSTEM, "a much longer context (%s)", err_text());
+    CU_ASSERT_STRING_EQUAL(err_text(), "a much longer context (the cause)");
+    err_set(BUS_ERR_SYSTEM, "cause");
+    err_sys(EIO, "after the %s", err_text());
+    CU_ASSERT_STRING_EQUAL(err_text(), "after the cause: Input/output error");
+    err_set(BUS_ERR_SYSTEM, "timed out: t-0: no leader");
+    err_prefix(rc, "t-0: not delivered");
+    err_hint(rc, "start a broker");
+    err_hint(rc, "t-0: start a broker");
+    CU_ASSERT_STRING_EQUAL(err_text(), "t-0: not delivered: timed out: no leader: start a broker");
+    err_set(BUS_ERR_SYSTEM, "%*s\xe2\x82\xac", ERR_TEXT_BYTES_MAX - 3, "");
+    CU_ASSERT_EQUAL(strlen(err_text()), ERR_TEXT_BYTES_MAX - 3);
+}
+
+static void
 test_long_text_is_truncated(void)
 {
     char words[ERR_TEXT_BYTES_MAX + 2];
@@ -153,6 +171,7 @@ static const struct unit_case cases[] = {
     {"err_sys appends the description of errno", test_sys},
     {"a prefix is added only on failure, and only once", test_prefix},
     {"a hint is appended only on failure", test_hint},
+    {"a message is never garbled or repeated", test_never_garbled_or_repeated},
     {"a long message is truncated without overflow", test_long_text_is_truncated},
     {"names, texts and retriable take either sign", test_names},
     {"the unknown error is -1 on the wire", test_wire},
