@@ -109,6 +109,7 @@ libprotocol_la_SOURCES = \
 	libbus/protocol/frame.c \
 	libbus/protocol/frame.h \
 	libbus/protocol/frame_reader.c \
+	libbus/protocol/mediated.h \
 	libbus/protocol/schema.h \
 	libbus/protocol/uvarint.h \
 	libbus/protocol/wire.c \
@@ -212,7 +213,8 @@ libclient_la_SOURCES += \
 	libbus/producer/send.h \
 	libbus/producer/sender.c \
 	libbus/producer/writer_flush.c \
-	libbus/producer/writer_limits.c
+	libbus/producer/writer_limits.c \
+	libbus/producer/writer_report.c
 
 libclient_la_SOURCES += \
 	libbus/consumer/assign.c \

@@ -115,8 +115,8 @@ void bus_producer_set_partitioner(
  * attached on its first record.
  *
  * Fails with UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED, LIMIT_REACHED,
- * DAEMON_UNAVAILABLE or, with direct=require, DIRECT_UNAVAILABLE. Thread: any. Blocks: up to
- * `request.timeout.ms`.
+ * DAEMON_UNAVAILABLE or, with direct=require, DIRECT_UNAVAILABLE if none of those partitions can be
+ * written in place. Thread: any. Blocks: up to `request.timeout.ms`.
  */
 int bus_producer_topic(struct bus_producer *producer, const char *name, struct bus_topic **topic);
 
@@ -126,7 +126,8 @@ int bus_producer_topic(struct bus_producer *producer, const char *name, struct b
  * record, the topic's descriptors and mappings are released. Closing a topic is optional:
  * bus_producer_close() closes them all, and their handles must not be used afterwards.
  *
- * Thread: any, but not in a callback or during a loan. Blocks: no.
+ * Thread: any, but not in a callback or during a loan. Blocks: briefly, to append the open batches;
+ * never for a flush or an acknowledgment.
  */
 void bus_topic_close(struct bus_topic **topic);
 

@@ -463,6 +463,7 @@ apply_attach_response(struct attachment *attachment, struct conn_response *respo
     int rc = conn_server_error(body->error_code, body->error_message);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
+    attachment->mediated_reason = body->mediated_reason;
     if (attachment->access == ATTACH_WRITE && body->access != ATTACH_WRITE)
         return ATTACH_VIA_BROKER;
     if (body->access < (int8_t)attachment->access)

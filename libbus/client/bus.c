@@ -36,7 +36,7 @@ is_trusted_dir(const char *dir)
 
 enum {
     DIR_BYTES_MAX = 200,
-    DAEMON_POLL_MS = 20, /* between attempts to connect during daemon.wait.ms */
+    DAEMON_POLL_MS = 10, /* between attempts to connect during daemon.wait.ms */
 };
 
 /* The default socket paths that apply to this process, in the order in which they are tried. */

@@ -160,8 +160,8 @@ on_response(void *context, int rc, struct conn_response *response)
     pthread_mutex_lock(&producer->lock);
     writer->resolve_rc = rc;
     writer->resolve_response = response;
+    sender_wake_locked(writer, 0);
     pthread_mutex_unlock(&producer->lock);
-    sender_wake(writer, 0);
 }
 
 /* Takes the result of the request. Returns 0 with *response NULL if there is none yet. */
@@ -287,8 +287,10 @@ commit_advance(struct partition_writer *writer, int64_t now_ns)
 {
     struct writer_commit *commit = &writer->commit;
     int before = commit->batches;
-    if (before == 0)
+    if (before == 0) {
+        commit_cancel(writer); /* a request about batches that have expired */
         return NEVER_NS;
+    }
     if (writer->mode != WRITE_DIRECT)
         commit_doubt(writer);
     /* A restarted busd may have replaced the page without being able to fence it. */

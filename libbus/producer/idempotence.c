@@ -54,6 +54,7 @@ publish_id(struct bus_producer *producer, int64_t id, enum idempotence_state sta
     if (atomic_load_explicit(&producer->idempotence, memory_order_relaxed) ==
         IDEMPOTENCE_NEEDS_ID) {
         producer->producer_id = id;
+        producer->first_epoch = 0;
         /* Release: pairs with the load in fetch_id(); publishes producer_id. */
         atomic_store_explicit(&producer->idempotence, state, memory_order_release);
     }
@@ -106,8 +107,23 @@ idempotence_acquire_id(struct partition_writer *writer, unsigned flags, int64_t 
         return rc;
     pthread_mutex_lock(&producer->lock);
     writer->producer_id = producer->producer_id;
+    writer->epoch = producer->first_epoch;
     pthread_mutex_unlock(&producer->lock);
     return 0;
+}
+
+/* A new epoch, unlike a new id, needs no request and no further state in busd. */
+void
+idempotence_retire(const struct partition_writer *writer)
+{
+    struct bus_producer *producer = writer->topic->producer;
+    if (!is_idempotent(writer) || writer->producer_id != producer->producer_id)
+        return;
+    if (writer->epoch == INT16_MAX)
+        /* Relaxed: the next writer for this partition is created under the lock. */
+        atomic_store_explicit(&producer->idempotence, IDEMPOTENCE_NEEDS_ID, memory_order_relaxed);
+    else if (writer->epoch >= producer->first_epoch)
+        producer->first_epoch = (int16_t)(writer->epoch + 1);
 }
 
 /* ---- sequence numbers ------------------------------------------------------------------------ */
@@ -223,14 +239,13 @@ change_id(struct partition_writer *writer)
 static int
 next_epoch(struct partition_writer *writer)
 {
-    int32_t epoch = writer->epoch + 1;
-    if (epoch > INT16_MAX) {
+    if (writer->epoch < INT16_MAX) {
+        writer->epoch++;
+    } else {
         int rc = change_id(writer);
         if (rc < 0)
             return rc;
-        epoch = 0;
     }
-    writer->epoch = (int16_t)epoch;
     writer->sequence = 0;
     return 0;
 }

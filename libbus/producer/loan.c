@@ -47,6 +47,9 @@ check_message(const struct bus_message *message)
     if (message->value)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "the message of a loan must have no value: write the value to loan->value instead");
+    if (!message->key && message->key_size > 0)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "the message has a key_size of %zu, but no key",
+            message->key_size);
     if (message->key_size > INT32_MAX / 2 || message->value_size > INT32_MAX / 2)
         return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "the key or the value of the loan exceeds 1 GiB");
     return 0;
@@ -101,6 +104,8 @@ try_reserve(struct loan *loan)
     }
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         writer->mode = WRITE_CLOSED; /* so that the next call finds a recreated topic */
+    if (rc == 0)                     /* in case max.block.ms ends now */
+        err_set(BUS_ERR_QUEUE_FULL, "busd has just replaced the partition's shared memory");
     return rc == 0 || !writer_error_is_final(rc) ? RESERVE_RETRY : rc;
 }
 
@@ -239,8 +244,12 @@ commit_direct(struct loan *loan, struct bus_delivery *delivery)
         rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
             "the control page was lost or corrupted during the loan; the record may be in the log, "
             "so check before retrying");
-    if (rc == 0)
+    if (rc == 0) {
+        writer_count_batch(writer, true, 1, loan->size);
         writer_appended(writer, offset + 1, producer_coarse_ns());
+    } else {
+        writer_report_failure(writer, 1, rc);
+    }
     bool flush = rc == 0 && writer_must_flush(writer);
     pthread_mutex_unlock(&writer->lock);
     *delivery = (struct bus_delivery){.partition = writer->partition,

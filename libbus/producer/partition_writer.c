@@ -70,17 +70,15 @@ writer_free(struct partition_writer **writer)
 struct partition_writer *
 writer_get(struct bus_topic *topic, int32_t partition)
 {
-    /* Acquire: pairs with the release below. */
-    struct partition_writer *writer =
-        atomic_load_explicit(&topic->writers[partition], memory_order_acquire);
+    struct partition_writer *writer = topic_writer(topic, partition);
     if (writer)
         return writer;
     pthread_mutex_lock(&topic->producer->lock);
     writer = atomic_load_explicit(&topic->writers[partition], memory_order_relaxed);
     if (!writer) {
         writer = writer_new(topic, partition);
+        /* Release, both: they pair with topic_writer() and topic_writers_end(). */
         atomic_store_explicit(&topic->writers[partition], writer, memory_order_release);
-        /* Release: pairs with the acquire in for_each_writer() in producer.c. */
         if (writer && partition >= atomic_load_explicit(&topic->writers_end, memory_order_relaxed))
             atomic_store_explicit(&topic->writers_end, partition + 1, memory_order_release);
     }
@@ -103,9 +101,32 @@ writer_must_flush(const struct partition_writer *writer)
     return (flags & SHM_FLAG_FLUSH_ON_ACK) && !(flags & SHM_FLAG_MEMORY);
 }
 
+/* Closes a writer with direct=require that could not attach, and returns the error. */
+static int
+reject_broker_path(struct partition_writer *writer)
+{
+    writer->mode = WRITE_CLOSED;
+    if (writer->path_reason == PATH_NOT_LEADER) {
+        /* The local broker may be about to lead, as after the creation of the topic. */
+        struct conn *leader;
+        int rc = route_find(writer, &leader);
+        if (rc < 0)
+            return rc;
+        if (leader == writer->topic->producer->bus->conn)
+            return err_set(BUS_ERR_LEADER_NOT_AVAILABLE,
+                "%s-%d: the local broker is not ready to lead the partition", writer->topic->name,
+                writer->partition);
+    }
+    return err_set(BUS_ERR_DIRECT_UNAVAILABLE,
+        "%s-%d: cannot write in place, as direct=require demands: %s", writer->topic->name,
+        writer->partition, path_reason_text(writer->path_reason));
+}
+
 static int
 open_via_broker(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
+    if (settings(writer)->direct == SETTING_DIRECT_REQUIRE)
+        return reject_broker_path(writer);
     /* The builder may hold a batch already, so the broker's limits apply from the next one. */
     if (writer->mode != WRITE_VIA_BROKER)
         writer->max_request_stale = writer->limits_stale = true;
@@ -136,10 +157,11 @@ open_direct(struct partition_writer *writer, unsigned flags, int64_t deadline_ns
 
 /*
  * Completes an attach in a cluster, whose result was `rc`. Returns that, or ATTACH_VIA_BROKER if
- * the local broker does not lead the partition or the writer cannot check its lease.
+ * the local broker does not lead the partition or the writer cannot check its lease. Then it also
+ * sets *reason.
  */
 static int
-attach_in_cluster(struct partition_writer *writer, int rc, int64_t deadline_ns)
+attach_in_cluster(struct partition_writer *writer, int rc, int64_t deadline_ns, int *reason)
 {
     struct bus *bus = writer->topic->producer->bus;
     /* If the log is offline, the response to Produce tells whether another replica takes over. */
@@ -147,12 +169,15 @@ attach_in_cluster(struct partition_writer *writer, int rc, int64_t deadline_ns)
     if (rc == ATTACH_DONE || rc == ATTACH_CHANGED) {
         writer->is_replicated = writer_control_flags(writer) & SHM_FLAG_REPLICATED;
         is_transient = writer->is_replicated && local_broker_attach(bus, deadline_ns) < 0;
-        if (writer->is_replicated && local_broker_has_other_clock(bus))
+        if (writer->is_replicated && local_broker_has_other_clock(bus)) {
             rc = ATTACH_VIA_BROKER;
+            *reason = PATH_TIME_NAMESPACE;
+        }
     }
     if (is_transient) {
         writer->route.is_unconfirmed = true; /* so that route_confirm() tries again */
         rc = ATTACH_VIA_BROKER;
+        *reason = PATH_NOT_LEADER;
     }
     if (rc == ATTACH_CHANGED || rc == ATTACH_VIA_BROKER)
         commit_doubt(writer);
@@ -173,8 +198,11 @@ attach_view(struct partition_writer *writer, unsigned flags, int64_t deadline_ns
         atomic_fetch_add_explicit(&writer->view_version, 1, memory_order_release);
     if (known && memcmp(&before, &writer->attachment.topic_id, sizeof before) != 0)
         writer->flush_end = 0; /* unflushed records were deleted with the topic */
+    int reason = PATH_MEDIATED + (uint8_t)writer->attachment.mediated_reason;
     if (writer->is_replicated || route_is_cluster(writer))
-        rc = attach_in_cluster(writer, rc, deadline_ns);
+        rc = attach_in_cluster(writer, rc, deadline_ns, &reason);
+    if (rc >= 0)
+        writer_set_path(writer, rc == ATTACH_VIA_BROKER ? reason : PATH_DIRECT);
     if (rc != ATTACH_VIA_BROKER)
         return rc;
     writer->is_replicated = false;
@@ -192,8 +220,10 @@ writer_open(struct partition_writer *writer, unsigned flags, int64_t deadline_ns
     int rc = idempotence_acquire_id(writer, flags, deadline_ns);
     if (rc < 0)
         return rc;
-    if (settings(writer)->direct == SETTING_DIRECT_NEVER)
+    if (settings(writer)->direct == SETTING_DIRECT_NEVER) {
+        writer_set_path(writer, PATH_NEVER);
         return open_via_broker(writer, flags, deadline_ns);
+    }
     rc = attach_view(writer, flags, deadline_ns);
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         /* It may have been recreated with fewer partitions. */
@@ -384,6 +414,13 @@ append_with_headers(struct partition_writer *writer, const struct bus_message *m
 static int
 reject_record(const struct partition_writer *writer, const struct bus_message *message)
 {
+    if (!message->key && message->key_size > 0)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "the message has a key_size of %zu, but no key",
+            message->key_size);
+    if (!message->value && message->value_size > 0)
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "the message has a value_size of %zu, but no value: for a tombstone, set neither",
+            message->value_size);
     if (!message->key && writer->needs_key)
         return writer_reject_null_key(writer);
     return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "the record is larger than 2 GiB");
@@ -409,8 +446,9 @@ try_add_record(
     int rc = builder_count(&writer->builder) == 0 ? writer_update_limits(writer) : 0;
     if (rc < 0)
         return rc;
-    if (__builtin_expect((!message->key && writer->needs_key) || message->key_size > INT32_MAX ||
-                             message->value_size > INT32_MAX,
+    if (__builtin_expect((!message->key && writer->needs_key) ||
+                             message->key_size > (message->key ? INT32_MAX : 0) ||
+                             message->value_size > (message->value ? INT32_MAX : 0),
             0))
         return reject_record(writer, message);
     struct builder_record record = {.ts = timestamp_ms,
@@ -489,12 +527,15 @@ static int
 fail_batch(struct partition_writer *writer, int rc, struct send_waiter *waiter)
 {
     struct bus_producer *producer = writer->topic->producer;
-    if (waiter)
-        return rc;
-    struct producer_batch *batch = producer->delivered ? batch_from_builder(writer, true) : NULL;
+    struct producer_batch *batch =
+        producer->delivered && !waiter ? batch_from_builder(writer, true) : NULL;
     if (batch)
         producer_batch_complete(batch, rc);
     else
+        writer_report_failure(writer, (uint32_t)builder_count(&writer->builder), rc);
+    if (waiter)
+        return rc;
+    if (!batch)
         producer_record_error(producer, rc);
     writer_collect_batches(writer);
     return rc;
@@ -502,11 +543,14 @@ fail_batch(struct partition_writer *writer, int rc, struct send_waiter *waiter)
 
 /* Reports a successful direct append to the waiter or the delivery callback, if any. */
 static int
-report_appended(struct partition_writer *writer, const struct append_result *result,
+report_appended(struct partition_writer *writer, size_t size, const struct append_result *result,
     struct send_waiter *waiter, struct bus_delivery *delivery)
 {
     struct bus_producer *producer = writer->topic->producer;
-    idempotence_advance(writer, (uint32_t)builder_count(&writer->builder));
+    uint32_t records = (uint32_t)builder_count(&writer->builder);
+    idempotence_advance(writer, records);
+    if (waiter || !producer->delivered)
+        writer_count_batch(writer, true, records, size);
     if (waiter) {
         *delivery = (struct bus_delivery){.partition = writer->partition,
             .offset = result->base_offset,
@@ -521,6 +565,7 @@ report_appended(struct partition_writer *writer, const struct append_result *res
     struct producer_batch *batch = rc == 0 ? batch_from_builder(writer, true) : NULL;
     if (!batch)
         return fail_batch(writer, rc < 0 ? rc : -BUS_ERR_NO_MEMORY, NULL);
+    batch->size = size;
     producer_batch_appended(batch, result);
     if (flush)
         sender_wake(writer, 0);
@@ -641,7 +686,7 @@ dispatch_batch(
     if (__builtin_expect(rc == APPEND_DONE, 1))
         return __builtin_expect(writer_must_commit(writer), 0)
                    ? queue_uncommitted(writer, &batch, &result, waiter)
-                   : report_appended(writer, &result, waiter, delivery);
+                   : report_appended(writer, size, &result, waiter, delivery);
     if (rc < 0 && is_permanent_error(rc))
         return fail_batch(
             writer, err_prefix(rc, "%s-%d", writer->topic->name, writer->partition), waiter);

@@ -167,6 +167,7 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
         batch->writer->log_full_since_ns = 0;
         topic_refresh_when_due(batch->writer->topic, now_ns);
         idempotence_batch_accepted(batch->writer);
+        batch->was_acked_by_broker = true;
         producer_batch_appended(batch, &result);
         producer_batch_complete(batch, 0);
         route_confirm(batch->writer, batch->conn);
@@ -184,6 +185,7 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
         idempotence_batch_failed(batch->writer);
         return;
     }
+    writer_count(&batch->writer->counters.retries, 1);
     batch->retry_ns = now_ns + route_failed(batch->writer, rc, now_ns) * NS_PER_MS;
     free(batch->error_text);
     batch->error_text = strdup(err_text());

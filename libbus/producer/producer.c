@@ -23,22 +23,31 @@ init_sync(struct bus_producer *producer)
     pthread_mutex_init(&producer->lock, NULL);
 }
 
+/* Pins and returns the topic after `topic`, or the first one after NULL. Unpins `topic`. */
+static struct bus_topic *
+pin_next_topic(struct bus_producer *producer, struct bus_topic *topic)
+{
+    pthread_mutex_lock(&producer->lock);
+    struct bus_topic *next = topic ? topic->next : producer->topics;
+    if (next)
+        next->pins++;
+    pthread_mutex_unlock(&producer->lock);
+    if (topic)
+        topic_unpin(topic);
+    return next;
+}
+
 /* Calls `visit` for every writer, even if some calls fail. Returns the first error. */
 static int
 for_each_writer(struct bus_producer *producer,
     int (*visit)(struct partition_writer *writer, int64_t deadline_ns), int64_t deadline_ns)
 {
-    pthread_mutex_lock(&producer->lock);
-    struct bus_topic *topic = producer->topics;
-    pthread_mutex_unlock(&producer->lock);
     char text[ERR_TEXT_BYTES_MAX];
     int first = 0;
-    /* Topics are only ever prepended, so the rest of the list is stable without the lock. */
-    for (; topic; topic = topic->next) {
-        int32_t end = atomic_load_explicit(&topic->writers_end, memory_order_acquire);
+    for (struct bus_topic *topic = NULL; (topic = pin_next_topic(producer, topic));) {
+        int32_t end = topic_writers_end(topic);
         for (int32_t i = 0; i < end; i++) {
-            struct partition_writer *writer =
-                atomic_load_explicit(&topic->writers[i], memory_order_acquire);
+            struct partition_writer *writer = topic_writer(topic, i);
             int rc = writer ? visit(writer, deadline_ns) : 0;
             if (rc < 0 && first == 0) {
                 first = rc;

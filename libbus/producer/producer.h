@@ -9,6 +9,9 @@
  * starts on first use, then completes it. In a cluster, route.c finds the broker for a Produce
  * request, and commit.c keeps direct appends with acks=all queued until they are replicated.
  *
+ * A topic and its writers live while the application has a reference, while a thread has pinned the
+ * topic, or while a writer has records to deliver; see topic_unpin().
+ *
  * Lock order: writer->lock, then the connection's lock, then producer->lock.
  */
 #ifndef PRODUCER_PRODUCER_H
@@ -70,6 +73,7 @@ struct producer_batch {
     struct conn *conn;              /* on which it is in flight */
     uint64_t call;                  /* conn_start() handle, while in flight */
     bool has_null_key;              /* at least one record has no key */
+    bool was_acked_by_broker;       /* in a Produce response; otherwise it was appended in place */
     bool indeterminate;             /* may already be in the log; only busd knows */
     bool has_response;              /* in producer->responded; under producer->lock */
     struct conn_response *response; /* owned: the response, until the sender handles it */
@@ -119,6 +123,28 @@ struct writer_commit {
     int64_t retry_ns;   /* earliest time of the next request */
 };
 
+/* Why a writer is in its mode. Each has a text in writer_report.c. */
+enum path_reason {
+    PATH_NOT_ATTACHED,
+    PATH_DIRECT,
+    PATH_NEVER,
+    PATH_NOT_LEADER,
+    PATH_TIME_NAMESPACE,
+    PATH_MEDIATED, /* plus the enum mediated_reason */
+};
+
+/* Changed with the writer lock held, and read by any thread. Relaxed: they publish no other data.
+ */
+struct writer_counters {
+    _Atomic uint64_t direct_records, broker_records, bytes, batches, failed_records, retries;
+};
+
+/* The last problem of one kind that a writer has logged. */
+struct logged_problem {
+    int rc;
+    uint64_t batches; /* counters.batches at that time */
+};
+
 struct partition_writer {
     pthread_mutex_t lock;
     struct bus_topic *topic;
@@ -152,6 +178,9 @@ struct partition_writer {
     uint64_t batches_created;
     struct writer_route route;
     struct writer_commit commit;
+    struct writer_counters counters;
+    int path_reason; /* enum path_reason, as last logged */
+    struct logged_problem logged_delay, logged_failure;
 
     /* Incremented when `attachment` moves to another shm generation or topic. */
     _Atomic uint32_t view_version;
@@ -174,7 +203,9 @@ struct partition_writer {
 };
 
 struct bus_topic {
-    struct bus_topic *next;
+    struct bus_topic *prev, *next; /* under producer->lock, like the next two */
+    int64_t references;            /* that the application holds */
+    int pins;
     struct bus_producer *producer;
     char *name;
     _Atomic int32_t partitions;
@@ -204,10 +235,12 @@ struct bus_producer {
 
     pthread_mutex_t lock;    /* protects all fields below */
     int64_t producer_id;     /* for writers that have none yet; -1 until known */
+    int16_t first_epoch;     /* for those writers; see idempotence_retire() */
     pthread_cond_t progress; /* a batch was delivered or memory was freed */
     pthread_cond_t work;     /* wakes the sender */
     struct bus_topic *topics;
     int topic_count;
+    struct bus_producer_counters released; /* of the topics that were freed */
     pthread_t sender;
     bool sender_started;
     bool stopping;
@@ -275,10 +308,39 @@ void idempotence_batch_failed(struct partition_writer *writer);
  */
 bool idempotence_resequence(struct partition_writer *writer);
 
+/**
+ * Makes sure that a later writer for the same partition does not reuse this one's sequence numbers,
+ * since busd would drop its batches as duplicates. producer->lock held; the writer is unused.
+ */
+void idempotence_retire(const struct partition_writer *writer);
+
 /* ---- producer_topic.c ------------------------------------------------------------------------ */
 
 /** Frees a topic and its writers, whose queues must be empty. */
 void topic_free(struct bus_topic *topic);
+
+/**
+ * Undoes a `topic->pins++`. If the topic is closed and this was the last pin, frees it or, while it
+ * has records to deliver, makes the sender try again. No lock held, except the connection's
+ * tasks_lock. Blocks: no.
+ */
+void topic_unpin(struct bus_topic *topic);
+
+/** Returns the writer of a partition below `writers_end`, or NULL if it has none yet. */
+static inline struct partition_writer *
+topic_writer(const struct bus_topic *topic, int32_t partition)
+{
+    /* Acquire: pairs with the release in writer_get(). */
+    return atomic_load_explicit(&topic->writers[partition], memory_order_acquire);
+}
+
+/** Returns one more than the highest partition that has a writer. */
+static inline int32_t
+topic_writers_end(const struct bus_topic *topic)
+{
+    /* Acquire: pairs with the release in writer_get(). */
+    return atomic_load_explicit(&topic->writers_end, memory_order_acquire);
+}
 
 /**
  * Refreshes the metadata for a partition beyond the known count. Returns 0 if the partition now
@@ -458,6 +520,41 @@ bool writer_is_compacted(const struct partition_writer *writer);
 /** Sets and returns the INVALID_RECORD error for a record without a key. */
 int writer_reject_null_key(const struct partition_writer *writer);
 
+/* ---- writer_report.c: the writer lock is held ------------------------------------------------ */
+
+/** Returns the static text of an enum path_reason. */
+const char *path_reason_text(int reason);
+
+/** Records an enum path_reason, and logs it if it has changed. */
+void writer_set_path(struct partition_writer *writer, int reason);
+
+/** Logs that records are delayed by the error `rc`, unless that continues an earlier message. */
+void writer_report_delay(struct partition_writer *writer, int rc);
+
+/** Counts records that have failed with the error `rc`, and logs that like a delay. */
+void writer_report_failure(struct partition_writer *writer, uint32_t records, int rc);
+
+/** Adds a writer's counters to `sum`. Thread: any; needs no lock. */
+void writer_sum_counters(const struct partition_writer *writer, struct bus_producer_counters *sum);
+
+/** Adds to one of a writer's counters. The lock makes a locked instruction unnecessary. */
+static inline void
+writer_count(_Atomic uint64_t *counter, uint64_t n)
+{
+    atomic_store_explicit(
+        counter, atomic_load_explicit(counter, memory_order_relaxed) + n, memory_order_relaxed);
+}
+
+/** Counts a batch that is in the log. */
+static inline void
+writer_count_batch(struct partition_writer *writer, bool is_direct, uint32_t records, size_t bytes)
+{
+    struct writer_counters *counters = &writer->counters;
+    writer_count(is_direct ? &counters->direct_records : &counters->broker_records, records);
+    writer_count(&counters->bytes, bytes);
+    writer_count(&counters->batches, 1);
+}
+
 /* ---- writer_flush.c -------------------------------------------------------------------------- */
 
 /**
@@ -509,7 +606,7 @@ int64_t route_next_poll_ns(const struct partition_writer *writer, int64_t now_ns
 /** Adds a remedy to the text of an error that is caused by the cluster's state. Returns `rc`. */
 int route_explain(int rc);
 
-/** Records a failure that will be retried, with its error text. Returns the pause in ms. */
+/** Records and logs a failure that will be retried. Returns the pause in ms. */
 int64_t route_failed(struct partition_writer *writer, int rc, int64_t now_ns);
 
 /** Forgets the failures that route_failed() recorded. */
@@ -593,13 +690,17 @@ int producer_await_buffer(struct bus_producer *producer);
 
 /* ---- sender.c ---- */
 
-/** Starts the sender unless it is running. Returns 0 or a negative error. Thread: any. */
+/** Starts the sender unless it has been started or stopped. Returns 0 or a negative error. Thread:
+ * any. */
 int sender_start(struct bus_producer *producer);
 
 /**
  * Makes the sender process the writer no later than `at_ns` (0: now). The writer lock may be held.
  */
 void sender_wake(struct partition_writer *writer, int64_t at_ns);
+
+/** Like sender_wake(), with producer->lock held. */
+void sender_wake_locked(struct partition_writer *writer, int64_t at_ns);
 
 /**
  * Makes the sender process the writer once a futex word of its control page differs from `value`.

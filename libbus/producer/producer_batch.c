@@ -113,6 +113,9 @@ producer_batch_complete(struct producer_batch *batch, int rc)
         free(batch->error_text);
         batch->error_text = strdup(err_text());
         batch->base_offset = -1;
+        writer_report_failure(batch->writer, batch->records, rc);
+    } else if (batch->records > 0) {
+        writer_count_batch(batch->writer, !batch->was_acked_by_broker, batch->records, batch->size);
     }
     drop_bytes(batch);
     producer_batch_set_state(batch, BATCH_DONE);
@@ -246,11 +249,12 @@ producer_deliver(struct bus_producer *producer)
         producer->delivering = false;
     /* Leave newer batches to the sender: a callback that always sends another record would
      * otherwise keep the caller here forever. */
-    struct partition_writer *left =
-        may_deliver && producer->completed ? producer->completed->writer : NULL;
+    bool has_left = may_deliver && producer->completed;
+    if (has_left)
+        sender_wake_locked(producer->completed->writer, 0);
     pthread_mutex_unlock(&producer->lock);
-    if (left && sender_start(producer) == 0)
-        sender_wake(left, 0);
+    if (has_left)
+        (void)sender_start(producer); /* if that fails, the next call delivers them */
     if (strcmp(text, err_text()) != 0)
         err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "%s", text);
 }

@@ -1,26 +1,33 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A producer's topics: the initial lookup and periodic refresh of their partition counts.
+ * A producer's topics: opening and closing them, and refreshing their partition counts.
  */
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/list.h"
 #include "client/metadata.h"
 #include "process/fork.h"
 #include "producer/producer.h"
+#include "shm/flush.h"
 
 #include <stdlib.h>
 #include <string.h>
 
 enum {
     LOOKUP_INTERVAL_MS = 1000, /* between lookups of a missing partition */
+    RELEASE_POLL_MS = 50,      /* between checks whether a closed topic can be freed */
     EAGER_ATTACH_MAX = 16      /* topics with at most this many partitions are attached up front */
 };
 
+/* Returns the topic with a new reference, or NULL. It may be closed and still have records to
+ * deliver, which then keep their order. producer->lock held. */
 static struct bus_topic *
-find_topic(const struct bus_producer *producer, const char *name)
+find_and_reference(struct bus_producer *producer, const char *name)
 {
     struct bus_topic *topic = producer->topics;
     while (topic && strcmp(topic->name, name) != 0)
         topic = topic->next;
+    if (topic)
+        topic->references++;
     return topic;
 }
 
@@ -29,9 +36,8 @@ topic_free(struct bus_topic *topic)
 {
     if (topic->refresh_call)
         conn_cancel(topic->producer->bus->conn, topic->refresh_call);
-    for (int32_t i = 0; topic->writers && i < PRODUCER_PARTITIONS_MAX; i++) {
-        struct partition_writer *writer =
-            atomic_load_explicit(&topic->writers[i], memory_order_relaxed);
+    for (int32_t i = 0; i < topic_writers_end(topic); i++) {
+        struct partition_writer *writer = topic_writer(topic, i);
         writer_free(&writer);
     }
     free(topic->writers);
@@ -56,6 +62,7 @@ topic_new(struct bus_producer *producer, const char *name, int32_t partitions)
         return NULL;
     }
     topic->producer = producer;
+    topic->references = 1;
     topic->name = strdup(name);
     topic->writers = calloc(PRODUCER_PARTITIONS_MAX, sizeof topic->writers[0]);
     if (!topic->name || !topic->writers) {
@@ -78,10 +85,10 @@ static int
 add_topic(struct bus_producer *producer, struct bus_topic *new_topic, struct bus_topic **topic)
 {
     pthread_mutex_lock(&producer->lock);
-    struct bus_topic *known = find_topic(producer, new_topic->name);
+    struct bus_topic *known = find_and_reference(producer, new_topic->name);
     bool full = !known && producer->topic_count >= PRODUCER_TOPICS_MAX;
     if (!known && !full) {
-        LL_PREPEND(producer->topics, new_topic);
+        DL_PREPEND(producer->topics, new_topic);
         producer->topic_count++;
         known = new_topic;
         new_topic = NULL;
@@ -90,8 +97,9 @@ add_topic(struct bus_producer *producer, struct bus_topic *new_topic, struct bus
     if (new_topic)
         topic_free(new_topic);
     if (full)
-        return err_set(
-            BUS_ERR_LIMIT_REACHED, "a producer can use at most %d topics", PRODUCER_TOPICS_MAX);
+        return err_set(BUS_ERR_LIMIT_REACHED,
+            "a producer can use at most %d topics: close some with bus_topic_close()",
+            PRODUCER_TOPICS_MAX);
     *topic = known;
     return 0;
 }
@@ -117,24 +125,30 @@ fetch_partition_count(
 }
 
 /*
- * Attaches the partitions now, so that they stay writable if busd goes down. Errors are ignored
- * here; they recur and are reported on the first send.
+ * Attaches the partitions now, so that they stay writable if busd goes down. Fails only if
+ * direct=require rules them all out. Other errors recur, and are reported on the first send.
  */
-static void
+static int
 attach_all(struct bus_topic *topic, int64_t deadline_ns)
 {
     int32_t count = bus_topic_partitions(topic);
-    bool direct = topic->producer->settings.direct != SETTING_DIRECT_NEVER;
-    for (int32_t i = 0; i < count && count <= EAGER_ATTACH_MAX && direct; i++) {
+    if (count > EAGER_ATTACH_MAX || topic->producer->settings.direct == SETTING_DIRECT_NEVER)
+        return 0;
+    bool is_any_usable = false, continues = true;
+    for (int32_t i = 0; i < count && continues; i++) {
         struct partition_writer *writer = writer_get(topic, i);
         if (!writer)
-            return;
+            return 0;
         pthread_mutex_lock(&writer->lock);
         int rc = writer->mode == WRITE_CLOSED ? writer_open(writer, 0, deadline_ns) : 0;
+        bool is_ruled_out = rc == -BUS_ERR_DIRECT_UNAVAILABLE;
+        is_any_usable |= !is_ruled_out;
         /* In a cluster, the next partition may have another leader. */
-        direct = rc >= 0 && (writer->mode == WRITE_DIRECT || route_is_cluster(writer));
+        continues =
+            (rc >= 0 || is_ruled_out) && (writer->mode == WRITE_DIRECT || route_is_cluster(writer));
         pthread_mutex_unlock(&writer->lock);
     }
+    return is_any_usable ? 0 : -BUS_ERR_DIRECT_UNAVAILABLE;
 }
 
 int
@@ -144,7 +158,7 @@ bus_producer_topic(struct bus_producer *producer, const char *name, struct bus_t
     if (fork_is_inherited(producer->fork_depth))
         return fork_error();
     pthread_mutex_lock(&producer->lock);
-    *topic = find_topic(producer, name);
+    *topic = find_and_reference(producer, name);
     pthread_mutex_unlock(&producer->lock);
     if (*topic)
         return 0;
@@ -158,7 +172,9 @@ bus_producer_topic(struct bus_producer *producer, const char *name, struct bus_t
         return -BUS_ERR_NO_MEMORY;
     rc = add_topic(producer, new_topic, topic);
     if (rc == 0)
-        attach_all(*topic, deadline_ns);
+        rc = attach_all(*topic, deadline_ns);
+    if (rc < 0)
+        bus_topic_close(topic);
     return rc;
 }
 
@@ -168,27 +184,109 @@ bus_topic_partitions(const struct bus_topic *topic)
     return atomic_load_explicit(&topic->partitions, memory_order_relaxed);
 }
 
-int
-bus_topic_path(struct bus_topic *topic, int32_t partition, const char **reason)
+/* ---- closing --------------------------------------------------------------------------------- */
+
+/* Returns a writer that has work left, or NULL. producer->lock held; no thread uses the topic. */
+static struct partition_writer *
+find_busy_writer(const struct bus_topic *topic)
 {
-    if (reason)
-        *reason = "";
-    if (fork_is_inherited(topic->producer->fork_depth))
-        return fork_error();
-    if (partition < 0 || partition >= bus_topic_partitions(topic))
-        return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "topic %s has no partition %d",
-            topic->name, partition);
-    /* Acquire: pairs with the release that publishes a new writer. */
-    struct partition_writer *writer =
-        atomic_load_explicit(&topic->writers[partition], memory_order_acquire);
-    if (!writer)
-        return BUS_PATH_UNKNOWN;
-    pthread_mutex_lock(&writer->lock);
-    enum write_mode mode = writer->mode;
-    pthread_mutex_unlock(&writer->lock);
-    return mode == WRITE_DIRECT       ? BUS_PATH_DIRECT
-           : mode == WRITE_VIA_BROKER ? BUS_PATH_BROKER
-                                      : BUS_PATH_UNKNOWN;
+    for (int32_t i = 0; i < topic_writers_end(topic); i++) {
+        struct partition_writer *writer = topic_writer(topic, i);
+        if (writer && (writer->batches_delivered < writer->batches_created || writer->commit.conn ||
+                          builder_count(&writer->builder) > 0))
+            return writer;
+    }
+    return NULL;
+}
+
+/* Removes everything that leads to an unused topic. producer->lock held. */
+static void
+unlink_topic(struct bus_topic *topic)
+{
+    struct bus_producer *producer = topic->producer;
+    for (int32_t i = 0; i < topic_writers_end(topic); i++) {
+        struct partition_writer *writer = topic_writer(topic, i);
+        if (!writer)
+            continue;
+        MUST(!writer->queue);
+        if (writer->has_work)
+            DL_DELETE2(producer->work_head, writer, prev_work, next_work);
+        idempotence_retire(writer);
+        writer_sum_counters(writer, &producer->released);
+    }
+    DL_DELETE(producer->topics, topic);
+    producer->topic_count--;
+}
+
+void
+topic_unpin(struct bus_topic *topic)
+{
+    struct bus_producer *producer = topic->producer;
+    pthread_mutex_lock(&producer->lock);
+    MUST(topic->pins > 0);
+    bool is_unused = --topic->pins == 0 && topic->references == 0;
+    struct partition_writer *busy = is_unused ? find_busy_writer(topic) : NULL;
+    if (busy)
+        /* Another thread may run its last callback, which the sender would not notice. */
+        sender_wake_locked(busy, clock_mono_ns() + RELEASE_POLL_MS * NS_PER_MS);
+    else if (is_unused)
+        unlink_topic(topic);
+    pthread_mutex_unlock(&producer->lock);
+    if (busy)
+        (void)sender_start(producer); /* if that fails, the connection's task tries again */
+    else if (is_unused)
+        topic_free(topic);
+}
+
+/*
+ * Hands the writer's remaining work to the sender. Without a callback, no batch stands for records
+ * that await the flush in bus_flush(), so an empty one is queued for them.
+ */
+static void
+finish_writer(struct partition_writer *writer)
+{
+    writer_send(writer);
+    int64_t end = writer->flush_end;
+    writer->flush_end = 0;
+    if (end == 0 ||
+        (writer->attachment.mapped && shm_durable_offset(&writer->attachment.view) >= end))
+        return;
+    struct producer_batch *batch = producer_batch_new(writer, BATCH_WAITING);
+    if (!batch) {
+        producer_record_error(writer->topic->producer, -BUS_ERR_NO_MEMORY);
+        return;
+    }
+    producer_batch_appended(
+        batch, &(struct append_result){.base_offset = end, .log_append_time_ms = -1});
+    sender_wake(writer, 0);
+    (void)sender_start(writer->topic->producer); /* topic_unpin() tries again */
+}
+
+void
+bus_topic_close(struct bus_topic **topic)
+{
+    struct bus_topic *old = *topic;
+    *topic = NULL;
+    if (!old || fork_is_inherited(old->producer->fork_depth))
+        return;
+    struct bus_producer *producer = old->producer;
+    pthread_mutex_lock(&producer->lock);
+    bool is_last = --old->references == 0;
+    old->pins++;
+    pthread_mutex_unlock(&producer->lock);
+    char text[ERR_TEXT_BYTES_MAX]; /* an application may close the topic before it reads this */
+    err_save(text, sizeof text);
+    for (int32_t i = 0; is_last && i < topic_writers_end(old); i++) {
+        struct partition_writer *writer = topic_writer(old, i);
+        if (!writer)
+            continue;
+        pthread_mutex_lock(&writer->lock);
+        finish_writer(writer);
+        pthread_mutex_unlock(&writer->lock);
+    }
+    producer_deliver(producer);
+    topic_unpin(old);
+    err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "%s", text);
 }
 
 /* ---- refreshing the partition count ---------------------------------------------------------- */

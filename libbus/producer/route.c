@@ -40,6 +40,9 @@ change_leader(struct partition_writer *writer, const struct partition_route *fou
     struct conn *conn, int64_t now_ns)
 {
     struct writer_route *route = &writer->route;
+    if (route->changed_ns != 0 && conn)
+        client_log(bus_of(writer), BUS_LOG_INFO, "%s-%d: the leader is now broker %d, in epoch %d",
+            writer->topic->name, writer->partition, found->leader, found->leader_epoch);
     route->conn = conn;
     route->leader_epoch = found->leader_epoch;
     route->changed_ns = now_ns;
@@ -142,9 +145,10 @@ route_failed(struct partition_writer *writer, int rc, int64_t now_ns)
 {
     struct writer_route *route = &writer->route;
     int64_t backoff_ms = writer->topic->producer->settings.retry_backoff_ms;
-    if (!route_is_cluster(writer))
+    bool is_cluster = route_is_cluster(writer);
+    writer_report_delay(writer, is_cluster ? route_explain(rc) : rc);
+    if (!is_cluster)
         return backoff_ms;
-    route_explain(rc);
     free(route->error_text);
     route->error_text = strdup(err_text());
     route->is_unconfirmed = true;

@@ -8,8 +8,11 @@
 #include "producer/producer.h"
 #include "record/murmur2.h"
 
+#include <time.h>
+
 enum {
     USED_WRITERS_MAX = 64, /* writers whose batches one call keeps open until it returns */
+    LEADER_POLL_MS = 10,   /* with direct=require, while the partition has no leader */
 };
 
 /* ---- partitions ----------------------------------------------------------------------------- */
@@ -68,7 +71,20 @@ open_writer(struct partition_writer *writer)
     if (block_ns == 0)
         return writer_open(writer, 0, deadline_ns);
     block_ns += clock_mono_ns();
-    return writer_open(writer, CONN_WAIT, block_ns < deadline_ns ? block_ns : deadline_ns);
+    if (block_ns < deadline_ns)
+        deadline_ns = block_ns;
+    for (;;) {
+        int rc = writer_open(writer, CONN_WAIT, deadline_ns);
+        if (rc != -BUS_ERR_LEADER_NOT_AVAILABLE ||
+            clock_mono_ns() + 2 * LEADER_POLL_MS * NS_PER_MS >= deadline_ns)
+            return rc;
+        struct timespec pause = {.tv_nsec = LEADER_POLL_MS * NS_PER_MS};
+        pthread_mutex_unlock(&writer->lock); /* the sender may need it */
+        nanosleep(&pause, NULL);
+        pthread_mutex_lock(&writer->lock);
+        if (writer->mode != WRITE_CLOSED && writer->has_builder)
+            return 0;
+    }
 }
 
 int

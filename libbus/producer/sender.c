@@ -60,11 +60,9 @@ timeout_error(const struct producer_batch *batch)
             "or start busd if it is not running",
             writer->topic->name, writer->partition);
     const char *cause = batch->error_text ? batch->error_text : writer->route.error_text;
-    if (cause)
-        return err_set(
-            BUS_ERR_REQUEST_TIMED_OUT, "not delivered within delivery.timeout.ms: %s", cause);
-    return err_set(BUS_ERR_REQUEST_TIMED_OUT, "%s-%d: not delivered within delivery.timeout.ms",
+    int rc = err_set(BUS_ERR_REQUEST_TIMED_OUT, "%s-%d: not delivered within delivery.timeout.ms",
         writer->topic->name, writer->partition);
+    return cause ? err_hint(rc, "%s", cause) : rc;
 }
 
 /* Saves the current error text in the batch. Returns the time of the next attempt. */
@@ -89,8 +87,12 @@ static int64_t
 handle_log_full(struct producer_batch *batch, int64_t now_ns)
 {
     struct partition_writer *writer = batch->writer;
-    if (!writer->log_full_since_ns)
+    if (!writer->log_full_since_ns) {
         writer->log_full_since_ns = now_ns;
+        writer_report_delay(
+            writer, err_set(BUS_ERR_DISK_FULL, "no preallocated log space left: busd is not "
+                                               "running or not keeping up, or its disk is full"));
+    }
     int64_t since_ns = now_ns - writer->log_full_since_ns;
     /* busd knows whether the disk is full and responds at once. */
     if (since_ns > LOG_FULL_FALLBACK_MS * NS_PER_MS && writer->commit.batches == 0 &&
@@ -139,12 +141,9 @@ send_via_broker(struct producer_batch *batch, int64_t now_ns)
     bool is_deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
     if (bus_err_retriable(rc) && !is_deleted)
         return back_off(batch, rc, now_ns);
-    if (may_be_in_log(batch) && !is_deleted) {
-        char text[ERR_TEXT_BYTES_MAX];
-        memcpy(text, err_text(), sizeof text);
+    if (may_be_in_log(batch) && !is_deleted)
         rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
-            "%.400s; an earlier attempt may have appended the batch", text);
-    }
+            "%.400s; an earlier attempt may have appended the batch", err_text());
     producer_batch_complete(batch, rc);
     idempotence_batch_failed(writer);
     return now_ns;
@@ -189,8 +188,9 @@ append_head(struct producer_batch *batch, int64_t now_ns)
         return handle_log_full(batch, now_ns);
     case APPEND_BUSY:
         writer_report_stall(writer);
-        err_set(BUS_ERR_REQUEST_TIMED_OUT, "another writer holds the append lock of %s-%d",
+        rc = err_set(BUS_ERR_REQUEST_TIMED_OUT, "%s-%d: another writer holds the append lock",
             writer->topic->name, writer->partition);
+        writer_report_delay(writer, rc);
         return schedule_retry(batch, now_ns, STALL_PAUSE_MS);
     case APPEND_INDETERMINATE:
         idempotence_mark_indeterminate(batch);
@@ -403,8 +403,10 @@ process_responses(struct bus_producer *producer)
     pthread_mutex_lock(&producer->lock);
     struct producer_batch *batch = producer->responded;
     producer->responded = NULL;
-    for (struct producer_batch *p = batch; p; p = p->next_responded)
+    for (struct producer_batch *p = batch; p; p = p->next_responded) {
         p->has_response = false;
+        p->writer->topic->pins++;
+    }
     pthread_mutex_unlock(&producer->lock);
     while (batch) {
         struct producer_batch *next = batch->next_responded;
@@ -414,6 +416,7 @@ process_responses(struct bus_producer *producer)
         writer_collect_batches(writer);
         pthread_mutex_unlock(&writer->lock);
         sender_wake(writer, 0);
+        topic_unpin(writer->topic);
         batch = next;
     }
 }
@@ -427,7 +430,8 @@ has_watched_change(const struct partition_writer *writer)
                                        memory_order_relaxed) != writer->watched_value;
 }
 
-/* Removes the writers that are due from the work list. producer->lock held. */
+/* Removes the writers that are due from the work list, and pins their topics. producer->lock held.
+ */
 static int
 take_due_writers(struct bus_producer *producer, int64_t now_ns, struct partition_writer **writers,
     int64_t *next_ns)
@@ -442,6 +446,7 @@ take_due_writers(struct bus_producer *producer, int64_t now_ns, struct partition
             DL_DELETE2(producer->work_head, writer, prev_work, next_work);
             writer->has_work = false;
             writer->watched_word = NULL;
+            writer->topic->pins++;
             writers[count++] = writer;
         } else {
             *next_ns = now_ns;
@@ -503,7 +508,7 @@ sender_main(void *arg)
         int64_t next_ns;
         pthread_mutex_lock(&producer->lock);
         bool stopping = producer->stopping;
-        int count = take_due_writers(producer, clock_mono_ns(), writers, &next_ns);
+        int count = stopping ? 0 : take_due_writers(producer, clock_mono_ns(), writers, &next_ns);
         if (!stopping && count == 0 && !producer->responded)
             sleep_until(producer, next_ns);
         pthread_mutex_unlock(&producer->lock);
@@ -515,6 +520,8 @@ sender_main(void *arg)
                 sender_wake(writers[i], again_ns);
         }
         producer_deliver(producer);
+        for (int i = 0; i < count; i++)
+            topic_unpin(writers[i]->topic);
     }
 }
 
@@ -523,7 +530,7 @@ sender_start(struct bus_producer *producer)
 {
     int rc = 0;
     pthread_mutex_lock(&producer->lock);
-    if (!producer->sender_started) {
+    if (!producer->sender_started && !producer->stopping) {
         int errnum = thread_start(&producer->sender, THREAD_STACK_DEFAULT, sender_main, producer);
         if (errnum == 0)
             producer->sender_started = true;
@@ -535,10 +542,9 @@ sender_start(struct bus_producer *producer)
 }
 
 void
-sender_wake(struct partition_writer *writer, int64_t at_ns)
+sender_wake_locked(struct partition_writer *writer, int64_t at_ns)
 {
     struct bus_producer *producer = writer->topic->producer;
-    pthread_mutex_lock(&producer->lock);
     if (!writer->has_work) {
         writer->has_work = true;
         writer->work_ns = at_ns;
@@ -548,6 +554,14 @@ sender_wake(struct partition_writer *writer, int64_t at_ns)
     }
     if (at_ns < producer->sleeps_until_ns)
         sender_signal(producer);
+}
+
+void
+sender_wake(struct partition_writer *writer, int64_t at_ns)
+{
+    struct bus_producer *producer = writer->topic->producer;
+    pthread_mutex_lock(&producer->lock);
+    sender_wake_locked(writer, at_ns);
     pthread_mutex_unlock(&producer->lock);
 }
 
@@ -581,6 +595,8 @@ sender_stop(struct bus_producer *producer)
     pthread_mutex_unlock(&producer->lock);
     if (started)
         pthread_join(producer->sender, NULL);
+    pthread_mutex_lock(&producer->lock); /* the connection's thread may call sender_start() */
     producer->sender_started = false;
+    pthread_mutex_unlock(&producer->lock);
     process_responses(producer);
 }

@@ -218,6 +218,39 @@ def check_producer(broker, client, codecs):
     check_read_by_all(broker, topic, expected, codecs)
 
 
+def script_line(record):
+    """Returns a record as a line for `worker script`."""
+
+    def word(field):
+        return "-" if field is None else base64.b64decode(field).hex() or "."
+
+    words = [str(record["timestamp"]), word(record["key"]), word(record["value"])]
+    for name, value in record["headers"]:
+        words += [name.encode().hex(), word(value)]
+    return " ".join(words) + "\n"
+
+
+def check_loans(broker):
+    """Loans stretch their varints to align the value, and more if they are committed shorter."""
+    broker.bus.busctl("topic", "create", "loans", "-p", PARTITIONS)
+    expected = {}
+    ways = ((0, "auto"), (10000, "auto"), (100, "never"))
+    for partition, (spare, direct) in enumerate(ways):
+        records = make_records(partition, 40, "libbus")
+        # These sizes pass the point at which the record's length takes a second byte.
+        records += [{**records[0], "key": None, "headers": [], "value": encode(b"v" * size)}
+                    for size in range(40, 60) for _ in range(4)]  # fmt: skip
+        done = broker.bus.run(
+            harness.BUILD / "tests/system/lib/worker", "script", broker.bus.socket, "loans", 0, 0,
+            f"worker.partition={partition}", f"worker.loan_spare={spare}", f"direct={direct}",
+            "acks=1", stdin="".join(map(script_line, records)),
+        )  # fmt: skip
+        assert done.returncode == 0, done
+        positions = [{"partition": partition, "offset": i} for i in range(len(records))]
+        expected.update(with_positions(records, positions))
+    check_read_by_all(broker, "loans", expected, ())
+
+
 def check_libbus(broker, codecs):
     """libbus appends directly with each codec, and every Kafka client reads the result."""
     topic = f"libbus-{codecs[-1]}"
@@ -657,6 +690,7 @@ def main():
             tap.run(
                 f"libbus: every client reads its batches ({label})", check_libbus, broker, codecs
             )
+        tap.run("libbus: every client reads aligned and shortened loans", check_loans, broker)
         for client in installed:
             tap.run(f"{client}: large messages", check_large, broker, client)
             tap.run(f"{client}: offsets by time", check_time, broker, client)

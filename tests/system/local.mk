@@ -14,6 +14,7 @@ SYSTEM_TESTS = \
 	tests/system/cli/top.py \
 	tests/system/cli/tour.py \
 	tests/system/client/embedding.py \
+	tests/system/client/producer_api.py \
 	tests/system/cluster/admin.py \
 	tests/system/cluster/consumer.py \
 	tests/system/cluster/controller.py \
@@ -94,6 +95,10 @@ EXTRA_DIST += \
 check_PROGRAMS += tests/system/client/host
 tests_system_client_host_LDADD = libbus.la
 tests_system_client_host_SOURCES = tests/system/client/host.c
+
+check_PROGRAMS += tests/system/client/producer_api
+tests_system_client_producer_api_LDADD = libbus.la
+tests_system_client_producer_api_SOURCES = tests/system/client/producer_api.c
 
 check_PROGRAMS += tests/system/fault/hostile
 tests_system_fault_hostile_LDADD = libprotocol.la librecord.la libbase.la

@@ -72,6 +72,7 @@ tests_unit_unit_SOURCES += \
 
 tests_unit_unit_SOURCES += \
 	tests/unit/client/test_assignor.c \
+	tests/unit/client/test_client_abi.c \
 	tests/unit/client/test_client_conn.c \
 	tests/unit/client/test_client_consumer.c \
 	tests/unit/client/test_client_coordinator.c \

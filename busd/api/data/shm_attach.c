@@ -49,12 +49,17 @@ get_log(struct api_request *r, const struct topic_image *topic, int32_t partitio
 
 /** Returns the access granted, as ATTACH_*, or a negative error. */
 static int
-grant_access(const struct api_request *r, const struct topic_image *topic, bool *via_broker)
+grant_access(const struct api_request *r, const struct topic_image *topic)
 {
     const struct attach_partition_request *request = r->message;
+    struct attach_partition_response *out = r->response;
     struct topic_access access = request_access(r, topic);
-    bool direct = attach_may_write(r->api, r->session, topic, request->partition);
-    *via_broker = access.via_broker && !direct;
+    enum mediated_reason reason =
+        attach_mediated_reason(r->api, r->session, topic, request->partition);
+    bool direct = reason == MEDIATED_NONE;
+    out->mediated = access.via_broker && !direct;
+    if (out->mediated && request->access == ATTACH_WRITE)
+        out->mediated_reason = (int8_t)reason;
     if (request->access == ATTACH_WRITE && topic_name_is_internal(topic->name))
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
             "cannot write to topic %s: it is internal to busd", topic->name);
@@ -164,7 +169,7 @@ attach(struct api_request *r)
     if (!topic)
         return request_missing_topic(r, request->topic_name);
     struct cached_log *log;
-    int granted = grant_access(r, topic, &out->mediated);
+    int granted = grant_access(r, topic);
     if (granted < 0)
         return granted;
     rc = get_log(r, topic, request->partition, granted == ATTACH_READ, &log);
@@ -180,6 +185,7 @@ attach(struct api_request *r)
                 topic->name);
         granted = ATTACH_NONE;
         out->mediated = true;
+        out->mediated_reason = MEDIATED_LAYOUT_VERSION;
     }
     out->topic_id = topic->id;
     out->access = (int8_t)granted;
@@ -197,6 +203,7 @@ attach(struct api_request *r)
         request_access(r, topic).via_broker) {
         out->access = ATTACH_NONE;
         out->mediated = true;
+        out->mediated_reason = MEDIATED_DISK_FULL;
         return 0;
     }
     return rc;

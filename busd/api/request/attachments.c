@@ -146,13 +146,26 @@ bounds_flushes(const struct settings *topic)
     return settings_int(topic, TOPIC_FLUSH_MESSAGES) < INT64_MAX;
 }
 
+enum mediated_reason
+attach_mediated_reason(
+    struct api *api, struct session *session, const struct topic_image *topic, int32_t partition)
+{
+    if (!session->same_pid_namespace)
+        return MEDIATED_PID_NAMESPACE;
+    if (bounds_timestamps(&topic->settings))
+        return MEDIATED_TIMESTAMP_BOUNDS;
+    if (bounds_flushes(&topic->settings))
+        return MEDIATED_FLUSH_MESSAGES;
+    if (lacks_replicas(topic, partition))
+        return MEDIATED_MIN_INSYNC_REPLICAS;
+    return authorize_topic(api, session, topic).direct ? MEDIATED_NONE : MEDIATED_ACCESS;
+}
+
 bool
 attach_may_write(
     struct api *api, struct session *session, const struct topic_image *topic, int32_t partition)
 {
-    return session->same_pid_namespace && !bounds_timestamps(&topic->settings) &&
-           !bounds_flushes(&topic->settings) && !lacks_replicas(topic, partition) &&
-           authorize_topic(api, session, topic).direct;
+    return attach_mediated_reason(api, session, topic, partition) == MEDIATED_NONE;
 }
 
 /* ---- revocation ------------------------------------------------------------------------------ */

@@ -5,6 +5,7 @@
 #define API_REQUEST_ATTACHMENTS_H
 
 #include "base/hash.h"
+#include "protocol/mediated.h"
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -36,6 +37,10 @@ void attach_reauthorize(struct api *api);
  * min.insync.replicas above 1 for an unreplicated partition. The broker's role is not checked.
  */
 bool attach_may_write(
+    struct api *api, struct session *session, const struct topic_image *topic, int32_t partition);
+
+/** Returns why attach_may_write() is false, or MEDIATED_NONE if it is true. */
+enum mediated_reason attach_mediated_reason(
     struct api *api, struct session *session, const struct topic_image *topic, int32_t partition);
 
 /** Ends all attachments of a session. */

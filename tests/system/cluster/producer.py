@@ -192,6 +192,16 @@ def leader_restarted(brokers):
     set_restart_grace(brokers.node(1), 200)
 
 
+def direct_required(brokers):
+    brokers.node(1).busctl("topic", "create", "required", "-p", 1, "-r", 3)
+    for broker in brokers:
+        done = broker.busctl("produce", "-X", "direct=require", "required", stdin="x\n", check=False)
+        if broker is brokers.leader("required"):
+            assert done.returncode == 0, done
+        else:
+            harness.expect_failure(done, 1, "direct=require", "does not lead the partition")
+
+
 def lease_ends(brokers):
     brokers.node(1).busctl("topic", "create", "leased", "-p", 1, "-r", 3)
     leader = brokers.leader("leased")
@@ -210,6 +220,7 @@ def lease_ends(brokers):
 
 
 with cluster.Cluster(3, settings={"broker.session.timeout.ms": 3000}) as shared:
+    tap.run("direct=require works only on the leader", direct_required, shared)
     tap.run("a graceful stop loses nothing with acks=1", handover, shared)
     tap.run("a new shm generation in the same epoch", new_generation, shared)
     tap.run("two leaders are killed with batches in doubt", leader_killed, shared)

@@ -314,6 +314,7 @@ class Bus:
         env = dict(os.environ)
         for name in ("XDG_RUNTIME_DIR", "XDG_STATE_HOME", "XDG_CONFIG_HOME", "NOTIFY_SOCKET"):
             env.pop(name, None)
+        env.pop("BUS_SOCKET", None)
         env["HOME"] = str(self.directory)
         if fault or shadow:
             env["LD_PRELOAD"] = str(SHIM)

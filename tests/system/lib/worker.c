@@ -23,10 +23,11 @@
  *   worker.pause_us=US     produce: the pause between records, which keeps the history short
  *   worker.from=OFFSET     consume: the start offset
  *   worker.give_up_ms=MS   consume: exit after this long without a record
- *   worker.commit_ms=MS    group: commit after a record this often; prints "commit PARTITION
- * OFFSET" if the coordinator acknowledges it worker.on_corruption=N consume: after CORRUPT_MESSAGE,
- * 0 exits, 1 polls again, and 2 seeks one offset ahead in worker.partition and prints "skip
- * PARTITION OFFSET"
+ *   worker.commit_ms=MS    group: commit after a record this often; prints
+ *                          "commit PARTITION OFFSET" if the coordinator acknowledges it
+ *   worker.on_corruption=N consume: after CORRUPT_MESSAGE, 0 exits, 1 polls again, and 2 seeks one
+ *                          offset ahead in worker.partition and prints "skip PARTITION OFFSET"
+ *   worker.loan_spare=N    script: send each value in a loan that is N bytes too large
  *
  * Each script line is a record: TIMESTAMP KEY VALUE [NAME VALUE]…, with bytes in hexadecimal, "-"
  * for null and "." for empty. An empty line flushes the producer, which starts a new batch.
@@ -71,8 +72,13 @@ static struct {
     long pause_us;
     long commit_ms;
     long on_corruption;
+    long loan_spare;
     struct bus_config *config;
-} options = {.partition = -1, .size = 200, .from = BUS_OFFSET_BEGINNING, .idle_timeout_ms = -1};
+} options = {.partition = -1,
+    .size = 200,
+    .from = BUS_OFFSET_BEGINNING,
+    .idle_timeout_ms = -1,
+    .loan_spare = -1};
 
 static void
 on_term(int number)
@@ -97,7 +103,8 @@ set_worker_option(const char *text)
     } own[] = {{"worker.partition=", &options.partition}, {"worker.size=", &options.size},
         {"worker.from=", &options.from}, {"worker.give_up_ms=", &options.idle_timeout_ms},
         {"worker.commit_ms=", &options.commit_ms}, {"worker.pause_us=", &options.pause_us},
-        {"worker.on_corruption=", &options.on_corruption}};
+        {"worker.on_corruption=", &options.on_corruption},
+        {"worker.loan_spare=", &options.loan_spare}};
     for (size_t i = 0; i < sizeof own / sizeof own[0]; i++) {
         size_t length = strlen(own[i].name);
         if (strncmp(text, own[i].name, length) == 0) {
@@ -264,6 +271,22 @@ unhex(char *word, size_t *size)
 }
 
 static void
+send_as_loan(struct bus_topic *topic, const struct bus_message *message)
+{
+    struct bus_message frame = *message;
+    struct bus_loan loan;
+    frame.value = NULL;
+    frame.value_size += (size_t)options.loan_spare;
+    if (bus_loan(topic, &frame, &loan) < 0)
+        die("take a loan");
+    memset(loan.value, 0xff, loan.value_size);
+    memcpy(loan.value, message->value, message->value_size);
+    loan.value_size = message->value_size;
+    if (bus_loan_commit(&loan, NULL) < 0)
+        die("commit a loan");
+}
+
+static void
 script_record(struct bus_topic *topic, char *line)
 {
     struct bus_header headers[HEADERS_MAX];
@@ -285,7 +308,9 @@ script_record(struct bus_topic *topic, char *line)
         name[size] = '\0';
         header->value = unhex(value, &header->value_size);
     }
-    if (bus_send_async(topic, &message) < 0)
+    if (options.loan_spare >= 0 && message.value)
+        send_as_loan(topic, &message);
+    else if (bus_send_async(topic, &message) < 0)
         die("send");
 }
 

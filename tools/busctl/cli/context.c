@@ -3,20 +3,15 @@
  */
 #include "busctl/cli/context.h"
 
-#include "base/clock.h"
 #include "busctl/cli/command.h"
 
 #include <errno.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
-#include <time.h>
 #include <unistd.h>
 
-enum {
-    STARTUP_GRACE_MS = 300, /* how long a newly started busd may take to listen */
-    RETRY_INTERVAL_NS = 5 * 1000000,
-};
+#define STARTUP_GRACE_MS "300" /* how long a newly started busd may take to listen */
 
 static void
 print_message(const struct ctl *ctl, const char *format, va_list args)
@@ -133,20 +128,6 @@ ctl_out(struct ctl *ctl)
     return ctl->out ? CTL_OK : ctl_no_memory(ctl);
 }
 
-/** Connects, retrying briefly so that "busd & busctl …" works in a script. */
-static int
-open_with_retry(const struct bus_config *config, struct bus **bus)
-{
-    int64_t until_ms = clock_mono_ms() + STARTUP_GRACE_MS;
-    int rc;
-    while (
-        (rc = bus_open(config, bus)) == -BUS_ERR_DAEMON_UNAVAILABLE && clock_mono_ms() < until_ms) {
-        struct timespec pause = {.tv_nsec = RETRY_INTERVAL_NS};
-        nanosleep(&pause, NULL);
-    }
-    return rc;
-}
-
 int
 ctl_connect_with(const struct ctl *ctl, struct bus_config *config, struct bus **bus)
 {
@@ -154,8 +135,11 @@ ctl_connect_with(const struct ctl *ctl, struct bus_config *config, struct bus **
     int rc = bus_config_set(config, "client.id", ctl->program);
     if (rc == 0 && ctl->socket)
         rc = bus_config_set(config, "socket.path", ctl->socket);
+    /* Wait briefly, so that "busd & busctl …" works in a script. */
+    if (rc == 0 && strcmp(bus_config_get(config, "daemon.wait.ms"), "0") == 0)
+        rc = bus_config_set(config, "daemon.wait.ms", STARTUP_GRACE_MS);
     if (rc == 0)
-        rc = open_with_retry(config, bus);
+        rc = bus_open(config, bus);
     return rc < 0 ? ctl_fail_bus(ctl, rc, ctl->socket) : CTL_OK;
 }
 

@@ -1,0 +1,151 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * What a producer tells the application about its writers: paths, log messages and counters.
+ */
+#include "process/fork.h"
+#include "producer/producer.h"
+#include "protocol/mediated.h"
+
+#include <stdio.h>
+#include <string.h>
+
+static const char *const path_reasons[] = {
+    [PATH_NOT_ATTACHED] = "the partition is not attached yet",
+    [PATH_DIRECT] = "the log is mapped for writing",
+    [PATH_NEVER] = "the producer has direct=never",
+    [PATH_NOT_LEADER] = "the local broker does not lead the partition",
+    [PATH_TIME_NAMESPACE] =
+        "the partition is replicated, and the process is in another time namespace than busd",
+    [PATH_MEDIATED + MEDIATED_NONE] = "busd does not permit direct writes",
+    [PATH_MEDIATED + MEDIATED_ACCESS] =
+        "the topic's access.direct setting or an ACL does not let this user write directly",
+    [PATH_MEDIATED + MEDIATED_PID_NAMESPACE] =
+        "the process is in another PID namespace than busd, as in a container",
+    [PATH_MEDIATED + MEDIATED_TIMESTAMP_BOUNDS] =
+        "the topic sets message.timestamp.before.max.ms or message.timestamp.after.max.ms, which "
+        "only busd can enforce",
+    [PATH_MEDIATED + MEDIATED_FLUSH_MESSAGES] =
+        "the topic sets flush.messages, which only busd can enforce",
+    [PATH_MEDIATED + MEDIATED_MIN_INSYNC_REPLICAS] =
+        "the partition has fewer replicas than min.insync.replicas",
+    [PATH_MEDIATED + MEDIATED_DISK_FULL] = "busd's disk is full",
+    [PATH_MEDIATED + MEDIATED_LAYOUT_VERSION] =
+        "this version of libbus cannot map a replicated partition",
+};
+
+const char *
+path_reason_text(int reason)
+{
+    bool is_known = (size_t)reason < sizeof path_reasons / sizeof path_reasons[0];
+    return path_reasons[is_known ? reason : PATH_MEDIATED];
+}
+
+void
+writer_set_path(struct partition_writer *writer, int reason)
+{
+    int before = writer->path_reason;
+    writer->path_reason = reason;
+    struct bus_producer *producer = writer->topic->producer;
+    bool is_direct = reason == PATH_DIRECT;
+    if (reason == before || (!is_direct && producer->settings.direct == SETTING_DIRECT_REQUIRE))
+        return; /* the caller reports an error instead */
+    enum bus_log_level level = BUS_LOG_WARNING;
+    if (reason == PATH_NEVER || (is_direct && before == PATH_NOT_ATTACHED))
+        level = BUS_LOG_DEBUG;
+    else if (is_direct || reason == PATH_NOT_LEADER)
+        level = BUS_LOG_INFO;
+    if (is_direct)
+        client_log(producer->bus, level, "%s-%d: writing in place", writer->topic->name,
+            writer->partition);
+    else
+        client_log(producer->bus, level, "%s-%d: writing through busd, which is slower: %s",
+            writer->topic->name, writer->partition, path_reason_text(reason));
+}
+
+int
+bus_topic_path(struct bus_topic *topic, int32_t partition, const char **reason)
+{
+    if (reason)
+        *reason = path_reason_text(PATH_NOT_ATTACHED);
+    if (fork_is_inherited(topic->producer->fork_depth))
+        return fork_error();
+    if (partition < 0 || partition >= bus_topic_partitions(topic))
+        return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "topic %s has no partition %d",
+            topic->name, partition);
+    struct partition_writer *writer = topic_writer(topic, partition);
+    if (!writer)
+        return BUS_PATH_UNKNOWN;
+    pthread_mutex_lock(&writer->lock);
+    enum write_mode mode = writer->mode;
+    /* A closed writer keeps the reason for which direct=require failed. */
+    if (reason && (mode != WRITE_CLOSED || writer->path_reason != PATH_DIRECT))
+        *reason = path_reason_text(writer->path_reason);
+    pthread_mutex_unlock(&writer->lock);
+    return mode == WRITE_DIRECT       ? BUS_PATH_DIRECT
+           : mode == WRITE_VIA_BROKER ? BUS_PATH_BROKER
+                                      : BUS_PATH_UNKNOWN;
+}
+
+static uint64_t
+load(const _Atomic uint64_t *counter)
+{
+    return atomic_load_explicit(counter, memory_order_relaxed);
+}
+
+/* Logs this thread's error, unless it was logged last and no batch has been written since. */
+static void
+log_problem(struct partition_writer *writer, struct logged_problem *last, int rc,
+    enum bus_log_level level, const char *what)
+{
+    uint64_t batches = load(&writer->counters.batches);
+    if (last->rc == rc && last->batches == batches)
+        return;
+    *last = (struct logged_problem){.rc = rc, .batches = batches};
+    char name[ERR_TEXT_BYTES_MAX];
+    snprintf(name, sizeof name, "%s-%d: ", writer->topic->name, writer->partition);
+    const char *cause = err_text();
+    if (strncmp(cause, name, strlen(name)) == 0)
+        cause += strlen(name);
+    client_log(writer->topic->producer->bus, level, "%s%s: %s", name, what, cause);
+}
+
+void
+writer_report_delay(struct partition_writer *writer, int rc)
+{
+    log_problem(writer, &writer->logged_delay, rc, BUS_LOG_WARNING, "records are waiting");
+}
+
+void
+writer_report_failure(struct partition_writer *writer, uint32_t records, int rc)
+{
+    writer_count(&writer->counters.failed_records, records);
+    log_problem(writer, &writer->logged_failure, rc, BUS_LOG_ERROR, "records have failed");
+}
+
+void
+writer_sum_counters(const struct partition_writer *writer, struct bus_producer_counters *sum)
+{
+    const struct writer_counters *counters = &writer->counters;
+    sum->direct_records += load(&counters->direct_records);
+    sum->broker_records += load(&counters->broker_records);
+    sum->records = sum->direct_records + sum->broker_records;
+    sum->bytes += load(&counters->bytes);
+    sum->batches += load(&counters->batches);
+    sum->failed_records += load(&counters->failed_records);
+    sum->retries += load(&counters->retries);
+}
+
+void
+bus_producer_get_counters(struct bus_producer *producer, struct bus_producer_counters *counters)
+{
+    *counters = (struct bus_producer_counters){0};
+    if (fork_is_inherited(producer->fork_depth))
+        return;
+    pthread_mutex_lock(&producer->lock);
+    *counters = producer->released;
+    for (const struct bus_topic *topic = producer->topics; topic; topic = topic->next)
+        for (int32_t i = 0; i < topic_writers_end(topic); i++)
+            if (topic_writer(topic, i))
+                writer_sum_counters(topic_writer(topic, i), counters);
+    pthread_mutex_unlock(&producer->lock);
+    counters->buffered_bytes = atomic_load_explicit(&producer->queued_bytes, memory_order_relaxed);
+}

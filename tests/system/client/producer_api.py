@@ -1,0 +1,99 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The producer's API as a new user meets it: zeroed structs, loans, closing topics, paths, log
+messages and finding busd. The program is producer_api.c."""
+
+import subprocess
+
+import harness
+import tap
+
+PROGRAM = harness.BUILD / "tests/system/client/producer_api"
+
+
+def environment(bus):
+    return {**bus.environment(), "BUS_SOCKET": str(bus.socket)}
+
+
+def run(bus, scenario):
+    """Runs a scenario, and returns its log messages of level INFO and above."""
+    done = bus.run(PROGRAM, scenario, env=environment(bus))
+    assert done.returncode == 0 and not done.stderr, done
+    return [line for line in done.stdout.splitlines() if not line.startswith("log 7")]
+
+
+def runs_quietly(bus, scenario):
+    lines = run(bus, scenario)
+    assert not [line for line in lines if "preallocated" not in line], lines
+
+
+def loans(bus):
+    runs_quietly(bus, "loans")
+    bus.busctl("log", "verify", bus.partition_dir("lent", 0))
+    bus.kill()
+    bus.start()
+    assert bus.partitions("lent")[0]["end_offset"] == 258
+    bus.busctl("log", "verify", bus.partition_dir("lent", 0))
+
+
+def paths(bus):
+    lines = run(bus, "paths")
+    for start, word in (
+        ("log 4 path-0: writing through busd", "flush.messages"),
+        ("log 3 path-0: records have failed: cannot write in place", "flush.messages"),
+        ("log 3 path-0: records have failed", "not exist"),
+    ):
+        assert sum(line.startswith(start) and word in line for line in lines) == 1, (start, lines)
+    assert all(line.count("path-0") == 1 for line in lines), lines
+
+
+def restart(bus):
+    assert bus.stop() == 0
+    client = bus.spawn([PROGRAM, "restart"], "client", env=environment(bus), stdin=subprocess.PIPE)
+    client.wait_for_line("^waiting")
+    bus.start()
+    client.wait_for_line("^sent")
+    bus.kill()
+    client.wait_for_line("^log 4 lost the connection to busd")
+    client.popen.stdin.write(b"\n")
+    client.popen.stdin.close()
+    client.wait_for_line("^log 4 restart-0: records are waiting")
+    bus.start()
+    assert client.wait() == 0 and client.count("sent") == 2, client.tail()
+    assert client.out().count("log 6 reconnected") == 1, client.tail()
+    assert client.out().count("records are waiting") == 1, client.tail()
+
+
+def busctl_socket(bus):
+    busctl = harness.BUILD / "tools/busctl/busctl"
+    env = harness.without_leak_check(environment(bus))
+    assert bus.run(busctl, "status", env=env).returncode == 0
+    env["BUS_SOCKET"] = "/nonexistent/bus.sock"
+    harness.expect_failure(bus.run(busctl, "status", env=env), 1, "/nonexistent/bus.sock")
+    bus.busctl("status", env=env)  # --socket takes precedence
+
+
+def corruption_message(bus):
+    bus.busctl("topic", "create", "corrupt", "-p", 1)
+    bus.busctl("produce", "corrupt", stdin="a\n")
+    assert bus.stop() == 0
+    bus.start()
+    bus.busctl("produce", "corrupt", stdin="b\n")
+    with open(bus.partition_dir("corrupt", 0) / f"{0:020}.log", "r+b") as segment:
+        segment.seek(16)  # the magic byte
+        segment.write(b"\7")
+    done = bus.busctl("consume", "-e", "corrupt", check=False)
+    harness.expect_failure(done, 1, "magic")
+    assert done.stderr.count("at offset") == 1, done
+
+
+with harness.Bus() as shared:
+    shared.start()
+    tap.run("a zeroed message is sent by key, and now", runs_quietly, shared, "message_defaults")
+    tap.run("zero is a default or an error in other structs", run, shared, "other_defaults")
+    tap.run("loans are aligned, take headers and may shrink", loans, shared)
+    tap.run("a closed topic delivers its records and is released", run, shared, "close_topics")
+    tap.run("paths, their reasons, direct=require and counters", paths, shared)
+    tap.run("bus_open() waits for busd, and an outage is logged", restart, shared)
+    tap.run("busctl honors BUS_SOCKET", busctl_socket, shared)
+    tap.run("a corrupt batch is described once", corruption_message, shared)
+tap.done()
