@@ -26,6 +26,7 @@ enum {
     FETCH_BACKOFF_FACTOR = 50,  /* a request spends at most 1/50 of its time reading */
     ERROR_FROM_VERSION = 7,     /* first version with a top-level error code */
     ZSTD_FROM_VERSION = 10,
+    FOLLOWER_FROM_VERSION = 11,
     TOPIC_IDS_FROM_VERSION = 13,
     SESSION_BEGINS = 0, /* session epochs of full requests */
     SESSION_NONE = -1,
@@ -124,19 +125,21 @@ read_records(struct api_request *r, struct log *log,
  * that it read records that have since been truncated.
  */
 static int
-check_divergence(struct api_request *r, struct log *log,
+check_divergence(struct api_request *r, const struct cached_log *log,
     const struct fetch_request_topic_partition *requested,
     struct fetch_response_topic_partition *out)
 {
     struct log_epoch_end end;
     if (requested->last_fetched_epoch < 0)
         return 0;
-    int rc = log_find_epoch_end(log, requested->last_fetched_epoch, &end);
+    int rc = log_find_epoch_end(log->log, requested->last_fetched_epoch, &end);
     if (rc < 0)
         return rc;
     if (end.leader_epoch == requested->last_fetched_epoch &&
         end.end_offset >= requested->fetch_offset)
         return 0;
+    if ((rc = replica_check_leader(log)) < 0) /* a follower may only be behind */
+        return rc;
     if (end.leader_epoch < 0)
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
             "the last fetched leader epoch %d of the request is unknown",
@@ -150,12 +153,18 @@ check_divergence(struct api_request *r, struct log *log,
     return 0;
 }
 
+/**
+ * As in Kafka, a follower also serves consumers (KIP-392). librdkafka 2.0 depends on that: if the
+ * leader in its metadata changes and at once changes back, it keeps fetching from the other broker.
+ */
 static int
 find_log(struct api_request *r, const struct topic_image *topic,
     const struct fetch_request_topic_partition *requested, struct cached_log **log)
 {
     int rc = check_topic_read(r, topic);
-    if (rc == 0)
+    if (rc == 0 && r->header.api_version >= FOLLOWER_FROM_VERSION)
+        rc = request_get_readable_log(r, topic, requested->partition, log);
+    else if (rc == 0)
         rc = request_get_log(r, topic, requested->partition, log);
     if (rc == 0)
         rc = check_leader_epoch(r, topic, requested->partition, requested->current_leader_epoch);
@@ -164,14 +173,17 @@ find_log(struct api_request *r, const struct topic_image *topic,
 
 /**
  * Returns the error for an offset that is out of range, which makes the client reset its position.
- * A client that sends no leader epoch (KIP-320) may have read that far from a newer leader.
+ * A client that sends no leader epoch (KIP-320) may have read that far from a newer leader. A
+ * follower cannot tell, because it lags.
  */
 static int
 check_out_of_range(struct api_request *r, const struct cached_log *log,
     const struct fetch_request_topic_partition *requested)
 {
     struct fetch *f = r->state;
-    int rc = requested->current_leader_epoch < 0 ? replica_confirm_leader(log, f->arrived_ms) : 0;
+    int rc = replica_check_leader(log);
+    if (rc == 0 && requested->current_leader_epoch < 0)
+        rc = replica_confirm_leader(log, f->arrived_ms);
     f->is_unconfirmed = f->is_unconfirmed || rc == REPLICA_PENDING;
     return rc < 0 ? rc : -BUS_ERR_OFFSET_OUT_OF_RANGE;
 }
@@ -186,7 +198,7 @@ read_partition(struct api_request *r, const struct topic_image *topic,
     struct log_bounds bounds;
     int rc = find_log(r, topic, requested, &log);
     if (rc == 0)
-        rc = check_divergence(r, log->log, requested, out);
+        rc = check_divergence(r, log, requested, out);
     if (rc == 0 && !out->diverging_epoch)
         rc = read_records(r, log->log, requested, slice);
     if (rc == 0)

@@ -146,7 +146,10 @@ def replicas_are_equal(brokers):
         assert t.fetch(a)["HighWatermark"] == 1
         row = t.send(b, once)
         assert row["ErrorCode"] == NOT_LEADER and row["CurrentLeader"]["LeaderId"] == a.node, row
-        assert t.fetch(b)["ErrorCode"] == NOT_LEADER
+        assert t.fetch(b, version=10)["ErrorCode"] == NOT_LEADER
+        assert t.fetch(b, offset=2)["ErrorCode"] == NOT_LEADER  # never out of range
+        harness.until(lambda: t.fetch(b, version=11)["HighWatermark"] == 1, "the follower to serve")
+        assert t.fetch(b)["Records"] == t.fetch(a)["Records"]
         values = ["x" * 700_000] + [str(i) for i in range(2000)]  # more than one message holds
         a.busctl("produce", "--acks", "1", t.name, stdin="\n".join(values))
         t.wait_stored(brokers, ["once"] + values)
