@@ -3,10 +3,12 @@
  */
 #include "network/tcp_listener.h"
 
+#include "api/request/placement.h"
 #include "base/err.h"
 #include "base/list.h"
 #include "base/trace.h"
 #include "config/endpoint.h"
+#include "controller/controller.h"
 #include "metadata/record.h"
 #include "network/connection.h"
 #include "network/socket/address.h"
@@ -128,6 +130,19 @@ advertised_port(const struct tcp_endpoint *endpoint)
                                                               : address_port(&endpoint->address);
 }
 
+static struct listener_info
+describe_listener(const struct tcp_endpoint *endpoint, const char *host)
+{
+    return (struct listener_info){
+        .name = endpoint->name,
+        .host = endpoint->advertised ? endpoint->advertised->host : host,
+        .port = advertised_port(endpoint),
+        .loopback = address_is_loopback(&endpoint->address),
+        .tls = endpoint->spec.tls,
+        .sasl = endpoint->spec.sasl,
+    };
+}
+
 /**
  * Fills in the address that is advertised to this client. Unless advertised.listeners overrides it,
  * that is the address the client connected to, which it can certainly reach.
@@ -141,14 +156,7 @@ fill_listener_info(struct tcp_connection *tcp)
     if (rc < 0)
         return rc;
     address_host(&local, tcp->host);
-    tcp->info = (struct listener_info){
-        .name = endpoint->name,
-        .host = endpoint->advertised ? endpoint->advertised->host : tcp->host,
-        .port = advertised_port(endpoint),
-        .loopback = address_is_loopback(&endpoint->address),
-        .tls = endpoint->spec.tls,
-        .sasl = endpoint->spec.sasl,
-    };
+    tcp->info = describe_listener(endpoint, tcp->host);
     return 0;
 }
 
@@ -386,36 +394,65 @@ open_tunnel_port(struct tunnel_port *port)
     return 0;
 }
 
-/** Implements session_ops.tunnel_port. A port is opened when it is first advertised. */
+/** Returns the number of the port that leads to a broker, which it opens if necessary. */
 static int
-get_tunnel_port(struct session *session, int32_t node)
+ensure_tunnel_port(struct tcp_endpoint *endpoint, int32_t node)
 {
-    struct tcp_connection *tcp = (struct tcp_connection *)session;
-    struct tcp_endpoint *endpoint = tcp->endpoint;
     struct tunnel_port *port;
     for (port = endpoint->tunnel_ports; port; port = port->next)
         if (port->node == node)
             return port->port;
-    int rc;
-    /* The network gets no port that the administrator has not configured. */
-    if (!tcp->info.loopback || !endpoint_is_loopback(tcp->info.host)) {
-        rc = err_set(BUS_ERR_BROKER_NOT_AVAILABLE,
-            "broker %d has no listener that this client can reach: add one with the protocol of %s "
-            "to its listeners",
-            node, endpoint->name);
-    } else if (!(port = malloc(sizeof *port))) {
-        rc = err_no_memory();
-    } else {
-        *port = (struct tunnel_port){.endpoint = endpoint, .node = node};
-        rc = open_tunnel_port(port);
-    }
+    if (!(port = malloc(sizeof *port)))
+        return err_no_memory();
+    *port = (struct tunnel_port){.endpoint = endpoint, .node = node};
+    int rc = open_tunnel_port(port);
     if (rc < 0) {
-        server_log(tcp->connection.server, session->name, err_text());
         free(port);
         return rc;
     }
     DL_APPEND(endpoint->tunnel_ports, port);
     return port->port;
+}
+
+/** The network gets no port that the administrator has not configured. */
+static bool
+may_tunnel(const struct listener_info *info)
+{
+    return info->loopback && endpoint_is_loopback(info->host);
+}
+
+/** Implements session_ops.tunnel_port. */
+static int
+get_tunnel_port(struct session *session, int32_t node)
+{
+    struct tcp_connection *tcp = (struct tcp_connection *)session;
+    int rc = may_tunnel(&tcp->info)
+                 ? ensure_tunnel_port(tcp->endpoint, node)
+                 : err_set(BUS_ERR_BROKER_NOT_AVAILABLE,
+                       "broker %d has no listener that this client can reach: add one with the "
+                       "protocol of %s to its listeners",
+                       node, tcp->endpoint->name);
+    if (rc < 0)
+        server_log(tcp->connection.server, session->name, err_text());
+    return rc;
+}
+
+/**
+ * Opens the ports that were advertised before a restart. A client knows no others if its last
+ * metadata omitted this broker, as it does while the broker is fenced.
+ */
+static void
+reopen_tunnel_ports(struct tcp_endpoint *endpoint)
+{
+    const struct server_options *options = &endpoint->listener->server->options;
+    const struct metadata_image *image = &options->controller->image;
+    char host[ADDRESS_TEXT_BYTES];
+    address_host(&endpoint->address, host);
+    struct listener_info info = describe_listener(endpoint, host);
+    for (size_t i = 0; i < image->node_count && may_tunnel(&info); i++)
+        if (placement_needs_tunnel(options->api, &info, &image->nodes[i]) &&
+            ensure_tunnel_port(endpoint, image->nodes[i].id) < 0)
+            trace(TRACE_WARNING, "%s", err_text());
 }
 
 /**
@@ -489,6 +526,8 @@ listen_at(struct tcp_endpoint *endpoint)
     if (rc < 0)
         return rc;
     loop_fd_set_events(endpoint->watch, LOOP_READABLE);
+    if (listener->server->tunnels)
+        reopen_tunnel_ports(endpoint);
     char text[ADDRESS_TEXT_BYTES];
     address_text(&endpoint->address, text);
     size_t used = strlen(listener->addresses);

@@ -108,6 +108,17 @@ select_listener(const struct listener_info *used, const struct node_info *own,
     return best != NULL;
 }
 
+bool
+placement_needs_tunnel(
+    const struct api *api, const struct listener_info *used, const struct node_info *node)
+{
+    const struct controller *controller = api->deps.controller;
+    const struct node_info *own =
+        image_find_node(&controller->image, controller_node_id(controller));
+    struct broker_address address;
+    return node != own && !select_listener(used, own, node, &address);
+}
+
 void
 placement_locate(const struct api *api, struct session *session, const struct node_info *node,
     struct broker_address *address)

@@ -4,12 +4,14 @@
 #ifndef API_REQUEST_PLACEMENT_H
 #define API_REQUEST_PLACEMENT_H
 
+#include <stdbool.h>
 #include <stdint.h>
 
 struct api;
 struct api_request;
 struct broker_address;
 struct session;
+struct listener_info;
 struct metadata_record;
 struct node_info;
 struct replica_assignment;
@@ -43,6 +45,10 @@ int placement_assign(const struct api_request *r, const int32_t *nodes, int32_t 
  */
 void placement_locate(const struct api *api, struct session *session, const struct node_info *node,
     struct broker_address *address);
+
+/** Returns true if the clients of a listener can reach a node only through a tunnel. */
+bool placement_needs_tunnel(
+    const struct api *api, const struct listener_info *used, const struct node_info *node);
 
 /** The address of a node, as advertised to a client. */
 struct placement_address {

@@ -239,6 +239,15 @@ def ports_of_the_origin(brokers, a, b):
     b.busd.wait_for_line("admits only busd's own user")
 
 
+def ports_after_restart(brokers, a, b):
+    """The client does not ask the local broker for metadata first."""
+    b.stop()
+    b.start()
+    brokers.wait_healthy()
+    with connect(b, ("127.0.0.1", 19092 + a.node)) as client:
+        assert addresses(client)[b.node] == DEFAULT
+
+
 def log_in(client, password):
     def authenticate(token):
         response = client.request(SASL_AUTHENTICATE, 1, struct.pack(">i", len(token)) + token)
@@ -363,6 +372,7 @@ def main():
         tap.run("a client that does not read delays no other", client_does_not_read, a, edge)
         tap.run("kcat needs no configuration", kcat_on_each_host, brokers, needs=["kcat"])
         tap.run("every broker advertises the origin's ports", ports_of_the_origin, brokers, a, b)
+        tap.run("those ports are open after a restart", ports_after_restart, brokers, a, b)
         tap.run("a tunnel from a SASL listener requires a login", sasl_stays_required, a, edge)
         tap.run("a tunnel from a TLS listener requires TLS", tls_stays_required, a, edge, authority)
         tap.run("a broker dies during a request", broker_dies, brokers, edge)
