@@ -156,16 +156,20 @@ all-for-check: all
 	$(MAKE) $(AM_MAKEFLAGS) $(check_PROGRAMS) $(check_LTLIBRARIES)
 
 SOAK_MINUTES = 60
-EXTRA_DIST += tests/soak.sh
+EXTRA_DIST += tests/soak.sh tests/soak_cluster.sh
+soak-cluster: all-for-check
+	@$(AM_TESTS_ENVIRONMENT) $(BASH) $(srcdir)/tests/soak_cluster.sh
+
 soak: all-for-check
 	$(MAKE) $(AM_MAKEFLAGS) planted-bugs
+	$(MAKE) $(AM_MAKEFLAGS) soak-cluster
 	$(BASH) $(srcdir)/tests/soak.sh $(SOAK_MINUTES)
 
 # For tests/lint/dist.sh.
 list-distfiles:
 	@echo $(DISTFILES)
 
-.PHONY: all-for-check check-sanitizers list-distfiles soak
+.PHONY: all-for-check check-sanitizers list-distfiles soak soak-cluster
 
 # Replaces the rule of automake, to end with one line that counts all test cases.
 check-TESTS: $(check_PROGRAMS) $(check_LTLIBRARIES)

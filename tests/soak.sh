@@ -1,22 +1,12 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# `make soak`: injects 1200 faults into clusters, then repeats the other randomized tests with new
-# seeds until one fails or MINUTES more have passed. The round in progress is completed. Fuzzing
-# needs the libFuzzer build that `make check-sanitizers` leaves in asan/. Runs in the build
-# directory.
+# The last part of `make soak`: repeats the randomized tests with new seeds until one fails or
+# MINUTES have passed. The round in progress is completed. Fuzzing needs the libFuzzer build that
+# `make check-sanitizers` leaves in asan/. Runs in the build directory.
 set -eu
 minutes=${1:?usage: soak.sh MINUTES}
 tests=(tests/system/fault/{client_faults,corruption,hostile,kill_daemon,power_loss}.py)
 [ -f asan/Makefile ] || echo "soak: not fuzzing; run make check-sanitizers first to build the fuzzers"
-
-cluster_faults() {
-    echo "soak: $SHMBUS_ROUNDS faults on $SHMBUS_BROKERS brokers with SHMBUS_SEED=$SHMBUS_SEED;" \
-        "see tests/system/cluster/faults.log for the progress"
-    SHMBUS_KEEP=$PWD/soak-failures SHMBUS_TEST_LIMIT_S=$((SHMBUS_ROUNDS * 30)) \
-        make -s check TESTS=tests/system/cluster/faults.py
-}
-SHMBUS_SEED=$RANDOM SHMBUS_BROKERS=3 SHMBUS_ROUNDS=1000 cluster_faults
-SHMBUS_SEED=$RANDOM SHMBUS_BROKERS=5 SHMBUS_ROUNDS=200 cluster_faults
 
 SECONDS=0
 rounds=0
