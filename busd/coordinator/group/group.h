@@ -25,7 +25,7 @@ enum {
     GROUP_PROTOCOLS_MAX = 64,  /* per member */
     GROUP_PENDING_IDS_MAX = 8, /* member ids issued to a connection but not yet used to join */
     GROUP_NEW_MEMBER_TIMEOUT_MS = 300000, /* how long a new member's join may stay parked */
-    GROUP_LOCAL_DELAY_MS = 100,           /* limit of the initial delay if all members are local */
+    GROUP_LOCAL_DELAY_MS = 50,            /* limit of the initial delay if all members are local */
     GROUP_PRECHECK_MS = 500, /* first expiry check, this long before the session ends */
     GROUP_READ_MS = 2,       /* second check; allows one loop iteration to read all sockets */
     GROUP_STALL_MS = 100, /* a tick this late means that busd stalled; the delay is not counted */
