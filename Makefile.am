@@ -24,13 +24,18 @@ TESTS =
 EXTRA_DIST = .ci/run .clang-format ARCHITECTURE.md CONTRIBUTING.md LICENSE NEWS.md README.md \
 	libbus.map quickstart
 
-# Programs may be installed under other names (--program-prefix and similar options). The systemd
-# unit, the manuals and the completion script use the installed names.
+# The tool is built as busctl and installed as shmbusctl, because systemd owns /usr/bin/busctl. In
+# any other directory, busctl is a link to it, and is the name that messages and manuals use. Both
+# names are subject to --program-prefix and similar options.
+transform = s/^busctl$$/shmbusctl/;$(program_transform_name)
+TOOL_NAME = `echo busctl | $(SED) '$(transform)'`
+TOOL_ALIAS = `case $$(realpath -m '$(bindir)') in /usr/bin | /bin) echo shmbusctl ;; \
+	*) echo busctl ;; esac | $(SED) '$(program_transform_name)'`
+
 SUBSTITUTE = $(SED) \
 	-e 's,[@]BUSD[@],'`echo busd | $(SED) '$(transform)'`',g' \
-	-e 's,[@]BUSCTL[@],'`echo busctl | $(SED) '$(transform)'`',g' \
-	-e 's,[@]busctl[@],'`echo busctl | $(SED) '$(transform)'`',g' \
-	-e 's,[@]busctl_function[@],'`echo busctl | $(SED) '$(transform)' | $(SED) 's/[^A-Za-z0-9_]/_/g'`',g' \
+	-e 's,[@]BUSCTL[@],'$(TOOL_ALIAS)',g' \
+	-e 's,[@]SHMBUSCTL[@],'$(TOOL_NAME)',g' \
 	-e 's,[@]VERSION[@],$(VERSION),g' \
 	-e 's,[@]sbindir[@],$(sbindir),g' \
 	-e 's,[@]sysconfdir[@],$(sysconfdir),g'

@@ -49,6 +49,14 @@ AC_ARG_WITH([bashcompletiondir],
     [AS_HELP_STRING([--with-bashcompletiondir=DIR],
         [directory for the bash completion @<:@DATADIR/bash-completion/completions@:>@; no: do not install it])],
     [], [with_bashcompletiondir='${datadir}/bash-completion/completions'])
+AC_ARG_WITH([fishcompletiondir],
+    [AS_HELP_STRING([--with-fishcompletiondir=DIR],
+        [directory for the fish completion @<:@DATADIR/fish/vendor_completions.d@:>@; no: do not install it])],
+    [], [with_fishcompletiondir='${datadir}/fish/vendor_completions.d'])
+AC_ARG_WITH([zshcompletiondir],
+    [AS_HELP_STRING([--with-zshcompletiondir=DIR],
+        [directory for the zsh completion @<:@DATADIR/zsh/site-functions@:>@; no: do not install it])],
+    [], [with_zshcompletiondir='${datadir}/zsh/site-functions'])
 
 AS_IF([test "x$enable_asan" = xyes && test "x$enable_tsan" = xyes],
     [AC_MSG_ERROR([--enable-asan and --enable-tsan exclude each other: build twice, in two directories])])
@@ -56,9 +64,10 @@ AS_IF([test "x$enable_asan" = xyes && test "x$enable_tsan" = xyes],
 AC_SUBST([systemdsystemunitdir], [$with_systemdsystemunitdir])
 AC_SUBST([sysusersdir], [$with_sysusersdir])
 AC_SUBST([bashcompletiondir], [$with_bashcompletiondir])
+AC_SUBST([fishcompletiondir], [$with_fishcompletiondir])
+AC_SUBST([zshcompletiondir], [$with_zshcompletiondir])
 AM_CONDITIONAL([WITH_SYSTEMD_UNIT], [test "x$with_systemdsystemunitdir" != xno])
 AM_CONDITIONAL([WITH_SYSUSERS], [test "x$with_sysusersdir" != xno])
-AM_CONDITIONAL([WITH_BASH_COMPLETION], [test "x$with_bashcompletiondir" != xno])
 
 # ---- flags -----------------------------------------------------------------------------------
 

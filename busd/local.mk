@@ -452,13 +452,13 @@ EXTRA_DIST += busd/shmbus.service.in busd/shmbus.sysusers
 if WITH_SYSTEMD_UNIT
 systemdsystemunit_DATA = busd/shmbus.service
 endif
-if WITH_SYSUSERS
 install-data-hook: install-sysusers
 uninstall-hook: uninstall-sysusers
-endif
+if WITH_SYSUSERS
 install-sysusers:
 	$(MKDIR_P) "$(DESTDIR)$(sysusersdir)"
 	$(INSTALL_DATA) $(srcdir)/busd/shmbus.sysusers "$(DESTDIR)$(sysusersdir)/shmbus.conf"
 uninstall-sysusers:
 	rm -f "$(DESTDIR)$(sysusersdir)/shmbus.conf"
+endif
 .PHONY: install-sysusers uninstall-sysusers

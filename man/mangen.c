@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Generates the tables of the man pages from the definitions that the code uses.
+ * Generates the tables of the man pages and of busd.conf from the definitions that the code uses.
  */
 /*
  * Runs at build time as: mangen PAGE.in >PAGE. It replaces each of these lines with mdoc list
@@ -10,6 +10,11 @@
  *     @TABLE client@    the settings in libbus/client/client.def
  *     @TABLE errors@    the errors in libbus/bus/errors.def
  *     @TABLE requests@  the Kafka requests in libbus/protocol/kafka.messages
+ *
+ * For busd.conf.in, it replaces these lines with settings that are commented out:
+ *
+ *     @TABLE config-file@   the settings in busd/config/broker.def
+ *     @TABLE topic-file@    the daemon's defaults for those in busd/config/topic.def
  *
  * An unknown table name makes mangen exit with status 1. The other placeholders (@VERSION@,
  * @BUSCTL@ …) are replaced by sed; see SUBSTITUTE in Makefile.am.
@@ -151,18 +156,70 @@ put_option(const struct option *option)
     end_line();
 }
 
+/* Writes word-wrapped text as comment lines of busd.conf. */
 static void
-put_config(void)
+put_comment(const char *text)
+{
+    while (*text) {
+        int word = (int)strcspn(text, " ");
+        if (column + 1 + word > LINE_COLUMNS)
+            end_line();
+        column += printf("%s %.*s", column == 0 ? "#" : "", word, text);
+        text += word;
+        text += strspn(text, " ");
+    }
+}
+
+/* Writes a setting with its default value as a comment of busd.conf, below its description. */
+static void
+put_file_setting(const struct option *option)
+{
+    char range[256], line[512];
+    putchar('\n');
+    put_comment(option->text);
+    describe_range(range, sizeof range, option);
+    snprintf(line, sizeof line, "Value: %s.", range);
+    put_comment(line);
+    put_comment(option->remark);
+    end_line();
+    printf("#%s =%s%s\n", option->name, option->default_value[0] ? " " : "", option->default_value);
+}
+
+static void
+put_broker_settings(void (*put)(const struct option *))
 {
 #define RESTART "A change takes effect after a restart."
 #define DYNAMIC ""
 #define X(name, row, type, standard, min, max, unit, when, text)                                   \
-    put_option(&(const struct option){(name), (standard), (unit), (text), (when), (double)(min),   \
+    put(&(const struct option){(name), (standard), (unit), (text), (when), (double)(min),          \
         (double)(max), (int64_t)(min), (int64_t)(max), (type)});
 #include "config/broker.def"
 #undef X
 #undef RESTART
 #undef DYNAMIC
+}
+
+static void
+put_config(void)
+{
+    put_broker_settings(put_option);
+}
+
+static void
+put_config_file(void)
+{
+    put_broker_settings(put_file_setting);
+}
+
+static void
+put_topic_file(void)
+{
+#define X(name, row, type, standard, min, max, unit, broker_name, text)                            \
+    put_file_setting(&(const struct option){(broker_name), (standard), (unit), (text),             \
+        "Topic setting: " name ".", (double)(min), (double)(max), (int64_t)(min), (int64_t)(max),  \
+        (type)});
+#include "config/topic.def"
+#undef X
 }
 
 static void
@@ -231,9 +288,11 @@ static const struct {
 } tables[] = {
     {"@TABLE client@\n", put_client},
     {"@TABLE config@\n", put_config},
+    {"@TABLE config-file@\n", put_config_file},
     {"@TABLE errors@\n", put_errors},
     {"@TABLE requests@\n", put_requests},
     {"@TABLE topic@\n", put_topic},
+    {"@TABLE topic-file@\n", put_topic_file},
 };
 
 static bool

@@ -159,24 +159,53 @@ tools_busctl_busctl_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tools
 tools_busctl_busctl_LDADD = libbusctl.la $(LIBBUS_LAYERS)
 tools_busctl_busctl_SOURCES = tools/busctl/main.c
 
-# The completion script is installed under the (possibly transformed) name of the program.
-tools/busctl/completion.bash: tools/busctl/completion.bash.in Makefile
-	$(AM_V_GEN)$(MKDIR_P) tools/busctl && \
-	$(SUBSTITUTE) $(srcdir)/tools/busctl/completion.bash.in >$@.made && mv $@.made $@
-noinst_DATA = tools/busctl/completion.bash
-CLEANFILES += tools/busctl/completion.bash
-EXTRA_DIST += tools/busctl/completion.bash.in
-if WITH_BASH_COMPLETION
-install-data-hook: install-completion
-uninstall-hook: uninstall-completion
-endif
-install-completion: tools/busctl/completion.bash
-	$(MKDIR_P) "$(DESTDIR)$(bashcompletiondir)"
-	$(INSTALL_DATA) tools/busctl/completion.bash \
-		"$(DESTDIR)$(bashcompletiondir)/`echo busctl | $(SED) '$(transform)'`"
-uninstall-completion:
-	rm -f "$(DESTDIR)$(bashcompletiondir)/`echo busctl | $(SED) '$(transform)'`"
-.PHONY: install-completion uninstall-completion
+COMPLETIONS = tools/busctl/completion.bash tools/busctl/completion.fish tools/busctl/completion.zsh
+COMPLETION_INPUTS = $(COMPLETIONS:=.in)
+$(COMPLETIONS): $(COMPLETION_INPUTS) Makefile
+	$(AM_V_GEN)$(MKDIR_P) tools/busctl && $(SUBSTITUTE) $(srcdir)/$@.in >$@.made && mv $@.made $@
+noinst_DATA = $(COMPLETIONS)
+CLEANFILES += $(COMPLETIONS)
+EXTRA_DIST += $(COMPLETION_INPUTS)
+
+# Shell functions for the files that are named after the tool. The first argument is a directory, or
+# "no" to do nothing. The alias is left out of /usr/share, where systemd has files of that name.
+TOOL_FILES = set -e; name=$(TOOL_NAME); alias=$(TOOL_ALIAS); \
+	has_alias() { \
+		case $$(realpath -m "$$1") in /usr/share/*) return 1 ;; esac; \
+		test "$$1" != no && test $$alias != $$name; \
+	}; \
+	add_alias() { ! has_alias "$$1" || ln -sf $$name$$2 "$(DESTDIR)$$1/$$alias$$2"; }; \
+	remove_alias() { ! has_alias "$$1" || rm -f "$(DESTDIR)$$1/$$alias$$2"; }; \
+	add_completion() { \
+		test "$$1" != no || return 0; \
+		$(MKDIR_P) "$(DESTDIR)$$1"; \
+		$(INSTALL_DATA) tools/busctl/completion.$$2 "$(DESTDIR)$$1/$$3"; \
+	}; \
+	remove_completion() { test "$$1" = no || rm -f "$(DESTDIR)$$1/$$2"; }
+
+install-exec-hook: install-tool-alias
+install-data-hook: install-tool-data
+uninstall-hook: uninstall-tool-files
+install-tool-alias:
+	$(AM_V_at)$(TOOL_FILES); add_alias "$(bindir)"
+install-tool-data: $(COMPLETIONS)
+	$(AM_V_at)$(TOOL_FILES); \
+	add_completion "$(bashcompletiondir)" bash $$name; \
+	add_completion "$(fishcompletiondir)" fish $$name.fish; \
+	add_completion "$(zshcompletiondir)" zsh _$$name; \
+	add_alias "$(bashcompletiondir)"; \
+	add_alias "$(fishcompletiondir)" .fish; \
+	add_alias "$(man1dir)" .1
+uninstall-tool-files:
+	$(AM_V_at)$(TOOL_FILES); \
+	remove_completion "$(bashcompletiondir)" $$name; \
+	remove_completion "$(fishcompletiondir)" $$name.fish; \
+	remove_completion "$(zshcompletiondir)" _$$name; \
+	remove_alias "$(bindir)"; \
+	remove_alias "$(bashcompletiondir)"; \
+	remove_alias "$(fishcompletiondir)" .fish; \
+	remove_alias "$(man1dir)" .1
+.PHONY: install-tool-alias install-tool-data uninstall-tool-files
 
 # ---- demo: the program that ./quickstart runs ---------------------------------------------------
 

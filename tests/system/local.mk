@@ -4,6 +4,7 @@
 SYSTEM_TESTS = \
 	tests/system/cli/bad_input.py \
 	tests/system/cli/busctl.py \
+	tests/system/cli/completion.py \
 	tests/system/cli/consume_group.py \
 	tests/system/cli/doc_examples.py \
 	tests/system/cli/group_admin.py \

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The hidden `__complete` command, which computes the candidates for bash completion.
+ * The hidden `__complete` command, which computes the candidates for shell completion.
  */
 #include "busctl/cli/command.h"
 #include "busctl/config/settings.h"
@@ -155,7 +155,7 @@ offer_pairs(const struct completion *completion, enum opt_complete kind)
     value.setting = name;
     value.setting_kind = kind;
     value.prefix = text;
-    snprintf(text, sizeof text, "%s=", name);
+    snprintf(text, sizeof text, "%s%s=", completion->prefix ? completion->prefix : "", name);
     offer_setting_values(&value);
 }
 
@@ -241,6 +241,27 @@ find_option(const struct opt_def *options, const char *word)
     return NULL;
 }
 
+/** Returns the option named by `word` if it takes a value, and otherwise NULL. */
+static const struct opt_def *
+find_option_with_value(const struct completion *completion, const char *word)
+{
+    const struct opt_def *option = find_option(opt_global, word);
+    if (!option && completion->command)
+        option = find_option(completion->command->options, word);
+    return option && option->value ? option : NULL;
+}
+
+/** Returns the option of a word of the form --NAME=VALUE, as zsh and fish pass it, or NULL. */
+static const struct opt_def *
+find_joined_option(const struct completion *completion, const char *word)
+{
+    char name[64];
+    if (strncmp(word, "--", 2) != 0 || !strchr(word, '='))
+        return NULL;
+    snprintf(name, sizeof name, "%.*s", (int)strcspn(word, "="), word);
+    return find_option_with_value(completion, name);
+}
+
 /** Returns true if the option value `word` takes a second word, as in "offset N". */
 static bool
 has_second_word(const struct opt_def *option, const char *word)
@@ -290,11 +311,11 @@ scan_word(struct completion *completion, const char *word)
     completion->seen_equals = false;
     if (was_value)
         return;
-    if (word[0] == '-' && word[1]) {
-        const struct opt_def *option = find_option(opt_global, word);
-        if (!option && completion->command)
-            option = find_option(completion->command->options, word);
-        completion->pending_option = option && option->value ? option : NULL;
+    const struct opt_def *joined = find_joined_option(completion, word);
+    if (joined) {
+        scan_value(completion, joined, strchr(word, '=') + 1);
+    } else if (word[0] == '-' && word[1]) {
+        completion->pending_option = find_option_with_value(completion, word);
     } else if (completion->command) {
         completion->arguments++;
     } else if (!completion->group && command_is_group(word)) {
@@ -320,6 +341,14 @@ complete_words(struct ctl *ctl, int count, char **words)
         scan_word(&completion, words[i]);
     if (completion.pending_option && strcmp(completion.word, "=") == 0)
         completion.word = "";
+    char prefix[72];
+    const struct opt_def *joined = find_joined_option(&completion, completion.word);
+    if (joined && !completion.pending_option) {
+        snprintf(prefix, sizeof prefix, "--%s=", joined->name);
+        completion.pending_option = joined;
+        completion.prefix = prefix;
+        completion.word = strchr(completion.word, '=') + 1;
+    }
     /* After -c NAME, the word being completed is either the '=' or the value that follows it. */
     bool is_equals = strcmp(completion.word, "=") == 0;
     if (completion.setting && (completion.seen_equals || is_equals)) {

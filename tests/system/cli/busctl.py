@@ -814,7 +814,7 @@ def completion():
     create("complete-me")
     path = bus.directory / "completion.bash"
     text = (harness.SOURCE / "tools/busctl/completion.bash.in").read_text()
-    path.write_text(text.replace("@busctl@", "busctl").replace("@busctl_function@", "busctl"))
+    path.write_text(re.sub("@(SHM)?BUSCTL@", "busctl", text))
     directory = bus.directory / "path"
     directory.mkdir()
     (directory / "busctl").symlink_to(harness.BUILD / "tools/busctl/busctl")
@@ -822,7 +822,7 @@ def completion():
 
     def candidates(*words):
         line = " ".join(f"'{word}'" for word in words)
-        program = f'. "{path}"; COMP_WORDS=({line}); COMP_CWORD={len(words) - 1}; _busctl; '
+        program = f'. "{path}"; COMP_WORDS=({line}); COMP_CWORD={len(words) - 1}; _shmbusctl; '
         program += 'printf "%s\\n" "${COMPREPLY[@]}"'
         done = bus.run("bash", "-c", program, env=env)
         assert done.returncode == 0 and not done.stderr, done

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests `make install`: the installed files, third-party programs that use them, program
-renaming, and `make uninstall`."""
+"""Tests `make install`: the installed files, third-party programs that use them, the names of
+the tool, and `make uninstall`."""
 
+import json
 import os
 import re
 import shutil
@@ -19,9 +20,16 @@ if not shutil.which("pkg-config"):
     print("pkg-config is missing: apt-get install pkg-config")
     sys.exit(77)
 
-RENAME = "s/^busctl$/shmbusctl/"
+SYSTEMD_FILES = (
+    "usr/bin/busctl",
+    "usr/share/bash-completion/completions/busctl",
+    "usr/share/fish/vendor_completions.d/busctl.fish",
+    "usr/share/man/man1/busctl.1",
+    "usr/share/zsh/site-functions/_busctl",
+)
 PAGES = (
     "man1/busctl.1",
+    "man1/shmbusctl.1",
     "man3/libbus.3",
     "man5/busd.conf.5",
     "man7/shmbus-format.7",
@@ -78,10 +86,10 @@ def run(*arguments, env=None):
     return done.stdout
 
 
-def make(target):
+def make(*arguments):
     # Do not use the jobserver of the enclosing make.
     env = {name: value for name, value in os.environ.items() if name not in ("MAKEFLAGS", "MFLAGS")}
-    run("make", "-C", build, target, f"DESTDIR={root}", env=env)
+    run("make", "-C", build, *arguments, f"DESTDIR={root}", env=env)
 
 
 def installed_file(name):
@@ -107,7 +115,7 @@ def installs_everything():
     make("install")
     for page in PAGES:
         assert installed_file(page.split("/")[1]).match(f"man/{page}"), files()
-    for name in ("bin/busctl", "sbin/busd", "lib/libbus.so"):
+    for name in ("bin/busctl", "bin/shmbusctl", "sbin/busd", "lib/libbus.so"):
         assert any(path.endswith(name) for path in files()), (name, files())
     headers = {path.name for path in (harness.SOURCE / "libbus/bus").iterdir()}
     assert {path.name for path in installed_file("bus.h").parent.iterdir()} == headers
@@ -124,8 +132,25 @@ def unit_and_completion():
     # Without netlink, all local Kafka clients would have one share of the connections.
     families = re.search(r"^RestrictAddressFamilies=(.*)$", unit, re.M)[1].split()
     assert sorted(families) == ["AF_INET", "AF_INET6", "AF_NETLINK", "AF_UNIX"], families
-    completion = root.rglob("completions/busctl")
-    run("bash", "-n", next(completion))
+    for name in "completions/busctl", "completions/shmbusctl":
+        run("bash", "-n", next(root.rglob(name)))
+    for name in "busctl.fish", "shmbusctl.fish", "_shmbusctl":
+        assert "shmbusctl busctl" in installed_file(name).read_text().replace(" -c ", " "), name
+
+
+def sample_configuration():
+    """The sample sets nothing, lists every setting, and is valid with all of them enabled."""
+    text = installed_file("busd.conf").read_text()
+    assert all(line[:1] in ("", "#") and len(line) <= 80 for line in text.splitlines()), text
+    tool = next(root.rglob("bin/shmbusctl"))
+    listed = [json.loads(line) for line in run(tool, "--json", "config", "list").splitlines()]
+    expected = {setting["name"] for setting in listed if setting["scope"] == "busd"}
+    names = re.findall(r"(?m)^#(\S+) =", text)
+    assert len(expected) > 50 and expected <= set(names), expected - set(names)
+    assert "log.retention.ms" in names, names
+    enabled = directory / "busd.conf"
+    enabled.write_text(re.sub(r"(?m)^#(?=\S+ =)", "", text))
+    run(installed_file("busd"), "--check-config", "--config", enabled)
 
 
 def exported_symbols():
@@ -213,23 +238,29 @@ def uninstalled():
     assert files() == [], files()
 
 
-def renamed():
-    """Emulates configure --program-transform-name, which affects only the Makefile."""
+def systemd_files_are_intact():
+    for name in SYSTEMD_FILES:
+        assert (root / name).read_text() == "systemd", name
+
+
+def prefix_usr():
+    """Emulates configure --prefix=/usr, which affects only the Makefile."""
+    for name in SYSTEMD_FILES:
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text("systemd")
     makefile = build / "Makefile"
-    doubled = RENAME.replace("$", "$$")
-    text, count = re.subn(
-        r"(?m)^program_transform_name = .*$",
-        lambda _: f"program_transform_name = {doubled}",
-        makefile.read_text(),
-    )
+    text, count = re.subn(r"(?m)^prefix = .*$", "prefix = /usr", makefile.read_text())
     assert count == 1, count
     makefile.write_text(text)
+    for library in build.glob("bindings/*/*.la"):  # libtool records where it will be installed
+        library.unlink()
     make("install")
-    assert not [path for path in files() if re.search(r"/busctl(\.1)?$", path)], files()
+    systemd_files_are_intact()
     page = installed_file("shmbusctl.1").read_text()
     assert "shmbusctl" in page and not re.search(r"(?<!shm)busctl topic", page), page
-    completion = next(root.rglob("completions/shmbusctl")).read_text()
-    assert "complete -F _shmbusctl shmbusctl" in completion, completion
+    for name in "completions/shmbusctl", "shmbusctl.fish", "_shmbusctl":
+        completion = next(root.rglob(name)).read_text()
+        assert " shmbusctl" in completion and " busctl" not in completion, completion
     tool = next(root.rglob("bin/shmbusctl"))
     output = run(tool, "--help", env=environment())
     assert "shmbusctl" in output and not re.search(r"(?<!shm)busctl", output), output
@@ -241,10 +272,20 @@ def renamed():
     assert "create it with shmbusctl topic create nope" in done.stderr, done
 
 
+def uninstalled_from_usr():
+    make("uninstall")
+    # Directories can also be chosen one by one.
+    make("uninstall-hook", "prefix=/opt", "bindir=/usr/bin/")
+    make("uninstall-hook", "prefix=/opt", "datarootdir=/usr/share")
+    assert files() == sorted(SYSTEMD_FILES), files()
+    systemd_files_are_intact()
+
+
 try:
     copy_build_directory()
     tap.run("install: programs, library, headers and manual pages", installs_everything)
-    tap.run("install: systemd unit and bash completion", unit_and_completion)
+    tap.run("install: systemd unit and completions", unit_and_completion)
+    tap.run("install: the sample busd.conf", sample_configuration)
     tap.run("libbus.so exports only bus_ symbols", exported_symbols)
     tap.run(
         "a C program uses the installed libbus",
@@ -260,8 +301,8 @@ try:
     )
     tap.run("the headers tolerate a program's macros", headers_and_macros)
     tap.run("uninstall removes everything", uninstalled)
-    tap.run("a renamed busctl uses its new name everywhere", renamed)
-    tap.run("uninstall removes the renamed files", uninstalled)
+    tap.run("under /usr, the tool is shmbusctl everywhere", prefix_usr)
+    tap.run("uninstall leaves the files of systemd's busctl", uninstalled_from_usr)
 finally:
     shutil.rmtree(directory, ignore_errors=True)
 tap.done()
