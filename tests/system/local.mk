@@ -29,6 +29,7 @@ SYSTEM_TESTS = \
 	tests/system/cluster/trouble.py \
 	tests/system/daemon/admin.py \
 	tests/system/daemon/background.py \
+	tests/system/daemon/containers.py \
 	tests/system/daemon/daemon.py \
 	tests/system/daemon/exhausted.py \
 	tests/system/daemon/installed.py \
