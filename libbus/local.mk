@@ -232,6 +232,7 @@ libclient_la_SOURCES += \
 	libbus/consumer/consumer_wait.c \
 	libbus/consumer/fetcher.c \
 	libbus/consumer/fetcher.h \
+	libbus/consumer/hold.c \
 	libbus/consumer/membership.c \
 	libbus/consumer/membership.h \
 	libbus/consumer/membership_leader.c \

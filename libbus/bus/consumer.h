@@ -4,8 +4,8 @@
  * bus_poll() returns records that point into the mapped log or, for a compressed or fetched batch,
  * into a buffer owned by the consumer. A record's topic, key, value and headers remain valid until
  * the next call to bus_poll(), bus_assign(), bus_unsubscribe(), bus_seek(), bus_seek_time() or
- * bus_consumer_close() on the same consumer. They must not be modified. Values have no particular
- * alignment, unless `value.alignment` is set.
+ * bus_consumer_close() on the same consumer. bus_record_hold() keeps them for longer. They must not
+ * be modified. Values have no particular alignment, unless `value.alignment` is set.
  *
  * In a cluster, a partition is read in place if the local broker has an in-sync replica of it, and
  * is otherwise fetched from its leader. The consumer switches between the two and follows leaders
@@ -63,6 +63,30 @@ struct bus_record_header {
  */
 int bus_record_header(
     const struct bus_record *record, int32_t index, struct bus_record_header *header);
+
+/** A reference that keeps the bytes of a record. */
+struct bus_hold;
+
+/**
+ * Keeps the key, value and headers of a valid record at their addresses, unchanged, until
+ * bus_hold_release(). Nothing is copied. The hold outlasts later polls, the consumer and its
+ * connection, and the deletion, compaction or truncation of the log. A forked child can read the
+ * bytes too. The name of the topic is not kept.
+ *
+ * A hold keeps the record's whole buffer, or its segment and one file descriptor. The space of a
+ * deleted segment is not freed meanwhile, so copy what is to be kept for long.
+ *
+ * Fails with NO_MEMORY, or with INVALID_ARGUMENT if it detects that the record is not from this
+ * consumer's last poll. Thread: owner. Blocks: no.
+ */
+int bus_record_hold(
+    struct bus_consumer *consumer, const struct bus_record *record, struct bus_hold **hold);
+
+/**
+ * Releases a hold and sets it to NULL. Does nothing if it is NULL. Thread: any. Blocks: only to
+ * unmap a segment.
+ */
+void bus_hold_release(struct bus_hold **hold);
 
 /** As the partition in bus_assign(): every partition of the topic. */
 #define BUS_PARTITION_ALL (-2)

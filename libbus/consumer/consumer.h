@@ -62,6 +62,7 @@ struct partition_reader {
     struct buf compressed;    /* a private copy of a compressed batch */
     struct buf decompressed;  /* its records */
     struct buf aligned;       /* the values of the last read that were copied for value.alignment */
+    struct held_buffer *held_decompressed, *held_aligned; /* see hold.c */
 
     bool has_topic_id;
     struct uuid topic_id; /* of the topic when the reader was opened */
@@ -200,6 +201,23 @@ bool assignment_needs_check(const struct bus_consumer *consumer, int64_t now_ns)
  * busd, if the metadata has changed.
  */
 int assignment_poll(struct bus_consumer *consumer, int64_t *until_ns);
+
+/* ---- hold.c ---------------------------------------------------------------------------------- */
+
+/**
+ * Drops the reader's reference to a buffer that it shares with holds, and sets `*held` to NULL,
+ * which it is until the first hold. Returns true if holds remain, which then own the memory, and
+ * false if it is still the reader's. Thread: owner.
+ */
+bool held_buffer_give_up(struct held_buffer **held);
+
+/** Lets the reader reuse or free `buf`, by leaving its memory to any holds. Thread: owner. */
+static inline void
+held_buffer_reclaim(struct held_buffer **held, struct buf *buf)
+{
+    if (__builtin_expect(*held != NULL, 0) && held_buffer_give_up(held))
+        buf_init(buf);
+}
 
 /* ---- report.c -------------------------------------------------------------------------------- */
 

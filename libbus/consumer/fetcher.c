@@ -57,9 +57,18 @@ fetch_state_next(struct fetch_state *fetch, const uint8_t **bytes, struct batch_
 }
 
 void
+fetch_state_drop_batches(struct fetch_state *fetch)
+{
+    if (!held_buffer_give_up(&fetch->held))
+        free(fetch->batches);
+    fetch->batches = NULL;
+    fetch->size = fetch->at = 0;
+}
+
+void
 fetch_state_reset(struct fetch_state *fetch)
 {
-    free(fetch->batches);
+    fetch_state_drop_batches(fetch);
     *fetch = (struct fetch_state){0};
 }
 

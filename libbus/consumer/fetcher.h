@@ -16,6 +16,7 @@
 #include <stdatomic.h>
 
 struct bus_consumer;
+struct held_buffer;
 struct leader_conn;
 
 /** A leader epoch and the offset after its last record. Both are -1 if the epoch is unknown. */
@@ -33,8 +34,9 @@ struct fetch_state {
     uint64_t request_id;                  /* the last request that included the partition, or 0 */
     int32_t topic_index, partition_index; /* its place in that request */
 
-    uint8_t *batches; /* owned: whole batches with valid headers; NULL if none */
-    size_t size, at;  /* bytes in `batches`, and bytes read */
+    uint8_t *batches;         /* owned: whole batches with valid headers; NULL if none */
+    size_t size, at;          /* bytes in `batches`, and bytes read */
+    struct held_buffer *held; /* of `batches`; see hold.c */
 
     /* Each of these outcomes clears `is_wanted`. The reader handles them. */
     int error;         /* a negative error, or 0 */
@@ -81,7 +83,10 @@ void fetcher_fini(struct fetcher *fetcher);
 bool fetch_state_next(
     struct fetch_state *fetch, const uint8_t **bytes, struct batch_header *header);
 
-/** Frees the buffer and zeroes the state, so that a response in flight is ignored. */
+/** Frees the buffer, or leaves it to the holds of its records. */
+void fetch_state_drop_batches(struct fetch_state *fetch);
+
+/** Drops the buffer and zeroes the state, so that a response in flight is ignored. */
 void fetch_state_reset(struct fetch_state *fetch);
 
 #endif

@@ -49,6 +49,8 @@ reader_free(struct partition_reader **reader)
     cursor_fini(&old->cursor);
     attachment_fini(&old->attachment);
     fetch_state_reset(&old->fetch);
+    held_buffer_reclaim(&old->held_decompressed, &old->decompressed);
+    held_buffer_reclaim(&old->held_aligned, &old->aligned);
     buf_fini(&old->compressed);
     buf_fini(&old->decompressed);
     buf_fini(&old->aligned);
@@ -326,6 +328,7 @@ begin_batch(struct partition_reader *reader, const struct bus_consumer *consumer
         reader->position = next;
         return 1;
     }
+    held_buffer_reclaim(&reader->held_decompressed, &reader->decompressed);
     if (batch_codec(header) != 0 && !reader->is_fetching) {
         /* Copy the batch, so that a writer cannot modify it during decompression. */
         buf_clear(&reader->compressed);
@@ -512,6 +515,7 @@ align_values(struct partition_reader *reader, struct bus_record *records, int co
             bytes += (size_t)records[i].value_size + VALUE_ALIGNMENT;
     if (bytes == 0)
         return 0;
+    held_buffer_reclaim(&reader->held_aligned, &reader->aligned);
     buf_clear(&reader->aligned);
     if (buf_reserve(&reader->aligned, bytes) < 0)
         return err_no_memory();

@@ -407,9 +407,7 @@ reader_refill(struct partition_reader *reader, struct bus_consumer *consumer)
 {
     struct fetch_state *fetch = &reader->fetch;
     if (fetch->batches) {
-        free(fetch->batches);
-        fetch->batches = NULL;
-        fetch->size = fetch->at = 0;
+        fetch_state_drop_batches(fetch);
         reader->waiting_since_ns = 0;
         fetcher_wake(&consumer->fetcher);
     }

@@ -23,6 +23,7 @@ struct region {
     _Atomic size_t bytes;
     _Atomic bool *_Atomic corrupt;
     bool parent_only; /* see guard_exclude_from_fork(); the handler does not read it */
+    long fork_users;  /* see guard_keep_in_fork(); the handler does not read it */
 };
 
 /* A snapshot of a region. */
@@ -192,6 +193,7 @@ guard_add(void *start, size_t bytes, _Atomic bool *corrupt)
     struct region *region = find_free_region();
     if (region) {
         region->parent_only = false;
+        region->fork_users = 0;
         /* Release, all three: pairs with region_read(). */
         atomic_store_explicit(&region->bytes, bytes, memory_order_release);
         atomic_store_explicit(&region->corrupt, corrupt, memory_order_release);
@@ -212,6 +214,22 @@ guard_exclude_from_fork(void *start)
     struct region *region = region_at((uintptr_t)start, &mapping);
     if (region)
         region->parent_only = madvise(start, mapping.bytes, MADV_DONTFORK) == 0;
+    pthread_mutex_unlock(&mutex);
+}
+
+void
+guard_keep_in_fork(void *start, int change)
+{
+    pthread_mutex_lock(&mutex);
+    struct mapping mapping;
+    struct region *region = region_at((uintptr_t)start, &mapping);
+    if (region) {
+        region->fork_users += change;
+        bool parent_only = region->fork_users == 0;
+        if (parent_only != region->parent_only &&
+            madvise(start, mapping.bytes, parent_only ? MADV_DONTFORK : MADV_DOFORK) == 0)
+            region->parent_only = parent_only;
+    }
     pthread_mutex_unlock(&mutex);
 }
 

@@ -30,6 +30,12 @@ int guard_add(void *start, size_t bytes, _Atomic bool *corrupt);
  */
 void guard_exclude_from_fork(void *start);
 
+/**
+ * Adds `change` (1 or -1) to a count of users that need an excluded mapping in forked children.
+ * Children inherit it while the count is positive. Thread: any.
+ */
+void guard_keep_in_fork(void *start, int change);
+
 /** Unregisters a mapping. Call it before munmap(). Thread: any. */
 void guard_remove(void *start);
 

@@ -739,6 +739,48 @@ test_deleted(void)
     tear_down();
 }
 
+enum { HELD_RECORDS = 9 };
+
+/* Polls records one by one and holds each. Copies their values and headers. */
+static void
+hold_records(struct bus_hold **holds, char (*copies)[64])
+{
+    for (int i = 0; i < HELD_RECORDS; i++) {
+        CU_ASSERT_EQUAL_FATAL(bus_poll(consumer, &records[i], 1, 10000), 1);
+        CU_ASSERT_EQUAL_FATAL(bus_record_hold(consumer, &records[i], &holds[i]), 0);
+        CU_ASSERT_FATAL(records[i].value_size + records[i].headers_size <= sizeof *copies);
+        memcpy(copies[i], records[i].value, records[i].value_size);
+        memcpy(copies[i] + records[i].value_size, records[i].headers, records[i].headers_size);
+    }
+}
+
+static void
+test_hold(void)
+{
+    for (int aligns = 0; aligns < 2; aligns++) {
+        struct bus_hold *holds[HELD_RECORDS], *late;
+        char copies[HELD_RECORDS][64];
+        set_up((const char *const[]){"value.alignment", aligns ? "16" : "1", NULL});
+        append(3, 0, CODEC_ZSTD);
+        append(3, 3, CODEC_NONE);
+        append(3, 6, CODEC_ZSTD);
+        CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+        hold_records(holds, copies);
+        CU_ASSERT_EQUAL(bus_poll(consumer, &records[HELD_RECORDS], 1, 0), 0);
+        CU_ASSERT_EQUAL(bus_record_hold(consumer, &records[0], &late), -BUS_ERR_INVALID_ARGUMENT);
+        CU_ASSERT_PTR_NULL(late);
+        tear_down();
+        for (int i = 0; i < HELD_RECORDS; i++) {
+            uint32_t size = records[i].value_size;
+            CU_ASSERT_EQUAL(memcmp(copies[i], records[i].value, size), 0);
+            CU_ASSERT_EQUAL(
+                memcmp(copies[i] + size, records[i].headers, records[i].headers_size), 0);
+            bus_hold_release(&holds[i]);
+            CU_ASSERT_PTR_NULL(holds[i]);
+        }
+    }
+}
+
 static const struct unit_case cases[] = {
     {"reads appended records", test_read},
     {"returns at most max.poll.records", test_max_poll_records},
@@ -748,6 +790,7 @@ static const struct unit_case cases[] = {
     {"returns record headers", test_headers},
     {"rejects invalid calls", test_bad_calls},
     {"aligns values on request", test_aligned_values},
+    {"a hold keeps a record past later polls and the close", test_hold},
     {"applies auto.offset.reset", test_out_of_range},
     {"applies auto.offset.reset when the log start advances", test_start_moves_on},
     {"skips paused partitions", test_pause},
