@@ -1,0 +1,75 @@
+# SPDX-License-Identifier: Apache-2.0
+# The Python binding. pip builds it with setup.py instead; these rules serve the tests and
+# `make install`.
+
+PYTHON_PACKAGE = \
+	bindings/python/shmbus/__init__.py \
+	bindings/python/shmbus/_admin.py \
+	bindings/python/shmbus/_client.py \
+	bindings/python/shmbus/_consumer.py \
+	bindings/python/shmbus/_native.pyi \
+	bindings/python/shmbus/_producer.py \
+	bindings/python/shmbus/py.typed
+
+EXTRA_DIST += \
+	$(PYTHON_PACKAGE) \
+	bindings/python/MANIFEST.in \
+	bindings/python/README.md \
+	bindings/python/pyproject.toml \
+	bindings/python/setup.py \
+	bindings/python/tests/bench.py \
+	bindings/python/tests/run.py \
+	bindings/python/tests/support.py \
+	bindings/python/tests/test_admin.py \
+	bindings/python/tests/test_consumer.py \
+	bindings/python/tests/test_memory.py \
+	bindings/python/tests/test_package.py \
+	bindings/python/tests/test_process.py \
+	bindings/python/tests/test_producer.py
+
+EXTRA_DIST += \
+	examples/frames/viewer.py \
+	examples/hello/hello.py \
+	examples/latest/latest.py \
+	examples/workers/submit.py \
+	examples/workers/worker.py
+
+TESTS += bindings/python/tests/run.py
+
+if WITH_PYTHON
+pymoduledir = $(pyexecdir)/shmbus
+pymodule_DATA = $(PYTHON_PACKAGE)
+pymodule_LTLIBRARIES = bindings/python/_native.la
+
+bindings_python__native_la_SOURCES = \
+	bindings/python/src/admin.c \
+	bindings/python/src/connection.c \
+	bindings/python/src/consumer.c \
+	bindings/python/src/loan.c \
+	bindings/python/src/message.c \
+	bindings/python/src/module.c \
+	bindings/python/src/native.h \
+	bindings/python/src/outgoing.c \
+	bindings/python/src/producer.c \
+	bindings/python/src/producer.h
+bindings_python__native_la_CPPFLAGS = -I$(srcdir)/libbus $(PYTHON_CPPFLAGS)
+bindings_python__native_la_LIBADD = libbus.la
+bindings_python__native_la_LDFLAGS = $(AM_LDFLAGS) -module -shared -avoid-version -shrext .abi3.so \
+	-export-symbols-regex '^PyInit_'
+
+# libtool links the module again with the installed libbus. Through a variable, automake does not
+# take this for a replacement of its own rule.
+install_pymodule = install-pymoduleLTLIBRARIES
+$(install_pymodule): install-libLTLIBRARIES
+
+# Completes the package in the build tree, so that PYTHONPATH=bindings/python finds it.
+noinst_DATA += bindings/python/package.stamp
+CLEANFILES += bindings/python/package.stamp bindings/python/shmbus/_native.abi3.so
+DISTCLEANFILES = $(PYTHON_LINKS)
+PYTHON_LINKS = `test $(srcdir) = . || echo $(PYTHON_PACKAGE)`
+
+bindings/python/package.stamp: Makefile
+	$(AM_V_GEN)$(MKDIR_P) bindings/python/shmbus && \
+	for file in $(PYTHON_LINKS); do ln -sf "$(abs_srcdir)/$$file" $$file || exit; done && \
+	ln -sf ../.libs/_native.abi3.so bindings/python/shmbus/ && touch $@
+endif

@@ -1,0 +1,80 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Python binding of shmbus, an event log with Kafka's model and a shared-memory data path.
+
+    import shmbus
+
+    with shmbus.Producer() as producer:
+        producer.send("greetings", b"hello")
+    with shmbus.Consumer() as consumer:
+        consumer.assign([shmbus.TopicPartition("greetings")])
+        for message in consumer:
+            print(message.offset(), message.value())
+
+Conventions:
+
+- A client takes a dict of settings with the names of libbus(3), which are Kafka's where they exist.
+  It connects when it is created, to `socket.path`, $BUS_SOCKET or the default socket.
+- Timeouts are in seconds; None or a negative number means no limit. Timestamps are milliseconds
+  since the Unix epoch.
+- Failures raise Error. A call on a closed client, or on one that a forked child has inherited,
+  raises it with the code WRONG_STATE. A wrong argument raises TypeError or ValueError.
+- Any thread may call any method. A call that blocks releases the GIL.
+- libbus's log messages go to the logger "shmbus" when the client next polls, flushes or closes.
+"""
+
+__version__ = "0.1.0"
+
+try:
+    from ._native import Error, Message, library_version
+except ImportError as _error:
+    raise ImportError(
+        f"shmbus {__version__} cannot load libbus ({_error}): install libbus {__version__} and run "
+        "ldconfig, or add its directory to LD_LIBRARY_PATH"
+    ) from _error
+
+from ._admin import AdminClient, GroupInfo, GroupOffset, MemberInfo, PartitionInfo, TopicInfo
+from ._client import (
+    OFFSET_BEGINNING,
+    OFFSET_END,
+    OFFSET_INVALID,
+    OFFSET_STORED,
+    PARTITION_ALL,
+    PARTITION_ANY,
+    TIMESTAMP_CREATE_TIME,
+    TIMESTAMP_NOT_AVAILABLE,
+    ErrorCode,
+    Path,
+    TopicPartition,
+    check_library_version as _check_library_version,
+)
+from ._consumer import Consumer
+from ._producer import Delivery, Loan, Producer
+
+_check_library_version(__version__, library_version())
+
+__all__ = [
+    "AdminClient",
+    "Consumer",
+    "Delivery",
+    "Error",
+    "ErrorCode",
+    "GroupInfo",
+    "GroupOffset",
+    "Loan",
+    "MemberInfo",
+    "Message",
+    "OFFSET_BEGINNING",
+    "OFFSET_END",
+    "OFFSET_INVALID",
+    "OFFSET_STORED",
+    "PARTITION_ALL",
+    "PARTITION_ANY",
+    "PartitionInfo",
+    "Path",
+    "Producer",
+    "TIMESTAMP_CREATE_TIME",
+    "TIMESTAMP_NOT_AVAILABLE",
+    "TopicInfo",
+    "TopicPartition",
+    "library_version",
+]

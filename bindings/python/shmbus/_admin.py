@@ -1,0 +1,239 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Administration of topics, settings and groups."""
+
+from __future__ import annotations
+
+from typing import Any, Callable, Iterable, Mapping, NamedTuple, TypeVar
+
+from . import _native
+from ._client import (
+    OFFSET_BEGINNING,
+    OFFSET_END,
+    PARTITION_ANY,
+    ErrorCode,
+    TopicPartition,
+    closed_error,
+    connect,
+    forward_logs,
+    interruptible,
+    setting_text,
+    to_tuples,
+)
+from ._native import Error
+
+T = TypeVar("T")
+
+
+class PartitionInfo(NamedTuple):
+    """The brokers that store a partition, as node ids."""
+
+    id: int
+    leader: int  # -1 if there is none
+    replicas: list[int]
+    isrs: list[int]
+
+
+class TopicInfo(NamedTuple):
+    """A topic and its partitions."""
+
+    name: str
+    partitions: list[PartitionInfo]
+
+
+class MemberInfo(NamedTuple):
+    """A member of a group. Only a static member has an instance id."""
+
+    member_id: str
+    instance_id: str | None
+    client_id: str
+    host: str
+    assignment: list[TopicPartition]
+
+
+class GroupInfo(NamedTuple):
+    """A group and its members."""
+
+    name: str
+    state: str  # "Empty", "PreparingRebalance", "CompletingRebalance", "Stable" or "Dead"
+    assignor: str
+    members: list[MemberInfo]
+
+
+class GroupOffset(NamedTuple):
+    """A committed offset. The end offset and the lag are -1 if they are unknown."""
+
+    topic: str
+    partition: int
+    offset: int
+    end_offset: int
+    lag: int
+
+
+def _settings(config: Mapping[str, object]) -> tuple[tuple[str, str | None], ...]:
+    return tuple(
+        (name, None if value is None else setting_text(name, value))
+        for name, value in config.items()
+    )
+
+
+def _name(name: str) -> str:
+    """Rejects None, which the native module takes for all topics or groups, or for busd."""
+    if not isinstance(name, str):
+        raise TypeError(f"the name must be a str, not {type(name).__name__}")
+    return name
+
+
+class AdminClient:
+    """Manages topics, settings and groups.
+
+    Each method blocks until busd has responded, for at most `request.timeout.ms`, and raises the
+    errors of the corresponding function in libbus(3).
+    """
+
+    def __init__(self, config: Mapping[str, Any] | None = None) -> None:
+        self._connection: _native.Connection | None = connect(dict(config or {}))
+
+    def __enter__(self) -> AdminClient:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    @property
+    def closed(self) -> bool:
+        """Whether close() was called."""
+        return self._connection is None
+
+    def close(self) -> None:
+        """Closes the connection, once the calls of other threads have returned."""
+        connection, self._connection = self._connection, None
+        forward_logs(connection)
+
+    # ---- topics ---------------------------------------------------------------------------------
+
+    def create_topic(
+        self,
+        topic: str,
+        partitions: int = -1,
+        replication_factor: int = 0,
+        config: Mapping[str, object] | None = None,
+        *,
+        exist_ok: bool = False,
+    ) -> None:
+        """Creates a topic. The numbers of partitions and replicas default to busd's settings.
+
+        Raises TOPIC_ALREADY_EXISTS, unless `exist_ok` is set; the topic then stays as it is.
+        """
+        settings = _settings(config or {})
+        try:
+            self._call(_native.create_topic, topic, partitions, replication_factor, settings)
+        except Error as error:
+            if not (exist_ok and error.code == ErrorCode.TOPIC_ALREADY_EXISTS):
+                raise
+
+    def delete_topic(self, topic: str) -> None:
+        """Deletes a topic and its records."""
+        self._call(_native.delete_topic, topic)
+
+    def list_topics(self) -> dict[str, TopicInfo]:
+        """Returns all topics by name."""
+        return {topic.name: topic for topic in self._topics(None)}
+
+    def describe_topic(self, topic: str) -> TopicInfo:
+        """Returns one topic. Raises UNKNOWN_TOPIC_OR_PARTITION."""
+        return self._topics(_name(topic))[0]
+
+    def add_partitions(self, topic: str, total: int) -> None:
+        """Increases the number of partitions to `total`."""
+        self._call(_native.add_partitions, topic, total)
+
+    def topic_config(self, topic: str) -> dict[str, str | None]:
+        """Returns the settings of a topic, including the defaults."""
+        return dict(self._call(_native.fetch_settings, _name(topic)))
+
+    def alter_topic(self, topic: str, config: Mapping[str, object]) -> None:
+        """Changes settings of a topic atomically. None restores a default."""
+        self._call(_native.alter_settings, _name(topic), _settings(config))
+
+    def broker_config(self) -> dict[str, str | None]:
+        """Returns the settings of busd, including the defaults."""
+        return dict(self._call(_native.fetch_settings, None))
+
+    def alter_broker(self, config: Mapping[str, object]) -> None:
+        """Changes dynamic settings of all brokers atomically. None removes a value."""
+        self._call(_native.alter_settings, None, _settings(config))
+
+    def watermarks(self, topic: str, partition: int) -> tuple[int, int]:
+        """Returns the offset of a partition's oldest record, and the offset after its newest."""
+        return (
+            self._call(_native.find_offset, topic, partition, OFFSET_BEGINNING),
+            self._call(_native.find_offset, topic, partition, OFFSET_END),
+        )
+
+    def offset_for_time(self, topic: str, partition: int, timestamp: int) -> int | None:
+        """Returns the offset of the first record from `timestamp` on, or None if all are older."""
+        offset = self._call(_native.find_offset, topic, partition, timestamp)
+        return None if offset < 0 else offset
+
+    def delete_records(self, topic: str, partition: int, before: int) -> int:
+        """Deletes the records before an offset or OFFSET_END. Returns the new oldest offset."""
+        return self._call(_native.delete_records, topic, partition, before)
+
+    def compact(self, topic: str, partition: int = PARTITION_ANY) -> None:
+        """Schedules the compaction of one partition, or of all. Does not wait for it."""
+        self._call(_native.compact, topic, partition)
+
+    # ---- groups ---------------------------------------------------------------------------------
+
+    def list_groups(self) -> dict[str, GroupInfo]:
+        """Returns all groups by name."""
+        return {group.name: group for group in self._groups(None)}
+
+    def describe_group(self, group: str) -> GroupInfo:
+        """Returns one group. Raises GROUP_ID_NOT_FOUND."""
+        return self._groups(_name(group))[0]
+
+    def delete_group(self, group: str) -> None:
+        """Deletes a group and its committed offsets. Raises NON_EMPTY_GROUP if it has members."""
+        self._call(_native.delete_group, group)
+
+    def remove_member(self, group: str, member: str) -> None:
+        """Removes a member, given by its member id or instance id, from its group."""
+        self._call(_native.remove_member, group, member)
+
+    def group_offsets(self, group: str) -> list[GroupOffset]:
+        """Returns the committed offsets of a group and their lag, by topic and partition."""
+        return [GroupOffset(*each) for each in self._call(_native.fetch_commits, group)]
+
+    def alter_group_offsets(self, group: str, offsets: Iterable[TopicPartition]) -> None:
+        """Sets committed offsets of a group. Raises NON_EMPTY_GROUP if it has members."""
+        self._call(_native.change_commits, group, to_tuples(offsets), False)
+
+    def delete_group_offsets(self, group: str, partitions: Iterable[TopicPartition]) -> None:
+        """Deletes committed offsets of a group. Raises GROUP_SUBSCRIBED_TO_TOPIC while in use."""
+        self._call(_native.change_commits, group, to_tuples(partitions), True)
+
+    # ---- internals ------------------------------------------------------------------------------
+
+    def _call(self, function: Callable[..., T], *arguments: Any) -> T:
+        connection = self._connection
+        if connection is None:
+            raise closed_error("admin client")
+        forward_logs(connection)
+        return interruptible(function, connection, *arguments)
+
+    def _topics(self, topic: str | None) -> list[TopicInfo]:
+        return [
+            TopicInfo(name, [PartitionInfo(*each) for each in partitions])
+            for name, partitions in self._call(_native.fetch_topics, topic)
+        ]
+
+    def _groups(self, group: str | None) -> list[GroupInfo]:
+        groups = []
+        for name, state, assignor, members in self._call(_native.fetch_groups, group):
+            infos = [
+                MemberInfo(member, instance, client, host, [TopicPartition(*p) for p in assigned])
+                for member, instance, client, host, assigned in members
+            ]
+            groups.append(GroupInfo(name, state, assignor, infos))
+        return groups

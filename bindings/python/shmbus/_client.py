@@ -1,0 +1,174 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What all clients share: constants, settings, timeouts, and calls that a signal can interrupt."""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+import logging
+import math
+import os
+import re
+import threading
+import time
+from typing import TYPE_CHECKING, Any, Callable, Iterable, Mapping, NamedTuple, TypeVar
+
+from . import _native
+
+T = TypeVar("T")
+
+# The offsets and timestamp types have the values of confluent-kafka.
+OFFSET_END = -1
+OFFSET_BEGINNING = -2
+OFFSET_STORED = -1000
+OFFSET_INVALID = -1001
+PARTITION_ANY = -1
+PARTITION_ALL = -2
+TIMESTAMP_NOT_AVAILABLE = 0
+TIMESTAMP_CREATE_TIME = 1
+
+WAIT_SLICE_MS = 100  # Python runs signal handlers only between two calls of libbus
+LOG_LEVELS = {3: logging.ERROR, 4: logging.WARNING, 6: logging.INFO, 7: logging.DEBUG}
+
+logger = logging.getLogger("shmbus")
+
+if TYPE_CHECKING:
+
+    class _AnyMember(type):
+        def __getattr__(cls, name: str) -> ErrorCode:
+            ...
+
+    class ErrorCode(int, metaclass=_AnyMember):
+        name: str
+
+else:
+    ErrorCode = enum.IntEnum("ErrorCode", _native.error_codes(), module="shmbus")
+    ErrorCode.__doc__ = "The values of Error.code, with the names that libbus(3) lists."
+
+
+@dataclasses.dataclass(order=True)
+class TopicPartition:
+    """A partition and an offset in it.
+
+    The offset may also be OFFSET_BEGINNING, OFFSET_END or, in Consumer.assign(), OFFSET_STORED.
+    OFFSET_INVALID means that there is none. Consumer.assign() also takes PARTITION_ALL.
+    """
+
+    topic: str
+    partition: int = PARTITION_ALL
+    offset: int = OFFSET_INVALID
+
+    def __hash__(self) -> int:
+        return hash((self.topic, self.partition))
+
+
+class Path(NamedTuple):
+    """How records travel between this process and a partition, and why."""
+
+    kind: str  # "direct" (in place), "broker", or "unknown" while it is not attached
+    reason: str
+
+
+def to_path(kind: int, reason: str) -> Path:
+    return Path(("unknown", "direct", "broker")[kind], reason)
+
+
+def to_tuples(partitions: Iterable[TopicPartition]) -> tuple[tuple[str, int, int], ...]:
+    """Converts a list of partitions for the native module."""
+    if isinstance(partitions, TopicPartition):
+        raise TypeError("expected a list of TopicPartition, not a single one")
+    partitions = list(partitions)
+    for partition in partitions:
+        if not isinstance(partition, TopicPartition):
+            raise TypeError(f"expected a TopicPartition, not {type(partition).__name__}")
+    return tuple((each.topic, each.partition, each.offset) for each in partitions)
+
+
+def to_partition(topic: str, partition: int, offset: int) -> TopicPartition:
+    """Converts a result of libbus, in which an offset of -1 means none."""
+    return TopicPartition(topic, partition, OFFSET_INVALID if offset < 0 else offset)
+
+
+def setting_text(name: str, value: object) -> str:
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    if isinstance(value, (str, int, float)):
+        return str(value)
+    if isinstance(value, os.PathLike):
+        return os.fsdecode(value)
+    raise TypeError(f"the setting {name} must be a str, number or bool, not {type(value).__name__}")
+
+
+def check_callback(name: str, callback: Any) -> Any:
+    if callback is not None and not callable(callback):
+        raise TypeError(f"{name} must be callable, not {type(callback).__name__}")
+    return callback
+
+
+def connect(config: Mapping[str, object]) -> _native.Connection:
+    settings = {name: setting_text(name, value) for name, value in config.items()}
+    return interruptible(_native.Connection, settings)
+
+
+def forward_logs(connection: _native.Connection | None) -> None:
+    while connection and (entry := connection.next_log()):
+        logger.log(LOG_LEVELS.get(entry[0], logging.INFO), "%s", entry[1])
+
+
+def closed_error(what: str) -> _native.Error:
+    error = _native.Error(f"the {what} is closed")
+    error.code, error.name, error.retriable = ErrorCode.WRONG_STATE, "WRONG_STATE", False
+    return error
+
+
+def deadline_of(timeout: float | None) -> float:
+    """Converts a timeout in seconds to a time of time.monotonic()."""
+    return math.inf if timeout is None or timeout < 0 else time.monotonic() + timeout
+
+
+def slice_ms(deadline: float) -> int:
+    """Returns how long the next call of libbus may wait, which is 0 after the deadline."""
+    left_ms = (deadline - time.monotonic()) * 1000
+    return WAIT_SLICE_MS if left_ms >= WAIT_SLICE_MS else max(0, math.ceil(left_ms))
+
+
+def interruptible(function: Callable[..., T], *arguments: Any) -> T:
+    """Calls a function that waits for busd, so that Ctrl-C ends the wait.
+
+    A request of libbus cannot be cancelled. The main thread, which alone runs signal handlers,
+    therefore lets another thread make it. After an interruption, that thread finishes by itself.
+    """
+    if threading.current_thread() is not threading.main_thread():
+        return function(*arguments)
+    results: list[T] = []
+    errors: list[BaseException] = []
+    running = threading.Lock()
+
+    def run() -> None:
+        try:
+            results.append(function(*arguments))
+        except BaseException as error:
+            errors.append(error)
+        finally:
+            running.release()
+
+    running.acquire()
+    try:
+        threading.Thread(target=run, name="shmbus-request", daemon=True).start()
+    except RuntimeError:  # the interpreter is exiting, or the limit on threads is reached
+        return function(*arguments)
+    # A signal that another thread receives does not end the wait, so it needs a timeout.
+    while not running.acquire(timeout=WAIT_SLICE_MS / 1000):
+        pass
+    if errors:
+        raise errors.pop()
+    return results.pop()
+
+
+def check_library_version(own: str, library: str) -> None:
+    """Raises ImportError if libbus is older than this package, or of another major version."""
+    wanted, found = ([int(n) for n in re.findall(r"\d+", text)[:2]] for text in (own, library))
+    if found < wanted or found[0] != wanted[0]:
+        raise ImportError(
+            f"shmbus {own} does not work with libbus {library}: install the same version of both"
+        )

@@ -1,0 +1,416 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The consumer."""
+
+from __future__ import annotations
+
+import math
+import os
+import time
+from typing import Any, AsyncIterator, Callable, Iterable, Iterator, Mapping, Optional, TypeVar
+
+from . import _native
+from ._client import (
+    OFFSET_BEGINNING,
+    OFFSET_END,
+    OFFSET_INVALID,
+    OFFSET_STORED,
+    PARTITION_ALL,
+    WAIT_SLICE_MS,
+    ErrorCode,
+    Path,
+    TopicPartition,
+    check_callback,
+    closed_error,
+    connect,
+    deadline_of,
+    forward_logs,
+    interruptible,
+    slice_ms,
+    to_partition,
+    to_path,
+    to_tuples,
+)
+from ._native import Error, Message
+
+T = TypeVar("T")
+RebalanceCallback = Callable[["Consumer", list[TopicPartition]], object]
+
+YIELD_INTERVAL = 0.001  # how long a consumer with a backlog keeps the event loop to itself
+
+
+class Consumer:
+    """Reads records, from assigned partitions or as a member of a group.
+
+    `config` holds the settings of libbus(3), such as `group.id` and `auto.offset.reset`, and
+    optionally two callbacks:
+
+    - `on_commit(error, partitions)` gets the result of each asynchronous commit.
+    - `on_reset(old, new)` gets two TopicPartitions when the consumer has moved a position by
+      itself, typically because retention deleted records before they were read. It may not call
+      the consumer.
+
+    With `zero_copy`, Message.value() is a read-only memoryview of the log instead of bytes. It
+    stays valid and unchanged for as long as it, or an array made from it, is referenced, even after
+    close(). Meanwhile it keeps its whole segment from being freed.
+
+    Iterating over the consumer, with `for` or `async for`, yields messages until it is closed.
+    Calls from several threads take turns; a thread that waits for records lets the others in.
+    Callbacks run on the thread that polls, unsubscribes or closes, and their exceptions propagate
+    from that call without losing records.
+    """
+
+    def __init__(self, config: Mapping[str, Any] | None = None, *, zero_copy: bool = False) -> None:
+        settings = dict(config or {})
+        self._on_commit = check_callback("on_commit", settings.pop("on_commit", None))
+        self._on_reset = check_callback("on_reset", settings.pop("on_reset", None))
+        connection = connect(settings)
+        self._connection: _native.Connection | None = connection
+        self._native = _native.Consumer(connection, zero_copy)
+        self._on_rebalance: dict[str, Optional[RebalanceCallback]] = {}
+        self._assignment: frozenset[tuple[str, int]] = frozenset()
+        self._is_member = False
+        self._async_waiters: set[Callable[[], object]] = set()
+        self._next_yield = 0.0
+
+    def __enter__(self) -> Consumer:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    @property
+    def closed(self) -> bool:
+        """Whether close() was called."""
+        return self._native.is_closed()
+
+    def close(self) -> None:
+        """Commits if `enable.auto.commit` is set, leaves the group, and closes the consumer.
+
+        Ends iterations on other threads and tasks; their other calls raise WRONG_STATE. Does
+        nothing if the consumer is closed. Blocks for up to `request.timeout.ms`.
+        """
+        try:
+            self._native.close(self._on_event)
+        finally:
+            if self.closed:
+                connection, self._connection = self._connection, None
+                for wake in list(self._async_waiters):
+                    wake()
+                forward_logs(connection)
+
+    # ---- reading --------------------------------------------------------------------------------
+
+    def poll(self, timeout: float | None = None) -> Message | None:
+        """Returns the next message, or None after the timeout. Raises the errors of bus_poll(3)."""
+        messages = self.consume(1, timeout)
+        return messages[0] if messages else None
+
+    def consume(self, num_messages: int = 1, timeout: float | None = None) -> list[Message]:
+        """Returns up to `num_messages` messages, or an empty list after the timeout.
+
+        Returns as soon as there are any. They are from one batch of one partition, so ask again
+        even if there are fewer than requested.
+        """
+        deadline = deadline_of(timeout)
+        wait_ms = WAIT_SLICE_MS if deadline == math.inf else slice_ms(deadline)
+        while True:
+            # Before the poll, because an exception after it would lose the messages.
+            forward_logs(self._connection)
+            messages = self._native.poll(self._on_event, num_messages, wait_ms)
+            if messages or not (wait_ms := slice_ms(deadline)):
+                return messages
+
+    def __iter__(self) -> Iterator[Message]:
+        if self.closed:
+            raise closed_error("consumer")
+        return self._iterate()
+
+    def _iterate(self) -> Iterator[Message]:
+        # One message at a time, so that a position never passes what the caller has seen.
+        try:
+            while True:
+                forward_logs(self._connection)
+                yield from self._native.poll(self._on_event, 1, WAIT_SLICE_MS)
+        except Error as error:
+            if not (self.closed and error.code == ErrorCode.WRONG_STATE):
+                raise
+
+    def fileno(self) -> int:
+        """Returns a descriptor for event loops other than asyncio. It is valid until close().
+
+        When it is readable, call poll(0) until that returns None.
+        """
+        return self._native.fileno()
+
+    async def poll_async(self, timeout: float | None = None) -> Message | None:
+        """Like poll(), but waits in the asyncio event loop. Cancelling it loses no message."""
+        messages = await self.consume_async(1, timeout)
+        return messages[0] if messages else None
+
+    async def consume_async(
+        self, num_messages: int = 1, timeout: float | None = None
+    ) -> list[Message]:
+        """Like consume(), but waits in the asyncio event loop. Cancelling it loses no message."""
+        deadline = deadline_of(timeout)
+        if time.monotonic() >= self._next_yield:
+            await self._wait_readable(0)
+        while not (messages := self.consume(num_messages, 0)):
+            if time.monotonic() >= deadline:
+                break
+            await self._wait_readable(deadline)
+        return messages
+
+    async def __aiter__(self) -> AsyncIterator[Message]:
+        if self.closed:
+            raise closed_error("consumer")
+        try:
+            while True:
+                yield (await self.consume_async())[0]
+        except Error as error:
+            if not (self.closed and error.code == ErrorCode.WRONG_STATE):
+                raise
+
+    async def _wait_readable(self, deadline: float) -> None:
+        """Lets other tasks run until the deadline, or until a poll may have something to do."""
+        import asyncio  # here, because importing it takes longer than the rest of this package
+
+        if deadline == 0:
+            await asyncio.sleep(0)
+        else:
+            loop = asyncio.get_running_loop()
+            ready = asyncio.Event()
+
+            def wake() -> None:
+                if not loop.is_closed():
+                    loop.call_soon_threadsafe(ready.set)
+
+            # The event loop needs its own descriptor, since close() may come at any time.
+            fd = self._native.duplicate_fd()
+            timer = loop.call_later(min(deadline - time.monotonic(), 3600), ready.set)
+            self._async_waiters.add(wake)
+            try:
+                loop.add_reader(fd, ready.set)
+                if not self.closed:
+                    await ready.wait()
+            finally:
+                self._async_waiters.discard(wake)
+                timer.cancel()
+                loop.remove_reader(fd)
+                os.close(fd)
+        self._next_yield = time.monotonic() + YIELD_INTERVAL
+
+    # ---- choosing partitions --------------------------------------------------------------------
+
+    def subscribe(
+        self,
+        topics: Iterable[str],
+        on_assign: RebalanceCallback | None = None,
+        on_revoke: RebalanceCallback | None = None,
+        on_lost: RebalanceCallback | None = None,
+    ) -> None:
+        """Joins the group `group.id`, which distributes the partitions of `topics` to its members.
+
+        A name that starts with ^ is a POSIX extended regular expression. A callback is called with
+        the consumer and a list of TopicPartitions. `on_lost` reports partitions that may already
+        have a new owner, and defaults to `on_revoke`. Callbacks may commit and ask for offsets, and
+        `on_assign` may also seek.
+        """
+        if isinstance(topics, str):
+            raise TypeError("topics must be a list of str, not a single str")
+        callbacks = {
+            "assign": check_callback("on_assign", on_assign),
+            "revoke": check_callback("on_revoke", on_revoke),
+            "lost": check_callback("on_lost", on_lost or on_revoke),
+        }
+        if not self._native.in_callback():
+            self._on_rebalance = callbacks  # first, because another thread may be polling
+        self._request(self._native.subscribe, tuple(topics))
+        self._is_member = True
+
+    def unsubscribe(self) -> None:
+        """Revokes the partitions and leaves the group. Blocks for up to `request.timeout.ms`."""
+        self._native.unsubscribe(self._on_event)
+        self._is_member = False
+
+    def assign(self, partitions: Iterable[TopicPartition]) -> None:
+        """Replaces the partitions that the consumer reads without being a member of a group.
+
+        TopicPartition(topic) stands for all its partitions, including future ones. Without an
+        offset, a partition starts at the committed offset of `group.id` if there is one, and
+        otherwise according to `auto.offset.reset`.
+
+        Within `on_assign`, this seeks to those partitions that have an offset.
+        """
+        wanted = to_tuples(partitions)
+        if self._is_member and self._native.in_callback():
+            for topic, partition, offset in wanted:
+                if offset not in (OFFSET_INVALID, OFFSET_STORED):
+                    self._native.seek(topic, partition, offset)
+            return
+        self._request(lambda: self._native.assign(self._resolve(wanted)))
+        self._assignment = frozenset((topic, partition) for topic, partition, _ in wanted)
+
+    def unassign(self) -> None:
+        """Removes the partitions of assign(). Does nothing within a rebalance callback."""
+        self.assign([])
+
+    def assignment(self) -> list[TopicPartition]:
+        """Returns the partitions that the consumer reads."""
+        connection = self._open_connection()
+        found = {each for each in self._assignment if each[1] != PARTITION_ALL}
+        for topic, _ in self._assignment - found:
+            count = len(self._request(_native.fetch_topics, connection, topic)[0][1])
+            found.update((topic, i) for i in range(count) if self._is_assigned(topic, i))
+        return [TopicPartition(*each) for each in sorted(found)]
+
+    def pause(self, partitions: Iterable[TopicPartition]) -> None:
+        """Stops returning messages of these partitions until resume()."""
+        for topic, partition, _ in to_tuples(partitions):
+            self._native.set_paused(topic, partition, True)
+
+    def resume(self, partitions: Iterable[TopicPartition]) -> None:
+        """Continues with partitions after pause()."""
+        for topic, partition, _ in to_tuples(partitions):
+            self._native.set_paused(topic, partition, False)
+
+    # ---- offsets --------------------------------------------------------------------------------
+
+    def seek(self, partition: TopicPartition) -> None:
+        """Continues an assigned partition at its offset, OFFSET_BEGINNING or OFFSET_END."""
+        self._request(self._native.seek, *to_tuples([partition])[0])
+
+    def seek_time(self, partition: TopicPartition, timestamp: int) -> None:
+        """Continues an assigned partition at the first record from `timestamp` on, if any."""
+        self._request(self._native.seek_time, *to_tuples([partition])[0][:2], timestamp)
+
+    def position(self, partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
+        """Returns the offsets of the next messages of assigned partitions."""
+        return [
+            to_partition(topic, partition, self._native.position(topic, partition))
+            for topic, partition, _ in to_tuples(partitions)
+        ]
+
+    def commit(
+        self,
+        message: Message | None = None,
+        offsets: Iterable[TopicPartition] | None = None,
+        asynchronous: bool = False,
+    ) -> None:
+        """Commits the offset after `message`, the given offsets, or else all positions.
+
+        Returns when they are on stable storage, or with `asynchronous` at once; a later poll then
+        calls `on_commit`. Within a callback, every commit is synchronous. Raises
+        REBALANCE_IN_PROGRESS (poll, then commit again) and the other errors of bus_commit_sync(3).
+        """
+        wanted = None if offsets is None else to_tuples(offsets)
+        if message is not None:
+            if not isinstance(message, Message):
+                raise TypeError(f"message must be a Message, not {type(message).__name__}")
+            if wanted is not None:
+                raise ValueError("pass either a message or offsets")
+            wanted = ((message.topic(), message.partition(), message.offset() + 1),)
+        elif wanted is not None:
+            wanted = tuple(each for each in wanted if each[2] != OFFSET_INVALID)
+        if asynchronous:
+            self._native.commit(wanted, True)
+        else:
+            self._request(self._native.commit, wanted, False)
+
+    def committed(self, partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
+        """Returns the group's committed offsets, with OFFSET_INVALID where there is none."""
+        return [
+            to_partition(topic, partition, self._request(self._native.committed, topic, partition))
+            for topic, partition, _ in to_tuples(partitions)
+        ]
+
+    def get_watermark_offsets(self, partition: TopicPartition) -> tuple[int, int]:
+        """Returns the offset of a partition's oldest record, and the offset after its newest."""
+        where = self._open_connection(), *to_tuples([partition])[0][:2]
+        return (
+            self._request(_native.find_offset, *where, OFFSET_BEGINNING),
+            self._request(_native.find_offset, *where, OFFSET_END),
+        )
+
+    def offsets_for_times(self, partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
+        """Finds the first record at or after a timestamp, given as the offset of each partition.
+
+        The resulting offset is OFFSET_END if all records are older.
+        """
+        connection = self._open_connection()
+        return [
+            TopicPartition(*each[:2], self._request(_native.find_offset, connection, *each))
+            for each in to_tuples(partitions)
+        ]
+
+    def path(self, topic: str, partition: int) -> Path:
+        """Returns whether an assigned partition is read in place, or fetched from its leader."""
+        return to_path(*self._native.path(topic, partition))
+
+    def counters(self) -> dict[str, int]:
+        """Returns the fields of libbus's struct bus_consumer_counters."""
+        return self._native.counters()
+
+    # ---- internals ------------------------------------------------------------------------------
+
+    def _open_connection(self) -> _native.Connection:
+        connection = self._connection
+        if connection is None:
+            raise closed_error("consumer")
+        return connection
+
+    def _request(self, function: Callable[..., T], *arguments: Any) -> T:
+        # A callback's thread owns the consumer, so another thread would wait for it for ever.
+        if self._native.in_callback():
+            return function(*arguments)
+        return interruptible(function, *arguments)
+
+    def _is_assigned(self, topic: str, partition: int) -> bool:
+        try:
+            return self._native.position(topic, partition) >= 0
+        except Error as error:
+            if error.code != ErrorCode.WRONG_STATE:
+                raise
+            return False
+
+    def _resolve(self, wanted: _native._Offsets) -> _native._Offsets:
+        """Replaces the missing offsets of an assignment, and keeps the explicit ones."""
+        connection = self._open_connection()
+        reset = connection.setting("auto.offset.reset")
+        group = connection.setting("group.id")
+        explicit = [each for each in wanted if each[2] not in (OFFSET_INVALID, OFFSET_STORED)]
+        missing = [each[:2] for each in wanted if each[2] in (OFFSET_INVALID, OFFSET_STORED)]
+        commits = _native.fetch_commits(connection, group) if group and missing else []
+        stored = {(topic, partition): offset for topic, partition, offset, *_ in commits}
+        named = {each[:2] for each in wanted}
+        for topic, partition in list(missing):
+            if partition == PARTITION_ALL:
+                count = len(_native.fetch_topics(connection, topic)[0][1])
+                missing += [(topic, i) for i in range(count) if (topic, i) not in named]
+        for topic, partition in missing:
+            if reset == "none" and partition != PARTITION_ALL and (topic, partition) not in stored:
+                raise ValueError(
+                    f"{topic}-{partition} has no committed offset and auto.offset.reset is none: "
+                    "assign it with an offset"
+                )
+        default = OFFSET_END if reset == "latest" else OFFSET_BEGINNING
+        return (*explicit, *((*each, stored.get(each, default)) for each in missing))
+
+    def _on_event(
+        self, event: str, offsets: list[tuple[str, int, int]], error: Error | None = None
+    ) -> None:
+        partitions = [to_partition(*each) for each in offsets]
+        changed = {each[:2] for each in offsets}
+        if event == "commit":
+            if self._on_commit:
+                self._on_commit(error, partitions)
+        elif event == "reset":
+            if self._on_reset:
+                self._on_reset(*partitions)
+        else:
+            self._assignment |= changed
+            try:
+                if callback := self._on_rebalance.get(event):
+                    callback(self, partitions)
+            finally:
+                if event != "assign":
+                    self._assignment -= changed

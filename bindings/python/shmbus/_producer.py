@@ -1,0 +1,367 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The producer and its loans."""
+
+from __future__ import annotations
+
+import collections
+import itertools
+import weakref
+from typing import TYPE_CHECKING, Any, Callable, Iterable, Mapping, NamedTuple, Optional, Union
+
+from . import _native
+from ._client import (
+    PARTITION_ANY,
+    Path,
+    check_callback,
+    connect,
+    deadline_of,
+    forward_logs,
+    interruptible,
+    logger,
+    slice_ms,
+    to_path,
+)
+from ._native import Error, Message
+
+if TYPE_CHECKING:
+    from _typeshed import ReadableBuffer
+
+    Data = Union[ReadableBuffer, str, None]
+    Headers = Union[Mapping[str, Data], Iterable[tuple[str, Data]], None]
+    DeliveryCallback = Callable[[Optional[Error], Message], object]
+
+NO_REPORT, AWAIT_REPORT = -1, 0  # tokens of the native produce()
+UNCLOSED_TIMEOUT = 10.0
+
+
+class Delivery(NamedTuple):
+    """Where a record was written."""
+
+    partition: int
+    offset: int
+    timestamp: int
+
+
+def _header_pairs(headers: Headers) -> tuple[tuple[str, Data], ...] | None:
+    if headers is None:
+        return None
+    pairs = headers.items() if isinstance(headers, Mapping) else headers
+    return tuple((name, value) for name, value in pairs)
+
+
+def _close_unclosed(native: _native.Producer) -> None:
+    """Delivers the records of a producer that is collected, or still open at exit."""
+    if not native.begin_close():
+        return
+    deadline = deadline_of(UNCLOSED_TIMEOUT)
+    try:
+        while (wait_ms := slice_ms(deadline)) and not native.flush(wait_ms):
+            pass
+    finally:
+        native.finish_close()
+    errors = [native.take_error()] + [report[1] for report in native.reports(0)]
+    if error := next(filter(None, errors), None):
+        logger.error("a producer that was not closed has lost records: %s", error)
+
+
+class Producer:
+    """Writes records to topics.
+
+    `config` holds the settings of libbus(3), such as `acks`, `linger.ms` and `compression.type`,
+    and optionally `on_delivery`, the default callback of produce().
+
+    A key, a value or the value of a header is None, a str (sent as UTF-8), or a contiguous
+    bytes-like object such as a numpy array. It is copied during the call.
+
+    Close the producer, or use it in a `with` statement. One that is collected or still open at exit
+    waits up to 10 seconds for its records, runs no callbacks, and logs a failure.
+    """
+
+    def __init__(self, config: Mapping[str, Any] | None = None) -> None:
+        settings = dict(config or {})
+        self._on_delivery = check_callback("on_delivery", settings.pop("on_delivery", None))
+        connection = connect(settings)
+        self._connection: _native.Connection | None = connection
+        self._native = _native.Producer(connection)
+        self._topics: set[str] = set()
+        self._tokens = itertools.count(1)
+        self._callbacks: dict[int, tuple[DeliveryCallback, str, Any, Any, Any]] = {}
+        self._reports: collections.deque[_native._Report] = collections.deque()
+        self._finalizer = weakref.finalize(self, _close_unclosed, self._native)
+
+    def __enter__(self) -> Producer:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        """Closes the producer. After Ctrl-C, waits only a second for its records."""
+        if kind is None or not issubclass(kind, KeyboardInterrupt):
+            self.close()
+            return
+        try:
+            self.close(1.0)
+        except Error as error:
+            logger.error("an interrupted producer has lost records: %s", error)
+
+    def __len__(self) -> int:
+        """Returns the number of records whose outcome is not known yet."""
+        return self._native.pending()
+
+    def __bool__(self) -> bool:
+        return True
+
+    @property
+    def closed(self) -> bool:
+        """Whether close() was called."""
+        return self._native.is_closed()
+
+    def produce(
+        self,
+        topic: str,
+        value: Data = None,
+        key: Data = None,
+        partition: int = PARTITION_ANY,
+        on_delivery: DeliveryCallback | None = None,
+        timestamp: int | None = None,
+        headers: Headers = None,
+        *,
+        callback: DeliveryCallback | None = None,
+    ) -> None:
+        """Queues a record and returns. With linger.ms=0, local consumers can usually read it then.
+
+        Without a `partition`, the key selects it as in Kafka's Java client. `timestamp` defaults to
+        the current time. `headers` is a dict, or a list of (name, value).
+
+        poll(), flush() or close() later calls `on_delivery(error, message)`, or its synonym
+        `callback`, with an error of None on success. If a record without a callback fails, flush()
+        or close() raises the error.
+
+        While `buffer.memory` is full, waits up to `max.block.ms` and then raises QUEUE_FULL. Also
+        raises UNKNOWN_TOPIC_OR_PARTITION, MESSAGE_TOO_LARGE and the other errors of
+        bus_send_async(3).
+        """
+        if topic not in self._topics:
+            self.partitions(topic)
+        pairs = None if headers is None else _header_pairs(headers)
+        callback = on_delivery or callback or self._on_delivery
+        if callback is None:
+            self._native.produce(topic, value, key, partition, timestamp, pairs, NO_REPORT)
+            return
+        token = next(self._tokens)
+        self._callbacks[token] = check_callback("on_delivery", callback), topic, key, value, pairs
+        try:
+            self._native.produce(topic, value, key, partition, timestamp, pairs, token)
+        except BaseException:
+            self._callbacks.pop(token, None)
+            raise
+
+    def produce_many(
+        self,
+        topic: str,
+        values: Iterable[Data],
+        keys: Iterable[Data] | None = None,
+        partition: int = PARTITION_ANY,
+    ) -> None:
+        """Queues many records like produce(), but several times faster and without callbacks.
+
+        `keys` has one key for each value. If a record is rejected, the attribute `accepted` of the
+        exception is the number of leading records that were queued; the others were not.
+        """
+        if isinstance(values, (str, bytes)) or isinstance(keys, (str, bytes)):
+            raise TypeError("values and keys must be lists, not a single str or bytes")
+        values, keys = tuple(values), None if keys is None else tuple(keys)
+        if keys is not None and len(keys) != len(values):
+            raise ValueError(f"there are {len(keys)} keys for {len(values)} values")
+        try:
+            if topic not in self._topics:
+                self.partitions(topic)
+        except Error as error:
+            error.accepted = 0
+            raise
+        self._native.produce_many(topic, values, keys, partition)
+
+    def send(
+        self,
+        topic: str,
+        value: Data = None,
+        key: Data = None,
+        partition: int = PARTITION_ANY,
+        *,
+        timestamp: int | None = None,
+        headers: Headers = None,
+    ) -> Delivery:
+        """Sends a record like produce(), and waits until it is acknowledged according to `acks`.
+
+        After REQUEST_TIMED_OUT or KeyboardInterrupt, the record may or may not be in the log.
+        """
+        if topic not in self._topics:
+            self.partitions(topic)
+        report = self._native.produce(
+            topic, value, key, partition, timestamp, _header_pairs(headers), AWAIT_REPORT
+        )
+        assert report is not None
+        forward_logs(self._connection)
+        if report[1] is not None:
+            raise report[1]
+        return Delivery(*report[2:])
+
+    def loan(
+        self,
+        topic: str,
+        size: int,
+        key: Data = None,
+        partition: int = PARTITION_ANY,
+        *,
+        timestamp: int | None = None,
+        headers: Headers = None,
+    ) -> Loan:
+        """Reserves `size` bytes in the log, into which the caller writes a value in place.
+
+        Until the loan ends, the partition's other writers wait, and so do other threads that use
+        this producer. In this thread, its methods raise WRONG_STATE. busd revokes a loan that keeps
+        a writer waiting for longer than its append.lock.timeout.ms (default 100 ms).
+        """
+        if topic not in self._topics:
+            self.partitions(topic)
+        native = self._native.loan(topic, size, key, partition, timestamp, _header_pairs(headers))
+        return Loan(self, native, size)
+
+    def poll(self, timeout: float | None = 0) -> int:
+        """Runs the delivery callbacks that are due, and returns their number.
+
+        If there are none, waits up to `timeout` for one. An exception of a callback propagates, and
+        the next call continues with the following one.
+        """
+        deadline = deadline_of(timeout)
+        count = self._run_callbacks(0)
+        while count == 0 and not self.closed and (wait_ms := slice_ms(deadline)):
+            count = self._run_callbacks(wait_ms)
+        return count
+
+    def flush(self, timeout: float | None = None) -> int:
+        """Waits for the outcome of the queued records, and runs their callbacks.
+
+        Returns 0 or, after the timeout, the number of records that are still pending. Raises the
+        first error of the records without a callback that have failed since the last flush.
+        """
+        deadline = deadline_of(timeout)
+        while True:
+            wait_ms = slice_ms(deadline)
+            is_done = self._native.flush(wait_ms)
+            callbacks = self._run_callbacks(0)  # they may have queued more records
+            if wait_ms == 0 or self.closed or (is_done and not (callbacks and len(self))):
+                break
+        if error := self._native.take_error():
+            raise error
+        return 0 if is_done and not callbacks else len(self)
+
+    def close(self, timeout: float | None = None) -> None:
+        """Aborts an open loan, flushes, and closes the producer. Does nothing if it is closed.
+
+        Records that are still pending after the timeout fail with TIMED_OUT. Raises like flush();
+        the producer is closed in any case.
+        """
+        if not self._native.begin_close():
+            return
+        self._finalizer.detach()
+        deadline = deadline_of(timeout)
+        try:
+            while not self._native.flush(wait_ms := slice_ms(deadline)) and wait_ms:
+                pass
+        finally:
+            self._native.finish_close()
+            connection, self._connection = self._connection, None
+        forward_logs(connection)
+        self._run_callbacks(0)
+        if error := self._native.take_error():
+            raise error
+
+    def partitions(self, topic: str) -> int:
+        """Returns the number of partitions of a topic. Opens it, as its first record would."""
+        if not isinstance(topic, str):
+            raise TypeError(f"the topic must be a str, not {type(topic).__name__}")
+        self._native.check_usable()
+        count = interruptible(self._native.partitions, topic)
+        self._topics.add(topic)
+        return count
+
+    def close_topic(self, topic: str) -> None:
+        """Releases a topic's descriptors and mappings once its records have been delivered."""
+        self._native.close_topic(topic)
+        self._topics.discard(topic)
+
+    def path(self, topic: str, partition: int) -> Path:
+        """Returns whether records are appended to a partition in place, or sent to a broker."""
+        return to_path(*self._native.path(topic, partition))
+
+    def counters(self) -> dict[str, int]:
+        """Returns the fields of libbus's struct bus_producer_counters."""
+        return self._native.counters()
+
+    def _run_callbacks(self, wait_ms: int) -> int:
+        forward_logs(self._connection)
+        self._reports.extend(reversed(self._native.reports(wait_ms)))
+        for count in itertools.count():
+            try:
+                token, error, *position = self._reports.popleft()
+            except IndexError:
+                break
+            # The entry is missing if a signal handler interrupted produce() as it returned.
+            if entry := self._callbacks.pop(token, None):
+                callback, topic, key, value, headers = entry
+                partition, offset, timestamp = position
+                callback(error, Message(topic, partition, offset, timestamp, key, value, headers))
+        return count
+
+
+class Loan:
+    """Space in the log for one value; see Producer.loan().
+
+        with producer.loan("frames", height * width) as loan:
+            numpy.multiply(image, 2, out=numpy.ndarray((height, width), "u1", loan.value))
+
+    A `with` statement commits the loan, or aborts it after an exception. A loan that is collected,
+    or whose producer is closed, is aborted. Any thread may end it.
+
+    A view or an array of `value` that still exists when the loan ends becomes a private copy, so it
+    cannot change the log. Drop them first to avoid that copy.
+    """
+
+    def __init__(self, producer: Producer, native: _native.Loan, size: int) -> None:
+        self._producer = producer  # collecting it would abort the loan
+        self._native = native
+        self._size = size
+        self._has_ended = False
+        self.delivery: Delivery | None = None  # set by the commit
+
+    def __enter__(self) -> Loan:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if kind is None and not self._has_ended:
+            self.commit()
+        else:
+            self.abort()
+
+    @property
+    def value(self) -> memoryview:
+        """A writable view of the value, aligned to 16 bytes. Its initial content is unspecified."""
+        return self._native.view()
+
+    def commit(self, size: int | None = None) -> Delivery:
+        """Publishes the record, and waits until it is acknowledged according to `acks`.
+
+        `size` shortens the value. Raises EVICTED if busd has revoked the loan, in which case the
+        record is not in the log, and WRONG_STATE if the loan has ended.
+        """
+        try:
+            self.delivery = Delivery(*self._native.commit(self._size if size is None else size))
+        except Error:
+            self._has_ended = True
+            raise
+        self._has_ended = True
+        return self.delivery
+
+    def abort(self) -> None:
+        """Cancels the loan without publishing it. Does nothing if it has ended."""
+        self._has_ended = True
+        self._native.abort()

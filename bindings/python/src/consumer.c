@@ -1,0 +1,599 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The native Consumer type. libbus allows one call at a time, and few calls from a callback. So a
+ * thread becomes the consumer's owner for each call, and other threads wait for their turn.
+ */
+#include "native.h"
+
+#include <fcntl.h>
+#include <setjmp.h>
+#include <unistd.h>
+
+enum { RECORDS_MAX = 100000 }; /* the limit of bus_poll() */
+
+/* Where the owner is. A call that is allowed in one state is also allowed in the later ones. */
+enum state {
+    IN_CALL,            /* only a finalizer, or the reset callback, can be running Python code */
+    IN_CALLBACK,        /* may commit, and ask for offsets */
+    IN_ASSIGN_CALLBACK, /* may also seek */
+    IDLE,
+};
+
+/* A call that may run callbacks. They all go to one function: listener(event, *arguments). */
+struct dispatch {
+    PyObject *listener;                 /* borrowed */
+    PyObject *type, *value, *traceback; /* the first exception of the listener */
+    jmp_buf leave_library;
+};
+
+struct consumer {
+    PyObject ob_base;
+    unsigned forks;
+    PyObject *connection;
+    struct bus_consumer *handle; /* NULL once closed */
+    bool is_closing;
+    int zero_copy;
+    enum state state;
+    pthread_t owner;           /* unless IDLE */
+    int waiters;               /* threads that wait for their turn */
+    struct dispatch *dispatch; /* the owner's, or NULL */
+    struct bus_record *records;
+    int capacity; /* of `records` */
+};
+
+/* ---- turns ----------------------------------------------------------------------------------- */
+
+static bool
+is_owner(const struct consumer *self)
+{
+    return self->state != IDLE && pthread_equal(self->owner, pthread_self());
+}
+
+/* Waits until no other thread is in a call. Fails if a signal handler raises an exception. */
+static bool
+await_turn(struct consumer *self)
+{
+    /* Without this, a thread that polls in a loop would never let the others in. */
+    for (int i = 0; i < 10 && self->state == IDLE && self->waiters > 0; i++)
+        yield_briefly();
+    while (self->state != IDLE && !is_owner(self)) {
+        if (!self->is_closing)
+            bus_wakeup(self->handle);
+        self->waiters++;
+        yield_briefly();
+        self->waiters--;
+        if (PyErr_CheckSignals() < 0 || !check_not_inherited(self->forks))
+            return false;
+    }
+    return true;
+}
+
+/* Begins a call that needs the state `needed` or a later one. Pass `*outer` to leave(). */
+static bool
+enter(struct consumer *self, enum state needed, enum state *outer)
+{
+    if (!check_not_inherited(self->forks) || !await_turn(self))
+        return false;
+    if (self->state == IDLE && !self->handle)
+        return error_raise(BUS_ERR_WRONG_STATE, "the consumer is closed");
+    if (self->state < needed)
+        return error_raise(BUS_ERR_WRONG_STATE,
+            "cannot call this method while the consumer runs a callback: rebalance and commit "
+            "callbacks may only commit and ask for offsets, and on_assign may also seek");
+    *outer = self->state;
+    self->state = IN_CALL;
+    self->owner = pthread_self();
+    return true;
+}
+
+static void
+leave(struct consumer *self, enum state outer)
+{
+    self->state = outer;
+}
+
+/* ---- callbacks ------------------------------------------------------------------------------- */
+
+/* Returns a list of (topic, partition, offset). */
+static PyObject *
+offsets_new(const struct bus_assignment *offsets, size_t count)
+{
+    PyObject *list = PyList_New(0);
+    for (size_t i = 0; list && i < count; i++) {
+        const struct bus_assignment *at = &offsets[i];
+        if (!list_append_new(
+                list, Py_BuildValue("siL", at->topic, at->partition, (long long)at->offset)))
+            Py_CLEAR(list);
+    }
+    return list;
+}
+
+/* Calls the listener, drops `args`, and releases the GIL that the callback has acquired. */
+static void
+finish_callback(struct consumer *self, enum state state, PyObject *args, PyGILState_STATE gil)
+{
+    struct dispatch *dispatch = self->dispatch;
+    self->state = state;
+    PyObject *result = args ? PyObject_CallObject(dispatch->listener, args) : NULL;
+    self->state = IN_CALL;
+    if (!result && dispatch->type)
+        PyErr_WriteUnraisable(dispatch->listener);
+    else if (!result)
+        PyErr_Fetch(&dispatch->type, &dispatch->value, &dispatch->traceback);
+    Py_XDECREF(result);
+    Py_XDECREF(args);
+    bool has_forked = self->forks != fork_count;
+    PyGILState_Release(gil);
+    /* A child that the listener forked must not return to libbus, whose mappings it lacks. */
+    if (has_forked)
+        longjmp(dispatch->leave_library, 1);
+}
+
+static void
+on_rebalance(void *context, struct bus_consumer *Py_UNUSED(handle), enum bus_rebalance event,
+    const struct bus_assignment *assignments, size_t count)
+{
+    struct consumer *self = context;
+    if (!self->dispatch)
+        return;
+    const char *name = event == BUS_ASSIGNED ? "assign" : event == BUS_REVOKED ? "revoke" : "lost";
+    PyGILState_STATE gil = PyGILState_Ensure();
+    PyObject *args = Py_BuildValue("sN", name, offsets_new(assignments, count));
+    finish_callback(self, event == BUS_ASSIGNED ? IN_ASSIGN_CALLBACK : IN_CALLBACK, args, gil);
+}
+
+static void
+on_commit(void *context, struct bus_consumer *Py_UNUSED(handle), int rc,
+    const struct bus_assignment *offsets, size_t count)
+{
+    struct consumer *self = context;
+    if (!self->dispatch)
+        return;
+    PyGILState_STATE gil = PyGILState_Ensure();
+    PyObject *error = rc < 0 ? error_new(rc, bus_error()) : new_reference(Py_None);
+    PyObject *args =
+        error ? Py_BuildValue("sNN", "commit", offsets_new(offsets, count), error) : NULL;
+    finish_callback(self, IN_CALLBACK, args, gil);
+}
+
+static void
+on_reset(void *context, const char *topic, int32_t partition, int64_t from, int64_t to)
+{
+    struct consumer *self = context;
+    if (!self->dispatch)
+        return;
+    PyGILState_STATE gil = PyGILState_Ensure();
+    PyObject *args = Py_BuildValue("s[(siL)(siL)]", "reset", topic, partition, (long long)from,
+        topic, partition, (long long)to);
+    finish_callback(self, IN_CALL, args, gil);
+}
+
+/* A call of libbus that may run callbacks. */
+struct call {
+    enum { POLL, UNSUBSCRIBE, CLOSE } function;
+    int max_records, timeout_ms;
+};
+
+/* Returns the result of the call, or 0 in a child that a callback forked. */
+static int
+run_call(struct consumer *self, const struct call *call)
+{
+    if (setjmp(self->dispatch->leave_library) != 0)
+        return 0;
+    if (call->function == POLL)
+        return bus_poll(self->handle, self->records, call->max_records, call->timeout_ms);
+    if (call->function == UNSUBSCRIBE)
+        return bus_unsubscribe(self->handle);
+    /* Callbacks still use self->handle, and other threads read it under the GIL. */
+    struct bus_consumer *handle = self->handle;
+    bus_consumer_close(&handle);
+    return 0;
+}
+
+/* Runs a call without the GIL. Sets `*count` to the records polled, even if a callback failed. */
+static bool
+dispatch_call(struct consumer *self, PyObject *listener, const struct call *call, int *count)
+{
+    struct dispatch dispatch;
+    dispatch.listener = listener;
+    dispatch.type = dispatch.value = dispatch.traceback = NULL;
+    self->dispatch = &dispatch;
+    PyThreadState *thread = PyEval_SaveThread();
+    int rc = run_call(self, call);
+    PyEval_RestoreThread(thread);
+    self->dispatch = NULL;
+    *count = rc > 0 ? rc : 0;
+    if (dispatch.type)
+        PyErr_Restore(dispatch.type, dispatch.value, dispatch.traceback);
+    else if (rc < 0)
+        error_raise(rc, bus_error());
+    return !dispatch.type && rc >= 0 && check_not_inherited(self->forks);
+}
+
+/* ---- polling --------------------------------------------------------------------------------- */
+
+static bool
+reserve_records(struct consumer *self, int count)
+{
+    if (count <= self->capacity)
+        return true;
+    struct bus_record *records = realloc(self->records, (size_t)count * sizeof *records);
+    if (!records)
+        return PyErr_NoMemory();
+    self->records = records;
+    self->capacity = count;
+    return true;
+}
+
+/* poll(listener, max_records, timeout_ms): returns a list, which may be empty before the timeout.
+ */
+static PyObject *
+consumer_poll(struct consumer *self, PyObject *args)
+{
+    PyObject *listener, *messages = NULL;
+    struct call call = {.function = POLL};
+    enum state outer;
+    if (!PyArg_ParseTuple(args, "Oii", &listener, &call.max_records, &call.timeout_ms) ||
+        !enter(self, IDLE, &outer))
+        return NULL;
+    if (call.max_records > RECORDS_MAX)
+        call.max_records = RECORDS_MAX;
+    int count = 0;
+    if (reserve_records(self, call.max_records) && dispatch_call(self, listener, &call, &count))
+        messages = messages_new(self->handle, self->records, count, self->zero_copy);
+    if (!messages && count > 0) {
+        /* The application gets an exception instead, so the next poll must repeat the records. */
+        const struct bus_record *first = &self->records[0];
+        bus_seek(self->handle, first->topic, first->partition, first->offset);
+    }
+    leave(self, outer);
+    return messages;
+}
+
+static PyObject *
+consumer_fileno(struct consumer *self, PyObject *Py_UNUSED(args))
+{
+    enum state outer;
+    if (!enter(self, IDLE, &outer))
+        return NULL;
+    int fd = bus_consumer_fd(self->handle);
+    leave(self, outer);
+    return fd < 0 ? none_or_error(fd) : PyLong_FromLong(fd);
+}
+
+/* Like os.dup(fileno()), except that no other thread can close the consumer in between. */
+static PyObject *
+consumer_duplicate_fd(struct consumer *self, PyObject *Py_UNUSED(args))
+{
+    enum state outer;
+    if (!enter(self, IDLE, &outer))
+        return NULL;
+    int fd = bus_consumer_fd(self->handle);
+    leave(self, outer);
+    if (fd < 0)
+        return none_or_error(fd);
+    fd = fcntl(fd, F_DUPFD_CLOEXEC, STDERR_FILENO + 1);
+    return fd < 0 ? PyErr_SetFromErrno(PyExc_OSError) : PyLong_FromLong(fd);
+}
+
+/* ---- assignments and commits ----------------------------------------------------------------- */
+
+/* Converts a tuple of (topic, partition, offset), which owns the names. The caller frees it. */
+static struct bus_assignment *
+offsets_parse(PyObject *tuple, size_t *count)
+{
+    Py_ssize_t size = PyTuple_Size(tuple);
+    if (size < 0)
+        return NULL;
+    struct bus_assignment *offsets = calloc((size_t)size + 1, sizeof *offsets);
+    if (!offsets)
+        PyErr_NoMemory();
+    for (Py_ssize_t i = 0; offsets && i < size; i++) {
+        long long offset;
+        if (!PyArg_ParseTuple(PyTuple_GetItem(tuple, i), "siL:TopicPartition", &offsets[i].topic,
+                &offsets[i].partition, &offset)) {
+            free(offsets);
+            return NULL;
+        }
+        offsets[i].offset = offset;
+    }
+    *count = (size_t)size;
+    return offsets;
+}
+
+static PyObject *
+consumer_assign(struct consumer *self, PyObject *tuple)
+{
+    size_t count;
+    enum state outer;
+    PyObject *result = NULL;
+    struct bus_assignment *assignments = offsets_parse(tuple, &count);
+    if (assignments && enter(self, IDLE, &outer)) {
+        PyThreadState *thread = PyEval_SaveThread();
+        int rc = bus_assign(self->handle, assignments, count);
+        PyEval_RestoreThread(thread);
+        leave(self, outer);
+        result = none_or_error(rc);
+    }
+    free(assignments);
+    return result;
+}
+
+static PyObject *
+consumer_subscribe(struct consumer *self, PyObject *tuple)
+{
+    Py_ssize_t count = PyTuple_Size(tuple), parsed = 0;
+    if (count < 0)
+        return NULL;
+    const char **topics = calloc((size_t)count + 1, sizeof *topics);
+    if (!topics)
+        return PyErr_NoMemory();
+    while (parsed < count && PyArg_Parse(PyTuple_GetItem(tuple, parsed), "s", &topics[parsed]))
+        parsed++;
+    enum state outer;
+    PyObject *result = NULL;
+    if (parsed == count && enter(self, IDLE, &outer)) {
+        PyThreadState *thread = PyEval_SaveThread();
+        int rc = bus_subscribe(self->handle, topics, (size_t)count);
+        PyEval_RestoreThread(thread);
+        leave(self, outer);
+        result = none_or_error(rc);
+    }
+    free(topics);
+    return result;
+}
+
+static PyObject *
+consumer_unsubscribe(struct consumer *self, PyObject *listener)
+{
+    enum state outer;
+    int count;
+    if (!enter(self, IDLE, &outer))
+        return NULL;
+    bool done = dispatch_call(self, listener, &(struct call){.function = UNSUBSCRIBE}, &count);
+    leave(self, outer);
+    return done ? new_reference(Py_None) : NULL;
+}
+
+static int
+commit(struct consumer *self, const struct bus_assignment *offsets, size_t count, bool is_async)
+{
+    if (is_async)
+        return bus_commit_async(self->handle, offsets, count, on_commit, self);
+    return offsets ? bus_commit_offsets(self->handle, offsets, count)
+                   : bus_commit_sync(self->handle);
+}
+
+/* commit(offsets or None, asynchronous) */
+static PyObject *
+consumer_commit(struct consumer *self, PyObject *args)
+{
+    PyObject *tuple, *result = NULL;
+    int is_async;
+    size_t count = 0;
+    struct bus_assignment *offsets = NULL;
+    if (!PyArg_ParseTuple(args, "Op", &tuple, &is_async) ||
+        (tuple != Py_None && !(offsets = offsets_parse(tuple, &count))))
+        return NULL;
+    enum state outer;
+    if (enter(self, IN_CALLBACK, &outer)) {
+        /* libbus allows no asynchronous commit from a callback. */
+        is_async = is_async && outer == IDLE;
+        PyThreadState *thread = PyEval_SaveThread();
+        int rc = commit(self, offsets, count, is_async);
+        PyEval_RestoreThread(thread);
+        leave(self, outer);
+        result = none_or_error(rc);
+    }
+    free(offsets);
+    return result;
+}
+
+/* ---- calls for one partition ----------------------------------------------------------------- */
+
+/* Calls a function with (topic, partition, offset or time). */
+static PyObject *
+set_offset(struct consumer *self, PyObject *args,
+    int (*function)(struct bus_consumer *, const char *, int32_t, int64_t))
+{
+    const char *topic;
+    int partition;
+    long long offset;
+    enum state outer;
+    if (!PyArg_ParseTuple(args, "siL", &topic, &partition, &offset) ||
+        !enter(self, IN_ASSIGN_CALLBACK, &outer))
+        return NULL;
+    PyThreadState *thread = PyEval_SaveThread();
+    int rc = function(self->handle, topic, partition, offset);
+    PyEval_RestoreThread(thread);
+    leave(self, outer);
+    return none_or_error(rc);
+}
+
+/* Calls a function with (topic, partition), and returns the offset that it gets. */
+static PyObject *
+get_offset(struct consumer *self, PyObject *args,
+    int (*function)(struct bus_consumer *, const char *, int32_t, int64_t *))
+{
+    const char *topic;
+    int partition;
+    int64_t offset;
+    enum state outer;
+    if (!PyArg_ParseTuple(args, "si", &topic, &partition) || !enter(self, IN_CALLBACK, &outer))
+        return NULL;
+    PyThreadState *thread = PyEval_SaveThread();
+    int rc = function(self->handle, topic, partition, &offset);
+    PyEval_RestoreThread(thread);
+    leave(self, outer);
+    return rc < 0 ? none_or_error(rc) : PyLong_FromLongLong(offset);
+}
+
+static PyObject *
+consumer_seek(struct consumer *self, PyObject *args)
+{
+    return set_offset(self, args, bus_seek);
+}
+
+static PyObject *
+consumer_seek_time(struct consumer *self, PyObject *args)
+{
+    return set_offset(self, args, bus_seek_time);
+}
+
+static PyObject *
+consumer_position(struct consumer *self, PyObject *args)
+{
+    return get_offset(self, args, bus_position);
+}
+
+static PyObject *
+consumer_committed(struct consumer *self, PyObject *args)
+{
+    return get_offset(self, args, bus_committed);
+}
+
+static PyObject *
+consumer_set_paused(struct consumer *self, PyObject *args)
+{
+    const char *topic;
+    int partition, paused;
+    enum state outer;
+    if (!PyArg_ParseTuple(args, "sip", &topic, &partition, &paused) || !enter(self, IDLE, &outer))
+        return NULL;
+    int rc = (paused ? bus_pause : bus_resume)(self->handle, topic, partition);
+    leave(self, outer);
+    return none_or_error(rc);
+}
+
+static PyObject *
+consumer_path(struct consumer *self, PyObject *args)
+{
+    const char *topic, *reason;
+    int partition;
+    enum state outer;
+    if (!PyArg_ParseTuple(args, "si", &topic, &partition) || !enter(self, IDLE, &outer))
+        return NULL;
+    int rc = bus_consumer_path(self->handle, topic, partition, &reason);
+    leave(self, outer);
+    return rc < 0 ? none_or_error(rc) : Py_BuildValue("is", rc, reason);
+}
+
+static PyObject *
+consumer_counters(struct consumer *self, PyObject *Py_UNUSED(args))
+{
+    struct bus_consumer_counters counters;
+    enum state outer;
+    if (!enter(self, IN_CALLBACK, &outer))
+        return NULL;
+    bus_consumer_get_counters(self->handle, &counters);
+    leave(self, outer);
+#define COUNTER(name) #name, (unsigned long long)counters.name
+    return Py_BuildValue("{sKsKsKsKsKsKsKsKsKsKsK}", COUNTER(records), COUNTER(bytes),
+        COUNTER(direct_records), COUNTER(broker_records), COUNTER(copied_values),
+        COUNTER(offset_resets), COUNTER(skipped_records), COUNTER(rebalances),
+        COUNTER(lost_partitions), COUNTER(commits), COUNTER(failed_commits));
+#undef COUNTER
+}
+
+/* ---- the object ------------------------------------------------------------------------------ */
+
+static PyObject *
+consumer_in_callback(struct consumer *self, PyObject *Py_UNUSED(args))
+{
+    return PyBool_FromLong(is_owner(self));
+}
+
+static PyObject *
+consumer_is_closed(struct consumer *self, PyObject *Py_UNUSED(args))
+{
+    return PyBool_FromLong(self->is_closing);
+}
+
+static PyObject *
+consumer_close(struct consumer *self, PyObject *listener)
+{
+    enum state outer;
+    int count;
+    if (self->forks != fork_count)
+        return new_reference(Py_None);
+    if (!await_turn(self))
+        return NULL;
+    if (!self->handle)
+        return new_reference(Py_None);
+    if (!enter(self, IDLE, &outer))
+        return NULL;
+    self->is_closing = true;
+    bool done = dispatch_call(self, listener, &(struct call){.function = CLOSE}, &count);
+    self->handle = NULL;
+    leave(self, outer);
+    Py_CLEAR(self->connection);
+    return done ? new_reference(Py_None) : NULL;
+}
+
+static PyObject *
+consumer_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords))
+{
+    struct connection *connection;
+    int zero_copy;
+    if (!PyArg_ParseTuple(args, "O!p", connection_type, &connection, &zero_copy))
+        return NULL;
+    struct consumer *self = object_new((PyObject *)type);
+    if (!self)
+        return NULL;
+    self->forks = fork_count;
+    self->connection = new_reference(&connection->ob_base);
+    self->zero_copy = zero_copy;
+    self->state = IDLE;
+    int rc = bus_consumer_open(connection->bus, connection->config, &self->handle);
+    if (rc < 0) {
+        error_raise(rc, bus_error());
+        Py_DECREF(&self->ob_base);
+        return NULL;
+    }
+    bus_on_rebalance(self->handle, on_rebalance, self);
+    bus_on_reset(self->handle, on_reset, self);
+    return &self->ob_base;
+}
+
+static void
+consumer_dealloc(struct consumer *self)
+{
+    if (self->handle && self->forks == fork_count) {
+        PyThreadState *thread = PyEval_SaveThread();
+        bus_consumer_close(&self->handle);
+        PyEval_RestoreThread(thread);
+    }
+    Py_XDECREF(self->connection);
+    free(self->records);
+    object_free(self);
+}
+
+static PyMethodDef methods[] = {
+    METHOD("poll", consumer_poll, METH_VARARGS, NULL),
+    METHOD("fileno", consumer_fileno, METH_NOARGS, NULL),
+    METHOD("duplicate_fd", consumer_duplicate_fd, METH_NOARGS, NULL),
+    METHOD("assign", consumer_assign, METH_O, NULL),
+    METHOD("subscribe", consumer_subscribe, METH_O, NULL),
+    METHOD("unsubscribe", consumer_unsubscribe, METH_O, NULL),
+    METHOD("commit", consumer_commit, METH_VARARGS, NULL),
+    METHOD("seek", consumer_seek, METH_VARARGS, NULL),
+    METHOD("seek_time", consumer_seek_time, METH_VARARGS, NULL),
+    METHOD("position", consumer_position, METH_VARARGS, NULL),
+    METHOD("committed", consumer_committed, METH_VARARGS, NULL),
+    METHOD("set_paused", consumer_set_paused, METH_VARARGS, NULL),
+    METHOD("path", consumer_path, METH_VARARGS, NULL),
+    METHOD("counters", consumer_counters, METH_NOARGS, NULL),
+    METHOD("in_callback", consumer_in_callback, METH_NOARGS, NULL),
+    METHOD("is_closed", consumer_is_closed, METH_NOARGS, NULL),
+    METHOD("close", consumer_close, METH_O, NULL),
+    {0},
+};
+
+static PyType_Slot slots[] = {
+    SLOT(Py_tp_new, consumer_new),
+    SLOT(Py_tp_dealloc, consumer_dealloc),
+    SLOT(Py_tp_methods, methods),
+    {0},
+};
+
+PyType_Spec consumer_spec = {
+    "shmbus._native.Consumer", sizeof(struct consumer), 0, Py_TPFLAGS_DEFAULT, slots};

@@ -1,0 +1,258 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The Message type, and the owner of the bytes behind a zero-copy value.
+ */
+#include "native.h"
+
+enum { TIMESTAMP_NOT_AVAILABLE = 0, TIMESTAMP_CREATE_TIME = 1 }; /* as in confluent-kafka */
+
+/* ---- held values ----------------------------------------------------------------------------- */
+
+/*
+ * The exporter of a value's memoryview. It keeps the hold for its whole life, not only while it has
+ * exports, because numpy.ndarray(buffer=...) releases the buffer and keeps only its exporter.
+ */
+struct held_value {
+    PyObject ob_base;
+    struct bus_hold *hold;
+    const void *bytes;
+    Py_ssize_t size;
+};
+
+static int
+held_value_getbuffer(struct held_value *self, struct py_buffer *view, int flags)
+{
+    return PyBuffer_FillInfo(view, &self->ob_base, (void *)self->bytes, self->size, true, flags);
+}
+
+static void
+held_value_dealloc(struct held_value *self)
+{
+    bus_hold_release(&self->hold);
+    object_free(self);
+}
+
+static PyType_Slot held_value_slots[] = {
+    SLOT(Py_tp_new, object_refuse_new),
+    SLOT(Py_tp_dealloc, held_value_dealloc),
+    SLOT(SLOT_GETBUFFER, held_value_getbuffer),
+    {0},
+};
+
+PyType_Spec held_value_spec = {
+    "shmbus._native.HeldValue", sizeof(struct held_value), 0, Py_TPFLAGS_DEFAULT, held_value_slots};
+
+static PyObject *
+view_new(struct bus_consumer *consumer, const struct bus_record *record)
+{
+    struct held_value *held = object_new(held_value_type);
+    if (!held)
+        return NULL;
+    held->bytes = record->value;
+    held->size = (Py_ssize_t)record->value_size;
+    int rc = bus_record_hold(consumer, record, &held->hold);
+    PyObject *view = rc < 0 ? none_or_error(rc) : PyMemoryView_FromObject(&held->ob_base);
+    Py_DECREF(&held->ob_base);
+    return view;
+}
+
+/* ---- messages -------------------------------------------------------------------------------- */
+
+struct message {
+    PyObject ob_base;
+    PyObject *topic, *key, *value;
+    PyObject *headers; /* a tuple of pairs, or NULL */
+    int partition;
+    long long offset, timestamp_ms;
+};
+
+static PyObject *
+bytes_new(const void *bytes, size_t size)
+{
+    return bytes ? PyBytes_FromStringAndSize(bytes, (Py_ssize_t)size) : new_reference(Py_None);
+}
+
+static PyObject *
+headers_new(const struct bus_record *record)
+{
+    PyObject *headers = PyTuple_New(record->header_count);
+    for (int32_t i = 0; headers && i < record->header_count; i++) {
+        struct bus_record_header header;
+        int rc = bus_record_header(record, i, &header);
+        PyObject *pair =
+            rc < 0 ? none_or_error(rc)
+                   : Py_BuildValue("NN",
+                         PyUnicode_DecodeUTF8(header.key, (Py_ssize_t)header.key_size, "replace"),
+                         bytes_new(header.value, header.value_size));
+        if (!pair || PyTuple_SetItem(headers, i, pair) < 0)
+            Py_CLEAR(headers);
+    }
+    return headers;
+}
+
+static PyObject *
+message_from_record(
+    struct bus_consumer *consumer, const struct bus_record *record, PyObject *topic, bool zero_copy)
+{
+    struct message *self = object_new(message_type);
+    if (!self)
+        return NULL;
+    self->topic = new_reference(topic);
+    self->partition = record->partition;
+    self->offset = record->offset;
+    self->timestamp_ms = record->timestamp_ms;
+    self->value = zero_copy && record->value ? view_new(consumer, record)
+                                             : bytes_new(record->value, record->value_size);
+    if (self->value && (self->key = bytes_new(record->key, record->key_size)) &&
+        (record->header_count == 0 || (self->headers = headers_new(record))))
+        return &self->ob_base;
+    Py_DECREF(&self->ob_base);
+    return NULL;
+}
+
+PyObject *
+messages_new(
+    struct bus_consumer *consumer, const struct bus_record *records, int count, bool zero_copy)
+{
+    PyObject *topic = text_new(count > 0 ? records[0].topic : NULL); /* the same for all */
+    PyObject *list = topic ? PyList_New(0) : NULL;
+    for (int i = 0; list && i < count; i++)
+        if (!list_append_new(list, message_from_record(consumer, &records[i], topic, zero_copy)))
+            Py_CLEAR(list);
+    Py_XDECREF(topic);
+    return list;
+}
+
+static PyObject *
+message_new(PyTypeObject *type, PyObject *args, PyObject *keywords)
+{
+    static char *names[] = {
+        "topic", "partition", "offset", "timestamp", "key", "value", "headers", NULL};
+    PyObject *topic, *key = Py_None, *value = Py_None, *headers = Py_None;
+    int partition = -1;
+    long long offset = -1, timestamp_ms = -1;
+    if (!PyArg_ParseTupleAndKeywords(args, keywords, "U|iLLOOO:Message", names, &topic, &partition,
+            &offset, &timestamp_ms, &key, &value, &headers))
+        return NULL;
+    /* Freeing a long chain of messages would overflow the stack. */
+    if (Py_TYPE(key) == type || Py_TYPE(value) == type)
+        return PyErr_Format(PyExc_TypeError, "a key or value cannot be a Message");
+    struct message *self = object_new((PyObject *)type);
+    if (!self)
+        return NULL;
+    self->topic = new_reference(topic);
+    self->key = new_reference(key);
+    self->value = new_reference(value);
+    self->partition = partition;
+    self->offset = offset;
+    self->timestamp_ms = timestamp_ms;
+    if (headers == Py_None || (self->headers = PySequence_Tuple(headers)))
+        return &self->ob_base;
+    Py_DECREF(&self->ob_base);
+    return NULL;
+}
+
+static void
+message_dealloc(struct message *self)
+{
+    Py_XDECREF(self->topic);
+    Py_XDECREF(self->key);
+    Py_XDECREF(self->value);
+    Py_XDECREF(self->headers);
+    object_free(self);
+}
+
+static PyObject *
+message_topic(struct message *self, PyObject *Py_UNUSED(args))
+{
+    return new_reference(self->topic);
+}
+
+static PyObject *
+message_partition(struct message *self, PyObject *Py_UNUSED(args))
+{
+    return PyLong_FromLong(self->partition);
+}
+
+static PyObject *
+message_offset(struct message *self, PyObject *Py_UNUSED(args))
+{
+    return PyLong_FromLongLong(self->offset);
+}
+
+static PyObject *
+message_timestamp(struct message *self, PyObject *Py_UNUSED(args))
+{
+    int type = self->timestamp_ms < 0 ? TIMESTAMP_NOT_AVAILABLE : TIMESTAMP_CREATE_TIME;
+    return Py_BuildValue("iL", type, self->timestamp_ms);
+}
+
+static PyObject *
+message_key(struct message *self, PyObject *Py_UNUSED(args))
+{
+    return new_reference(self->key);
+}
+
+static PyObject *
+message_value(struct message *self, PyObject *Py_UNUSED(args))
+{
+    return new_reference(self->value);
+}
+
+static PyObject *
+message_headers(struct message *self, PyObject *Py_UNUSED(args))
+{
+    return self->headers ? PySequence_List(self->headers) : new_reference(Py_None);
+}
+
+static PyObject *
+message_error(struct message *Py_UNUSED(self), PyObject *Py_UNUSED(args))
+{
+    return new_reference(Py_None);
+}
+
+static PyObject *
+message_reduce(struct message *self, PyObject *Py_UNUSED(args))
+{
+    PyObject *value = PyMemoryView_Check(self->value) ? PyBytes_FromObject(self->value)
+                                                      : new_reference(self->value);
+    return Py_BuildValue("O(OiLLONO)", message_type, self->topic, self->partition, self->offset,
+        self->timestamp_ms, self->key, value, self->headers ? self->headers : Py_None);
+}
+
+static PyObject *
+message_repr(struct message *self)
+{
+    return PyUnicode_FromFormat(
+        "<shmbus.Message %U-%d at offset %lld>", self->topic, self->partition, self->offset);
+}
+
+#define GETTER(name, doc) METHOD(#name, message_##name, METH_NOARGS, #name "($self, /)\n--\n\n" doc)
+
+static PyMethodDef methods[] = {
+    GETTER(topic, "Returns the name of the topic."),
+    GETTER(partition, "Returns the number of the partition."),
+    GETTER(offset, "Returns the offset in the partition, or -1 if the delivery failed."),
+    GETTER(timestamp, "Returns (type, milliseconds since the Unix epoch).\n\n"
+                      "The type is TIMESTAMP_NOT_AVAILABLE or TIMESTAMP_CREATE_TIME, which here "
+                      "also stands for the time of the append."),
+    GETTER(key, "Returns the key as bytes, or None."),
+    GETTER(value, "Returns the value as bytes, or None for a tombstone.\n\n"
+                  "From a consumer with zero_copy=True, it is a read-only memoryview."),
+    GETTER(headers, "Returns a list of (str, bytes or None), or None if there are no headers."),
+    GETTER(error, "Returns None. It exists for confluent-kafka programs; errors are raised."),
+    METHOD("__reduce__", message_reduce, METH_NOARGS, "Copies the message for pickle."),
+    {0},
+};
+
+static PyType_Slot slots[] = {
+    SLOT(Py_tp_doc, "Message(topic, partition=-1, offset=-1, timestamp=-1, key=None, value=None, "
+                    "headers=None)\n--\n\n"
+                    "An immutable record. It stays valid for as long as it is referenced."),
+    SLOT(Py_tp_new, message_new),
+    SLOT(Py_tp_dealloc, message_dealloc),
+    SLOT(Py_tp_repr, message_repr),
+    SLOT(Py_tp_methods, methods),
+    {0},
+};
+
+PyType_Spec message_spec = {"shmbus.Message", sizeof(struct message), 0, Py_TPFLAGS_DEFAULT, slots};

@@ -1,0 +1,204 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The initialization of shmbus._native, its errors, and helpers for all its types.
+ */
+#include "native.h"
+
+#include <time.h>
+
+enum { YIELD_NS = 200 * 1000 };
+
+unsigned fork_count;
+PyObject *connection_type, *message_type, *held_value_type, *loan_type, *loan_value_type;
+static PyObject *consumer_type, *producer_type, *error_type;
+
+PyObject *
+new_reference(PyObject *object)
+{
+    Py_INCREF(object);
+    return object;
+}
+
+void *
+object_new(PyObject *type)
+{
+    return PyType_GenericAlloc((PyTypeObject *)type, 0);
+}
+
+void
+object_free(void *object)
+{
+    PyObject *type = (PyObject *)Py_TYPE((PyObject *)object);
+    PyObject_Free(object);
+    Py_DECREF(type);
+}
+
+PyObject *
+object_refuse_new(PyTypeObject *type, PyObject *Py_UNUSED(args), PyObject *Py_UNUSED(keywords))
+{
+    return PyErr_Format(PyExc_TypeError, "cannot create instances of %R", type);
+}
+
+bool
+list_append_new(PyObject *list, PyObject *item)
+{
+    bool appended = item && PyList_Append(list, item) == 0;
+    Py_XDECREF(item);
+    return appended;
+}
+
+PyObject *
+text_new(const char *text)
+{
+    if (!text)
+        return new_reference(Py_None);
+    return PyUnicode_DecodeUTF8(text, (Py_ssize_t)strlen(text), "replace");
+}
+
+static bool
+set_new_attribute(PyObject *object, const char *name, PyObject *value)
+{
+    bool is_set = value && PyObject_SetAttrString(object, name, value) == 0;
+    Py_XDECREF(value);
+    return is_set;
+}
+
+PyObject *
+error_new(int code, const char *text)
+{
+    PyObject *error = PyObject_CallFunction(error_type, "N", text_new(text));
+    if (error && set_new_attribute(error, "code", PyLong_FromLong(abs(code))) &&
+        set_new_attribute(error, "name", text_new(bus_err_name(code))) &&
+        set_new_attribute(error, "retriable", PyBool_FromLong(bus_err_retriable(code))))
+        return error;
+    Py_XDECREF(error);
+    return NULL;
+}
+
+PyObject *
+error_raise(int code, const char *text)
+{
+    PyObject *error = error_new(code, text);
+    if (error)
+        PyErr_SetObject(error_type, error);
+    Py_XDECREF(error);
+    return NULL;
+}
+
+PyObject *
+none_or_error(int rc)
+{
+    return rc < 0 ? error_raise(rc, bus_error()) : new_reference(Py_None);
+}
+
+bool
+check_not_inherited(unsigned forks)
+{
+    if (forks != fork_count)
+        error_raise(BUS_ERR_WRONG_STATE, "the object was created before fork() and belongs to the "
+                                         "parent process: create a new client in the child");
+    return forks == fork_count;
+}
+
+int64_t
+now_ms(void)
+{
+    struct timespec now;
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    return (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
+}
+
+void
+yield_briefly(void)
+{
+    PyThreadState *thread = PyEval_SaveThread();
+    nanosleep(&(struct timespec){.tv_nsec = YIELD_NS}, NULL);
+    PyEval_RestoreThread(thread);
+}
+
+bool
+semaphore_wait(sem_t *semaphore, int timeout_ms)
+{
+    int64_t until_ms = now_ms() + timeout_ms + 1; /* now_ms() rounds down */
+    struct timespec until = {.tv_sec = until_ms / 1000, .tv_nsec = until_ms % 1000 * 1000000};
+    PyThreadState *thread = PyEval_SaveThread();
+    int rc = sem_clockwait(semaphore, CLOCK_MONOTONIC, &until);
+    PyEval_RestoreThread(thread);
+    return rc == 0;
+}
+
+static PyObject *
+library_version(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(args))
+{
+    return text_new(bus_version());
+}
+
+static PyObject *
+error_codes(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(args))
+{
+    static const int codes[] = {
+#define BUS_DEF(number, name, retriable, text) number,
+#include <bus/errors.def>
+#undef BUS_DEF
+    };
+    PyObject *list = PyList_New(0);
+    for (size_t i = 0; list && i < sizeof codes / sizeof *codes; i++)
+        if (!list_append_new(list, Py_BuildValue("si", bus_err_name(codes[i]), codes[i])))
+            Py_CLEAR(list);
+    return list;
+}
+
+static void
+after_fork_in_child(void)
+{
+    fork_count++;
+    loans_detach_in_child();
+}
+
+static bool
+add_type(PyObject *module, const char *name, PyObject *type)
+{
+    return type && PyObject_SetAttrString(module, name, type) == 0;
+}
+
+static bool
+add_types(PyObject *module)
+{
+    error_type = PyErr_NewExceptionWithDoc("shmbus.Error",
+        "A failure that libbus or busd reported. str() says what failed and how to fix it.\n\n"
+        "Attributes:\n"
+        "    code: a number to compare with ErrorCode. Codes below 1000 are Kafka's.\n"
+        "    name: the name of the code, such as \"TOPIC_ALREADY_EXISTS\".\n"
+        "    retriable: whether the same call may succeed later.",
+        NULL, NULL);
+    return add_type(module, "Error", error_type) &&
+           add_type(module, "Connection", connection_type = PyType_FromSpec(&connection_spec)) &&
+           add_type(module, "Message", message_type = PyType_FromSpec(&message_spec)) &&
+           add_type(module, "Consumer", consumer_type = PyType_FromSpec(&consumer_spec)) &&
+           add_type(module, "Producer", producer_type = PyType_FromSpec(&producer_spec)) &&
+           add_type(module, "Loan", loan_type = PyType_FromSpec(&loan_spec)) &&
+           (held_value_type = PyType_FromSpec(&held_value_spec)) &&
+           (loan_value_type = PyType_FromSpec(&loan_value_spec));
+}
+
+PyMODINIT_FUNC PyInit__native(void);
+
+PyMODINIT_FUNC
+PyInit__native(void)
+{
+    static PyMethodDef functions[] = {
+        METHOD("library_version", library_version, METH_NOARGS,
+            "library_version()\n--\n\nReturns the version of the libbus that is loaded."),
+        METHOD("error_codes", error_codes, METH_NOARGS, NULL),
+        {0},
+    };
+    static PyModuleDef definition = {PyModuleDef_HEAD_INIT, .m_name = "shmbus._native",
+        .m_doc = "The private part of shmbus.", .m_size = -1, .m_methods = functions};
+    static bool has_fork_handler;
+    if (!has_fork_handler && pthread_atfork(NULL, NULL, after_fork_in_child) != 0)
+        return PyErr_NoMemory();
+    has_fork_handler = true;
+    PyObject *module = PyModule_Create(&definition);
+    if (module && (PyModule_AddFunctions(module, admin_functions) < 0 || !add_types(module)))
+        Py_CLEAR(module);
+    return module;
+}

@@ -1,0 +1,150 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * shmbus._native: the part of the Python binding that touches libbus's handles and memory. It
+ * enforces libbus's rules on threads and lifetimes; the package adds the interface for users.
+ *
+ * Three rules keep it simple. Python code never runs on a thread of libbus. No object stores a
+ * Python callback, so there are no reference cycles. Unless a field says otherwise, the GIL
+ * protects it. Functions need the GIL, and set a Python exception when they return NULL or false.
+ */
+#ifndef PYTHON_NATIVE_H
+#define PYTHON_NATIVE_H
+
+#define PY_SSIZE_T_CLEAN
+#define Py_LIMITED_API 0x03090000
+#include <Python.h>
+
+#include <bus/bus.h>
+#include <pthread.h>
+#include <semaphore.h>
+#include <stdatomic.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+/* ---- buffers --------------------------------------------------------------------------------- */
+
+/*
+ * Py_buffer, which the headers declare in the limited API only from Python 3.11. The stable ABI
+ * guarantees this layout, these functions and this slot from then on. Python 3.9 and 3.10 have the
+ * same ones, and can no longer change.
+ */
+struct py_buffer {
+    void *buf;
+    PyObject *obj;
+    Py_ssize_t len, itemsize;
+    int readonly, ndim;
+    char *format;
+    Py_ssize_t *shape, *strides, *suboffsets;
+    void *internal;
+};
+
+enum { SLOT_GETBUFFER = 1, BUFFER_SIMPLE = 0 };
+
+/** See the Python/C API manual. */
+extern PyAPI_FUNC(int) PyObject_GetBuffer(PyObject *exporter, struct py_buffer *view, int flags);
+
+/** See the Python/C API manual. */
+extern PyAPI_FUNC(void) PyBuffer_Release(struct py_buffer *view);
+
+/** See the Python/C API manual. */
+extern PyAPI_FUNC(int) PyBuffer_FillInfo(struct py_buffer *view, PyObject *exporter, void *bytes,
+    Py_ssize_t size, int readonly, int flags);
+
+/* ---- module.c -------------------------------------------------------------------------------- */
+
+/** The longest wait between two checks for signals, such as Ctrl-C. */
+enum { WAIT_SLICE_MS = 100 };
+
+/** An entry of PyType_Slot. */
+#define SLOT(id, pointer)                                                                          \
+    {                                                                                              \
+        (id), (void *)(pointer)                                                                    \
+    }
+
+/** An entry of PyMethodDef, for a function whose first parameter has the object's own type. */
+#define METHOD(name, function, flags, doc)                                                         \
+    {                                                                                              \
+        name, (PyCFunction)(void (*)(void))function, flags, doc                                    \
+    }
+
+/** The number of forks that led to this process. An object with another number is inherited. */
+extern unsigned fork_count;
+
+extern PyObject *connection_type, *message_type, *held_value_type, *loan_type, *loan_value_type;
+
+/** Returns a new reference. Py_RETURN_NONE of newer headers would not add one. */
+PyObject *new_reference(PyObject *object);
+
+/** Returns a zeroed instance of a type. */
+void *object_new(PyObject *type);
+
+/** Frees an instance, at the end of its tp_dealloc. */
+void object_free(void *object);
+
+/** Raises TypeError, as the tp_new of a type that only the module may instantiate. */
+PyObject *object_refuse_new(PyTypeObject *type, PyObject *args, PyObject *keywords);
+
+/** Appends to a list and drops the reference to `item`, which may be NULL after a failure. */
+bool list_append_new(PyObject *list, PyObject *item);
+
+/** Decodes text, replacing invalid UTF-8. Returns None for NULL. */
+PyObject *text_new(const char *text);
+
+/** Returns a shmbus.Error for a code of either sign. */
+PyObject *error_new(int code, const char *text);
+
+/** Raises shmbus.Error. Returns NULL. */
+PyObject *error_raise(int code, const char *text);
+
+/** Returns None, or raises this thread's libbus error if `rc` is negative. */
+PyObject *none_or_error(int rc);
+
+/** Fails with WRONG_STATE if an object that stored `forks` belongs to a parent process. */
+bool check_not_inherited(unsigned forks);
+
+/** Returns the monotonic time in milliseconds. Thread: any. */
+int64_t now_ms(void);
+
+/** Releases the GIL for a moment, so that another thread can finish a call. */
+void yield_briefly(void);
+
+/** Waits for a semaphore without the GIL. Returns false after a timeout or a signal; no error. */
+bool semaphore_wait(sem_t *semaphore, int timeout_ms);
+
+/* ---- connection.c ---------------------------------------------------------------------------- */
+
+enum { LOG_MESSAGES_MAX = 64 };
+
+/** A connection. It is closed when the last reference goes, so no call can overlap with that. */
+struct connection {
+    PyObject ob_base;
+    unsigned forks;
+    struct bus_config *config;
+    struct bus *bus;
+    pthread_mutex_t log_lock; /* for the following fields */
+    _Atomic int log_count;
+    struct {
+        int level;
+        char *text; /* owned */
+    } log[LOG_MESSAGES_MAX];
+};
+
+/* ---- message.c ------------------------------------------------------------------------------- */
+
+/**
+ * Returns a list of Messages for the records of the last poll. With `zero_copy`, each value is a
+ * memoryview that holds its record.
+ */
+PyObject *messages_new(
+    struct bus_consumer *consumer, const struct bus_record *records, int count, bool zero_copy);
+
+/* ---- the definitions that module.c registers ------------------------------------------------- */
+
+extern PyType_Spec connection_spec, message_spec, held_value_spec, consumer_spec, producer_spec,
+    loan_spec, loan_value_spec;
+extern PyMethodDef admin_functions[];
+
+/** Detaches the values of open loans from the log, in a forked child. */
+void loans_detach_in_child(void);
+
+#endif

@@ -1,0 +1,680 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The native Producer type.
+ *
+ * A signal cannot end a wait inside libbus. So this file does the long waits itself, in slices: for
+ * buffer space, for an acknowledgment, and for a loan, which holds locks that other calls need.
+ */
+#include "producer.h"
+
+#include <inttypes.h>
+
+enum {
+    CHUNK_RECORDS = 1024,        /* for one bus_send_many() */
+    RECORD_OVERHEAD_BYTES = 512, /* more than a record with a batch of its own adds in the buffer */
+    SEND_SLICE_MS = 10, /* a flush also waits for other records, which must not delay a send */
+};
+
+/* The outcome of a record that has a callback, or for which send() waits. */
+struct report {
+    struct report *next;
+    long long token;        /* identifies the callback; 0 for send() */
+    _Atomic int references; /* for send(): the caller, which may be interrupted, and libbus */
+    struct bus_delivery delivery;
+    char *error_text; /* owned; may be NULL */
+};
+
+/* ---- reports --------------------------------------------------------------------------------- */
+
+static void
+report_free(struct report *report)
+{
+    if (report)
+        free(report->error_text);
+    free(report);
+}
+
+static void
+report_release(struct report *report)
+{
+    /* Acq_rel: pairs with the other owner's call, and with the load in await_report(). */
+    if (atomic_fetch_sub_explicit(&report->references, 1, memory_order_acq_rel) == 1)
+        report_free(report);
+}
+
+static void
+keep_first_error(struct producer *self, int error)
+{
+    pthread_mutex_lock(&self->lock);
+    if (self->first_error == 0) {
+        self->first_error = error;
+        self->first_error_text = strdup(bus_error());
+    }
+    pthread_mutex_unlock(&self->lock);
+}
+
+static void
+queue_report(struct producer *self, struct report *report)
+{
+    pthread_mutex_lock(&self->lock);
+    if (!self->reports)
+        sem_post(&self->has_reports);
+    report->next = self->reports;
+    self->reports = report;
+    pthread_mutex_unlock(&self->lock);
+}
+
+/* Runs on any thread, without the GIL. */
+static void
+on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
+{
+    struct producer *self = context;
+    struct report *report = opaque;
+    if (report) {
+        report->delivery = *delivery;
+        report->error_text = delivery->error < 0 ? strdup(bus_error()) : NULL;
+        if (report->token != 0)
+            queue_report(self, report);
+        else
+            report_release(report);
+    } else if (delivery->error < 0) {
+        keep_first_error(self, delivery->error);
+    }
+    /* Release: pairs with producer_pending(), after which the report must be visible. */
+    atomic_fetch_sub_explicit(&self->pending, 1, memory_order_release);
+}
+
+static PyObject *
+failure_new(int error, const char *text)
+{
+    return error < 0 ? error_new(error, text ? text : bus_err_text(error)) : new_reference(Py_None);
+}
+
+/* Returns (token, error or None, partition, offset, timestamp). */
+static PyObject *
+report_to_tuple(const struct report *report)
+{
+    const struct bus_delivery *delivery = &report->delivery;
+    return Py_BuildValue("LNiLL", report->token, failure_new(delivery->error, report->error_text),
+        delivery->partition, (long long)delivery->offset, (long long)delivery->timestamp_ms);
+}
+
+/* reports(timeout_ms): takes the queued reports, and returns them with the newest first. */
+static PyObject *
+producer_reports(struct producer *self, PyObject *args)
+{
+    int timeout_ms;
+    if (!PyArg_ParseTuple(args, "i", &timeout_ms) || !check_not_inherited(self->forks))
+        return NULL;
+    if (timeout_ms > 0)
+        semaphore_wait(&self->has_reports, timeout_ms);
+    pthread_mutex_lock(&self->lock);
+    struct report *report = self->reports;
+    self->reports = NULL;
+    sem_trywait(&self->has_reports);
+    pthread_mutex_unlock(&self->lock);
+    PyObject *list = PyList_New(0);
+    for (struct report *next; report; report = next) {
+        next = report->next;
+        if (list && !list_append_new(list, report_to_tuple(report)))
+            Py_CLEAR(list);
+        report_free(report);
+    }
+    return list;
+}
+
+/* Returns and forgets the first failure of a record without a report, or None. */
+static PyObject *
+producer_take_error(struct producer *self, PyObject *Py_UNUSED(args))
+{
+    if (!check_not_inherited(self->forks))
+        return NULL;
+    pthread_mutex_lock(&self->lock);
+    int error = self->first_error;
+    char *text = self->first_error_text;
+    self->first_error = 0;
+    self->first_error_text = NULL;
+    pthread_mutex_unlock(&self->lock);
+    PyObject *failure = failure_new(error, text);
+    free(text);
+    return failure;
+}
+
+static PyObject *
+producer_pending(struct producer *self, PyObject *Py_UNUSED(args))
+{
+    /* Acquire: pairs with on_delivery(). */
+    return PyLong_FromLongLong(atomic_load_explicit(&self->pending, memory_order_acquire));
+}
+
+/* ---- using the handle ------------------------------------------------------------------------ */
+
+/* Waits until there is no open loan, and makes the caller a user. */
+static bool
+enter(struct producer *self, bool is_flush)
+{
+    for (int64_t until_ms = 0;;) {
+        if (!check_not_inherited(self->forks))
+            return false;
+        if (self->state > (is_flush ? PRODUCER_CLOSING : PRODUCER_OPEN))
+            return error_raise(BUS_ERR_WRONG_STATE, "the producer is closed");
+        if (!self->loan)
+            break;
+        if (until_ms == 0)
+            until_ms = now_ms() + self->max_block_ms;
+        if (pthread_equal(self->borrower, pthread_self()) || now_ms() >= until_ms)
+            return error_raise(
+                BUS_ERR_WRONG_STATE, "the producer has an open loan: commit or abort it first");
+        yield_briefly();
+        if (PyErr_CheckSignals() < 0)
+            return false;
+    }
+    /* Relaxed: the GIL orders it before await_users(). */
+    atomic_fetch_add_explicit(&self->users, 1, memory_order_relaxed);
+    return true;
+}
+
+void
+producer_leave(struct producer *producer)
+{
+    /* Release: pairs with has_users(). */
+    atomic_fetch_sub_explicit(&producer->users, 1, memory_order_release);
+}
+
+static bool
+has_users(struct producer *self)
+{
+    /* Acquire: pairs with producer_leave(). */
+    return atomic_load_explicit(&self->users, memory_order_acquire) > 0;
+}
+
+static bool
+await_users(struct producer *self)
+{
+    while (has_users(self)) {
+        yield_briefly();
+        if (PyErr_CheckSignals() < 0 || !check_not_inherited(self->forks))
+            return false;
+    }
+    return true;
+}
+
+/* Opens a topic and adds it to self->topics. The caller is a user. */
+static struct bus_topic *
+open_topic(struct producer *self, PyObject *name)
+{
+    const char *text;
+    struct bus_topic *topic;
+    if (!PyArg_Parse(name, "s", &text))
+        return NULL;
+    PyThreadState *thread = PyEval_SaveThread();
+    int rc = bus_producer_topic(self->handle, text, &topic);
+    PyEval_RestoreThread(thread);
+    if (rc < 0) {
+        error_raise(rc, bus_error());
+        return NULL;
+    }
+    /* Another thread may have opened it too. Its reference is for the same handle. */
+    PyObject *address = PyDict_GetItem(self->topics, name);
+    if (address) {
+        bus_topic_close(&topic);
+        return PyLong_AsVoidPtr(address);
+    }
+    address = PyLong_FromVoidPtr(topic);
+    if (!address || PyDict_SetItem(self->topics, name, address) < 0)
+        bus_topic_close(&topic);
+    Py_XDECREF(address);
+    return topic;
+}
+
+struct bus_topic *
+producer_enter_topic(struct producer *producer, PyObject *name)
+{
+    /* A subclass of str could run Python code in each lookup. */
+    PyObject *exact = PyUnicode_FromObject(name);
+    struct bus_topic *topic = NULL;
+    if (exact && enter(producer, false)) {
+        PyObject *address = PyDict_GetItem(producer->topics, exact);
+        topic = address ? PyLong_AsVoidPtr(address) : open_topic(producer, exact);
+        if (!topic)
+            producer_leave(producer);
+    }
+    Py_XDECREF(exact);
+    return topic;
+}
+
+/* Flushes once. on_delivery() sees every failure of a record, so only a timeout matters here. */
+static bool
+flush_slice(struct producer *self, int timeout_ms, bool *is_done)
+{
+    if (!enter(self, true))
+        return false;
+    PyThreadState *thread = PyEval_SaveThread();
+    *is_done = bus_flush(self->handle, timeout_ms) != -BUS_ERR_TIMED_OUT;
+    producer_leave(self);
+    PyEval_RestoreThread(thread);
+    return true;
+}
+
+/* Reading the counters visits every partition, so this reads them only when the credit is used up.
+ */
+static bool
+has_space(struct producer *self)
+{
+    struct bus_producer_counters counters;
+    if (self->credit_bytes > 0)
+        return true;
+    bus_producer_get_counters(self->handle, &counters);
+    self->credit_bytes = (int64_t)self->buffer_bytes - (int64_t)counters.buffered_bytes;
+    return self->credit_bytes > 0;
+}
+
+static int64_t
+message_cost(const struct bus_message *message)
+{
+    size_t bytes = RECORD_OVERHEAD_BYTES + message->key_size + message->value_size;
+    for (size_t i = 0; i < message->header_count; i++)
+        bytes += strlen(message->headers[i].key) + message->headers[i].value_size;
+    return (int64_t)bytes;
+}
+
+/* Like producer_enter_topic(), but first waits up to max.block.ms for space in the buffer. */
+static struct bus_topic *
+enter_with_space(struct producer *self, PyObject *name)
+{
+    for (int64_t until_ms = 0;;) {
+        struct bus_topic *topic = producer_enter_topic(self, name);
+        if (!topic || has_space(self))
+            return topic;
+        producer_leave(self);
+        if (until_ms == 0)
+            until_ms = now_ms() + self->max_block_ms;
+        if (now_ms() >= until_ms) {
+            error_raise(BUS_ERR_QUEUE_FULL,
+                "the producer's buffer is full (buffer.memory): busd is not running or not keeping "
+                "up, its disk is slow or full, or other brokers are down");
+            return NULL;
+        }
+        bool is_done;
+        if (!flush_slice(self, SEND_SLICE_MS, &is_done) || PyErr_CheckSignals() < 0)
+            return NULL;
+    }
+}
+
+/* ---- sending --------------------------------------------------------------------------------- */
+
+/* Queues messages in order. Returns how many libbus has accepted; if not all, raises an error. */
+static int
+queue_messages(struct producer *self, PyObject *name, const struct bus_message *messages, int count)
+{
+    int accepted = 0;
+    while (accepted < count) {
+        struct bus_topic *topic = enter_with_space(self, name);
+        if (!topic)
+            break;
+        int left = 0;
+        while (accepted + left < count && self->credit_bytes > 0)
+            self->credit_bytes -= message_cost(&messages[accepted + left++]);
+        /* Relaxed, both: libbus orders the first before the delivery callbacks. */
+        atomic_fetch_add_explicit(&self->pending, left, memory_order_relaxed);
+        PyThreadState *thread = PyEval_SaveThread();
+        int rc = bus_send_many(topic, messages + accepted, left);
+        atomic_fetch_sub_explicit(&self->pending, rc < 0 ? left : left - rc, memory_order_relaxed);
+        producer_leave(self);
+        PyEval_RestoreThread(thread);
+        if (rc < 0) {
+            error_raise(rc, bus_error());
+            break;
+        }
+        accepted += rc;
+    }
+    return accepted;
+}
+
+static PyObject *
+await_report(struct producer *self, struct report *report)
+{
+    /* Acquire: pairs with report_release() in on_delivery(). */
+    while (atomic_load_explicit(&report->references, memory_order_acquire) > 1) {
+        bool is_done;
+        if (self->state == PRODUCER_CLOSED && self->forks == fork_count)
+            yield_briefly(); /* another thread's close is about to report the record */
+        else if (!flush_slice(self, SEND_SLICE_MS, &is_done))
+            return NULL;
+        if (PyErr_CheckSignals() < 0)
+            return NULL;
+    }
+    return report_to_tuple(report);
+}
+
+/*
+ * produce(topic, value, key, partition, timestamp, headers, token). With a positive token, the
+ * record gets a report. With 0, the call waits and returns that report. With -1, there is none.
+ */
+static PyObject *
+producer_produce(struct producer *self, PyObject *args)
+{
+    PyObject *name, *value, *key, *timestamp, *headers;
+    int partition;
+    long long token;
+    if (!PyArg_ParseTuple(
+            args, "UOOiOOL", &name, &value, &key, &partition, &timestamp, &headers, &token))
+        return NULL;
+    struct report *report = token < 0 ? NULL : malloc(sizeof *report);
+    if (token >= 0 && !report)
+        return PyErr_NoMemory();
+    if (report)
+        *report = (struct report){.token = token, .references = 2};
+    struct outgoing outgoing = {.message.opaque = report};
+    bool is_queued = outgoing_init(&outgoing, key, value, partition, timestamp, headers) &&
+                     queue_messages(self, name, &outgoing.message, 1) == 1;
+    outgoing_fini(&outgoing);
+    if (!is_queued) {
+        report_free(report);
+        return NULL;
+    }
+    if (token != 0)
+        return new_reference(Py_None);
+    PyObject *result = await_report(self, report);
+    report_release(report);
+    return result;
+}
+
+struct chunk {
+    int count;
+    struct bus_message messages[CHUNK_RECORDS];
+    struct py_buffer keys[CHUNK_RECORDS], values[CHUNK_RECORDS];
+};
+
+/* Borrows as many records as fit, from index `start` on. */
+static bool
+chunk_fill(struct chunk *chunk, PyObject *values, PyObject *keys, Py_ssize_t start, int partition)
+{
+    Py_ssize_t end = PyTuple_Size(values);
+    for (Py_ssize_t i = start; i < end && chunk->count < CHUNK_RECORDS; i++) {
+        struct py_buffer *key = &chunk->keys[chunk->count], *value = &chunk->values[chunk->count];
+        PyObject *key_object = keys == Py_None ? Py_None : PyTuple_GetItem(keys, i);
+        if (!key_object || !buffer_borrow(key_object, "a key", key))
+            return false;
+        if (!buffer_borrow(PyTuple_GetItem(values, i), "a value", value)) {
+            PyBuffer_Release(key);
+            return false;
+        }
+        chunk->messages[chunk->count++] = (struct bus_message){.partition = partition,
+            .has_partition = partition != BUS_PARTITION_ANY,
+            .key = key->buf,
+            .key_size = (size_t)key->len,
+            .value = value->buf,
+            .value_size = (size_t)value->len};
+    }
+    return true;
+}
+
+/* Tells the handler of the current exception how many records were accepted. */
+static void
+note_accepted(Py_ssize_t accepted)
+{
+    PyObject *type, *value, *traceback;
+    PyErr_Fetch(&type, &value, &traceback);
+    PyErr_NormalizeException(&type, &value, &traceback);
+    PyObject *number = PyLong_FromSsize_t(accepted);
+    if (number)
+        PyObject_SetAttrString(value, "accepted", number);
+    Py_XDECREF(number);
+    PyErr_Restore(type, value, traceback);
+}
+
+/* produce_many(topic, tuple of values, tuple of keys or None, partition) */
+static PyObject *
+producer_produce_many(struct producer *self, PyObject *args)
+{
+    PyObject *name, *values, *keys;
+    int partition;
+    if (!PyArg_ParseTuple(args, "UO!Oi", &name, &PyTuple_Type, &values, &keys, &partition))
+        return NULL;
+    struct chunk *chunk = malloc(sizeof *chunk);
+    if (!chunk)
+        return PyErr_NoMemory();
+    Py_ssize_t accepted = 0;
+    bool ok = true;
+    while (ok && accepted < PyTuple_Size(values)) {
+        chunk->count = 0;
+        ok = chunk_fill(chunk, values, keys, accepted, partition);
+        int queued = ok ? queue_messages(self, name, chunk->messages, chunk->count) : 0;
+        accepted += queued;
+        ok = ok && queued == chunk->count;
+        for (int i = 0; i < chunk->count; i++) {
+            PyBuffer_Release(&chunk->keys[i]);
+            PyBuffer_Release(&chunk->values[i]);
+        }
+    }
+    free(chunk);
+    if (!ok)
+        note_accepted(accepted);
+    return ok ? new_reference(Py_None) : NULL;
+}
+
+/* flush(timeout_ms): returns whether the earlier records have been reported. */
+static PyObject *
+producer_flush(struct producer *self, PyObject *args)
+{
+    int timeout_ms;
+    bool is_done;
+    if (!PyArg_ParseTuple(args, "i", &timeout_ms) || !flush_slice(self, timeout_ms, &is_done))
+        return NULL;
+    return PyBool_FromLong(is_done);
+}
+
+/* ---- topics ---------------------------------------------------------------------------------- */
+
+/* Fails as the next call on this thread would. The package calls it before it changes threads. */
+static PyObject *
+producer_check_usable(struct producer *self, PyObject *Py_UNUSED(args))
+{
+    if (!enter(self, false))
+        return NULL;
+    producer_leave(self);
+    return new_reference(Py_None);
+}
+
+static PyObject *
+producer_partitions(struct producer *self, PyObject *name)
+{
+    struct bus_topic *topic = producer_enter_topic(self, name);
+    if (!topic)
+        return NULL;
+    int32_t count = bus_topic_partitions(topic);
+    producer_leave(self);
+    return PyLong_FromLong(count);
+}
+
+static PyObject *
+producer_path(struct producer *self, PyObject *args)
+{
+    PyObject *name;
+    int partition;
+    const char *reason;
+    struct bus_topic *topic;
+    if (!PyArg_ParseTuple(args, "Ui", &name, &partition) ||
+        !(topic = producer_enter_topic(self, name)))
+        return NULL;
+    PyThreadState *thread = PyEval_SaveThread();
+    int rc = bus_topic_path(topic, partition, &reason);
+    producer_leave(self);
+    PyEval_RestoreThread(thread);
+    return rc < 0 ? none_or_error(rc) : Py_BuildValue("is", rc, reason);
+}
+
+/* Waits until no call is using any topic. None can then begin while this thread has the GIL. */
+static bool
+await_idle(struct producer *self)
+{
+    while (enter(self, false)) {
+        producer_leave(self);
+        if (!has_users(self))
+            return true;
+        yield_briefly();
+        if (PyErr_CheckSignals() < 0)
+            break;
+    }
+    return false;
+}
+
+static PyObject *
+producer_close_topic(struct producer *self, PyObject *name)
+{
+    PyObject *exact = PyUnicode_FromObject(name);
+    bool ok = exact && await_idle(self);
+    PyObject *address = ok ? PyDict_GetItem(self->topics, exact) : NULL;
+    if (address) {
+        struct bus_topic *topic = PyLong_AsVoidPtr(address);
+        PyDict_DelItem(self->topics, exact);
+        bus_topic_close(&topic);
+    }
+    Py_XDECREF(exact);
+    return ok ? new_reference(Py_None) : NULL;
+}
+
+static PyObject *
+producer_counters(struct producer *self, PyObject *Py_UNUSED(args))
+{
+    struct bus_producer_counters counters;
+    if (!enter(self, true))
+        return NULL;
+    bus_producer_get_counters(self->handle, &counters);
+    producer_leave(self);
+#define COUNTER(name) #name, (unsigned long long)counters.name
+    return Py_BuildValue("{sKsKsKsKsKsKsKsK}", COUNTER(records), COUNTER(bytes), COUNTER(batches),
+        COUNTER(direct_records), COUNTER(broker_records), COUNTER(failed_records), COUNTER(retries),
+        COUNTER(buffered_bytes));
+#undef COUNTER
+}
+
+/* ---- the object ------------------------------------------------------------------------------ */
+
+/* Rejects further records and aborts the open loan. Returns false if there is nothing to close. */
+static PyObject *
+producer_begin_close(struct producer *self, PyObject *Py_UNUSED(args))
+{
+    if (self->forks != fork_count || self->state != PRODUCER_OPEN)
+        return PyBool_FromLong(false);
+    self->state = PRODUCER_CLOSING;
+    if (self->loan)
+        loan_abort(self->loan);
+    return PyBool_FromLong(true);
+}
+
+static PyObject *
+producer_is_closed(struct producer *self, PyObject *Py_UNUSED(args))
+{
+    return PyBool_FromLong(self->state != PRODUCER_OPEN);
+}
+
+/* Fails the records that are still pending; on_delivery() sees them. There must be no users. */
+static void
+close_handle(struct producer *self)
+{
+    struct bus_producer *handle = self->handle;
+    if (!handle)
+        return;
+    self->handle = NULL;
+    PyThreadState *thread = PyEval_SaveThread();
+    bus_producer_close(&handle, 0);
+    PyEval_RestoreThread(thread);
+    Py_CLEAR(self->connection);
+}
+
+static PyObject *
+producer_finish_close(struct producer *self, PyObject *Py_UNUSED(args))
+{
+    self->state = PRODUCER_CLOSED;
+    if (!check_not_inherited(self->forks) || !await_users(self))
+        return NULL;
+    close_handle(self);
+    return new_reference(Py_None);
+}
+
+/* Opens the handle with twice the buffer, so that enter_with_space() waits before libbus would. */
+static int
+open_handle(struct producer *self, const struct connection *connection)
+{
+    char doubled[32];
+    self->max_block_ms = strtoll(bus_config_get(connection->config, "max.block.ms"), NULL, 10);
+    self->buffer_bytes = strtoull(bus_config_get(connection->config, "buffer.memory"), NULL, 10);
+    snprintf(doubled, sizeof doubled, "%" PRIu64, self->buffer_bytes * 2);
+    bus_config_set(connection->config, "buffer.memory", doubled); /* fails above the maximum */
+    return bus_producer_open(connection->bus, connection->config, &self->handle);
+}
+
+static PyObject *
+producer_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords))
+{
+    struct connection *connection;
+    if (!PyArg_ParseTuple(args, "O!", connection_type, &connection))
+        return NULL;
+    struct producer *self = object_new((PyObject *)type);
+    if (!self)
+        return NULL;
+    self->forks = fork_count;
+    self->connection = new_reference(&connection->ob_base);
+    pthread_mutex_init(&self->lock, NULL);
+    sem_init(&self->has_reports, 0, 0);
+    self->topics = PyDict_New();
+    int rc = self->topics ? open_handle(self, connection) : 0;
+    if (rc < 0)
+        error_raise(rc, bus_error());
+    if (!self->handle) {
+        Py_DECREF(&self->ob_base);
+        return NULL;
+    }
+    bus_producer_on_delivery(self->handle, on_delivery, self);
+    return &self->ob_base;
+}
+
+static void
+producer_dealloc(struct producer *self)
+{
+    if (self->forks == fork_count) {
+        while (has_users(self)) /* the thread of a loan that has ended */
+            yield_briefly();
+        close_handle(self);
+        for (struct report *report = self->reports, *next; report; report = next) {
+            next = report->next;
+            report_free(report);
+        }
+        free(self->first_error_text);
+        sem_destroy(&self->has_reports);
+        pthread_mutex_destroy(&self->lock);
+    }
+    Py_XDECREF(self->topics);
+    Py_XDECREF(self->connection);
+    object_free(self);
+}
+
+static PyMethodDef methods[] = {
+    METHOD("produce", producer_produce, METH_VARARGS, NULL),
+    METHOD("produce_many", producer_produce_many, METH_VARARGS, NULL),
+    METHOD("loan", producer_loan, METH_VARARGS, NULL),
+    METHOD("flush", producer_flush, METH_VARARGS, NULL),
+    METHOD("reports", producer_reports, METH_VARARGS, NULL),
+    METHOD("take_error", producer_take_error, METH_NOARGS, NULL),
+    METHOD("pending", producer_pending, METH_NOARGS, NULL),
+    METHOD("check_usable", producer_check_usable, METH_NOARGS, NULL),
+    METHOD("partitions", producer_partitions, METH_O, NULL),
+    METHOD("path", producer_path, METH_VARARGS, NULL),
+    METHOD("close_topic", producer_close_topic, METH_O, NULL),
+    METHOD("counters", producer_counters, METH_NOARGS, NULL),
+    METHOD("is_closed", producer_is_closed, METH_NOARGS, NULL),
+    METHOD("begin_close", producer_begin_close, METH_NOARGS, NULL),
+    METHOD("finish_close", producer_finish_close, METH_NOARGS, NULL),
+    {0},
+};
+
+static PyType_Slot slots[] = {
+    SLOT(Py_tp_new, producer_new),
+    SLOT(Py_tp_dealloc, producer_dealloc),
+    SLOT(Py_tp_methods, methods),
+    {0},
+};
+
+PyType_Spec producer_spec = {
+    "shmbus._native.Producer", sizeof(struct producer), 0, Py_TPFLAGS_DEFAULT, slots};

@@ -1,0 +1,76 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * What the native Producer and Loan types share.
+ */
+#ifndef PYTHON_PRODUCER_H
+#define PYTHON_PRODUCER_H
+
+#include "native.h"
+
+struct loan;
+struct report;
+
+enum producer_state {
+    PRODUCER_OPEN,
+    PRODUCER_CLOSING, /* only flushes may begin */
+    PRODUCER_CLOSED,  /* no call may begin */
+};
+
+struct producer {
+    PyObject ob_base;
+    unsigned forks;
+    PyObject *connection;
+    struct bus_producer *handle; /* NULL once closed */
+    enum producer_state state;
+    PyObject *topics;      /* a dict from the name to the address of its struct bus_topic */
+    uint64_t buffer_bytes; /* buffer.memory */
+    int64_t credit_bytes;  /* at least this much of it is free */
+    int64_t max_block_ms;
+    struct loan *loan;       /* the open loan, or NULL; borrowed */
+    pthread_t borrower;      /* the thread that opened it */
+    _Atomic int users;       /* threads that use `handle` without the GIL */
+    _Atomic int64_t pending; /* records that libbus has not reported yet */
+    sem_t has_reports;       /* posted when `reports` stops being empty */
+    pthread_mutex_t lock;    /* for the following fields */
+    struct report *reports;  /* the newest first */
+    int first_error;         /* of the records without a report of their own, or 0 */
+    char *first_error_text;  /* owned; may be NULL */
+};
+
+/** A message whose memory is borrowed from Python objects, which cannot resize it meanwhile. */
+struct outgoing {
+    struct bus_message message;
+    struct py_buffer key, value;
+    PyObject *header_tuple;
+    struct bus_header *headers;
+    struct py_buffer *header_values;
+};
+
+/**
+ * Fills a zeroed struct. `timestamp` is an int or None, and `headers` a tuple of pairs or None.
+ * Call outgoing_fini() even after a failure.
+ */
+bool outgoing_init(struct outgoing *outgoing, PyObject *key, PyObject *value, int partition,
+    PyObject *timestamp, PyObject *headers);
+
+/** Releases what outgoing_init() has borrowed. */
+void outgoing_fini(struct outgoing *outgoing);
+
+/** Borrows the bytes of None, a str or a bytes-like object. `what` names it in a TypeError. */
+bool buffer_borrow(PyObject *object, const char *what, struct py_buffer *view);
+
+/**
+ * Waits until the producer has no open loan, and returns the handle of a topic. The caller becomes
+ * a user of the producer until producer_leave(). Fails if the producer is closed or inherited.
+ */
+struct bus_topic *producer_enter_topic(struct producer *producer, PyObject *name);
+
+/** Ends a use of the producer, which may then be closed. Thread: any. */
+void producer_leave(struct producer *producer);
+
+/** Implements Producer.loan(topic, size, key, partition, timestamp, headers). */
+PyObject *producer_loan(struct producer *producer, PyObject *args);
+
+/** Aborts a loan unless it has ended. Does not wait for its thread, and cannot fail. */
+void loan_abort(struct loan *loan);
+
+#endif

@@ -1,0 +1,63 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests the administration of topics, settings and groups."""
+
+from support import TIMEOUT, BusTest, shmbus
+
+
+class AdminTest(BusTest):
+    def test_topics(self):
+        admin = self.admin
+        admin.create_topic("t", 2, config={"cleanup.policy": "compact", "retention.ms": 5000000})
+        with self.raises("TOPIC_ALREADY_EXISTS"):
+            admin.create_topic("t")
+        admin.create_topic("t", exist_ok=True)
+        admin.add_partitions("t", 3)
+        topic = admin.describe_topic("t")
+        leader = topic.partitions[0].leader
+        self.assertEqual(topic, ("t", [(n, leader, [leader], [leader]) for n in range(3)]))
+        self.assertEqual(admin.list_topics()["t"], topic)
+        self.assertEqual(admin.topic_config("t")["retention.ms"], "5000000")
+        admin.alter_topic("t", {"retention.ms": None})
+        self.assertNotEqual(admin.topic_config("t")["retention.ms"], "5000000")
+        admin.compact("t")
+        admin.delete_topic("t")
+        with self.raises("UNKNOWN_TOPIC_OR_PARTITION"):
+            admin.describe_topic("t")
+
+    def test_broker_settings(self):
+        self.admin.alter_broker({"replica.lag.time.max.ms": 12345})
+        self.assertEqual(self.admin.broker_config()["replica.lag.time.max.ms"], "12345")
+
+    def test_offsets(self):
+        self.fill(b"0", b"1", b"2")
+        self.assertEqual(self.admin.offset_for_time(self.topic, 0, 1), 0)
+        self.assertIsNone(self.admin.offset_for_time(self.topic, 0, 1 << 60))
+        self.assertEqual(self.admin.delete_records(self.topic, 0, 1), 1)
+        self.assertEqual(self.admin.watermarks(self.topic, 0), (1, 3))
+
+    def test_groups(self):
+        admin, group = self.admin, self.topic
+        self.fill(b"0", b"1", b"2")
+        admin.alter_group_offsets(group, [self.at(1)])
+        self.assertEqual(admin.group_offsets(group), [(self.topic, 0, 1, 3, 2)])
+        with self.member({"client.id": "me", "group.instance.id": "static"}) as member:
+            self.assertEqual(member.poll(TIMEOUT).value(), b"1")
+        (info,) = admin.list_groups()[group].members
+        self.assertEqual((info.instance_id, info.client_id), ("static", "me"))
+        with self.raises("NON_EMPTY_GROUP"):
+            admin.delete_group(group)
+        admin.remove_member(group, "static")
+        admin.alter_group_offsets(group, [shmbus.TopicPartition(self.create_topic(), 0, 0)])
+        admin.delete_group_offsets(group, [self.at()])
+        self.assertEqual(len(admin.group_offsets(group)), 1)
+        admin.delete_group(group)
+        with self.raises("GROUP_ID_NOT_FOUND"):
+            admin.describe_group(group)
+
+    def test_misuse(self):
+        with shmbus.AdminClient(self.config()) as admin:
+            self.assertRaises(TypeError, admin.create_topic, b"t")
+            self.assertRaises(TypeError, admin.alter_topic, None, {})
+            self.assertRaises(TypeError, admin.alter_topic, self.topic, {1: 1})
+        with self.raises("WRONG_STATE", "closed"):
+            admin.list_topics()

@@ -1,0 +1,225 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests zero-copy values and loans, and that no use of them shows or changes the wrong bytes."""
+
+import ctypes
+import gc
+import itertools
+import os
+import pathlib
+import pickle
+
+from support import SETTINGS, TIMEOUT, BusTest, harness, in_thread, need, shmbus
+
+import cluster
+
+
+def mapped_file(address):
+    """Returns the name of the file that is mapped at an address, or ""."""
+    for line in pathlib.Path("/proc/self/maps").read_text().splitlines():
+        fields = line.split(maxsplit=5)
+        start, end = (int(word, 16) for word in fields[0].split("-"))
+        if start <= address < end:
+            return "".join(fields[5:])
+    raise AssertionError("the address is not mapped")
+
+
+def address_of(view):
+    return ctypes.addressof(ctypes.c_char.from_buffer(view))
+
+
+def numbered(count, size):
+    return [b"%0*d" % (size, n) for n in range(count)]
+
+
+class ViewTest(BusTest):
+    def test_numpy_reads_the_log_in_place(self):
+        numpy = need("numpy")
+        self.topic = self.create_topic(config={"max.message.bytes": "8m", "segment.bytes": "16m"})
+        sent = numpy.arange(1 << 20, dtype="u4")
+        self.producer().send(self.topic, sent)
+        with self.reader(zero_copy=True) as consumer:
+            # Unlike frombuffer(), this keeps no export of the buffer.
+            array = numpy.ndarray(sent.shape, "u4", consumer.poll(TIMEOUT).value())
+        gc.collect()
+        self.assertIn(f"/{self.topic}-0/", mapped_file(array.ctypes.data))
+        self.assertTrue((array == sent).all())
+        self.assertRaises(ValueError, array.fill, 0)
+        self.assertRaises(ValueError, array.setflags, write=True)
+
+    def test_views_survive_polls_and_the_close(self):
+        values = numbered(300, 101)
+        for codec, alignment in itertools.product(("none", "zstd"), (1, 16)):
+            with self.subTest(codec=codec, alignment=alignment):
+                self.topic = self.create_topic()
+                with self.producer({"compression.type": codec, "batch.size": 1000}) as producer:
+                    producer.produce_many(self.topic, values + [None, b""])
+                with self.reader({"value.alignment": alignment}, zero_copy=True) as consumer:
+                    messages = list(itertools.islice(consumer, 302))
+                self.assertEqual([m.value() for m in messages], values + [None, b""])
+                self.assertTrue(messages[0].value().readonly)
+                self.assertEqual(pickle.loads(pickle.dumps(messages[0])).value(), values[0])
+
+    def test_a_view_keeps_a_deleted_segment_until_it_is_dropped(self):
+        values = numbered(30, 100000)
+        self.fill(*values)
+        with self.reader(zero_copy=True) as consumer:
+            views = [message.value()[1:] for message in self.read(consumer, 30)]
+        self.admin.delete_topic(self.topic)
+        directory = self.bus.partition_dir(self.topic)
+        harness.until(lambda: not directory.exists(), "the deletion")
+        self.assertEqual(views, [value[1:] for value in values])
+        in_thread(views.clear).result(TIMEOUT)
+        self.assertNotIn(str(directory), pathlib.Path("/proc/self/maps").read_text())
+
+    def test_views_survive_a_truncation_in_a_cluster(self):
+        """One consumer reads in place and one fetches. The leader's log is then cut under them."""
+        with cluster.Cluster(3, settings=SETTINGS) as brokers:
+            config = lambda broker: {"socket.path": broker.socket, "acks": "all"}
+            settings = {"unclean.leader.election.enable": True, "min.insync.replicas": 1}
+            with shmbus.AdminClient(config(brokers.node(1))) as admin:
+                admin.create_topic("t", 1, 2, settings)
+                replicas = admin.describe_topic("t").partitions[0].replicas
+            brokers.wait_healthy()
+            leader = brokers.leader("t")
+            (follower,) = [brokers.node(n) for n in replicas if brokers.node(n) is not leader]
+            (other,) = brokers.others(leader, follower)
+            follower.kill()
+            brokers.wait_isr("t", [leader])
+            lost, later = numbered(20, 5000), [b"z" * 5000] * 40
+            with shmbus.Producer(config(leader)) as producer:
+                for value in lost:
+                    with producer.loan("t", len(value)) as loan:
+                        loan.value[:] = value
+            consumers, views = [], []
+            for broker, kind in ((leader, "direct"), (other, "broker")):
+                consumer = self.consumer(config(broker), zero_copy=True)
+                consumer.assign([shmbus.TopicPartition("t", 0, 0)])
+                views += [message.value() for message in self.read(consumer, 20)]
+                self.assertEqual(consumer.path("t", 0).kind, kind)
+                consumers.append(consumer)
+            leader.kill()
+            follower.start()
+            brokers.leader("t", other_than=leader)
+            with shmbus.Producer(config(follower)) as producer:
+                producer.produce_many("t", later)
+            leader.start()
+            brokers.wait_healthy()
+            for consumer in consumers:
+                self.assertEqual([message.value() for message in self.read(consumer, 40)], later)
+                consumer.close()
+            self.assertEqual(views, lost + lost)
+
+
+class LoanTest(BusTest):
+    def test_a_loan_writes_the_log_in_place(self):
+        producer = self.producer()
+        with producer.loan(self.topic, 10000, b"k", timestamp=5, headers={"h": b"v"}) as loan:
+            self.assertIn(f"/{self.topic}-0/", mapped_file(address_of(loan.value)))
+            self.assertEqual(address_of(loan.value) % 16, 0)
+            loan.value[:] = b"a" * 10000
+        self.assertEqual(loan.delivery, (0, 0, 5))
+        message = self.reader().poll(TIMEOUT)
+        self.assertEqual((message.key(), message.headers()), (b"k", [("h", b"v")]))
+        self.assertEqual(message.value(), b"a" * 10000)
+
+    def test_views_cannot_reach_the_log_after_the_end(self):
+        for direct in ("auto", "never"):
+            with self.subTest(direct=direct):
+                self.topic = self.create_topic()
+                producer, views = self.producer({"direct": direct}), []
+                ends = shmbus.Loan.commit, shmbus.Loan.abort, lambda loan: loan.commit(5)
+                for letter, end in zip(b"abc", ends):
+                    loan = producer.loan(self.topic, 9000)
+                    views.append(loan.value)
+                    views[-1][:] = bytes([letter]) * 9000
+                    end(loan)
+                producer.send(self.topic, b"d" * 9000)
+                producer.close()
+                del loan
+                self.assertEqual(views, [b"a" * 9000, b"b" * 9000, b"c" * 9000])
+                for view in views:
+                    view[:] = bytes(9000)
+                self.assertEqual(self.values(), [b"a" * 9000, b"ccccc", b"d" * 9000])
+
+    def test_an_array_without_an_export_is_detached_too(self):
+        with self.producer().loan(self.topic, 3) as loan:
+            array = need("numpy").ndarray(3, "u1", loan.value)
+            array.fill(ord("a"))
+        del loan
+        array += 1
+        self.assertEqual((bytes(array), self.values()), (b"bbb", [b"aaa"]))
+
+    def test_a_loan_ends_on_any_thread_or_by_itself(self):
+        producer = self.producer()
+        loan = in_thread(producer.loan, self.topic, 1).result(TIMEOUT)
+        loan.value[0] = ord("a")
+        loan.commit()
+        dropped = [producer.loan(self.topic, 1)]
+        in_thread(dropped.clear).result(TIMEOUT)
+        with self.assertRaises(ZeroDivisionError), producer.loan(self.topic, 1):
+            1 / 0
+        producer.loan(self.topic, 0).commit()
+        loan = producer.loan(self.topic, 1)
+        view = loan.value
+        in_thread(producer.close).result(TIMEOUT)
+        view[0] = 1
+        with self.raises("WRONG_STATE", "the loan has ended"):
+            loan.commit()
+        self.assertEqual(self.values(), [b"a", b""])
+
+    def test_other_calls_during_a_loan(self):
+        producer, topic = self.producer(), self.topic
+        with producer.loan(topic, 1) as loan:
+            for call in (producer.flush, lambda: producer.send(topic), lambda: producer.send("t")):
+                with self.raises("WRONG_STATE", "open loan"):
+                    call()
+            with self.raises("WRONG_STATE", "open loan"):
+                producer.loan(topic, 1)
+            sender = in_thread(producer.send, topic, b"b")
+            self.assertRaises(ValueError, loan.commit, 2)
+            loan.value[0] = ord("a")
+        sender.result(TIMEOUT)
+        for call in (loan.commit, lambda: loan.value):
+            with self.raises("WRONG_STATE", "the loan has ended"):
+                call()
+        self.assertRaises(ValueError, producer.loan, topic, -1)
+        with self.raises("MESSAGE_TOO_LARGE"):
+            producer.loan(topic, 1 << 31)
+        self.assertEqual(producer.send(topic, b"c").offset, 2)
+        self.assertEqual(self.values(), [b"a", b"b", b"c"])
+
+    def test_a_revoked_loan_raises(self):
+        loan = self.producer().loan(self.topic, 4)
+        self.producer().send(self.topic, b"next")
+        loan.value[:] = b"late"
+        with self.raises("EVICTED"):
+            loan.commit()
+        self.assertEqual(self.values(), [b"next"])
+
+    def test_objects_may_be_collected_in_any_order(self):
+        self.fill(b"x")
+        count_descriptors = lambda: len(os.listdir("/proc/self/fd"))
+        gc.collect()
+        before = count_descriptors()
+        for order in itertools.permutations(range(4)):
+            producer = shmbus.Producer(self.config())
+            consumer = shmbus.Consumer(self.config(), zero_copy=True)
+            consumer.assign([self.at(0)])
+            loan = producer.loan(self.topic, 1)
+            objects = [producer, loan, loan.value, (consumer, consumer.poll(TIMEOUT).value())]
+            loan.cycle = loan if order[0] % 2 else None
+            del producer, consumer, loan
+            for index in order:
+                objects[index] = None
+                gc.collect(0)
+            gc.collect()
+        harness.until(lambda: count_descriptors() <= before, "the release of all descriptors")
+        self.assertEqual(self.values(), [b"x"])
+
+    def test_internal_types_cannot_be_instantiated(self):
+        self.fill(b"x")
+        with self.producer().loan(self.topic, 1) as loan:
+            views = loan.value, self.reader(zero_copy=True).poll(TIMEOUT).value()
+        for view in views:
+            self.assertRaises(TypeError, type(view.obj))
+            self.assertRaises(TypeError, object.__new__, type(view.obj))

@@ -1,0 +1,91 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests the installation with pip, the types, the documentation and the examples."""
+
+import inspect
+import os
+import re
+import shutil
+import sys
+
+from support import BUILD, SOURCE, BusTest, harness, need, shmbus
+
+PROJECT = SOURCE / "bindings/python"
+
+
+class PackageTest(BusTest):
+    def example(self, path, *arguments):
+        return self.run_program(sys.executable, SOURCE / "examples" / path, *arguments).stdout
+
+    def test_pip_installs_a_package_for_the_stable_abi(self):
+        for module in ("pip", "setuptools", "wheel"):
+            need(module)
+        work = self.bus.directory
+        # Copies without permissions, because a release is tested in a read-only tree.
+        ignored = shutil.ignore_patterns("*.so", "*.o", "build")
+        shutil.copytree(PROJECT, work / "project", ignore=ignored, copy_function=shutil.copyfile)
+        for directory, _, _ in os.walk(work / "project"):
+            os.chmod(directory, 0o755)
+        (work / "libbus.pc").write_text(
+            f"Name: libbus\nDescription: -\nVersion: {shmbus.library_version()}\n"
+            f"Cflags: -I{SOURCE}/libbus\nLibs: -L{BUILD}/.libs -lbus\n"
+        )
+        env = {**self.environment(), "PKG_CONFIG_PATH": str(work), "CFLAGS": "-O0 -g0"}
+        env["PYTHONPATH"] = str(work / "site")
+        options = ["--no-build-isolation", "--no-index", "--no-compile", "--target", work / "site"]
+        pip = [sys.executable, "-m", "pip", "install", *options]
+        self.run_program(*pip, work / "project", env=env)
+        self.assertIn("Tag: cp39-abi3-", next(work.glob("site/*.dist-info/WHEEL")).read_text())
+        for name in ("_native.abi3.so", "_native.pyi", "py.typed"):
+            self.assertTrue((work / "site/shmbus" / name).exists(), name)
+        self.run_program(*self.script("shmbus.Producer().send(topic, b'installed')"), env=env)
+        self.assertEqual(self.values(), [b"installed"])
+
+    def test_types(self):
+        need("mypy")
+        options = ["--strict", "--python-version", "3.9", "--cache-dir", os.devnull]
+        self.run_program(sys.executable, "-m", "mypy", *options, "shmbus", cwd=PROJECT)
+
+    def test_the_stubs_name_what_the_module_has(self):
+        stubs = (PROJECT / "shmbus/_native.pyi").read_text()
+        found = set()
+        for name, value in vars(shmbus._native).items():
+            found |= {name, *(vars(value) if inspect.isclass(value) else ())}
+        declared = set(re.findall(r"(?:def|class) ([A-Za-z]\w*)", stubs))
+        self.assertEqual({name for name in found if not name.startswith("_")}, declared)
+
+    def test_everything_public_is_documented(self):
+        for name in shmbus.__all__:
+            value = getattr(shmbus, name)
+            members = vars(value).items() if inspect.isclass(value) else ()
+            for member in [value] + [m for n, m in members if not n.startswith("_")]:
+                self.assertTrue(not callable(member) or member.__doc__, member)
+
+    def test_a_wrong_libbus_is_rejected(self):
+        self.assertEqual(shmbus.__version__, shmbus.library_version())
+        check = shmbus._client.check_library_version
+        check("1.2.3", "1.10.0")
+        for library in ("1.1.9", "2.2.3"):
+            with self.assertRaisesRegex(ImportError, f"does not work with libbus {library}"):
+                check("1.2.3", library)
+
+    def test_readme(self):
+        need("numpy")
+        blocks = re.findall(r"```python\n(.*?)```", (PROJECT / "README.md").read_text(), re.S)
+        output = self.run_program(sys.executable, "-c", "\n".join(blocks)).stdout
+        self.assertEqual(output, "0 b'python' b'hello'\n7.0\nb'hello'\n")
+
+    def test_example_of_the_latest_values(self):
+        self.assertEqual(self.example("latest/latest.py", "a=1", "b=2", "c=3"), "a=1\nb=2\nc=3\n")
+        self.admin.compact("latest")
+        self.assertEqual(self.example("latest/latest.py", "a=4", "c="), "a=4\nb=2\n")
+
+    def test_example_of_a_worker_group(self):
+        command = [sys.executable, SOURCE / "examples/workers/worker.py", 600]
+        workers = [self.bus.spawn(command, "worker", env=self.environment()) for _ in "ab"]
+        for worker in workers:
+            worker.wait_for_line(r"^assigned partitions \[\d, \d\]$")
+        self.example("workers/submit.py", 20)
+        results = lambda: {line for worker in workers for line in worker.lines()}
+        harness.until(lambda: len(results()) == 20, "the results")
+        self.assertEqual(results(), {f"job-{n}: {n * n}" for n in range(1, 21)})
+        self.assertTrue(all(worker.lines() for worker in workers))

@@ -1,0 +1,140 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests signals, fork() and the exit of the interpreter, each in a process of its own."""
+
+import signal
+import subprocess
+
+from support import BusTest
+
+
+class ProcessTest(BusTest):
+    def run_script(self, code):
+        done = self.run_program(*self.script(code))
+        self.assertEqual(done.stderr.count("Traceback"), 0, done.stderr)
+        return done.stdout
+
+    def test_ctrl_c_interrupts_every_kind_of_wait(self):
+        """With busd stopped and these timeouts, no call can end by itself within the test."""
+        code = """
+            import os, signal, sys, threading
+            signal.signal(signal.SIGINT, signal.default_int_handler)
+            limits = {"request.timeout.ms": 900000, "socket.connection.setup.timeout.ms": 900000}
+            producer = shmbus.Producer(
+                {"direct": "never", "buffer.memory": "64k", "max.block.ms": 900000, **limits}
+            )
+            consumer = shmbus.Consumer({"group.id": "g", **limits})
+            admin = shmbus.AdminClient(limits)
+            consumer.assign([shmbus.TopicPartition(topic, 0, 0)])
+            producer.send(topic)
+            consumer.poll()
+            print("ready", flush=True)
+            sys.stdin.readline()
+            calls = [
+                consumer.poll,
+                lambda: list(consumer),
+                consumer.commit,
+                admin.list_topics,
+                lambda: shmbus.Consumer(limits),
+                lambda: producer.send(topic),
+                lambda: producer.poll(None),
+                producer.flush,
+                lambda: producer.produce_many(topic, [bytes(10000)] * 100),
+                producer.close,
+            ]
+            for call in calls:
+                try:
+                    threading.Timer(0.05, os.kill, (os.getpid(), signal.SIGINT)).start()
+                    call()
+                    sys.exit(f"{call} returned")
+                except KeyboardInterrupt:
+                    pass
+            print("done", flush=True)
+            os._exit(0)
+        """
+        options = {"env": self.environment(), "stdin": subprocess.PIPE}
+        child = self.bus.spawn(self.script(code), "python", **options)
+        with child.popen.stdin:
+            child.wait_for_line("^ready$")
+            with self.bus.paused():
+                child.popen.stdin.close()
+                self.assertEqual(child.wait(), 0, child.tail())
+
+    def test_a_signal_handler_may_close_the_consumer(self):
+        self.fill(b"x")
+        code = """
+            import signal
+            consumer = shmbus.Consumer()
+            consumer.assign([shmbus.TopicPartition(topic)])
+            signal.signal(signal.SIGTERM, lambda *_: consumer.close())
+            for message in consumer:
+                print("ready", flush=True)
+        """
+        child = self.bus.spawn(self.script(code), "python", env=self.environment())
+        child.wait_for_line("^ready$")
+        child.signal(signal.SIGTERM)
+        self.assertEqual(child.wait(), 0, child.tail())
+
+    def test_a_forked_child_keeps_views_but_not_clients(self):
+        self.fill(b"first")
+        self.run_script("""
+            import os, sys, threading
+            producer, consumer = shmbus.Producer(), shmbus.Consumer(zero_copy=True)
+            admin = shmbus.AdminClient()
+            consumer.assign([shmbus.TopicPartition(topic)])
+            view = consumer.poll().value()
+            reader = threading.Thread(target=consumer.poll)
+            reader.start()
+            loan = producer.loan(topic, 6)
+            lent = loan.value
+            lent[:] = b"second"
+            if os.fork() == 0:
+                assert view == b"first"
+                lent[:] = b"child!"
+                for call in (consumer.poll, producer.flush, loan.commit, admin.list_topics):
+                    try:
+                        call()
+                        sys.exit(f"{call} returned")
+                    except shmbus.Error as error:
+                        assert error.name == "WRONG_STATE" and "fork" in str(error), error
+                loan.abort(), producer.close(), consumer.close(), admin.close()
+                with shmbus.Consumer() as own:
+                    own.assign([shmbus.TopicPartition(topic, 0, 0)])
+                    del view, lent, loan, producer, consumer
+                    assert own.poll().value() == b"first"
+                sys.exit(0)
+            assert os.wait()[1] == 0
+            loan.commit()
+            reader.join()
+        """)
+        self.assertEqual(self.values(), [b"first", b"second"])
+
+    def test_fork_within_a_callback(self):
+        self.fill(b"x")
+        output = self.run_script("""
+            import os
+            consumer = shmbus.Consumer({"group.id": topic})
+            consumer.subscribe([topic], on_assign=lambda *_: os.fork() and print(os.wait()[1]))
+            try:
+                print(consumer.poll().value())
+            except shmbus.Error as error:
+                print(error.name)
+        """)
+        self.assertEqual(output, "WRONG_STATE\n0\nb'x'\n")
+
+    def test_exit_with_open_objects_delivers_the_records(self):
+        self.fill(b"first")
+        self.run_script("""
+            import threading
+            producer = shmbus.Producer({"linger.ms": 600000})
+            producer.produce(topic, b"second", on_delivery=print)
+            consumer = shmbus.Consumer({"group.id": topic}, zero_copy=True)
+            consumer.subscribe([topic], on_revoke=print)
+            view = consumer.poll().value()
+            threading.Thread(target=lambda: list(consumer), daemon=True).start()
+            idle, admin = shmbus.Consumer({"group.id": "idle"}), shmbus.AdminClient()
+            idle.subscribe([topic], on_revoke=print)
+            idle.poll()
+            idle.fileno()
+            lent = (loan := shmbus.Producer().loan(topic, 10)).value
+        """)
+        self.assertEqual(self.values(), [b"first", b"second"])
