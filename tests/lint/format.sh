@@ -9,7 +9,7 @@ clang-format --dry-run -Werror "${sources[@]}" || {
     echo "to fix it: clang-format -i FILE"
     exit 1
 }
-mapfile -t sources < <(files '*.rs')
+mapfile -t sources < <(files '*.rs' | grep -v /generated.rs)
 if [ "${#sources[@]}" -gt 0 ] && rustfmt --version 2>/dev/null; then
     rustfmt --check --edition 2021 "${sources[@]}" || { echo "to fix it: rustfmt FILE" && exit 1; }
 fi

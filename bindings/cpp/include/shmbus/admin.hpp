@@ -1,0 +1,307 @@
+// SPDX-License-Identifier: Apache-2.0
+/** @file
+ * Administration of topics and consumer groups. */
+#pragma once
+
+#include <shmbus/client.hpp>
+
+#include <map>
+
+namespace shmbus {
+
+/** The optional properties of a new topic. */
+struct TopicOptions {
+    std::int32_t partitions = -1;        ///< 1 to 10000, or -1 for busd's default.
+    std::int32_t replication_factor = 0; ///< 1 to 7, or 0 for busd's default.
+    Config settings{};                   ///< Such as `{{"cleanup.policy", "compact"}}`.
+};
+
+/** The brokers that store a partition, as node ids. */
+struct PartitionInfo {
+    std::int32_t leader;                ///< -1 if there is none.
+    std::vector<std::int32_t> replicas; ///< The preferred leader first.
+    std::vector<std::int32_t> isr;      ///< The replicas that are in sync.
+};
+
+/** A topic and its partitions. */
+struct TopicInfo {
+    std::string name;                      ///< The name of the topic.
+    std::vector<PartitionInfo> partitions; ///< Indexed by partition.
+};
+
+/** The offsets of a partition. Each is -1 if it is unknown. */
+struct PartitionOffsets {
+    std::int64_t start;   ///< The oldest retained record.
+    std::int64_t end;     ///< The next offset to be written.
+    std::int64_t durable; ///< All earlier records are on stable storage.
+};
+
+/** A member of a consumer group. */
+struct MemberInfo {
+    std::string member_id;   ///< Assigned by the coordinator.
+    std::string instance_id; ///< Empty unless it is a static member.
+    std::string client_id;   ///< The member's `client.id`.
+    std::string host;        ///< The address from which it connects.
+    /** Its partitions, each with the offset -1. */
+    std::vector<TopicPartition> assignment;
+};
+
+/** A consumer group. */
+struct GroupInfo {
+    std::string name;                ///< The `group.id`.
+    std::string state;               ///< Such as "Empty" or "Stable".
+    std::string protocol;            ///< The assignor in use; empty unless the group is stable.
+    std::vector<MemberInfo> members; ///< Empty if `error` is set.
+    bus_err error;                   ///< Why the members are hidden, or BUS_ERR_NONE.
+};
+
+/** A group's committed offset in one partition. */
+struct CommittedOffset {
+    TopicPartition position; ///< The partition and the next offset to read.
+    std::int64_t lag;        ///< The distance to the end offset, or -1 if that is unknown.
+};
+
+/** Administers topics and groups. Each call blocks for up to `request.timeout.ms`. Thread-safe. */
+class Admin {
+public:
+    /** Uses the connection `bus`, and keeps it open. */
+    explicit Admin(const Bus &bus) : bus_(bus.state())
+    {
+    }
+
+    /** Creates a topic. Throws BUS_ERR_TOPIC_ALREADY_EXISTS if it exists. */
+    void create_topic(const std::string &topic, const TopicOptions &options = {}) const
+    {
+        detail::Call call;
+        std::vector<bus_setting> settings;
+        for (const auto &[name, value] : options.settings.entries())
+            settings.push_back({detail::c_str(name), detail::c_str(value)});
+        detail::check(bus_topic_create_replicated(raw(), detail::c_str(topic), options.partitions,
+            options.replication_factor, settings.data(), settings.size()));
+    }
+
+    /** Creates a topic unless it exists, and returns true if it did not. */
+    bool ensure_topic(const std::string &topic, const TopicOptions &options = {}) const
+    {
+        try {
+            create_topic(topic, options);
+            return true;
+        } catch (const Error &error) {
+            if (error.code() != BUS_ERR_TOPIC_ALREADY_EXISTS)
+                throw;
+            return false;
+        }
+    }
+
+    /** Deletes a topic and its records. */
+    void delete_topic(const std::string &topic) const
+    {
+        detail::Call call;
+        detail::check(bus_topic_delete(raw(), detail::c_str(topic)));
+    }
+
+    /** Changes a topic's settings atomically. A value of std::nullopt restores the default. */
+    void alter_topic(const std::string &topic,
+        const std::map<std::string, std::optional<std::string>> &changes) const
+    {
+        detail::Call call;
+        std::vector<bus_setting> settings;
+        for (const auto &[name, value] : changes)
+            settings.push_back({detail::c_str(name), value ? detail::c_str(*value) : nullptr});
+        detail::check(
+            bus_topic_alter(raw(), detail::c_str(topic), settings.data(), settings.size()));
+    }
+
+    /** Increases the number of partitions of a topic to `total`. */
+    void add_partitions(const std::string &topic, std::int32_t total) const
+    {
+        detail::Call call;
+        detail::check(bus_topic_add_partitions(raw(), detail::c_str(topic), total));
+    }
+
+    /** Returns all topics, sorted by name. */
+    std::vector<TopicInfo> topics() const
+    {
+        return fetch_topics(nullptr);
+    }
+
+    /** Describes one topic. */
+    TopicInfo describe_topic(const std::string &topic) const
+    {
+        return fetch_topics(detail::c_str(topic)).at(0);
+    }
+
+    /** Returns the effective value of every setting of a topic. */
+    std::map<std::string, std::string> topic_settings(const std::string &topic) const
+    {
+        detail::Call call;
+        detail::Owned<bus_settings, bus_settings_free> settings;
+        detail::check(bus_settings_fetch(raw(), detail::c_str(topic), &settings.raw));
+        std::map<std::string, std::string> result;
+        bus_setting_state setting;
+        for (std::size_t i = 0; bus_settings_get(settings.raw, i, &setting) == 0; i++)
+            result[setting.name] = detail::to_string(setting.value);
+        return result;
+    }
+
+    /** Returns the offsets of a partition. */
+    PartitionOffsets offsets(const std::string &topic, std::int32_t partition) const
+    {
+        detail::Call call;
+        struct bus_partition_state state;
+        detail::check(bus_partition_state(raw(), detail::c_str(topic), partition, &state));
+        return {state.log_start_offset, state.end_offset, state.durable_offset};
+    }
+
+    /** Returns the offset of the first record at or after `time`, if there is one. */
+    std::optional<std::int64_t> find_offset(
+        const std::string &topic, std::int32_t partition, Timestamp time) const
+    {
+        detail::Call call;
+        std::int64_t offset;
+        detail::check(bus_offset_find(
+            raw(), detail::c_str(topic), partition, detail::to_ms(time), &offset, nullptr));
+        return offset < 0 ? std::nullopt : std::optional(offset);
+    }
+
+    /** Deletes the records before an offset or offset_end. Returns the new start offset. */
+    std::int64_t delete_records(
+        const std::string &topic, std::int32_t partition, std::int64_t before) const
+    {
+        detail::Call call;
+        std::int64_t start;
+        detail::check(bus_records_delete(raw(), detail::c_str(topic), partition, before, &start));
+        return start;
+    }
+
+    /** Starts the compaction of all partitions of a topic, without waiting for it. */
+    void compact(const std::string &topic) const
+    {
+        detail::Call call;
+        detail::check(bus_topic_compact(raw(), detail::c_str(topic), BUS_PARTITION_ANY));
+    }
+
+    /** Returns all consumer groups, sorted by name. */
+    std::vector<GroupInfo> groups() const
+    {
+        return fetch_groups(nullptr);
+    }
+
+    /** Describes one group. Throws BUS_ERR_GROUP_ID_NOT_FOUND if it does not exist. */
+    GroupInfo describe_group(const std::string &group) const
+    {
+        return fetch_groups(detail::c_str(group)).at(0);
+    }
+
+    /** Deletes a group, which must have no members, and its committed offsets. */
+    void delete_group(const std::string &group) const
+    {
+        detail::Call call;
+        detail::check(bus_group_delete(raw(), detail::c_str(group)));
+    }
+
+    /** Removes a member, by member id or instance id, without waiting for its session to end. */
+    void remove_member(const std::string &group, const std::string &member) const
+    {
+        detail::Call call;
+        detail::check(bus_group_remove_member(raw(), detail::c_str(group), detail::c_str(member)));
+    }
+
+    /** Returns a group's committed offsets, ordered by topic and partition. */
+    std::vector<CommittedOffset> group_offsets(const std::string &group) const
+    {
+        detail::Call call;
+        detail::Owned<bus_commits, bus_commits_free> commits;
+        const char *name = detail::c_str(group);
+        detail::check(bus_commits_fetch(raw(), &name, 1, &commits.raw));
+        std::vector<CommittedOffset> result;
+        bus_commit_state commit;
+        for (std::size_t i = 0; bus_commits_get(commits.raw, i, &commit) == 0; i++)
+            result.push_back({{commit.topic, commit.partition, commit.offset}, commit.lag});
+        return result;
+    }
+
+    /** Sets the committed offsets of a group, which must have no members. */
+    void set_group_offsets(
+        const std::string &group, const std::vector<TopicPartition> &offsets) const
+    {
+        change_offsets(bus_commits_set, group, offsets);
+    }
+
+    /** Deletes a group's committed offsets in the given partitions. */
+    void delete_group_offsets(
+        const std::string &group, const std::vector<TopicPartition> &partitions) const
+    {
+        change_offsets(bus_commits_delete, group, partitions);
+    }
+
+private:
+    ::bus *raw() const
+    {
+        if (!bus_)
+            detail::fail(BUS_ERR_WRONG_STATE, "the Admin object was moved from");
+        return bus_->raw;
+    }
+
+    std::vector<TopicInfo> fetch_topics(const char *name) const
+    {
+        detail::Call call;
+        detail::Owned<bus_topics, bus_topics_free> topics;
+        detail::check(bus_topics_fetch(raw(), name, &topics.raw));
+        std::vector<TopicInfo> result(bus_topics_count(topics.raw));
+        for (std::size_t i = 0; i < result.size(); i++) {
+            result[i].name = bus_topics_name(topics.raw, i);
+            bus_partition_replicas found;
+            for (std::int32_t p = 0; bus_topics_replicas(topics.raw, i, p, &found) == 0; p++)
+                result[i].partitions.push_back(
+                    {found.leader, {found.replicas, found.replicas + found.replica_count},
+                        {found.isr, found.isr + found.isr_count}});
+        }
+        return result;
+    }
+
+    static std::vector<MemberInfo> members(const bus_groups *groups, std::size_t group)
+    {
+        std::vector<MemberInfo> result;
+        bus_member_state member;
+        for (std::size_t i = 0; bus_groups_member(groups, group, i, &member) == 0; i++) {
+            result.push_back(
+                {detail::to_string(member.member_id), detail::to_string(member.instance_id),
+                    detail::to_string(member.client_id), detail::to_string(member.host), {}});
+            bus_topic_partition owned;
+            for (std::size_t j = 0; bus_groups_assigned(groups, group, i, j, &owned) == 0; j++)
+                result.back().assignment.push_back({owned.topic, owned.partition, -1});
+        }
+        return result;
+    }
+
+    std::vector<GroupInfo> fetch_groups(const char *name) const
+    {
+        detail::Call call;
+        detail::Owned<bus_groups, bus_groups_free> groups;
+        detail::check(bus_groups_fetch(raw(), name, &groups.raw));
+        std::vector<GroupInfo> result;
+        bus_group_state group;
+        for (std::size_t i = 0; bus_groups_get(groups.raw, i, &group) == 0; i++)
+            result.push_back({group.group, group.state, group.protocol, members(groups.raw, i),
+                static_cast<bus_err>(group.error)});
+        return result;
+    }
+
+    void change_offsets(decltype(bus_commits_set) *change, const std::string &group,
+        const std::vector<TopicPartition> &partitions) const
+    {
+        detail::Call call;
+        std::vector<bus_commit_change> changes(partitions.size());
+        for (std::size_t i = 0; i < changes.size(); i++) {
+            changes[i].topic = detail::c_str(partitions[i].topic);
+            changes[i].partition = partitions[i].partition;
+            changes[i].offset = partitions[i].offset;
+        }
+        detail::check(change(raw(), detail::c_str(group), changes.data(), changes.size()));
+    }
+
+    std::shared_ptr<detail::BusState> bus_;
+};
+
+} // namespace shmbus

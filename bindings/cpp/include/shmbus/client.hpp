@@ -1,0 +1,150 @@
+// SPDX-License-Identifier: Apache-2.0
+/** @file
+ * Settings and the connection to busd. */
+#pragma once
+
+#include <shmbus/detail.hpp>
+
+#include <functional>
+#include <initializer_list>
+
+namespace shmbus {
+
+/**
+ * Client settings by Kafka's names, such as `{{"acks", "1"}, {"linger.ms", "5"}}`; see libbus(3).
+ * Opening a handle checks and copies them, and throws BUS_ERR_INVALID_CONFIG for a wrong one.
+ */
+class Config {
+public:
+    /** A name and its value. */
+    using Entry = std::pair<std::string, std::string>;
+
+    /** Creates a configuration with all defaults. */
+    Config() = default;
+
+    /** Creates a configuration from names and values. */
+    Config(std::initializer_list<Entry> entries) : entries_(entries)
+    {
+    }
+
+    /** Sets a value from text, such as "65536", "64k", "true" or "zstd". */
+    Config &set(std::string name, std::string value)
+    {
+        entries_.emplace_back(std::move(name), std::move(value));
+        return *this;
+    }
+
+    /** Returns the settings in the order in which they were set. */
+    const std::vector<Entry> &entries() const noexcept
+    {
+        return entries_;
+    }
+
+private:
+    std::vector<Entry> entries_;
+};
+
+/**
+ * Receives libbus's log messages, on any thread but never concurrently. It must return quickly.
+ * Calls on handles throw in it, and its exceptions are ignored.
+ */
+using LogCallback = std::function<void(bus_log_level level, std::string_view message)>;
+
+/// @cond
+namespace detail {
+
+// Before version 1, each minor release may change the interface.
+inline constexpr std::string_view libbus_series = "0.1.";
+
+inline Owned<bus_config, bus_config_free>
+to_c(const Config &config)
+{
+    Owned<bus_config, bus_config_free> result;
+    result.raw = bus_config_new();
+    if (!result.raw)
+        throw std::bad_alloc();
+    for (const auto &[name, value] : config.entries())
+        check(bus_config_set(result.raw, c_str(name), c_str(value)));
+    return result;
+}
+
+struct BusState : Resource {
+    ::bus *raw = nullptr;
+    LogCallback on_log;
+
+    ~BusState() override
+    {
+        Call call;
+        bus_close(&raw);
+    }
+
+    static void log(void *self, bus_log_level level, const char *message) noexcept
+    {
+        Callback scope(Context::log);
+        try {
+            static_cast<BusState *>(self)->on_log(level, message);
+        } catch (...) { // there is no caller to report it to
+        }
+    }
+};
+
+} // namespace detail
+/// @endcond
+
+/**
+ * A connection to busd, which reconnects automatically. It stays open until this handle and the
+ * producers, topics, consumers and Admin objects that use it are destroyed. Thread-safe.
+ */
+class Bus {
+public:
+    /**
+     * Connects to busd at `socket.path`, at $BUS_SOCKET, or at the default socket. Throws
+     * BUS_ERR_DAEMON_UNAVAILABLE if busd is not running, and BUS_ERR_UNSUPPORTED_VERSION if the
+     * loaded libbus does not match these headers. `on_log` runs until the connection is closed.
+     */
+    explicit Bus(const Config &config = {}, LogCallback on_log = {})
+    {
+        detail::Call call;
+        if (std::string loaded = bus_version(); !loaded.starts_with(detail::libbus_series))
+            detail::fail(BUS_ERR_UNSUPPORTED_VERSION,
+                "this program needs libbus " + std::string(detail::libbus_series) +
+                    "x, but has loaded " + loaded + ": rebuild it, or install that version");
+        state_ = detail::make_resource<detail::BusState>();
+        detail::check(bus_open(detail::to_c(config).raw, &state_->raw));
+        state_->on_log = std::move(on_log);
+        if (state_->on_log)
+            bus_on_log(state_->raw, detail::BusState::log, state_.get());
+    }
+
+    Bus(Bus &&) noexcept = default;            ///< Takes over a handle.
+    Bus &operator=(Bus &&) noexcept = default; ///< Releases this handle and takes over another.
+
+    /** Returns true if the handle is currently connected to busd. */
+    bool connected() const
+    {
+        detail::Call call;
+        return bus_connected(state()->raw);
+    }
+
+    /** Returns the C handle, for the functions that this binding omits. Do not close it. */
+    ::bus *native_handle() const
+    {
+        return state()->raw;
+    }
+
+private:
+    friend class Admin;
+    friend class Consumer;
+    friend class Producer;
+
+    const std::shared_ptr<detail::BusState> &state() const
+    {
+        if (!state_)
+            detail::fail(BUS_ERR_WRONG_STATE, "the bus was moved from");
+        return state_;
+    }
+
+    std::shared_ptr<detail::BusState> state_;
+};
+
+} // namespace shmbus

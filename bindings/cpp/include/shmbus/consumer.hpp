@@ -1,0 +1,554 @@
+// SPDX-License-Identifier: Apache-2.0
+/** @file
+ * The consumer and its callbacks. */
+#pragma once
+
+#include <shmbus/client.hpp>
+#include <shmbus/record.hpp>
+
+#include <atomic>
+#include <exception>
+
+namespace shmbus {
+
+class Rebalance;
+
+/** Receives a change to a group member's assignment; see Consumer::on_rebalance(). */
+using RebalanceCallback = std::function<void(Rebalance &)>;
+
+/** Receives the outcome of Consumer::commit_async(). `error` is set if the commit failed. */
+using CommitCallback = std::function<void(
+    const std::optional<Error> &error, const std::vector<TopicPartition> &offsets)>;
+
+/** Learns that the consumer has moved from the position `from` to the offset `to` by itself. */
+using ResetCallback = std::function<void(const TopicPartition &from, std::int64_t to)>;
+
+/// @cond
+namespace detail {
+
+inline std::vector<bus_assignment>
+to_c(const std::vector<TopicPartition> &partitions)
+{
+    std::vector<bus_assignment> result(partitions.size());
+    for (std::size_t i = 0; i < result.size(); i++) {
+        result[i].topic = c_str(partitions[i].topic);
+        result[i].partition = partitions[i].partition;
+        result[i].offset = partitions[i].offset;
+    }
+    return result;
+}
+
+inline std::vector<TopicPartition>
+from_c(const bus_assignment *partitions, std::size_t count)
+{
+    std::vector<TopicPartition> result;
+    for (const bus_assignment &partition : std::span(partitions, count))
+        result.push_back({partition.topic, partition.partition, partition.offset});
+    return result;
+}
+
+inline void
+commit(bus_consumer *raw, const std::vector<TopicPartition> &offsets)
+{
+    if (!offsets.empty())
+        check(bus_commit_offsets(raw, to_c(offsets).data(), offsets.size()));
+}
+
+inline std::int64_t
+get_offset(
+    decltype(bus_position) *get, bus_consumer *raw, const std::string &topic, int32_t partition)
+{
+    std::int64_t offset;
+    check(get(raw, c_str(topic), partition, &offset));
+    return offset;
+}
+
+inline std::optional<std::int64_t>
+unless_negative(std::int64_t offset)
+{
+    return offset < 0 ? std::nullopt : std::optional(offset);
+}
+
+// Lets bus_wakeup() race with the close, without a lock. All operations are seq_cst: either wake()
+// sees the null pointer, or disconnect() sees the caller and waits for it.
+struct WakeState {
+    std::atomic<bus_consumer *> raw = nullptr;
+    std::atomic<int> callers = 0;
+
+    void wake() noexcept
+    {
+        callers.fetch_add(1, std::memory_order_seq_cst);
+        if (bus_consumer *consumer = raw.load(std::memory_order_seq_cst))
+            bus_wakeup(consumer);
+        callers.fetch_sub(1, std::memory_order_seq_cst);
+    }
+
+    void disconnect() noexcept
+    {
+        raw.store(nullptr, std::memory_order_seq_cst);
+        while (callers.load(std::memory_order_seq_cst) > 0)
+            std::this_thread::yield();
+    }
+};
+
+struct ConsumerState : Resource {
+    static constexpr int records_max = 500; // Kafka's default for max.poll.records
+
+    std::shared_ptr<BusState> bus;
+    bus_consumer *raw = nullptr;
+    std::shared_ptr<WakeState> waker = std::make_shared<WakeState>();
+    std::atomic<bool> busy = false; // see ConsumerCall
+    RebalanceCallback on_rebalance;
+    ResetCallback on_reset;
+    std::exception_ptr exception; // the first that a callback threw during this call
+    int outer_exceptions = std::uncaught_exceptions();
+    Generation generation;
+    int count = 0; // of the valid records
+    bus_record records[records_max];
+
+    ~ConsumerState() override
+    {
+        Call call;
+        if (std::uncaught_exceptions() > outer_exceptions)
+            rewind();
+        close();
+    }
+
+    void invalidate() noexcept
+    {
+        count = 0;
+        generation.advance();
+    }
+
+    // Moves back before the last poll's records, so that they do not count as processed.
+    void rewind() noexcept
+    {
+        if (count > 0)
+            bus_seek(raw, records[0].topic, records[0].partition, records[0].offset);
+        invalidate();
+    }
+
+    void close() noexcept
+    {
+        invalidate();
+        waker->disconnect();
+        bus_consumer_close(&raw);
+    }
+
+    // Runs an application's callback. An exception must not unwind through libbus.
+    template <class Function>
+    void run(Function function) noexcept
+    {
+        try {
+            function();
+        } catch (...) {
+            if (!exception)
+                exception = std::current_exception();
+            waker->wake();
+        }
+    }
+
+    void rethrow()
+    {
+        if (!exception) [[likely]]
+            return;
+        rewind();
+        std::rethrow_exception(std::exchange(exception, nullptr));
+    }
+};
+
+// The scope of a call on a consumer. It excludes other threads and the consumer's own callbacks,
+// and keeps the consumer open if a callback destroys the handle.
+class ConsumerCall {
+public:
+    explicit ConsumerCall(const std::shared_ptr<ConsumerState> &state) : state_(state)
+    {
+        if (!state_) [[unlikely]]
+            fail(BUS_ERR_WRONG_STATE, "the consumer was closed or moved from");
+        // Acquire: pairs with the release in the destructor of the previous call.
+        if (state_->busy.exchange(true, std::memory_order_acquire)) [[unlikely]]
+            fail(BUS_ERR_WRONG_STATE, "the consumer is in use: it must not be called from its own "
+                                      "callbacks, or from two threads at once");
+    }
+    ~ConsumerCall()
+    {
+        state_->busy.store(false, std::memory_order_release);
+    }
+
+    ConsumerState *get() const noexcept
+    {
+        return state_.get();
+    }
+
+    ConsumerState *operator->() const noexcept
+    {
+        return get();
+    }
+
+private:
+    Call call_;
+    std::shared_ptr<ConsumerState> state_;
+};
+
+struct PendingCommit {
+    ConsumerState *consumer;
+    CommitCallback callback;
+
+    static void done(void *context, bus_consumer *, int rc, const bus_assignment *offsets,
+        std::size_t count) noexcept
+    {
+        std::unique_ptr<PendingCommit> self(static_cast<PendingCommit *>(context));
+        self->consumer->run([&] {
+            auto error = rc < 0 ? std::optional(last_error(rc)) : std::nullopt;
+            self->callback(error, from_c(offsets, count));
+        });
+    }
+};
+
+} // namespace detail
+/// @endcond
+
+/** A change to a group member's assignment, and the calls that are permitted while it happens. */
+class Rebalance {
+public:
+    Rebalance(const Rebalance &) = delete;
+    Rebalance &operator=(const Rebalance &) = delete;
+
+    /** Returns BUS_ASSIGNED, BUS_REVOKED (the last chance to commit) or BUS_LOST. */
+    bus_rebalance event() const noexcept
+    {
+        return event_;
+    }
+
+    /** Returns the affected partitions with their positions. A position is -1 if there is none. */
+    const std::vector<TopicPartition> &partitions() const noexcept SHMBUS_LIFETIMEBOUND
+    {
+        return partitions_;
+    }
+
+    /** Commits the positions of all partitions, like Consumer::commit(). */
+    void commit()
+    {
+        detail::Call call;
+        detail::check(bus_commit_sync(raw_));
+    }
+
+    /** Commits the given offsets, like Consumer::commit(). */
+    void commit(const std::vector<TopicPartition> &offsets)
+    {
+        detail::Call call;
+        detail::commit(raw_, offsets);
+    }
+
+    /** Fetches the group's committed offset, like Consumer::committed(). */
+    std::optional<std::int64_t> committed(const std::string &topic, std::int32_t partition)
+    {
+        detail::Call call;
+        return detail::unless_negative(detail::get_offset(bus_committed, raw_, topic, partition));
+    }
+
+    /** Sets a position, like Consumer::seek(). Throws unless the event is BUS_ASSIGNED. */
+    void seek(const std::string &topic, std::int32_t partition, std::int64_t offset)
+    {
+        detail::Call call;
+        detail::check(bus_seek(seekable(), detail::c_str(topic), partition, offset));
+    }
+
+    /** Seeks to a time, like Consumer::seek(). Throws unless the event is BUS_ASSIGNED. */
+    void seek(const std::string &topic, std::int32_t partition, Timestamp time)
+    {
+        detail::Call call;
+        detail::check(
+            bus_seek_time(seekable(), detail::c_str(topic), partition, detail::to_ms(time)));
+    }
+
+private:
+    friend class Consumer;
+
+    Rebalance(bus_consumer *raw, bus_rebalance event, std::vector<TopicPartition> partitions)
+        : raw_(raw), event_(event), partitions_(std::move(partitions))
+    {
+    }
+
+    bus_consumer *seekable() const
+    {
+        if (event_ != BUS_ASSIGNED)
+            detail::fail(BUS_ERR_WRONG_STATE, "cannot seek while partitions are revoked or lost");
+        return raw_;
+    }
+
+    bus_consumer *raw_;
+    bus_rebalance event_;
+    std::vector<TopicPartition> partitions_;
+};
+
+/** Interrupts a consumer's poll from another thread. It may be copied and outlive the consumer. */
+class Waker {
+public:
+    /**
+     * Makes a blocked Consumer::poll(), or else the next one that would block, return no records.
+     * Does nothing if the consumer is closed. Thread-safe and async-signal-safe.
+     */
+    void wake() const noexcept
+    {
+        if (state_)
+            state_->wake();
+    }
+
+private:
+    friend class Consumer;
+
+    std::shared_ptr<detail::WakeState> state_;
+};
+
+/**
+ * A consumer. One thread may use it at a time; a concurrent call throws.
+ *
+ * Its callbacks run within poll(), unsubscribe(), close() and the destructor. Calls on the consumer
+ * throw in a callback; use the Rebalance argument instead. An exception of a callback is rethrown
+ * by the enclosing call, and no record is lost.
+ *
+ * The destructor is like close(), but ignores exceptions of callbacks. If it runs because of an
+ * exception, the records of the last poll are not committed automatically.
+ */
+class Consumer {
+public:
+    /** Opens a consumer with no partitions. Does not block. */
+    explicit Consumer(const Bus &bus, const Config &config = {})
+    {
+        detail::Call call;
+        state_ = detail::make_resource<detail::ConsumerState>();
+        state_->bus = bus.state();
+        detail::check(bus_consumer_open(state_->bus->raw, detail::to_c(config).raw, &state_->raw));
+        state_->waker->raw.store(state_->raw, std::memory_order_seq_cst);
+    }
+
+    Consumer(Consumer &&) noexcept = default;            ///< Takes over a consumer.
+    Consumer &operator=(Consumer &&) noexcept = default; ///< Closes this one first.
+
+    /**
+     * Replaces the assignment. `{{"orders"}}` assigns all partitions of a topic from the beginning,
+     * including those that are added later. Invalidates all records.
+     */
+    void assign(const std::vector<TopicPartition> &partitions)
+    {
+        detail::ConsumerCall self(state_);
+        auto converted = detail::to_c(partitions);
+        self->invalidate();
+        detail::check(bus_assign(self->raw, converted.data(), converted.size()));
+    }
+
+    /**
+     * Joins the group `group.id`, or changes the subscription. A name that starts with ^ is a POSIX
+     * extended regular expression. Partitions are assigned within poll().
+     */
+    void subscribe(const std::vector<std::string> &topics)
+    {
+        detail::ConsumerCall self(state_);
+        std::vector<const char *> names;
+        for (const std::string &topic : topics)
+            names.push_back(detail::c_str(topic));
+        detail::check(bus_subscribe(self->raw, names.data(), names.size()));
+    }
+
+    /** Revokes all partitions and leaves the group. Invalidates all records. */
+    void unsubscribe()
+    {
+        detail::ConsumerCall self(state_);
+        self->invalidate();
+        int rc = bus_unsubscribe(self->raw);
+        self->rethrow();
+        detail::check(rc);
+    }
+
+    /**
+     * Returns up to 500 records of one partition, or fewer with `max.poll.records`. Waits up to
+     * `timeout` if there are none. Invalidates the records of the previous poll.
+     */
+    [[nodiscard]] Records poll(Timeout timeout = forever) & SHMBUS_LIFETIMEBOUND
+    {
+        detail::ConsumerCall self(state_);
+        self->invalidate();
+        int rc = bus_poll(self->raw, self->records, self->records_max, timeout.milliseconds());
+        self->count = rc < 0 ? 0 : rc;
+        self->rethrow();
+        const std::uint64_t &generation = self->generation.value();
+        return {{self->records, &generation, generation}, std::size_t(detail::check(rc))};
+    }
+
+    /** Sets a position to an offset, offset_beginning or offset_end. Invalidates all records. */
+    void seek(const std::string &topic, std::int32_t partition, std::int64_t offset)
+    {
+        detail::ConsumerCall self(state_);
+        self->invalidate();
+        detail::check(bus_seek(self->raw, detail::c_str(topic), partition, offset));
+    }
+
+    /** Seeks to the first record at or after `time`, or to the end. Invalidates all records. */
+    void seek(const std::string &topic, std::int32_t partition, Timestamp time)
+    {
+        detail::ConsumerCall self(state_);
+        self->invalidate();
+        detail::check(
+            bus_seek_time(self->raw, detail::c_str(topic), partition, detail::to_ms(time)));
+    }
+
+    /** Returns the offset of the next record that poll() will return for a partition. */
+    std::int64_t position(const std::string &topic, std::int32_t partition)
+    {
+        return detail::get_offset(bus_position, call()->raw, topic, partition);
+    }
+
+    /** Returns the end offset of an assigned partition at the consumer's `isolation.level`. */
+    std::int64_t end_offset(const std::string &topic, std::int32_t partition)
+    {
+        return detail::get_offset(bus_end_offset, call()->raw, topic, partition);
+    }
+
+    /** Excludes a partition from poll() until resume(). */
+    void pause(const std::string &topic, std::int32_t partition)
+    {
+        detail::check(bus_pause(call()->raw, detail::c_str(topic), partition));
+    }
+
+    /** Resumes polling of a paused partition. */
+    void resume(const std::string &topic, std::int32_t partition)
+    {
+        detail::check(bus_resume(call()->raw, detail::c_str(topic), partition));
+    }
+
+    /** Commits the positions of all partitions, and waits until they are on stable storage. */
+    void commit()
+    {
+        detail::check(bus_commit_sync(call()->raw));
+    }
+
+    /** Commits the given offsets, each of which is that of the next record to read, and waits. */
+    void commit(const std::vector<TopicPartition> &offsets)
+    {
+        detail::commit(call()->raw, offsets);
+    }
+
+    /** Commits the positions of all partitions without waiting. */
+    void commit_async(CommitCallback callback = {})
+    {
+        start_commit(nullptr, 0, std::move(callback));
+    }
+
+    /** Commits the given offsets without waiting. */
+    void commit_async(const std::vector<TopicPartition> &offsets, CommitCallback callback = {})
+    {
+        auto converted = detail::to_c(offsets);
+        converted.reserve(1); // a null pointer would commit the positions
+        start_commit(converted.data(), converted.size(), std::move(callback));
+    }
+
+    /** Fetches the group's committed offset for a partition, if it has one. */
+    std::optional<std::int64_t> committed(const std::string &topic, std::int32_t partition)
+    {
+        return detail::unless_negative(
+            detail::get_offset(bus_committed, call()->raw, topic, partition));
+    }
+
+    /** Sets the callback for changes to the member's assignment. */
+    void on_rebalance(RebalanceCallback callback)
+    {
+        detail::ConsumerCall self(state_);
+        self->on_rebalance = std::move(callback);
+        bus_on_rebalance(self->raw, self->on_rebalance ? rebalanced : nullptr, self.get());
+    }
+
+    /** Sets the callback for resets of a position, as when retention has deleted unread records. */
+    void on_reset(ResetCallback callback)
+    {
+        detail::ConsumerCall self(state_);
+        self->on_reset = std::move(callback);
+        bus_on_reset(self->raw, self->on_reset ? reset : nullptr, self.get());
+    }
+
+    /**
+     * Returns a descriptor for an event loop, which the consumer owns. When it is readable, poll
+     * with a timeout of 0 until there are no records.
+     */
+    int fd()
+    {
+        return detail::check(bus_consumer_fd(call()->raw));
+    }
+
+    /** Returns a handle with which another thread or a signal handler can interrupt poll(). */
+    [[nodiscard]] Waker waker()
+    {
+        Waker waker;
+        waker.state_ = call()->waker;
+        return waker;
+    }
+
+    /** Returns how an assigned partition is currently read. */
+    Path path(const std::string &topic, std::int32_t partition)
+    {
+        const char *reason = "";
+        int kind =
+            detail::check(bus_consumer_path(call()->raw, detail::c_str(topic), partition, &reason));
+        return {static_cast<bus_path>(kind), reason};
+    }
+
+    /** Returns what the consumer has done since it was opened. */
+    bus_consumer_counters counters()
+    {
+        bus_consumer_counters counters;
+        bus_consumer_get_counters(call()->raw, &counters);
+        return counters;
+    }
+
+    /**
+     * Leaves the group and closes the consumer. With `enable.auto.commit`, commits the positions
+     * first. Invalidates all records. Does nothing if the consumer is closed.
+     */
+    void close()
+    {
+        if (!state_)
+            return;
+        detail::ConsumerCall self(state_);
+        state_.reset();
+        self->close();
+        self->rethrow();
+    }
+
+private:
+    detail::ConsumerCall call() const
+    {
+        return detail::ConsumerCall(state_);
+    }
+
+    void start_commit(const bus_assignment *offsets, std::size_t count, CommitCallback callback)
+    {
+        detail::ConsumerCall self(state_);
+        std::unique_ptr<detail::PendingCommit> pending;
+        if (callback)
+            pending.reset(new detail::PendingCommit{self.get(), std::move(callback)});
+        detail::check(bus_commit_async(self->raw, offsets, count,
+            pending ? detail::PendingCommit::done : nullptr, pending.get()));
+        (void)pending.release(); // to PendingCommit::done()
+    }
+
+    static void rebalanced(void *context, bus_consumer *raw, bus_rebalance event,
+        const bus_assignment *partitions, std::size_t count) noexcept
+    {
+        auto &self = *static_cast<detail::ConsumerState *>(context);
+        self.run([&] {
+            Rebalance rebalance(raw, event, detail::from_c(partitions, count));
+            self.on_rebalance(rebalance);
+        });
+    }
+
+    static void reset(void *context, const char *topic, std::int32_t partition, std::int64_t from,
+        std::int64_t to) noexcept
+    {
+        auto &self = *static_cast<detail::ConsumerState *>(context);
+        self.run([&] { self.on_reset({topic, partition, from}, to); });
+    }
+
+    std::shared_ptr<detail::ConsumerState> state_;
+};
+
+} // namespace shmbus

@@ -1,0 +1,311 @@
+// SPDX-License-Identifier: Apache-2.0
+/** @file
+ * Consumed records, which point into the log. */
+#pragma once
+
+#include <shmbus/detail.hpp>
+
+#include <cstring>
+#include <iterator>
+#include <mutex>
+#include <new>
+
+namespace shmbus {
+
+/// @cond
+namespace detail {
+
+// Counts the calls that invalidate a consumer's records. The counters are reused but never freed or
+// reset, so a record can check its own without a reference count, even if the consumer is gone.
+class Generation {
+public:
+    Generation()
+    {
+        std::lock_guard lock(mutex_);
+        cell_ = unused_ ? std::exchange(unused_, unused_->next) : new Cell;
+    }
+    Generation(const Generation &) = delete;
+    ~Generation()
+    {
+        advance();
+        std::lock_guard lock(mutex_);
+        cell_->next = std::exchange(unused_, cell_);
+    }
+
+    void advance() noexcept
+    {
+        cell_->value++;
+    }
+
+    const std::uint64_t &value() const noexcept
+    {
+        return cell_->value;
+    }
+
+private:
+    struct alignas(64) Cell { // consumers on different threads must not share a cache line
+        std::uint64_t value = 0;
+        Cell *next = nullptr;
+    };
+
+    static inline std::mutex mutex_;
+    static inline Cell *unused_ = nullptr;
+    Cell *cell_;
+};
+
+[[noreturn, gnu::cold, gnu::noinline]] inline void
+fail_stale()
+{
+    throw StaleRecord();
+}
+
+// A pointer into the records of one poll.
+struct RecordPointer {
+    const bus_record *raw = nullptr;
+    const std::uint64_t *generation = nullptr;
+    std::uint64_t expected = 0;
+
+    const bus_record *operator->() const
+    {
+        if (*generation != expected) [[unlikely]]
+            fail_stale();
+        return raw;
+    }
+};
+
+} // namespace detail
+/// @endcond
+
+/** A copy of a record, which owns its data. */
+struct OwnedRecord {
+    std::string topic;                ///< The name of the topic.
+    std::int32_t partition;           ///< The partition.
+    std::int64_t offset;              ///< The offset in the partition.
+    Timestamp timestamp;              ///< -1 ms if the record has none.
+    std::optional<std::string> key;   ///< Nothing if the record has no key.
+    std::optional<std::string> value; ///< Nothing for a tombstone.
+    /** The keys and values of the headers, in order. */
+    std::vector<std::pair<std::string, std::optional<std::string>>> headers;
+};
+
+/**
+ * A view of a record in the log. It is valid until its consumer next polls, assigns, seeks,
+ * unsubscribes or closes. To make that hard to forget, it can be neither copied nor moved, so it
+ * cannot be put in a container; and afterwards, every function throws StaleRecord.
+ *
+ * The views and references that it returns have the same lifetime, but cannot be checked. Use
+ * copy() to keep a record.
+ */
+class Record {
+public:
+    Record(const Record &) = delete;
+    Record &operator=(const Record &) = delete;
+
+    /** Returns the name of the topic. */
+    std::string_view topic() const
+    {
+        return record_->topic;
+    }
+
+    /** Returns the partition. */
+    std::int32_t partition() const
+    {
+        return record_->partition;
+    }
+
+    /** Returns the offset in the partition. */
+    std::int64_t offset() const
+    {
+        return record_->offset;
+    }
+
+    /** Returns the timestamp, which is -1 ms if the record has none. */
+    Timestamp timestamp() const
+    {
+        return detail::to_timestamp(record_->timestamp_ms);
+    }
+
+    /** Returns the key, which is null if the record has none. */
+    Bytes key() const
+    {
+        return {record_->key, record_->key_size};
+    }
+
+    /** Returns the value, which is null for a tombstone. */
+    Bytes value() const
+    {
+        return {record_->value, record_->value_size};
+    }
+
+    /**
+     * Returns the value in place as a `T`. Throws BUS_ERR_INVALID_ARGUMENT unless it has the size
+     * and the alignment of `T`. The consumer setting `value.alignment=16` guarantees the latter.
+     */
+    template <Plain T>
+    const T &value_as() const
+    {
+        const std::byte *data = value_of_size(sizeof(T));
+        if (reinterpret_cast<std::uintptr_t>(data) % alignof(T) != 0)
+            detail::fail(BUS_ERR_INVALID_ARGUMENT,
+                "the value is not aligned for this type: set value.alignment=16 on the consumer");
+        return *std::launder(reinterpret_cast<const T *>(data));
+    }
+
+    /** Returns a copy of the value as a `T`. Throws BUS_ERR_INVALID_ARGUMENT for another size. */
+    template <Plain T>
+    T copy_value_as() const
+    {
+        T result;
+        std::memcpy(static_cast<void *>(&result), value_of_size(sizeof(T)), sizeof(T));
+        return result;
+    }
+
+    /** Returns the headers in order. */
+    std::vector<Header> headers() const
+    {
+        std::vector<Header> headers;
+        for (std::int32_t i = 0; i < record_->header_count; i++)
+            headers.push_back(header_at(i));
+        return headers;
+    }
+
+    /** Returns the value of the last header with this key, or nothing if there is none. */
+    std::optional<Bytes> header(std::string_view key) const
+    {
+        for (std::int32_t i = record_->header_count - 1; i >= 0; i--)
+            if (Header header = header_at(i); header.key == key)
+                return header.value;
+        return std::nullopt;
+    }
+
+    /** Returns a copy that stays valid. */
+    OwnedRecord copy() const
+    {
+        OwnedRecord copy{std::string(topic()), partition(), offset(), timestamp(), key().copy(),
+            value().copy(), {}};
+        for (const Header &header : headers())
+            copy.headers.emplace_back(header.key, header.value.copy());
+        return copy;
+    }
+
+private:
+    friend class Records;
+
+    explicit Record(detail::RecordPointer record) noexcept : record_(record)
+    {
+    }
+
+    Header header_at(std::int32_t index) const
+    {
+        struct bus_record_header header;
+        detail::check(bus_record_header(record_.raw, index, &header));
+        return {{header.key, header.key_size}, {header.value, header.value_size}};
+    }
+
+    const std::byte *value_of_size(std::size_t size) const
+    {
+        if (value().size() != size)
+            detail::fail(
+                BUS_ERR_INVALID_ARGUMENT, "the value at offset " + std::to_string(offset()) +
+                                              " has " + std::to_string(value().size()) +
+                                              " bytes, but the type has " + std::to_string(size));
+        return value().data();
+    }
+
+    detail::RecordPointer record_;
+};
+
+/** The result of one poll: a range of records from one partition, in the order of offsets. */
+class Records {
+public:
+    /** An iterator that yields each Record. */
+    class iterator {
+    public:
+        /// @cond
+        using value_type = Record;
+        using difference_type = std::ptrdiff_t;
+
+        iterator() = default;
+
+        Record operator*() const noexcept
+        {
+            return Record(record_);
+        }
+
+        iterator &operator++() noexcept
+        {
+            record_.raw++;
+            return *this;
+        }
+
+        iterator operator++(int) noexcept
+        {
+            iterator before = *this;
+            ++*this;
+            return before;
+        }
+
+        bool operator==(const iterator &other) const noexcept
+        {
+            return record_.raw == other.record_.raw;
+        }
+        /// @endcond
+
+    private:
+        friend class Records;
+
+        iterator(detail::RecordPointer first, std::size_t index) noexcept
+            : record_{first.raw + index, first.generation, first.expected}
+        {
+        }
+
+        detail::RecordPointer record_;
+    };
+
+    /** Creates an empty range. */
+    Records() = default;
+
+    /** Returns an iterator to the first record. */
+    iterator begin() const noexcept
+    {
+        return {first_, 0};
+    }
+
+    /** Returns an iterator past the last record. */
+    iterator end() const noexcept
+    {
+        return {first_, size_};
+    }
+
+    /** Returns the number of records. */
+    std::size_t size() const noexcept
+    {
+        return size_;
+    }
+
+    /** Returns true if the poll timed out or was woken. */
+    bool empty() const noexcept
+    {
+        return size_ == 0;
+    }
+
+    /** Returns a record. Throws BUS_ERR_INVALID_ARGUMENT if the index is out of range. */
+    Record operator[](std::size_t index) const
+    {
+        if (index >= size_)
+            detail::fail(BUS_ERR_INVALID_ARGUMENT, "the index of the record is out of range");
+        return *iterator(first_, index);
+    }
+
+private:
+    friend class Consumer;
+
+    Records(detail::RecordPointer first, std::size_t size) noexcept : first_(first), size_(size)
+    {
+    }
+
+    detail::RecordPointer first_;
+    std::size_t size_ = 0;
+};
+
+} // namespace shmbus

@@ -1,0 +1,212 @@
+// SPDX-License-Identifier: Apache-2.0
+/** @file
+ * Errors and the value types that the other headers share. */
+#pragma once
+
+// Some functions of libbus have the name of a struct.
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored "-Wshadow"
+#include <bus/bus.h>
+#pragma GCC diagnostic pop
+
+#include <chrono>
+#include <climits>
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <span>
+#include <stdexcept>
+#include <string>
+#include <string_view>
+#include <type_traits>
+
+/** Lets clang warn when a result outlives the argument or the object that it refers to. */
+#if __has_cpp_attribute(clang::lifetimebound)
+#define SHMBUS_LIFETIMEBOUND [[clang::lifetimebound]]
+#else
+#define SHMBUS_LIFETIMEBOUND
+#endif
+
+namespace shmbus {
+
+/** A failure. what() is libbus's message, which says what failed and how to fix it. */
+class Error : public std::runtime_error {
+public:
+    /** Creates an error from a code and a message. */
+    Error(bus_err code, const std::string &message) : std::runtime_error(message), code_(code)
+    {
+    }
+
+    /** Returns the code, such as BUS_ERR_TOPIC_ALREADY_EXISTS. */
+    bus_err code() const noexcept
+    {
+        return code_;
+    }
+
+    /** Returns the name of the code, such as "TOPIC_ALREADY_EXISTS". */
+    std::string_view name() const noexcept
+    {
+        return bus_err_name(code_);
+    }
+
+    /** Returns true if the call may succeed when it is retried unchanged. */
+    bool retriable() const noexcept
+    {
+        return bus_err_retriable(code_);
+    }
+
+private:
+    bus_err code_;
+};
+
+/** The use of a Record after its bytes became invalid. The code is BUS_ERR_WRONG_STATE. */
+class StaleRecord : public Error {
+public:
+    StaleRecord()
+        : Error(BUS_ERR_WRONG_STATE, "the record is no longer valid, because its consumer has "
+                                     "polled, moved or closed: use Record::copy() to keep a record")
+    {
+    }
+};
+
+/** A point in time, in milliseconds since the Unix epoch. */
+using Timestamp = std::chrono::sys_time<std::chrono::milliseconds>;
+
+/** A time limit, which converts from any std::chrono::duration. */
+class Timeout {
+public:
+    /** Creates the absence of a limit. */
+    constexpr Timeout() noexcept = default;
+
+    /** Rounds up to milliseconds. A negative duration is 0, and more than 24 days is no limit. */
+    template <class Rep, class Period>
+    constexpr Timeout(std::chrono::duration<Rep, Period> duration) noexcept
+    {
+        double ms = std::chrono::duration<double, std::milli>(duration).count();
+        if (!(ms > 0))
+            ms_ = 0;
+        else if (ms < INT_MAX)
+            ms_ = static_cast<int>(ms) + (static_cast<int>(ms) < ms);
+    }
+
+    /** Returns the limit in milliseconds, or -1 if there is none. */
+    constexpr int milliseconds() const noexcept
+    {
+        return ms_;
+    }
+
+private:
+    int ms_ = -1;
+};
+
+inline constexpr Timeout forever;                                      ///< No time limit.
+inline constexpr std::int64_t offset_beginning = BUS_OFFSET_BEGINNING; ///< The oldest record.
+inline constexpr std::int64_t offset_end = BUS_OFFSET_END;             ///< Past the newest record.
+inline constexpr std::int32_t all_partitions = BUS_PARTITION_ALL;      ///< See Consumer::assign().
+
+/** A type whose objects can be written to the log and read from it as they are in memory. */
+template <class T>
+concept Plain = std::is_trivially_copyable_v<T> && !std::is_pointer_v<T> && !std::is_array_v<T>;
+
+/** A borrowed key or value. As in Kafka, it may be null, which differs from empty. */
+class Bytes {
+public:
+    /** Creates a null value. */
+    constexpr Bytes() noexcept = default;
+
+    /** Creates a null value. */
+    constexpr Bytes(std::nullopt_t) noexcept
+    {
+    }
+
+    /** Borrows `size` bytes. The value is null if `data` is. */
+    constexpr Bytes(const void *data SHMBUS_LIFETIMEBOUND, std::size_t size) noexcept
+        : data_(data), size_(data ? size : 0)
+    {
+    }
+
+    /** Borrows a string without its NUL. The value is null if `text` is. */
+    constexpr Bytes(const char *text SHMBUS_LIFETIMEBOUND) noexcept
+        : Bytes(text, text ? std::char_traits<char>::length(text) : 0)
+    {
+    }
+
+    /** Borrows a string, string_view, span, vector or array of one-byte elements. Never null. */
+    template <class Range>
+    constexpr Bytes(const Range &range SHMBUS_LIFETIMEBOUND) noexcept
+        requires(sizeof(*range.data()) == 1 && sizeof(range.size()) > 0)
+        : data_(range.size() ? static_cast<const void *>(range.data()) : ""), size_(range.size())
+    {
+    }
+
+    /** Borrows the bytes of an object. */
+    template <Plain T>
+    static constexpr Bytes of(const T &object SHMBUS_LIFETIMEBOUND) noexcept
+    {
+        return {&object, sizeof object};
+    }
+
+    /** Returns true for a missing key or a tombstone. */
+    constexpr bool is_null() const noexcept
+    {
+        return !data_;
+    }
+
+    /** Returns the first byte, or nullptr for a null value. */
+    const std::byte *data() const noexcept
+    {
+        return static_cast<const std::byte *>(data_);
+    }
+
+    /** Returns the number of bytes, which is 0 for a null value. */
+    constexpr std::size_t size() const noexcept
+    {
+        return size_;
+    }
+
+    /** Returns the bytes as a span. */
+    std::span<const std::byte> span() const noexcept
+    {
+        return {data(), size_};
+    }
+
+    /** Returns the bytes as text, without checking their encoding. */
+    std::string_view text() const noexcept
+    {
+        return {static_cast<const char *>(data_), size_};
+    }
+
+    /** Returns a copy of the bytes, or nothing for a null value. */
+    std::optional<std::string> copy() const
+    {
+        return data_ ? std::optional<std::string>(text()) : std::nullopt;
+    }
+
+private:
+    const void *data_ = nullptr;
+    std::size_t size_ = 0;
+};
+
+/** A borrowed header of a record. */
+struct Header {
+    std::string_view key; ///< UTF-8. A producer rejects a key that contains NUL.
+    Bytes value{};        ///< May be null.
+};
+
+/** A partition and a position in it. */
+struct TopicPartition {
+    std::string topic;                       ///< The name of the topic.
+    std::int32_t partition = all_partitions; ///< The default suits only Consumer::assign().
+    std::int64_t offset = offset_beginning;  ///< The offset of the next record to read.
+
+    /** Compares all fields. */
+    bool operator==(const TopicPartition &) const = default;
+};
+
+/** How records travel between this process and a partition. */
+struct Path {
+    bus_path kind;           ///< BUS_PATH_DIRECT, BUS_PATH_BROKER or BUS_PATH_UNKNOWN.
+    std::string_view reason; ///< A static text that says why.
+};
+
+} // namespace shmbus

@@ -1,0 +1,434 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests the C++ binding against the busd at $BUS_SOCKET. Each test has a topic of its own name.
+#include <shmbus/shmbus.hpp>
+
+#include <dlfcn.h>
+#include <gtest/gtest.h>
+#include <poll.h>
+#include <semaphore>
+
+using namespace shmbus;
+using namespace std::chrono_literals;
+
+static_assert(!std::is_copy_constructible_v<Bus> && std::is_nothrow_move_constructible_v<Bus>);
+static_assert(!std::is_copy_constructible_v<Producer> && std::is_move_assignable_v<Producer>);
+static_assert(!std::is_copy_constructible_v<Topic> && std::is_move_assignable_v<Topic>);
+static_assert(!std::is_copy_constructible_v<Consumer> && std::is_move_assignable_v<Consumer>);
+static_assert(!std::is_move_constructible_v<Record> && !std::is_move_constructible_v<Loan>);
+static_assert(std::forward_iterator<Records::iterator>);
+static_assert(!Plain<std::string> && !Plain<int *>);
+static_assert(!std::is_convertible_v<std::vector<int>, Bytes>);
+static_assert(Timeout(1ns).milliseconds() == 1 && Timeout(-5s).milliseconds() == 0);
+static_assert(Timeout(2s).milliseconds() == 2000);
+static_assert(Timeout(std::chrono::hours::max()).milliseconds() == -1);
+
+template <class C>
+concept CanPoll = requires(C &&consumer)
+{
+    std::forward<C>(consumer).poll();
+};
+static_assert(CanPoll<Consumer &> && !CanPoll<Consumer>);
+
+static const char *pretended_version;
+
+// Replaces libbus's function.
+const char *
+bus_version()
+{
+    auto real = reinterpret_cast<const char *(*)()>(dlsym(RTLD_NEXT, "bus_version"));
+    return pretended_version ? pretended_version : real();
+}
+
+namespace {
+
+constexpr auto patience = 60s;
+
+// Functions instead of GoogleTest's macros, which take long to compile.
+void
+expect(bool condition, const char *text, int line)
+{
+    if (!condition)
+        ADD_FAILURE_AT(__FILE__, line) << text;
+}
+
+template <class Function>
+bool
+fails_with(bus_err code, Function function)
+{
+    try {
+        function();
+    } catch (const Error &error) {
+        if (error.code() != code)
+            ADD_FAILURE() << error.name() << ": " << error.what();
+        return true;
+    }
+    return false;
+}
+
+#define CHECK(...) expect(bool(__VA_ARGS__), #__VA_ARGS__, __LINE__)
+#define FAILS(code, ...) CHECK(fails_with(BUS_ERR_##code, [&] { (void)(__VA_ARGS__); }))
+
+[[noreturn]] void
+throw_ours()
+{
+    throw Error(BUS_ERR_INVALID_FORMAT, "thrown by the test");
+}
+
+Timestamp
+at(int ms)
+{
+    return Timestamp(std::chrono::milliseconds(ms));
+}
+
+struct Binding : testing::Test {
+    std::string name = testing::UnitTest::GetInstance()->current_test_info()->name();
+    Bus bus;
+    Admin admin{bus};
+    bool created = admin.ensure_topic(name, {.partitions = 1});
+    Producer producer{bus, {{"acks", "1"}}};
+    Topic topic = producer.topic(name);
+
+    // Writes the values "a", "b" and "c" in one batch, at the times 1000, 2000 and 3000.
+    void send_three()
+    {
+        Message messages[] = {{.value = "a", .timestamp = at(1000)},
+            {.value = "b", .timestamp = at(2000)}, {.value = "c", .timestamp = at(3000)}};
+        CHECK(topic.send_many(messages) == 3);
+        producer.flush();
+    }
+
+    Consumer reader(const Config &config = {})
+    {
+        Consumer consumer(bus, config);
+        consumer.assign({{name}});
+        return consumer;
+    }
+
+    static OwnedRecord first(Consumer &consumer)
+    {
+        for (;;)
+            for (const auto &record : consumer.poll())
+                return record.copy();
+    }
+};
+
+TEST_F(Binding, RecordsKeepTheirParts)
+{
+    Header headers[] = {{"a", "1"}, {std::string_view("abc", 1), "2"}, {"null"}};
+    std::vector<unsigned char> empty;
+    Delivery sent =
+        topic.send({.key = "k", .value = empty, .headers = headers, .timestamp = at(0)});
+    CHECK(sent.partition == 0 && sent.offset == 0 && sent.timestamp == at(0));
+    Message many[] = {{.headers = headers}, {.value = "v", .headers = std::span(headers, 1)}};
+    CHECK(topic.send_many(many) == 2);
+    Consumer consumer = reader();
+    Record record = consumer.poll(patience)[0];
+    CHECK(record.topic() == name && record.offset() == 0 && record.timestamp() == at(0));
+    CHECK(record.key().text() == "k" && !record.value().is_null() && record.value().size() == 0);
+    CHECK(record.headers().size() == 3 && record.header("a")->text() == "2");
+    CHECK(record.header("null")->is_null() && !record.header("none"));
+    Records records = consumer.poll(patience);
+    CHECK(records[0].key().is_null() && records[0].value().is_null());
+    CHECK(records[0].copy().headers.size() == 3 && records[1].copy().headers.at(0).second == "1");
+    FAILS(INVALID_ARGUMENT, records[2]);
+    CHECK(consumer.path(name, 0).kind == BUS_PATH_DIRECT && topic.path(0).kind == BUS_PATH_DIRECT);
+    CHECK(consumer.counters().records == 3 && producer.counters().records == 3);
+}
+
+TEST_F(Binding, ErrorsHaveCodeAndText)
+{
+    try {
+        Bus missing({{"socket.path", "/nonexistent/bus.sock"}});
+        CHECK(false);
+    } catch (const Error &error) {
+        CHECK(error.name() == "DAEMON_UNAVAILABLE" && error.retriable());
+        CHECK(std::string_view(error.what()).find("/nonexistent") != std::string_view::npos);
+    }
+    FAILS(INVALID_CONFIG, Producer(bus, {{"acks", "some"}}));
+    FAILS(UNKNOWN_TOPIC_OR_PARTITION, producer.topic("absent"));
+    FAILS(UNKNOWN_TOPIC_OR_PARTITION, topic.send({.partition = 1}));
+    FAILS(INVALID_ARGUMENT, producer.topic(name + '\0'));
+    FAILS(INVALID_TIMESTAMP, topic.send({.timestamp = at(-1)}));
+    pretended_version = "0.10.0";
+    FAILS(UNSUPPORTED_VERSION, Bus());
+    pretended_version = nullptr;
+}
+
+TEST_F(Binding, StaleRecordsThrow)
+{
+    send_three();
+    std::function<void(Consumer &)> invalidations[] = {[](Consumer &c) { (void)c.poll(0s); },
+        [&](Consumer &c) { c.seek(name, 0, 0); }, [&](Consumer &c) { c.seek(name, 0, at(0)); },
+        [](Consumer &c) { c.assign({}); }, [](Consumer &c) { c.unsubscribe(); },
+        [](Consumer &c) { c.close(); }, [&](Consumer &c) { c = reader(); },
+        [&](Consumer &c) { // the new consumer reuses the counter of the old one
+            Consumer(std::move(c)).pause(name, 0);
+            c = reader();
+            (void)c.poll(patience);
+        }};
+    for (auto &invalidate : invalidations) {
+        Consumer consumer = reader();
+        Records records = consumer.poll(patience);
+        Record record = records[1];
+        CHECK(consumer.position(name, 0) == 3 && record.value().text() == "b");
+        invalidate(consumer);
+        EXPECT_THROW(record.value(), StaleRecord);
+        FAILS(WRONG_STATE, record.headers());
+        FAILS(WRONG_STATE, (*records.begin()).offset());
+    }
+}
+
+TEST_F(Binding, ClosedAndMovedHandlesThrow)
+{
+    Consumer consumer = reader();
+    Waker waker = consumer.waker();
+    Consumer moved = std::move(consumer);
+    FAILS(WRONG_STATE, consumer.poll());
+    moved.close();
+    moved.close();
+    waker.wake();
+    FAILS(WRONG_STATE, moved.commit());
+    Topic other = std::move(topic);
+    FAILS(WRONG_STATE, topic.send({}));
+    producer.close();
+    producer.close();
+    FAILS(WRONG_STATE, producer.flush());
+    FAILS(WRONG_STATE, other.send_async({}));
+    FAILS(WRONG_STATE, other.loan(1));
+    Bus taken = std::move(bus);
+    CHECK(taken.connected());
+    FAILS(WRONG_STATE, Consumer(bus));
+}
+
+TEST_F(Binding, HandlesMayBeDestroyedInAnyOrder)
+{
+    std::optional<Bus> own(std::in_place);
+    std::optional<Producer> lingering(std::in_place, *own, Config{{"linger.ms", "60000"}});
+    std::optional<Topic> handle = lingering->topic(name);
+    Consumer consumer(*own);
+    own.reset();
+    handle->send_async({.value = "queued"});
+    auto loan = handle->loan(1);
+    handle.reset();
+    lingering.reset();
+    loan.bytes()[0] = std::byte{'x'};
+    CHECK(loan.commit().offset == 1);
+    consumer.assign({{name}});
+    CHECK(first(consumer).value == "queued");
+    CHECK(first(consumer).value == "x");
+}
+
+struct Pose {
+    alignas(16) double x;
+    int step = 7;
+};
+
+TEST_F(Binding, Loans)
+{
+    {
+        auto dropped = topic.loan(100);
+        FAILS(WRONG_STATE, topic.send_async({}));
+        FAILS(WRONG_STATE, topic.loan(1));
+        FAILS(WRONG_STATE, producer.close());
+        FAILS(INVALID_ARGUMENT, dropped.truncate(101));
+        std::thread([&] { FAILS(WRONG_STATE, dropped.commit()); }).join();
+    }
+    FAILS(INVALID_ARGUMENT, topic.loan(1, {.value = "x"}));
+    FAILS(MESSAGE_TOO_LARGE, topic.loan(SIZE_MAX));
+    Header headers[] = {{"type", "pose"}};
+    auto pose = topic.loan<Pose>({.key = "k", .headers = headers});
+    pose->x = 1.5;
+    CHECK(pose.commit().offset == 0);
+    FAILS(WRONG_STATE, pose->x);
+    FAILS(WRONG_STATE, pose.commit());
+    auto shortened = topic.loan(100);
+    std::memcpy(shortened.bytes().data(), "short", 5);
+    shortened.truncate(5);
+    shortened.commit();
+    Consumer consumer = reader();
+    Record record = consumer.poll(patience)[0];
+    CHECK(record.value_as<Pose>().x == 1.5 && record.copy_value_as<Pose>().step == 7);
+    CHECK(record.header("type")->text() == "pose");
+    FAILS(INVALID_ARGUMENT, record.value_as<int>());
+    CHECK(first(consumer).value == "short");
+}
+
+TEST_F(Binding, MisalignedValuesThrow)
+{
+    Pose pose{.x = 2};
+    Message messages[] = {{.value = Bytes::of(pose)}, {.value = Bytes::of(pose)}};
+    CHECK(topic.send_many(messages) == 2);
+    Consumer plain = reader(), aligning = reader({{"value.alignment", "16"}});
+    Records records = plain.poll(patience);
+    FAILS(INVALID_ARGUMENT, records[0].value_as<Pose>().x + records[1].value_as<Pose>().x);
+    records = aligning.poll(patience);
+    CHECK(records[0].value_as<Pose>().x + records[1].value_as<Pose>().x == 4);
+}
+
+TEST_F(Binding, DeliveryCallbacks)
+{
+    std::vector<std::uintptr_t> reported;
+    producer = Producer(bus, {}, [&](const DeliveryReport &report) {
+        reported.push_back(report.opaque);
+        CHECK(!report.error && report.offset == std::int64_t(report.opaque));
+        FAILS(WRONG_STATE, topic.send({}));
+        FAILS(WRONG_STATE, producer.flush());
+        FAILS(WRONG_STATE, producer.close());
+        if (report.opaque == 0) {
+            topic.send_async({.opaque = 1});
+            throw_ours();
+        }
+    });
+    topic = producer.topic(name);
+    topic.send_async({.opaque = 0});
+    FAILS(INVALID_FORMAT, producer.flush());
+    producer.flush();
+    CHECK(reported == std::vector<std::uintptr_t>{0, 1});
+}
+
+TEST_F(Binding, FailedDeliveriesAreReported)
+{
+    std::optional<Error> failure;
+    producer = Producer(bus, {{"linger.ms", "60000"}, {"direct", "never"}},
+        [&](const DeliveryReport &report) { failure = report.error; });
+    producer.topic(name).send_async({});
+    admin.delete_topic(name);
+    FAILS(UNKNOWN_TOPIC_OR_PARTITION, producer.close());
+    CHECK(failure && std::string_view(failure->what()).find(name) != std::string_view::npos);
+}
+
+// With linger.ms=0 the callback runs within the send, and otherwise on libbus's thread.
+TEST_F(Binding, DeliveryCallbackDestroysItsProducer)
+{
+    for (const char *linger : {"0", "1"}) {
+        auto sent = std::make_shared<std::binary_semaphore>(*linger == '0');
+        auto closed = std::make_shared<std::binary_semaphore>(0);
+        std::shared_ptr<void> witness(nullptr, [closed](void *) { closed->release(); });
+        std::optional<Producer> own;
+        std::optional<Topic> handle;
+        own.emplace(bus, Config{{"acks", "1"}, {"linger.ms", linger}},
+            [&, sent, witness = std::move(witness)](const DeliveryReport &) {
+                sent->acquire();
+                handle.reset();
+                own.reset();
+            });
+        handle = own->topic(name);
+        handle->send_async({});
+        if (*linger != '0')
+            sent->release();
+        CHECK(closed->try_acquire_for(patience));
+    }
+}
+
+TEST_F(Binding, SeekPauseAndWait)
+{
+    send_three();
+    Consumer consumer = reader();
+    consumer.seek(name, 0, at(1500));
+    CHECK(first(consumer).value == "b");
+    consumer.seek(name, 0, 2);
+    consumer.pause(name, 0);
+    CHECK(consumer.poll(0s).empty() && consumer.end_offset(name, 0) == 3);
+    consumer.resume(name, 0);
+    pollfd ready{consumer.fd(), POLLIN, 0};
+    CHECK(poll(&ready, 1, 60000) == 1 && first(consumer).value == "c");
+    std::thread waking([waker = consumer.waker()] { waker.wake(); });
+    CHECK(consumer.poll().empty());
+    waking.join();
+}
+
+TEST_F(Binding, GroupsRebalanceAndCommit)
+{
+    send_three();
+    std::vector<int> events;
+    Consumer consumer(bus, {{"group.id", name}, {"enable.auto.commit", "false"}});
+    consumer.on_rebalance([&](Rebalance &change) {
+        events.push_back(change.event());
+        FAILS(WRONG_STATE, consumer.poll(0s));
+        FAILS(WRONG_STATE, consumer.close());
+        FAILS(WRONG_STATE, consumer.on_rebalance({}));
+        if (change.event() == BUS_ASSIGNED) {
+            CHECK(!change.committed(name, 0) && change.partitions().at(0).topic == name);
+            change.seek(name, 0, at(2000));
+        } else {
+            FAILS(WRONG_STATE, change.seek(name, 0, 0));
+            change.commit();
+        }
+    });
+    consumer.subscribe({name});
+    CHECK(first(consumer).value == "b");
+    GroupInfo group = admin.describe_group(name);
+    CHECK(group.state == "Stable" && group.members.at(0).assignment.at(0).topic == name);
+    consumer.commit({{name, 0, 1}});
+    CHECK(consumer.committed(name, 0) == 1);
+    consumer.commit_async({{name, 0, 2}}, [](const auto &error, const auto &offsets) {
+        CHECK(!error && offsets.at(0).offset == 2);
+        throw_ours();
+    });
+    FAILS(INVALID_FORMAT, first(consumer));
+    consumer.unsubscribe();
+    CHECK(events == std::vector<int>{BUS_ASSIGNED, BUS_REVOKED});
+    CHECK(consumer.committed(name, 0) == 3);
+}
+
+TEST_F(Binding, ExceptionsLoseNoRecords)
+{
+    send_three();
+    Config group{{"group.id", name}, {"auto.commit.interval.ms", "600000"}};
+    FAILS(INVALID_FORMAT, [&] {
+        Consumer consumer(bus, group);
+        consumer.on_rebalance([](Rebalance &) { throw_ours(); });
+        consumer.subscribe({name});
+        FAILS(INVALID_FORMAT, first(consumer));
+        CHECK(first(consumer).value == "a");
+        throw_ours();
+    }());
+    Consumer successor(bus, group);
+    CHECK(successor.committed(name, 0).value_or(0) == 0);
+}
+
+TEST_F(Binding, ResetAndLogCallbacks)
+{
+    send_three();
+    admin.delete_records(name, 0, 2);
+    std::atomic<int> warnings = 0;
+    Bus logging({}, [&](bus_log_level level, std::string_view) {
+        warnings += level == BUS_LOG_WARNING;
+        FAILS(WRONG_STATE, admin.topics());
+        throw_ours();
+    });
+    std::optional<Consumer> consumer(std::in_place, logging);
+    consumer->on_reset([&](const TopicPartition &from, std::int64_t to) {
+        CHECK(from == TopicPartition{name, 0, 0} && to == 2);
+        consumer.reset();
+    });
+    consumer->assign({{name, 0, 0}});
+    Records records = consumer->poll(patience);
+    CHECK(!consumer && warnings > 0);
+    FAILS(WRONG_STATE, records[0].value());
+}
+
+TEST_F(Binding, Administration)
+{
+    send_three();
+    FAILS(TOPIC_ALREADY_EXISTS, admin.create_topic(name));
+    CHECK(created && !admin.ensure_topic(name) && !admin.topics().empty());
+    admin.add_partitions(name, 2);
+    CHECK(admin.describe_topic(name).partitions.at(1).isr.size() == 1);
+    admin.alter_topic(name, {{"retention.bytes", "12345678"}});
+    CHECK(admin.topic_settings(name).at("retention.bytes") == "12345678");
+    admin.alter_topic(name, {{"retention.bytes", std::nullopt}});
+    CHECK(admin.topic_settings(name).at("retention.bytes") != "12345678");
+    CHECK(admin.find_offset(name, 0, at(1500)) == 1 && !admin.find_offset(name, 0, at(4000)));
+    CHECK(admin.delete_records(name, 0, 1) == 1 && admin.offsets(name, 0).end == 3);
+    FAILS(POLICY_VIOLATION, admin.compact(name));
+    admin.set_group_offsets(name, {{name, 0, 1}, {name, 1, 0}});
+    admin.delete_group_offsets(name, {{name, 1}});
+    auto offsets = admin.group_offsets(name);
+    CHECK(offsets.size() == 1 && offsets.at(0).lag == 2 && !admin.groups().empty());
+    FAILS(UNKNOWN_MEMBER_ID, admin.remove_member(name, "absent"));
+    admin.delete_group(name);
+    FAILS(GROUP_ID_NOT_FOUND, admin.describe_group(name));
+}
+
+} // namespace

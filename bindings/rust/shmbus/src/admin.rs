@@ -1,0 +1,386 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Administration of topics and consumer groups.
+
+use crate::client::Owned;
+use crate::context::permit_call;
+use crate::error::{c_string, check, check_unit, to_slice, to_string};
+use crate::{sys, Bus, Config, Error, ErrorCode, Result, TopicPartition};
+use std::collections::BTreeMap;
+use std::ffi::CString;
+use std::os::raw::{c_char, c_int};
+use std::ptr::{null, null_mut};
+
+/// The optional properties of a new topic.
+#[derive(Clone, Debug, Default)]
+pub struct TopicOptions {
+    /// 1 to 10000, or `None` for busd's default.
+    pub partitions: Option<i32>,
+    /// 1 to 7, or `None` for busd's default.
+    pub replication_factor: Option<i32>,
+    /// Topic settings, such as `cleanup.policy`.
+    pub settings: Config,
+}
+
+/// The brokers that store a partition, as node ids.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PartitionInfo {
+    /// The leader, if there is one.
+    pub leader: Option<i32>,
+    /// All replicas, the preferred leader first.
+    pub replicas: Vec<i32>,
+    /// The replicas that are in sync.
+    pub isr: Vec<i32>,
+}
+
+/// A topic and its partitions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TopicInfo {
+    /// The name of the topic.
+    pub name: String,
+    /// Indexed by partition.
+    pub partitions: Vec<PartitionInfo>,
+}
+
+/// The offsets of a partition. Each is -1 if it is unknown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PartitionOffsets {
+    /// The oldest retained record.
+    pub start: i64,
+    /// The next offset to be written.
+    pub end: i64,
+    /// All earlier records are on stable storage.
+    pub durable: i64,
+}
+
+/// A member of a consumer group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberInfo {
+    /// The id that the coordinator assigned.
+    pub member_id: String,
+    /// The `group.instance.id` of a static member.
+    pub instance_id: Option<String>,
+    /// The member's `client.id`.
+    pub client_id: String,
+    /// The address from which it connects.
+    pub host: String,
+    /// Its topics and partitions.
+    pub assignment: Vec<(String, i32)>,
+}
+
+/// A consumer group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupInfo {
+    /// The `group.id`.
+    pub name: String,
+    /// Such as `Empty` or `Stable`.
+    pub state: String,
+    /// The assignor in use; empty unless the group is stable.
+    pub protocol: String,
+    /// The members, or why they are hidden.
+    pub members: Result<Vec<MemberInfo>, ErrorCode>,
+}
+
+/// A group's committed offset in one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CommittedOffset {
+    /// The partition and the next offset to read.
+    pub position: TopicPartition,
+    /// The distance to the end offset, if that is known.
+    pub lag: Option<i64>,
+}
+
+/// Keeps strings alive for one call to libbus.
+#[derive(Default)]
+struct Strings(Vec<CString>);
+
+impl Strings {
+    fn add(&mut self, text: &str) -> Result<*const c_char> {
+        self.0.push(c_string(text)?);
+        Ok(self.0[self.0.len() - 1].as_ptr())
+    }
+
+    fn add_optional(&mut self, text: Option<&str>) -> Result<*const c_char> {
+        text.map_or(Ok(null()), |text| self.add(text))
+    }
+
+    fn add_settings<'a>(
+        &mut self,
+        settings: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+    ) -> Result<Vec<sys::bus_setting>> {
+        let convert = |(name, value)| {
+            Ok(sys::bus_setting { name: self.add(name)?, value: self.add_optional(value)? })
+        };
+        settings.map(convert).collect()
+    }
+}
+
+/// Reads the entries of a snapshot, until `get` fails because the index is out of range.
+fn entries<T: Default>(mut get: impl FnMut(usize, &mut T) -> c_int) -> impl Iterator<Item = T> {
+    (0..).map_while(move |index| {
+        let mut entry = T::default();
+        (get(index, &mut entry) == 0).then_some(entry)
+    })
+}
+
+fn only<T>(mut found: Vec<T>) -> Result<T> {
+    found.pop().ok_or_else(|| Error::new(ErrorCode::CORRUPT_MESSAGE, "busd's response is empty"))
+}
+
+type ChangeOffsets =
+    unsafe extern "C" fn(*mut sys::bus, *const c_char, *mut sys::bus_commit_change, usize) -> c_int;
+
+/// Administers topics and groups; see [`Bus::admin`]. Each call blocks for up to
+/// `request.timeout.ms`.
+#[derive(Clone, Debug)]
+pub struct Admin(pub(crate) Bus);
+
+// SAFETY, for all blocks below: Any thread may use the open connection. libbus borrows arguments
+// only for the call, and the strings of a snapshot are copied before `Owned` frees it.
+impl Admin {
+    fn raw(&self) -> Result<*mut sys::bus> {
+        permit_call().map(|()| self.0.as_raw())
+    }
+
+    /// Creates a topic. Fails with [`ErrorCode::TOPIC_ALREADY_EXISTS`] if it exists.
+    pub fn create_topic(&self, topic: &str, options: &TopicOptions) -> Result<()> {
+        let mut strings = Strings::default();
+        let settings = options.settings.0.iter().map(|(name, value)| (&**name, Some(&**value)));
+        let settings = strings.add_settings(settings)?;
+        check_unit(unsafe {
+            sys::bus_topic_create_replicated(
+                self.raw()?,
+                strings.add(topic)?,
+                options.partitions.unwrap_or(-1),
+                options.replication_factor.unwrap_or(0),
+                settings.as_ptr(),
+                settings.len(),
+            )
+        })
+    }
+
+    /// Creates a topic unless it exists, and returns true if it did not.
+    pub fn ensure_topic(&self, topic: &str, options: &TopicOptions) -> Result<bool> {
+        match self.create_topic(topic, options) {
+            Err(error) if error.code() == ErrorCode::TOPIC_ALREADY_EXISTS => Ok(false),
+            result => result.map(|()| true),
+        }
+    }
+
+    /// Deletes a topic and its records.
+    pub fn delete_topic(&self, topic: &str) -> Result<()> {
+        check_unit(unsafe { sys::bus_topic_delete(self.raw()?, c_string(topic)?.as_ptr()) })
+    }
+
+    /// Changes a topic's settings atomically. A value of `None` restores the default.
+    pub fn alter_topic(&self, topic: &str, changes: &[(&str, Option<&str>)]) -> Result<()> {
+        let mut strings = Strings::default();
+        let (topic, changes) =
+            (strings.add(topic)?, strings.add_settings(changes.iter().copied())?);
+        check_unit(unsafe {
+            sys::bus_topic_alter(self.raw()?, topic, changes.as_ptr(), changes.len())
+        })
+    }
+
+    /// Increases the number of partitions of a topic to `total`.
+    pub fn add_partitions(&self, topic: &str, total: i32) -> Result<()> {
+        let topic = c_string(topic)?;
+        check_unit(unsafe { sys::bus_topic_add_partitions(self.raw()?, topic.as_ptr(), total) })
+    }
+
+    /// Returns all topics, sorted by name.
+    pub fn topics(&self) -> Result<Vec<TopicInfo>> {
+        self.fetch_topics(None)
+    }
+
+    /// Describes one topic.
+    pub fn describe_topic(&self, topic: &str) -> Result<TopicInfo> {
+        only(self.fetch_topics(Some(topic))?)
+    }
+
+    fn fetch_topics(&self, topic: Option<&str>) -> Result<Vec<TopicInfo>> {
+        let mut strings = Strings::default();
+        let mut topics = Owned { raw: null_mut(), free: sys::bus_topics_free };
+        unsafe {
+            let name = strings.add_optional(topic)?;
+            check(sys::bus_topics_fetch(self.raw()?, name, &mut topics.raw))?;
+            let ids = |ids, count| to_slice(ids, count as usize).unwrap_or_default().to_vec();
+            let describe = |index| TopicInfo {
+                name: to_string(sys::bus_topics_name(topics.raw, index)),
+                partitions: entries(|p, out| {
+                    sys::bus_topics_replicas(topics.raw, index, p as i32, out)
+                })
+                .map(|found: sys::bus_partition_replicas| PartitionInfo {
+                    leader: Some(found.leader).filter(|&id| id >= 0),
+                    replicas: ids(found.replicas, found.replica_count),
+                    isr: ids(found.isr, found.isr_count),
+                })
+                .collect(),
+            };
+            Ok((0..sys::bus_topics_count(topics.raw)).map(describe).collect())
+        }
+    }
+
+    /// Returns the effective value of every setting of a topic.
+    pub fn topic_settings(&self, topic: &str) -> Result<BTreeMap<String, String>> {
+        let topic = c_string(topic)?;
+        let mut settings = Owned { raw: null_mut(), free: sys::bus_settings_free };
+        unsafe {
+            check(sys::bus_settings_fetch(self.raw()?, topic.as_ptr(), &mut settings.raw))?;
+            Ok(entries(|index, out| sys::bus_settings_get(settings.raw, index, out))
+                .map(|found: sys::bus_setting_state| {
+                    (to_string(found.name), to_string(found.value))
+                })
+                .collect())
+        }
+    }
+
+    /// Returns the offsets of a partition.
+    pub fn offsets(&self, topic: &str, partition: i32) -> Result<PartitionOffsets> {
+        let (raw, topic) = (self.raw()?, c_string(topic)?);
+        let mut state = sys::bus_partition_state::default();
+        check(unsafe { sys::bus_partition_state(raw, topic.as_ptr(), partition, &mut state) })?;
+        let (start, end) = (state.log_start_offset, state.end_offset);
+        Ok(PartitionOffsets { start, end, durable: state.durable_offset })
+    }
+
+    /// Returns the offset of the first record at or after a time, if there is one.
+    pub fn find_offset(&self, topic: &str, partition: i32, time_ms: i64) -> Result<Option<i64>> {
+        let (raw, topic) = (self.raw()?, c_string(topic)?);
+        let mut offset = -1;
+        check(unsafe {
+            sys::bus_offset_find(raw, topic.as_ptr(), partition, time_ms, &mut offset, null_mut())
+        })?;
+        Ok(Some(offset).filter(|&offset| offset >= 0))
+    }
+
+    /// Deletes the records before an offset or [`OFFSET_END`](crate::OFFSET_END). Returns the new
+    /// start offset.
+    pub fn delete_records(&self, topic: &str, partition: i32, before: i64) -> Result<i64> {
+        let (raw, topic) = (self.raw()?, c_string(topic)?);
+        let mut start = -1;
+        check(unsafe {
+            sys::bus_records_delete(raw, topic.as_ptr(), partition, before, &mut start)
+        })?;
+        Ok(start)
+    }
+
+    /// Starts the compaction of all partitions of a topic, without waiting for it.
+    pub fn compact(&self, topic: &str) -> Result<()> {
+        let (raw, topic) = (self.raw()?, c_string(topic)?);
+        check_unit(unsafe { sys::bus_topic_compact(raw, topic.as_ptr(), sys::BUS_PARTITION_ANY) })
+    }
+
+    /// Returns all consumer groups, sorted by name.
+    pub fn groups(&self) -> Result<Vec<GroupInfo>> {
+        self.fetch_groups(None)
+    }
+
+    /// Describes one group. Fails with [`ErrorCode::GROUP_ID_NOT_FOUND`] if it does not exist.
+    pub fn describe_group(&self, group: &str) -> Result<GroupInfo> {
+        only(self.fetch_groups(Some(group))?)
+    }
+
+    fn fetch_groups(&self, group: Option<&str>) -> Result<Vec<GroupInfo>> {
+        let mut strings = Strings::default();
+        let mut groups = Owned { raw: null_mut(), free: sys::bus_groups_free };
+        unsafe {
+            let name = strings.add_optional(group)?;
+            check(sys::bus_groups_fetch(self.raw()?, name, &mut groups.raw))?;
+            let describe = |(index, found): (usize, sys::bus_group_state)| GroupInfo {
+                name: to_string(found.group),
+                state: to_string(found.state),
+                protocol: to_string(found.protocol),
+                members: match found.error {
+                    0 => Ok(Self::members(&groups, index)),
+                    code => Err(ErrorCode(code)),
+                },
+            };
+            let all = entries(|index, out| sys::bus_groups_get(groups.raw, index, out));
+            Ok(all.enumerate().map(describe).collect())
+        }
+    }
+
+    fn members(groups: &Owned<sys::bus_groups>, group: usize) -> Vec<MemberInfo> {
+        unsafe {
+            let describe = |(member, found): (usize, sys::bus_member_state)| MemberInfo {
+                member_id: to_string(found.member_id),
+                instance_id: (!found.instance_id.is_null()).then(|| to_string(found.instance_id)),
+                client_id: to_string(found.client_id),
+                host: to_string(found.host),
+                assignment: entries(|index, out| {
+                    sys::bus_groups_assigned(groups.raw, group, member, index, out)
+                })
+                .map(|owned: sys::bus_topic_partition| (to_string(owned.topic), owned.partition))
+                .collect(),
+            };
+            let all = entries(|index, out| sys::bus_groups_member(groups.raw, group, index, out));
+            all.enumerate().map(describe).collect()
+        }
+    }
+
+    /// Deletes a group, which must have no members, and its committed offsets.
+    pub fn delete_group(&self, group: &str) -> Result<()> {
+        check_unit(unsafe { sys::bus_group_delete(self.raw()?, c_string(group)?.as_ptr()) })
+    }
+
+    /// Removes a member, by member id or instance id, without waiting for its session to end.
+    pub fn remove_member(&self, group: &str, member: &str) -> Result<()> {
+        let (raw, group, member) = (self.raw()?, c_string(group)?, c_string(member)?);
+        check_unit(unsafe { sys::bus_group_remove_member(raw, group.as_ptr(), member.as_ptr()) })
+    }
+
+    /// Returns a group's committed offsets, ordered by topic and partition.
+    pub fn group_offsets(&self, group: &str) -> Result<Vec<CommittedOffset>> {
+        let group = c_string(group)?;
+        let mut commits = Owned { raw: null_mut(), free: sys::bus_commits_free };
+        unsafe {
+            check(sys::bus_commits_fetch(self.raw()?, &group.as_ptr(), 1, &mut commits.raw))?;
+            let describe = |found: sys::bus_commit_state| CommittedOffset {
+                position: TopicPartition::new(
+                    to_string(found.topic),
+                    found.partition,
+                    found.offset,
+                ),
+                lag: Some(found.lag).filter(|&lag| lag >= 0),
+            };
+            let all = entries(|index, out| sys::bus_commits_get(commits.raw, index, out));
+            Ok(all.map(describe).collect())
+        }
+    }
+
+    /// Sets the committed offsets of a group, which must have no members.
+    pub fn set_group_offsets(&self, group: &str, offsets: &[TopicPartition]) -> Result<()> {
+        self.change_offsets(sys::bus_commits_set, group, offsets)
+    }
+
+    /// Deletes a group's committed offsets in the given partitions, whose offsets are ignored.
+    pub fn delete_group_offsets(&self, group: &str, partitions: &[TopicPartition]) -> Result<()> {
+        self.change_offsets(sys::bus_commits_delete, group, partitions)
+    }
+
+    fn change_offsets(
+        &self,
+        change: ChangeOffsets,
+        group: &str,
+        partitions: &[TopicPartition],
+    ) -> Result<()> {
+        let mut strings = Strings::default();
+        let mut changes = Vec::new();
+        for partition in partitions {
+            changes.push(sys::bus_commit_change {
+                topic: strings.add(&partition.topic)?,
+                partition: partition.partition,
+                offset: partition.offset,
+                ..Default::default()
+            });
+        }
+        let group = strings.add(group)?;
+        check_unit(unsafe { change(self.raw()?, group, changes.as_mut_ptr(), changes.len()) })
+    }
+}

@@ -1,0 +1,523 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The consumer and its callbacks.
+
+use crate::client::timeout_ms;
+use crate::context::{debug_as_name, permit_call, CaughtPanic, Resource};
+use crate::error::{c_string, check, check_unit, to_slice, to_string};
+use crate::{sys, Bus, Config, Error, ErrorCode, Path, Record, Records, Result, TopicPartition};
+use std::cell::RefCell;
+use std::ffi::CString;
+use std::os::raw::{c_char, c_int, c_void};
+use std::os::unix::io::BorrowedFd;
+use std::ptr::{null, null_mut};
+use std::rc::Rc;
+use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering::SeqCst};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Kafka's default for `max.poll.records`.
+const RECORDS_MAX: usize = 500;
+
+/// Partitions as libbus needs them, and the names that they point to.
+struct Assignments(Vec<sys::bus_assignment>, #[allow(dead_code)] Vec<CString>);
+
+impl Assignments {
+    fn new(partitions: &[TopicPartition]) -> Result<Self> {
+        let names = partitions.iter().map(|p| c_string(&p.topic)).collect::<Result<Vec<_>>>()?;
+        let raw = partitions.iter().zip(&names).map(|(partition, name)| sys::bus_assignment {
+            topic: name.as_ptr(),
+            partition: partition.partition,
+            offset: partition.offset,
+            ..Default::default()
+        });
+        Ok(Self(raw.collect(), names))
+    }
+}
+
+/// Copies the arguments of a callback, which must be valid.
+unsafe fn from_c(partitions: *const sys::bus_assignment, count: usize) -> Vec<TopicPartition> {
+    // SAFETY: Guaranteed by the caller.
+    unsafe {
+        let partitions = to_slice(partitions, count).unwrap_or_default().iter();
+        partitions.map(|p| TopicPartition::new(to_string(p.topic), p.partition, p.offset)).collect()
+    }
+}
+
+/// The calls that both `Consumer` and `Rebalance` offer. The pointer is an open consumer that only
+/// this thread uses. None of the calls runs one of the consumer's callbacks.
+#[derive(Clone, Copy)]
+struct Raw(*mut sys::bus_consumer);
+
+type Getter = unsafe extern "C" fn(*mut sys::bus_consumer, *const c_char, i32, *mut i64) -> c_int;
+type Seeker = unsafe extern "C" fn(*mut sys::bus_consumer, *const c_char, i32, i64) -> c_int;
+
+impl Raw {
+    #[inline]
+    fn get(self) -> Result<*mut sys::bus_consumer> {
+        permit_call().map(|()| self.0)
+    }
+
+    fn offset(self, get: Getter, topic: &str, partition: i32) -> Result<i64> {
+        let mut offset = -1;
+        // SAFETY: The invariant of this type.
+        check(unsafe { get(self.get()?, c_string(topic)?.as_ptr(), partition, &mut offset) })?;
+        Ok(offset)
+    }
+
+    /// The caller must ensure that no record is borrowed.
+    fn seek(self, seek: Seeker, topic: &str, partition: i32, to: i64) -> Result<()> {
+        // SAFETY: The invariant of this type.
+        check_unit(unsafe { seek(self.get()?, c_string(topic)?.as_ptr(), partition, to) })
+    }
+
+    fn commit(self) -> Result<()> {
+        // SAFETY: The invariant of this type.
+        check_unit(unsafe { sys::bus_commit_sync(self.get()?) })
+    }
+
+    fn commit_offsets(self, offsets: &[TopicPartition]) -> Result<()> {
+        let offsets = Assignments::new(offsets)?;
+        // SAFETY: The invariant of this type.
+        check_unit(unsafe {
+            sys::bus_commit_offsets(self.get()?, offsets.0.as_ptr(), offsets.0.len())
+        })
+    }
+
+    fn committed(self, topic: &str, partition: i32) -> Result<Option<i64>> {
+        Ok(Some(self.offset(sys::bus_committed, topic, partition)?).filter(|&offset| offset >= 0))
+    }
+}
+
+/// The kind of change to a group member's assignment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RebalanceEvent {
+    /// The partitions now belong to this member.
+    Assigned,
+    /// The partitions are about to be reassigned. This is the last chance to commit their offsets.
+    Revoked,
+    /// The partitions may already have a new owner, and their offsets can no longer be committed.
+    Lost,
+}
+
+/// A change to a group member's assignment, and the calls that are permitted while it happens.
+pub struct Rebalance {
+    raw: Raw,
+    event: RebalanceEvent,
+    partitions: Vec<TopicPartition>,
+}
+
+impl Rebalance {
+    /// Returns the kind of change.
+    pub fn event(&self) -> RebalanceEvent {
+        self.event
+    }
+
+    /// Returns the affected partitions with their positions. A position is -1 if there is none.
+    pub fn partitions(&self) -> &[TopicPartition] {
+        &self.partitions
+    }
+
+    /// Commits the positions of all partitions, like [`Consumer::commit`].
+    pub fn commit(&self) -> Result<()> {
+        self.raw.commit()
+    }
+
+    /// Commits the given offsets, like [`Consumer::commit_offsets`].
+    pub fn commit_offsets(&self, offsets: &[TopicPartition]) -> Result<()> {
+        self.raw.commit_offsets(offsets)
+    }
+
+    /// Fetches the group's committed offset, like [`Consumer::committed`].
+    pub fn committed(&self, topic: &str, partition: i32) -> Result<Option<i64>> {
+        self.raw.committed(topic, partition)
+    }
+
+    /// Sets a position, like [`Consumer::seek`]. Fails unless the event is `Assigned`.
+    pub fn seek(&self, topic: &str, partition: i32, offset: i64) -> Result<()> {
+        self.seekable()?.seek(sys::bus_seek, topic, partition, offset)
+    }
+
+    /// Seeks to a time, like [`Consumer::seek_time`]. Fails unless the event is `Assigned`.
+    pub fn seek_time(&self, topic: &str, partition: i32, timestamp_ms: i64) -> Result<()> {
+        self.seekable()?.seek(sys::bus_seek_time, topic, partition, timestamp_ms)
+    }
+
+    fn seekable(&self) -> Result<Raw> {
+        if self.event == RebalanceEvent::Assigned {
+            return Ok(self.raw);
+        }
+        Err(Error::new(ErrorCode::WRONG_STATE, "cannot seek while partitions are revoked or lost"))
+    }
+}
+
+/// Lets `bus_wakeup` race with the close, without a lock. All operations are `SeqCst`: either
+/// `wake` sees the null pointer, or `disconnect` sees the caller and waits for it.
+struct WakeState {
+    raw: AtomicPtr<sys::bus_consumer>,
+    callers: AtomicUsize,
+}
+
+/// Interrupts a consumer's poll from another thread. It may outlive the consumer.
+#[derive(Clone)]
+pub struct Waker(Arc<WakeState>);
+
+impl Waker {
+    /// Makes a blocked [`Consumer::poll`], or else the next one that would block, return no
+    /// records. Does nothing if the consumer is closed. Async-signal-safe.
+    pub fn wake(&self) {
+        self.0.callers.fetch_add(1, SeqCst);
+        let raw = self.0.raw.load(SeqCst);
+        if !raw.is_null() {
+            // SAFETY: The close waits for this call, which any thread may make at any time.
+            unsafe { sys::bus_wakeup(raw) };
+        }
+        self.0.callers.fetch_sub(1, SeqCst);
+    }
+
+    fn disconnect(&self) {
+        self.0.raw.store(null_mut(), SeqCst);
+        while self.0.callers.load(SeqCst) > 0 {
+            std::thread::yield_now();
+        }
+    }
+}
+
+type RebalanceCallback = Box<dyn FnMut(&Rebalance) + Send>;
+type ResetCallback = Box<dyn FnMut(&TopicPartition, i64) + Send>;
+type CommitCallback = Box<dyn FnOnce(Result<()>, &[TopicPartition]) + Send>;
+
+/// The context of the C callbacks. They run only in calls that have exclusive access to the
+/// `Consumer`, and never within each other.
+struct Callbacks {
+    on_rebalance: RefCell<Option<RebalanceCallback>>,
+    on_reset: RefCell<Option<ResetCallback>>,
+    panic: RefCell<CaughtPanic>,
+    waker: Waker,
+}
+
+impl Callbacks {
+    fn run(&self, callback: impl FnOnce()) {
+        if !self.panic.borrow_mut().run(callback) {
+            self.waker.wake(); // so that the poll returns and resumes the panic
+        }
+    }
+}
+
+unsafe extern "C" fn rebalanced(
+    context: *mut c_void,
+    raw: *mut sys::bus_consumer,
+    event: sys::bus_rebalance,
+    partitions: *const sys::bus_assignment,
+    count: usize,
+) {
+    // SAFETY: `context` is `State::callbacks`, and the partitions are valid during this call.
+    let (callbacks, partitions) =
+        unsafe { (&*context.cast::<Callbacks>(), from_c(partitions, count)) };
+    let event = match event {
+        sys::BUS_ASSIGNED => RebalanceEvent::Assigned,
+        sys::BUS_REVOKED => RebalanceEvent::Revoked,
+        _ => RebalanceEvent::Lost,
+    };
+    if let Some(callback) = &mut *callbacks.on_rebalance.borrow_mut() {
+        callbacks.run(|| callback(&Rebalance { raw: Raw(raw), event, partitions }));
+    }
+}
+
+unsafe extern "C" fn reset(
+    context: *mut c_void,
+    topic: *const c_char,
+    partition: i32,
+    from: i64,
+    to: i64,
+) {
+    // SAFETY: `context` is `State::callbacks`, and the name is valid during this call.
+    let (callbacks, topic) = unsafe { (&*context.cast::<Callbacks>(), to_string(topic)) };
+    if let Some(callback) = &mut *callbacks.on_reset.borrow_mut() {
+        callbacks.run(|| callback(&TopicPartition::new(topic, partition, from), to));
+    }
+}
+
+struct PendingCommit(Rc<Callbacks>, CommitCallback);
+
+unsafe extern "C" fn committed(
+    context: *mut c_void,
+    _: *mut sys::bus_consumer,
+    rc: c_int,
+    offsets: *const sys::bus_assignment,
+    count: usize,
+) {
+    let result = check_unit(rc);
+    // SAFETY: libbus calls this once with the box that `start_commit` passed, and valid offsets.
+    let (pending, offsets) =
+        unsafe { (Box::from_raw(context.cast::<PendingCommit>()), from_c(offsets, count)) };
+    let PendingCommit(callbacks, callback) = *pending;
+    callbacks.run(|| callback(result, &offsets));
+}
+
+struct State {
+    raw: Raw,
+    callbacks: Rc<Callbacks>,
+    records: Vec<Record>, // the valid ones
+    _bus: Bus,
+}
+
+// SAFETY: Any thread may use a consumer, one at a time. The application's callbacks are `Send`, and
+// all clones of the `Rc` belong to this consumer and move with it.
+unsafe impl Send for State {}
+
+impl State {
+    /// Moves back before the last poll's records, so that they do not count as processed.
+    fn rewind(&mut self) {
+        if let Some(Record(first)) = self.records.first() {
+            // SAFETY: The record is valid, and is not borrowed.
+            unsafe { sys::bus_seek(self.raw.0, first.topic, first.partition, first.offset) };
+        }
+        self.records.clear();
+    }
+
+    #[inline]
+    fn resume_panic(&mut self) {
+        if self.callbacks.panic.borrow().is_caught() {
+            self.rewind();
+            self.callbacks.panic.take().resume();
+        }
+    }
+
+    fn close(&mut self) {
+        self.records.clear();
+        self.callbacks.waker.disconnect();
+        let mut raw = std::mem::replace(&mut self.raw.0, null_mut());
+        // SAFETY: No record is borrowed and no waker is running. A null pointer is ignored.
+        unsafe { sys::bus_consumer_close(&mut raw) };
+    }
+}
+
+impl Drop for State {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+/// A consumer. It may move to another thread, but threads cannot share it:
+///
+/// ```compile_fail,E0277
+/// # fn f(consumer: shmbus::Consumer) {
+/// std::thread::scope(|scope| drop(scope.spawn(|| consumer.commit())));
+/// # }
+/// ```
+///
+/// The calls that take `&mut self` end the borrow of its records. Its callbacks run within
+/// [`poll`](Self::poll), [`unsubscribe`](Self::unsubscribe) and the close. If a callback panics,
+/// the enclosing call resumes the panic, and no record is lost.
+///
+/// Dropping it is like [`close`](Self::close), but ignores panics of callbacks. If it is dropped
+/// because of a panic, the records of the last poll are not committed automatically.
+pub struct Consumer(Resource<State>);
+
+debug_as_name!(Consumer, Rebalance, Waker);
+
+impl Drop for Consumer {
+    fn drop(&mut self) {
+        if std::thread::panicking() && permit_call().is_ok() {
+            self.0.rewind();
+        }
+    }
+}
+
+impl Consumer {
+    /// Opens a consumer with no partitions. Does not block.
+    pub fn new(bus: &Bus, config: &Config) -> Result<Self> {
+        permit_call()?;
+        let mut raw = null_mut();
+        // SAFETY: `State` keeps the connection open. The configuration is copied.
+        check(unsafe { sys::bus_consumer_open(bus.as_raw(), config.to_c()?.raw, &mut raw) })?;
+        let waker = WakeState { raw: AtomicPtr::new(raw), callers: AtomicUsize::new(0) };
+        let callbacks = Rc::new(Callbacks {
+            on_rebalance: RefCell::default(),
+            on_reset: RefCell::default(),
+            panic: RefCell::default(),
+            waker: Waker(Arc::new(waker)),
+        });
+        let context = Rc::as_ptr(&callbacks) as *mut c_void;
+        // SAFETY: `State` drops `callbacks` after the consumer is closed.
+        unsafe {
+            sys::bus_on_rebalance(raw, Some(rebalanced), context);
+            sys::bus_on_reset(raw, Some(reset), context);
+        }
+        let records = Vec::with_capacity(RECORDS_MAX);
+        Ok(Self(Resource::new(State { raw: Raw(raw), callbacks, records, _bus: bus.clone() })))
+    }
+
+    /// Returns the C handle for a call that invalidates the records.
+    #[inline]
+    fn invalidate(&mut self) -> Result<*mut sys::bus_consumer> {
+        let raw = self.0.raw.get()?;
+        self.0.records.clear();
+        Ok(raw)
+    }
+
+    /// Replaces the assignment. [`TopicPartition::all`] includes partitions added later.
+    pub fn assign(&mut self, partitions: &[TopicPartition]) -> Result<()> {
+        let partitions = Assignments::new(partitions)?;
+        let raw = self.invalidate()?;
+        // SAFETY: The consumer is open, and no record is borrowed.
+        check_unit(unsafe { sys::bus_assign(raw, partitions.0.as_ptr(), partitions.0.len()) })
+    }
+
+    /// Joins the group `group.id`, or changes the subscription. A name that starts with `^` is a
+    /// POSIX extended regular expression. Partitions are assigned within [`poll`](Self::poll).
+    pub fn subscribe(&mut self, topics: &[&str]) -> Result<()> {
+        let names = topics.iter().map(|topic| c_string(topic)).collect::<Result<Vec<_>>>()?;
+        let pointers: Vec<_> = names.iter().map(|name| name.as_ptr()).collect();
+        // SAFETY: The consumer is open, and the names are borrowed only for the call.
+        check_unit(unsafe {
+            sys::bus_subscribe(self.0.raw.get()?, pointers.as_ptr(), topics.len())
+        })
+    }
+
+    /// Revokes all partitions and leaves the group.
+    pub fn unsubscribe(&mut self) -> Result<()> {
+        // SAFETY: The consumer is open, and no record is borrowed.
+        let result = check_unit(unsafe { sys::bus_unsubscribe(self.invalidate()?) });
+        self.0.resume_panic();
+        result
+    }
+
+    /// Returns up to 500 records of one partition, or fewer with `max.poll.records`. If there are
+    /// none, waits up to `timeout`; `None` is no limit. The result is empty after a timeout or a
+    /// [`Waker::wake`].
+    #[inline]
+    pub fn poll(&mut self, timeout: impl Into<Option<Duration>>) -> Result<Records<'_>> {
+        let timeout = timeout_ms(timeout.into());
+        let raw = self.invalidate()?;
+        let buffer = self.0.records.as_mut_ptr().cast();
+        // SAFETY: The buffer has room for RECORDS_MAX records, and libbus initializes `count`.
+        let result = check(unsafe { sys::bus_poll(raw, buffer, RECORDS_MAX as c_int, timeout) })
+            .map(|count| unsafe { self.0.records.set_len(count as usize) });
+        self.0.resume_panic();
+        result.map(|()| Records { consumer: self, records: &self.0.records })
+    }
+
+    /// Sets the position in an assigned partition to an offset,
+    /// [`OFFSET_BEGINNING`](crate::OFFSET_BEGINNING) or [`OFFSET_END`](crate::OFFSET_END).
+    pub fn seek(&mut self, topic: &str, partition: i32, offset: i64) -> Result<()> {
+        Raw(self.invalidate()?).seek(sys::bus_seek, topic, partition, offset)
+    }
+
+    /// Seeks to the first record at or after a time, or to the end if there is none.
+    pub fn seek_time(&mut self, topic: &str, partition: i32, timestamp_ms: i64) -> Result<()> {
+        Raw(self.invalidate()?).seek(sys::bus_seek_time, topic, partition, timestamp_ms)
+    }
+
+    /// Returns the offset of the next record that a poll will return for a partition.
+    pub fn position(&self, topic: &str, partition: i32) -> Result<i64> {
+        self.0.raw.offset(sys::bus_position, topic, partition)
+    }
+
+    /// Returns the end offset of an assigned partition at the consumer's `isolation.level`.
+    pub fn end_offset(&self, topic: &str, partition: i32) -> Result<i64> {
+        self.0.raw.offset(sys::bus_end_offset, topic, partition)
+    }
+
+    /// Excludes a partition from polls until [`resume`](Self::resume).
+    pub fn pause(&self, topic: &str, partition: i32) -> Result<()> {
+        let (raw, topic) = (self.0.raw.get()?, c_string(topic)?);
+        // SAFETY: The consumer is open, and the call keeps its records valid.
+        check_unit(unsafe { sys::bus_pause(raw, topic.as_ptr(), partition) })
+    }
+
+    /// Resumes polling of a paused partition.
+    pub fn resume(&self, topic: &str, partition: i32) -> Result<()> {
+        let (raw, topic) = (self.0.raw.get()?, c_string(topic)?);
+        // SAFETY: As in `pause`.
+        check_unit(unsafe { sys::bus_resume(raw, topic.as_ptr(), partition) })
+    }
+
+    /// Commits the positions of all partitions, and waits until they are on stable storage.
+    pub fn commit(&self) -> Result<()> {
+        self.0.raw.commit()
+    }
+
+    /// Commits the given offsets, each of which is that of the next record to read, and waits.
+    pub fn commit_offsets(&self, offsets: &[TopicPartition]) -> Result<()> {
+        self.0.raw.commit_offsets(offsets)
+    }
+
+    /// Commits the given offsets, or the positions of all partitions for `None`, without waiting.
+    /// Unless this call fails, `done` later receives the outcome and the offsets.
+    pub fn commit_async(
+        &self,
+        offsets: Option<&[TopicPartition]>,
+        done: impl FnOnce(Result<()>, &[TopicPartition]) + Send + 'static,
+    ) -> Result<()> {
+        self.start_commit(offsets, Box::new(done))
+    }
+
+    fn start_commit(&self, offsets: Option<&[TopicPartition]>, done: CommitCallback) -> Result<()> {
+        let raw = self.0.raw.get()?;
+        let offsets = offsets.map(Assignments::new).transpose()?;
+        let (list, count) = offsets.as_ref().map_or((null(), 0), |o| (o.0.as_ptr(), o.0.len()));
+        let pending = Box::into_raw(Box::new(PendingCommit(self.0.callbacks.clone(), done)));
+        // SAFETY: As in `pause`. On success, `committed` frees the box; on failure, it never runs.
+        unsafe {
+            let rc = sys::bus_commit_async(raw, list, count, Some(committed), pending.cast());
+            let result = check_unit(rc);
+            if result.is_err() {
+                drop(Box::from_raw(pending));
+            }
+            result
+        }
+    }
+
+    /// Fetches the group's committed offset for a partition, if it has one.
+    pub fn committed(&self, topic: &str, partition: i32) -> Result<Option<i64>> {
+        self.0.raw.committed(topic, partition)
+    }
+
+    /// Sets the callback for changes to the member's assignment.
+    pub fn on_rebalance(&mut self, callback: impl FnMut(&Rebalance) + Send + 'static) {
+        self.0.callbacks.on_rebalance.replace(Some(Box::new(callback)));
+    }
+
+    /// Sets the callback for resets of a position, as when retention has deleted unread records.
+    /// It receives the old position and the new offset.
+    pub fn on_reset(&mut self, callback: impl FnMut(&TopicPartition, i64) + Send + 'static) {
+        self.0.callbacks.on_reset.replace(Some(Box::new(callback)));
+    }
+
+    /// Returns a descriptor for an event loop. When it is readable, poll with a timeout of zero
+    /// until there are no records. It stays the same and open as long as the consumer.
+    pub fn fd(&self) -> Result<BorrowedFd<'_>> {
+        // SAFETY: As in `pause`. The consumer owns the descriptor.
+        unsafe { Ok(BorrowedFd::borrow_raw(check(sys::bus_consumer_fd(self.0.raw.get()?))?)) }
+    }
+
+    /// Returns a handle with which another thread or a signal handler can interrupt a poll.
+    pub fn waker(&self) -> Waker {
+        self.0.callbacks.waker.clone()
+    }
+
+    /// Returns how an assigned partition is currently read.
+    pub fn path(&self, topic: &str, partition: i32) -> Result<Path> {
+        let (raw, topic) = (self.0.raw.get()?, c_string(topic)?);
+        // SAFETY: As in `pause`. The reason is static.
+        unsafe { Path::query(|why| sys::bus_consumer_path(raw, topic.as_ptr(), partition, why)) }
+    }
+
+    /// Returns what the consumer has done since it was opened.
+    pub fn counters(&self) -> Result<sys::bus_consumer_counters> {
+        let mut counters = Default::default();
+        // SAFETY: As in `pause`.
+        unsafe { sys::bus_consumer_get_counters(self.0.raw.get()?, &mut counters) };
+        Ok(counters)
+    }
+
+    /// Leaves the group and closes the consumer. With `enable.auto.commit`, commits the positions
+    /// first.
+    pub fn close(mut self) {
+        if permit_call().is_ok() {
+            self.0.close();
+            self.0.resume_panic();
+        }
+    }
+}

@@ -1,0 +1,30 @@
+// SPDX-License-Identifier: Apache-2.0
+#![doc = include_str!("../../README.md")]
+#![warn(missing_docs, missing_debug_implementations, unsafe_op_in_unsafe_fn)]
+
+mod admin;
+mod client;
+mod consumer;
+mod context;
+mod error;
+mod loan;
+mod message;
+mod producer;
+mod record;
+
+pub use admin::{
+    Admin, CommittedOffset, GroupInfo, MemberInfo, PartitionInfo, PartitionOffsets, TopicInfo,
+    TopicOptions,
+};
+pub use client::{
+    Bus, Config, LogLevel, Path, TopicPartition, ALL_PARTITIONS, OFFSET_BEGINNING, OFFSET_END,
+};
+pub use consumer::{Consumer, Rebalance, RebalanceEvent, Waker};
+pub use error::{Error, ErrorCode, Result};
+pub use loan::Loan;
+pub use message::{Delivery, Headers, Message};
+pub use producer::{Producer, Topic};
+pub use record::{Header, OwnedRecord, Record, Records};
+
+/// The C interface, for the functions that this crate omits; see [`Bus::as_raw`].
+pub use shmbus_sys as sys;

@@ -1,0 +1,282 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The producer and its topics.
+
+use crate::client::timeout_ms;
+use crate::context::{debug_as_name, CaughtPanic, Context, Resource};
+use crate::error::{c_string, check, check_unit};
+use crate::{loan, sys, Bus, Config, Delivery, Error, ErrorCode, Loan, Message, Path, Result};
+use std::mem;
+use std::os::raw::{c_int, c_void};
+use std::ptr::null_mut;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+type DeliveryCallback = Box<dyn FnMut(usize, Result<Delivery>) + Send>;
+
+#[derive(Default)]
+struct Reports {
+    callback: Option<DeliveryCallback>,
+    panic: CaughtPanic,
+}
+
+fn lock(reports: &Mutex<Reports>) -> MutexGuard<'_, Reports> {
+    reports.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+unsafe extern "C" fn deliver(
+    context: *mut c_void,
+    opaque: *mut c_void,
+    delivery: *const sys::bus_delivery,
+) {
+    // SAFETY: `context` is `Shared::reports`, and `delivery` is valid during this call.
+    let (reports, delivery) = unsafe { (&*context.cast::<Mutex<Reports>>(), &*delivery) };
+    let result = check(delivery.error).map(|_| Delivery::from_c(delivery));
+    let outer = Context::Delivery.enter();
+    if let Reports { callback: Some(callback), panic } = &mut *lock(reports) {
+        panic.run(|| callback(opaque as usize, result));
+    }
+    outer.enter();
+}
+
+/// The C producer. Topics share it, so that a send needs no lock against a concurrent close.
+struct Shared {
+    raw: *mut sys::bus_producer,
+    is_closed: AtomicBool, // relaxed: `raw` stays valid either way
+    reports: Arc<Mutex<Reports>>,
+    _bus: Bus,
+}
+
+// SAFETY: Any thread may use a producer, also concurrently. Only `drop` needs exclusive access.
+unsafe impl Send for Shared {}
+// SAFETY: As above.
+unsafe impl Sync for Shared {}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        // SAFETY: No topic or loan is left, and `Resource` runs this outside of callbacks.
+        unsafe { sys::bus_producer_close(&mut self.raw, 0) };
+    }
+}
+
+/// The reference of the `Producer` itself, which is `None` after the close.
+struct Owner(Option<Arc<Resource<Shared>>>);
+
+impl Owner {
+    fn close(&mut self, timeout: Option<Duration>) -> (Result<()>, CaughtPanic) {
+        let shared = match self.0.take() {
+            Some(shared) => shared,
+            None => return (Ok(()), CaughtPanic::default()),
+        };
+        // SAFETY: The producer is open, and the callers ensure that the context is `Ready`.
+        let result = check_unit(unsafe { sys::bus_flush(shared.raw, timeout_ms(timeout)) });
+        shared.is_closed.store(true, Ordering::Relaxed);
+        let reports = shared.reports.clone();
+        drop(shared);
+        // The callback may own a topic, which would otherwise keep the producer alive.
+        let reports = mem::take(&mut *lock(&reports));
+        (result, reports.panic)
+    }
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        drop(self.close(None));
+    }
+}
+
+/// A producer. Threads may share it.
+///
+/// Dropping it is like `close(None)`, but ignores errors. Call [`close`](Self::close) or
+/// [`flush`](Self::flush) to learn whether all records were delivered.
+pub struct Producer(Resource<Owner>);
+
+debug_as_name!(Producer, Topic);
+
+impl Producer {
+    /// Opens a producer. Does not block.
+    pub fn new(bus: &Bus, config: &Config) -> Result<Self> {
+        Self::open(bus, config, None)
+    }
+
+    /// Opens a producer that reports the outcome of each record that [`Topic::send_async`] or
+    /// [`Topic::send_many`] accepted, in order within each partition.
+    ///
+    /// `on_delivery` receives [`Message::opaque`] and the outcome. It runs on libbus's thread or
+    /// within a call to the producer, and must not block. It may call `send_async`; other calls on
+    /// producers fail. If it panics, the next `flush` or `close` resumes the panic.
+    pub fn with_delivery_callback(
+        bus: &Bus,
+        config: &Config,
+        on_delivery: impl FnMut(usize, Result<Delivery>) + Send + 'static,
+    ) -> Result<Self> {
+        Self::open(bus, config, Some(Box::new(on_delivery)))
+    }
+
+    fn open(bus: &Bus, config: &Config, callback: Option<DeliveryCallback>) -> Result<Self> {
+        Context::Ready.permit()?;
+        let mut raw = null_mut();
+        // SAFETY: `Shared` keeps the connection open. The configuration is copied.
+        check(unsafe { sys::bus_producer_open(bus.as_raw(), config.to_c()?.raw, &mut raw) })?;
+        let has_callback = callback.is_some();
+        let reports = Arc::new(Mutex::new(Reports { callback, panic: CaughtPanic::default() }));
+        if has_callback {
+            let context = Arc::as_ptr(&reports) as *mut c_void;
+            // SAFETY: `Shared` drops `reports` after the producer is closed.
+            unsafe { sys::bus_producer_on_delivery(raw, Some(deliver), context) };
+        }
+        let shared = Shared { raw, is_closed: AtomicBool::new(false), reports, _bus: bus.clone() };
+        Ok(Self(Resource::new(Owner(Some(Arc::new(Resource::new(shared)))))))
+    }
+
+    fn shared(&self) -> Result<&Arc<Resource<Shared>>> {
+        Context::Ready.permit()?;
+        let Owner(shared) = &*self.0;
+        Ok(shared.as_ref().expect("closing consumes the producer"))
+    }
+
+    /// Looks up a topic. Fails with [`ErrorCode::UNKNOWN_TOPIC_OR_PARTITION`] if it does not exist.
+    pub fn topic(&self, name: &str) -> Result<Topic> {
+        let producer = self.shared()?.clone();
+        let mut raw = null_mut();
+        // SAFETY: `TopicState` keeps the producer open.
+        check(unsafe {
+            sys::bus_producer_topic(producer.raw, c_string(name)?.as_ptr(), &mut raw)
+        })?;
+        Ok(Topic(Arc::new(Resource::new(TopicState { raw, producer }))))
+    }
+
+    /// Waits until all earlier records are acknowledged or have failed. `None` is no time limit.
+    /// Fails with [`ErrorCode::TIMED_OUT`] or the first delivery error since the previous flush.
+    pub fn flush(&self, timeout: impl Into<Option<Duration>>) -> Result<()> {
+        let timeout = timeout_ms(timeout.into());
+        let shared = self.shared()?;
+        // SAFETY: The producer is open.
+        let result = check_unit(unsafe { sys::bus_flush(shared.raw, timeout) });
+        let panic = mem::take(&mut lock(&shared.reports).panic);
+        panic.resume();
+        result
+    }
+
+    /// Flushes and closes the producer, and fails like [`flush`](Self::flush). The delivery
+    /// callback does not run afterwards. After a timeout, the remaining records may or may not
+    /// reach the log, and are reported only if the producer has no [`Topic`] left.
+    pub fn close(mut self, timeout: impl Into<Option<Duration>>) -> Result<()> {
+        Context::Ready.permit()?;
+        let (result, panic) = self.0.close(timeout.into());
+        panic.resume();
+        result
+    }
+
+    /// Returns what the producer has done since it was opened.
+    pub fn counters(&self) -> Result<sys::bus_producer_counters> {
+        let mut counters = Default::default();
+        // SAFETY: The producer is open.
+        unsafe { sys::bus_producer_get_counters(self.shared()?.raw, &mut counters) };
+        Ok(counters)
+    }
+}
+
+struct TopicState {
+    raw: *mut sys::bus_topic,
+    producer: Arc<Resource<Shared>>,
+}
+
+// SAFETY: Any thread may use a topic, also concurrently.
+unsafe impl Send for TopicState {}
+// SAFETY: As above.
+unsafe impl Sync for TopicState {}
+
+impl Drop for TopicState {
+    fn drop(&mut self) {
+        // SAFETY: The producer is open, and `Resource` runs this outside of callbacks and loans.
+        unsafe { sys::bus_topic_close(&mut self.raw) }
+    }
+}
+
+/// A producer's handle for a topic. Threads may share or clone it. Once the producer is closed or
+/// dropped, its calls fail with [`ErrorCode::WRONG_STATE`].
+#[derive(Clone)]
+pub struct Topic(Arc<Resource<TopicState>>);
+
+impl Topic {
+    /// Returns the C handle, if the call is permitted in the `strictest` context.
+    #[inline]
+    fn raw(&self, strictest: Context) -> Result<*mut sys::bus_topic> {
+        strictest.permit()?;
+        if self.0.producer.is_closed.load(Ordering::Relaxed) {
+            return Err(Error::new(ErrorCode::WRONG_STATE, "the producer of this topic is closed"));
+        }
+        Ok(self.0.raw)
+    }
+
+    /// Sends a record and waits until it is acknowledged according to `acks`.
+    #[inline]
+    pub fn send(&self, message: &Message<'_>) -> Result<Delivery> {
+        let mut delivery = sys::bus_delivery::default();
+        // SAFETY: The topic is open, and the message's data is borrowed.
+        check(unsafe { sys::bus_send(self.raw(Context::Ready)?, &message.0, &mut delivery) })?;
+        Ok(Delivery::from_c(&delivery))
+    }
+
+    /// Queues a record. The delivery callback and [`Producer::flush`] report its outcome. If the
+    /// buffer is full, waits up to `max.block.ms` and then fails with [`ErrorCode::QUEUE_FULL`].
+    #[inline]
+    pub fn send_async(&self, message: &Message<'_>) -> Result<()> {
+        // SAFETY: As in `send`.
+        check_unit(unsafe { sys::bus_send_async(self.raw(Context::Delivery)?, &message.0) })
+    }
+
+    /// Queues records in order, in as few batches as possible, and stops at the first one that
+    /// fails. Returns the number accepted. Fails only if none was.
+    pub fn send_many(&self, messages: &[Message<'_>]) -> Result<usize> {
+        let topic = self.raw(Context::Ready)?;
+        let count = messages.len().min(c_int::MAX as usize) as c_int;
+        // SAFETY: As in `send`. A `Message` has the layout of a `bus_message`.
+        Ok(check(unsafe { sys::bus_send_many(topic, messages.as_ptr().cast(), count) })? as usize)
+    }
+
+    /// Reserves `capacity` bytes in the log, and calls `write` to fill in the value and commit it.
+    /// `message` has the other parts of the record. Returns the result of `write`.
+    ///
+    /// The loan holds the partition's append lock, so this thread's calls on producers fail until
+    /// it ends. busd revokes it after `append.lock.timeout.ms` (100 ms by default). It is aborted
+    /// unless `write` commits it, even if `write` panics or forgets it.
+    ///
+    /// ```
+    /// # use shmbus::*;
+    /// # let bus = Bus::open(&Config::new())?;
+    /// # bus.admin().ensure_topic("frames", &TopicOptions::default())?;
+    /// # let producer = Producer::new(&bus, &Config::new())?;
+    /// # let topic = producer.topic("frames")?;
+    /// let delivery = topic.loan(&Message::new().key("front"), 640 * 480, |mut frame| {
+    ///     frame.resize(640 * 480, 0)?;
+    ///     frame[320] = 255;
+    ///     frame.commit()
+    /// })?;
+    /// # Ok::<(), Error>(())
+    /// ```
+    #[inline]
+    pub fn loan<T, E: From<Error>>(
+        &self,
+        message: &Message<'_>,
+        capacity: usize,
+        write: impl FnOnce(Loan<'_>) -> Result<T, E>,
+    ) -> Result<T, E> {
+        // SAFETY: `self` is borrowed until the loan has ended.
+        unsafe { loan::Scope::run(self.raw(Context::Ready)?, message, capacity, write) }
+    }
+
+    /// Returns the last known number of partitions.
+    pub fn partitions(&self) -> Result<i32> {
+        // SAFETY: The topic is open.
+        Ok(unsafe { sys::bus_topic_partitions(self.raw(Context::Loan)?) })
+    }
+
+    /// Returns how records currently reach a partition.
+    pub fn path(&self, partition: i32) -> Result<Path> {
+        let topic = self.raw(Context::Ready)?;
+        // SAFETY: The topic is open, and the reason is static.
+        unsafe { Path::query(|reason| sys::bus_topic_path(topic, partition, reason)) }
+    }
+}

@@ -1,0 +1,188 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Consumed records, which point into the log.
+
+use crate::error::{check, to_slice, to_str};
+use crate::{sys, Consumer, Result};
+use std::{fmt, ops, slice};
+
+/// A record in the log. It is only available by a reference that borrows its consumer, so it cannot
+/// be used after the next poll:
+///
+/// ```compile_fail,E0499
+/// # fn f(mut consumer: shmbus::Consumer) -> shmbus::Result<()> {
+/// let value = consumer.poll(None)?.as_slice()[0].value();
+/// consumer.poll(None)?;
+/// println!("{value:?}");
+/// # Ok(()) }
+/// ```
+///
+/// Nor after a seek, an assignment, or the end of the consumer:
+///
+/// ```compile_fail,E0505
+/// # fn f(mut consumer: shmbus::Consumer) -> shmbus::Result<()> {
+/// let records = consumer.poll(None)?;
+/// drop(consumer);
+/// println!("{:?}", records[0]);
+/// # Ok(()) }
+/// ```
+///
+/// Use [`copy`](Self::copy) to keep a record.
+#[repr(transparent)]
+pub struct Record(pub(crate) sys::bus_record);
+
+// SAFETY: A record refers to immutable bytes, which any thread may read.
+unsafe impl Sync for Record {}
+
+impl Record {
+    /// Returns the name of the topic.
+    pub fn topic(&self) -> &str {
+        // SAFETY: Here and below, the pointers are valid while the consumer is borrowed.
+        unsafe { to_str(self.0.topic) }
+    }
+
+    /// Returns the partition.
+    #[inline]
+    pub fn partition(&self) -> i32 {
+        self.0.partition
+    }
+
+    /// Returns the offset in the partition.
+    #[inline]
+    pub fn offset(&self) -> i64 {
+        self.0.offset
+    }
+
+    /// Returns the timestamp in milliseconds since the Unix epoch, or -1 if the record has none.
+    #[inline]
+    pub fn timestamp_ms(&self) -> i64 {
+        self.0.timestamp_ms
+    }
+
+    /// Returns the key, if the record has one.
+    #[inline]
+    pub fn key(&self) -> Option<&[u8]> {
+        // SAFETY: See `topic`.
+        unsafe { to_slice(self.0.key.cast(), self.0.key_size as usize) }
+    }
+
+    /// Returns the value, or `None` for a tombstone. It is aligned only with `value.alignment`.
+    #[inline]
+    pub fn value(&self) -> Option<&[u8]> {
+        // SAFETY: See `topic`.
+        unsafe { to_slice(self.0.value.cast(), self.0.value_size as usize) }
+    }
+
+    /// Returns the headers in order. Fails if they are corrupt.
+    pub fn headers(&self) -> Result<Vec<Header<'_>>> {
+        (0..self.0.header_count).map(|index| self.header_at(index)).collect()
+    }
+
+    /// Returns the last header with this key, if there is one. Fails if the headers are corrupt.
+    pub fn header(&self, key: &str) -> Result<Option<Header<'_>>> {
+        for index in (0..self.0.header_count).rev() {
+            let header = self.header_at(index)?;
+            if header.key == key.as_bytes() {
+                return Ok(Some(header));
+            }
+        }
+        Ok(None)
+    }
+
+    fn header_at(&self, index: i32) -> Result<Header<'_>> {
+        let mut raw = sys::bus_record_header::default();
+        // SAFETY: See `topic`. A header is valid as long as its record.
+        unsafe {
+            check(sys::bus_record_header(&self.0, index, &mut raw))?;
+            let key = to_slice(raw.key.cast(), raw.key_size).unwrap_or_default();
+            Ok(Header { key, value: to_slice(raw.value.cast(), raw.value_size) })
+        }
+    }
+
+    /// Returns a copy that does not borrow the consumer. Fails if the headers are corrupt.
+    pub fn copy(&self) -> Result<OwnedRecord> {
+        let own = |header: Header<'_>| (header.key.to_vec(), header.value.map(<[u8]>::to_vec));
+        Ok(OwnedRecord {
+            topic: self.topic().to_owned(),
+            partition: self.partition(),
+            offset: self.offset(),
+            timestamp_ms: self.timestamp_ms(),
+            key: self.key().map(<[u8]>::to_vec),
+            value: self.value().map(<[u8]>::to_vec),
+            headers: self.headers()?.into_iter().map(own).collect(),
+        })
+    }
+}
+
+impl fmt::Debug for Record {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Record({}-{} at {})", self.topic(), self.partition(), self.offset())
+    }
+}
+
+/// A header of a consumed record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Header<'a> {
+    /// The key. Kafka specifies UTF-8, but does not check it.
+    pub key: &'a [u8],
+    /// The value, which may be null.
+    pub value: Option<&'a [u8]>,
+}
+
+/// A copy of a record, which owns its data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OwnedRecord {
+    /// The name of the topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// The offset in the partition.
+    pub offset: i64,
+    /// Milliseconds since the Unix epoch, or -1 if the record has no timestamp.
+    pub timestamp_ms: i64,
+    /// The key, if the record has one.
+    pub key: Option<Vec<u8>>,
+    /// The value, or `None` for a tombstone.
+    pub value: Option<Vec<u8>>,
+    /// The keys and values of the headers, in order.
+    pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+}
+
+/// The result of one poll: records from one partition, in the order of offsets.
+#[derive(Clone, Copy, Debug)]
+pub struct Records<'c> {
+    pub(crate) consumer: &'c Consumer,
+    pub(crate) records: &'c [Record],
+}
+
+impl<'c> Records<'c> {
+    /// Returns the records.
+    #[inline]
+    pub fn as_slice(&self) -> &'c [Record] {
+        self.records
+    }
+
+    /// Returns the consumer, for the calls that keep the records valid, such as a commit.
+    #[inline]
+    pub fn consumer(&self) -> &'c Consumer {
+        self.consumer
+    }
+}
+
+impl ops::Deref for Records<'_> {
+    type Target = [Record];
+
+    #[inline]
+    fn deref(&self) -> &[Record] {
+        self.records
+    }
+}
+
+impl<'c> IntoIterator for Records<'c> {
+    type Item = &'c Record;
+    type IntoIter = slice::Iter<'c, Record>;
+
+    #[inline]
+    fn into_iter(self) -> Self::IntoIter {
+        self.records.iter()
+    }
+}

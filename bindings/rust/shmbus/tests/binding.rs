@@ -1,0 +1,375 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Tests the crate against the busd at `$BUS_SOCKET`. Each test has a topic of its own.
+
+use shmbus::*;
+use std::io::Write;
+use std::panic::{catch_unwind, AssertUnwindSafe};
+use std::sync::{mpsc, Arc, Mutex};
+use std::time::Duration;
+use std::{mem, thread};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+struct Fixture {
+    name: &'static str,
+    bus: Bus,
+    producer: Producer,
+    topic: Topic,
+}
+
+impl Fixture {
+    fn new(name: &'static str) -> Result<Self> {
+        let bus = Bus::open(&Config::new())?;
+        bus.admin()
+            .create_topic(name, &TopicOptions { partitions: Some(1), ..Default::default() })?;
+        let producer = Producer::new(&bus, &Config::new().set("acks", 1))?;
+        Ok(Self { name, bus, topic: producer.topic(name)?, producer })
+    }
+
+    /// Also writes the values "a", "b" and "c" in one batch, at the times 1000, 2000 and 3000.
+    fn with_three(name: &'static str) -> Result<Self> {
+        let this = Self::new(name)?;
+        let message =
+            |(value, time): (&'static str, i64)| Message::new().value(value).timestamp_ms(time);
+        let messages = [("a", 1000), ("b", 2000), ("c", 3000)].map(message);
+        assert_eq!(this.topic.send_many(&messages)?, 3);
+        this.producer.flush(None)?;
+        Ok(this)
+    }
+
+    fn reader(&self) -> Result<Consumer> {
+        let mut consumer = Consumer::new(&self.bus, &Config::new())?;
+        consumer.assign(&[TopicPartition::all(self.name)])?;
+        Ok(consumer)
+    }
+}
+
+fn first(consumer: &mut Consumer) -> Result<String> {
+    loop {
+        if let Some(record) = consumer.poll(None)?.first() {
+            return Ok(String::from_utf8(record.value().unwrap().to_vec()).unwrap());
+        }
+    }
+}
+
+#[track_caller]
+fn fails<T: std::fmt::Debug>(code: ErrorCode, result: Result<T>) {
+    let error = result.unwrap_err();
+    assert_eq!(error.code(), code, "{error}");
+}
+
+#[track_caller]
+fn refused<T: std::fmt::Debug>(result: Result<T>) {
+    fails(ErrorCode::WRONG_STATE, result);
+}
+
+/// Checks that `action` ends with `panic!("ours")`, and not with a failed assertion.
+#[track_caller]
+fn panics<T: std::fmt::Debug>(action: impl FnOnce() -> T) {
+    let payload = catch_unwind(AssertUnwindSafe(action)).unwrap_err();
+    assert_eq!(payload.downcast_ref(), Some(&"ours"));
+}
+
+#[test]
+fn thread_safety_follows_libbus() {
+    fn shared<T: Send + Sync>() {}
+    fn movable<T: Send>() {}
+    shared::<(Bus, Admin, Producer, Topic, Waker, Message, Headers, &Record, Error)>();
+    movable::<Consumer>();
+}
+
+#[test]
+fn records_keep_their_parts() -> Result<()> {
+    let f = Fixture::new("parts")?;
+    let headers = Headers::new().with("a", "1")?.with("a", "")?.with_null("null")?;
+    let sent =
+        f.topic.send(&Message::new().key("k").value("").headers(&headers).timestamp_ms(0))?;
+    assert_eq!(sent, Delivery { partition: 0, offset: 0, timestamp_ms: 0 });
+    f.topic.send_async(&Message::new())?;
+    let mut consumer = f.reader()?;
+    let records = consumer.poll(PATIENCE)?;
+    assert_eq!(records.consumer().position(f.name, 0)?, 1);
+    let record = &records[0];
+    assert_eq!((record.topic(), record.offset(), record.timestamp_ms()), (f.name, 0, 0));
+    assert_eq!((record.key(), record.value()), (Some(&b"k"[..]), Some(&b""[..])));
+    assert_eq!(record.header("a")?.unwrap().value, Some(&b""[..]));
+    assert_eq!((record.header("null")?.unwrap().value, record.header("none")?), (None, None));
+    let copy = record.copy()?;
+    let tombstone = &consumer.poll(PATIENCE)?[0];
+    assert_eq!((tombstone.key(), tombstone.value()), (None, None));
+    assert_eq!(copy.headers[0], (b"a".to_vec(), Some(b"1".to_vec())));
+    assert_eq!((consumer.path(f.name, 0)?, f.topic.path(0)?), (Path::Direct, Path::Direct));
+    assert_eq!((consumer.counters()?.records, f.producer.counters()?.records), (2, 2));
+    Ok(())
+}
+
+#[test]
+fn errors_have_code_and_text() -> Result<()> {
+    let error = Bus::open(&Config::new().set("socket.path", "/nonexistent/bus.sock")).unwrap_err();
+    assert!(matches!(error.code(), ErrorCode::DAEMON_UNAVAILABLE) && error.code().is_retriable());
+    assert!(error.to_string().contains("/nonexistent"), "{error}");
+    let f = Fixture::new("errors")?;
+    fails(ErrorCode::INVALID_CONFIG, Producer::new(&f.bus, &Config::new().set("acks", "some")));
+    fails(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, f.producer.topic("absent"));
+    fails(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, f.topic.send(&Message::new().partition(1)));
+    fails(ErrorCode::INVALID_ARGUMENT, f.producer.topic("errors\0"));
+    fails(ErrorCode::INVALID_ARGUMENT, Headers::new().with("a\0b", ""));
+    Ok(())
+}
+
+const REAL_VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "\0");
+thread_local!(static VERSION: std::cell::Cell<&'static str> = REAL_VERSION.into());
+
+/// Replaces libbus's function. The documentation tests use the real one.
+#[no_mangle]
+extern "C" fn bus_version() -> *const u8 {
+    VERSION.with(|version| version.get().as_ptr())
+}
+
+#[test]
+fn another_version_is_refused() {
+    let real = VERSION.with(|version| version.replace("0.10.0\0"));
+    let result = Bus::open(&Config::new());
+    VERSION.with(|version| version.set(real));
+    fails(ErrorCode::UNSUPPORTED_VERSION, result);
+}
+
+#[test]
+fn handles_may_be_dropped_in_any_order_or_forgotten() -> Result<()> {
+    let f = Fixture::new("order")?;
+    let lingering = Producer::new(&f.bus, &Config::new().set("linger.ms", 60000))?;
+    let topic = lingering.topic(f.name)?;
+    let mut consumer = f.reader()?;
+    mem::forget((f.reader()?, f.topic.clone()));
+    drop(f);
+    topic.send_async(&Message::new().value("queued"))?;
+    drop(lingering);
+    refused(topic.send(&Message::new()));
+    assert_eq!(first(&mut consumer)?, "queued");
+    let waker = consumer.waker();
+    consumer.close();
+    waker.wake();
+    Ok(())
+}
+
+#[test]
+fn loans() -> Result<()> {
+    let f = Fixture::new("loans")?;
+    let plain = Message::new();
+    fails(ErrorCode::INVALID_ARGUMENT, f.topic.loan(&plain.value("x"), 1, |loan| loan.commit()));
+    fails(ErrorCode::MESSAGE_TOO_LARGE, f.topic.loan(&plain, usize::MAX, |loan| loan.commit()));
+    f.topic.loan(&plain, 8, |loan| {
+        mem::forget(loan);
+        refused(f.topic.send_async(&plain));
+        refused(f.topic.loan(&plain, 1, |loan| loan.commit()));
+        refused(f.producer.flush(None));
+        Ok::<_, Error>(())
+    })?;
+    panics(|| f.topic.loan(&plain, 8, |_loan| -> Result<()> { panic!("ours") }));
+    let sent = f.topic.loan(&plain.key("k"), 8, |mut loan| {
+        assert_eq!((loan.as_ptr() as usize % 16, loan.len(), loan.capacity()), (0, 0, 8));
+        loan.extend_from_slice(b"ab")?;
+        fails(ErrorCode::INVALID_ARGUMENT, loan.extend_from_slice(&[0; 7]));
+        fails(ErrorCode::INVALID_ARGUMENT, loan.resize(9, 0));
+        assert_eq!(loan.write(b"cdefghijk").unwrap(), 6);
+        loan.resize(3, 0)?;
+        loan.resize(5, b'.')?;
+        loan[0] = b'A';
+        let sent = loan.commit();
+        f.topic.send(&plain.value("after"))?;
+        sent
+    })?;
+    assert_eq!(sent.offset, 0);
+    let mut consumer = f.reader()?;
+    assert_eq!((&*first(&mut consumer)?, &*first(&mut consumer)?), ("Abc..", "after"));
+    let Fixture { producer, topic, .. } = f;
+    topic.loan(&plain, 1, move |mut loan| {
+        refused(producer.close(None));
+        loan.extend_from_slice(b"z")?;
+        loan.commit()
+    })?;
+    assert_eq!(first(&mut consumer)?, "z");
+    Ok(())
+}
+
+#[test]
+fn delivery_callbacks() -> Result<()> {
+    let f = Fixture::new("delivery")?;
+    let (report, reports) = mpsc::channel();
+    let slot = Arc::new(Mutex::new(None::<Topic>));
+    let own = slot.clone();
+    let producer = Producer::with_delivery_callback(&f.bus, &Config::new(), move |id, outcome| {
+        let topic = own.lock().unwrap().clone().unwrap();
+        refused(topic.send(&Message::new()));
+        report.send((id, outcome.unwrap().offset)).unwrap();
+        if id == 10 {
+            topic.send_async(&Message::new().opaque(11)).unwrap();
+            panic!("ours");
+        }
+    })?;
+    *slot.lock().unwrap() = Some(producer.topic(f.name)?);
+    producer.topic(f.name)?.send_async(&Message::new().opaque(10))?;
+    panics(|| producer.flush(None));
+    producer.close(None)?;
+    // This ends only if the close has dropped the callback, although it owns a topic.
+    assert_eq!(reports.iter().collect::<Vec<_>>(), [(10, 0), (11, 1)]);
+    Ok(())
+}
+
+#[test]
+fn failed_deliveries_are_reported() -> Result<()> {
+    let f = Fixture::new("failed")?;
+    let (report, reports) = mpsc::channel();
+    let config = Config::new().set("linger.ms", 60000).set("direct", "never");
+    let on_delivery = move |_, outcome| report.send(outcome).unwrap();
+    let producer = Producer::with_delivery_callback(&f.bus, &config, on_delivery)?;
+    producer.topic(f.name)?.send_async(&Message::new())?;
+    f.bus.admin().delete_topic(f.name)?;
+    fails(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, producer.close(None));
+    fails(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, reports.try_recv().unwrap());
+    Ok(())
+}
+
+/// With linger.ms=0 the callback runs within the send, and otherwise on libbus's thread.
+#[test]
+fn delivery_callback_drops_its_producer() -> Result<()> {
+    let f = Fixture::new("dropping")?;
+    for linger in [0, 1] {
+        let (give, take) = mpsc::channel::<Producer>();
+        let (witness, closed) = mpsc::channel();
+        let config = Config::new().set("acks", 1).set("linger.ms", linger);
+        let producer = Producer::with_delivery_callback(&f.bus, &config, move |_, _| {
+            drop(take.recv().unwrap());
+            witness.send(()).unwrap();
+        })?;
+        let topic = producer.topic(f.name)?;
+        give.send(producer).unwrap();
+        topic.send_async(&Message::new())?;
+        drop(topic);
+        assert_eq!(closed.recv_timeout(PATIENCE), Ok(()));
+        assert_eq!(closed.recv_timeout(PATIENCE), Err(mpsc::RecvTimeoutError::Disconnected));
+    }
+    Ok(())
+}
+
+#[test]
+fn seek_pause_and_wait() -> Result<()> {
+    let f = Fixture::with_three("seek")?;
+    let mut consumer = f.reader()?;
+    consumer.seek_time(f.name, 0, 1500)?;
+    assert_eq!(first(&mut consumer)?, "b");
+    consumer.seek(f.name, 0, 2)?;
+    consumer.pause(f.name, 0)?;
+    assert!(consumer.poll(Duration::ZERO)?.is_empty());
+    assert_eq!(consumer.end_offset(f.name, 0)?, 3);
+    consumer.resume(f.name, 0)?;
+    consumer.fd()?;
+    assert_eq!(first(&mut consumer)?, "c");
+    let waker = consumer.waker();
+    let polling = thread::spawn(move || consumer.poll(Duration::MAX).map(|records| records.len()));
+    waker.wake();
+    assert_eq!(polling.join().unwrap()?, 0);
+    Ok(())
+}
+
+#[test]
+fn groups_rebalance_and_commit() -> Result<()> {
+    let Fixture { name, bus, .. } = Fixture::with_three("group")?;
+    let config = Config::new().set("group.id", name).set("enable.auto.commit", false);
+    let mut consumer = Consumer::new(&bus, &config)?;
+    let (event, events) = mpsc::channel();
+    consumer.on_rebalance(move |change| {
+        event.send(change.event()).unwrap();
+        if change.event() == RebalanceEvent::Assigned {
+            assert_eq!(
+                (change.committed(name, 0), &*change.partitions()[0].topic),
+                (Ok(None), name)
+            );
+            change.seek_time(name, 0, 2000).unwrap();
+        } else {
+            refused(change.seek(name, 0, 0));
+            change.commit().unwrap();
+        }
+    });
+    consumer.subscribe(&[name])?;
+    assert_eq!(first(&mut consumer)?, "b");
+    let members = bus.admin().describe_group(name)?.members.unwrap();
+    assert_eq!(members[0].assignment, [(name.to_owned(), 0)]);
+    consumer.commit_offsets(&[TopicPartition::new(name, 0, 1)])?;
+    assert_eq!(consumer.committed(name, 0)?, Some(1));
+    consumer.commit_async(Some(&[TopicPartition::new(name, 0, 2)]), |outcome, offsets| {
+        assert_eq!((outcome, offsets[0].offset), (Ok(()), 2));
+        panic!("ours");
+    })?;
+    panics(|| first(&mut consumer));
+    consumer.close();
+    assert!(events.iter().eq([RebalanceEvent::Assigned, RebalanceEvent::Revoked]));
+    assert_eq!(bus.admin().group_offsets(name)?[0].position.offset, 3);
+    Ok(())
+}
+
+#[test]
+fn panics_lose_no_records() -> Result<()> {
+    let Fixture { name, bus, .. } = Fixture::with_three("panics")?;
+    let config = Config::new().set("group.id", name).set("auto.commit.interval.ms", 600000);
+    let mut consumer = Consumer::new(&bus, &config)?;
+    consumer.on_rebalance(|_| panic!("ours"));
+    consumer.subscribe(&[name])?;
+    panics(|| first(&mut consumer));
+    panics(move || {
+        let mut consumer = consumer;
+        assert_eq!(first(&mut consumer).unwrap(), "a");
+        panic!("ours");
+    });
+    assert_eq!(Consumer::new(&bus, &config)?.committed(name, 0)?.unwrap_or(0), 0);
+    Ok(())
+}
+
+#[test]
+fn reset_and_log_callbacks() -> Result<()> {
+    let f = Fixture::with_three("reset")?;
+    let admin = f.bus.admin();
+    admin.delete_records(f.name, 0, 2)?;
+    let logged = Arc::new(Mutex::new(Vec::new()));
+    let log = logged.clone();
+    let bus = Bus::open_with_log(&Config::new(), move |level, _| {
+        log.lock().unwrap().push((level, admin.topics().err().map(|error| error.code())));
+        panic!("ours");
+    })?;
+    let mut consumer = Consumer::new(&bus, &Config::new())?;
+    let (reset, resets) = mpsc::channel();
+    consumer.on_reset(move |from, to| reset.send((from.offset, to)).unwrap());
+    consumer.assign(&[TopicPartition::new(f.name, 0, 0)])?;
+    assert_eq!((&*first(&mut consumer)?, resets.try_recv()), ("c", Ok((0, 2))));
+    assert!(logged.lock().unwrap().contains(&(LogLevel::Warning, Some(ErrorCode::WRONG_STATE))));
+    Ok(())
+}
+
+#[test]
+fn administration() -> Result<()> {
+    let Fixture { name, bus, .. } = Fixture::with_three("admin")?;
+    let admin = bus.admin();
+    assert!(!admin.ensure_topic(name, &TopicOptions::default())?);
+    assert!(admin.topics()?.iter().any(|topic| topic.name == name));
+    admin.add_partitions(name, 2)?;
+    assert_eq!(admin.describe_topic(name)?.partitions[1].isr.len(), 1);
+    admin.alter_topic(name, &[("retention.bytes", Some("12345678"))])?;
+    assert_eq!(admin.topic_settings(name)?["retention.bytes"], "12345678");
+    admin.alter_topic(name, &[("retention.bytes", None)])?;
+    assert_ne!(admin.topic_settings(name)?["retention.bytes"], "12345678");
+    assert_eq!(
+        (admin.find_offset(name, 0, 1500)?, admin.find_offset(name, 0, 4000)?),
+        (Some(1), None)
+    );
+    assert_eq!((admin.delete_records(name, 0, 1)?, admin.offsets(name, 0)?.end), (1, 3));
+    fails(ErrorCode::POLICY_VIOLATION, admin.compact(name));
+    let offsets = [TopicPartition::new(name, 0, 1), TopicPartition::new(name, 1, 0)];
+    admin.set_group_offsets(name, &offsets)?;
+    admin.delete_group_offsets(name, &offsets[1..])?;
+    assert!(admin.group_offsets(name)?.iter().map(|offset| offset.lag).eq([Some(2)]));
+    assert!(admin.groups()?.iter().any(|group| group.name == name));
+    fails(ErrorCode::UNKNOWN_MEMBER_ID, admin.remove_member(name, "absent"));
+    admin.delete_group(name)?;
+    fails(ErrorCode::GROUP_ID_NOT_FOUND, admin.describe_group(name));
+    Ok(())
+}
