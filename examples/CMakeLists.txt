@@ -1,0 +1,17 @@
+# SPDX-License-Identifier: Apache-2.0
+# Builds the examples in C and C++ against an installed shmbus.
+cmake_minimum_required(VERSION 3.16)
+project(shmbus-examples C CXX)
+find_package(shmbus 0.1 REQUIRED)
+
+add_executable(hello-c hello/hello.c)
+target_link_libraries(hello-c PRIVATE shmbus::bus)
+
+add_executable(orders kafkajs/consumer.c)
+target_link_libraries(orders PRIVATE shmbus::bus)
+
+add_executable(hello-cpp hello/hello.cpp)
+target_link_libraries(hello-cpp PRIVATE shmbus::shmbus)
+
+add_executable(camera frames/camera.cpp)
+target_link_libraries(camera PRIVATE shmbus::shmbus)
