@@ -7,6 +7,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/programs.h"
+#include "base/trace.h"
 #include "config/config_file.h"
 #include "daemon.h"
 #include "membership.h"
@@ -27,7 +28,7 @@ static const char help[] =
     "the foreground, logs to stderr, and needs no arguments.\n"
     "\n"
     "  --data DIR          data directory\n"
-    "  --socket PATH       Unix socket for local clients\n"
+    "  --socket PATH       Unix socket for local clients (default: $BUS_SOCKET)\n"
     "  --config FILE       configuration file (default: ~/.config/shmbus/busd.conf\n"
     "                      or /etc/shmbus/busd.conf, if it exists)\n"
     "  --set NAME=VALUE    override a setting of the file; may be repeated\n"
@@ -47,10 +48,17 @@ static const char help[] =
     "  busd --data /srv/bus --socket /run/bus.sock --set log.retention.ms=30d\n"
     "  " BUSCTL " config explain   describe all settings\n";
 
+/** The failure of a daemon is a line of its log; that of --check-config is a message to the user.
+ */
 static int
-report_failure(int rc)
+report_failure(enum config_command command, int rc)
 {
-    fprintf(stderr, "busd: %s\n", err_text());
+    if (command == CONFIG_CHECK) {
+        fprintf(stderr, "busd: %s\n", err_text());
+    } else {
+        trace_open(TRACE_ERROR);
+        trace(TRACE_ERROR, "%s", err_text());
+    }
     return rc == -BUS_ERR_INVALID_CONFIG ? EX_CONFIG : EXIT_FAILED;
 }
 
@@ -64,7 +72,7 @@ check_config(const struct config *config)
     if (rc == 0)
         rc = membership_check_config(config);
     if (rc < 0)
-        return report_failure(rc);
+        return report_failure(CONFIG_CHECK, rc);
     printf("configuration: %s\ndata: %s\nsocket: %s\nall settings are valid\n",
         config->file[0] ? config->file : "no file", data, socket);
     return EXIT_OK;
@@ -76,14 +84,14 @@ run(enum config_command command, const struct config_flags *flags, int64_t start
     static struct config config;
     int rc = config_load(flags, &config);
     if (rc < 0) {
-        report_failure(rc);
+        report_failure(command, rc);
         return EX_CONFIG;
     }
     int code;
     if (command == CONFIG_CHECK)
         code = check_config(&config);
     else if ((rc = daemon_run(&config, start_ns)) < 0)
-        code = report_failure(rc);
+        code = report_failure(command, rc);
     else
         code = EXIT_OK;
     config_fini(&config);

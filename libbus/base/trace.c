@@ -8,7 +8,11 @@
 #include <stdarg.h>
 #include <stdatomic.h>
 #include <stdbool.h>
+#include <stdint.h>
 #include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -16,27 +20,48 @@ enum { LINE_BYTES_MAX = 1024 };
 
 /* Any thread reads these. They publish no other data, so relaxed ordering is sufficient. */
 static _Atomic int level_max = -1;
-static _Atomic bool on_terminal;
+static _Atomic bool to_journal;
+
+/** A child of a service inherits JOURNAL_STREAM even if its stderr is redirected; see
+ * systemd.exec(5). */
+static bool
+stderr_is_journal(void)
+{
+    const char *stream = getenv("JOURNAL_STREAM");
+    struct stat status;
+    char own[48];
+    if (!stream || fstat(STDERR_FILENO, &status) < 0)
+        return false;
+    snprintf(own, sizeof own, "%ju:%ju", (uintmax_t)status.st_dev, (uintmax_t)status.st_ino);
+    return strcmp(stream, own) == 0;
+}
 
 void
 trace_open(enum trace_level level)
 {
-    atomic_store_explicit(&on_terminal, isatty(STDERR_FILENO) == 1, memory_order_relaxed);
+    atomic_store_explicit(&to_journal, stderr_is_journal(), memory_order_relaxed);
     atomic_store_explicit(&level_max, (int)level, memory_order_relaxed);
 }
 
 static int
 put_prefix(char *line, enum trace_level level)
 {
-    if (!atomic_load_explicit(&on_terminal, memory_order_relaxed))
+    static const char *const names[] = {[TRACE_ERROR] = "ERROR",
+        [TRACE_WARNING] = "WARNING",
+        [TRACE_NOTICE] = "NOTICE",
+        [TRACE_INFO] = "INFO",
+        [TRACE_DEBUG] = "DEBUG"};
+    if (atomic_load_explicit(&to_journal, memory_order_relaxed))
         return snprintf(line, LINE_BYTES_MAX, "<%d>", (int)level);
     struct timespec now;
     struct tm local;
     clock_gettime(CLOCK_REALTIME, &now);
     localtime_r(&now.tv_sec, &local);
-    size_t used = strftime(line, LINE_BYTES_MAX, "%H:%M:%S", &local);
-    return (int)used +
-           snprintf(line + used, LINE_BYTES_MAX - used, ".%03ld ", now.tv_nsec / NS_PER_MS);
+    size_t used = strftime(line, LINE_BYTES_MAX, "%Y-%m-%dT%H:%M:%S", &local);
+    long minutes = labs(local.tm_gmtoff) / 60;
+    return (int)used + snprintf(line + used, LINE_BYTES_MAX - used, ".%03ld%c%02ld:%02ld %s ",
+                           now.tv_nsec / NS_PER_MS, local.tm_gmtoff < 0 ? '-' : '+', minutes / 60,
+                           minutes % 60, names[level]);
 }
 
 /** Replaces control characters, so that untrusted input cannot forge a log line. */

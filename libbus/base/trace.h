@@ -18,9 +18,9 @@ enum trace_level {
 };
 
 /**
- * Enables logging to stderr up to `level`. Lines begin with a timestamp on a terminal and with a
- * priority prefix otherwise. Thread: call it before other threads exist; it may be called again at
- * any time to change the level.
+ * Enables logging to stderr up to `level`. Lines begin with the local time (RFC 3339) and the
+ * level, or with a priority prefix if stderr is the journal. Thread: call it before other threads
+ * exist; it may be called again at any time to change the level.
  */
 void trace_open(enum trace_level level);
 

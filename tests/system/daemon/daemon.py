@@ -334,10 +334,19 @@ def clean_shutdown(bus):
 
 
 def log_priorities(bus):
-    """If standard error is not a terminal, log lines have journald's priority prefixes."""
-    bus.start("--set", "log.level=debug")
+    """Log lines have a timestamp and a level, or journald's priority prefixes in the journal."""
+    bus.start("--set", "log.level=debug", env=bus.environment(extra={"TZ": "XYZ+03:30"}))
+    second = bus.run(*bus.command())
     assert bus.stop() == 0
     lines = bus.busd.err().splitlines()
+    stamp = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}"
+    assert lines and all(re.match(stamp + "-03:30 [A-Z]{4,7} ", line) for line in lines), lines
+    assert re.match(stamp + r"\S+ ERROR data directory .* in use", second.stderr), second
+    journal = 'JOURNAL_STREAM=$(stat -L -c %d:%i /proc/$$/fd/2) exec "$@"'
+    busd = bus.spawn(["sh", "-c", journal, "sh", *bus.command()], "busd", env=bus.environment())
+    busd.wait_for_line("ready in")
+    assert busd.stop() == 0
+    lines = busd.err().splitlines()
     assert lines and all(re.match(r"<[3-7]>", line) for line in lines), lines
 
 
@@ -429,7 +438,7 @@ for name, function in (
     ("a data directory in a newer format is rejected", newer_format),
     ("the service manager is notified", service_manager),
     ("SIGINT shuts down without losing records", clean_shutdown),
-    ("log lines have priorities", log_priorities),
+    ("log lines have a timestamp and a level, or a priority", log_priorities),
     ("SIGHUP reloads the settings", reload_settings),
     ("an idle busd uses little memory", idle_memory),
     ("a thousand topics", thousand_topics),

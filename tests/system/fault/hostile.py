@@ -84,7 +84,7 @@ class Fixture:
         self.reader.wait_for_lines("read", 50)
 
     def is_offline(self):
-        return re.search("^<3>victim-0: partition is offline", self.bus.busd.err(), re.M)
+        return re.search(" ERROR victim-0: partition is offline", self.bus.busd.err(), re.M)
 
     def expect_repair(self):
         """Asserts that the partition accepts records again, from existing and from new

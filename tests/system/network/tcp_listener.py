@@ -126,7 +126,7 @@ def port_taken():
         other.listen()
         port = other.getsockname()[1]
         with running_bus(listeners=f"127.0.0.1:{port},[::1]:0") as bus:
-            wait_for_log(bus, "<4>", f"127.0.0.1:{port}", "set listeners")
+            wait_for_log(bus, " WARNING ", f"127.0.0.1:{port}", "set listeners")
             bus.busctl("topic", "create", "t")
             assert [host for host, _ in bus.kafka()] == ["::1"]
             expect_served(bus)
@@ -308,7 +308,7 @@ def logs_truncated_frames():
 def logs_unknown_names():
     """Many clients retry these errors silently, so busd logs each unknown name once, with the
     client and a hint."""
-    with running_bus() as bus, client(bus) as c:
+    with running_bus(**{"auto.create.topics.enable": "false"}) as bus, client(bus) as c:
         for _ in range(3):
             response = c.request(
                 wire.METADATA, 4, struct.pack(">i", 1) + wire.text("newtopic") + b"\1"

@@ -4,7 +4,6 @@
 If busd dies during a deletion, a new topic with the same name still starts empty, and the old
 topic's files and shared memory are removed at the next startup."""
 
-import re
 
 import harness
 import history
@@ -102,7 +101,7 @@ def no_errors_logged():
             bus.busctl("topic", "delete", f"t{i}")
         wait_until_deleted(bus, "t19")
         assert bus.stop() == 0, bus.busd.tail()
-        errors = [line for line in bus.busd.err().splitlines() if re.match("<[0-3]>", line)]
+        errors = [line for line in bus.busd.err().splitlines() if " ERROR " in line]
         assert not errors, errors
 
 

@@ -7,8 +7,10 @@
 #include <fcntl.h>
 #include <pty.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 enum { CAPTURE_BYTES_MAX = 4096 };
@@ -48,12 +50,24 @@ capture_close(struct capture *capture, char text[CAPTURE_BYTES_MAX])
     return (size_t)length;
 }
 
+/** Declares the current stderr to be the journal, as systemd does. */
+static void
+set_journal_stream(void)
+{
+    struct stat status;
+    char stream[48];
+    CU_ASSERT_EQUAL_FATAL(fstat(STDERR_FILENO, &status), 0);
+    snprintf(stream, sizeof stream, "%ju:%ju", (uintmax_t)status.st_dev, (uintmax_t)status.st_ino);
+    setenv("JOURNAL_STREAM", stream, 1);
+}
+
 static void
 test_levels(void)
 {
     struct capture capture;
     char text[CAPTURE_BYTES_MAX];
     capture_open(&capture);
+    set_journal_stream();
     trace_open(TRACE_WARNING);
     trace(TRACE_ERROR, "one %d", 1);
     trace(TRACE_WARNING, "two");
@@ -91,6 +105,7 @@ test_one_line(void)
     struct capture capture;
     char text[CAPTURE_BYTES_MAX];
     capture_open(&capture);
+    set_journal_stream();
     trace_open(TRACE_INFO);
     trace(TRACE_INFO, "group %s", "g\n<3>\x1b[2Jmade up\x7f \xc3\xa4");
     trace_open((enum trace_level) - 1);
@@ -98,13 +113,14 @@ test_one_line(void)
     CU_ASSERT_STRING_EQUAL(text, "<6>group g?<3>?[2Jmade up? \xc3\xa4\n");
 }
 
-/* A terminal gets a timestamp instead of journald's priority prefix. */
+/* Anything but the journal gets a timestamp and a level, even if JOURNAL_STREAM is inherited. */
 static void
 test_terminal(void)
 {
     char text[CAPTURE_BYTES_MAX];
     int reader, terminal, length = 0;
     CU_ASSERT_EQUAL_FATAL(openpty(&reader, &terminal, NULL, NULL, NULL), 0);
+    setenv("JOURNAL_STREAM", "1:1", 1);
     int saved_stderr = redirect_stderr(terminal);
     trace_open(TRACE_INFO);
     trace(TRACE_INFO, "one");
@@ -112,8 +128,8 @@ test_terminal(void)
     dup2(saved_stderr, STDERR_FILENO);
     ssize_t n = read(reader, text, sizeof text - 1);
     text[n > 0 ? n : 0] = '\0';
-    sscanf(text, "%*2[0-9]:%*2[0-9]:%*2[0-9].%*3[0-9] one%n", &length);
-    CU_ASSERT_EQUAL(length, (int)strlen("12:34:56.789 one"));
+    sscanf(text, "%*4d-%*2d-%*2dT%*2d:%*2d:%*2d.%*3d%*1[+-]%*2d:%*2d INFO one%n", &length);
+    CU_ASSERT_EQUAL(length, (int)strlen("2026-01-02T12:34:56.789+01:00 INFO one"));
     close(saved_stderr);
     close(terminal);
     close(reader);
