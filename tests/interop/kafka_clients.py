@@ -609,7 +609,7 @@ def check_offset_before_log_start(broker, client, trimmer):
     topic = group = f"lagging-{client}"
     broker.bus.busctl("topic", "create", topic)
     broker.bus.busctl("produce", topic, stdin="a\nb\nc\nd\n")
-    broker.bus.busctl("group", "reset", group, topic, "--to", "offset", 1)
+    broker.bus.busctl("group", "reset", "--execute", group, topic, "--to", "offset", 1)
     run_steps(broker, trimmer, ["trim", topic, 0, 3])
     member = broker.start(client, "group", group=group, topics=[topic], assignor="range")
     harness.until(lambda: seen_values([member]), "a record", 60, member.tail)

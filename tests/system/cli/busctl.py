@@ -856,10 +856,10 @@ def completion():
         (("group", "reset", "--to", ""), ["beginning", "end", "offset", "time", "shift"]),
     ):
         assert candidates("busctl", *words) == expected, (words, candidates("busctl", *words))
-    bus.busctl("group", "reset", "complete-us", "complete-me", "--to", "end")
+    bus.busctl("group", "reset", "--execute", "complete-us", "complete-me", "--to", "end")
     # any client can choose a group name
     for group in "complete;touch x", "complete$(id)", "complete\n:files":
-        bus.busctl("group", "reset", group, "complete-me", "--to", "end")
+        bus.busctl("group", "reset", "--execute", group, "complete-me", "--to", "end")
     where = ("busctl", "--socket", str(bus.socket), "group")
     assert candidates(*where, "describe", "compl") == ["complete-us"]
     assert candidates(*where, "reset", "--to", "offset", "5", "compl") == ["complete-us"]

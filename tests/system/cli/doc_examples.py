@@ -127,8 +127,8 @@ def create_example_topics():
     bus.busctl("topic", "create", "greetings", "users", "packages", "logs", "payments")
     bus.busctl("topic", "create", "old-orders", "older-orders")
     for group in ("reports", "old-billing"):
-        bus.busctl("group", "reset", group, "users", "--to", "end")
-    bus.busctl("group", "reset", "billing", "old-orders", "--to", "end")
+        bus.busctl("group", "reset", "--execute", group, "users", "--to", "end")
+    bus.busctl("group", "reset", "--execute", "billing", "old-orders", "--to", "end")
     bus.busctl("consume", "-G", "tills", "-X", "group.instance.id=till-3", "-e", "users")
 
 

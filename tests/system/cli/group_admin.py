@@ -36,7 +36,7 @@ def create_with_timestamps(topic, times):
 
 
 def reset(group, *arguments, **options):
-    return bus.json("group", "reset", group, *arguments, **options)
+    return bus.json("group", "reset", "--execute", group, *arguments, **options)
 
 
 def describe(group, *arguments):
@@ -177,7 +177,9 @@ def reset_targets():
         (("@-1h",), 0),
         (("time", "2001-01-01"), 0),
     ):
-        done = bus.busctl("--json", "group", "reset", "placer", "placed", "--to", *target)
+        done = bus.busctl(
+            "--json", "group", "reset", "--execute", "placer", "placed", "--to", *target
+        )
         expected = 10 if offset is None else offset
         assert set(committed("placer").values()) == {expected}, (target, done)
         if offset is None:
@@ -203,7 +205,7 @@ def reset_scope():
     create("wide", 3), create("wider"), create("other")
     reset("scoped", "wide:0,2", "wider:1", "--to", "offset", "5")
     assert sorted(committed("scoped")) == [("wide", 0), ("wide", 2), ("wider", 1)]
-    done = bus.busctl("group", "reset", "scoped", "--to", "shift", "-1")
+    done = bus.busctl("group", "reset", "--execute", "scoped", "--to", "shift", "-1")
     assert "2 of 5 partitions: no committed offset to shift" in done.stderr, done
     assert "nothing committed" in done.stdout, done
     assert sorted(committed("scoped").values()) == [4, 4, 4]
@@ -226,7 +228,9 @@ def dry_run():
         "group made-up does not exist; the reset creates it" in done.stderr
         and "made-up" not in groups()
     ), done
-    reset("drier", "--execute", "--to", "beginning")
+    done = bus.busctl("group", "reset", "drier", "--to", "beginning")  # as from a script
+    assert "use --execute" in done.stderr and set(committed("drier").values()) == {5}, done
+    reset("drier", "--to", "beginning")
     assert set(committed("drier").values()) == {0}
     expect_failure(
         bus.busctl("group", "reset", "drier", "-n", "--execute", "--to", "end", check=False),
@@ -253,7 +257,7 @@ def below_log_start():
     (row,) = describe("shorter")["partitions"]
     assert (row["committed"], row["log_start"], row["lag"]) == (20, 50, 80), row
     for target in (("shift", "0"), ("shift", "-30"), ("offset", "7")):
-        done = bus.busctl("--json", "group", "reset", "shorter", "--to", *target)
+        done = bus.busctl("--json", "group", "reset", "--execute", "shorter", "--to", *target)
         assert "1 of 1 partitions: the offset is before the log start" in done.stderr, done
         assert '"new_offset":50' in done.stdout and '"remark":"log start"' in done.stdout, done
     assert committed("shorter") == {("short", 0): 50}
@@ -262,14 +266,13 @@ def below_log_start():
 def future():
     now = int(time.time() * 1000)
     create_with_timestamps("clock", [now - 2 * HOUR_MS, now - HOUR_MS, now - 1000])
-    done = bus.busctl(
-        "--json", "group", "reset", "clocker", "clock", "--to", "time", str(now + HOUR_MS)
-    )
+    target = ("--to", "time", str(now + HOUR_MS))
+    done = bus.busctl("--json", "group", "reset", "--execute", "clocker", "clock", *target)
     assert "is in the future" in done.stderr and "reset to the end" in done.stderr, done
     assert '"remark":"no record that recent"' in done.stdout and committed("clocker") == {
         ("clock", 0): 3
     }
-    done = bus.busctl("group", "reset", "clocker", "--to", "time", "-90m")
+    done = bus.busctl("group", "reset", "--execute", "clocker", "--to", "time", "-90m")
     assert done.stderr == "" and committed("clocker") == {("clock", 0): 1}, done
     # A record with a future timestamp is found.
     create_with_timestamps("ahead", [now, now + 3 * HOUR_MS])
@@ -283,7 +286,7 @@ def hostile_names():
     one = wire_member.Member(bus, "e\x1b[2Jvil\n", "loud", "loud", LONG_SESSION_MS)
     one.start_join()
     assert one.read_join()[0] == 0
-    done = bus.busctl("group", "reset", "loud", "--to", "end", check=False)
+    done = bus.busctl("group", "reset", "loud", "--execute", "--to", "end", check=False)
     expect_failure(done, 1, "e\\x1b[2Jvil\\n", "1 member")
     text = bus.busctl("group", "describe", "-m", "loud").stdout
     assert "\x1b" not in done.stderr + text and "e\\x1b[2Jvil\\n" in text, (done, text)

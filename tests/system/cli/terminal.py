@@ -148,10 +148,10 @@ def confirm_records_delete():
 
 
 def reset_previews_first():
-    """On a terminal, a reset is only previewed by default. Otherwise it is executed at once."""
+    """A reset is only previewed by default."""
     bus.busctl("topic", "create", "moved")
     bus.busctl("produce", "moved", stdin="a\nb\nc\n")
-    bus.busctl("group", "reset", "mover", "moved", "--to", "end")
+    bus.busctl("group", "reset", "--execute", "mover", "moved", "--to", "end")
 
     def committed():
         (one,) = bus.json("group", "describe", "mover")
@@ -173,7 +173,7 @@ def reset_previews_first():
 def confirm_group_delete():
     """Deleting groups or their offsets also prompts for confirmation."""
     bus.busctl("topic", "create", "read")
-    bus.busctl("group", "reset", "reader", "read", "--to", "end")
+    bus.busctl("group", "reset", "--execute", "reader", "read", "--to", "end")
 
     def groups():
         return [row["group"] for row in bus.json("group", "list")]
@@ -195,10 +195,10 @@ def confirm_group_delete():
         terminal.until(question)
         terminal.type(b"y\n")
         assert terminal.wait()[0] == 0 and "reader" not in groups()
-        bus.busctl("group", "reset", "reader", "read", "--to", "end")
+        bus.busctl("group", "reset", "--execute", "reader", "read", "--to", "end")
         code, shown = Terminal(*arguments, "--yes").wait()
         assert (code, shown) == (0, b"") and "reader" not in groups(), shown
-        bus.busctl("group", "reset", "reader", "read", "--to", "end")
+        bus.busctl("group", "reset", "--execute", "reader", "read", "--to", "end")
 
 
 with bus:

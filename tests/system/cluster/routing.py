@@ -111,7 +111,7 @@ def busctl_on_groups(edge):
     with wire.Client(edge.socket) as client:
         assert len({client.coordinator(group)[0] for group in groups}) > 1
     for group in groups:
-        edge.busctl("group", "reset", group, "spread", "--to", "beginning")
+        edge.busctl("group", "reset", "--execute", group, "spread", "--to", "beginning")
     lag = sum(p["end_offset"] - p["start_offset"] for p in edge.partitions("spread"))
     rows = [row for row in edge.json("group", "list") if row["group"] in groups]
     assert [(row["group"], row["lag"]) for row in rows] == [(group, lag) for group in groups], rows
@@ -360,7 +360,7 @@ def main():
         a, b, _ = brokers
         a.busctl("topic", "create", "spread", "kcat", "-p", 3, "-r", 3)
         a.busctl("topic", "create", "keyed", "-p", 3, "-r", 3, "-c", "cleanup.policy=compact")
-        a.busctl("group", "reset", "first", "spread", "--to", "beginning")
+        a.busctl("group", "reset", "--execute", "first", "spread", "--to", "beginning")
         authority = certificates.Authority(directory)
         edge = add_edge(brokers, authority)
         tap.run("busctl works on topics that are led elsewhere", busctl_on_topics, edge)

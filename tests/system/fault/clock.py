@@ -90,7 +90,7 @@ def nothing_rebalances():
         # This group has no members. By the jumping clock, its offset would be a day old.
         bus.busctl("topic", "create", "old")
         bus.busctl("produce", "old", stdin="a\nb\nc\n")
-        bus.busctl("group", "reset", "idle", "old", "--to", "end")
+        bus.busctl("group", "reset", "--execute", "idle", "old", "--to", "end")
         members = [
             bus.worker(
                 "group",

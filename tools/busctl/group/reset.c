@@ -9,7 +9,6 @@
 
 #include <stdlib.h>
 #include <string.h>
-#include <unistd.h>
 
 enum { OPT_TO = OPT_LONG, OPT_DRY_RUN, OPT_EXECUTE };
 
@@ -37,16 +36,15 @@ static const struct opt_def options[] = {
         "the new position; T is a time such as -1h, 14:00 or 2026-08-01T14:00:00Z; shift is "
         "relative to the committed offset",
         OPT_NOTHING},
-    {'n', "dry-run", NULL, "only show the new offsets; the default on a terminal", OPT_NOTHING},
-    {OPT_EXECUTE, "execute", NULL, "commit the new offsets; the default without a terminal",
-        OPT_NOTHING},
+    {'n', "dry-run", NULL, "only show the new offsets; the default", OPT_NOTHING},
+    {OPT_EXECUTE, "execute", NULL, "commit the new offsets", OPT_NOTHING},
     {0},
 };
 
 static const char *const examples[] = {
     "$0 group reset billing --to beginning",
     "$0 group reset billing orders --to time -1h --execute",
-    "$0 group reset billing orders:0,2-5 users --to offset 1000",
+    "$0 group reset billing orders:0,2-5 users --to offset 1000 --execute",
     "$0 group reset billing --to shift -100 --dry-run",
     NULL,
 };
@@ -196,16 +194,6 @@ put_moves(struct ctl *ctl, const struct reset *reset, bool executed)
     out_end(ctl->out);
 }
 
-/*
- * Any terminal counts: a user who pipes the table into a pager or redirects errors still expects a
- * preview.
- */
-static bool
-has_terminal(void)
-{
-    return isatty(STDIN_FILENO) || isatty(STDOUT_FILENO) || isatty(STDERR_FILENO);
-}
-
 static int
 reset_offsets(struct ctl *ctl, struct reset *reset, char **topics)
 {
@@ -230,11 +218,10 @@ reset_offsets(struct ctl *ctl, struct reset *reset, char **topics)
         move->status = offset_spec_resolve(&reset->spec, &reset->offsets[i], &move->offset);
     }
     print_warnings(ctl, reset);
-    bool execute = reset->execute || (!reset->dry_run && !has_terminal());
-    if (execute)
+    if (reset->execute)
         code = commit(ctl, reset);
-    put_moves(ctl, reset, execute);
-    if (!execute && !reset->dry_run) {
+    put_moves(ctl, reset, reset->execute);
+    if (!reset->execute && !reset->dry_run) {
         out_flush(ctl->out);
         ctl_note(ctl, "dry run; nothing was changed (use --execute to apply)");
     }
