@@ -318,7 +318,9 @@ libbusd_la_SOURCES += \
 	busd/api/request/request.h \
 	busd/api/request/session.h \
 	busd/api/request/throttle.c \
-	busd/api/request/throttle.h
+	busd/api/request/throttle.h \
+	busd/api/request/unsupported.c \
+	busd/api/request/unsupported.h
 
 libbusd_la_SOURCES += \
 	busd/api/data/attach_broker.c \

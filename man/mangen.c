@@ -112,6 +112,8 @@ add_integer_range(char *to, size_t capacity, const struct option *option)
     if (strcmp(option->unit, "octal") == 0)
         snprintf(to, capacity, " from %" PRIo64 " to %" PRIo64 ", octal", (uint64_t)option->min,
             (uint64_t)option->max);
+    else if (option->min == INT64_MIN)
+        to[0] = '\0';
     else if (option->max == INT64_MAX)
         snprintf(to, capacity, " of at least %" PRId64 "%s%s", option->min,
             option->unit[0] ? ", in " : "", option->unit);

@@ -6,6 +6,8 @@
 #include "controller/controller.h"
 #include "protocol/wire.h"
 
+#include <string.h>
+
 /**
  * Applies Kafka's rule for client software names and versions: alphanumeric, with dots and dashes
  * allowed inside.
@@ -55,6 +57,10 @@ handle_api_versions(struct api_request *r)
         response->error_code = BUS_ERR_INVALID_REQUEST;
         return HANDLED_DONE;
     }
+    /* Confluent's bindings replace the name of the library with their own. */
+    r->session->is_librdkafka =
+        r->header.api_version >= 3 && (strstr(request->client_software_name, "rdkafka") ||
+                                          strstr(request->client_software_name, "confluent-kafka"));
     if (r->session->listener_kind == API_LISTENER_UNIX) {
         const struct metadata_image *image = request_cluster(r);
         response->node_id = controller_node_id(r->api->deps.controller);

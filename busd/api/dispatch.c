@@ -6,6 +6,7 @@
 #include "api/request/attachments.h"
 #include "api/request/handlers.h"
 #include "api/request/throttle.h"
+#include "api/request/unsupported.h"
 #include "api/security/sasl.h"
 #include "base/err.h"
 #include "coordinator/group/coordinator.h"
@@ -14,14 +15,6 @@
 #include "runtime/clock_source.h"
 
 #include <stdlib.h>
-
-static int
-reject_unsupported(const struct api_request *r)
-{
-    return err_set(BUS_ERR_UNSUPPORTED_VERSION,
-        "API key %d version %d is not supported on this listener", r->header.api_key,
-        r->header.api_version);
-}
 
 /** Returns true for the requests that a client needs in order to authenticate. */
 static bool
@@ -89,7 +82,7 @@ handle_request(struct api_request *r, const uint8_t *frame, size_t n)
     r->info = api_find(r->header.api_key);
     request_handler *handler = handler_find(r->header.api_key);
     if (!r->info || !handler || !session_offers(r->session, r->info))
-        return reject_unsupported(r);
+        return unsupported_request(r);
     if (!r->session->authenticated && !is_allowed_before_auth(r))
         return err_set(BUS_ERR_ILLEGAL_SASL_STATE,
             "%s request before authentication: this listener requires SASL", r->info->name);
@@ -101,7 +94,7 @@ handle_request(struct api_request *r, const uint8_t *frame, size_t n)
     if (r->info->key == API_API_VERSIONS && r->header.api_version > r->info->max)
         return reject_newer_api_versions(r);
     if (!api_supports_version(r->info, r->header.api_version))
-        return reject_unsupported(r);
+        return unsupported_request(r);
     int rc = decode_body(r, frame + at, n - (size_t)at);
     if (rc < 0)
         return err_prefix(rc, "%s", r->info->name);

@@ -80,8 +80,7 @@ parse_number(const struct setting_def *def, const char *text, int64_t *number)
     char *end;
     errno = 0;
     *number = strtoll(text, &end, strcmp(def->unit, "octal") == 0 ? 8 : 10);
-    /* strtoll() accepts leading spaces and a plus sign; canonical text has neither. */
-    if (errno != 0 || end == text || !strchr("-0123456789", text[0]))
+    if (errno != 0 || end == text)
         return reject_number(def, text);
     for (const struct suffix *at = unit_suffixes(def); at->word; at++) {
         if (strcasecmp(end, at->word) != 0)
@@ -114,6 +113,9 @@ parse_bool(const struct setting_def *def, const char *text, int64_t *number)
     *number = strcasecmp(text, "true") == 0;
     if (*number == 0 && strcasecmp(text, "false") != 0)
         return err_set(BUS_ERR_INVALID_CONFIG, "%s=%s: expected true or false", def->name, text);
+    if (*number > def->max)
+        return err_set(BUS_ERR_INVALID_CONFIG, "%s=%s is not supported. %s", def->name, text,
+            def->description);
     return 0;
 }
 
@@ -129,6 +131,15 @@ find_choice(const char *choices, const char *word, size_t n)
             return -1;
         choices += length + 1;
     }
+}
+
+/** Returns the start of the choice with this index. */
+static const char *
+choice_at(const char *choices, int64_t index)
+{
+    for (int64_t i = 0; i < index; i++)
+        choices += strcspn(choices, "|") + 1;
+    return choices;
 }
 
 static int
@@ -271,8 +282,10 @@ parse_items(const struct setting_def *def, const char *text, char *list)
             n--;
         if (n > 0 && !item_is_allowed(def, text, n))
             return reject_item(def, text, n);
+        /* Choices may be given in any case, but settings_list_has() compares exactly. */
+        int64_t choice = strchr(def->unit, '|') ? find_choice(def->unit, text, n) : -1;
         if (n > 0)
-            count += list_add(list, text, n);
+            count += list_add(list, choice >= 0 ? choice_at(def->unit, choice) : text, n);
         text += length + (text[length] == ',');
     }
     if (count < def->min || count > def->max)
@@ -326,7 +339,15 @@ setting_value_parse(const struct setting_def *def, const char *text, struct sett
     if (strnlen(text, SETTING_TEXT_BYTES_MAX) == SETTING_TEXT_BYTES_MAX)
         return err_set(BUS_ERR_INVALID_CONFIG, "%s: the value is longer than %d bytes", def->name,
             SETTING_TEXT_BYTES_MAX - 1);
-    int rc = parse_any(def, text, value);
+    /* As in Kafka, spaces around a value are ignored, except that a string may need them. */
+    char trimmed[SETTING_TEXT_BYTES_MAX];
+    const char *start = text + strspn(text, " \t\r\n");
+    size_t n = strlen(start);
+    while (n > 0 && strchr(" \t\r\n", start[n - 1]))
+        n--;
+    memcpy(trimmed, start, n);
+    trimmed[n] = '\0';
+    int rc = parse_any(def, def->type == SETTING_STRING ? text : trimmed, value);
     value->set = rc == 0;
     return rc;
 }
@@ -342,9 +363,7 @@ setting_value_fini(const struct setting_def *def, struct setting_value *value)
 static const char *
 format_enum(const struct setting_def *def, int64_t number, char buffer[SETTING_FORMAT_BYTES])
 {
-    const char *at = def->unit;
-    for (int64_t i = 0; i < number; i++)
-        at += strcspn(at, "|") + 1;
+    const char *at = choice_at(def->unit, number);
     snprintf(buffer, SETTING_FORMAT_BYTES, "%.*s", (int)strcspn(at, "|"), at);
     return buffer;
 }

@@ -137,6 +137,7 @@ describe_listener(const struct tcp_endpoint *endpoint, const char *host)
         .name = endpoint->name,
         .host = endpoint->advertised ? endpoint->advertised->host : host,
         .port = advertised_port(endpoint),
+        .is_advertised = endpoint->advertised != NULL,
         .loopback = address_is_loopback(&endpoint->address),
         .tls = endpoint->spec.tls,
         .sasl = endpoint->spec.sasl,

@@ -119,13 +119,14 @@ options_of(const struct log_cache *cache, const struct topic_image *topic, int32
     const struct settings *settings = &topic->settings;
     const struct partition_info *partition = image_find_partition(topic, index);
     MUST(partition);
+    int64_t batch_bytes = settings_int(settings, TOPIC_MAX_MESSAGE_BYTES);
     struct log_options options = {
         .topic = topic->name,
         .partition = index,
         .flags = flags_of(settings),
         .role = role_of(cache->image, partition),
         .leader_epoch = image_leader_epoch(cache->image, partition),
-        .max_message_bytes = (uint32_t)settings_int(settings, TOPIC_MAX_MESSAGE_BYTES),
+        .max_message_bytes = (uint32_t)(batch_bytes < 1 << 30 ? batch_bytes : 1 << 30),
         .segment_bytes = (uint32_t)settings_int(settings, TOPIC_SEGMENT_BYTES),
         .preallocate_bytes = (uint32_t)settings_int(settings, TOPIC_SEGMENT_PREALLOCATE_BYTES),
         .index_interval_bytes = (uint32_t)settings_int(settings, TOPIC_INDEX_INTERVAL_BYTES),

@@ -26,7 +26,6 @@ class Broker:
         defaults = {
             "listeners": "127.0.0.1:0",
             "group.initial.rebalance.delay.ms": 0,
-            "auto.create.topics.enable": "true",
         }
         self.forbid_disconnects = forbid_disconnects
         self.bus = harness.Bus(settings={**defaults, **settings})

@@ -9,6 +9,7 @@ INTEROP_TESTS = \
 	tests/interop/path_equality.py \
 	tests/interop/pinned.py \
 	tests/interop/segment_read.py \
+	tests/interop/unsupported.py \
 	tests/interop/wire_bad_data.py \
 	tests/interop/wire_cluster.py \
 	tests/interop/wire_data.py \

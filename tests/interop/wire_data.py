@@ -114,7 +114,7 @@ def check_cluster(version, response, with_operations=False):
     )
 
 
-@with_bus()
+@with_bus(**{"auto.create.topics.enable": "false"})
 def metadata(bus, client):
     one, two = fixture.create(client, "one", 1), fixture.create(client, "two", 2)
     for version, client in each_version(bus, "Metadata"):
@@ -147,12 +147,13 @@ def metadata(bus, client):
 @with_bus()
 def metadata_by_id(bus, client):
     one, other = fixture.create(client, "one", 1), uuid.UUID(int=77)
-    for version in range(10, 14):
+    # The Java client sends the name "", and an id takes precedence over any name.
+    for version, name in [*((v, None) for v in range(10, 14)), (12, ""), (13, ""), (13, "new")]:
         with fixture.connect(bus) as client:
             response = client.call(
                 "Metadata",
                 version,
-                Topics=[{"TopicId": one, "Name": None}, {"TopicId": other, "Name": None}],
+                Topics=[{"TopicId": one, "Name": name}, {"TopicId": other, "Name": name}],
             )
             if version < 12:
                 rows = [missing_row(version, "", 42, one), missing_row(version, "", 42, other)]
@@ -161,7 +162,7 @@ def metadata_by_id(bus, client):
             expect_equal(response["Topics"], rows)
 
 
-@with_bus(**{"auto.create.topics.enable": "true", "num.partitions": 3})
+@with_bus(**{"num.partitions": 3})
 def auto_create(bus, _):
     """From version 4 on the client can opt out. Earlier versions always allow automatic
     creation."""
@@ -181,7 +182,7 @@ def auto_create(bus, _):
         assert response["Topics"][0]["Partitions"] == [] or response["Topics"][0]["IsInternal"]
 
 
-@with_bus()
+@with_bus(**{"auto.create.topics.enable": "false"})
 def no_auto_create(bus, _):
     """No topic is created unless busd's setting allows it."""
     for version, client in each_version(bus, "Metadata"):
@@ -354,7 +355,7 @@ def producer_ids(bus, _):
             ids.add(response["ProducerId"])
             expect_fields(response, {"ThrottleTimeMs": 0, "ErrorCode": 0, "ProducerEpoch": 0})
         expect_equal(request(TransactionalId=""), {**rejected, "ErrorCode": 42})
-        expect_equal(request(TransactionalId="tx"), {**rejected, "ErrorCode": 53})
+        expect_equal(request(TransactionalId="tx"), {**rejected, "ErrorCode": 35})
         if version >= 3:
             expect_equal(request(ProducerId=5), {**rejected, "ErrorCode": 42})
             expect_equal(request(ProducerEpoch=5), {**rejected, "ErrorCode": 42})

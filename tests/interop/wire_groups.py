@@ -62,7 +62,7 @@ def coordinator(bus, client):
     here = {"NodeId": NODE, "Host": node["Host"], "Port": node["Port"]}
     nowhere = {"NodeId": -1, "Host": "", "Port": -1}
     for version, client in each_version(bus, "FindCoordinator"):
-        for key_type, error in ((0, 0), (1, 53), (7, 42)):
+        for key_type, error in ((0, 0), (1, 35), (7, 42)):
             if version == 0 and key_type:
                 continue
             response = client.call(
@@ -272,7 +272,8 @@ def commits(bus, own):
         expect(0, 42, CommittedMetadata=None)
         expect(3, 42, partition=5)
         expect(12, 42, CommittedMetadata="x" * 5000)
-        expect(25, 42, generation=4, member="x")
+        if version > 0:
+            expect(25, 42, generation=4, member="x")
         response = own.call("OffsetFetch", 5, GroupId=group, Topics=None)
         expect_fields(
             response["Topics"][0]["Partitions"][0],
@@ -283,6 +284,9 @@ def commits(bus, own):
             },
         )
         member, generation = join_and_sync(client, group)
+        if version == 0:  # it cannot name a member
+            expect(25, 43)
+            continue
         expect(0, 43, generation=generation, member=member)
         expect(22, 43, generation=generation + 1, member=member)
         expect(25, 43, generation=generation, member="x")

@@ -272,6 +272,23 @@ def end_offset(client, topic, partition=0):
     return response["Topics"][0]["Partitions"][0]["Offset"]
 
 
+def old_style_offsets(client):
+    for partition, time, count, error, offsets in (
+        (0, LATEST, 1, 0, [8]),
+        (0, LATEST, 100, 0, [8, 2]),
+        (0, LATEST, 0, 0, []),
+        (0, EARLIEST, 100, 0, [2]),
+        (0, NOW + 5, 1, 0, [3]),
+        (0, NOW + 101, 1, 0, [8]),
+        (0, MAX_TIME, 1, 35, []),
+        (3, LATEST, 1, 3, []),
+    ):
+        part = {"PartitionIndex": partition, "Timestamp": time, "MaxNumOffsets": count}
+        response = client.call("ListOffsets", 0, Topics=[{"Name": "t", "Partitions": [part]}])
+        row = {"PartitionIndex": partition, "ErrorCode": error, "OldStyleOffsets": offsets}
+        expect_equal(response, {"Topics": [{"Name": "t", "Partitions": [row]}]})
+
+
 @with_bus()
 def list_offsets(bus, own):
     fixture.create(own, "t")
@@ -291,6 +308,9 @@ def list_offsets(bus, own):
         (NOW + 101, -1, -1, 1),
     )
     for version, client in each_version(bus, "ListOffsets"):
+        if version == 0:
+            old_style_offsets(client)
+            continue
         for isolation in (0, 1):
             parts = [
                 {"PartitionIndex": 0, "CurrentLeaderEpoch": -1, "Timestamp": query[0]}
@@ -369,13 +389,15 @@ def epoch_ends(bus, own):
             return {
                 "ErrorCode": error,
                 "Partition": partition,
-                "LeaderEpoch": epoch,
+                **since(version, 1, LeaderEpoch=epoch),
                 "EndOffset": end,
             }
 
         rows = [row(0, 0, 0, 4), row(0, 0), row(0, 75), row(4, 3)]
+        if version < 2:  # without CurrentLeaderEpoch
+            rows[2] = rows[0]
         topics = [{"Topic": "t", "Partitions": rows}, {"Topic": "no", "Partitions": [row(0, 3)]}]
-        expect_equal(response, {"ThrottleTimeMs": 0, "Topics": topics})
+        expect_equal(response, {**since(version, 2, ThrottleTimeMs=0), "Topics": topics})
 
 
 @with_bus()

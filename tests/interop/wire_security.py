@@ -278,11 +278,19 @@ def acl_filter(**values):
     return {**names, **types, **values}
 
 
+def visible(acls, version):
+    """Returns the ACLs as a version shows them. Version 0 knows only literal names."""
+    if version > 0:
+        return acls
+    literal = [acl for acl in acls if acl["PatternType"] == LITERAL]
+    return [{name: acl[name] for name in acl if name != "PatternType"} for acl in literal]
+
+
 def by_resource(acls):
     """Groups ACLs by resource, as DescribeAcls does."""
     rows = []
     for resource, alike in itertools.groupby(
-        acls, lambda acl: {name: acl[name] for name in FIELDS[:3]}
+        acls, lambda acl: {name: acl[name] for name in FIELDS[:3] if name in acl}
     ):
         rows.append(
             {**resource, "Acls": [{name: acl[name] for name in FIELDS[3:]} for acl in alike]}
@@ -297,7 +305,9 @@ def creates_acls(bus, own):
         expect_equal(good, [{"ErrorCode": 0, "ErrorMessage": None}] * (len(ACLS) + 1))
         pop_error_message(bad)
         expect_equal(bad, {"ErrorCode": 42})
-        expect_equal(own.call("DescribeAcls", 3, **acl_filter())["Resources"], by_resource(ACLS))
+        literal = [{**ACLS[2], "PatternType": LITERAL}, *ACLS[:2], *ACLS[3:]]
+        found = own.call("DescribeAcls", 3, **acl_filter())["Resources"]
+        expect_equal(found, by_resource(literal if version == 0 else ACLS))
         own.call("DeleteAcls", 3, Filters=[acl_filter()])
 
 
@@ -318,6 +328,7 @@ def describes_acls(bus, own):
             ({"HostFilter": "::1", "Operation": ALTER, "PermissionType": DENY}, ANNA_ACLS[2:]),
         ):
             response = client.call("DescribeAcls", version, **acl_filter(**values))
+            acls = visible(acls, version)
             head = {"ThrottleTimeMs": 0, "ErrorCode": 0, "ErrorMessage": None}
             expect_equal(response, {**head, "Resources": by_resource(acls)})
         response = client.call("DescribeAcls", version, **acl_filter(Operation=99))
@@ -340,12 +351,15 @@ def deletes_acls(bus, own):
         deleted = [
             {
                 "ErrorCode": error,
-                "MatchingAcls": [{"ErrorCode": 0, "ErrorMessage": None, **acl} for acl in acls],
+                "MatchingAcls": [
+                    {"ErrorCode": 0, "ErrorMessage": None, **acl} for acl in visible(acls, version)
+                ],
             }
             for error, acls in ((0, ANNA_ACLS), (42, []), (0, BERT_ACLS + WILDCARD_ACLS))
         ]
         expect_equal(response, {"ThrottleTimeMs": 0, "FilterResults": deleted})
-        expect_equal(own.call("DescribeAcls", 3, **acl_filter())["Resources"], [])
+        left = by_resource(BERT_ACLS if version == 0 else [])
+        expect_equal(own.call("DescribeAcls", 3, **acl_filter())["Resources"], left)
 
 
 fixture.run("SaslHandshake: every version", handshakes)

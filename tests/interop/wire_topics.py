@@ -37,7 +37,7 @@ def creates(bus, _):
                 "CreateTopics", version, Topics=[topic], timeoutMs=10000, validateOnly=validate
             )
             (row,) = response.pop("Topics")
-            expect_equal(response, {"ThrottleTimeMs": 0})
+            expect_equal(response, since(version, 2, ThrottleTimeMs=0))
             pop_error_message(row)
             assert row.pop("Name") == topic["Name"]
             return row
@@ -76,7 +76,8 @@ def creates(bus, _):
             {"Name": "max.message.bytes", "Value": None},
         ]
         overrides = {"retention.ms": ("1000", FROM_TOPIC)}
-        expect_created(request(True, Configs=config), 2, False, **overrides)
+        if version >= 1:
+            expect_created(request(True, Configs=config), 2, False, **overrides)
         expect_created(request(Configs=config), 2, **overrides)
         expect_rejected(request(), 36)
         expect_created(request(Name="d" + suffix, NumPartitions=-1, ReplicationFactor=-1), 3)
@@ -244,9 +245,8 @@ def config_of(version, name, value, source, kind, **values):
         "Name": name,
         "Value": value,
         "ReadOnly": False,
-        "ConfigSource": source,
         "IsSensitive": False,
-        "Synonyms": [],
+        **(since(version, 1, ConfigSource=source, Synonyms=[]) or {"IsDefault": source == 5}),
         **since(version, 3, ConfigType=kind, Documentation=None),
         **values,
     }
@@ -284,7 +284,40 @@ KAFKA_SETTINGS = {
     "preallocate": ("false", "log.preallocate"),
     "leader.replication.throttled.replicas": ("", "leader.replication.throttled.replicas"),
     "follower.replication.throttled.replicas": ("", "follower.replication.throttled.replicas"),
+    "remote.storage.enable": ("false", "log.remote.storage.enable"),
+    "local.retention.ms": ("-2", "log.local.retention.ms"),
+    "local.retention.bytes": ("-2", "log.local.retention.bytes"),
+    "remote.log.copy.disable": ("false", "log.remote.log.copy.disable"),
+    "remote.log.delete.on.disable": ("false", "log.remote.log.delete.on.disable"),
+    "remote.copy.lag.ms": ("0", "log.remote.copy.lag.ms"),
+    "remote.copy.lag.bytes": ("0", "log.remote.copy.lag.bytes"),
 }
+
+
+@with_bus()
+def accepts_kafka_values(bus, own):
+    codecs = ("uncompressed", "gzip", "snappy", "lz4", "zstd")
+    accepted = [("compression.type", name) for name in codecs] + [
+        ("max.message.bytes", 2**31 - 1),
+        ("retention.bytes", -(2**63)),
+        ("retention.ms", " +86400000 "),
+        ("cleanup.policy", ""),
+        ("min.insync.replicas", 100),
+        ("local.retention.ms", 1),
+    ]
+    batch = batches.build(ONE)
+    for i, (name, value) in enumerate(accepted):
+        fixture.create(own, f"t{i}", **{name: value})
+        assert produce(own, f"t{i}", batch)["ErrorCode"] == 0, name
+        (segment,) = bus.partition_dir(f"t{i}").glob("0*.log")
+        with open(segment, "rb") as file:
+            assert file.read(len(batch))[16:] == batch[16:], name  # stored as received
+    fixture.create(own, "closed", max_message_bytes=0)
+    assert produce(own, "closed", batch)["ErrorCode"] == 10
+    tiered = [{"Name": "remote.storage.enable", "Value": "true"}]
+    topic = {"Name": "x", "NumPartitions": 1, "ReplicationFactor": 1, "Configs": tiered}
+    (row,) = own.call("CreateTopics", 7, Topics=[topic])["Topics"]
+    assert row["ErrorCode"] == 40 and "no tiered storage" in row["ErrorMessage"], row
 
 
 def expect_kafka_settings(client, overridden):
@@ -341,14 +374,23 @@ def describes_configs(bus, own):
         )
         (config,) = row["Configs"]
         assert bool(config.pop("Documentation", None)) == (version >= 3)
-        synonyms = [(s["Name"], s["Value"], s["Source"]) for s in config["Synonyms"]]
-        assert synonyms[0] == ("max.message.bytes", "5000", FROM_TOPIC), synonyms
-        assert synonyms[-1] == ("message.max.bytes", "1048588", FROM_DEFAULT), synonyms
+        if version >= 1:
+            synonyms = [(s["Name"], s["Value"], s["Source"]) for s in config["Synonyms"]]
+            assert synonyms[0] == ("max.message.bytes", "5000", FROM_TOPIC), synonyms
+            assert synonyms[-1] == ("message.max.bytes", "1048588", FROM_DEFAULT), synonyms
         assert len(request(2, "t", None)["Configs"]) > 20
         (config,) = request(4, str(NODE), ["auto.create.topics.enable"])["Configs"]
         expect_equal(
-            config, config_of(version, "auto.create.topics.enable", "false", FROM_DEFAULT, 1)
+            config, config_of(version, "auto.create.topics.enable", "true", FROM_DEFAULT, 1)
         )
+        found = {config["Name"]: config for config in request(4, str(NODE), None)["Configs"]}
+        for name, value in (
+            ("broker.id", str(NODE)),
+            ("log.dirs", str(bus.data)),
+            ("log.retention.hours", "1"),  # rounded up
+            ("log.roll.hours", "168"),
+        ):
+            expect_fields(found[name], {"Value": value, "ReadOnly": True})
         count = len(request(4, "", None)["Configs"])
         # over TCP: only cluster-wide settings
         assert count > 50 if bus.transport == "unix" else count == 0, count
@@ -426,6 +468,7 @@ def alters_incrementally(bus, own):
 
 
 fixture.run("CreateTopics: every version", creates)
+fixture.run("CreateTopics: the values that Kafka accepts", accepts_kafka_values)
 fixture.run("CreatePartitions: every version", adds_partitions)
 fixture.run("DeleteTopics: every version", deletes)
 fixture.run("DeleteRecords: every version", deletes_records)

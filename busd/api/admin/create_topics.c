@@ -196,12 +196,7 @@ int
 topics_prepare_auto_create(struct api_request *r, const char *name, struct metadata_record *record)
 {
     *record = (struct metadata_record){.type = METADATA_TOPIC_CREATE, .name = name};
-    int rc = topic_check_name(name);
-    if (rc == 0)
-        rc = topic_name_is_internal(name)
-                 ? err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
-                       "topic %s is internal to busd, which creates it when needed", name)
-                 : check_no_pending_deletion(r, name);
+    int rc = check_no_pending_deletion(r, name);
     /* Unless an ACL says otherwise, auto.create.topics.enable allows this for every client. */
     if (rc == 0 && !authorize(r, ACL_CREATE, ACL_CLUSTER, ACL_CLUSTER_NAME, true) &&
         check_topic_acl(r, ACL_CREATE, name, "create", false) < 0)

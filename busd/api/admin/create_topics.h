@@ -8,9 +8,9 @@ struct api_request;
 struct metadata_record;
 
 /**
- * Fills the record that creates a topic with the broker's defaults; it borrows `name`. Returns 0,
- * REQUEST_TIMED_OUT while a previous topic of that name is being deleted, or why the client cannot
- * create the topic.
+ * Fills the record that creates a topic with the broker's defaults; it borrows `name`, which must
+ * be valid and not that of an internal topic. Returns 0, REQUEST_TIMED_OUT while a previous topic
+ * of that name is being deleted, or why the client cannot create the topic.
  */
 int topics_prepare_auto_create(
     struct api_request *r, const char *name, struct metadata_record *record);

@@ -14,6 +14,8 @@
 #include "security/topic_access.h"
 #include "storage/manager/manager.h"
 
+#include <string.h>
+
 struct deletion {
     struct partition_iter iter;
     int64_t expires_ms;
@@ -36,7 +38,7 @@ check_delete(const struct api_request *r, const struct topic_image *topic)
     if (topic_name_is_internal(topic->name))
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
             "cannot delete records of topic %s: it is internal to busd", topic->name);
-    if (!settings_list_has(&topic->settings, TOPIC_CLEANUP_POLICY, "delete"))
+    if (strcmp(settings_text(&topic->settings, TOPIC_CLEANUP_POLICY), "compact") == 0)
         return err_set(BUS_ERR_POLICY_VIOLATION,
             "cannot delete records of topic %s: its cleanup.policy does not include delete",
             topic->name);

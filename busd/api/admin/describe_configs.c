@@ -7,9 +7,11 @@
 #include "api/request/placement.h"
 #include "base/err.h"
 #include "config/settings.h"
+#include "controller/controller.h"
 #include "metadata/image.h"
 #include "protocol/wire.h"
 
+#include <inttypes.h>
 #include <string.h>
 
 enum {
@@ -66,6 +68,21 @@ wire_type(enum setting_type type)
     return type == SETTING_ENUM ? SETTING_STRING : (int8_t)type;
 }
 
+/** Returns the value in effect where the setting only says how it is chosen, or else NULL. */
+static const char *
+chosen_value(struct api_request *r, unsigned index)
+{
+    if (index == BROKER_NODE_ID)
+        return arena_format(&r->arena, "%" PRId32, controller_node_id(r->api->deps.controller));
+    if (index == BROKER_DATA_DIR)
+        return r->api->deps.data_dir;
+    /* Kafka's tools create topics with this value, and do not know what 0 means. */
+    if (index == BROKER_DEFAULT_REPLICATION_FACTOR &&
+        r->session->listener_kind != API_LISTENER_UNIX)
+        return arena_format(&r->arena, "%d", placement_default_factor(r));
+    return NULL;
+}
+
 static int
 fill_config(struct api_request *r, const struct settings *settings, unsigned index,
     struct describe_configs_response_result_config *out)
@@ -73,14 +90,13 @@ fill_config(struct api_request *r, const struct settings *settings, unsigned ind
     const struct describe_configs_request *request = r->message;
     const struct setting_def *def = &settings->table->defs[index];
     out->name = def->name;
-    out->value = format_value(r, settings, index);
-    /* Kafka's tools create topics with this value, and do not know what 0 means. */
-    if (settings->table == &setting_table_broker && index == BROKER_DEFAULT_REPLICATION_FACTOR &&
-        r->session->listener_kind != API_LISTENER_UNIX)
-        out->value = arena_format(&r->arena, "%d", placement_default_factor(r));
+    out->value = settings->table == &setting_table_broker ? chosen_value(r, index) : NULL;
+    if (!out->value)
+        out->value = format_value(r, settings, index);
     out->read_only = def->when == SETTING_RESTART ||
                      (settings->table == &setting_table_topic && index == TOPIC_STORAGE_TYPE);
     out->config_source = (int8_t)settings_source(settings, index);
+    out->is_default = out->config_source == SETTING_FROM_DEFAULT;
     out->config_type = wire_type(def->type);
     out->documentation = request->include_documentation ? def->description : NULL;
     if (!out->value)
@@ -151,6 +167,44 @@ fill_configs(struct api_request *r, const struct describe_configs_request_resour
     return rc;
 }
 
+/* ---- Kafka's other names for broker settings ------------------------------------------------- */
+
+static const struct alias {
+    const char *name;
+    enum broker_setting setting;
+    int64_t unit_ms; /* of the alias; 0 if the value is the same */
+} aliases[] = {
+    {"broker.id", BROKER_NODE_ID, 0},
+    {"log.dir", BROKER_DATA_DIR, 0},
+    {"log.dirs", BROKER_DATA_DIR, 0},
+    {"log.retention.hours", BROKER_TOPIC_RETENTION_MS, 3600000},
+    {"log.retention.minutes", BROKER_TOPIC_RETENTION_MS, 60000},
+    {"log.roll.hours", BROKER_TOPIC_SEGMENT_MS, 3600000},
+    {"log.roll.jitter.hours", BROKER_TOPIC_SEGMENT_JITTER_MS, 3600000},
+};
+
+enum { ALIASES = sizeof aliases / sizeof aliases[0] };
+
+/** Reports an alias as read-only and never as dynamic, so that tools do not write it back. */
+static int
+fill_alias(struct api_request *r, const struct settings *settings, const struct alias *alias,
+    struct describe_configs_response_result_config *out)
+{
+    int rc = fill_config(r, settings, alias->setting, out);
+    out->name = alias->name;
+    out->read_only = true;
+    out->config_source = out->is_default ? SETTING_FROM_DEFAULT : SETTING_FROM_STATIC;
+    if (rc < 0 || alias->unit_ms == 0)
+        return rc;
+    int64_t ms = settings_int(settings, alias->setting);
+    int64_t units = ms <= 0 ? ms : (ms - 1) / alias->unit_ms + 1;
+    out->config_type = SETTING_INT;
+    out->value = arena_format(&r->arena, "%" PRId64, units < INT32_MAX ? units : INT32_MAX);
+    return out->value ? 0 : -BUS_ERR_NO_MEMORY;
+}
+
+/* ---- resources ------------------------------------------------------------------------------- */
+
 static int
 fill_resource(struct api_request *r, const struct describe_configs_request_resource *requested,
     struct describe_configs_response_result *out)
@@ -167,8 +221,15 @@ fill_resource(struct api_request *r, const struct describe_configs_request_resou
     if (rc < 0)
         return rc;
     out->configs = wire_array(&describe_configs_response_result_config_schema, &r->arena,
-        resource.settings->table->count);
-    return out->configs ? fill_configs(r, requested, resource.settings, out) : -BUS_ERR_NO_MEMORY;
+        resource.settings->table->count + ALIASES);
+    if (!out->configs)
+        return -BUS_ERR_NO_MEMORY;
+    rc = fill_configs(r, requested, resource.settings, out);
+    bool is_one_broker = !resource.topic && resource.node >= 0;
+    for (size_t i = 0; is_one_broker && i < ALIASES && rc == 0; i++)
+        if (is_requested(requested, aliases[i].name))
+            rc = fill_alias(r, resource.settings, &aliases[i], &out->configs[out->configs_count++]);
+    return rc;
 }
 
 /** Describes resources in time slices. */

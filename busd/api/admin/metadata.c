@@ -87,6 +87,13 @@ named_topic(const struct api_request *r, int32_t index, int *rc)
     return NULL;
 }
 
+static bool
+has_id(const struct metadata_request_topic *topic)
+{
+    static const struct uuid none;
+    return memcmp(&topic->topic_id, &none, sizeof none) != 0;
+}
+
 /**
  * Returns true if the request uses topic ids in a version that does not support them yet. Kafka
  * rejects the whole request in that case.
@@ -94,11 +101,10 @@ named_topic(const struct api_request *r, int32_t index, int *rc)
 static bool
 has_early_ids(const struct api_request *r)
 {
-    static const struct uuid none;
     const struct metadata_request *request = r->message;
     for (int32_t i = 0; i < request->topics_count; i++) {
         const struct metadata_request_topic *topic = &request->topics[i];
-        if (!topic->name || memcmp(&topic->topic_id, &none, sizeof none) != 0)
+        if (!topic->name || has_id(topic))
             return r->header.api_version < IDS_FROM_VERSION;
     }
     return false;
@@ -213,6 +219,7 @@ is_missing(const struct api_request *r, int32_t index)
     const struct metadata_request *request = r->message;
     const struct metadata_request_topic *requested = &request->topics[index];
     return requested->name && !image_find_topic(request_cluster(r), requested->name) &&
+           topic_check_name(requested->name) == 0 && !topic_name_is_internal(requested->name) &&
            may_describe(r, requested);
 }
 
@@ -254,7 +261,11 @@ int
 handle_metadata(struct api_request *r)
 {
     static const struct proposal_iter_ops ops = {prepare_creation, finish_creation, fill_response};
-    const struct metadata_request *request = r->message;
+    struct metadata_request *request = r->message;
+    /* As in Kafka, an id takes precedence. The Java client sends the name "" with it. */
+    for (int32_t i = 0; i < request->topics_count; i++)
+        if (r->header.api_version >= IDS_FROM_VERSION && has_id(&request->topics[i]))
+            request->topics[i].name = NULL;
     if (!should_auto_create(r))
         return fill_response(r);
     const struct proposal_iter iter = {.ops = &ops,

@@ -3,6 +3,7 @@
  */
 #include "api/request/authorize.h"
 #include "api/request/handlers.h"
+#include "api/request/unsupported.h"
 #include "base/err.h"
 #include "controller/controller.h"
 
@@ -10,12 +11,13 @@
  * Validates the request: id and epoch must be given together, and transactions are not supported.
  */
 static int16_t
-check_request(const struct init_producer_id_request *request)
+check_request(const struct api_request *r)
 {
+    const struct init_producer_id_request *request = r->message;
     bool is_empty = request->transactional_id && request->transactional_id[0] == '\0';
     if (is_empty || (request->producer_id == -1) != (request->producer_epoch == -1))
         return BUS_ERR_INVALID_REQUEST;
-    return request->transactional_id ? BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED : BUS_ERR_NONE;
+    return request->transactional_id ? unsupported_transactions(r) : BUS_ERR_NONE;
 }
 
 static bool
@@ -28,11 +30,10 @@ may_be_idempotent(const struct api_request *r)
 int
 handle_init_producer_id(struct api_request *r)
 {
-    const struct init_producer_id_request *request = r->message;
     struct init_producer_id_response *out = r->response;
     out->producer_id = -1;
     out->producer_epoch = -1;
-    out->error_code = check_request(request);
+    out->error_code = check_request(r);
     if (!out->error_code && !may_be_idempotent(r))
         out->error_code = BUS_ERR_CLUSTER_AUTHORIZATION_FAILED;
     if (out->error_code)

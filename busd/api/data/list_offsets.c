@@ -102,6 +102,36 @@ find_offset(struct api_request *r, const struct topic_image *topic,
     return rc < 0 ? rc : check_high_watermark(r, log, requested->timestamp, found);
 }
 
+/**
+ * Fills the response of version 0, a descending list of offsets from which a consumer misses no
+ * record of the requested time or later. Kafka listed the starts of segments; this has the exact
+ * offset, and then the start of the log.
+ */
+static int
+list_old_style(struct api_request *r, const struct topic_image *topic,
+    const struct list_offsets_request_topic_partition *requested,
+    const struct timestamp_offset *found, struct list_offsets_response_topic_partition *out)
+{
+    struct list_offsets_request_topic_partition query = *requested;
+    struct timestamp_offset exact = *found, start;
+    query.timestamp = AT_LATEST;
+    int rc = exact.offset < 0 ? find_offset(r, topic, &query, &exact) : 0;
+    query.timestamp = AT_EARLIEST;
+    if (rc == 0)
+        rc = find_offset(r, topic, &query, &start);
+    if (rc < 0 || requested->max_num_offsets < 1)
+        return rc;
+    int64_t *offsets = arena_array(&r->arena, 2, sizeof *offsets);
+    if (!offsets)
+        return err_no_memory();
+    offsets[0] = exact.offset;
+    offsets[1] = start.offset;
+    out->old_style_offsets = offsets;
+    out->old_style_offsets_count =
+        requested->max_num_offsets > 1 && start.offset < exact.offset ? 2 : 1;
+    return 0;
+}
+
 static int32_t
 count_partitions(const struct api_request *r, int32_t topic)
 {
@@ -133,6 +163,8 @@ visit_partition(struct api_request *r, int32_t topic, int32_t partition)
     struct timestamp_offset found;
     int rc = found_topic ? find_offset(r, found_topic, &requested->partitions[partition], &found)
                          : request_missing_topic(r, requested->name);
+    if (rc == 0 && r->header.api_version == 0)
+        rc = list_old_style(r, found_topic, &requested->partitions[partition], &found, entry);
     entry->partition_index = requested->partitions[partition].partition_index;
     entry->error_code = request_error_code(r, rc);
     if (rc < 0)

@@ -6,6 +6,7 @@
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
 #include "api/request/request.h"
+#include "api/request/unsupported.h"
 #include "base/err.h"
 #include "controller/controller.h"
 #include "coordinator/group/coordinator.h"
@@ -42,31 +43,34 @@ all_groups(const struct api_request *r)
 
 /* ---- FindCoordinator ------------------------------------------------------------------------ */
 
-static enum bus_err
-check_key(const struct api_request *r, int8_t type, const char *key)
+static struct find_coordinator_response_coordinator
+coordinator_at(struct api_request *r, const char *key, int32_t node)
 {
-    if (type == KEY_GROUP)
-        return coordinator_check_acls(r, key, ACL_DESCRIBE);
-    /* Same error as InitProducerId; clients would retry COORDINATOR_NOT_AVAILABLE forever. */
-    return type == KEY_TRANSACTION ? BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-                                   : BUS_ERR_INVALID_REQUEST;
-}
-
-static const char *
-key_problem(int8_t type)
-{
-    if (type == KEY_GROUP)
-        return NULL;
-    return type == KEY_TRANSACTION ? "transactions are not supported"
-                                   : "invalid key type: expected 0 (group) or 1 (transaction)";
+    struct placement_address at =
+        placement_node_address(r, image_find_node(request_cluster(r), node));
+    return (struct find_coordinator_response_coordinator){
+        .key = key, .node_id = node, .host = at.host, .port = at.port};
 }
 
 static struct find_coordinator_response_coordinator
 find_coordinator(struct api_request *r, int8_t type, const char *key, bool *is_creating)
 {
     struct find_coordinator_response_coordinator found = {
-        .key = key, .node_id = -1, .host = "", .port = -1, .error_message = key_problem(type)};
-    enum bus_err error = check_key(r, type, key);
+        .key = key, .node_id = -1, .host = "", .port = -1};
+    /* librdkafka would retry an error here, so InitProducerId rejects it instead. */
+    if (type == KEY_TRANSACTION && r->session->is_librdkafka)
+        return coordinator_at(r, key, controller_node_id(r->api->deps.controller));
+    if (type == KEY_TRANSACTION) {
+        found.error_code = unsupported_transactions(r);
+        found.error_message = "transactions are not supported";
+        return found;
+    }
+    if (type != KEY_GROUP) {
+        found.error_code = BUS_ERR_INVALID_REQUEST;
+        found.error_message = "invalid key type: expected 0 (group) or 1 (transaction)";
+        return found;
+    }
+    enum bus_err error = coordinator_check_acls(r, key, ACL_DESCRIBE);
     int32_t node = error ? -1 : offsets_find_coordinator(r->api->deps.offsets, key);
     if (!error && node < 0) {
         *is_creating = node == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
@@ -74,14 +78,7 @@ find_coordinator(struct api_request *r, int8_t type, const char *key, bool *is_c
         found.error_message = request_error_text(r);
     }
     found.error_code = coordinator_error_code(r, error);
-    if (error)
-        return found;
-    struct placement_address at =
-        placement_node_address(r, image_find_node(request_cluster(r), node));
-    found.node_id = node;
-    found.host = at.host;
-    found.port = at.port;
-    return found;
+    return error ? found : coordinator_at(r, key, node);
 }
 
 /** Waits briefly for the creation of __consumer_offsets, since clients back off for longer. */

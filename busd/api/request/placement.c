@@ -89,7 +89,8 @@ select_listener(const struct listener_info *used, const struct node_info *own,
         endpoint_is_loopback(host) || (own && strcmp(own->addresses.host, host) == 0);
     /* Brokers in containers advertise loopback ports of their host for listeners that are public.
      */
-    bool reaches_loopback = endpoint_is_loopback(used->host) && (is_same_host || !used->loopback);
+    bool is_forwarded = used->is_advertised && !used->loopback;
+    bool reaches_loopback = endpoint_is_loopback(used->host) && (is_same_host || is_forwarded);
     const struct endpoint *best = NULL;
     for (int i = 0; i < count; i++) {
         const struct endpoint *listener = &listeners[i];

@@ -100,9 +100,10 @@ struct listener_info {
     const char *name; /* as configured: "SASL_PLAINTEXT://0.0.0.0:9092" */
     const char *host; /* advertised to the client, along with `port` */
     int32_t port;
-    bool loopback; /* bound to a loopback address */
-    bool tls;      /* traffic is encrypted */
-    bool sasl;     /* clients must authenticate with SASL */
+    bool is_advertised; /* `host` is from advertised.listeners, not the address connected to */
+    bool loopback;      /* bound to a loopback address */
+    bool tls;           /* traffic is encrypted */
+    bool sasl;          /* clients must authenticate with SASL */
 };
 
 /** The address at which a Kafka client reaches a broker. */
@@ -168,6 +169,8 @@ struct session {
     struct group_pending_id *pending_ids; /* list of member ids issued but not yet joined */
     struct session_member *member;        /* owned; from LeaveOnDisconnect; may be NULL */
     struct client_quota *client_quota;    /* usage of its user; NULL if no quota has applied */
+
+    bool is_librdkafka; /* according to its ApiVersions request */
 
     struct log_limit bad_data_limit; /* log lines about its rejected record batches */
 

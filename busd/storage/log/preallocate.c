@@ -18,6 +18,7 @@
 enum {
     STEP_BYTES_MIN = 1024 * 1024, /* for a log with few writes */
     STEP_BYTES_MAX = 512 * 1024 * 1024,
+    EXPECTED_BATCH_BYTES_MAX = 16 * 1024 * 1024,
     FAST_MS = 200,      /* half a step used this fast: grow past the configured size */
     GROW_MS = 10000,    /* this fast: grow up to the configured size */
     SHORTAGE_MS = 3000, /* a failed preallocation is remembered for a few maintenance passes */
@@ -55,11 +56,21 @@ prealloc_next_step(int64_t step, int64_t lasted_ms, int64_t min, int64_t configu
     return max_i64(step, min);
 }
 
+/*
+ * Returns the size of the largest batch for which space is kept ready. Applications set
+ * max.message.bytes to gigabytes to mean "no limit"; a writer requests the space for such a batch.
+ */
+static int64_t
+expected_batch_bytes(const struct log_options *options)
+{
+    return min_i64(options->max_message_bytes, EXPECTED_BATCH_BYTES_MAX);
+}
+
 int64_t
 prealloc_min_step(const struct log_options *options)
 {
     /* Half a step is always available, so the largest batch fits even while busd is down. */
-    int64_t two_batches = round_up_to_page(INT64_C(2) * options->max_message_bytes);
+    int64_t two_batches = round_up_to_page(2 * expected_batch_bytes(options));
     int64_t bytes = max_i64(two_batches, min_i64(STEP_BYTES_MIN, options->preallocate_bytes));
     return min_i64(bytes, options->segment_bytes);
 }
@@ -163,7 +174,8 @@ static int64_t
 spare_threshold(const struct log *log)
 {
     int64_t bytes = prealloc_roll_position(log);
-    return min_i64(bytes / 2, bytes - max_i64(log->prealloc_step, log->options.max_message_bytes));
+    return min_i64(
+        bytes / 2, bytes - max_i64(log->prealloc_step, expected_batch_bytes(&log->options)));
 }
 
 static bool
@@ -512,7 +524,7 @@ int
 log_preallocate(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
-    int64_t bytes = log->options.max_message_bytes;
+    int64_t bytes = max_i64(expected_batch_bytes(&log->options), requested_bytes(log));
     pthread_mutex_unlock(&log->mutex);
     int rc = log_try_preallocate(log, bytes);
     return rc < 0 ? rc : 0;

@@ -399,9 +399,7 @@ def level_and_size_limit():
 
 def auto_create_topics():
     """A topic is created automatically only if both busd and the client allow it."""
-    with harness.Bus(
-        settings={**harness.SMALL_SEGMENTS, "auto.create.topics.enable": "true"}
-    ) as other:
+    with harness.Bus(settings=harness.SMALL_SEGMENTS) as other:
         other.start()
         yes = ("-X", "allow.auto.create.topics=true")
         expect_failure(other.busctl("produce", "new", stdin="x\n", check=False), 1, "new", "create")

@@ -307,6 +307,16 @@ def default_listeners_on_one_host():
     host.close()
 
 
+def mixed_listeners():
+    """A client on localhost of a wildcard listener is not sent to another host's loopback."""
+    public = {"allow.anonymous.remote": "true"}
+    with cluster.Cluster(0, hosts=True, settings=public) as brokers:
+        a = brokers.add({"listeners": "0.0.0.0:9092"})
+        b = brokers.add({"listeners": "127.0.0.1:9092,0.0.0.0:9093"})
+        with connect(a, DEFAULT) as client:
+            assert addresses(client) == {1: DEFAULT, 2: (b.address, 9093)}
+
+
 # ---- failures -----------------------------------------------------------------------------------
 
 
@@ -378,6 +388,7 @@ def main():
         tap.run("a broker dies during a request", broker_dies, brokers, edge)
         tap.run("a tunnel closes when its broker is fenced", broker_is_fenced, brokers, edge)
     tap.run("brokers on one host share the default listeners", default_listeners_on_one_host)
+    tap.run("loopback and wildcard listeners are mixed", mixed_listeners)
 
 
 main()

@@ -106,7 +106,7 @@ test_ids(void)
     api_fixture_restart(&f);
     CU_ASSERT_TRUE(init_id(NULL).producer_id > last);
     struct init_producer_id_response rejected = init_id("mine");
-    CU_ASSERT_EQUAL(rejected.error_code, BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
+    CU_ASSERT_EQUAL(rejected.error_code, BUS_ERR_UNSUPPORTED_VERSION);
     CU_ASSERT_EQUAL(rejected.producer_id, -1);
     tear_down();
 }

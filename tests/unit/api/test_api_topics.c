@@ -79,6 +79,8 @@ static void
 test_metadata_named(void)
 {
     api_fixture_init(&f);
+    CU_ASSERT_EQUAL(
+        settings_set_named(&f.static_settings, "auto.create.topics.enable", "false"), 0);
     api_fixture_create_topic(&f, "a", 1, NULL);
     CU_ASSERT_EQUAL(metadata_one(0, 4, "a", no_id, false)->error_code, 0);
     CU_ASSERT_EQUAL(
@@ -99,7 +101,6 @@ static void
 test_auto_create(void)
 {
     api_fixture_init(&f);
-    CU_ASSERT_EQUAL(settings_set_named(&f.static_settings, "auto.create.topics.enable", "true"), 0);
     CU_ASSERT_EQUAL(settings_set_named(&f.static_settings, "num.partitions", "3"), 0);
     CU_ASSERT_EQUAL(
         metadata_one(0, 4, "new", no_id, false)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);

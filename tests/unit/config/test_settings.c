@@ -107,9 +107,11 @@ try_limits(struct settings *layer, unsigned i)
     snprintf(text, sizeof text, format, (long long)def->max);
     CU_ASSERT_EQUAL(settings_set(layer, i, text), 0);
     CU_ASSERT_EQUAL(settings_int(layer, i), def->max);
-    snprintf(text, sizeof text, format, (long long)def->min - 1);
-    CU_ASSERT_EQUAL(settings_set(layer, i, text), -BUS_ERR_INVALID_CONFIG);
-    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), def->name));
+    if (def->min > INT64_MIN) {
+        snprintf(text, sizeof text, format, (long long)def->min - 1);
+        CU_ASSERT_EQUAL(settings_set(layer, i, text), -BUS_ERR_INVALID_CONFIG);
+        CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), def->name));
+    }
     if (def->max < INT64_MAX) {
         snprintf(text, sizeof text, format, (long long)def->max + 1);
         CU_ASSERT_EQUAL(settings_set(layer, i, text), -BUS_ERR_INVALID_CONFIG);
@@ -161,8 +163,8 @@ test_units(void)
         const char *text;
     } bad[] = {
         {TOPIC_SEGMENT_BYTES, ""},
-        {TOPIC_SEGMENT_BYTES, " 64m"},
-        {TOPIC_SEGMENT_BYTES, "+67108864"},
+        {TOPIC_SEGMENT_BYTES, " "},
+        {TOPIC_SEGMENT_BYTES, "+-67108864"},
         {TOPIC_SEGMENT_BYTES, "64 m"},
         {TOPIC_SEGMENT_BYTES, "64s"},
         {TOPIC_SEGMENT_BYTES, "64mm"},
@@ -178,7 +180,6 @@ test_units(void)
         {TOPIC_FLUSH_ON_ACK, ""},
         {TOPIC_STORAGE_TYPE, "disk|memory"},
         {TOPIC_STORAGE_TYPE, ""},
-        {TOPIC_CLEANUP_POLICY, ""},
         {TOPIC_CLEANUP_POLICY, "shred"},
         {TOPIC_ACCESS_READ, "user:"},
         {TOPIC_ACCESS_READ, "anna"},
@@ -209,8 +210,9 @@ test_words_and_reals(void)
     CU_ASSERT_EQUAL(settings_set(&layer, TOPIC_MIN_CLEANABLE_DIRTY_RATIO, "0.10"), 0);
     CU_ASSERT_DOUBLE_EQUAL(settings_real(&layer, TOPIC_MIN_CLEANABLE_DIRTY_RATIO), 0.1, 1e-12);
     CU_ASSERT_STRING_EQUAL(settings_format(&layer, TOPIC_MIN_CLEANABLE_DIRTY_RATIO, buffer), "0.1");
-    CU_ASSERT_EQUAL(settings_set(&layer, TOPIC_COMPRESSION_TYPE, "zstd"), -BUS_ERR_INVALID_CONFIG);
-    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "producers compressed them"));
+    CU_ASSERT_EQUAL(settings_set(&layer, TOPIC_COMPRESSION_TYPE, "zstd"), 0);
+    CU_ASSERT_EQUAL(settings_set(&layer, TOPIC_COMPRESSION_TYPE, "xz"), -BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "stored as received"));
     settings_unset(&layer, TOPIC_MIN_CLEANABLE_DIRTY_RATIO);
     CU_ASSERT_DOUBLE_EQUAL(settings_real(&layer, TOPIC_MIN_CLEANABLE_DIRTY_RATIO), 0.5, 1e-12);
     settings_fini(&layer);
@@ -227,8 +229,10 @@ test_lists(void)
     CU_ASSERT_FALSE(settings_list_has(&layer, TOPIC_CLEANUP_POLICY, "del"));
     CU_ASSERT_EQUAL(settings_alter(&layer, TOPIC_CLEANUP_POLICY, SETTING_OP_SUBTRACT, "delete"), 0);
     CU_ASSERT_STRING_EQUAL(settings_text(&layer, TOPIC_CLEANUP_POLICY), "compact");
-    CU_ASSERT_EQUAL(settings_alter(&layer, TOPIC_CLEANUP_POLICY, SETTING_OP_SUBTRACT, "compact"),
-        -BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_EQUAL(
+        settings_alter(&layer, TOPIC_CLEANUP_POLICY, SETTING_OP_SUBTRACT, "compact"), 0);
+    CU_ASSERT_STRING_EQUAL(settings_text(&layer, TOPIC_CLEANUP_POLICY), "");
+    CU_ASSERT_EQUAL(settings_alter(&layer, TOPIC_CLEANUP_POLICY, SETTING_OP_APPEND, "COMPACT"), 0);
     CU_ASSERT_EQUAL(settings_alter(&layer, TOPIC_CLEANUP_POLICY, SETTING_OP_APPEND, "delete"), 0);
     CU_ASSERT_STRING_EQUAL(settings_text(&layer, TOPIC_CLEANUP_POLICY), "compact,delete");
     CU_ASSERT_EQUAL(settings_alter(&layer, TOPIC_CLEANUP_POLICY, SETTING_OP_DELETE, NULL), 0);

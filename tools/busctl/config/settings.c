@@ -70,6 +70,8 @@ put_limit(char *to, size_t capacity, double limit, bool octal)
 {
     if (limit >= 9.2e18)
         snprintf(to, capacity, "%lld", (long long)INT64_MAX);
+    else if (limit <= -9.2e18)
+        snprintf(to, capacity, "%lld", (long long)INT64_MIN);
     else if (octal)
         snprintf(to, capacity, "0%llo", (unsigned long long)limit);
     else
@@ -95,7 +97,7 @@ describe_setting(const struct setting_def *def, const char *scope, struct settin
         snprintf(setting->range + used, sizeof setting->range - used, "..");
         put_limit(setting->range + used + 2, sizeof setting->range - used - 2, def->max, octal);
     } else if (def->type == BOOL) {
-        snprintf(setting->range, sizeof setting->range, "true|false");
+        snprintf(setting->range, sizeof setting->range, def->max > 0 ? "true|false" : "false");
     }
 }
 
