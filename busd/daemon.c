@@ -340,6 +340,7 @@ start_controller(struct daemon *d)
     controller_listen(&d->controller, &d->metadata_listener);
     set_trace_level(effective_settings(d));
     compare_config(d);
+    settings_log_overrides(effective_settings(d));
     controller_set_boot(&d->controller, &boot);
     int64_t node_id = settings_int(&d->config->settings, BROKER_NODE_ID);
     if (node_id != controller_node_id(&d->controller) &&
@@ -768,6 +769,7 @@ on_reload(void *context)
     } else {
         trace(TRACE_INFO, "reloaded the configuration: %s",
             d->config->file[0] ? d->config->file : "no file, command line only");
+        settings_log_overrides(effective_settings(d));
         user_cache_clear(&d->user_cache);
         d->is_config_compared = false;
         struct metadata_delta delta = {

@@ -40,6 +40,7 @@ libbusd_la_SOURCES += \
 	busd/config/config_file.h \
 	busd/config/endpoint.c \
 	busd/config/endpoint.h \
+	busd/config/setting_changes.c \
 	busd/config/setting_value.c \
 	busd/config/setting_value.h \
 	busd/config/settings.c \

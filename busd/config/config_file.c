@@ -328,7 +328,10 @@ apply_set(struct settings *settings, const char *set)
 static int
 apply_flags(const struct config_flags *flags, struct settings *settings)
 {
+    const char *socket = getenv("BUS_SOCKET");
     int rc = 0;
+    if (socket && socket[0] != '\0')
+        rc = err_prefix(settings_set(settings, BROKER_SOCKET_PATH, socket), "BUS_SOCKET");
     for (int i = 0; rc == 0 && i < flags->set_count; i++)
         rc = apply_set(settings, flags->sets[i]);
     if (rc == 0 && flags->data)
@@ -369,6 +372,8 @@ config_load(const struct config_flags *flags, struct config *config)
         rc = apply_flags(flags, &config->settings);
     if (rc == 0 && flags->system)
         rc = apply_system_defaults(&config->settings);
+    if (rc == 0)
+        rc = settings_check_broker(&config->settings);
     if (rc < 0)
         config_fini(config);
     return rc;

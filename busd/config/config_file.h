@@ -43,8 +43,8 @@ enum config_command {
 enum config_command config_parse_flags(int argc, char **argv, struct config_flags *flags);
 
 /**
- * Reads the configuration file, then applies the flags, which override it. Returns 0,
- * INVALID_CONFIG (the message names the file, line and setting), or an I/O error. On success the
+ * Reads the configuration file, then applies BUS_SOCKET and the flags, which override it. Returns
+ * 0, INVALID_CONFIG (the message names the file, line and setting), or an I/O error. On success the
  * caller must call config_fini().
  */
 int config_load(const struct config_flags *flags, struct config *config);

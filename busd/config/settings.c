@@ -319,16 +319,3 @@ settings_format(const struct settings *settings, unsigned id, char buffer[SETTIN
     const struct setting_def *def = &settings->table->defs[id];
     return value ? setting_value_format(def, value, buffer) : def->default_value;
 }
-
-int
-settings_check_topic(const struct settings *settings)
-{
-    MUST(settings->table == &setting_table_topic);
-    int64_t min = settings_int(settings, TOPIC_MIN_COMPACTION_LAG_MS);
-    int64_t max = settings_int(settings, TOPIC_MAX_COMPACTION_LAG_MS);
-    if (min > max)
-        return err_set(BUS_ERR_INVALID_CONFIG,
-            "min.compaction.lag.ms=%lld is greater than max.compaction.lag.ms=%lld", (long long)min,
-            (long long)max);
-    return 0;
-}

@@ -195,4 +195,23 @@ const char *settings_format(
 /** Checks that the settings of a topic are mutually consistent. Returns 0 or INVALID_CONFIG. */
 int settings_check_topic(const struct settings *settings);
 
+/** Checks that a broker can work with these settings together. Returns 0 or INVALID_CONFIG. */
+int settings_check_broker(const struct settings *settings);
+
+/**
+ * Checks the broker settings that result if the layer `current` gets the values of `next`. A
+ * conflict that exists already does not prevent changes. Returns 0 or INVALID_CONFIG.
+ */
+int settings_check_change(const struct settings *current, const struct settings *next);
+
+/**
+ * Logs the differences between the layer `current` and the values of `next`, which are about to
+ * replace its own. `topic` is NULL for broker settings.
+ */
+void settings_log_changes(
+    const char *topic, const struct settings *current, const struct settings *next);
+
+/** Warns about the dynamic broker settings that hide a static one or conflict with one. */
+void settings_log_overrides(const struct settings *dynamic);
+
 #endif

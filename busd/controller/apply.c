@@ -28,6 +28,25 @@ prepare_deletion(struct controller *controller, const struct topic_image *topic)
     return rc < 0 ? rc : image_store_add_deletion(&controller->store, topic);
 }
 
+/** Logs the settings that an uncommitted delta changes. */
+static void
+log_settings(const struct metadata_delta *delta)
+{
+    if (delta->type == METADATA_BROKER_ALTER)
+        settings_log_changes(NULL, &delta->image->settings, &delta->settings);
+    if (delta->type == METADATA_TOPIC_ALTER)
+        settings_log_changes(delta->topic->name, &delta->topic->settings, &delta->next->settings);
+    if (delta->type != METADATA_TOPIC_ALTER && delta->type != METADATA_TOPIC_CREATE)
+        return;
+    /* Kafka accepts this too, and the topic may get more replicas later. */
+    int64_t min_isr = settings_int(&delta->next->settings, TOPIC_MIN_INSYNC_REPLICAS);
+    if (min_isr > delta->next->partitions[0].replica_count)
+        trace(TRACE_WARNING,
+            "topic %s rejects records with acks=all: min.insync.replicas=%" PRId64
+            " is greater than its replication factor, %" PRId32,
+            delta->next->name, min_isr, delta->next->partitions[0].replica_count);
+}
+
 static int
 apply_record(struct controller *controller, const struct quorum_item *item,
     const struct metadata_record *record)
@@ -44,6 +63,7 @@ apply_record(struct controller *controller, const struct quorum_item *item,
     bool is_deletion = delta.type == METADATA_TOPIC_DELETE;
     rc = is_deletion ? prepare_deletion(controller, delta.topic) : 0;
     if (rc == 0) {
+        log_settings(&delta);
         image_store_add_delta(&controller->store, &delta);
         image_commit(&controller->image, &delta);
         controller->applied_index = item->index;

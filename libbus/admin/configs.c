@@ -13,7 +13,7 @@
 /* Values from the Kafka protocol. */
 enum { RESOURCE_TOPIC = 2, RESOURCE_BROKER = 4 };
 enum { OPERATION_SET = 0, OPERATION_DELETE = 1 };
-enum { SOURCE_TOPIC = 1, SOURCE_DEFAULT = 5 };
+enum { SOURCE_TOPIC = 1, SOURCE_STATIC = 4, SOURCE_DEFAULT = 5 };
 
 static int
 alter(struct bus *bus, int8_t type, const char *name, const struct bus_setting *settings,
@@ -118,6 +118,21 @@ bus_settings_free(struct bus_settings **settings)
     free(old);
 }
 
+static enum bus_setting_source
+source_of(int8_t config_source)
+{
+    switch (config_source) {
+    case SOURCE_TOPIC:
+        return BUS_SETTING_TOPIC;
+    case SOURCE_STATIC:
+        return BUS_SETTING_STATIC;
+    case SOURCE_DEFAULT:
+        return BUS_SETTING_DEFAULT;
+    default:
+        return BUS_SETTING_DYNAMIC;
+    }
+}
+
 int
 bus_settings_get(const struct bus_settings *settings, size_t index, struct bus_setting_state *state)
 {
@@ -130,7 +145,8 @@ bus_settings_get(const struct bus_settings *settings, size_t index, struct bus_s
         .description = from->documentation ? from->documentation : "",
         .is_default = settings->of_topic ? from->config_source != SOURCE_TOPIC
                                          : from->config_source == SOURCE_DEFAULT,
-        .read_only = from->read_only};
+        .read_only = from->read_only,
+        .source = source_of(from->config_source)};
     return 0;
 }
 

@@ -126,6 +126,14 @@ int bus_settings_fetch(struct bus *bus, const char *topic, struct bus_settings *
 /** Frees a snapshot and its strings. Thread: owner. */
 void bus_settings_free(struct bus_settings **settings);
 
+/** Where the value of a setting comes from. Each source overrides those before it. */
+enum bus_setting_source {
+    BUS_SETTING_DEFAULT = 0, /* built in */
+    BUS_SETTING_STATIC = 1,  /* busd's configuration file, environment or command line */
+    BUS_SETTING_DYNAMIC = 2, /* set at run time for all brokers; see bus_settings_alter() */
+    BUS_SETTING_TOPIC = 3,   /* set on the topic */
+};
+
 /** One setting in a snapshot. The strings are borrowed from the snapshot. */
 struct bus_setting_state {
     const char *name;
@@ -133,6 +141,7 @@ struct bus_setting_state {
     const char *description;
     bool is_default;
     bool read_only;
+    enum bus_setting_source source;
     uint64_t reserved[4];
 };
 

@@ -35,6 +35,7 @@ SYSTEM_TESTS = \
 	tests/system/daemon/installed.py \
 	tests/system/daemon/limits.py \
 	tests/system/daemon/pid_namespace.py \
+	tests/system/daemon/settings.py \
 	tests/system/daemon/unread.py \
 	tests/system/daemon/untrusted_paths.py \
 	tests/system/fault/client_faults.py \

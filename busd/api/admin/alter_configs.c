@@ -3,11 +3,13 @@
  * one metadata record, so its changes apply atomically.
  */
 #include "api/admin/config_resource.h"
+#include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/duplicates.h"
 #include "api/request/handlers.h"
 #include "api/request/proposal_iter.h"
 #include "base/err.h"
+#include "base/trace.h"
 #include "config/settings.h"
 #include "metadata/image.h"
 #include "protocol/wire.h"
@@ -19,6 +21,25 @@ struct change_list {
     struct setting_change *items;
     size_t count;
 };
+
+/**
+ * Rejects the paths of certificates. With a wrong one in the metadata, busd could not start again,
+ * and so the setting could not be removed.
+ */
+static int
+check_no_paths(const struct change_list *changes)
+{
+    for (size_t i = 0; i < changes->count; i++) {
+        int id = settings_find(&setting_table_broker, changes->items[i].name);
+        if (changes->items[i].op != SETTING_OP_DELETE &&
+            (id == BROKER_SSL_CERTIFICATE_LOCATION || id == BROKER_SSL_KEY_LOCATION ||
+                id == BROKER_SSL_CA_LOCATION))
+            return err_set(BUS_ERR_INVALID_CONFIG,
+                "%s names a file on one host: set it in busd.conf and send SIGHUP to busd",
+                changes->items[i].name);
+    }
+    return 0;
+}
 
 static int
 make_record(struct api_request *r, const struct resource *resource,
@@ -32,7 +53,19 @@ make_record(struct api_request *r, const struct resource *resource,
     };
     if (resource->topic)
         record->id = resource->topic->id;
-    return check_access_settings(r, changes->items, changes->count);
+    int rc = check_access_settings(r, changes->items, changes->count);
+    return rc < 0 || resource->topic ? rc : check_no_paths(changes);
+}
+
+/** Logs the client that has made a change. Every broker logs the values when it applies them. */
+static void
+log_client(const struct api_request *r, const struct metadata_delta *delta)
+{
+    if (delta && delta->committed)
+        trace(TRACE_NOTICE, "%s%s: changed by %s (%s), client id \"%.100s\"",
+            delta->topic ? "topic " : "broker settings", delta->topic ? delta->topic->name : "",
+            r->session->name, authorize_principal(r->api, r->session),
+            r->header.client_id ? r->header.client_id : "");
 }
 
 /** Returns the error code for an outcome. The client named a topic that was deleted meanwhile. */
@@ -180,7 +213,7 @@ finish_increments(struct api_request *r, int32_t index, int rc, const struct met
     struct incremental_alter_configs_response *response = r->response;
     struct incremental_alter_configs_response_response *out =
         &response->responses[response->responses_count++];
-    (void)delta;
+    log_client(r, delta);
     out->resource_type = request->resources[index].resource_type;
     out->resource_name = request->resources[index].resource_name;
     out->error_code = error_code_of(r, rc, out->resource_name);
@@ -285,7 +318,7 @@ finish_replacement(struct api_request *r, int32_t index, int rc, const struct me
     const struct alter_configs_request *request = r->message;
     struct alter_configs_response *response = r->response;
     struct alter_configs_response_response *out = &response->responses[response->responses_count++];
-    (void)delta;
+    log_client(r, delta);
     out->resource_type = request->resources[index].resource_type;
     out->resource_name = request->resources[index].resource_name;
     out->error_code = error_code_of(r, rc, out->resource_name);

@@ -3,6 +3,7 @@
  */
 #include "api/request/proposal_iter.h"
 
+#include "api/request/authorize.h"
 #include "api/request/request.h"
 #include "base/err.h"
 #include "base/programs.h"
@@ -89,10 +90,13 @@ submit(struct api_request *r, int32_t index, struct metadata_record *record)
     int rc = image_prepare(image, record, &delta);
     if (rc < 0)
         return rc;
-    if (iter->validate_only)
+    /* This depends on the static settings of this broker, so applying a record cannot check it. */
+    if (record->type == METADATA_BROKER_ALTER)
+        rc = settings_check_change(&image->settings, &delta.settings);
+    if (rc == 0 && iter->validate_only)
         finish_item(r, index, 0, &delta);
     metadata_delta_fini(&delta);
-    return iter->validate_only ? 0 : propose(r, index, record, on_outcome);
+    return rc < 0 || iter->validate_only ? rc : propose(r, index, record, on_outcome);
 }
 
 static int
@@ -137,6 +141,24 @@ cancel_iteration(struct api_request *r)
         controller_cancel(&iter->pending[i].proposal);
 }
 
+/** Returns false if, by this broker's ACLs, the client may change no metadata at all. */
+static bool
+may_change_anything(const struct api_request *r)
+{
+    static const enum acl_operation changes[] = {
+        ACL_CREATE, ACL_DELETE, ACL_ALTER, ACL_ALTER_CONFIGS};
+    bool is_tcp = r->session->listener_kind != API_LISTENER_UNIX;
+    bool auto_creates = r->info->key == API_METADATA;
+    for (size_t i = 0; i < sizeof changes / sizeof changes[0]; i++) {
+        bool by_default = auto_creates && changes[i] == ACL_CREATE;
+        if ((changes[i] != ACL_DELETE &&
+                authorize(r, changes[i], ACL_CLUSTER, ACL_CLUSTER_NAME, by_default)) ||
+            authorize_any_topic(r, changes[i], is_tcp))
+            return true;
+    }
+    return false;
+}
+
 int
 proposal_iter_run(struct api_request *r, const struct proposal_iter *from)
 {
@@ -161,8 +183,10 @@ proposal_iter_run(struct api_request *r, const struct proposal_iter *from)
     /* A record that changes nothing, but is applied after all that were committed before it. */
     const struct metadata_record barrier = {
         .type = METADATA_PARTITION_CHANGE, .node = controller_node_id(r->api->deps.controller)};
-    /* A broker that has just joined knows neither the other brokers nor the ACLs yet. */
-    iter->awaits_barrier = controller_is_member(r->api->deps.controller) && iter->count > 0;
+    /* A broker that has just joined knows neither the other brokers nor the ACLs yet. A client
+     * without any right is refused at once, or it could make every broker flush at will. */
+    iter->awaits_barrier =
+        controller_is_member(r->api->deps.controller) && iter->count > 0 && may_change_anything(r);
     int rc = iter->awaits_barrier ? propose(r, -1, &barrier, on_settled) : 0;
     return rc < 0 ? rc : resume_iteration(r);
 }

@@ -131,6 +131,7 @@ def shared_settings(brokers):
     assert retention(c) == default
     b.busctl("config", "set", "log.retention.ms=1h")
     brokers.until(lambda: all(retention(x) == "3600000" for x in brokers), "the new value")
+    a.busd.wait_for_line("log.retention.ms=3600000 .*: set at run time")
     c.busd.signal(signal.SIGHUP)
     c.busd.wait_for_line(warning.format(3600000))
     assert c.busd.err().count("all brokers share") == 2, c.busd.err()

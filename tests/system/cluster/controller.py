@@ -138,7 +138,8 @@ def snapshot(brokers):
 
 
 with cluster.Cluster(2, settings={"listeners": "127.0.0.1:0"}) as three:
-    three.add({"partitions.max": 3, "acls.max": 1, "log.retention.ms": 5000})
+    limits = {"partitions.max": 3, "offsets.topic.num.partitions": 1, "acls.max": 1}
+    three.add({**limits, "log.retention.ms": 5000})
     tap.run("topics are created while the controller is killed", killed_controller, three)
     tap.run("brokers with different settings agree", different_settings, three)
     tap.run("a broker starts and serves its own partitions without a quorum", no_quorum, three)

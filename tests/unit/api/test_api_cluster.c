@@ -199,6 +199,25 @@ test_catches_up(void)
 }
 
 static void
+test_unauthorized(void)
+{
+    const char *name = "t";
+    struct delete_topics_request request = {.topic_names = &name, .topic_names_count = 1};
+    struct metadata_request_topic invalid = {.name = "a/b"};
+    struct metadata_request metadata = {
+        .topics = &invalid, .topics_count = 1, .allow_auto_topic_creation = true};
+    set_up();
+    api_fixture_create_topic(&f, name, 1, NULL);
+    int64_t index = f.controller.applied_index;
+    struct delete_topics_response *response =
+        api_fixture_call(&f, 1, API_DELETE_TOPICS, 5, &request);
+    CU_ASSERT_EQUAL(response->responses[0].error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+    api_fixture_call(&f, 1, API_METADATA, 12, &metadata);
+    CU_ASSERT_EQUAL(f.controller.applied_index, index);
+    api_fixture_fini(&f);
+}
+
+static void
 test_broker_settings(void)
 {
     struct incremental_alter_configs_request_resource_config config = {"num.partitions", 0, "4"};
@@ -349,6 +368,7 @@ static const struct unit_case cases[] = {
     {"follows and validates replica assignments", test_assignments},
     {"of two racing requests, the later gets the outcome of its record", test_races},
     {"applies earlier changes before it looks at a request", test_catches_up},
+    {"a client that may change nothing adds nothing to the metadata log", test_unauthorized},
     {"broker settings are cluster-wide", test_broker_settings},
     {"reports live brokers, leaders, and offline and eligible replicas", test_metadata},
     {"ClusterStatus counts partitions and replicas", test_status},

@@ -16,7 +16,8 @@
 enum { OPTION_NAME_MAX = 63 }; /* no suggestions are made for longer names */
 
 const struct opt_def opt_global[] = {
-    {OPT_SOCKET, "socket", "PATH", "connect to busd at this Unix socket", OPT_FILE},
+    {OPT_SOCKET, "socket", "PATH", "connect to busd at this Unix socket; default: $BUS_SOCKET",
+        OPT_FILE},
     {OPT_JSON, "json", NULL, "print data as JSON, one object per line", OPT_NOTHING},
     {OPT_HELP, "help", NULL, "show this help", OPT_NOTHING},
     {OPT_VERSION, "version", NULL, "show the version", OPT_NOTHING},

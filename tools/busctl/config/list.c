@@ -13,8 +13,9 @@ struct list_args {
 };
 
 static const struct opt_def options[] = {
-    {'t', "topic", "TOPIC", "show the effective values for this topic", OPT_TOPIC},
-    {'b', "busd", NULL, "show the effective values for busd", OPT_NOTHING},
+    {'t', "topic", "TOPIC", "show the effective values for this topic, and their sources",
+        OPT_TOPIC},
+    {'b', "busd", NULL, "show the effective values for busd, and their sources", OPT_NOTHING},
     {'s', "scope", "topic|busd|client|producer|consumer", "list only the settings of this scope",
         OPT_NOTHING},
     {0},
@@ -51,12 +52,17 @@ print_table(struct out *out, const char *scope)
 static void
 print_values(struct out *out, const struct bus_settings *settings)
 {
+    static const char *const sources[] = {[BUS_SETTING_DEFAULT] = "default",
+        [BUS_SETTING_STATIC] = "static",
+        [BUS_SETTING_DYNAMIC] = "dynamic",
+        [BUS_SETTING_TOPIC] = "topic"};
     struct bus_setting_state state;
     out_list(out, NULL);
     for (size_t i = 0; bus_settings_get(settings, i, &state) == 0; i++) {
         out_object(out, NULL);
         out_text(out, "name", state.name);
         out_text(out, "value", state.value);
+        out_text(out, "source", sources[state.source]);
         out_boolean(out, "default", state.is_default);
         out_boolean(out, "read_only", state.read_only);
         out_end(out);

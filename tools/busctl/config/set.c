@@ -1,12 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
- * `config set` and `config unset`: change the dynamic settings of all brokers.
+ * `config set` and `config unset`: change the dynamic settings of all brokers, or of a topic.
  */
 #include "busctl/cli/command.h"
 
 #include <string.h>
 
+static const struct opt_def options[] = {
+    {'t', "topic", "TOPIC", "change the settings of this topic instead", OPT_TOPIC},
+    {0},
+};
+
 static const char *const set_examples[] = {
     "$0 config set log.retention.ms=3d num.partitions=4",
+    "$0 config set --topic orders retention.ms=1d",
     NULL,
 };
 
@@ -16,15 +22,16 @@ static const char *const unset_examples[] = {
 };
 
 static int
-alter(struct ctl *ctl, const struct opt_settings *settings)
+alter(struct ctl *ctl, const char *topic, const struct opt_settings *settings)
 {
     struct bus *bus;
     int code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
         return code;
-    int rc = bus_settings_alter(bus, settings->items, settings->count);
+    int rc = topic ? bus_topic_alter(bus, topic, settings->items, settings->count)
+                   : bus_settings_alter(bus, settings->items, settings->count);
     if (rc < 0)
-        code = ctl_fail_bus(ctl, rc, NULL);
+        code = ctl_fail_bus(ctl, rc, topic);
     bus_close(&bus);
     return code;
 }
@@ -33,8 +40,10 @@ static int
 run(struct ctl *ctl, struct opts *opts, bool is_unset)
 {
     struct opt_settings settings = {0};
-    if (opts_next(opts) == OPTS_EXIT)
-        return opts->exit_code;
+    const char *topic = NULL;
+    for (int key; (key = opts_next(opts)) != OPTS_END; topic = opts->value)
+        if (key == OPTS_EXIT)
+            return opts->exit_code;
     int code = opts_expect(opts, 1, -1, "setting");
     for (char **word = opts_arguments(opts); code == CTL_OK && *word; word++) {
         if (is_unset && strchr(*word, '='))
@@ -43,7 +52,7 @@ run(struct ctl *ctl, struct opts *opts, bool is_unset)
             code = opts_setting(opts, *word, is_unset, &settings);
     }
     if (code == CTL_OK)
-        code = alter(ctl, &settings);
+        code = alter(ctl, topic, &settings);
     opts_settings_fini(&settings);
     return code;
 }
@@ -65,6 +74,7 @@ const struct command command_config_set = {
     .name = "set",
     .arguments = "NAME=VALUE...",
     .text = "Change dynamic busd settings on all brokers, overriding their configuration files.",
+    .options = options,
     .examples = set_examples,
     .first = OPT_ANY_SETTING,
     .others = OPT_ANY_SETTING,
@@ -75,7 +85,9 @@ const struct command command_config_unset = {
     .group = "config",
     .name = "unset",
     .arguments = "NAME...",
-    .text = "Remove busd settings that were made with 'config set'.",
+    .text =
+        "Remove busd settings that were made at run time, with 'config set' or by a Kafka client.",
+    .options = options,
     .examples = unset_examples,
     .first = OPT_ANY_SETTING,
     .others = OPT_ANY_SETTING,

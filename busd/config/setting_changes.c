@@ -1,0 +1,130 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Checks of settings against each other, and the logging of changes at run time.
+ */
+#include "base/check.h"
+#include "base/err.h"
+#include "base/programs.h"
+#include "base/trace.h"
+#include "config/settings.h"
+
+#include <inttypes.h>
+#include <string.h>
+
+enum { OFFSETS_BATCH_BYTES_MIN = 128 }; /* a batch with one committed offset and short names */
+
+static int
+check_order(const struct settings *settings, unsigned low, unsigned high)
+{
+    if (settings_int(settings, low) <= settings_int(settings, high))
+        return 0;
+    return err_set(BUS_ERR_INVALID_CONFIG,
+        "%s=%" PRId64 " is greater than %s=%" PRId64 ": change one of them",
+        settings->table->defs[low].name, settings_int(settings, low),
+        settings->table->defs[high].name, settings_int(settings, high));
+}
+
+int
+settings_check_topic(const struct settings *settings)
+{
+    MUST(settings->table == &setting_table_topic);
+    return check_order(settings, TOPIC_MIN_COMPACTION_LAG_MS, TOPIC_MAX_COMPACTION_LAG_MS);
+}
+
+static int
+check_replicas(const struct settings *settings, unsigned id)
+{
+    if (settings_int(settings, id) <= 1 || *settings_text(settings, BROKER_CLUSTER_LISTENER))
+        return 0;
+    return err_set(BUS_ERR_INVALID_CONFIG,
+        "%s=%" PRId64 " needs a cluster, but this is a single broker: remove the setting, or set "
+        "cluster.listener",
+        settings->table->defs[id].name, settings_int(settings, id));
+}
+
+int
+settings_check_broker(const struct settings *settings)
+{
+    static const unsigned ordered[][2] = {
+        {BROKER_GROUP_MIN_SESSION_TIMEOUT_MS, BROKER_GROUP_MAX_SESSION_TIMEOUT_MS},
+        {BROKER_TOPIC_MIN_COMPACTION_LAG_MS, BROKER_TOPIC_MAX_COMPACTION_LAG_MS},
+        {BROKER_NUM_PARTITIONS, BROKER_PARTITIONS_MAX},
+        {BROKER_OFFSETS_TOPIC_NUM_PARTITIONS, BROKER_PARTITIONS_MAX},
+    };
+    MUST(settings->table == &setting_table_broker);
+    int rc = check_replicas(settings, BROKER_DEFAULT_REPLICATION_FACTOR);
+    if (rc == 0)
+        rc = check_replicas(settings, BROKER_TOPIC_MIN_INSYNC_REPLICAS);
+    if (rc == 0 && settings_int(settings, BROKER_DEFAULT_REPLICATION_FACTOR) > 0)
+        rc = check_order(
+            settings, BROKER_TOPIC_MIN_INSYNC_REPLICAS, BROKER_DEFAULT_REPLICATION_FACTOR);
+    for (size_t i = 0; rc == 0 && i < sizeof ordered / sizeof ordered[0]; i++)
+        rc = check_order(settings, ordered[i][0], ordered[i][1]);
+    if (rc < 0)
+        return rc;
+    if (settings_int(settings, BROKER_TOPIC_MAX_MESSAGE_BYTES) < OFFSETS_BATCH_BYTES_MIN)
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "message.max.bytes must be at least %d, or no consumer can commit an offset",
+            OFFSETS_BATCH_BYTES_MIN);
+    if (strcasestr(settings_text(settings, BROKER_LISTENERS), "SASL_PLAINTEXT://") &&
+        strcmp(settings_text(settings, BROKER_SASL_ENABLED_MECHANISMS), "PLAIN") == 0)
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "no client can log in on a SASL_PLAINTEXT listener, because PLAIN is offered only over "
+            "TLS: use SASL_SSL, or add SCRAM-SHA-256 to sasl.enabled.mechanisms");
+    return 0;
+}
+
+/** Returns a layer that inherits like `current`, and borrows the values of `next`. */
+static struct settings
+preview(const struct settings *current, const struct settings *next)
+{
+    MUST(current->table == next->table);
+    struct settings layer = *current;
+    layer.values = next->values;
+    return layer;
+}
+
+int
+settings_check_change(const struct settings *current, const struct settings *next)
+{
+    struct settings changed = preview(current, next);
+    return settings_check_broker(current) < 0 ? 0 : settings_check_broker(&changed);
+}
+
+void
+settings_log_changes(const char *topic, const struct settings *current, const struct settings *next)
+{
+    struct settings changed = preview(current, next);
+    for (unsigned id = 0; id < current->table->count; id++) {
+        char old_buffer[SETTING_FORMAT_BYTES], new_buffer[SETTING_FORMAT_BYTES];
+        const char *old = settings_format(current, id, old_buffer);
+        const char *new = settings_format(&changed, id, new_buffer);
+        bool is_set = settings_is_set(&changed, id);
+        if (is_set == settings_is_set(current, id) && strcmp(old, new) == 0)
+            continue;
+        trace(TRACE_NOTICE, "%s%s: %s=%.300s (was %.300s): %s at run time",
+            topic ? "topic " : "broker settings", topic ? topic : "", current->table->defs[id].name,
+            new, old, is_set ? "set" : "unset");
+    }
+}
+
+void
+settings_log_overrides(const struct settings *dynamic)
+{
+    for (unsigned id = 0; id < BROKER_SETTINGS; id++) {
+        /* membership_warn_ignored() reports the shared settings of a cluster. */
+        if (!settings_is_set(dynamic, id) || !settings_is_set(dynamic->parent, id) ||
+            (dynamic->ends_shared && setting_is_shared(id)))
+            continue;
+        char own_buffer[SETTING_FORMAT_BYTES], effective_buffer[SETTING_FORMAT_BYTES];
+        const char *name = dynamic->table->defs[id].name;
+        const char *own = settings_format(dynamic->parent, id, own_buffer);
+        const char *effective = settings_format(dynamic, id, effective_buffer);
+        if (strcmp(own, effective) != 0)
+            trace(TRACE_WARNING,
+                "ignoring %s=%.200s: it was set to \"%.200s\" at run time; undo that with `" BUSCTL
+                " config unset %s`",
+                name, own, effective, name);
+    }
+    if (settings_check_broker(dynamic) < 0)
+        trace(TRACE_WARNING, "with the settings made at run time, %s", err_text());
+}
