@@ -14,6 +14,7 @@
 #include "controller/controller.h"
 #include "controller/join_handler.h"
 #include "directories.h"
+#include "environment.h"
 #include "graceful_stop.h"
 #include "membership.h"
 #include "metastore/metastore.h"
@@ -33,14 +34,12 @@
 #include "transport/transport.h"
 
 #include <bus/errors.h>
-#include <errno.h>
 #include <inttypes.h>
 #include <poll.h>
 #include <signal.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <string.h>
-#include <sys/resource.h>
 #include <unistd.h>
 
 enum {
@@ -114,15 +113,9 @@ set_trace_level(const struct settings *settings)
 static int
 start_process(struct daemon *d)
 {
-    struct rlimit files;
     (void)d;
-    if (getrlimit(RLIMIT_NOFILE, &files) == 0 && files.rlim_cur < files.rlim_max) {
-        files.rlim_cur = files.rlim_max;
-        if (setrlimit(RLIMIT_NOFILE, &files) < 0)
-            trace(TRACE_WARNING, "cannot raise the open file limit: %s", strerror(errno));
-    }
     signal(SIGPIPE, SIG_IGN);
-    return 0;
+    return environment_raise_limits();
 }
 
 static int
@@ -272,6 +265,13 @@ stop_storage(struct daemon *d)
     free_worker(&d->cleaner);
     log_manager_close(&d->manager);
     clock_monitor_fini(&d->policies);
+}
+
+static int
+check_environment(struct daemon *d)
+{
+    return environment_check(d->data_dir, log_manager_shm_path(d->manager),
+        settings_int(&d->config->settings, BROKER_TOPIC_SEGMENT_BYTES));
 }
 
 static int
@@ -815,6 +815,7 @@ static const struct component components[] = {
     {start_directories, NULL},
     {start_loop, stop_loop},
     {start_storage, stop_storage},
+    {check_environment, NULL},
     {start_metastore, stop_metastore},
     {start_controller, stop_controller},
     {open_transport, close_transport},

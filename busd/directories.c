@@ -152,6 +152,9 @@ directories_create_data(const char *path)
         return err_prefix(rc, "data directory %s", path);
     if (access(path, R_OK | W_OK | X_OK) == 0)
         return err_prefix(files_for_each(path, check_entry, &path), "data directory %s", path);
+    if (errno == EROFS)
+        return err_hint(err_sys(errno, "cannot write to data directory %s", path),
+            "remount it, or choose another directory with --data");
     rc = err_sys(errno, "data directory %s is owned by uid %u, but busd runs as uid %u", path,
         (unsigned)st.st_uid, (unsigned)geteuid());
     return err_hint(

@@ -429,6 +429,8 @@ libbusd_la_SOURCES += \
 	busd/daemon.h \
 	busd/directories.c \
 	busd/directories.h \
+	busd/environment.c \
+	busd/environment.h \
 	busd/graceful_stop.c \
 	busd/graceful_stop.h \
 	busd/membership.c \

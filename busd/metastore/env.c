@@ -17,8 +17,8 @@
 #include <sys/statvfs.h>
 
 enum {
-    FULL_BYTES = 65536,          /* a disk with less free space counts as full */
-    RESERVE_BYTES = 1024 * 1024, /* preallocated after the last page */
+    FULL_BYTES = 65536,  /* a disk with less free space counts as full */
+    RESERVE_PAGES = 256, /* preallocated after the last page; transactions write whole pages */
     RESERVE_CHUNK_BYTES = 128 * 1024,
 };
 
@@ -197,13 +197,14 @@ extend_reserve(struct env *env)
         mdb_env_get_fd(env->lmdb, &fd) != 0)
         return;
     int64_t used = (int64_t)(info.me_last_pgno + 1) * stat.ms_psize;
+    int64_t reserve = (int64_t)RESERVE_PAGES * stat.ms_psize;
     int64_t *reserved = &env->reserved_bytes;
     if (*reserved < used)
         *reserved = used - used % RESERVE_CHUNK_BYTES;
-    for (; *reserved < used + RESERVE_BYTES; *reserved += RESERVE_CHUNK_BYTES) {
+    for (; *reserved < used + reserve; *reserved += RESERVE_CHUNK_BYTES) {
         if (fallocate(fd, FALLOC_FL_KEEP_SIZE, *reserved, RESERVE_CHUNK_BYTES) < 0) {
             env->reserve_is_low =
-                (errno == ENOSPC || errno == EDQUOT) && *reserved < used + RESERVE_BYTES / 2;
+                (errno == ENOSPC || errno == EDQUOT) && *reserved < used + reserve / 2;
             return;
         }
     }

@@ -170,16 +170,19 @@ check_overflow(struct verifier *verifier, uint64_t first, uint64_t n)
 {
     uint8_t page[PAGE_BYTES_MAX];
     uint64_t count = (PAGE_HEAD_BYTES + n + verifier->page_bytes - 1) / verifier->page_bytes;
-    int rc = mark_pages(verifier, first, count);
-    if (rc == 0)
-        rc = read_page(verifier, first, page);
+    int rc = first < verifier->pages ? read_page(verifier, first, page)
+                                     : fail_corrupt(verifier, first, "page number out of range");
     if (rc < 0)
         return rc;
     struct page_head head;
     memcpy(&head, page, sizeof head);
-    if (head.number != first || head.flags != PAGE_OVERFLOW || head.overflow_pages != count)
+    /* A value that shrinks within the transaction that wrote it keeps its pages. */
+    if (head.number != first || head.flags != PAGE_OVERFLOW || head.overflow_pages < count)
         return fail_corrupt(verifier, first, "overflow page header does not match its entry");
-    verifier->walked_overflows += count;
+    rc = mark_pages(verifier, first, head.overflow_pages);
+    if (rc < 0)
+        return rc;
+    verifier->walked_overflows += head.overflow_pages;
     return verifier->is_free_tree ? check_big_free_list(verifier, first, n) : 0;
 }
 

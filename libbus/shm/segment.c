@@ -117,8 +117,9 @@ shm_segment_unref(struct shm_segment **segment)
 static void
 populate(struct shm_segment *segment, size_t from, size_t until)
 {
-    const size_t page_mask = ~(size_t)(PAGE_BYTES - 1);
-    until = (until + PAGE_BYTES - 1) & page_mask;
+    /* madvise() needs the alignment of the machine's pages, which may be larger than PAGE_BYTES. */
+    const size_t page_bytes = (size_t)getpagesize(), page_mask = ~(page_bytes - 1);
+    until = (until + page_bytes - 1) & page_mask;
     if (segment->populated < (from & page_mask))
         segment->populated = from & page_mask;
     if (until <= segment->populated)

@@ -31,6 +31,7 @@ SYSTEM_TESTS = \
 	tests/system/daemon/background.py \
 	tests/system/daemon/containers.py \
 	tests/system/daemon/daemon.py \
+	tests/system/daemon/environment.py \
 	tests/system/daemon/exhausted.py \
 	tests/system/daemon/installed.py \
 	tests/system/daemon/limits.py \

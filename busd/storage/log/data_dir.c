@@ -39,7 +39,8 @@ lock_data_dir(struct log_manager *manager)
                                         "data directory %s is in use by another busd; stop that "
                                         "process, or choose another directory with --data",
                                         manager->data_dir)
-                                  : err_sys(errno, "cannot lock %s", path);
+                                  : err_hint(err_sys(errno, "cannot lock %s", path),
+                                        "choose a directory that supports flock() with --data");
     free(path);
     return rc;
 }
@@ -212,6 +213,12 @@ log_manager_open(const struct log_manager_options *options, struct log_manager *
     else
         *manager = new_manager;
     return rc;
+}
+
+const char *
+log_manager_shm_path(const struct log_manager *manager)
+{
+    return manager->shm.path;
 }
 
 void

@@ -109,6 +109,9 @@ struct log_manager_options {
  */
 int log_manager_open(const struct log_manager_options *options, struct log_manager **manager);
 
+/** Returns a path of the shm directory that is valid in this process. Borrowed. */
+const char *log_manager_shm_path(const struct log_manager *manager);
+
 /**
  * Closes the data directory and sets *manager to NULL. All logs must be closed, and no background
  * pass may be running.

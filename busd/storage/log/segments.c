@@ -382,6 +382,19 @@ segment_create_active(struct log *log, int64_t base_offset, struct segment **seg
     return rc;
 }
 
+/* Some file systems reject the flag. Only busd creates files here, so checking first is as good. */
+static int
+rename_no_replace(const char *from, const char *to)
+{
+    if (renameat2(AT_FDCWD, from, AT_FDCWD, to, RENAME_NOREPLACE) == 0)
+        return 0;
+    if (errno != EINVAL && errno != ENOSYS && errno != EOPNOTSUPP && errno != EPERM)
+        return -1;
+    if (access(to, F_OK) == 0)
+        errno = EEXIST;
+    return errno == ENOENT ? rename(from, to) : -1;
+}
+
 int
 segment_rename(struct log *log, struct segment *segment)
 {
@@ -392,7 +405,7 @@ segment_rename(struct log *log, struct segment *segment)
     int rc = 0;
     if (!from || !to)
         rc = err_no_memory();
-    else if (renameat2(AT_FDCWD, from, AT_FDCWD, to, RENAME_NOREPLACE) < 0)
+    else if (rename_no_replace(from, to) < 0)
         rc = err_sys(errno, "cannot rename %s to %s", from, to);
     if (rc < 0)
         segment->spare_number = spare;

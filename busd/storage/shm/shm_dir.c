@@ -162,8 +162,8 @@ find_or_create(struct shm_dir *dir)
         access(SHM_DIR_PARENT, R_OK) == 0 ? files_for_each(SHM_DIR_PARENT, adopt_if_ours, dir) : 0;
     /* Until it is adopted, the directory of a moved data directory looks abandoned. */
     shm_reclaim_abandoned();
-    if (rc == 0 && create(dir) < 0)
-        trace(TRACE_WARNING, "no partition can be opened until this is corrected: %s", err_text());
+    if (rc == 0 && (rc = create(dir)) < 0)
+        return err_hint(rc, "busd needs a writable tmpfs there");
     return rc < 0 ? rc : 0;
 }
 

@@ -1,0 +1,144 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Start-up checks of the process limits and the file systems. Features that have a fallback, such
+ * as hard links, the flags of renameat2() and futex_waitv(), are not checked.
+ */
+#include "environment.h"
+
+#include "base/err.h"
+#include "base/trace.h"
+#include "process/mapping.h"
+#include "storage/segment/files.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/resource.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+enum {
+    OPEN_FILES_MIN = 64, /* busd's own, and those of a few partitions and clients */
+    PROBE_BYTES = 4096,
+};
+
+/* ---- resource limits ------------------------------------------------------------------------- */
+
+static int
+raise_limit(int resource, rlim_t min, const char *what, const char *remedy)
+{
+    struct rlimit limit;
+    if (getrlimit(resource, &limit) < 0)
+        return 0;
+    const struct rlimit raised = {limit.rlim_max, limit.rlim_max};
+    if (limit.rlim_cur == limit.rlim_max || setrlimit(resource, &raised) == 0)
+        limit = raised;
+    else
+        trace(TRACE_WARNING, "cannot raise the %s limit: %s", what, strerror(errno));
+    if (limit.rlim_cur >= min)
+        return 0;
+    return err_set(BUS_ERR_SYSTEM, "the %s limit is %ju, but busd needs at least %ju: raise %s",
+        what, (uintmax_t)limit.rlim_cur, (uintmax_t)min, remedy);
+}
+
+int
+environment_raise_limits(void)
+{
+    int rc = raise_limit(
+        RLIMIT_NOFILE, OPEN_FILES_MIN, "open file", "ulimit -n, or LimitNOFILE= of the service");
+    /* Any topic may ask for segments of the largest size, and SIGXFSZ would kill busd. */
+    return rc < 0 ? rc
+                  : raise_limit(RLIMIT_FSIZE, (rlim_t)INT32_MAX + 1, "file size",
+                        "ulimit -f, or LimitFSIZE= of the service");
+}
+
+/* ---- file systems ---------------------------------------------------------------------------- */
+
+/** Returns true for the errors with which file systems and seccomp filters refuse an operation. */
+static bool
+is_refusal(int error)
+{
+    return error == EOPNOTSUPP || error == ENOSYS || error == EINVAL || error == ENODEV ||
+           error == EPERM || error == EACCES || error == EROFS;
+}
+
+/** Maps the active segment and the spare of one partition. */
+static int
+probe_mapping(int fd, size_t segment_bytes)
+{
+    void *mapping = mmap_unlocked(NULL, 2 * segment_bytes, PROT_READ | PROT_WRITE, MAP_SHARED, fd);
+    if (mapping != MAP_FAILED)
+        munmap(mapping, 2 * segment_bytes);
+    else if (errno == ENOMEM)
+        return err_set(BUS_ERR_NO_MEMORY,
+            "cannot map two segments of %zu bytes: raise ulimit -v, or lower log.segment.bytes",
+            segment_bytes);
+    else if (is_refusal(errno))
+        return err_sys(errno, "cannot map a file for shared writing");
+    return 0;
+}
+
+/** Topics whose names differ only in case would share their directories. */
+static bool
+ignores_case(int dir_fd, int fd)
+{
+    struct stat lower, upper;
+    return fstat(fd, &lower) == 0 && fstatat(dir_fd, "PROBE", &upper, 0) == 0 &&
+           lower.st_ino == upper.st_ino;
+}
+
+/*
+ * There is no fallback for fallocate(). Without preallocation, a full disk raises SIGBUS in
+ * producers, and without holes, recovery cannot clear the end of a segment in bounded time.
+ */
+static int
+probe_file(int dir_fd, int fd, size_t segment_bytes)
+{
+    if (fallocate(fd, 0, 0, PROBE_BYTES) < 0 && is_refusal(errno))
+        return err_sys(errno, "cannot preallocate space with fallocate()");
+    if (fallocate(fd, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, 0, PROBE_BYTES) < 0 &&
+        is_refusal(errno))
+        return err_sys(errno, "cannot punch holes with fallocate()");
+    if (ignores_case(dir_fd, fd))
+        return err_set(BUS_ERR_SYSTEM, "file names are not case-sensitive");
+    return probe_mapping(fd, segment_bytes);
+}
+
+static int
+probe_dir(const char *path, const char *name, size_t segment_bytes, const char *remedy)
+{
+    int dir_fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (dir_fd < 0)
+        return err_sys(errno, "cannot open %s", path);
+    int rc = 0;
+    int fd = openat(dir_fd, "probe", O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+    if (fd < 0 && is_refusal(errno))
+        rc = err_sys(errno, "cannot create a file");
+    if (fd >= 0) {
+        rc = probe_file(dir_fd, fd, segment_bytes);
+        if (rc == 0 && files_check_use(fd) == FILES_USE_UNKNOWN)
+            trace(TRACE_NOTICE,
+                "%s does not support file leases; space and shared memory are freed later", name);
+        close(fd);
+        unlinkat(dir_fd, "probe", 0);
+    }
+    close(dir_fd);
+    if (rc < 0 && rc != -BUS_ERR_NO_MEMORY)
+        rc = err_hint(err_prefix(rc, "cannot store logs in %s", name), "%s", remedy);
+    return rc;
+}
+
+int
+environment_check(const char *data_dir, const char *shm_dir, int64_t segment_bytes)
+{
+    int fd = memfd_create("shmbus-probe", MFD_CLOEXEC);
+    if (fd < 0 && is_refusal(errno))
+        return err_hint(err_sys(errno, "cannot call memfd_create()"), "allow it in the sandbox");
+    if (fd >= 0)
+        close(fd);
+    int rc = probe_dir(data_dir, data_dir, (size_t)segment_bytes,
+        "choose a directory on ext4, XFS, Btrfs or tmpfs with --data");
+    return rc < 0 ? rc
+                  : probe_dir(shm_dir, "/dev/shm", (size_t)segment_bytes, "mount a tmpfs there");
+}

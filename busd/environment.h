@@ -1,0 +1,20 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Start-up checks of the process limits and the file systems, so that what cannot work is reported
+ * before the first record. Thread: main.
+ */
+#ifndef BUSD_ENVIRONMENT_H
+#define BUSD_ENVIRONMENT_H
+
+#include <stdint.h>
+
+/** Raises the soft resource limits to the hard ones. Returns 0, or SYSTEM if one is too low. */
+int environment_raise_limits(void);
+
+/**
+ * Tries memfd_create() and the file operations that logs need, in the data directory and in the shm
+ * directory, and maps segments of `segment_bytes`. Returns 0, or an error if one is not supported.
+ * A full or failing disk is not an error here. Blocks: on file operations, but flushes nothing.
+ */
+int environment_check(const char *data_dir, const char *shm_dir, int64_t segment_bytes);
+
+#endif

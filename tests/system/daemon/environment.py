@@ -1,0 +1,173 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests busd on unusual file systems and machines: it either works or refuses to start. A seccomp
+filter stands in for a file system or a kernel that lacks a feature."""
+
+import ctypes
+import errno
+import os
+import platform
+import resource
+import struct
+import subprocess
+
+import harness
+import tap
+
+# The numbers of system calls on x86_64 and aarch64.
+CALLS = {
+    "fallocate": (285, 47),
+    "fcntl": (72, 25),
+    "flock": (73, 32),
+    "futex_waitv": (449, 449),
+    "get_robust_list": (274, 100),
+    "linkat": (265, 37),
+    "madvise": (28, 233),
+    "memfd_create": (319, 279),
+    "renameat2": (316, 276),
+    "sched_setattr": (314, 274),
+    "statx": (332, 291),
+    "sync_file_range": (277, 84),
+}
+F_SETLEASE, PUNCH_HOLE, RENAME_NOREPLACE = 1024, 3, 1
+LOAD, JUMP_IF_EQUAL, RETURN = 0x20, 0x15, 0x06
+PR_SET_SECCOMP, PR_SET_NO_NEW_PRIVS = 22, 38
+
+
+def refusing(*rules):
+    """Returns a preexec_fn under which system calls fail. A rule is the name of a call and an
+    errno, optionally followed by the index and the value of an argument."""
+    if platform.machine() not in ("x86_64", "aarch64"):
+        raise tap.Skip("the numbers of this machine's system calls are unknown")
+    program = []
+    for name, error, *argument in rules:
+        number = CALLS[name][platform.machine() == "aarch64"]
+        program += [(LOAD, 0, 0, 0), (JUMP_IF_EQUAL, 0, 3 if argument else 1, number)]
+        if argument:
+            program += [(LOAD, 0, 0, 16 + 8 * argument[0]), (JUMP_IF_EQUAL, 0, 1, argument[1])]
+        program.append((RETURN, 0, 0, 0x50000 | error))
+    program.append((RETURN, 0, 0, 0x7FFF0000))
+    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in program))
+
+    def install():
+        prctl = ctypes.CDLL(None).prctl
+        assert prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0
+        header = struct.pack("HP", len(program), ctypes.addressof(code))
+        assert prctl(PR_SET_SECCOMP, 2, header) == 0
+
+    return install
+
+
+def limited(kind, soft, hard=None):
+    return lambda: resource.setrlimit(kind, (soft, hard or soft))
+
+
+def mounted(*commands):
+    """Returns a preexec_fn that runs mount(8) in a new mount namespace."""
+    if os.geteuid() != 0 or not harness.has_mount_namespaces():
+        raise tap.Skip("mounting requires root")
+
+    def enter():
+        assert ctypes.CDLL(None).unshare(harness.CLONE_NEWNS) == 0
+        for command in ("--make-rprivate /", *commands):
+            subprocess.run(["mount", *command.split()], check=True)
+
+    return enter
+
+
+def expect_refusal(bus, *words, **options):
+    harness.expect_failure(bus.run(*bus.command(), seconds=60, **options), 1, *words)
+
+
+def expect_working(bus, preexec=None):
+    """Fills several segments, and reads them after a crash and after a clean restart."""
+    lines = "".join(f"{i:01000}\n" for i in range(2500))
+    bus.start(preexec=preexec)
+    bus.busctl("topic", "create", "t", "-p", 2)
+    bus.busctl("produce", "t", "-p", 1, stdin=lines, preexec=preexec)
+    bus.busctl("group", "reset", "g", "t", "--to", "end", "--execute")
+    assert len(list(bus.partition_dir("t", 1).glob("0*.log"))) > 1
+    for end in (bus.kill, bus.stop):
+        assert " ERROR " not in bus.busd.err(), bus.busd.err()
+        end()
+        bus.start(preexec=preexec)
+        bus.busctl("produce", "t", "-p", 1, stdin="more\n", preexec=preexec)
+        lines += "more\n"
+        assert bus.busctl("consume", "-e", "t", preexec=preexec).stdout == lines
+    bus.busctl("topic", "delete", "t")
+    assert bus.stop() == 0 and " ERROR " not in bus.busd.err(), bus.busd.err()
+
+
+def required_features(bus):
+    for rule, words in (
+        (("fallocate", errno.EOPNOTSUPP), ("cannot preallocate", str(bus.data), "--data")),
+        (("fallocate", errno.EOPNOTSUPP, 1, PUNCH_HOLE), ("cannot punch holes",)),
+        (("flock", errno.ENOLCK), ("flock()",)),
+        (("memfd_create", errno.EPERM), ("memfd_create()",)),
+    ):
+        expect_refusal(bus, *words, preexec=refusing(rule))
+    no_mapping = bus.environment(fault="before:mmap@/data/probe:1+:EACCES")
+    expect_refusal(bus, "cannot map a file for shared writing", env=no_mapping)
+    (bus.data / "PROBE").symlink_to("probe")
+    expect_refusal(bus, "not case-sensitive")
+
+
+def optional_features(bus):
+    missing = ("futex_waitv", "get_robust_list", "sched_setattr", "statx", "sync_file_range")
+    rules = [(name, errno.ENOSYS) for name in missing] + [
+        ("fcntl", errno.EINVAL, 1, F_SETLEASE),
+        ("renameat2", errno.EINVAL, 4, RENAME_NOREPLACE),
+        ("linkat", errno.EPERM),
+        ("madvise", errno.EINVAL, 2, 22),  # MADV_POPULATE_READ
+        ("madvise", errno.EINVAL, 2, 23),  # MADV_POPULATE_WRITE
+    ]
+    expect_working(bus, refusing(*rules))
+    assert "does not support file leases" in bus.busd.err()
+
+
+def low_limits(bus):
+    expect_refusal(bus, "ulimit -n", preexec=limited(resource.RLIMIT_NOFILE, 40))
+    expect_refusal(bus, "ulimit -f", preexec=limited(resource.RLIMIT_FSIZE, 1 << 20))
+    if os.environ.get("SANITIZED") != "yes":  # the sanitizers reserve terabytes
+        bus.settings["log.segment.bytes"] = "1g"
+        expect_refusal(bus, "ulimit -v", preexec=limited(resource.RLIMIT_AS, 1 << 30))
+    bus.start(preexec=limited(resource.RLIMIT_FSIZE, 1 << 16, resource.RLIM_INFINITY))
+    bus.busctl("topic", "create", "t")
+    bus.busctl("produce", "t", stdin="only the soft limit was low\n")
+
+
+def mounts(bus):
+    bus.data.mkdir(0o700)
+    read_only = mounted(f"-t tmpfs -o ro,mode=700 none {bus.data}")
+    expect_refusal(bus, "cannot write to data directory", "Read-only", preexec=read_only)
+    expect_refusal(bus, "/dev/shm", "writable tmpfs", preexec=mounted("-t tmpfs -o ro a /dev/shm"))
+    expect_refusal(bus, "/dev/shm", "mount a tmpfs", preexec=mounted("-t ramfs a /dev/shm"))
+    bus.start(preexec=mounted("-t tmpfs -o noexec,size=4k a /dev/shm"))
+    bus.busctl("topic", "create", "t")
+    bus.busctl("produce", "t", stdin="x\n")
+    assert bus.busctl("consume", "-e", "t").stdout == "x\n"
+
+
+def large_pages(bus):
+    """LMDB keeps the page size of the machine that created a file: that of its memory, up to 32
+    KiB. These are the two meta pages of an empty file."""
+    bus.data.mkdir(0o700)
+    for name, page_bytes in (("meta", 32768), ("raft", 16384)):
+        (bus.data / name).mkdir(0o700)
+        with open(bus.data / name / "data.mdb", "wb") as file:
+            for number in range(2):
+                page = struct.pack("=Q2xH4xII16x", number, 0x08, 0xBEEFC0DE, 1)
+                page += struct.pack("=IH34xq40xqQ", page_bytes, 0x08, -1, -1, 1)
+                file.write(page.ljust(page_bytes, b"\0"))
+    expect_working(bus)
+
+
+for title, function in (
+    ("a file system without a required feature is rejected", required_features),
+    ("the other features of file systems and kernels have fallbacks", optional_features),
+    ("low resource limits are raised or rejected", low_limits),
+    ("read-only and unsuitable mounts are rejected, but not a tiny /dev/shm", mounts),
+    ("LMDB files with pages of 16 and 32 KiB", large_pages),
+):
+    with harness.Bus(settings=harness.SMALL_SEGMENTS) as one_bus:
+        tap.run(title, function, one_bus)
+tap.done()
