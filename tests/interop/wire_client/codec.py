@@ -205,7 +205,7 @@ class Writer:
             inner.field(field, values[field.name])
             self.out += uvarint(field.tag) + uvarint(len(inner.out)) + inner.out
         if self.unknown_tags:
-            self.out += uvarint(1000) + uvarint(0) + uvarint(70000) + uvarint(200) + b"\xff" * 200
+            self.out += uvarint(9000) + uvarint(0) + uvarint(70000) + uvarint(200) + b"\xff" * 200
 
 
 def encode(api, version, values, unknown_tags=False):

@@ -74,7 +74,8 @@ class Topic:
 
     def state(self, via):
         """Returns the partition's row of Metadata."""
-        (topic,) = call(via, "Metadata", 12, Topics=[{"Name": self.name}])["Topics"]
+        request = {"Topics": [{"Name": self.name}], "AllowAutoTopicCreation": False}
+        (topic,) = call(via, "Metadata", 12, **request)["Topics"]
         return topic["Partitions"][0] if topic["Partitions"] else {"LeaderId": -1, "IsrNodes": []}
 
     def wait(self, via, leader=None, isr=None):

@@ -138,7 +138,7 @@ def new_topic_is_known(brokers, edge):
         client.api_versions()
         with target.paused():
             edge.busctl("topic", "create", "fresh", "-r", 1)
-            client.send(wire.METADATA, 1, b"\0\0\0\1" + wire.text("fresh"))
+            client.send(wire.METADATA, 4, b"\0\0\0\1" + wire.text("fresh") + b"\0")
         assert b"\0\0" + wire.text("fresh") in client.receive().raw
 
 
