@@ -93,9 +93,10 @@ map_segment_from_response(
     struct attachment *attachment, struct conn_response *response, struct shm_segment **segment)
 {
     const struct open_segment_response *body = response->message;
-    int rc = conn_server_error(body->error_code, body->error_message);
+    int rc = conn_partition_error(
+        body->error_code, body->error_message, attachment->topic, attachment->partition);
     if (rc < 0)
-        return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
+        return rc;
     struct segment_info info = {.seq = body->seq,
         .base_offset = body->base_offset,
         .next_offset = body->next_base_offset,
@@ -460,9 +461,10 @@ static int
 apply_attach_response(struct attachment *attachment, struct conn_response *response)
 {
     const struct attach_partition_response *body = response->message;
-    int rc = conn_server_error(body->error_code, body->error_message);
+    int rc = conn_partition_error(
+        body->error_code, body->error_message, attachment->topic, attachment->partition);
     if (rc < 0)
-        return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
+        return rc;
     attachment->mediated_reason = body->mediated_reason;
     if (attachment->access == ATTACH_WRITE && body->access != ATTACH_WRITE)
         return ATTACH_VIA_BROKER;

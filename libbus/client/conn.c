@@ -13,6 +13,7 @@
 #include "protocol/wire.h"
 
 #include <errno.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/eventfd.h>
@@ -49,6 +50,23 @@ conn_server_error(int16_t wire, const char *text)
     if (rc == 0)
         return 0;
     return err_set((enum bus_err) - rc, "%s", text && *text ? text : bus_err_text(rc));
+}
+
+int
+conn_partition_error(int16_t wire, const char *text, const char *topic, int32_t partition)
+{
+    int rc = conn_server_error(wire, text);
+    if (rc == 0)
+        return 0;
+    /* busd names the partition for the sake of Kafka clients. */
+    char name[ERR_TEXT_BYTES_MAX];
+    snprintf(name, sizeof name, "topic %s partition %d", topic, partition);
+    const char *rest = text && strncmp(text, name, strlen(name)) == 0 ? text + strlen(name) : "";
+    if (rest[0] == ':' && rest[1] == ' ')
+        err_set((enum bus_err) - rc, "%s", rest + 2);
+    else if (rest[0] == ' ')
+        err_set((enum bus_err) - rc, "the partition%s", rest);
+    return err_prefix(rc, "%s-%d", topic, partition);
 }
 
 static void

@@ -162,4 +162,7 @@ void conn_task_remove(struct conn *conn, struct conn_task *task);
  */
 int conn_server_error(int16_t wire, const char *text);
 
+/** Like conn_server_error(), for a partition, which the message then names once, at its start. */
+int conn_partition_error(int16_t wire, const char *text, const char *topic, int32_t partition);
+
 #endif

@@ -119,8 +119,8 @@ parse_response(const struct producer_batch *batch, struct append_result *result)
     const char *text = partition->error_message;
     if (!text && partition->record_errors_count > 0)
         text = partition->record_errors[0].batch_index_error_message;
-    return err_prefix(conn_server_error(partition->error_code, text), "%s-%d",
-        batch->writer->topic->name, batch->writer->partition);
+    return conn_partition_error(
+        partition->error_code, text, batch->writer->topic->name, batch->writer->partition);
 }
 
 static bool

@@ -71,6 +71,10 @@ send_all(struct fixture *fixture, int *taken)
         rc = bus_send_async(fixture->topic, &message);
         *taken += rc == 0;
     }
+    if (rc == 0) {
+        bus_topic_close(&fixture->topic);
+        rc = bus_producer_topic(fixture->producer, "t", &fixture->topic);
+    }
     return rc == 0 ? bus_send(fixture->topic, &message, NULL) : rc;
 }
 

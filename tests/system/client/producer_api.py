@@ -72,6 +72,18 @@ def busctl_socket(bus):
     bus.busctl("status", env=env)  # --socket takes precedence
 
 
+def partition_named_once(bus):
+    for topic, setting, word in (
+        ("keyed", "cleanup.policy=compact", "requires a key"),
+        ("lonely", "min.insync.replicas=2", "min.insync.replicas"),
+    ):
+        bus.busctl("topic", "create", topic, "-p", 1, "-c", setting)
+        options = ("-X", "direct=never", "-X", "retries=0")
+        done = bus.busctl("produce", *options, topic, stdin="x\n", check=False)
+        harness.expect_failure(done, 1, word)
+        assert done.stderr.count(topic) == 1, done
+
+
 def corruption_message(bus):
     bus.busctl("topic", "create", "corrupt", "-p", 1)
     bus.busctl("produce", "corrupt", stdin="a\n")
@@ -95,5 +107,6 @@ with harness.Bus() as shared:
     tap.run("paths, their reasons, direct=require and counters", paths, shared)
     tap.run("bus_open() waits for busd, and an outage is logged", restart, shared)
     tap.run("busctl honors BUS_SOCKET", busctl_socket, shared)
+    tap.run("an error names its partition once", partition_named_once, shared)
     tap.run("a corrupt batch is described once", corruption_message, shared)
 tap.done()
