@@ -53,6 +53,9 @@ class Consumer:
     stays valid and unchanged for as long as it, or an array made from it, is referenced, even after
     close(). Meanwhile it keeps its whole segment from being freed.
 
+    With `enable.auto.commit`, messages count as processed at the next poll or at close(). They do
+    not if an exception ends a `with` statement, or if the consumer is never closed.
+
     Iterating over the consumer, with `for` or `async for`, yields messages until it is closed.
     Calls from several threads take turns; a thread that waits for records lets the others in.
     Callbacks run on the thread that polls, unsubscribes or closes, and their exceptions propagate
@@ -68,14 +71,17 @@ class Consumer:
         self._native = _native.Consumer(connection, zero_copy)
         self._on_rebalance: dict[str, Optional[RebalanceCallback]] = {}
         self._assignment: frozenset[tuple[str, int]] = frozenset()
-        self._is_member = False
+        self._is_rebalancing = False
         self._async_waiters: set[Callable[[], object]] = set()
         self._next_yield = 0.0
 
     def __enter__(self) -> Consumer:
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        """Closes the consumer. After an exception, does not commit the last poll's messages."""
+        if kind is not None:
+            self._native.rewind()
         self.close()
 
     @property
@@ -225,12 +231,10 @@ class Consumer:
         if not self._native.in_callback():
             self._on_rebalance = callbacks  # first, because another thread may be polling
         self._request(self._native.subscribe, tuple(topics))
-        self._is_member = True
 
     def unsubscribe(self) -> None:
         """Revokes the partitions and leaves the group. Blocks for up to `request.timeout.ms`."""
         self._native.unsubscribe(self._on_event)
-        self._is_member = False
 
     def assign(self, partitions: Iterable[TopicPartition]) -> None:
         """Replaces the partitions that the consumer reads without being a member of a group.
@@ -242,13 +246,12 @@ class Consumer:
         Within `on_assign`, this seeks to those partitions that have an offset.
         """
         wanted = to_tuples(partitions)
-        if self._is_member and self._native.in_callback():
+        if self._is_rebalancing and self._native.in_callback():
             for topic, partition, offset in wanted:
                 if offset not in (OFFSET_INVALID, OFFSET_STORED):
                     self._native.seek(topic, partition, offset)
             return
-        self._request(lambda: self._native.assign(self._resolve(wanted)))
-        self._assignment = frozenset((topic, partition) for topic, partition, _ in wanted)
+        self._request(self._assign, wanted)
 
     def unassign(self) -> None:
         """Removes the partitions of assign(). Does nothing within a rebalance callback."""
@@ -372,6 +375,10 @@ class Consumer:
                 raise
             return False
 
+    def _assign(self, wanted: _native._Offsets) -> None:
+        self._native.assign(self._resolve(wanted))
+        self._assignment = frozenset((topic, partition) for topic, partition, _ in wanted)
+
     def _resolve(self, wanted: _native._Offsets) -> _native._Offsets:
         """Replaces the missing offsets of an assignment, and keeps the explicit ones."""
         connection = self._open_connection()
@@ -408,9 +415,11 @@ class Consumer:
                 self._on_reset(*partitions)
         else:
             self._assignment |= changed
+            self._is_rebalancing = True
             try:
                 if callback := self._on_rebalance.get(event):
                     callback(self, partitions)
             finally:
+                self._is_rebalancing = False
                 if event != "assign":
                     self._assignment -= changed

@@ -132,8 +132,8 @@ class Producer:
         the current time. `headers` is a dict, or a list of (name, value).
 
         poll(), flush() or close() later calls `on_delivery(error, message)`, or its synonym
-        `callback`, with an error of None on success. If a record without a callback fails, flush()
-        or close() raises the error.
+        `callback`, with an error of None on success. The message has the very objects that were
+        passed here. If a record without a callback fails, flush() or close() raises the error.
 
         While `buffer.memory` is full, waits up to `max.block.ms` and then raises QUEUE_FULL. Also
         raises UNKNOWN_TOPIC_OR_PARTITION, MESSAGE_TOO_LARGE and the other errors of

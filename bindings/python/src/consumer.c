@@ -37,7 +37,8 @@ struct consumer {
     int waiters;               /* threads that wait for their turn */
     struct dispatch *dispatch; /* the owner's, or NULL */
     struct bus_record *records;
-    int capacity; /* of `records` */
+    int capacity;    /* of `records` */
+    bool can_rewind; /* `records` is from the last poll, and no later call has moved or committed */
 };
 
 /* ---- turns ----------------------------------------------------------------------------------- */
@@ -67,12 +68,10 @@ await_turn(struct consumer *self)
     return true;
 }
 
-/* Begins a call that needs the state `needed` or a later one. Pass `*outer` to leave(). */
+/* Implements enter(), after await_turn(). */
 static bool
-enter(struct consumer *self, enum state needed, enum state *outer)
+take_turn(struct consumer *self, enum state needed, enum state *outer)
 {
-    if (!check_not_inherited(self->forks) || !await_turn(self))
-        return false;
     if (self->state == IDLE && !self->handle)
         return error_raise(BUS_ERR_WRONG_STATE, "the consumer is closed");
     if (self->state < needed)
@@ -83,6 +82,13 @@ enter(struct consumer *self, enum state needed, enum state *outer)
     self->state = IN_CALL;
     self->owner = pthread_self();
     return true;
+}
+
+/* Begins a call that needs the state `needed` or a later one. Pass `*outer` to leave(). */
+static bool
+enter(struct consumer *self, enum state needed, enum state *outer)
+{
+    return check_not_inherited(self->forks) && await_turn(self) && take_turn(self, needed, outer);
 }
 
 static void
@@ -197,6 +203,7 @@ dispatch_call(struct consumer *self, PyObject *listener, const struct call *call
     dispatch.listener = listener;
     dispatch.type = dispatch.value = dispatch.traceback = NULL;
     self->dispatch = &dispatch;
+    self->can_rewind = false;
     PyThreadState *thread = PyEval_SaveThread();
     int rc = run_call(self, call);
     PyEval_RestoreThread(thread);
@@ -224,6 +231,16 @@ reserve_records(struct consumer *self, int count)
     return true;
 }
 
+/* Goes back before the records of the last poll, so that they are not committed but repeated. */
+static void
+rewind_last_poll(struct consumer *self)
+{
+    const struct bus_record *first = self->records;
+    if (self->can_rewind)
+        bus_seek(self->handle, first->topic, first->partition, first->offset);
+    self->can_rewind = false;
+}
+
 /* poll(listener, max_records, timeout_ms): returns a list, which may be empty before the timeout.
  */
 static PyObject *
@@ -240,13 +257,20 @@ consumer_poll(struct consumer *self, PyObject *args)
     int count = 0;
     if (reserve_records(self, call.max_records) && dispatch_call(self, listener, &call, &count))
         messages = messages_new(self->handle, self->records, count, self->zero_copy);
-    if (!messages && count > 0) {
-        /* The application gets an exception instead, so the next poll must repeat the records. */
-        const struct bus_record *first = &self->records[0];
-        bus_seek(self->handle, first->topic, first->partition, first->offset);
-    }
+    self->can_rewind = count > 0;
+    if (!messages) /* the application gets an exception instead of the records */
+        rewind_last_poll(self);
     leave(self, outer);
     return messages;
+}
+
+static PyObject *
+consumer_rewind(struct consumer *self, PyObject *Py_UNUSED(args))
+{
+    /* If a call is in progress, the records of the last poll already count as processed. */
+    if (self->state == IDLE && self->forks == fork_count)
+        rewind_last_poll(self);
+    return new_reference(Py_None);
 }
 
 static PyObject *
@@ -308,6 +332,7 @@ consumer_assign(struct consumer *self, PyObject *tuple)
     PyObject *result = NULL;
     struct bus_assignment *assignments = offsets_parse(tuple, &count);
     if (assignments && enter(self, IDLE, &outer)) {
+        self->can_rewind = false;
         PyThreadState *thread = PyEval_SaveThread();
         int rc = bus_assign(self->handle, assignments, count);
         PyEval_RestoreThread(thread);
@@ -332,6 +357,7 @@ consumer_subscribe(struct consumer *self, PyObject *tuple)
     enum state outer;
     PyObject *result = NULL;
     if (parsed == count && enter(self, IDLE, &outer)) {
+        self->can_rewind = false;
         PyThreadState *thread = PyEval_SaveThread();
         int rc = bus_subscribe(self->handle, topics, (size_t)count);
         PyEval_RestoreThread(thread);
@@ -378,6 +404,7 @@ consumer_commit(struct consumer *self, PyObject *args)
     if (enter(self, IN_CALLBACK, &outer)) {
         /* libbus allows no asynchronous commit from a callback. */
         is_async = is_async && outer == IDLE;
+        self->can_rewind = false;
         PyThreadState *thread = PyEval_SaveThread();
         int rc = commit(self, offsets, count, is_async);
         PyEval_RestoreThread(thread);
@@ -402,6 +429,7 @@ set_offset(struct consumer *self, PyObject *args,
     if (!PyArg_ParseTuple(args, "siL", &topic, &partition, &offset) ||
         !enter(self, IN_ASSIGN_CALLBACK, &outer))
         return NULL;
+    self->can_rewind = false;
     PyThreadState *thread = PyEval_SaveThread();
     int rc = function(self->handle, topic, partition, offset);
     PyEval_RestoreThread(thread);
@@ -519,7 +547,7 @@ consumer_close(struct consumer *self, PyObject *listener)
         return NULL;
     if (!self->handle)
         return new_reference(Py_None);
-    if (!enter(self, IDLE, &outer))
+    if (!take_turn(self, IDLE, &outer))
         return NULL;
     self->is_closing = true;
     bool done = dispatch_call(self, listener, &(struct call){.function = CLOSE}, &count);
@@ -558,6 +586,7 @@ static void
 consumer_dealloc(struct consumer *self)
 {
     if (self->handle && self->forks == fork_count) {
+        rewind_last_poll(self); /* the program may be ending with an exception */
         PyThreadState *thread = PyEval_SaveThread();
         bus_consumer_close(&self->handle);
         PyEval_RestoreThread(thread);
@@ -569,6 +598,7 @@ consumer_dealloc(struct consumer *self)
 
 static PyMethodDef methods[] = {
     METHOD("poll", consumer_poll, METH_VARARGS, NULL),
+    METHOD("rewind", consumer_rewind, METH_NOARGS, NULL),
     METHOD("fileno", consumer_fileno, METH_NOARGS, NULL),
     METHOD("duplicate_fd", consumer_duplicate_fd, METH_NOARGS, NULL),
     METHOD("assign", consumer_assign, METH_O, NULL),

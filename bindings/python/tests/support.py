@@ -3,7 +3,7 @@
 
 import concurrent.futures
 import contextlib
-import importlib
+import importlib.util
 import itertools
 import os
 import pathlib
@@ -27,12 +27,11 @@ SETTINGS = {**harness.SMALL_SEGMENTS, "group.initial.rebalance.delay.ms": 0}
 _numbers = itertools.count()
 
 
-def need(module):
-    """Imports a module that `./quickstart check` installs, or skips the test."""
-    try:
-        return importlib.import_module(module)
-    except ImportError:
-        raise unittest.SkipTest(f"needs the Python module {module}") from None
+def need(*modules):
+    """Skips the test unless it has these modules, which `./quickstart check` installs."""
+    for module in modules:
+        if not importlib.util.find_spec(module):
+            raise unittest.SkipTest(f"needs the Python module {module}")
 
 
 def in_thread(function, *arguments):

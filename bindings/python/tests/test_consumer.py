@@ -55,6 +55,19 @@ class ConsumerTest(BusTest):
             list(itertools.islice(consumer, 3))
         self.assertEqual(self.admin.group_offsets(self.topic)[0].offset, 3)
 
+    def test_an_exception_leaves_the_last_message_uncommitted(self):
+        self.fill(b"1", b"1", b"0", b"1")
+        with self.assertRaises(ZeroDivisionError), self.member() as consumer:
+            for message in consumer:
+                1 / int(message.value())
+        self.assertEqual(self.admin.group_offsets(self.topic)[0].offset, 2)
+        unclosed = shmbus.Consumer(self.config({"group.id": self.topic}))
+        unclosed.subscribe([self.topic])
+        self.assertEqual([unclosed.poll(TIMEOUT).offset() for _ in "ab"], [2, 3])
+        del unclosed
+        committed = lambda: self.admin.group_offsets(self.topic)[0].offset
+        self.assertEqual(harness.until(lambda: committed() != 2 and committed(), "a commit"), 3)
+
     def test_asynchronous_commit(self):
         self.fill(b"x")
         results = []

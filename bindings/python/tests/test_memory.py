@@ -33,7 +33,9 @@ def numbered(count, size):
 
 class ViewTest(BusTest):
     def test_numpy_reads_the_log_in_place(self):
-        numpy = need("numpy")
+        need("numpy")
+        import numpy
+
         self.topic = self.create_topic(config={"max.message.bytes": "8m", "segment.bytes": "16m"})
         sent = numpy.arange(1 << 20, dtype="u4")
         self.producer().send(self.topic, sent)
@@ -142,8 +144,11 @@ class LoanTest(BusTest):
                 self.assertEqual(self.values(), [b"a" * 9000, b"ccccc", b"d" * 9000])
 
     def test_an_array_without_an_export_is_detached_too(self):
+        need("numpy")
+        import numpy
+
         with self.producer().loan(self.topic, 3) as loan:
-            array = need("numpy").ndarray(3, "u1", loan.value)
+            array = numpy.ndarray(3, "u1", loan.value)
             array.fill(ord("a"))
         del loan
         array += 1

@@ -17,8 +17,7 @@ class PackageTest(BusTest):
         return self.run_program(sys.executable, SOURCE / "examples" / path, *arguments).stdout
 
     def test_pip_installs_a_package_for_the_stable_abi(self):
-        for module in ("pip", "setuptools", "wheel"):
-            need(module)
+        need("pip", "setuptools", "wheel")
         work = self.bus.directory
         # Copies without permissions, because a release is tested in a read-only tree.
         ignored = shutil.ignore_patterns("*.so", "*.o", "build")
