@@ -26,6 +26,8 @@ __version__ = "0.1.0"
 
 try:
     from ._native import Error, Message, library_version
+except ModuleNotFoundError:  # this is the source directory, in which the module is not built
+    raise
 except ImportError as _error:
     raise ImportError(
         f"shmbus {__version__} cannot load libbus ({_error}): install libbus {__version__} and run "
