@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import _thread
 import dataclasses
 import enum
 import logging
@@ -138,7 +139,7 @@ def interruptible(function: Callable[..., T], *arguments: Any) -> T:
     A request of libbus cannot be cancelled. The main thread, which alone runs signal handlers,
     therefore lets another thread make it. After an interruption, that thread finishes by itself.
     """
-    if threading.current_thread() is not threading.main_thread():
+    if threading.get_ident() != threading.main_thread().ident:
         return function(*arguments)
     results: list[T] = []
     errors: list[BaseException] = []
@@ -154,7 +155,8 @@ def interruptible(function: Callable[..., T], *arguments: Any) -> T:
 
     running.acquire()
     try:
-        threading.Thread(target=run, name="shmbus-request", daemon=True).start()
+        # Unlike Thread.start(), this cannot be interrupted halfway.
+        _thread.start_new_thread(run, ())
     except RuntimeError:  # the interpreter is exiting, or the limit on threads is reached
         return function(*arguments)
     # A signal that another thread receives does not end the wait, so it needs a timeout.

@@ -16,8 +16,8 @@ class ProcessTest(BusTest):
     def test_ctrl_c_interrupts_every_kind_of_wait(self):
         """With busd stopped and these timeouts, no call can end by itself within the test."""
         code = """
-            import os, signal, sys, threading
-            signal.signal(signal.SIGINT, signal.default_int_handler)
+            import os, signal, sys
+            signal.signal(signal.SIGALRM, signal.default_int_handler)  # a timer presses Ctrl-C
             limits = {"request.timeout.ms": 900000, "socket.connection.setup.timeout.ms": 900000}
             producer = shmbus.Producer(
                 {"direct": "never", "buffer.memory": "64k", "max.block.ms": 900000, **limits}
@@ -29,6 +29,7 @@ class ProcessTest(BusTest):
             consumer.poll()
             print("ready", flush=True)
             sys.stdin.readline()
+            producer.produce(topic)
             calls = [
                 consumer.poll,
                 lambda: list(consumer),
@@ -43,7 +44,7 @@ class ProcessTest(BusTest):
             ]
             for call in calls:
                 try:
-                    threading.Timer(0.05, os.kill, (os.getpid(), signal.SIGINT)).start()
+                    signal.setitimer(signal.ITIMER_REAL, 0.05)
                     call()
                     sys.exit(f"{call} returned")
                 except KeyboardInterrupt:
