@@ -197,9 +197,10 @@ topics_prepare_auto_create(struct api_request *r, const char *name, struct metad
 {
     *record = (struct metadata_record){.type = METADATA_TOPIC_CREATE, .name = name};
     int rc = check_no_pending_deletion(r, name);
-    /* Unless an ACL says otherwise, auto.create.topics.enable allows this for every client. */
-    if (rc == 0 && !authorize(r, ACL_CREATE, ACL_CLUSTER, ACL_CLUSTER_NAME, true) &&
-        check_topic_acl(r, ACL_CREATE, name, "create", false) < 0)
+    /* If neither the cluster nor the topic has ACLs, every client may create the topic this way. */
+    bool by_default = authorize(r, ACL_CREATE, ACL_CLUSTER, ACL_CLUSTER_NAME, true);
+    if (rc == 0 && !authorize(r, ACL_CREATE, ACL_CLUSTER, ACL_CLUSTER_NAME, false) &&
+        check_topic_acl(r, ACL_CREATE, name, "create", by_default) < 0)
         rc = -BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
     if (rc == 0)
         rc = take_counts(r, -1, -1, record);

@@ -372,6 +372,32 @@ test_creates_again(void)
 }
 
 static int16_t
+auto_create(int client, const char *name)
+{
+    struct metadata_request_topic topic = {.name = name};
+    struct metadata_request request = {
+        .topics = &topic, .topics_count = 1, .allow_auto_topic_creation = true};
+    const struct metadata_response *response =
+        api_fixture_call(&f, client, API_METADATA, 9, &request);
+    return response->topics[0].error_code;
+}
+
+static void
+test_auto_creation(void)
+{
+    set_up(NULL);
+    rule(ACL_ALLOW, ACL_ALL, "denied");
+    rule(ACL_DENY, ACL_CREATE, "denied");
+    rule(ACL_ALLOW, ACL_READ, "readable");
+    rule(ACL_ALLOW, ACL_ALL, "mine");
+    CU_ASSERT_EQUAL(auto_create(1, "denied"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+    CU_ASSERT_EQUAL(auto_create(1, "readable"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+    CU_ASSERT_EQUAL(auto_create(1, "mine"), 0);
+    CU_ASSERT_EQUAL(auto_create(1, "other"), 0);
+    tear_down();
+}
+
+static int16_t
 alter_broker_as(int client, const char *name, const char *value)
 {
     struct incremental_alter_configs_request_resource_config config = {name, 0, value};
@@ -719,6 +745,7 @@ static const struct unit_case cases[] = {
     {"offsets of a hidden topic are hidden, whether or not it exists", test_hidden_offsets},
     {"an ACL can grant topic creation and deletion", test_delegated},
     {"an authorized creation waits for a pending deletion", test_creates_again},
+    {"topic ACLs apply to automatic creation", test_auto_creation},
     {"without ACLs, the default and super.users apply", test_defaults},
     {"super.users accepts certificate subjects", test_super_certificates},
     {"AlterConfigs permission cannot change super.users", test_no_promotion},
