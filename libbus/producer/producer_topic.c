@@ -246,8 +246,8 @@ static void
 finish_writer(struct partition_writer *writer)
 {
     writer_send(writer);
+    /* Do not clear it: a concurrent bus_flush() may have counted the batches before this one. */
     int64_t end = writer->flush_end;
-    writer->flush_end = 0;
     if (end == 0 ||
         (writer->attachment.mapped && shm_durable_offset(&writer->attachment.view) >= end))
         return;
