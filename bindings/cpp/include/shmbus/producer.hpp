@@ -59,17 +59,21 @@ from_c(const bus_delivery &delivery)
 inline bus_message
 to_c(const Message &message)
 {
-    bus_message result{};
-    result.partition = message.partition.value_or(0);
-    result.has_partition = message.partition.has_value();
-    result.has_timestamp = message.timestamp.has_value();
-    result.timestamp_ms = message.timestamp ? to_ms(*message.timestamp) : 0;
-    result.key = message.key.data();
-    result.key_size = message.key.size();
-    result.value = message.value.data();
-    result.value_size = message.value.size();
-    result.opaque = reinterpret_cast<void *>(message.opaque);
-    return result;
+    // Every field is named, because gcc would otherwise clear the struct with a slow instruction.
+    return {
+        .partition = message.partition.value_or(0),
+        .has_partition = message.partition.has_value(),
+        .has_timestamp = message.timestamp.has_value(),
+        .timestamp_ms = message.timestamp ? to_ms(*message.timestamp) : 0,
+        .key = message.key.data(),
+        .key_size = message.key.size(),
+        .value = message.value.data(),
+        .value_size = message.value.size(),
+        .headers = nullptr,
+        .header_count = 0,
+        .opaque = reinterpret_cast<void *>(message.opaque),
+        .reserved = {0, 0},
+    };
 }
 
 // Headers as libbus needs them, with NUL-terminated keys. Moving the object keeps them in place.
