@@ -21,8 +21,8 @@ BUILT_SOURCES =
 CLEANFILES =
 MOSTLYCLEANFILES =
 TESTS =
-EXTRA_DIST = .ci/run .clang-format ARCHITECTURE.md CONTRIBUTING.md LICENSE NEWS.md README.md \
-	docs libbus.map quickstart
+EXTRA_DIST = .ci/run .clang-format .rustfmt.toml ARCHITECTURE.md CONTRIBUTING.md LICENSE NEWS.md \
+	README.md docs libbus.map quickstart
 
 # The tool is built as busctl and installed as shmbusctl, because systemd owns /usr/bin/busctl. In
 # any other directory, busctl is a link to it, and is the name that messages and manuals use. Both
@@ -51,6 +51,7 @@ include tests/unit/local.mk
 include tests/sim/local.mk
 include tests/interop/local.mk
 include tests/system/local.mk
+include tests/bindings/local.mk
 include tests/bench/local.mk
 include tests/torture/local.mk
 include tests/lib/local.mk
@@ -67,6 +68,7 @@ ASAN_TESTS = \
 	tests/system/fault/corruption.py \
 	tests/system/fault/hostile.py \
 	tests/system/cli/busctl.py \
+	tests/bindings/cpp.py \
 	tests/system/cluster/replication.py \
 	tests/system/cluster/routing.py \
 	tests/system/cluster/join.py \

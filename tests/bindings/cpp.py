@@ -1,0 +1,46 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs the GoogleTest suite of the C++ binding under AddressSanitizer and UBSan."""
+
+import os
+import re
+import shutil
+
+import harness
+import tap
+import toolchain
+
+BINDING = harness.SOURCE / "bindings/cpp"
+SANITIZERS = "-fsanitize=address,undefined -fno-sanitize-recover=all"
+
+
+def suite(tools):
+    flags, compiler = SANITIZERS, toolchain.CXX
+    if toolchain.SANITIZED:  # the program must have the same runtime as libbus
+        flags = os.environ["MODE_CFLAGS"]
+        compiler = ["clang++"] if "clang" in os.environ["CC"] else compiler
+    flags = [flag for flag in flags.split() if "fuzzer" not in flag]
+    source = BINDING / "tests/binding_test.cpp"
+    program = tools.compile(
+        source, "-g1", *flags, "-lgtest_main", "-lgtest", "-ldl", compiler=compiler
+    )
+    done = tools.attempt(program)
+    output = (done.stdout + done.stderr).decode(errors="replace")
+    results = toolchain.report(output, r"^\[ +(?P<result>OK|FAILED) +\] (?P<name>\w+\.\w+)")
+    assert done.returncode == 0 and len(results) == source.read_text().count("\nTEST"), output
+
+
+def readme(tools):
+    """Runs the first example. clang++ compiles it if possible, to show a second compiler's view."""
+    source = tools.directory / "readme.cpp"
+    source.write_text(re.search(r"(?s)```cpp\n(.*?)```", (BINDING / "README.md").read_text())[1])
+    program = tools.compile(source, compiler=shutil.which("clang++") and ["clang++"])
+    assert tools.run(program) == "hello\n"
+
+
+with toolchain.started() as started:
+    has_gtest = started.attempt("pkg-config", "--exists", "gtest").returncode == 0
+    needs = {"a C++20 compiler": toolchain.CXX}
+    toolchain.case("the suite", suite, started, needs={**needs, "libgtest-dev": has_gtest})
+    if not toolchain.SANITIZED:
+        toolchain.case("the example in the README", readme, started, needs=needs)
+tap.done()

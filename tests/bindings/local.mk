@@ -1,0 +1,10 @@
+# SPDX-License-Identifier: Apache-2.0
+# Tests of the bindings and the examples. They run the compilers themselves, as an application does.
+
+BINDING_TESTS = \
+	tests/bindings/cpp.py \
+	tests/bindings/examples.py \
+	tests/bindings/exchange.py \
+	tests/bindings/rust.py
+TESTS += $(BINDING_TESTS)
+EXTRA_DIST += $(BINDING_TESTS) tests/bindings/peers tests/bindings/toolchain.py

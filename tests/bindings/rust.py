@@ -1,0 +1,97 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs `cargo test` on the Rust crates, and compares shmbus-sys with libbus."""
+
+import runpy
+import types
+
+import harness
+import tap
+import toolchain
+
+toolchain.skip_if_sanitized()
+generate = types.SimpleNamespace(**runpy.run_path(harness.SOURCE / "bindings/rust/generate.py"))
+INTERFACE = generate.Interface()
+
+
+def is_generated():
+    for path, text in generate.outputs(INTERFACE).items():
+        assert path.read_text() == text, f"{path} is out of date: run bindings/rust/generate.py"
+
+
+def facts():
+    """Yields pairs of integer expressions, in C and in Rust, that must be equal."""
+    for name, (kind, _) in INTERFACE.constants.items():
+        if not kind.startswith("&"):
+            yield name, name
+    for name, kind in INTERFACE.aliases.items():
+        if kind == "c_int":
+            yield f"sizeof(enum {name})", f"size_of::<{name}>()"
+    for name, fields in INTERFACE.structs.items():
+        if fields:
+            yield f"sizeof(struct {name})", f"size_of::<{name}>()"
+            yield f"_Alignof(struct {name})", f"align_of::<{name}>()"
+        for field, _ in fields or []:
+            member = field.removeprefix("r#")
+            yield f"offsetof(struct {name}, {member})", f"offset_of!({name}, {field})"
+            size = f"size_of_val(&{name}::default().{field})"
+            yield f"sizeof ((struct {name} *)0)->{member}", size
+
+
+C_PROGRAM = """#include <bus/bus.h>
+#include <stdio.h>
+static const long long facts[] = {%s};
+int main(void) {
+    for (size_t i = 0; i < sizeof facts / sizeof *facts; i++)
+        printf("%%lld\\n", facts[i]);
+}
+"""
+RUST_PROGRAM = """use shmbus::sys::*;
+use std::mem::{align_of, size_of, size_of_val};
+macro_rules! offset_of {
+    ($type:ty, $field:ident) => {{
+        let value = <$type>::default();
+        &value.$field as *const _ as usize - &value as *const _ as usize
+    }};
+}
+fn main() {
+    for fact in [%s] {
+        println!("{fact}");
+    }
+    eprintln!("{:?}", [%s]);
+}
+"""
+
+
+def layouts_and_symbols(tools):
+    """Compares the results of the two compilers, and links every function."""
+    pairs = list(facts())
+    c_source, rust_source = tools.directory / "layout.c", tools.directory / "layout.rs"
+    c_source.write_text(C_PROGRAM % ",\n".join(c for c, _ in pairs))
+    addresses = ",\n".join(f"{name} as *const ()" for name in INTERFACE.functions)
+    values = ",\n".join(f"{rust} as i64" for _, rust in pairs)
+    rust_source.write_text(RUST_PROGRAM % (values, addresses))
+    in_c = tools.run(tools.compile(c_source)).split()
+    in_rust = tools.run(tools.compile_rust(rust_source)).split()
+    assert len(in_c) == len(in_rust) == len(pairs)
+    different = [row for row in zip(pairs, in_c, in_rust) if row[1] != row[2]]
+    assert not different, different
+    symbols = tools.run("nm", "-D", "--defined-only", toolchain.LIBRARY / "libbus.so").splitlines()
+    exported = {line.split()[2].split("@")[0] for line in symbols if line.split()[1] != "A"}
+    assert exported == set(INTERFACE.functions), exported ^ set(INTERFACE.functions)
+
+
+def cargo_test(tools):
+    # With RUSTC_BOOTSTRAP, rustdoc also checks why a compile_fail example fails.
+    done = tools.attempt(*tools.cargo("test", "bindings/rust"), "--no-fail-fast", RUSTC_BOOTSTRAP=1)
+    output = (done.stdout + done.stderr).decode(errors="replace")
+    results = toolchain.report(output, r"^test (?P<name>.*) \.\.\. (?P<result>\w+)$")
+    assert done.returncode == 0 and "\nwarning" not in output, output
+    assert "loans" in results and any("compile fail" in name for name in results), output
+
+
+tap.run("the generated files match the C headers", is_generated)
+with toolchain.started() as started:
+    needs = {"cargo": toolchain.CARGO}
+    toolchain.case("cargo test", cargo_test, started, needs=needs)
+    toolchain.case("shmbus-sys matches libbus", layouts_and_symbols, started, needs=needs)
+tap.done()
