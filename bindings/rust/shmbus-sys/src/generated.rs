@@ -1,6 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Generated from the headers of libbus by generate.py. Do not edit.
 
+pub const BUS_SETTING_DEFAULT: bus_setting_source = 0;
+pub const BUS_SETTING_STATIC: bus_setting_source = 1;
+pub const BUS_SETTING_DYNAMIC: bus_setting_source = 2;
+pub const BUS_SETTING_TOPIC: bus_setting_source = 3;
 pub const BUS_COMPACTION_UNKNOWN: bus_compaction_phase = -1;
 pub const BUS_COMPACTION_IDLE: bus_compaction_phase = 0;
 pub const BUS_COMPACTION_REQUESTED: bus_compaction_phase = 1;
@@ -184,6 +188,7 @@ pub const BUS_ERR_INVALID_FORMAT: bus_err = 1016;
 pub const BUS_ERR_UNKNOWN_SERVER_ERROR: bus_err = 1017;
 pub const BUS_ERR_DIRECT_UNAVAILABLE: bus_err = 1018;
 
+pub type bus_setting_source = c_int;
 pub type bus_compaction_phase = c_int;
 pub type bus_path = c_int;
 pub type bus_log_level = c_int;
@@ -246,6 +251,7 @@ pub struct bus_setting_state {
     pub description: *const c_char,
     pub is_default: bool,
     pub read_only: bool,
+    pub source: bus_setting_source,
     pub reserved: [u64; 4],
 }
 zero_default!(bus_setting_state);
