@@ -57,6 +57,7 @@ include tests/torture/local.mk
 include tests/lib/local.mk
 include tests/fuzz/local.mk
 include tests/lint/local.mk
+include tests/packages/local.mk
 
 # ---- sanitizers ---------------------------------------------------------------------------------
 
@@ -169,6 +170,7 @@ soak-cluster: all-for-check
 
 soak: all-for-check
 	$(MAKE) $(AM_MAKEFLAGS) planted-bugs
+	$(BASH) $(srcdir)/tests/packages/bare.sh
 	$(MAKE) $(AM_MAKEFLAGS) soak-cluster
 	$(BASH) $(srcdir)/tests/soak.sh $(SOAK_MINUTES)
 

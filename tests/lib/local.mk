@@ -21,4 +21,5 @@ EXTRA_DIST += \
 	tests/lib/powerloss.py \
 	tests/lib/summary.sh \
 	tests/lib/tsan.supp \
-	tests/lib/waiting.py
+	tests/lib/waiting.py \
+	tests/lib/waiting.sh

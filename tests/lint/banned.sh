@@ -35,10 +35,10 @@ report "a retired word: use the standard term" \
     "$(grep -IniE "(^|[^a-z])($retired)([^a-z]|$)" "${prose[@]}" |
         sed -E 's/[Tt]hird.party|"data[._]folder"//g' | grep -iE "[^a-z]($retired)([^a-z]|$)" || true)"
 
-# A test waits for an event, with a deadline. waiting.py implements that wait by polling. In
-# faultshim.c, the delay is the injected fault. bench_cluster.py measures idle brokers.
+# A test waits for an event, with a deadline. waiting.py and waiting.sh implement that by polling.
+# In faultshim.c, the delay is the injected fault. bench_cluster.py measures idle brokers.
 mapfile -t checked < <(printf '%s\n' "${tests[@]}" |
-    grep -vE '^tests/lib/(waiting\.py|faultshim\.c)$|^tests/lint/|^tests/bench/bench_cluster\.py$')
+    grep -vE '^tests/lib/(waiting\.(py|sh)|faultshim\.c)$|^tests/lint/|^tests/bench/bench_cluster\.py$')
 report "a test that sleeps (use wait_until of tests/lib, or wait on the event)" \
     "$(grep -nE '\b(sleep|usleep|nanosleep|clock_nanosleep)[[:space:]]*\(|^[^#]*\bsleep [0-9$]' \
         "${checked[@]}" || true)"

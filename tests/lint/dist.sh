@@ -10,6 +10,8 @@ for path in $(MAKEFLAGS='' make -s --no-print-directory -C "$top_builddir" list-
     distributed[$path]=1
 done
 
+# automake adds its own inputs under other paths, and a tarball needs no .gitignore.
+implicit='^(Makefile\.am|configure\.ac|libbus\.pc\.in)$|/local\.mk$|(^|/)\.gitignore$'
 while IFS= read -r file; do
     path=$file
     while [ -z "${distributed[$path]:-}" ] && [[ $path == */* ]]; do
@@ -17,6 +19,5 @@ while IFS= read -r file; do
     done
     [ -n "${distributed[$path]:-}" ] ||
         { echo "$file: not in the tarball; list it in a local.mk" && bad=1; }
-done < <(files 'libbus/*' 'busd/*' 'tools/*' 'tests/*' 'man/*' 'bindings/*' 'examples/*' '*.md' |
-    grep -v '/local\.mk$')
+done < <(files '*' | grep -vE "$implicit")
 exit "$bad"

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # shellcheck shell=bash
-# Sourced by the lints. Changes to the top of the source tree and defines files().
+# Sourced by the lints. Changes to the top of the source tree and defines shared functions.
 set -eu
 cd "${top_srcdir:-$(dirname "${BASH_SOURCE[0]}")/../..}"
 
@@ -11,7 +11,7 @@ files() {
     if [ -e .git ] && command -v git >/dev/null; then
         list=$(git -c safe.directory='*' ls-files)
     else
-        list=$(find Makefile.am libbus busd tools tests man bindings examples .ci quickstart \
+        list=$(find Makefile.am libbus busd tools tests man bindings examples debian docs .ci quickstart \
             -type f 2>/dev/null || true)
     fi
     local path pattern
@@ -24,4 +24,14 @@ files() {
             fi
         done
     done <<<"$list"
+}
+
+# public_functions: prints the sorted names of the functions that the headers of libbus declare.
+public_functions() {
+    local compiler header
+    read -ra compiler <<<"${CC:-cc}"
+    files 'libbus/bus/*.h' | while IFS= read -r header; do
+        printf '#include <bus/%s>\n' "${header##*/}"
+    done | "${compiler[@]}" -x c -std=c11 -Ilibbus -E -P - | tr '\n;' ' \n' |
+        grep -v '^ *typedef' | grep -oE '\bbus_[a-z0-9_]+ *\(' | tr -d ' (' | sort -u
 }

@@ -15,14 +15,9 @@ duplicates=$(for library in base record protocol shm client busd busctl; do
 done | sort | uniq -d)
 [ -z "$duplicates" ] || { printf 'in two libraries:\n%s\n' "$duplicates" && bad=1; }
 
-read -ra compiler <<<"${CC:-cc}"
 exported=$(nm -D --defined-only "$top_builddir/.libs/libbus.so" | awk '$2 != "A" { print $3 }' |
     sed 's/@.*//' | sort -u)
-declared=$(files 'libbus/bus/*.h' | while IFS= read -r header; do
-    printf '#include <bus/%s>\n' "${header##*/}"
-done | "${compiler[@]}" -x c -std=c11 -Ilibbus -E -P - | tr '\n;' ' \n' |
-    grep -v '^ *typedef' | grep -oE '\bbus_[a-z0-9_]+ *\(' |
-    tr -d ' (' | sort -u)
+declared=$(public_functions)
 [ -n "$exported" ] || { echo "libbus.so exports nothing" && bad=1; }
 differ=$(diff <(printf '%s\n' "$declared") <(printf '%s\n' "$exported") | grep '^[<>]' || true)
 if [ -n "$differ" ]; then

@@ -1,0 +1,16 @@
+#!/bin/bash
+# SPDX-License-Identifier: Apache-2.0
+# Checks that debian/ has the version of configure.ac and the functions of the public headers.
+. "$(dirname "$0")/files.sh"
+
+bad=0
+version=$(sed -n 's/^AC_INIT(\[shmbus\], \[\([^]]*\)\].*/\1/p' configure.ac)
+[[ $(head -n 1 debian/changelog) == "shmbus ($version) "* ]] ||
+    { echo "debian/changelog: add an entry for version $version" && bad=1; }
+
+listed=$(sed -n 's/^ \(bus_[a-z0-9_]*\)@.*/\1/p' debian/libbus0.symbols | sort)
+node=$(grep -o '^LIBBUS_[0-9.]*' libbus.map | tail -n 1)
+differ=$(diff <(public_functions) - <<<"$listed" |
+    sed -n "s/^< \(.*\)/add \" \1@$node $version\"/p; s/^> /remove /p")
+[ -z "$differ" ] || { printf 'debian/libbus0.symbols:\n%s\n' "$differ" && bad=1; }
+exit "$bad"

@@ -1,0 +1,95 @@
+#!/bin/bash
+# SPDX-License-Identifier: Apache-2.0
+# Bootstraps a minimal Debian from this machine's mirror, boots it in a container, and runs
+# lifecycle.sh there on a copy of the last commit. Needs root, 3 GB in /var/tmp, and the packages
+# debootstrap and systemd-container. `make soak` runs it.
+#
+#     tests/packages/bare.sh [CODENAME...]    the default is bookworm and trixie (Debian 12 and 13)
+#
+# SHMBUS_JOBS and DEB_BUILD_OPTIONS are passed on. A system that fails is kept.
+set -euo pipefail
+top=$(cd "$(dirname "$0")/../.." && pwd)
+
+fail() {
+    echo "bare.sh: $*" >&2
+    exit 1
+}
+
+# boot: runs the system in $root until it shuts down, in a mount namespace of its own. Debian 13
+# needs cgroup v2, which this machine may not have mounted, and a cgroup to manage.
+boot() {
+    mount -t cgroup2 cgroup2 /sys/fs/cgroup
+    local outer
+    outer=/sys/fs/cgroup$(sed -n 's/^0:://p' /proc/self/cgroup)
+    mkdir "$outer/${root##*/}"
+    (
+        echo "$BASHPID" >"$outer/${root##*/}/cgroup.procs"
+        exec systemd-nspawn --quiet --directory="$root" --register=no --keep-unit --boot \
+            --link-journal=no --console=read-only --resolv-conf=copy-host
+    ) &
+    echo $! >"$root.pid"
+    wait $! || true
+    find "$outer/${root##*/}" -depth -type d -exec rmdir {} +
+}
+
+# find_init: sets `init` to the pid of the container's systemd, once that accepts commands.
+find_init() {
+    init=$(pgrep --parent "$(<"$root.pid")" --exact systemd) &&
+        [ -S "/proc/$init/root/run/systemd/private" ]
+}
+
+# inside COMMAND…: runs a command in the container, as root.
+inside() {
+    nsenter --target "$init" --all env -i PATH=/usr/sbin:/usr/bin HOME=/root LANG=C.UTF-8 "$@"
+}
+
+shut_down() {
+    [ ! -s "$root.pid" ] || kill "$(<"$root.pid")" || true
+    wait
+    rm -f "$root.pid"
+}
+
+# sources: prints a tar archive of the last commit, or of the unpacked release tarball.
+sources() {
+    if [ -e "$top/.git" ]; then
+        git -C "$top" archive HEAD
+    else
+        tar -C "$top" --exclude=./build -c .
+    fi
+}
+
+prove() {
+    root=$(mktemp -d "/var/tmp/shmbus-$1-XXXXXX")
+    chmod 755 "$root"
+    echo "== bootstrapping $1 in $root"
+    debootstrap --variant=minbase --include=systemd-sysv "$1" "$root" "$mirror" >"$root.log" ||
+        fail "debootstrap failed; see $root.log"
+    # The mirror may be behind a proxy, or be a snapshot.
+    apt-config dump | sed -nE '/^Acquire::(Check-|https?::Proxy)/p' >"$root/etc/apt/apt.conf.d/50host"
+    mkdir "$root/root/shmbus"
+    sources | tar -x -C "$root/root/shmbus"
+
+    trap shut_down EXIT
+    root=$root unshare --mount bash -euc "$(declare -f boot); boot" >>"$root.log" 2>&1 </dev/null &
+    wait_until find_init 2>/dev/null || fail "the container did not boot; see $root.log"
+    local settings=() name
+    for name in SHMBUS_JOBS DEB_BUILD_OPTIONS; do
+        [ -z "${!name-}" ] || settings+=("$name=${!name}")
+    done
+    inside "${settings[@]}" /root/shmbus/tests/packages/lifecycle.sh || fail "$1 failed in $root"
+    shut_down
+    rm -rf --one-file-system "$root" "$root.log"
+    echo "== $1 passed"
+}
+
+. "$top/tests/lib/waiting.sh"
+[ "$(id -u)" -eq 0 ] || fail "run this as root"
+type debootstrap systemd-nspawn pgrep >/dev/null ||
+    fail "apt-get install debootstrap procps systemd-container"
+# shellcheck disable=SC2016 # apt-get expands it
+mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' 'Label: Debian' | sed -n 1p)
+[ -n "$mirror" ] || fail "apt knows no Debian mirror; run apt-get update"
+[ $# -gt 0 ] || set -- bookworm trixie
+for codename in "$@"; do
+    prove "$codename"
+done

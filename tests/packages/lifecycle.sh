@@ -1,0 +1,97 @@
+#!/bin/bash
+# SPDX-License-Identifier: Apache-2.0
+# Follows the README on a new Debian system, and then upgrades, removes and purges the packages.
+# bare.sh runs it in a container; it changes the whole system.
+set -Eeuo pipefail
+cd "$(dirname "$0")/../.."
+. tests/lib/waiting.sh
+export DEBIAN_FRONTEND=noninteractive
+trap 'echo "lifecycle.sh: line $LINENO failed: $BASH_COMMAND" >&2' ERR
+[ -e /run/systemd/container ] || { echo "run bare.sh instead" >&2 && exit 1; }
+packages=(shmbus libbus0 libbus-dev python3-shmbus)
+
+# install_from DIRECTORY: installs the packages in that directory.
+install_from() {
+    local package files=()
+    for package in "${packages[@]}"; do
+        files+=("$1/$package"_*.deb)
+    done
+    apt-get -qy install "${files[@]}"
+}
+
+# systemd_is_intact: its files, which include /usr/bin/busctl, have their checksums.
+systemd_is_intact() {
+    [ -z "$(dpkg --verify systemd)" ]
+}
+
+as_anna() {
+    runuser -u anna -- "$@"
+}
+
+echo "== the demonstrations"
+./quickstart
+./quickstart cluster
+
+echo "== make install, and uninstall"
+make -s -C build install
+[[ $(/usr/local/bin/busctl --version) == *shmbus* ]]
+make -s -C build uninstall
+systemd_is_intact
+
+echo "== build"
+./quickstart deb
+apt-get -qy --no-install-recommends install autopkgtest cmake lintian
+tests/packages/check.sh
+
+echo "== install"
+install_from ./build/deb
+systemctl is-active shmbus
+
+echo "== use"
+autopkgtest --no-built-binaries "$PWD/" -- null
+useradd anna
+usermod -aG shmbus anna
+shmbusctl topic create kept
+echo first | as_anna shmbusctl produce kept
+
+echo "== upgrade, with a producer and a consumer running"
+mkdir /tmp/newer
+for package in "${packages[@]}"; do
+    dpkg-deb --raw-extract "build/deb/$package"_*.deb "/tmp/newer/$package"
+    sed -i -E 's/^Version: .*/&+1/; s/(libbus0 \(= [^)]*)/\1+1/' "/tmp/newer/$package/DEBIAN/control"
+    dpkg-deb --build "/tmp/newer/$package" /tmp/newer
+done
+echo 'num.partitions = 7' >>/etc/shmbus/busd.conf
+as_anna shmbusctl consume -c 3 kept >/tmp/consumed &
+consumer=$!
+exec 3> >(as_anna shmbusctl produce kept)
+producer=$!
+echo before >&3
+wait_until grep -q before /tmp/consumed
+old_daemon=$(systemctl show -P MainPID shmbus)
+install_from /tmp/newer
+systemctl is-active shmbus
+[ "$(systemctl show -P MainPID shmbus)" != "$old_daemon" ]
+echo after >&3
+exec 3>&-
+wait "$producer"
+wait_until grep -q after /tmp/consumed
+wait "$consumer"
+[ "$(</tmp/consumed)" = $'first\nbefore\nafter' ]
+shmbusctl topic create seven
+[[ $(shmbusctl topic describe seven) =~ partition\ count:\ +7 ]]
+
+echo "== remove, and install again"
+apt-get -qy remove "${packages[@]}"
+[ "$(systemctl is-active shmbus)" = inactive ]
+[ ! -e /usr/bin/shmbusctl ]
+[ -e /etc/shmbus/busd.conf ]
+install_from /tmp/newer
+[ "$(as_anna shmbusctl consume -e kept)" = "$(</tmp/consumed)" ]
+
+echo "== purge"
+apt-get -qy purge "${packages[@]}" | tee /tmp/purged
+grep -q 'keeping the topics in /var/lib/shmbus' /tmp/purged
+[ -d /var/lib/shmbus/topics/kept-0 ]
+[ -z "$(find /etc /run -name 'shmbus*')" ]
+systemd_is_intact

@@ -1,0 +1,24 @@
+# SPDX-License-Identifier: Apache-2.0
+# The Debian packages, and their tests, which CI and `make soak` run.
+
+EXTRA_DIST += \
+	debian/changelog \
+	debian/clean \
+	debian/control \
+	debian/copyright \
+	debian/libbus-dev.install \
+	debian/libbus0.install \
+	debian/libbus0.symbols \
+	debian/python3-shmbus.install \
+	debian/rules \
+	debian/shmbus.docs \
+	debian/shmbus.install \
+	debian/shmbus.lintian-overrides \
+	debian/shmbus.postrm \
+	debian/source \
+	debian/tests
+
+EXTRA_DIST += \
+	tests/packages/bare.sh \
+	tests/packages/check.sh \
+	tests/packages/lifecycle.sh
