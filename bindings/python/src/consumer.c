@@ -38,7 +38,7 @@ struct consumer {
     struct dispatch *dispatch; /* the owner's, or NULL */
     struct bus_record *records;
     int capacity;    /* of `records` */
-    bool can_rewind; /* `records` is from the last poll, and no later call has moved or committed */
+    bool can_rewind; /* records[0] has the last poll's partition and its first unprocessed offset */
 };
 
 /* ---- turns ----------------------------------------------------------------------------------- */
@@ -241,6 +241,13 @@ rewind_last_poll(struct consumer *self)
     self->can_rewind = false;
 }
 
+static bool
+can_rewind_partition(const struct consumer *self, const char *topic, int32_t partition)
+{
+    return self->can_rewind && self->records->partition == partition &&
+           strcmp(self->records->topic, topic) == 0;
+}
+
 /* poll(listener, max_records, timeout_ms): returns a list, which may be empty before the timeout.
  */
 static PyObject *
@@ -267,8 +274,12 @@ consumer_poll(struct consumer *self, PyObject *args)
 static PyObject *
 consumer_rewind(struct consumer *self, PyObject *Py_UNUSED(args))
 {
-    /* If a call is in progress, the records of the last poll already count as processed. */
-    if (self->state == IDLE && self->forks == fork_count)
+    if (self->forks != fork_count)
+        return new_reference(Py_None);
+    /* After Ctrl-C, the interrupted request continues on its own thread. */
+    if (!await_turn(self))
+        return NULL;
+    if (self->state == IDLE)
         rewind_last_poll(self);
     return new_reference(Py_None);
 }
@@ -332,10 +343,11 @@ consumer_assign(struct consumer *self, PyObject *tuple)
     PyObject *result = NULL;
     struct bus_assignment *assignments = offsets_parse(tuple, &count);
     if (assignments && enter(self, IDLE, &outer)) {
-        self->can_rewind = false;
         PyThreadState *thread = PyEval_SaveThread();
         int rc = bus_assign(self->handle, assignments, count);
         PyEval_RestoreThread(thread);
+        if (rc == 0)
+            self->can_rewind = false;
         leave(self, outer);
         result = none_or_error(rc);
     }
@@ -357,7 +369,6 @@ consumer_subscribe(struct consumer *self, PyObject *tuple)
     enum state outer;
     PyObject *result = NULL;
     if (parsed == count && enter(self, IDLE, &outer)) {
-        self->can_rewind = false;
         PyThreadState *thread = PyEval_SaveThread();
         int rc = bus_subscribe(self->handle, topics, (size_t)count);
         PyEval_RestoreThread(thread);
@@ -389,6 +400,18 @@ commit(struct consumer *self, const struct bus_assignment *offsets, size_t count
                    : bus_commit_sync(self->handle);
 }
 
+/* Keeps a rewind from going back before a commit, which may cover only part of the last poll. */
+static void
+note_commit(struct consumer *self, const struct bus_assignment *offsets, size_t count)
+{
+    if (!offsets)
+        self->can_rewind = false;
+    for (size_t i = 0; offsets && i < count; i++)
+        if (can_rewind_partition(self, offsets[i].topic, offsets[i].partition) &&
+            offsets[i].offset > self->records->offset)
+            self->records->offset = offsets[i].offset;
+}
+
 /* commit(offsets or None, asynchronous) */
 static PyObject *
 consumer_commit(struct consumer *self, PyObject *args)
@@ -404,10 +427,11 @@ consumer_commit(struct consumer *self, PyObject *args)
     if (enter(self, IN_CALLBACK, &outer)) {
         /* libbus allows no asynchronous commit from a callback. */
         is_async = is_async && outer == IDLE;
-        self->can_rewind = false;
         PyThreadState *thread = PyEval_SaveThread();
         int rc = commit(self, offsets, count, is_async);
         PyEval_RestoreThread(thread);
+        if (rc == 0)
+            note_commit(self, offsets, count);
         leave(self, outer);
         result = none_or_error(rc);
     }
@@ -429,10 +453,11 @@ set_offset(struct consumer *self, PyObject *args,
     if (!PyArg_ParseTuple(args, "siL", &topic, &partition, &offset) ||
         !enter(self, IN_ASSIGN_CALLBACK, &outer))
         return NULL;
-    self->can_rewind = false;
     PyThreadState *thread = PyEval_SaveThread();
     int rc = function(self->handle, topic, partition, offset);
     PyEval_RestoreThread(thread);
+    if (rc == 0 && can_rewind_partition(self, topic, partition))
+        self->can_rewind = false;
     leave(self, outer);
     return none_or_error(rc);
 }

@@ -68,6 +68,15 @@ class ConsumerTest(BusTest):
         committed = lambda: self.admin.group_offsets(self.topic)[0].offset
         self.assertEqual(harness.until(lambda: committed() != 2 and committed(), "a commit"), 3)
 
+    def test_an_exception_commits_no_more_than_the_application_has(self):
+        self.fill(b"0", b"1", b"2", b"3")
+        with self.raises("WRONG_STATE", "not assigned"), self.member() as consumer:
+            messages = consumer.consume(4, TIMEOUT)
+            self.assertEqual(len(messages), 4)
+            consumer.commit(messages[0])
+            consumer.seek(self.at(0, partition=1))
+        self.assertEqual(self.admin.group_offsets(self.topic)[0].offset, 1)
+
     def test_asynchronous_commit(self):
         self.fill(b"x")
         results = []
