@@ -371,6 +371,22 @@ TEST_F(Binding, GroupsRebalanceAndCommit)
     CHECK(consumer.committed(name, 0) == 3);
 }
 
+TEST_F(Binding, CallbackUsesConsumerDuringDestruction)
+{
+    send_three();
+    bool was_refused = false;
+    {
+        Consumer consumer(bus, {{"group.id", name}});
+        consumer.on_rebalance([&](Rebalance &change) {
+            if (change.event() != BUS_ASSIGNED)
+                was_refused = fails_with(BUS_ERR_WRONG_STATE, [&] { consumer.commit(); });
+        });
+        consumer.subscribe({name});
+        first(consumer);
+    }
+    CHECK(was_refused);
+}
+
 TEST_F(Binding, ExceptionsLoseNoRecords)
 {
     send_three();

@@ -326,6 +326,12 @@ public:
     Consumer(Consumer &&) noexcept = default;            ///< Takes over a consumer.
     Consumer &operator=(Consumer &&) noexcept = default; ///< Closes this one first.
 
+    ~Consumer()
+    {
+        // The close runs callbacks, whose calls on this handle must find it empty.
+        state_.reset();
+    }
+
     /**
      * Replaces the assignment. `{{"orders"}}` assigns all partitions of a topic from the beginning,
      * including those that are added later. Invalidates all records.
