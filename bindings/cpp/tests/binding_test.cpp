@@ -286,6 +286,19 @@ TEST_F(Binding, DeliveryCallbacks)
     CHECK(reported == std::vector<std::uintptr_t>{0, 1});
 }
 
+TEST_F(Binding, CloseDeliversWhatItsCallbacksSend)
+{
+    int reports = 0;
+    producer = Producer(bus, {{"linger.ms", "60000"}}, [&](const DeliveryReport &) {
+        if (reports++ == 0)
+            topic.send_async({});
+    });
+    topic = producer.topic(name);
+    topic.send_async({});
+    producer.close(patience);
+    CHECK(reports == 2 && admin.offsets(name, 0).end == 2);
+}
+
 TEST_F(Binding, FailedDeliveriesAreReported)
 {
     std::optional<Error> failure;

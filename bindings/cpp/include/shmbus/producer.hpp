@@ -163,9 +163,17 @@ struct ProducerOwner : Resource {
     {
         Call call;
         std::optional<Error> error;
-        if (int rc = state->raw ? bus_flush(state->raw, timeout.milliseconds()) : 0; rc < 0)
-            error = last_error(rc);
+        auto flush = [&](Timeout limit) {
+            int rc = state->raw ? bus_flush(state->raw, limit.milliseconds()) : 0;
+            if (rc < 0 && !error)
+                error = last_error(rc);
+        };
+        std::chrono::milliseconds total(timeout.milliseconds());
+        auto deadline = std::chrono::steady_clock::now() + total;
+        flush(timeout);
         state->closed.store(true, std::memory_order_relaxed);
+        // The callback or another thread may have sent more records meanwhile.
+        flush(total.count() < 0 ? forever : Timeout(deadline - std::chrono::steady_clock::now()));
         state.reset();
         DeliveryCallback callback; // destroyed without the lock, because it may own a Topic
         std::lock_guard lock(reports->mutex);

@@ -10,7 +10,7 @@ use std::os::raw::{c_int, c_void};
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 type DeliveryCallback = Box<dyn FnMut(usize, Result<Delivery>) + Send>;
 
@@ -69,8 +69,12 @@ impl Owner {
             None => return (Ok(()), CaughtPanic::default()),
         };
         // SAFETY: The producer is open, and the callers ensure that the context is `Ready`.
-        let result = check_unit(unsafe { sys::bus_flush(shared.raw, timeout_ms(timeout)) });
+        let flush = |limit| check_unit(unsafe { sys::bus_flush(shared.raw, timeout_ms(limit)) });
+        let start = Instant::now();
+        let result = flush(timeout);
         shared.is_closed.store(true, Ordering::Relaxed);
+        // The callback or another thread may have sent more records meanwhile.
+        let result = result.and(flush(timeout.map(|total| total.saturating_sub(start.elapsed()))));
         let reports = shared.reports.clone();
         drop(shared);
         // The callback may own a topic, which would otherwise keep the producer alive.

@@ -217,6 +217,27 @@ fn delivery_callbacks() -> Result<()> {
 }
 
 #[test]
+fn close_delivers_what_its_callbacks_send() -> Result<()> {
+    let f = Fixture::new("resend")?;
+    let (report, reports) = mpsc::channel();
+    let slot = Arc::new(Mutex::new(None::<Topic>));
+    let own = slot.clone();
+    let config = Config::new().set("linger.ms", 60000);
+    let producer = Producer::with_delivery_callback(&f.bus, &config, move |_, outcome| {
+        report.send(outcome.unwrap().offset).unwrap();
+        if let Some(topic) = own.lock().unwrap().take() {
+            topic.send_async(&Message::new()).unwrap();
+        }
+    })?;
+    let topic = producer.topic(f.name)?;
+    *slot.lock().unwrap() = Some(topic.clone());
+    topic.send_async(&Message::new())?;
+    producer.close(PATIENCE)?;
+    assert_eq!(reports.iter().collect::<Vec<_>>(), [0, 1]);
+    Ok(())
+}
+
+#[test]
 fn failed_deliveries_are_reported() -> Result<()> {
     let f = Fixture::new("failed")?;
     let (report, reports) = mpsc::channel();
