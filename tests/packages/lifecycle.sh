@@ -48,7 +48,8 @@ install_from ./build/deb
 systemctl is-active shmbus
 
 echo "== use"
-autopkgtest --no-built-binaries "$PWD/" -- null
+# The null runner cannot know that this is a container.
+autopkgtest --no-built-binaries --ignore-restrictions=isolation-container "$PWD/" -- null
 useradd anna
 usermod -aG shmbus anna
 shmbusctl topic create kept
@@ -83,7 +84,7 @@ shmbusctl topic create seven
 
 echo "== remove, and install again"
 apt-get -qy remove "${packages[@]}"
-[ "$(systemctl is-active shmbus)" = inactive ]
+[ "$(systemctl show -P ActiveState shmbus)" = inactive ]
 [ ! -e /usr/bin/shmbusctl ]
 [ -e /etc/shmbus/busd.conf ]
 install_from /tmp/newer
