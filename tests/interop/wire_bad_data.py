@@ -261,7 +261,7 @@ def frames(bus, client):
             assert other.is_closed(), size
     assert client.call("ApiVersions", 0)["ErrorCode"] == 0
     logged = bus.busd.err()
-    assert "closing connection: API key 9999 version 0 is not supported" in logged, logged
+    assert 'unknown request (API key 9999 version 0) from client id "wire"' in logged, logged
 
 
 @with_bus()
