@@ -55,10 +55,17 @@ def without_tests(path, names):
     return [name for name in names if name != ".deps" and not (here / name).is_dir()]
 
 
+def remove_modules():
+    """Makes make link the Python module again: libtool records its build and install paths."""
+    for library in build.glob("bindings/*/*.la"):
+        library.unlink()
+
+
 def copy_build_directory():
     """Copies the build directory, which other tests are using, and keeps its path to the sources
     valid."""
     shutil.copytree(harness.BUILD, build, symlinks=True, ignore=without_tests)
+    remove_modules()
     makefile = (build / "Makefile").read_text()
     where = re.search(r"(?m)^srcdir = (.*)$", makefile)[1]
     srcdir = harness.pathlib.Path(os.path.normpath(build / where))
@@ -252,8 +259,7 @@ def prefix_usr():
     text, count = re.subn(r"(?m)^prefix = .*$", "prefix = /usr", makefile.read_text())
     assert count == 1, count
     makefile.write_text(text)
-    for library in build.glob("bindings/*/*.la"):  # libtool records where it will be installed
-        library.unlink()
+    remove_modules()
     make("install")
     systemd_files_are_intact()
     page = installed_file("shmbusctl.1").read_text()
