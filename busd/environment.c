@@ -26,7 +26,7 @@ enum {
 /* ---- resource limits ------------------------------------------------------------------------- */
 
 static int
-raise_limit(int resource, rlim_t min, const char *what, const char *remedy)
+raise_limit(unsigned resource, rlim_t min, const char *what, const char *remedy)
 {
     struct rlimit limit;
     if (getrlimit(resource, &limit) < 0)

@@ -21,8 +21,7 @@ static const char *const path_reasons[] = {
     [PATH_MEDIATED + MEDIATED_PID_NAMESPACE] =
         "the process is in another PID namespace than busd, as in a container",
     [PATH_MEDIATED + MEDIATED_TIMESTAMP_BOUNDS] =
-        "the topic sets message.timestamp.before.max.ms or message.timestamp.after.max.ms, which "
-        "only busd can enforce",
+        "the topic limits the timestamps of records, which only busd can enforce",
     [PATH_MEDIATED + MEDIATED_FLUSH_MESSAGES] =
         "the topic sets flush.messages, which only busd can enforce",
     [PATH_MEDIATED + MEDIATED_MIN_INSYNC_REPLICAS] =
