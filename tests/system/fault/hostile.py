@@ -27,6 +27,10 @@ SETTINGS = {
     "topic.access.direct": f"self,user:{harness.NOBODY}",
 }
 
+# busd may find the attacker's damage only after further appends, and then truncates the log there.
+# A consumer that is beyond the new end must not go back to the corrupt records.
+ON_VICTIM = ("worker.on_corruption=1", "auto.offset.reset=latest")
+
 
 def open_fds(pid):
     return len(os.listdir(f"/proc/{pid}/fd"))
@@ -48,7 +52,7 @@ class Fixture:
         os.chmod(bus.directory, 0o755)
         self.writer = bus.worker("produce", "other", 1, 0, "worker.pause_us=1000")
         self.reader = bus.worker("consume", "other", 0, 0)
-        self.victim_reader = bus.worker("consume", "victim", 0, 0, "worker.on_corruption=1")
+        self.victim_reader = bus.worker("consume", "victim", 0, 0, *ON_VICTIM)
         self.victim_writer = bus.worker("produce", "victim", 2, 0, "worker.pause_us=3000", "acks=1")
         for worker in (self.writer, self.victim_writer):
             worker.wait_for_lines("ack", 50)
@@ -103,9 +107,7 @@ class Fixture:
             producer.wait_for_lines("ack", 60)
         assert producer.stop() == 0, producer.tail()
         first = int([line for line in producer.lines() if line.startswith("ack")][-30].split()[4])
-        late = self.bus.worker(
-            "consume", "victim", 0, 30, f"worker.from={first}", "worker.on_corruption=1"
-        )
+        late = self.bus.worker("consume", "victim", 0, 30, f"worker.from={first}", *ON_VICTIM)
         assert late.wait() == 0, late.tail()
         self.victim_writer.wait_for_lines("ack", 30)
         return producer
