@@ -93,11 +93,12 @@ class Topic:
         return response["Responses"][0]["PartitionResponses"][0]
 
     def produce(self, broker, records, acks=-1):
-        """Waits until the broker leads, and returns the offset of the batch."""
+        """Waits until the broker knows that it leads and has an ISR, which another broker may
+        learn first. Returns the offset of the batch."""
 
         def attempt():
             row = self.send(broker, records, acks)
-            return row["ErrorCode"] != NOT_LEADER and row
+            return row["ErrorCode"] not in (NOT_LEADER, NOT_ENOUGH_REPLICAS) and row
 
         row = harness.until(attempt, f"{broker} to lead")
         assert row["ErrorCode"] == 0, row
