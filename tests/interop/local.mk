@@ -21,8 +21,19 @@ INTEROP_TESTS = \
 TESTS += $(INTEROP_TESTS)
 EXTRA_DIST += $(INTEROP_TESTS)
 
+# Not the whole directory clients: make dist would add node_modules from the build directory.
 EXTRA_DIST += \
-	tests/interop/clients \
+	tests/interop/clients/JOBS.md \
+	tests/interop/clients/confluent.py \
+	tests/interop/clients/debian-packages \
+	tests/interop/clients/job.js \
+	tests/interop/clients/job.py \
+	tests/interop/clients/kafka_python.py \
+	tests/interop/clients/kafkajs.js \
+	tests/interop/clients/package-lock.json \
+	tests/interop/clients/package.json \
+	tests/interop/clients/platformatic.js \
+	tests/interop/clients/rdkafka.js \
 	tests/interop/kafka_bus.py \
 	tests/interop/meta_reader.py \
 	tests/interop/reader.py \
