@@ -163,11 +163,12 @@ def stopped_follower(brokers):
         t.produce(c, batch(b"both"))
         with a.paused():
             assert t.send(c, batch(b"late"), timeout_ms=50)["ErrorCode"] == TIMED_OUT
+            # With the longer limit, the follower would count as in sync again.
             with broker_setting(c, "replica.lag.time.max.ms", 100, 10000):
                 t.wait(c, isr=[c])
-            assert t.send(c, batch(b"refused"))["ErrorCode"] == NOT_ENOUGH_REPLICAS
-            t.produce(c, batch(b"hidden"), acks=1)
-            row = t.fetch(c)
+                assert t.send(c, batch(b"refused"))["ErrorCode"] == NOT_ENOUGH_REPLICAS
+                t.produce(c, batch(b"hidden"), acks=1)
+                row = t.fetch(c)
             assert row["HighWatermark"] == 1 and len(batches.read(row["Records"])) == 1, row
         t.wait(c, isr=[c, a])
         assert t.produce(c, batch(b"again")) == 3
