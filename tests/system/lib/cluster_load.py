@@ -286,7 +286,8 @@ class Load:
             assert client.process.wait(2 * harness.TIMEOUT_S) == 0, client.process.tail()
             client.update()
             self.live.remove(client)
-            assert client.counts["ack"] == client.counts["send"], f"{client} lacks acknowledgements"
+            reports = client.counts["ack"] + client.counts["abandon"]
+            assert reports == client.counts["send"], f"{client} lacks acknowledgements"
 
     def _member_violations(self, log):
         """Reports records that the group skipped, or that differ from those in the log."""

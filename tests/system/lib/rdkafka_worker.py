@@ -3,6 +3,7 @@
 
     rdkafka_worker.py stream|consume|group ADDRESS TOPIC ID [name=value…]
 
+A stream also prints "abandon ID SEQ" for the records of a producer that it had to replace.
 name=value is a setting of librdkafka. Requires python3-confluent-kafka."""
 
 import itertools
@@ -54,25 +55,62 @@ def value_of(number, seq):
     return text(crc32c(text(0)))
 
 
-def stream(settings, topic, number):
-    own = {"enable.idempotence": True, "message.timeout.ms": 0, "retry.backoff.ms": 20}
-    producer = confluent_kafka.Producer({**own, **settings})
-    for seq in itertools.takewhile(lambda _: not stopping, itertools.count()):
+def fatal_error(producer, exception):
+    """Returns the cause of an exception. produce() reports only that there was a fatal error."""
+    try:
+        producer.poll(0)
+    except confluent_kafka.KafkaException as cause:
+        return cause.args[0]
+    return exception.args[0]
+
+
+def is_known_fault(error):
+    """Before 2.3, librdkafka miscounts a batch whose request failed without a response, and stops
+    if the broker correctly finds the next one out of order (librdkafka #4438)."""
+    texts = ("sequence desynchronization", "rewound sequence number")
+    is_old = confluent_kafka.libversion()[1] < 0x02030000
+    return is_old and error.fatal() and any(text in error.str() for text in texts)
+
+
+def produce(producer, topic, number, sequence, pending):
+    """Sends records until SIGTERM. `pending` holds the numbers of those without a report."""
+    for seq in sequence:
 
         def on_delivery(error, message, seq=seq):
             if error:
-                say("fail", number, seq, error.name(), error.str())
-            elif message.offset() is None:  # librdkafka inferred it from a later acknowledgement
-                say("ack", number, seq, message.partition(), -1)
-            else:
-                say("ack", number, seq, message.partition(), message.offset())
+                pending[seq] = error  # a fatal error may follow, and explain it
+                return
+            del pending[seq]
+            # Without an offset, librdkafka inferred it from a later acknowledgement.
+            offset = -1 if message.offset() is None else message.offset()
+            say("ack", number, seq, message.partition(), offset)
 
         say("send", number, seq)
+        pending[seq] = None
         producer.produce(topic, value_of(number, seq), f"{seq % 17}", on_delivery=on_delivery)
         due = time.monotonic() + PAUSE_S
         while (left := due - time.monotonic()) > 0:
             producer.poll(left + 0.001)  # it rounds down to milliseconds
+        if any(pending.values()):
+            break
     producer.flush()
+
+
+def stream(settings, topic, number):
+    own = {"enable.idempotence": True, "message.timeout.ms": 0, "retry.backoff.ms": 20}
+    sequence = itertools.takewhile(lambda _: not stopping, itertools.count())
+    while not stopping:
+        producer, pending = confluent_kafka.Producer({**own, **settings}), {}
+        try:
+            produce(producer, topic, number, sequence, pending)
+        except confluent_kafka.KafkaException as exception:
+            if not is_known_fault(fatal_error(producer, exception)):
+                raise
+            for seq in pending:
+                say("abandon", number, seq)  # it may or may not be in the log
+        else:
+            for seq, error in pending.items():
+                say("fail", number, seq, error.name(), error.str())
 
 
 def print_message(message):
