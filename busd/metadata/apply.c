@@ -95,9 +95,14 @@ check_replicas(const struct metadata_image *image, const struct replica_assignme
             "invalid replication factor %" PRId32 ": expected 1 to %d", replicas->count,
             CLUSTER_REPLICAS_MAX);
     for (int32_t i = 0; i < replicas->count; i++) {
-        if (!image_find_node(image, replicas->nodes[i]))
+        const struct node_info *node = image_find_node(image, replicas->nodes[i]);
+        if (!node)
             return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
                 "broker %" PRId32 " is not part of the cluster", replicas->nodes[i]);
+        if (!node_accepts_replicas(node))
+            return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
+                "broker %" PRId32 " takes no replicas, because %s: choose another", node->id,
+                node->is_draining ? "it is draining" : "its node.roles lacks \"replica\"");
         for (int32_t j = 0; j < i; j++)
             if (replicas->nodes[i] == replicas->nodes[j])
                 return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
@@ -113,11 +118,14 @@ check_factor(const struct metadata_image *image, int32_t factor)
         return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
             "invalid replication factor %" PRId32 ": expected 1 to %d", factor,
             CLUSTER_REPLICAS_MAX);
-    if ((size_t)factor > image->node_count)
+    if (factor > image_replica_node_count(image))
         return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
-            "replication factor %" PRId32 " is larger than the number of brokers, %zu: use a "
-            "smaller factor, or add brokers with `" BUSCTL " cluster invite`",
-            factor, image->node_count);
+            "replication factor %" PRId32 " is larger than the number of brokers, %" PRId32
+            "%s: use a smaller factor, or add brokers with `" BUSCTL " cluster invite`",
+            factor, image_replica_node_count(image),
+            (size_t)image_replica_node_count(image) < image->node_count
+                ? ", not counting those that take no replicas"
+                : "");
     return 0;
 }
 
@@ -201,10 +209,11 @@ assign_replicas(const struct metadata_image *image, const struct metadata_record
     struct topic_image *topic, int32_t first)
 {
     MUST(first >= 0 && first < topic->partition_count);
-    int32_t factor = record->factor != 0     ? record->factor
-                     : first > 0             ? topic->partitions[0].replica_count
-                     : image->node_count < 3 ? (int32_t)image->node_count
-                                             : 3;
+    int32_t brokers = image_replica_node_count(image);
+    int32_t factor = record->factor != 0 ? record->factor
+                     : first > 0         ? topic->partitions[0].replica_count
+                     : brokers < 3       ? brokers
+                                         : 3;
     int rc;
     if (record->assignment_count > 0 || record->replicas.count != 0)
         rc = copy_assignments(image, record, topic, first);
@@ -400,6 +409,9 @@ prepare_record(struct metadata_image *image, const struct metadata_record *recor
     case METADATA_NODE_JOIN:
     case METADATA_NODE_FENCE:
     case METADATA_NODE_UNFENCE:
+    case METADATA_NODE_DRAIN:
+    case METADATA_NODE_REMOVE:
+    case METADATA_NODE_LOST:
     case METADATA_PARTITION_CHANGE:
     case METADATA_REPLICA_LOST:
         return node_prepare(image, record, delta);
@@ -482,7 +494,9 @@ image_commit(struct metadata_image *image, struct metadata_delta *delta)
         change->topic->partitions = change->partitions;
         change->partitions = old;
     }
-    if (delta->node)
+    if (delta->removes_node)
+        image_remove_node(image, delta->node->id);
+    else if (delta->node)
         image_set_node(image, delta->node);
     if (delta->admission)
         image_set_admission(image, delta->admission);

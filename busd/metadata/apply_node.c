@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Inviting, joining, registering and fencing brokers.
+ * Inviting, joining, registering, fencing, draining, replacing and removing brokers.
  */
 #include "metadata/apply_node.h"
 
@@ -55,6 +55,251 @@ add_node(struct metadata_image *image, struct metadata_delta *delta, int32_t id)
     return edit_node(delta, &node);
 }
 
+static bool
+is_revoked(const struct metadata_image *image, const uint8_t key[CLUSTER_KEY_BYTES])
+{
+    for (int32_t i = 0; i < image->admission.revocation_count; i++)
+        if (memcmp(image->admission.revocations[i].key, key, CLUSTER_KEY_BYTES) == 0)
+            return true;
+    return false;
+}
+
+/** Notes why a broker's key is no longer accepted, unless that was noted when it was lost. */
+static int
+revoke_key(const struct metadata_image *image, struct metadata_delta *delta,
+    const struct node_info *node, enum revocation_cause cause)
+{
+    int rc = edit_admission(image, delta);
+    if (rc < 0 || node->is_lost)
+        return rc;
+    struct revocation *all = delta->admission->revocations;
+    int32_t *count = &delta->admission->revocation_count;
+    if (*count == CLUSTER_REVOCATIONS_MAX)
+        memmove(all, all + 1, (size_t)(--*count) * sizeof *all);
+    struct revocation *added = &all[(*count)++];
+    *added = (struct revocation){.raft_id = node->raft_id, .cause = cause};
+    memcpy(added->key, node->addresses.key, sizeof added->key);
+    return 0;
+}
+
+/* ---- leaving --------------------------------------------------------------------------------- */
+
+static int
+not_registered(int32_t id)
+{
+    return err_set(BUS_ERR_BROKER_ID_NOT_REGISTERED,
+        "broker %" PRId32 " is not part of the cluster; `" BUSCTL " cluster status` lists the ids",
+        id);
+}
+
+static int
+being_removed(const struct node_info *node)
+{
+    return err_set(BUS_ERR_INVALID_REQUEST,
+        "broker %" PRId32
+        " is being removed, which cannot be undone: add a new broker with `" BUSCTL
+        " cluster invite`",
+        node->id);
+}
+
+/** Fails if a broker is down and committed records would be lost with its disk. */
+static int
+check_dispensable(const struct metadata_image *image, const struct node_info *node)
+{
+    const char *name = NULL;
+    int32_t count = 0, index = 0;
+    for (size_t t = 0; node->is_fenced && !node->is_lost && t < image->topic_count; t++)
+        for (int32_t i = 0; i < image->by_name[t]->partition_count; i++)
+            if (partition_depends_on(&image->by_name[t]->partitions[i], node->id) && count++ == 0) {
+                name = image->by_name[t]->name;
+                index = i;
+            }
+    if (count == 0)
+        return 0;
+    return err_set(BUS_ERR_INVALID_REQUEST,
+        "broker %" PRId32 " is down and has the only complete replica of %" PRId32
+        " partition%s, such as %.100s-%" PRId32 ": start it, or add --force to give up the records "
+        "that no other broker has",
+        node->id, count, count == 1 ? "" : "s", name, index);
+}
+
+/** Fails unless the other brokers can take all replicas of `node`, or one of each if `may_drop`. */
+static int
+check_room(const struct metadata_image *image, const struct node_info *node, bool may_drop)
+{
+    int32_t others = 0, usable = 0;
+    for (const struct node_info *at = image->nodes; at < image->nodes + image->node_count; at++) {
+        others += at != node && node_accepts_replicas(at);
+        usable += at != node && node_accepts_replicas(at) && !at->is_lost;
+    }
+    if (usable == 0)
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "broker %" PRId32
+            " is the only one that takes replicas: first add another with `" BUSCTL
+            " cluster invite`",
+            node->id);
+    for (size_t t = 0; !may_drop && t < image->topic_count; t++) {
+        const struct topic_image *topic = image->by_name[t];
+        for (int32_t i = 0; i < topic->partition_count; i++) {
+            const struct partition_info *p = &topic->partitions[i];
+            int32_t factor = p->replica_count - p->adding_count;
+            if (factor > others && nodes_contain(p->replicas, p->replica_count, node->id))
+                return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
+                    "topic \"%.100s\" has %" PRId32 " replicas, but only %" PRId32
+                    " other broker%s can hold one: first add a broker with `" BUSCTL
+                    " cluster invite`, or add --reduce-replicas to keep fewer copies",
+                    topic->name, factor, others, others == 1 ? "" : "s");
+        }
+    }
+    return 0;
+}
+
+static int
+prepare_drain(struct metadata_image *image, const struct node_info *old, int32_t mode,
+    struct metadata_delta *delta)
+{
+    int rc = mode == DRAIN_CANCEL && old->is_removing ? being_removed(old) : 0;
+    /* A drain that is repeated has been allowed to drop replicas, or has had no need to. */
+    if (mode != DRAIN_CANCEL)
+        rc = check_room(image, old, mode == DRAIN_START_REDUCING || old->is_draining);
+    if (rc == 0 && mode != DRAIN_CANCEL)
+        rc = check_dispensable(image, old);
+    if (rc == 0)
+        rc = edit_node(delta, old);
+    if (rc < 0)
+        return rc;
+    delta->node->is_draining = mode != DRAIN_CANCEL;
+    return old->is_lost ? election_discard(image, delta) : 0;
+}
+
+static int
+check_removable(const struct metadata_image *image, const struct node_info *node)
+{
+    if (image->node_count == 1)
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "broker %" PRId32 " is the only broker and holds all partitions", node->id);
+    int32_t replicas = image_count_replicas(image, node->id), voters = 0;
+    if (replicas > 0)
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "broker %" PRId32 " still has %" PRId32 " replica%s: first run `" BUSCTL
+            " cluster drain %" PRId32 "`",
+            node->id, replicas, replicas == 1 ? "" : "s", node->id);
+    for (const struct node_info *at = image->nodes; at < image->nodes + image->node_count; at++)
+        voters += at != node && node_may_vote(at);
+    if (voters == 0)
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "broker %" PRId32 " is the only one that may vote: first restart another with "
+            "\"voter\" in its node.roles",
+            node->id);
+    return check_room(image, node, true);
+}
+
+static int
+prepare_remove(struct metadata_image *image, const struct node_info *old, int32_t step,
+    struct metadata_delta *delta)
+{
+    int rc = old->is_removing ? 0 : check_removable(image, old);
+    if (rc == 0)
+        rc = edit_node(delta, old);
+    if (rc < 0)
+        return rc;
+    delta->node->is_draining = delta->node->is_removing = true;
+    if (step != REMOVAL_FINISH)
+        return 0;
+    if (!old->is_removing || image_count_replicas(image, old->id) > 0)
+        return err_set(BUS_ERR_INVALID_REQUEST, "broker %" PRId32 " cannot leave yet", old->id);
+    delta->removes_node = true;
+    rc = revoke_key(image, delta, old, REVOKED_BY_REMOVAL);
+    if (rc == 0 && delta->admission->next_node_id <= old->id)
+        delta->admission->next_node_id = old->id + 1;
+    return rc;
+}
+
+static int
+prepare_lost(
+    struct metadata_image *image, const struct node_info *old, struct metadata_delta *delta)
+{
+    int rc = edit_node(delta, old);
+    if (rc == 0)
+        rc = revoke_key(image, delta, old, REVOKED_AS_LOST);
+    if (rc < 0)
+        return rc;
+    /* A quorum that was lost may have given Raft ids, and so producer ids, to further brokers. */
+    delta->admission->last_raft_id += old->is_lost ? 0 : CLUSTER_NODES_MAX;
+    delta->node->is_lost = delta->node->is_fenced = true;
+    delta->node->epoch++;
+    return election_discard(image, delta);
+}
+
+static int
+prepare_departure(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
+{
+    const struct node_info *old = image_find_node(image, record->node);
+    if (!old)
+        return not_registered(record->node);
+    if (record->type == METADATA_NODE_DRAIN)
+        return prepare_drain(image, old, record->count, delta);
+    if (record->type == METADATA_NODE_REMOVE)
+        return prepare_remove(image, old, record->count, delta);
+    return prepare_lost(image, old, delta);
+}
+
+/* ---- replacing ------------------------------------------------------------------------------- */
+
+static int
+check_replaceable(const struct metadata_image *image, const struct node_info *node)
+{
+    if (node->is_removing)
+        return being_removed(node);
+    if (!node->is_fenced)
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "broker %" PRId32
+            " is running, or has only just stopped: stop it and wait until `" BUSCTL
+            " cluster status` shows it as fenced; to move it, add a broker and drain this one",
+            node->id);
+    return check_dispensable(image, node);
+}
+
+/** Finds the broker that the holder of an invitation replaces; `*old` is NULL if there is none. */
+static int
+find_replaced(const struct metadata_image *image, const struct invitation *invitation,
+    const struct node_info **old)
+{
+    *old = NULL;
+    for (size_t i = 0; i < image->node_count; i++)
+        if (image->nodes[i].raft_id == invitation->replaced_raft_id)
+            *old = &image->nodes[i];
+    if (*old)
+        return check_replaceable(image, *old);
+    if (invitation->replaced_raft_id == 0)
+        return 0;
+    return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
+        "the broker that this token replaces has already been replaced or removed: get a new token "
+        "with `" BUSCTL " cluster invite`");
+}
+
+/** The new broker keeps the node id and the replicas, but no vote and no place in an ISR. */
+static int
+replace_node(struct metadata_image *image, struct metadata_delta *delta,
+    const struct node_info *old, const struct node_addresses *joiner)
+{
+    if ((joiner->omitted_roles & NODE_ROLE_REPLICA) && image_count_replicas(image, old->id) > 0)
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "broker %" PRId32 " has replicas, so its replacement needs \"replica\" in node.roles",
+            old->id);
+    int rc = revoke_key(image, delta, old, REVOKED_BY_REPLACEMENT);
+    if (rc == 0)
+        rc = edit_node(delta, &(struct node_info){.id = old->id,
+                                  .raft_id = ++delta->admission->last_raft_id,
+                                  .epoch = old->epoch + 1,
+                                  .is_fenced = true,
+                                  .is_draining = old->is_draining});
+    return rc < 0 ? rc : election_discard(image, delta);
+}
+
+/* ---- joining and registering ----------------------------------------------------------------- */
+
 /** The first broker adds itself by registering. All others are added by a NODE_JOIN. */
 static int
 prepare_register(struct metadata_image *image, const struct metadata_record *record,
@@ -64,6 +309,8 @@ prepare_register(struct metadata_image *image, const struct metadata_record *rec
     const struct node_info *old = image_find_node(image, record->node);
     if (!old && image->admission.invitation_count > 0)
         return unknown_node(record->node);
+    if (record->addresses && is_revoked(image, record->addresses->key))
+        return unknown_node(record->node); /* proposed before it was replaced */
     if (record->count < 0 || record->count > CLUSTER_BOOTS_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "cannot register broker %" PRId32 ": its count of reboots is out of range",
@@ -94,7 +341,13 @@ prepare_invite(struct metadata_image *image, const struct metadata_record *recor
             CLUSTER_NODES_MAX - 1);
     if (image_find_invitation(image, record->invitation))
         return err_set(BUS_ERR_DUPLICATE_RESOURCE, "this token has been issued before");
-    int rc = edit_admission(image, delta);
+    const struct node_info *replaced = NULL;
+    if (record->replicas.count > 0 &&
+        !(replaced = image_find_node(image, record->replicas.nodes[0])))
+        return not_registered(record->replicas.nodes[0]);
+    int rc = replaced ? check_replaceable(image, replaced) : 0;
+    if (rc == 0)
+        rc = edit_admission(image, delta);
     if (rc < 0)
         return rc;
     struct invitation *all = delta->admission->invitations;
@@ -102,7 +355,9 @@ prepare_invite(struct metadata_image *image, const struct metadata_record *recor
     if (*count == CLUSTER_INVITATIONS_MAX)
         memmove(all, all + 1, (size_t)(--*count) * sizeof *all);
     struct invitation *added = &all[(*count)++];
-    *added = (struct invitation){.uses_left = record->count, .expires_ms = record->time_ms};
+    *added = (struct invitation){.uses_left = record->count,
+        .expires_ms = record->time_ms,
+        .replaced_raft_id = replaced ? replaced->raft_id : 0};
     memcpy(added->key, record->invitation, sizeof added->key);
     return 0;
 }
@@ -116,6 +371,9 @@ prepare_join(struct metadata_image *image, const struct metadata_record *record,
     const struct node_addresses *joiner = record->addresses;
     if (!joiner || joiner->host[0] == '\0' || joiner->port == 0 || image->node_count == 0)
         return err_set(BUS_ERR_INVALID_REQUEST, "the joining broker has no cluster.listener");
+    if (is_revoked(image, joiner->key))
+        return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
+            "the cluster has revoked the key in this data directory: join with an empty one");
     for (size_t i = 0; invitation && i < image->node_count; i++)
         if (memcmp(image->nodes[i].addresses.key, joiner->key, sizeof joiner->key) == 0)
             return edit_node(delta, &image->nodes[i]);
@@ -126,15 +384,24 @@ prepare_join(struct metadata_image *image, const struct metadata_record *record,
     if (problem)
         return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
             "the token %s: get a new one with `" BUSCTL " cluster invite` on any broker", problem);
+    const struct node_info *old;
+    int rc = find_replaced(image, invitation, &old);
+    if (rc < 0)
+        return rc;
     for (size_t i = 0; i < image->node_count; i++) {
         const struct node_addresses *member = &image->nodes[i].addresses;
-        if (member->port == joiner->port && strcmp(member->host, joiner->host) == 0)
+        if (&image->nodes[i] != old && member->port == joiner->port &&
+            strcmp(member->host, joiner->host) == 0)
             return err_set(BUS_ERR_INVALID_REQUEST,
                 "broker %" PRId32 " already has the address %s:%" PRId32
-                ": choose another cluster.listener",
-                image->nodes[i].id, member->host, member->port);
+                ": choose another cluster.listener, or get a token with `" BUSCTL
+                " cluster invite --replace %" PRId32 "`",
+                image->nodes[i].id, member->host, member->port, image->nodes[i].id);
     }
-    int rc = add_node(image, delta, image->nodes[image->node_count - 1].id + 1);
+    int32_t id = image->nodes[image->node_count - 1].id + 1;
+    if (id < image->admission.next_node_id)
+        id = image->admission.next_node_id;
+    rc = old ? replace_node(image, delta, old, joiner) : add_node(image, delta, id);
     if (rc < 0)
         return rc;
     delta->admission->invitations[invitation - image->admission.invitations].uses_left--;
@@ -153,6 +420,9 @@ node_prepare(struct metadata_image *image, const struct metadata_record *record,
         return prepare_invite(image, record, delta);
     if (record->type == METADATA_NODE_JOIN)
         return prepare_join(image, record, delta);
+    if (record->type == METADATA_NODE_DRAIN || record->type == METADATA_NODE_REMOVE ||
+        record->type == METADATA_NODE_LOST)
+        return prepare_departure(image, record, delta);
     const struct node_info *old = image_find_node(image, record->node);
     if (!old)
         return unknown_node(record->node);
@@ -165,6 +435,6 @@ node_prepare(struct metadata_image *image, const struct metadata_record *record,
         delta->node->epoch++;
         return election_change(image, record, delta);
     }
-    delta->node->is_fenced = record->type == METADATA_NODE_FENCE;
+    delta->node->is_fenced = record->type == METADATA_NODE_FENCE || old->is_lost;
     return delta->node->is_fenced ? election_fence(image, delta) : election_settle(image, delta);
 }

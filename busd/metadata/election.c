@@ -161,6 +161,63 @@ register_node(const struct election *e, struct partition_info *p)
                 settings_int(&e->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_DISK);
 }
 
+/** Returns the first unfenced member of a set, or else its first member, or the empty set. */
+static replica_set
+best_of(const struct election *e, const struct partition_info *p, replica_set set)
+{
+    return first_of(set & unfenced_of(e, p) ? set & unfenced_of(e, p) : set);
+}
+
+/** Returns the replicas, other than e->node's, whose disks still exist. */
+static replica_set
+survivors_of(const struct election *e, const struct partition_info *p)
+{
+    replica_set set = 0;
+    for (int32_t i = 0; i < p->replica_count; i++)
+        if (p->replicas[i] != e->node->id && !image_find_node(e->image, p->replicas[i])->is_lost)
+            set |= 1U << i;
+    return set;
+}
+
+/** Gives e->node's place in a partition without survivors to another broker, if there is one. */
+static void
+start_elsewhere(const struct election *e, struct partition_info *p)
+{
+    const struct node_info *best = NULL;
+    for (size_t i = 0; i < e->image->node_count; i++) {
+        const struct node_info *node = &e->image->nodes[i];
+        if (node_accepts_replicas(node) && !node->is_lost && node->id != e->node->id &&
+            (!best || (best->is_fenced && !node->is_fenced)))
+            best = node;
+    }
+    if (!best)
+        return;
+    p->replicas[__builtin_ctz(set_of(p, &e->node->id, 1))] = p->isr[0] = best->id;
+    p->leader = p->replica_count == 1 ? best->id : -1;
+}
+
+/** Handles the loss of e->node's whole log. Any other replica is better than an empty one. */
+static void
+discard(const struct election *e, struct partition_info *p)
+{
+    replica_set node = set_of(p, &e->node->id, 1);
+    if (!node)
+        return;
+    replica_set isr = isr_of(p) & ~node, survivors = survivors_of(e, p);
+    if (!isr)
+        isr = best_of(e, p, eligible_of(p));
+    if (!isr)
+        isr = best_of(e, p, survivors & ~set_of(p, p->adding, p->adding_count));
+    if (!isr)
+        isr = best_of(e, p, survivors);
+    if (isr)
+        set_isr(e, p, isr, node);
+    else if (e->node->is_draining)
+        start_elsewhere(e, p);
+    p->leader_epoch += !isr; /* offsets will be used again */
+    elect(e, p);
+}
+
 /** Applies a leader's change, unless it would add or elect a replica that must not be. */
 static void
 change_isr(const struct election *e, struct partition_info *p, const struct partition_change *c)
@@ -247,6 +304,14 @@ election_register(
     struct election e = {
         .image = image, .node = delta->node, .has_rebooted = has_rebooted, .epochs = epochs};
     return decide_all(image, delta, &e, register_node);
+}
+
+int
+election_discard(struct metadata_image *image, struct metadata_delta *delta)
+{
+    MUST(delta->node && delta->node->is_fenced);
+    struct election e = {.image = image, .node = delta->node};
+    return decide_all(image, delta, &e, discard);
 }
 
 int

@@ -25,6 +25,13 @@ int election_settle(struct metadata_image *image, struct metadata_delta *delta);
 int election_register(
     struct metadata_image *image, struct metadata_delta *delta, bool has_rebooted, int32_t epochs);
 
+/**
+ * Gives up all replicas of delta->node, which is fenced. Where no other replica is known to have
+ * all committed records, another one is elected nonetheless. Where there is none, the partition
+ * starts again, empty: on another broker if the node is draining, and else on its replacement.
+ */
+int election_discard(struct metadata_image *image, struct metadata_delta *delta);
+
 /** Applies a PARTITION_CHANGE or a REPLICA_LOST. Partitions that do not exist are ignored. */
 int election_change(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta);

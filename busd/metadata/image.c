@@ -194,6 +194,52 @@ image_reserve_node(struct metadata_image *image)
 }
 
 bool
+node_has_role(const struct node_info *node, enum node_role role)
+{
+    return !(node->addresses.omitted_roles & role);
+}
+
+bool
+node_accepts_replicas(const struct node_info *node)
+{
+    return node_has_role(node, NODE_ROLE_REPLICA) && !node->is_draining;
+}
+
+bool
+node_may_vote(const struct node_info *node)
+{
+    return node_has_role(node, NODE_ROLE_VOTER) && !node->is_removing && !node->is_lost;
+}
+
+int32_t
+image_replica_node_count(const struct metadata_image *image)
+{
+    int32_t count = 0;
+    for (size_t i = 0; i < image->node_count; i++)
+        count += node_accepts_replicas(&image->nodes[i]);
+    return count;
+}
+
+int32_t
+image_count_replicas(const struct metadata_image *image, int32_t node)
+{
+    int32_t count = 0;
+    for (size_t t = 0; t < image->topic_count; t++) {
+        const struct topic_image *topic = image->by_name[t];
+        for (int32_t i = 0; i < topic->partition_count; i++)
+            count += nodes_contain(
+                topic->partitions[i].replicas, topic->partitions[i].replica_count, node);
+    }
+    return count;
+}
+
+bool
+partition_depends_on(const struct partition_info *partition, int32_t node)
+{
+    return partition->isr_count == 1 && partition->isr[0] == node && partition->eligible_count == 0;
+}
+
+bool
 nodes_contain(const int32_t *nodes, int32_t count, int32_t node)
 {
     for (int32_t i = 0; i < count; i++)
@@ -270,6 +316,16 @@ image_set_node(struct metadata_image *image, const struct node_info *node)
         image->node_count++;
     }
     image->nodes[at] = *node;
+}
+
+void
+image_remove_node(struct metadata_image *image, int32_t id)
+{
+    size_t at = lower_bound_node(image, id);
+    MUST(at < image->node_count && image->nodes[at].id == id);
+    image->node_count--;
+    memmove(image->nodes + at, image->nodes + at + 1,
+        (image->node_count - at) * sizeof image->nodes[0]);
 }
 
 /* ---- snapshots ------------------------------------------------------------------------------- */

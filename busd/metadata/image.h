@@ -53,22 +53,48 @@ struct node_info {
     bool is_fenced;   /* it neither leads replicated partitions nor joins an ISR */
     struct uuid boot; /* boot id of the machine when it last registered; zero if unknown */
     int32_t boots;    /* its count of reboots at that time */
+    bool is_draining; /* its replicas are being moved to other brokers, and it gets no new ones */
+    bool is_removing; /* it is drained, and leaves the cluster once it has no vote */
+    bool is_lost;     /* its key is revoked: it stays fenced until it is replaced or removed */
     struct node_addresses addresses;
 };
+
+/** Returns true if the node.roles of a broker include `role`. */
+bool node_has_role(const struct node_info *node, enum node_role role);
+
+/** Returns true if a broker has the replica role and is not draining. It may be fenced. */
+bool node_accepts_replicas(const struct node_info *node);
+
+/** Returns true if a broker has the voter role, and is neither lost nor being removed. */
+bool node_may_vote(const struct node_info *node);
 
 /** A one-time key with which brokers may join. It is kept after its last use, for error messages.
  */
 struct invitation {
     uint8_t key[CLUSTER_KEY_BYTES];
     int32_t uses_left;
-    int64_t expires_ms; /* wall clock */
+    int64_t expires_ms;       /* wall clock */
+    int64_t replaced_raft_id; /* of the broker that the new one replaces, or 0 */
 };
 
-/** The state of the joining of brokers. */
+/** These values are stored on disk. */
+enum revocation_cause { REVOKED_BY_REMOVAL = 1, REVOKED_BY_REPLACEMENT = 2, REVOKED_AS_LOST = 3 };
+
+/** The key of a former member. It grants nothing, and is kept only to tell its holder why. */
+struct revocation {
+    uint8_t key[CLUSTER_KEY_BYTES];
+    int64_t raft_id;
+    enum revocation_cause cause;
+};
+
+/** The state of the joining and leaving of brokers. */
 struct admission {
     int64_t last_raft_id;
     int32_t invitation_count; /* above 0 from the first invitation on */
     struct invitation invitations[CLUSTER_INVITATIONS_MAX]; /* oldest first */
+    int32_t next_node_id; /* above the ids of all removed brokers, which are not used again */
+    int32_t revocation_count;
+    struct revocation revocations[CLUSTER_REVOCATIONS_MAX]; /* oldest first */
 };
 
 struct metadata_image {
@@ -146,6 +172,15 @@ const struct invitation *image_find_invitation(
 /** Returns the node with this id (borrowed), or NULL if it is not registered. */
 const struct node_info *image_find_node(const struct metadata_image *image, int32_t id);
 
+/** Returns the number of brokers for which node_accepts_replicas() is true. */
+int32_t image_replica_node_count(const struct metadata_image *image);
+
+/** Returns the number of partitions that have a replica on a broker. */
+int32_t image_count_replicas(const struct metadata_image *image, int32_t node);
+
+/** Returns true if `node` has the only replica that is known to hold all committed records. */
+bool partition_depends_on(const struct partition_info *partition, int32_t node);
+
 /** Returns true for the name of an internal topic, such as "__consumer_offsets". */
 bool topic_name_is_internal(const char *name);
 
@@ -175,6 +210,7 @@ struct metadata_delta {
     struct topic_change *changes; /* owned */
     size_t change_count, change_capacity;
     struct node_info *node;      /* owned; the new state of the node, if the record has one */
+    bool removes_node;           /* `node` leaves the image */
     struct admission *admission; /* owned; the new state, if it changes */
     struct settings settings;    /* BROKER_ALTER, NODE_INVITE: the new settings */
     /* ACL_ADD: the new ACL, owned until the commit. ACL_REMOVE: the old ACL, owned after the
@@ -197,7 +233,8 @@ struct metadata_delta {
  * INVALID_REPLICATION_FACTOR, INVALID_REPLICA_ASSIGNMENT, INVALID_CONFIG, UNKNOWN_TOPIC_ID,
  * POLICY_VIOLATION (partitions.max, acls.max, users.max), INVALID_REQUEST, UNACCEPTABLE_CREDENTIAL,
  * RESOURCE_NOT_FOUND, DUPLICATE_RESOURCE, CLUSTER_AUTHORIZATION_FAILED (a used or expired
- * invitation) or NO_MEMORY. All but the last depend only on the record and the replicated state.
+ * invitation), BROKER_ID_NOT_REGISTERED or NO_MEMORY. All but the last depend only on the record
+ * and the replicated state.
  */
 int image_prepare(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta);

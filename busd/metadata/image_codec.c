@@ -28,6 +28,9 @@ enum entry_kind {
 
 enum { ENTRY_ARENA_BYTES_MAX = 1 << 20 };
 
+/** The bits of NODE_TAG_STATE. These values are stored on disk. */
+enum { STATE_DRAINING = 1, STATE_REMOVING = 2, STATE_LOST = 4, STATES_ALL = 7 };
+
 /* ---- encoding -------------------------------------------------------------------------------- */
 
 static void
@@ -113,18 +116,51 @@ emit_settings(struct encoder *e, const struct settings *settings)
 }
 
 static void
+emit_node_key(struct encoder *e, const struct node_info *node)
+{
+    uint8_t id[4];
+    bytes_put_i32(id, node->id);
+    emit(e, ENTRY_NODE, id, sizeof id);
+}
+
+static void
 emit_node(struct encoder *e, const struct node_info *node)
 {
     struct buf *out = begin(e);
-    uint8_t id[4];
     pack_i64(out, node->raft_id);
     pack_i32(out, node->epoch);
     pack_u8(out, node->is_fenced);
     buf_put(out, node->boot.b, sizeof node->boot.b);
     pack_i32(out, node->boots);
     pack_addresses(out, &node->addresses);
-    bytes_put_i32(id, node->id);
-    emit(e, ENTRY_NODE, id, sizeof id);
+    pack_node_tags(out, &node->addresses);
+    unsigned state = (node->is_draining ? STATE_DRAINING : 0U) |
+                     (node->is_removing ? STATE_REMOVING : 0U) | (node->is_lost ? STATE_LOST : 0U);
+    if (state != 0) {
+        pack_u8(out, NODE_TAG_STATE);
+        pack_u8(out, state);
+    }
+    emit_node_key(e, node);
+}
+
+/** Appends the part of the admission entry that exists only once a broker has been given up. */
+static void
+put_departures(struct buf *out, const struct admission *admission)
+{
+    bool is_needed = admission->revocation_count > 0;
+    for (int32_t i = 0; i < admission->invitation_count; i++)
+        is_needed = is_needed || admission->invitations[i].replaced_raft_id != 0;
+    if (!is_needed)
+        return;
+    for (int32_t i = 0; i < admission->invitation_count; i++)
+        pack_i64(out, admission->invitations[i].replaced_raft_id);
+    pack_i32(out, admission->next_node_id);
+    pack_i32(out, admission->revocation_count);
+    for (int32_t i = 0; i < admission->revocation_count; i++) {
+        buf_put(out, admission->revocations[i].key, CLUSTER_KEY_BYTES);
+        pack_i64(out, admission->revocations[i].raft_id);
+        pack_u8(out, admission->revocations[i].cause);
+    }
 }
 
 static void
@@ -138,6 +174,7 @@ emit_admission(struct encoder *e, const struct admission *admission)
         pack_i32(out, admission->invitations[i].uses_left);
         pack_i64(out, admission->invitations[i].expires_ms);
     }
+    put_departures(out, admission);
     emit(e, ENTRY_ADMISSION, NULL, 0);
 }
 
@@ -177,7 +214,9 @@ image_encode_delta(const struct metadata_delta *delta, image_entry_visitor *each
         emit(&e, ENTRY_TOPIC, &delta->topic->id, sizeof delta->topic->id);
     if (delta->type == METADATA_BROKER_ALTER || delta->type == METADATA_NODE_INVITE)
         emit_settings(&e, &delta->settings);
-    if (delta->node)
+    if (delta->removes_node)
+        emit_node_key(&e, delta->node);
+    else if (delta->node)
         emit_node(&e, delta->node);
     if (delta->admission)
         emit_admission(&e, delta->admission);
@@ -337,6 +376,12 @@ load_node(struct metadata_image *image, const struct image_entry *entry, struct 
         unpack_copy(in, node.boot.b, sizeof node.boot.b);
         node.boots = unpack_i32(in);
         unpack_addresses(in, &node.addresses, arena);
+        unpack_node_tags(in, &node.addresses);
+        unsigned state = unpack_tag(in, NODE_TAG_STATE) ? unpack_u8(in) : 0;
+        node.is_draining = state & STATE_DRAINING;
+        node.is_removing = state & STATE_REMOVING;
+        node.is_lost = state & STATE_LOST;
+        in->bad = in->bad || state > STATES_ALL;
     }
     node.id = entry->key_bytes == 5 ? bytes_get_i32(entry->key + 1) : -1;
     if (in->bad || node.id < 0 || node.id > CLUSTER_NODE_ID_MAX || node.raft_id < 1 ||
@@ -350,6 +395,25 @@ load_node(struct metadata_image *image, const struct image_entry *entry, struct 
     if (image->admission.last_raft_id < node.raft_id) /* format 1 had no admission entry */
         image->admission.last_raft_id = node.raft_id;
     return 0;
+}
+
+static void
+get_departures(struct unpack *in, struct admission *admission)
+{
+    for (int32_t i = 0; i < admission->invitation_count; i++)
+        admission->invitations[i].replaced_raft_id = unpack_i64(in);
+    admission->next_node_id = unpack_i32(in);
+    admission->revocation_count = unpack_i32(in);
+    if (admission->revocation_count < 0 || admission->revocation_count > CLUSTER_REVOCATIONS_MAX)
+        in->bad = true;
+    for (int32_t i = 0; !in->bad && i < admission->revocation_count; i++) {
+        struct revocation *revocation = &admission->revocations[i];
+        unpack_copy(in, revocation->key, CLUSTER_KEY_BYTES);
+        revocation->raft_id = unpack_i64(in);
+        revocation->cause = (enum revocation_cause)unpack_u8(in);
+        if (revocation->cause < REVOKED_BY_REMOVAL || revocation->cause > REVOKED_AS_LOST)
+            in->bad = true;
+    }
 }
 
 static int
@@ -366,6 +430,8 @@ load_admission(struct metadata_image *image, struct unpack *in)
         admission.invitations[i].expires_ms = unpack_i64(in);
         in->bad = in->bad || admission.invitations[i].uses_left < 0;
     }
+    if (!in->bad && in->at != in->end)
+        get_departures(in, &admission);
     if (in->bad)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt entry for the invitations");
     image_set_admission(image, &admission);

@@ -32,6 +32,9 @@ int image_reserve_node(struct metadata_image *image);
 /** Adds or replaces a node. Capacity must be reserved for a new one. */
 void image_set_node(struct metadata_image *image, const struct node_info *node);
 
+/** Removes a node, which must exist. */
+void image_remove_node(struct metadata_image *image, int32_t id);
+
 /** Replaces the admission state, which also decides where shared settings come from. */
 void image_set_admission(struct metadata_image *image, const struct admission *admission);
 

@@ -155,3 +155,30 @@ unpack_addresses(struct unpack *in, struct node_addresses *addresses, struct are
     memcpy(addresses->host, host, strlen(host));
     memcpy(addresses->listeners, listeners, strlen(listeners));
 }
+
+bool
+unpack_tag(struct unpack *in, unsigned tag)
+{
+    bool is_next = !in->bad && in->at < in->end && *in->at == tag;
+    in->at += is_next;
+    return is_next;
+}
+
+void
+pack_node_tags(struct buf *out, const struct node_addresses *addresses)
+{
+    if (addresses->omitted_roles != 0) {
+        pack_u8(out, NODE_TAG_ROLES);
+        pack_u8(out, addresses->omitted_roles);
+    }
+}
+
+void
+unpack_node_tags(struct unpack *in, struct node_addresses *addresses)
+{
+    if (unpack_tag(in, NODE_TAG_ROLES)) {
+        addresses->omitted_roles = (uint8_t)unpack_u8(in);
+        if (addresses->omitted_roles == 0 || addresses->omitted_roles > NODE_ROLES_ALL)
+            in->bad = true;
+    }
+}

@@ -67,4 +67,19 @@ void pack_addresses(struct buf *out, const struct node_addresses *addresses);
 /** Reads the addresses of a node, using `arena` as scratch space. */
 void unpack_addresses(struct unpack *in, struct node_addresses *addresses, struct arena *arena);
 
+/**
+ * The optional fields at the end of a record or an entry about a node. Each is its tag and a value,
+ * they come in this order, and one with its default value is left out. These are stored on disk.
+ */
+enum node_tag { NODE_TAG_ROLES = 1, NODE_TAG_STATE = 128 };
+
+/** Reads the next byte and returns true if that is `tag`. Otherwise reads nothing. */
+bool unpack_tag(struct unpack *in, unsigned tag);
+
+/** Appends the members of `addresses` that pack_addresses() leaves out. */
+void pack_node_tags(struct buf *out, const struct node_addresses *addresses);
+
+/** Reads what pack_node_tags() has written. */
+void unpack_node_tags(struct unpack *in, struct node_addresses *addresses);
+
 #endif

@@ -71,7 +71,8 @@ add_replica(struct placement *s, struct partition_info *p)
     const struct metadata_image *image = s->image;
     size_t best = image->node_count;
     for (size_t i = 0; i < image->node_count; i++)
-        if (!nodes_contain(p->replicas, p->replica_count, image->nodes[i].id) &&
+        if (node_accepts_replicas(&image->nodes[i]) &&
+            !nodes_contain(p->replicas, p->replica_count, image->nodes[i].id) &&
             (best == image->node_count || is_better(s, p, i, best)))
             best = i;
     MUST(best < image->node_count && p->replica_count < CLUSTER_REPLICAS_MAX);
@@ -84,7 +85,7 @@ int
 placement_spread(const struct metadata_image *image, struct partition_info *partitions,
     int32_t first, int32_t count, int32_t factor)
 {
-    MUST(image->node_count <= CLUSTER_NODES_MAX && (size_t)factor <= image->node_count);
+    MUST(image->node_count <= CLUSTER_NODES_MAX && factor <= image_replica_node_count(image));
     struct placement *s = calloc(1, sizeof *s);
     if (!s)
         return err_no_memory();

@@ -146,6 +146,8 @@ metadata_record_encode(const struct metadata_record *record, struct buf *out)
     put_node(out, record);
     put_settings(out, record);
     put_security(out, record);
+    if (record->addresses)
+        pack_node_tags(out, record->addresses);
     if (buf_failed(out))
         return err_no_memory();
     if (out->length - before <= METADATA_RECORD_BYTES_MAX)
@@ -192,12 +194,14 @@ get_partitions(struct unpack *in, struct metadata_record *record, struct arena *
     record->partitions = changes;
 }
 
-static void
+/** Returns record->addresses, whose tagged fields follow at the end of the record. */
+static struct node_addresses *
 get_node(struct unpack *in, struct metadata_record *record, struct arena *arena)
 {
+    struct node_addresses *addresses = NULL;
     unsigned has_addresses = unpack_u8(in);
     if (has_addresses) {
-        struct node_addresses *addresses = arena_alloc(arena, sizeof *addresses);
+        addresses = arena_alloc(arena, sizeof *addresses);
         if (addresses && has_addresses == 1)
             unpack_addresses(in, addresses, arena);
         else
@@ -208,6 +212,7 @@ get_node(struct unpack *in, struct metadata_record *record, struct arena *arena)
         unpack_copy(in, record->invitation, sizeof record->invitation);
         record->time_ms = unpack_i64(in);
     }
+    return addresses;
 }
 
 static void
@@ -273,9 +278,11 @@ metadata_record_decode(
     record->factor = unpack_i32(&in);
     record->replicas.count = unpack_nodes(&in, record->replicas.nodes);
     get_partitions(&in, record, arena);
-    get_node(&in, record, arena);
+    struct node_addresses *addresses = get_node(&in, record, arena);
     get_settings(&in, record, arena);
     get_security(&in, record, arena);
+    if (addresses)
+        unpack_node_tags(&in, addresses);
     if (in.bad || in.at != in.end || record->limit < 0 || version != PACK_FORMAT_VERSION ||
         type == 0)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt metadata record of %zu bytes", n);

@@ -31,7 +31,10 @@ enum metadata_record_type {
     METADATA_PARTITION_CHANGE = 17,   /* a leader changes the ISR, or hands over */
     METADATA_REPLICA_LOST = 18,       /* replicas lost records, or cannot store any more */
     METADATA_TOPIC_ADD_REPLICAS = 19, /* raises the replication factor */
-    METADATA_TYPE_LAST = METADATA_TOPIC_ADD_REPLICAS,
+    METADATA_NODE_DRAIN = 20,
+    METADATA_NODE_REMOVE = 21,
+    METADATA_NODE_LOST = 22, /* the operator has given up a broker and its data */
+    METADATA_TYPE_LAST = METADATA_NODE_LOST,
     /* Not a record. Listeners get it after a snapshot was installed: anything may have changed. */
     METADATA_SNAPSHOT = 255,
 };
@@ -51,7 +54,24 @@ enum {
     CLUSTER_NODE_ID_MAX = 1000000,       /* same limit as node.id */
     CLUSTER_BOOTS_MAX = 100000000,       /* reboots of a node; added to leader epochs */
     CLUSTER_INVITATIONS_MAX = 64,        /* a further one replaces the oldest */
+    CLUSTER_REVOCATIONS_MAX = 64,        /* likewise */
 };
+
+/** The `count` of a NODE_DRAIN. */
+enum drain_mode {
+    DRAIN_START = 0,
+    DRAIN_START_REDUCING = 1, /* replicas that no other broker can take may be dropped */
+    DRAIN_CANCEL = 2,
+};
+
+/** The `count` of a NODE_REMOVE. */
+enum removal_step {
+    REMOVAL_BEGIN = 0,  /* from the operator; it cannot be undone */
+    REMOVAL_FINISH = 1, /* from the controller, once the broker has no vote */
+};
+
+/** The items of node.roles, as bits. These values are stored on disk. */
+enum node_role { NODE_ROLE_REPLICA = 1, NODE_ROLE_VOTER = 2, NODE_ROLES_ALL = 3 };
 
 /** A change to one setting. */
 struct setting_change {
@@ -66,13 +86,14 @@ struct replica_assignment {
     int32_t count; /* 1 … CLUSTER_REPLICAS_MAX */
 };
 
-/** How a node is reached. */
+/** What a node registers: how it is reached, and what it may be used for. */
 struct node_addresses {
     uint8_t key[CLUSTER_KEY_BYTES];        /* zero without a cluster.listener */
     char host[CLUSTER_HOST_BYTES_MAX + 1]; /* of its cluster.listener; "" if it has none */
     int32_t port;                          /* 0 if none */
     /* Its advertised listeners for Kafka clients: PROTOCOL://HOST:PORT, separated by commas. */
     char listeners[CLUSTER_LISTENERS_BYTES_MAX + 1];
+    uint8_t omitted_roles; /* the bits of enum node_role that its node.roles lacks */
 };
 
 /**
@@ -97,11 +118,12 @@ struct metadata_record {
     enum metadata_record_type type;
     const char *name; /* TOPIC_CREATE: the topic. USER_*: the user. */
     struct uuid id;   /* TOPIC_*: topic id. ACL_*: ACL id. NODE_REGISTER: boot id. */
-    /* NODE_REGISTER, NODE_FENCE, NODE_UNFENCE, PARTITION_CHANGE, REPLICA_LOST: the broker.
+    /* NODE_* other than NODE_INVITE and NODE_JOIN, PARTITION_CHANGE, REPLICA_LOST: the broker.
      * BROKER_ALTER: -1 for all brokers. */
     int32_t node;
     /* TOPIC_CREATE, TOPIC_ADD_PARTITIONS: the resulting partition count. NODE_REGISTER: the
-     * broker's count of reboots. NODE_INVITE: the number of uses. USER_REMOVE: the mechanism. */
+     * broker's count of reboots. NODE_INVITE: the number of uses. USER_REMOVE: the mechanism.
+     * NODE_DRAIN: an enum drain_mode. NODE_REMOVE: an enum removal_step. */
     int32_t count;
     /* One more than the proposer's partitions.max, acls.max or users.max, since applying a record
      * must not depend on local settings. 0: no limit. */
@@ -109,7 +131,8 @@ struct metadata_record {
 
     /* TOPIC_CREATE, TOPIC_ADD_PARTITIONS: the first of these three that is set places the new
      * partitions. With none, a new topic gets min(3, brokers) replicas, and new partitions as many
-     * as the first one has. TOPIC_ADD_REPLICAS: `factor` is the new replication factor. */
+     * as the first one has. TOPIC_ADD_REPLICAS: `factor` is the new replication factor.
+     * NODE_INVITE: `replicas` is empty, or names the broker that the new one replaces. */
     const struct replica_assignment *assignments; /* one for each new partition */
     size_t assignment_count;
     struct replica_assignment replicas; /* the same for all */

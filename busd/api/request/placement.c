@@ -18,7 +18,16 @@ placement_default_factor(const struct api_request *r)
     int32_t factor = (int32_t)settings_int(&image->settings, BROKER_DEFAULT_REPLICATION_FACTOR);
     if (factor > 0)
         return factor;
-    return image->node_count < 3 ? (int32_t)image->node_count : 3;
+    int32_t brokers = image_replica_node_count(image);
+    return brokers < 3 ? brokers : 3;
+}
+
+/** Returns true if a local client's unreplicated partitions can be placed on this broker. */
+static bool
+can_pin(const struct api_request *r, int32_t id)
+{
+    const struct node_info *node = image_find_node(request_cluster(r), id);
+    return r->session->listener_kind == API_LISTENER_UNIX && (!node || node_accepts_replicas(node));
 }
 
 int
@@ -29,7 +38,7 @@ placement_choose(const struct api_request *r, int16_t factor, struct metadata_re
             "invalid replication factor %d: use 1 to %d, or -1 for the default", factor,
             CLUSTER_REPLICAS_MAX);
     record->factor = factor == -1 ? placement_default_factor(r) : factor;
-    if (record->factor == 1 && r->session->listener_kind == API_LISTENER_UNIX)
+    if (record->factor == 1 && can_pin(r, controller_node_id(r->api->deps.controller)))
         record->replicas =
             (struct replica_assignment){{controller_node_id(r->api->deps.controller)}, 1};
     return 0;
@@ -40,7 +49,7 @@ placement_extend(
     const struct api_request *r, const struct topic_image *topic, struct metadata_record *record)
 {
     const struct partition_info *first = &topic->partitions[0];
-    if (first->replica_count == 1 && r->session->listener_kind == API_LISTENER_UNIX)
+    if (first->replica_count == 1 && can_pin(r, first->replicas[0]))
         record->replicas = (struct replica_assignment){{first->replicas[0]}, 1};
 }
 

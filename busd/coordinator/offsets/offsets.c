@@ -296,7 +296,7 @@ replicate_offsets_topic(struct offsets *o, const struct topic_image *topic)
     const struct metadata_image *image = &o->options.controller->image;
     struct metadata_record record = {.type = METADATA_TOPIC_ADD_REPLICAS, .id = topic->id};
     for (size_t i = 0; i < image->node_count && record.factor < REPLICATION_FACTOR; i++)
-        record.factor += !image->nodes[i].is_fenced;
+        record.factor += !image->nodes[i].is_fenced && node_accepts_replicas(&image->nodes[i]);
     if (o->proposal || topic->partitions[0].leader != image->local_node ||
         topic->partitions[0].replica_count >= record.factor)
         return;
