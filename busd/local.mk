@@ -233,6 +233,8 @@ libbusd_la_SOURCES += \
 	busd/controller/join_handler.h \
 	busd/controller/local_node.c \
 	busd/controller/proposal.c \
+	busd/controller/quorum_view.c \
+	busd/controller/quorum_view.h \
 	busd/controller/startup.c
 
 libbusd_la_SOURCES += \
@@ -361,6 +363,8 @@ libbusd_la_SOURCES += \
 	busd/api/admin/create_topics.h \
 	busd/api/admin/daemon_status.c \
 	busd/api/admin/delete_records.c \
+	busd/api/admin/departure.c \
+	busd/api/admin/departure.h \
 	busd/api/admin/describe_cluster.c \
 	busd/api/admin/describe_configs.c \
 	busd/api/admin/describe_log_dirs.c \
@@ -370,7 +374,8 @@ libbusd_la_SOURCES += \
 	busd/api/admin/partition_info.c \
 	busd/api/admin/partition_info.h \
 	busd/api/admin/quorum.c \
-	busd/api/admin/reassign.c
+	busd/api/admin/reassign.c \
+	busd/api/admin/recover_cluster.c
 
 libbusd_la_SOURCES += \
 	busd/api/security/alter_acls.c \

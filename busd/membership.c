@@ -86,8 +86,10 @@ load_key(struct local_member *m)
     if (rc == 0 &&
         (!exists || (node && memcmp(node->addresses.key, key.hash, PEER_KEY_BYTES) != 0)))
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE,
-            "%s is %s: restore it from a backup of this data directory", m->key_path,
-            exists ? "not the key of this broker" : "missing");
+            "%s is %s: restore it from a backup of this data directory, or empty the directory "
+            "and join with a token from `" BUSCTL " cluster invite --replace %d`",
+            m->key_path, exists ? "not the key of this broker" : "missing",
+            controller_node_id(m->controller));
     return rc;
 }
 
@@ -110,12 +112,20 @@ join(struct local_member *m, const char *token_path)
             "cannot join: %s already has topics, such as %s; use an empty data directory, or "
             "start busd without --join and delete them",
             m->data_dir, image_topic_at(&m->controller->image, 0)->name);
-    rc = join_cluster(&token, &self, m->members_path, &result);
+    rc = join_cluster(
+        &token, &self, controller_omitted_roles(m->controller), m->members_path, &result);
     if (rc == 0)
         rc = controller_join(m->controller, token.cluster_id, result.node, result.raft_id);
     if (rc == 0)
         trace(TRACE_INFO, "joined cluster %s as broker %d", token.cluster_id, result.node);
     return rc;
+}
+
+/** The last broker of a cluster that has shrunk may still have --join in its command line. */
+static bool
+has_been_member(const struct controller *controller)
+{
+    return controller_is_member(controller) || controller->image.admission.revocation_count > 0;
 }
 
 /** A member needs its token no longer, but one of another cluster shows a mistake. */
@@ -142,10 +152,31 @@ check_no_listener(const struct local_member *m, const char *token_path)
             "%s belongs to broker %d of a cluster: start busd with --set "
             "cluster.listener=HOST:PORT",
             m->data_dir, controller_node_id(m->controller));
-    if (token_path)
+    if (token_path && !has_been_member(m->controller))
         return err_set(BUS_ERR_INVALID_CONFIG,
             "--join needs the address at which the other brokers reach this one: add --set "
             "cluster.listener=HOST:PORT");
+    return 0;
+}
+
+/** Dropping the replica role must not be a way around the checks of a drain. */
+static int
+check_roles(const struct controller *controller, bool is_joining)
+{
+    uint8_t omitted = controller_omitted_roles(controller);
+    int32_t node = controller_node_id(controller);
+    if (omitted != 0 && !is_joining && !controller_is_member(controller))
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "a single broker needs node.roles=replica,voter: remove the setting, or add --join");
+    const struct node_info *self = image_find_node(&controller->image, node);
+    if ((omitted & NODE_ROLE_REPLICA) && controller_is_member(controller) && self &&
+        node_has_role(self, NODE_ROLE_REPLICA) &&
+        image_count_replicas(&controller->image, node) > 0)
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "node.roles lacks \"replica\", but broker %d has replicas: start it with that role, "
+            "and "
+            "run `" BUSCTL " cluster drain %d` first",
+            node, node);
     return 0;
 }
 
@@ -156,16 +187,20 @@ membership_open(const struct config *config, const char *data_dir, struct contro
     struct local_member m = {.controller = controller, .data_dir = data_dir};
     const char *listener = settings_text(&config->settings, BROKER_CLUSTER_LISTENER);
     const char *token_path = config->flags.join;
+    int rc = controller_check_revoked(controller);
+    if (rc == 0)
+        rc = check_roles(controller, token_path && !has_been_member(controller));
+    if (rc < 0)
+        return rc;
     if (listener[0] == '\0')
         return check_no_listener(&m, token_path);
     snprintf(m.key_path, sizeof m.key_path, "%s/cluster.key", data_dir);
     snprintf(m.members_path, sizeof m.members_path, "%s/cluster.members", data_dir);
-    int rc = parse_listener(listener, &m.listener);
+    rc = parse_listener(listener, &m.listener);
     if (rc == 0)
         rc = load_key(&m);
     if (rc == 0 && token_path)
-        rc = controller_is_member(controller) ? check_old_token(&m, token_path)
-                                              : join(&m, token_path);
+        rc = has_been_member(controller) ? check_old_token(&m, token_path) : join(&m, token_path);
     if (rc < 0)
         return rc;
     struct transport_options options = own_options(&m);

@@ -119,7 +119,9 @@ libbusctl_la_SOURCES += \
 
 libbusctl_la_SOURCES += \
 	tools/busctl/cluster/cluster_status.c \
+	tools/busctl/cluster/departure.c \
 	tools/busctl/cluster/invite.c \
+	tools/busctl/cluster/recover.c \
 	tools/busctl/cluster/status.c
 
 libbusctl_la_SOURCES += \

@@ -7,6 +7,7 @@
 #include "base/list.h"
 #include "base/trace.h"
 #include "controller/controller_internal.h"
+#include "controller/quorum_view.h"
 #include "metastore/metastore.h"
 #include "raft/consensus.h"
 #include "runtime/clock_source.h"
@@ -17,7 +18,7 @@
 #include <string.h>
 #include <sys/random.h>
 
-_Static_assert((int)CLUSTER_NODES_MAX == QUORUM_NODES_MAX, "every broker can be a member");
+_Static_assert((int)CLUSTER_REVOCATIONS_MAX <= TRANSPORT_REVOCATIONS_MAX, "all can be explained");
 
 enum {
     RETRY_MS = 1000,    /* after memory or the disk has failed */
@@ -54,22 +55,22 @@ controller_save(struct controller *controller)
 void
 controller_get_view(const struct controller *controller, struct quorum_view *view)
 {
-    const struct metadata_image *image = &controller->image;
-    *view = (struct quorum_view){
-        .applied_index = controller->applied_index,
-        .session_timeout_ms = settings_int(&image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS),
-        .restart_grace_ms = settings_int(&image->settings, BROKER_BROKER_RESTART_GRACE_MS),
-        .voters = settings_int(&image->settings, BROKER_CLUSTER_VOTERS),
-        .is_registered = controller->registration.is_done,
-        .is_leaving = controller->is_leaving,
-    };
-    /* A broker that cannot hear the others makes no decisions about them. */
-    for (size_t i = 0; i < image->node_count; i++) {
-        const struct node_info *node = &image->nodes[i];
-        if (controller->transport || node->id == image->local_node)
-            view->nodes[view->node_count++] =
-                (struct quorum_node){node->id, node->raft_id, node->is_fenced};
+    quorum_view_init(view, &controller->image, controller->transport != NULL);
+    view->applied_index = controller->applied_index;
+    view->is_registered = controller->registration.is_done;
+    view->is_leaving = controller->is_leaving;
+}
+
+static void
+update_revocations(const struct controller *controller)
+{
+    const struct admission *admission = &controller->image.admission;
+    struct transport_revocation all[CLUSTER_REVOCATIONS_MAX];
+    for (int32_t i = 0; i < admission->revocation_count; i++) {
+        memcpy(all[i].key, admission->revocations[i].key, sizeof all[i].key);
+        all[i].reason = local_node_explain_revocation(admission->revocations[i].cause);
     }
+    transport_set_revocations(controller->transport, all, (size_t)admission->revocation_count);
 }
 
 static void
@@ -78,15 +79,17 @@ update_transport(const struct controller *controller)
     const struct metadata_image *image = &controller->image;
     if (!controller->transport || image->node_count == 0)
         return;
+    update_revocations(controller);
     struct transport_peer peers[CLUSTER_NODES_MAX];
+    size_t count = 0;
     for (size_t i = 0; i < image->node_count; i++) {
         const struct node_addresses *addresses = &image->nodes[i].addresses;
-        peers[i] = (struct transport_peer){
+        peers[count] = (struct transport_peer){
             .node = image->nodes[i].id, .host = addresses->host, .port = addresses->port};
-        memcpy(peers[i].key, addresses->key, sizeof peers[i].key);
+        memcpy(peers[count].key, addresses->key, sizeof peers[count].key);
+        count += !image->nodes[i].is_lost;
     }
-    if (transport_set_peers(
-            controller->transport, controller->applied_index, peers, image->node_count) < 0)
+    if (transport_set_peers(controller->transport, controller->applied_index, peers, count) < 0)
         trace(TRACE_ERROR, "cannot update the list of brokers: %s", err_text());
     transport_set_silence(
         controller->transport, settings_int(&image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS));
@@ -162,6 +165,8 @@ run(void *context)
 {
     struct controller *controller = context;
     int rc = controller_process(controller);
+    if (rc >= 0 && controller_check_revoked(controller) < 0)
+        rc = -BUS_ERR_INVALID_CONFIG;
     if (rc < 0 && rc != -BUS_ERR_NO_MEMORY && controller->on_failure)
         controller->on_failure(controller->failure_context, rc);
     int64_t now_ms = controller_now_ms(controller);

@@ -72,7 +72,7 @@ int controller_open(struct controller *controller, struct metastore *metastore,
 /** Closes the log and frees the image. Does nothing if it is closed. Blocks on disk I/O. */
 void controller_close(struct controller *controller);
 
-/** Returns true if this broker has joined a cluster, or if another one has joined it. */
+/** Returns true if the cluster has other brokers than this one, or this one has just joined it. */
 bool controller_is_member(const struct controller *controller);
 
 /**
@@ -95,8 +95,8 @@ int controller_start(
 
 /**
  * Moves Raft from that task to a thread of its own, and connects it to the transport. `on_failure`
- * is called, with err_text() set, for an entry that can never be applied; busd must then stop.
- * Returns 0 or a negative error.
+ * is called, with err_text() set, for an entry that can never be applied and when this broker's key
+ * is revoked; busd must then stop. Returns 0 or a negative error.
  */
 int controller_start_thread(
     struct controller *controller, void (*on_failure)(void *context, int rc), void *context);
@@ -170,7 +170,16 @@ int32_t controller_node_id(const struct controller *controller);
  */
 void controller_set_boot(struct controller *controller, const struct uuid *boot);
 
-/** Registers this start of the broker, with the addresses of its open listeners. */
+/** Returns the bits of enum node_role that this broker's node.roles lacks. */
+uint8_t controller_omitted_roles(const struct controller *controller);
+
+/**
+ * Returns INVALID_CONFIG, with the reason and the remedy, if the image or another broker says that
+ * this one is no longer a member, and otherwise 0.
+ */
+int controller_check_revoked(const struct controller *controller);
+
+/** Registers this start of the broker, with its roles and the addresses of its open listeners. */
 void controller_register(struct controller *controller, const struct node_addresses *addresses);
 
 /**
@@ -215,6 +224,12 @@ bool controller_has_left(const struct controller *controller);
 
 /** Fills in the status, with one member for each node of the image. */
 void controller_status(const struct controller *controller, struct quorum_status *status);
+
+/**
+ * Begins the recovery from the permanent loss of the brokers in `lost`; see quorum_recover(). It
+ * has succeeded when the image has them as lost.
+ */
+void controller_recover(struct controller *controller, const int32_t *lost, size_t count);
 
 /** Generates a random, nonzero id. Returns 0 or a system error. */
 int controller_new_id(struct uuid *id);

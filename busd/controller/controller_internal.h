@@ -57,6 +57,9 @@ void proposal_free_all(struct controller *controller);
 
 /* ---- local_node.c ---------------------------------------------------------------------------- */
 
+/** Returns what the holder of a revoked key is told (static). */
+const char *local_node_explain_revocation(enum revocation_cause cause);
+
 /** Proposes a registration if the image needs one. Returns when to call again, or INT64_MAX. */
 int64_t local_node_register(struct controller *controller);
 

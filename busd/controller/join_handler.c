@@ -8,6 +8,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/programs.h"
 #include "base/trace.h"
 #include "metastore/metastore.h"
 #include "protocol/messages.h"
@@ -97,9 +98,9 @@ on_outcome(void *context, int rc, const struct metadata_delta *delta)
     /* A broker that has run may have voted, and its Raft id must not outlive that vote. */
     if (rc == 0 && memcmp(&delta->node->boot, &never_registered, sizeof never_registered) != 0)
         rc = err_set(BUS_ERR_INVALID_REQUEST,
-            "this data directory has the key of broker %d, but not its metadata: join with an "
-            "empty data directory and another cluster.listener",
-            delta->node->id);
+            "this data directory has the key of broker %d, but not its metadata: empty it, and "
+            "join with a token from `" BUSCTL " cluster invite --replace %d`",
+            delta->node->id, delta->node->id);
     if (rc < 0)
         send_error(controller, pending->connection, rc);
     else
@@ -117,13 +118,15 @@ check_request(const struct peer_join_request *request, const uint8_t *invitation
     if (request->public_key.len != sizeof key.bytes ||
         request->signature.len != PEER_SIGNATURE_BYTES ||
         strlen(request->host) > CLUSTER_HOST_BYTES_MAX || request->port < 1 ||
-        request->port > UINT16_MAX)
+        request->port > UINT16_MAX || request->omitted_roles < 0 ||
+        request->omitted_roles > NODE_ROLES_ALL)
         return err_set(BUS_ERR_INVALID_REQUEST, "the request to join is malformed");
     memcpy(key.bytes, request->public_key.data, sizeof key.bytes);
     if (!key_verify(&key, invitation, request->signature.data))
         return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED, "the request has a wrong signature");
     int rc = key_hash(&key);
-    *addresses = (struct node_addresses){.port = request->port};
+    *addresses = (struct node_addresses){
+        .port = request->port, .omitted_roles = (uint8_t)request->omitted_roles};
     memcpy(addresses->key, key.hash, sizeof addresses->key);
     snprintf(addresses->host, sizeof addresses->host, "%s", request->host);
     return rc;

@@ -7,7 +7,9 @@
 #include "controller/controller_internal.h"
 #include "metastore/metastore.h"
 #include "raft/consensus.h"
+#include "transport/transport.h"
 
+#include <stdio.h>
 #include <string.h>
 
 enum { REGISTER_RETRY_MS = 500, PRODUCER_IDS_PER_WRITE = 1000 };
@@ -64,7 +66,8 @@ is_current(const struct controller *controller, const struct node_info *node)
     return memcmp(&node->boot, &controller->image.local_boot, sizeof node->boot) == 0 &&
            node->boots == controller->image.local_boots &&
            memcmp(a->key, b->key, sizeof a->key) == 0 && strcmp(a->host, b->host) == 0 &&
-           a->port == b->port && strcmp(a->listeners, b->listeners) == 0;
+           a->port == b->port && strcmp(a->listeners, b->listeners) == 0 &&
+           a->omitted_roles == b->omitted_roles;
 }
 
 static void
@@ -107,10 +110,19 @@ local_node_register(struct controller *controller)
     return rc < 0 ? registration->retry_ms : INT64_MAX;
 }
 
+uint8_t
+controller_omitted_roles(const struct controller *controller)
+{
+    const struct settings *settings = &controller->image.settings;
+    return (settings_list_has(settings, BROKER_NODE_ROLES, "replica") ? 0 : NODE_ROLE_REPLICA) |
+           (settings_list_has(settings, BROKER_NODE_ROLES, "voter") ? 0 : NODE_ROLE_VOTER);
+}
+
 void
 controller_register(struct controller *controller, const struct node_addresses *addresses)
 {
     controller->registration.addresses = *addresses;
+    controller->registration.addresses.omitted_roles = controller_omitted_roles(controller);
     controller->registration.is_wanted = true;
     controller_wake(controller);
 }
@@ -126,6 +138,35 @@ bool
 controller_is_registered(const struct controller *controller)
 {
     return !controller->transport || controller->registration.is_done;
+}
+
+/* ---- revocation ------------------------------------------------------------------------------ */
+
+const char *
+local_node_explain_revocation(enum revocation_cause cause)
+{
+    return cause == REVOKED_BY_REMOVAL       ? "it has been removed from the cluster"
+           : cause == REVOKED_BY_REPLACEMENT ? "another broker has replaced it"
+                                             : "an operator has given it up as lost, with --force";
+}
+
+int
+controller_check_revoked(const struct controller *controller)
+{
+    const struct admission *admission = &controller->image.admission;
+    char reason[ERR_TEXT_BYTES_MAX] = "";
+    for (int32_t i = 0; i < admission->revocation_count; i++)
+        if (admission->revocations[i].raft_id == controller->store.raft_id)
+            snprintf(reason, sizeof reason, "%s",
+                local_node_explain_revocation(admission->revocations[i].cause));
+    if (controller->transport && transport_check_revoked(controller->transport) < 0)
+        err_save(reason, sizeof reason);
+    if (reason[0] == '\0')
+        return 0;
+    return err_set(BUS_ERR_INVALID_CONFIG,
+        "broker %d cannot run any more: %.200s, and its key is revoked. To use this host again, "
+        "start busd with an empty data directory",
+        controller_node_id(controller), reason);
 }
 
 /* ---- producer ids ---------------------------------------------------------------------------- */
@@ -172,6 +213,12 @@ controller_leave(struct controller *controller)
 {
     controller->is_leaving = true;
     controller_wake(controller);
+}
+
+void
+controller_recover(struct controller *controller, const int32_t *lost, size_t count)
+{
+    consensus_recover(controller->consensus, lost, count);
 }
 
 bool

@@ -5,8 +5,10 @@
  */
 #include "base/check.h"
 #include "base/err.h"
+#include "base/programs.h"
 #include "base/trace.h"
 #include "controller/controller_internal.h"
+#include "controller/quorum_view.h"
 #include "metastore/metastore.h"
 #include "metastore/raft_store.h"
 #include "raft/consensus.h"
@@ -18,7 +20,10 @@
 bool
 controller_is_member(const struct controller *controller)
 {
-    return controller->store.raft_id > 1 || controller->image.node_count > 1;
+    const struct metadata_image *image = &controller->image;
+    if (image->node_count == 0) /* the image of a broker that has joined is empty at first */
+        return controller->store.raft_id > 1;
+    return image->node_count > 1 || image->nodes[0].id != controller_node_id(controller);
 }
 
 static int
@@ -68,7 +73,8 @@ prepare_log(struct controller *controller, struct metadata_log *log)
     if (raft_store_is_foreign(controller->raft_store) && !is_joining)
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
             "%s belongs to other metadata than the directory meta next to it: restore that meta, "
-            "or move raft away too and start as a new broker",
+            "or move raft away too and start as a new broker; to take the old one's place in its "
+            "cluster, see `" BUSCTL " cluster invite --replace`",
             dir);
     if (raft_store_is_foreign(controller->raft_store))
         rc = raft_store_reset(controller->raft_store);
@@ -80,18 +86,11 @@ prepare_log(struct controller *controller, struct metadata_log *log)
     if (controller_is_member(controller))
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
             "%s is missing or out of date, so this broker has forgotten its votes and must not "
-            "take part in its cluster again: put the current directory back, or join as a new "
-            "broker, with an empty data directory and another cluster.listener",
-            dir);
+            "take part in its cluster again: put the current directory back, or empty the data "
+            "directory and join with a token from `" BUSCTL " cluster invite --replace %" PRId32
+            "`",
+            dir, controller_node_id(controller));
     return bootstrap(controller, log);
-}
-
-static int
-encode_fence(int32_t node, bool is_fenced, struct buf *out)
-{
-    const struct metadata_record record = {
-        .type = is_fenced ? METADATA_NODE_FENCE : METADATA_NODE_UNFENCE, .node = node};
-    return metadata_record_encode(&record, out);
 }
 
 static int
@@ -116,7 +115,7 @@ open_all(struct controller *controller, const struct settings *static_settings)
     const struct consensus_options options = {.store = controller->raft_store,
         .node = controller_node_id(controller),
         .raft_id = controller->store.raft_id,
-        .encode_fence = encode_fence};
+        .encode_decision = quorum_view_encode_decision};
     struct quorum_view view;
     controller_get_view(controller, &view);
     rc = consensus_new(&options, &view, &controller->consensus);

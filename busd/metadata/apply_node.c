@@ -116,7 +116,7 @@ check_dispensable(const struct metadata_image *image, const struct node_info *no
             }
     if (count == 0)
         return 0;
-    return err_set(BUS_ERR_INVALID_REQUEST,
+    return err_set(BUS_ERR_ELIGIBLE_LEADERS_NOT_AVAILABLE,
         "broker %" PRId32 " is down and has the only complete replica of %" PRId32
         " partition%s, such as %.100s-%" PRId32 ": start it, or add --force to give up the records "
         "that no other broker has",
@@ -138,12 +138,21 @@ check_room(const struct metadata_image *image, const struct node_info *node, boo
             " is the only one that takes replicas: first add another with `" BUSCTL
             " cluster invite`",
             node->id);
-    for (size_t t = 0; !may_drop && t < image->topic_count; t++) {
+    for (size_t t = 0; t < image->topic_count; t++) {
         const struct topic_image *topic = image->by_name[t];
+        if (topic_name_is_internal(topic->name)) /* its factor follows the size of the cluster */
+            continue;
         for (int32_t i = 0; i < topic->partition_count; i++) {
             const struct partition_info *p = &topic->partitions[i];
             int32_t factor = p->replica_count - p->adding_count;
-            if (factor > others && nodes_contain(p->replicas, p->replica_count, node->id))
+            if (!nodes_contain(p->replicas, p->replica_count, node->id))
+                continue;
+            if (factor == CLUSTER_REPLICAS_MAX && factor <= others)
+                return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
+                    "topic \"%.100s\" has %d replicas, which leaves no room for one more during a "
+                    "move: first lower its replication factor",
+                    topic->name, CLUSTER_REPLICAS_MAX);
+            if (factor > others && !may_drop)
                 return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
                     "topic \"%.100s\" has %" PRId32 " replicas, but only %" PRId32
                     " other broker%s can hold one: first add a broker with `" BUSCTL

@@ -233,8 +233,8 @@ struct metadata_delta {
  * INVALID_REPLICATION_FACTOR, INVALID_REPLICA_ASSIGNMENT, INVALID_CONFIG, UNKNOWN_TOPIC_ID,
  * POLICY_VIOLATION (partitions.max, acls.max, users.max), INVALID_REQUEST, UNACCEPTABLE_CREDENTIAL,
  * RESOURCE_NOT_FOUND, DUPLICATE_RESOURCE, CLUSTER_AUTHORIZATION_FAILED (a used or expired
- * invitation), BROKER_ID_NOT_REGISTERED or NO_MEMORY. All but the last depend only on the record
- * and the replicated state.
+ * invitation), BROKER_ID_NOT_REGISTERED, ELIGIBLE_LEADERS_NOT_AVAILABLE (records would be lost with
+ * a broker) or NO_MEMORY. All but the last depend only on the record and the replicated state.
  */
 int image_prepare(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta);

@@ -17,6 +17,7 @@
 #include <errno.h>
 #include <pthread.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/random.h>
 
 enum {
@@ -49,6 +50,8 @@ struct consensus {
     struct quorum_item *proposals, *snapshot, *delivered;
     struct quorum_view view;
     bool has_view;
+    int32_t lost[QUORUM_NODES_MAX]; /* for quorum_recover() */
+    size_t lost_count;
     unsigned notices;
     struct quorum_status status;
 };
@@ -95,9 +98,12 @@ get_link(struct consensus *c, int32_t node)
     for (size_t i = 0; i < c->link_count; i++)
         if (c->links[i].node == node)
             return &c->links[i];
+    for (size_t i = c->link_count; i-- > 0;) /* their brokers may have been removed */
+        if (!c->links[i].outbound && !c->links[i].inbound)
+            c->links[i] = c->links[--c->link_count];
     if (c->link_count == QUORUM_NODES_MAX)
         return NULL;
-    c->links[c->link_count].node = node;
+    c->links[c->link_count] = (struct link){.node = node};
     return &c->links[c->link_count++];
 }
 
@@ -176,7 +182,13 @@ take_input(struct consensus *c)
     if (c->has_view)
         quorum_set_view(c->quorum, read_clock(c), &c->view);
     c->has_view = false;
+    int32_t lost[QUORUM_NODES_MAX];
+    size_t lost_count = c->lost_count;
+    memcpy(lost, c->lost, lost_count * sizeof *lost);
+    c->lost_count = 0;
     pthread_mutex_unlock(&c->mutex);
+    if (lost_count > 0)
+        quorum_recover(c->quorum, read_clock(c), lost, lost_count);
     if (snapshot)
         quorum_save_snapshot(c->quorum, read_clock(c), snapshot->index,
             (struct bytes){snapshot->data, (int32_t)snapshot->size});
@@ -265,7 +277,7 @@ consensus_new(const struct consensus_options *options, const struct quorum_view 
         .send = send_message,
         .deliver = deliver,
         .request_snapshot = request_snapshot,
-        .encode_fence = options->encode_fence,
+        .encode_decision = options->encode_decision,
         .context = c,
     };
     int rc = quorum_new(&quorum, view, c->now_ms, &c->quorum);
@@ -357,6 +369,17 @@ consensus_save_snapshot(struct consensus *c, struct quorum_item *snapshot)
     pthread_mutex_lock(&c->mutex);
     free(c->snapshot);
     c->snapshot = snapshot;
+    pthread_mutex_unlock(&c->mutex);
+    wake(c);
+}
+
+void
+consensus_recover(struct consensus *c, const int32_t *lost, size_t count)
+{
+    MUST(count > 0 && count <= QUORUM_NODES_MAX);
+    pthread_mutex_lock(&c->mutex);
+    memcpy(c->lost, lost, count * sizeof *lost);
+    c->lost_count = count;
     pthread_mutex_unlock(&c->mutex);
     wake(c);
 }

@@ -22,7 +22,8 @@ struct consensus_options {
     struct raft_store *store; /* borrowed */
     int32_t node;
     int64_t raft_id;
-    int (*encode_fence)(int32_t node, bool is_fenced, struct buf *out); /* thread: any */
+    /* Thread: any. */
+    int (*encode_decision)(int32_t node, enum quorum_decision decision, struct buf *out);
 };
 
 /** Starts Raft at view->applied_index, without a thread. Fails like quorum_new(). Blocks. */
@@ -55,6 +56,9 @@ void consensus_set_view(struct consensus *c, const struct quorum_view *view);
 
 /** Passes on a QUORUM_SNAPSHOT, which it then owns; see quorum_save_snapshot(). */
 void consensus_save_snapshot(struct consensus *c, struct quorum_item *snapshot);
+
+/** Passes on a copy of 1 to QUORUM_NODES_MAX node ids; see quorum_recover(). */
+void consensus_recover(struct consensus *c, const int32_t *lost, size_t count);
 
 /** Appends the delivered items to a list, whose owner must free them. */
 void consensus_take_items(struct consensus *c, struct quorum_item **list);

@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What the controller decides by itself: which brokers are fenced, and which vote. It makes each
- * decision on a state that includes its previous one.
+ * What the controller decides by itself: which brokers are fenced, which vote, and when one that is
+ * being removed may go. It makes each decision on a state that includes its previous one.
  */
 #include "base/err.h"
 #include "base/trace.h"
 #include "raft/quorum_internal.h"
 
 #include <inttypes.h>
+#include <string.h>
 
 enum { REPLACE_VOTER_MS = 60000 }; /* how long a voter may be fenced before a standby replaces it */
 
@@ -16,6 +17,17 @@ submit(struct quorum *q, enum log_entry_type type, const struct buf *data)
     struct log_entry entry = {.type = type, .data = log_bytes_of(data)};
     int rc = buf_failed(data) ? err_no_memory() : raft_node_submit(&q->raft, &entry, 1);
     q->decided_index = q->raft.log.state.last_index;
+    return rc;
+}
+
+static int
+submit_decision(struct quorum *q, int32_t node, enum quorum_decision decision)
+{
+    struct buf record = {0};
+    int rc = q->options.encode_decision(node, decision, &record);
+    if (rc == 0)
+        rc = submit(q, LOG_ENTRY_RECORD, &record);
+    buf_fini(&record);
     return rc;
 }
 
@@ -61,33 +73,53 @@ fence_and_unfence(struct quorum *q)
         else
             trace(TRACE_NOTICE, "unfencing broker %" PRId32 ": it has caught up", node->node);
         peer->catch_up_index = 0;
-        struct buf record = {0};
-        rc = q->options.encode_fence(node->node, reason != NULL, &record);
-        if (rc == 0)
-            rc = submit(q, LOG_ENTRY_RECORD, &record);
-        buf_fini(&record);
+        rc = submit_decision(q, node->node, reason ? DECISION_FENCE : DECISION_UNFENCE);
     }
     return rc;
 }
 
 /* ---- members and voters ---------------------------------------------------------------------- */
 
-/**
- * Adds a broker that has joined as a standby. Entries from before the first invitation were applied
- * with the first broker's own settings, so a standby must start from a snapshot that includes them.
- */
+/** Returns a member's node in the view, or NULL if the member has been removed or replaced. */
+static const struct quorum_node *
+find_node(const struct quorum *q, const struct raft_member *member)
+{
+    for (size_t i = 0; i < q->view.node_count; i++)
+        if (q->view.nodes[i].raft_id == member->raft_id)
+            return &q->view.nodes[i];
+    return NULL;
+}
+
 static bool
-add_standby(struct quorum *q, struct membership *next)
+may_vote(const struct quorum *q, const struct raft_member *member)
+{
+    const struct quorum_node *node = find_node(q, member);
+    return node && !node->is_standby_only;
+}
+
+/** Adds a broker that has joined. A replacement waits until its predecessor has been dropped. */
+static bool
+add_standby(const struct quorum *q, struct membership *next)
 {
     for (size_t i = 0; i < q->view.node_count && next->count < QUORUM_NODES_MAX; i++) {
         const struct quorum_node *node = &q->view.nodes[i];
         if (membership_find(next, node->node))
             continue;
-        if (next->count == 1 && q->join_snapshot_index == 0)
-            q->join_snapshot_index = q->view.applied_index;
-        if (q->raft.snapshot_index < q->join_snapshot_index)
-            return false;
         next->members[next->count++] = (struct raft_member){node->raft_id, node->node, false};
+        return true;
+    }
+    return false;
+}
+
+/** Drops a standby that has been removed or replaced. */
+static bool
+drop_standby(const struct quorum *q, struct membership *next)
+{
+    for (size_t i = 0; i < next->count; i++) {
+        struct raft_member *member = &next->members[i];
+        if (member->is_voter || find_node(q, member))
+            continue;
+        memmove(member, member + 1, (--next->count - i) * sizeof *member);
         return true;
     }
     return false;
@@ -106,8 +138,8 @@ find_best_standby(const struct quorum *q, struct membership *membership)
 {
     for (size_t i = 0; i < membership->count; i++) {
         struct raft_member *member = &membership->members[i];
-        if (!member->is_voter && fenced_for_ms(q, member) < 0 &&
-            heartbeat_is_present(q, member->node) &&
+        if (!member->is_voter && may_vote(q, member) && fenced_for_ms(q, member) < 0 &&
+            heartbeat_is_member_present(q, member) &&
             heartbeat_state(q, member->node) == BROKER_READY &&
             raft_node_match_index(&q->raft, member) >= q->raft.membership_index)
             return member;
@@ -123,7 +155,7 @@ find_worst_voter(const struct quorum *q, struct membership *membership)
     int64_t worst_rank = INT64_MIN;
     for (size_t i = 0; i < membership->count; i++) {
         struct raft_member *member = &membership->members[i];
-        int64_t rank = fenced_for_ms(q, member) - heartbeat_is_present(q, member->node);
+        int64_t rank = fenced_for_ms(q, member) - heartbeat_is_member_present(q, member);
         if (member->is_voter && member->node != q->options.node && rank >= worst_rank) {
             worst = member;
             worst_rank = rank;
@@ -132,21 +164,58 @@ find_worst_voter(const struct quorum *q, struct membership *membership)
     return worst;
 }
 
+/** Returns true if a majority of the other voters is present, so that they could go on. */
+static bool
+can_demote(const struct quorum *q, struct membership *membership, struct raft_member *voter)
+{
+    voter->is_voter = false;
+    bool has_majority = heartbeat_has_majority(q, membership);
+    voter->is_voter = true;
+    return has_majority && voter->node != q->options.node;
+}
+
+static size_t
+count_wanted_voters(const struct quorum *q)
+{
+    size_t wanted = 0;
+    for (size_t i = 0; i < q->view.node_count && wanted < (size_t)q->view.voters; i++)
+        wanted += !q->view.nodes[i].is_standby_only;
+    /* With an even number above two, one voter fewer tolerates as many failures. */
+    return wanted > 2 && wanted % 2 == 0 ? wanted - 1 : wanted;
+}
+
+/** Returns the member that must be promoted or demoted next, or NULL. */
+static struct raft_member *
+choose_change(const struct quorum *q, struct membership *membership)
+{
+    size_t wanted = count_wanted_voters(q), staying = 0;
+    if (wanted == 0) /* no broker has the role, so the voters keep their votes */
+        return NULL;
+    for (size_t i = 0; i < membership->count; i++) {
+        struct raft_member *member = &membership->members[i];
+        if (member->is_voter && may_vote(q, member))
+            staying++;
+        else if (member->is_voter && can_demote(q, membership, member))
+            return member;
+    }
+    struct raft_member *standby = find_best_standby(q, membership);
+    struct raft_member *voter = find_worst_voter(q, membership);
+    if (voter && can_demote(q, membership, voter)) {
+        /* One of two voters gives up its vote before it stops, so that the other can go on. */
+        bool is_stopping = membership_count_voters(membership) == 2 &&
+                           heartbeat_state(q, voter->node) == BROKER_UNAVAILABLE;
+        bool is_dead = staying == wanted && standby && fenced_for_ms(q, voter) >= REPLACE_VOTER_MS;
+        if (staying > wanted || is_stopping || is_dead)
+            return voter;
+    }
+    return staying < wanted ? standby : NULL;
+}
+
 /** Promotes or demotes at most one member, so that old and new majorities overlap. */
 static bool
 change_voter(const struct quorum *q, struct membership *next)
 {
-    size_t voters = membership_count_voters(next);
-    size_t wanted = next->count < (size_t)q->view.voters ? next->count : (size_t)q->view.voters;
-    if (wanted > 2 && wanted % 2 == 0) /* one more voter would tolerate no more failures */
-        wanted--;
-    struct raft_member *standby = find_best_standby(q, next), *voter = find_worst_voter(q, next);
-    /* One of two voters gives up its vote before it stops, so that the other can go on. */
-    bool must_demote =
-        voter && (voters > wanted ||
-                     (voters == 2 && heartbeat_state(q, voter->node) == BROKER_UNAVAILABLE) ||
-                     (voters == wanted && standby && fenced_for_ms(q, voter) >= REPLACE_VOTER_MS));
-    struct raft_member *changed = must_demote ? voter : voters < wanted ? standby : NULL;
+    struct raft_member *changed = choose_change(q, next);
     if (!changed)
         return false;
     changed->is_voter = !changed->is_voter;
@@ -155,12 +224,27 @@ change_voter(const struct quorum *q, struct membership *next)
     return true;
 }
 
+/** A removal revokes the broker's key, so it must wait until no majority needs that broker. */
+static int
+finish_removals(struct quorum *q)
+{
+    int rc = 0;
+    for (size_t i = 0; rc == 0 && i < q->view.node_count; i++) {
+        const struct quorum_node *node = &q->view.nodes[i];
+        const struct raft_member *member = membership_find(&q->raft.membership, node->node);
+        if (!node->is_removing || (member && member->is_voter))
+            continue;
+        trace(TRACE_NOTICE, "removing broker %" PRId32 " from the cluster", node->node);
+        rc = submit_decision(q, node->node, DECISION_REMOVE);
+    }
+    return rc;
+}
+
 static int
 change_membership(struct quorum *q)
 {
     struct membership next = q->raft.membership;
-    if (q->raft.membership_index > q->raft.commit_index ||
-        (!add_standby(q, &next) && !change_voter(q, &next)))
+    if (!drop_standby(q, &next) && !add_standby(q, &next) && !change_voter(q, &next))
         return 0;
     struct buf encoded = {0};
     membership_encode(&next, &encoded);
@@ -178,7 +262,8 @@ find_successor(const struct quorum *q, int64_t index)
     for (size_t i = 0; i < q->raft.membership.count; i++) {
         const struct raft_member *member = &q->raft.membership.members[i];
         if (member->is_voter && member->node != q->options.node &&
-            heartbeat_is_present(q, member->node) &&
+            heartbeat_is_member_present(q, member) &&
+            (may_vote(q, member) || heartbeat_state(q, q->options.node) == BROKER_UNAVAILABLE) &&
             heartbeat_state(q, member->node) != BROKER_UNAVAILABLE &&
             raft_node_match_index(&q->raft, member) >= index)
             return member;
@@ -190,7 +275,7 @@ bool
 decisions_has_left(const struct quorum *q)
 {
     const struct raft_member *self = membership_find(&q->raft.membership, q->options.node);
-    if (!self || !heartbeat_has_majority(q))
+    if (!self || !heartbeat_has_majority(q, &q->raft.membership))
         return true;
     if (fenced_for_ms(q, self) < 0)
         return false;
@@ -206,7 +291,9 @@ decisions_make(struct quorum *q)
         q->decided_index = 0;
     if (!raft_node_can_submit(&q->raft) || heartbeat_controller(q) != q->options.node)
         return 0;
-    if (heartbeat_state(q, q->options.node) == BROKER_UNAVAILABLE) {
+    /* A leader does not demote itself; its successor does that. */
+    if (heartbeat_state(q, q->options.node) == BROKER_UNAVAILABLE ||
+        !may_vote(q, membership_find(&q->raft.membership, q->options.node))) {
         const struct raft_member *successor = find_successor(q, q->raft.log.state.last_index);
         if (successor)
             return raft_node_transfer(&q->raft, successor);
@@ -215,5 +302,49 @@ decisions_make(struct quorum *q)
         q->view.applied_index < q->decided_index)
         return 0;
     int rc = fence_and_unfence(q);
+    if (rc < 0 || q->view.is_partial || q->raft.membership_index > q->raft.commit_index)
+        return rc;
+    rc = finish_removals(q);
     return rc < 0 ? rc : change_membership(q);
+}
+
+/* ---- the loss of the quorum ------------------------------------------------------------------ */
+
+static bool
+may_recover(const struct quorum *q, const int32_t *lost, size_t count)
+{
+    bool may = q->raft.membership.count > 0 && count <= QUORUM_NODES_MAX &&
+               !heartbeat_has_majority(q, &q->raft.membership);
+    for (size_t i = 0; may && i < count; i++)
+        may = !heartbeat_is_present(q, lost[i]);
+    /* That broker could have applied entries that this one is about to overwrite. */
+    for (size_t i = 0; may && i < q->peer_count; i++)
+        may = !heartbeat_has_newer_log(q, q->peers[i].node);
+    return may;
+}
+
+/** The other survivors are then added as standbys, like brokers that have joined. */
+int
+decisions_recover(struct quorum *q, const int32_t *lost, size_t count)
+{
+    if (!may_recover(q, lost, count))
+        return 0;
+    int64_t term = q->raft.log.state.term;
+    for (size_t i = 0; i < q->peer_count; i++)
+        if (q->peers[i].last.term > term && q->peers[i].last.term < INT64_MAX / 4)
+            term = q->peers[i].last.term;
+    struct buf records[QUORUM_NODES_MAX] = {{0}};
+    struct log_entry entries[QUORUM_NODES_MAX] = {{0}};
+    int rc = 0;
+    for (size_t i = 0; rc == 0 && i < count; i++) {
+        trace(TRACE_WARNING, "recovering the quorum without broker %" PRId32, lost[i]);
+        rc = q->options.encode_decision(lost[i], DECISION_LOST, &records[i]);
+        entries[i] =
+            (struct log_entry){.type = LOG_ENTRY_RECORD, .data = log_bytes_of(&records[i])};
+    }
+    if (rc == 0)
+        rc = raft_node_force(&q->raft, term + 1, entries, count);
+    for (size_t i = 0; i < count; i++)
+        buf_fini(&records[i]);
+    return rc;
 }

@@ -52,15 +52,38 @@ heartbeat_is_present(const struct quorum *q, int32_t node)
            (peer && peer->echo_ms >= 0 && peer->closed_ms < 0 && !heartbeat_has_expired(q, node));
 }
 
-bool
-heartbeat_has_majority(const struct quorum *q)
+/** A replacement must not stand in for the vote of the broker whose node id it has. */
+static bool
+is_replaced(const struct quorum_peer *peer, const struct raft_member *member)
 {
-    const struct membership *membership = &q->raft.membership;
+    return peer && peer->last.raft_id != 0 && peer->last.raft_id != member->raft_id;
+}
+
+bool
+heartbeat_is_member_present(const struct quorum *q, const struct raft_member *member)
+{
+    return heartbeat_is_present(q, member->node) &&
+           !is_replaced(quorum_find_peer(q, member->node), member);
+}
+
+bool
+heartbeat_has_majority(const struct quorum *q, const struct membership *membership)
+{
     size_t present = 0;
     for (size_t i = 0; i < membership->count; i++)
-        present +=
-            membership->members[i].is_voter && heartbeat_is_present(q, membership->members[i].node);
+        present += membership->members[i].is_voter &&
+                   heartbeat_is_member_present(q, &membership->members[i]);
     return present > membership_count_voters(membership) / 2;
+}
+
+bool
+heartbeat_has_newer_log(const struct quorum *q, int32_t node)
+{
+    if (node == q->options.node || !heartbeat_is_present(q, node))
+        return false;
+    const struct peer_heartbeat *last = &quorum_find_peer(q, node)->last;
+    return last->last_term != q->raft.last_term ? last->last_term > q->raft.last_term
+                                                : last->last_index > q->raft.log.state.last_index;
 }
 
 enum broker_state
@@ -90,7 +113,7 @@ static int64_t
 contact_ms(const struct quorum *q, const struct raft_member *member)
 {
     const struct quorum_peer *peer = quorum_find_peer(q, member->node);
-    if (!member->is_voter)
+    if (!member->is_voter || is_replaced(peer, member))
         return -1;
     if (member->node == q->options.node)
         return q->real_ms;
@@ -123,7 +146,7 @@ own_role(const struct quorum *q)
     int64_t contact = majority_contact_ms(q);
     bool is_current = contact >= 0 && q->real_ms - contact < q->view.session_timeout_ms;
     return q->raft.commit_index >= q->raft.term_start_index && is_current &&
-                   heartbeat_has_majority(q)
+                   heartbeat_has_majority(q, &q->raft.membership)
                ? ROLE_CONTROLLER
                : ROLE_LEADER;
 }
@@ -183,9 +206,21 @@ offer_lease(struct quorum *q, int64_t sent_ms, int64_t index)
     }
 }
 
+static bool
+is_in_view(const struct quorum *q, int32_t node)
+{
+    for (size_t i = 0; i < q->view.node_count; i++)
+        if (q->view.nodes[i].node == node)
+            return true;
+    return false;
+}
+
 void
 heartbeat_on_view(struct quorum *q)
 {
+    for (size_t i = q->peer_count; i-- > 0;)
+        if (!q->peers[i].is_connected && !is_in_view(q, q->peers[i].node))
+            q->peers[i] = q->peers[--q->peer_count];
     if (q->offer_index > 0 && q->offer_index <= q->view.applied_index) {
         extend_lease(q, q->offer_sent_ms);
         q->offer_index = 0;
@@ -210,6 +245,9 @@ own_heartbeat(const struct quorum *q)
         .state = (int8_t)heartbeat_state(q, q->options.node),
         .commit_index = q->raft.commit_index,
         .applied_index = q->view.applied_index,
+        .raft_id = q->options.raft_id,
+        .last_index = q->raft.log.state.last_index,
+        .last_term = q->raft.last_term,
     };
 }
 

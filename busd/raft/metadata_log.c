@@ -63,6 +63,13 @@ membership_find(const struct membership *membership, int32_t node)
     return NULL;
 }
 
+bool
+membership_contains(const struct membership *membership, int32_t node, int64_t raft_id)
+{
+    const struct raft_member *member = membership_find(membership, node);
+    return member && member->raft_id == raft_id;
+}
+
 size_t
 membership_count_voters(const struct membership *membership)
 {

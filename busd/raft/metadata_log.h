@@ -31,7 +31,7 @@ struct log_store {
     void *context;
 };
 
-/** A configuration of Raft. Members keep their positions, since none is ever removed. */
+/** A configuration of Raft. A node id occurs at most once. */
 struct membership {
     size_t count;
     struct raft_member {
@@ -81,6 +81,9 @@ bool membership_decode(struct bytes bytes, struct membership *membership);
 
 /** Returns the member with this node id (borrowed), or NULL. */
 const struct raft_member *membership_find(const struct membership *membership, int32_t node);
+
+/** Returns true if the member with this node id exists and has this Raft id. */
+bool membership_contains(const struct membership *membership, int32_t node, int64_t raft_id);
 
 /** Returns the number of voters. */
 size_t membership_count_voters(const struct membership *membership);

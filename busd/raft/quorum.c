@@ -28,10 +28,12 @@ earlier(int64_t a, int64_t b)
     return a < b ? a : b;
 }
 
+/** The last broker of a cluster that has shrunk may still have to unfence itself. */
 static bool
 is_alone(const struct quorum *q)
 {
-    return q->raft.membership.count == 1 && q->view.node_count <= 1;
+    return q->raft.membership.count == 1 && q->view.node_count <= 1 &&
+           (q->view.node_count == 0 || !q->view.nodes[0].is_fenced);
 }
 
 static void
@@ -185,9 +187,10 @@ check(struct quorum *q, int rc)
 static void
 request_snapshot(struct quorum *q)
 {
-    bool is_due = q->view.applied_index - q->raft.snapshot_index >= q->options.snapshot_entries ||
-                  q->delivered_bytes >= SNAPSHOT_BYTES ||
-                  q->raft.snapshot_index < q->join_snapshot_index;
+    bool is_due =
+        q->view.applied_index - q->raft.snapshot_index >= q->options.snapshot_entries ||
+        q->delivered_bytes >= SNAPSHOT_BYTES ||
+        (raft_node_needs_snapshot(&q->raft) && q->view.applied_index >= q->raft.membership_index);
     if (!is_due || q->now_ms < q->next_snapshot_ms)
         return;
     q->next_snapshot_ms = q->now_ms + SNAPSHOT_REQUEST_MS;
@@ -218,6 +221,14 @@ quorum_set_view(struct quorum *q, int64_t now_ms, const struct quorum_view *view
     q->view = *view;
     q->view_ms = q->now_ms;
     heartbeat_on_view(q);
+}
+
+void
+quorum_recover(struct quorum *q, int64_t now_ms, const int32_t *lost, size_t count)
+{
+    set_time(q, now_ms);
+    if (q->raft.is_running)
+        check(q, decisions_recover(q, lost, count));
 }
 
 static struct quorum_peer *
@@ -321,10 +332,15 @@ quorum_get_status(const struct quorum *q, struct quorum_status *status)
         const struct quorum_peer *peer = quorum_find_peer(q, node);
         status->members[i] = (struct quorum_member){
             .node = node,
-            .is_voter = member && member->is_voter,
+            .is_voter = member && member->is_voter && member->raft_id == q->view.nodes[i].raft_id,
             .is_connected = heartbeat_is_present(q, node),
+            .has_expired = heartbeat_has_expired(q, node),
+            .has_newer_log = heartbeat_has_newer_log(q, node),
             .silent_ms = peer && node != q->options.node ? q->now_ms - peer->heard_ms : 0,
             .applied_index = heartbeat_applied_index(q, node),
+            .last_index = node == q->options.node ? status->last_index
+                          : peer                  ? peer->last.last_index
+                                                  : 0,
         };
     }
 }

@@ -44,6 +44,14 @@ struct quorum_item {
 /** Returns a new item with a copy of `data` and no deadline, or NULL if out of memory. */
 struct quorum_item *quorum_item_new(enum quorum_item_type type, const void *data, size_t size);
 
+/** What the quorum itself writes into the log about a node. */
+enum quorum_decision {
+    DECISION_FENCE,
+    DECISION_UNFENCE,
+    DECISION_REMOVE, /* it is being removed, and has no vote any more */
+    DECISION_LOST,   /* see quorum_recover() */
+};
+
 struct quorum_options {
     int32_t node;
     int64_t raft_id;
@@ -58,8 +66,8 @@ struct quorum_options {
     void (*deliver)(void *context, struct quorum_item *item);
     /** Asks for a later call of quorum_save_snapshot(). */
     void (*request_snapshot)(void *context);
-    /** Appends the record that fences or unfences a node. Returns 0 or NO_MEMORY. */
-    int (*encode_fence)(int32_t node, bool is_fenced, struct buf *out);
+    /** Appends the record of a decision. Returns 0 or NO_MEMORY. */
+    int (*encode_decision)(int32_t node, enum quorum_decision decision, struct buf *out);
     void *context;
 };
 
@@ -73,7 +81,10 @@ struct quorum_view {
         int32_t node;
         int64_t raft_id;
         bool is_fenced;
+        bool is_standby_only; /* it must give up its vote, and gets none */
+        bool is_removing;
     } nodes[QUORUM_NODES_MAX];
+    bool is_partial; /* `nodes` leaves out the other brokers, because they cannot be heard yet */
 };
 
 /** What this broker knows about the quorum, for ClusterStatus, DescribeQuorum and Metadata. */
@@ -87,8 +98,11 @@ struct quorum_status {
     struct quorum_member {
         int32_t node;
         bool is_voter, is_connected;
+        bool has_expired;      /* it has been gone for long enough to be fenced */
+        bool has_newer_log;    /* than this broker, by the rule of Raft's elections */
         int64_t silent_ms;     /* since its last heartbeat; 0 for this broker */
         int64_t applied_index; /* as of that heartbeat */
+        int64_t last_index;    /* likewise */
     } members[QUORUM_NODES_MAX];
 };
 
@@ -116,6 +130,14 @@ void quorum_propose(struct quorum *q, struct quorum_item *proposal);
 
 /** Offers the state at an applied index. It may be ignored, and is then requested again. */
 void quorum_save_snapshot(struct quorum *q, int64_t now_ms, int64_t index, struct bytes data);
+
+/**
+ * After the permanent loss of a majority, makes this broker the only voter, and commits its log and
+ * a DECISION_LOST for each of the `count` nodes in `lost`, all in one write. Entries that only they
+ * had are lost, even if they were committed. Does nothing if a majority or one of those nodes is
+ * present, or if a broker that is present has a newer log.
+ */
+void quorum_recover(struct quorum *q, int64_t now_ms, const int32_t *lost, size_t count);
 
 /** Reports that messages can be sent to a node, and that earlier ones may have been lost. */
 void quorum_on_connected(struct quorum *q, int64_t now_ms, int32_t node);

@@ -55,9 +55,8 @@ struct quorum {
     int64_t first_failure_ms, last_failure_ms; /* of a series; -1 if there has been none */
 
     int64_t delivered_index, delivered_term;
-    int64_t delivered_bytes;     /* since the last snapshot */
-    int64_t next_snapshot_ms;    /* no snapshot is requested before this time */
-    int64_t join_snapshot_index; /* the first standby needs a snapshot from here on; 0: unknown */
+    int64_t delivered_bytes;  /* since the last snapshot */
+    int64_t next_snapshot_ms; /* no snapshot is requested before this time */
 
     struct quorum_item *proposals;    /* not yet delivered, in order */
     int64_t sent_sequence, sent_term; /* the end of the last batch, and the term it was sent in */
@@ -92,8 +91,14 @@ bool heartbeat_has_expired(const struct quorum *q, int32_t node);
 /** Returns true if a node is this one, or is connected and has been heard within the session. */
 bool heartbeat_is_present(const struct quorum *q, int32_t node);
 
-/** Returns true if a majority of the voters is present. */
-bool heartbeat_has_majority(const struct quorum *q);
+/** Returns true if a member's node is present, and is not a broker that has replaced the member. */
+bool heartbeat_is_member_present(const struct quorum *q, const struct raft_member *member);
+
+/** Returns true if a majority of the voters of `membership` is present. */
+bool heartbeat_has_majority(const struct quorum *q, const struct membership *membership);
+
+/** Returns true if a node is present and its log is more up to date than this broker's. */
+bool heartbeat_has_newer_log(const struct quorum *q, int32_t node);
 
 /** Returns the state that a node reported last, or that of this broker. */
 enum broker_state heartbeat_state(const struct quorum *q, int32_t node);
@@ -114,7 +119,7 @@ void heartbeat_send(struct quorum *q, const struct quorum_peer *peer);
 void heartbeat_receive(
     struct quorum *q, struct quorum_peer *peer, const struct peer_heartbeat *heartbeat);
 
-/** Takes note of the fenced brokers and the applied index in q->view. */
+/** Takes note of the fenced and removed brokers and the applied index in q->view. */
 void heartbeat_on_view(struct quorum *q);
 
 /** Sends the heartbeats that are due. Returns the next deadline. */
@@ -139,8 +144,12 @@ void proposals_fail(struct quorum *q, int rc, bool all);
 
 /* ---- decisions.c ----------------------------------------------------------------------------- */
 
-/** On the leader, fences and unfences brokers and chooses the voters. Fails like raft_node.h. */
+/** On the leader, fences, unfences and removes brokers, and chooses voters. Fails like raft_node.h.
+ */
 int decisions_make(struct quorum *q);
+
+/** Does the work of quorum_recover(). Fails like raft_node.h. */
+int decisions_recover(struct quorum *q, const int32_t *lost, size_t count);
 
 /** Returns true if a broker that is leaving has nothing more to wait for. */
 bool decisions_has_left(const struct quorum *q);

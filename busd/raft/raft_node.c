@@ -119,12 +119,32 @@ send_entries(
     return rc;
 }
 
+/**
+ * A new member must start from a snapshot that was taken after it joined. Earlier states may give
+ * its node id to the broker that it replaces, and entries from before the first invitation were
+ * applied with the first broker's own settings.
+ */
+static bool
+is_in_snapshot(const struct raft_node *n, const struct raft_member *member)
+{
+    return membership_contains(&n->snapshot_membership, member->node, member->raft_id);
+}
+
+bool
+raft_node_needs_snapshot(const struct raft_node *n)
+{
+    for (size_t i = 0; raft_node_is_leader(n) && i < n->membership.count; i++)
+        if (!is_in_snapshot(n, &n->membership.members[i]))
+            return true;
+    return false;
+}
+
 static int
 send_snapshot(struct raft_node *n, int32_t to, struct peer_raft *out)
 {
-    struct follower *follower =
-        &n->followers[membership_find(&n->membership, to) - n->membership.members];
-    if (n->now_ms < follower->next_snapshot_ms)
+    const struct raft_member *member = membership_find(&n->membership, to);
+    struct follower *follower = &n->followers[member - n->membership.members];
+    if (n->now_ms < follower->next_snapshot_ms || !is_in_snapshot(n, member))
         return 0;
     follower->next_snapshot_ms = n->now_ms + SNAPSHOT_RESEND_MS;
     struct log_snapshot snapshot;
@@ -216,7 +236,7 @@ store_snapshot(struct raft_node *n, struct log_state *next, const struct bytes *
         return rc;
     n->snapshot_index = snapshot.index;
     n->last_term = n->snapshot_term = snapshot.term;
-    n->membership = snapshot.membership;
+    n->membership = n->snapshot_membership = snapshot.membership;
     n->membership_index = snapshot.membership_index;
     return 0;
 }
@@ -401,7 +421,7 @@ raft_node_start(struct raft_node *n)
         return rc;
     n->snapshot_index = snapshot.index;
     n->last_term = n->snapshot_term = snapshot.term;
-    n->membership = snapshot.membership;
+    n->membership = n->snapshot_membership = snapshot.membership;
     n->membership_index = snapshot.membership_index;
     if (n->commit_index < n->log.state.commit_index)
         n->commit_index = n->log.state.commit_index;
@@ -428,6 +448,36 @@ raft_node_stop(struct raft_node *n)
         raft_close(&n->raft, NULL);
     n->is_running = false;
     n->term_start_index = 0;
+}
+
+int
+raft_node_force(struct raft_node *n, int64_t term, const struct log_entry *entries, size_t count)
+{
+    MUST(n->is_running && term > n->log.state.term && count < RAFT_BATCH_ENTRIES_MAX);
+    struct bytes encoded[RAFT_BATCH_ENTRIES_MAX];
+    struct buf alone = {0}, data = {0};
+    membership_encode(&(struct membership){1, {{n->raft_id, n->node, true}}}, &alone);
+    const struct log_entry last = {.type = LOG_ENTRY_MEMBERSHIP, .data = log_bytes_of(&alone)};
+    for (size_t i = 0; i <= count; i++) {
+        struct log_entry entry = i < count ? entries[i] : last;
+        size_t start = data.length;
+        entry.term = term;
+        log_entry_encode(&entry, &data);
+        encoded[i].len = (int32_t)(data.length - start);
+    }
+    int rc = buf_failed(&alone) || buf_failed(&data) ? err_no_memory() : 0;
+    for (size_t i = 0; rc == 0 && i <= count; i++)
+        encoded[i].data = i == 0 ? data.data : encoded[i - 1].data + encoded[i - 1].len;
+    struct log_state next = n->log.state;
+    next.term = term;
+    next.vote = n->raft_id;
+    next.commit_index = next.last_index += (int64_t)count + 1;
+    raft_node_stop(n);
+    if (rc == 0)
+        rc = metadata_log_write(&n->log, &next, encoded, count + 1, NULL);
+    buf_fini(&alone);
+    buf_fini(&data);
+    return rc < 0 ? rc : raft_node_start(n);
 }
 
 /* ---- time ------------------------------------------------------------------------------------ */
@@ -547,6 +597,9 @@ receive_snapshot(struct raft_node *n, const struct peer_raft *in, struct raft_me
     struct log_snapshot snapshot;
     if (!log_snapshot_decode(in->snapshot, &snapshot) || snapshot.term > in->term)
         return ignore_invalid(message);
+    const struct raft_member *self = membership_find(&snapshot.membership, n->node);
+    if (self && self->raft_id != n->raft_id) /* it is meant for the broker that this one replaces */
+        return 0;
     message->install_snapshot = (struct raft_install_snapshot){.term = (raft_term)in->term,
         .last_index = (raft_index)snapshot.index,
         .last_term = (raft_term)snapshot.term,
@@ -628,8 +681,9 @@ raft_node_receive(struct raft_node *n, int32_t from, const struct peer_raft *in,
         .server_address = address};
     const struct raft_member *sender = membership_find(&n->membership, from);
     bool is_from_leader = in->type == RAFT_APPEND_ENTRIES || in->type == RAFT_INSTALL_SNAPSHOT;
+    /* A higher Raft id is that of a replacement, which this node's log may not have yet. */
     if (!is_in_range(in->raft_id, 1) || in->raft_id == n->raft_id ||
-        (sender && sender->raft_id != in->raft_id) || !is_in_range(in->term, 1) ||
+        (sender && sender->raft_id > in->raft_id) || !is_in_range(in->term, 1) ||
         !is_in_range(in->index, 0) || !is_in_range(in->log_term, 0) ||
         !is_in_range(in->commit_index, 0) || !is_in_range(in->rejected_index, 0) ||
         (is_from_leader && raft_node_is_leader(n) && in->term == n->log.state.term))
@@ -685,6 +739,7 @@ raft_node_submit(struct raft_node *n, const struct log_entry *in, size_t count)
     if (rc == 0 && in->type == LOG_ENTRY_MEMBERSHIP) {
         MUST(count == 1 && membership_decode(in->data, &n->membership));
         n->membership_index = payload.first_index;
+        memset(n->followers, 0, sizeof n->followers); /* positions may have changed */
         rc = to_change_entry(&n->membership, entries);
     }
     struct raft_event event = {.type = RAFT_SUBMIT, .submit = {entries, (unsigned)count}};
@@ -771,5 +826,6 @@ raft_node_compact(struct raft_node *n, int64_t index, struct bytes data, unsigne
         return rc;
     n->snapshot_index = index;
     n->snapshot_term = last.term;
+    n->snapshot_membership = n->membership;
     return step(n, &event);
 }

@@ -34,13 +34,15 @@ struct raft_node {
     bool is_running;
     int64_t commit_index; /* never falls */
     int64_t snapshot_index;
+    int64_t last_term;            /* of the last entry */
     struct membership membership; /* the latest one in the log; empty on a new standby */
     int64_t membership_index;
     int64_t term_start_index; /* on a leader, an entry of its own term; otherwise 0 */
 
     /* Private. */
     struct raft raft;
-    int64_t last_term, snapshot_term; /* of the last entry, and of the last one in the snapshot */
+    int64_t snapshot_term; /* of the last entry in the snapshot */
+    struct membership snapshot_membership;
     int64_t election_timeout_ms, heartbeat_ms;
     struct follower {
         int64_t told_index;        /* the commit index that it was sent */
@@ -50,6 +52,16 @@ struct raft_node {
 
 /** Loads the log and starts as a follower, or as the leader if there is no other voter. */
 int raft_node_start(struct raft_node *n);
+
+/**
+ * Outside the rules of Raft, appends `count` entries and a membership of this node alone in `term`,
+ * which must be new, and commits the whole log. The node must be running, and is started again.
+ */
+int raft_node_force(
+    struct raft_node *n, int64_t term, const struct log_entry *entries, size_t count);
+
+/** Returns true on a leader whose snapshot is too old to be sent to one of the members. */
+bool raft_node_needs_snapshot(const struct raft_node *n);
 
 /** Frees the library's state, if the node is running. */
 void raft_node_stop(struct raft_node *n);

@@ -25,6 +25,14 @@ add_peer(struct replication *r, int32_t node)
         r->data_entries = calloc(REPLICATION_BATCH_MAX, sizeof *r->data_entries);
     if (!r->fetch_entries)
         r->fetch_entries = calloc(REPLICATION_BATCH_MAX, sizeof *r->fetch_entries);
+    for (int i = 0; i < r->peer_count; i++) { /* such a broker may have been removed */
+        struct replication_peer *unused = &r->peers[i];
+        if (!unused->inbound && !unused->outbound && !unused->streams && !unused->reports &&
+            !image_find_node(r->image, unused->node)) {
+            unused->node = node;
+            return unused;
+        }
+    }
     if (!r->data_entries || !r->fetch_entries || r->peer_count == CLUSTER_NODES_MAX)
         return NULL;
     r->peers[r->peer_count] = (struct replication_peer){.node = node};

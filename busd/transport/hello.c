@@ -29,9 +29,11 @@ hello_send(struct peer_connection *connection, const char *refusal)
         members[i] = (struct peer_hello_member){
             member->node, {member->key, PEER_KEY_BYTES}, member->host, member->port};
     }
+    const char *revocation = refusal ? transport_find_revocation(transport, connection->key) : NULL;
     struct peer_hello hello = {.min_version = PROTOCOL_VERSION_MIN,
         .max_version = PROTOCOL_VERSION_MAX,
-        .error_message = refusal,
+        .error_message = revocation ? revocation : refusal,
+        .is_revoked = revocation != NULL,
         .cluster_id = transport->cluster_id,
         .node_id = transport->self.node,
         .incarnation = transport->incarnation,
@@ -81,6 +83,16 @@ static int
 check_hello(const struct peer_connection *connection, const struct peer_hello *hello)
 {
     struct transport *transport = connection->transport;
+    if (transport_find_revocation(transport, connection->key))
+        return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
+            "the key of the peer, which was broker %d, has been revoked", hello->node_id);
+    /* Only on an outbound connection is the peer known to be a member at this point. */
+    if (hello->error_message && hello->is_revoked && connection->outbound) {
+        pthread_mutex_lock(&transport->lock);
+        snprintf(transport->own_revocation, sizeof transport->own_revocation, "%s",
+            hello->error_message);
+        pthread_mutex_unlock(&transport->lock);
+    }
     if (hello->error_message)
         return err_set(BUS_ERR_INVALID_REQUEST, "%s", hello->error_message);
     if (hello->min_version > PROTOCOL_VERSION_MAX || hello->max_version < PROTOCOL_VERSION_MIN)

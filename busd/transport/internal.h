@@ -155,6 +155,9 @@ struct transport {
     struct member_list members;
     size_t invitation_count;
     uint8_t invitations[TRANSPORT_INVITATIONS_MAX][PEER_KEY_BYTES];
+    size_t revocation_count;
+    struct transport_revocation revocations[TRANSPORT_REVOCATIONS_MAX];
+    char own_revocation[ERR_TEXT_BYTES_MAX]; /* why this broker's key is revoked, or "" */
     struct event_queue queues[PEER_CHANNELS];
 };
 
@@ -169,7 +172,11 @@ void transport_post(struct peer_connection *connection, struct peer_frame *frame
 /** Makes the peer thread run, if it was started. */
 void transport_wake_thread(struct transport *transport);
 
-/** Returns true if `key` is that of a member or of an invitation. */
+/** Returns why `key` was revoked (static), or NULL if it was not. */
+const char *transport_find_revocation(
+    struct transport *transport, const uint8_t key[PEER_KEY_BYTES]);
+
+/** Returns true if `key` is that of a member or of an invitation, or is revoked. */
 bool transport_knows_key(struct transport *transport, const uint8_t key[PEER_KEY_BYTES]);
 
 /* ---- tls.c ----------------------------------------------------------------------------------- */

@@ -132,8 +132,8 @@ check_address(const struct transport_options *self)
 }
 
 int
-join_cluster(const struct join_token *token, const struct transport_options *self, const char *path,
-    struct join_result *result)
+join_cluster(const struct join_token *token, const struct transport_options *self,
+    uint8_t omitted_roles, const char *path, struct join_result *result)
 {
     struct public_key own, invitation;
     uint8_t signature[PEER_SIGNATURE_BYTES];
@@ -151,7 +151,8 @@ join_cluster(const struct join_token *token, const struct transport_options *sel
         .request = {.public_key = {own.bytes, sizeof own.bytes},
             .signature = {signature, sizeof signature},
             .host = self->host,
-            .port = self->port}};
+            .port = self->port,
+            .omitted_roles = (int8_t)omitted_roles}};
     rc = ask_inviter(token, self->silence_ms, &attempt);
     return err_prefix(rc, "cannot join the cluster through %s:%d", token->host, token->port);
 }

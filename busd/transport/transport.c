@@ -177,10 +177,45 @@ transport_set_invitations(struct transport *transport, const uint8_t *keys, size
     pthread_mutex_unlock(&transport->lock);
 }
 
+void
+transport_set_revocations(
+    struct transport *transport, const struct transport_revocation *revocations, size_t count)
+{
+    MUST(count <= TRANSPORT_REVOCATIONS_MAX);
+    pthread_mutex_lock(&transport->lock);
+    for (size_t i = 0; i < count; i++)
+        transport->revocations[i] = revocations[i];
+    transport->revocation_count = count;
+    pthread_mutex_unlock(&transport->lock);
+}
+
+const char *
+transport_find_revocation(struct transport *transport, const uint8_t key[PEER_KEY_BYTES])
+{
+    const char *reason = NULL;
+    pthread_mutex_lock(&transport->lock);
+    for (size_t i = 0; i < transport->revocation_count; i++)
+        if (memcmp(transport->revocations[i].key, key, PEER_KEY_BYTES) == 0)
+            reason = transport->revocations[i].reason;
+    pthread_mutex_unlock(&transport->lock);
+    return reason;
+}
+
+int
+transport_check_revoked(struct transport *transport)
+{
+    int rc = 0;
+    pthread_mutex_lock(&transport->lock);
+    if (transport->own_revocation[0] != '\0')
+        rc = err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED, "%s", transport->own_revocation);
+    pthread_mutex_unlock(&transport->lock);
+    return rc;
+}
+
 bool
 transport_knows_key(struct transport *transport, const uint8_t key[PEER_KEY_BYTES])
 {
-    bool found = false;
+    bool found = transport_find_revocation(transport, key) != NULL;
     pthread_mutex_lock(&transport->lock);
     for (size_t i = 0; i < transport->members.count && !found; i++)
         found = memcmp(transport->members.members[i].key, key, PEER_KEY_BYTES) == 0;

@@ -23,6 +23,7 @@ enum {
     PEER_CLUSTER_ID_BYTES_MAX = 63,
     TRANSPORT_PEERS_MAX = 64,
     TRANSPORT_INVITATIONS_MAX = 64,
+    TRANSPORT_REVOCATIONS_MAX = 64,
     /* Per connection: the limit of unsent messages, and that of events that are not yet freed. */
     TRANSPORT_WINDOW_BYTES = 4 << 20,
 };
@@ -81,6 +82,25 @@ int transport_set_peers(
  * at most TRANSPORT_INVITATIONS_MAX. Thread: any.
  */
 void transport_set_invitations(struct transport *transport, const uint8_t *keys, size_t count);
+
+/** The key of a former member. */
+struct transport_revocation {
+    uint8_t key[PEER_KEY_BYTES];
+    const char *reason; /* static; sent to the holder of the key */
+};
+
+/**
+ * Replaces the revoked keys, at most TRANSPORT_REVOCATIONS_MAX. Their holders pass the TLS
+ * handshake only to be refused with the reason. Thread: any.
+ */
+void transport_set_revocations(
+    struct transport *transport, const struct transport_revocation *revocations, size_t count);
+
+/**
+ * Returns CLUSTER_AUTHORIZATION_FAILED, with the reason as its text, once a member has said that
+ * this broker's key is revoked, and 0 until then. Thread: any.
+ */
+int transport_check_revoked(struct transport *transport);
 
 /**
  * Sets the callback that announces events of a channel. It runs on any thread, and must not block

@@ -7,6 +7,8 @@
 #include <bus/admin.h>
 #include <stdlib.h>
 
+enum { ROLE_REPLICA = 1, ROLE_VOTER = 2 }; /* the bits of OmittedRoles */
+
 struct bus_cluster {
     struct conn_response *response; /* owned */
 };
@@ -72,6 +74,11 @@ bus_cluster_get(const struct bus_cluster *cluster, size_t index, struct bus_brok
         .is_reachable = broker->is_reachable,
         .silent_ms = broker->silent_ms,
         .leaders = broker->leaders,
-        .replicas = broker->replicas};
+        .replicas = broker->replicas,
+        .has_replica_role = !(broker->omitted_roles & ROLE_REPLICA),
+        .has_voter_role = !(broker->omitted_roles & ROLE_VOTER),
+        .is_draining = broker->is_draining,
+        .is_removing = broker->is_removing,
+        .is_lost = broker->is_lost};
     return 0;
 }

@@ -317,6 +317,10 @@ struct bus_broker_state {
     int64_t silent_ms; /* since its last heartbeat; -1 if unknown */
     int32_t leaders;   /* partitions that it leads */
     int32_t replicas;  /* partitions that it stores, including those that it leads */
+    bool has_replica_role, has_voter_role; /* its node.roles */
+    bool is_draining; /* it gets no replicas, and those that it has are being moved */
+    bool is_removing; /* it leaves the cluster as soon as it has given up its vote */
+    bool is_lost;     /* it was given up, and must be replaced or removed */
     uint64_t reserved[8];
 };
 
@@ -337,6 +341,77 @@ struct bus_invitation {
  * INVALID_CONFIG if busd has no cluster.listener.
  */
 int bus_cluster_invite(struct bus *bus, int32_t uses, struct bus_invitation *invitation);
+
+/** Flags of bus_cluster_drain() and bus_cluster_replace(). */
+enum bus_departure_flag {
+    /* Gives up a broker that is down: revokes its key, and accepts the loss of the records that no
+     * other broker has. This cannot be undone. */
+    BUS_DEPARTURE_FORCE = 1,
+    /* Lowers the replication factor, and if necessary min.insync.replicas, of the topics for which
+     * too few brokers remain. Only for bus_cluster_drain(). */
+    BUS_DEPARTURE_REDUCE_REPLICAS = 2,
+};
+
+/**
+ * Like bus_cluster_invite(), for one broker that takes over the id and the replicas of `node`,
+ * which must be down. Fails with ELIGIBLE_LEADERS_NOT_AVAILABLE if records would be lost.
+ */
+int bus_cluster_replace(
+    struct bus *bus, int32_t node, unsigned flags, struct bus_invitation *invitation);
+
+/**
+ * Starts to move all replicas off a broker, which gets no new ones. The cluster continues by
+ * itself; bus_cluster_fetch() shows the progress. Fails with INVALID_REPLICATION_FACTOR if too few
+ * brokers remain, DISK_FULL if they lack the space, and ELIGIBLE_LEADERS_NOT_AVAILABLE if the
+ * broker is down and records would be lost.
+ */
+int bus_cluster_drain(struct bus *bus, int32_t node, unsigned flags);
+
+/** Lets a broker take replicas again. Moves that have begun are completed. */
+int bus_cluster_cancel_drain(struct bus *bus, int32_t node);
+
+/**
+ * Removes a broker without replicas and revokes its key, whereupon it stops. Waits until it has
+ * left, unless it is the local broker. Fails with INVALID_REQUEST if it has replicas or its vote is
+ * needed, and with BROKER_ID_NOT_REGISTERED.
+ */
+int bus_cluster_remove(struct bus *bus, int32_t node);
+
+/** A plan to go on without the brokers that are down, after the loss of the quorum. */
+struct bus_recovery;
+
+/**
+ * Fetches the plan, and changes nothing. The caller frees the result. Fails with INVALID_REQUEST if
+ * there is a quorum, or if another broker must be asked, and with CLUSTER_AUTHORIZATION_FAILED
+ * unless the caller is a super user.
+ */
+int bus_recovery_fetch(struct bus *bus, struct bus_recovery **recovery);
+
+/** Frees a plan and its strings. Thread: owner. */
+void bus_recovery_free(struct bus_recovery **recovery);
+
+/** Returns the number of brokers that are given up, and their ids, borrowed from the plan. */
+size_t bus_recovery_lost_brokers(const struct bus_recovery *recovery, const int32_t **nodes);
+
+/**
+ * Returns true if those brokers may have committed changes to the metadata that no survivor has.
+ * Any partition with a replica on them may then lose its latest records.
+ */
+bool bus_recovery_may_lose_metadata(const struct bus_recovery *recovery);
+
+/**
+ * Reads partition `index` of those for which no survivor is known to have all committed records.
+ * Returns 1 if a survivor has an incomplete replica, 0 if none has any, or INVALID_ARGUMENT if the
+ * index is out of range. `*topic` is borrowed from the plan.
+ */
+int bus_recovery_get(
+    const struct bus_recovery *recovery, size_t index, const char **topic, int32_t *partition);
+
+/**
+ * Carries out a plan: makes the local broker the only voter, and gives up the lost brokers as
+ * BUS_DEPARTURE_FORCE does. Fails like bus_recovery_fetch(), also if other brokers are down now.
+ */
+int bus_cluster_recover(struct bus *bus, const struct bus_recovery *recovery);
 
 #ifdef __cplusplus
 }

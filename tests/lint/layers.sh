@@ -63,7 +63,7 @@ awk '
         # State machines, which the simulator runs, and the headers that would give them I/O.
         pure = "^(libbus/group/|libbus/producer/append_outcome|" \
             "busd/(metadata|quota)/|busd/partition/producer_state|" \
-            "busd/replication/(isr|divergence)|" \
+            "busd/replication/(isr|divergence)|busd/controller/quorum_view|" \
             "busd/raft/(decisions|heartbeat|metadata_log|proposals|quorum|raft_node)|" \
             "busd/storage/cleaner/(compaction_policy|retention_policy|clock_jump)|" \
             "busd/coordinator/group/(group|restore|member_index|join|rebalance|sync|protocol_vote))"

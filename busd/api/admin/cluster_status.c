@@ -31,6 +31,10 @@ add_brokers(const struct api_request *r, struct cluster_status_response *out)
             .is_fenced = node->is_fenced,
             .is_reachable = node->id == out->node_id,
             .silent_ms = node->id == out->node_id ? 0 : -1,
+            .omitted_roles = (int8_t)node->addresses.omitted_roles,
+            .is_draining = node->is_draining,
+            .is_removing = node->is_removing,
+            .is_lost = node->is_lost,
         };
     }
     struct quorum_status quorum;

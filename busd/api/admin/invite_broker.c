@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * InviteBroker: commits a one-time key to the metadata, and returns it in a token for busd --join.
+ * InviteBroker and ReplaceBroker: commit a one-time key to the metadata, and return it in a token
+ * for busd --join.
  */
+#include "api/admin/departure.h"
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -58,11 +60,10 @@ add_shared_settings(struct api_request *r, struct metadata_record *record)
 
 /** Generates the one-time key: its hash for the record, and its seed for the token. */
 static int
-make_token(struct api_request *r, struct metadata_record *record)
+make_token(struct api_request *r, struct metadata_record *record, const char **out)
 {
     const struct controller *controller = r->api->deps.controller;
     const struct transport_peer *self = transport_self(controller->transport);
-    struct invite_broker_response *out = r->response;
     struct join_token token = {.port = self->port};
     struct public_key key;
     char text[TOKEN_TEXT_BYTES];
@@ -77,27 +78,36 @@ make_token(struct api_request *r, struct metadata_record *record)
         return rc;
     memcpy(record->invitation, key.hash, sizeof record->invitation);
     token_format(&token, text);
-    out->token = arena_string(&r->arena, text, strlen(text));
-    return out->token ? 0 : -BUS_ERR_NO_MEMORY;
+    *out = arena_string(&r->arena, text, strlen(text));
+    return *out ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
 static int
-prepare(struct api_request *r, int32_t index, struct metadata_record *record)
+prepare_invitation(
+    struct api_request *r, struct metadata_record *record, const char **token, int64_t *expires_ms)
+{
+    record->type = METADATA_NODE_INVITE;
+    record->time_ms = *expires_ms = request_wall_ms(r) + INVITATION_LIFETIME_MS;
+    int rc = check_request(r);
+    if (rc == 0)
+        rc = add_shared_settings(r, record);
+    return rc < 0 ? rc : make_token(r, record, token);
+}
+
+/* ---- InviteBroker ---------------------------------------------------------------------------- */
+
+static int
+prepare_invite(struct api_request *r, int32_t index, struct metadata_record *record)
 {
     const struct invite_broker_request *request = r->message;
     struct invite_broker_response *out = r->response;
     (void)index;
-    record->type = METADATA_NODE_INVITE;
     record->count = request->uses;
-    record->time_ms = out->expires_ms = request_wall_ms(r) + INVITATION_LIFETIME_MS;
-    int rc = check_request(r);
-    if (rc == 0)
-        rc = add_shared_settings(r, record);
-    return rc < 0 ? rc : make_token(r, record);
+    return prepare_invitation(r, record, &out->token, &out->expires_ms);
 }
 
 static int
-finish(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
+finish_invite(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
 {
     struct invite_broker_response *out = r->response;
     (void)index;
@@ -113,6 +123,48 @@ finish(struct api_request *r, int32_t index, int rc, const struct metadata_delta
 int
 handle_invite_broker(struct api_request *r)
 {
-    static const struct proposal_iter_ops ops = {.prepare = prepare, .finish = finish};
+    static const struct proposal_iter_ops ops = {
+        .prepare = prepare_invite, .finish = finish_invite};
     return proposal_iter_run(r, &(struct proposal_iter){.ops = &ops, .count = 1});
+}
+
+/* ---- ReplaceBroker --------------------------------------------------------------------------- */
+
+enum { REPLACE_GIVE_UP, REPLACE_INVITE, REPLACE_STEPS };
+
+static int
+prepare_replace(struct api_request *r, int32_t step, struct metadata_record *record)
+{
+    const struct replace_broker_request *request = r->message;
+    struct replace_broker_response *out = r->response;
+    if (out->error_code != 0 || (step == REPLACE_GIVE_UP && !request->is_forced))
+        return PROPOSAL_NONE;
+    record->count = 1;
+    record->replicas = (struct replica_assignment){{request->node_id}, 1};
+    int rc = prepare_invitation(r, record, &out->token, &out->expires_ms);
+    if (rc == 0)
+        rc = departure_check_down(r, request->node_id);
+    return rc == 0 && step == REPLACE_GIVE_UP ? departure_give_up(r, request->node_id, record) : rc;
+}
+
+static int
+finish_replace(struct api_request *r, int32_t step, int rc, const struct metadata_delta *delta)
+{
+    struct replace_broker_response *out = r->response;
+    (void)step;
+    (void)delta;
+    if (rc < 0 && out->error_code == 0) {
+        out->token = "";
+        out->error_code = request_error_code(r, rc);
+        out->error_message = request_error_text(r);
+    }
+    return 0;
+}
+
+int
+handle_replace_broker(struct api_request *r)
+{
+    static const struct proposal_iter_ops ops = {
+        .prepare = prepare_replace, .finish = finish_replace};
+    return proposal_iter_run(r, &(struct proposal_iter){.ops = &ops, .count = REPLACE_STEPS});
 }

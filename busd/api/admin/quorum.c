@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * DescribeQuorum, UpdateFeatures and UnregisterBroker.
+ * DescribeQuorum and UpdateFeatures.
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -21,15 +21,12 @@ static const char *const quorum_topic = "__cluster_metadata";
 #define FILL_REPLICA(out, member, heard_ms, is_caught_up)                                          \
     do {                                                                                           \
         (out)->replica_id = (member)->node;                                                        \
-        (out)->log_end_offset = (member)->applied_index + 1;                                       \
+        (out)->log_end_offset = (member)->last_index + 1;                                          \
         (out)->last_fetch_timestamp = (heard_ms);                                                  \
         (out)->last_caught_up_timestamp = (is_caught_up) ? (heard_ms) : -1;                        \
     } while (0)
 
-/**
- * Describes the metadata log as this broker knows it from heartbeats. They carry what a member has
- * applied, which stands for the end of its log.
- */
+/** Describes the metadata log as this broker knows it from heartbeats. */
 static int
 fill_log(struct api_request *r, struct describe_quorum_response_topic_partition *out)
 {
@@ -44,7 +41,7 @@ fill_log(struct api_request *r, struct describe_quorum_response_topic_partition 
     for (size_t i = 0; i < status.member_count; i++) {
         const struct quorum_member *member = &status.members[i];
         int64_t heard_ms = member->silent_ms < 0 ? -1 : request_wall_ms(r) - member->silent_ms;
-        bool is_caught_up = member->applied_index >= status.commit_index;
+        bool is_caught_up = member->last_index >= status.commit_index;
         if (member->is_voter) {
             FILL_REPLICA(
                 &out->current_voters[out->current_voters_count], member, heard_ms, is_caught_up);
@@ -179,33 +176,5 @@ handle_update_features(struct api_request *r)
         rc = reject_feature(request->feature_updates[0].feature);
     out->error_code = request_error_code(r, rc);
     out->error_message = rc < 0 ? request_error_text(r) : NULL;
-    return HANDLED_DONE;
-}
-
-/* ---- UnregisterBroker ----------------------------------------------------------------------- */
-
-static int
-unregister(const struct api_request *r, int32_t node)
-{
-    int rc = check_cluster_admin(r, "unregister brokers");
-    if (rc < 0)
-        return rc;
-    if (!image_find_node(request_cluster(r), node))
-        return err_set(BUS_ERR_BROKER_ID_NOT_REGISTERED, "broker %d is not registered", node);
-    if (request_cluster(r)->node_count > 1)
-        return err_set(BUS_ERR_INVALID_REQUEST,
-            "cannot unregister broker %d: removing a broker from a cluster is not supported", node);
-    return err_set(BUS_ERR_INVALID_REQUEST,
-        "cannot unregister broker %d: it is the only broker and holds all partitions", node);
-}
-
-int
-handle_unregister_broker(struct api_request *r)
-{
-    const struct unregister_broker_request *request = r->message;
-    struct unregister_broker_response *out = r->response;
-    int rc = unregister(r, request->broker_id);
-    out->error_code = request_error_code(r, rc);
-    out->error_message = request_error_text(r);
     return HANDLED_DONE;
 }

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/list.h"
 #include "controller/image_store.h"
+#include "controller/quorum_view.h"
 #include "protocol/arena.h"
 #include "sim/cluster/cluster.h"
 
@@ -104,14 +105,6 @@ request_snapshot(void *context)
 {
     struct sim_broker *b = context;
     b->process.wants_snapshot = true;
-}
-
-static int
-encode_fence(int32_t node, bool is_fenced, struct buf *out)
-{
-    const struct metadata_record record = {
-        .type = is_fenced ? METADATA_NODE_FENCE : METADATA_NODE_UNFENCE, .node = node};
-    return metadata_record_encode(&record, out);
 }
 
 static void
@@ -214,17 +207,10 @@ static void
 get_view(const struct sim_broker *b, struct quorum_view *view)
 {
     const struct sim_process *p = &b->process;
-    const struct metadata_image *image = &p->image;
-    *view = (struct quorum_view){.applied_index = p->applied_index,
-        .session_timeout_ms = settings_int(&image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS),
-        .restart_grace_ms = settings_int(&image->settings, BROKER_BROKER_RESTART_GRACE_MS),
-        .voters = settings_int(&image->settings, BROKER_CLUSTER_VOTERS),
-        .is_registered = p->is_registered,
-        .is_leaving = p->is_leaving};
-    for (size_t i = 0; i < image->node_count; i++)
-        if (p->is_open || image->nodes[i].id == b->node)
-            view->nodes[view->node_count++] = (struct quorum_node){
-                image->nodes[i].id, image->nodes[i].raft_id, image->nodes[i].is_fenced};
+    quorum_view_init(view, &p->image, p->is_open);
+    view->applied_index = p->applied_index;
+    view->is_registered = p->is_registered;
+    view->is_leaving = p->is_leaving;
 }
 
 int64_t
@@ -373,7 +359,7 @@ open_controller(struct sim_broker *b)
         .send = send_message,
         .deliver = deliver,
         .request_snapshot = request_snapshot,
-        .encode_fence = encode_fence,
+        .encode_decision = quorum_view_encode_decision,
         .context = b};
     get_view(b, &view);
     MUST(quorum_new(&options, &view, 0, &p->quorum) == 0);

@@ -16,6 +16,7 @@ import ctypes
 import json
 import os
 import random
+import shutil
 import subprocess
 
 import harness
@@ -119,6 +120,7 @@ class Cluster:
         self._subnet = f"127.{random.randint(1, 254)}.{random.randint(1, 254)}"
         self._switch = None
         self._cuts = set()
+        self._last_node = 0
 
     def __enter__(self):
         try:
@@ -150,7 +152,7 @@ class Cluster:
 
     def prepare(self, settings=None):
         """Returns a new broker that is neither started nor invited."""
-        node = len(self.brokers) + 1
+        node = self._last_node = self._last_node + 1
         network = self._new_network() if self.hosts else None
         address = f"192.0.2.{node}" if self.hosts else f"{self._subnet}.{node}"
         broker = Broker(node, address, network, {**self.settings, **(settings or {})})
@@ -173,7 +175,35 @@ class Cluster:
         return broker
 
     def node(self, node):
-        return self.brokers[node - 1]
+        return next(broker for broker in self if broker.node == node)
+
+    def wait_fenced(self, *brokers):
+        """Waits until the controller has fenced these brokers."""
+
+        def are_fenced():
+            fenced = {row["id"] for row in self.observer().status()["brokers"] if row["fenced"]}
+            return fenced >= {broker.node for broker in brokers}
+
+        self.until(are_fenced, f"the fencing of {brokers}")
+
+    def remove(self, broker, via):
+        """Removes a drained broker. If it runs, waits until it has stopped and said why."""
+        was_running = broker.is_running()
+        via.busctl("cluster", "remove", broker.node)
+        if was_running:
+            assert broker.busd.wait() == 78, broker.busd.tail()
+            assert "has been removed from the cluster" in broker.busd.err(), broker.busd.tail()
+        self.brokers.remove(broker)
+
+    def replace(self, broker, *options):
+        """Empties the data directory of a broker that is down, and joins it in its old place."""
+        self.wait_fenced(broker)
+        token = self.observer().busctl("cluster", "invite", "--replace", broker.node, *options)
+        broker.remove_shared_memory()
+        shutil.rmtree(broker.data, ignore_errors=True)
+        broker.token = broker.directory / "token"
+        broker.token.write_text(token.stdout)
+        broker.start()
 
     def running(self):
         return [broker for broker in self if broker.is_running()]
@@ -193,7 +223,7 @@ class Cluster:
 
         def find():
             node = self.observer().status()["controller"]
-            return node and node > 0 and self.node(node).is_running() and self.node(node)
+            return next((broker for broker in self.running() if broker.node == node), None)
 
         return self.until(find, "a controller")
 
@@ -221,7 +251,8 @@ class Cluster:
 
     def is_healthy(self):
         """Returns true if every broker reports a controller, all voters and full ISRs."""
-        voters = min(len(self), int(self.settings.get("cluster.voters", 3)))
+        candidates = sum("voter" in b.settings.get("node.roles", "voter") for b in self)
+        voters = min(candidates, int(self.settings.get("cluster.voters", 3)))
 
         def has_no_problem(status):
             return (

@@ -118,9 +118,9 @@ request_snapshot(void *context)
 }
 
 static int
-encode_fence(int32_t node, bool is_fenced, struct buf *out)
+encode_decision(int32_t node, enum quorum_decision decision, struct buf *out)
 {
-    buf_put(out, &(struct record){is_fenced ? 'f' : 'u', node, 0}, sizeof(struct record));
+    buf_put(out, &(struct record){"furl"[decision], node, 0}, sizeof(struct record));
     return 0;
 }
 
@@ -130,9 +130,10 @@ static struct quorum_view
 view_of(const struct broker *b)
 {
     struct quorum_view view = {
-        b->applied_index, SESSION_MS, GRACE_MS, 3, true, b->is_leaving, 0, {{0}}};
+        b->applied_index, SESSION_MS, GRACE_MS, 3, true, b->is_leaving, 0, {{0}}, false};
     for (int32_t i = 0; i < b->state.node_count; i++)
-        view.nodes[view.node_count++] = (struct quorum_node){i, i + 1, b->state.is_fenced[i]};
+        view.nodes[view.node_count++] =
+            (struct quorum_node){i, i + 1, b->state.is_fenced[i], false, false};
     return view;
 }
 
@@ -194,7 +195,7 @@ start(int32_t node)
     struct quorum_view view = view_of(b);
     const struct quorum_options options = {node, node + 1, ++w.incarnations * 7919 + w.random,
         b->applied_index, 40, 10, {read_disk, write_disk, b}, send_packet, deliver,
-        request_snapshot, encode_fence, b};
+        request_snapshot, encode_decision, b};
     CU_ASSERT_EQUAL_FATAL(quorum_new(&options, &view, w.now_ms, &b->quorum), 0);
     for (struct broker *other = w.brokers; other < w.brokers + NODES; other++) {
         if (other == b || !other->quorum)

@@ -18,7 +18,21 @@ static const char *const examples[] = {
 static const char *
 state_of(const struct bus_broker_state *broker)
 {
-    return broker->is_fenced ? "fenced" : broker->is_reachable ? "up" : "unreachable";
+    if (broker->is_lost)
+        return "lost";
+    if (broker->is_fenced || !broker->is_reachable)
+        return broker->is_fenced ? "fenced" : "unreachable";
+    if (broker->is_removing)
+        return "leaving";
+    return !broker->is_draining ? "up" : broker->replicas > 0 ? "draining" : "drained";
+}
+
+static const char *
+roles_of(const struct bus_broker_state *broker)
+{
+    if (broker->has_replica_role)
+        return broker->has_voter_role ? "replica,voter" : "replica";
+    return broker->has_voter_role ? "voter" : "none";
 }
 
 static void
@@ -39,6 +53,7 @@ put_brokers(struct out *out, const struct bus_cluster *cluster)
         out_integer(out, "leaders", broker.leaders);
         out_integer(out, "replicas", broker.replicas);
         out_offset(out, "last_heard_ms", broker.silent_ms);
+        out_text(out, "roles", roles_of(&broker));
         out_end(out);
     }
     out_end(out);
@@ -77,26 +92,35 @@ check_quorum(
     struct report *report, const struct bus_cluster *cluster, const struct bus_cluster_state *state)
 {
     struct bus_broker_state broker;
-    int voters = 0, reachable = 0;
+    int voters = 0, reachable = 0, candidates = 0;
     for (size_t i = 0; bus_cluster_get(cluster, i, &broker) == 0; i++) {
         voters += broker.is_voter;
+        candidates += broker.has_voter_role && !broker.is_lost;
         reachable += broker.is_voter && broker.is_reachable;
     }
     if (reachable <= voters / 2)
         add_problem(report, true,
             "no quorum: this broker reaches %d of %d voters, but a controller needs %d. Topics and "
             "settings cannot be changed, replicated partitions accept no writes, and the leaders "
-            "shown may be out of date. Start the other brokers, or repair the network.",
-            reachable, voters, voters / 2 + 1);
+            "shown may be out of date. Start the other brokers, or repair the network. If they are "
+            "gone for good, see '%s cluster recover'.",
+            reachable, voters, voters / 2 + 1, report->ctl->program);
     else if (state->controller < 0)
         add_problem(report, true,
             "no controller: the voters are electing one. If this lasts, see the logs of the "
             "brokers, and check that each reaches all others.");
-    if (state->brokers == 2)
+    if (state->brokers == 2 && candidates == 2)
         add_problem(report, false,
             "a cluster of two brokers cannot survive a crash, because the other one alone is no "
-            "majority. Add a third with '%s cluster invite'.",
+            "majority. Add a third with '%s cluster invite'; with node.roles=voter it is a "
+            "witness, which stores no records.",
             report->ctl->program);
+    else if (state->brokers > 1 && candidates < 3)
+        add_problem(report, false,
+            "only %d broker%s may vote, so the crash of one voter stops the cluster. Run three "
+            "with "
+            "\"voter\" in node.roles.",
+            candidates, candidates == 1 ? "" : "s");
 }
 
 static void
@@ -104,7 +128,13 @@ check_brokers(struct report *report, const struct bus_cluster *cluster)
 {
     struct bus_broker_state broker;
     for (size_t i = 0; bus_cluster_get(cluster, i, &broker) == 0; i++) {
-        if (!broker.is_reachable)
+        if (broker.is_lost)
+            add_problem(report, true,
+                "broker %d was given up. Replace it with '%s cluster invite --replace %d', or "
+                "drain "
+                "and remove it.",
+                broker.id, report->ctl->program, broker.id);
+        else if (!broker.is_reachable)
             add_problem(report, true,
                 "broker %d %s. Start busd on %.255s, or check that its port %d is reachable.",
                 broker.id, broker.is_fenced ? "is fenced and does not respond" : "does not respond",
@@ -113,6 +143,12 @@ check_brokers(struct report *report, const struct bus_cluster *cluster)
             add_problem(report, true,
                 "broker %d is running, but fenced until it reaches the controller and has caught "
                 "up with the metadata. If this lasts, see its log.",
+                broker.id);
+        if (broker.is_draining && !broker.is_removing && broker.has_replica_role)
+            add_problem(report, false,
+                "broker %d takes no new replicas, and has %d left. Finish with '%s cluster remove "
+                "%d' when it has none, or undo this with '%s cluster drain --cancel %d'.",
+                broker.id, broker.replicas, report->ctl->program, broker.id, report->ctl->program,
                 broker.id);
     }
 }

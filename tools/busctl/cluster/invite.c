@@ -3,10 +3,14 @@
  */
 #include "busctl/cli/command.h"
 
-enum { OPT_USES = OPT_LONG, USES_MAX = 63 };
+enum { OPT_USES = OPT_LONG, OPT_REPLACE, OPT_FORCE, USES_MAX = 63 };
 
 static const struct opt_def options[] = {
     {OPT_USES, "uses", "N", "the number of brokers that may join with the token (default: 1)",
+        OPT_NOTHING},
+    {OPT_REPLACE, "replace", "ID", "the new broker takes the place of this one, whose disk is lost",
+        OPT_NOTHING},
+    {OPT_FORCE, "force", NULL, "with --replace: give up the records that no other broker has",
         OPT_NOTHING},
     {0},
 };
@@ -14,6 +18,7 @@ static const struct opt_def options[] = {
 static const char *const examples[] = {
     "$0 cluster invite > token",
     "$0 cluster invite --uses 2 > token",
+    "$0 cluster invite --replace 3 > token",
     NULL,
 };
 
@@ -44,20 +49,31 @@ run(struct ctl *ctl, struct opts *opts)
 {
     struct bus *bus;
     struct bus_invitation invitation;
-    int64_t uses = 1;
+    int64_t uses = 1, replaced = -1;
+    unsigned flags = 0;
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return opts->exit_code;
-        code = opts_number(opts, "--uses", 1, USES_MAX, &uses);
+        if (key == OPT_USES)
+            code = opts_number(opts, "--uses", 1, USES_MAX, &uses);
+        else if (key == OPT_REPLACE)
+            code = opts_number(opts, "--replace", 0, INT32_MAX, &replaced);
+        else
+            flags = BUS_DEPARTURE_FORCE;
     }
+    if (code == CTL_OK && replaced >= 0 && uses > 1)
+        code = ctl_usage(ctl, "only one broker can replace another: omit --uses");
+    if (code == CTL_OK && replaced < 0 && flags != 0)
+        code = ctl_usage(ctl, "--force needs --replace");
     if (code == CTL_OK)
         code = opts_expect(opts, 0, 0, "");
     if (code == CTL_OK)
         code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
         return code;
-    int rc = bus_cluster_invite(bus, (int32_t)uses, &invitation);
+    int rc = replaced < 0 ? bus_cluster_invite(bus, (int32_t)uses, &invitation)
+                          : bus_cluster_replace(bus, (int32_t)replaced, flags, &invitation);
     code = rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : print(ctl, &invitation, uses);
     bus_close(&bus);
     return code;

@@ -1,0 +1,192 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * DrainBroker and UnregisterBroker. Each commits an intention, which the controller then carries
+ * out, so neither depends on this broker or the client afterwards. What the image can decide is
+ * checked when the record is applied; what takes heartbeats is checked here.
+ */
+#include "api/admin/departure.h"
+
+#include "api/request/checks.h"
+#include "api/request/handlers.h"
+#include "api/request/proposal_iter.h"
+#include "base/err.h"
+#include "base/programs.h"
+#include "controller/controller.h"
+
+static struct quorum_member
+find_member(const struct quorum_status *status, int32_t node)
+{
+    for (size_t i = 0; i < status->member_count; i++)
+        if (status->members[i].node == node)
+            return status->members[i];
+    return (struct quorum_member){.node = node};
+}
+
+int
+departure_check_down(const struct api_request *r, int32_t node)
+{
+    const struct node_info *info = image_find_node(request_cluster(r), node);
+    struct quorum_status status;
+    controller_status(r->api->deps.controller, &status);
+    if (!info || (info->is_fenced && !find_member(&status, node).is_connected))
+        return 0;
+    return err_set(BUS_ERR_INVALID_REQUEST,
+        "broker %d is running, or has only just stopped, so it cannot be given up: drain it "
+        "without "
+        "--force, or stop it and wait until `" BUSCTL " cluster status` shows it as fenced",
+        node);
+}
+
+int
+departure_give_up(const struct api_request *r, int32_t node, struct metadata_record *record)
+{
+    int rc = departure_check_down(r, node);
+    if (rc == 0)
+        rc = controller_check(r->api->deps.controller, record);
+    *record = (struct metadata_record){.type = METADATA_NODE_LOST, .node = node};
+    return rc == -BUS_ERR_ELIGIBLE_LEADERS_NOT_AVAILABLE ? 0 : rc;
+}
+
+/* ---- DrainBroker ----------------------------------------------------------------------------- */
+
+enum { DRAIN_GIVE_UP, DRAIN_LOWER_MIN_ISR, DRAIN_COMMIT, DRAIN_STEPS };
+
+/**
+ * Makes `record` lower the min.insync.replicas of a topic that will be left with fewer replicas
+ * than that, and would then reject all writes with acks=all. Returns PROPOSAL_NONE if none is left.
+ */
+static int
+lower_min_isr(struct api_request *r, int32_t node, struct metadata_record *record)
+{
+    const struct metadata_image *image = request_cluster(r);
+    int32_t others =
+        image_replica_node_count(image) - node_accepts_replicas(image_find_node(image, node));
+    for (size_t i = 0; i < image->topic_count; i++) {
+        const struct topic_image *topic = image_topic_at(image, i);
+        if (topic->partitions[0].replica_count <= others ||
+            settings_int(&topic->settings, TOPIC_MIN_INSYNC_REPLICAS) <= others)
+            continue;
+        struct setting_change *change = arena_alloc(&r->arena, sizeof *change);
+        const char *value = arena_format(&r->arena, "%d", others);
+        if (!change || !value)
+            return -BUS_ERR_NO_MEMORY;
+        *change = (struct setting_change){"min.insync.replicas", value, SETTING_OP_SET};
+        *record = (struct metadata_record){
+            .type = METADATA_TOPIC_ALTER, .id = topic->id, .settings = change, .setting_count = 1};
+        return 0;
+    }
+    return PROPOSAL_NONE;
+}
+
+static int
+prepare_drain(struct api_request *r, int32_t step, struct metadata_record *record)
+{
+    const struct drain_broker_request *request = r->message;
+    const struct drain_broker_response *out = r->response;
+    if (out->error_code != 0 || (request->is_cancel && step != DRAIN_COMMIT) ||
+        (step == DRAIN_GIVE_UP && !request->is_forced))
+        return PROPOSAL_NONE;
+    record->type = METADATA_NODE_DRAIN;
+    record->node = request->node_id;
+    record->count = request->is_cancel          ? DRAIN_CANCEL
+                    : request->reduces_replicas ? DRAIN_START_REDUCING
+                                                : DRAIN_START;
+    int rc = check_cluster_admin(r, "drain brokers");
+    if (rc < 0 || step == DRAIN_COMMIT)
+        return rc;
+    if (step == DRAIN_GIVE_UP)
+        return departure_give_up(r, request->node_id, record);
+    rc = controller_check(r->api->deps.controller, record);
+    return rc < 0 ? rc : lower_min_isr(r, request->node_id, record);
+}
+
+static int
+finish_drain(struct api_request *r, int32_t step, int rc, const struct metadata_delta *delta)
+{
+    struct drain_broker_response *out = r->response;
+    if (rc < 0 && out->error_code == 0) {
+        out->error_code = request_error_code(r, rc);
+        out->error_message = request_error_text(r);
+    }
+    return step == DRAIN_LOWER_MIN_ISR && delta ? PROPOSAL_AGAIN : 0;
+}
+
+int
+handle_drain_broker(struct api_request *r)
+{
+    static const struct proposal_iter_ops ops = {.prepare = prepare_drain, .finish = finish_drain};
+    return proposal_iter_run(r, &(struct proposal_iter){.ops = &ops, .count = DRAIN_STEPS});
+}
+
+/* ---- UnregisterBroker ------------------------------------------------------------------------ */
+
+enum { REMOVE_COMMIT, REMOVE_AWAIT, REMOVE_STEPS };
+
+/** Fails if `node` is a voter that runs while another is down, since its vote is then needed. */
+static int
+check_voters(const struct api_request *r, int32_t node)
+{
+    struct quorum_status status;
+    controller_status(r->api->deps.controller, &status);
+    struct quorum_member leaving = find_member(&status, node);
+    for (size_t i = 0; leaving.is_voter && leaving.is_connected && i < status.member_count; i++) {
+        const struct quorum_member *other = &status.members[i];
+        if (other->is_voter && !other->is_connected)
+            return err_set(BUS_ERR_INVALID_REQUEST,
+                "broker %d is a voter, and another voter, broker %d, is down, so the quorum would "
+                "be at risk: first start, replace or remove broker %d",
+                node, other->node, other->node);
+    }
+    return 0;
+}
+
+/** Waits for the end of the removal, unless that stops this broker, which then could not respond.
+ */
+static int
+await_removal(struct api_request *r, int32_t node)
+{
+    struct controller *controller = r->api->deps.controller;
+    if (node == controller_node_id(controller) || !image_find_node(&controller->image, node))
+        return PROPOSAL_NONE;
+    if (!proposal_iter_may_wait(r))
+        return err_set(BUS_ERR_REQUEST_TIMED_OUT,
+            "broker %d has not left yet; it will when the other voters are running and can do "
+            "without it",
+            node);
+    request_wait(r, &controller->apply_waiters);
+    return PROPOSAL_WAIT;
+}
+
+static int
+prepare_remove(struct api_request *r, int32_t step, struct metadata_record *record)
+{
+    const struct unregister_broker_request *request = r->message;
+    const struct unregister_broker_response *out = r->response;
+    if (step == REMOVE_AWAIT)
+        return out->error_code != 0 ? PROPOSAL_NONE : await_removal(r, request->broker_id);
+    record->type = METADATA_NODE_REMOVE;
+    record->node = request->broker_id;
+    record->count = REMOVAL_BEGIN;
+    int rc = check_cluster_admin(r, "unregister brokers");
+    return rc < 0 ? rc : check_voters(r, request->broker_id);
+}
+
+static int
+finish_remove(struct api_request *r, int32_t step, int rc, const struct metadata_delta *delta)
+{
+    struct unregister_broker_response *out = r->response;
+    (void)step;
+    (void)delta;
+    if (rc < 0 && out->error_code == 0) {
+        out->error_code = request_error_code(r, rc);
+        out->error_message = request_error_text(r);
+    }
+    return 0;
+}
+
+int
+handle_unregister_broker(struct api_request *r)
+{
+    static const struct proposal_iter_ops ops = {
+        .prepare = prepare_remove, .finish = finish_remove};
+    return proposal_iter_run(r, &(struct proposal_iter){.ops = &ops, .count = REMOVE_STEPS});
+}
