@@ -19,10 +19,11 @@ on_metadata_change(void *context, const struct metadata_delta *delta)
     switch (delta->type) {
     case METADATA_TOPIC_DELETE:
         log_cache_delete_topic(&broker->cache, delta->topic);
-        trackers_delete_topic(broker->trackers, delta->topic);
+        trackers_delete(broker->trackers, delta->topic, 0, delta->topic->partition_count);
         return;
     case METADATA_TOPIC_ALTER:
     case METADATA_TOPIC_ADD_REPLICAS:
+    case METADATA_PARTITION_REASSIGN:
         log_cache_configure(&broker->cache, delta->topic);
         api_reauthorize(broker->api);
         return;
@@ -116,6 +117,7 @@ open_replication(struct broker *broker, const struct broker_options *options)
         .tasks = broker->tasks,
         .controller = options->api.controller,
         .cache = &broker->cache,
+        .trackers = broker->trackers,
     };
     return replication_new(&replication, &broker->replication);
 }

@@ -196,6 +196,10 @@ libbusd_la_SOURCES += \
 	busd/metadata/pending_deletion.h \
 	busd/metadata/placement.c \
 	busd/metadata/placement.h \
+	busd/metadata/planner.c \
+	busd/metadata/planner.h \
+	busd/metadata/reassignment.c \
+	busd/metadata/reassignment.h \
 	busd/metadata/record.c \
 	busd/metadata/record.h
 
@@ -224,6 +228,7 @@ libbusd_la_SOURCES += \
 
 libbusd_la_SOURCES += \
 	busd/controller/apply.c \
+	busd/controller/balancer.c \
 	busd/controller/controller.c \
 	busd/controller/controller.h \
 	busd/controller/controller_internal.h \
@@ -267,7 +272,8 @@ libbusd_la_SOURCES += \
 	busd/replication/replica.h \
 	busd/replication/replication.c \
 	busd/replication/replication.h \
-	busd/replication/roles.c
+	busd/replication/roles.c \
+	busd/replication/throttle.c
 
 libbusd_la_SOURCES += \
 	busd/coordinator/offsets/cache.c \
@@ -375,6 +381,7 @@ libbusd_la_SOURCES += \
 	busd/api/admin/partition_info.h \
 	busd/api/admin/quorum.c \
 	busd/api/admin/reassign.c \
+	busd/api/admin/rebalance.c \
 	busd/api/admin/recover_cluster.c
 
 libbusd_la_SOURCES += \

@@ -260,6 +260,7 @@ libclient_la_SOURCES += \
 	libbus/admin/invite.c \
 	libbus/admin/list_offsets.c \
 	libbus/admin/log_dirs.c \
+	libbus/admin/rebalance.c \
 	libbus/admin/topics.c \
 	libbus/admin/users.c
 

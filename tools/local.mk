@@ -28,6 +28,8 @@ libbusctl_la_SOURCES += \
 	tools/busctl/cli/context.h \
 	tools/busctl/cli/interrupt.c \
 	tools/busctl/cli/interrupt.h \
+	tools/busctl/cli/moves.c \
+	tools/busctl/cli/moves.h \
 	tools/busctl/cli/number.c \
 	tools/busctl/cli/number.h \
 	tools/busctl/cli/offset_spec.c \
@@ -121,6 +123,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/cluster/cluster_status.c \
 	tools/busctl/cluster/departure.c \
 	tools/busctl/cluster/invite.c \
+	tools/busctl/cluster/rebalance.c \
 	tools/busctl/cluster/recover.c \
 	tools/busctl/cluster/status.c
 

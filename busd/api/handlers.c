@@ -63,6 +63,7 @@ const struct handler_entry handler_table[] = {
     {API_ATTACH_BROKER, handle_attach_broker},
     {API_CLUSTER_STATUS, handle_cluster_status},
     {API_INVITE_BROKER, handle_invite_broker},
+    {API_REBALANCE, handle_rebalance},
     {API_DRAIN_BROKER, handle_drain_broker},
     {API_REPLACE_BROKER, handle_replace_broker},
     {API_RECOVER_CLUSTER, handle_recover_cluster},

@@ -46,7 +46,9 @@ setting_is_shared(unsigned broker_id)
 {
     return broker_id >= setting_table_topic.parent_first || broker_id == BROKER_SUPER_USERS ||
            broker_id == BROKER_ALLOW_EVERYONE_IF_NO_ACL_FOUND ||
-           broker_id == BROKER_DELETE_TOPIC_ENABLE || broker_id == BROKER_CLUSTER_VOTERS;
+           broker_id == BROKER_DELETE_TOPIC_ENABLE || broker_id == BROKER_CLUSTER_VOTERS ||
+           broker_id == BROKER_CLUSTER_AUTO_REBALANCE ||
+           broker_id == BROKER_CLUSTER_REBALANCE_BYTES_PER_SECOND;
 }
 
 void

@@ -169,6 +169,7 @@ run(void *context)
         rc = -BUS_ERR_INVALID_CONFIG;
     if (rc < 0 && rc != -BUS_ERR_NO_MEMORY && controller->on_failure)
         controller->on_failure(controller->failure_context, rc);
+    balancer_run(controller);
     int64_t now_ms = controller_now_ms(controller);
     int64_t deadline_ms = earlier(local_node_register(controller), proposal_expire_all(controller));
     if (rc < 0)

@@ -56,6 +56,12 @@ struct controller {
         bool is_wanted, is_pending, is_done;
         int64_t retry_ms; /* 0 unless the last attempt failed */
     } registration;
+    struct balancer {
+        int64_t planned_index; /* of the image that needed no further moves */
+        int64_t retry_ms;      /* no plan is made before this time */
+        int pending;           /* proposals */
+        bool logged_error;
+    } balancer;
     bool is_leaving;
     int64_t producer_ids_left; /* of those that are reserved */
 };

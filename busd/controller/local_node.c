@@ -67,7 +67,7 @@ is_current(const struct controller *controller, const struct node_info *node)
            node->boots == controller->image.local_boots &&
            memcmp(a->key, b->key, sizeof a->key) == 0 && strcmp(a->host, b->host) == 0 &&
            a->port == b->port && strcmp(a->listeners, b->listeners) == 0 &&
-           a->omitted_roles == b->omitted_roles;
+           strcmp(a->rack, b->rack) == 0 && a->omitted_roles == b->omitted_roles;
 }
 
 static void
@@ -122,6 +122,8 @@ void
 controller_register(struct controller *controller, const struct node_addresses *addresses)
 {
     controller->registration.addresses = *addresses;
+    snprintf(controller->registration.addresses.rack, sizeof addresses->rack, "%s",
+        settings_text(&controller->image.settings, BROKER_BROKER_RACK));
     controller->registration.addresses.omitted_roles = controller_omitted_roles(controller);
     controller->registration.is_wanted = true;
     controller_wake(controller);

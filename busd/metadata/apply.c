@@ -10,6 +10,7 @@
 #include "metadata/election.h"
 #include "metadata/image_internal.h"
 #include "metadata/placement.h"
+#include "metadata/reassignment.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -111,8 +112,8 @@ check_replicas(const struct metadata_image *image, const struct replica_assignme
     return 0;
 }
 
-static int
-check_factor(const struct metadata_image *image, int32_t factor)
+int
+image_check_factor(const struct metadata_image *image, int32_t factor)
 {
     if (factor < 1 || factor > CLUSTER_REPLICAS_MAX)
         return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
@@ -182,10 +183,11 @@ copy_assignments(const struct metadata_image *image, const struct metadata_recor
         struct partition_info *partition = &topic->partitions[(size_t)first + i];
         partition->replica_count = replicas->count;
         memcpy(partition->replicas, replicas->nodes, (size_t)replicas->count * sizeof(int32_t));
-        if (replicas->count != topic->partitions[0].replica_count)
+        int32_t factor = reassignment_result(&topic->partitions[0]).count;
+        if (replicas->count != factor)
             return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
                 "all partitions of a topic must have the same number of replicas, here %" PRId32,
-                topic->partitions[0].replica_count);
+                factor);
     }
     return 0;
 }
@@ -211,22 +213,21 @@ assign_replicas(const struct metadata_image *image, const struct metadata_record
     MUST(first >= 0 && first < topic->partition_count);
     int32_t brokers = image_replica_node_count(image);
     int32_t factor = record->factor != 0 ? record->factor
-                     : first > 0         ? topic->partitions[0].replica_count
+                     : first > 0         ? reassignment_result(&topic->partitions[0]).count
                      : brokers < 3       ? brokers
                                          : 3;
     int rc;
     if (record->assignment_count > 0 || record->replicas.count != 0)
         rc = copy_assignments(image, record, topic, first);
-    else if ((rc = check_factor(image, factor)) == 0)
+    else if ((rc = image_check_factor(image, factor)) == 0)
         rc = placement_spread(image, topic->partitions, first, topic->partition_count, factor);
     for (int32_t i = first; rc == 0 && i < topic->partition_count; i++)
         start_partition(image, &topic->partitions[i]);
     return rc;
 }
 
-/** With three replicas, acks=all needs two of them, unless the operator has decided otherwise. */
-static int
-set_default_min_isr(struct settings *settings, int32_t factor)
+int
+topic_set_default_min_isr(struct settings *settings, int32_t factor)
 {
     if (factor < 3 || settings_source(settings, TOPIC_MIN_INSYNC_REPLICAS) != SETTING_FROM_DEFAULT)
         return 0;
@@ -259,7 +260,8 @@ prepare_create(struct metadata_image *image, const struct metadata_record *recor
     if (rc == 0)
         rc = apply_setting_changes(&delta->next->settings, record, true);
     if (rc == 0)
-        rc = set_default_min_isr(&delta->next->settings, delta->next->partitions[0].replica_count);
+        rc = topic_set_default_min_isr(
+            &delta->next->settings, delta->next->partitions[0].replica_count);
     return rc;
 }
 
@@ -318,7 +320,7 @@ prepare_add_replicas(struct metadata_image *image, const struct metadata_record 
 {
     int rc = find_topic(image, record, delta);
     if (rc == 0)
-        rc = check_factor(image, record->factor);
+        rc = image_check_factor(image, record->factor);
     if (rc < 0)
         return rc;
     struct topic_image *topic = delta->topic;
@@ -341,7 +343,28 @@ prepare_add_replicas(struct metadata_image *image, const struct metadata_record 
         partition->leader_epoch++;
         partition->partition_epoch++;
     }
-    return rc < 0 ? rc : set_default_min_isr(&delta->next->settings, record->factor);
+    return rc < 0 ? rc : topic_set_default_min_isr(&delta->next->settings, record->factor);
+}
+
+static int
+prepare_reassign(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
+{
+    int rc = find_topic(image, record, delta);
+    if (rc == 0)
+        rc = copy_topic(image, delta, delta->topic->partition_count);
+    if (rc < 0)
+        return rc;
+    struct partition_info *partitions = election_edit(delta, delta->topic);
+    return partitions ? reassignment_prepare(record, delta, partitions) : err_no_memory();
+}
+
+static int
+prepare_elect(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
+{
+    int rc = find_topic(image, record, delta);
+    return rc < 0 ? rc : election_force(image, record, delta);
 }
 
 static int
@@ -403,6 +426,10 @@ prepare_record(struct metadata_image *image, const struct metadata_record *recor
         return prepare_broker(image, record, delta);
     case METADATA_TOPIC_ADD_REPLICAS:
         return prepare_add_replicas(image, record, delta);
+    case METADATA_PARTITION_REASSIGN:
+        return prepare_reassign(image, record, delta);
+    case METADATA_PARTITION_ELECT:
+        return prepare_elect(image, record, delta);
     case METADATA_NODE_INVITE:
         return prepare_invite(image, record, delta);
     case METADATA_NODE_REGISTER:
@@ -412,6 +439,7 @@ prepare_record(struct metadata_image *image, const struct metadata_record *recor
     case METADATA_NODE_DRAIN:
     case METADATA_NODE_REMOVE:
     case METADATA_NODE_LOST:
+    case METADATA_NODE_BALANCED:
     case METADATA_PARTITION_CHANGE:
     case METADATA_REPLICA_LOST:
         return node_prepare(image, record, delta);
@@ -473,6 +501,7 @@ image_commit(struct metadata_image *image, struct metadata_delta *delta)
         break;
     case METADATA_TOPIC_ALTER:
     case METADATA_TOPIC_ADD_REPLICAS:
+    case METADATA_PARTITION_REASSIGN:
         settings_swap(&delta->topic->settings, &delta->next->settings);
         break;
     case METADATA_BROKER_ALTER:

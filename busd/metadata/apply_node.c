@@ -7,6 +7,7 @@
 #include "base/programs.h"
 #include "metadata/election.h"
 #include "metadata/image_internal.h"
+#include "metadata/reassignment.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -144,8 +145,9 @@ check_room(const struct metadata_image *image, const struct node_info *node, boo
             continue;
         for (int32_t i = 0; i < topic->partition_count; i++) {
             const struct partition_info *p = &topic->partitions[i];
-            int32_t factor = p->replica_count - p->adding_count;
-            if (!nodes_contain(p->replicas, p->replica_count, node->id))
+            struct replica_assignment replicas = reassignment_result(p);
+            int32_t factor = replicas.count;
+            if (!nodes_contain(replicas.nodes, factor, node->id))
                 continue;
             if (factor == CLUSTER_REPLICAS_MAX && factor <= others)
                 return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
@@ -416,6 +418,7 @@ prepare_join(struct metadata_image *image, const struct metadata_record *record,
     delta->admission->invitations[invitation - image->admission.invitations].uses_left--;
     delta->node->addresses = *joiner;
     delta->node->is_fenced = true;
+    delta->node->is_new = !old;
     return 0;
 }
 
@@ -440,6 +443,10 @@ node_prepare(struct metadata_image *image, const struct metadata_record *record,
     int rc = edit_node(delta, old);
     if (rc < 0)
         return rc;
+    if (record->type == METADATA_NODE_BALANCED) {
+        delta->node->is_new = false;
+        return 0;
+    }
     if (record->type == METADATA_REPLICA_LOST) {
         delta->node->epoch++;
         return election_change(image, record, delta);

@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "metadata/image_internal.h"
+#include "metadata/reassignment.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -17,6 +18,7 @@ struct election {
     const struct node_info *node; /* the node that the record is about, in its new state, or NULL */
     struct settings settings;     /* a shallow copy of the topic's new settings */
     bool has_rebooted;
+    bool is_forced; /* the operator has asked for an unclean election */
     int32_t epochs;
 };
 
@@ -103,7 +105,8 @@ elect(const struct election *e, struct partition_info *p)
     replica_set leader = first_of(isr_of(p) & unfenced);
     if (!leader && (leader = first_of(eligible_of(p) & unfenced)))
         set_isr(e, p, leader, 0);
-    if (!leader && settings_bool(&e->settings, TOPIC_UNCLEAN_LEADER_ELECTION_ENABLE) &&
+    if (!leader &&
+        (e->is_forced || settings_bool(&e->settings, TOPIC_UNCLEAN_LEADER_ELECTION_ENABLE)) &&
         (leader = first_of(unfenced & ~set_of(p, p->adding, p->adding_count))))
         set_isr(e, p, leader, ~leader);
     int32_t node = leader ? p->replicas[__builtin_ctz(leader)] : -1;
@@ -194,6 +197,8 @@ start_elsewhere(const struct election *e, struct partition_info *p)
         return;
     p->replicas[__builtin_ctz(set_of(p, &e->node->id, 1))] = p->isr[0] = best->id;
     p->leader = p->replica_count == 1 ? best->id : -1;
+    p->target = (struct replica_assignment){0};
+    p->original_count = 0;
 }
 
 /** Handles the loss of e->node's whole log. Any other replica is better than an empty one. */
@@ -218,7 +223,10 @@ discard(const struct election *e, struct partition_info *p)
     elect(e, p);
 }
 
-/** Applies a leader's change, unless it would add or elect a replica that must not be. */
+/**
+ * Applies a leader's change, unless it would add or elect a replica that must not be. One that
+ * keeps the ISR is a handover, for which appends have stopped, so it may complete a reassignment.
+ */
 static void
 change_isr(const struct election *e, struct partition_info *p, const struct partition_change *c)
 {
@@ -231,9 +239,13 @@ change_isr(const struct election *e, struct partition_info *p, const struct part
         if (!nodes_contain(p->isr, p->isr_count, c->isr.nodes[i]) &&
             image_find_node(e->image, c->isr.nodes[i])->epoch != c->node_epochs[i])
             return;
+    bool completes = isr == isr_of(p) &&
+                     c->leader == reassignment_next_leader(p, partition_min_isr(&e->settings, p));
     set_isr(e, p, isr, 0);
-    p->leader_epoch += c->leader != p->leader;
+    p->leader_epoch += completes || c->leader != p->leader;
     p->leader = c->leader;
+    if (completes)
+        reassignment_complete(p);
 }
 
 /* ---- records --------------------------------------------------------------------------------- */
@@ -315,6 +327,24 @@ election_discard(struct metadata_image *image, struct metadata_delta *delta)
 }
 
 int
+election_force(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
+{
+    struct election e = {.image = image, .settings = delta->topic->settings, .is_forced = true};
+    struct partition_info *partitions = election_edit(delta, delta->topic);
+    if (!partitions)
+        return err_no_memory();
+    for (size_t i = 0; i < record->partition_count; i++) {
+        int32_t index = record->partitions[i].partition;
+        if (!image_find_partition(delta->topic, index))
+            continue;
+        elect(&e, &partitions[index]);
+        partitions[index].partition_epoch++;
+    }
+    return 0;
+}
+
+int
 election_change(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
 {
@@ -330,9 +360,11 @@ election_change(struct metadata_image *image, const struct metadata_record *reco
             return err_no_memory();
         struct partition_info *p = &partitions[change->partition];
         struct election e = {.image = image, .node = delta->node, .settings = topic->settings};
-        if (record->type == METADATA_REPLICA_LOST)
+        /* If the partition has become unreplicated meanwhile, its broker counts the loss itself. */
+        if (record->type == METADATA_REPLICA_LOST && p->replica_count > 1)
             lose(&e, p, false);
-        else if (p->leader == record->node && p->partition_epoch == change->partition_epoch)
+        else if (record->type == METADATA_PARTITION_CHANGE && p->leader == record->node &&
+                 p->partition_epoch == change->partition_epoch)
             change_isr(&e, p, change);
         else
             continue;

@@ -32,6 +32,10 @@ int election_register(
  */
 int election_discard(struct metadata_image *image, struct metadata_delta *delta);
 
+/** Applies a PARTITION_ELECT to delta->topic. A partition may remain without a leader. */
+int election_force(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta);
+
 /** Applies a PARTITION_CHANGE or a REPLICA_LOST. Partitions that do not exist are ignored. */
 int election_change(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta);

@@ -248,6 +248,18 @@ nodes_contain(const int32_t *nodes, int32_t count, int32_t node)
     return false;
 }
 
+bool
+nodes_share_rack(const struct node_info *a, const struct node_info *b)
+{
+    return strcmp(a->addresses.rack, b->addresses.rack) == 0;
+}
+
+bool
+image_has_local_replica(const struct metadata_image *image, const struct partition_info *partition)
+{
+    return nodes_contain(partition->replicas, partition->replica_count, image->local_node);
+}
+
 int32_t
 image_leader(const struct metadata_image *image, const struct partition_info *partition)
 {

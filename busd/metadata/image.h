@@ -31,6 +31,10 @@ struct partition_info {
      * committed records (KIP-966). */
     int32_t eligible[CLUSTER_REPLICAS_MAX];
     int32_t adding[CLUSTER_REPLICAS_MAX]; /* new replicas that have never been in sync */
+    /* During a reassignment, the replicas that it ends with; otherwise empty. `replicas` then
+     * begins with the `original_count` old ones. See reassignment.h. */
+    struct replica_assignment target;
+    int32_t original_count;
 };
 
 /** Returns true if `node` is among the first `count` of `nodes`. */
@@ -56,8 +60,12 @@ struct node_info {
     bool is_draining; /* its replicas are being moved to other brokers, and it gets no new ones */
     bool is_removing; /* it is drained, and leaves the cluster once it has no vote */
     bool is_lost;     /* its key is revoked: it stays fenced until it is replaced or removed */
+    bool is_new;      /* it has joined, and the controller has yet to move replicas to it */
     struct node_addresses addresses;
 };
+
+/** Returns true if two brokers have the same broker.rack, or neither has one. */
+bool nodes_share_rack(const struct node_info *a, const struct node_info *b);
 
 /** Returns true if the node.roles of a broker include `role`. */
 bool node_has_role(const struct node_info *node, enum node_role role);
@@ -181,6 +189,10 @@ int32_t image_count_replicas(const struct metadata_image *image, int32_t node);
 /** Returns true if `node` has the only replica that is known to hold all committed records. */
 bool partition_depends_on(const struct partition_info *partition, int32_t node);
 
+/** Returns true if this broker has a replica of the partition. */
+bool image_has_local_replica(
+    const struct metadata_image *image, const struct partition_info *partition);
+
 /** Returns true for the name of an internal topic, such as "__consumer_offsets". */
 bool topic_name_is_internal(const char *name);
 
@@ -234,7 +246,8 @@ struct metadata_delta {
  * POLICY_VIOLATION (partitions.max, acls.max, users.max), INVALID_REQUEST, UNACCEPTABLE_CREDENTIAL,
  * RESOURCE_NOT_FOUND, DUPLICATE_RESOURCE, CLUSTER_AUTHORIZATION_FAILED (a used or expired
  * invitation), BROKER_ID_NOT_REGISTERED, ELIGIBLE_LEADERS_NOT_AVAILABLE (records would be lost with
- * a broker) or NO_MEMORY. All but the last depend only on the record and the replicated state.
+ * a broker), UNKNOWN_TOPIC_OR_PARTITION or NO_MEMORY. All but the last depend only on the record
+ * and the replicated state.
  */
 int image_prepare(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta);

@@ -29,7 +29,7 @@ enum entry_kind {
 enum { ENTRY_ARENA_BYTES_MAX = 1 << 20 };
 
 /** The bits of NODE_TAG_STATE. These values are stored on disk. */
-enum { STATE_DRAINING = 1, STATE_REMOVING = 2, STATE_LOST = 4, STATES_ALL = 7 };
+enum { STATE_DRAINING = 1, STATE_REMOVING = 2, STATE_LOST = 4, STATE_NEW = 8, STATES_ALL = 15 };
 
 /* ---- encoding -------------------------------------------------------------------------------- */
 
@@ -105,6 +105,13 @@ emit_topic(struct encoder *e, const struct topic_image *topic, const struct part
         pack_nodes(out, p->adding, p->adding_count);
     }
     put_settings(out, &topic->settings);
+    for (int32_t i = 0; i < topic->partition_count; i++) {
+        if (all[i].target.count == 0)
+            continue;
+        pack_i32(out, i);
+        pack_u8(out, (unsigned)all[i].original_count);
+        pack_nodes(out, all[i].target.nodes, all[i].target.count);
+    }
     emit(e, ENTRY_TOPIC, &topic->id, sizeof topic->id);
 }
 
@@ -135,7 +142,8 @@ emit_node(struct encoder *e, const struct node_info *node)
     pack_addresses(out, &node->addresses);
     pack_node_tags(out, &node->addresses);
     unsigned state = (node->is_draining ? STATE_DRAINING : 0U) |
-                     (node->is_removing ? STATE_REMOVING : 0U) | (node->is_lost ? STATE_LOST : 0U);
+                     (node->is_removing ? STATE_REMOVING : 0U) | (node->is_lost ? STATE_LOST : 0U) |
+                     (node->is_new ? STATE_NEW : 0U);
     if (state != 0) {
         pack_u8(out, NODE_TAG_STATE);
         pack_u8(out, state);
@@ -330,6 +338,26 @@ get_partition(const struct metadata_image *image, const struct image_entry *entr
         p->leader_epoch += image_find_node(image, p->replicas[0])->boots;
 }
 
+/** Reads the reassignments in progress, which fill the rest of the entry. */
+static void
+get_reassignments(struct unpack *in, struct topic_image *topic)
+{
+    for (int32_t last = -1; !in->bad && in->at < in->end;) {
+        int32_t index = unpack_i32(in);
+        in->bad = in->bad || index <= last || index >= topic->partition_count;
+        if (in->bad)
+            return;
+        struct partition_info *p = &topic->partitions[last = index];
+        p->original_count = (int32_t)unpack_u8(in);
+        p->target.count = unpack_nodes(in, p->target.nodes);
+        in->bad |= p->original_count < 1 || p->original_count > p->replica_count;
+        in->bad |= p->target.count < 1;
+        for (int32_t i = 0; i < p->target.count; i++)
+            in->bad |= !nodes_contain(p->replicas, p->replica_count, p->target.nodes[i]) ||
+                       nodes_contain(p->target.nodes, i, p->target.nodes[i]);
+    }
+}
+
 static int
 load_topic(struct metadata_image *image, const struct image_entry *entry, struct unpack *in,
     struct arena *arena)
@@ -352,6 +380,7 @@ load_topic(struct metadata_image *image, const struct image_entry *entry, struct
     for (int32_t i = 0; i < count; i++)
         get_partition(image, entry, in, &topic->partitions[i]);
     int rc = get_settings(in, &topic->settings, arena);
+    get_reassignments(in, topic);
     if (rc == 0 && (in->bad || in->at != in->end))
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt entry for topic \"%s\"", name);
     if (rc < 0)
@@ -381,6 +410,7 @@ load_node(struct metadata_image *image, const struct image_entry *entry, struct 
         node.is_draining = state & STATE_DRAINING;
         node.is_removing = state & STATE_REMOVING;
         node.is_lost = state & STATE_LOST;
+        node.is_new = state & STATE_NEW;
         in->bad = in->bad || state > STATES_ALL;
     }
     node.id = entry->key_bytes == 5 ? bytes_get_i32(entry->key + 1) : -1;

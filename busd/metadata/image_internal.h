@@ -38,6 +38,15 @@ void image_remove_node(struct metadata_image *image, int32_t id);
 /** Replaces the admission state, which also decides where shared settings come from. */
 void image_set_admission(struct metadata_image *image, const struct admission *admission);
 
+/** Checks that the brokers suffice for a factor. Returns 0 or INVALID_REPLICATION_FACTOR. */
+int image_check_factor(const struct metadata_image *image, int32_t factor);
+
+/**
+ * Makes acks=all need two replicas of three or more, unless the operator has decided otherwise.
+ * Returns 0 or NO_MEMORY.
+ */
+int topic_set_default_min_isr(struct settings *settings, int32_t factor);
+
 /** Like image_min_isr(), for a topic with these settings. */
 int32_t partition_min_isr(const struct settings *settings, const struct partition_info *partition);
 

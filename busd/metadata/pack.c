@@ -171,6 +171,11 @@ pack_node_tags(struct buf *out, const struct node_addresses *addresses)
         pack_u8(out, NODE_TAG_ROLES);
         pack_u8(out, addresses->omitted_roles);
     }
+    if (addresses->rack[0] != '\0') {
+        pack_u8(out, NODE_TAG_RACK);
+        pack_u8(out, (unsigned)strlen(addresses->rack));
+        buf_put(out, addresses->rack, strlen(addresses->rack));
+    }
 }
 
 void
@@ -180,5 +185,11 @@ unpack_node_tags(struct unpack *in, struct node_addresses *addresses)
         addresses->omitted_roles = (uint8_t)unpack_u8(in);
         if (addresses->omitted_roles == 0 || addresses->omitted_roles > NODE_ROLES_ALL)
             in->bad = true;
+    }
+    if (unpack_tag(in, NODE_TAG_RACK)) {
+        size_t n = unpack_u8(in);
+        in->bad = in->bad || n == 0 || n > CLUSTER_RACK_BYTES_MAX;
+        unpack_copy(in, addresses->rack, n);
+        in->bad = in->bad || strlen(addresses->rack) != n;
     }
 }

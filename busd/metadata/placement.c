@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Greedy placement: each new replica goes to the least loaded broker that does not have one.
+ * Greedy placement: each new replica goes to the least loaded broker that does not have one, in a
+ * rack that has the fewest of that partition.
  */
 #include "metadata/placement.h"
 
 #include "base/check.h"
 #include "base/err.h"
+#include "metadata/reassignment.h"
 
 #include <stdlib.h>
 
@@ -34,14 +36,25 @@ static void
 count_replicas(const struct metadata_image *image, struct load *load,
     const struct partition_info *p, int32_t from)
 {
-    for (int32_t i = from; i < p->replica_count; i++) {
-        size_t node = index_of(image, p->replicas[i]);
+    struct replica_assignment replicas = reassignment_result(p);
+    for (int32_t i = from; i < replicas.count; i++) {
+        size_t node = index_of(image, replicas.nodes[i]);
         load->replicas[node]++;
         if (i == 0)
             load->leaders[node]++;
         if (i == 1)
-            load->successors[index_of(image, p->replicas[0])][node]++;
+            load->successors[index_of(image, replicas.nodes[0])][node]++;
     }
+}
+
+static int32_t
+count_in_rack(const struct placement *s, const struct partition_info *p, size_t node)
+{
+    int32_t count = 0;
+    for (int32_t i = 0; i < p->replica_count; i++)
+        count +=
+            nodes_share_rack(image_find_node(s->image, p->replicas[i]), &s->image->nodes[node]);
+    return count;
 }
 
 /** Returns true if broker `a` is a better choice than `b` for the partition's next replica. */
@@ -51,6 +64,8 @@ is_better(const struct placement *s, const struct partition_info *p, size_t a, s
     const struct node_info *nodes = s->image->nodes;
     if (nodes[a].is_fenced != nodes[b].is_fenced)
         return nodes[b].is_fenced;
+    if (!nodes_share_rack(&nodes[a], &nodes[b]) && count_in_rack(s, p, a) != count_in_rack(s, p, b))
+        return count_in_rack(s, p, a) < count_in_rack(s, p, b);
     const int32_t *criteria[3] = {s->topic.replicas, s->cluster.replicas, s->cluster.leaders};
     if (p->replica_count == 0) {
         criteria[0] = s->topic.leaders;

@@ -30,11 +30,14 @@ enum metadata_record_type {
     METADATA_NODE_UNFENCE = 16,
     METADATA_PARTITION_CHANGE = 17,   /* a leader changes the ISR, or hands over */
     METADATA_REPLICA_LOST = 18,       /* replicas lost records, or cannot store any more */
-    METADATA_TOPIC_ADD_REPLICAS = 19, /* raises the replication factor */
+    METADATA_TOPIC_ADD_REPLICAS = 19, /* only in older logs; see PARTITION_REASSIGN */
     METADATA_NODE_DRAIN = 20,
     METADATA_NODE_REMOVE = 21,
-    METADATA_NODE_LOST = 22, /* the operator has given up a broker and its data */
-    METADATA_TYPE_LAST = METADATA_NODE_LOST,
+    METADATA_NODE_LOST = 22,          /* the operator has given up a broker and its data */
+    METADATA_PARTITION_REASSIGN = 23, /* starts, changes or cancels reassignments in one topic */
+    METADATA_PARTITION_ELECT = 24,    /* an unclean election on request */
+    METADATA_NODE_BALANCED = 25,      /* a new broker has been assigned its share of the replicas */
+    METADATA_TYPE_LAST = METADATA_NODE_BALANCED,
     /* Not a record. Listeners get it after a snapshot was installed: anything may have changed. */
     METADATA_SNAPSHOT = 255,
 };
@@ -50,6 +53,7 @@ enum {
     CLUSTER_NODES_MAX = 64,              /* brokers */
     CLUSTER_HOST_BYTES_MAX = 255,        /* host name of a node */
     CLUSTER_LISTENERS_BYTES_MAX = 2047,  /* advertised listeners of a node */
+    CLUSTER_RACK_BYTES_MAX = 63,         /* broker.rack */
     CLUSTER_KEY_BYTES = 32,              /* SHA-256 of a public key */
     CLUSTER_NODE_ID_MAX = 1000000,       /* same limit as node.id */
     CLUSTER_BOOTS_MAX = 100000000,       /* reboots of a node; added to leader epochs */
@@ -94,6 +98,7 @@ struct node_addresses {
     /* Its advertised listeners for Kafka clients: PROTOCOL://HOST:PORT, separated by commas. */
     char listeners[CLUSTER_LISTENERS_BYTES_MAX + 1];
     uint8_t omitted_roles; /* the bits of enum node_role that its node.roles lacks */
+    char rack[CLUSTER_RACK_BYTES_MAX + 1]; /* its broker.rack */
 };
 
 /**
@@ -102,6 +107,9 @@ struct node_addresses {
  * A change whose partition epoch is out of date is ignored. Any other raises the partition epoch,
  * even if it is refused. So a leader knows that its proposal is settled when that epoch has
  * changed.
+ *
+ * In a PARTITION_REASSIGN, `isr` is the target, or empty to cancel, and a partition epoch of -1
+ * matches any. A PARTITION_ELECT uses only `partition`. Both name their topic in the record.
  */
 struct partition_change {
     struct uuid topic_id;
@@ -146,7 +154,7 @@ struct metadata_record {
     const struct node_addresses *addresses;    /* NODE_REGISTER, NODE_JOIN */
     uint8_t invitation[CLUSTER_KEY_BYTES];     /* NODE_INVITE, NODE_JOIN: the one-time key */
     int64_t time_ms; /* wall clock. NODE_INVITE: the expiry. NODE_JOIN: the current time. */
-    const struct partition_change *partitions; /* PARTITION_CHANGE, REPLICA_LOST */
+    const struct partition_change *partitions; /* PARTITION_*, REPLICA_LOST */
     size_t partition_count;
 };
 

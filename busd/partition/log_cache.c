@@ -276,9 +276,9 @@ log_cache_get(struct log_cache *cache, const struct topic_image *topic, int32_t 
         return 0;
     }
     /* The broker that recreated the topic has waited only for its own files. */
-    if (topic_deletions_contain(&cache->deletions, topic->name))
+    if (topic_deletions_contain(&cache->deletions, topic->name, partition))
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
-            "topic %s partition %d: the files of the previous topic of this name are still being "
+            "topic %s partition %d: the files of a previous topic or replica are still being "
             "deleted; try again",
             topic->name, partition);
     int rc = evict_if_full(cache);
@@ -351,12 +351,12 @@ hand_over_to_deletion(struct cached_log *log)
 }
 
 static void
-delete_cached_log(struct cached_log *log, struct topic_deletion *deletion)
+delete_cached_log(struct cached_log *log, struct topic_deletion *deletion, bool has_moved)
 {
     remove_from_table(log);
     watch_item_free(&log->watch);
     log->deletion = deletion;
-    log_mark_deleted(log->log);
+    log_mark_deleted(log->log, has_moved);
     if (log->flush.running) {
         topic_deletion_expect(deletion, 1);
         return;
@@ -375,10 +375,36 @@ log_cache_delete_topic(struct log_cache *cache, const struct topic_image *topic)
     for (int32_t i = 0; i < topic->partition_count; i++) {
         struct cached_log *log = log_cache_find(cache, topic->id.b, i);
         if (log)
-            delete_cached_log(log, deletion);
+            delete_cached_log(log, deletion, false);
     }
     topic_deletion_start(deletion);
     topic_deletions_reap(&cache->deletions, 0);
+}
+
+bool
+log_cache_has_files(
+    const struct log_cache *cache, const struct topic_image *topic, int32_t partition)
+{
+    struct log_options options = options_of(cache, topic, partition);
+    return log_has_files(cache->manager, &options);
+}
+
+int
+log_cache_delete_replica(
+    struct log_cache *cache, const struct topic_image *topic, int32_t partition)
+{
+    struct topic_deletion *deletion = topic_deletion_new_moved(&cache->deletions, topic, partition);
+    if (!deletion)
+        return err_no_memory();
+    struct cached_log *log = log_cache_find(cache, topic->id.b, partition);
+    struct log_options options = options_of(cache, topic, partition);
+    if (log)
+        delete_cached_log(log, deletion, true);
+    else /* before the lease is renewed; the deletion tries again, and reports a failure */
+        (void)log_fence_moved(cache->manager, &options);
+    topic_deletion_start(deletion);
+    topic_deletions_reap(&cache->deletions, 0);
+    return 0;
 }
 
 /* ---- flushes -------------------------------------------------------------------------------- */

@@ -121,11 +121,19 @@ void log_cache_unpin(struct cached_log *log);
 /** Applies the effective settings to the open logs of `topic`, or of all topics if it is NULL. */
 void log_cache_configure(struct log_cache *cache, const struct topic_image *topic);
 
-/** Returns true if the log is usable, that is, its topic has not been deleted. */
+/** Returns true if the log is usable, that is, neither its topic nor this replica is deleted. */
 bool log_cache_is_live(const struct cached_log *log);
 
 /** Ends all partitions of a deleted topic and schedules the deletion of their files. */
 void log_cache_delete_topic(struct log_cache *cache, const struct topic_image *topic);
+
+/** Returns true if a partition may have files on this broker. Blocks: for disk I/O. */
+bool log_cache_has_files(
+    const struct log_cache *cache, const struct topic_image *topic, int32_t partition);
+
+/** Like log_cache_delete_topic(), for a replica that has moved away. Returns 0 or NO_MEMORY. */
+int log_cache_delete_replica(
+    struct log_cache *cache, const struct topic_image *topic, int32_t partition);
 
 /** Returns true if acks=all requires the log's records to be on stable storage. */
 bool log_cache_flushes_on_ack(const struct cached_log *log);

@@ -303,14 +303,14 @@ tracker_save(struct producer_trackers *trackers, struct log *log)
 /* ---- topic deletion -------------------------------------------------------------------------- */
 
 int
-trackers_delete_snapshots(struct producer_trackers *trackers, const struct topic_image *topic)
+trackers_delete_snapshots(struct producer_trackers *trackers, const struct topic_image *topic,
+    int32_t first, size_t count)
 {
-    size_t count = (size_t)topic->partition_count;
     uint8_t(*keys)[TRACKER_KEY_BYTES] = calloc(count, TRACKER_KEY_BYTES);
     struct metastore_entry *entries = calloc(count, sizeof *entries);
     for (size_t i = 0; keys && entries && i < count; i++) {
         memcpy(keys[i], topic->id.b, STORAGE_ID_BYTES);
-        bytes_put_i32(keys[i] + STORAGE_ID_BYTES, (int32_t)i);
+        bytes_put_i32(keys[i] + STORAGE_ID_BYTES, first + (int32_t)i);
         entries[i] = (struct metastore_entry){.key = keys[i], .key_bytes = TRACKER_KEY_BYTES};
     }
     pthread_mutex_lock(&trackers->save_lock);

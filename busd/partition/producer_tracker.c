@@ -385,7 +385,7 @@ on_scan_start(void *context, struct log *log)
     struct producer_tracker *tracker = NULL;
     struct log_bounds bounds;
     pthread_mutex_lock(&trackers->lock);
-    /* This fails for a deleted topic, because log_end() precedes trackers_delete_topic(), so no
+    /* This fails for a deleted topic, because log_end() precedes trackers_delete(), so no
      * tracker is created for it. Holding the lock also keeps the tracker from advancing past these
      * bounds. */
     int rc = log_bounds(log, &bounds);
@@ -528,16 +528,19 @@ run_task(void *context)
 }
 
 void
-trackers_delete_topic(struct producer_trackers *trackers, const struct topic_image *topic)
+trackers_delete(struct producer_trackers *trackers, const struct topic_image *topic, int32_t first,
+    int32_t count)
 {
     pthread_mutex_lock(&trackers->lock);
     for (struct producer_tracker *tracker = trackers->table, *next; tracker; tracker = next) {
         next = tracker->hh.next;
-        if (memcmp(tracker->key, topic->id.b, STORAGE_ID_BYTES) == 0)
+        int32_t partition = bytes_get_i32(tracker->key + STORAGE_ID_BYTES);
+        if (memcmp(tracker->key, topic->id.b, STORAGE_ID_BYTES) == 0 && partition >= first &&
+            partition - first < count)
             remove_tracker(trackers, tracker);
     }
     pthread_mutex_unlock(&trackers->lock);
-    if (trackers_delete_snapshots(trackers, topic) < 0)
+    if (trackers_delete_snapshots(trackers, topic, first, (size_t)count) < 0)
         trace(TRACE_WARNING,
             "cannot delete the producer state of topic %s from the metadata store: %s", topic->name,
             err_text());

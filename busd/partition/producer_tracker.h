@@ -72,9 +72,10 @@ int trackers_inspect(struct producer_trackers *trackers, struct cached_log *log,
 void trackers_configure(struct producer_trackers *trackers);
 
 /**
- * Discards the state of a deleted topic, whose logs must already have been ended. Blocks: for disk
- * I/O.
+ * Discards the state of `count` deleted partitions, whose logs must already have been ended.
+ * Blocks: for disk I/O.
  */
-void trackers_delete_topic(struct producer_trackers *trackers, const struct topic_image *topic);
+void trackers_delete(struct producer_trackers *trackers, const struct topic_image *topic,
+    int32_t first, int32_t count);
 
 #endif

@@ -115,6 +115,7 @@ int trackers_save(struct producer_trackers *trackers, bool last);
 int tracker_save(struct producer_trackers *trackers, struct log *log);
 
 /** Deletes the snapshots of a topic. Returns 0 or a negative error. */
-int trackers_delete_snapshots(struct producer_trackers *trackers, const struct topic_image *topic);
+int trackers_delete_snapshots(struct producer_trackers *trackers, const struct topic_image *topic,
+    int32_t first, size_t count);
 
 #endif

@@ -20,7 +20,8 @@ enum { RETRY_MS = 1000 };
 struct topic_deletion {
     struct topic_deletions *deletions;
     struct pending_deletion pending;
-    struct log **logs; /* owned; indexed by partition, NULL if not open */
+    struct log **logs; /* owned; one for each partition to delete, NULL if not open */
+    int32_t moved;     /* the only partition to delete, whose topic remains; otherwise -1 */
     int expected;      /* logs still to be added */
     bool running;      /* a job is pending and owns `logs` */
     bool ended;        /* under the lock: the job finished with `rc` */
@@ -33,18 +34,20 @@ struct topic_deletion {
 /* ---- deleter thread -------------------------------------------------------------------------- */
 
 static int
-delete_partition(struct topic_deletion *deletion, int32_t partition)
+delete_partition(struct topic_deletion *deletion, int32_t index)
 {
     const struct pending_deletion *pending = &deletion->pending;
-    if (deletion->logs[partition])
-        return log_delete(&deletion->logs[partition]);
+    struct log_manager *manager = deletion->deletions->manager;
+    if (deletion->logs[index])
+        return log_delete(&deletion->logs[index]);
     struct log_options options = {
         .topic = pending->topic,
-        .partition = partition,
+        .partition = deletion->moved < 0 ? index : deletion->moved,
         .flags = pending->memory ? SHM_FLAG_MEMORY : 0,
     };
     memcpy(options.topic_id, pending->id.b, sizeof options.topic_id);
-    return log_remove(deletion->deletions->manager, &options);
+    return deletion->moved < 0 ? log_remove(manager, &options)
+                               : log_remove_moved(manager, &options);
 }
 
 static int
@@ -56,7 +59,7 @@ delete_files(struct topic_deletion *deletion)
         if (failed < 0)
             rc = failed; /* continue: deleting the others may free the space we need */
     }
-    if (rc == 0)
+    if (rc == 0 && deletion->moved < 0)
         rc = controller_finish_deletion(deletion->deletions->controller, &deletion->pending.id);
     if (rc < 0 && !deletion->logged)
         trace(TRACE_ERROR, "cannot delete the files of topic %s, will retry: %s",
@@ -94,6 +97,7 @@ alloc_deletion(struct topic_deletions *deletions, const struct pending_deletion 
         .deletions = deletions,
         .pending = *pending,
         .logs = logs,
+        .moved = -1,
         .retry_ms = -1,
     };
     return deletion;
@@ -145,10 +149,24 @@ topic_deletion_new(struct topic_deletions *deletions, const struct pending_delet
     return deletion;
 }
 
+struct topic_deletion *
+topic_deletion_new_moved(
+    struct topic_deletions *deletions, const struct topic_image *topic, int32_t partition)
+{
+    struct pending_deletion pending = pending_deletion_from_topic(topic);
+    pending.partition_count = 1;
+    struct topic_deletion *deletion = alloc_deletion(deletions, &pending);
+    if (!deletion)
+        return NULL;
+    deletion->moved = partition;
+    DL_PREPEND(deletions->all, deletion);
+    return deletion;
+}
+
 void
 topic_deletion_add_log(struct topic_deletion *deletion, int32_t partition, struct log *log)
 {
-    deletion->logs[partition] = log;
+    deletion->logs[deletion->moved < 0 ? partition : 0] = log;
 }
 
 void
@@ -216,11 +234,13 @@ topic_deletions_fini(struct topic_deletions *deletions)
 }
 
 bool
-topic_deletions_contain(const struct topic_deletions *deletions, const char *topic)
+topic_deletions_contain(
+    const struct topic_deletions *deletions, const char *topic, int32_t partition)
 {
     for (const struct topic_deletion *deletion = deletions->all; deletion;
          deletion = deletion->next)
-        if (strcmp(deletion->pending.topic, topic) == 0)
+        if (strcmp(deletion->pending.topic, topic) == 0 &&
+            (partition < 0 || deletion->moved < 0 || deletion->moved == partition))
             return true;
     return false;
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Deletion of the files of deleted topics. Deleting gigabytes is slow, so the deleter thread does
- * it. Failures are retried.
+ * Deletion of the files of deleted topics and of moved replicas. Deleting gigabytes is slow, so the
+ * deleter thread does it. Failures are retried.
  *
  * Thread: event loop, for every function here.
  */
@@ -55,6 +55,10 @@ int topic_deletions_prepare(struct topic_deletions *deletions, const struct topi
 struct topic_deletion *topic_deletion_new(
     struct topic_deletions *deletions, const struct pending_deletion *pending);
 
+/** Like topic_deletion_new(), for one replica. It is not recorded, so a restart forgets it. */
+struct topic_deletion *topic_deletion_new_moved(
+    struct topic_deletions *deletions, const struct topic_image *topic, int32_t partition);
+
 /** Takes ownership of a partition's open log, which is closed when its files are deleted. */
 void topic_deletion_add_log(struct topic_deletion *deletion, int32_t partition, struct log *log);
 
@@ -64,8 +68,9 @@ void topic_deletion_expect(struct topic_deletion *deletion, int logs);
 /** Starts the deletion, unless logs are still expected. */
 void topic_deletion_start(struct topic_deletion *deletion);
 
-/** Returns true if files of a deleted topic with this name may still exist. */
-bool topic_deletions_contain(const struct topic_deletions *deletions, const char *topic);
+/** Returns true while files of a partition (-1: any) of a topic of this name are being deleted. */
+bool topic_deletions_contain(
+    const struct topic_deletions *deletions, const char *topic, int32_t partition);
 
 /** Completes the deletions that have finished, and retries those that are due. */
 void topic_deletions_reap(struct topic_deletions *deletions, int64_t now_ms);

@@ -15,6 +15,7 @@
 #include "controller/controller.h"
 #include "partition/log_cache.h"
 #include "protocol/messages.h"
+#include "quota/token_bucket.h"
 #include "replication/divergence.h"
 #include "replication/isr.h"
 #include "replication/replication.h"
@@ -45,8 +46,20 @@ struct stream {
     int64_t next_offset;                                                  /* of the next batch */
     int64_t high_watermark, committed_offset, start_offset, flush_wanted; /* as last sent */
     unsigned sweep_count; /* of the component, at that time */
-    bool is_queued;
-    struct stream *prev, *next; /* in peer->streams */
+    /* The records below this offset are throttled. It is INT64_MAX until the first is sent. */
+    int64_t throttled_offset;
+    struct stream **queue; /* peer->streams, throttle.waiting or NULL */
+    struct stream *prev, *next;
+};
+
+/** The limit on what this broker copies to new replicas. */
+struct throttle {
+    struct stream *waiting; /* queue; the first is served until it is no longer throttled */
+    struct token_bucket bucket;
+    int64_t rate;          /* the setting, as last seen */
+    int64_t resume_ms;     /* nothing is sent before this time */
+    int sender_count;      /* the brokers that share the cluster's rate */
+    int64_t counted_index; /* of the image in which they were counted */
 };
 
 enum fetch_state {
@@ -80,7 +93,8 @@ enum replica_cut { CUT_NONE, CUT_TRUNCATE, CUT_RESTART };
 /** The progress of a METADATA_REPLICA_LOST. The replica is idle until it is LOSS_NONE again. */
 enum replica_loss { LOSS_NONE, LOSS_FOUND, LOSS_PROPOSED, LOSS_APPLIED };
 
-/** This broker's replica of a replicated partition. It exists as long as its topic. */
+/** This broker's replica of a replicated partition. It also exists while its log is becoming
+ * unreplicated. */
 struct replica {
     struct replication *owner;
     const struct topic_image *topic;
@@ -128,6 +142,7 @@ struct replication {
     struct transport *transport; /* NULL without a cluster.listener */
     struct replica *replicas;    /* owned; hash table by partition key */
     bool needs_scan;             /* a replica could not be allocated */
+    bool may_have_strays;        /* files of replicas that have moved away may remain */
     bool is_registered;          /* as the replicas last saw it */
     bool is_stopping;
     struct running_clock clock;
@@ -155,6 +170,7 @@ struct replication {
     struct task receive_task, send_task;
     struct replication_peer peers[CLUSTER_NODES_MAX];
     int peer_count;
+    struct throttle throttle;
     int64_t last_fetch_id;
     size_t backlog_bytes; /* in all fetchers */
     struct buf records;   /* of the message that is being built */
@@ -171,6 +187,9 @@ int64_t replication_now_ms(const struct replication *r);
 /** Returns the replica of a partition, or NULL. */
 struct replica *replication_find(
     const struct replication *r, const struct uuid *topic_id, int32_t partition);
+
+/** Ends the role of a replica and frees it. Its log stays in the cache. */
+void replication_remove(struct replica *replica);
 
 /** Returns a thread for the flushes of a log that was just opened, or NULL for the common one. */
 struct worker *replication_assign_flusher(struct replication *r);
@@ -190,7 +209,10 @@ replica_partition(const struct replica *replica)
 /** Brings a replica up to date, as far as that needs no slow disk I/O. This is its task. */
 void role_run(void *context);
 
-/** Opens the log, cuts it and changes its role, as needed. Blocks: for the disk. */
+/**
+ * Opens the log, cuts it and changes its role, as needed. Frees the replica once its log is
+ * unreplicated. Blocks: for the disk.
+ */
 void role_reconcile(struct replica *replica);
 
 /** Reconciles the queued replicas for one time slice. This is reconcile_task. */
@@ -250,6 +272,29 @@ void leader_on_disconnect(struct replica *replica, const struct replication_peer
 
 /** Sends one message from the peer's queue of streams. */
 void leader_send(struct replication *r, struct replication_peer *peer);
+
+/** Moves a stream to the end of a queue, or with NULL, out of any. */
+void leader_move_stream(struct stream *stream, struct stream **queue);
+
+/* ---- throttle.c ------------------------------------------------------------------------------ */
+
+/** Decides whether a stream that starts with the leader's log at `end_offset` is throttled. */
+void throttle_start(struct stream *stream, int64_t end_offset);
+
+/** Returns true if the next batches of a stream count against the rate. */
+bool throttle_applies(const struct stream *stream);
+
+/** Returns how many bytes a throttled stream may send in one turn, at most `bytes_max`. */
+size_t throttle_turn_bytes(struct replication *r, size_t bytes_max);
+
+/** Counts the bytes that a throttled stream has sent while the log ended at `end_offset`. */
+void throttle_charge(struct stream *stream, size_t bytes, int64_t end_offset);
+
+/** Forgives the debt if the rate has changed, so that a higher one takes effect at once. */
+void throttle_on_configure(struct replication *r);
+
+/** Gives a waiting stream its turn, or has send_task run when one is due. */
+void throttle_release(struct replication *r);
 
 /* ---- follower.c ------------------------------------------------------------------------------ */
 

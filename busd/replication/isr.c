@@ -9,6 +9,7 @@
 #include "replication/isr.h"
 
 #include "base/check.h"
+#include "metadata/reassignment.h"
 
 static int64_t
 min64(int64_t a, int64_t b)
@@ -209,19 +210,38 @@ is_preferred_leader_due(struct isr_state *state, const struct isr_input *input)
            input->now_ms - preferred->caught_up_ms <= ISR_JOIN_LAG_MS;
 }
 
-/* Returns the first follower that could lead and has the whole log, or -1. Sets may_stop. */
+/* Returns true if a reassignment can be completed with a short pause. */
+static bool
+is_reassignment_due(const struct isr_state *state, const struct isr_input *input)
+{
+    int32_t leader = reassignment_next_leader(input->partition, input->min_isr);
+    int index = isr_find_follower(state, leader);
+    if (leader < 0 || input->now_ms < state->next_handover_ms)
+        return false;
+    const struct follower_state *follower = index < 0 ? NULL : &state->followers[index];
+    return !follower || (follower->has_caught_up && is_available(input, follower) &&
+                            input->now_ms - follower->caught_up_ms <= ISR_JOIN_LAG_MS);
+}
+
+/*
+ * Returns the first follower that could lead and has the whole log, or this broker if it stays the
+ * leader after a reassignment, or -1. Sets may_stop.
+ */
 static int32_t
 find_successor(struct isr_state *state, const struct isr_input *input)
 {
-    int32_t successor = -1;
+    int32_t wanted = reassignment_next_leader(input->partition, input->min_isr);
+    int32_t successor = wanted == input->image->local_node && !input->is_stopping ? wanted : -1;
+    if (wanted < 0)
+        wanted = input->partition->replicas[0];
     state->may_stop = input->is_stopping;
     for (int i = 0; i < state->follower_count; i++) {
         const struct follower_state *follower = &state->followers[i];
         if (!is_in_isr(input->partition, follower->node))
             continue;
         bool has_all = has_reached(follower, input->end_offset, 0);
-        bool is_candidate = is_available(input, follower) &&
-                            (input->is_stopping || follower->node == input->partition->replicas[0]);
+        bool is_candidate =
+            is_available(input, follower) && (input->is_stopping || follower->node == wanted);
         if (is_candidate || (follower->has_reported && !has_all))
             state->may_stop = false;
         if (is_candidate && has_all && successor < 0)
@@ -231,20 +251,20 @@ find_successor(struct isr_state *state, const struct isr_input *input)
 }
 
 /*
- * Returns the leader to propose. Appends stop first, and do not resume while the proposal may be
- * applied, so that the successor has every record, also those with acks=1.
+ * Returns the successor to propose, or -1. Appends stop first, and do not resume while the proposal
+ * may be applied, so that the successor has every record, also those with acks=1.
  */
 static int32_t
 step_handover(struct isr_state *state, const struct isr_input *input)
 {
-    int32_t self = input->image->local_node;
     if (!state->is_handing_over) {
-        state->is_handing_over = input->is_stopping || is_preferred_leader_due(state, input);
+        state->is_handing_over = input->is_stopping || is_preferred_leader_due(state, input) ||
+                                 is_reassignment_due(state, input);
         state->handover_ms = input->now_ms;
-        return self;
+        return -1;
     }
     if (!input->is_sealed)
-        return self;
+        return -1;
     int64_t elapsed_ms = input->now_ms - state->handover_ms;
     int32_t successor = find_successor(state, input);
     /* Give the producers that are waiting for a commit their answer, if it is coming. */
@@ -255,8 +275,9 @@ step_handover(struct isr_state *state, const struct isr_input *input)
     if (!input->is_stopping && elapsed_ms >= ISR_HANDOVER_TIMEOUT_MS) {
         state->is_handing_over = false;
         state->preferred_ms = input->now_ms;
+        state->next_handover_ms = input->now_ms + ISR_HANDOVER_RETRY_MS;
     }
-    return self;
+    return -1;
 }
 
 /* ---- proposals ------------------------------------------------------------------------------- */
@@ -272,13 +293,14 @@ belongs_in_isr(const struct isr_state *state, const struct isr_input *input,
                required_durable_offset(state, input));
 }
 
-/* Fills in state->proposal. Returns true if it differs from the metadata. */
+/* Fills in state->proposal. `successor` may be -1. Returns true if it changes anything. */
 static bool
-build_proposal(struct isr_state *state, const struct isr_input *input, int32_t leader)
+build_proposal(struct isr_state *state, const struct isr_input *input, int32_t successor)
 {
     const struct partition_info *partition = input->partition;
     struct partition_change *change = &state->proposal;
-    bool differs = leader != partition->leader;
+    int32_t leader = successor >= 0 ? successor : partition->leader;
+    bool differs = successor >= 0;
     *change =
         (struct partition_change){.partition_epoch = partition->partition_epoch, .leader = leader};
     for (int i = 0; i < partition->replica_count; i++) {
@@ -326,7 +348,7 @@ isr_init(struct isr_state *state, const struct isr_input *input, int64_t high_wa
     /* The earlier run may have proposed to add any replica. A proposal that changes nothing raises
      * the partition epoch, which invalidates that one. */
     if (is_restart && input->partition->isr_count < input->partition->replica_count) {
-        build_proposal(state, input, input->partition->leader);
+        build_proposal(state, input, -1);
         state->is_pending = state->is_resuming = true;
     }
 }
@@ -352,9 +374,9 @@ isr_step(struct isr_state *state, const struct isr_input *input)
             set_target(state, &state->followers[i], input->now_ms);
 
     state->may_stop = false;
-    int32_t leader = state->is_pending ? -1 : step_handover(state, input);
+    int32_t successor = state->is_pending ? -1 : step_handover(state, input);
     if (input->now_ms < state->propose_ms ||
-        (!state->is_pending && !build_proposal(state, input, leader)))
+        (!state->is_pending && !build_proposal(state, input, successor)))
         return false;
     state->is_pending = true;
     state->propose_ms = input->now_ms + ISR_PROPOSAL_TIMEOUT_MS;

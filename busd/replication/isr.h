@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The rules of a partition's leader during one leader epoch: the high watermark (HW), what is
- * committed, which followers are in sync, and the handover to a successor.
+ * committed, which followers are in sync, and the handover to a successor, which also completes
+ * a reassignment.
  *
  * This is a state machine without I/O or clock. The caller reports what the followers say, calls
  * isr_step() after every change and from time to time, and acts on the outputs. Time decides only
@@ -16,6 +17,7 @@ enum {
     ISR_REFUSED_BACKOFF_MS = 100,   /* pause after a proposal that had no effect */
     ISR_JOIN_LAG_MS = 500,          /* a follower that lags less is about to join the ISR */
     ISR_HANDOVER_TIMEOUT_MS = 1000, /* how long appends pause for the preferred leader */
+    ISR_HANDOVER_RETRY_MS = 5000,   /* pause after a handover that has timed out */
     ISR_TICK_MS = 50,               /* see struct running_clock */
 };
 
@@ -69,6 +71,7 @@ struct isr_state {
     bool is_resuming;         /* so may an unknown proposal from before a restart */
     int64_t propose_ms;       /* no proposal is made or repeated before this time */
     int64_t handover_ms;      /* when the handover began */
+    int64_t next_handover_ms; /* no reassignment is completed before this time */
     int64_t preferred_ms;     /* since when the preferred leader has been in sync */
     int32_t follower_count;
     struct follower_state followers[CLUSTER_REPLICAS_MAX];

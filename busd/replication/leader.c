@@ -18,28 +18,37 @@ enum { MESSAGE_BYTES_MAX = 512 << 10 };
 
 /* ---- streams --------------------------------------------------------------------------------- */
 
-static void
-queue_stream(struct stream *stream)
+void
+leader_move_stream(struct stream *stream, struct stream **queue)
 {
-    if (stream->is_queued)
-        return;
-    DL_APPEND(stream->peer->streams, stream);
-    stream->is_queued = true;
-    task_wake(&stream->replica->owner->send_task);
+    if (stream->queue)
+        DL_DELETE(*stream->queue, stream);
+    if (queue)
+        DL_APPEND(*queue, stream);
+    stream->queue = queue;
 }
 
 static void
-dequeue_stream(struct stream *stream)
+queue_stream(struct stream *stream)
 {
-    if (stream->is_queued)
-        DL_DELETE(stream->peer->streams, stream);
-    stream->is_queued = false;
+    struct replication *r = stream->replica->owner;
+    if (stream->queue)
+        return;
+    if (!throttle_applies(stream)) {
+        leader_move_stream(stream, &stream->peer->streams);
+    } else if (stream->throttled_offset == INT64_MAX) {
+        leader_move_stream(stream, &r->throttle.waiting);
+    } else { /* its copying has begun, so it continues first */
+        DL_PREPEND(r->throttle.waiting, stream);
+        stream->queue = &r->throttle.waiting;
+    }
+    task_wake(&r->send_task);
 }
 
 static void
 close_stream(struct replica *replica, int index)
 {
-    dequeue_stream(&replica->streams[index]);
+    leader_move_stream(&replica->streams[index], NULL);
     replica->streams[index].peer = NULL;
     isr_forget(&replica->isr, index);
     task_wake(&replica->task);
@@ -256,6 +265,7 @@ start_stream(struct replica *replica, int index, struct replication_peer *peer,
     }
     replica->streams[index] = (struct stream){
         .replica = replica, .peer = peer, .fetch_id = in->fetch_id, .next_offset = in->end_offset};
+    throttle_start(&replica->streams[index], bounds.end_offset);
     queue_stream(&replica->streams[index]);
     return true;
 }
@@ -315,20 +325,53 @@ leader_on_fetch(
 /*
  * Returns the size of the leading batches that are not from this epoch or carry its number. A
  * direct writer stamps the epoch itself, and no CRC covers it.
+ *
+ * While the log was unreplicated nothing checked that, and a stalled writer may have published a
+ * batch after its epoch had ended. The followers derive their epochs from the batches, so those
+ * from earlier epochs get the number that the leader's table gives them.
  */
 static size_t
-count_valid_bytes(
-    const struct replica *replica, const uint8_t *batches, size_t n, int64_t *next_offset)
+stamp_epochs(const struct replica *replica, uint8_t *batches, size_t n, int64_t *next_offset)
 {
     struct batch_header header;
+    int64_t epoch_end = 0;
+    int32_t epoch = -1;
     size_t at = 0;
-    while (at < n && batch_header_read(batches + at, n - at, &header) == BATCH_OK &&
-           (header.base_offset < replica->epoch_start_offset ||
-               header.leader_epoch == replica->leader_epoch)) {
+    while (at < n && batch_header_read(batches + at, n - at, &header) == BATCH_OK) {
+        bool is_earlier = header.base_offset < replica->epoch_start_offset;
+        if (!is_earlier && header.leader_epoch != replica->leader_epoch)
+            break;
+        if (is_earlier && header.base_offset >= epoch_end)
+            epoch = log_epoch_of(replica->log->log, header.base_offset, &epoch_end);
+        if (is_earlier && epoch >= 0)
+            batch_patch(batches + at, header.base_offset, epoch);
         at += batch_bytes(&header);
         *next_offset = batch_next_offset(&header);
     }
     return at;
+}
+
+/*
+ * A log that lost records while it was unreplicated may end with a gap. A follower's log can only
+ * end with a batch, so it is sent an empty one. Returns 0 or NO_MEMORY.
+ */
+static int
+put_end_of_gap(const struct replica *replica, struct buf *records)
+{
+    const struct batch_header header = {.base_offset = replica->epoch_start_offset - 1,
+        .length = BATCH_HEADER_BYTES - BATCH_OVERHEAD_BYTES,
+        .magic = BATCH_MAGIC,
+        .base_timestamp = -1,
+        .max_timestamp = -1,
+        .producer_id = -1,
+        .producer_epoch = -1,
+        .base_sequence = -1};
+    uint8_t *batch = buf_extend(records, BATCH_HEADER_BYTES);
+    if (!batch)
+        return err_no_memory();
+    batch_header_write(batch, &header);
+    batch_seal(batch, BATCH_HEADER_BYTES);
+    return 0;
 }
 
 /*
@@ -345,10 +388,15 @@ read_batches(struct stream *stream, struct log_bounds *bounds)
         .max_bytes = MESSAGE_BYTES_MAX - before,
         .isolation = LOG_READ_END,
         .at_least_one = before == 0};
+    if (throttle_applies(stream))
+        options.max_bytes = throttle_turn_bytes(replica->owner, options.max_bytes);
     struct log_slice slice;
     int status = log_read(replica->log->log, &options, &slice);
     int rc = status < 0 ? status : log_slice_copy(&slice, records);
     log_slice_release(&slice);
+    if (rc == 0 && status == LOG_READ_OK && records->length == before &&
+        stream->next_offset < replica->epoch_start_offset)
+        rc = put_end_of_gap(replica, records);
     if (rc == 0)
         rc = log_bounds(replica->log->log, bounds);
     if (!role_is(replica, REPLICA_LEADING))
@@ -357,7 +405,7 @@ read_batches(struct stream *stream, struct log_bounds *bounds)
     records->length = before;
     if (rc < 0 || n == 0)
         return rc < 0 ? rc : status;
-    records->length += count_valid_bytes(replica, records->data + before, n, &stream->next_offset);
+    records->length += stamp_epochs(replica, records->data + before, n, &stream->next_offset);
     if (records->length == before)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the batch at offset %" PRId64 " has a wrong epoch",
             stream->next_offset);
@@ -389,10 +437,11 @@ fill_entry(struct stream *stream, struct peer_replica_data_partition *entry)
     const struct isr_state *isr = &replica->isr;
     struct log_bounds bounds;
     size_t before = replica->owner->records.length;
+    bool is_throttled = throttle_applies(stream);
     int rc = read_batches(stream, &bounds);
     if (rc == LOG_READ_TOO_SMALL)
         return false;
-    dequeue_stream(stream);
+    leader_move_stream(stream, NULL);
     *entry = entry_of(stream);
     if (rc < 0) {
         /* The next fetch finds out what to do, also if the follower has fallen behind the start. */
@@ -403,6 +452,8 @@ fill_entry(struct stream *stream, struct peer_replica_data_partition *entry)
         return true;
     }
     entry->records.len = (int32_t)(replica->owner->records.length - before);
+    if (is_throttled)
+        throttle_charge(stream, (size_t)entry->records.len, bounds.end_offset);
     entry->high_watermark = stream->high_watermark = isr->high_watermark;
     entry->committed_offset = stream->committed_offset = isr->committed_offset;
     entry->start_offset = stream->start_offset = bounds.start_offset;

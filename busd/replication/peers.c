@@ -122,6 +122,7 @@ peers_send(void *context)
 {
     struct replication *r = context;
     bool has_more = false;
+    throttle_release(r);
     for (int i = 0; i < r->peer_count; i++) {
         struct replication_peer *peer = &r->peers[i];
         if (peer->reports && transport_is_writable(r->transport, peer->outbound)) {

@@ -3,6 +3,7 @@
  */
 #include "base/err.h"
 #include "base/trace.h"
+#include "partition/producer_tracker.h"
 #include "replication/internal.h"
 #include "replication/replica.h"
 #include "runtime/clock_source.h"
@@ -61,8 +62,8 @@ add_replica(struct replication *r, const struct topic_image *topic, int32_t inde
     return NULL;
 }
 
-static void
-remove_replica(struct replica *replica)
+void
+replication_remove(struct replica *replica)
 {
     role_close(replica);
     HASH_DEL(replica->owner->replicas, replica);
@@ -71,18 +72,49 @@ remove_replica(struct replica *replica)
 }
 
 static void
+delete_replica(struct replication *r, const struct topic_image *topic, int32_t index)
+{
+    if (log_cache_delete_replica(r->options.cache, topic, index) < 0) {
+        r->may_have_strays = true;
+        return;
+    }
+    trackers_delete(r->options.trackers, topic, index, 1);
+    trace(TRACE_INFO,
+        "topic %s partition %d: deleting the replica, which is no longer assigned to "
+        "this broker",
+        topic->name, index);
+}
+
+/* Deletes the replicas that moved away while busd was down, or whose deletion was interrupted. */
+static void
+delete_strays(struct replication *r)
+{
+    r->may_have_strays = false;
+    for (size_t t = 0; t < r->image->topic_count; t++) {
+        const struct topic_image *topic = image_topic_at(r->image, t);
+        for (int32_t i = 0; i < topic->partition_count; i++)
+            if (!image_has_local_replica(r->image, &topic->partitions[i]) &&
+                log_cache_has_files(r->options.cache, topic, i))
+                delete_replica(r, topic, i);
+    }
+}
+
+static void
 scan_topic(struct replication *r, const struct topic_image *topic)
 {
     for (int32_t i = 0; i < topic->partition_count; i++) {
         const struct partition_info *p = &topic->partitions[i];
-        if (p->replica_count == 1 ||
-            !nodes_contain(p->replicas, p->replica_count, r->image->local_node))
-            continue;
-        struct replica *replica = replication_find(r, &topic->id, i);
-        if (replica || (replica = add_replica(r, topic, i)))
+        struct replica *replica = r->replicas ? replication_find(r, &topic->id, i) : NULL;
+        if (!image_has_local_replica(r->image, p)) {
+            if (replica)
+                replication_remove(replica);
+            if (replica || log_cache_find(r->options.cache, topic->id.b, i))
+                delete_replica(r, topic, i);
+        } else if (replica || (p->replica_count > 1 && (replica = add_replica(r, topic, i)))) {
             role_on_metadata_change(replica);
-        else
+        } else if (p->replica_count > 1) {
             r->needs_scan = true;
+        }
     }
 }
 
@@ -102,13 +134,14 @@ replication_on_metadata_change(struct replication *r, const struct metadata_delt
         for (int32_t i = 0; r->replicas && i < delta->topic->partition_count; i++) {
             struct replica *replica = replication_find(r, &delta->topic->id, i);
             if (replica)
-                remove_replica(replica);
+                replication_remove(replica);
         }
         break;
     case METADATA_TOPIC_CREATE:
     case METADATA_TOPIC_ADD_PARTITIONS:
     case METADATA_TOPIC_ALTER:
     case METADATA_TOPIC_ADD_REPLICAS:
+    case METADATA_PARTITION_REASSIGN:
         scan_topic(r, delta->topic);
         break;
     case METADATA_PARTITION_CHANGE:
@@ -121,6 +154,8 @@ replication_on_metadata_change(struct replication *r, const struct metadata_delt
     case METADATA_USER_REMOVE:
         break;
     default: /* settings and the state of nodes concern all replicas */
+        r->may_have_strays = r->may_have_strays || delta->type == METADATA_SNAPSHOT;
+        throttle_on_configure(r);
         scan_all_topics(r);
         break;
     }
@@ -171,12 +206,11 @@ replication_get_leader_log(struct replication *r, const struct topic_image *topi
     if (p->leader != r->image->local_node)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "topic %s partition %d is led by broker %d",
             topic->name, partition, p->leader);
-    struct replica *replica =
-        p->replica_count > 1 ? replication_find(r, &topic->id, partition) : NULL;
+    struct replica *replica = r->replicas ? replication_find(r, &topic->id, partition) : NULL;
     if (replica && replica->is_queued)
         role_reconcile(replica);
     int rc = log_cache_get(r->options.cache, topic, partition, log);
-    if (rc == 0 && p->replica_count == 1 && log_has_loss((*log)->log))
+    if (rc == 0 && p->replica_count == 1 && !(*log)->replica && log_has_loss((*log)->log))
         count_unreplicated_loss(r, *log);
     return rc < 0 ? rc : replica_check_leader(*log);
 }
@@ -194,7 +228,8 @@ replication_publish(struct replication *r)
         &r->page->broker_count, (uint32_t)r->image->node_count, memory_order_release);
     atomic_store_explicit(
         &r->page->metadata_index, controller->applied_index, memory_order_release);
-    if (!r->replicas || r->lease_blockers > 0 || !controller_is_registered(controller))
+    if (!r->replicas || r->lease_blockers > 0 || r->may_have_strays ||
+        !controller_is_registered(controller))
         return;
     int64_t lease_ms = controller_lease_ms(controller);
     int64_t limit_ms = replication_now_ms(r) + PAGE_LEASE_MS;
@@ -242,6 +277,9 @@ run_sweep_task(void *context)
         r->is_registered = controller_is_registered(controller);
         scan_all_topics(r);
     }
+    /* An image that has not caught up may lack replicas that have since moved here. */
+    if (r->may_have_strays && controller_answered_ms(controller) > 0)
+        delete_strays(r);
     if (now_ms >= r->next_sweep_ms)
         sweep(r, now_ms);
     replication_publish(r);
@@ -265,7 +303,8 @@ replication_is_handed_over(const struct replication *r)
 {
     for (const struct replica *replica = r->replicas; replica; replica = replica->hh.next) {
         const struct partition_info *p = replica_partition(replica);
-        if (p->leader == r->image->local_node && replica->log && replica->loss == LOSS_NONE &&
+        if (p->leader == r->image->local_node && p->replica_count > 1 && replica->log &&
+            replica->loss == LOSS_NONE &&
             !(role_is(replica, REPLICA_LEADING) && replica->isr.may_stop))
             return false;
     }
@@ -288,6 +327,7 @@ replication_new(const struct replication_options *options, struct replication **
         return err_no_memory();
     r->options = *options;
     r->image = &options->controller->image;
+    r->may_have_strays = options->controller->transport != NULL;
     /* Tasks of the lower priority run in turn, so these collect the work of many replicas. */
     struct task_queue *tasks = options->tasks;
     bool ok = task_init(&r->reconcile_task, tasks, TASK_REQUEST, role_reconcile_queued, r) == 0 &&
@@ -326,7 +366,7 @@ replication_free(struct replication **replication)
     r->transport = NULL;
     controller_cancel(&r->loss_report);
     while (r->replicas)
-        remove_replica(r->replicas);
+        replication_remove(r->replicas);
     for (int i = 0; i < REPLICATION_FLUSHERS; i++)
         worker_stop(&r->flushers[i]);
     wait_list_remove(&r->apply_waiter);

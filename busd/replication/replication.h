@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The replication component of a broker. It keeps the log of every replicated partition open in the
  * role that the metadata assigns, exchanges records with the other brokers, proposes changes to the
- * ISRs that it leads, and owns the broker page. Without such partitions it has no timer or thread.
+ * ISRs that it leads, deletes the replicas that have moved away, and owns the broker page. Without
+ * such partitions it has no timer or thread.
  *
  * Thread: event loop.
  */
@@ -16,6 +17,7 @@ struct clock_source;
 struct controller;
 struct log_cache;
 struct metadata_delta;
+struct producer_trackers;
 struct replication;
 struct task_queue;
 struct topic_image;
@@ -26,6 +28,7 @@ struct replication_options {
     struct task_queue *tasks;
     struct controller *controller;
     struct log_cache *cache;
+    struct producer_trackers *trackers;
 };
 
 /**

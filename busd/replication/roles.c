@@ -31,7 +31,7 @@ wanted_role(const struct replica *replica)
 {
     const struct partition_info *p = replica_partition(replica);
     /* The two epochs differ until the followers can know about a restart of the only copy. */
-    if (!replica->log || replica->loss != LOSS_NONE || p->leader < 0 ||
+    if (!replica->log || replica->loss != LOSS_NONE || p->leader < 0 || p->replica_count == 1 ||
         !controller_is_registered(replica->owner->options.controller) ||
         current_epoch(replica) != p->leader_epoch)
         return REPLICA_IDLE;
@@ -54,6 +54,8 @@ has_wanted_role(const struct replica *replica)
 static enum log_role
 wanted_log_role(const struct replica *replica)
 {
+    if (replica_partition(replica)->replica_count == 1)
+        return LOG_ROLE_UNREPLICATED;
     bool is_handing_over = replica->role == REPLICA_LEADING && replica->isr.is_handing_over;
     return is_assigned_leader(replica) && replica->loss == LOSS_NONE && !is_handing_over
                ? LOG_ROLE_LEADER
@@ -259,6 +261,8 @@ reconcile(struct replica *replica)
         rc = inspect_log(replica, &bounds);
     if (!has_wanted_role(replica))
         stop_role(replica);
+    if (rc == 0 && wanted_log_role(replica) == LOG_ROLE_UNREPLICATED)
+        return log_set_role(replica->log->log, LOG_ROLE_UNREPLICATED, current_epoch(replica));
     if (rc == 0 && !has_wanted_log_role(replica, &bounds))
         rc = log_set_role(replica->log->log, wanted_log_role(replica), current_epoch(replica));
     if (rc == 0 && is_cut_due(replica))
@@ -285,7 +289,10 @@ role_reconcile(struct replica *replica)
     if (rc != LOG_REPLICA_BUSY)
         set_blocks_lease(replica, false);
     if (rc == 0) {
-        role_run(replica);
+        if (wanted_log_role(replica) == LOG_ROLE_UNREPLICATED)
+            replication_remove(replica);
+        else
+            role_run(replica);
         return;
     }
     /* The files of an earlier topic with the same name may still be being deleted. */
@@ -330,7 +337,8 @@ role_run(void *context)
         return;
     }
     if (!replica->log || !has_wanted_role(replica) || !has_wanted_log_role(replica, &bounds) ||
-        replica->blocks_lease || is_cut_due(replica) || replica->loss == LOSS_APPLIED) {
+        replica_partition(replica)->replica_count == 1 || replica->blocks_lease ||
+        is_cut_due(replica) || replica->loss == LOSS_APPLIED) {
         enqueue(replica);
         return;
     }
@@ -370,6 +378,8 @@ role_close(struct replica *replica)
     wait_list_remove(&replica->flush_waiter);
     if (!replica->log)
         return;
+    wait_list_wake(&replica->log->append_waiters);
+    wait_list_wake(&replica->log->commit_waiters);
     replica->log->replica = NULL;
     replica->log->flusher = NULL;
     log_cache_unpin(replica->log);

@@ -342,6 +342,60 @@ struct bus_invitation {
  */
 int bus_cluster_invite(struct bus *bus, int32_t uses, struct bus_invitation *invitation);
 
+/* ---- moving partitions ----------------------------------------------------------------------- */
+
+/** A snapshot of reassignments, and of their effect on each broker. Thread: any. */
+struct bus_moves;
+
+/** What bus_rebalance() does, and which reassignments it returns. */
+enum bus_rebalance_action {
+    BUS_REBALANCE_STATUS = 0, /* nothing; those in progress */
+    BUS_REBALANCE_PLAN = 1,   /* nothing; those in progress and those that START would add */
+    BUS_REBALANCE_START = 2,  /* starts the latter, and returns both */
+    BUS_REBALANCE_CANCEL = 3, /* cancels and returns those that the cluster does not require */
+};
+
+/**
+ * Lists, plans, starts or cancels reassignments. Without a `topic`, a plan evens out the replicas
+ * and leaders of all brokers. With one, only that topic is concerned, and a plan gives it `factor`
+ * replicas. The moves continue after the call. Free `*moves` with bus_moves_free(). Fails with
+ * INVALID_REPLICATION_FACTOR, or CLUSTER_AUTHORIZATION_FAILED unless the caller may alter the
+ * cluster.
+ */
+int bus_rebalance(struct bus *bus, enum bus_rebalance_action action, const char *topic,
+    int32_t factor, struct bus_moves **moves);
+
+/** Frees `*moves`, which may be NULL, and sets it to NULL. */
+void bus_moves_free(struct bus_moves **moves);
+
+/** The reassignment of one partition. The pointers are borrowed from the snapshot. */
+struct bus_move {
+    const char *topic;
+    int32_t partition;
+    int32_t old_count, new_count;
+    const int32_t *old_replicas, *new_replicas; /* node ids, preferred leader first */
+    int64_t bytes;        /* to copy to all new replicas together; 0 if the leader is down */
+    int64_t copied_bytes; /* at most `bytes` */
+    uint64_t reserved[4];
+};
+
+/** Reads move `index`, in order of topic and partition. Fails with INVALID_ARGUMENT past the end.
+ */
+int bus_moves_get(const struct bus_moves *moves, size_t index, struct bus_move *move);
+
+/** The load of one broker before and after the moves of a snapshot. */
+struct bus_broker_load {
+    int32_t id;
+    const char *rack; /* its broker.rack, or ""; borrowed from the snapshot */
+    bool is_fenced;
+    int32_t old_replicas, new_replicas;
+    int32_t old_leaders, new_leaders;
+    uint64_t reserved[4];
+};
+
+/** Reads broker `index`, in the order of ids. Fails with INVALID_ARGUMENT past the end. */
+int bus_moves_get_broker(const struct bus_moves *moves, size_t index, struct bus_broker_load *load);
+
 /** Flags of bus_cluster_drain() and bus_cluster_replace(). */
 enum bus_departure_flag {
     /* Gives up a broker that is down: revokes its key, and accepts the loss of the records that no

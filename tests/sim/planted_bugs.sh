@@ -69,6 +69,9 @@ plant "commit without the replica that is being added to the ISR" busd/replicati
 plant "commit while the ISR is too small" busd/replication/isr.c \
     'input->partition->isr_count >= input->min_isr' 'true' \
     'R2: '
+plant "complete a move without enough in-sync replicas" busd/metadata/reassignment.c \
+    'in_target >= needed ? leader : -1' 'leader' \
+    'R2: '
 plant "append a repeated proposal" busd/raft/proposals.c \
     'proposal->sequence <= accepted->sequence ||' '' \
     'repeats or precedes'

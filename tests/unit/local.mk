@@ -135,7 +135,8 @@ tests_unit_unit_SOURCES += \
 	tests/unit/metadata/test_election.c \
 	tests/unit/metadata/test_metadata_image.c \
 	tests/unit/metadata/test_metadata_record.c \
-	tests/unit/metadata/test_metastore.c
+	tests/unit/metadata/test_metastore.c \
+	tests/unit/metadata/test_reassignment.c
 
 tests_unit_unit_SOURCES += \
 	tests/unit/network/test_tcp_peer_uid.c \

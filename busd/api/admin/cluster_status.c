@@ -59,7 +59,8 @@ count_partition(const struct metadata_image *image, const struct topic_image *to
     int32_t leader = image_leader(image, partition);
     out->partitions++;
     out->offline_partitions += leader < 0;
-    out->under_replicated_partitions += partition->isr_count < partition->replica_count;
+    out->under_replicated_partitions +=
+        partition->isr_count < partition->replica_count - partition->adding_count;
     out->under_min_isr_partitions += leader >= 0 && !image_has_min_isr(topic, partition);
     for (int32_t i = 0; i < partition->replica_count; i++) {
         struct cluster_status_response_broker *broker = find_broker(out, partition->replicas[i]);

@@ -24,7 +24,7 @@
 static int
 check_no_pending_deletion(const struct api_request *r, const char *name)
 {
-    if (!topic_deletions_contain(&r->api->deps.cache->deletions, name))
+    if (!topic_deletions_contain(&r->api->deps.cache->deletions, name, -1))
         return 0;
     return err_set(BUS_ERR_REQUEST_TIMED_OUT,
         "the files of the previous topic %s are still being deleted: try again, and see the busd "

@@ -39,6 +39,7 @@ add_brokers(struct api_request *r, struct describe_cluster_response *out)
         struct placement_address at = placement_node_address(r, &image->nodes[i]);
         broker->host = at.host;
         broker->port = at.port;
+        broker->rack = image->nodes[i].addresses.rack[0] ? image->nodes[i].addresses.rack : NULL;
     }
     return 0;
 }

@@ -1,31 +1,95 @@
 /* SPDX-License-Identifier: Apache-2.0
- * ElectLeaders, AlterPartitionReassignments and ListPartitionReassignments. Elections and
- * reassignments on request are not supported, so these only report whether any is needed.
+ * ElectLeaders, AlterPartitionReassignments and ListPartitionReassignments.
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
+#include "api/request/proposal_iter.h"
 #include "base/err.h"
-#include "metadata/image.h"
+#include "base/programs.h"
+#include "controller/controller.h"
+#include "metadata/reassignment.h"
 #include "protocol/wire.h"
 
 #include <string.h>
 
-/** Returns a partition, or NULL with the error in *rc. */
-static const struct partition_info *
-find_partition(const struct api_request *r, const char *name, int32_t index, int *rc)
+enum { HANDOVER_WAIT_MS = 5000 }; /* for the preferred leaders, unless the request allows less */
+
+/** One partition of a request. Each becomes a record of its own, so that it fails by itself. */
+struct item {
+    const char *topic;
+    int32_t index;
+    const void *request; /* its entry in the request, if that has one */
+    int16_t *error_code; /* in the response */
+    const char **error_message;
+    struct partition_change change;
+};
+
+struct items {
+    struct item *all;
+    int32_t count;
+    int64_t deadline_ms;
+};
+
+static struct items *
+new_items(struct api_request *r, size_t capacity)
 {
-    const struct topic_image *topic = request_find_topic(r, name);
+    struct items *items = arena_alloc(&r->arena, sizeof *items);
+    struct item *all = arena_array(&r->arena, capacity, sizeof *all);
+    if (items && all)
+        *items = (struct items){.all = all};
+    return all ? items : NULL;
+}
+
+static struct item *
+item_at(const struct api_request *r, int32_t index)
+{
+    const struct items *items = proposal_iter_context(r);
+    return &items->all[index];
+}
+
+/** Returns an item's partition and names it in `record`, or returns NULL with the error in *rc. */
+static const struct partition_info *
+find_partition(
+    const struct api_request *r, struct item *item, struct metadata_record *record, int *rc)
+{
+    const struct topic_image *topic = request_find_topic(r, item->topic);
     if (!topic) {
-        *rc = request_missing_topic(r, name);
+        *rc = request_missing_topic(r, item->topic);
         return NULL;
     }
-    const struct partition_info *partition = image_find_partition(topic, index);
+    const struct partition_info *partition = image_find_partition(topic, item->index);
     *rc = partition ? 0
                     : err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
-                          "topic %s has no partition %d: it has %d, numbered from 0", name, index,
-                          topic->partition_count);
+                          "topic %s has no partition %d: it has %d, numbered from 0", item->topic,
+                          item->index, topic->partition_count);
+    item->change = (struct partition_change){.partition = item->index, .partition_epoch = -1};
+    *record = (struct metadata_record){.type = METADATA_PARTITION_REASSIGN,
+        .id = topic->id,
+        .partitions = &item->change,
+        .partition_count = 1};
     return partition;
+}
+
+static int
+finish_item(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
+{
+    const struct item *item = item_at(r, index);
+    (void)delta;
+    *item->error_code = request_error_code(r, rc);
+    *item->error_message = rc < 0 ? request_error_text(r) : NULL;
+    return 0;
+}
+
+static int
+run_items(struct api_request *r, const struct proposal_iter_ops *ops, struct items *items,
+    int32_t timeout_ms)
+{
+    return proposal_iter_run(r, &(struct proposal_iter){.ops = ops,
+                                    .count = items->count,
+                                    .timeout_ms = timeout_ms,
+                                    .are_independent = true,
+                                    .context = items});
 }
 
 /* ---- ElectLeaders --------------------------------------------------------------------------- */
@@ -42,74 +106,104 @@ needs_election(const struct api_request *r, const struct partition_info *partiti
 }
 
 static int
-elect(const struct api_request *r, const char *name, int32_t index)
+election_failed(const struct api_request *r, const struct item *item, const char *reason)
 {
     const struct elect_leaders_request *request = r->message;
-    int rc;
-    const struct partition_info *partition = find_partition(r, name, index, &rc);
-    if (!partition)
-        return rc;
-    if (!needs_election(r, partition))
-        return err_set(BUS_ERR_ELECTION_NOT_NEEDED,
-            "topic %s partition %d already has a leader: broker %d", name, index,
-            partition->leader);
     if (request->election_type == ELECTION_UNCLEAN)
-        return err_set(BUS_ERR_INVALID_REQUEST,
-            "an unclean election on request is not supported: set unclean.leader.election.enable "
-            "for topic %s",
-            name);
-    int32_t preferred = partition->replicas[0];
-    if (image_leader(request_cluster(r), partition) < 0 ||
-        !nodes_contain(partition->isr, partition->isr_count, preferred))
-        return err_set(BUS_ERR_PREFERRED_LEADER_NOT_AVAILABLE,
-            "broker %d, the preferred leader of topic %s partition %d, is down or not in sync",
-            preferred, name, index);
-    return err_set(BUS_ERR_INVALID_REQUEST,
-        "an election on request is not supported: broker %d becomes the leader of topic %s "
-        "partition %d after leader.imbalance.check.interval.ms",
-        preferred, name, index);
+        return err_set(BUS_ERR_ELIGIBLE_LEADERS_NOT_AVAILABLE,
+            "topic %s partition %d has no replica on a running broker: start one", item->topic,
+            item->index);
+    return err_set(BUS_ERR_PREFERRED_LEADER_NOT_AVAILABLE,
+        "the preferred leader of topic %s partition %d %s: see `" BUSCTL " cluster status`",
+        item->topic, item->index, reason);
+}
+
+/** A preferred election is a reassignment to the same replicas, which ends with a handover. */
+static int
+prepare_election(struct api_request *r, int32_t index, struct metadata_record *record)
+{
+    const struct elect_leaders_request *request = r->message;
+    struct item *item = item_at(r, index);
+    int rc;
+    const struct partition_info *p = find_partition(r, item, record, &rc);
+    if (!p)
+        return rc;
+    if (!needs_election(r, p))
+        return err_set(BUS_ERR_ELECTION_NOT_NEEDED,
+            "topic %s partition %d already has a leader: broker %d", item->topic, item->index,
+            p->leader);
+    if (request->election_type == ELECTION_UNCLEAN) {
+        record->type = METADATA_PARTITION_ELECT;
+        return 0;
+    }
+    item->change.partition_epoch = p->partition_epoch;
+    item->change.isr = reassignment_origin(p);
+    if (p->target.count > 0 && !assignments_equal(&p->target, &item->change.isr))
+        return election_failed(r, item, "takes over when its reassignment ends");
+    if (image_leader(request_cluster(r), p) < 0 ||
+        !nodes_contain(p->isr, p->isr_count, p->replicas[0]))
+        return election_failed(r, item, "is down or not in sync");
+    return 0;
+}
+
+/** Responds once the handovers have ended, so that the client finds the new leaders. */
+static int
+await_leaders(struct api_request *r)
+{
+    const struct elect_leaders_request *request = r->message;
+    struct items *items = proposal_iter_context(r);
+    if (items->deadline_ms == 0)
+        items->deadline_ms =
+            request_now_ms(r) + (request->timeout_ms > 0 && request->timeout_ms < HANDOVER_WAIT_MS
+                                        ? request->timeout_ms
+                                        : HANDOVER_WAIT_MS);
+    for (int32_t i = 0; i < items->count; i++) {
+        struct item *item = &items->all[i];
+        struct metadata_record record;
+        int rc = 0;
+        const struct partition_info *p =
+            *item->error_code == 0 ? find_partition(r, item, &record, &rc) : NULL;
+        if (!p || !needs_election(r, p))
+            continue;
+        if (p->leader >= 0 && p->target.count > 0 && request_now_ms(r) < items->deadline_ms) {
+            request_wait(r, &r->api->deps.controller->apply_waiters);
+            r->deadline_ms = items->deadline_ms;
+            return HANDLED_PARKED;
+        }
+        finish_item(r, i, election_failed(r, item, "has not taken over"), NULL);
+    }
+    return HANDLED_DONE;
 }
 
 static int
-elect_in_topic(struct api_request *r, const struct elect_leaders_request_topic *requested,
-    struct elect_leaders_response_topic *out)
+add_elections(
+    struct api_request *r, const struct elect_leaders_request_topic *requested, struct items *items)
 {
-    out->topic = requested->topic;
+    struct elect_leaders_response *response = r->response;
+    struct elect_leaders_response_topic *out =
+        &response->replica_election_results[response->replica_election_results_count++];
+    out->topic = arena_string(&r->arena, requested->topic, strlen(requested->topic));
     out->partition_result = wire_array(&elect_leaders_response_topic_partition_schema, &r->arena,
         (size_t)requested->partitions_count);
-    if (!out->partition_result)
+    if (!out->topic || !out->partition_result)
         return -BUS_ERR_NO_MEMORY;
     out->partition_result_count = requested->partitions_count;
     for (int32_t i = 0; i < requested->partitions_count; i++) {
-        int rc = elect(r, requested->topic, requested->partitions[i]);
-        out->partition_result[i] = (struct elect_leaders_response_topic_partition){
-            requested->partitions[i], request_error_code(r, rc), request_error_text(r)};
+        struct elect_leaders_response_topic_partition *result = &out->partition_result[i];
+        result->partition_id = requested->partitions[i];
+        items->all[items->count++] = (struct item){.topic = out->topic,
+            .index = result->partition_id,
+            .error_code = &result->error_code,
+            .error_message = &result->error_message};
     }
     return 0;
 }
 
+/** Handles a request for all partitions. As in Kafka, only those that need an election appear. */
 static int
-check_elect(const struct api_request *r)
-{
-    const struct elect_leaders_request *request = r->message;
-    size_t partitions = 0;
-    for (int32_t i = 0; i < request->topic_partitions_count; i++)
-        partitions += (size_t)request->topic_partitions[i].partitions_count;
-    int rc = check_cluster_admin(r, "elect leaders");
-    if (rc == 0 && request->election_type != ELECTION_PREFERRED &&
-        request->election_type != ELECTION_UNCLEAN)
-        rc = err_set(BUS_ERR_INVALID_REQUEST,
-            "invalid election type %d: expected 0 (preferred) or 1 (unclean)",
-            request->election_type);
-    return rc == 0 ? check_partition_count(r, partitions) : rc;
-}
-
-/** Answers a request for all partitions. As in Kafka, only those that need an election appear. */
-static int
-elect_everywhere(struct api_request *r)
+add_needed_elections(struct api_request *r, struct items *items)
 {
     const struct metadata_image *image = request_cluster(r);
-    struct elect_leaders_response *out = r->response;
     int32_t *indexes = arena_array(&r->arena, CLUSTER_PARTITIONS_MAX, sizeof *indexes);
     int rc = indexes ? 0 : -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; i < image->topic_count && rc == 0; i++) {
@@ -119,67 +213,76 @@ elect_everywhere(struct api_request *r)
             if (needs_election(r, &topic->partitions[j]))
                 indexes[needed.partitions_count++] = j;
         if (needed.partitions_count > 0)
-            rc = elect_in_topic(
-                r, &needed, &out->replica_election_results[out->replica_election_results_count++]);
+            rc = add_elections(r, &needed, items);
     }
     return rc;
+}
+
+static int
+check_elect(const struct api_request *r, size_t partitions)
+{
+    const struct elect_leaders_request *request = r->message;
+    int rc = check_cluster_admin(r, "elect leaders");
+    if (rc == 0 && request->election_type != ELECTION_PREFERRED &&
+        request->election_type != ELECTION_UNCLEAN)
+        rc = err_set(BUS_ERR_INVALID_REQUEST,
+            "invalid election type %d: expected 0 (preferred) or 1 (unclean)",
+            request->election_type);
+    return rc == 0 ? check_partition_count(r, partitions) : rc;
 }
 
 int
 handle_elect_leaders(struct api_request *r)
 {
+    static const struct proposal_iter_ops ops = {prepare_election, finish_item, await_leaders};
     const struct elect_leaders_request *request = r->message;
     struct elect_leaders_response *out = r->response;
-    int rc = check_elect(r);
+    bool all = request->topic_partitions_count < 0;
+    size_t partitions = all ? (size_t)request_cluster(r)->partition_total : 0;
+    for (int32_t i = 0; i < request->topic_partitions_count; i++)
+        partitions += (size_t)request->topic_partitions[i].partitions_count;
+    int rc = check_elect(r, partitions);
     out->error_code = request_error_code(r, rc);
     if (rc < 0)
         return HANDLED_DONE;
-    bool all = request->topic_partitions_count < 0;
+    struct items *items = new_items(r, partitions);
     out->replica_election_results = wire_array(&elect_leaders_response_topic_schema, &r->arena,
         all ? request_cluster(r)->topic_count : (size_t)request->topic_partitions_count);
-    if (!out->replica_election_results)
+    if (!items || !out->replica_election_results)
         return -BUS_ERR_NO_MEMORY;
     if (all)
-        rc = elect_everywhere(r);
+        rc = add_needed_elections(r, items);
     for (int32_t i = 0; i < request->topic_partitions_count && rc == 0; i++)
-        rc = elect_in_topic(r, &request->topic_partitions[i],
-            &out->replica_election_results[out->replica_election_results_count++]);
-    return rc < 0 ? rc : HANDLED_DONE;
+        rc = add_elections(r, &request->topic_partitions[i], items);
+    return rc < 0 ? rc : run_items(r, &ops, items, request->timeout_ms);
 }
 
 /* ---- AlterPartitionReassignments ------------------------------------------------------------- */
 
-/** Validates a reassignment. It succeeds only if it changes nothing. */
 static int
-reassign(const struct api_request *r, const char *name,
-    const struct alter_partition_reassignments_request_topic_partition *requested)
+prepare_reassignment(struct api_request *r, int32_t index, struct metadata_record *record)
 {
+    struct item *item = item_at(r, index);
+    const struct alter_partition_reassignments_request_topic_partition *requested = item->request;
     int rc;
-    int32_t index = requested->partition_index;
-    const struct partition_info *partition = find_partition(r, name, index, &rc);
-    if (!partition)
-        return rc;
-    if (requested->replicas_count < 0 && partition->adding_count == 0)
+    const struct partition_info *partition = find_partition(r, item, record, &rc);
+    if (partition && requested->replicas_count < 0 && partition->target.count == 0)
         return err_set(BUS_ERR_NO_REASSIGNMENT_IN_PROGRESS,
-            "no reassignment is in progress for topic %s partition %d", name, index);
-    struct replica_assignment target = {0};
-    if (requested->replicas_count >= 0)
-        rc = placement_assign(r, requested->replicas, requested->replicas_count, &target);
-    if (rc < 0)
+            "no reassignment is in progress for topic %s partition %d", item->topic, item->index);
+    if (!partition || requested->replicas_count < 0) /* a null list cancels */
         return rc;
-    if (target.count == partition->replica_count &&
-        memcmp(target.nodes, partition->replicas, (size_t)target.count * sizeof(int32_t)) == 0)
-        return 0;
-    return err_set(BUS_ERR_INVALID_REQUEST,
-        "cannot change the replicas of topic %s partition %d: reassignment is not supported", name,
-        index);
+    struct replica_assignment result = reassignment_result(partition);
+    rc = placement_assign(r, requested->replicas, requested->replicas_count, &item->change.isr);
+    return rc == 0 && assignments_equal(&item->change.isr, &result) ? PROPOSAL_NONE : rc;
 }
 
 static int
-reassign_topic(struct api_request *r,
-    const struct alter_partition_reassignments_request_topic *requested,
-    struct alter_partition_reassignments_response_topic *out)
+add_reassignments(struct api_request *r,
+    const struct alter_partition_reassignments_request_topic *requested, struct items *items)
 {
+    struct alter_partition_reassignments_response *response = r->response;
+    struct alter_partition_reassignments_response_topic *out =
+        &response->responses[response->responses_count++];
     out->name = requested->name;
     out->partitions = wire_array(&alter_partition_reassignments_response_topic_partition_schema,
         &r->arena, (size_t)requested->partitions_count);
@@ -187,48 +290,66 @@ reassign_topic(struct api_request *r,
         return -BUS_ERR_NO_MEMORY;
     out->partitions_count = requested->partitions_count;
     for (int32_t i = 0; i < requested->partitions_count; i++) {
-        int rc = reassign(r, requested->name, &requested->partitions[i]);
-        out->partitions[i] = (struct alter_partition_reassignments_response_topic_partition){
-            requested->partitions[i].partition_index, request_error_code(r, rc),
-            rc < 0 ? request_error_text(r) : NULL};
+        out->partitions[i].partition_index = requested->partitions[i].partition_index;
+        items->all[items->count++] = (struct item){.topic = requested->name,
+            .index = requested->partitions[i].partition_index,
+            .request = &requested->partitions[i],
+            .error_code = &out->partitions[i].error_code,
+            .error_message = &out->partitions[i].error_message};
     }
     return 0;
-}
-
-static int
-check_reassign(const struct api_request *r)
-{
-    const struct alter_partition_reassignments_request *request = r->message;
-    size_t partitions = 0;
-    for (int32_t i = 0; i < request->topics_count; i++)
-        partitions += (size_t)request->topics[i].partitions_count;
-    int rc = check_cluster_admin(r, "reassign partitions");
-    return rc == 0 ? check_partition_count(r, partitions) : rc;
 }
 
 int
 handle_alter_partition_reassignments(struct api_request *r)
 {
+    static const struct proposal_iter_ops ops = {prepare_reassignment, finish_item, NULL};
     const struct alter_partition_reassignments_request *request = r->message;
     struct alter_partition_reassignments_response *out = r->response;
-    int rc = check_reassign(r);
+    size_t partitions = 0;
+    for (int32_t i = 0; i < request->topics_count; i++)
+        partitions += (size_t)request->topics[i].partitions_count;
+    int rc = check_cluster_admin(r, "reassign partitions");
+    if (rc == 0)
+        rc = check_partition_count(r, partitions);
     if (rc < 0) {
         out->error_code = request_error_code(r, rc);
         out->error_message = request_error_text(r);
         return HANDLED_DONE;
     }
+    struct items *items = new_items(r, partitions);
     out->responses = wire_array(&alter_partition_reassignments_response_topic_schema, &r->arena,
         (size_t)request->topics_count);
-    if (!out->responses)
+    if (!items || !out->responses)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < request->topics_count && rc == 0; i++)
-        rc = reassign_topic(r, &request->topics[i], &out->responses[out->responses_count++]);
-    return rc < 0 ? rc : HANDLED_DONE;
+        rc = add_reassignments(r, &request->topics[i], items);
+    return rc < 0 ? rc : run_items(r, &ops, items, request->timeout_ms);
 }
 
 /* ---- ListPartitionReassignments -------------------------------------------------------------- */
 
-/** Adds the partitions among `indexes` (NULL: the first `count`) that are getting new replicas. */
+static int
+describe_reassignment(struct api_request *r, const struct partition_info *p,
+    struct list_partition_reassignments_response_topic_partition *out)
+{
+    struct replica_assignment result = reassignment_result(p), origin = reassignment_origin(p);
+    out->replicas = (int32_t *)p->replicas;
+    out->replicas_count = p->replica_count;
+    out->adding_replicas = arena_array(&r->arena, (size_t)p->replica_count, sizeof(int32_t));
+    out->removing_replicas = arena_array(&r->arena, (size_t)p->replica_count, sizeof(int32_t));
+    if (!out->adding_replicas || !out->removing_replicas)
+        return -BUS_ERR_NO_MEMORY;
+    for (int32_t i = 0; i < p->replica_count; i++) {
+        if (!nodes_contain(result.nodes, result.count, p->replicas[i]))
+            out->removing_replicas[out->removing_replicas_count++] = p->replicas[i];
+        else if (i >= origin.count || nodes_contain(p->adding, p->adding_count, p->replicas[i]))
+            out->adding_replicas[out->adding_replicas_count++] = p->replicas[i];
+    }
+    return 0;
+}
+
+/** Adds the partitions among `indexes` (NULL: the first `count`) that are being reassigned. */
 static int
 list_topic(
     struct api_request *r, const struct topic_image *topic, const int32_t *indexes, int32_t count)
@@ -238,7 +359,7 @@ list_topic(
     for (int32_t i = 0; i < count; i++) {
         int32_t index = indexes ? indexes[i] : i;
         const struct partition_info *partition = image_find_partition(topic, index);
-        if (!partition || partition->adding_count == 0)
+        if (!partition || (partition->target.count == 0 && partition->adding_count == 0))
             continue;
         if (!out) {
             if (!request_may_describe(r, topic))
@@ -251,12 +372,10 @@ list_topic(
             if (!out->partitions)
                 return -BUS_ERR_NO_MEMORY;
         }
-        out->partitions[out->partitions_count++] =
-            (struct list_partition_reassignments_response_topic_partition){.partition_index = index,
-                .replicas = (int32_t *)partition->replicas,
-                .replicas_count = partition->replica_count,
-                .adding_replicas = (int32_t *)partition->adding,
-                .adding_replicas_count = partition->adding_count};
+        out->partitions[out->partitions_count].partition_index = index;
+        int rc = describe_reassignment(r, partition, &out->partitions[out->partitions_count++]);
+        if (rc < 0)
+            return rc;
     }
     return 0;
 }

@@ -72,8 +72,10 @@ resolve_ended_epoch(struct api_request *r, struct cached_log *log)
         rc = log_find_epoch_end(log->log, request->leader_epoch, &end);
     if (rc < 0)
         return rc;
-    if (end.end_offset < 0)
-        return not_committed_error();
+    /* A partition that has just become unreplicated may not have flushed those records yet. */
+    if (end.end_offset < 0 ||
+        (rc = replica_check_commit(log, log_options(log->log)->leader_epoch, end.end_offset)) != 0)
+        return rc < 0 ? rc : not_committed_error();
     out->end_offset = end.end_offset;
     out->last_epoch = -1;
     return end.end_offset > 0 ? find_epoch_at(log->log, end.end_offset - 1, &out->last_epoch) : 0;

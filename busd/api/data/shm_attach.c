@@ -316,6 +316,8 @@ check_stall(struct api_request *r)
     if (!a || !a->writable)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "partition %d is not attached for writing on this connection", request->partition);
+    if (!log_cache_is_live(a->log) && request_find_topic_by_id(r, &request->topic_id))
+        return 0; /* the replica has moved, which has ended its shm generation */
     if (!log_cache_is_live(a->log))
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
     return log_check_stall(a->log->log, (uint32_t)request->generation);

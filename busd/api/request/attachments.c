@@ -76,7 +76,9 @@ int
 attach_add(struct api *api, struct session *session, struct cached_log *log, bool writable)
 {
     struct api_attachment *a = attach_find(session, log->topic_id, log->partition);
-    if (a) {
+    if (a && a->log != log) { /* the partition has moved away and back */
+        attach_end(session, a);
+    } else if (a) {
         a->writable = writable || (a->writable && !a->revoked);
         a->revoked = false;
         return 0;
@@ -253,7 +255,9 @@ reauthorize_grant(void *context, struct grants_key key, const struct grant *gran
 {
     struct reauthorization *state = context;
     const struct topic_image *topic = find_topic(state->api, key.topic_id);
-    if (!topic || !image_find_partition(topic, key.partition))
+    const struct partition_info *partition =
+        topic ? image_find_partition(topic, key.partition) : NULL;
+    if (!partition || !image_has_local_replica(&state->api->deps.controller->image, partition))
         return false;
     struct session session = {.listener_kind = API_LISTENER_UNIX,
         .uid = grant->uid,

@@ -70,6 +70,7 @@ request_handler handle_offset_fetch;
 request_handler handle_offset_for_leader_epoch;
 request_handler handle_open_segment;
 request_handler handle_produce;
+request_handler handle_rebalance;
 request_handler handle_recover_cluster;
 request_handler handle_replace_broker;
 request_handler handle_report_stall;

@@ -6,7 +6,7 @@
 #include "base/err.h"
 #include "base/programs.h"
 #include "controller/controller.h"
-#include "metadata/record.h"
+#include "metadata/reassignment.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -48,9 +48,9 @@ void
 placement_extend(
     const struct api_request *r, const struct topic_image *topic, struct metadata_record *record)
 {
-    const struct partition_info *first = &topic->partitions[0];
-    if (first->replica_count == 1 && can_pin(r, first->replicas[0]))
-        record->replicas = (struct replica_assignment){{first->replicas[0]}, 1};
+    struct replica_assignment first = reassignment_result(&topic->partitions[0]);
+    if (first.count == 1 && r->session->listener_kind == API_LISTENER_UNIX)
+        record->replicas = first;
 }
 
 int

@@ -100,6 +100,26 @@ take_over(struct offsets_partition *partition, int32_t epoch)
 }
 
 void
+offsets_follow_assignment(struct offsets_partition *partition)
+{
+    const struct metadata_image *image = &partition->offsets->options.controller->image;
+    const struct partition_info *info = offsets_partition_info(partition);
+    bool is_here = !info || image_has_local_replica(image, info);
+    if (partition->ready &&
+        (!is_here || (info && info->replica_count == 1 && partition->epoch >= 0))) {
+        resign(partition);
+        partition->retry_ms = -1;
+    }
+    if (is_here)
+        return;
+    if (partition->applied >= 0)
+        offsets_discard_partition(partition->offsets, partition->index);
+    offsets_partition_close_log(partition);
+    partition->applied = partition->round_applied = partition->retry_ms = -1;
+    partition->failed = false;
+}
+
+void
 offsets_follow_role(struct offsets_partition *partition)
 {
     const struct offsets_options *options = &partition->offsets->options;
@@ -109,10 +129,6 @@ offsets_follow_role(struct offsets_partition *partition)
     if (partition->ready ? offsets_check_leader(partition) < 0
                          : partition->pending || partition->jobs)
         resign(partition);
-    if (!nodes_contain(info->replicas, info->replica_count, image->local_node)) {
-        partition->retry_ms = -1;
-        return;
-    }
     bool has_log = find_log(partition);
     if (info->leader == image->local_node && !partition->ready) {
         partition->retry_ms =

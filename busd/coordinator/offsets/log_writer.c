@@ -248,8 +248,8 @@ replay_log(struct offsets_partition *partition)
                                      : rc;
 }
 
-static void
-close_log(struct offsets_partition *partition)
+void
+offsets_partition_close_log(struct offsets_partition *partition)
 {
     wait_list_remove(&partition->flush_waiter);
     if (partition->log)
@@ -276,6 +276,10 @@ load_partition(struct offsets_partition *partition, const struct topic_image *to
 {
     MUST(!partition->ready && !partition->pending);
     int rc = partition->log ? 0 : pin_log(partition, topic);
+    if (rc == 0 && (log_options(partition->log)->flags & SHM_FLAG_REPLICATED)) {
+        retry_in(partition, LOG_RETRY_MS); /* the replication layer has yet to release the log */
+        return -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
+    }
     if (rc == 0)
         rc = replay_log(partition);
     if (rc < 0) {
@@ -283,7 +287,7 @@ load_partition(struct offsets_partition *partition, const struct topic_image *to
             OFFSETS_TOPIC "-%" PRId32
                           " cannot be read; its groups are unavailable until it can: %s",
             partition->index, err_text());
-        close_log(partition);
+        offsets_partition_close_log(partition);
         retry_in(partition, RETRY_MS);
         return rc;
     }
@@ -628,8 +632,11 @@ run_unreplicated(struct offsets_partition *partition)
     const struct topic_image *topic = image_find_topic(image_of(partition), OFFSETS_TOPIC);
     bool due = partition->retry_ms >= 0 && now_ms(partition) >= partition->retry_ms;
     if (!partition->ready && !partition->pending && (partition->retry_ms < 0 || due) &&
-        load_partition(partition, topic) == 0)
+        load_partition(partition, topic) == 0) {
         offsets_purge_dead_topics(partition->offsets);
+        if (!offsets_is_single_broker(partition->offsets))
+            offsets_groups_moved(partition->offsets);
+    }
     if (partition->ready) {
         if (due)
             partition->retry_ms = -1;
@@ -646,12 +653,14 @@ offsets_partition_run(struct offsets_partition *partition)
     const struct partition_info *info = offsets_partition_info(partition);
     if (!info || partition->failed)
         return;
-    if (info->replica_count > 1) {
+    if (!image_has_local_replica(image_of(partition), info)) {
+        offsets_follow_assignment(partition);
+    } else if (info->replica_count > 1) {
         offsets_follow_role(partition);
         if (partition->ready && partition->jobs)
             append_all(partition);
         complete_committed_batches(partition);
-    } else if (info->leader == image_of(partition)->local_node) {
+    } else {
         run_unreplicated(partition);
     }
     notify_finished(partition);
@@ -710,7 +719,7 @@ offsets_partitions_close(struct offsets *o, int rc)
         struct offsets_partition *partition = &partitions[i];
         offsets_partition_fail_jobs(partition, rc);
         fail_jobs(&partition->finished, rc);
-        close_log(partition);
+        offsets_partition_close_log(partition);
     }
     free(partitions);
 }

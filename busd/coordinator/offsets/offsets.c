@@ -17,8 +17,7 @@
 #include <string.h>
 
 enum {
-    PREALLOCATE_BYTES = 1 << 20, /* small: the topic grows slowly and has many partitions */
-    REPLICATION_FACTOR = 3,
+    PREALLOCATE_BYTES = 1 << 20,    /* small: the topic grows slowly and has many partitions */
     REPLACEMENT_CHARACTER = 0xfffd, /* Java's substitute for invalid UTF-8 */
 };
 
@@ -287,22 +286,6 @@ create_offsets_topic(struct offsets *o)
     return rc < 0 ? rc
                   : controller_propose(
                         o->options.controller, &record, -1, on_proposal_done, o, &o->proposal);
-}
-
-/** Adds replicas as the cluster grows, up to three. The leader of the first partition does this. */
-static void
-replicate_offsets_topic(struct offsets *o, const struct topic_image *topic)
-{
-    const struct metadata_image *image = &o->options.controller->image;
-    struct metadata_record record = {.type = METADATA_TOPIC_ADD_REPLICAS, .id = topic->id};
-    for (size_t i = 0; i < image->node_count && record.factor < REPLICATION_FACTOR; i++)
-        record.factor += !image->nodes[i].is_fenced && node_accepts_replicas(&image->nodes[i]);
-    if (o->proposal || topic->partitions[0].leader != image->local_node ||
-        topic->partitions[0].replica_count >= record.factor)
-        return;
-    if (controller_propose(o->options.controller, &record, -1, on_proposal_done, o, &o->proposal) <
-        0)
-        trace(TRACE_WARNING, "cannot add replicas to " OFFSETS_TOPIC ": %s", err_text());
 }
 
 int32_t
@@ -578,6 +561,8 @@ on_metadata_changed(void *context, const struct metadata_delta *delta)
         on_offsets_topic_deleted(o);
     else if (delta->type == METADATA_TOPIC_DELETE)
         offsets_topic_deleted(o, delta->topic);
+    for (int32_t i = 0; i < o->partition_count; i++)
+        offsets_follow_assignment(&o->partitions[i]);
     task_set_deadline(&o->task, offsets_deadline_ms(o));
     if (offsets_is_single_broker(o))
         return;
@@ -592,8 +577,6 @@ offsets_run(struct offsets *o)
     if (o->running)
         return;
     o->running = true;
-    if (o->partitions && !offsets_is_single_broker(o))
-        replicate_offsets_topic(o, find_offsets_topic(o));
     run_partitions(o);
     offsets_expire_run(o);
     offsets_snapshot_run(o);

@@ -381,6 +381,16 @@ int offsets_check_leader(const struct offsets_partition *partition);
  */
 void offsets_follow_role(struct offsets_partition *partition);
 
+/**
+ * Gives up the groups of a partition that has become unreplicated, to load them again. If it has
+ * moved to other brokers, also forgets its offsets and releases the log, which is about to be
+ * deleted.
+ */
+void offsets_follow_assignment(struct offsets_partition *partition);
+
+/** Releases the log of a partition, if it is open. */
+void offsets_partition_close_log(struct offsets_partition *partition);
+
 /* ---- snapshot.c ------------------------------------------------------------------------------ */
 
 /**

@@ -88,6 +88,19 @@ log_last_epoch(struct log *log)
     return epoch;
 }
 
+int32_t
+log_epoch_of(struct log *log, int64_t offset, int64_t *end_offset)
+{
+    pthread_mutex_lock(&log->mutex);
+    size_t n = log->epoch_count;
+    while (n > 0 && log->epochs[n - 1].start_offset > offset)
+        n--;
+    int32_t epoch = n > 0 ? log->epochs[n - 1].epoch : -1;
+    *end_offset = n < log->epoch_count ? log->epochs[n].start_offset : INT64_MAX;
+    pthread_mutex_unlock(&log->mutex);
+    return epoch;
+}
+
 /* Parses the entries. Returns false if the file is malformed. */
 static bool
 parse_file(struct log *log, FILE *file)

@@ -129,6 +129,7 @@ struct log {
     uint32_t generation_number;    /* the highest number ever used */
     bool fencing;                  /* the state FENCED is expected, not corruption */
     bool deleted;                  /* deletion has begun, so errors are not corruption */
+    bool has_moved;                /* only this replica is deleted, and not the topic */
     bool flush_failed;             /* the next shm generation starts OFFLINE */
     bool corrupt;                  /* the control page is invalid; maintenance replaces it */
     bool has_grants;               /* a grant was added since they were last cleared */

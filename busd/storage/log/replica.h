@@ -58,6 +58,13 @@ int log_append_replica(struct log *log, const uint8_t *batches, size_t n);
 int32_t log_last_epoch(struct log *log);
 
 /**
+ * Returns the leader epoch to which `offset` belongs according to the table of epochs, or -1 if it
+ * precedes the first entry. Sets `*end_offset` to where the next entry starts, or to INT64_MAX.
+ * Blocks: briefly.
+ */
+int32_t log_epoch_of(struct log *log, int64_t offset, int64_t *end_offset);
+
+/**
  * Removes all batches that end after `offset` from a follower, which then ends with its last
  * remaining batch. Restarts the log if that is below its start. Lowers the watermarks as needed,
  * truncates the producer state, and starts a new shm generation. Bytes that readers have mapped do

@@ -91,6 +91,8 @@ check_tail(struct log *log, const struct shm_tail *tail)
 int
 log_tail(struct log *log, struct shm_tail *tail)
 {
+    if (log->has_moved)
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the partition has moved to other brokers");
     if (log->deleted)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
     if (log->corrupt || !log->generation)

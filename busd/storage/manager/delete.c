@@ -45,22 +45,28 @@ remove_files(struct log *log)
     return rc;
 }
 
+/* Ends the shm generations that clients may have mapped, and with `unlinks`, removes them. */
+static int
+fence_generations(struct log *log, bool unlinks)
+{
+    int rc = shm_dir_ensure(&log->manager->shm);
+    if (rc == 0)
+        rc = log_load_checkpoint(log);
+    uint32_t newest = log->generation_number > 0 ? log->generation_number : 1;
+    for (uint32_t number = newest; rc == 0 && number > 0 && number + 1 >= newest; number--) {
+        generation_fence(log, number, log->has_moved ? SHM_STATE_FENCED : SHM_STATE_DELETED);
+        rc = unlinks ? generation_unlink(log, number) : 0;
+    }
+    return rc;
+}
+
 static int
 remove_all(struct log *log)
 {
     const struct checkpoint_ops *checkpoints = &log->manager->options.checkpoints;
-    int rc = shm_dir_ensure(&log->manager->shm);
-    if (rc == 0)
-        rc = log_load_checkpoint(log);
+    int rc = fence_generations(log, true);
     if (rc < 0)
         return rc;
-    uint32_t newest = log->generation_number > 0 ? log->generation_number : 1;
-    for (uint32_t number = newest; number > 0 && number + 1 >= newest; number--) {
-        generation_fence(log, number, SHM_STATE_DELETED);
-        rc = generation_unlink(log, number);
-        if (rc < 0)
-            return rc;
-    }
     grants_clear(&log->manager->shm, log_grants_key(log));
     rc = remove_files(log);
     if (rc == 0)
@@ -68,25 +74,60 @@ remove_all(struct log *log)
     return rc;
 }
 
-int
-log_remove(struct log_manager *manager, const struct log_options *options)
+static int
+remove_log(struct log_manager *manager, const struct log_options *options, bool has_moved)
 {
     struct log *log = log_new(manager, options);
     if (!log)
         return err_no_memory();
+    log->has_moved = has_moved;
     int rc = remove_all(log);
     log_free(log);
     return err_prefix(rc, "cannot delete %s-%" PRId32, options->topic, options->partition);
 }
 
+int
+log_remove(struct log_manager *manager, const struct log_options *options)
+{
+    return remove_log(manager, options, false);
+}
+
+int
+log_remove_moved(struct log_manager *manager, const struct log_options *options)
+{
+    return remove_log(manager, options, true);
+}
+
+int
+log_fence_moved(struct log_manager *manager, const struct log_options *options)
+{
+    struct log *log = log_new(manager, options);
+    if (!log)
+        return err_no_memory();
+    log->has_moved = true;
+    int rc = fence_generations(log, false);
+    log_free(log);
+    return rc;
+}
+
+bool
+log_has_files(const struct log_manager *manager, const struct log_options *options)
+{
+    char *dir = log_dir(manager, options);
+    bool exists = !dir || access(dir, F_OK) == 0;
+    free(dir);
+    return exists;
+}
+
 void
-log_mark_deleted(struct log *log)
+log_mark_deleted(struct log *log, bool has_moved)
 {
     /* Notify clients through the mapped page, which works even if it has been unlinked. */
     pthread_mutex_lock(&log->mutex);
     log->deleted = true;
+    log->has_moved = has_moved;
     if (log->generation)
-        shm_fence(&log->generation->view, SHM_STATE_DELETED);
+        shm_fence(&log->generation->view, has_moved ? SHM_STATE_FENCED : SHM_STATE_DELETED);
     pthread_mutex_unlock(&log->mutex);
 }
 
@@ -97,12 +138,13 @@ log_delete(struct log **log)
     struct log_manager *manager = old->manager;
     struct log_options options = old->options;
     char *topic = strdup(options.topic);
-    log_mark_deleted(old);
+    bool has_moved = old->has_moved;
+    log_mark_deleted(old, has_moved);
     log_close(log);
     if (!topic)
         return err_no_memory();
     options.topic = topic;
-    int rc = log_remove(manager, &options);
+    int rc = remove_log(manager, &options, has_moved);
     free(topic);
     return rc;
 }

@@ -30,11 +30,23 @@ void log_close(struct log **log);
  */
 int log_remove(struct log_manager *manager, const struct log_options *options);
 
+/** Like log_remove(), but the partition continues elsewhere, so its clients only attach again. */
+int log_remove_moved(struct log_manager *manager, const struct log_options *options);
+
 /**
- * Notifies the clients of an open partition that its topic was deleted. Call log_delete() next.
- * Blocks: briefly.
+ * Stops the direct writers that a partition which is not open may have from an earlier run, ahead
+ * of log_remove_moved(). Returns 0 or an error. Blocks: briefly.
  */
-void log_mark_deleted(struct log *log);
+int log_fence_moved(struct log_manager *manager, const struct log_options *options);
+
+/** Returns true if a partition may have files on this broker. Blocks: on disk I/O. */
+bool log_has_files(const struct log_manager *manager, const struct log_options *options);
+
+/**
+ * Notifies the clients of an open partition that its topic was deleted, or with `has_moved`, that
+ * they must attach again. Call log_delete() next. Blocks: briefly.
+ */
+void log_mark_deleted(struct log *log, bool has_moved);
 
 /**
  * Deletes an open partition with log_mark_deleted(), log_close() and log_remove(). Sets *log to

@@ -264,6 +264,7 @@ run_controller(struct sim_broker *b)
     while (p->items && sim_chance(sim, 80))
         apply_next_item(b);
     register_broker(b);
+    sim_balancer_step(b);
     if (p->wants_snapshot || (b->saved_index < p->applied_index && sim_chance(sim, 2)))
         save_image(b);
     if (sim->now_ms < p->writing_until_ms)

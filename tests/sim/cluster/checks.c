@@ -90,9 +90,10 @@ apply_to_cluster(struct sim_cluster *c, const struct quorum_item *item)
         const struct partition_info *p = sim_partition(c, t);
         if (!p || p->partition_epoch == before[t].partition_epoch)
             continue;
-        sim_trace(c->sim, "%s: leader %d in epoch %d; replicas %d, ISR %d, eligible %d",
+        sim_trace(c->sim, "%s: leader %d in epoch %d; replicas %d, ISR %d, eligible %d, target %d",
             c->topics[t].name, p->leader, p->leader_epoch, as_digits(p->replicas, p->replica_count),
-            as_digits(p->isr, p->isr_count), as_digits(p->eligible, p->eligible_count));
+            as_digits(p->isr, p->isr_count), as_digits(p->eligible, p->eligible_count),
+            as_digits(p->target.nodes, p->target.count));
         for (int32_t epoch = before[t].leader_epoch; epoch < p->leader_epoch; epoch++)
             get_epoch(&c->topics[t], epoch)->ended_ms = c->sim->now_ms;
     }

@@ -40,6 +40,11 @@ check_append(const struct sim_replica *r, bool acks_all)
 static enum answer
 check_commit(struct sim_replica *r, int32_t epoch, int64_t end_offset)
 {
+    bool flushes = r->broker->cluster->topics[r->number].flushes;
+    if (r->topic && is_unreplicated(r)) {
+        sim_log_flush(r->broker, r->log, flushes ? end_offset : 0);
+        return !flushes || r->log->durable >= end_offset ? ANSWER_YES : ANSWER_WAIT;
+    }
     if (r->isr.leader_epoch == epoch && r->isr.committed_offset >= end_offset)
         return ANSWER_YES;
     if (r->isr.leader_epoch != epoch || !sim_replica_is(r, SIM_LEADING) ||
@@ -47,7 +52,7 @@ check_commit(struct sim_replica *r, int32_t epoch, int64_t end_offset)
         return ANSWER_ERROR;
     if (end_offset > r->flush_wanted)
         r->flush_wanted = end_offset;
-    if (r->broker->cluster->topics[r->number].flushes)
+    if (flushes)
         sim_log_flush(r->broker, r->log, end_offset);
     return ANSWER_WAIT;
 }
@@ -60,13 +65,13 @@ resolve_appends(
         *out = (struct epoch_resolution){end_offset, epoch};
         return check_commit(r, epoch, end_offset) == ANSWER_YES;
     }
-    if (epoch > r->log->epoch || is_unreplicated(r) || !check_append(r, true) ||
-        !isr_is_epoch_committed(&r->isr, r->topic->partitions))
+    if (epoch > r->log->epoch || !check_append(r, true) ||
+        (!is_unreplicated(r) && !isr_is_epoch_committed(&r->isr, r->topic->partitions)))
         return false;
     out->end_offset = sim_log_epoch_end(r->log, epoch).end_offset;
     out->last_epoch =
         out->end_offset > r->log->start ? sim_log_epoch_before(r->log, out->end_offset) : -1;
-    return true;
+    return check_commit(r, r->log->epoch, out->end_offset) == ANSWER_YES;
 }
 
 /** Returns the replica of any broker that serves as the leader, or NULL. */

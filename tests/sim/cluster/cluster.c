@@ -1,11 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A run of the cluster model. One broker grows to three or five while an operator creates topics,
- * clients use them and faults strike. Then the faults end, and the cluster must recover in full.
+ * A run of the cluster model. One broker grows to three or five while an operator creates and moves
+ * topics, clients use them and faults strike. Then the faults end, and the cluster must recover in
+ * full.
  */
 #include "sim/cluster/cluster.h"
 
 #include "base/check.h"
 #include "base/trace.h"
+#include "metadata/planner.h"
+#include "metadata/reassignment.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -68,6 +71,7 @@ manage_topic(struct sim_broker *b, int t)
     struct sim_cluster *c = b->cluster;
     const struct sim_topic *topic = &c->topics[t];
     const struct partition_info *p = sim_partition(c, t);
+    int32_t factor = p ? reassignment_result(p).count : 0;
     char text[NUMBER_BYTES];
     struct setting_change settings[] = {
         {"flush.on.ack", topic->flushes ? "true" : "false", SETTING_OP_SET},
@@ -80,16 +84,17 @@ manage_topic(struct sim_broker *b, int t)
         record.factor = topic->first_factor;
         record.settings = settings;
         record.setting_count = topic->min_isr > 0 ? 3 : 2;
-    } else if (p && p->replica_count < topic->factor && (c->is_calm || sim_chance(c->sim, 3))) {
-        record.type = METADATA_TOPIC_ADD_REPLICAS;
-        record.factor = topic->factor;
+    } else if (p && factor < topic->factor && (c->is_calm || sim_chance(c->sim, 3))) {
+        sim_plan(b, t, topic->factor);
+        return;
     } else if (p && !c->is_calm && sim_pick(c->sim, 200) == 0) {
-        settings[2] =
-            number_setting(settings[2].name, sim_between(c->sim, 1, p->replica_count), text);
+        settings[2] = number_setting(settings[2].name,
+            sim_between(c->sim, 1, factor < topic->factor ? factor : topic->factor), text);
         record.type = METADATA_TOPIC_ALTER;
         record.settings = &settings[2];
         record.setting_count = 1;
     } else {
+        sim_operate_moves(b, t);
         return;
     }
     propose(b, record);
@@ -111,6 +116,7 @@ operate(struct sim_cluster *c)
 
 #define FAULTS(X)                                                                                  \
     X(KILL)                                                                                        \
+    X(KILL_CONTROLLER_IN_MOVE)                                                                     \
     X(KILL_IN_WRITE)                                                                               \
     X(POWER_LOSS)                                                                                  \
     X(POWER_LOSS_OF_ALL)                                                                           \
@@ -177,8 +183,10 @@ inject(struct sim_cluster *c, enum fault fault)
     struct sim_broker *b = &c->brokers[sim_between(sim, 1, (int64_t)c->image.node_count)];
     int64_t longest_ms = sim_chance(sim, 40) ? 200 : sim_chance(sim, 90) ? 4 * c->session_ms : 8000;
     int64_t duration_ms = sim_between(sim, 1, longest_ms), until_ms = sim->now_ms + duration_ms;
+    if (fault == FAULT_KILL_CONTROLLER_IN_MOVE && !(b = sim_controller_during_move(c)))
+        return;
     sim_trace(sim, "%s at node %d for %" PRId64 " ms", fault_names[fault], b->node, duration_ms);
-    if (fault == FAULT_KILL)
+    if (fault == FAULT_KILL || fault == FAULT_KILL_CONTROLLER_IN_MOVE)
         sim_broker_kill(b, duration_ms);
     else if (fault == FAULT_KILL_IN_WRITE)
         b->dies_in_write_until_ms = until_ms;
@@ -231,6 +239,7 @@ set_up(struct sim_cluster *c, struct sim *sim)
     c->step_ms = 5 << sim_pick(sim, 4);
     c->session_ms = 300 + c->step_ms * sim_between(sim, 10, 40);
     c->faults = sim_pick(sim, 1 << FAULT_COUNT) | 1U << sim_pick(sim, FAULT_COUNT);
+    c->move_percent = sim_chance(sim, 40) ? 0 : 1U << sim_pick(sim, 5);
     c->has_retention = sim_chance(sim, 40);
     sim_records_add(&c->appended, (struct sim_record){0});
     image_init(&c->image, NULL);
@@ -297,8 +306,14 @@ topic_problem(const struct sim_cluster *c, int t)
 {
     const struct sim_topic *topic = &c->topics[t];
     const struct partition_info *p = sim_partition(c, t);
-    if (!p || p->leader < 0 || p->isr_count < topic->factor)
+    if (!p || p->leader < 0 || p->isr_count < topic->factor || p->isr_count < p->replica_count)
         return "a partition lacks its leader or an in-sync replica";
+    if (p->target.count > 0)
+        return "a reassignment has not ended";
+    for (int32_t node = 1; node <= c->size; node++)
+        if (c->brokers[node].logs[t].records.end > 0 &&
+            !nodes_contain(p->replicas, p->replica_count, node))
+            return "a replica that has moved away is not deleted";
     for (const struct sim_writer *w = topic->writers; w < topic->writers + WRITERS; w++)
         if (w->goal == 0 || w->done < w->goal)
             return "a writer is stuck";
@@ -325,6 +340,8 @@ cluster_problem(const struct sim_cluster *c)
             p->applied_index < c->index || p->lease_ms <= c->sim->now_ms)
             return "a broker is absent, fenced, behind or without a lease";
     }
+    if (planner_find_new_node(&c->image))
+        return "a new broker has not got its share";
     for (int t = 0; !problem && t < TOPICS; t++)
         problem = topic_problem(c, t);
     return problem;

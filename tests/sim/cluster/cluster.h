@@ -62,7 +62,7 @@ struct sim_replica {
     struct sim_broker *broker;
     int number; /* of the topic */
     struct sim_log *log;
-    const struct topic_image *topic; /* NULL until this broker has a replica */
+    const struct topic_image *topic; /* NULL unless this broker has a replica */
     enum sim_role role;
     int32_t leader, leader_epoch, led_epoch;
     int64_t cut_offset; /* or -1 */
@@ -205,6 +205,7 @@ struct sim_cluster {
     struct sim_topic topics[TOPICS];
     struct sim_records appended; /* all records, by id */
     bool has_retention;
+    unsigned move_percent; /* how readily the operator starts a reassignment */
 
     struct sim_link links[CHANNELS][NODES][NODES];                   /* from, to */
     int64_t cut_until_ms[NODES][NODES], slow_until_ms[NODES][NODES]; /* from, to */
@@ -295,6 +296,9 @@ void sim_records_copy_prefix(struct sim_records *records, const struct sim_clust
 /** Works like log_restart_at(). */
 void sim_log_restart(struct sim_log *log, int64_t offset);
 
+/** Works like log_remove_moved(). */
+void sim_log_remove(struct sim_log *log);
+
 /** Starts to flush a log, unless it is durable up to `offset` or is being flushed. */
 void sim_log_flush(struct sim_broker *broker, struct sim_log *log, int64_t offset);
 
@@ -338,6 +342,20 @@ void sim_follower_step(struct sim_replica *replica);
 
 /** Handles a leader's message. */
 void sim_follower_receive(struct sim_replica *replica, int32_t from, const struct sim_fetch *in);
+
+/* ---- moves.c --------------------------------------------------------------------------------- */
+
+/** Proposes the automatic reassignments, if the broker believes that it is the controller. */
+void sim_balancer_step(struct sim_broker *broker);
+
+/** Proposes to give a topic `factor` replicas, or with a `topic` of -1, to balance the cluster. */
+void sim_plan(struct sim_broker *broker, int topic, int32_t factor);
+
+/** Sometimes starts, changes or cancels a reassignment of a topic. */
+void sim_operate_moves(struct sim_broker *broker, int topic);
+
+/** Returns the controller while replicas are moving or about to; otherwise NULL. */
+struct sim_broker *sim_controller_during_move(struct sim_cluster *c);
 
 /* ---- clients.c ------------------------------------------------------------------------------- */
 

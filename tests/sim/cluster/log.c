@@ -45,6 +45,8 @@ sim_log_epoch_end(const struct sim_log *log, int32_t epoch)
 void
 sim_log_set_role(struct sim_log *log, enum sim_log_role role, int32_t epoch)
 {
+    if (role == SIM_LOG_UNREPLICATED)
+        log->high_watermark = log->records.end;
     log->role = role;
     log->epoch = epoch;
     log->generation++;
@@ -85,6 +87,13 @@ sim_log_restart(struct sim_log *log, int64_t offset)
         sim_records_add(&log->records, (struct sim_record){0});
     log->start = log->restart = log->durable = offset;
     log->high_watermark = log->saved_high_watermark = log->replicated = offset;
+}
+
+void
+sim_log_remove(struct sim_log *log)
+{
+    *log = (struct sim_log){
+        .records = {log->records.at, log->records.capacity, 0}, .generation = log->generation + 1};
 }
 
 void

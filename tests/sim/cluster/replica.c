@@ -144,6 +144,43 @@ is_reconciled(const struct sim_replica *r)
            r->loss != SIM_LOSS_APPLIED;
 }
 
+/* Deletes a replica that has moved away. Returns false if that must wait, and with it the lease. */
+static bool
+delete_replica(struct sim_replica *r)
+{
+    struct sim_broker *b = r->broker;
+    if (r->log->role == SIM_LOG_CLOSED && !r->topic)
+        return true;
+    if (!r->topic && b->process.lease_ms == 0) /* a stray from an earlier run */
+        return false;
+    sim_trace(b->cluster->sim, "%s: node %d deletes its replica",
+        b->cluster->topics[r->number].name, b->node);
+    if (r->topic)
+        stop_role(r);
+    sim_log_remove(r->log);
+    *r = (struct sim_replica){.broker = b,
+        .number = r->number,
+        .log = r->log,
+        .led_epoch = -1,
+        .cut_offset = -1,
+        .isr.leader_epoch = -1};
+    return true;
+}
+
+/*
+ * busd counts the loss of an unreplicated log like a reboot, which starts a leader epoch. The model
+ * has one count for both, so it restarts the broker.
+ */
+static void
+count_unreplicated_loss(struct sim_replica *r)
+{
+    r->log->has_loss = false;
+    r->broker->boots++;
+    r->broker->page_lease_ms = 0;
+    r->broker->process.is_dying = true;
+    sim_log_set_role(r->log, SIM_LOG_FOLLOWER, r->log->epoch); /* which stops its writers */
+}
+
 bool
 sim_replica_step(struct sim_replica *r)
 {
@@ -151,10 +188,17 @@ sim_replica_step(struct sim_replica *r)
     const struct topic_image *topic =
         r->topic ? r->topic
                  : image_find_topic(&b->process.image, b->cluster->topics[r->number].name);
-    if (!topic ||
-        !nodes_contain(topic->partitions->replicas, topic->partitions->replica_count, b->node))
+    if (!topic)
         return true;
+    if (!image_has_local_replica(&b->process.image, topic->partitions))
+        return delete_replica(r);
     r->topic = topic;
+    if (topic->partitions->replica_count == 1)
+        r->loss = SIM_INTACT;
+    if (r->log->has_loss && topic->partitions->replica_count == 1) {
+        count_unreplicated_loss(r);
+        return false;
+    }
     if (r->log->has_loss)
         sim_replica_report_loss(r);
     propose_loss(r);

@@ -332,16 +332,16 @@ test_elections(void)
     CU_ASSERT_EQUAL_FATAL(response->replica_election_results_count, 1);
     CU_ASSERT_STRING_EQUAL(response->replica_election_results[0].topic, "alone");
     CU_ASSERT_EQUAL(response->replica_election_results[0].partition_result[0].error_code,
-        BUS_ERR_INVALID_REQUEST);
+        BUS_ERR_ELIGIBLE_LEADERS_NOT_AVAILABLE);
     api_fixture_fini(&f);
 }
 
 static void
 test_reassignments(void)
 {
-    int32_t same[] = {THIRD, SECOND}, reversed[] = {SECOND, THIRD};
+    int32_t same[] = {THIRD, SECOND}, other[] = {SECOND, HERE};
     struct alter_partition_reassignments_request_topic_partition moves[] = {
-        {0, same, 2}, {0, reversed, 2}};
+        {0, same, 2}, {0, other, 2}};
     struct alter_partition_reassignments_request_topic topic = {"t", moves, 2};
     struct alter_partition_reassignments_request alter = {.topics = &topic, .topics_count = 1};
     struct list_partition_reassignments_request list = {.topics_count = -1};
@@ -351,14 +351,14 @@ test_reassignments(void)
     struct alter_partition_reassignments_response *altered =
         api_fixture_call(&f, 0, API_ALTER_PARTITION_REASSIGNMENTS, 0, &alter);
     CU_ASSERT_EQUAL(altered->responses[0].partitions[0].error_code, 0);
-    CU_ASSERT_EQUAL(altered->responses[0].partitions[1].error_code, BUS_ERR_INVALID_REQUEST);
-    propose((struct metadata_record){
-        .type = METADATA_TOPIC_ADD_REPLICAS, .id = find("t")->id, .factor = 3});
+    CU_ASSERT_EQUAL(altered->responses[0].partitions[1].error_code, 0);
     struct list_partition_reassignments_response *listed =
         api_fixture_call(&f, 0, API_LIST_PARTITION_REASSIGNMENTS, 0, &list);
     CU_ASSERT_EQUAL_FATAL(listed->topics_count, 1);
     CU_ASSERT_EQUAL_FATAL(listed->topics[0].partitions[0].adding_replicas_count, 1);
     CU_ASSERT_EQUAL(listed->topics[0].partitions[0].adding_replicas[0], HERE);
+    CU_ASSERT_EQUAL_FATAL(listed->topics[0].partitions[0].removing_replicas_count, 1);
+    CU_ASSERT_EQUAL(listed->topics[0].partitions[0].removing_replicas[0], THIRD);
     api_fixture_fini(&f);
 }
 
@@ -374,7 +374,7 @@ static const struct unit_case cases[] = {
     {"ClusterStatus counts partitions and replicas", test_status},
     {"DescribeLogDirs lists the local replicas", test_log_dirs},
     {"ElectLeaders does not claim that a needed election is not needed", test_elections},
-    {"rejects reassignments, and lists replicas that are being added", test_reassignments},
+    {"starts reassignments, and lists the replicas that come and go", test_reassignments},
     {NULL, NULL},
 };
 

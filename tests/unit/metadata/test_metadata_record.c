@@ -22,7 +22,7 @@ full_record(void)
     static const struct replica_assignment assignments[] = {{{1, 2}, 2}, {{3}, 1}};
     static const struct partition_change change = {{{9}}, 1, 2, 3, {{3, 4}, 2}, {5, 6}};
     static const struct node_addresses addresses = {
-        {8}, "host", 9192, "SSL://host:9093", NODE_ROLE_VOTER};
+        {8}, "host", 9192, "SSL://host:9093", NODE_ROLE_VOTER, "rack"};
     struct metadata_record record = {
         .type = METADATA_NODE_JOIN,
         .limit = 11,

@@ -8,7 +8,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
-enum { FIRST_AFTER_MS = 1000, EVERY_MS = 200 };
+enum { FIRST_AFTER_MS = 1000, EVERY_MS = 200, BAR_COLUMNS = 20 };
 
 void
 progress_init(struct progress *progress, const char *what, int64_t total_bytes)
@@ -27,6 +27,15 @@ progress_due(const struct progress *progress)
     return progress->on && clock_mono_ms() >= progress->next_ms;
 }
 
+static void
+end_line(struct progress *progress, int64_t now_ms)
+{
+    fputs(progress->note, stderr);
+    fflush(stderr);
+    progress->shown = true;
+    progress->next_ms = now_ms + EVERY_MS;
+}
+
 void
 progress_show(struct progress *progress, int64_t bytes, int64_t records)
 {
@@ -39,10 +48,21 @@ progress_show(struct progress *progress, int64_t bytes, int64_t records)
         (long long)records, mib, mib / seconds);
     if (progress->total > 0)
         fprintf(stderr, ", %.0f %%", 100 * (double)bytes / (double)progress->total);
-    fputs(progress->note, stderr);
-    fflush(stderr);
-    progress->shown = true;
-    progress->next_ms = now_ms + EVERY_MS;
+    end_line(progress, now_ms);
+}
+
+void
+progress_show_bar(struct progress *progress, int64_t bytes)
+{
+    if (!progress_due(progress))
+        return;
+    double share = progress->total > bytes ? (double)bytes / (double)progress->total : 1;
+    fputs("\r\033[K[", stderr);
+    for (int i = 0; i < BAR_COLUMNS; i++)
+        fputc(i < (int)(share * BAR_COLUMNS) ? '#' : '-', stderr);
+    fprintf(stderr, "] %3d %%, %s %.1f of %.1f MiB", (int)(100 * share), progress->what,
+        (double)bytes / 1048576, (double)progress->total / 1048576);
+    end_line(progress, clock_mono_ms());
 }
 
 void

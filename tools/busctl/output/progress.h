@@ -30,6 +30,9 @@ bool progress_due(const struct progress *progress);
  */
 void progress_show(struct progress *progress, int64_t bytes, int64_t records);
 
+/** Like progress_show(), with a bar in place of the records. `total` must be set. */
+void progress_show_bar(struct progress *progress, int64_t bytes);
+
 /** Erases the line, so that other output can follow. */
 void progress_clear(struct progress *progress);
 

@@ -1,12 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0
- * `topic alter`: changes a topic's settings or adds partitions.
+ * `topic alter`: changes a topic's settings or its replication factor, or adds partitions.
  */
 #include "busctl/cli/command.h"
+#include "busctl/cli/moves.h"
 
-enum { PARTITIONS_MAX = 10000 };
+#include <stdlib.h>
+#include <string.h>
+
+enum { PARTITIONS_MAX = 10000, REPLICAS_MAX = 7, OPT_NO_WAIT = OPT_LONG };
+
+struct changes {
+    struct opt_settings settings;
+    int64_t partitions, factor; /* 0: unchanged */
+    bool no_wait;
+};
 
 static const struct opt_def options[] = {
     {'p', "partitions", "N", "increase the number of partitions to N", OPT_NOTHING},
+    {'r', "replication-factor", "N", "add or remove replicas until each partition has N",
+        OPT_NOTHING},
+    {OPT_NO_WAIT, "no-wait", NULL, "with -r, do not wait for the replicas to be copied",
+        OPT_NOTHING},
     {'c', "config", "NAME=VALUE",
         "change a setting (see 'config list -s topic'); NAME alone restores the default",
         OPT_TOPIC_SETTING},
@@ -17,55 +31,95 @@ static const char *const examples[] = {
     "$0 topic alter orders -c retention.ms=86400000",
     "$0 topic alter orders -c retention.ms",
     "$0 topic alter orders -p 8",
+    "$0 topic alter orders -r 1",
     NULL,
 };
 
+/** Returns the topic's min.insync.replicas, or 0 if it cannot be read. */
+static long
+get_min_isr(struct bus *bus, const char *topic)
+{
+    struct bus_settings *settings;
+    struct bus_setting_state state;
+    long value = 0;
+    if (bus_settings_fetch(bus, topic, &settings) < 0)
+        return 0;
+    for (size_t i = 0; bus_settings_get(settings, i, &state) == 0; i++)
+        if (strcmp(state.name, "min.insync.replicas") == 0)
+            value = strtol(state.value, NULL, 10);
+    bus_settings_free(&settings);
+    return value;
+}
+
 static int
-alter(struct ctl *ctl, const char *topic, const struct opt_settings *settings, int64_t partitions)
+change_factor(struct ctl *ctl, struct bus *bus, const char *topic, const struct changes *changes)
+{
+    struct bus_moves *moves;
+    long old_min_isr = get_min_isr(bus, topic);
+    int rc = bus_rebalance(bus, BUS_REBALANCE_START, topic, (int32_t)changes->factor, &moves);
+    if (rc < 0)
+        return ctl_fail_bus(ctl, rc, topic);
+    long min_isr = get_min_isr(bus, topic);
+    if (min_isr != old_min_isr && min_isr > 0 && old_min_isr > 0)
+        ctl_note(ctl, "min.insync.replicas of %s is now %ld instead of %ld", topic, min_isr,
+            old_min_isr);
+    int code =
+        changes->no_wait ? CTL_OK : moves_wait(ctl, bus, moves, topic, (int32_t)changes->factor);
+    bus_moves_free(&moves);
+    return code;
+}
+
+static int
+alter(struct ctl *ctl, const char *topic, const struct changes *changes)
 {
     struct bus *bus;
     int code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
         return code;
     int rc = 0;
-    if (settings->count > 0)
-        rc = bus_topic_alter(bus, topic, settings->items, settings->count);
-    if (rc == 0 && partitions > 0)
-        rc = bus_topic_add_partitions(bus, topic, (int32_t)partitions);
+    if (changes->settings.count > 0)
+        rc = bus_topic_alter(bus, topic, changes->settings.items, changes->settings.count);
+    if (rc == 0 && changes->partitions > 0)
+        rc = bus_topic_add_partitions(bus, topic, (int32_t)changes->partitions);
     if (rc < 0)
         code = ctl_fail_bus(ctl, rc, topic);
+    else if (changes->factor > 0)
+        code = change_factor(ctl, bus, topic, changes);
     bus_close(&bus);
     return code;
 }
 
 static int
-parse(struct opts *opts, struct opt_settings *settings, int64_t *partitions)
+parse(struct opts *opts, struct changes *changes)
 {
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return -1;
         if (key == 'p')
-            code = opts_number(opts, "-p", 1, PARTITIONS_MAX, partitions);
+            code = opts_number(opts, "-p", 1, PARTITIONS_MAX, &changes->partitions);
+        else if (key == 'r')
+            code = opts_number(opts, "-r", 1, REPLICAS_MAX, &changes->factor);
+        else if (key == OPT_NO_WAIT)
+            changes->no_wait = true;
         else
-            code = opts_setting(opts, (char *)opts->value, true, settings);
+            code = opts_setting(opts, (char *)opts->value, true, &changes->settings);
     }
     if (code == CTL_OK)
         code = opts_expect(opts, 1, 1, "topic name");
-    if (code == CTL_OK && settings->count == 0 && *partitions < 0)
-        code = ctl_usage(opts->ctl, "nothing to change: specify -c or -p");
+    if (code == CTL_OK && changes->settings.count == 0 && !changes->partitions && !changes->factor)
+        code = ctl_usage(opts->ctl, "nothing to change: specify -c, -p or -r");
     return code;
 }
 
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct opt_settings settings = {0};
-    int64_t partitions = -1;
-    int code = parse(opts, &settings, &partitions);
+    struct changes changes = {0};
+    int code = parse(opts, &changes);
     if (code == CTL_OK)
-        code = alter(ctl, opts_arguments(opts)[0], &settings, partitions);
-    opts_settings_fini(&settings);
+        code = alter(ctl, opts_arguments(opts)[0], &changes);
+    opts_settings_fini(&changes.settings);
     return code < 0 ? opts->exit_code : code;
 }
 
@@ -73,7 +127,7 @@ const struct command command_topic_alter = {
     .group = "topic",
     .name = "alter",
     .arguments = "TOPIC",
-    .text = "Change the settings of a topic, or add partitions.",
+    .text = "Change the settings or the replication factor of a topic, or add partitions.",
     .options = options,
     .examples = examples,
     .first = OPT_TOPIC,

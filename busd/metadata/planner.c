@@ -1,0 +1,551 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Plans reassignments in three stages: give each partition the right number of replicas on brokers
+ * that accept them, level the replicas, and level the leaders.
+ *
+ * Leveling is a flow problem. It repeatedly finds a shortest path of steps from a broker with much
+ * to one with at least two less, where each step passes one replica or leadership on. Steps that
+ * copy no data are tried first.
+ */
+#include "metadata/planner.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "metadata/image_internal.h"
+#include "metadata/reassignment.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum { INTERNAL_FACTOR = 3, ROUNDS_MAX = 8 };
+
+/** A partition in the plan. Brokers are indexes into image->nodes here, not ids. */
+struct slot {
+    const struct topic_image *topic;
+    int32_t index;
+    struct replica_assignment replicas;
+    uint64_t stored; /* the brokers that have a replica now */
+    bool is_movable; /* its replicas and its leader may change in order to level */
+};
+
+/** The ways in which one broker can pass load to another. */
+enum step {
+    STEP_FREE,         /* a replica, if that copies no more data than the plan does already */
+    STEP_UNREPLICATED, /* an unreplicated partition, from a broker that would lead too many */
+    STEP_REPLICA,
+    STEP_LEADER,   /* a leadership, to a follower */
+    STEP_EXCHANGE, /* a leading replica, in exchange for a following one */
+};
+
+struct planner {
+    const struct metadata_image *image;
+    const struct plan_goal *goal;
+    int broker_count;
+    /* Sets of brokers. Those that accept replicas are usable unless they are lost, and available if
+     * they are also unfenced. */
+    uint64_t accepting, usable, available;
+    int racks[CLUSTER_NODES_MAX]; /* the first broker with the same rack */
+    int32_t replicas[CLUSTER_NODES_MAX], leaders[CLUSTER_NODES_MAX];
+    int32_t unreplicated[CLUSTER_NODES_MAX];
+    struct slot *slots; /* owned */
+    size_t slot_count;
+    /* [from][to]: earlier slots allowed no step in this round. That keeps a round linear. */
+    uint32_t cursors[CLUSTER_NODES_MAX][CLUSTER_NODES_MAX];
+    uint32_t return_cursors[CLUSTER_NODES_MAX][CLUSTER_NODES_MAX]; /* for STEP_EXCHANGE */
+};
+
+static bool
+is_in(uint64_t set, int broker)
+{
+    return set >> broker & 1;
+}
+
+static int
+broker_of(const struct planner *s, int32_t id)
+{
+    const struct node_info *node = image_find_node(s->image, id);
+    MUST(node);
+    return (int)(node - s->image->nodes);
+}
+
+static const struct partition_info *
+partition_of(const struct slot *slot)
+{
+    return &slot->topic->partitions[slot->index];
+}
+
+/** Returns the position of a broker among the replicas, or -1. */
+static int
+position_of(const struct slot *slot, int broker)
+{
+    for (int i = 0; i < slot->replicas.count; i++)
+        if (slot->replicas.nodes[i] == broker)
+            return i;
+    return -1;
+}
+
+/** Adds a slot to the loads (+1), or takes it out of them (-1). */
+static void
+count_slot(struct planner *s, const struct slot *slot, int sign)
+{
+    for (int i = 0; i < slot->replicas.count; i++)
+        s->replicas[slot->replicas.nodes[i]] += sign;
+    s->leaders[slot->replicas.nodes[0]] += sign;
+    s->unreplicated[slot->replicas.nodes[0]] += slot->replicas.count == 1 ? sign : 0;
+}
+
+/** Counts the replicas in the rack of `broker`, other than the one on `except`. */
+static int
+count_in_rack(const struct planner *s, const struct slot *slot, int broker, int except)
+{
+    int count = 0;
+    for (int i = 0; i < slot->replicas.count; i++)
+        count += slot->replicas.nodes[i] != except &&
+                 s->racks[slot->replicas.nodes[i]] == s->racks[broker];
+    return count;
+}
+
+/** Returns true if the old and the new replicas fit in a partition when `to` replaces `from`. */
+static bool
+has_room(const struct slot *slot, int from, int to)
+{
+    uint64_t all = slot->stored | UINT64_C(1) << to;
+    for (int i = 0; i < slot->replicas.count; i++)
+        if (slot->replicas.nodes[i] != from)
+            all |= UINT64_C(1) << slot->replicas.nodes[i];
+    return __builtin_popcountll(all) <= CLUSTER_REPLICAS_MAX;
+}
+
+/* ---- the number and the racks of the replicas ------------------------------------------------ */
+
+/** Compares criteria in their order of importance. */
+static bool
+is_less(const int32_t *a, const int32_t *b, size_t count)
+{
+    for (size_t i = 0; i < count; i++)
+        if (a[i] != b[i])
+            return a[i] < b[i];
+    return false;
+}
+
+/** Returns the best of `candidates` for a replica that replaces `from` (-1: none), or -1. */
+static int
+choose_broker(const struct planner *s, const struct slot *slot, uint64_t candidates, int from)
+{
+    int best = -1;
+    int32_t best_cost[4];
+    for (int b = 0; b < s->broker_count; b++) {
+        if (!is_in(candidates, b) || position_of(slot, b) >= 0 || !has_room(slot, from, b))
+            continue;
+        int32_t cost[] = {!is_in(s->available, b), count_in_rack(s, slot, b, from),
+            !is_in(slot->stored, b), s->replicas[b]};
+        if (best < 0 || is_less(cost, best_cost, 4)) {
+            best = b;
+            memcpy(best_cost, cost, sizeof cost);
+        }
+    }
+    return best;
+}
+
+/** Removes the replica that is missed least. */
+static void
+drop_replica(const struct planner *s, struct slot *slot)
+{
+    const struct partition_info *p = partition_of(slot);
+    struct replica_assignment *replicas = &slot->replicas;
+    int worst = -1;
+    int32_t worst_cost[5];
+    for (int i = 0; i < replicas->count; i++) {
+        int b = replicas->nodes[i];
+        int32_t cost[] = {s->image->nodes[b].is_draining + !is_in(s->accepting, b),
+            !nodes_contain(p->isr, p->isr_count, s->image->nodes[b].id),
+            count_in_rack(s, slot, b, b), i > 0, s->replicas[b]};
+        if (worst < 0 || is_less(worst_cost, cost, 5)) {
+            worst = i;
+            memcpy(worst_cost, cost, sizeof cost);
+        }
+    }
+    replicas->count--;
+    memmove(&replicas->nodes[worst], &replicas->nodes[worst + 1],
+        (size_t)(replicas->count - worst) * sizeof replicas->nodes[0]);
+}
+
+static int32_t
+min32(int32_t a, int32_t b)
+{
+    return a < b ? a : b;
+}
+
+static int32_t
+wanted_factor(const struct planner *s, const struct slot *slot)
+{
+    int32_t factor = s->goal->topic ? s->goal->factor : slot->replicas.count;
+    int32_t internal = min32(INTERNAL_FACTOR, __builtin_popcountll(s->available));
+    if (!s->goal->topic && factor < internal && topic_name_is_internal(slot->topic->name))
+        factor = internal;
+    /* Only a drain, which the operator has confirmed, may lower the factor for lack of brokers. */
+    uint64_t holders = s->accepting;
+    for (int i = 0; i < slot->replicas.count; i++)
+        if (!s->image->nodes[slot->replicas.nodes[i]].is_draining)
+            holders |= UINT64_C(1) << slot->replicas.nodes[i];
+    return min32(factor, __builtin_popcountll(holders));
+}
+
+static void
+repair_slot(struct planner *s, struct slot *slot)
+{
+    struct replica_assignment *replicas = &slot->replicas, before = *replicas;
+    int32_t factor = wanted_factor(s, slot);
+    count_slot(s, slot, -1);
+    while (replicas->count > factor)
+        drop_replica(s, slot);
+    for (int i = replicas->count; i-- > 0;) {
+        int from = replicas->nodes[i];
+        bool must_move = !is_in(s->accepting, from);
+        if (!must_move && !(slot->is_movable && is_in(s->available, from)))
+            continue;
+        int to = choose_broker(s, slot, must_move ? s->usable : s->available, from);
+        if (to >= 0 &&
+            (must_move || count_in_rack(s, slot, to, from) < count_in_rack(s, slot, from, from)))
+            replicas->nodes[i] = to;
+    }
+    for (int to; replicas->count < factor && (to = choose_broker(s, slot, s->usable, -1)) >= 0;)
+        replicas->nodes[replicas->count++] = to;
+    count_slot(s, slot, +1);
+    slot->is_movable = slot->is_movable || !assignments_equal(replicas, &before);
+}
+
+/* ---- leveling -------------------------------------------------------------------------------- */
+
+static bool
+may_move(const struct planner *s, const struct slot *slot, int from, int to)
+{
+    return position_of(slot, from) >= 0 && position_of(slot, to) < 0 &&
+           count_in_rack(s, slot, to, from) <= count_in_rack(s, slot, from, from) &&
+           has_room(slot, from, to);
+}
+
+/** Returns true if the plan copies no more data with `to` in the place of `from`. */
+static bool
+is_free(const struct planner *s, const struct slot *slot, int from, int to)
+{
+    const struct partition_info *p = partition_of(slot);
+    return !is_in(slot->stored, from) ||
+           nodes_contain(p->isr, p->isr_count, s->image->nodes[to].id);
+}
+
+static bool
+allows(const struct planner *s, const struct slot *slot, enum step step, int from, int to)
+{
+    if (!slot->is_movable)
+        return false;
+    switch (step) {
+    case STEP_FREE:
+        return may_move(s, slot, from, to) && is_free(s, slot, from, to);
+    case STEP_UNREPLICATED:
+        return slot->replicas.count == 1 && may_move(s, slot, from, to) &&
+               (size_t)(s->unreplicated[from] - 1) * (size_t)__builtin_popcountll(s->available) >=
+                   s->slot_count;
+    case STEP_REPLICA:
+        return may_move(s, slot, from, to);
+    case STEP_LEADER:
+        return slot->replicas.nodes[0] == from && position_of(slot, to) > 0;
+    case STEP_EXCHANGE:
+        return slot->replicas.nodes[0] == from && may_move(s, slot, from, to);
+    }
+    return false;
+}
+
+/** Returns the slot whose follower `to` can give to `from` in an exchange, or NULL. */
+static struct slot *
+find_return(struct planner *s, int from, int to)
+{
+    for (uint32_t *at = &s->return_cursors[from][to]; *at < s->slot_count; ++*at)
+        if (position_of(&s->slots[*at], to) > 0 &&
+            allows(s, &s->slots[*at], STEP_REPLICA, to, from))
+            return &s->slots[*at];
+    return NULL;
+}
+
+static struct slot *
+find_step(struct planner *s, enum step step, int from, int to)
+{
+    if (step == STEP_EXCHANGE && s->replicas[from] <= s->replicas[to] && !find_return(s, from, to))
+        return NULL;
+    for (uint32_t *at = &s->cursors[from][to]; *at < s->slot_count; ++*at)
+        if (allows(s, &s->slots[*at], step, from, to))
+            return &s->slots[*at];
+    return NULL;
+}
+
+/** Puts `to` in the place of `from`, and `from` in the place that `to` had, if any. */
+static void
+substitute(struct planner *s, struct slot *slot, int from, int to)
+{
+    int from_position = position_of(slot, from), to_position = position_of(slot, to);
+    count_slot(s, slot, -1);
+    slot->replicas.nodes[from_position] = to;
+    if (to_position >= 0)
+        slot->replicas.nodes[to_position] = from;
+    count_slot(s, slot, +1);
+}
+
+static bool
+take_step(struct planner *s, enum step step, int from, int to)
+{
+    struct slot *slot = find_step(s, step, from, to);
+    if (!slot)
+        return false;
+    if (step == STEP_EXCHANGE && s->replicas[from] <= s->replicas[to])
+        substitute(s, find_return(s, from, to), to, from);
+    substitute(s, slot, from, to);
+    return true;
+}
+
+/** Passes one unit of `load` from `source` to the least loaded broker that it can reach. */
+static bool
+relieve(struct planner *s, enum step step, const int32_t *load, int source, int32_t lowest)
+{
+    int queue[CLUSTER_NODES_MAX] = {source}, previous[CLUSTER_NODES_MAX], count = 1, best = source;
+    uint64_t unvisited = s->available & ~(UINT64_C(1) << source);
+    for (int at = 0; at < count && load[best] > lowest; at++) {
+        for (int to = 0; to < s->broker_count && load[best] > lowest; to++) {
+            if (!is_in(unvisited, to) || !find_step(s, step, queue[at], to))
+                continue;
+            unvisited &= ~(UINT64_C(1) << to);
+            previous[to] = queue[at];
+            queue[count++] = to;
+            if (load[to] < load[best])
+                best = to;
+        }
+    }
+    if (load[best] + 2 > load[source])
+        return false;
+    for (int to = best; to != source; to = previous[to])
+        if (!take_step(s, step, previous[to], to))
+            return false; /* an earlier step of the path has changed the slot */
+    return true;
+}
+
+/** Relieves the most loaded broker for as long as there is a way. Returns true if there was. */
+static bool
+level(struct planner *s, enum step step)
+{
+    const int32_t *load = step >= STEP_LEADER ? s->leaders : s->replicas;
+    bool has_changed = false;
+    memset(s->cursors, 0, sizeof s->cursors);
+    memset(s->return_cursors, 0, sizeof s->return_cursors);
+    for (uint64_t sources = s->available; sources != 0;) {
+        int source = -1;
+        int32_t lowest = INT32_MAX;
+        for (int b = 0; b < s->broker_count; b++) {
+            if (is_in(sources, b) && (source < 0 || load[b] > load[source]))
+                source = b;
+            if (is_in(s->available, b))
+                lowest = min32(lowest, load[b]);
+        }
+        if (load[source] < lowest + 2)
+            break;
+        if (relieve(s, step, load, source, lowest))
+            has_changed = true;
+        else
+            sources &= ~(UINT64_C(1) << source);
+    }
+    return has_changed;
+}
+
+static void
+level_fully(struct planner *s, enum step step)
+{
+    for (int round = 0; round < ROUNDS_MAX && level(s, step); round++)
+        continue;
+}
+
+static void
+level_all(struct planner *s)
+{
+    level_fully(s, STEP_FREE);
+    if (s->goal->balances) {
+        level_fully(s, STEP_UNREPLICATED);
+        level_fully(s, STEP_REPLICA);
+    }
+    level_fully(s, STEP_LEADER);
+    for (int round = 0; s->goal->balances && round < ROUNDS_MAX && level(s, STEP_EXCHANGE); round++)
+        level_fully(s, STEP_LEADER);
+}
+
+/* ---- plans ----------------------------------------------------------------------------------- */
+
+static int
+compare_by_name(const void *left, const void *right)
+{
+    const struct slot *a = left, *b = right;
+    return a->topic != b->topic ? strcmp(a->topic->name, b->topic->name) : a->index - b->index;
+}
+
+/** Interleaves the topics, so that each gives up a share of its partitions, not one of them all. */
+static int
+compare_interleaved(const void *left, const void *right)
+{
+    const struct slot *a = left, *b = right;
+    int32_t x = (2 * a->index + 1) * b->topic->partition_count;
+    int32_t y = (2 * b->index + 1) * a->topic->partition_count;
+    return x != y ? (x < y ? -1 : 1) : compare_by_name(left, right);
+}
+
+static void
+load_brokers(struct planner *s)
+{
+    const struct node_info *nodes = s->image->nodes;
+    s->broker_count = (int)s->image->node_count;
+    for (int b = 0; b < s->broker_count; b++) {
+        s->accepting |= (uint64_t)node_accepts_replicas(&nodes[b]) << b;
+        s->usable |= (uint64_t)(node_accepts_replicas(&nodes[b]) && !nodes[b].is_lost) << b;
+        s->available |= (uint64_t)(node_accepts_replicas(&nodes[b]) && !nodes[b].is_fenced) << b;
+        while (!nodes_share_rack(&nodes[s->racks[b]], &nodes[b]))
+            s->racks[b]++;
+    }
+}
+
+static void
+load_slots(struct planner *s, const struct topic_image *topic)
+{
+    for (int32_t i = 0; i < topic->partition_count; i++) {
+        const struct partition_info *p = &topic->partitions[i];
+        struct slot *slot = &s->slots[s->slot_count++];
+        *slot = (struct slot){.topic = topic,
+            .index = i,
+            .replicas = reassignment_result(p),
+            .is_movable = s->goal->balances && p->leader >= 0};
+        for (int j = 0; j < slot->replicas.count; j++)
+            slot->replicas.nodes[j] = broker_of(s, slot->replicas.nodes[j]);
+        for (int j = 0; j < p->replica_count; j++)
+            slot->stored |= UINT64_C(1) << broker_of(s, p->replicas[j]);
+        count_slot(s, slot, +1);
+    }
+}
+
+static void
+list_moves(struct planner *s, struct plan *plan)
+{
+    qsort(s->slots, s->slot_count, sizeof *s->slots, compare_by_name);
+    for (struct slot *slot = s->slots; slot < s->slots + s->slot_count; slot++) {
+        struct replica_assignment now = reassignment_result(partition_of(slot));
+        struct partition_change move = {.topic_id = slot->topic->id,
+            .partition = slot->index,
+            .partition_epoch = partition_of(slot)->partition_epoch};
+        for (int i = 0; i < slot->replicas.count; i++)
+            move.isr.nodes[move.isr.count++] = s->image->nodes[slot->replicas.nodes[i]].id;
+        if (!assignments_equal(&move.isr, &now))
+            plan->moves[plan->count++] = move;
+    }
+}
+
+static void
+make_plan(struct planner *s, struct plan *plan)
+{
+    load_brokers(s);
+    for (size_t t = 0; t < s->image->topic_count; t++)
+        load_slots(s, s->image->by_name[t]);
+    qsort(s->slots, s->slot_count, sizeof *s->slots, compare_interleaved);
+    for (size_t i = 0; i < s->slot_count; i++)
+        if (!s->goal->topic || s->goal->topic == s->slots[i].topic)
+            repair_slot(s, &s->slots[i]);
+    level_all(s);
+    list_moves(s, plan);
+}
+
+int
+planner_run(const struct metadata_image *image, const struct plan_goal *goal, struct plan *plan)
+{
+    MUST(image->node_count <= CLUSTER_NODES_MAX && !(goal->topic && goal->balances));
+    *plan = (struct plan){0};
+    int rc = goal->topic ? image_check_factor(image, goal->factor) : 0;
+    if (rc < 0 || image->partition_total == 0 || image_replica_node_count(image) == 0)
+        return rc;
+    struct planner *s = calloc(1, sizeof *s);
+    struct slot *slots = calloc((size_t)image->partition_total, sizeof *slots);
+    plan->moves = calloc((size_t)image->partition_total, sizeof *plan->moves);
+    if (s && slots && plan->moves) {
+        s->image = image;
+        s->goal = goal;
+        s->slots = slots;
+        make_plan(s, plan);
+    } else {
+        plan_fini(plan);
+        rc = err_no_memory();
+    }
+    free(slots);
+    free(s);
+    return rc;
+}
+
+static bool
+uses_only_accepting(const struct metadata_image *image, const struct replica_assignment *replicas)
+{
+    for (int32_t i = 0; i < replicas->count; i++)
+        if (!node_accepts_replicas(image_find_node(image, replicas->nodes[i])))
+            return false;
+    return true;
+}
+
+/** Returns true if a plan with a zeroed goal may have moves. This is cheaper than computing it. */
+static bool
+needs_repair(const struct metadata_image *image)
+{
+    bool all_accept = (size_t)image_replica_node_count(image) == image->node_count;
+    int32_t available = 0;
+    for (size_t i = 0; i < image->node_count; i++)
+        available += node_accepts_replicas(&image->nodes[i]) && !image->nodes[i].is_fenced;
+    for (size_t t = 0; t < image->topic_count; t++) {
+        const struct topic_image *topic = image->by_name[t];
+        int32_t least = topic_name_is_internal(topic->name) ? min32(INTERNAL_FACTOR, available) : 0;
+        for (int32_t i = 0; i < topic->partition_count && (least > 1 || !all_accept); i++) {
+            struct replica_assignment replicas = reassignment_result(&topic->partitions[i]);
+            if (replicas.count < least || !uses_only_accepting(image, &replicas))
+                return true;
+        }
+    }
+    return false;
+}
+
+const struct node_info *
+planner_find_new_node(const struct metadata_image *image)
+{
+    for (size_t i = 0; i < image->node_count; i++)
+        if (image->nodes[i].is_new && !image->nodes[i].is_fenced)
+            return &image->nodes[i];
+    return NULL;
+}
+
+int
+planner_run_automatic(const struct metadata_image *image, struct plan *plan)
+{
+    const struct node_info *node = planner_find_new_node(image);
+    struct plan_goal goal = {
+        .balances = node && node_accepts_replicas(node) &&
+                    settings_bool(&image->settings, BROKER_CLUSTER_AUTO_REBALANCE)};
+    *plan = (struct plan){0};
+    return goal.balances || needs_repair(image) ? planner_run(image, &goal, plan) : 0;
+}
+
+size_t
+plan_record(const struct plan *plan, size_t first, struct metadata_record *record)
+{
+    MUST(first < plan->count);
+    const struct uuid *id = &plan->moves[first].topic_id;
+    size_t end = first;
+    while (end < plan->count && memcmp(&plan->moves[end].topic_id, id, sizeof *id) == 0)
+        end++;
+    *record = (struct metadata_record){.type = METADATA_PARTITION_REASSIGN,
+        .id = *id,
+        .partitions = &plan->moves[first],
+        .partition_count = end - first};
+    return end;
+}
+
+void
+plan_fini(struct plan *plan)
+{
+    free(plan->moves);
+    *plan = (struct plan){0};
+}

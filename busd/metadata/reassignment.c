@@ -1,0 +1,274 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Starting, cancelling and completing the reassignment of a partition.
+ */
+#include "metadata/reassignment.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/programs.h"
+#include "metadata/image_internal.h"
+
+#include <inttypes.h>
+#include <string.h>
+
+static struct replica_assignment
+first_replicas(const struct partition_info *p, int32_t count)
+{
+    struct replica_assignment list = {.count = count};
+    memcpy(list.nodes, p->replicas, (size_t)count * sizeof list.nodes[0]);
+    return list;
+}
+
+struct replica_assignment
+reassignment_result(const struct partition_info *p)
+{
+    return p->target.count > 0 ? p->target : first_replicas(p, p->replica_count);
+}
+
+struct replica_assignment
+reassignment_origin(const struct partition_info *p)
+{
+    return first_replicas(p, p->target.count > 0 ? p->original_count : p->replica_count);
+}
+
+bool
+assignments_equal(const struct replica_assignment *a, const struct replica_assignment *b)
+{
+    return a->count == b->count &&
+           memcmp(a->nodes, b->nodes, (size_t)a->count * sizeof a->nodes[0]) == 0;
+}
+
+/* ---- completion ------------------------------------------------------------------------------ */
+
+static int32_t
+min32(int32_t a, int32_t b)
+{
+    return a < b ? a : b;
+}
+
+/*
+ * An old replica of the target may be down, or a dead broker could never be drained while another
+ * is down too. But the ISR must not get smaller than the old replicas alone would make it.
+ */
+int32_t
+reassignment_next_leader(const struct partition_info *p, int32_t min_isr)
+{
+    int32_t leader = -1, in_target = 0, in_origin = 0;
+    for (int32_t i = 0; i < p->target.count; i++) {
+        int32_t node = p->target.nodes[i];
+        bool is_in_sync = nodes_contain(p->isr, p->isr_count, node);
+        if (!is_in_sync && !nodes_contain(p->replicas, p->original_count, node))
+            return -1;
+        if (is_in_sync && in_target++ == 0)
+            leader = node;
+    }
+    for (int32_t i = 0; i < p->original_count; i++)
+        in_origin += nodes_contain(p->isr, p->isr_count, p->replicas[i]);
+    int32_t needed = min32(in_origin > min_isr ? in_origin : min_isr, p->target.count);
+    return in_target >= needed ? leader : -1;
+}
+
+/** Keeps those of `nodes` that are in `replicas`, in that order. Returns their number. */
+static int32_t
+restrict_list(int32_t *nodes, int32_t count, const struct replica_assignment *replicas)
+{
+    struct replica_assignment kept = {0};
+    for (int32_t i = 0; i < replicas->count; i++)
+        if (nodes_contain(nodes, count, replicas->nodes[i]))
+            kept.nodes[kept.count++] = replicas->nodes[i];
+    memcpy(nodes, kept.nodes, sizeof kept.nodes);
+    return kept.count;
+}
+
+static void
+set_replicas(struct partition_info *p, const struct replica_assignment *replicas)
+{
+    memset(p->replicas, 0, sizeof p->replicas);
+    memcpy(p->replicas, replicas->nodes, (size_t)replicas->count * sizeof p->replicas[0]);
+    p->replica_count = replicas->count;
+    p->isr_count = restrict_list(p->isr, p->isr_count, replicas);
+    p->eligible_count = restrict_list(p->eligible, p->eligible_count, replicas);
+    p->adding_count = restrict_list(p->adding, p->adding_count, replicas);
+    MUST(p->isr_count > 0);
+}
+
+static void
+adopt_target(struct partition_info *p)
+{
+    set_replicas(p, &p->target);
+    p->target = (struct replica_assignment){0};
+    p->original_count = 0;
+}
+
+void
+reassignment_complete(struct partition_info *p)
+{
+    MUST(nodes_contain(p->target.nodes, p->target.count, p->leader));
+    p->eligible_count = 0; /* the remaining ISR is large enough to commit without them */
+    adopt_target(p);
+}
+
+/* ---- starting and cancelling ----------------------------------------------------------------- */
+
+/** A broker that takes no replicas may keep one that it has, but not get one. */
+static int
+check_target(const struct metadata_image *image, const struct partition_info *p,
+    const struct replica_assignment *target)
+{
+    for (int32_t i = 0; i < target->count; i++) {
+        const struct node_info *node = image_find_node(image, target->nodes[i]);
+        if (!node)
+            return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
+                "broker %" PRId32 " is not part of the cluster", target->nodes[i]);
+        if (nodes_contain(target->nodes, i, node->id))
+            return err_set(
+                BUS_ERR_INVALID_REPLICA_ASSIGNMENT, "broker %" PRId32 " is listed twice", node->id);
+        if (!node_accepts_replicas(node) && !nodes_contain(p->replicas, p->replica_count, node->id))
+            return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
+                "broker %" PRId32 " is draining or has no replica role: choose another", node->id);
+    }
+    return 0;
+}
+
+/**
+ * Lists the replicas for the time of the move. Those of an earlier target that have never been in
+ * sync are dropped at once, since nothing depends on them.
+ */
+static int
+combine(const struct partition_info *p, const struct replica_assignment *target,
+    struct replica_assignment *all)
+{
+    *all = reassignment_origin(p);
+    for (int32_t i = all->count; i < p->replica_count; i++)
+        if (nodes_contain(target->nodes, target->count, p->replicas[i]) ||
+            !nodes_contain(p->adding, p->adding_count, p->replicas[i]))
+            all->nodes[all->count++] = p->replicas[i];
+    for (int32_t i = 0; i < target->count; i++) {
+        if (nodes_contain(all->nodes, all->count, target->nodes[i]))
+            continue;
+        if (all->count == CLUSTER_REPLICAS_MAX)
+            return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
+                "the old and the new replicas together must not exceed %d: move fewer at a time",
+                CLUSTER_REPLICAS_MAX);
+        all->nodes[all->count++] = target->nodes[i];
+    }
+    return 0;
+}
+
+/**
+ * Starts a leader epoch if a replica is gone, so that the leader forgets it, or if the log becomes
+ * replicated, so that its clients attach again.
+ */
+static void
+update_leader(
+    const struct metadata_image *image, const struct partition_info *old, struct partition_info *p)
+{
+    bool has_removed = false;
+    for (int32_t i = 0; i < old->replica_count; i++)
+        has_removed |= !nodes_contain(p->replicas, p->replica_count, old->replicas[i]);
+    p->leader_epoch += has_removed || (old->replica_count == 1 && p->replica_count > 1);
+    /* Only an unreplicated partition keeps a leader that is fenced. */
+    if (p->replica_count == 1)
+        p->leader = p->replicas[0];
+    else if (p->leader >= 0 && image_find_node(image, p->leader)->is_fenced)
+        p->leader = -1;
+}
+
+static int
+reassign(const struct metadata_delta *delta, struct partition_info *p,
+    const struct replica_assignment *requested)
+{
+    const struct partition_info old = *p;
+    struct replica_assignment origin = reassignment_origin(p), all;
+    bool is_cancel = requested->count == 0;
+    const struct replica_assignment *target = is_cancel ? &origin : requested;
+    if (is_cancel && p->target.count == 0)
+        return 0; /* it has just ended */
+    int rc = check_target(delta->image, p, target);
+    if (rc == 0)
+        rc = combine(p, target, &all);
+    if (rc < 0)
+        return rc;
+    set_replicas(p, &all);
+    for (int32_t i = 0; i < all.count; i++)
+        if (!nodes_contain(old.replicas, old.replica_count, all.nodes[i]))
+            p->adding[p->adding_count++] = all.nodes[i];
+    p->target = *target;
+    p->target.count = restrict_list(p->target.nodes, target->count, target); /* zeroes the tail */
+    p->original_count = origin.count;
+    update_leader(delta->image, &old, p);
+    /* The leader is needed only to add or remove a replica, or to hand over. */
+    int32_t leader = reassignment_next_leader(p, image_min_isr(delta->topic, p));
+    if (all.count == origin.count && all.count == target->count &&
+        (is_cancel || leader < 0 || leader == p->leader))
+        adopt_target(p);
+    p->partition_epoch++;
+    return 0;
+}
+
+static int32_t
+lowest_factor(const struct partition_info *partitions, int32_t count)
+{
+    int32_t factor = CLUSTER_REPLICAS_MAX;
+    for (int32_t i = 0; i < count; i++)
+        factor = min32(factor, reassignment_result(&partitions[i]).count);
+    return factor;
+}
+
+/**
+ * A topic gets min.insync.replicas=2 with its third replica, and loses it when one replica is left.
+ * An internal topic loses it with the third, because no operator has chosen it. Any other value
+ * that could no longer be met is left to the operator.
+ */
+static int
+adjust_min_isr(struct topic_image *topic, int32_t old_factor, int32_t factor)
+{
+    struct settings *settings = &topic->settings;
+    int64_t min_isr = settings_int(settings, TOPIC_MIN_INSYNC_REPLICAS);
+    if (factor >= old_factor)
+        return old_factor < 3 ? topic_set_default_min_isr(settings, factor) : 0;
+    if (topic_name_is_internal(topic->name) && min_isr > 1 && min_isr >= factor)
+        return settings_alter(settings, TOPIC_MIN_INSYNC_REPLICAS,
+            min_isr == 2 && settings_is_set(settings, TOPIC_MIN_INSYNC_REPLICAS) ? SETTING_OP_DELETE
+                                                                                 : SETTING_OP_SET,
+            "1");
+    if (min_isr == 2 && factor == 1 && settings_is_set(settings, TOPIC_MIN_INSYNC_REPLICAS))
+        settings_alter(settings, TOPIC_MIN_INSYNC_REPLICAS, SETTING_OP_DELETE, NULL);
+    min_isr = settings_int(settings, TOPIC_MIN_INSYNC_REPLICAS);
+    if (min_isr <= factor)
+        return 0;
+    return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
+        "topic %s has min.insync.replicas=%" PRId64 ", which a replication factor of %" PRId32
+        " cannot meet: first run `" BUSCTL " topic alter %s -c min.insync.replicas=%" PRId32 "`",
+        topic->name, min_isr, factor, topic->name, factor);
+}
+
+int
+reassignment_prepare(const struct metadata_record *record, struct metadata_delta *delta,
+    struct partition_info *partitions)
+{
+    const struct topic_image *topic = delta->topic;
+    for (size_t i = 0; i < record->partition_count; i++) {
+        const struct partition_change *change = &record->partitions[i];
+        if (!image_find_partition(topic, change->partition))
+            return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "topic %s has no partition %" PRId32,
+                topic->name, change->partition);
+        struct partition_info *p = &partitions[change->partition];
+        if (change->partition_epoch >= 0 && change->partition_epoch != p->partition_epoch)
+            continue;
+        int rc = reassign(delta, p, &change->isr);
+        if (rc < 0)
+            return err_prefix(rc, "topic %s partition %" PRId32, topic->name, change->partition);
+    }
+    int rc = adjust_min_isr(delta->next, lowest_factor(topic->partitions, topic->partition_count),
+        lowest_factor(partitions, topic->partition_count));
+    /* With a lower minimum, an ISR may commit records that the eligible replicas lack. */
+    for (struct partition_info *p = partitions; p < partitions + topic->partition_count; p++) {
+        if (p->eligible_count == 0 || p->isr_count < image_min_isr(delta->next, p))
+            continue;
+        memset(p->eligible, 0, sizeof p->eligible);
+        p->eligible_count = 0;
+        p->partition_epoch++;
+    }
+    return rc;
+}

@@ -1,0 +1,81 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * `cluster rebalance`: evens out the replicas and leaders of the brokers.
+ */
+#include "busctl/cli/command.h"
+#include "busctl/cli/moves.h"
+
+enum { OPT_STATUS = OPT_LONG, OPT_CANCEL, OPT_NO_WAIT };
+
+static const struct opt_def options[] = {
+    {'n', "dry-run", NULL, "only show the plan", OPT_NOTHING},
+    {OPT_NO_WAIT, "no-wait", NULL, "start the moves, but do not wait for them", OPT_NOTHING},
+    {OPT_STATUS, "status", NULL, "only show the moves in progress", OPT_NOTHING},
+    {OPT_CANCEL, "cancel", NULL, "cancel the moves in progress, except those of a drain",
+        OPT_NOTHING},
+    {0},
+};
+
+static const char *const examples[] = {
+    "$0 cluster rebalance --dry-run",
+    "$0 cluster rebalance",
+    "$0 cluster rebalance --cancel",
+    NULL,
+};
+
+static int
+rebalance(struct ctl *ctl, struct bus *bus, enum bus_rebalance_action action, bool waits)
+{
+    static const char *const if_none[] = {
+        [BUS_REBALANCE_STATUS] = "no partition is being moved",
+        [BUS_REBALANCE_PLAN] = "the cluster is balanced",
+        [BUS_REBALANCE_START] = "the cluster is balanced",
+        [BUS_REBALANCE_CANCEL] = "there is no move to cancel",
+    };
+    struct bus_moves *moves;
+    int rc = bus_rebalance(bus, action, NULL, 0, &moves);
+    if (rc < 0)
+        return ctl_fail_bus(ctl, rc, NULL);
+    int code = moves_print(ctl, moves);
+    if (code == CTL_OK && moves_count(moves) == 0 && !ctl->json)
+        ctl_note(ctl, "%s", if_none[action]);
+    if (code == CTL_OK && moves_count(moves) > 0 && waits)
+        code = moves_wait(ctl, bus, moves, NULL, 0);
+    bus_moves_free(&moves);
+    return code;
+}
+
+static int
+run(struct ctl *ctl, struct opts *opts)
+{
+    enum bus_rebalance_action action = BUS_REBALANCE_START;
+    int given = 0;
+    for (int key; (key = opts_next(opts)) != OPTS_END; given++) {
+        if (key == OPTS_EXIT)
+            return opts->exit_code;
+        action = key == 'n'          ? BUS_REBALANCE_PLAN
+                 : key == OPT_STATUS ? BUS_REBALANCE_STATUS
+                 : key == OPT_CANCEL ? BUS_REBALANCE_CANCEL
+                                     : BUS_REBALANCE_START;
+    }
+    struct bus *bus;
+    int code = opts_expect(opts, 0, 0, "");
+    if (code == CTL_OK && given > 1)
+        code = ctl_usage(ctl, "specify only one of --dry-run, --no-wait, --status and --cancel");
+    if (code == CTL_OK)
+        code = ctl_connect(ctl, &bus);
+    if (code != CTL_OK)
+        return code;
+    code = rebalance(ctl, bus, action, given == 0);
+    bus_close(&bus);
+    return code;
+}
+
+const struct command command_cluster_rebalance = {
+    .group = "cluster",
+    .name = "rebalance",
+    .arguments = "",
+    .text = "Move replicas and leaders until all brokers have the same number.",
+    .options = options,
+    .examples = examples,
+    .run = run,
+};
