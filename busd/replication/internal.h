@@ -124,6 +124,7 @@ struct replica {
     struct isr_state isr;
     struct stream streams[CLUSTER_REPLICAS_MAX]; /* indexed like isr.followers */
     int64_t epoch_start_offset;
+    int64_t sole_offset;  /* this was the only replica of the records below it */
     int64_t flush_wanted; /* by requests that busd serves */
     bool is_below_min_isr;
     bool is_epoch_committed;

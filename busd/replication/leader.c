@@ -122,8 +122,11 @@ input_of(const struct replica *replica, const struct log_bounds *bounds)
 void
 leader_start(struct replica *replica, const struct log_bounds *bounds)
 {
+    const struct partition_info *p = replica_partition(replica);
     replica->epoch_start_offset = bounds->epoch_start_offset;
     replica->flush_wanted = 0;
+    if (p->replica_count - p->adding_count == 1)
+        replica->sole_offset = bounds->epoch_start_offset;
     struct isr_input input = input_of(replica, bounds);
     isr_init(&replica->isr, &input, bounds->visible_offset, bounds->replicated_offset,
         replica->led_epoch == replica->leader_epoch);
@@ -352,13 +355,13 @@ stamp_epochs(const struct replica *replica, uint8_t *batches, size_t n, int64_t 
 }
 
 /*
- * A log that lost records while it was unreplicated may end with a gap. A follower's log can only
- * end with a batch, so it is sent an empty one. Returns 0 or NO_MEMORY.
+ * Appends an empty batch for the last offset of a gap that ends at `end_offset`, because the log of
+ * a follower can only end with a batch. Returns LOG_READ_OK or NO_MEMORY.
  */
 static int
-put_end_of_gap(const struct replica *replica, struct buf *records)
+put_end_of_gap(struct buf *records, int64_t end_offset)
 {
-    const struct batch_header header = {.base_offset = replica->epoch_start_offset - 1,
+    const struct batch_header header = {.base_offset = end_offset - 1,
         .length = BATCH_HEADER_BYTES - BATCH_OVERHEAD_BYTES,
         .magic = BATCH_MAGIC,
         .base_timestamp = -1,
@@ -371,7 +374,36 @@ put_end_of_gap(const struct replica *replica, struct buf *records)
         return err_no_memory();
     batch_header_write(batch, &header);
     batch_seal(batch, BATCH_HEADER_BYTES);
-    return 0;
+    return LOG_READ_OK;
+}
+
+/*
+ * Appends the batches of a read to r->records. What a log lost while it was unreplicated exists
+ * nowhere else, and must not keep it from being copied. Returns like log_read().
+ */
+static int
+copy_batches(const struct stream *stream, const struct log_read_options *options)
+{
+    const struct replica *replica = stream->replica;
+    struct buf *records = &replica->owner->records;
+    struct log_slice slice;
+    int rc = log_read(replica->log->log, options, &slice);
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE && slice.next_offset > options->offset &&
+        slice.next_offset <= replica->sole_offset) {
+        trace(TRACE_WARNING,
+            "topic %s partition %d: the new replica on broker %d will lack offsets %" PRId64
+            " to %" PRId64 ", which the only existing replica has lost",
+            replica->topic->name, replica->index, stream->peer->node, options->offset,
+            slice.next_offset - 1);
+        rc = put_end_of_gap(records, slice.next_offset);
+    } else if (rc == LOG_READ_OK && slice.bytes == 0 &&
+               options->offset < replica->epoch_start_offset) {
+        rc = put_end_of_gap(records, replica->epoch_start_offset);
+    } else if (rc == LOG_READ_OK) {
+        rc = log_slice_copy(&slice, records);
+    }
+    log_slice_release(&slice);
+    return rc;
 }
 
 /*
@@ -390,15 +422,8 @@ read_batches(struct stream *stream, struct log_bounds *bounds)
         .at_least_one = before == 0};
     if (throttle_applies(stream))
         options.max_bytes = throttle_turn_bytes(replica->owner, options.max_bytes);
-    struct log_slice slice;
-    int status = log_read(replica->log->log, &options, &slice);
-    int rc = status < 0 ? status : log_slice_copy(&slice, records);
-    log_slice_release(&slice);
-    if (rc == 0 && status == LOG_READ_OK && records->length == before &&
-        stream->next_offset < replica->epoch_start_offset)
-        rc = put_end_of_gap(replica, records);
-    if (rc == 0)
-        rc = log_bounds(replica->log->log, bounds);
+    int status = copy_batches(stream, &options);
+    int rc = status < 0 ? status : log_bounds(replica->log->log, bounds);
     if (!role_is(replica, REPLICA_LEADING))
         rc = -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
     size_t n = records->length - before;

@@ -220,6 +220,7 @@ cut_log(struct replica *replica, const struct log_bounds *bounds)
             replica->topic->name, replica->index, bounds->end_offset, offset,
             bounds->visible_offset);
     replica->cut = CUT_NONE;
+    replica->sole_offset = 0;
     if (replica->committed_offset > offset)
         replica->committed_offset = offset;
     wait_list_wake(&replica->log->commit_waiters);

@@ -97,7 +97,8 @@ log_verify_batch(struct segment *segment, struct batch_reader *reader)
 
 /*
  * Advances one batch toward `offset`, skipping corruption, and fails if `offset` lies in a corrupt
- * range. A batch that appears to contain `offset` is verified, since its header may be corrupt.
+ * range; reader->batch.base_offset is then its end. A batch that appears to contain `offset` is
+ * verified, since its header may be corrupt.
  */
 static int
 advance_toward(
@@ -116,8 +117,8 @@ advance_toward(
     if (rc < 0)
         return rc;
     if (rc == READER_END)
-        return corrupt_range_error(log, segment, from, segment_end_offset(log, segment));
-    if (reader->batch.base_offset > offset)
+        reader->batch.base_offset = segment_end_offset(log, segment);
+    if (rc == READER_END || reader->batch.base_offset > offset)
         return corrupt_range_error(log, segment, from, reader->batch.base_offset);
     return READER_BATCH;
 }

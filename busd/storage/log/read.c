@@ -230,6 +230,8 @@ read_locked(struct log *log, const struct log_read_options *options, struct log_
     charge_verify_budget(options, state.reader.checked_bytes);
     if (rc == READER_BATCH)
         rc = fill_slice(&state);
+    else if (rc == -BUS_ERR_CORRUPT_MESSAGE && state.reader.batch.base_offset > options->offset)
+        slice->next_offset = state.reader.batch.base_offset; /* the end of the corrupt range */
     batch_reader_fini(&state.reader);
     slice->has_more = slice->next_offset < state.limit_offset;
     return rc;
