@@ -24,6 +24,7 @@ SYSTEM_TESTS = \
 	tests/system/cluster/faults.py \
 	tests/system/cluster/join.py \
 	tests/system/cluster/producer.py \
+	tests/system/cluster/rebalance.py \
 	tests/system/cluster/replication.py \
 	tests/system/cluster/routing.py \
 	tests/system/cluster/trouble.py \

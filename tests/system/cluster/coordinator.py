@@ -124,7 +124,7 @@ def recreated_topic(brokers, member):
 
 
 def main():
-    with cluster.Cluster(1, settings=SETTINGS) as brokers:
+    with cluster.Cluster(1, settings={**SETTINGS, "cluster.auto.rebalance": "false"}) as brokers:
         member = wire_member.Member(brokers.node(1), "m", session_ms=120000)
         for case in (grows, fails_over, deposed, needs_two_replicas, recreated_topic):
             tap.run(case.__doc__[0].lower() + case.__doc__[1:-1], case, brokers, member)

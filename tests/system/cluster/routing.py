@@ -365,7 +365,7 @@ def main():
         tap.skip("routing", "namespaces and other users require root")
         return
     with certificates.temporary_directory() as directory, cluster.Cluster(
-        3, hosts=True, settings={"listeners": None}
+        3, hosts=True, settings={"listeners": None, "cluster.auto.rebalance": "false"}
     ) as brokers:
         a, b, _ = brokers
         a.busctl("topic", "create", "spread", "kcat", "-p", 3, "-r", 3)

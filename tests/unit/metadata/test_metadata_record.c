@@ -101,6 +101,8 @@ test_wrong_length(void)
     struct buf bytes;
     buf_init(&bytes);
     arena_init(&arena, 1 << 20);
+    /* A record is complete without its tagged fields. */
+    record.addresses = &(struct node_addresses){.host = "host", .listeners = "SSL://host:9093"};
     CU_ASSERT_EQUAL_FATAL(metadata_record_encode(&record, &bytes), 0);
     for (size_t n = 0; n < bytes.length; n++) {
         CU_ASSERT_EQUAL(

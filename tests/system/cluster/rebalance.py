@@ -1,0 +1,279 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Moving replicas: one broker grows to four while clients run, and an operator changes factors,
+moves partitions and cancels moves. The cases share the cluster and its clients."""
+
+import collections
+import json
+import os
+import pty
+import struct
+
+import cluster
+import cluster_load
+import harness
+import history
+import tap
+from cluster_load import OFFSETS, TOPIC, call
+
+RATE = "cluster.rebalance.bytes.per.second"
+KINDS = ("produce", "stream")
+NOT_AVAILABLE, NOT_NEEDED, NO_REASSIGNMENT = 80, 84, 85
+
+
+def rebalance(broker, *options):
+    return json.loads(broker.busctl("--json", "cluster", "rebalance", *options).stdout)
+
+
+def rows(broker, topic=None):
+    """Returns the partitions in Metadata, of one topic or of all."""
+    topics = call(broker, "Metadata", 12, Topics=topic and [{"Name": topic}])["Topics"]
+    return [{**row, "Topic": t["Name"]} for t in topics for row in t["Partitions"]]
+
+
+def reassign(broker, topic, replicas, partition=0):
+    """Starts a move, or with None cancels it. Returns the error code."""
+    topics = [{"Name": topic, "Partitions": [{"PartitionIndex": partition, "Replicas": replicas}]}]
+    response = call(broker, "AlterPartitionReassignments", 0, Topics=topics)
+    return response["Responses"][0]["Partitions"][0]["ErrorCode"]
+
+
+def listed(broker):
+    return call(broker, "ListPartitionReassignments", 0, Topics=None)["Topics"]
+
+
+def wait_settled(brokers):
+    """Waits until nothing moves, and each broker has the files of its replicas and no others."""
+
+    def is_settled(broker):
+        return not listed(broker) and not any(
+            broker.partition_dir(row["Topic"], row["PartitionIndex"]).exists()
+            for row in rows(broker)
+            if broker.node not in row["ReplicaNodes"]
+        )
+
+    brokers.until(lambda: all(map(is_settled, brokers)), "the moves to end")
+
+
+def move(brokers, topic, replicas, partition=0):
+    assert reassign(brokers.node(1), topic, replicas, partition) == 0
+    wait_settled(brokers)
+    row = rows(brokers.node(1), topic)[partition]
+    assert row["ReplicaNodes"] == replicas and row["LeaderId"] == replicas[0], row
+
+
+def is_even(brokers):
+    table = rows(brokers.node(1))
+    replicas = collections.Counter(node for row in table for node in row["ReplicaNodes"])
+    leaders = collections.Counter(row["LeaderId"] for row in table)
+    counts = [[counter[broker.node] for broker in brokers] for counter in (replicas, leaders)]
+    return not listed(brokers.node(1)) and all(max(c) - min(c) <= 1 for c in counts)
+
+
+def min_isr(broker, topic):
+    resource = {"ResourceType": 2, "ResourceName": topic}
+    resource["ConfigurationKeys"] = ["min.insync.replicas"]
+    (result,) = call(broker, "DescribeConfigs", 4, Resources=[resource])["Results"]
+    return int(result["Configs"][0]["Value"])
+
+
+def values(broker, topic):
+    return broker.busctl("consume", topic, "--exit").stdout.split()
+
+
+class Scenario:
+    def __init__(self, brokers):
+        self.brokers, self.a, self.load = brokers, brokers.node(1), None
+
+    def join(self):
+        """The clients begin on a single broker, where they work in place."""
+        a = self.a
+        a.busctl("topic", "create", "solo", "-p", 3)
+        a.busctl("group", "reset", "old", "solo", "--to", "end", "--execute")
+        settings = (*cluster_load.PRODUCER, f"worker.pause_us={3000 * cluster_load.SLOWDOWN}")
+        producers = [a.worker(kind, "solo", n, 0, *settings) for n, kind in enumerate(KINDS, 1)]
+        reader = a.worker("consume", "solo", 3, 0, "auto.offset.reset=none")
+
+        def wait_progress():
+            for process in (*producers, reader):
+                before = len(process.lines())
+                harness.until(
+                    lambda: len(process.lines()) > before + 20, "progress", detail=process.tail
+                )
+
+        wait_progress()
+        for rack in "bc":
+            self.brokers.add({"broker.rack": rack})
+            self.brokers.until(lambda: is_even(self.brokers), "an even load")
+        wait_settled(self.brokers)
+        assert len(rows(a, OFFSETS)[0]["IsrNodes"]) == 3
+        wait_progress()
+        for partition in range(3):  # and back, to the same clients
+            move(self.brokers, "solo", [1], partition)
+        wait_progress()
+        for process in (*producers, reader):
+            process.popen.terminate()
+            assert process.wait() == 0, process.tail()
+        late = a.worker("consume", "solo", 0, sum(p["end_offset"] for p in a.partitions("solo")))
+        assert late.wait() == 0, late.tail()
+        history.expect_valid(producers, late.lines(), [reader])
+        assert not any(line.startswith(("fail", "error")) for p in producers for line in p.lines())
+        assert "solo" in self.brokers.node(3).busctl("group", "describe", "old").stdout
+
+    def command(self):
+        """All three partitions of "solo" are on the first broker."""
+        a, before = self.a, rows(self.a)
+        plan = rebalance(a, "--dry-run")
+        assert rows(a) == before and plan["bytes"] > 0, plan
+        assert [m["topic"] for m in plan["moves"] if m["bytes"]] == ["solo"] * 2, plan
+        assert [b["rack"] for b in plan["brokers"]] == [None, "b", "c"]
+        a.busctl("config", "set", f"{RATE}=1")
+        terminal, slave = pty.openpty()
+        command = [harness.BUILD / "tools/busctl/busctl", "--socket", a.socket]
+        waiting = a.spawn(
+            [*command, "cluster", "rebalance"], "rebalance", preexec=lambda: os.dup2(slave, 2)
+        )
+        os.close(slave)
+        seen = b""
+        while b"partitions left" not in seen:
+            seen += os.read(terminal, 1000)
+        assert b"[--" in seen and b"MiB" in seen, seen
+        moves = {(m["topic"], m["partition"]) for m in rebalance(a, "--status")["moves"]}
+        cancelled = rebalance(self.brokers.node(2), "--cancel")["moves"]
+        assert {(m["topic"], m["partition"]) for m in cancelled} == moves
+        assert waiting.wait() == 1
+        os.close(terminal)
+        wait_settled(self.brokers)
+        assert [row["ReplicaNodes"] for row in rows(a, "solo")] == [[1]] * 3
+        a.busctl("config", "unset", RATE)
+        rebalance(a)
+        assert is_even(self.brokers) and rebalance(a)["moves"] == []
+
+    def factor(self):
+        a = self.a
+        self.load = cluster_load.Load(self.brokers)
+        for broker in self.brokers:
+            self.load.start_clients(broker)
+        self.load.wait_recovered()
+        done = a.busctl("topic", "alter", TOPIC, "-r", 4, check=False)
+        assert done.returncode == 1 and "larger than the number of brokers" in done.stderr
+        a.busctl("topic", "alter", TOPIC, "-c", "min.insync.replicas=3")
+        done = a.busctl("topic", "alter", TOPIC, "-r", 2, check=False)
+        assert done.returncode == 1 and "-c min.insync.replicas=2" in done.stderr, done.stderr
+        done = a.busctl("topic", "alter", TOPIC, "-c", "min.insync.replicas=2", "-r", 1)
+        assert "is now 1 instead of 2" in done.stderr and min_isr(a, TOPIC) == 1
+        assert {len(row["ReplicaNodes"]) for row in rows(a, TOPIC)} == {1}
+        self.load.wait_acks()
+        move(self.brokers, TOPIC, [rows(a, TOPIC)[0]["LeaderId"] % 3 + 1])
+        self.load.wait_acks()
+        self.load.wait_reads()
+        a.busctl("topic", "alter", TOPIC, "-r", 3)
+        assert min_isr(a, TOPIC) == 2
+        self.load.wait_recovered()
+
+    def controller_dies(self):
+        a, brokers = self.a, self.brokers
+        a.busctl("config", "set", f"{RATE}=1")
+        new = brokers.add({"broker.rack": "c"})
+        (row, *_) = brokers.until(
+            lambda: [p for t in listed(a) for p in t["Partitions"] if p["AddingReplicas"]], "a move"
+        )
+        assert row["AddingReplicas"] == [new.node] and len(row["RemovingReplicas"]) == 1, row
+        victim = brokers.controller()
+        self.load.down.add(victim)
+        victim.busd.kill()
+        brokers.controller().busctl("config", "unset", RATE)
+        victim.start()
+        self.load.down.remove(victim)
+        wait_settled(brokers)
+        self.load.wait_recovered()
+        rebalance(a)  # the kill has moved some leaders
+        for row in rows(a, TOPIC):
+            assert {1, 2} < set(row["ReplicaNodes"]), f"two replicas are in one rack: {row}"
+        assert all(any(node in row["ReplicaNodes"] for row in rows(a, TOPIC)) for node in (3, 4))
+
+    def offsets(self):
+        """A broker forgets the offsets with its replica, and reads them again if that returns."""
+        for replicas in ([4, 3, 2], [1, 2, 3], [4, 1, 2], [3]):
+            assert reassign(self.a, OFFSETS, replicas) == 0
+            wait_settled(self.brokers)
+            self.load.wait_recovered()  # the controller restores the third replica
+        self.load.finish()
+
+    def elections(self):
+        a, b = self.a, self.brokers.node(2)
+        a.busctl("topic", "create", "e", "-r", 1)
+        move(self.brokers, "e", [2, 1])
+
+        def elect():
+            topics = [{"Topic": "e", "Partitions": [0]}]
+            response = call(a, "ElectLeaders", 2, ElectionType=0, TopicPartitions=topics)
+            return response["ReplicaElectionResults"][0]["PartitionResult"][0]["ErrorCode"]
+
+        assert elect() == NOT_NEEDED and reassign(a, "e", None) == NO_REASSIGNMENT
+        assert b.busd.stop() == 0
+        self.brokers.wait_isr("e", [a])
+        assert elect() == NOT_AVAILABLE
+        b.start()
+        self.brokers.wait_isr("e", [a, b])
+        assert elect() == 0 and rows(a, "e")[0]["LeaderId"] == 2
+
+    def strays(self):
+        a, b = self.a, self.brokers.node(2)
+        b.busd.kill()
+        assert reassign(a, "e", [1, 3]) == 0
+        self.brokers.until(lambda: not listed(a), "the move to end")
+        assert b.partition_dir("e").exists()
+        b.start()
+        wait_settled(self.brokers)
+
+    def irregular_logs(self):
+        a = self.a
+        for topic in ("stalled", "gap"):
+            a.busctl("topic", "create", topic, "-r", 1)
+        move(self.brokers, "stalled", [1, 2])  # only to raise the epoch
+        move(self.brokers, "stalled", [1])
+        for topic in ("stalled", "gap"):
+            for value in "abc":
+                a.busctl("produce", topic, stdin=value + "\n")
+        assert a.busd.stop() == 0
+        a.remove_shared_memory()
+        for topic, index, at, patch in (
+            ("stalled", 1, 12, struct.pack(">i", 0)),  # the epoch of a writer that had stalled
+            ("gap", 2, 0, bytes(61)),  # a flushed batch is lost
+        ):
+            batches = cluster_load.stored_batches(a, topic, 0)
+            paths = cluster_load.segments(a, topic, 0)
+            (path,) = [path for path in paths if batches[0][1] in path.read_bytes()]
+            with open(path, "r+b") as file:
+                file.seek(sum(len(raw) for _, raw in batches[:index]) + at)
+                file.write(patch)
+        a.start()
+        self.brokers.wait_healthy()
+        assert a.partitions("gap")[0]["end_offset"] == 3
+        for topic, expected in (("stalled", "abcd"), ("gap", "abd")):
+            move(self.brokers, topic, [2])
+            a.busctl("produce", topic, stdin="d\n")
+            for reader in (a, self.brokers.node(2)):
+                assert values(reader, topic) == list(expected)
+
+
+def main():
+    settings = {**cluster_load.SETTINGS, "leader.imbalance.check.interval.ms": 0}
+    with cluster.Cluster(1, settings=settings) as brokers:
+        s = Scenario(brokers)
+        for name, case in (
+            ("joining brokers get their share of unreplicated partitions under load", s.join),
+            ("cluster rebalance plans, shows its progress and can be cancelled", s.command),
+            ("the replication factor falls to one and rises again under load", s.factor),
+            ("moves outlast their controller, and respect racks", s.controller_dies),
+            ("__consumer_offsets moves, and no client has lost anything", s.offsets),
+            ("ElectLeaders returns when the preferred leader has taken over", s.elections),
+            ("a replica that moved while its broker was down is deleted", s.strays),
+            ("a log with a trailing gap or a stale epoch can be moved", s.irregular_logs),
+        ):
+            tap.run(name, case)
+    tap.done()
+
+
+main()
