@@ -769,6 +769,10 @@ COMMANDS = [
     ["config", "set"],
     ["config", "unset"],
     ["cluster", "status"],
+    ["cluster", "invite"],
+    ["cluster", "drain"],
+    ["cluster", "remove"],
+    ["cluster", "recover"],
     ["status"],
     ["top"],
 ]

@@ -341,6 +341,74 @@ test_snapshot(void)
     stop_cluster();
 }
 
+static int
+replace(int32_t node, uint8_t key)
+{
+    struct node_addresses addresses = {.key = {key}, .host = "host", .port = node};
+    int rc = APPLY(NODE_INVITE, .count = 1, .invitation = {key}, .replicas = {{node}, 1});
+    return rc < 0 ? rc : APPLY(NODE_JOIN, .addresses = &addresses, .invitation = {key});
+}
+
+static void
+test_replace(void)
+{
+    start_with_topic();
+    CU_ASSERT_EQUAL(replace(2, 10), -BUS_ERR_INVALID_REQUEST);
+    for (int32_t node = 3; node >= 1; node--)
+        MUST_APPLY(NODE_FENCE, .node = node);
+    EXPECT("-1@1 1/2");
+    CU_ASSERT_EQUAL(replace(1, 10), 0);
+    EXPECT("-1@1 2/");
+    CU_ASSERT_EQUAL(image_find_node(&image, 1)->raft_id, 4);
+    CU_ASSERT_EQUAL(replace(2, 11), -BUS_ERR_ELIGIBLE_LEADERS_NOT_AVAILABLE);
+    /* A replica that is behind is better than an empty one. */
+    MUST_APPLY(NODE_UNFENCE, .node = 3);
+    MUST_APPLY(NODE_LOST, .node = 2);
+    EXPECT("3@2 3/");
+    MUST_APPLY(NODE_UNFENCE, .node = 2);
+    CU_ASSERT(image_find_node(&image, 2)->is_fenced);
+    CU_ASSERT_EQUAL(replace(2, 11), 0);
+    struct node_addresses old = {.key = {2}, .host = "host", .port = 2};
+    CU_ASSERT_EQUAL(APPLY(NODE_REGISTER, .node = 2, .addresses = &old), -BUS_ERR_INVALID_REQUEST);
+    stop_cluster();
+}
+
+static int
+load_entry(void *context, const struct image_entry *entry)
+{
+    return image_load_entry(context, entry);
+}
+
+static void
+test_remove(void)
+{
+    start_cluster(3);
+    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .count = 1, .replicas = {{3}, 1});
+    CU_ASSERT_EQUAL(APPLY(NODE_REMOVE, .node = 3), -BUS_ERR_INVALID_REQUEST);
+    MUST_APPLY(NODE_FENCE, .node = 3);
+    CU_ASSERT_EQUAL(APPLY(NODE_DRAIN, .node = 3), -BUS_ERR_ELIGIBLE_LEADERS_NOT_AVAILABLE);
+    MUST_APPLY(NODE_LOST, .node = 3);
+    MUST_APPLY(NODE_DRAIN, .node = 3);
+    EXPECT("1@2 1/");
+    CU_ASSERT(APPLY(NODE_REMOVE, .node = 3, .count = REMOVAL_FINISH) < 0);
+    MUST_APPLY(NODE_REMOVE, .node = 3);
+    CU_ASSERT(APPLY(NODE_DRAIN, .node = 3, .count = DRAIN_CANCEL) < 0);
+    MUST_APPLY(NODE_REMOVE, .node = 3, .count = REMOVAL_FINISH);
+    MUST_APPLY(NODE_REMOVE, .node = 2);
+    CU_ASSERT(APPLY(NODE_DRAIN, .node = 1, .count = DRAIN_START_REDUCING) < 0);
+
+    struct metadata_image copy;
+    image_init(&copy, &file);
+    CU_ASSERT_EQUAL_FATAL(image_encode(&image, load_entry, &copy), 0);
+    CU_ASSERT(copy.node_count == 2 && copy.nodes[1].is_draining && copy.nodes[1].is_removing);
+    CU_ASSERT(copy.admission.revocation_count == 1 && copy.admission.next_node_id == 4);
+    image_fini(&copy);
+    CU_ASSERT_EQUAL(join(3, 0), -BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
+    CU_ASSERT_EQUAL(join(9, 0), 0);
+    CU_ASSERT(image_find_node(&image, 4) && !image_find_node(&image, 3));
+    stop_cluster();
+}
+
 static const struct unit_case cases[] = {
     {"a token admits its number of brokers until it expires", test_join},
     {"a cluster takes shared settings from the metadata only", test_shared_settings},
@@ -351,6 +419,8 @@ static const struct unit_case cases[] = {
     {"a replica that lost records yields to one that did not", test_losses},
     {"an added replica counts only once it has been in sync", test_add_replicas},
     {"a snapshot replaces the image and reports deleted topics", test_snapshot},
+    {"a replacement is in no ISR, and gives up records only if told to", test_replace},
+    {"a removed broker has no replicas, and its id and key are not used again", test_remove},
     {NULL, NULL},
 };
 
