@@ -16,6 +16,7 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/follower.c \
 	tests/sim/cluster/leader.c \
 	tests/sim/cluster/log.c \
+	tests/sim/cluster/members.c \
 	tests/sim/cluster/moves.c \
 	tests/sim/cluster/network.c \
 	tests/sim/cluster/replica.c \

@@ -72,6 +72,15 @@ plant "commit while the ISR is too small" busd/replication/isr.c \
 plant "complete a move without enough in-sync replicas" busd/metadata/reassignment.c \
     'in_target >= needed ? leader : -1' 'leader' \
     'R2: '
+plant "leave a replaced broker eligible" busd/metadata/election.c \
+    'set_isr(e, p, isr, node);' 'set_isr(e, p, isr, 0);' \
+    'R2: '
+plant "revoke the key of a voter" busd/raft/decisions.c \
+    '!node->is_removing || (member && member->is_voter)' '!node->is_removing' \
+    'no recovery'
+plant "recover on a broker that is behind" busd/raft/decisions.c \
+    'may = !heartbeat_has_newer_log(q, q->peers[i].node);' ';' \
+    'another entry|R4: '
 plant "append a repeated proposal" busd/raft/proposals.c \
     'proposal->sequence <= accepted->sequence ||' '' \
     'repeats or precedes'

@@ -25,8 +25,10 @@ SYSTEM_TESTS = \
 	tests/system/cluster/join.py \
 	tests/system/cluster/producer.py \
 	tests/system/cluster/rebalance.py \
+	tests/system/cluster/replace.py \
 	tests/system/cluster/replication.py \
 	tests/system/cluster/routing.py \
+	tests/system/cluster/shrink.py \
 	tests/system/cluster/trouble.py \
 	tests/system/daemon/admin.py \
 	tests/system/daemon/background.py \

@@ -140,7 +140,8 @@ run_quorum(struct sim_broker *b)
         return;
     p->tick_ms = quorum_tick(p->quorum, now_ms);
     quorum_get_status(p->quorum, &status);
-    p->lease_ms = status.lease_ms;
+    bool is_single = p->image.node_count == 1 && p->image.nodes[0].id == b->node;
+    p->lease_ms = is_single ? INT64_MAX : status.lease_ms;
     p->has_left = status.has_left;
 }
 
@@ -351,7 +352,7 @@ open_controller(struct sim_broker *b)
     if (b->saved_index > 0)
         install_snapshot(b, b->saved_image.data, b->saved_image.length, b->saved_index);
     const struct quorum_options options = {.node = b->node,
-        .raft_id = b->node,
+        .raft_id = b->raft_id,
         .incarnation = (int64_t)(b->runs * NODES + b->node) << 32 | sim_pick(sim, UINT32_MAX),
         .applied_index = p->applied_index,
         .snapshot_entries = sim_between(sim, 4, 30),
@@ -462,7 +463,7 @@ sim_broker_step(struct sim_broker *b)
     struct sim_process *p = &b->process;
     struct sim *sim = b->cluster->sim;
     sim_logs_step(b);
-    if (!p->quorum && sim->now_ms >= b->start_ms && image_find_node(&b->cluster->image, b->node))
+    if (!p->quorum && sim->now_ms >= b->start_ms && sim_may_start(b))
         start(b);
     if (p->quorum && sim->now_ms >= p->stopped_until_ms && sim->now_ms >= p->writing_until_ms)
         run_quorum(b);
@@ -470,7 +471,8 @@ sim_broker_step(struct sim_broker *b)
         run_controller(b);
     if (sim_broker_is_serving(b))
         run_replication(b);
-    if (p->is_dying)
+    b->knows_revocation |= p->quorum && sim_is_revoked(&p->image, b);
+    if (p->is_dying || (b->knows_revocation && sim_broker_is_serving(b) && sim_chance(sim, 5)))
         sim_broker_kill(b, sim_between(sim, 0, 300));
     else if (p->is_stopping && sim_broker_is_serving(b))
         continue_stop(b);

@@ -43,18 +43,22 @@ sim_check_raft_message(struct sim_broker *from, int32_t to, const struct peer_ra
         MUST(ARRAY_RESERVE(c->term_leaders, c->term_capacity, (size_t)m->term + 1));
         while (c->term_count <= (size_t)m->term)
             c->term_leaders[c->term_count++] = 0;
-        int32_t *leader = &c->term_leaders[m->term];
-        sim_must(c->sim, *leader == 0 || *leader == from->node,
-            "nodes %d and %d both lead term %" PRId64, *leader, from->node, m->term);
+        int64_t *leader = &c->term_leaders[m->term];
+        sim_must(c->sim, *leader == 0 || *leader == m->raft_id,
+            "Raft ids %" PRId64 " and %" PRId64 " both lead term %" PRId64, *leader, m->raft_id,
+            m->term);
         if (*leader == 0)
             sim_trace(c->sim, "node %d leads term %" PRId64, from->node, m->term);
-        *leader = from->node;
+        *leader = m->raft_id;
         return;
     }
     struct metadata_log log = {.store = sim_broker_store(from)};
     MUST(metadata_log_load(&log) == 0);
+    /* If the recipient is a replacement, the vote may be for its predecessor. */
     if (m->type == RAFT_REQUEST_VOTE_RESULT && m->is_granted && !m->is_pre_vote)
-        sim_must(c->sim, log.state.term == m->term && log.state.vote == to,
+        sim_must(c->sim,
+            log.state.term == m->term && log.state.vote > 0 &&
+                (log.state.vote == c->brokers[to].raft_id || c->brokers[to].raft_id != to),
             "node %d sends a vote in term %" PRId64 " that it has not stored", from->node, m->term);
     if (m->type == RAFT_APPEND_ENTRIES_RESULT && m->rejected_index == 0)
         sim_must(c->sim, log.state.last_index >= m->index,

@@ -229,7 +229,9 @@ append(struct sim_cluster *c, int t, struct sim_writer *w, bool acks_all)
 static void
 step_writer(struct sim_cluster *c, int t, struct sim_writer *w, bool acks_all)
 {
-    if (w->broker && w->is_direct && !w->broker->is_powered)
+    /* A broker that is gone for good leaves its clients without an answer. */
+    if (w->broker && ((w->is_direct && !w->broker->is_powered) || w->broker->is_wiped ||
+                         w->broker->knows_revocation))
         abandon(w);
     if (w->is_in_doubt)
         resolve_doubt(c, t, w);

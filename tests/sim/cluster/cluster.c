@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * A run of the cluster model. One broker grows to three or five while an operator creates and moves
- * topics, clients use them and faults strike. Then the faults end, and the cluster must recover in
- * full.
+ * topics and removes brokers, clients use the topics and faults strike. Then the faults end, and
+ * the cluster must recover in full.
  */
 #include "sim/cluster/cluster.h"
 
@@ -51,9 +51,13 @@ configure(struct sim_broker *b)
 static void
 add_broker(struct sim_broker *b)
 {
-    const struct metadata_image *image = &b->cluster->image;
+    const struct sim_cluster *c = b->cluster;
+    const struct metadata_image *image = &c->image;
     int32_t node = (int32_t)image->node_count + 1;
-    const struct node_addresses addresses = {.key = {(uint8_t)node}, .host = "host", .port = node};
+    const struct node_addresses addresses = {.key = {(uint8_t)node},
+        .host = "host",
+        .port = node,
+        .omitted_roles = node == c->special_node ? c->omitted_roles : 0};
     struct metadata_record record = {
         .type = image->admission.invitation_count > 0 ? METADATA_NODE_JOIN : METADATA_NODE_INVITE,
         .invitation = {1},
@@ -63,6 +67,20 @@ add_broker(struct sim_broker *b)
         propose(b, record);
     else
         configure(b);
+}
+
+static bool
+has_grown(const struct sim_cluster *c)
+{
+    return c->brokers[c->size].raft_id != 0;
+}
+
+/** Limits a replication factor to the brokers that are left for replicas. */
+static int32_t
+possible_factor(const struct sim_cluster *c, int32_t factor)
+{
+    int32_t brokers = image_replica_node_count(&c->image);
+    return has_grown(c) && brokers < factor ? brokers : factor;
 }
 
 static void
@@ -79,13 +97,14 @@ manage_topic(struct sim_broker *b, int t)
             SETTING_OP_SET},
         number_setting("min.insync.replicas", topic->min_isr, text)};
     struct metadata_record record = {.name = topic->name, .id = {{(uint8_t)(t + 1)}}, .count = 1};
-    if (!p && c->image.node_count >= (size_t)topic->first_factor) {
+    if (!p && image_replica_node_count(&c->image) >= possible_factor(c, topic->first_factor)) {
         record.type = METADATA_TOPIC_CREATE;
-        record.factor = topic->first_factor;
+        record.factor = possible_factor(c, topic->first_factor);
         record.settings = settings;
         record.setting_count = topic->min_isr > 0 ? 3 : 2;
-    } else if (p && factor < topic->factor && (c->is_calm || sim_chance(c->sim, 3))) {
-        sim_plan(b, t, topic->factor);
+    } else if (p && factor < possible_factor(c, topic->factor) &&
+               (c->is_calm || sim_chance(c->sim, 3))) {
+        sim_plan(b, t, possible_factor(c, topic->factor));
         return;
     } else if (p && !c->is_calm && sim_pick(c->sim, 200) == 0) {
         settings[2] = number_setting(settings[2].name,
@@ -106,8 +125,10 @@ operate(struct sim_cluster *c)
     struct sim_broker *b = &c->brokers[sim_between(c->sim, 1, c->size)];
     if (!sim_broker_is_serving(b) || !b->process.is_registered)
         return;
-    if (c->image.node_count < (size_t)c->size && sim_chance(c->sim, 30))
+    if (c->image.node_count < (size_t)c->size && !has_grown(c) && sim_chance(c->sim, 30))
         add_broker(b);
+    else if (sim_chance(c->sim, 30))
+        sim_operate_members(b);
     else
         manage_topic(b, (int)sim_pick(c->sim, TOPICS));
 }
@@ -120,6 +141,7 @@ operate(struct sim_cluster *c)
     X(KILL_IN_WRITE)                                                                               \
     X(POWER_LOSS)                                                                                  \
     X(POWER_LOSS_OF_ALL)                                                                           \
+    X(LOST_DISK)                                                                                   \
     X(STOP)                                                                                        \
     X(GRACEFUL_STOP)                                                                               \
     X(STALL)                                                                                       \
@@ -180,7 +202,8 @@ static void
 inject(struct sim_cluster *c, enum fault fault)
 {
     struct sim *sim = c->sim;
-    struct sim_broker *b = &c->brokers[sim_between(sim, 1, (int64_t)c->image.node_count)];
+    int64_t last_node = has_grown(c) ? c->size : (int64_t)c->image.node_count;
+    struct sim_broker *b = &c->brokers[sim_between(sim, 1, last_node)];
     int64_t longest_ms = sim_chance(sim, 40) ? 200 : sim_chance(sim, 90) ? 4 * c->session_ms : 8000;
     int64_t duration_ms = sim_between(sim, 1, longest_ms), until_ms = sim->now_ms + duration_ms;
     if (fault == FAULT_KILL_CONTROLLER_IN_MOVE && !(b = sim_controller_during_move(c)))
@@ -195,6 +218,8 @@ inject(struct sim_cluster *c, enum fault fault)
     else if (fault == FAULT_POWER_LOSS_OF_ALL && sim_chance(sim, 30))
         for (int32_t node = 1; node <= c->size; node++)
             cut_power(&c->brokers[node], sim_between(sim, 1, duration_ms));
+    else if (fault == FAULT_LOST_DISK)
+        sim_lose_disk(b);
     else if (fault == FAULT_STOP && b->process.quorum)
         b->process.stopped_until_ms = until_ms;
     else if (fault == FAULT_GRACEFUL_STOP && b->process.quorum)
@@ -240,6 +265,9 @@ set_up(struct sim_cluster *c, struct sim *sim)
     c->session_ms = 300 + c->step_ms * sim_between(sim, 10, 40);
     c->faults = sim_pick(sim, 1 << FAULT_COUNT) | 1U << sim_pick(sim, FAULT_COUNT);
     c->move_percent = sim_chance(sim, 40) ? 0 : 1U << sim_pick(sim, 5);
+    c->retire_permille = sim_chance(sim, 40) ? 0 : 8U << sim_pick(sim, 4);
+    c->special_node = sim_chance(sim, 70) ? 0 : (int32_t)sim_between(sim, 2, c->size);
+    c->omitted_roles = (uint8_t)sim_between(sim, 1, NODE_ROLES_ALL);
     c->has_retention = sim_chance(sim, 40);
     sim_records_add(&c->appended, (struct sim_record){0});
     image_init(&c->image, NULL);
@@ -292,6 +320,7 @@ step(struct sim_cluster *c)
         sim_check_electable(c, t);
     if (sim_chance(sim, 40))
         operate(c);
+    sim_recover_quorum(c);
     sim_net_step(c);
     for (int32_t i = 0, first = (int32_t)sim_pick(sim, NODES); i < c->size; i++)
         sim_broker_step(&c->brokers[1 + (first + i) % c->size]);
@@ -306,12 +335,13 @@ topic_problem(const struct sim_cluster *c, int t)
 {
     const struct sim_topic *topic = &c->topics[t];
     const struct partition_info *p = sim_partition(c, t);
-    if (!p || p->leader < 0 || p->isr_count < topic->factor || p->isr_count < p->replica_count)
+    if (!p || p->leader < 0 || p->isr_count < possible_factor(c, topic->factor) ||
+        p->isr_count < p->replica_count)
         return "a partition lacks its leader or an in-sync replica";
     if (p->target.count > 0)
         return "a reassignment has not ended";
     for (int32_t node = 1; node <= c->size; node++)
-        if (c->brokers[node].logs[t].records.end > 0 &&
+        if (c->brokers[node].logs[t].records.end > 0 && image_find_node(&c->image, node) &&
             !nodes_contain(p->replicas, p->replica_count, node))
             return "a replica that has moved away is not deleted";
     for (const struct sim_writer *w = topic->writers; w < topic->writers + WRITERS; w++)
@@ -336,12 +366,13 @@ cluster_problem(const struct sim_cluster *c)
     for (int32_t node = 1; node <= c->size; node++) {
         const struct node_info *info = image_find_node(&c->image, node);
         const struct sim_process *p = &c->brokers[node].process;
-        if (!info || info->is_fenced || !p->is_registered || p->is_stopping ||
-            p->applied_index < c->index || p->lease_ms <= c->sim->now_ms)
+        if (info && (info->is_fenced || !p->is_registered || p->is_stopping ||
+                        p->applied_index < c->index || p->lease_ms <= c->sim->now_ms))
             return "a broker is absent, fenced, behind or without a lease";
     }
     if (planner_find_new_node(&c->image))
         return "a new broker has not got its share";
+    problem = sim_members_problem(c);
     for (int t = 0; !problem && t < TOPICS; t++)
         problem = topic_problem(c, t);
     return problem;

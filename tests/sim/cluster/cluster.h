@@ -150,6 +150,10 @@ struct sim_broker {
     struct settings static_settings;
     struct sim_process process;
     int32_t runs, boots;
+    int64_t raft_id;  /* 0 until its first start; stays that of the lost disk while `is_wiped` */
+    bool is_wiped;    /* it has lost its disk, and has not been replaced */
+    bool is_retiring; /* the operator wants to remove it */
+    bool knows_revocation;
     bool is_powered;
     int64_t start_ms, slow_until_ms, failing_until_ms, dies_in_write_until_ms;
     int64_t page_lease_ms;
@@ -205,6 +209,10 @@ struct sim_cluster {
     struct sim_topic topics[TOPICS];
     struct sim_records appended; /* all records, by id */
     bool has_retention;
+    unsigned retire_permille; /* how readily the operator drains a broker, or cancels that */
+    int32_t special_node;     /* a broker that joins without `omitted_roles`, or 0 */
+    uint8_t omitted_roles;
+    int64_t controller_ms; /* when there last was a controller, or a fault could strike */
     unsigned move_percent; /* how readily the operator starts a reassignment */
 
     struct sim_link links[CHANNELS][NODES][NODES];                   /* from, to */
@@ -219,7 +227,7 @@ struct sim_cluster {
         int64_t incarnation, sequence;
     } * entries; /* by index */
     size_t entry_capacity;
-    int32_t *term_leaders;
+    int64_t *term_leaders; /* Raft ids */
     size_t term_count, term_capacity;
 };
 
@@ -356,6 +364,26 @@ void sim_operate_moves(struct sim_broker *broker, int topic);
 
 /** Returns the controller while replicas are moving or about to; otherwise NULL. */
 struct sim_broker *sim_controller_during_move(struct sim_cluster *c);
+
+/* ---- members.c ------------------------------------------------------------------------------- */
+
+/** Returns true if an image says that the key of a broker is revoked. */
+bool sim_is_revoked(const struct metadata_image *image, const struct sim_broker *broker);
+
+/** Ends a broker and empties its disk, unless that would lose committed metadata. */
+void sim_lose_disk(struct sim_broker *broker);
+
+/** Returns true if a broker that is down can start, and gives one that joins its Raft id. */
+bool sim_may_start(struct sim_broker *broker);
+
+/** Proposes, through `via`, the next step in replacing, draining or removing some broker. */
+void sim_operate_members(struct sim_broker *via);
+
+/** Recovers the quorum if it has been lost with a disk. */
+void sim_recover_quorum(struct sim_cluster *c);
+
+/** Returns what is still wrong with the members and the voters, or NULL. */
+const char *sim_members_problem(const struct sim_cluster *c);
 
 /* ---- clients.c ------------------------------------------------------------------------------- */
 

@@ -106,12 +106,24 @@ is_reachable(const struct sim_cluster *c, int32_t from, int32_t to)
     return process->quorum && c->sim->now_ms >= process->stopped_until_ms && !is_cut(c, from, to);
 }
 
+/** Returns true if `by` refuses the key of `node`. With `works`, it may also say why. */
+static bool
+is_refused(struct sim_cluster *c, int32_t node, int32_t by, bool works)
+{
+    const struct sim_process *process = &c->brokers[by].process;
+    bool is_revoked = process->quorum && sim_is_revoked(&process->image, &c->brokers[node]);
+    c->brokers[node].knows_revocation |= is_revoked && works && sim_chance(c->sim, 2);
+    return is_revoked;
+}
+
 static void
 step_connection(struct sim_cluster *c, int channel, int32_t a, int32_t b)
 {
     struct sim_link *link = &c->links[channel][a][b];
     bool works = is_reachable(c, a, b) && is_reachable(c, b, a);
-    if (!link->connection && works && sim_chance(c->sim, 30)) {
+    if (is_refused(c, a, b, works) || is_refused(c, b, a, works)) {
+        sim_net_reset(c, channel, a, b);
+    } else if (!link->connection && works && sim_chance(c->sim, 30)) {
         set_connection(c, channel, a, b, ++c->last_connection);
         set_connection(c, channel, b, a, c->last_connection);
     } else if (works || !link->connection) {
