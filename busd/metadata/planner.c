@@ -23,8 +23,9 @@ struct slot {
     const struct topic_image *topic;
     int32_t index;
     struct replica_assignment replicas;
-    uint64_t stored; /* the brokers that have a replica now */
-    bool is_movable; /* its replicas and its leader may change in order to level */
+    uint64_t stored;   /* the brokers that have a replica now */
+    bool is_movable;   /* its replicas and its leader may change in order to level */
+    bool keeps_leader; /* it only gains replicas, which is no reason to disturb its clients */
 };
 
 /** The ways in which one broker can pass load to another. */
@@ -212,6 +213,7 @@ repair_slot(struct planner *s, struct slot *slot)
         replicas->nodes[replicas->count++] = to;
     count_slot(s, slot, +1);
     slot->is_movable = slot->is_movable || !assignments_equal(replicas, &before);
+    slot->keeps_leader = !s->goal->balances && replicas->count > before.count;
 }
 
 /* ---- leveling -------------------------------------------------------------------------------- */
@@ -248,7 +250,7 @@ allows(const struct planner *s, const struct slot *slot, enum step step, int fro
     case STEP_REPLICA:
         return may_move(s, slot, from, to);
     case STEP_LEADER:
-        return slot->replicas.nodes[0] == from && position_of(slot, to) > 0;
+        return slot->replicas.nodes[0] == from && position_of(slot, to) > 0 && !slot->keeps_leader;
     case STEP_EXCHANGE:
         return slot->replicas.nodes[0] == from && may_move(s, slot, from, to);
     }

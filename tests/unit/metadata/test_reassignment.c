@@ -363,7 +363,7 @@ test_automatic(void)
     MUST_APPLY(BROKER_ALTER, .node = -1, .settings = &off, .setting_count = 1);
     add_brokers("  ");
     CU_ASSERT(run_plan(NULL) == 4 && offsets->partitions->target.count == 3);
-    CU_ASSERT_EQUAL(run_plan(NULL), 0);
+    CU_ASSERT(run_plan(NULL) == 0 && count_loads().leaders[1] == 8);
     MUST_APPLY(NODE_DRAIN, .node = 1, .count = DRAIN_START_REDUCING);
     CU_ASSERT_EQUAL(run_plan(NULL), 6);
     struct loads loads = count_loads();
