@@ -162,6 +162,15 @@ lower_min_isr(struct sim_broker *via, const struct topic_image *topic)
                          .setting_count = 1});
 }
 
+static bool
+is_last_voter(const struct sim_cluster *c, const struct node_info *node)
+{
+    for (size_t i = 0; i < c->image.node_count; i++)
+        if (&c->image.nodes[i] != node && node_may_vote(&c->image.nodes[i]))
+            return false;
+    return true;
+}
+
 void
 sim_operate_members(struct sim_broker *via)
 {
@@ -185,7 +194,7 @@ sim_operate_members(struct sim_broker *via)
         propose(via, (struct metadata_record){
                          .type = METADATA_NODE_DRAIN, .node = node->id, .count = DRAIN_CANCEL});
     /* The last voter cannot be removed. */
-    if (c->is_calm && b->is_retiring && sim_pick(c->sim, 100) == 0)
+    if (c->is_calm && b->is_retiring && (is_last_voter(c, node) || sim_pick(c->sim, 100) == 0))
         b->is_retiring = false;
 }
 
