@@ -78,9 +78,6 @@ plant "leave a replaced broker eligible" busd/metadata/election.c \
 plant "revoke the key of a voter" busd/raft/decisions.c \
     '!node->is_removing || (member && member->is_voter)' '!node->is_removing' \
     'no recovery'
-plant "recover on a broker that is behind" busd/raft/decisions.c \
-    'may = !heartbeat_has_newer_log(q, q->peers[i].node);' ';' \
-    'another entry|R4: '
 plant "append a repeated proposal" busd/raft/proposals.c \
     'proposal->sequence <= accepted->sequence ||' '' \
     'repeats or precedes'

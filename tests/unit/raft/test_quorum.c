@@ -558,6 +558,39 @@ test_voter_is_replaced(void)
 }
 
 static void
+recover(struct broker *b)
+{
+    quorum_recover(b->quorum, w.now_ms, (const int32_t[]){0, 1}, 2);
+    b->due_ms = 0;
+    run(1000);
+}
+
+static void
+test_recover(void)
+{
+    struct broker *voter = &w.brokers[2], *standby = &w.brokers[3];
+    begin(4, 1);
+    recover(voter);
+    CU_ASSERT_EQUAL(voters_of(voter), 7);
+    crash(standby);
+    propose(voter, 'p');
+    run(1000);
+    crash(&w.brokers[0]);
+    crash(&w.brokers[1]);
+    start(3);
+    run(2 * SESSION_MS);
+    CU_ASSERT(status_of(standby).members[2].has_newer_log);
+    recover(standby);
+    CU_ASSERT_EQUAL(status_of(standby).controller, -1);
+    recover(voter);
+    propose(standby, 'p');
+    run(2000);
+    CU_ASSERT(status_of(standby).controller == 2 && standby->state.proposals == 2);
+    CU_ASSERT_EQUAL(voters_of(standby), 12);
+    end();
+}
+
+static void
 inject_fault(struct broker *b)
 {
     unsigned fault = draw(12);
@@ -614,6 +647,7 @@ static const struct unit_case cases[] = {
     {"one of two voters gives up its vote when it leaves", test_two_leave_in_turn},
     {"a crash during the second voter's promotion is survived", test_crash_during_promotion},
     {"a standby replaces a voter that has been fenced for a minute", test_voter_is_replaced},
+    {"only the survivor with the newest log recovers a lost quorum", test_recover},
     {"all agree after random faults, and no proposal is applied twice", test_random_faults},
     {NULL, NULL},
 };
