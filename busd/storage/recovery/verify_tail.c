@@ -455,6 +455,10 @@ set_log_end(struct scan *scan, struct recovery_result *end)
     }
     if (log->count == 0)
         log->start_offset = end->offset; /* so that readers skip the lost range */
+    /* Without a checkpoint, as after a restore, only the files tell where the log starts. */
+    if (log->count > 0 && scan->checkpoint.generation == 0 && !log_is_replicated(log) &&
+        log->start_offset < log->segments[0]->base_offset)
+        log->start_offset = log->segments[0]->base_offset;
     log->end_offset = end->offset;
     log->end_position = scan->position;
 }
