@@ -232,6 +232,9 @@ libbusd_la_SOURCES += \
 	busd/controller/controller.c \
 	busd/controller/controller.h \
 	busd/controller/controller_internal.h \
+	busd/controller/history.c \
+	busd/controller/history.h \
+	busd/controller/history_describe.c \
 	busd/controller/image_store.c \
 	busd/controller/image_store.h \
 	busd/controller/join_handler.c \
@@ -240,7 +243,9 @@ libbusd_la_SOURCES += \
 	busd/controller/proposal.c \
 	busd/controller/quorum_view.c \
 	busd/controller/quorum_view.h \
-	busd/controller/startup.c
+	busd/controller/startup.c \
+	busd/controller/version.c \
+	busd/controller/version.h
 
 libbusd_la_SOURCES += \
 	busd/partition/append_watcher.c \
@@ -315,6 +320,8 @@ libbusd_la_SOURCES += \
 	busd/api/request/duplicates.h \
 	busd/api/request/file_region.h \
 	busd/api/request/handlers.h \
+	busd/api/request/metadata_topic.c \
+	busd/api/request/metadata_topic.h \
 	busd/api/request/missing_log.c \
 	busd/api/request/missing_log.h \
 	busd/api/request/partition_iter.c \
@@ -375,6 +382,7 @@ libbusd_la_SOURCES += \
 	busd/api/admin/describe_configs.c \
 	busd/api/admin/describe_log_dirs.c \
 	busd/api/admin/describe_topic_partitions.c \
+	busd/api/admin/export_metadata.c \
 	busd/api/admin/invite_broker.c \
 	busd/api/admin/metadata.c \
 	busd/api/admin/partition_info.c \

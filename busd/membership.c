@@ -14,6 +14,7 @@
 #include "config/config_file.h"
 #include "config/endpoint.h"
 #include "controller/controller.h"
+#include "controller/version.h"
 #include "metastore/metastore.h"
 #include "transport/join.h"
 #include "transport/key.h"
@@ -112,8 +113,8 @@ join(struct local_member *m, const char *token_path)
             "cannot join: %s already has topics, such as %s; use an empty data directory, or "
             "start busd without --join and delete them",
             m->data_dir, image_topic_at(&m->controller->image, 0)->name);
-    rc = join_cluster(
-        &token, &self, controller_omitted_roles(m->controller), m->members_path, &result);
+    rc = join_cluster(&token, &self, controller_omitted_roles(m->controller),
+        version_max(&m->controller->image), m->members_path, &result);
     if (rc == 0)
         rc = controller_join(m->controller, token.cluster_id, result.node, result.raft_id);
     if (rc == 0)
@@ -188,6 +189,8 @@ membership_open(const struct config *config, const char *data_dir, struct contro
     const char *listener = settings_text(&config->settings, BROKER_CLUSTER_LISTENER);
     const char *token_path = config->flags.join;
     int rc = controller_check_revoked(controller);
+    if (rc == 0)
+        rc = version_check_local(&controller->image);
     if (rc == 0)
         rc = check_roles(controller, token_path && !has_been_member(controller));
     if (rc < 0)

@@ -246,6 +246,9 @@ libclient_la_SOURCES += \
 
 libclient_la_SOURCES += \
 	libbus/admin/acls.c \
+	libbus/admin/backup.c \
+	libbus/admin/backup_file.c \
+	libbus/admin/backup_file.h \
 	libbus/admin/cluster.c \
 	libbus/admin/compact.c \
 	libbus/admin/configs.c \
@@ -261,6 +264,7 @@ libclient_la_SOURCES += \
 	libbus/admin/list_offsets.c \
 	libbus/admin/log_dirs.c \
 	libbus/admin/rebalance.c \
+	libbus/admin/restore.c \
 	libbus/admin/topics.c \
 	libbus/admin/users.c
 

@@ -120,12 +120,15 @@ libbusctl_la_SOURCES += \
 	tools/busctl/config/settings.h
 
 libbusctl_la_SOURCES += \
+	tools/busctl/cluster/backup.c \
 	tools/busctl/cluster/cluster_status.c \
 	tools/busctl/cluster/departure.c \
+	tools/busctl/cluster/history.c \
 	tools/busctl/cluster/invite.c \
 	tools/busctl/cluster/rebalance.c \
 	tools/busctl/cluster/recover.c \
-	tools/busctl/cluster/status.c
+	tools/busctl/cluster/status.c \
+	tools/busctl/cluster/upgrade.c
 
 libbusctl_la_SOURCES += \
 	tools/busctl/bench/baseline.c \

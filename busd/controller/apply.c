@@ -66,6 +66,7 @@ apply_record(struct controller *controller, const struct quorum_item *item,
         log_settings(&delta);
         image_store_add_delta(&controller->store, &delta);
         image_commit(&controller->image, &delta);
+        history_append(&controller->history, item->index, record, &delta);
         controller->applied_index = item->index;
         if (is_deletion) /* the deleter must find the pending deletion in order to drop it */
             controller_save(controller);
@@ -127,6 +128,8 @@ apply_snapshot(struct controller *controller, const struct quorum_item *item)
     if (rc == 0) {
         if (controller->store.deletion_count > 0)
             controller_save(controller);
+        history_append(&controller->history, item->index,
+            &(struct metadata_record){.type = METADATA_SNAPSHOT}, &(struct metadata_delta){0});
         image_install(image, &snapshot, on_install, &(struct install){controller, item->index});
         trace(TRACE_INFO, "installed a snapshot of the metadata at index %" PRId64, item->index);
     } else {

@@ -8,6 +8,7 @@
 #include "base/trace.h"
 #include "controller/controller_internal.h"
 #include "controller/quorum_view.h"
+#include "controller/version.h"
 #include "metastore/metastore.h"
 #include "raft/consensus.h"
 #include "runtime/clock_source.h"
@@ -59,6 +60,7 @@ controller_get_view(const struct controller *controller, struct quorum_view *vie
     view->applied_index = controller->applied_index;
     view->is_registered = controller->registration.is_done;
     view->is_leaving = controller->is_leaving;
+    view->max_metadata_version = (int16_t)version_max(&controller->image);
 }
 
 static void
@@ -165,7 +167,8 @@ run(void *context)
 {
     struct controller *controller = context;
     int rc = controller_process(controller);
-    if (rc >= 0 && controller_check_revoked(controller) < 0)
+    if (rc >= 0 &&
+        (controller_check_revoked(controller) < 0 || version_check_local(&controller->image) < 0))
         rc = -BUS_ERR_INVALID_CONFIG;
     if (rc < 0 && rc != -BUS_ERR_NO_MEMORY && controller->on_failure)
         controller->on_failure(controller->failure_context, rc);

@@ -7,6 +7,7 @@
 #ifndef CONTROLLER_CONTROLLER_H
 #define CONTROLLER_CONTROLLER_H
 
+#include "controller/history.h"
 #include "controller/image_store.h"
 #include "metadata/image.h"
 #include "raft/quorum.h"
@@ -36,6 +37,7 @@ struct controller {
     /* Woken when an expired lease is renewed, and when the broker becomes registered. */
     struct wait_list lease_waiters;
     struct transport *transport; /* borrowed; NULL without a cluster.listener */
+    struct history history;      /* of the records that were applied */
 
     /* Private. */
     const struct settings *static_settings;

@@ -169,6 +169,17 @@ append_progress(struct image_store *store, int64_t applied_index)
     return append_entry(&store->changes, &entry);
 }
 
+int
+image_store_export(const struct metadata_image *image, struct buf *out)
+{
+    struct image_store store = {.raft_id = image->nodes[0].raft_id};
+    int rc = snapshot_encode(image, &store.changes);
+    if (rc == 0)
+        rc = append_progress(&store, 1);
+    *out = store.changes;
+    return rc;
+}
+
 static int
 append_deletion(struct image_store *store, const struct pending_deletion *deletion)
 {

@@ -55,6 +55,12 @@ int image_store_each_deletion(struct image_store *store,
 /** Appends the replicated state of an image, as the data of a snapshot. Returns 0 or NO_MEMORY. */
 int snapshot_encode(const struct metadata_image *image, struct buf *out);
 
+/**
+ * Sets the empty `out` to all that the metastore of a single broker with this image needs, in the
+ * form of a snapshot. Returns 0 or NO_MEMORY.
+ */
+int image_store_export(const struct metadata_image *image, struct buf *out);
+
 /** Loads the data of a snapshot into an empty image. Fails like image_load_entry(). */
 int snapshot_decode(const uint8_t *data, size_t size, struct metadata_image *image);
 

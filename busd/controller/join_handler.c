@@ -133,6 +133,17 @@ check_request(const struct peer_join_request *request, const uint8_t *invitation
 }
 
 static int
+check_version(const struct metadata_image *image, const struct peer_join_request *request)
+{
+    if (request->max_metadata_version >= image->version)
+        return 0;
+    return err_set(BUS_ERR_INVALID_REQUEST,
+        "the cluster has metadata.version %d, but the new broker supports only %d: install a newer "
+        "busd, or remove metadata.version.max",
+        image->version, request->max_metadata_version);
+}
+
+static int
 propose_join(struct join_handler *handler, const struct transport_event *event)
 {
     struct node_addresses addresses;
@@ -140,6 +151,8 @@ propose_join(struct join_handler *handler, const struct transport_event *event)
         .type = METADATA_NODE_JOIN, .addresses = &addresses, .time_ms = clock_wall_ms()};
     memcpy(record.invitation, event->key, sizeof record.invitation);
     int rc = check_request(event->message, event->key, &addresses);
+    if (rc == 0)
+        rc = check_version(&handler->controller->image, event->message);
     if (rc == 0)
         rc = controller_check(handler->controller, &record);
     if (rc < 0)

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "controller/controller_internal.h"
+#include "controller/version.h"
 #include "metastore/metastore.h"
 #include "raft/consensus.h"
 #include "transport/transport.h"
@@ -59,10 +60,23 @@ controller_set_boot(struct controller *controller, const struct uuid *boot)
         controller_count_restart(controller);
 }
 
-static bool
-is_current(const struct controller *controller, const struct node_info *node)
+/** Returns the addresses to register, without what metadata.version does not allow yet. */
+static struct node_addresses
+wanted_addresses(const struct controller *controller)
 {
-    const struct node_addresses *a = &node->addresses, *b = &controller->registration.addresses;
+    struct node_addresses addresses = controller->registration.addresses;
+    if (controller->image.version < METADATA_VERSION_OPERATIONS) {
+        addresses.omitted_roles = 0;
+        addresses.rack[0] = '\0';
+    }
+    return addresses;
+}
+
+static bool
+is_current(const struct controller *controller, const struct node_info *node,
+    const struct node_addresses *b)
+{
+    const struct node_addresses *a = &node->addresses;
     return memcmp(&node->boot, &controller->image.local_boot, sizeof node->boot) == 0 &&
            node->boots == controller->image.local_boots &&
            memcmp(a->key, b->key, sizeof a->key) == 0 && strcmp(a->host, b->host) == 0 &&
@@ -82,6 +96,20 @@ on_registered(void *context, int rc, const struct metadata_delta *delta)
     registration->retry_ms = rc < 0 ? controller_now_ms(controller) + REGISTER_RETRY_MS : 0;
 }
 
+/** Proposes a record as a part of the registration. Returns like local_node_register(). */
+static int64_t
+propose(struct controller *controller, const struct metadata_record *record)
+{
+    struct registration *registration = &controller->registration;
+    if (controller_now_ms(controller) < registration->retry_ms)
+        return registration->retry_ms;
+    registration->is_pending = true;
+    int rc = controller_propose(controller, record, -1, on_registered, controller, NULL);
+    if (rc < 0)
+        on_registered(controller, rc, NULL);
+    return rc < 0 ? registration->retry_ms : INT64_MAX;
+}
+
 int64_t
 local_node_register(struct controller *controller)
 {
@@ -90,24 +118,23 @@ local_node_register(struct controller *controller)
     if (!node || !registration->is_wanted || registration->is_pending)
         return INT64_MAX;
     adopt_registered_boots(controller);
-    if (is_current(controller, node)) {
+    int32_t version = version_max(&controller->image);
+    if (!controller_is_member(controller) && controller->image.version < version)
+        return propose(
+            controller, &(struct metadata_record){.type = METADATA_UPGRADE, .count = version});
+    const struct node_addresses addresses = wanted_addresses(controller);
+    if (is_current(controller, node, &addresses)) {
         if (!registration->is_done)
             wait_list_wake(&controller->lease_waiters);
         registration->is_done = true;
         return INT64_MAX;
     }
-    if (controller_now_ms(controller) < registration->retry_ms)
-        return registration->retry_ms;
     const struct metadata_record record = {.type = METADATA_NODE_REGISTER,
         .node = node->id,
         .id = controller->image.local_boot,
         .count = controller->image.local_boots,
-        .addresses = &registration->addresses};
-    registration->is_pending = true;
-    int rc = controller_propose(controller, &record, -1, on_registered, controller, NULL);
-    if (rc < 0)
-        on_registered(controller, rc, NULL);
-    return rc < 0 ? registration->retry_ms : INT64_MAX;
+        .addresses = &addresses};
+    return propose(controller, &record);
 }
 
 uint8_t
@@ -245,7 +272,11 @@ controller_status(const struct controller *controller, struct quorum_status *sta
         for (size_t j = 0; j < known.member_count; j++)
             if (known.members[j].node == member->node)
                 *member = known.members[j];
-        if (member->node == controller_node_id(controller))
+        if (member->max_metadata_version < METADATA_VERSION_FIRST)
+            member->max_metadata_version = METADATA_VERSION_FIRST;
+        if (member->node == controller_node_id(controller)) {
             member->applied_index = controller->applied_index;
+            member->max_metadata_version = (int16_t)version_max(&controller->image);
+        }
     }
 }

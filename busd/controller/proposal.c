@@ -7,6 +7,7 @@
 #include "base/list.h"
 #include "base/programs.h"
 #include "controller/controller_internal.h"
+#include "controller/version.h"
 #include "metastore/metastore.h"
 #include "raft/consensus.h"
 
@@ -38,7 +39,7 @@ controller_check(struct controller *controller, const struct metadata_record *re
     int rc = image_prepare(&controller->image, &limited, &delta);
     if (rc == 0)
         metadata_delta_fini(&delta);
-    return rc;
+    return rc < 0 ? rc : version_check_record(&controller->image, record);
 }
 
 /**
@@ -74,7 +75,9 @@ controller_propose(struct controller *controller, const struct metadata_record *
     int64_t deadline_mono_ms, proposal_callback *done, void *context, struct proposal **handle)
 {
     struct quorum_item *item = NULL;
-    int rc = check_space(controller, record->type);
+    int rc = version_check_record(&controller->image, record);
+    if (rc == 0)
+        rc = check_space(controller, record->type);
     if (rc == 0)
         rc = encode(controller, record, &item);
     if (rc < 0)

@@ -9,6 +9,7 @@
 #include "base/trace.h"
 #include "controller/controller_internal.h"
 #include "controller/quorum_view.h"
+#include "controller/version.h"
 #include "metastore/metastore.h"
 #include "metastore/raft_store.h"
 #include "raft/consensus.h"
@@ -35,6 +36,7 @@ add_local_node(struct controller *controller)
     int rc = image_prepare(&controller->image, &record, &delta);
     if (rc < 0)
         return rc;
+    delta.version = version_max(&controller->image);
     image_commit(&controller->image, &delta);
     metadata_delta_fini(&delta);
     return 0;
@@ -54,6 +56,7 @@ bootstrap(struct controller *controller, struct metadata_log *log)
         trace(TRACE_WARNING, "%s was missing or out of date: creating it from the metadata",
             raft_store_dir(controller->raft_store));
     }
+    history_clear(&controller->history);
     struct buf data = {0};
     if (rc == 0)
         rc = snapshot_encode(&controller->image, &data);
@@ -97,6 +100,7 @@ static int
 open_all(struct controller *controller, const struct settings *static_settings)
 {
     image_init(&controller->image, static_settings);
+    history_init(&controller->history, metastore_dir(controller->metastore));
     int rc = image_store_load(&controller->store, controller->metastore, &controller->image);
     if (rc < 0)
         return err_prefix(rc, "metadata in %s", metastore_dir(controller->metastore));
@@ -183,6 +187,7 @@ controller_join(
         .metastore = controller->metastore, .raft_id = raft_id, .is_all_changed = true};
     close_all(controller);
     controller->producer_ids_left = 0;
+    history_clear(&controller->history);
     int rc = image_store_save(&store, &empty, 0, &identity);
     image_store_fini(&store);
     image_fini(&empty);

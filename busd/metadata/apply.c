@@ -410,6 +410,16 @@ prepare_invite(struct metadata_image *image, const struct metadata_record *recor
 }
 
 static int
+prepare_upgrade(const struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
+{
+    if (record->count < METADATA_VERSION_FIRST || record->count > METADATA_VERSION_NEWEST)
+        return err_set(BUS_ERR_INVALID_REQUEST, "unknown metadata.version %" PRId32, record->count);
+    delta->version = record->count > image->version ? record->count : 0;
+    return 0;
+}
+
+static int
 prepare_record(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
 {
@@ -451,6 +461,8 @@ prepare_record(struct metadata_image *image, const struct metadata_record *recor
         return security_prepare_user(image, record, delta);
     case METADATA_USER_REMOVE:
         return security_find_user(image, record, delta);
+    case METADATA_UPGRADE:
+        return prepare_upgrade(image, record, delta);
     case METADATA_SNAPSHOT:
         break;
     }
@@ -529,6 +541,8 @@ image_commit(struct metadata_image *image, struct metadata_delta *delta)
         image_set_node(image, delta->node);
     if (delta->admission)
         image_set_admission(image, delta->admission);
+    if (delta->version > 0)
+        image->version = delta->version;
     delta->committed = true;
 }
 

@@ -237,6 +237,9 @@ prepare_lost(
         return rc;
     /* A quorum that was lost may have given Raft ids, and so producer ids, to further brokers. */
     delta->admission->last_raft_id += old->is_lost ? 0 : CLUSTER_NODES_MAX;
+    /* A recovery cannot wait for an upgrade, which needs the quorum. */
+    if (image->version < METADATA_VERSION_OPERATIONS)
+        delta->version = METADATA_VERSION_OPERATIONS;
     delta->node->is_lost = delta->node->is_fenced = true;
     delta->node->epoch++;
     return election_discard(image, delta);
@@ -329,6 +332,8 @@ prepare_register(struct metadata_image *image, const struct metadata_record *rec
     int rc = old ? edit_node(delta, old) : add_node(image, delta, record->node);
     if (rc < 0)
         return rc;
+    if (image->node_count == 0) /* a new cluster; this record is not in any log */
+        delta->version = METADATA_VERSION_NEWEST;
     struct node_info *node = delta->node;
     bool has_rebooted = memcmp(&node->boot, &unknown, sizeof unknown) != 0 &&
                         memcmp(&node->boot, &record->id, sizeof record->id) != 0;
@@ -418,7 +423,7 @@ prepare_join(struct metadata_image *image, const struct metadata_record *record,
     delta->admission->invitations[invitation - image->admission.invitations].uses_left--;
     delta->node->addresses = *joiner;
     delta->node->is_fenced = true;
-    delta->node->is_new = !old;
+    delta->node->is_new = !old && image->version >= METADATA_VERSION_OPERATIONS;
     return 0;
 }
 

@@ -14,7 +14,7 @@
 void
 image_init(struct metadata_image *image, const struct settings *static_settings)
 {
-    *image = (struct metadata_image){.local_node = -1};
+    *image = (struct metadata_image){.version = METADATA_VERSION_FIRST, .local_node = -1};
     settings_init(&image->settings, &setting_table_broker, SETTING_FROM_DYNAMIC, static_settings);
 }
 

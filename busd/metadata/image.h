@@ -113,6 +113,7 @@ struct metadata_image {
     struct node_info *nodes; /* owned; sorted by id */
     size_t node_count, node_capacity;
     int64_t partition_total; /* sum over all topics */
+    int32_t version;         /* metadata.version; it never falls */
     struct admission admission;
     /* Dynamic broker settings. From the first invitation on, the shared ones no longer inherit from
      * the static settings; see setting_is_shared(). */
@@ -224,6 +225,7 @@ struct metadata_delta {
     struct node_info *node;      /* owned; the new state of the node, if the record has one */
     bool removes_node;           /* `node` leaves the image */
     struct admission *admission; /* owned; the new state, if it changes */
+    int32_t version;             /* the new metadata.version, or 0 */
     struct settings settings;    /* BROKER_ALTER, NODE_INVITE: the new settings */
     /* ACL_ADD: the new ACL, owned until the commit. ACL_REMOVE: the old ACL, owned after the
      * commit. */

@@ -15,6 +15,7 @@
 
 /** The first byte of a key. These values are stored on disk. */
 enum entry_kind {
+    ENTRY_VERSION = 'V',   /* absent for version 1; sorts first, so an older busd stops here */
     ENTRY_ACL = 'a',       /* followed by the ACL id */
     ENTRY_ADMISSION = 'i', /* the invitations */
     ENTRY_LOCAL = 'l',     /* not replicated: the boot id and the count of reboots */
@@ -205,6 +206,15 @@ emit_user(struct encoder *e, const struct user_credential *user, bool exists)
     emit(e, ENTRY_USER, key, 1 + n);
 }
 
+static void
+emit_version(struct encoder *e, int32_t version)
+{
+    if (version <= METADATA_VERSION_FIRST)
+        return;
+    pack_i32(begin(e), version);
+    emit(e, ENTRY_VERSION, NULL, 0);
+}
+
 int
 image_encode_delta(const struct metadata_delta *delta, image_entry_visitor *each, void *context)
 {
@@ -232,6 +242,7 @@ image_encode_delta(const struct metadata_delta *delta, image_entry_visitor *each
         emit_acl(&e, delta->acl, delta->type == METADATA_ACL_ADD);
     if (delta->user)
         emit_user(&e, delta->user, delta->type == METADATA_USER_SET);
+    emit_version(&e, delta->version);
     return finish(&e);
 }
 
@@ -240,6 +251,7 @@ image_encode(const struct metadata_image *image, image_entry_visitor *each, void
 {
     struct encoder e = {.each = each, .context = context};
     buf_init(&e.value);
+    emit_version(&e, image->version);
     emit_admission(&e, &image->admission);
     emit_settings(&e, &image->settings);
     for (size_t i = 0; i < image->node_count; i++)
@@ -507,6 +519,19 @@ load_producer_ids(struct metadata_image *image, struct unpack *in)
 }
 
 static int
+load_version(struct metadata_image *image, struct unpack *in)
+{
+    int32_t version = unpack_i32(in);
+    if (in->bad || version <= METADATA_VERSION_FIRST)
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt entry for metadata.version");
+    if (version > METADATA_VERSION_NEWEST)
+        return err_set(BUS_ERR_DATA_VERSION,
+            "the cluster has been upgraded to metadata.version %d; start a newer busd", version);
+    image->version = version;
+    return 0;
+}
+
+static int
 load_acl(struct metadata_image *image, const struct image_entry *entry, struct unpack *in,
     struct arena *arena)
 {
@@ -564,6 +589,8 @@ load_entry(struct metadata_image *image, const struct image_entry *entry, struct
         return load_acl(image, entry, in, arena);
     case ENTRY_USER:
         return load_user(image, entry, in);
+    case ENTRY_VERSION:
+        return load_version(image, in);
     default:
         return err_set(BUS_ERR_DATA_VERSION,
             "metadata of kind '%c' was written by a newer busd; start that version", entry->key[0]);

@@ -274,6 +274,10 @@ metadata_record_decode(
     unpack_copy(&in, record->id.b, sizeof record->id.b);
     record->node = unpack_i32(&in);
     record->count = unpack_i32(&in);
+    if (type == METADATA_UPGRADE && record->count > METADATA_VERSION_NEWEST)
+        return err_set(BUS_ERR_DATA_VERSION,
+            "the cluster has been upgraded to metadata.version %" PRId32 "; start a newer busd",
+            record->count);
     record->limit = unpack_i64(&in);
     record->factor = unpack_i32(&in);
     record->replicas.count = unpack_nodes(&in, record->replicas.nodes);

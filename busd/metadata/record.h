@@ -37,9 +37,17 @@ enum metadata_record_type {
     METADATA_PARTITION_REASSIGN = 23, /* starts, changes or cancels reassignments in one topic */
     METADATA_PARTITION_ELECT = 24,    /* an unclean election on request */
     METADATA_NODE_BALANCED = 25,      /* a new broker has been assigned its share of the replicas */
-    METADATA_TYPE_LAST = METADATA_NODE_BALANCED,
+    METADATA_UPGRADE = 26,            /* raises metadata.version */
+    METADATA_TYPE_LAST = METADATA_UPGRADE,
     /* Not a record. Listeners get it after a snapshot was installed: anything may have changed. */
     METADATA_SNAPSHOT = 255,
+};
+
+/** The values of metadata.version. controller/version.c says what each one allows. */
+enum {
+    METADATA_VERSION_FIRST = 1,
+    METADATA_VERSION_OPERATIONS = 2, /* reassignments, racks, roles, and brokers that leave */
+    METADATA_VERSION_NEWEST = METADATA_VERSION_OPERATIONS,
 };
 
 enum {
@@ -131,7 +139,7 @@ struct metadata_record {
     int32_t node;
     /* TOPIC_CREATE, TOPIC_ADD_PARTITIONS: the resulting partition count. NODE_REGISTER: the
      * broker's count of reboots. NODE_INVITE: the number of uses. USER_REMOVE: the mechanism.
-     * NODE_DRAIN: an enum drain_mode. NODE_REMOVE: an enum removal_step. */
+     * NODE_DRAIN: an enum drain_mode. NODE_REMOVE: an enum removal_step. UPGRADE: the version. */
     int32_t count;
     /* One more than the proposer's partitions.max, acls.max or users.max, since applying a record
      * must not depend on local settings. 0: no limit. */

@@ -222,6 +222,10 @@ check_frame(struct buf *content, char **lines)
 {
     static const char head[] = "shmbus-metadata ";
     char *text = (char *)content->data;
+    if (content->length > strlen("unfinished") &&
+        memcmp(text, "unfinished", strlen("unfinished")) == 0)
+        return err_set(BUS_ERR_INVALID_FORMAT,
+            "`" BUSCTL " restore` did not finish: empty the data directory, and run it again");
     if (content->length < sizeof head + END_LINE_BYTES || memcmp(text, head, sizeof head - 1) != 0)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "not a metadata backup");
     long version = strtol(text + sizeof head - 1, lines, 10);

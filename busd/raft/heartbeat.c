@@ -248,6 +248,7 @@ own_heartbeat(const struct quorum *q)
         .raft_id = q->options.raft_id,
         .last_index = q->raft.log.state.last_index,
         .last_term = q->raft.last_term,
+        .max_metadata_version = q->view.max_metadata_version,
     };
 }
 

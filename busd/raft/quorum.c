@@ -336,6 +336,7 @@ quorum_get_status(const struct quorum *q, struct quorum_status *status)
             .is_connected = heartbeat_is_present(q, node),
             .has_expired = heartbeat_has_expired(q, node),
             .has_newer_log = heartbeat_has_newer_log(q, node),
+            .max_metadata_version = peer ? peer->last.max_metadata_version : 0,
             .silent_ms = peer && node != q->options.node ? q->now_ms - peer->heard_ms : 0,
             .applied_index = heartbeat_applied_index(q, node),
             .last_index = node == q->options.node ? status->last_index

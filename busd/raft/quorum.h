@@ -76,6 +76,7 @@ struct quorum_view {
     int64_t applied_index;
     int64_t session_timeout_ms, restart_grace_ms, voters; /* the settings */
     bool is_registered, is_leaving;
+    int16_t max_metadata_version; /* that this broker supports */
     size_t node_count;
     struct quorum_node {
         int32_t node;
@@ -98,11 +99,12 @@ struct quorum_status {
     struct quorum_member {
         int32_t node;
         bool is_voter, is_connected;
-        bool has_expired;      /* it has been gone for long enough to be fenced */
-        bool has_newer_log;    /* than this broker, by the rule of Raft's elections */
-        int64_t silent_ms;     /* since its last heartbeat; 0 for this broker */
-        int64_t applied_index; /* as of that heartbeat */
-        int64_t last_index;    /* likewise */
+        bool has_expired;             /* it has been gone for long enough to be fenced */
+        bool has_newer_log;           /* than this broker, by the rule of Raft's elections */
+        int16_t max_metadata_version; /* as of its last heartbeat; 0 if that had none */
+        int64_t silent_ms;            /* since its last heartbeat; 0 for this broker */
+        int64_t applied_index;        /* as of that heartbeat */
+        int64_t last_index;           /* likewise */
     } members[QUORUM_NODES_MAX];
 };
 

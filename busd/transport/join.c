@@ -133,7 +133,8 @@ check_address(const struct transport_options *self)
 
 int
 join_cluster(const struct join_token *token, const struct transport_options *self,
-    uint8_t omitted_roles, const char *path, struct join_result *result)
+    uint8_t omitted_roles, int32_t max_metadata_version, const char *path,
+    struct join_result *result)
 {
     struct public_key own, invitation;
     uint8_t signature[PEER_SIGNATURE_BYTES];
@@ -152,7 +153,8 @@ join_cluster(const struct join_token *token, const struct transport_options *sel
             .signature = {signature, sizeof signature},
             .host = self->host,
             .port = self->port,
-            .omitted_roles = (int8_t)omitted_roles}};
+            .omitted_roles = (int8_t)omitted_roles,
+            .max_metadata_version = (int16_t)max_metadata_version}};
     rc = ask_inviter(token, self->silence_ms, &attempt);
     return err_prefix(rc, "cannot join the cluster through %s:%d", token->host, token->port);
 }

@@ -21,7 +21,8 @@ struct join_result {
  * saves the answer in `path`. Repeating this has the same result. Returns 0 or a negative error.
  */
 int join_cluster(const struct join_token *token, const struct transport_options *self,
-    uint8_t omitted_roles, const char *path, struct join_result *result);
+    uint8_t omitted_roles, int32_t max_metadata_version, const char *path,
+    struct join_result *result);
 
 /** Gives the transport the members that join_cluster() saved in `path`. Returns 0 or an error. */
 int join_load_members(const char *path, struct transport *transport);

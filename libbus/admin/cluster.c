@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Admin API: the brokers and the health of the cluster (ClusterStatus).
+ * Admin API: the brokers and the health of the cluster (ClusterStatus), and its upgrade.
  */
 #include "base/err.h"
 #include "client/bus.h"
@@ -55,7 +55,8 @@ bus_cluster_summary(const struct bus_cluster *cluster, struct bus_cluster_state 
         .partitions = body->partitions,
         .under_replicated_partitions = body->under_replicated_partitions,
         .under_min_isr_partitions = body->under_min_isr_partitions,
-        .offline_partitions = body->offline_partitions};
+        .offline_partitions = body->offline_partitions,
+        .metadata_version = body->metadata_version};
 }
 
 int
@@ -78,7 +79,24 @@ bus_cluster_get(const struct bus_cluster *cluster, size_t index, struct bus_brok
         .has_replica_role = !(broker->omitted_roles & ROLE_REPLICA),
         .has_voter_role = !(broker->omitted_roles & ROLE_VOTER),
         .is_draining = broker->is_draining,
+        .max_metadata_version = broker->max_metadata_version,
         .is_removing = broker->is_removing,
         .is_lost = broker->is_lost};
     return 0;
+}
+
+int
+bus_cluster_upgrade(struct bus *bus, bool force)
+{
+    struct upgrade_cluster_request request = {.is_forced = force};
+    struct conn_response *response = NULL;
+    int rc = conn_call(bus->conn, API_UPGRADE_CLUSTER, &request, CONN_WAIT_RESTART | CONN_RETRY,
+        bus_request_deadline_ns(bus), &response);
+    if (rc == 0) {
+        const struct upgrade_cluster_response *body = response->message;
+        rc = conn_server_error(body->error_code, body->error_message);
+        rc = rc < 0 ? rc : body->metadata_version;
+    }
+    conn_response_free(&response);
+    return rc < 0 ? err_prefix(rc, "cannot upgrade the cluster") : rc;
 }

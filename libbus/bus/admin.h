@@ -300,6 +300,7 @@ struct bus_cluster_state {
     int32_t under_replicated_partitions; /* with a replica that is not in sync */
     int32_t under_min_isr_partitions;    /* with a leader, but rejecting acks=all */
     int32_t offline_partitions;          /* without a leader */
+    int32_t metadata_version;            /* in effect; see bus_cluster_upgrade() */
     uint64_t reserved[8];
 };
 
@@ -318,9 +319,10 @@ struct bus_broker_state {
     int32_t leaders;   /* partitions that it leads */
     int32_t replicas;  /* partitions that it stores, including those that it leads */
     bool has_replica_role, has_voter_role; /* its node.roles */
-    bool is_draining; /* it gets no replicas, and those that it has are being moved */
-    bool is_removing; /* it leaves the cluster as soon as it has given up its vote */
-    bool is_lost;     /* it was given up, and must be replaced or removed */
+    bool is_draining;             /* it gets no replicas, and those that it has are being moved */
+    bool is_removing;             /* it leaves the cluster as soon as it has given up its vote */
+    bool is_lost;                 /* it was given up, and must be replaced or removed */
+    int32_t max_metadata_version; /* it supports those from 1 to this; -1 if it is unreachable */
     uint64_t reserved[8];
 };
 
@@ -341,6 +343,32 @@ struct bus_invitation {
  * INVALID_CONFIG if busd has no cluster.listener.
  */
 int bus_cluster_invite(struct bus *bus, int32_t uses, struct bus_invitation *invitation);
+
+/**
+ * Raises metadata.version to the newest that the local broker supports, and returns that version.
+ * This cannot be undone. Fails with INVALID_UPDATE_VERSION if a broker does not support it, or is
+ * down and `force` is not set, and with CLUSTER_AUTHORIZATION_FAILED without Alter on the cluster.
+ */
+int bus_cluster_upgrade(struct bus *bus, bool force);
+
+/* ---- backups --------------------------------------------------------------------------------- */
+
+/**
+ * Copies the topics, settings, ACLs, users and committed offsets of the whole bus into the
+ * directory `dir`, which must be empty or missing. The copy has every record that was visible
+ * before the call. Returns the number of bytes written. Fails with CLUSTER_AUTHORIZATION_FAILED
+ * unless the caller is a super user, and if any partition cannot be read; bus_restore() then
+ * rejects the directory. Blocks: until the copy is on stable storage.
+ */
+int64_t bus_backup(struct bus *bus, const char *dir);
+
+/**
+ * Verifies the backup in `dir` and, unless `data_dir` is NULL, makes that empty or missing
+ * directory the data directory of a new bus with one broker. Needs no busd. Returns the size of the
+ * backup in bytes. Fails with CORRUPT_MESSAGE if the backup is incomplete or corrupt. Thread: any.
+ * Blocks: for the disk.
+ */
+int64_t bus_restore(const char *dir, const char *data_dir);
 
 /* ---- moving partitions ----------------------------------------------------------------------- */
 

@@ -7,7 +7,7 @@
 #include "client/settings.h"
 #include "protocol/apis.h"
 
-enum { CONN_APIS_MAX = 64 };
+enum { CONN_APIS_MAX = 96 };
 
 /** The version to use for each entry of api_table, or -1 if busd does not support the API. */
 struct negotiated_versions {

@@ -180,7 +180,7 @@ bus_partition_state(
     int rc = find_leader(bus, topic, partition, deadline_ns, state);
     if (rc < 0)
         return rc;
-    if (router_is_cluster(bus))
+    if (router_is_routed(bus, topic))
         return state_from_leader(bus, topic, partition, deadline_ns, state);
     struct attachment attachment;
     attachment_init(&attachment, bus, topic, partition, ATTACH_READ);

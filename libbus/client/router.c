@@ -179,11 +179,17 @@ cached_topic_new(
     return topic;
 }
 
+bool
+router_is_routed(const struct bus *bus, const char *topic)
+{
+    return router_is_cluster(bus) || strcmp(topic, "__cluster_metadata") == 0;
+}
+
 int
 router_find_leader(struct bus *bus, const char *name, int32_t partition, bool refresh,
     int64_t deadline_ns, struct partition_route *route)
 {
-    if (!router_is_cluster(bus)) {
+    if (!router_is_routed(bus, name)) {
         *route = (struct partition_route){
             .leader = router_local_node(bus), .leader_epoch = -1, .is_local_in_sync = true};
         return 0;

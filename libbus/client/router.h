@@ -28,6 +28,12 @@ void router_free(struct router **router);
  */
 bool router_is_cluster(const struct bus *bus);
 
+/**
+ * Returns true if a topic may have to be fetched: any in a cluster, and __cluster_metadata, which
+ * has no shared memory. Blocks: no.
+ */
+bool router_is_routed(const struct bus *bus, const char *topic);
+
 /** Returns the id of the local broker, as of the last handshake. Blocks: no. */
 int32_t router_local_node(const struct bus *bus);
 

@@ -182,7 +182,7 @@ adopt_page(struct partition_reader *reader, bool may_rewind)
 static bool
 should_fetch(const struct partition_reader *reader, int rc)
 {
-    return router_is_cluster(reader->attachment.bus) &&
+    return router_is_routed(reader->attachment.bus, reader->topic) &&
            (rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER || rc == -BUS_ERR_LEADER_NOT_AVAILABLE ||
                (rc == -BUS_ERR_PARTITION_OFFLINE && reader->is_routed));
 }

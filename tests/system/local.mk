@@ -2,6 +2,7 @@
 # System tests: a real busd, real clients and injected faults.
 
 SYSTEM_TESTS = \
+	tests/system/cli/backup.py \
 	tests/system/cli/bad_input.py \
 	tests/system/cli/busctl.py \
 	tests/system/cli/completion.py \
@@ -30,6 +31,7 @@ SYSTEM_TESTS = \
 	tests/system/cluster/routing.py \
 	tests/system/cluster/shrink.py \
 	tests/system/cluster/trouble.py \
+	tests/system/cluster/upgrade.py \
 	tests/system/daemon/admin.py \
 	tests/system/daemon/background.py \
 	tests/system/daemon/containers.py \

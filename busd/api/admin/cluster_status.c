@@ -1,11 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
  * ClusterStatus: what this broker knows about the brokers, the controller and the partitions. It
- * asks no other broker, so it also works without a quorum.
+ * asks no other broker, so it also works without a quorum. UpgradeCluster acts on the same
+ * knowledge.
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/request/proposal_iter.h"
 #include "base/err.h"
 #include "controller/controller.h"
+#include "controller/version.h"
 #include "metastore/metastore.h"
 #include "protocol/wire.h"
 
@@ -49,6 +52,7 @@ add_brokers(const struct api_request *r, struct cluster_status_response *out)
         broker->is_voter = member->is_voter;
         broker->is_reachable |= member->is_connected && member->silent_ms < timeout_ms;
         broker->silent_ms = member->silent_ms;
+        broker->max_metadata_version = broker->is_reachable ? member->max_metadata_version : -1;
     }
 }
 
@@ -85,6 +89,7 @@ handle_cluster_status(struct api_request *r)
     }
     out->cluster_id = metastore_identity(controller->metastore)->cluster_id;
     out->node_id = controller_node_id(controller);
+    out->metadata_version = (int16_t)image->version;
     out->brokers = wire_array(&cluster_status_response_broker_schema, &r->arena, image->node_count);
     if (!out->brokers)
         return -BUS_ERR_NO_MEMORY;
@@ -95,4 +100,64 @@ handle_cluster_status(struct api_request *r)
             count_partition(image, topic, &topic->partitions[j], out);
     }
     return HANDLED_DONE;
+}
+
+/* ---- UpgradeCluster -------------------------------------------------------------------------- */
+
+static int
+check_upgradable(const struct api_request *r, int32_t version)
+{
+    const struct upgrade_cluster_request *request = r->message;
+    struct quorum_status quorum;
+    controller_status(r->api->deps.controller, &quorum);
+    for (size_t i = 0; i < quorum.member_count; i++) {
+        const struct quorum_member *member = &quorum.members[i];
+        if (member->node == controller_node_id(r->api->deps.controller))
+            continue;
+        if (!member->is_connected && !request->is_forced)
+            return err_set(BUS_ERR_INVALID_UPDATE_VERSION,
+                "broker %d is down, so its version is unknown: start it, or add --force, after "
+                "which it can start only with support for metadata.version %d",
+                member->node, version);
+        if (member->is_connected && member->max_metadata_version < version)
+            return err_set(BUS_ERR_INVALID_UPDATE_VERSION,
+                "broker %d does not support metadata.version %d: restart it with a newer busd, and "
+                "without metadata.version.max",
+                member->node, version);
+    }
+    return 0;
+}
+
+static int
+prepare_upgrade(struct api_request *r, int32_t index, struct metadata_record *record)
+{
+    (void)index;
+    record->type = METADATA_UPGRADE;
+    record->count = version_max(request_cluster(r));
+    int rc = check_cluster_admin(r, "upgrade the cluster");
+    if (rc < 0)
+        return rc;
+    if (record->count <= request_cluster(r)->version)
+        return PROPOSAL_NONE;
+    return check_upgradable(r, record->count);
+}
+
+static int
+finish_upgrade(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
+{
+    struct upgrade_cluster_response *out = r->response;
+    (void)index;
+    (void)delta;
+    out->error_code = request_error_code(r, rc);
+    out->error_message = rc < 0 ? request_error_text(r) : NULL;
+    out->metadata_version = (int16_t)request_cluster(r)->version;
+    return 0;
+}
+
+int
+handle_upgrade_cluster(struct api_request *r)
+{
+    static const struct proposal_iter_ops ops = {
+        .prepare = prepare_upgrade, .finish = finish_upgrade};
+    return proposal_iter_run(r, &(struct proposal_iter){.ops = &ops, .count = 1});
 }

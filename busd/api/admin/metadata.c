@@ -6,6 +6,7 @@
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/request/metadata_topic.h"
 #include "api/request/placement.h"
 #include "api/request/proposal_iter.h"
 #include "base/err.h"
@@ -61,6 +62,32 @@ fill_topic(
         FILL_PARTITION_INFO(&out->partitions[i], r, topic, i);
     if (request->include_topic_authorized_operations)
         out->topic_authorized_operations = authorized_topic_operations(r, topic);
+    return 0;
+}
+
+/** Each broker leads its own __cluster_metadata. Only a request that names the topic lists it. */
+static int
+fill_history(struct api_request *r, struct metadata_response_topic *out)
+{
+    struct history *history;
+    out->name = METADATA_TOPIC;
+    out->topic_id = metadata_topic_id;
+    out->is_internal = true;
+    out->error_code = request_error_code(r, metadata_topic_open(r, 0, &history));
+    if (out->error_code != 0)
+        return 0;
+    int32_t *node = arena_alloc(&r->arena, sizeof *node);
+    out->partitions = wire_array(&metadata_response_topic_partition_schema, &r->arena, 1);
+    if (!node || !out->partitions)
+        return -BUS_ERR_NO_MEMORY;
+    *node = controller_node_id(r->api->deps.controller);
+    out->partitions[out->partitions_count++] =
+        (struct metadata_response_topic_partition){.leader_id = *node,
+            .leader_epoch = -1,
+            .replica_nodes = node,
+            .replica_nodes_count = 1,
+            .isr_nodes = node,
+            .isr_nodes_count = 1};
     return 0;
 }
 
@@ -129,6 +156,8 @@ add_named(struct api_request *r, struct metadata_response_topic *out, int32_t in
         out->name = requested->name;
         return 0;
     }
+    if (!rejected && metadata_topic_matches(requested->name, &requested->topic_id))
+        return fill_history(r, out);
     const struct topic_image *topic = rejected ? NULL : named_topic(r, index, &rc);
     if (rejected)
         rc = -BUS_ERR_INVALID_REQUEST;

@@ -5,6 +5,7 @@
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
 #include "base/err.h"
+#include "base/programs.h"
 #include "controller/controller.h"
 #include "protocol/wire.h"
 
@@ -138,12 +139,13 @@ handle_describe_quorum(struct api_request *r)
 
 enum { RESULTS_UNTIL_VERSION = 1 };
 
-/** Rejects a feature update; busd has no versioned features. */
+/** Rejects a feature update; the levels of busd's metadata.version are not Kafka's. */
 static int
 reject_feature(const char *name)
 {
     return err_set(BUS_ERR_INVALID_UPDATE_VERSION,
-        "unknown feature \"%s\": busd has no versioned features", name);
+        "cannot update feature \"%s\": busd has none of Kafka's; use `" BUSCTL " cluster upgrade`",
+        name);
 }
 
 static int

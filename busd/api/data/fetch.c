@@ -7,6 +7,7 @@
 #include "api/data/isolation.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/request/metadata_topic.h"
 #include "api/request/partition_iter.h"
 #include "api/request/placement.h"
 #include "base/err.h"
@@ -214,15 +215,45 @@ read_partition(struct api_request *r, const struct topic_image *topic,
     return 0;
 }
 
+/** Reads __cluster_metadata. A parked request finds new records at its next FETCH_RECHECK_MS. */
+static int
+read_history(struct api_request *r, const struct fetch_request_topic_partition *requested,
+    struct log_slice *slice, struct fetch_response_topic_partition *out)
+{
+    struct fetch *f = r->state;
+    struct history *history;
+    int rc = metadata_topic_open(r, requested->partition, &history);
+    if (rc < 0)
+        return rc;
+    size_t max = requested->partition_max_bytes > 0 ? (size_t)requested->partition_max_bytes : 0;
+    if (f->left > 0 || f->bytes == 0)
+        rc = history_read(history, requested->fetch_offset, max < f->left ? max : f->left, slice);
+    f->bytes += slice->bytes;
+    f->left -= slice->bytes < f->left ? slice->bytes : f->left;
+    f->more = f->more || slice->bytes > 0;
+    out->high_watermark = out->last_stable_offset = history->end_offset;
+    out->log_start_offset = history->start_offset;
+    return rc;
+}
+
 /* ---- all partitions -------------------------------------------------------------------------- */
+
+static bool
+is_history(const struct api_request *r, const struct fetch_request_topic *requested)
+{
+    bool by_id = r->header.api_version >= TOPIC_IDS_FROM_VERSION;
+    return metadata_topic_matches(by_id ? NULL : requested->topic, &requested->topic_id);
+}
 
 static const struct topic_image *
 find_topic(const struct api_request *r, const struct fetch_request_topic *requested, int *rc)
 {
     bool by_id = r->header.api_version >= TOPIC_IDS_FROM_VERSION;
+    *rc = 0;
+    if (is_history(r, requested))
+        return NULL;
     const struct topic_image *topic = by_id ? request_find_topic_by_id(r, &requested->topic_id)
                                             : request_find_topic(r, requested->topic);
-    *rc = 0;
     if (!topic)
         *rc = by_id ? -BUS_ERR_UNKNOWN_TOPIC_ID : request_missing_topic(r, requested->topic);
     return topic;
@@ -282,6 +313,8 @@ read_topic(struct api_request *r, const struct fetch_request_topic *requested,
         init_partition_response(r, &requested->partitions[i], entry);
         int rc =
             topic ? read_partition(r, topic, &requested->partitions[i], slice, entry) : missing;
+        if (is_history(r, requested))
+            rc = read_history(r, &requested->partitions[i], slice, entry);
         f->failed = f->failed || rc < 0;
         entry->error_code = request_error_code(r, rc);
         if (rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER)

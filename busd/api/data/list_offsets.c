@@ -4,6 +4,7 @@
 #include "api/data/isolation.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/request/metadata_topic.h"
 #include "api/request/partition_iter.h"
 #include "base/err.h"
 #include "partition/log_cache.h"
@@ -102,23 +103,49 @@ find_offset(struct api_request *r, const struct topic_image *topic,
     return rc < 0 ? rc : check_high_watermark(r, log, requested->timestamp, found);
 }
 
+static int
+find_in_history(struct api_request *r, const struct list_offsets_request_topic_partition *requested,
+    struct timestamp_offset *found)
+{
+    struct history *history;
+    int rc = metadata_topic_open(r, requested->partition_index, &history);
+    if (rc < 0)
+        return rc;
+    *found = (struct timestamp_offset){.offset = -1, .timestamp = -1, .leader_epoch = -1};
+    if (requested->timestamp == AT_LATEST)
+        found->offset = history->end_offset;
+    if (requested->timestamp == AT_EARLIEST || requested->timestamp == AT_EARLIEST_LOCAL)
+        found->offset = history->start_offset;
+    return requested->timestamp < 0 ? 0 : history_find_time(history, requested->timestamp, found);
+}
+
+static int
+find_by_name(struct api_request *r, const char *name,
+    const struct list_offsets_request_topic_partition *requested, struct timestamp_offset *found)
+{
+    if (metadata_topic_matches(name, NULL))
+        return find_in_history(r, requested, found);
+    const struct topic_image *topic = request_find_topic(r, name);
+    return topic ? find_offset(r, topic, requested, found) : request_missing_topic(r, name);
+}
+
 /**
  * Fills the response of version 0, a descending list of offsets from which a consumer misses no
  * record of the requested time or later. Kafka listed the starts of segments; this has the exact
  * offset, and then the start of the log.
  */
 static int
-list_old_style(struct api_request *r, const struct topic_image *topic,
+list_old_style(struct api_request *r, const char *name,
     const struct list_offsets_request_topic_partition *requested,
     const struct timestamp_offset *found, struct list_offsets_response_topic_partition *out)
 {
     struct list_offsets_request_topic_partition query = *requested;
     struct timestamp_offset exact = *found, start;
     query.timestamp = AT_LATEST;
-    int rc = exact.offset < 0 ? find_offset(r, topic, &query, &exact) : 0;
+    int rc = exact.offset < 0 ? find_by_name(r, name, &query, &exact) : 0;
     query.timestamp = AT_EARLIEST;
     if (rc == 0)
-        rc = find_offset(r, topic, &query, &start);
+        rc = find_by_name(r, name, &query, &start);
     if (rc < 0 || requested->max_num_offsets < 1)
         return rc;
     int64_t *offsets = arena_array(&r->arena, 2, sizeof *offsets);
@@ -157,14 +184,12 @@ visit_partition(struct api_request *r, int32_t topic, int32_t partition)
 {
     const struct list_offsets_request *request = r->message;
     const struct list_offsets_request_topic *requested = &request->topics[topic];
-    const struct topic_image *found_topic = request_find_topic(r, requested->name);
     struct list_offsets_response *out = r->response;
     struct list_offsets_response_topic_partition *entry = &out->topics[topic].partitions[partition];
     struct timestamp_offset found;
-    int rc = found_topic ? find_offset(r, found_topic, &requested->partitions[partition], &found)
-                         : request_missing_topic(r, requested->name);
+    int rc = find_by_name(r, requested->name, &requested->partitions[partition], &found);
     if (rc == 0 && r->header.api_version == 0)
-        rc = list_old_style(r, found_topic, &requested->partitions[partition], &found, entry);
+        rc = list_old_style(r, requested->name, &requested->partitions[partition], &found, entry);
     entry->partition_index = requested->partitions[partition].partition_index;
     entry->error_code = request_error_code(r, rc);
     if (rc < 0)

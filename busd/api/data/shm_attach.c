@@ -5,6 +5,7 @@
 #include "api/request/attachments.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/request/metadata_topic.h"
 #include "base/err.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
@@ -165,6 +166,14 @@ attach(struct api_request *r)
     int rc = check_layout(request->layout_version);
     if (rc < 0)
         return rc;
+    if (request->access == ATTACH_READ && metadata_topic_matches(request->topic_name, NULL)) {
+        struct history *history;
+        rc = metadata_topic_open(r, request->partition, &history);
+        /* This error makes libbus use Fetch. */
+        return rc < 0 ? rc
+                      : err_set(
+                            BUS_ERR_NOT_LEADER_OR_FOLLOWER, METADATA_TOPIC " has no shared memory");
+    }
     const struct topic_image *topic = request_find_topic(r, request->topic_name);
     if (!topic)
         return request_missing_topic(r, request->topic_name);

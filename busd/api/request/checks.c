@@ -3,6 +3,7 @@
  */
 #include "api/request/checks.h"
 #include "api/request/authorize.h"
+#include "api/request/metadata_topic.h"
 #include "api/request/missing_log.h"
 #include "api/request/request.h"
 #include "base/err.h"
@@ -284,6 +285,9 @@ request_missing_topic(const struct api_request *r, const char *name)
 {
     if (name && !acls_allow_describe(r, name))
         return deny_topic(r, "describe", name, NULL);
+    if (metadata_topic_matches(name, NULL))
+        return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
+            "topic %s can only be read; see '" BUSCTL " cluster log'", name);
     if (name)
         missing_log_topic(r, name);
     return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,

@@ -50,6 +50,7 @@ request_handler handle_describe_user_scram_credentials;
 request_handler handle_detach_partition;
 request_handler handle_drain_broker;
 request_handler handle_elect_leaders;
+request_handler handle_export_metadata;
 request_handler handle_fetch;
 request_handler handle_find_coordinator;
 request_handler handle_heartbeat;
@@ -81,5 +82,6 @@ request_handler handle_sasl_handshake;
 request_handler handle_sync_group;
 request_handler handle_unregister_broker;
 request_handler handle_update_features;
+request_handler handle_upgrade_cluster;
 
 #endif

@@ -130,7 +130,7 @@ static struct quorum_view
 view_of(const struct broker *b)
 {
     struct quorum_view view = {
-        b->applied_index, SESSION_MS, GRACE_MS, 3, true, b->is_leaving, 0, {{0}}, false};
+        b->applied_index, SESSION_MS, GRACE_MS, 3, true, b->is_leaving, 0, 0, {{0}}, false};
     for (int32_t i = 0; i < b->state.node_count; i++)
         view.nodes[view.node_count++] =
             (struct quorum_node){i, i + 1, b->state.is_fenced[i], false, false};

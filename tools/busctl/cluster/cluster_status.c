@@ -54,6 +54,7 @@ put_brokers(struct out *out, const struct bus_cluster *cluster)
         out_integer(out, "replicas", broker.replicas);
         out_offset(out, "last_heard_ms", broker.silent_ms);
         out_text(out, "roles", roles_of(&broker));
+        out_offset(out, "max_metadata_version", broker.max_metadata_version);
         out_end(out);
     }
     out_end(out);
@@ -154,6 +155,20 @@ check_brokers(struct report *report, const struct bus_cluster *cluster)
 }
 
 static void
+check_version(
+    struct report *report, const struct bus_cluster *cluster, const struct bus_cluster_state *state)
+{
+    struct bus_broker_state broker;
+    for (size_t i = 0; bus_cluster_get(cluster, i, &broker) == 0; i++)
+        if (broker.max_metadata_version <= state->metadata_version)
+            return;
+    add_problem(report, false,
+        "all brokers support a newer metadata.version than %d. Run '%s cluster upgrade' to enable "
+        "its features; the brokers then cannot go back to an older busd.",
+        state->metadata_version, report->ctl->program);
+}
+
+static void
 check_partitions(struct report *report, const struct bus_cluster_state *state)
 {
     if (state->offline_partitions > 0)
@@ -187,6 +202,7 @@ print(struct ctl *ctl, const struct bus_cluster *cluster)
     out_text(out, "cluster_id", state.cluster_id);
     out_integer(out, "node", state.node_id);
     out_offset(out, "controller", state.controller);
+    out_integer(out, "metadata_version", state.metadata_version);
     out_integer(out, "partitions", state.partitions);
     out_integer(out, "under_replicated_partitions", state.under_replicated_partitions);
     out_integer(out, "under_min_isr_partitions", state.under_min_isr_partitions);
@@ -196,6 +212,7 @@ print(struct ctl *ctl, const struct bus_cluster *cluster)
         out_list(out, "problems");
     check_quorum(&report, cluster, &state);
     check_brokers(&report, cluster);
+    check_version(&report, cluster, &state);
     check_partitions(&report, &state);
     if (ctl->json)
         out_end(out);

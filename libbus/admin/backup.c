@@ -1,0 +1,396 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Admin API: making a backup. It fetches the batches of each partition from the leader and writes
+ * them, unchanged, into segment files.
+ *
+ * The order makes it consistent without stopping any client. The committed offsets come first, so
+ * the logs reach at least as far. The metadata comes last, so it knows every leader epoch and
+ * producer id in the logs.
+ */
+#include "admin/backup_file.h"
+#include "base/err.h"
+#include "base/file.h"
+#include "client/list_offsets.h"
+#include "client/router.h"
+#include "protocol/wire.h"
+#include "record/batch.h"
+#include "record/crc32c.h"
+
+#include <bus/admin.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#define OFFSETS_TOPIC "__consumer_offsets"
+
+enum {
+    FETCH_BYTES = 4 << 20,
+    SEGMENT_BYTES = 64 << 20, /* small, because retention deletes whole segments */
+    NAME_BYTES = 320,         /* of a path within the backup */
+    ATTEMPTS_MAX = 5,         /* for a partition that retention or a truncation overtakes */
+};
+
+struct backup {
+    struct bus *bus;
+    const char *dir;
+    struct buf manifest;
+    struct buf copied; /* an array of struct export_metadata_request_copied */
+    int64_t bytes;
+    int32_t leader_epoch; /* the highest in any batch */
+};
+
+/** The copy of one partition. */
+struct copy {
+    struct backup *backup;
+    const struct export_metadata_response_topic *topic;
+    int32_t partition;
+    struct backup_file segment;
+    int64_t base_offset;  /* of that segment */
+    int64_t offset;       /* the next one to fetch */
+    int32_t leader_epoch; /* of the last batch, or -1 */
+    bool has_gaps;
+};
+
+/* ---- files ----------------------------------------------------------------------------------- */
+
+/** Closes a file, and lists it in the manifest even after a failure, for discard_files(). */
+static int
+finish_file(struct backup *backup, struct backup_file *file, int rc)
+{
+    if (file->fd < 0)
+        return rc;
+    buf_printf(&backup->manifest, "%08" PRIx32 " %" PRId64 " %s\n", file->crc, file->bytes,
+        file->path + strlen(backup->dir) + 1);
+    backup->bytes += file->bytes;
+    rc = backup_file_close(file, rc);
+    return rc == 0 && buf_failed(&backup->manifest) ? err_no_memory() : rc;
+}
+
+/** Deletes the files that the manifest lists from byte `from` on. */
+static void
+discard_files(struct backup *backup, size_t from)
+{
+    struct buf *manifest = &backup->manifest;
+    for (size_t at = from; at < manifest->length;) {
+        char *line = (char *)manifest->data + at, path[PATH_MAX];
+        char *end = memchr(line, '\n', manifest->length - at);
+        if (!end)
+            break;
+        *end = '\0';
+        if (backup_path(path, backup->dir, strrchr(line, ' ') + 1) == 0)
+            unlink(path);
+        backup->bytes -= strtoll(strchr(line, ' '), NULL, 10);
+        at += (size_t)(end - line) + 1;
+    }
+    manifest->length = from;
+}
+
+static int
+create_file(const struct copy *copy, const char *file_name, struct backup_file *file)
+{
+    char name[NAME_BYTES];
+    file->fd = -1;
+    int n = snprintf(name, sizeof name, "topics/%.249s-%d", copy->topic->name, copy->partition);
+    int rc = backup_make_dir(copy->backup->dir, name);
+    snprintf(name + n, sizeof name - (size_t)n, "/%s", file_name);
+    return rc < 0 ? rc : backup_file_create(file, copy->backup->dir, name);
+}
+
+static int
+roll_segment(struct copy *copy, int64_t base_offset)
+{
+    char name[32];
+    snprintf(name, sizeof name, "%020" PRId64 ".log", base_offset);
+    copy->base_offset = base_offset;
+    int rc = finish_file(copy->backup, &copy->segment, 0);
+    return rc < 0 ? rc : create_file(copy, name, &copy->segment);
+}
+
+/** Ends the log with an empty segment, whose name is the end offset, and declares any gaps. */
+static int
+finish_log(struct copy *copy, int64_t end)
+{
+    if (end < copy->offset)
+        end = copy->offset;
+    int rc = end > 0 ? roll_segment(copy, end) : 0;
+    if (rc < 0 || (!copy->has_gaps && end == copy->offset))
+        return rc;
+    struct backup_file file;
+    char text[64];
+    int n = snprintf(text, sizeof text, "0\nclean 0\nrewritten %" PRId64 "\n", end);
+    rc = create_file(copy, "cleaner-checkpoint", &file);
+    if (rc == 0)
+        rc = backup_file_write(&file, text, (size_t)n);
+    return finish_file(copy->backup, &file, rc);
+}
+
+/* ---- partitions ------------------------------------------------------------------------------ */
+
+/** Returns the size of the valid batches at the start of `data` that fit into one segment. */
+static size_t
+take_batches(struct copy *copy, const uint8_t *data, size_t size)
+{
+    size_t at = 0;
+    struct batch_header batch;
+    while (at < size && batch_header_read(data + at, size - at, &batch) == BATCH_OK &&
+           batch_next_offset(&batch) > copy->offset &&
+           batch_next_offset(&batch) - 1 - copy->base_offset <= INT32_MAX &&
+           batch_crc_ok(data + at, batch_bytes(&batch))) {
+        copy->has_gaps |=
+            batch.base_offset > copy->offset || batch.count <= batch.last_offset_delta;
+        copy->offset = batch_next_offset(&batch);
+        if (batch.leader_epoch > copy->leader_epoch)
+            copy->leader_epoch = batch.leader_epoch;
+        at += batch_bytes(&batch);
+    }
+    return at;
+}
+
+/** Appends batches to the log. The next request fetches again what this leaves. */
+static int
+store_batches(struct copy *copy, const uint8_t *data, size_t size)
+{
+    struct batch_header first;
+    if (batch_header_read(data, size, &first) == BATCH_OK) {
+        bool rolls = copy->segment.fd < 0 || copy->segment.bytes >= SEGMENT_BYTES ||
+                     batch_next_offset(&first) - 1 - copy->base_offset > INT32_MAX;
+        int rc = rolls ? roll_segment(copy, first.base_offset) : 0;
+        if (rc < 0)
+            return rc;
+        if ((size = take_batches(copy, data, size)) > 0)
+            return backup_file_write(&copy->segment, data, size);
+    }
+    return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt data at offset %" PRId64, copy->offset);
+}
+
+static int16_t
+fetch_error(const void *response)
+{
+    const struct fetch_response *body = response;
+    if (body->error_code != 0)
+        return body->error_code;
+    if (body->responses_count != 1 || body->responses[0].partitions_count != 1)
+        return BUS_ERR_UNKNOWN_SERVER_ERROR;
+    return body->responses[0].partitions[0].error_code;
+}
+
+/**
+ * Copies the next batches, and sets `*high_watermark`. Returns 0, 1 if there are none, or a
+ * failure: OFFSET_OUT_OF_RANGE if the log no longer continues the copy.
+ */
+static int
+fetch_batches(struct copy *copy, int64_t *high_watermark)
+{
+    struct fetch_request_topic_partition partition = {.partition = copy->partition,
+        .current_leader_epoch = -1,
+        .fetch_offset = copy->offset,
+        .last_fetched_epoch = copy->leader_epoch,
+        .log_start_offset = -1,
+        .partition_max_bytes = FETCH_BYTES};
+    struct fetch_request_topic topic = {.topic = copy->topic->name,
+        .topic_id = copy->topic->topic_id,
+        .partitions = &partition,
+        .partitions_count = 1};
+    struct fetch_request request;
+    wire_init(&fetch_request_schema, &request);
+    request.max_wait_ms = 500;
+    request.min_bytes = 1;
+    request.topics = &topic;
+    request.topics_count = 1;
+    const struct routed_call call = {
+        API_FETCH, &request, CONN_WAIT_RESTART | CONN_RETRY, fetch_error};
+    struct conn_response *response;
+    struct bus *bus = copy->backup->bus;
+    int rc = router_call_leader(
+        bus, topic.topic, copy->partition, &call, bus_request_deadline_ns(bus), &response);
+    if (rc < 0)
+        return rc;
+    const struct fetch_response *body = response->message;
+    rc = conn_server_error(fetch_error(body), NULL);
+    if (rc == 0) {
+        const struct fetch_response_topic_partition *entry = body->responses[0].partitions;
+        *high_watermark = entry->high_watermark;
+        if (entry->diverging_epoch)
+            rc = err_set(BUS_ERR_OFFSET_OUT_OF_RANGE, "the log was truncated");
+        else
+            rc = entry->records.len > 0
+                     ? store_batches(copy, entry->records.data, (size_t)entry->records.len)
+                     : 1;
+    }
+    conn_response_free(&response);
+    return rc;
+}
+
+static int
+find_offset(const struct copy *copy, int64_t which, int64_t *offset)
+{
+    struct bus *bus = copy->backup->bus;
+    const struct offset_query query = {copy->topic->name, copy->partition, which, false};
+    struct offset_result found = {0};
+    int rc = list_offsets(bus, &query, bus_request_deadline_ns(bus), &found);
+    *offset = found.offset;
+    return rc;
+}
+
+static int
+copy_log(struct copy *copy)
+{
+    int64_t end = 0;
+    int rc = find_offset(copy, BUS_OFFSET_BEGINNING, &copy->offset);
+    if (rc == 0)
+        rc = find_offset(copy, BUS_OFFSET_END, &end);
+    while (rc == 0 && copy->offset < end) {
+        int64_t high_watermark = 0;
+        rc = fetch_batches(copy, &high_watermark);
+        /* Only batches without records remain, unless a new leader's watermark is still behind. */
+        if (rc == 1 && high_watermark >= end)
+            return finish_log(copy, end);
+        if (rc == 1)
+            rc = find_offset(copy, BUS_OFFSET_END, &end);
+        /* Compaction may have replaced a record below the end by one above it. */
+        if (copy->topic->is_compacted && copy->offset < end && high_watermark > end)
+            end = high_watermark;
+    }
+    return rc < 0 ? rc : finish_log(copy, end);
+}
+
+static int
+copy_partition(
+    struct backup *backup, const struct export_metadata_response_topic *topic, int32_t partition)
+{
+    size_t listed = backup->manifest.length;
+    int rc = -BUS_ERR_OFFSET_OUT_OF_RANGE;
+    for (int i = 0; rc == -BUS_ERR_OFFSET_OUT_OF_RANGE && i < ATTEMPTS_MAX; i++) {
+        struct copy copy = {backup, topic, partition, .segment.fd = -1, .leader_epoch = -1};
+        discard_files(backup, listed);
+        rc = finish_file(backup, &copy.segment, copy_log(&copy));
+        if (copy.leader_epoch > backup->leader_epoch)
+            backup->leader_epoch = copy.leader_epoch;
+    }
+    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
+        err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
+            "records are deleted faster than they can be copied: raise the retention of the topic");
+    return err_prefix(rc, "%s-%d", topic->name, partition);
+}
+
+/* ---- topics and metadata --------------------------------------------------------------------- */
+
+/** The caller frees `*response`, also after a failure. */
+static int
+export_metadata(
+    struct bus *bus, const struct export_metadata_request *request, struct conn_response **response)
+{
+    *response = NULL;
+    int rc = conn_call(bus->conn, API_EXPORT_METADATA, request, CONN_WAIT_RESTART | CONN_RETRY,
+        bus_request_deadline_ns(bus), response);
+    if (rc < 0)
+        return rc;
+    const struct export_metadata_response *body = (*response)->message;
+    return conn_server_error(body->error_code, body->error_message);
+}
+
+/** Returns 0 if a topic no longer exists, or else `rc` with its text. */
+static int
+ignore_if_deleted(struct bus *bus, const struct uuid *id, int rc)
+{
+    char text[ERR_TEXT_BYTES_MAX];
+    struct conn_response *response;
+    err_save(text, sizeof text);
+    bool exists =
+        export_metadata(bus, &(struct export_metadata_request){.copied_count = -1}, &response) < 0;
+    const struct export_metadata_response *body = exists ? NULL : response->message;
+    for (int32_t i = 0; !exists && i < body->topics_count; i++)
+        exists = memcmp(&body->topics[i].topic_id, id, sizeof *id) == 0;
+    conn_response_free(&response);
+    return exists ? err_set((enum bus_err) - rc, "%s", text) : 0;
+}
+
+static int
+copy_topic(struct backup *backup, const struct export_metadata_response_topic *topic)
+{
+    if (strpbrk(topic->name, "/ \n"))
+        return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION, "busd has sent an invalid topic name");
+    size_t listed = backup->manifest.length;
+    int rc = 0;
+    for (int32_t i = 0; rc == 0 && !topic->is_in_memory && i < topic->partitions; i++)
+        rc = copy_partition(backup, topic, i);
+    if (rc == -BUS_ERR_UNKNOWN_TOPIC_ID || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION) {
+        discard_files(backup, listed);
+        return ignore_if_deleted(backup->bus, &topic->topic_id, rc);
+    }
+    const struct export_metadata_request_copied copied = {
+        .topic_id = topic->topic_id, .partitions = topic->partitions};
+    buf_put(&backup->copied, &copied, sizeof copied);
+    return rc == 0 && buf_failed(&backup->copied) ? err_no_memory() : rc;
+}
+
+/** Copies either the topic with the committed offsets, or all others. */
+static int
+copy_topics(struct backup *backup, bool of_offsets)
+{
+    struct conn_response *response;
+    int rc = export_metadata(
+        backup->bus, &(struct export_metadata_request){.copied_count = -1}, &response);
+    const struct export_metadata_response *body = rc == 0 ? response->message : NULL;
+    for (int32_t i = 0; rc == 0 && i < body->topics_count; i++)
+        if ((strcmp(body->topics[i].name, OFFSETS_TOPIC) == 0) == of_offsets)
+            rc = copy_topic(backup, &body->topics[i]);
+    conn_response_free(&response);
+    return rc;
+}
+
+static int
+copy_metadata(struct backup *backup)
+{
+    const struct export_metadata_request request = {.copied = (void *)backup->copied.data,
+        .copied_count = (int32_t)(backup->copied.length / sizeof *request.copied),
+        .leader_epoch = backup->leader_epoch};
+    struct conn_response *response;
+    struct backup_file file = {.fd = -1};
+    int rc = export_metadata(backup->bus, &request, &response);
+    if (rc == 0)
+        rc = backup_file_create(&file, backup->dir, BACKUP_METADATA);
+    if (rc == 0) {
+        const struct export_metadata_response *body = response->message;
+        rc = backup_file_write(&file, body->entries.data, (size_t)body->entries.len);
+    }
+    conn_response_free(&response);
+    return finish_file(backup, &file, rc);
+}
+
+static int
+write_manifest(struct backup *backup)
+{
+    struct buf *text = &backup->manifest;
+    char path[PATH_MAX];
+    buf_printf(text, "end %08" PRIx32 "\n", crc32c(text->data, text->length));
+    int rc = buf_failed(text) ? err_no_memory() : backup_path(path, backup->dir, BACKUP_MANIFEST);
+    return rc < 0 ? rc : file_replace(path, text->data, text->length, FILE_SYNC_ALL);
+}
+
+int64_t
+bus_backup(struct bus *bus, const char *dir)
+{
+    struct backup backup = {.bus = bus, .dir = dir};
+    struct conn_response *response;
+    buf_printf(&backup.manifest, BACKUP_MAGIC);
+    /* A client that is not authorized leaves no directory behind. */
+    int rc = export_metadata(bus, &(struct export_metadata_request){.copied_count = -1}, &response);
+    conn_response_free(&response);
+    if (rc == 0)
+        rc = backup_make_empty_dir(dir);
+    if (rc == 0)
+        rc = backup_make_dir(dir, "topics");
+    if (rc == 0)
+        rc = copy_topics(&backup, true);
+    if (rc == 0)
+        rc = copy_topics(&backup, false);
+    if (rc == 0)
+        rc = copy_metadata(&backup);
+    if (rc == 0)
+        rc = write_manifest(&backup);
+    buf_fini(&backup.manifest);
+    buf_fini(&backup.copied);
+    return rc < 0 ? err_prefix(rc, "cannot make a backup") : backup.bytes;
+}

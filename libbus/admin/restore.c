@@ -1,0 +1,261 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Admin API: verifying a backup, and making a data directory of it. The metadata becomes the file
+ * meta/backup, with a new identity, from which busd creates its databases when it first starts.
+ */
+#include "admin/backup_file.h"
+#include "base/buf.h"
+#include "base/bytes.h"
+#include "base/err.h"
+#include "base/file.h"
+#include "base/hex.h"
+#include "record/crc32c.h"
+
+#include <bus/admin.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/random.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+enum {
+    CHUNK_BYTES = 1 << 20,
+    TEXT_BYTES_MAX = 1 << 30, /* of the manifest and the metadata */
+    END_LINE_BYTES = 13,      /* "end 01234567\n" */
+    ID_BYTES = 16,
+    CLUSTER_ID_BYTES = 22,
+};
+
+struct restore {
+    const char *dir, *data_dir;
+    struct buf manifest, metadata;
+    int64_t bytes;
+};
+
+static int
+corrupt(const struct restore *restore, const char *name, const char *problem)
+{
+    return err_set(BUS_ERR_CORRUPT_MESSAGE,
+        "the backup in %s is corrupt: %.320s %s; use another backup", restore->dir, name, problem);
+}
+
+/** A file of the backup that is being read, and where its contents go. */
+struct source {
+    const char *name;
+    struct buf *text;         /* or NULL */
+    struct backup_file *file; /* or NULL */
+    int64_t bytes;
+    uint32_t crc;
+};
+
+static int
+read_file(const struct restore *restore, struct source *source)
+{
+    char path[PATH_MAX];
+    int rc = backup_path(path, restore->dir, source->name);
+    if (rc < 0)
+        return rc;
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (fd < 0)
+        return errno == ENOENT ? corrupt(restore, source->name, "is missing")
+                               : err_sys(errno, "cannot open %s", path);
+    uint8_t *chunk = malloc(CHUNK_BYTES);
+    rc = chunk ? 0 : err_no_memory();
+    for (ssize_t n; rc == 0 && (n = read(fd, chunk, CHUNK_BYTES)) != 0;) {
+        if (n < 0) {
+            rc = errno == EINTR ? 0 : err_sys(errno, "cannot read %s", path);
+            continue;
+        }
+        source->bytes += n;
+        source->crc = crc32c_extend(source->crc, chunk, (size_t)n);
+        if (source->file)
+            rc = backup_file_write(source->file, chunk, (size_t)n);
+        if (source->text)
+            buf_put(source->text, chunk, (size_t)n);
+        if (source->text && buf_failed(source->text))
+            rc = err_no_memory();
+    }
+    free(chunk);
+    close(fd);
+    return rc;
+}
+
+/** Reads and verifies the manifest, and ends its text before the last line. */
+static int
+read_manifest(struct restore *restore)
+{
+    char path[PATH_MAX], end[END_LINE_BYTES + 1];
+    struct buf *text = &restore->manifest;
+    int rc = backup_path(path, restore->dir, BACKUP_MANIFEST);
+    if (rc == 0 && access(path, F_OK) < 0 && errno == ENOENT)
+        return err_set(BUS_ERR_CORRUPT_MESSAGE,
+            "%s has no manifest, so it is not a backup, or an incomplete one: use another",
+            restore->dir);
+    if (rc == 0)
+        rc = read_file(restore, &(struct source){.name = BACKUP_MANIFEST, .text = text});
+    if (rc < 0)
+        return rc;
+    if (text->length < strlen(BACKUP_MAGIC) + END_LINE_BYTES)
+        return corrupt(restore, BACKUP_MANIFEST, "is truncated");
+    text->length -= END_LINE_BYTES;
+    snprintf(end, sizeof end, "end %08" PRIx32 "\n", crc32c(text->data, text->length));
+    if (memcmp(end, text->data + text->length, END_LINE_BYTES) != 0)
+        return corrupt(restore, BACKUP_MANIFEST, "has a wrong checksum");
+    text->data[text->length] = '\0';
+    if (memcmp(text->data, BACKUP_MAGIC, strlen(BACKUP_MAGIC)) != 0)
+        return err_set(BUS_ERR_DATA_VERSION,
+            "the backup in %s was made by a newer version: restore it with that", restore->dir);
+    return 0;
+}
+
+/** Returns true for "topics/<directory>/<file>", which cannot lead out of the data directory. */
+static bool
+is_log_file(const char *name)
+{
+    if (strncmp(name, "topics/", strlen("topics/")) != 0 || strstr(name, "/../"))
+        return false;
+    const char *slash = strchr(name + strlen("topics/"), '/');
+    return slash && !strchr(slash + 1, '/');
+}
+
+static int
+create_copy(const struct restore *restore, char *name, struct backup_file *file)
+{
+    char *slash = strrchr(name, '/');
+    *slash = '\0';
+    int rc = backup_make_dir(restore->data_dir, name);
+    *slash = '/';
+    return rc < 0 ? rc : backup_file_create(file, restore->data_dir, name);
+}
+
+/** Verifies the file in a line of the manifest, and copies it if there is a data directory. */
+static int
+restore_file(struct restore *restore, char *line)
+{
+    char *at;
+    unsigned long crc = strtoul(line, &at, 16);
+    long long bytes = strtoll(at, &at, 10);
+    bool is_metadata = strcmp(at, " " BACKUP_METADATA) == 0;
+    if (*at++ != ' ' || (!is_metadata && !is_log_file(at)))
+        return corrupt(restore, BACKUP_MANIFEST, "has an invalid line");
+    struct backup_file file = {.fd = -1};
+    struct source source = {.name = at,
+        .text = is_metadata ? &restore->metadata : NULL,
+        .file = is_metadata || !restore->data_dir ? NULL : &file};
+    int rc = source.file ? create_copy(restore, at, &file) : 0;
+    if (rc == 0)
+        rc = read_file(restore, &source);
+    if (rc == 0 && (source.bytes != bytes || source.crc != crc))
+        rc = corrupt(
+            restore, at, source.bytes != bytes ? "has a wrong size" : "has a wrong checksum");
+    restore->bytes += source.bytes;
+    return backup_file_close(&file, rc);
+}
+
+static void
+put_hex(struct buf *text, const char *before, const void *data, size_t bytes)
+{
+    buf_printf(text, "%s", before);
+    char *to = (char *)buf_extend(text, HEX_BYTES(bytes));
+    if (to) {
+        hex_format(to, data, bytes);
+        text->length--; /* the NUL */
+    }
+}
+
+/** Appends a new cluster id, which is 16 bytes in base64url, and a new instance id. */
+static int
+put_identity(struct buf *text)
+{
+    static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
+    uint8_t random[CLUSTER_ID_BYTES + ID_BYTES];
+    if (getrandom(random, sizeof random, 0) != (ssize_t)sizeof random)
+        return err_sys(errno, "getrandom");
+    buf_printf(text, "shmbus-metadata 1\ncluster ");
+    random[CLUSTER_ID_BYTES - 1] &= 0x30; /* the last digit has only two bits */
+    for (int i = 0; i < CLUSTER_ID_BYTES; i++)
+        buf_put(text, &digits[random[i] % (sizeof digits - 1)], 1);
+    put_hex(text, "\ninstance ", random + CLUSTER_ID_BYTES, ID_BYTES);
+    buf_printf(text, "\nnode 1\n");
+    return 0;
+}
+
+static int
+put_entries(const struct restore *restore, struct buf *text)
+{
+    for (size_t at = 0; at < restore->metadata.length;) {
+        const uint8_t *entry = restore->metadata.data + at;
+        size_t left = restore->metadata.length - at;
+        uint64_t key_bytes = left >= 8 ? bytes_get_u32(entry) : 0;
+        uint64_t value_bytes = left >= 8 ? bytes_get_u32(entry + 4) : 0;
+        if (8 + key_bytes + value_bytes > left)
+            return corrupt(restore, BACKUP_METADATA, "is truncated");
+        put_hex(text, "row ", entry + 8, key_bytes);
+        put_hex(text, " ", entry + 8 + key_bytes, value_bytes);
+        buf_printf(text, "\n");
+        at += 8 + key_bytes + value_bytes;
+    }
+    return 0;
+}
+
+static int
+write_meta(const struct restore *restore, const void *text, size_t bytes)
+{
+    char path[PATH_MAX];
+    int rc = backup_path(path, restore->data_dir, "meta/backup");
+    return rc < 0 ? rc : file_replace(path, text, bytes, FILE_SYNC_ALL);
+}
+
+static int
+begin_data_dir(const struct restore *restore)
+{
+    static const char unfinished[] = "unfinished restore\n"; /* busd does not start with this */
+    const char *dir = restore->data_dir;
+    struct stat status;
+    if (stat(dir, &status) == 0 && status.st_uid != geteuid())
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "%s belongs to uid %u: restore as that user, so that its busd can read the files", dir,
+            (unsigned)status.st_uid);
+    int rc = backup_make_empty_dir(dir);
+    if (rc == 0)
+        rc = backup_make_dir(dir, "meta");
+    if (rc == 0)
+        rc = write_meta(restore, unfinished, strlen(unfinished));
+    return rc < 0 ? rc : backup_make_dir(dir, "topics");
+}
+
+static int
+finish_data_dir(const struct restore *restore)
+{
+    struct buf text = {0};
+    int rc = put_identity(&text);
+    if (rc == 0)
+        rc = put_entries(restore, &text);
+    buf_printf(&text, "end %08" PRIx32 "\n", crc32c(text.data, text.length));
+    if (rc == 0)
+        rc = buf_failed(&text) ? err_no_memory() : write_meta(restore, text.data, text.length);
+    buf_fini(&text);
+    return rc;
+}
+
+int64_t
+bus_restore(const char *dir, const char *data_dir)
+{
+    struct restore restore = {
+        dir, data_dir, .manifest.limit = TEXT_BYTES_MAX, .metadata.limit = TEXT_BYTES_MAX};
+    int rc = read_manifest(&restore);
+    if (rc == 0 && data_dir)
+        rc = begin_data_dir(&restore);
+    char *lines = rc == 0 ? (char *)restore.manifest.data + strlen(BACKUP_MAGIC) : NULL;
+    for (char *line; rc == 0 && (line = strsep(&lines, "\n")) && *line;)
+        rc = restore_file(&restore, line);
+    if (rc == 0 && restore.metadata.length == 0)
+        rc = corrupt(&restore, BACKUP_METADATA, "is missing");
+    if (rc == 0 && data_dir)
+        rc = finish_data_dir(&restore);
+    buf_fini(&restore.manifest);
+    buf_fini(&restore.metadata);
+    return rc < 0 ? rc : restore.bytes;
+}

@@ -1,0 +1,125 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests a rolling upgrade under load, with metadata.version.max in the place of an older busd,
+and a backup of the same cluster."""
+
+import cluster
+import cluster_load
+import harness
+import tap
+
+LIMIT = "metadata.version.max"
+TOPIC = cluster_load.TOPIC
+
+
+def fails(broker, words, *arguments):
+    harness.expect_failure(broker.busctl(*arguments, check=False), 1, words)
+
+
+def versions(broker):
+    status = broker.status()
+    return status["metadata_version"], [row["max_metadata_version"] for row in status["brokers"]]
+
+
+def restart(load, broker, limit):
+    load.down.add(broker)
+    assert broker.stop() == 0, broker.busd.tail()
+    broker.settings[LIMIT] = limit
+    broker.start()
+    load.down.remove(broker)
+    load.wait_recovered()
+
+
+def mixed(brokers, load):
+    a, b, c = brokers
+    assert versions(a) == (1, [1, 1, 1])
+    a.settings["broker.rack"] = "east"
+    restart(load, a, None)
+    assert versions(b) == (1, [2, 1, 1])
+    fails(a, "broker 2 does not support metadata.version 2", "cluster", "upgrade")
+    a.busctl("topic", "create", "old", "-r", 2, "-c", "retention.ms=1h")
+    for arguments in (
+        ("topic", "alter", "old", "-r", 3),
+        ("cluster", "drain", "--reduce-replicas", 3),
+        ("config", "set", "cluster.auto.rebalance=false"),
+    ):
+        fails(a, "needs metadata.version 2", *arguments)
+
+
+def rolling(brokers, load):
+    a, b, c = brokers
+    restart(load, b, None)
+    load.down.add(c)
+    c.stop()
+    brokers.until(lambda: versions(a) == (1, [2, 2, None]), "broker 3 to be down")
+    fails(a, "broker 3 is down", "cluster", "upgrade")
+    c.settings[LIMIT] = None
+    c.start()
+    load.down.remove(c)
+    load.wait_recovered()
+    assert "cluster upgrade" in a.busctl("cluster", "status").stdout
+    assert b.json("cluster", "upgrade") == c.json("cluster", "upgrade") == [{"metadata_version": 2}]
+    a.busctl("config", "set", "cluster.auto.rebalance=false")
+    assert versions(a) == (2, [2, 2, 2])
+
+
+def history(brokers):
+    text = brokers.node(2).busctl("cluster", "log").stdout
+    for words in ("broker 1 fenced", f"{TOPIC}-0: ", "(a follower caught up)", "raised to 2"):
+        assert words in text, text
+
+
+def backup(brokers, load):
+    """The clients keep producing and committing, and other brokers lead most partitions."""
+    b = brokers.node(2)
+    acknowledged = load.acked_ends()
+    b.busctl("backup", b.directory / "backup")
+    with harness.Bus() as new:
+        new.busctl("restore", b.directory / "backup", new.data)
+        new.start()
+        ends = [row["end_offset"] for row in new.partitions(TOPIC)]
+        assert all(end >= acknowledged[i] for i, end in enumerate(ends)), (ends, acknowledged)
+        (group,) = new.json("group", "describe", cluster_load.GROUP)
+        commits = {row["partition"]: row["committed"] for row in group["partitions"]}
+        assert commits and all(0 <= at <= ends[i] for i, at in commits.items()), (commits, ends)
+        for partition, end in enumerate(ends):
+            read = ("consume", "-p", partition, "-c", end, "-e", TOPIC)
+            assert new.json(*read) == b.json(*read), partition
+        new.busctl("produce", "-p", 0, TOPIC, stdin="acks=all needs no second replica\n")
+        assert len(new.json("cluster", "status")[0]["brokers"]) == 1
+
+
+def too_old(brokers):
+    c = brokers.node(3)
+    c.stop()
+    c.launch("--set", f"{LIMIT}=1")
+    assert c.busd.wait() == 78 and "cannot be lowered" in c.busd.err(), c.busd.tail()
+    new = brokers.prepare()
+    new.token = new.directory / "token"
+    new.token.write_text(brokers.node(1).busctl("cluster", "invite").stdout)
+    new.launch()
+    assert new.busd.wait() != 0 and "supports only 1" in new.busd.err(), new.busd.tail()
+
+
+def single():
+    with harness.Bus(settings={LIMIT: 1}) as bus:
+        bus.start()
+        assert bus.json("cluster", "status")[0]["metadata_version"] == 1
+        bus.stop()
+        bus.settings.clear()
+        bus.start()
+        harness.until(lambda: "raised to 2" in bus.busctl("cluster", "log").stdout, "the upgrade")
+
+
+with cluster.Cluster(3, settings={**cluster_load.SETTINGS, LIMIT: 1}) as three:
+    clients = cluster_load.Load(three)
+    for host in three:
+        clients.start_clients(host)
+    clients.wait_recovered()
+    tap.run("mixed versions use only what the oldest knows", mixed, three, clients)
+    tap.run("the version rises once all brokers support it", rolling, three, clients)
+    tap.run("cluster log explains the restarts", history, three)
+    tap.run("a backup of a cluster under load is consistent", backup, three, clients)
+    tap.run("no record is lost, duplicated or reordered", clients.finish)
+    tap.run("an older broker can neither start nor join", too_old, three)
+tap.run("a single broker upgrades itself", single)
+tap.done()

@@ -1,0 +1,88 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * `backup` and `restore`: copy a running bus into a directory, and make a new bus of that copy.
+ */
+#include "busctl/cli/command.h"
+
+static int
+print(struct ctl *ctl, const char *key, const char *dir, int64_t bytes)
+{
+    if (bytes < 0)
+        return ctl_fail_bus(ctl, (int)bytes, NULL);
+    int code = ctl_out(ctl);
+    if (code != CTL_OK)
+        return code;
+    out_object(ctl->out, NULL);
+    out_text(ctl->out, key, dir);
+    out_integer(ctl->out, "bytes", bytes);
+    out_end(ctl->out);
+    return CTL_OK;
+}
+
+static int
+run_backup(struct ctl *ctl, struct opts *opts)
+{
+    struct bus *bus;
+    if (opts_next(opts) == OPTS_EXIT)
+        return opts->exit_code;
+    int code = opts_expect(opts, 1, 1, "a directory for the backup");
+    if (code == CTL_OK)
+        code = ctl_connect(ctl, &bus);
+    if (code != CTL_OK)
+        return code;
+    const char *dir = opts_arguments(opts)[0];
+    code = print(ctl, "backup", dir, bus_backup(bus, dir));
+    bus_close(&bus);
+    return code;
+}
+
+static const char *const backup_examples[] = {"$0 backup /var/tmp/bus-monday", NULL};
+
+const struct command command_backup = {
+    .name = "backup",
+    .arguments = "DIR",
+    .text = "Copy all topics, settings, users and committed offsets into a directory.",
+    .examples = backup_examples,
+    .first = OPT_FILE,
+    .run = run_backup,
+};
+
+static int
+run_restore(struct ctl *ctl, struct opts *opts)
+{
+    bool verifies = false;
+    for (int key; (key = opts_next(opts)) != OPTS_END; verifies = true)
+        if (key == OPTS_EXIT)
+            return opts->exit_code;
+    int count = verifies ? 1 : 2;
+    int code = opts_expect(
+        opts, count, count, verifies ? "a backup" : "a backup and a new data directory");
+    if (code != CTL_OK)
+        return code;
+    char **words = opts_arguments(opts);
+    int64_t bytes = bus_restore(words[0], words[1]);
+    if (bytes >= 0 && !verifies && !ctl->json)
+        ctl_note(ctl, "start the new bus with: busd --data %s --socket PATH", words[1]);
+    return print(ctl, verifies ? "verified" : "data_directory", words[count - 1], bytes);
+}
+
+static const struct opt_def restore_options[] = {
+    {OPT_LONG, "verify", NULL, "only check that the backup is complete and intact", OPT_NOTHING},
+    {0},
+};
+
+static const char *const restore_examples[] = {
+    "$0 restore --verify /var/tmp/bus-monday",
+    "$0 restore /var/tmp/bus-monday /srv/new-bus",
+    NULL,
+};
+
+const struct command command_restore = {
+    .name = "restore",
+    .arguments = "DIR [DATA]",
+    .text = "Make the data directory of a new bus from a backup.",
+    .options = restore_options,
+    .examples = restore_examples,
+    .first = OPT_FILE,
+    .others = OPT_FILE,
+    .run = run_restore,
+};

@@ -1,0 +1,45 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * `cluster upgrade`: raises metadata.version once all brokers run a newer busd.
+ */
+#include "busctl/cli/command.h"
+
+static const struct opt_def options[] = {
+    {OPT_LONG, "force", NULL, "disregard the brokers that are down", OPT_NOTHING},
+    {0},
+};
+
+static const char *const examples[] = {"$0 cluster upgrade", NULL};
+
+static int
+run(struct ctl *ctl, struct opts *opts)
+{
+    struct bus *bus;
+    bool force = false;
+    for (int key; (key = opts_next(opts)) != OPTS_END; force = true)
+        if (key == OPTS_EXIT)
+            return opts->exit_code;
+    int code = opts_expect(opts, 0, 0, "");
+    if (code == CTL_OK)
+        code = ctl_connect(ctl, &bus);
+    if (code != CTL_OK)
+        return code;
+    int version = bus_cluster_upgrade(bus, force);
+    code = version < 0 ? ctl_fail_bus(ctl, version, NULL) : ctl_out(ctl);
+    if (code == CTL_OK) {
+        out_object(ctl->out, NULL);
+        out_integer(ctl->out, "metadata_version", version);
+        out_end(ctl->out);
+    }
+    bus_close(&bus);
+    return code;
+}
+
+const struct command command_cluster_upgrade = {
+    .group = "cluster",
+    .name = "upgrade",
+    .arguments = "",
+    .text = "Raise metadata.version after all brokers have been updated.",
+    .options = options,
+    .examples = examples,
+    .run = run,
+};
