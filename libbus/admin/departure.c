@@ -81,7 +81,7 @@ call_drain(struct bus *bus, const struct drain_broker_request *request)
 }
 
 int
-bus_cluster_drain(struct bus *bus, int32_t node, unsigned flags)
+bus_cluster_drain(struct bus *bus, int32_t node, uint32_t flags)
 {
     if (flags & ~(unsigned)(BUS_DEPARTURE_FORCE | BUS_DEPARTURE_REDUCE_REPLICAS))
         return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid flags %#x for draining a broker", flags);

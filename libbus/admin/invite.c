@@ -27,7 +27,7 @@ bus_cluster_invite(struct bus *bus, int32_t uses, struct bus_invitation *invitat
 
 int
 bus_cluster_replace(
-    struct bus *bus, int32_t node, unsigned flags, struct bus_invitation *invitation)
+    struct bus *bus, int32_t node, uint32_t flags, struct bus_invitation *invitation)
 {
     if (flags & ~(unsigned)BUS_DEPARTURE_FORCE)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid flags %#x for replacing a broker", flags);

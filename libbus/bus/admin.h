@@ -310,20 +310,21 @@ void bus_cluster_summary(const struct bus_cluster *cluster, struct bus_cluster_s
 /** One broker of a cluster. */
 struct bus_broker_state {
     int32_t id;
-    const char *host;  /* of its cluster.listener, or ""; borrowed from the snapshot */
-    int32_t port;      /* 0 without a cluster.listener */
-    bool is_fenced;    /* the controller has given its partitions other leaders */
-    bool is_voter;     /* it takes part in electing the controller */
-    bool is_reachable; /* the local broker receives its heartbeats */
-    int64_t silent_ms; /* since its last heartbeat; -1 if unknown */
-    int32_t leaders;   /* partitions that it leads */
-    int32_t replicas;  /* partitions that it stores, including those that it leads */
-    bool has_replica_role, has_voter_role; /* its node.roles */
+    const char *host;             /* of its cluster.listener, or ""; borrowed from the snapshot */
+    int32_t port;                 /* 0 without a cluster.listener */
+    bool is_fenced;               /* the controller has given its partitions other leaders */
+    bool is_voter;                /* it takes part in electing the controller */
+    bool is_reachable;            /* the local broker receives its heartbeats */
+    int64_t silent_ms;            /* since its last heartbeat; -1 if unknown */
+    int32_t leaders;              /* partitions that it leads */
+    int32_t replicas;             /* partitions that it stores, including those that it leads */
+    bool has_replica_role;        /* its node.roles include replica */
+    bool has_voter_role;          /* its node.roles include voter */
     bool is_draining;             /* it gets no replicas, and those that it has are being moved */
     bool is_removing;             /* it leaves the cluster as soon as it has given up its vote */
     bool is_lost;                 /* it was given up, and must be replaced or removed */
     int32_t max_metadata_version; /* it supports those from 1 to this; -1 if it is unreachable */
-    uint64_t reserved[8];
+    uint64_t reserved[6];
 };
 
 /** Reads broker `index`, in the order of ids. Fails with INVALID_ARGUMENT if out of range. */
@@ -400,15 +401,16 @@ void bus_moves_free(struct bus_moves **moves);
 struct bus_move {
     const char *topic;
     int32_t partition;
-    int32_t old_count, new_count;
-    const int32_t *old_replicas, *new_replicas; /* node ids, preferred leader first */
-    int64_t bytes;        /* to copy to all new replicas together; 0 if the leader is down */
-    int64_t copied_bytes; /* at most `bytes` */
+    int32_t old_count;
+    int32_t new_count;
+    const int32_t *old_replicas; /* node ids, preferred leader first */
+    const int32_t *new_replicas; /* likewise */
+    int64_t bytes;               /* to copy to all new replicas together; 0 if the leader is down */
+    int64_t copied_bytes;        /* at most `bytes` */
     uint64_t reserved[4];
 };
 
-/** Reads move `index`, in order of topic and partition. Fails with INVALID_ARGUMENT past the end.
- */
+/** Reads move `index`, by topic and partition. Fails with INVALID_ARGUMENT past the end. */
 int bus_moves_get(const struct bus_moves *moves, size_t index, struct bus_move *move);
 
 /** The load of one broker before and after the moves of a snapshot. */
@@ -416,8 +418,10 @@ struct bus_broker_load {
     int32_t id;
     const char *rack; /* its broker.rack, or ""; borrowed from the snapshot */
     bool is_fenced;
-    int32_t old_replicas, new_replicas;
-    int32_t old_leaders, new_leaders;
+    int32_t old_replicas;
+    int32_t new_replicas;
+    int32_t old_leaders;
+    int32_t new_leaders;
     uint64_t reserved[4];
 };
 
@@ -439,7 +443,7 @@ enum bus_departure_flag {
  * which must be down. Fails with ELIGIBLE_LEADERS_NOT_AVAILABLE if records would be lost.
  */
 int bus_cluster_replace(
-    struct bus *bus, int32_t node, unsigned flags, struct bus_invitation *invitation);
+    struct bus *bus, int32_t node, uint32_t flags, struct bus_invitation *invitation);
 
 /**
  * Starts to move all replicas off a broker, which gets no new ones. The cluster continues by
@@ -447,7 +451,7 @@ int bus_cluster_replace(
  * brokers remain, DISK_FULL if they lack the space, and ELIGIBLE_LEADERS_NOT_AVAILABLE if the
  * broker is down and records would be lost.
  */
-int bus_cluster_drain(struct bus *bus, int32_t node, unsigned flags);
+int bus_cluster_drain(struct bus *bus, int32_t node, uint32_t flags);
 
 /** Lets a broker take replicas again. Moves that have begun are completed. */
 int bus_cluster_cancel_drain(struct bus *bus, int32_t node);

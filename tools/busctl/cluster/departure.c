@@ -119,7 +119,7 @@ static int
 run_drain(struct ctl *ctl, struct opts *opts)
 {
     bool cancels = false, waits = true;
-    unsigned flags = 0;
+    uint32_t flags = 0;
     for (int key; (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return opts->exit_code;

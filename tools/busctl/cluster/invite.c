@@ -50,7 +50,7 @@ run(struct ctl *ctl, struct opts *opts)
     struct bus *bus;
     struct bus_invitation invitation;
     int64_t uses = 1, replaced = -1;
-    unsigned flags = 0;
+    uint32_t flags = 0;
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)

@@ -10,6 +10,12 @@ pub const BUS_COMPACTION_IDLE: bus_compaction_phase = 0;
 pub const BUS_COMPACTION_REQUESTED: bus_compaction_phase = 1;
 pub const BUS_COMPACTION_READING: bus_compaction_phase = 2;
 pub const BUS_COMPACTION_REWRITING: bus_compaction_phase = 3;
+pub const BUS_REBALANCE_STATUS: bus_rebalance_action = 0;
+pub const BUS_REBALANCE_PLAN: bus_rebalance_action = 1;
+pub const BUS_REBALANCE_START: bus_rebalance_action = 2;
+pub const BUS_REBALANCE_CANCEL: bus_rebalance_action = 3;
+pub const BUS_DEPARTURE_FORCE: bus_departure_flag = 1;
+pub const BUS_DEPARTURE_REDUCE_REPLICAS: bus_departure_flag = 2;
 pub const BUS_PARTITION_ANY: c_int = -1;
 pub const BUS_TIME_NOW: i64 = -1;
 pub const BUS_OFFSET_BEGINNING: i64 = -2;
@@ -190,6 +196,8 @@ pub const BUS_ERR_DIRECT_UNAVAILABLE: bus_err = 1018;
 
 pub type bus_setting_source = c_int;
 pub type bus_compaction_phase = c_int;
+pub type bus_rebalance_action = c_int;
+pub type bus_departure_flag = c_int;
 pub type bus_path = c_int;
 pub type bus_log_level = c_int;
 pub type bus_log_callback = Option<unsafe extern "C" fn(context: *mut c_void, level: bus_log_level, message: *const c_char)>;
@@ -318,6 +326,7 @@ pub struct bus_cluster_state {
     pub under_replicated_partitions: i32,
     pub under_min_isr_partitions: i32,
     pub offline_partitions: i32,
+    pub metadata_version: i32,
     pub reserved: [u64; 8],
 }
 zero_default!(bus_cluster_state);
@@ -334,7 +343,13 @@ pub struct bus_broker_state {
     pub silent_ms: i64,
     pub leaders: i32,
     pub replicas: i32,
-    pub reserved: [u64; 8],
+    pub has_replica_role: bool,
+    pub has_voter_role: bool,
+    pub is_draining: bool,
+    pub is_removing: bool,
+    pub is_lost: bool,
+    pub max_metadata_version: i32,
+    pub reserved: [u64; 6],
 }
 zero_default!(bus_broker_state);
 
@@ -346,6 +361,39 @@ pub struct bus_invitation {
     pub reserved: [u64; 4],
 }
 zero_default!(bus_invitation);
+
+opaque!(bus_moves);
+
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct bus_move {
+    pub topic: *const c_char,
+    pub partition: i32,
+    pub old_count: i32,
+    pub new_count: i32,
+    pub old_replicas: *const i32,
+    pub new_replicas: *const i32,
+    pub bytes: i64,
+    pub copied_bytes: i64,
+    pub reserved: [u64; 4],
+}
+zero_default!(bus_move);
+
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct bus_broker_load {
+    pub id: i32,
+    pub rack: *const c_char,
+    pub is_fenced: bool,
+    pub old_replicas: i32,
+    pub new_replicas: i32,
+    pub old_leaders: i32,
+    pub new_leaders: i32,
+    pub reserved: [u64; 4],
+}
+zero_default!(bus_broker_load);
+
+opaque!(bus_recovery);
 
 opaque!(bus_config);
 
@@ -647,6 +695,23 @@ extern "C" {
     pub fn bus_cluster_summary(cluster: *const bus_cluster, state: *mut bus_cluster_state);
     pub fn bus_cluster_get(cluster: *const bus_cluster, index: usize, state: *mut bus_broker_state) -> c_int;
     pub fn bus_cluster_invite(bus: *mut bus, uses: i32, invitation: *mut bus_invitation) -> c_int;
+    pub fn bus_cluster_upgrade(bus: *mut bus, force: bool) -> c_int;
+    pub fn bus_backup(bus: *mut bus, dir: *const c_char) -> i64;
+    pub fn bus_restore(dir: *const c_char, data_dir: *const c_char) -> i64;
+    pub fn bus_rebalance(bus: *mut bus, action: bus_rebalance_action, topic: *const c_char, factor: i32, moves: *mut *mut bus_moves) -> c_int;
+    pub fn bus_moves_free(moves: *mut *mut bus_moves);
+    pub fn bus_moves_get(moves: *const bus_moves, index: usize, r#move: *mut bus_move) -> c_int;
+    pub fn bus_moves_get_broker(moves: *const bus_moves, index: usize, load: *mut bus_broker_load) -> c_int;
+    pub fn bus_cluster_replace(bus: *mut bus, node: i32, flags: u32, invitation: *mut bus_invitation) -> c_int;
+    pub fn bus_cluster_drain(bus: *mut bus, node: i32, flags: u32) -> c_int;
+    pub fn bus_cluster_cancel_drain(bus: *mut bus, node: i32) -> c_int;
+    pub fn bus_cluster_remove(bus: *mut bus, node: i32) -> c_int;
+    pub fn bus_recovery_fetch(bus: *mut bus, recovery: *mut *mut bus_recovery) -> c_int;
+    pub fn bus_recovery_free(recovery: *mut *mut bus_recovery);
+    pub fn bus_recovery_lost_brokers(recovery: *const bus_recovery, nodes: *mut *const i32) -> usize;
+    pub fn bus_recovery_may_lose_metadata(recovery: *const bus_recovery) -> bool;
+    pub fn bus_recovery_get(recovery: *const bus_recovery, index: usize, topic: *mut *const c_char, partition: *mut i32) -> c_int;
+    pub fn bus_cluster_recover(bus: *mut bus, recovery: *const bus_recovery) -> c_int;
     pub fn bus_version() -> *const c_char;
     pub fn bus_config_new() -> *mut bus_config;
     pub fn bus_config_free(config: *mut *mut bus_config);
