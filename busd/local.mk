@@ -271,6 +271,11 @@ libbusd_la_SOURCES += \
 	busd/replication/isr.c \
 	busd/replication/isr.h \
 	busd/replication/leader.c \
+	busd/replication/mirror.c \
+	busd/replication/mirror.h \
+	busd/replication/mirror_log.c \
+	busd/replication/mirror_log.h \
+	busd/replication/mirror_requests.c \
 	busd/replication/peers.c \
 	busd/replication/proposals.c \
 	busd/replication/replica.c \

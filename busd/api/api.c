@@ -7,6 +7,7 @@
 #include "api/request/request.h"
 #include "api/request/throttle.h"
 #include "base/err.h"
+#include "replication/mirror.h"
 #include "runtime/clock_source.h"
 #include "security/login_limiter.h"
 
@@ -51,6 +52,7 @@ api_free(struct api **api)
 void
 api_reauthorize(struct api *api)
 {
+    mirrors_end_all(api->deps.replication);
     attach_reauthorize(api);
 }
 

@@ -12,6 +12,7 @@
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
 #include "protocol/wire.h"
+#include "replication/mirror.h"
 #include "runtime/clock_source.h"
 
 #include <stdlib.h>
@@ -156,6 +157,7 @@ api_session_closed(struct api *api, struct session *session)
         clock_source_mono_ms(api->deps.clock), &session->pending_ids);
     membership_end_session(api, session);
     attach_end_all(session);
+    mirrors_detach_all(api->deps.replication, session);
     sasl_end(session);
     throttle_release_session(api, session);
     coordinator_schedule(api->deps.coordinator);

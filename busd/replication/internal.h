@@ -172,6 +172,9 @@ struct replication {
     struct replication_peer peers[CLUSTER_NODES_MAX];
     int peer_count;
     struct throttle throttle;
+    struct mirror *mirrors;                 /* owned; hash table by partition key */
+    struct mirror_request *mirror_requests; /* owned; hash table; from other brokers */
+    struct wait_list writable_waiters;      /* woken when a connection can take more */
     int64_t last_fetch_id;
     size_t backlog_bytes; /* in all fetchers */
     struct buf records;   /* of the message that is being built */
@@ -296,6 +299,26 @@ void throttle_on_configure(struct replication *r);
 
 /** Gives a waiting stream its turn, or has send_task run when one is due. */
 void throttle_release(struct replication *r);
+
+/* ---- mirror.c -------------------------------------------------------------------------------- */
+
+/** Handles a leader's response to a mirror. */
+void mirrors_on_data(struct replication *r, const struct peer_mirror_data *data);
+
+/** Ends the mirrors whose topic is gone, whose leader has changed, or that a replica replaces. */
+void mirrors_on_metadata_change(struct replication *r, const struct metadata_delta *delta);
+
+/** Ends the mirrors of a leader whose connection has closed. */
+void mirrors_on_disconnect(struct replication *r, int32_t node);
+
+/* ---- mirror_requests.c ----------------------------------------------------------------------- */
+
+/** Takes the request of another broker's mirror, and responds when there are records. */
+void mirror_requests_add(
+    struct replication *r, struct replication_peer *peer, const struct peer_mirror_fetch *fetch);
+
+/** Drops the requests of a broker, or with -1 of all, without a response. */
+void mirror_requests_drop(struct replication *r, int32_t node);
 
 /* ---- follower.c ------------------------------------------------------------------------------ */
 

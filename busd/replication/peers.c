@@ -45,6 +45,10 @@ set_connection(
     struct replication *r, struct replication_peer *peer, bool outbound, uint64_t connection)
 {
     *(outbound ? &peer->outbound : &peer->inbound) = connection;
+    if (outbound)
+        mirrors_on_disconnect(r, peer->node);
+    else
+        mirror_requests_drop(r, peer->node);
     for (struct replica *replica = r->replicas; replica; replica = replica->hh.next) {
         if (!outbound && replica->role == REPLICA_LEADING) {
             leader_on_disconnect(replica, peer);
@@ -67,6 +71,10 @@ on_message(struct replication *r, struct replication_peer *peer, const struct tr
     else if (e->message_type == PEER_REPLICA_DATA && e->connection == peer->outbound &&
              data->partitions_count <= REPLICATION_BATCH_MAX)
         follower_on_data(r, peer, data);
+    else if (e->message_type == PEER_MIRROR_FETCH && e->connection == peer->inbound)
+        mirror_requests_add(r, peer, e->message);
+    else if (e->message_type == PEER_MIRROR_DATA && e->connection == peer->outbound)
+        mirrors_on_data(r, e->message);
     else
         transport_close(r->transport, e->connection, "unexpected replication message");
 }
@@ -90,6 +98,8 @@ on_event(struct replication *r, const struct transport_event *event)
         on_message(r, peer, event);
         break;
     case TRANSPORT_WRITABLE:
+        /* First, since a mirror takes one turn per round trip, but a follower can take all. */
+        wait_list_wake(&r->writable_waiters);
         task_wake(&r->send_task);
         break;
     case TRANSPORT_REFUSED:

@@ -5,6 +5,7 @@
 #include "base/trace.h"
 #include "partition/producer_tracker.h"
 #include "replication/internal.h"
+#include "replication/mirror.h"
 #include "replication/replica.h"
 #include "runtime/clock_source.h"
 #include "runtime/worker.h"
@@ -129,6 +130,7 @@ scan_all_topics(struct replication *r)
 void
 replication_on_metadata_change(struct replication *r, const struct metadata_delta *delta)
 {
+    mirrors_on_metadata_change(r, delta);
     switch (delta->type) {
     case METADATA_TOPIC_DELETE:
         for (int32_t i = 0; r->replicas && i < delta->topic->partition_count; i++) {
@@ -365,6 +367,8 @@ replication_free(struct replication **replication)
         transport_subscribe(r->transport, PEER_REPLICATION, NULL, NULL);
     r->transport = NULL;
     controller_cancel(&r->loss_report);
+    mirrors_end_all(r);
+    mirror_requests_drop(r, -1);
     while (r->replicas)
         replication_remove(r->replicas);
     for (int i = 0; i < REPLICATION_FLUSHERS; i++)

@@ -495,6 +495,7 @@ attach_once(struct attachment *attachment, unsigned flags, int64_t deadline_ns)
         .partition = attachment->partition,
         .access = (int8_t)attachment->access,
         .leader_epoch = attachment->query_epoch,
+        .mirror_offset = attachment->mirror_offset,
         .layout_version = SHM_LAYOUT_VERSION};
     uint32_t epoch = conn_epoch(attachment->bus->conn);
     struct conn_response *response;

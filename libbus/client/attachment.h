@@ -33,7 +33,8 @@ struct attachment {
      * generation that it maps, with the result of OffsetForLeaderEpoch. */
     int32_t query_epoch, found_epoch;
     int64_t found_epoch_end;
-    int mediated_reason; /* enum mediated_reason, after ATTACH_VIA_BROKER; not validated */
+    int64_t mirror_offset; /* a reader's position if it asks for a mirror; otherwise 0 */
+    int mediated_reason;   /* enum mediated_reason, after ATTACH_VIA_BROKER; not validated */
     struct uuid topic_id;
     uint32_t generation;
     uint32_t epoch;                        /* connection epoch at the last attach */

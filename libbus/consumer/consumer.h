@@ -43,6 +43,7 @@ struct partition_reader {
     bool lacks_position;    /* members only: no committed offset, and auto.offset.reset=none */
     bool is_fetching;       /* batches come from the leader, and nothing is attached */
     bool is_routed;         /* fetching, or attached to a replicated log: `route` matters */
+    bool is_mirrored;       /* attached to a mirror, which has only the newest records */
     bool reported_fetching; /* `is_fetching`, as last logged */
     char *topic;            /* owned */
     int32_t partition;
@@ -70,6 +71,8 @@ struct partition_reader {
     int64_t route_index;       /* the local broker's metadata index before `route` was looked up */
     uint32_t route_conn_epoch; /* the connection's epoch at that time; 0: never looked up */
     int64_t next_attach_ns;    /* while fetching: when to try the local replica again */
+    int64_t next_mirror_ns;    /* while fetching: when to ask for a mirror again */
+    int64_t mirror_retry_ms;   /* the last such delay */
     int64_t known_end;         /* the end that the leader reported last, or -1 */
     struct fetch_state fetch;
 };

@@ -156,7 +156,7 @@ reader_seek(struct partition_reader *reader, const struct bus_consumer *consumer
 {
     int64_t end = 0;
     bool is_bound = offset == BUS_OFFSET_BEGINNING || offset == BUS_OFFSET_END;
-    if (offset < 0 && (!is_bound || reader->is_fetching))
+    if (offset < 0 && (!is_bound || reader->is_fetching || reader->is_mirrored))
         return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid offset %lld", (long long)offset);
     /* An absolute offset does not depend on the control page, which busd may have replaced. */
     int rc = is_bound ? reader_page_end(reader, consumer, &end) : 0;

@@ -4,6 +4,9 @@
  * A reader reads in place while the local replica is in sync and holds its position. Whatever such
  * a replica cannot vouch for, the reader asks the leader with Fetch, so that only the leader
  * reports a position as out of range or truncated. An unreplicated log is its own leader.
+ *
+ * Without such a replica, a reader that has caught up asks for a mirror, and reads there in place
+ * until the mirror ends or no longer holds the position.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -14,7 +17,11 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { ATTACH_RETRY_MS = 200 }; /* for an in-sync replica that could not serve the position */
+enum {
+    ATTACH_RETRY_MS = 200, /* for an in-sync replica that could not serve the position */
+    MIRROR_RETRY_MS_MIN = 20,
+    MIRROR_RETRY_MS_MAX = 5000,
+};
 
 /* Remembers the topic's id on the first call, and later fails if it has changed. */
 static int
@@ -121,6 +128,7 @@ reader_start_fetching(struct partition_reader *reader)
         reader_set_position(reader, reader->position);
     detach(reader);
     reader->is_fetching = reader->is_routed = true;
+    reader->is_mirrored = false;
     reader->live_from = INT64_MAX;
 }
 
@@ -130,7 +138,7 @@ reader_check_replica(struct partition_reader *reader)
     int rc = reader_update_route(reader, reader_deadline_ns());
     if (rc < 0)
         return reader_fail(reader, rc);
-    if (reader->route.is_local_in_sync)
+    if (reader->route.is_local_in_sync || reader->is_mirrored) /* busd ends a mirror itself */
         return 0;
     reader_start_fetching(reader);
     return 1;
@@ -166,6 +174,7 @@ adopt_page(struct partition_reader *reader, bool may_rewind)
         return;
     }
     reader->is_fetching = false;
+    reader->is_mirrored = flags & SHM_FLAG_MIRROR;
     reader_set_position(reader, reader->position);
     if (reader->is_routed)
         return;
@@ -277,7 +286,7 @@ reader_resolve(struct partition_reader *reader, const struct bus_consumer *consu
 {
     if (*offset != BUS_OFFSET_BEGINNING && *offset != BUS_OFFSET_END)
         return 0;
-    if (!reader->is_fetching)
+    if (!reader->is_fetching && !reader->is_mirrored)
         return *offset == BUS_OFFSET_END ? reader_find_end(reader, consumer, offset) : 0;
     struct offset_result found;
     int rc =
@@ -402,11 +411,35 @@ handle_fetch_error(struct partition_reader *reader, const struct bus_consumer *c
     return reader_fail(reader, rc);
 }
 
+/*
+ * Asks for a mirror if the batches just read have reached the leader's end. A reader of old records
+ * thus starts no second transfer, and an idle partition costs no requests. The delay also grows
+ * after a success, because a mirror may end at once, as it does at each batch that is too large.
+ */
+static void
+try_mirror(struct partition_reader *reader, const struct bus_consumer *consumer)
+{
+    int64_t now_ns = clock_mono_ns();
+    /* A mirror does not know how far the leader has flushed. */
+    if (reader->route.is_local_in_sync || consumer->isolation == CURSOR_DURABLE ||
+        reader->position < reader->known_end || now_ns < reader->next_mirror_ns)
+        return;
+    int64_t delay_ms = 2 * reader->mirror_retry_ms;
+    if (delay_ms == 0 || now_ns - reader->next_mirror_ns > MIRROR_RETRY_MS_MAX * NS_PER_MS)
+        delay_ms = MIRROR_RETRY_MS_MIN;
+    reader->mirror_retry_ms = delay_ms < MIRROR_RETRY_MS_MAX ? delay_ms : MIRROR_RETRY_MS_MAX;
+    reader->next_mirror_ns = now_ns + reader->mirror_retry_ms * NS_PER_MS;
+    reader->attachment.mirror_offset = reader->position;
+    (void)reader_attach(reader, consumer); /* otherwise the reader goes on fetching */
+    reader->attachment.mirror_offset = 0;
+}
+
 int
 reader_refill(struct partition_reader *reader, struct bus_consumer *consumer)
 {
     struct fetch_state *fetch = &reader->fetch;
-    if (fetch->batches) {
+    bool has_read = fetch->batches != NULL;
+    if (has_read) {
         fetch_state_drop_batches(fetch);
         reader->waiting_since_ns = 0;
         fetcher_wake(&consumer->fetcher);
@@ -426,6 +459,8 @@ reader_refill(struct partition_reader *reader, struct bus_consumer *consumer)
         (void)reader_attach(reader, consumer);
         reader->next_attach_ns = clock_mono_ns() + ATTACH_RETRY_MS * NS_PER_MS;
     }
+    if (has_read && reader->is_fetching)
+        try_mirror(reader, consumer);
     if (fetch->is_wanted)
         return 0;
     fetcher_wake(&consumer->fetcher); /* also to close a connection that is no longer needed */

@@ -39,6 +39,8 @@ report_reset(struct bus_consumer *consumer, struct partition_reader *reader)
 static const char *
 path_reason(const struct partition_reader *reader)
 {
+    if (reader->is_mirrored)
+        return "the local broker's mirror of the partition is mapped";
     if (!reader->is_fetching)
         return "the log of the local broker is mapped";
     if (reader->route.is_local_in_sync)

@@ -57,6 +57,7 @@ enum shm_flag {
     SHM_FLAG_OFFSET_GAPS = 32,    /* offsets may have gaps: the log is or was compacted */
     SHM_FLAG_FOLLOWER = 64,       /* layout 2: only batches from the leader are appended */
     SHM_FLAG_BELOW_MIN_ISR = 128, /* layout 2: acks=all fails with NOT_ENOUGH_REPLICAS */
+    SHM_FLAG_MIRROR = 256,        /* layout 2: a copy of only the newest records */
 };
 
 /* `published` holds, in one word, a segment's readable size and its number of offsets. */

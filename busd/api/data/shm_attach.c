@@ -10,6 +10,7 @@
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "protocol/wire.h"
+#include "replication/mirror.h"
 #include "replication/replica.h"
 #include "security/topic_access.h"
 #include "shm/control.h"
@@ -96,6 +97,11 @@ static int
 add_attachment_fds(struct api_request *r, struct log_attachment *a, bool writable)
 {
     struct attach_partition_response *out = r->response;
+    out->segments =
+        wire_array(&attach_partition_response_segment_schema, &r->arena, API_SEGMENT_FDS_MAX);
+    if (!out->segments)
+        return -BUS_ERR_NO_MEMORY;
+    out->generation = (int32_t)a->generation;
     request_add_fd(r, a->control);
     request_add_fd(r, a->doorbell);
     a->control = a->doorbell = -1;
@@ -139,22 +145,44 @@ add_epoch_end(struct api_request *r, struct cached_log *log)
 static int
 map_log(struct api_request *r, struct cached_log *log, bool writable)
 {
-    struct attach_partition_response *out = r->response;
     struct log_attachment attachment;
-    out->segments =
-        wire_array(&attach_partition_response_segment_schema, &r->arena, API_SEGMENT_FDS_MAX);
-    if (!out->segments)
-        return -BUS_ERR_NO_MEMORY;
     int rc = log_attach(log->log, writable ? LOG_ACCESS_WRITE : LOG_ACCESS_READ, &attachment);
     if (rc < 0)
         return rc;
-    out->generation = (int32_t)attachment.generation;
     rc = add_epoch_end(r, log);
     if (rc == 0)
         rc = attach_record_grant(r->api, r->session, log, writable);
     if (rc == 0)
         rc = add_attachment_fds(r, &attachment, writable);
     log_attachment_close(&attachment);
+    return rc;
+}
+
+/** No grant is recorded, because a mirror ends with busd and with every change of rights. */
+static int
+map_mirror(struct api_request *r, const struct topic_image *topic)
+{
+    const struct attach_partition_request *request = r->message;
+    struct attach_partition_response *out = r->response;
+    struct replication *replication = r->api->deps.replication;
+    struct mirror_position position = {request->mirror_offset, request->leader_epoch};
+    const struct mirror_log *log;
+    struct log_attachment attachment;
+    int rc = mirrors_attach(replication, topic, request->partition, position, r->session, &log);
+    if (rc < 0)
+        return rc;
+    struct log_epoch_end end = mirror_log_epoch_end(log, request->leader_epoch);
+    out->topic_id = topic->id;
+    out->access = ATTACH_READ;
+    out->leader_epoch = end.leader_epoch;
+    out->epoch_end_offset = end.end_offset;
+    rc = mirror_log_attach(log, &attachment);
+    if (rc == 0) {
+        rc = add_attachment_fds(r, &attachment, false);
+        log_attachment_close(&attachment);
+    }
+    if (rc < 0)
+        mirrors_detach(replication, &topic->id, request->partition, r->session);
     return rc;
 }
 
@@ -181,6 +209,8 @@ attach(struct api_request *r)
     int granted = grant_access(r, topic);
     if (granted < 0)
         return granted;
+    if (granted == ATTACH_READ && request->mirror_offset > 0)
+        return map_mirror(r, topic);
     rc = get_log(r, topic, request->partition, granted == ATTACH_READ, &log);
     if (rc < 0)
         return rc;
@@ -242,6 +272,19 @@ handle_attach_partition(struct api_request *r)
 
 /* ---- OpenSegment ---------------------------------------------------------------------------- */
 
+/** The mirror has ended if the session has lost the right to read. */
+static int
+open_mirror_segment(struct api_request *r, struct log_segment *segment)
+{
+    const struct open_segment_request *request = r->message;
+    const struct log_segment_query query = {.seq = request->seq, .offset = request->offset};
+    const struct mirror_log *log =
+        mirrors_find(r->api->deps.replication, &request->topic_id, request->partition, r->session);
+    if (!log || log->generation != (uint32_t)request->generation)
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the mirror has ended; attach again");
+    return mirror_log_open_segment(log, &query, segment);
+}
+
 static int
 open_segment(struct api_request *r, struct log_segment *segment)
 {
@@ -252,6 +295,8 @@ open_segment(struct api_request *r, struct log_segment *segment)
     const struct topic_image *topic = request_find_topic_by_id(r, &request->topic_id);
     if (!topic)
         return -BUS_ERR_UNKNOWN_TOPIC_ID;
+    if ((uint32_t)request->generation & MIRROR_GENERATION_BIT)
+        return open_mirror_segment(r, segment);
     const struct api_attachment *a = attach_find(r->session, topic->id.b, request->partition);
     bool writable =
         a && a->writable && attach_may_write(r->api, r->session, topic, request->partition);
@@ -305,10 +350,12 @@ handle_detach_partition(struct api_request *r)
     const struct detach_partition_request *request = r->message;
     struct detach_partition_response *out = r->response;
     struct api_attachment *a = attach_find(r->session, request->topic_id.b, request->partition);
-    if (a) {
+    if (a)
         attach_end(r->session, a);
+    if (mirrors_detach(
+            r->api->deps.replication, &request->topic_id, request->partition, r->session) ||
+        a)
         return HANDLED_DONE;
-    }
     out->error_code = BUS_ERR_RESOURCE_NOT_FOUND;
     out->error_message = "the partition is not attached on this connection";
     return HANDLED_DONE;

@@ -4,6 +4,7 @@ elsewhere, fail-overs, truncation, and a group with members on all brokers."""
 
 import os
 import pathlib
+import signal
 import struct
 
 import cluster
@@ -11,7 +12,7 @@ import group_member
 import harness
 import kafka_wire
 import tap
-from group_member import Member, poll_until, poll_until_error, send
+from group_member import Member, mirror, poll_until, poll_until_error, send
 
 SETTINGS = {
     **group_member.SETTINGS,
@@ -95,7 +96,8 @@ def same_records(brokers):
         expect_offsets([4999], member)
         assert is_in_place(member, broker, "same") == (broker is not other), broker
         path = "broker" if broker is other else "direct"
-        assert member.do("path same 0")[0].startswith(f"path {path} ")
+        (line,) = member.do("path same 0")
+        assert line.startswith(f"path {path} ") or (broker is other and "mirror" in line), line
         assert member.counters()[f"{path}_records"] == 1
         assert member.offset("end same 0") == 5000
         member.end()
@@ -184,6 +186,28 @@ def stalled_follower(brokers):
     end(member, late)
 
 
+def mirror_stops_at_high_watermark(brokers):
+    leader, (follower,), (other,) = create(brokers, "mirrored", 2)
+    member = assigned(other, "mirrored", "auto.offset.reset=none")
+    count = mirror(leader, "mirrored", member)
+    member.read.clear()
+    follower.busd.popen.send_signal(signal.SIGSTOP)
+    try:
+        leader.busctl("produce", "mirrored", "-X", "acks=1", stdin="0\n")
+        member.do("poll 300")
+        assert not member.read or member.offset("end mirrored 0") > count
+    finally:
+        follower.busd.popen.send_signal(signal.SIGCONT)
+    expect_offsets([count], member)
+    leader.kill()
+    brokers.leader("mirrored", other_than=leader)
+    end_offset = mirror(follower, "mirrored", member)
+    expect_offsets(range(count + 1, end_offset), member)
+    leader.start()
+    brokers.wait_healthy()
+    member.end()
+
+
 def unclean_election(brokers):
     """Offsets 3 to 7 are read and then lost. The new leader writes other records up to 12."""
     settings = ("unclean.leader.election.enable=true", "min.insync.replicas=1")
@@ -197,6 +221,7 @@ def unclean_election(brokers):
     committer = assigned(other, "unclean", "group.id=unclean")
     expect_offsets(range(8), committer, *rewinding, *strict)
     committer.do("commit")
+    poll_until(lambda: "mirror" in committer.do("path unclean 0")[0], committer)
     leader.kill()
     follower.start()
     brokers.leader("unclean", other_than=leader)
@@ -278,6 +303,7 @@ with cluster.Cluster(3, settings=SETTINGS) as shared:
     tap.run("a consumer on any broker loses its access", revoked_access, shared)
     tap.run("consumers continue when the leader is killed", killed_leader, shared)
     tap.run("a consumer leaves a stalled follower, and returns", stalled_follower, shared)
+    tap.run("a mirror stops at the high watermark", mirror_stops_at_high_watermark, shared)
     tap.run("consumers detect the truncation by an unclean election", unclean_election, shared)
     tap.run("a group on three brokers survives the loss of each", group_on_all_brokers, shared)
 tap.done()

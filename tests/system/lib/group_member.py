@@ -132,6 +132,21 @@ def send(bus, name, records, partition=0):
         bus.busctl("produce", name, "-p", str(partition), stdin=text)
 
 
+def mirror(leader, topic, *members):
+    """Sends records to partition 0 until all members have read them and are attached to a mirror.
+    Returns the end offset."""
+
+    def step():
+        send(leader, topic, 1)
+        end = members[0].offset(f"end {topic} 0")
+        poll_until(lambda: all(m.offset(f"position {topic} 0") == end for m in members), *members)
+        for member in members:
+            member.do("poll 10")
+        return all("mirror" in member.do(f"path {topic} 0")[0] for member in members) and end
+
+    return harness.until(step, f"a mirror of {topic}")
+
+
 def start_bus(bus, **settings):
     bus.settings.update(SETTINGS)
     bus.settings.update({key.replace("_", "."): value for key, value in settings.items()})

@@ -1,0 +1,181 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The leader's side of mirrors. A request is a long poll for one partition, replicated or not, and
+ * gets what a consumer's Fetch would get. The leader keeps no state between requests.
+ */
+#include "base/err.h"
+#include "replication/internal.h"
+#include "replication/replica.h"
+#include "transport/transport.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    WAIT_MS = 1000, /* then an empty response passes on the log start offset */
+    POLL_MS = 10,   /* for a log that cannot be watched */
+    RESPONSE_BYTES_MAX = 1 << 20,
+};
+
+struct mirror_request {
+    struct replication *owner;
+    struct peer_mirror_fetch fetch;
+    int32_t node;
+    uint64_t connection;
+    int64_t expires_ms;
+    struct cached_log *log; /* pinned; NULL until it is found */
+    struct task task;
+    struct waiter waiter;                               /* for records, or for the connection */
+    uint8_t key[PARTITION_KEY_BYTES + sizeof(int32_t)]; /* the partition and the broker */
+    UT_hash_handle hh;                                  /* in owner->mirror_requests */
+};
+
+static void
+free_request(struct mirror_request *request)
+{
+    HASH_DEL(request->owner->mirror_requests, request);
+    wait_list_remove(&request->waiter);
+    if (request->log)
+        log_cache_wait_end(request->log);
+    task_fini(&request->task);
+    free(request);
+}
+
+static int
+find_log(struct mirror_request *request)
+{
+    struct replication *r = request->owner;
+    const struct topic_image *topic = image_find_topic_by_id(r->image, &request->fetch.topic_id);
+    struct cached_log *log;
+    if (!topic || !image_find_partition(topic, request->fetch.partition))
+        return -BUS_ERR_UNKNOWN_TOPIC_ID;
+    int rc = replication_get_leader_log(r, topic, request->fetch.partition, &log);
+    if (rc < 0)
+        return rc;
+    if (request->log)
+        return request->log == log ? 0 : -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+    log_cache_wait_begin(log);
+    request->log = log;
+    return 0;
+}
+
+/* Checks that the log continues the history that the mirror holds (KIP-320). */
+static int
+check_position(struct log *log, const struct peer_mirror_fetch *fetch)
+{
+    struct log_epoch_end end;
+    if (fetch->last_epoch < 0)
+        return 0;
+    int rc = log_find_epoch_end(log, fetch->last_epoch, &end);
+    if (rc == 0 && (end.leader_epoch != fetch->last_epoch || end.end_offset < fetch->offset))
+        return -BUS_ERR_OFFSET_OUT_OF_RANGE;
+    return rc;
+}
+
+/* Copies the next batches below the high watermark to `records`. Returns 0 or an error. */
+static int
+read_records(struct log *log, const struct peer_mirror_fetch *fetch, struct buf *records)
+{
+    size_t batch_max = fetch->max_batch_bytes > 0 ? (size_t)fetch->max_batch_bytes : 0;
+    const struct log_read_options options = {.offset = fetch->offset,
+        .max_bytes = batch_max < RESPONSE_BYTES_MAX ? batch_max : RESPONSE_BYTES_MAX,
+        .isolation = LOG_READ_VISIBLE,
+        .at_least_one = true};
+    struct log_slice slice;
+    int rc = log_read(log, &options, &slice);
+    if (rc == 0)
+        rc = slice.bytes > batch_max ? -BUS_ERR_MESSAGE_TOO_LARGE : log_slice_copy(&slice, records);
+    log_slice_release(&slice);
+    return rc;
+}
+
+static struct peer_mirror_data
+response_to(const struct peer_mirror_fetch *fetch, int rc)
+{
+    return (struct peer_mirror_data){.topic_id = fetch->topic_id,
+        .partition = fetch->partition,
+        .fetch_id = fetch->fetch_id,
+        .error_code = rc < 0 ? err_to_wire(rc) : 0};
+}
+
+static void
+run_request(void *context)
+{
+    struct mirror_request *request = context;
+    struct replication *r = request->owner;
+    if (!transport_is_writable(r->transport, request->connection)) {
+        wait_list_add(&r->writable_waiters, &request->waiter, &request->task);
+        return;
+    }
+    struct buf records;
+    struct log_bounds bounds = {0};
+    buf_init(&records);
+    int rc = find_log(request);
+    bool is_watched = rc == 0 && log_cache_ensure_watched(request->log);
+    if (rc == 0)
+        rc = check_position(request->log->log, &request->fetch);
+    if (rc == 0)
+        rc = read_records(request->log->log, &request->fetch, &records);
+    if (rc == 0)
+        rc = log_bounds(request->log->log, &bounds);
+    int64_t now_ms = replication_now_ms(r);
+    if (rc == 0 && records.length == 0 && now_ms < request->expires_ms) {
+        wait_list_add(&request->log->append_waiters, &request->waiter, &request->task);
+        task_set_deadline(&request->task, is_watched ? request->expires_ms : now_ms + POLL_MS);
+    } else {
+        struct peer_mirror_data data = response_to(&request->fetch, rc);
+        data.start_offset = bounds.start_offset;
+        if (rc == 0)
+            data.records = (struct bytes){records.data, (int32_t)records.length};
+        transport_send(r->transport, request->connection, PEER_MIRROR_DATA, &data);
+        free_request(request);
+    }
+    buf_fini(&records);
+}
+
+static struct mirror_request *
+get_request(struct replication *r, int32_t node, const struct peer_mirror_fetch *fetch)
+{
+    struct mirror_request initial = {.owner = r, .node = node}, *request;
+    partition_key(fetch->topic_id.b, fetch->partition, initial.key);
+    memcpy(initial.key + PARTITION_KEY_BYTES, &node, sizeof node);
+    HASH_FIND(hh, r->mirror_requests, initial.key, sizeof initial.key, request);
+    if (request) /* from a mirror that has ended, since a broker has one for each partition */
+        return request;
+    request = malloc(sizeof *request);
+    if (!request)
+        return NULL;
+    *request = initial;
+    if (task_init(&request->task, r->options.tasks, TASK_REQUEST, run_request, request) == 0)
+        HASH_ADD(hh, r->mirror_requests, key, sizeof request->key, request);
+    if (hash_added(&request->hh))
+        return request;
+    task_fini(&request->task);
+    free(request);
+    return NULL;
+}
+
+void
+mirror_requests_add(
+    struct replication *r, struct replication_peer *peer, const struct peer_mirror_fetch *fetch)
+{
+    struct mirror_request *request = get_request(r, peer->node, fetch);
+    if (!request) {
+        struct peer_mirror_data data = response_to(fetch, -BUS_ERR_NO_MEMORY);
+        transport_send(r->transport, peer->inbound, PEER_MIRROR_DATA, &data);
+        return;
+    }
+    request->fetch = *fetch;
+    request->connection = peer->inbound;
+    request->expires_ms = replication_now_ms(r) + WAIT_MS;
+    task_wake(&request->task);
+}
+
+void
+mirror_requests_drop(struct replication *r, int32_t node)
+{
+    for (struct mirror_request *request = r->mirror_requests, *next; request; request = next) {
+        next = request->hh.next;
+        if (node < 0 || request->node == node)
+            free_request(request);
+    }
+}

@@ -1,0 +1,232 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests mirrors: consumers on a broker without a replica read the newest records in place.
+consumer.py has the cases that need a replicated partition."""
+
+import contextlib
+import os
+import pathlib
+import struct
+
+import cluster
+import group_member
+import harness
+import kafka_wire
+import tap
+from group_member import Member, mirror, poll_until, poll_until_error, send
+
+MIRROR_BYTES = 1 << 20
+SETTINGS = {"cluster.auto.rebalance": "false", "mirror.bytes": MIRROR_BYTES, "socket.mode": "0666"}
+ATTACH_PARTITION, INVALID_REQUEST = 1000, 42
+
+
+def create(leader, other, topic, *settings):
+    leader.busctl("topic", "create", topic, "-r", 1, *(w for s in settings for w in ("-c", s)))
+    other.busctl("topic", "alter", topic, "-c", "retention.ms=3600000")  # waits for the metadata
+
+
+def assigned(broker, topic, *settings, **options):
+    member = Member(broker, "auto.offset.reset=none", *settings, **options)
+    member.do(f"assign {topic} 0 0")
+    return member
+
+
+def segments(broker):
+    """Returns the sizes of the segments of all mirrors."""
+    sizes = []
+    for fd in pathlib.Path(f"/proc/{broker.busd.popen.pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            if "shmbus-mirror" in os.readlink(fd):
+                sizes.append(fd.stat().st_size)
+    return sizes
+
+
+def wait_gone(broker):
+    harness.until(lambda: not segments(broker), "the end of the mirrors")
+
+
+def expect(count, *members):
+    """Polls until each member has read the first `count` records, once and in order."""
+    poll_until(lambda: all(len(member.read) >= count for member in members), *members)
+    for member in members:
+        assert [offset for _, _, offset in member.read] == list(range(count)), member.read
+
+
+def send_large(leader, topic, count, size):
+    """Sends records that exceed batch.size, so that each is a batch."""
+    leader.busctl("produce", topic, stdin=("x" * size + "\n") * count)
+
+
+def end(broker, *members):
+    for member in members:
+        member.end()
+    wait_gone(broker)
+
+
+def received_bytes(broker):
+    """Returns the traffic of a broker that has a host of its own."""
+    devices = pathlib.Path(f"/proc/{broker.busd.popen.pid}/net/dev").read_text()
+    return int(devices.split("eth0:")[1].split()[0])
+
+
+def one_transfer():
+    with cluster.Cluster(2, hosts=True, settings=SETTINGS) as (leader, other):
+        create(leader, other, "shared")
+        members = [assigned(other, "shared") for _ in range(10)]
+        count = mirror(leader, "shared", *members)
+        fetched = [member.counters()["broker_records"] for member in members]
+        before = received_bytes(other)
+        send_large(leader, "shared", 6, 100000)
+        expect(count + 6, *members)
+        assert 600000 < received_bytes(other) - before < 2 * 600000
+        assert [member.counters()["broker_records"] for member in members] == fetched
+
+
+def same_records(leader, other):
+    create(leader, other, "same")
+    options = ("consume", "same", "-f", "%o %T %k %s %h\\n")
+    command = [other.program("busctl"), "--socket", other.socket, *options]
+    reader = other.spawn(command, "reader", env=other.environment())
+    maps = pathlib.Path(f"/proc/{reader.popen.pid}/maps")
+    harness.until(lambda: send(leader, "same", 1) or "shmbus-mirror" in maps.read_text(), "mirror")
+    for codec in ("none", "zstd", "none", "lz4", "none"):
+        lines = "".join(f"key{n}:{n:0600d}\n" for n in range(700))
+        flags = ("-k", ":", "-H", f"codec={codec}", "--compression", codec)
+        leader.busctl("produce", "same", *flags, "-X", "batch.size=16384", stdin=lines)
+        records = leader.busctl(*options, "-e").stdout.splitlines()
+        reader.until(lambda p, n=len(records): len(p.lines()) >= n, "all records")
+    assert [line.rstrip("\n") for line in reader.lines()] == records
+    assert "shmbus-mirror" in maps.read_text()
+    reader.kill()
+    wait_gone(other)
+
+
+def slow_reader(leader, other):
+    create(leader, other, "slow")
+    fast, slow = assigned(other, "slow"), assigned(other, "slow")
+    count = mirror(leader, "slow", fast, slow)
+    fetched = [member.counters()["broker_records"] for member in (fast, slow)]
+    for _ in range(6):
+        send_large(leader, "slow", 5, 100000)
+        count += 5
+        expect(count, fast)
+    harness.until(lambda: sum(segments(other)) == MIRROR_BYTES, "a full mirror")
+    expect(count, slow)
+    assert fast.counters()["broker_records"] == fetched[0]
+    assert slow.counters()["broker_records"] > fetched[1]
+    count = mirror(leader, "slow", fast, slow)
+    assert fast.offset("end slow 0") == count
+    for offset, first in ((count - 4, count - 4), (-2, 0)):  # in the mirror; the beginning
+        fast.read.clear()
+        fast.do(f"seek slow 0 {offset}")
+        poll_until(lambda first=first: len(fast.read) >= count - first, fast)
+        assert [offset for _, _, offset in fast.read] == list(range(first, count))
+        assert (fast.counters()["broker_records"] == fetched[0]) == (first > 0)
+    send_large(leader, "slow", 1, MIRROR_BYTES // 2)
+    expect(count + 1, fast, slow)
+    mirror(leader, "slow", fast, slow)
+    end(other, fast, slow)
+
+
+def limits(leader, other):
+    for topic in ("first", "second"):
+        create(leader, other, topic)
+    other.busctl("config", "set", "mirrors.max=1")
+    first, second = assigned(other, "first"), assigned(other, "second")
+    durable = assigned(other, "first", "isolation.level=read_durable")
+    count = mirror(leader, "first", first)
+    send(leader, "second", 1)
+    for member, topic, records in ((second, "second", 1), (durable, "first", count)):
+        expect(records, member)
+        member.do("poll 10")
+        assert member.do(f"path {topic} 0")[0].startswith("path broker ")
+    first.do("close")
+    mirror(leader, "second", second)
+    other.busctl("config", "unset", "mirrors.max")
+    end(other, first, second, durable)
+
+
+def rejected_position(leader, other):
+    create(leader, other, "position")
+    send(leader, "position", 2)
+
+    def attach(client, offset, epoch):
+        body = b"\0\x09position" + struct.pack(">ibi", 0, 1, 2)
+        body += struct.pack(">BBBiBBq", 2, 0, 4, epoch, 1, 8, offset)
+        return struct.unpack_from(">h", client.request(ATTACH_PARTITION, 0, body).raw, 5)[0]
+
+    with kafka_wire.Client(str(other.socket)) as client:
+        for offset, epoch in ((2, 99), (3, -1)):
+            assert attach(client, offset, epoch) == 0
+            wait_gone(other)
+        assert attach(client, 2**63 - 1, -1) == INVALID_REQUEST
+        assert attach(client, 2, -1) == 0 and segments(other)
+    wait_gone(other)
+
+
+def revoked_access(leader, other):
+    if os.geteuid() != 0:
+        raise tap.Skip("acting as another user requires root")
+    create(leader, other, "secret", "access.read=*")
+    env = harness.without_leak_check(other.environment())
+    owner = assigned(other, "secret")
+    guest = assigned(other, "secret", env=env, preexec=harness.drop_root)
+    count = mirror(leader, "secret", owner, guest)
+    other.busctl("topic", "alter", "secret", "-c", "access.read=self")
+    mirror(leader, "secret", owner)
+    send(leader, "secret", 1)
+    poll_until_error(guest, "TOPIC_AUTHORIZATION_FAILED")
+    assert len(guest.read) == count
+    end(other, owner, guest)
+
+
+def deletions(leader, other):
+    create(leader, other, "deleted")
+    member = assigned(other, "deleted")
+    count = mirror(leader, "deleted", member)
+    send(leader, "deleted", 2)
+    expect(count + 2, member)
+    leader.busctl("topic", "delete-records", "-y", "--before", "offset", count + 1, "deleted")
+
+    def is_out_of_range():
+        member.do(f"seek deleted 0 {count}")
+        return member.request("poll 100")[-1].startswith("= OFFSET_OUT_OF_RANGE")
+
+    harness.until(is_out_of_range, "the new log start offset")
+    member.do(f"seek deleted 0 {count + 2}")
+    mirror(leader, "deleted", member)
+    leader.busctl("topic", "delete", "-y", "deleted")
+    poll_until_error(member, "UNKNOWN_TOPIC_OR_PARTITION", "deleted")
+    wait_gone(other)
+    member.end()
+
+
+def restarts(leader, other):
+    create(leader, other, "restarted")
+    member = assigned(other, "restarted")
+    count = mirror(leader, "restarted", member)
+    for victim in (leader, other):
+        victim.kill()
+        victim.start()
+        shared.wait_healthy()
+        send(leader, "restarted", 1)
+        expect(count + 1, member)
+        count = mirror(leader, "restarted", member)
+    other.busctl("topic", "alter", "restarted", "-r", 2)
+    shared.wait_isr("restarted", [leader, other])
+    wait_gone(other)
+    send(leader, "restarted", 1)
+    expect(count + 1, member)
+    poll_until(lambda: "the log of the local" in member.do("path restarted 0")[0], member)
+    member.end()
+
+
+tap.run("ten consumers cost one transfer", one_transfer)
+with cluster.Cluster(2, settings={**group_member.SETTINGS, **SETTINGS}) as shared:
+    tap.run("a mirror has the leader's records, and ends with its reader", same_records, *shared)
+    tap.run("what a mirror does not hold is fetched", slow_reader, *shared)
+    tap.run("mirrors.max and durable reads fall back to Fetch", limits, *shared)
+    tap.run("a mirror ends if the leader rejects its position", rejected_position, *shared)
+    tap.run("a reader of a mirror loses its access", revoked_access, *shared)
+    tap.run("a mirror follows deletions of records and of the topic", deletions, *shared)
+    tap.run("readers survive restarts, and move to a new replica", restarts, *shared)
+tap.done()
