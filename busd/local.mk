@@ -208,6 +208,8 @@ libbusd_la_SOURCES += \
 	busd/storage/recovery/quarantine.c \
 	busd/storage/recovery/recover.c \
 	busd/storage/recovery/recovery.h \
+	busd/storage/recovery/repair.c \
+	busd/storage/recovery/repair.h \
 	busd/storage/recovery/saved_page.c \
 	busd/storage/recovery/verify_tail.c
 
@@ -278,11 +280,13 @@ libbusd_la_SOURCES += \
 	busd/replication/mirror_requests.c \
 	busd/replication/peers.c \
 	busd/replication/proposals.c \
+	busd/replication/repair.c \
 	busd/replication/replica.c \
 	busd/replication/replica.h \
 	busd/replication/replication.c \
 	busd/replication/replication.h \
 	busd/replication/roles.c \
+	busd/replication/scrub.c \
 	busd/replication/throttle.c
 
 libbusd_la_SOURCES += \

@@ -46,7 +46,7 @@ enum metadata_record_type {
 /** The values of metadata.version. controller/version.c says what each one allows. */
 enum {
     METADATA_VERSION_FIRST = 1,
-    METADATA_VERSION_OPERATIONS = 2, /* reassignments, racks, roles, and brokers that leave */
+    METADATA_VERSION_OPERATIONS = 2, /* reassignments, racks, roles, departures and repairs */
     METADATA_VERSION_NEWEST = METADATA_VERSION_OPERATIONS,
 };
 

@@ -25,6 +25,7 @@ struct follower_log {
     /* The topic is compacted, and the follower has been out of sync for delete.retention.ms. It
      * may hold keys whose tombstones the leader no longer has. */
     bool is_stale;
+    bool is_damaged; /* it cannot be repaired in place, and the leader's log is intact */
 };
 
 /** What the leader knows when it checks a follower. */

@@ -238,6 +238,7 @@ fill_entry(struct replica *replica, struct peer_replica_fetch_partition *entry)
         fetcher->report = report_of(replica, &bounds);
         entry->last_epoch = log_last_epoch(replica->log->log);
         entry->is_stale = is_stale(replica, entry->last_epoch);
+        entry->is_damaged = replica->health.wants_copy;
     }
     if (rc < 0 || !role_is(replica, REPLICA_FOLLOWING)) {
         back_off(replica);
@@ -310,6 +311,7 @@ on_entry(struct replica *replica, const struct peer_replica_data_partition *in)
             wait_list_wake(&replica->log->commit_waiters);
         fetcher->state = FETCH_ACCEPTED;
         fetcher->was_accepted = true;
+        replica->health.wants_copy = false;
         fetcher->high_watermark = in->high_watermark;
         fetcher->committed_offset = in->committed_offset;
         fetcher->start_offset = in->start_offset;

@@ -20,6 +20,7 @@
 #include "replication/isr.h"
 #include "replication/replication.h"
 #include "storage/log/log.h"
+#include "storage/recovery/repair.h"
 
 enum {
     REPLICATION_FLUSHERS = 4,
@@ -81,6 +82,59 @@ struct fetcher {
     struct replication_peer *queued; /* has the replica in its `reports`; may be NULL */
 };
 
+/** The reasons to verify a replica, in order of urgency. */
+enum scan_kind {
+    SCAN_CHECK, /* a reader has failed; its segment is read up to that offset, at full speed */
+    SCAN_RETRY, /* a repair has failed */
+    SCAN_PASS,  /* log.scrub.interval.ms has passed, or another replica has requested it */
+    SCAN_KINDS
+};
+
+/** The verification of a range of offsets. */
+struct scan {
+    bool is_active;
+    bool has_failed; /* it has left damage behind */
+    int64_t due_ms;
+    struct scrub_cursor cursor;
+    int64_t end_offset; /* -1: the high watermark at the first step */
+};
+
+/** What is known about the integrity of a replica. */
+struct replica_health {
+    struct scan scans[SCAN_KINDS];
+    int64_t since_ms; /* when the last pass was due or, before the first, the replica was created */
+    bool has_passed;
+    bool is_pass_requested;
+    int64_t intact_until_ms; /* a requested pass has left no damage, which counts until then */
+    struct scrub_cursor failed_at; /* all known damage lies between here and failed_end_offset */
+    int64_t failed_end_offset;     /* 0 if there is none */
+    int64_t backoff_ms;
+    bool has_misfit; /* another replica stores damaged offsets differently */
+    bool wants_copy; /* the next fetch asks the leader to let it start again, empty */
+};
+
+/** The attempt to repair one range. */
+struct repair {
+    struct log_damage damage; /* what is left */
+    int64_t first_offset;
+    int source;             /* the index, among the replicas, of the one that is asked */
+    int64_t request_id;     /* 0 if no request is pending */
+    int64_t due_ms;         /* the timeout of that request, or the time of the next */
+    const char *reason;     /* why it has not succeeded; static */
+    bool has_intact_source; /* the whole replica could be copied again */
+};
+
+/** The scrubber works on `replica`: it reads with `job` or, if that is NULL, repairs. */
+struct scrubber {
+    struct task task;
+    struct worker *worker;   /* started on first use */
+    struct replica *replica; /* NULL if it is idle */
+    enum scan_kind kind;
+    struct scrub_job *job;
+    struct repair repair;
+    int64_t resume_ms; /* throttled scans pause until then */
+};
+
 enum replica_role {
     REPLICA_IDLE, /* not open, not registered, failed, or without a leader */
     REPLICA_LEADING,
@@ -117,6 +171,7 @@ struct replica {
     bool is_queued;
     struct replica *prev, *next; /* in owner->unreconciled */
 
+    struct replica_health health;
     int64_t committed_offset;
     int64_t in_sync_wall_ms; /* when the log last lacked nothing; -1 if not yet determined */
 
@@ -172,6 +227,7 @@ struct replication {
     struct replication_peer peers[CLUSTER_NODES_MAX];
     int peer_count;
     struct throttle throttle;
+    struct scrubber scrubber;
     struct mirror *mirrors;                 /* owned; hash table by partition key */
     struct mirror_request *mirror_requests; /* owned; hash table; from other brokers */
     struct wait_list writable_waiters;      /* woken when a connection can take more */
@@ -299,6 +355,52 @@ void throttle_on_configure(struct replication *r);
 
 /** Gives a waiting stream its turn, or has send_task run when one is due. */
 void throttle_release(struct replication *r);
+
+/* ---- scrub.c --------------------------------------------------------------------------------- */
+
+/** Finishes and starts steps and repairs. This is the scrubber's task; full sweeps wake it. */
+void scrub_run(void *context);
+
+/** Abandons the current step or repair if it concerns `replica`. Its scan repeats that later. */
+void scrub_abort(struct replica *replica);
+
+/** Forgets all about the integrity of a replica that is new or has been emptied. */
+void scrub_reset(struct replica *replica);
+
+/** Ends the current repair. With `has_failed`, the scan skips the damage, which is retried. */
+void scrub_end_repair(struct replication *r, bool has_failed);
+
+/** Verifies the whole replica for scrub_is_intact(), unless that is under way or true. */
+void scrub_request_pass(struct replica *replica);
+
+/** Returns true if a requested pass has recently ended, and has left no damage. */
+bool scrub_is_intact(const struct replica *replica);
+
+/** Returns true if `offset` lies in the range in which repairs have failed. */
+static inline bool
+scrub_has_failed_at(const struct replica *replica, int64_t offset)
+{
+    return offset >= replica->health.failed_at.offset && offset < replica->health.failed_end_offset;
+}
+
+/* ---- repair.c -------------------------------------------------------------------------------- */
+
+/** Returns true if the replica may exchange batches: its log is a prefix of the leader's. */
+bool repair_is_possible(const struct replica *replica);
+
+/** Begins to repair the scrubber's replica. */
+void repair_start(struct replication *r, const struct log_damage *damage);
+
+/** Sends the next request of the current repair if it is due, or ends the repair. */
+void repair_run(struct replication *r);
+
+/** Sends another replica the batches that it has asked for. Blocks: for the disk. */
+void repair_on_request(struct replication *r, struct replication_peer *peer,
+    const struct peer_repair_request *request);
+
+/** Writes the batches of a response to the damaged range. Blocks: for the disk. */
+void repair_on_response(struct replication *r, struct replication_peer *peer,
+    const struct peer_repair_response *response);
 
 /* ---- mirror.c -------------------------------------------------------------------------------- */
 

@@ -246,12 +246,15 @@ start_stream(struct replica *replica, int index, struct replication_peer *peer,
     if (log_bounds(log, &bounds) < 0 || log_find_epoch_end(log, epoch, &end) < 0 ||
         (epoch >= 0 && end.leader_epoch < 0))
         return false;
-    struct follower_log follower = {in->end_offset, in->last_epoch, in->is_stale};
+    struct follower_log follower = {
+        in->end_offset, in->last_epoch, in->is_stale, in->is_damaged && scrub_is_intact(replica)};
     struct leader_log leader = {.start_offset = bounds.start_offset,
         .high_watermark = bounds.visible_offset,
         .end_offset = bounds.end_offset,
         .epoch_end = {end.leader_epoch, end.end_offset},
         .is_electable = isr_is_electable(&replica->isr, replica_partition(replica), peer->node)};
+    if (follower.is_damaged && leader.is_electable)
+        return false; /* it has left the ISR, which this broker is about to learn */
     switch (divergence_check(&follower, &leader)) {
     case DIVERGENCE_TRUNCATE:
         out->error_code = 0;
@@ -439,7 +442,7 @@ read_batches(struct stream *stream, struct log_bounds *bounds)
 
 /*
  * A direct writer has appended something that is not a batch. No consumer has seen it and no
- * follower can get past it, so the epoch ends there. Older damage is not repaired.
+ * follower can get past it, so the epoch ends there. The scrubber repairs older damage.
  */
 static void
 on_corrupt_batch(struct replica *replica, int64_t offset)

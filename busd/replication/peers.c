@@ -71,6 +71,10 @@ on_message(struct replication *r, struct replication_peer *peer, const struct tr
     else if (e->message_type == PEER_REPLICA_DATA && e->connection == peer->outbound &&
              data->partitions_count <= REPLICATION_BATCH_MAX)
         follower_on_data(r, peer, data);
+    else if (e->message_type == PEER_REPAIR_REQUEST && e->connection == peer->inbound)
+        repair_on_request(r, peer, e->message);
+    else if (e->message_type == PEER_REPAIR_RESPONSE && e->connection == peer->outbound)
+        repair_on_response(r, peer, e->message);
     else if (e->message_type == PEER_MIRROR_FETCH && e->connection == peer->inbound)
         mirror_requests_add(r, peer, e->message);
     else if (e->message_type == PEER_MIRROR_DATA && e->connection == peer->outbound)

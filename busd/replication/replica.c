@@ -91,6 +91,13 @@ replica_is_readable(const struct cached_log *log)
                nodes_contain(p->isr, p->isr_count, replica->owner->image->local_node));
 }
 
+bool
+replica_expects_repair(const struct cached_log *log, int64_t offset)
+{
+    return log->replica && repair_is_possible(log->replica) &&
+           (!scrub_has_failed_at(log->replica, offset) || log->replica->health.has_misfit);
+}
+
 void
 replica_on_append(struct cached_log *log)
 {

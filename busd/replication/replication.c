@@ -53,6 +53,7 @@ add_replica(struct replication *r, const struct topic_image *topic, int32_t inde
         .failing_ms = -1,
         .in_sync_wall_ms = -1,
         .isr.leader_epoch = -1};
+    scrub_reset(replica);
     partition_key(topic->id.b, index, replica->key);
     if (task_init(&replica->task, r->options.tasks, TASK_REQUEST, role_run, replica) == 0)
         HASH_ADD(hh, r->replicas, key, sizeof replica->key, replica);
@@ -264,6 +265,8 @@ sweep(struct replication *r, int64_t now_ms)
             role_run(replica);
         else if (replica->role == REPLICA_LEADING)
             replica_on_append(replica->log);
+    if (is_full && r->replicas)
+        task_wake(&r->scrubber.task);
     if (is_full && r->records.capacity > 0)
         buf_fini(&r->records);
 }
@@ -335,6 +338,7 @@ replication_new(const struct replication_options *options, struct replication **
     bool ok = task_init(&r->reconcile_task, tasks, TASK_REQUEST, role_reconcile_queued, r) == 0 &&
               task_init(&r->propose_task, tasks, TASK_REQUEST, proposals_run, r) == 0 &&
               task_init(&r->send_task, tasks, TASK_REQUEST, peers_send, r) == 0 &&
+              task_init(&r->scrubber.task, tasks, TASK_REQUEST, scrub_run, r) == 0 &&
               task_init(&r->receive_task, tasks, TASK_SYSTEM, peers_receive, r) == 0 &&
               task_init(&r->sweep_task, tasks, TASK_SYSTEM, run_sweep_task, r) == 0;
     if (ok)
@@ -373,11 +377,13 @@ replication_free(struct replication **replication)
         replication_remove(r->replicas);
     for (int i = 0; i < REPLICATION_FLUSHERS; i++)
         worker_stop(&r->flushers[i]);
+    worker_stop(&r->scrubber.worker);
     wait_list_remove(&r->apply_waiter);
     wait_list_remove(&r->lease_waiter);
     task_fini(&r->reconcile_task);
     task_fini(&r->propose_task);
     task_fini(&r->send_task);
+    task_fini(&r->scrubber.task);
     task_fini(&r->receive_task);
     task_fini(&r->sweep_task);
     if (r->page) {

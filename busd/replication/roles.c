@@ -80,6 +80,7 @@ stop_role(struct replica *replica)
 {
     if (replica->role == REPLICA_IDLE)
         return;
+    scrub_abort(replica);
     if (replica->role == REPLICA_LEADING) {
         leader_stop(replica);
     } else {
@@ -221,6 +222,9 @@ cut_log(struct replica *replica, const struct log_bounds *bounds)
             bounds->visible_offset);
     replica->cut = CUT_NONE;
     replica->sole_offset = 0;
+    scrub_abort(replica);
+    if (restarts)
+        scrub_reset(replica);
     if (replica->committed_offset > offset)
         replica->committed_offset = offset;
     wait_list_wake(&replica->log->commit_waiters);

@@ -147,7 +147,8 @@ int bus_assign(
  *   position goes back to the first offset that differs (KIP-320). With auto.offset.reset=none, the
  *   call instead fails with OFFSET_OUT_OF_RANGE until a seek, and the message names that offset.
  * - Corrupt data fails with CORRUPT_MESSAGE, and the message names the partition and offset. The
- *   position does not advance; seek past the corrupt batch to continue.
+ *   position does not advance; seek past the corrupt batch to continue. If another replica has
+ *   the batch, the consumer reads that copy or waits for the repair instead.
  * - A deleted topic fails with UNKNOWN_TOPIC_OR_PARTITION.
  * - If a partition needs busd (typically for the next segment) and busd is unreachable, or if it
  *   has no leader, the consumer waits and reports no error.

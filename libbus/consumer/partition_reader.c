@@ -312,6 +312,15 @@ report_corrupt_batch(struct partition_reader *reader, int64_t next_offset, int r
     return report_error(reader, rc);
 }
 
+/* Returns true if a batch may have been read from the disk. Only a replica can be repaired. */
+static bool
+is_old_batch(const struct partition_reader *reader, const struct batch_header *header)
+{
+    const struct shm_segment *segment = reader->cursor.segment;
+    return header->base_offset < reader->live_from ||
+           (reader->is_routed && segment && segment->next_offset >= 0);
+}
+
 /* Starts reading a batch, or skips one without records. Returns 1 or a negative error. */
 static int
 begin_batch(struct partition_reader *reader, const struct bus_consumer *consumer,
@@ -338,7 +347,7 @@ begin_batch(struct partition_reader *reader, const struct bus_consumer *consumer
         bytes = reader->compressed.data;
     }
     if ((check == SETTING_CRCS_TRUE ||
-            (check == SETTING_CRCS_AUTO && header->base_offset < reader->live_from)) &&
+            (check == SETTING_CRCS_AUTO && is_old_batch(reader, header))) &&
         !batch_crc_ok(bytes, size))
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "CRC mismatch");
     if (rc == 0)
@@ -363,6 +372,21 @@ try_next_generation(struct partition_reader *reader, const struct bus_consumer *
         return true;
     err_set(BUS_ERR_CORRUPT_MESSAGE, "%s", text);
     return false;
+}
+
+/* Continues at the leader, while busd repairs the local replica. Returns 1. */
+static int
+leave_corrupt_replica(struct partition_reader *reader)
+{
+    const struct shm_source *source = &reader->attachment.view.source;
+    struct shm_segment *segment;
+    uint32_t position;
+    /* busd verifies the batch that it looks up, and so learns of the damage. */
+    if (source->open(source->context, -1, reader->position, &segment, &position) == 0)
+        shm_segment_unref(&segment);
+    reader_start_fetching(reader);
+    reader->next_attach_ns = clock_mono_ns() + REPLACE_WAIT_MS * NS_PER_MS;
+    return 1;
 }
 
 /* Continues in the mapped log. Returns like advance(). */
@@ -390,6 +414,8 @@ advance_in_place(struct partition_reader *reader, const struct bus_consumer *con
         rc = reattach(reader, consumer, true);
     else if (rc != -BUS_ERR_CORRUPT_MESSAGE)
         return reader_fail(reader, rc);
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE && reader->is_routed)
+        return leave_corrupt_replica(reader);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         rc = try_next_generation(reader, consumer) ? 1 : report_error(reader, rc);
     return rc;

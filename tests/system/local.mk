@@ -27,6 +27,7 @@ SYSTEM_TESTS = \
 	tests/system/cluster/mirrors.py \
 	tests/system/cluster/producer.py \
 	tests/system/cluster/rebalance.py \
+	tests/system/cluster/repair.py \
 	tests/system/cluster/replace.py \
 	tests/system/cluster/replication.py \
 	tests/system/cluster/routing.py \

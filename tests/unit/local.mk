@@ -202,6 +202,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/storage/test_range_set.c \
 	tests/unit/storage/test_read.c \
 	tests/unit/storage/test_recovery.c \
+	tests/unit/storage/test_repair.c \
 	tests/unit/storage/test_replica.c \
 	tests/unit/storage/test_segment_age.c \
 	tests/unit/storage/test_trash.c \

@@ -93,7 +93,7 @@ read_slice(struct log *log, struct log_read_options *options, struct log_slice *
 }
 
 static int
-read_records(struct api_request *r, struct log *log,
+read_records(struct api_request *r, const struct cached_log *log,
     const struct fetch_request_topic_partition *requested, struct log_slice *slice)
 {
     struct fetch *f = r->state;
@@ -107,7 +107,10 @@ read_records(struct api_request *r, struct log *log,
         .unsupported_codecs = r->header.api_version < ZSTD_FROM_VERSION ? 1u << CODEC_ZSTD : 0,
         .verify_budget = &f->check_bytes,
     };
-    int rc = read_slice(log, &options, slice);
+    int rc = read_slice(log->log, &options, slice);
+    /* Clients retry after this error, but pass CORRUPT_MESSAGE on to the application. */
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE && replica_expects_repair(log, requested->fetch_offset))
+        rc = err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "the batch is being repaired");
     if (rc >= 0)
         rc = check_codecs(slice);
     if (rc < 0) {
@@ -201,7 +204,7 @@ read_partition(struct api_request *r, const struct topic_image *topic,
     if (rc == 0)
         rc = check_divergence(r, log, requested, out);
     if (rc == 0 && !out->diverging_epoch)
-        rc = read_records(r, log->log, requested, slice);
+        rc = read_records(r, log, requested, slice);
     if (rc == 0)
         rc = log_bounds(log->log, &bounds);
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)

@@ -135,7 +135,7 @@ enum log_read_status {
 /**
  * Reads a slice that starts with the batch containing the offset, or with the next batch if
  * compaction removed it. Every batch in the slice has passed its CRC check, although the disk could
- * still corrupt it later. busd never modifies these bytes. Release the slice with
+ * still corrupt it later. busd modifies only corrupt bytes. Release the slice with
  * log_slice_release().
  *
  * Returns an enum log_read_status, OFFSET_OUT_OF_RANGE, PARTITION_OFFLINE or CORRUPT_MESSAGE (this

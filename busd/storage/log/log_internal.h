@@ -91,6 +91,7 @@ struct segment {
     bool first_timestamp_known; /* first_timestamp is valid */
     int64_t first_timestamp;    /* of the first batch, once closed; -1 if none */
     int64_t closed_ms;          /* modification time, once closed; 0 if not known yet */
+    uint64_t scrub_id;          /* see struct scrub_cursor; 0 until the first scrub */
     struct range_set verified;  /* byte ranges that passed their CRC check */
     unsigned codecs;            /* codecs seen in those ranges, as 1 << enum codec */
     struct log_file *file;      /* holds a reference, or NULL */
@@ -203,6 +204,10 @@ struct log {
     int64_t size_checked_offset;  /* end_offset at the last such check */
     int64_t freeing_until_ms;     /* deleted segments may occupy the full disk until then */
     int64_t retention_checked_ms; /* last retention check, monotonic; -1 if one is due */
+
+    uint64_t last_scrub_id;
+    int64_t suspect_offset; /* see log_take_suspect_offset() */
+    bool has_suspect;
 
     int64_t evictions, rebuilds;
     struct position_hint hints[POSITION_HINTS];
@@ -490,7 +495,8 @@ int log_skip_corrupt(
 
 /**
  * Verifies the CRC of the current batch. Returns 1 if it matches, 0 if not, or a read error.
- * Batches are immutable, so verified ranges are remembered and not read again while busd runs.
+ * Batches are immutable, so verified ranges are remembered and not read again: while busd runs or,
+ * in a replica, until the next maintenance pass.
  */
 int log_verify_batch(struct segment *segment, struct batch_reader *reader);
 

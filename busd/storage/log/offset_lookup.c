@@ -142,8 +142,8 @@ seek_to_start(struct segment *segment, const struct scan_start *start, struct ba
     batch_reader_seek(reader, 0, segment->base_offset);
 }
 
-int
-log_locate(struct log *log, struct segment *segment, int64_t offset, struct batch_reader *reader)
+static int
+locate(struct log *log, struct segment *segment, int64_t offset, struct batch_reader *reader)
 {
     *reader = (struct batch_reader){0};
     struct scan_start start = {.next_offset = -1};
@@ -163,5 +163,16 @@ log_locate(struct log *log, struct segment *segment, int64_t offset, struct batc
     do
         rc = advance_toward(log, segment, offset, reader);
     while (rc == READER_BATCH && batch_next_offset(&reader->batch) <= offset);
+    return rc;
+}
+
+int
+log_locate(struct log *log, struct segment *segment, int64_t offset, struct batch_reader *reader)
+{
+    int rc = locate(log, segment, offset, reader);
+    if (rc < 0) {
+        log->suspect_offset = offset;
+        log->has_suspect = true;
+    }
     return rc;
 }

@@ -100,7 +100,10 @@ roll_if_due(struct log *log, bool *more)
     return rc < 0 ? rc : prealloc_rename_spares(log);
 }
 
-/* Closes the files and unmaps the segments that were not used since the last pass. */
+/*
+ * Closes the files and unmaps the segments that were not used since the last pass. A replica also
+ * forgets what it has verified, so that later corruption is repaired instead of being served.
+ */
 static void
 close_idle_files(struct log *log)
 {
@@ -110,6 +113,8 @@ close_idle_files(struct log *log)
         if (!segment->recently_used)
             log_file_unref(&segment->file);
         segment->recently_used = false;
+        if (log_is_replicated(log))
+            segment->verified = (struct range_set){0};
     }
     if (log->generation && log->idle_offset == log->end_offset)
         generation_unmap_segments(log->generation);

@@ -111,7 +111,7 @@ start_stream(struct sim_replica *r, int32_t from, const struct sim_fetch *in)
 {
     int32_t epoch = in->last_epoch < in->leader_epoch ? in->last_epoch : in->leader_epoch;
     sim_leader_close_stream(r, from, false);
-    const struct follower_log follower = {in->report.end_offset, in->last_epoch, false};
+    const struct follower_log follower = {in->report.end_offset, in->last_epoch, false, false};
     const struct leader_log leader = {.start_offset = r->log->start,
         .high_watermark = r->log->high_watermark,
         .end_offset = r->log->records.end,

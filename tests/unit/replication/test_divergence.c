@@ -25,7 +25,7 @@ converge(const char *leader, const char *follower)
 {
     int64_t leader_end = (int64_t)strlen(leader), end = (int64_t)strlen(follower);
     for (;;) {
-        struct follower_log own = {end, end > 0 ? follower[end - 1] - '0' : -1, false};
+        struct follower_log own = {end, end > 0 ? follower[end - 1] - '0' : -1, false, false};
         struct leader_log other = {.end_offset = leader_end,
             .epoch_end = find_epoch_end(leader, leader_end, own.last_epoch)};
         enum divergence result = divergence_check(&own, &other);
@@ -76,16 +76,20 @@ test_restarts(void)
     struct leader_log leader = {
         .start_offset = 10, .high_watermark = 50, .end_offset = 60, .epoch_end = {3, 60}};
     CU_ASSERT_EQUAL(
-        divergence_check(&(struct follower_log){9, 3, false}, &leader), DIVERGENCE_RESTART);
+        divergence_check(&(struct follower_log){9, 3, false, false}, &leader), DIVERGENCE_RESTART);
     CU_ASSERT_EQUAL(
-        divergence_check(&(struct follower_log){10, -1, true}, &leader), DIVERGENCE_NONE);
+        divergence_check(&(struct follower_log){10, -1, true, false}, &leader), DIVERGENCE_NONE);
     CU_ASSERT_EQUAL(
-        divergence_check(&(struct follower_log){50, 3, true}, &leader), DIVERGENCE_NONE);
-    const struct follower_log stale = {49, 3, true}, empty = {20, -1, false}, old = {10, 3, false};
+        divergence_check(&(struct follower_log){50, 3, true, false}, &leader), DIVERGENCE_NONE);
+    const struct follower_log stale = {49, 3, true, false}, empty = {20, -1, false, false},
+                              old = {10, 3, false, false};
     CU_ASSERT_EQUAL(divergence_check(&old, &leader), DIVERGENCE_RESTART);
     CU_ASSERT_EQUAL(divergence_check(&stale, &leader), DIVERGENCE_RESTART);
     CU_ASSERT_EQUAL(divergence_check(&empty, &leader), DIVERGENCE_RESTART);
+    const struct follower_log damaged = {60, 3, false, true};
+    CU_ASSERT_EQUAL(divergence_check(&damaged, &leader), DIVERGENCE_RESTART);
     leader.is_electable = true;
+    CU_ASSERT_EQUAL(divergence_check(&damaged, &leader), DIVERGENCE_NONE);
     CU_ASSERT_EQUAL(divergence_check(&old, &leader), DIVERGENCE_NONE);
     CU_ASSERT_EQUAL(divergence_check(&stale, &leader), DIVERGENCE_NONE);
     CU_ASSERT_EQUAL(divergence_check(&empty, &leader), DIVERGENCE_NONE);

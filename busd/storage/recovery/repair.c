@@ -1,0 +1,328 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The steps of a scrub, and the repair of a range in place. Replicas store the same bytes for a
+ * batch, so a repair restores what was there. If it is interrupted, the range is still damaged.
+ */
+#include "storage/recovery/repair.h"
+
+#include "base/err.h"
+#include "base/file.h"
+#include "storage/log/log_internal.h"
+#include "storage/log/replica.h"
+#include "storage/segment/batch_reader.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+enum { STEP_BYTES = 1 << 20 };
+
+static int64_t
+min_i64(int64_t a, int64_t b)
+{
+    return a < b ? a : b;
+}
+
+static int64_t
+max_i64(int64_t a, int64_t b)
+{
+    return a > b ? a : b;
+}
+
+int64_t
+log_take_suspect_offset(struct log *log)
+{
+    pthread_mutex_lock(&log->mutex);
+    int64_t offset = log->has_suspect ? log->suspect_offset : -1;
+    log->has_suspect = false;
+    if (offset >= log->high_watermark)
+        offset = -1;
+    pthread_mutex_unlock(&log->mutex);
+    return offset;
+}
+
+/* ---- scrubbing ------------------------------------------------------------------------------- */
+
+/* Opens the file by its name, because a cached descriptor would hide that it has been deleted. */
+static int
+open_step(struct log *log, const struct segment *segment, struct scrub_step *step)
+{
+    struct stat status = {0};
+    char *path = segment_path(log, segment);
+    if (!path)
+        return err_no_memory();
+    step->fd = open(path, O_RDONLY | O_CLOEXEC);
+    bool is_missing = step->fd < 0 && errno == ENOENT && step->is_closed;
+    int rc = is_missing || (step->fd >= 0 && fstat(step->fd, &status) == 0)
+                 ? 0
+                 : err_sys(errno, "cannot open %s", path);
+    free(path);
+    step->end_position = step->is_closed ? segment->end : log->end_position;
+    if (step->end_position < 0)
+        step->end_position = min_i64(status.st_size, SHM_SEGMENT_BYTES_MAX);
+    if (rc < 0)
+        scrub_step_fini(step);
+    return rc;
+}
+
+static int
+begin_locked(struct log *log, int64_t end_offset, struct scrub_step *step)
+{
+    struct shm_tail tail;
+    int rc = log_tail(log, &tail);
+    if (rc < 0)
+        return rc;
+    int64_t offset = max_i64(step->cursor.offset, log->start_offset);
+    end_offset = min_i64(end_offset, log->high_watermark);
+    if (offset >= end_offset)
+        return SCRUB_FINISHED;
+    struct segment *segment = log->segments[segments_find(log, offset)];
+    if (segment->scrub_id == 0)
+        segment->scrub_id = ++log->last_scrub_id;
+    if (step->cursor.segment_id != segment->scrub_id)
+        step->cursor = (struct scrub_cursor){segment->base_offset, segment->scrub_id, 0};
+    step->end_offset = segment_end_offset(log, segment);
+    step->stop_offset = min_i64(end_offset, step->end_offset);
+    if (step->cursor.offset >= step->stop_offset)
+        return SCRUB_FINISHED; /* the first segment starts after the start offset */
+    step->allows_gaps = log_has_gaps(log);
+    step->is_closed = segment != segments_active(log);
+    return open_step(log, segment, step);
+}
+
+int
+log_scrub_begin(
+    struct log *log, const struct scrub_cursor *cursor, int64_t end_offset, struct scrub_step *step)
+{
+    *step = (struct scrub_step){.fd = -1, .cursor = *cursor};
+    pthread_mutex_lock(&log->mutex);
+    int rc = begin_locked(log, end_offset, step);
+    pthread_mutex_unlock(&log->mutex);
+    if (rc == 0)
+        step->epoch = log_epoch_of(log, step->cursor.offset, &step->epoch_end_offset);
+    return rc;
+}
+
+void
+scrub_step_fini(struct scrub_step *step)
+{
+    if (step->fd >= 0)
+        close(step->fd);
+    step->fd = -1;
+}
+
+/*
+ * Advances the cursor past the valid batches. Returns false if it has stopped at damage. No CRC
+ * covers the epoch, which also exposes truncated batches once the next segment has been lost.
+ */
+static bool
+verify_batches(struct scrub_step *step, struct batch_reader *reader)
+{
+    const struct batch_header *batch = &reader->batch;
+    while (step->cursor.offset < step->stop_offset && step->bytes < STEP_BYTES) {
+        if (batch_reader_next(reader) != READER_BATCH ||
+            batch_next_offset(batch) > step->end_offset || batch_reader_crc_ok(reader) != 1)
+            return false;
+        if (batch->base_offset >= step->epoch_end_offset) {
+            step->cursor.offset = batch->base_offset;
+            break;
+        }
+        if (step->epoch >= 0 && batch->leader_epoch != step->epoch)
+            return false;
+        step->bytes += reader->position - step->cursor.position;
+        step->cursor.position = reader->position;
+        step->cursor.offset = batch_next_offset(batch);
+    }
+    return true;
+}
+
+/* After a read error, as for a bad sector, the damage includes the rest of the segment. */
+static void
+measure_damage(struct scrub_step *step, struct batch_reader *reader)
+{
+    const struct offset_bounds range = {step->cursor.offset, step->end_offset};
+    int64_t first_lost;
+    step->damage = (struct log_damage){step->cursor, step->end_offset, step->end_position};
+    batch_reader_seek(reader, step->cursor.position, step->cursor.offset + 1);
+    if (batch_reader_resync(reader, &range, &first_lost) == READER_BATCH) {
+        step->damage.end_offset = reader->batch.base_offset;
+        step->damage.end_position = reader->batch_position;
+    }
+}
+
+int
+scrub_step_run(struct scrub_step *step)
+{
+    struct batch_reader reader;
+    int64_t from = step->cursor.position;
+    int64_t size = step->fd < 0 ? 0 : lseek(step->fd, 0, SEEK_END);
+    int rc = batch_reader_init(&reader, step->fd, from, min_i64(size, step->end_position));
+    if (rc < 0)
+        return rc;
+    reader.allow_gaps = step->allows_gaps;
+    reader.expected_offset = step->cursor.offset;
+    step->has_damage = !verify_batches(step, &reader);
+    if (step->has_damage)
+        measure_damage(step, &reader);
+    batch_reader_fini(&reader);
+    /* Old records must not displace new ones from the page cache. */
+    if (step->is_closed && step->bytes > 0)
+        (void)posix_fadvise(step->fd, from, step->bytes, POSIX_FADV_DONTNEED);
+    return 0;
+}
+
+/* ---- repairing ------------------------------------------------------------------------------- */
+
+/* The batches that are to be written. */
+struct patch {
+    const uint8_t *bytes; /* borrowed */
+    int64_t n;
+    int64_t next_offset;
+    bool has_gap;
+};
+
+/* Takes the valid batches that belong in the damage. Returns 0, LOG_REPAIR_MISFIT or an error. */
+static int
+check_batches(struct log *log, const struct log_damage *damage, size_t n, struct patch *patch)
+{
+    while ((size_t)patch->n < n && patch->next_offset < damage->end_offset) {
+        struct batch_header header;
+        const uint8_t *batch = patch->bytes + patch->n;
+        if (batch_header_read(batch, n - (size_t)patch->n, &header) != BATCH_OK ||
+            !batch_crc_ok(batch, batch_bytes(&header)))
+            break;
+        if (header.base_offset >= damage->end_offset) {
+            patch->has_gap = true;
+            patch->next_offset = damage->end_offset;
+            break;
+        }
+        int64_t epoch_end;
+        int32_t epoch = log_epoch_of(log, header.base_offset, &epoch_end);
+        if (header.base_offset < patch->next_offset ||
+            batch_next_offset(&header) > damage->end_offset ||
+            (epoch >= 0 && header.leader_epoch != epoch))
+            return LOG_REPAIR_MISFIT;
+        patch->has_gap |= header.base_offset > patch->next_offset;
+        patch->next_offset = batch_next_offset(&header);
+        patch->n += (int64_t)batch_bytes(&header);
+    }
+    if (patch->n > 0)
+        return 0;
+    return patch->has_gap ? LOG_REPAIR_MISFIT
+                          : err_set(BUS_ERR_CORRUPT_MESSAGE, "its copy is corrupt too");
+}
+
+/*
+ * Replicas compact at different times, and a mixture of two could bring a deleted key back. With
+ * gaps, only the same number of bytes shows that the batches are the same. Requires log->mutex.
+ */
+static bool
+patch_fits(const struct log *log, const struct segment *segment, const struct log_damage *damage,
+    const struct patch *patch)
+{
+    int64_t end = damage->start.position + patch->n;
+    bool is_last = patch->next_offset == damage->end_offset;
+    if (patch->next_offset - segment->base_offset > INT32_MAX)
+        return false;
+    if (log_has_gaps(log))
+        return is_last && end == damage->end_position;
+    if (patch->has_gap)
+        return false;
+    /* Nothing records the size of a closed segment whose last batches are lost. */
+    if (damage->end_offset == segment->next_offset)
+        return end <= SHM_SEGMENT_BYTES_MAX;
+    return is_last ? end == damage->end_position : end < damage->end_position;
+}
+
+/* Keeps the modification time, which retention may depend on. */
+static int
+write_patch(const struct log *log, const struct segment *segment, bool is_closed, int64_t position,
+    const struct patch *patch)
+{
+    struct stat before = {0};
+    char *path = segment_path(log, segment);
+    if (!path)
+        return err_no_memory();
+    int fd = open(path, O_WRONLY | O_CLOEXEC | (is_closed ? O_CREAT : 0), 0600);
+    int rc = fd < 0 || fstat(fd, &before) < 0 ? err_sys(errno, "cannot open %s", path) : 0;
+    errno = ENOSPC; /* for a short write */
+    if (rc == 0 && pwrite(fd, patch->bytes, (size_t)patch->n, position) != patch->n)
+        rc = err_sys(errno, "cannot write %s", path);
+    if (rc == 0 && is_closed)
+        (void)futimens(fd, (const struct timespec[2]){before.st_atim, before.st_mtim});
+    if (rc == 0 && !log->in_memory && fdatasync(fd) < 0)
+        rc = err_sys(errno, "cannot sync %s", path);
+    if (rc == 0 && !log->in_memory && before.st_size == 0)
+        rc = file_sync_dir(log->dir);
+    if (fd >= 0)
+        close(fd);
+    free(path);
+    return rc;
+}
+
+/* Forgets what was derived from the damaged file. Requires both locks. */
+static void
+update_segment(struct log *log, struct segment *segment, const struct log_damage *rest)
+{
+    int64_t end = rest->start.position;
+    bool is_last = rest->start.offset == rest->end_offset;
+    if (rest->end_offset == segment->next_offset) {
+        if (is_last || (segment->end >= 0 && segment->end < end))
+            segment->end = end;
+        segment->allocated = max_i64(segment->allocated, end);
+        segment->capacity = max_i64(segment->capacity, end);
+    }
+    segment_close_file(log, segment);
+    log_hints_clear(log);
+    if (!is_last)
+        return;
+    /* The indexer has skipped the damage, and so may lack its timestamps. */
+    (void)files_remove_indexes(log->dir, segment->base_offset);
+    index_reset(&segment->index);
+    segment->retry_ns = 0;
+    segment->first_timestamp_known = false;
+    log_wake_maintenance(log);
+}
+
+/* Requires log->maintenance_lock, which keeps the segment in the table and its name unchanged. */
+static int
+apply_patch(struct log *log, struct log_damage *damage, const struct patch *patch)
+{
+    struct shm_tail tail;
+    pthread_mutex_lock(&log->mutex);
+    int rc = log_tail(log, &tail);
+    struct segment *segment =
+        rc == 0 ? log->segments[segments_find(log, damage->start.offset)] : NULL;
+    if (rc == 0 && (segment->scrub_id != damage->start.segment_id ||
+                       damage->end_offset > segment_end_offset(log, segment)))
+        rc = LOG_REPAIR_OBSOLETE;
+    if (rc == 0 && !patch_fits(log, segment, damage, patch))
+        rc = LOG_REPAIR_MISFIT;
+    bool is_closed = segment != segments_active(log);
+    pthread_mutex_unlock(&log->mutex);
+    if (rc == 0)
+        rc = write_patch(log, segment, is_closed, damage->start.position, patch);
+    if (rc != 0)
+        return rc;
+    damage->start.offset = patch->next_offset;
+    damage->start.position += patch->n;
+    pthread_mutex_lock(&log->mutex);
+    update_segment(log, segment, damage);
+    pthread_mutex_unlock(&log->mutex);
+    return damage->start.offset == damage->end_offset ? LOG_REPAIRED : LOG_REPAIR_PARTIAL;
+}
+
+int
+log_repair(struct log *log, struct log_damage *damage, const uint8_t *batches, size_t n)
+{
+    struct patch patch = {.bytes = batches, .next_offset = damage->start.offset};
+    int rc = check_batches(log, damage, n, &patch);
+    if (rc != 0)
+        return rc;
+    if (!log_maintenance_trylock(log))
+        return LOG_REPAIR_BUSY;
+    rc = apply_patch(log, damage, &patch);
+    pthread_mutex_unlock(&log->maintenance_lock);
+    return rc;
+}

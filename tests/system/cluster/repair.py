@@ -1,0 +1,158 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Damaged segments are repaired from other replicas, and no consumer sees the damage (F9)."""
+
+import os
+
+import cluster
+import cluster_load
+import history
+import tap
+
+COUNT = 4000
+PRODUCER = ("acks=all", "enable.idempotence=true", "worker.size=1500", "batch.size=8000")
+SETTINGS = {
+    "offsets.topic.num.partitions": 1,
+    "log.cleaner.backoff.ms": 100,
+    "log.initial.task.delay.ms": 0,
+    "log.scrub.interval.ms": 0,
+}
+
+
+def stored(broker, topic="t"):
+    return cluster_load.stored_batches(broker, topic, 0)
+
+
+def flip(broker, index, at=70, topic="t"):
+    """Flips a bit in byte `at` of a batch. A second call undoes that."""
+    raw = originals[topic][index][1]
+    path, position = places[broker, topic, index] = places.get((broker, topic, index)) or next(
+        (path, path.read_bytes().find(raw))
+        for path in cluster_load.segments(broker, topic, 0)
+        if raw in path.read_bytes()
+    )
+    with open(path, "r+b") as file:
+        byte = os.pread(file.fileno(), 1, position + at)[0]
+        os.pwrite(file.fileno(), bytes([byte ^ 4]), position + at)
+
+
+def wait_repaired(*which):
+    for broker in which:
+        brokers.until(lambda: stored(broker) == originals["t"], f"the repair of {broker}")
+
+
+def fetch(broker, index):
+    """Returns the error code of a Fetch for one batch."""
+    partition = {"Partition": 0, "FetchOffset": originals["t"][index][0], "PartitionMaxBytes": 1}
+    topics = [{"Topic": "t", "Partitions": [{"CurrentLeaderEpoch": -1, **partition}]}]
+    response = cluster_load.call(broker, "Fetch", 11, ReplicaId=-1, SessionEpoch=-1, Topics=topics)
+    return response["Responses"][0]["Partitions"][0]["ErrorCode"]
+
+
+def check_records(broker):
+    history.expect_valid([producer], broker.read_all("t"), min_acked=COUNT)
+
+
+def set_interval(ms):
+    leader.busctl("config", "set", f"log.scrub.interval.ms={ms}")
+
+
+def readers_find_damage():
+    for broker, index in ((first, 5), (leader, 9)):
+        flip(broker, index)
+        # busd trusts a batch that it has just verified until its next maintenance pass.
+        brokers.until(lambda: fetch(broker, index) == 56, "KAFKA_STORAGE_ERROR")
+        wait_repaired(broker)
+    for broker, index in ((first, 15), (leader, 19)):
+        flip(broker, index)
+        check_records(broker)
+        wait_repaired(broker)
+
+
+def scrub_finds_damage():
+    flip(leader, 1, at=7)  # the base offset
+    flip(leader, 30, at=10)  # the length
+    flip(first, 2, at=15)  # the leader epoch
+    flip(first, 31, at=16)  # the magic byte
+    flip(second, 3)
+    flip(second, -1)  # in the active segment
+    set_interval(200)
+    wait_repaired(*brokers)
+    assert all("discarded the replica" not in broker.busd.err() for broker in brokers)
+
+
+def files_are_lost():
+    second.stop()
+    paths = cluster_load.segments(second, "t", 0)
+    os.truncate(paths[0], 100000)
+    second.start()
+    brokers.wait_healthy()
+    wait_repaired(second)
+    cluster_load.segments(first, "t", 0)[1].unlink()
+    wait_repaired(first)
+    for broker in brokers:
+        check_records(broker)
+
+
+def all_copies_are_damaged():
+    with first.paused(), second.paused(), leader.paused():
+        for broker in brokers:
+            flip(broker, 40)
+        damaged = stored(leader)
+    brokers.until(lambda: fetch(leader, 40) == 2, "CORRUPT_MESSAGE")
+    assert "cannot be repaired yet" in leader.busd.err()
+    assert fetch(leader, 39) == fetch(leader, 41) == 0
+    assert all(stored(broker) == damaged for broker in brokers)
+    flip(first, 40)
+    wait_repaired(*brokers)
+
+
+def compacted_replica_is_copied():
+    """An exact fit must come in one response, which this damage exceeds."""
+    set_interval(0)
+    settings = ("-c", "cleanup.policy=compact", "-c", "segment.bytes=4194304")
+    leader.busctl("topic", "create", "c", "-r", 3, *settings)
+    for n in range(5):
+        leader.busctl("produce", "c", "-k", ":", stdin=f"key{n}:" + "v" * 400000 + "\n")
+    victim = brokers.leader("c")
+    originals["c"] = stored(victim, "c")
+    for index in range(4):
+        flip(victim, index, topic="c")
+    set_interval(200)
+    brokers.until(lambda: "discarded the replica" in victim.busd.err(), "a new copy")
+    brokers.until(lambda: stored(victim, "c") == originals["c"], "the end of the copy")
+    brokers.wait_healthy()
+    assert all(stored(broker, "c") == originals["c"] for broker in brokers)
+
+
+def compaction_is_no_damage():
+    settings = ("cleanup.policy=compact", "min.cleanable.dirty.ratio=0.01")
+    leader.busctl("topic", "create", "d", "-r", 3, *(w for s in settings for w in ("-c", s)))
+    for n in range(8):
+        leader.busctl("produce", "d", "-k", ":", stdin=f"key{n % 2}:" + "v" * 400000 + "\n")
+    victim = brokers.others(brokers.leader("d"))[0]
+    checkpoint = victim.partition_dir("d") / "cleaner-checkpoint"
+    brokers.until(lambda: checkpoint.exists() and "clean 6" in checkpoint.read_text(), "compaction")
+    # A pass that finds the last batch has accepted those before it.
+    originals["d"] = stored(victim, "d")
+    flip(victim, -1, topic="d")
+    brokers.until(lambda: "topic d partition 0: offsets 7 to 7" in victim.busd.err(), "a scrub")
+    assert victim.busd.err().count("topic d partition 0: offsets") == 1, victim.busd.tail()
+    assert stored(victim, "d") == originals["d"]
+
+
+with cluster.Cluster(3, settings=SETTINGS) as brokers:
+    brokers.observer().busctl("topic", "create", "t", "-r", 3)
+    leader = brokers.leader("t")
+    first, second = brokers.others(leader)
+    producer = leader.worker("stream", "t", 1, COUNT, *PRODUCER)
+    assert producer.wait() == 0, producer.tail()
+    originals, places = {"t": stored(leader)}, {}
+    wait_repaired(*brokers)
+    tap.run("damage that a reader finds is repaired, and not passed on", readers_find_damage)
+    tap.run("the scrub repairs different batches on all replicas", scrub_finds_damage)
+    tap.run("truncated and deleted segments are restored", files_are_lost)
+    tap.run("without a good copy, only that batch is withheld", all_copies_are_damaged)
+    tap.run("a compacted leader that cannot be repaired is copied", compacted_replica_is_copied)
+    tap.run("a compacted log has no damage, and takes an exact fit", compaction_is_no_damage)
+    tap.case("the brokers shut down cleanly", all(b.stop() == 0 for b in brokers), brokers.logs())
+tap.done()
