@@ -2,7 +2,7 @@
  * The send queue of a connection: frame bytes, the fds that accompany them, and regions of segment
  * files, which go from the file to the socket without being copied.
  */
-#include "api/request/file_region.h"
+#include "api/request/session.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"

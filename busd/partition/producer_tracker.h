@@ -12,6 +12,8 @@
 #ifndef PARTITION_PRODUCER_TRACKER_H
 #define PARTITION_PRODUCER_TRACKER_H
 
+#include <stdint.h>
+
 struct producer_state;
 struct batch_metadata;
 struct clock_source;

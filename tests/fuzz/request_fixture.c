@@ -3,7 +3,6 @@
  */
 #include "fuzz/request_fixture.h"
 
-#include "api/request/file_region.h"
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/err.h"

@@ -2,7 +2,6 @@
  * The life cycle of a dispatched request: parking, waking, and responding in order.
  */
 #include "api/request/request.h"
-#include "api/request/file_region.h"
 #include "api/request/throttle.h"
 #include "base/check.h"
 #include "base/err.h"

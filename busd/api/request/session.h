@@ -9,6 +9,7 @@
 #include "base/trace.h"
 #include "config/endpoint.h"
 #include "security/topic_access.h"
+#include "storage/log/log.h"
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -17,7 +18,6 @@
 
 struct api;
 struct api_attachment;
-struct file_region;
 struct api_request;
 struct api_sasl;
 struct clock_source;
@@ -43,6 +43,12 @@ enum {
     API_PIPELINED_MAX = 32,    /* pipelined requests per session */
     API_MISSING_NAMES_MAX = 8, /* names remembered per session by api/request/missing_log.h */
     API_PRINCIPAL_BYTES = 264, /* "User:", a name of 255 bytes and the NUL */
+};
+
+/** Record batches that are part of a frame but are sent directly from their segment file. */
+struct file_region {
+    size_t at;              /* inserted before this byte of the frame */
+    struct log_slice slice; /* owned; never empty */
 };
 
 /** The response to one request, encoded and ready to send. */
