@@ -56,6 +56,7 @@ include tests/bench/local.mk
 include tests/torture/local.mk
 include tests/lib/local.mk
 include tests/fuzz/local.mk
+include tests/model/local.mk
 include tests/lint/local.mk
 include tests/packages/local.mk
 
