@@ -16,6 +16,8 @@
 #include "directories.h"
 #include "environment.h"
 #include "graceful_stop.h"
+#include "http/server.h"
+#include "http_routes.h"
 #include "membership.h"
 #include "metastore/metastore.h"
 #include "network/server.h"
@@ -72,6 +74,7 @@ struct daemon {
     struct server *server;
     struct unix_listener *unix_listener;
     struct tcp_listener *tcp_listener;
+    struct http_server *http; /* NULL without an http.listener */
     struct loop_timer *api_timer;
     struct loop_signal *on_term, *on_int, *on_hup;
     struct worker *flusher;
@@ -699,6 +702,22 @@ stop_listeners(struct daemon *d)
     close_listeners(d);
 }
 
+static int
+start_http(struct daemon *d)
+{
+    struct http_server_options options = {.loop = d->loop,
+        .api = d->broker.api,
+        .routes = http_routes,
+        .is_system = d->config->flags.system};
+    return http_server_open(&options, &d->http);
+}
+
+static void
+stop_http(struct daemon *d)
+{
+    http_server_close(&d->http);
+}
+
 /* ---- connections to other brokers ------------------------------------------------------------ */
 
 static int
@@ -777,6 +796,7 @@ on_reload(void *context)
         for (struct controller_listener *at = d->controller.listeners; at; at = at->next)
             at->changed(at->context, &delta);
         tcp_listener_reload(d->tcp_listener);
+        http_server_reload(d->http);
     }
     systemd_notify("READY=1");
 }
@@ -827,6 +847,7 @@ static const struct component components[] = {
     {start_api, stop_api},
     {start_consensus, NULL},
     {start_listeners, stop_listeners},
+    {start_http, stop_http},
     {start_peers, stop_admitting},
     {start_cleaner, stop_cleaner},
     {start_idle_scan, stop_idle_scan},

@@ -451,6 +451,17 @@ libbusd_la_SOURCES += \
 	busd/network/unix_listener.h
 
 libbusd_la_SOURCES += \
+	busd/http/connection.c \
+	busd/http/head.c \
+	busd/http/head.h \
+	busd/http/internal.h \
+	busd/http/login.c \
+	busd/http/request.c \
+	busd/http/request.h \
+	busd/http/server.c \
+	busd/http/server.h
+
+libbusd_la_SOURCES += \
 	busd/broker.c \
 	busd/broker.h \
 	busd/daemon.c \
@@ -461,6 +472,8 @@ libbusd_la_SOURCES += \
 	busd/environment.h \
 	busd/graceful_stop.c \
 	busd/graceful_stop.h \
+	busd/http_routes.c \
+	busd/http_routes.h \
 	busd/membership.c \
 	busd/membership.h \
 	busd/sd_notify.c \

@@ -123,6 +123,20 @@ endpoint_parse_list(const char *list, struct endpoint endpoints[LISTENERS_MAX])
     return count;
 }
 
+int
+endpoint_parse_http(const char *text, struct endpoint *endpoint)
+{
+    bool tls = strncasecmp(text, "https://", 8) == 0;
+    const char *address = text + (tls ? 8 : strncasecmp(text, "http://", 7) == 0 ? 7 : 0);
+    if (strchr(address, '/') || endpoint_parse(address, strlen(address), endpoint) < 0)
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "http.listener=%.100s: expected [https://]HOST:PORT, as in 127.0.0.1:9644, [::1]:9644 "
+            "or https://192.0.2.1:9644",
+            text);
+    endpoint->tls = tls;
+    return 0;
+}
+
 bool
 endpoint_is_loopback(const char *host)
 {

@@ -37,6 +37,11 @@ int endpoint_parse(const char *text, size_t n, struct endpoint *endpoint);
  */
 int endpoint_parse_list(const char *list, struct endpoint endpoints[LISTENERS_MAX]);
 
+/**
+ * Parses the value of http.listener, [http://|https://]HOST:PORT. Returns 0 or INVALID_CONFIG.
+ */
+int endpoint_parse_http(const char *text, struct endpoint *endpoint);
+
 /** Returns true if a host is "localhost" or a numeric loopback address. Resolves no name. */
 bool endpoint_is_loopback(const char *host);
 

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/programs.h"
 #include "base/trace.h"
+#include "config/endpoint.h"
 #include "config/settings.h"
 
 #include <inttypes.h>
@@ -70,7 +71,9 @@ settings_check_broker(const struct settings *settings)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "no client can log in on a SASL_PLAINTEXT listener, because PLAIN is offered only over "
             "TLS: use SASL_SSL, or add SCRAM-SHA-256 to sasl.enabled.mechanisms");
-    return 0;
+    struct endpoint endpoint;
+    const char *http = settings_text(settings, BROKER_HTTP_LISTENER);
+    return http[0] ? endpoint_parse_http(http, &endpoint) : 0;
 }
 
 /** Returns a layer that inherits like `current`, and borrows the values of `next`. */

@@ -26,7 +26,6 @@
 #include <unistd.h>
 
 enum {
-    BACKLOG = 128,
     SUBJECT_BYTES_MAX = API_PRINCIPAL_BYTES - sizeof "User:",
     TEXT_BYTES = LISTENERS_MAX * (ADDRESS_TEXT_BYTES + 1),
     TUNNEL_PORT_OFFSET = 10000, /* broker 2 gets port 19094 for an endpoint on port 9092 */
@@ -350,24 +349,6 @@ check_endpoint_security(const struct settings *settings, const struct tcp_endpoi
         endpoint->name);
 }
 
-static int
-open_socket(const struct address *address, bool all)
-{
-    int on = 1, v6only = all ? 0 : 1;
-    int fd = socket(address->any.sa_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
-    if (fd < 0)
-        return -1;
-    setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
-    if (address->any.sa_family == AF_INET6)
-        setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &v6only, sizeof v6only);
-    if (bind(fd, &address->any, address->bytes) == 0 && listen(fd, BACKLOG) == 0)
-        return fd;
-    int why = errno;
-    close(fd);
-    errno = why;
-    return -1;
-}
-
 /**
  * Opens a tunnel port. If possible, its number follows from the endpoint and the broker, so that it
  * is the same after a restart.
@@ -378,9 +359,9 @@ open_tunnel_port(struct tunnel_port *port)
     struct address address = port->endpoint->address;
     int preferred = address_port(&address) + TUNNEL_PORT_OFFSET + port->node;
     address_set_port(&address, (uint16_t)preferred);
-    port->fd = preferred < EPHEMERAL_PORT_MIN ? open_socket(&address, false) : -1;
+    port->fd = preferred < EPHEMERAL_PORT_MIN ? address_listen(&address, false) : -1;
     address_set_port(&address, 0);
-    if (port->fd < 0 && (port->fd = open_socket(&address, false)) < 0)
+    if (port->fd < 0 && (port->fd = address_listen(&address, false)) < 0)
         return err_sys(errno, "cannot open a port that leads to broker %d", port->node);
     int rc = address_local(port->fd, &address);
     if (rc == 0)
@@ -468,18 +449,9 @@ open_default_socket(struct tcp_endpoint *endpoint)
     for (int i = 0; fd < 0 && i < (endpoint == first ? CLUSTER_NODES_MAX : 1); i++) {
         address_set_port(&endpoint->address, endpoint == first ? (uint16_t)(endpoint->spec.port + i)
                                                                : address_port(&first->address));
-        fd = open_socket(&endpoint->address, false);
+        fd = address_listen(&endpoint->address, false);
     }
     return fd;
-}
-
-/** Switches to the IPv4 wildcard address, for machines without IPv6. */
-static void
-use_v4(struct address *address)
-{
-    uint16_t port = address->v6.sin6_port;
-    *address = (struct address){.v4 = {.sin_family = AF_INET, .sin_port = port}};
-    address->bytes = sizeof address->v4;
 }
 
 /** Returns true if the bind failed only because a default endpoint needs IPv6 and there is none. */
@@ -511,11 +483,8 @@ listen_at(struct tcp_endpoint *endpoint)
     struct tcp_listener *listener = endpoint->listener;
     bool all = endpoint->spec.host[0] == '\0';
     bool may_move = listener->is_default && listener->server->tunnels;
-    endpoint->fd = may_move ? open_default_socket(endpoint) : open_socket(&endpoint->address, all);
-    if (endpoint->fd < 0 && all && (errno == EAFNOSUPPORT || errno == EADDRNOTAVAIL)) {
-        use_v4(&endpoint->address);
-        endpoint->fd = open_socket(&endpoint->address, all);
-    }
+    endpoint->fd =
+        may_move ? open_default_socket(endpoint) : address_listen(&endpoint->address, all);
     if (endpoint->fd < 0) {
         warn_bind_failed(endpoint, errno);
         return 0;

@@ -7,6 +7,7 @@ FUZZERS = \
 	tests/fuzz/fuzz_command \
 	tests/fuzz/fuzz_config \
 	tests/fuzz/fuzz_control \
+	tests/fuzz/fuzz_http \
 	tests/fuzz/fuzz_index \
 	tests/fuzz/fuzz_meta \
 	tests/fuzz/fuzz_peer \
@@ -27,6 +28,7 @@ EXTRA_DIST += \
 	tests/fuzz/corpus/command \
 	tests/fuzz/corpus/config \
 	tests/fuzz/corpus/control \
+	tests/fuzz/corpus/http \
 	tests/fuzz/corpus/index \
 	tests/fuzz/corpus/meta \
 	tests/fuzz/corpus/peer \
@@ -61,6 +63,11 @@ tests_fuzz_fuzz_control_CPPFLAGS = $(FUZZ_CPPFLAGS)
 tests_fuzz_fuzz_control_LDFLAGS = $(FUZZ_LINK_FLAGS)
 tests_fuzz_fuzz_control_LDADD = libshm.la librecord.la libbase.la
 tests_fuzz_fuzz_control_SOURCES = tests/fuzz/fuzz_control.c $(FUZZ_DRIVER)
+
+tests_fuzz_fuzz_http_CPPFLAGS = $(FUZZ_CPPFLAGS)
+tests_fuzz_fuzz_http_LDFLAGS = $(FUZZ_LINK_FLAGS)
+tests_fuzz_fuzz_http_LDADD = $(BUSD_LAYERS)
+tests_fuzz_fuzz_http_SOURCES = tests/fuzz/fuzz_http.c $(FUZZ_DRIVER)
 
 tests_fuzz_fuzz_index_CPPFLAGS = $(FUZZ_CPPFLAGS)
 tests_fuzz_fuzz_index_LDFLAGS = $(FUZZ_LINK_FLAGS)

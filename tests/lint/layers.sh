@@ -35,16 +35,18 @@ awk '
         layer_of(15, "busd/api/request")
         layer_of(16, "busd/api/data busd/api/group busd/api/admin busd/api/security")
         layer_of(17, "busd/api")
-        layer_of(18, "busd/network/socket busd/http")
+        layer_of(18, "busd/network/socket")
         layer_of(19, "busd/network")
-        layer_of(20, "busd")
-        layer_of(21, "tools/busctl/output")
-        layer_of(22, "tools/busctl/cli")
-        layer_of(23, "tools/busctl/topic tools/busctl/group tools/busctl/records " \
+        layer_of(20, "busd/http")
+        layer_of(21, "busd/console")
+        layer_of(22, "busd")
+        layer_of(23, "tools/busctl/output")
+        layer_of(24, "tools/busctl/cli")
+        layer_of(25, "tools/busctl/topic tools/busctl/group tools/busctl/records " \
             "tools/busctl/log tools/busctl/security tools/busctl/config tools/busctl/cluster " \
             "tools/busctl/bench")
-        layer_of(24, "tools/busctl/top")
-        layer_of(25, "tools/busctl tools/demo")
+        layer_of(26, "tools/busctl/top")
+        layer_of(27, "tools/busctl tools/demo")
 
         # The files that may include each header of a library.
         allowed["lmdb.h"] = "^busd/metastore/"
@@ -84,8 +86,8 @@ awk '
         quoted = substr($0, RSTART, 1) == "\""
         if (header in allowed && FILENAME !~ allowed[header])
             report("<" header "> is only allowed in " allowed[header])
-        if (header ~ /^nng\// && FILENAME !~ "^busd/(transport|http)/")
-            report("nng is only allowed in busd/transport and busd/http")
+        if (header ~ /^nng\// && FILENAME !~ "^busd/transport/")
+            report("nng is only allowed in busd/transport")
         if (FILENAME ~ pure && header ~ io)
             report("a state machine must not do I/O: " header)
         if (own == "libbus/bus" && quoted)

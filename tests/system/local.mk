@@ -69,6 +69,7 @@ SYSTEM_TESTS = \
 	tests/system/group/subscriptions.py \
 	tests/system/lib/checker_test.py \
 	tests/system/lib/tap_test.py \
+	tests/system/http/server.py \
 	tests/system/network/fairness.py \
 	tests/system/network/pipelining.py \
 	tests/system/network/quotas.py \
@@ -100,6 +101,7 @@ EXTRA_DIST += \
 	tests/system/lib/scram.py \
 	tests/system/lib/small_disk.py \
 	tests/system/lib/tap.py \
+	tests/system/lib/web.py \
 	tests/system/lib/wire_member.py \
 	tests/system/lib/workload.py
 

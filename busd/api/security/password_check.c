@@ -33,8 +33,8 @@ verify_password(struct async_job *job)
 }
 
 int
-password_check_start(
-    struct api_request *r, struct sasl_password **password, struct password_check **check)
+password_check_start(struct api *api, struct task *task, struct sasl_password **password,
+    struct password_check **check)
 {
     struct password_check *l = calloc(1, sizeof *l);
     if (!l) {
@@ -44,7 +44,7 @@ password_check_start(
     l->job = (struct async_job){.run = verify_password, .free = password_check_free};
     l->password = *password;
     *password = NULL;
-    int rc = async_job_start(&l->job, &r->task, r->api->deps.auth_worker);
+    int rc = async_job_start(&l->job, task, api->deps.auth_worker);
     if (rc == 0)
         *check = l;
     else

@@ -8,17 +8,18 @@
 
 #include <stdbool.h>
 
-struct sasl_password;
-struct api_request;
+struct api;
 struct password_check;
+struct sasl_password;
+struct task;
 
 /**
- * Starts verifying a password on the auth worker; the request is woken when that is done. Takes
+ * Starts verifying a password on the auth worker; `task` is woken when that is done. Takes
  * ownership of the credentials, also on failure. Returns 0 and the job in the last argument, or
  * QUEUE_FULL or NO_MEMORY.
  */
-int password_check_start(
-    struct api_request *r, struct sasl_password **password, struct password_check **check);
+int password_check_start(struct api *api, struct task *task, struct sasl_password **password,
+    struct password_check **check);
 
 /** Returns true once the check has completed, with the result of sasl_verify_password() in `*rc`.
  */

@@ -261,7 +261,7 @@ begin_password_check(struct api_request *r)
 {
     struct password_check *check;
     const struct buf nothing = {0};
-    int rc = password_check_start(r, &r->session->sasl->machine.password, &check);
+    int rc = password_check_start(r->api, &r->task, &r->session->sasl->machine.password, &check);
     if (rc < 0)
         return finish_step(r, rc, &nothing);
     r->state = check;

@@ -11,6 +11,9 @@
 #include <netdb.h>
 #include <stdio.h>
 #include <string.h>
+#include <unistd.h>
+
+enum { BACKLOG = 128 };
 
 static void
 set_port(struct address *address, uint16_t port)
@@ -139,4 +142,34 @@ address_peer(int fd, struct address *address)
     if (getsockopt(fd, SOL_SOCKET, SO_PEERNAME, &address->any, &address->bytes) < 0)
         return err_sys(errno, "cannot get the address of a client");
     return 0;
+}
+
+static int
+open_socket(const struct address *address, bool all)
+{
+    int on = 1, v6only = all ? 0 : 1;
+    int fd = socket(address->any.sa_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+    if (fd < 0)
+        return -1;
+    setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
+    if (address->any.sa_family == AF_INET6)
+        setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &v6only, sizeof v6only);
+    if (bind(fd, &address->any, address->bytes) == 0 && listen(fd, BACKLOG) == 0)
+        return fd;
+    int why = errno;
+    close(fd);
+    errno = why;
+    return -1;
+}
+
+int
+address_listen(struct address *address, bool all)
+{
+    int fd = open_socket(address, all);
+    if (fd >= 0 || !all || (errno != EAFNOSUPPORT && errno != EADDRNOTAVAIL))
+        return fd;
+    uint16_t port = address->v6.sin6_port;
+    *address = (struct address){.v4 = {.sin_family = AF_INET, .sin_port = port}};
+    address->bytes = sizeof address->v4;
+    return open_socket(address, all);
 }

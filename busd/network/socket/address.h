@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Socket addresses: resolving, classifying and formatting. Internal to network/.
+ * Socket addresses: resolving, classifying and formatting.
  */
 #ifndef NETWORK_SOCKET_ADDRESS_H
 #define NETWORK_SOCKET_ADDRESS_H
@@ -50,5 +50,12 @@ int address_local(int fd, struct address *address);
 
 /** Reads the remote address of a socket, even if the peer has reset it. Returns 0 or SYSTEM. */
 int address_peer(int fd, struct address *address);
+
+/**
+ * Returns a non-blocking socket that listens on the address, or -1 with errno set. With `all`, the
+ * address is the IPv6 wildcard and also serves IPv4; on a machine without IPv6 it is changed to the
+ * IPv4 wildcard.
+ */
+int address_listen(struct address *address, bool all);
 
 #endif

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The byte stream of a connection: a table of operations that hides whether TLS is in use. Internal
- * to network/.
+ * The byte stream of a connection: a table of operations that hides whether TLS is in use.
  */
 #ifndef NETWORK_SOCKET_STREAM_H
 #define NETWORK_SOCKET_STREAM_H

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Identifies the user at the other end of a local TCP connection, by asking the kernel for the
- * owner of the peer's socket (sock_diag(7)). Internal to network/.
+ * owner of the peer's socket (sock_diag(7)).
  */
 #ifndef NETWORK_SOCKET_TCP_PEER_UID_H
 #define NETWORK_SOCKET_TCP_PEER_UID_H

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * TLS streams. This is the only module of the network layer that uses OpenSSL. Internal to
- * network/.
+ * TLS streams. This is the only module of the network layer that uses OpenSSL.
  *
  * Thread: event loop.
  */

@@ -1,0 +1,38 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The HTTP server at http.listener. It has its own limits on connections, memory and time on the
+ * event loop, so its clients take nothing from producers and consumers.
+ *
+ * Thread: event loop.
+ */
+#ifndef HTTP_SERVER_H
+#define HTTP_SERVER_H
+
+#include <stdbool.h>
+
+struct api;
+struct http_route;
+struct http_server;
+struct loop;
+
+/** The server's dependencies; all are borrowed and must outlive it. */
+struct http_server_options {
+    struct loop *loop;
+    struct api *api;
+    const struct http_route *routes;
+    bool is_system; /* only the groups of the system service need no login */
+};
+
+/**
+ * Starts listening. Sets `*server` to NULL if http.listener is empty, or, with a warning, if the
+ * address cannot be bound. Returns 0, INVALID_CONFIG or a system error. Blocks: to resolve the host
+ * and to read certificates.
+ */
+int http_server_open(const struct http_server_options *options, struct http_server **server);
+
+/** Closes all connections and frees the server. `*server` may be NULL. */
+void http_server_close(struct http_server **server);
+
+/** Reads the certificates again, and logs a failure. `server` may be NULL. Blocks: for the disk. */
+void http_server_reload(struct http_server *server);
+
+#endif

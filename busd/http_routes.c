@@ -1,0 +1,19 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The route table of the HTTP server.
+ */
+#include "http_routes.h"
+
+#include "api/request/authorize.h"
+
+/** Tells the client which principal the ACLs see. */
+static int
+handle_principal(struct http_request *r)
+{
+    buf_printf(&r->body, "%s\n", authorize_principal(r->api, r->session));
+    return HTTP_OK;
+}
+
+const struct http_route http_routes[] = {
+    {.path = "/principal", .handle = handle_principal},
+    {0},
+};

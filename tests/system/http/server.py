@@ -1,0 +1,261 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests the HTTP server: bad requests, its limits, and the principals of its clients."""
+
+import contextlib
+import os
+import pwd
+import signal
+import socket
+import ssl
+
+import certificates
+import harness
+import tap
+import web
+
+SELF = f"User:{pwd.getpwuid(os.geteuid()).pw_name}\n"
+ANNA = "anna", "pass:wörd"
+CONNECTIONS_MAX = 64
+GET = b"GET /principal HTTP/1.1\r\nHost: localhost\r\n"
+
+
+@contextlib.contextmanager
+def running_bus(settings, *arguments, preexec=None):
+    with harness.Bus(settings=settings) as bus:
+        bus.start(*arguments, preexec=preexec)
+        yield bus
+        assert bus.stop() == 0, bus.busd.tail()
+
+
+def add_anna(bus):
+    bus.busctl("user", "add", ANNA[0], stdin=ANNA[1] + "\n")
+
+
+def connect(bus, source="127.0.0.1"):
+    return socket.create_connection(web.address(bus), harness.TIMEOUT_S, (source, 0))
+
+
+def exchange(bus, *parts):
+    """Sends raw bytes, and returns all that busd sends until it closes the connection."""
+    with connect(bus) as client:
+        client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        for part in parts:
+            client.sendall(part)
+        return client.makefile("rb").read().decode()
+
+
+def expect(response, status, words):
+    assert response.status == status and words in response.text, response
+
+
+def open_files(bus):
+    return len(os.listdir(f"/proc/{bus.busd.pid}/fd"))
+
+
+# ---- the protocol -------------------------------------------------------------------------------
+
+
+def serves_requests(bus):
+    with contextlib.closing(web.connect(bus)) as connection:
+        first = connection.sock
+        head = web.request(connection, "/principal", "HEAD")
+        assert (head.body, head.headers["Content-Length"]) == (b"", str(len(SELF)))
+        expect(web.request(connection, "/none%1b[2J"), 404, "no page /none?[2J: try /")
+        expect(web.request(connection, "/principal/"), 404, "no page")
+        response = web.request(connection, "/%70rincipal?a=b&c")
+        assert response.text == SELF and connection.sock is first
+        assert response.headers["X-Content-Type-Options"] == "nosniff"
+        assert "Access-Control-Allow-Origin" not in response.headers
+
+
+def reassembles_requests(bus):
+    requests = (GET + b"\r\n") * 2 + GET + b"Connection: close\r\n\r\n"
+    assert exchange(bus, requests).count(SELF) == 3
+    assert exchange(bus, *(bytes([byte]) for byte in requests)).count(SELF) == 3
+    assert exchange(bus, b"GET /principal HTTP/1.0\n\n").endswith(SELF)
+
+
+def rejects_bad_requests(bus):
+    for request, status, words in (
+        (b"hello\r\n\r\n", 400, "malformed request line"),
+        (b"\n", 400, "malformed request line"),
+        (b"\x16\x03\x01", 400, "not HTTP"),
+        (b"GET /a\rb HTTP/1.1\r\n\r\n", 400, "not HTTP"),
+        (b"GET / HTTP/1.1\r\n\r\n", 400, "requires the header Host"),
+        (b"GET /%0 HTTP/1.0\r\n\r\n", 400, "invalid escape"),
+        (b"GET /?a=%00 HTTP/1.0\r\n\r\n", 400, "invalid escape"),
+        (b"GET http://a/ HTTP/1.0\r\n\r\n", 400, "not a proxy"),
+        (GET + b"Host: other\r\n\r\n", 400, "repeated"),
+        (GET + b"Content-Length : 1\r\n\r\n", 400, "malformed header"),
+        (b"POST / HTTP/1.0\r\n\r\n", 405, "read-only"),
+        (GET + b"Content-Length: 1000000\r\n\r\n" + bytes(1000000), 413, "no request body"),
+        (GET + b"Transfer-Encoding: chunked\r\n\r\n", 413, "no request body"),
+        (b"GET /" + b"a" * 1000000, 414, "URL is longer"),
+        (b"GET /?" + b"a&" * 17 + b" HTTP/1.0\r\n\r\n", 414, "too many query parameters"),
+        (GET + b"a: b\r\n" * 100000, 431, "headers are longer"),
+        (b"PRI * HTTP/2.0\r\n\r\n", 505, "use HTTP/1.1"),
+    ):
+        response = exchange(bus, request)
+        assert response.startswith(f"HTTP/1.1 {status} ") and words in response, response
+        assert response.count("Content-Type") == 1 and "Connection: close" in response, response
+
+
+def limits_connections(bus):
+    """Connections that never complete a request displace only those of the same client."""
+    before, target = open_files(bus), web.address(bus)
+    with contextlib.ExitStack() as stack:
+        other = stack.enter_context(contextlib.closing(web.connect(bus)))
+        is_root = os.geteuid() == 0
+        with harness.as_user(harness.NOBODY) if is_root else contextlib.nullcontext():
+            for number in range(3 * CONNECTIONS_MAX):
+                source = f"127.0.1.{number + 1}", 0
+                client = socket.create_connection(target, harness.TIMEOUT_S, source)
+                stack.enter_context(client).sendall(GET)
+        assert web.get(bus, "/principal").text == SELF
+        assert open_files(bus) <= before + CONNECTIONS_MAX + 1
+        assert not is_root or web.request(other, "/principal").text == SELF
+    bus.busd.wait_for_line("HTTP client .* too many connections")
+    harness.until(lambda: open_files(bus) <= before, "the connections to close")
+
+
+# ---- logins -------------------------------------------------------------------------------------
+
+
+def rejects_foreign_host_names(bus):
+    def get(host, **options):
+        return web.get(bus, "/principal", headers={"Host": host}, **options)
+
+    for host in "localhost:1", "127.0.0.1", "[::1]:1", "broker1", socket.gethostname():
+        assert get(host).text == SELF
+    for host in "example.com", "localhost.example.com:1", "127.0.0.1.example.com", "example.":
+        expect(get(host), 421, "does not know the host name")
+    assert get("example.com", login=ANNA).text == "User:anna\n"
+
+
+def checks_passwords(bus):
+    with contextlib.closing(web.connect(bus)) as connection:
+
+        def get(**options):
+            return web.request(connection, "/principal", **options)
+
+        assert get(login=ANNA).text == "User:anna\n"
+        assert get().text == SELF, "a login lasts for one request"
+        for login in ("anna", "wrong"), ("bert", ANNA[1]):
+            response = get(login=login)
+            expect(response, 401, "invalid user name or password")
+            assert response.headers["WWW-Authenticate"].startswith("Basic ")
+        for value in "Bearer x", "Basic", "Basic !", "Basic YW5uYQ==", "Basic AGFubmE6eA==":
+            expect(get(headers={"Authorization": value}), 401, "scheme Basic")
+        bus.busctl("user", "delete", "anna")
+        expect(get(login=ANNA), 401, "invalid user name or password")
+
+
+def get_as(bus, uid):
+    target = web.address(bus)
+    with harness.as_user(uid):
+        client = socket.create_connection(target, harness.TIMEOUT_S)
+    with contextlib.closing(web.http.client.HTTPConnection(*target)) as connection:
+        connection.sock = client
+        return web.request(connection, "/principal")
+
+
+def personal_daemon():
+    with harness.Bus(settings={**web.LISTENER, "socket.mode": None}) as bus:
+        command = [bus.program("busd"), *bus.command()[1:]]
+        os.chown(bus.directory, harness.NOBODY, harness.NOBODY)
+        bus.busd = bus.spawn(command, "busd", env=bus.environment(), preexec=harness.drop_root)
+        assert get_as(bus, harness.NOBODY).text == "User:nobody\n"
+        expect(get_as(bus, 61001), 401, "uid 61001 may not use this busd")
+        expect(get_as(bus, 0), 401, "root needs a login")
+
+
+def system_service():
+    with harness.Bus(settings={**web.LISTENER, "socket.mode": None}) as bus:
+        groups, config = bus.directory / "group", bus.directory / "busd.conf"
+        groups.write_text("shmbus:x:61010:nobody\n")
+        config.write_text("")
+        bus.start("--system", "--config", config, preexec=harness.bind_mount(groups, "/etc/group"))
+        assert get_as(bus, harness.NOBODY).text == "User:nobody\n"
+        expect(get_as(bus, 1), 401, "add it to the group shmbus")
+
+
+def invalid_listeners():
+    for listener, words in (
+        ("0.0.0.0:0", "set http.anonymous.access"),
+        ("https://127.0.0.1:0", "needs a certificate"),
+        ("SSL://127.0.0.1:0", "expected [https://]HOST:PORT"),
+        ("9644", "expected [https://]HOST:PORT"),
+    ):
+        with harness.Bus(settings={"http.listener": listener}) as bus:
+            done = bus.run(*bus.command())
+            assert done.returncode != 0 and words in done.stderr, done
+
+
+def port_in_use(other):
+    with running_bus({"http.listener": web.url(other)}) as bus:
+        bus.busd.wait_for_line("cannot listen for HTTP on .*in use")
+
+
+def anonymous_from_the_network():
+    with running_bus({"http.listener": ":0", "http.anonymous.access": "describe"}) as bus:
+        assert web.get(bus, "/principal").text == "User:ANONYMOUS\n"
+        expect(web.get(bus, "/principal", login=ANNA), 403, "without TLS")
+        expect(web.get(bus, "/principal", headers={"Host": "example.com"}), 421, "host name")
+
+
+def tls_from_the_network():
+    with certificates.temporary_directory() as directory:
+        settings = {"http.listener": "https://0.0.0.0:0", "ssl.client.auth": "requested"}
+        with running_bus(certificates.Authority(directory).settings(**settings)) as bus:
+            add_anna(bus)
+            tls = ssl.create_default_context(cafile=directory / "ca.pem")
+            expect(web.get(bus, "/principal", tls), 401, "a login is required")
+            assert web.get(bus, "/principal", tls, login=ANNA).text == "User:anna\n"
+            with contextlib.suppress(ConnectionError):
+                assert "200" not in exchange(bus, GET + b"\r\n")
+            bus.busd.wait_for_line("HTTP client .* TLS")
+            tls.load_cert_chain(directory / "anna.pem", directory / "anna.key")
+            assert web.get(bus, "/principal", tls).text == "User:CN=anna,O=there\n"
+
+            def subject():
+                with contextlib.closing(web.connect(bus, tls)) as connection:
+                    return str(connection.sock.getpeercert()["subject"])
+
+            certificates.certificate(directory, "server", "/CN=renewed")
+            bus.busd.signal(signal.SIGHUP)
+            harness.until(lambda: "renewed" in subject(), "the new certificate")
+
+
+def off_by_default():
+    with running_bus({}) as bus:
+        assert "HTTP" not in bus.busd.err()
+
+
+def main():
+    with running_bus(web.LISTENER) as bus:
+        add_anna(bus)
+        tap.run("GET and HEAD on one connection", serves_requests, bus)
+        tap.run("pipelined and fragmented requests", reassembles_requests, bus)
+        tap.run("malformed and huge requests", rejects_bad_requests, bus)
+        tap.run("the limit on connections", limits_connections, bus)
+        tap.run("DNS rebinding", rejects_foreign_host_names, bus)
+        tap.run("passwords", checks_passwords, bus)
+        tap.run("a port that is in use", port_in_use, bus)
+        waiting = connect(bus)  # must not delay the shutdown
+    waiting.close()
+    tap.run("no listener by default", off_by_default)
+    tap.run("invalid listeners", invalid_listeners)
+    tap.run("anonymous clients from the network", anonymous_from_the_network)
+    tap.run("TLS and logins from the network", tls_from_the_network)
+    if is_isolated:
+        tap.run("a personal daemon admits only its user", personal_daemon)
+        tap.run("the system service admits only its groups", system_service)
+    else:
+        tap.skip("other local users", "requires root and namespaces")
+
+
+is_isolated = os.geteuid() == 0 and harness.has_mount_namespaces()
+if is_isolated:
+    harness.private_network()
+main()
+tap.done()
