@@ -97,7 +97,7 @@ def rejects_bad_requests(bus):
     ):
         response = exchange(bus, request)
         assert response.startswith(f"HTTP/1.1 {status} ") and words in response, response
-        assert response.count("Content-Type") == 1 and "Connection: close" in response, response
+        assert response.count("Content-Length") == 1 and "Connection: close" in response, response
 
 
 def limits_connections(bus):
