@@ -10,6 +10,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <inttypes.h>
 #include <limits.h>
 #include <stdio.h>
 #include <string.h>
@@ -58,7 +59,7 @@ struct segment_info {
     int64_t capacity; /* bytes to map */
 };
 
-/* Maps a segment received from busd. Takes ownership of the fd. */
+/* Maps a segment received from busd. Takes ownership of the fd. Thread: also the connection's. */
 static int
 map_segment(struct attachment *attachment, int fd, const struct segment_info *info,
     struct shm_segment **segment)
@@ -80,6 +81,8 @@ map_segment(struct attachment *attachment, int fd, const struct segment_info *in
     int rc = shm_segment_open(fd, (size_t)info->capacity, writable, segment);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
+    if (fd_is_scarce(fd))
+        shm_segment_close_fd(*segment);
     guard_exclude_from_fork((*segment)->bytes);
     (*segment)->seq = info->seq;
     (*segment)->base_offset = info->base_offset;
@@ -116,16 +119,23 @@ segment_request(const struct attachment *attachment, int64_t seq, int64_t offset
         .layout_version = SHM_LAYOUT_VERSION};
 }
 
-/* Runs on the connection's thread. Stores the response for the attachment's owner to map. */
+/*
+ * Runs on the connection's thread. Maps the segment at once, because the owner may not take it for
+ * a long time, and the responses for a thousand partitions would hold as many descriptors.
+ */
 static void
 on_prefetch_response(void *context, int rc, struct conn_response *response)
 {
     struct attachment *attachment = context;
+    struct shm_segment *segment = NULL;
+    if (rc == 0)
+        rc = map_segment_from_response(attachment, response, &segment);
+    conn_response_free(&response);
+    /* Release, both: they pair with the exchanges in take_prefetched(). */
     if (rc < 0)
         atomic_store_explicit(&attachment->prefetch_failed, true, memory_order_release);
     else
-        /* Release: pairs with the exchange in take_prefetched(). */
-        atomic_store_explicit(&attachment->prefetch_response, response, memory_order_release);
+        atomic_store_explicit(&attachment->prefetched, segment, memory_order_release);
 }
 
 static void
@@ -150,21 +160,16 @@ take_prefetched(struct attachment *attachment, struct shm_segment **segment)
     if (!attachment->prefetching)
         return -1;
     /* Acquire: pairs with on_prefetch_response(). */
-    struct conn_response *response =
-        atomic_exchange_explicit(&attachment->prefetch_response, NULL, memory_order_acquire);
-    if (!response) {
-        if (!atomic_exchange_explicit(&attachment->prefetch_failed, false, memory_order_acquire))
-            return -1;
+    *segment = atomic_exchange_explicit(&attachment->prefetched, NULL, memory_order_acquire);
+    if (*segment) {
+        attachment->prefetching = false;
+        return 0;
+    }
+    if (atomic_exchange_explicit(&attachment->prefetch_failed, false, memory_order_acquire)) {
         attachment->prefetching = false;
         attachment->retry_ns = clock_mono_ns() + SEGMENT_WAIT_MS * NS_PER_MS;
-        return -1;
     }
-    attachment->prefetching = false;
-    int rc = map_segment_from_response(attachment, response, segment);
-    conn_response_free(&response);
-    if (rc < 0)
-        attachment->retry_ns = clock_mono_ns() + SEGMENT_WAIT_MS * NS_PER_MS;
-    return rc < 0 ? -1 : 0;
+    return -1;
 }
 
 static void
@@ -173,25 +178,33 @@ cancel_prefetch(struct attachment *attachment)
     if (!attachment->prefetching)
         return;
     conn_cancel(attachment->bus->conn, attachment->prefetch_call);
-    struct conn_response *response =
-        atomic_exchange_explicit(&attachment->prefetch_response, NULL, memory_order_acquire);
-    conn_response_free(&response);
+    struct shm_segment *segment =
+        atomic_exchange_explicit(&attachment->prefetched, NULL, memory_order_acquire);
+    shm_segment_unref(&segment);
     atomic_store_explicit(&attachment->prefetch_failed, false, memory_order_relaxed);
     attachment->prefetching = false;
+}
+
+static int
+call_open_segment(
+    struct attachment *attachment, int64_t seq, int64_t offset, struct conn_response **response)
+{
+    struct open_segment_request request = segment_request(attachment, seq, offset);
+    int64_t deadline_ns = clock_mono_ns() + SEGMENT_WAIT_MS * NS_PER_MS;
+    int rc = conn_call(
+        attachment->bus->conn, API_OPEN_SEGMENT, &request, CONN_RETRY, deadline_ns, response);
+    return err_prefix(
+        rc, "cannot open a segment of %s-%d", attachment->topic, attachment->partition);
 }
 
 static int
 request_segment(struct attachment *attachment, int64_t seq, int64_t offset,
     struct shm_segment **segment, uint32_t *position)
 {
-    struct open_segment_request request = segment_request(attachment, seq, offset);
     struct conn_response *response;
-    int64_t deadline_ns = clock_mono_ns() + SEGMENT_WAIT_MS * NS_PER_MS;
-    int rc = conn_call(
-        attachment->bus->conn, API_OPEN_SEGMENT, &request, CONN_RETRY, deadline_ns, &response);
+    int rc = call_open_segment(attachment, seq, offset, &response);
     if (rc < 0)
-        return err_prefix(
-            rc, "cannot open a segment of %s-%d", attachment->topic, attachment->partition);
+        return rc;
     rc = map_segment_from_response(attachment, response, segment);
     const struct open_segment_response *body = response->message;
     if (rc == 0 && position && body->position >= 0 && body->position <= body->capacity)
@@ -281,6 +294,24 @@ source_open(
     return -BUS_ERR_DAEMON_UNAVAILABLE;
 }
 
+/* Implements shm_source.open_fd. */
+static int
+source_open_fd(void *context, int64_t seq)
+{
+    struct attachment *attachment = context;
+    struct conn_response *response;
+    int rc = call_open_segment(attachment, seq, -1, &response);
+    if (rc < 0)
+        return rc;
+    const struct open_segment_response *body = response->message;
+    rc = conn_partition_error(
+        body->error_code, body->error_message, attachment->topic, attachment->partition);
+    if (rc == 0)
+        rc = conn_response_take_fd(response, 0);
+    conn_response_free(&response);
+    return rc;
+}
+
 static void
 source_kick(void *context)
 {
@@ -296,6 +327,44 @@ make_nonblocking(int fd)
     int flags = fcntl(fd, F_GETFL);
     if (fd >= 0 && flags >= 0)
         fcntl(fd, F_SETFL, flags | O_NONBLOCK);
+}
+
+/*
+ * Makes the attachment a user of the handle's eventfd. busd passes the same one for all partitions
+ * of a connection, so `fd` is needed only if it is the first, or from a newer connection. Takes
+ * ownership of `fd`, which was requested in connection epoch `epoch`.
+ */
+static void
+share_kick_fd(struct attachment *attachment, int fd, uint32_t epoch)
+{
+    struct bus *bus = attachment->bus;
+    make_nonblocking(fd);
+    pthread_mutex_lock(&bus->attachment_refs_lock);
+    if (bus->kick_users == 0) {
+        bus->kick_fd = fd;
+        bus->kick_epoch = epoch;
+        fd = -1;
+    } else if (epoch > bus->kick_epoch && dup3(fd, bus->kick_fd, O_CLOEXEC) >= 0) {
+        bus->kick_epoch = epoch;
+    }
+    bus->kick_users += attachment->kick_fd < 0;
+    attachment->kick_fd = bus->kick_fd;
+    pthread_mutex_unlock(&bus->attachment_refs_lock);
+    fd_close(fd);
+}
+
+static void
+release_kick_fd(struct attachment *attachment)
+{
+    struct bus *bus = attachment->bus;
+    if (attachment->kick_fd < 0)
+        return;
+    pthread_mutex_lock(&bus->attachment_refs_lock);
+    bool was_last = --bus->kick_users == 0;
+    pthread_mutex_unlock(&bus->attachment_refs_lock);
+    if (was_last)
+        fd_close(attachment->kick_fd);
+    attachment->kick_fd = -1;
 }
 
 static int
@@ -333,10 +402,15 @@ unmap_lock_page(struct attachment *attachment)
     attachment->view.ended_generation = attachment->lock_page = NULL;
 }
 
-/* Maps writers.lock, unless a writer has emptied it. Keeps the old page on failure. */
+/*
+ * Maps writers.lock, unless a writer has emptied it. Takes ownership of `fd`. Keeps the old page on
+ * failure.
+ */
 static int
-map_lock_page(struct attachment *attachment)
+map_lock_page(struct attachment *attachment, int fd)
 {
+    close_fd(&attachment->lock_fd);
+    attachment->lock_fd = fd;
     struct stat status;
     void *page = NULL;
     if (fstat(attachment->lock_fd, &status) == 0 && status.st_size > 0) {
@@ -349,6 +423,8 @@ map_lock_page(struct attachment *attachment)
             return rc;
         }
         guard_exclude_from_fork(page); /* the mapping holds the flock too */
+        if (fd_is_scarce(fd))
+            close_fd(&attachment->lock_fd);
     }
     unmap_lock_page(attachment);
     attachment->view.ended_generation = attachment->lock_page = page;
@@ -367,6 +443,7 @@ map_view(struct attachment *attachment, struct conn_response *response)
     struct shm_partition_fds fds = {.control = conn_response_take_fd(response, FD_CONTROL),
         .doorbell = conn_response_take_fd(response, FD_DOORBELL)};
     struct shm_source source = {.open = source_open,
+        .open_fd = source_open_fd,
         .kick = attachment->access == ATTACH_WRITE ? source_kick : NULL,
         .context = attachment};
     int rc = shm_partition_init(&new_view, fds, attachment->access == ATTACH_WRITE,
@@ -458,7 +535,7 @@ update_view(struct attachment *attachment, struct conn_response *response)
 }
 
 static int
-apply_attach_response(struct attachment *attachment, struct conn_response *response)
+apply_attach_response(struct attachment *attachment, struct conn_response *response, uint32_t epoch)
 {
     const struct attach_partition_response *body = response->message;
     int rc = conn_partition_error(
@@ -476,15 +553,10 @@ apply_attach_response(struct attachment *attachment, struct conn_response *respo
         return rc;
     attachment->found_epoch = body->leader_epoch;
     attachment->found_epoch_end = body->epoch_end_offset;
-    if (attachment->access == ATTACH_WRITE) {
-        close_fd(&attachment->kick_fd);
-        attachment->kick_fd = conn_response_take_fd(response, FD_KICK);
-        make_nonblocking(attachment->kick_fd);
-        int old_lock = attachment->lock_fd;
-        attachment->lock_fd = conn_response_take_fd(response, FD_LOCK);
-        close_fd(&old_lock);
-    }
-    rc = attachment->access == ATTACH_WRITE ? map_lock_page(attachment) : 0;
+    if (attachment->access == ATTACH_WRITE)
+        share_kick_fd(attachment, conn_response_take_fd(response, FD_KICK), epoch);
+    if (attachment->access == ATTACH_WRITE && !attachment->only_flushes)
+        rc = map_lock_page(attachment, conn_response_take_fd(response, FD_LOCK));
     return rc < 0 ? rc : update_view(attachment, response);
 }
 
@@ -509,7 +581,7 @@ attach_once(struct attachment *attachment, unsigned flags, int64_t deadline_ns)
         attachment->doorbell_retry_ns = clock_mono_ns() + DOORBELL_RETRY_MS * NS_PER_MS;
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
-    rc = apply_attach_response(attachment, response);
+    rc = apply_attach_response(attachment, response, epoch);
     conn_response_free(&response);
     if (rc >= 0)
         attachment->epoch = epoch;
@@ -554,19 +626,25 @@ attachment_prefetch(struct attachment *attachment)
  * that it has, which at worst costs a request to open the segment again.
  */
 static bool
-is_unlinked(int fd)
+is_unlinked(const struct shm_segment *segment)
 {
     static const char suffix[] = " (deleted)";
     const ssize_t suffix_bytes = sizeof suffix - 1;
-    char link[32], target[PATH_MAX];
-    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    const uintptr_t start = (uintptr_t)segment->bytes, page_mask = (uintptr_t)getpagesize() - 1;
+    char link[64], target[PATH_MAX];
+    if (segment->fd >= 0)
+        snprintf(link, sizeof link, "/proc/self/fd/%d", segment->fd);
+    else
+        snprintf(link, sizeof link, "/proc/self/map_files/%" PRIxPTR "-%" PRIxPTR, start,
+            (start + segment->capacity + page_mask) & ~page_mask);
     ssize_t length = readlink(link, target, sizeof target);
     return length < 0 || (length >= suffix_bytes && memcmp(target + length - suffix_bytes, suffix,
                                                         sizeof suffix - 1) == 0);
 }
 
 bool
-attachment_segment_is_deleted(const struct attachment *attachment, int64_t seq, int fd)
+attachment_segment_is_deleted(
+    const struct attachment *attachment, const struct shm_segment *segment)
 {
     uint32_t state = view_state(attachment);
     if (state == SHM_STATE_DELETED)
@@ -574,9 +652,10 @@ attachment_segment_is_deleted(const struct attachment *attachment, int64_t seq, 
     /* Relaxed: an old value only postpones the release. */
     int64_t active =
         atomic_load_explicit(&attachment->view.control->active_seq, memory_order_relaxed);
-    bool is_tail = state == SHM_STATE_OPEN && seq >= active && !attachment_is_stale(attachment);
+    bool is_tail =
+        state == SHM_STATE_OPEN && segment->seq >= active && !attachment_is_stale(attachment);
     /* While busd is unreachable, the mapped segments are all that the client can use. */
-    return !is_tail && conn_is_connected(attachment->bus->conn) && is_unlinked(fd);
+    return !is_tail && conn_is_connected(attachment->bus->conn) && is_unlinked(segment);
 }
 
 void
@@ -586,16 +665,13 @@ attachment_release_deleted(struct attachment *attachment)
         return;
     for (int i = 0; i < SHM_SLOTS; i++) {
         const struct shm_segment *segment = attachment->view.segments[i];
-        if (segment && attachment_segment_is_deleted(attachment, segment->seq, segment->fd))
+        if (segment && attachment_segment_is_deleted(attachment, segment))
             shm_segment_unref(&attachment->view.segments[i]);
     }
     /* Acquire: pairs with on_prefetch_response(). */
-    const struct conn_response *response =
-        atomic_load_explicit(&attachment->prefetch_response, memory_order_acquire);
-    if (!response || response->fd_count == 0)
-        return;
-    const struct open_segment_response *body = response->message;
-    if (attachment_segment_is_deleted(attachment, body->seq, response->fds[0]))
+    const struct shm_segment *prefetched =
+        atomic_load_explicit(&attachment->prefetched, memory_order_acquire);
+    if (prefetched && attachment_segment_is_deleted(attachment, prefetched))
         cancel_prefetch(attachment);
 }
 
@@ -607,7 +683,7 @@ attachment_fini(struct attachment *attachment)
         shm_partition_fini(&attachment->view);
     attachment->mapped = false;
     unmap_lock_page(attachment);
-    close_fd(&attachment->kick_fd);
+    release_kick_fd(attachment);
     close_fd(&attachment->lock_fd);
     unregister_topic(attachment);
 }

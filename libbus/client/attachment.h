@@ -43,8 +43,9 @@ struct attachment {
     struct uuid view_topic_id;             /* the topic that `view` and `generation` belong to */
     bool registered;                       /* topic_id is valid and an attachment_ref is held */
     struct shm_partition view;
-    int kick_fd;     /* eventfd for requesting preallocation; -1 if none */
-    int lock_fd;     /* its flock shows busd that a writer is alive; -1 if none */
+    bool only_flushes; /* the owner never appends, so it needs no writers.lock */
+    int kick_fd;       /* bus->kick_fd, for requesting preallocation; -1 if none */
+    int lock_fd; /* its flock shows busd that a writer is alive; -1 if only lock_page holds it */
     void *lock_page; /* the mapping of lock_fd, for view.ended_generation; NULL if none */
     _Atomic bool lock_page_lost;            /* set by the guard; the word then reads as zero */
     uint64_t control_device, control_inode; /* the object that `view` maps */
@@ -52,8 +53,8 @@ struct attachment {
     int64_t doorbell_retry_ns; /* do not reattach for a lost doorbell before this time */
     bool prefetching;          /* an OpenSegment request is in flight */
     uint64_t prefetch_call;
-    _Atomic(struct conn_response *) prefetch_response; /* set by the connection's thread */
-    _Atomic bool prefetch_failed;                      /* set instead if the request failed */
+    _Atomic(struct shm_segment *) prefetched; /* set by the connection's thread */
+    _Atomic bool prefetch_failed;             /* set instead if the request failed */
 };
 
 /** Initializes an attachment without attaching. `topic` is borrowed. */
@@ -102,11 +103,12 @@ attachment_is_fenced(const struct attachment *attachment)
 void attachment_prefetch(struct attachment *attachment);
 
 /**
- * Returns true if retention, compaction or the deletion of the topic has removed segment `seq`,
- * which is open as `fd`. Makes no system call for the active and the spare segment of a live log.
+ * Returns true if retention, compaction or the deletion of the topic has removed a segment.
+ * Makes no system call for the active and the spare segment of a live log.
  * The view must be mapped. Blocks: no.
  */
-bool attachment_segment_is_deleted(const struct attachment *attachment, int64_t seq, int fd);
+bool attachment_segment_is_deleted(
+    const struct attachment *attachment, const struct shm_segment *segment);
 
 /**
  * Drops the attachment's references to deleted segments, so that their space can be freed. A cursor

@@ -30,6 +30,10 @@ struct bus {
     struct router *router; /* owned; see client/router.h */
     pthread_mutex_t attachment_refs_lock;
     struct attachment_ref *attachment_refs; /* hash table */
+    /* The eventfd of the connection, which all direct writers share. Under the same lock. */
+    int kick_fd; /* valid while it has users, and keeps its number meanwhile */
+    int kick_users;
+    uint32_t kick_epoch; /* the connection epoch that it is from */
 
     /* See local_broker.h. The lock is taken only to change the fields. */
     pthread_mutex_t broker_page_lock;

@@ -614,7 +614,7 @@ reader_release_deleted(struct partition_reader *reader, bool has_live_records)
     const struct shm_segment *segment = reader->cursor.segment;
     attachment_release_deleted(&reader->attachment);
     if (has_live_records || !segment ||
-        !attachment_segment_is_deleted(&reader->attachment, segment->seq, segment->fd))
+        !attachment_segment_is_deleted(&reader->attachment, segment))
         return;
     /* Not reader_set_position(): this may be the watcher thread, and the application's thread reads
      * the position without the lock. */

@@ -10,6 +10,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include <sys/eventfd.h>
+#include <sys/resource.h>
 #include <unistd.h>
 
 enum {
@@ -144,6 +145,14 @@ fd_close(int fd)
         adopted[fd / 64] &= ~bit_of(fd);
     close(fd);
     unlock_fds();
+}
+
+/* The kernel allocates the lowest free number, so all descriptors below `fd` were in use. */
+bool
+fd_is_scarce(int fd)
+{
+    struct rlimit limit;
+    return getrlimit(RLIMIT_NOFILE, &limit) == 0 && (rlim_t)fd >= limit.rlim_cur / 2;
 }
 
 void

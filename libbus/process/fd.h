@@ -11,6 +11,8 @@
 #ifndef PROCESS_FD_H
 #define PROCESS_FD_H
 
+#include <stdbool.h>
+
 /**
  * Begins a section in which descriptors are created or received. Until fd_end(), placeholders
  * occupy the closed ones of descriptors 0 to 2, fork() waits, and the thread cannot be cancelled.
@@ -33,6 +35,12 @@ int fd_eventfd(void);
 
 /** Closes a descriptor, whether or not it was adopted. Does nothing for -1. */
 void fd_close(int fd);
+
+/**
+ * Returns true if the process had used half of RLIMIT_NOFILE when it got `fd`. The caller should
+ * then close it if it can do without, and leave the other half to the program. Thread: any.
+ */
+bool fd_is_scarce(int fd);
 
 /**
  * Permanently occupies the closed ones of descriptors 0 to 2. Reading from 0 and writing to 1 or 2

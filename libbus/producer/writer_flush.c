@@ -28,6 +28,7 @@ attach_for_flush(struct partition_writer *writer, unsigned flags, int64_t deadli
 {
     struct attachment *flusher = &writer->flush_attachment;
     struct bus *bus = writer->topic->producer->bus;
+    flusher->only_flushes = true;
     if (flusher->access == ATTACH_WRITE) {
         int rc = attachment_attach(flusher, flags, deadline_ns);
         if (rc != ATTACH_VIA_BROKER && rc != -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
@@ -121,7 +122,7 @@ same_pages(const struct attachment *a, const struct attachment *b)
 
 /*
  * Gives the flush view the segments that the writer has mapped, so that a flush does not need busd.
- * Both locks held.
+ * They replace its own mappings of the same segments. Both locks held.
  */
 static void
 copy_segment_refs(struct partition_writer *writer)
@@ -131,8 +132,8 @@ copy_segment_refs(struct partition_writer *writer)
     if (!same_pages(&writer->attachment, &writer->flush_attachment))
         return;
     for (int i = 0; i < SHM_SLOTS; i++)
-        if (from->segments[i] &&
-            (!to->segments[i] || to->segments[i]->seq < from->segments[i]->seq))
+        if (from->segments[i] && from->segments[i] != to->segments[i] &&
+            (!to->segments[i] || to->segments[i]->seq <= from->segments[i]->seq))
             shm_partition_add(to, shm_segment_ref(from->segments[i]));
     shm_partition_release_segments(to, INT64_MAX);
 }

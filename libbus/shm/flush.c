@@ -6,6 +6,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "process/fd.h"
 #include "shm/append.h"
 #include "shm/lock.h"
 #include "shm/wait.h"
@@ -14,6 +15,7 @@
 #include <limits.h>
 #include <linux/futex.h>
 #include <sched.h>
+#include <sys/mman.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
@@ -99,6 +101,26 @@ active_segment_seq(const struct shm_partition *view)
     return atomic_load_explicit(&view->control->active_seq, memory_order_acquire);
 }
 
+/* Syncs a segment, and before it the file system if `with_file_system` is set. */
+static int
+sync_segment(struct shm_partition *view, const struct shm_segment *segment, bool with_file_system)
+{
+    int fd = segment->fd;
+    if (fd < 0 && !with_file_system) {
+        /* This is fdatasync() on the mapped file, unless the guard has replaced the mapping. */
+        if (msync(segment->bytes, segment->capacity, MS_SYNC) < 0)
+            return sync_failed(view);
+        if (!segment->corrupt)
+            return 0;
+    }
+    if (fd < 0 && (fd = view->source.open_fd(view->source.context, segment->seq)) < 0)
+        return fd;
+    int rc = (with_file_system && syncfs(fd) < 0) || fdatasync(fd) < 0 ? sync_failed(view) : 0;
+    if (fd != segment->fd)
+        fd_close(fd);
+    return rc;
+}
+
 /*
  * Syncs the segments from the durable offset to the tail, oldest first. If more segments are
  * unflushed than there are slots, only busd knows the oldest ones. In that case, syncs the whole
@@ -112,13 +134,13 @@ sync_segments(struct shm_partition *view, int64_t durable, const struct shm_tail
          seq++) {
         struct shm_segment *segment;
         int rc = shm_partition_segment(view, seq, &segment);
+        if (rc == 0)
+            rc = sync_segment(view, segment, !complete);
         /* Retention has already deleted the segment, so it needs no flush. */
         if (rc == -BUS_ERR_RESOURCE_NOT_FOUND && seq < active_segment_seq(view))
             continue;
         if (rc < 0)
             return rc;
-        if ((!complete && syncfs(segment->fd) < 0) || fdatasync(segment->fd) < 0)
-            return sync_failed(view);
         complete = true;
     }
     return 0;

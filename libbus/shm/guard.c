@@ -22,8 +22,9 @@ struct region {
     _Atomic uintptr_t start;
     _Atomic size_t bytes;
     _Atomic bool *_Atomic corrupt;
-    bool parent_only; /* see guard_exclude_from_fork(); the handler does not read it */
-    long fork_users;  /* see guard_keep_in_fork(); the handler does not read it */
+    bool parent_only;    /* see guard_exclude_from_fork(); the handler does not read it */
+    long fork_users;     /* see guard_keep_in_fork(); the handler does not read it */
+    struct region *next; /* in its bucket or in the free list; the handler does not read it */
 };
 
 /* A snapshot of a region. */
@@ -33,11 +34,18 @@ struct mapping {
     _Atomic bool *corrupt;
 };
 
-enum { CHUNK_REGIONS = 256, CHUNKS_MAX = GUARD_REGIONS_MAX / CHUNK_REGIONS };
+enum {
+    CHUNK_REGIONS = 256,
+    CHUNKS_MAX = GUARD_REGIONS_MAX / CHUNK_REGIONS,
+    BUCKET_BITS = 12,
+};
 
 static struct region first_chunk[CHUNK_REGIONS];
 static struct region *_Atomic chunks[CHUNKS_MAX] = {first_chunk};
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
+static struct region *buckets[1 << BUCKET_BITS]; /* the regions in use, by the hash of `start` */
+static struct region *free_regions;              /* those that were in use before */
+static int regions_used;                         /* the regions after these have never been used */
 static struct sigaction previous;
 static atomic_flag previous_has_run = ATOMIC_FLAG_INIT;
 static bool installed;
@@ -61,7 +69,7 @@ static struct region *
 region_at(uintptr_t address, struct mapping *mapping)
 {
     for (int c = 0; c < CHUNKS_MAX; c++) {
-        /* Acquire: pairs with find_free_region(). */
+        /* Acquire: pairs with take_free_region(). */
         struct region *chunk = atomic_load_explicit(&chunks[c], memory_order_acquire);
         if (!chunk)
             return NULL;
@@ -117,6 +125,33 @@ on_sigbus(int number, siginfo_t *info, void *context)
     errno = saved_errno;
 }
 
+static struct region **
+bucket_of(uintptr_t start)
+{
+    /* Fibonacci hashing, because segments are a power of two apart. */
+    return &buckets[((uint64_t)start >> 12) * UINT64_C(0x9e3779b97f4a7c15) >> (64 - BUCKET_BITS)];
+}
+
+/* Returns the link to the region that begins at `start`, or to NULL. Requires the mutex. */
+static struct region **
+find_link(const void *start)
+{
+    struct region **link = bucket_of((uintptr_t)start);
+    while (*link && atomic_load_explicit(&(*link)->start, memory_order_relaxed) != (uintptr_t)start)
+        link = &(*link)->next;
+    return link;
+}
+
+static void
+free_region(struct region **link)
+{
+    struct region *region = *link;
+    atomic_store_explicit(&region->start, 0, memory_order_relaxed);
+    *link = region->next;
+    region->next = free_regions;
+    free_regions = region;
+}
+
 static void
 lock_regions(void)
 {
@@ -133,11 +168,13 @@ unlock_regions(void)
 static void
 prune_in_child(void)
 {
-    for (int c = 0; c < CHUNKS_MAX; c++) {
-        struct region *chunk = atomic_load_explicit(&chunks[c], memory_order_relaxed);
-        for (int i = 0; chunk && i < CHUNK_REGIONS; i++)
-            if (chunk[i].parent_only)
-                atomic_store_explicit(&chunk[i].start, 0, memory_order_relaxed);
+    for (int i = 0; regions_used > 0 && i < 1 << BUCKET_BITS; i++) {
+        for (struct region **link = &buckets[i]; *link;) {
+            if ((*link)->parent_only)
+                free_region(link);
+            else
+                link = &(*link)->next;
+        }
     }
     unlock_regions();
 }
@@ -164,24 +201,26 @@ install_handler(void)
 }
 
 static struct region *
-find_free_region(void)
+take_free_region(void)
 {
-    for (int c = 0; c < CHUNKS_MAX; c++) {
-        struct region *chunk = atomic_load_explicit(&chunks[c], memory_order_relaxed);
-        if (!chunk) {
-            void *memory = mmap(NULL, CHUNK_REGIONS * sizeof *chunk, PROT_READ | PROT_WRITE,
-                MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
-            if (memory == MAP_FAILED)
-                return NULL;
-            chunk = memory;
-            /* Release: pairs with region_at(), so that the handler sees zeroed regions. */
-            atomic_store_explicit(&chunks[c], chunk, memory_order_release);
-        }
-        for (int i = 0; i < CHUNK_REGIONS; i++)
-            if (atomic_load_explicit(&chunk[i].start, memory_order_relaxed) == 0)
-                return &chunk[i];
+    struct region *region = free_regions;
+    if (region) {
+        free_regions = region->next;
+        return region;
     }
-    return NULL;
+    if (regions_used == GUARD_REGIONS_MAX)
+        return NULL;
+    struct region *_Atomic *slot = &chunks[regions_used / CHUNK_REGIONS];
+    struct region *chunk = atomic_load_explicit(slot, memory_order_relaxed);
+    if (!chunk) {
+        chunk = mmap(NULL, CHUNK_REGIONS * sizeof *chunk, PROT_READ | PROT_WRITE,
+            MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+        if (chunk == MAP_FAILED)
+            return NULL;
+        /* Release: pairs with region_at(), so that the handler sees zeroed regions. */
+        atomic_store_explicit(slot, chunk, memory_order_release);
+    }
+    return &chunk[regions_used++ % CHUNK_REGIONS];
 }
 
 int
@@ -190,8 +229,11 @@ guard_add(void *start, size_t bytes, _Atomic bool *corrupt)
     pthread_mutex_lock(&mutex);
     if (!installed)
         install_handler();
-    struct region *region = find_free_region();
+    struct region *region = take_free_region();
     if (region) {
+        struct region **bucket = bucket_of((uintptr_t)start);
+        region->next = *bucket;
+        *bucket = region;
         region->parent_only = false;
         region->fork_users = 0;
         /* Release, all three: pairs with region_read(). */
@@ -201,8 +243,8 @@ guard_add(void *start, size_t bytes, _Atomic bool *corrupt)
     }
     pthread_mutex_unlock(&mutex);
     if (!region)
-        return err_set(BUS_ERR_LIMIT_REACHED, "more than %d shared mappings in one process",
-            GUARD_REGIONS_MAX);
+        return err_set(BUS_ERR_LIMIT_REACHED, "too many shared mappings in one process: use fewer "
+                                              "partitions, or raise vm.max_map_count");
     return 0;
 }
 
@@ -210,10 +252,11 @@ void
 guard_exclude_from_fork(void *start)
 {
     pthread_mutex_lock(&mutex);
-    struct mapping mapping;
-    struct region *region = region_at((uintptr_t)start, &mapping);
-    if (region)
-        region->parent_only = madvise(start, mapping.bytes, MADV_DONTFORK) == 0;
+    struct region *region = *find_link(start);
+    if (region) {
+        size_t bytes = atomic_load_explicit(&region->bytes, memory_order_relaxed);
+        region->parent_only = madvise(start, bytes, MADV_DONTFORK) == 0;
+    }
     pthread_mutex_unlock(&mutex);
 }
 
@@ -221,13 +264,13 @@ void
 guard_keep_in_fork(void *start, int change)
 {
     pthread_mutex_lock(&mutex);
-    struct mapping mapping;
-    struct region *region = region_at((uintptr_t)start, &mapping);
+    struct region *region = *find_link(start);
     if (region) {
         region->fork_users += change;
+        size_t bytes = atomic_load_explicit(&region->bytes, memory_order_relaxed);
         bool parent_only = region->fork_users == 0;
         if (parent_only != region->parent_only &&
-            madvise(start, mapping.bytes, parent_only ? MADV_DONTFORK : MADV_DOFORK) == 0)
+            madvise(start, bytes, parent_only ? MADV_DONTFORK : MADV_DOFORK) == 0)
             region->parent_only = parent_only;
     }
     pthread_mutex_unlock(&mutex);
@@ -237,9 +280,8 @@ void
 guard_remove(void *start)
 {
     pthread_mutex_lock(&mutex);
-    struct mapping mapping;
-    struct region *region = region_at((uintptr_t)start, &mapping);
-    if (region)
-        atomic_store_explicit(&region->start, 0, memory_order_relaxed);
+    struct region **link = find_link(start);
+    if (*link)
+        free_region(link);
     pthread_mutex_unlock(&mutex);
 }

@@ -15,7 +15,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-enum { GUARD_REGIONS_MAX = 65536 };
+enum { GUARD_REGIONS_MAX = 1 << 20 };
 
 /**
  * Registers a mapping. `corrupt` is set if one of its pages is found missing, and must remain valid

@@ -21,6 +21,9 @@
 struct shm_source {
     int (*open)(void *context, int64_t seq, int64_t offset, struct shm_segment **segment,
         uint32_t *position);
+    /* Returns a descriptor of segment `seq`, for fd_close(), or fails like `open`. May be NULL if
+     * every segment keeps its own descriptor. */
+    int (*open_fd)(void *context, int64_t seq);
     void (*kick)(void *context); /* requests preallocation; never blocks; may be NULL */
     void *context;
 };

@@ -86,6 +86,14 @@ shm_segment_open(int fd, size_t capacity, bool writable, struct shm_segment **se
     return 0;
 }
 
+void
+shm_segment_close_fd(struct shm_segment *segment)
+{
+    fd_close(segment->fd);
+    segment->fd = -1;
+    segment->can_pwrite = false;
+}
+
 struct shm_segment *
 shm_segment_ref(struct shm_segment *segment)
 {

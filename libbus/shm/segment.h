@@ -22,7 +22,7 @@ struct shm_segment {
     size_t flush_position;  /* where this writer appended when it last saw a new flush */
     uint32_t flush_seq;     /* the number of that flush */
     bool fast;              /* the segment grew quickly before that flush; see is_trickle() */
-    int fd;                 /* owned */
+    int fd;                 /* owned; -1 after shm_segment_close_fd() */
     _Atomic int references; /* held by views and cursors in any thread of this process */
     bool writable;
     bool can_pwrite;      /* pwrite() is allowed: RLIMIT_FSIZE covers the capacity */
@@ -40,6 +40,9 @@ int shm_segment_open(int fd, size_t capacity, bool writable, struct shm_segment 
  * Thread: any.
  */
 void shm_segment_unref(struct shm_segment **segment);
+
+/** Closes the descriptor and keeps the mapping. No other thread may use the segment yet. */
+void shm_segment_close_fd(struct shm_segment *segment);
 
 /** Adds a reference and returns the segment. Thread: any that holds a reference. */
 struct shm_segment *shm_segment_ref(struct shm_segment *segment);

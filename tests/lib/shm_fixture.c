@@ -174,6 +174,6 @@ shm_fixture_view(struct shm_fixture *fixture, bool writable, struct shm_partitio
             close(fds.doorbell);
         return err_set(BUS_ERR_SYSTEM, "cannot open the fixture's shared-memory objects");
     }
-    struct shm_source source = {source_open, source_kick, fixture};
+    struct shm_source source = {.open = source_open, .kick = source_kick, .context = fixture};
     return shm_partition_init(view, fds, writable, NULL, -1, source);
 }
