@@ -325,8 +325,6 @@ libbusd_la_SOURCES += \
 	busd/api/request/authorize.h \
 	busd/api/request/checks.c \
 	busd/api/request/checks.h \
-	busd/api/request/duplicates.c \
-	busd/api/request/duplicates.h \
 	busd/api/request/handlers.h \
 	busd/api/request/metadata_topic.c \
 	busd/api/request/metadata_topic.h \

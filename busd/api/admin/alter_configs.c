@@ -5,7 +5,6 @@
 #include "api/admin/config_resource.h"
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
-#include "api/request/duplicates.h"
 #include "api/request/handlers.h"
 #include "api/request/proposal_iter.h"
 #include "base/err.h"

@@ -2,7 +2,6 @@
  * DeleteTopics and CreatePartitions.
  */
 #include "api/request/checks.h"
-#include "api/request/duplicates.h"
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
 #include "api/request/proposal_iter.h"

@@ -4,7 +4,6 @@
 #include "api/admin/create_topics.h"
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
-#include "api/request/duplicates.h"
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
 #include "api/request/proposal_iter.h"

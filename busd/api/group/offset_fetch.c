@@ -3,7 +3,7 @@
  * versions, which request a single group.
  */
 #include "api/group/group_authorize.h"
-#include "api/request/duplicates.h"
+#include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "coordinator/group/coordinator.h"
 #include "protocol/messages.h"

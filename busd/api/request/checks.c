@@ -14,10 +14,12 @@
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "protocol/apis.h"
+#include "protocol/arena.h"
 #include "replication/replica.h"
 #include "replication/replication.h"
 #include "security/topic_access.h"
 
+#include <stdlib.h>
 #include <string.h>
 
 enum {
@@ -363,4 +365,45 @@ check_leader_epoch(
     return err_set(epoch < current ? BUS_ERR_FENCED_LEADER_EPOCH : BUS_ERR_UNKNOWN_LEADER_EPOCH,
         "topic %s partition %d is at leader epoch %d, but the request has epoch %d", topic->name,
         partition, current, epoch);
+}
+
+int
+duplicates_init(struct duplicates *duplicates, struct arena *arena, size_t max)
+{
+    *duplicates = (struct duplicates){.sorted = arena_array(arena, max, sizeof(const char *))};
+    return duplicates->sorted ? 0 : -BUS_ERR_NO_MEMORY;
+}
+
+void
+duplicates_add(struct duplicates *duplicates, const char *name)
+{
+    if (name)
+        duplicates->sorted[duplicates->count++] = name;
+}
+
+static int
+compare_names(const void *a, const void *b)
+{
+    return strcmp(*(const char *const *)a, *(const char *const *)b);
+}
+
+void
+duplicates_sort(struct duplicates *duplicates)
+{
+    if (duplicates->count > 1)
+        qsort(duplicates->sorted, duplicates->count, sizeof duplicates->sorted[0], compare_names);
+}
+
+bool
+duplicates_contain(const struct duplicates *duplicates, const char *name)
+{
+    if (!name || duplicates->count < 2)
+        return false;
+    const char **at = bsearch(
+        &name, duplicates->sorted, duplicates->count, sizeof duplicates->sorted[0], compare_names);
+    if (!at)
+        return false;
+    bool before = at > duplicates->sorted && strcmp(at[-1], name) == 0;
+    bool after = at + 1 < duplicates->sorted + duplicates->count && strcmp(at[1], name) == 0;
+    return before || after;
 }

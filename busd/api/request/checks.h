@@ -8,6 +8,7 @@
 #include "security/acl.h"
 
 struct api_request;
+struct arena;
 struct node_info;
 struct setting_change;
 struct topic_access;
@@ -139,5 +140,26 @@ int check_partition_count(const struct api_request *r, size_t partitions);
  */
 int check_leader_epoch(
     const struct api_request *r, const struct topic_image *topic, int32_t partition, int32_t epoch);
+
+/**
+ * The names in a request, for finding those that occur more than once, which Kafka rejects. They
+ * are sorted, because a request can be too long to compare all pairs.
+ */
+struct duplicates {
+    const char **sorted; /* allocated from the arena */
+    size_t count;
+};
+
+/** Allocates space for `max` names. Returns 0 or NO_MEMORY. */
+int duplicates_init(struct duplicates *duplicates, struct arena *arena, size_t max);
+
+/** Adds a name, which is borrowed. Ignores NULL. */
+void duplicates_add(struct duplicates *duplicates, const char *name);
+
+/** Sorts the names; call it after the last duplicates_add(). */
+void duplicates_sort(struct duplicates *duplicates);
+
+/** Returns true if `name` was added more than once. */
+bool duplicates_contain(const struct duplicates *duplicates, const char *name);
 
 #endif
