@@ -28,7 +28,7 @@ cpu_prefetch_write(const void *address)
     /* The builtin emits this instruction only if the compiler's target is known to have it. */
     __asm__ volatile("prefetchw %0" : : "m"(*(const char *)address));
 #else
-    __builtin_prefetch(at, 1);
+    __builtin_prefetch(address, 1);
 #endif
 }
 
