@@ -136,7 +136,8 @@ int bus_assign(
 
 /**
  * Reads up to `max_records` records (1 to 100000) into `records`. Each call returns records from
- * one batch of one partition, and partitions are served round-robin. If no records are available,
+ * one partition, and partitions are served round-robin. It may return fewer records than are
+ * available, even if `records` has space for more. If no records are available,
  * waits up to `timeout_ms`, first spinning (adaptively, up to `spin.us`) and then sleeping. Returns
  * the number of records, or 0 on timeout.
  *

@@ -376,8 +376,17 @@ consume_wakeup(struct bus_consumer *consumer, bool wait, int rc)
     return rc;
 }
 
-int
-bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
+/* Returns true if a poll has only to read. A pending notification must be acknowledged. */
+static inline bool
+has_no_group_work(const struct bus_consumer *consumer)
+{
+    return !consumer->membership && !consumer->auto_commit && !consumer->commits.first &&
+           !consumer->whole_topics && !consumer_is_notified(consumer);
+}
+
+static __attribute__((noinline)) int
+poll_in_full(
+    struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
 {
     if (fork_is_inherited(consumer->fork_depth))
         return fork_error();
@@ -390,9 +399,7 @@ bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max_reco
     bool wait = timeout_ms != 0;
     int64_t deadline_ns = poll_deadline_ns(timeout_ms);
     struct membership *membership = consumer->membership;
-    /* A pending notification takes the slow path too, so that it is acknowledged. */
-    if (!membership && !consumer->auto_commit && !consumer->commits.first &&
-        !consumer->whole_topics && !consumer_is_notified(consumer))
+    if (has_no_group_work(consumer))
         return consume_wakeup(
             consumer, wait, poll_readers(consumer, records, max_records, wait, deadline_ns));
     if (membership)
@@ -401,6 +408,26 @@ bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max_reco
     if (membership)
         membership_poll_end(membership);
     return consume_wakeup(consumer, wait, rc);
+}
+
+int
+bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
+{
+    /* A consumer of one partition tries the shortest path first, except when periodic work is due.
+     * With more partitions, the cache misses cost more than the full path. */
+    if (!fork_is_inherited(consumer->fork_depth) && consumer->count == 1 &&
+        (unsigned)max_records - 1 < CONSUMER_RECORDS_MAX &&
+        max_records <= consumer->settings.max_poll_records && has_no_group_work(consumer) &&
+        !consumer->has_watcher && !consumer->fetcher.is_active && !consumer->readers[0]->paused &&
+        (consumer->polls + 1) % POLLS_PER_RELEASE != 0) {
+        int count = reader_read_simple(consumer->readers[0], consumer, records, max_records);
+        if (count > 0) {
+            consumer->last_read = consumer->readers[0];
+            consumer->polls++;
+            return count;
+        }
+    }
+    return poll_in_full(consumer, records, max_records, timeout_ms);
 }
 
 void

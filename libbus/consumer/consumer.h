@@ -58,6 +58,7 @@ struct partition_reader {
     int64_t batch_next;       /* end offset of the batch in `iter` */
     int64_t live_from;        /* records from here on were appended after we attached */
     int64_t retry_ns;         /* back off until this time; 0: no backoff */
+    int64_t pause_until_ns;   /* see plan_pause(); 0: no pause */
     int64_t waiting_since_ns; /* see reader_has_waited(); 0: not waiting */
     int64_t next_refresh_ns;  /* reader_refresh() backs off until this time */
     struct buf compressed;    /* a private copy of a compressed batch */
@@ -286,10 +287,17 @@ int reader_fail(struct partition_reader *reader, int rc);
 bool reader_has_waited(struct partition_reader *reader);
 
 /**
- * Reads up to `max` records from one batch. Returns the count (0 if none is available) or a
- * negative error.
+ * Reads up to `max` records from one segment, one response or one compressed batch. Returns the
+ * count (0 if none is available) or a negative error.
  */
 int reader_read(struct partition_reader *reader, struct bus_consumer *consumer,
+    struct bus_record *records, int max);
+
+/**
+ * Reads up to `max` records that batch_read_simple() accepts from the mapped log. Returns the
+ * count, or 0 if reader_read() is needed. Makes no system call.
+ */
+int reader_read_simple(struct partition_reader *reader, struct bus_consumer *consumer,
     struct bus_record *records, int max);
 
 /**

@@ -3,6 +3,7 @@
  * batches, and handles reattaching, offset resets and corrupt batches.
  */
 #include "base/clock.h"
+#include "base/cpu.h"
 #include "base/err.h"
 #include "consumer/consumer.h"
 #include "shm/flush.h"
@@ -14,6 +15,8 @@ enum {
     RETRY_MS = 20,          /* backoff for a reader that needs busd */
     PAUSED_RETRY_MS = 1000, /* backoff for a paused reader */
     VALUE_ALIGNMENT = 16,
+    READ_BYTES_MAX = 256 * 1024, /* a read starts no batch after this much, to stay in the cache */
+    TAIL_PAUSE_NS = 3000,        /* see plan_pause() */
 };
 
 struct partition_reader *
@@ -312,13 +315,18 @@ report_corrupt_batch(struct partition_reader *reader, int64_t next_offset, int r
     return report_error(reader, rc);
 }
 
-/* Returns true if a batch may have been read from the disk. Only a replica can be repaired. */
-static bool
-is_old_batch(const struct partition_reader *reader, const struct batch_header *header)
+/*
+ * Returns the offset below which the CRCs of batches are verified. With check.crcs=auto, those are
+ * the batches that may have been read from the disk. Only a replica can be repaired.
+ */
+static inline int64_t
+verify_below(const struct partition_reader *reader, const struct bus_consumer *consumer)
 {
     const struct shm_segment *segment = reader->cursor.segment;
-    return header->base_offset < reader->live_from ||
-           (reader->is_routed && segment && segment->next_offset >= 0);
+    if (consumer->settings.check_crcs != SETTING_CRCS_AUTO)
+        return consumer->settings.check_crcs == SETTING_CRCS_TRUE ? INT64_MAX : 0;
+    return reader->is_routed && segment && segment->next_offset >= 0 ? INT64_MAX
+                                                                     : reader->live_from;
 }
 
 /* Starts reading a batch, or skips one without records. Returns 1 or a negative error. */
@@ -328,7 +336,6 @@ begin_batch(struct partition_reader *reader, const struct bus_consumer *consumer
 {
     size_t size = batch_bytes(header);
     int64_t next = batch_next_offset(header);
-    int check = consumer->settings.check_crcs;
     int rc = 0;
     reader->batch_next = next;
     if (header->leader_epoch > reader->epoch)
@@ -346,9 +353,7 @@ begin_batch(struct partition_reader *reader, const struct bus_consumer *consumer
             return report_corrupt_batch(reader, next, err_no_memory());
         bytes = reader->compressed.data;
     }
-    if ((check == SETTING_CRCS_TRUE ||
-            (check == SETTING_CRCS_AUTO && is_old_batch(reader, header))) &&
-        !batch_crc_ok(bytes, size))
+    if (header->base_offset < verify_below(reader, consumer) && !batch_crc_ok(bytes, size))
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "CRC mismatch");
     if (rc == 0)
         rc = batch_iter_init(&reader->iter, bytes, size, header, &reader->decompressed,
@@ -470,7 +475,7 @@ advance(struct partition_reader *reader, struct bus_consumer *consumer)
     return reader_refill(reader, consumer);
 }
 
-static void
+static inline void
 export_record(
     const struct partition_reader *reader, const struct record *from, struct bus_record *to)
 {
@@ -581,8 +586,182 @@ finish_read(struct partition_reader *reader, struct bus_consumer *consumer,
     return count;
 }
 
+/* What take_batches() has read. */
+struct taken {
+    int records, batches;
+    uint32_t last_bytes; /* size of the last batch */
+    int32_t epoch;       /* the highest leader epoch, including the reader's */
+};
+
+/*
+ * Reads whole, plain batches from the start of `range`, and removes them from it. Verifies the CRCs
+ * of those that start below `verify_end`. Stops before a batch that does not fit, or is unusual
+ * or corrupt in any way, and leaves it to read_one_batch(), which has the error handling.
+ */
+static struct taken
+take_batches(const struct partition_reader *reader, struct batch_range *range, bool has_gaps,
+    int64_t verify_end, struct bus_record *records, int max)
+{
+    struct taken taken = {.epoch = reader->epoch};
+    size_t size = (size_t)(range->end - range->at);
+    const uint8_t *stop = range->at + (size < READ_BYTES_MAX ? size : READ_BYTES_MAX);
+    struct batch_iter it;
+    while (range->at < stop &&
+           batch_iter_init_plain(&it, range->at, (size_t)(range->end - range->at))) {
+        int64_t next = it.base_offset + it.last_delta + 1;
+        size = (size_t)(it.end - range->at);
+        if (it.count > max - taken.records || next > range->end_offset)
+            break;
+        if (__builtin_expect(it.base_offset != range->offset, 0) &&
+            (it.base_offset < range->offset || !has_gaps))
+            break;
+        if (__builtin_expect(it.base_offset < verify_end, 0) && !batch_crc_ok(range->at, size))
+            break;
+        struct bus_record *to = &records[taken.records];
+        do {
+            struct record record;
+            if (__builtin_expect(!batch_iter_decode(&it, &record), 0))
+                return taken;
+            export_record(reader, &record, to++);
+        } while (--it.remaining > 0);
+        if (it.at != it.end)
+            break;
+        int32_t epoch = once_i32(range->at + BATCH_AT_LEADER_EPOCH);
+        taken = (struct taken){.records = taken.records + it.count,
+            .batches = taken.batches + 1,
+            .last_bytes = (uint32_t)size,
+            .epoch = epoch > taken.epoch ? epoch : taken.epoch};
+        range->at = it.end;
+        range->offset = next;
+    }
+    return taken;
+}
+
+/* Returns true if the reader is between two batches, and has nothing to report or to wait for. */
+static inline bool
+is_between_batches(const struct partition_reader *reader)
+{
+    return !(reader->in_batch | reader->corrupt | reader->deleted | reader->deletion_reported |
+               reader->lacks_position) &&
+           reader->retry_ns == 0 && (reader->reset_from & reader->truncated_at) < 0;
+}
+
+/* Returns true if the reader is between two batches of a mapped log that it can rely on. */
+static inline bool
+can_peek(const struct partition_reader *reader)
+{
+    return !(reader->is_fetching | reader->reported_fetching) && is_between_batches(reader) &&
+           !attachment_is_stale(&reader->attachment);
+}
+
+/*
+ * Each look at the end of the log takes cache lines from the writer, which slows it down several
+ * times. So a reader that has just caught up with a dense stream lets a few records accumulate. It
+ * never does so after a lone batch, which may be a request or a response.
+ */
+static __attribute__((noinline)) void
+plan_pause(struct partition_reader *reader, const struct bus_consumer *consumer)
+{
+    if (reader->cursor.position == reader->cursor.end && consumer->settings.spin_us > 0)
+        reader->pause_until_ns = clock_mono_ns() + TAIL_PAUSE_NS;
+}
+
 int
-reader_read(struct partition_reader *reader, struct bus_consumer *consumer,
+reader_read_simple(struct partition_reader *reader, struct bus_consumer *consumer,
+    struct bus_record *records, int max)
+{
+    struct cursor *cursor = &reader->cursor;
+    struct batch_range range;
+    if (reader->pause_until_ns != 0 || consumer->settings.value_alignment == SETTING_ALIGNMENT_16 ||
+        !can_peek(reader) || !cursor_peek(cursor, &range) ||
+        range.offset < verify_below(reader, consumer) || range.offset >= range.end_offset)
+        return 0;
+    /* Pages that are not mapped yet are left to read_mapped(), which prefaults them. */
+    if (cursor->end > cursor->segment->populated) {
+        if (cursor->position >= cursor->segment->populated)
+            return 0;
+        range.end = cursor->segment->bytes + cursor->segment->populated;
+    }
+    if (range.end_offset - range.offset > max)
+        range.end_offset = range.offset + max;
+    const uint8_t *last = NULL, *next;
+    struct bus_record *to = records;
+    struct record record;
+    uint64_t bytes = 0;
+    while ((next = batch_read_simple(range.at, range.end, range.offset, &record))) {
+        export_record(reader, &record, to);
+        bytes += (uint64_t)to->key_size + to->value_size;
+        to++;
+        last = range.at;
+        range.at = next;
+        if (++range.offset == range.end_offset)
+            break;
+    }
+    if (!last)
+        return 0;
+    int32_t epoch = once_i32(last + BATCH_AT_LEADER_EPOCH); /* epochs never decrease in a log */
+    if (!cursor_advance(cursor, &range, (uint32_t)(range.at - last)))
+        return 0;
+    int count = (int)(to - records);
+    reader->position = range.offset;
+    if (epoch > reader->epoch)
+        reader->epoch = epoch;
+    consumer_count(&consumer->counters.bytes, bytes);
+    consumer_count(&consumer->counters.direct_records, (uint64_t)count);
+    if (count > 1)
+        plan_pause(reader, consumer);
+    return count;
+}
+
+/* Reads plain batches from the mapped log. Returns 0 if read_one_batch() must continue. */
+static int
+read_mapped(struct partition_reader *reader, struct bus_consumer *consumer,
+    struct bus_record *records, int max)
+{
+    struct cursor *cursor = &reader->cursor;
+    struct batch_range range;
+    if (!can_peek(reader) || !cursor_peek(cursor, &range))
+        return 0;
+    shm_segment_prefault(cursor->segment, cursor->position, cursor->end);
+    int count = reader_read_simple(reader, consumer, records, max);
+    if (count > 0)
+        return count;
+    struct taken taken = take_batches(
+        reader, &range, cursor_has_gaps(cursor), verify_below(reader, consumer), records, max);
+    if (taken.records == 0 || !cursor_advance(cursor, &range, taken.last_bytes))
+        return 0;
+    reader->position = range.offset;
+    reader->epoch = taken.epoch;
+    if (taken.batches > 1)
+        plan_pause(reader, consumer);
+    return finish_read(reader, consumer, records, taken.records);
+}
+
+/* The same for fetched batches, whose offsets the fetcher has checked. */
+static int
+read_fetched(struct partition_reader *reader, struct bus_consumer *consumer,
+    struct bus_record *records, int max)
+{
+    struct fetch_state *fetch = &reader->fetch;
+    if (fetch->at == fetch->size || !reader->reported_fetching || !is_between_batches(reader))
+        return 0;
+    struct batch_range range = {.at = fetch->batches + fetch->at,
+        .end = fetch->batches + fetch->size,
+        .offset = reader->position,
+        .end_offset = fetch->offset};
+    struct taken taken =
+        take_batches(reader, &range, true, verify_below(reader, consumer), records, max);
+    if (taken.records == 0)
+        return 0;
+    fetch->at = (size_t)(range.at - fetch->batches);
+    reader->position = range.offset;
+    reader->epoch = taken.epoch;
+    return finish_read(reader, consumer, records, taken.records);
+}
+
+/* The general path: reads from one batch of any kind, and handles every event and error. */
+static int
+read_one_batch(struct partition_reader *reader, struct bus_consumer *consumer,
     struct bus_record *records, int max)
 {
     if (__builtin_expect(reader->deletion_reported, 0))
@@ -606,6 +785,18 @@ reader_read(struct partition_reader *reader, struct bus_consumer *consumer,
         if (taken != 0)
             return taken < 0 ? taken : finish_read(reader, consumer, records, taken);
     }
+}
+
+int
+reader_read(struct partition_reader *reader, struct bus_consumer *consumer,
+    struct bus_record *records, int max)
+{
+    while (reader->pause_until_ns != 0 && clock_mono_ns() < reader->pause_until_ns)
+        cpu_relax();
+    reader->pause_until_ns = 0;
+    int rc = reader->is_fetching ? read_fetched(reader, consumer, records, max)
+                                 : read_mapped(reader, consumer, records, max);
+    return rc != 0 ? rc : read_one_batch(reader, consumer, records, max);
 }
 
 void

@@ -60,6 +60,35 @@ int batch_iter_init(struct batch_iter *it, const void *batch, size_t bytes,
 void batch_iter_over(
     struct batch_iter *it, const struct batch_header *h, const uint8_t *records, size_t bytes);
 
+/**
+ * Starts iterating over the batch at `batch`, where `avail` bytes are readable, if it is plain: it
+ * is complete, has a header that batch_header_read() accepts, holds uncompressed data records, and
+ * has at least one. Otherwise returns false and sets no error. Thread: any. Blocks: no.
+ */
+static inline bool
+batch_iter_init_plain(struct batch_iter *it, const uint8_t *batch, size_t avail)
+{
+    if (avail < BATCH_HEADER_BYTES)
+        return false;
+    size_t bytes = (size_t)(uint32_t)once_i32(batch + BATCH_AT_LENGTH) + BATCH_OVERHEAD_BYTES;
+    int16_t attributes = once_i16(batch + BATCH_AT_ATTRIBUTES);
+    if (bytes < BATCH_HEADER_BYTES || bytes > avail ||
+        once_u8(batch + BATCH_AT_MAGIC) != BATCH_MAGIC ||
+        (attributes & (BATCH_ATTR_CODEC | BATCH_ATTR_CONTROL)))
+        return false;
+    it->at = batch + BATCH_HEADER_BYTES;
+    it->end = batch + bytes;
+    it->base_offset = once_i64(batch + BATCH_AT_BASE_OFFSET);
+    it->count = it->remaining = once_i32(batch + BATCH_AT_COUNT);
+    it->previous_delta = -1;
+    it->last_delta = once_i32(batch + BATCH_AT_LAST_OFFSET_DELTA);
+    it->log_append = (attributes & BATCH_ATTR_LOG_APPEND) != 0;
+    it->base_timestamp = it->append_timestamp =
+        once_i64(batch + (it->log_append ? BATCH_AT_MAX_TIMESTAMP : BATCH_AT_BASE_TIMESTAMP));
+    return it->count > 0 && it->count - 1 <= it->last_delta &&
+           (uint64_t)it->base_offset < INT64_MAX - INT32_MAX;
+}
+
 /** Ends the iteration and sets the error message for a malformed record or trailing bytes. */
 void batch_iter_corrupt(struct batch_iter *it);
 
@@ -143,6 +172,67 @@ batch_iter_next(struct batch_iter *it, struct record *out)
     }
     batch_iter_corrupt(it);
     return -BUS_ERR_CORRUPT_MESSAGE;
+}
+
+/** Reads a length that is not negative and takes at most two bytes. Two must be readable. */
+static inline bool
+batch_short_length(const uint8_t **p, size_t *length)
+{
+    size_t zigzag = once_u8((*p)++);
+    if (zigzag >= 0x80) {
+        size_t second = once_u8((*p)++);
+        if (second >= 0x80)
+            return false;
+        zigzag += (second - 1) << 7;
+    }
+    *length = zigzag >> 1;
+    return !(zigzag & 1);
+}
+
+/**
+ * Decodes a batch as a producer writes it that sends one small record at a time: no attributes, and
+ * one record of less than 8 KiB, at `offset`, with a value and no headers. Nothing at or after
+ * `limit` is read. Returns the end of the batch, or NULL for any other bytes, without setting an
+ * error. Thread: any. Blocks: no.
+ */
+static inline const uint8_t *
+batch_read_simple(const uint8_t *batch, const uint8_t *limit, int64_t offset, struct record *out)
+{
+    enum { BYTES_MIN = BATCH_HEADER_BYTES + 7, NULL_LENGTH = 1 };
+    size_t avail = (size_t)(limit - batch), length;
+    if (avail < BYTES_MIN)
+        return NULL;
+    size_t bytes = (size_t)(uint32_t)once_i32(batch + BATCH_AT_LENGTH) + BATCH_OVERHEAD_BYTES;
+    /* The attributes and the last offset delta are six adjacent bytes. */
+    if (bytes < BYTES_MIN || bytes > avail || once_i64(batch + BATCH_AT_BASE_OFFSET) != offset ||
+        once_u8(batch + BATCH_AT_MAGIC) != BATCH_MAGIC ||
+        (once_i64(batch + BATCH_AT_ATTRIBUTES) & ~INT64_C(0xffff)) != 0 ||
+        once_i32(batch + BATCH_AT_COUNT) != 1)
+        return NULL;
+    const uint8_t *p = batch + BATCH_HEADER_BYTES, *last = batch + bytes - 1;
+    if (!batch_short_length(&p, &length) || length != (size_t)(last + 1 - p))
+        return NULL;
+    /* The record's attributes, timestamp delta and offset delta, and a byte of the key's length. */
+    uint32_t start = (uint32_t)once_i32(p);
+    *out = (struct record){.offset = offset, .key_bytes = -1, .headers = last + 1};
+    if (start == NULL_LENGTH) {
+        p += 4;
+    } else {
+        p += 3;
+        if (start > 0xff || !batch_short_length(&p, &length) || (ptrdiff_t)length > last - p)
+            return NULL;
+        out->key = p;
+        out->key_bytes = (int32_t)length;
+        p += length;
+    }
+    /* The value is followed by one byte, the header count. */
+    if (p >= last || !batch_short_length(&p, &length) || (ptrdiff_t)length != last - p ||
+        once_u8(last) != 0)
+        return NULL;
+    out->value = p;
+    out->value_bytes = (int32_t)length;
+    out->timestamp = once_i64(batch + BATCH_AT_BASE_TIMESTAMP);
+    return last + 1;
 }
 
 /** One header of a record. The pointers are valid as long as the record's. */

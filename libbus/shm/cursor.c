@@ -8,8 +8,6 @@
 enum {
     REFRESHES_MAX = 64, /* more segments than a reader can cross in one call */
     LARGE_BATCH_BYTES = 4096,
-    CACHE_LINE_BYTES = 64,
-    PREFETCH_LINES = 3, /* enough for a batch with one short record */
 };
 
 /* Internal status: cursor_next() should run another iteration. */
@@ -35,25 +33,6 @@ cursor_seek(struct cursor *cursor, int64_t offset)
     cursor->offset = offset;
     cursor->position = cursor->end = 0;
     cursor->end_offset = cursor->required_offset = 0;
-}
-
-/* Returns the offset at which readers with this isolation level must stop. */
-static int64_t
-visible_end(const struct cursor *cursor)
-{
-    const struct shm_control *control = cursor->view->control;
-    int64_t end = INT64_MAX;
-    uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
-    if (cursor->view->is_replicated || (flags & SHM_FLAG_REPLICATED))
-        /* Acquire: pairs with the leader's release store once the followers have the batch. */
-        end = atomic_load_explicit(&control->high_watermark, memory_order_acquire);
-    if (cursor->isolation == CURSOR_DURABLE && !(flags & SHM_FLAG_MEMORY)) {
-        /* Acquire: pairs with flush.c's raise_durable(). */
-        int64_t durable = atomic_load_explicit(&control->durable_offset, memory_order_acquire);
-        if (durable < end)
-            end = durable;
-    }
-    return end;
 }
 
 static int
@@ -143,17 +122,6 @@ end_of_generation(const struct cursor *cursor)
 }
 
 /*
- * Newly published data is in another CPU's cache. Prefetch its lines together, because loading them
- * on demand would serialize the round trips.
- */
-static void
-prefetch(const struct shm_segment *segment, uint32_t position)
-{
-    for (uint32_t line = 0; line < PREFETCH_LINES; line++)
-        __builtin_prefetch(segment->bytes + position + line * CACHE_LINE_BYTES);
-}
-
-/*
  * Uses idle time to prefault the pages of future records. Skipped for large batches: the kernel
  * allocates large folios when they are written, but not if a reader touched the pages first.
  */
@@ -184,15 +152,10 @@ refresh(struct cursor *cursor)
         shm_segment_unref(&cursor->segment);
         return AGAIN;
     }
-    if (tail.position > segment->capacity || tail.position > tail.limit || tail.base_offset < 0 ||
-        tail.position < cursor->position)
-        return CURSOR_FENCED;
-    if (tail.position > cursor->position) {
-        prefetch(segment, cursor->position);
-        cursor->end = tail.position;
-        cursor->end_offset = tail.end_offset;
+    if (cursor_extend(cursor, &tail))
         return AGAIN;
-    }
+    if (tail.position != cursor->position || tail.position > tail.limit || tail.base_offset < 0)
+        return CURSOR_FENCED;
     if (!tail.sealed) {
         prefault_ahead(cursor, tail.limit);
         return end_of_generation(cursor);
@@ -210,14 +173,6 @@ corruption_error(struct cursor *cursor, const char *reason)
     return err_set(BUS_ERR_CORRUPT_MESSAGE,
         "corrupt data at offset %lld (segment position %u): %s; seek past it to continue",
         (long long)cursor->offset, cursor->position, reason);
-}
-
-static bool
-is_compacted(const struct cursor *cursor)
-{
-    const struct shm_control *control = cursor->view->control;
-    uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
-    return (flags & (SHM_FLAG_COMPACTED | SHM_FLAG_OFFSET_GAPS)) != 0;
 }
 
 /* Reads the batch at the current position, if it is complete, plausible and visible. */
@@ -242,11 +197,11 @@ read_batch(struct cursor *cursor, const uint8_t **bytes, struct batch_header *he
         return corruption_error(cursor, rc < 0 ? err_text() : "the batch is truncated");
     /* The CRC does not cover the base offset. Only compaction leaves gaps between batches. */
     int64_t next = batch_next_offset(header);
-    bool gap = header->base_offset > cursor->offset && !is_compacted(cursor);
+    bool gap = header->base_offset > cursor->offset && !cursor_has_gaps(cursor);
     if (next > cursor->end_offset || segment->base_offset > header->base_offset || gap)
         return corruption_error(cursor, "the batch has an unexpected offset");
     cursor->required_offset = next;
-    if (next > cursor->offset && next > visible_end(cursor))
+    if (next > cursor->offset && next > cursor_visible_end(cursor))
         return end_of_generation(cursor);
     cursor->last_bytes = (uint32_t)batch_bytes(header);
     cursor->position += cursor->last_bytes;
@@ -280,7 +235,7 @@ cursor_next(struct cursor *cursor, const uint8_t **bytes, struct batch_header *h
 static bool
 is_visible(const struct cursor *cursor)
 {
-    int64_t end = visible_end(cursor);
+    int64_t end = cursor_visible_end(cursor);
     return end > cursor->offset && end >= cursor->required_offset;
 }
 

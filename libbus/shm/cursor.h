@@ -58,4 +58,106 @@ int cursor_next(struct cursor *cursor, const uint8_t **bytes, struct batch_heade
 /** Returns true if cursor_next() has work to do. Reads shared memory and makes no system call. */
 bool cursor_ready(const struct cursor *cursor);
 
+/* ---- the short path: inline, and within one segment ------------------------------------------ */
+
+/** Returns the offset at which readers with the cursor's isolation level must stop. */
+static inline int64_t
+cursor_visible_end(const struct cursor *cursor)
+{
+    const struct shm_control *control = cursor->view->control;
+    int64_t end = INT64_MAX;
+    uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
+    if (cursor->view->is_replicated || (flags & SHM_FLAG_REPLICATED))
+        /* Acquire: pairs with the leader's release store once the followers have the batch. */
+        end = atomic_load_explicit(&control->high_watermark, memory_order_acquire);
+    if (cursor->isolation == CURSOR_DURABLE && !(flags & SHM_FLAG_MEMORY)) {
+        /* Acquire: pairs with flush.c's raise_durable(). */
+        int64_t durable = atomic_load_explicit(&control->durable_offset, memory_order_acquire);
+        if (durable < end)
+            end = durable;
+    }
+    return end;
+}
+
+/** Returns true if compaction may have removed batches. */
+static inline bool
+cursor_has_gaps(const struct cursor *cursor)
+{
+    const struct shm_control *control = cursor->view->control;
+    uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
+    return (flags & (SHM_FLAG_COMPACTED | SHM_FLAG_OFFSET_GAPS)) != 0;
+}
+
+/** Makes the bytes readable that `tail` adds to the segment. Returns false if none, or corrupt. */
+static inline bool
+cursor_extend(struct cursor *cursor, const struct shm_tail *tail)
+{
+    if (tail->position <= cursor->position || tail->position > cursor->segment->capacity ||
+        tail->position > tail->limit || tail->base_offset < 0)
+        return false;
+    /* The new data is in another CPU's cache. Prefetch the three lines of a short record together,
+     * because loading them on demand would serialize the round trips. */
+    const uint8_t *next = cursor->segment->bytes + cursor->position;
+    __builtin_prefetch(next);
+    __builtin_prefetch(next + 64);
+    __builtin_prefetch(next + 128);
+    cursor->end = tail->position;
+    cursor->end_offset = tail->end_offset;
+    return true;
+}
+
+/** Consecutive batches that have not been validated. */
+struct batch_range {
+    const uint8_t *at, *end;
+    int64_t offset;     /* the first batch starts here or, after compaction, later */
+    int64_t end_offset; /* no batch that ends after this offset may be read */
+};
+
+/**
+ * Gets the published bytes after the position in the current segment, for a caller that validates
+ * the batches itself. Returns false if there are none, or if cursor_next() has something else to
+ * do or to report. Never changes the segment. Thread: as cursor_next(). Blocks: no.
+ */
+static inline __attribute__((always_inline)) bool
+cursor_peek(struct cursor *cursor, struct batch_range *range)
+{
+    struct shm_segment *segment = cursor->segment;
+    const struct shm_control *control = cursor->view->control;
+    struct shm_tail tail;
+    if (!segment)
+        return false;
+    if (cursor->position >= cursor->end &&
+        (segment->next_offset >= 0 || !shm_slot_read(control, segment->seq, &tail) ||
+            !cursor_extend(cursor, &tail)))
+        return false;
+    int64_t end_offset = cursor_visible_end(cursor);
+    if (end_offset > cursor->end_offset)
+        end_offset = cursor->end_offset;
+    if (segment->next_offset >= 0 && end_offset > segment->next_offset)
+        end_offset = segment->next_offset;
+    *range = (struct batch_range){.at = segment->bytes + cursor->position,
+        .end = segment->bytes + cursor->end,
+        .offset = cursor->offset,
+        .end_offset = end_offset};
+    return cursor->offset >= segment->base_offset &&
+           cursor->offset >= atomic_load_explicit(&control->log_start_offset, memory_order_relaxed);
+}
+
+/**
+ * Moves to the start of `range`, which is the rest of a result of cursor_peek(). `last_bytes` is
+ * the size of the last batch that was read. Returns false, and does not move, if a page of the
+ * segment was missing; what was read must then be discarded.
+ */
+static inline bool
+cursor_advance(struct cursor *cursor, const struct batch_range *range, uint32_t last_bytes)
+{
+    /* Relaxed: the signal handler that sets it runs on the thread that touched the page. */
+    if (atomic_load_explicit(&cursor->segment->corrupt, memory_order_relaxed))
+        return false;
+    cursor->position = (uint32_t)(range->at - cursor->segment->bytes);
+    cursor->offset = range->offset;
+    cursor->last_bytes = last_bytes;
+    return true;
+}
+
 #endif

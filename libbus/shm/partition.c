@@ -238,29 +238,6 @@ shm_partition_segment(struct shm_partition *view, int64_t seq, struct shm_segmen
     return 0;
 }
 
-bool
-shm_slot_read(const struct shm_control *control, int64_t seq, struct shm_tail *tail)
-{
-    const struct shm_slot *slot = &control->slots[(uint64_t)seq % SHM_SLOTS];
-    /* Acquire: pairs with the release in shm_slot_prepare(). */
-    if (seq < 0 || atomic_load_explicit(&slot->seq, memory_order_acquire) != seq)
-        return false;
-    /* Acquire: pairs with publish() in append.c, so the bytes below the position are complete. The
-     * limit is read afterwards and is never lowered below the published position. */
-    uint64_t published = atomic_load_explicit(&slot->published, memory_order_acquire);
-    tail->seq = seq;
-    tail->base_offset = atomic_load_explicit(&slot->base_offset, memory_order_relaxed);
-    tail->limit = atomic_load_explicit(&slot->limit, memory_order_relaxed);
-    tail->position = SHM_PUBLISHED_POSITION(published);
-    tail->sealed = (published & SHM_SEALED) != 0;
-    /* Use unsigned arithmetic, because a corrupt base offset may overflow. */
-    tail->end_offset = (int64_t)((uint64_t)tail->base_offset + SHM_PUBLISHED_COUNT(published));
-    /* Pairs with the fence in shm_slot_prepare(): if any word above belonged to the slot's next
-     * segment, the following load sees that `seq` has changed. */
-    atomic_thread_fence(memory_order_acquire);
-    return atomic_load_explicit(&slot->seq, memory_order_relaxed) == seq;
-}
-
 static bool
 is_sane(const struct shm_tail *tail)
 {

@@ -114,8 +114,8 @@ class Consumer:
     def consume(self, num_messages: int = 1, timeout: float | None = None) -> list[Message]:
         """Returns up to `num_messages` messages, or an empty list after the timeout.
 
-        Returns as soon as there are any. They are from one batch of one partition, so ask again
-        even if there are fewer than requested.
+        Returns as soon as there are any. They are from one partition, so ask again even if there
+        are fewer than requested.
         """
         deadline = deadline_of(timeout)
         wait_ms = WAIT_SLICE_MS if deadline == math.inf else slice_ms(deadline)

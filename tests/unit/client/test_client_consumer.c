@@ -129,6 +129,29 @@ test_read(void)
 }
 
 static void
+test_many_batches(void)
+{
+    set_up(NULL);
+    for (int i = 0; i < 30; i += 3)
+        append(3, i, CODEC_NONE);
+    append(2, 30, CODEC_ZSTD);
+    append(1, 32, CODEC_NONE);
+    append(1, 33, CODEC_NONE);
+    CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+    expect(0, 3, 3);
+    CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 9);
+    CU_ASSERT_EQUAL(records[8].offset, 11);
+    CU_ASSERT_EQUAL(bus_poll(consumer, records, 1000, 0), 18);
+    CU_ASSERT_EQUAL(bus_poll(consumer, records, 1000, 0), 2);
+    CU_ASSERT_EQUAL(bus_poll(consumer, records, 1000, 0), 2);
+    CU_ASSERT_EQUAL(records[1].timestamp_ms, 1033);
+    struct bus_consumer_counters counters;
+    bus_consumer_get_counters(consumer, &counters);
+    CU_ASSERT_EQUAL(counters.direct_records, 34);
+    tear_down();
+}
+
+static void
 test_max_poll_records(void)
 {
     set_up((const char *const[]){"max.poll.records", "3", NULL});
@@ -398,6 +421,51 @@ test_corruption(void)
     }
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 10), 0);
     expect(10, 5, 10);
+    tear_down();
+}
+
+/* Reads from offset 0 up to the end or an error, and returns a hash of all that polls returned. */
+static uint64_t
+hash_of_log(int max)
+{
+    uint64_t hash = 0;
+    int count;
+    CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, 0), 0);
+    while ((count = bus_poll(consumer, records, max, 0)) > 0) {
+        for (const struct bus_record *r = records; r < records + count; r++) {
+            uint64_t fields[] = {(uint64_t)r->offset, (uint64_t)r->timestamp_ms, r->key_size,
+                r->value_size, r->headers_size, (uint64_t)r->header_count, r->value == NULL};
+            for (size_t i = 0; i < sizeof fields / sizeof fields[0]; i++)
+                hash = hash * 1000003 + fields[i];
+        }
+    }
+    return hash * 1000003 + (uint64_t)count;
+}
+
+/* A batch of two records fits no poll for one, so such polls never take the short path. */
+static void
+test_paths_agree(void)
+{
+    set_up((const char *const[]){"check.crcs", "false", NULL});
+    struct shm_tail before, after;
+    append(2, 0, CODEC_NONE);
+    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.view, &before), 0);
+    append(2, 2, CODEC_NONE);
+    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.view, &after), 0);
+    append(2, 4, CODEC_NONE);
+    CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+    struct shm_segment *segment;
+    CU_ASSERT_EQUAL_FATAL(shm_partition_segment(&fake.view, after.seq, &segment), 0);
+    uint64_t intact = hash_of_log(1);
+    int differing = 0;
+    for (uint32_t bit = before.position * 8; bit < after.position * 8; bit++) {
+        segment->bytes[bit / 8] ^= (uint8_t)(1 << bit % 8);
+        uint64_t expected = hash_of_log(1);
+        CU_ASSERT_EQUAL(hash_of_log(1000), expected);
+        differing += expected != intact;
+        segment->bytes[bit / 8] ^= (uint8_t)(1 << bit % 8);
+    }
+    CU_ASSERT(differing > 200);
     tear_down();
 }
 
@@ -783,6 +851,8 @@ test_hold(void)
 
 static const struct unit_case cases[] = {
     {"reads appended records", test_read},
+    {"returns the records of many batches", test_many_batches},
+    {"the short and the general path agree on every flipped bit", test_paths_agree},
     {"returns at most max.poll.records", test_max_poll_records},
     {"starts in the middle of a batch", test_middle_of_a_batch},
     {"seeks to a timestamp, or to the end if no record is that recent", test_seek_time},

@@ -671,7 +671,61 @@ test_skip_crc(void)
     buf_fini(&scratch);
 }
 
+/* Returns true if batch_read_simple() accepts the bytes. The iterator must then agree with it. */
+static bool
+is_simple(const uint8_t *bytes, size_t size)
+{
+    struct record simple, general;
+    struct batch_header header;
+    struct batch_iter it;
+    const uint8_t *end = batch_read_simple(bytes, bytes + size, 0, &simple);
+    if (!end)
+        return false;
+    CU_ASSERT_EQUAL_FATAL(batch_header_read(bytes, size, &header), BATCH_OK);
+    CU_ASSERT(end == bytes + batch_bytes(&header) && batch_next_offset(&header) == 1);
+    CU_ASSERT_EQUAL_FATAL(batch_iter_init(&it, bytes, batch_bytes(&header), &header, NULL, 0), 0);
+    CU_ASSERT_EQUAL_FATAL(batch_iter_next(&it, &general), 1);
+    CU_ASSERT(simple.offset == general.offset && simple.timestamp == general.timestamp);
+    CU_ASSERT(simple.key == general.key && simple.key_bytes == general.key_bytes);
+    CU_ASSERT(simple.value == general.value && simple.value_bytes == general.value_bytes);
+    CU_ASSERT(simple.headers == general.headers && general.header_count == 0);
+    CU_ASSERT_EQUAL(batch_iter_next(&it, &general), 0);
+    return true;
+}
+
+static void
+test_simple(void)
+{
+    static const int32_t sizes[][2] = {{-1, 0}, {-1, 32}, {0, 0}, {3, 60}, {70, 1}, {-1, 200}};
+    static const char zeros[200];
+    struct builder_options options = BUILDER_OPTIONS_PLAIN;
+    struct batch_builder builder;
+    CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1024, 1024), 0);
+    for (size_t i = 0; i < sizeof sizes / sizeof sizes[0]; i++) {
+        struct builder_record record = {.ts = 1000,
+            .key = zeros,
+            .key_bytes = sizes[i][0],
+            .value = zeros,
+            .value_bytes = sizes[i][1]};
+        const void *built;
+        size_t size;
+        builder_reset(&builder, &options);
+        CU_ASSERT_EQUAL_FATAL(builder_append(&builder, &record), BUILDER_OK);
+        CU_ASSERT_EQUAL_FATAL(builder_finish(&builder, &built, &size), 0);
+        uint8_t *bytes = memcpy(malloc(size), built, size); /* exact, for AddressSanitizer */
+        CU_ASSERT(is_simple(bytes, size) && !is_simple(bytes, size - 1));
+        for (size_t at = 0; at < size; at++)
+            for (int n = 0; n < 256; n++) { /* every value of every byte */
+                bytes[at]++;
+                is_simple(bytes, size);
+            }
+        free(bytes);
+    }
+    builder_fini(&builder);
+}
+
 static const struct unit_case cases[] = {
+    {"the decoder of simple batches agrees with the iterator", test_simple},
     {"a hand-encoded header is decoded and re-encoded", test_header_fields},
     {"a batch truncated at any byte is reported as short", test_header_short},
     {"zeroes mark the end of the log", test_header_end},
