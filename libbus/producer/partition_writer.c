@@ -7,6 +7,7 @@
 #include "client/local_broker.h"
 #include "client/router.h"
 #include "producer/producer.h"
+#include "shm/flush.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -192,6 +193,10 @@ attach_view(struct partition_writer *writer, unsigned flags, int64_t deadline_ns
     bool first = !writer->attachment.mapped, known = writer->attachment.registered;
     if (writer->is_replicated)
         sender_watch(writer, NULL, 0);
+    /* After this, only the leader may know that the records are flushed, and it can be down. */
+    if (!first && !writer->attachment.view.corrupt &&
+        shm_durable_offset(&writer->attachment.view) >= writer->flush_end)
+        writer->flush_end = 0;
     int rc = attachment_attach(&writer->attachment, flags, deadline_ns);
     if (rc == ATTACH_CHANGED || (rc == ATTACH_DONE && first))
         /* Release: pairs with the load in sync_view() in writer_flush.c. */

@@ -4,6 +4,7 @@
  */
 #include "base/clock.h"
 #include "base/err.h"
+#include "client/router.h"
 #include "producer/producer.h"
 #include "shm/append.h"
 #include "shm/flush.h"
@@ -89,6 +90,13 @@ sync_view(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
     return rc < 0 ? rc : 0;
 }
 
+static int
+truncated_error(void)
+{
+    return err_set(
+        BUS_ERR_OFFSET_OUT_OF_RANGE, "the log was truncated before the records were flushed");
+}
+
 /*
  * Checks whether busd has flushed up to `end`. Returns 0 if so, NOT_LEADER_OR_FOLLOWER if not yet,
  * or another negative error.
@@ -103,8 +111,7 @@ check_durable(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
     if (shm_durable_offset(view) >= end)
         return 0;
     if (shm_partition_tail(view, &tail) == 0 && tail.end_offset < end)
-        return err_set(
-            BUS_ERR_OFFSET_OUT_OF_RANGE, "the log was truncated before the records were flushed");
+        return truncated_error();
     if (state == SHM_STATE_OFFLINE)
         return err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "the log could not be flushed");
     int rc = state == SHM_STATE_OPEN ? 0 : attach_for_flush(writer, CONN_WAIT, deadline_ns);
@@ -195,6 +202,39 @@ flush_once(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
 }
 
 /*
+ * Completes a flush after the partition has moved: its new leader flushes, and says whether the
+ * records below `end` are committed. Returns 0 if so, and a retriable error if they are not yet or
+ * if the local broker still leads.
+ */
+static int
+flush_on_leader(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
+{
+    struct bus *bus = writer->topic->producer->bus;
+    struct partition_route route;
+    int rc =
+        router_find_leader(bus, writer->topic->name, writer->partition, true, deadline_ns, &route);
+    if (rc < 0)
+        return rc;
+    if (route.leader < 0 || route.leader == router_local_node(bus))
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "no leader has flushed the records yet");
+    const struct resolve_appends_request request = {.topic_id = route.topic_id,
+        .partition = writer->partition,
+        .leader_epoch = route.leader_epoch,
+        .end_offset = end};
+    const struct routed_call call = {.api_key = API_RESOLVE_APPENDS, .request = &request};
+    struct conn_response *response;
+    rc = router_call_node(bus, route.leader, &call, deadline_ns, &response);
+    if (rc < 0)
+        return rc;
+    const struct resolve_appends_response *body = response->message;
+    rc = conn_server_error(body->error_code, body->error_message);
+    if (rc == 0 && body->end_offset < end)
+        rc = truncated_error();
+    conn_response_free(&response);
+    return rc;
+}
+
+/*
  * Returns true if a retry may help: busd was unavailable when a segment was needed, or the shm
  * generation ended. A failure of the flush itself is permanent.
  */
@@ -210,6 +250,9 @@ flush_view(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
 {
     for (;;) {
         int rc = flush_once(writer, end, deadline_ns);
+        if (rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER &&
+            router_is_cluster(writer->topic->producer->bus))
+            rc = flush_on_leader(writer, end, deadline_ns);
         if (!should_retry_flush(rc) || clock_mono_ns() >= deadline_ns)
             return err_prefix(should_retry_flush(rc) ? -BUS_ERR_TIMED_OUT : rc, "%s-%d",
                 writer->topic->name, writer->partition);

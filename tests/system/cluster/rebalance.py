@@ -8,6 +8,7 @@ import json
 import os
 import pty
 import struct
+import subprocess
 
 import cluster
 import cluster_load
@@ -218,6 +219,21 @@ class Scenario:
         self.brokers.wait_isr("e", [a, b])
         assert elect() == 0 and rows(a, "e")[0]["LeaderId"] == 2
 
+    def late_flush(self):
+        """Without a delivery callback, a direct writer flushes only when it is told to."""
+        a = self.a
+        a.busctl("topic", "create", "f", "-r", 1)
+        for target in ([2], [2, 1]):
+            move(self.brokers, "f", [1])
+            end = a.partitions("f")[0]["end_offset"]
+            producer = a.worker("script", "f", 1, 0, "worker.partition=0", stdin=subprocess.PIPE)
+            producer.popen.stdin.write(b"1 - 61\n")
+            producer.popen.stdin.flush()
+            harness.until(lambda: a.partitions("f")[0]["end_offset"] > end, "the record")
+            move(self.brokers, "f", target)
+            producer.popen.stdin.close()
+            assert producer.wait() == 0, producer.tail()
+
     def strays(self):
         a, b = self.a, self.brokers.node(2)
         b.busd.kill()
@@ -269,6 +285,7 @@ def main():
             ("moves outlast their controller, and respect racks", s.controller_dies),
             ("__consumer_offsets moves, and no client has lost anything", s.offsets),
             ("ElectLeaders returns when the preferred leader has taken over", s.elections),
+            ("a producer flushes records whose partition has moved away", s.late_flush),
             ("a replica that moved while its broker was down is deleted", s.strays),
             ("a log with a trailing gap or a stale epoch can be moved", s.irregular_logs),
         ):
