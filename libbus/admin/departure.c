@@ -5,6 +5,7 @@
 #include "admin/group_request.h"
 #include "base/err.h"
 #include "client/bus.h"
+#include "client/router.h"
 
 #include <bus/admin.h>
 #include <inttypes.h>
@@ -24,11 +25,18 @@ measure_disk(struct bus *bus, const struct bus_broker_state *broker, struct disk
     struct describe_log_dirs_request request = {.topics_count = -1};
     struct response_list responses = {0};
     void *message = NULL;
-    bool is_known = broker->is_reachable && !broker->is_fenced &&
-                    response_list_call(&responses, bus, broker->id, API_DESCRIBE_LOG_DIRS, &request,
-                        bus_request_deadline_ns(bus), &message) == 0;
+    if (!broker->is_reachable || broker->is_fenced)
+        return false;
+    /* The tunnel to a broker that has just started may open later than its heartbeats arrive. */
+    int64_t deadline_ns = bus_request_deadline_ns(bus);
+    int64_t retry_until_ns = router_retry_deadline_ns(bus, CONN_WAIT_RESTART, deadline_ns);
+    int rc;
+    do
+        rc = response_list_call(
+            &responses, bus, broker->id, API_DESCRIBE_LOG_DIRS, &request, deadline_ns, &message);
+    while (router_is_retriable(rc) && router_pause(retry_until_ns));
     const struct describe_log_dirs_response *response = message;
-    is_known = is_known && response->results_count == 1 && response->results->usable_bytes >= 0;
+    bool is_known = rc == 0 && response->results_count == 1 && response->results->usable_bytes >= 0;
     if (is_known) {
         const struct describe_log_dirs_response_result *dir = response->results;
         use->usable_bytes += dir->usable_bytes;

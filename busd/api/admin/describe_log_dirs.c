@@ -70,6 +70,8 @@ describe_partition(
         request_error_code(r, rc);
         return 0;
     }
+    /* This notices what direct writers have appended since the last maintenance pass. */
+    (void)log_bounds(log->log, &(struct log_bounds){0});
     log_usage(log->log, &usage);
     return add_partition(r, requested, partition, usage.bytes);
 }
