@@ -9,6 +9,7 @@
 #include "api/request/unsupported.h"
 #include "api/security/sasl.h"
 #include "base/err.h"
+#include "controller/controller.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
 #include "protocol/wire.h"
@@ -16,6 +17,8 @@
 #include "runtime/clock_source.h"
 
 #include <stdlib.h>
+
+enum { METADATA_WAIT_MS = 30000 }; /* the usual request.timeout.ms of clients */
 
 /** Returns true for the requests that a client needs in order to authenticate. */
 static bool
@@ -75,14 +78,67 @@ decode_body(struct api_request *r, const uint8_t *body, size_t n)
 }
 
 static int
+call_handler(struct api_request *r, const uint8_t *body, size_t n)
+{
+    int rc = decode_body(r, body, n);
+    if (rc < 0)
+        return err_prefix(rc, "%s", r->info->name);
+    return handler_find(r->info->key)(r);
+}
+
+/**
+ * Returns true if the request must wait, because the broker has just joined. Its empty image would
+ * tell clients that their topics and users do not exist, which they take as final. The handshake
+ * and the private requests that report the broker's state do not wait.
+ */
+static bool
+is_too_early(const struct api_request *r)
+{
+    return request_cluster(r)->node_count == 0 && r->info->key != API_API_VERSIONS &&
+           r->info->key <= API_ATTACH_PARTITION;
+}
+
+static int
+await_metadata(struct api_request *r)
+{
+    const struct bytes *body = r->state;
+    if (!is_too_early(r)) {
+        r->state = NULL;
+        r->deadline_ms = -1;
+        return call_handler(r, body->data, (size_t)body->len);
+    }
+    if (request_now_ms(r) >= r->deadline_ms)
+        return err_set(BUS_ERR_REQUEST_TIMED_OUT,
+            "%s request: this broker has not received the metadata of its cluster yet; check that "
+            "it reaches the others",
+            r->info->name);
+    request_wait(r, &r->api->deps.controller->apply_waiters);
+    return HANDLED_PARKED;
+}
+
+/** Parks a request, with a copy of its body, until the broker has the metadata. */
+static int
+postpone(struct api_request *r, const uint8_t *body, size_t n)
+{
+    struct bytes *copy = arena_alloc(&r->arena, sizeof *copy);
+    const char *data = arena_string(&r->arena, body, n);
+    if (!copy || !data)
+        return -BUS_ERR_NO_MEMORY;
+    *copy = (struct bytes){.data = (const uint8_t *)data, .len = (int32_t)n};
+    r->state = copy;
+    r->wake = await_metadata;
+    r->deadline_ms = request_now_ms(r) + METADATA_WAIT_MS;
+    return await_metadata(r);
+}
+
+static int
 handle_request(struct api_request *r, const uint8_t *frame, size_t n)
 {
     int at = request_header_decode(frame, n, &r->header, &r->arena);
     if (at < 0)
         return at;
     r->info = api_find(r->header.api_key);
-    request_handler *handler = handler_find(r->header.api_key);
-    if (!r->info || !handler || !session_offers(r->session, r->info))
+    if (!r->info || !handler_find(r->info->key) || !session_offers(r->session, r->info))
         return unsupported_request(r);
     if (!r->session->authenticated && !is_allowed_before_auth(r))
         return err_set(BUS_ERR_ILLEGAL_SASL_STATE,
@@ -96,10 +152,9 @@ handle_request(struct api_request *r, const uint8_t *frame, size_t n)
         return reject_newer_api_versions(r);
     if (!api_supports_version(r->info, r->header.api_version))
         return unsupported_request(r);
-    int rc = decode_body(r, frame + at, n - (size_t)at);
-    if (rc < 0)
-        return err_prefix(rc, "%s", r->info->name);
-    return handler(r);
+    if (is_too_early(r))
+        return postpone(r, frame + at, n - (size_t)at);
+    return call_handler(r, frame + at, n - (size_t)at);
 }
 
 int

@@ -13,7 +13,7 @@ import harness
 import kafka_wire as wire
 import tap
 
-DELETE_TOPICS, TOPIC_DELETION_DISABLED = 20, 73
+METADATA, DELETE_TOPICS, TOPIC_DELETION_DISABLED = 3, 20, 73
 
 
 @contextlib.contextmanager
@@ -107,7 +107,10 @@ def request_before_metadata():
                 broker.start()
                 client = stack.enter_context(wire.Client(broker.socket))
                 client.send(DELETE_TOPICS, 3, b"\0\0\0\1" + wire.text("kept") + bytes(4))
-                assert "kept" not in broker.busctl("topic", "list").stdout
+                reader = stack.enter_context(wire.Client(broker.socket))
+                reader.send(METADATA, 1, struct.pack(">i", -1))
+                assert not broker.status()["brokers"]
+            assert b"kept" in reader.receive().raw
             response = client.receive().raw
         assert response.endswith(struct.pack(">h", TOPIC_DELETION_DISABLED)), response
 
