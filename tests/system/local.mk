@@ -24,6 +24,7 @@ SYSTEM_TESTS = \
 	tests/system/cluster/demo.py \
 	tests/system/cluster/faults.py \
 	tests/system/cluster/join.py \
+	tests/system/cluster/life_cycle.py \
 	tests/system/cluster/mirrors.py \
 	tests/system/cluster/producer.py \
 	tests/system/cluster/rebalance.py \

@@ -33,6 +33,7 @@ PYTHON = "/usr/bin/python3"  # the interpreter that Debian's packages are instal
 SLOWDOWN = 4 if os.environ.get("SANITIZED") == "yes" else 1
 POLL_S = 0.04
 LONG_WAIT_S = 5
+LIBRDKAFKA_KINDS = ("stream", "consume", "group")
 
 # The settings of brokers. librdkafka uses the default listener, which needs a host per broker.
 SETTINGS = {
@@ -116,12 +117,13 @@ class Client:
 
 
 class Load:
-    """The clients of one topic with three replicas. `environment` maps a broker to the environment
-    of the libbus clients on its host."""
+    """The clients of one topic, which has a replica on each broker up to three. `environment` maps
+    a broker to the environment of the libbus clients on its host. Each group member needs one of
+    the `partitions`."""
 
-    def __init__(self, brokers, librdkafka=False, environment=lambda broker: None):
+    def __init__(self, brokers, librdkafka=False, environment=lambda broker: None, partitions=None):
         self.brokers, self.librdkafka, self.environment = brokers, librdkafka, environment
-        self.partitions = len(brokers) + 1  # one for each group member
+        self.partitions = partitions or len(brokers) + 1
         self.clients = []  # all that ever ran
         self.live = []
         self.down = set()  # the brokers whose busd the test has ended
@@ -132,7 +134,11 @@ class Load:
         self._committed = collections.Counter()  # partition → offset
         # Small segments roll during faults, and the shim copies a whole file at each flush.
         small = ("-c", "segment.ms=5000", "-c", "segment.preallocate.bytes=262144")
-        brokers.node(1).busctl("topic", "create", TOPIC, "-p", self.partitions, "-r", 3, *small)
+        shape = ("-p", self.partitions, "-r", self.factor())
+        brokers.node(1).busctl("topic", "create", TOPIC, *shape, *small)
+
+    def factor(self):
+        return min(3, len(self.brokers))
 
     # ---- clients ----
 
@@ -143,19 +149,36 @@ class Load:
             ("consume", "auto.offset.reset=none"),
             ("group", *MEMBER, "worker.commit_ms=300"),
         ):
-            env = self.environment(broker)
-            process = broker.worker(kind, TOPIC, next(self._numbers), 0, *settings, env=env)
-            self._add(Client(broker, kind, process))
+            self.start_libbus(broker, kind, *settings)
         if self.librdkafka and broker.node <= 3:
-            kind = ("stream", "consume", "group")[broker.node - 1]
-            command = [PYTHON, harness.SOURCE / "tests/system/lib/rdkafka_worker.py", kind]
-            command += ["127.0.0.1:9092", TOPIC, next(self._numbers)]
-            command += MEMBER if kind == "group" else []
-            self._add(Client(broker, kind, broker.spawn(command, f"rdkafka-{kind}")))
+            self.start_librdkafka(broker, LIBRDKAFKA_KINDS[broker.node - 1])
+
+    def start_libbus(self, broker, kind, *settings):
+        env = self.environment(broker)
+        process = broker.worker(kind, TOPIC, next(self._numbers), 0, *settings, env=env)
+        return self._add(Client(broker, kind, process))
+
+    def start_librdkafka(self, broker, kind):
+        command = [PYTHON, harness.SOURCE / "tests/system/lib/rdkafka_worker.py", kind]
+        command += ["127.0.0.1:9092", TOPIC, next(self._numbers)]
+        command += MEMBER if kind == "group" else []
+        return self._add(Client(broker, kind, broker.spawn(command, f"rdkafka-{kind}")))
 
     def _add(self, client):
         self.clients.append(client)
         self.live.append(client)
+        return client
+
+    def stop_clients(self, clients):
+        """Ends these clients, which must exit cleanly and with a report for each record."""
+        for client in clients:
+            client.process.popen.terminate()
+        for client in clients:
+            assert client.process.wait(2 * harness.TIMEOUT_S) == 0, client.process.tail()
+            client.update()
+            self.live.remove(client)
+            reports = client.counts["ack"] + client.counts["abandon"]
+            assert reports == client.counts["send"], f"{client} lacks acknowledgements"
 
     def kill_clients(self, broker):
         for client in self.select(on=[broker]):
@@ -240,7 +263,8 @@ class Load:
         def is_in_sync(broker):
             rows = self.view(broker)
             return len(rows) == self.partitions + 1 and all(
-                row["LeaderId"] > 0 and len(row["IsrNodes"]) == 3 for row in rows.values()
+                row["LeaderId"] > 0 and len(row["IsrNodes"]) == self.factor()
+                for row in rows.values()
             )
 
         # Metadata is much cheaper to poll than busctl.
@@ -279,16 +303,6 @@ class Load:
         assert now >= self._committed, f"committed offsets fell from {self._committed} to {now}"
         self._committed = now
 
-    def _stop(self, clients):
-        for client in clients:
-            client.process.popen.terminate()
-        for client in clients:
-            assert client.process.wait(2 * harness.TIMEOUT_S) == 0, client.process.tail()
-            client.update()
-            self.live.remove(client)
-            reports = client.counts["ack"] + client.counts["abandon"]
-            assert reports == client.counts["send"], f"{client} lacks acknowledgements"
-
     def _member_violations(self, log):
         """Reports records that the group skipped, or that differ from those in the log."""
         read = set()
@@ -320,9 +334,9 @@ class Load:
 
     def finish(self):
         """Stops the clients, and checks the whole history. Returns the number of records."""
-        self._stop(self.select("produce", "stream"))
+        self.stop_clients(self.select("produce", "stream"))
         self.wait_reads()
-        self._stop(self.select())
+        self.stop_clients(self.select())
         self.check_commits()
 
         def find_ends(topic):
