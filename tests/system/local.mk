@@ -26,6 +26,7 @@ SYSTEM_TESTS = \
 	tests/system/cluster/join.py \
 	tests/system/cluster/life_cycle.py \
 	tests/system/cluster/mirrors.py \
+	tests/system/cluster/operations_guide.py \
 	tests/system/cluster/producer.py \
 	tests/system/cluster/rebalance.py \
 	tests/system/cluster/repair.py \
