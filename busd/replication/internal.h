@@ -179,7 +179,9 @@ struct replica {
     struct isr_state isr;
     struct stream streams[CLUSTER_REPLICAS_MAX]; /* indexed like isr.followers */
     int64_t epoch_start_offset;
-    int64_t sole_offset;  /* this was the only replica of the records below it */
+    int64_t sole_offset; /* this was the only replica of the records below it */
+    /* All that it has skipped while it was the only one lies in this range, which may be empty. */
+    int64_t skipped_offset, skipped_end_offset;
     int64_t flush_wanted; /* by requests that busd serves */
     bool is_below_min_isr;
     bool is_epoch_committed;

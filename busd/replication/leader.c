@@ -381,18 +381,37 @@ put_end_of_gap(struct buf *records, int64_t end_offset)
 }
 
 /*
+ * Returns true if no replica has a range that the leader cannot read, and remembers that for the
+ * other new replicas. Once a second one has been in sync, new damage is repaired from there.
+ */
+static bool
+is_lost_everywhere(struct replica *replica, int64_t offset, int64_t end_offset)
+{
+    const struct partition_info *p = replica_partition(replica);
+    if (end_offset <= offset || end_offset > replica->sole_offset)
+        return false;
+    if (p->replica_count - p->adding_count > 1)
+        return offset >= replica->skipped_offset && end_offset <= replica->skipped_end_offset;
+    if (replica->skipped_end_offset == 0 || offset < replica->skipped_offset)
+        replica->skipped_offset = offset;
+    if (end_offset > replica->skipped_end_offset)
+        replica->skipped_end_offset = end_offset;
+    return true;
+}
+
+/*
  * Appends the batches of a read to r->records. What a log lost while it was unreplicated exists
  * nowhere else, and must not keep it from being copied. Returns like log_read().
  */
 static int
 copy_batches(const struct stream *stream, const struct log_read_options *options)
 {
-    const struct replica *replica = stream->replica;
+    struct replica *replica = stream->replica;
     struct buf *records = &replica->owner->records;
     struct log_slice slice;
     int rc = log_read(replica->log->log, options, &slice);
-    if (rc == -BUS_ERR_CORRUPT_MESSAGE && slice.next_offset > options->offset &&
-        slice.next_offset <= replica->sole_offset) {
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE &&
+        is_lost_everywhere(replica, options->offset, slice.next_offset)) {
         trace(TRACE_WARNING,
             "topic %s partition %d: the new replica on broker %d will lack offsets %" PRId64
             " to %" PRId64 ", which the only existing replica has lost",

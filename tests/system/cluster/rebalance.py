@@ -273,6 +273,19 @@ class Scenario:
             for reader in (a, self.brokers.node(2)):
                 assert values(reader, topic) == list(expected)
 
+    def damaged_leader(self):
+        a = self.a
+        a.busctl("topic", "create", "flipped", "-r", 1)
+        for value in "abc":
+            a.busctl("produce", "flipped", stdin=value + "\n")
+        move(self.brokers, "flipped", [1, 2])
+        batches = cluster_load.stored_batches(a, "flipped", 0)
+        with open(cluster_load.segments(a, "flipped", 0)[0], "r+b") as file:
+            file.seek(len(batches[0][1]) + len(batches[1][1]) - 2)
+            file.write(b"x")
+        move(self.brokers, "flipped", [1, 2, 3])
+        assert cluster_load.stored_batches(self.brokers.node(3), "flipped", 0) == batches
+
 
 def main():
     settings = {**cluster_load.SETTINGS, "leader.imbalance.check.interval.ms": 0}
@@ -288,6 +301,7 @@ def main():
             ("a producer flushes records whose partition has moved away", s.late_flush),
             ("a replica that moved while its broker was down is deleted", s.strays),
             ("a log with a trailing gap or a stale epoch can be moved", s.irregular_logs),
+            ("a new replica gets a batch that is intact only on a follower", s.damaged_leader),
         ):
             tap.run(name, case)
     tap.done()
