@@ -132,6 +132,24 @@ prefault_ahead(struct cursor *cursor, uint32_t limit)
         shm_segment_prefault(cursor->segment, cursor->position, limit);
 }
 
+static int
+corruption_error(struct cursor *cursor, const char *reason)
+{
+    return err_set(BUS_ERR_CORRUPT_MESSAGE,
+        "corrupt data at offset %lld (segment position %u): %s; seek past it to continue",
+        (long long)cursor->offset, cursor->position, reason);
+}
+
+/* Returns true if a closed segment, read to its end, lacks records that another replica has. */
+static bool
+lacks_last_batches(const struct cursor *cursor)
+{
+    /* Relaxed: busd sets the flags before it passes a segment to which they apply. */
+    uint32_t flags = atomic_load_explicit(&cursor->view->control->flags, memory_order_relaxed);
+    return cursor->offset < cursor->segment->next_offset && (flags & SHM_FLAG_REPLICATED) &&
+           !(flags & (SHM_FLAG_COMPACTED | SHM_FLAG_OFFSET_GAPS));
+}
+
 /* Checks the control page for more data once everything known has been read. */
 static int
 refresh(struct cursor *cursor)
@@ -141,7 +159,8 @@ refresh(struct cursor *cursor)
         return locate(cursor);
     if (segment->next_offset >= 0) {
         if (cursor->position >= segment->end)
-            return next_segment(cursor, segment->next_offset);
+            return lacks_last_batches(cursor) ? corruption_error(cursor, "the file ends too early")
+                                              : next_segment(cursor, segment->next_offset);
         cursor->end = (uint32_t)segment->end;
         cursor->end_offset = segment->next_offset;
         return AGAIN;
@@ -165,14 +184,6 @@ refresh(struct cursor *cursor)
         segment->seq)
         return next_segment(cursor, tail.end_offset);
     return end_of_generation(cursor);
-}
-
-static int
-corruption_error(struct cursor *cursor, const char *reason)
-{
-    return err_set(BUS_ERR_CORRUPT_MESSAGE,
-        "corrupt data at offset %lld (segment position %u): %s; seek past it to continue",
-        (long long)cursor->offset, cursor->position, reason);
 }
 
 /* Reads the batch at the current position, if it is complete, plausible and visible. */

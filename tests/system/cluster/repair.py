@@ -93,6 +93,19 @@ def files_are_lost():
         check_records(broker)
 
 
+def cut_between_batches():
+    """No batch is corrupt, so only the offsets show that some are missing."""
+    set_interval(0)
+    second.stop()
+    size = sum(len(raw) for _, raw in originals["t"][:3])
+    os.truncate(cluster_load.segments(second, "t", 0)[0], size)
+    second.start()
+    brokers.wait_healthy()
+    check_records(second)
+    set_interval(200)
+    wait_repaired(second)
+
+
 def all_copies_are_damaged():
     with first.paused(), second.paused(), leader.paused():
         for broker in brokers:
@@ -151,6 +164,7 @@ with cluster.Cluster(3, settings=SETTINGS) as brokers:
     tap.run("damage that a reader finds is repaired, and not passed on", readers_find_damage)
     tap.run("the scrub repairs different batches on all replicas", scrub_finds_damage)
     tap.run("truncated and deleted segments are restored", files_are_lost)
+    tap.run("a consumer does not skip the lost end of a segment", cut_between_batches)
     tap.run("without a good copy, only that batch is withheld", all_copies_are_damaged)
     tap.run("a compacted leader that cannot be repaired is copied", compacted_replica_is_copied)
     tap.run("a compacted log has no damage, and takes an exact fit", compaction_is_no_damage)

@@ -114,6 +114,20 @@ test_reader_reports(void)
 }
 
 static void
+test_cut_between_batches(void)
+{
+    set_up(0);
+    CU_ASSERT_EQUAL(truncate(fixture_path(&f.storage, FIRST_SEGMENT), (off_t)batch_size), 0);
+    follower_fixture_reopen(&f, FOLLOWER_RESTART);
+    log_set_watermarks(f.storage.log, f.end_offset, f.end_offset);
+    CU_ASSERT_EQUAL(fixture_read(&f.storage, 2), -BUS_ERR_CORRUPT_MESSAGE);
+    CU_ASSERT_EQUAL(log_take_suspect_offset(f.storage.log), 2);
+    follower_fixture_settle(&f);
+    check_repair(2);
+    follower_fixture_fini(&f);
+}
+
+static void
 test_wrong_batches(void)
 {
     struct log_damage damage;
@@ -155,6 +169,7 @@ static const struct unit_case cases[] = {
     {"damage to any byte of a batch header is found and repaired", test_every_header_byte},
     {"truncated and deleted segments are restored", test_lost_files},
     {"a failed read is reported once", test_reader_reports},
+    {"a read does not skip the lost end of a segment", test_cut_between_batches},
     {"batches that do not belong in the damage are not written", test_wrong_batches},
     {"in a log with gaps, only an exact fit is written", test_gaps},
     {NULL, NULL},
