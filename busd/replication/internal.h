@@ -183,6 +183,7 @@ struct replica {
     /* All that it has skipped while it was the only one lies in this range, which may be empty. */
     int64_t skipped_offset, skipped_end_offset;
     int64_t flush_wanted; /* by requests that busd serves */
+    int overtaken_count;  /* throttled copies that retention has overtaken in this epoch */
     bool is_below_min_isr;
     bool is_epoch_committed;
 

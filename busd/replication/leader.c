@@ -125,6 +125,7 @@ leader_start(struct replica *replica, const struct log_bounds *bounds)
     const struct partition_info *p = replica_partition(replica);
     replica->epoch_start_offset = bounds->epoch_start_offset;
     replica->flush_wanted = 0;
+    replica->overtaken_count = 0;
     if (p->replica_count - p->adding_count == 1)
         replica->sole_offset = bounds->epoch_start_offset;
     struct isr_input input = input_of(replica, bounds);
@@ -493,6 +494,9 @@ fill_entry(struct stream *stream, struct peer_replica_data_partition *entry)
     if (rc < 0) {
         /* The next fetch finds out what to do, also if the follower has fallen behind the start. */
         entry->error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+        if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE && is_throttled &&
+            stream->throttled_offset != INT64_MAX)
+            replica->overtaken_count++;
         close_stream(replica, (int)(stream - replica->streams));
         if (rc == -BUS_ERR_CORRUPT_MESSAGE)
             on_corrupt_batch(replica, stream->next_offset);

@@ -4,12 +4,13 @@
  *
  * A broker copies one replica at a time, so that moves end, and free their space, one by one. Only
  * the records that existed when the copying began are throttled. Otherwise a partition that grows
- * faster than the rate could never move.
+ * faster than the rate could never move. Nor could one whose retention deletes faster than that,
+ * so a copy that has had to start again several times is not throttled.
  */
 #include "replication/internal.h"
 #include "transport/transport.h"
 
-enum { WINDOW_MS = 50, PAUSE_MS_MAX = 60000 };
+enum { WINDOW_MS = 50, PAUSE_MS_MAX = 60000, OVERTAKEN_MAX = 3 };
 
 void
 throttle_start(struct stream *stream, int64_t end_offset)
@@ -18,6 +19,7 @@ throttle_start(struct stream *stream, int64_t end_offset)
     const struct partition_info *p = replica_partition(replica);
     /* The internal topics are small, and should not wait behind a large partition. */
     bool is_throttled = stream->next_offset < end_offset &&
+                        replica->overtaken_count < OVERTAKEN_MAX &&
                         nodes_contain(p->adding, p->adding_count, stream->peer->node) &&
                         !topic_name_is_internal(replica->topic->name);
     stream->throttled_offset = is_throttled ? INT64_MAX : 0;

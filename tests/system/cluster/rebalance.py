@@ -286,6 +286,24 @@ class Scenario:
         move(self.brokers, "flipped", [1, 2, 3])
         assert cluster_load.stored_batches(self.brokers.node(3), "flipped", 0) == batches
 
+    def fast_retention(self):
+        a = self.a
+        a.busctl("topic", "create", "brief", "-r", 1)
+        a.busctl("config", "set", f"{RATE}=1000")
+
+        def renew():
+            """Replaces the log by two batches, each of which takes a second to copy."""
+            start = a.partitions("brief")[0]["end_offset"]
+            for _ in range(2):
+                a.busctl("produce", "brief", stdin="v" * 1000 + "\n")
+            topics = [{"Name": "brief", "Partitions": [{"PartitionIndex": 0, "Offset": start}]}]
+            call(a, "DeleteRecords", 2, Topics=topics, TimeoutMs=1000)
+            return not listed(a)
+
+        renew()
+        assert reassign(a, "brief", [1, 2]) == 0
+        self.brokers.until(renew, "the move to end")
+
 
 def main():
     settings = {**cluster_load.SETTINGS, "leader.imbalance.check.interval.ms": 0}
@@ -302,6 +320,7 @@ def main():
             ("a replica that moved while its broker was down is deleted", s.strays),
             ("a log with a trailing gap or a stale epoch can be moved", s.irregular_logs),
             ("a new replica gets a batch that is intact only on a follower", s.damaged_leader),
+            ("a move ends although records are deleted faster than the rate", s.fast_retention),
         ):
             tap.run(name, case)
     tap.done()
