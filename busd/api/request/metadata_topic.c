@@ -29,7 +29,7 @@ metadata_topic_open(const struct api_request *r, int32_t partition, struct histo
     if (rc < 0)
         return rc;
     /* The topic shows ACLs and users, so it must not be a way around the ACLs of the cluster. */
-    if (!authorize(r, ACL_DESCRIBE, ACL_CLUSTER, ACL_CLUSTER_NAME, true))
+    if (!authorize(r, ACL_DESCRIBE, ACL_CLUSTER, ACL_CLUSTER_NAME, false))
         return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
             "%s is not authorized to read topic " METADATA_TOPIC
             ": requires an ACL for Describe on the cluster",

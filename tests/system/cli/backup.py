@@ -162,7 +162,9 @@ def unauthorized(bus):
 
     harness.expect_failure(run("backup", bus.directory / "stolen"), 1, "not authorized")
     harness.expect_failure(run("cluster", "log"), 1, "not authorized")
-    bus.busctl("acl", "add", "nobody", "-t", HISTORY, "-o", "read")
+    bus.busctl("acl", "add", "nobody", "-t", "*", "-o", "read")
+    harness.expect_failure(run("cluster", "log"), 1, "not authorized")
+    bus.busctl("acl", "add", "nobody", "-C", "-o", "describe")
     assert "ACL added" in run("cluster", "log").stdout
 
 
