@@ -76,6 +76,7 @@ ASAN_TESTS = \
 	tests/system/cluster/join.py \
 	tests/system/cluster/trouble.py \
 	tests/system/fault/disk_full.py \
+	tests/system/storage/recycle.py \
 	tests/unit/unit \
 	tests/fuzz/run.sh \
 	tests/sim/short.sh \
@@ -108,7 +109,7 @@ ASAN_TESTS = \
 	tests/system/cli/tour.py \
 	tests/system/daemon/unread.py
 ASAN_NEEDS = tests/unit/unit tests/sim/sim tests/system/fault/hostile \
-	tests/system/lib/member tests/system/lib/worker $(FUZZERS)
+	tests/system/lib/member tests/system/lib/worker tests/system/storage/recycler $(FUZZERS)
 TSAN_TESTS = \
 	tests/system/cluster/faults.py \
 	tests/unit/threads.sh \
@@ -119,6 +120,7 @@ TSAN_TESTS = \
 	tests/system/group/members.py \
 	tests/system/fault/kill_daemon.py \
 	tests/system/fault/io_error.py \
+	tests/system/storage/recycle.py \
 	tests/system/daemon/daemon.py \
 	tests/system/group/groups.py \
 	tests/system/group/groups_wire.py \
@@ -128,7 +130,7 @@ TSAN_TESTS = \
 	tests/system/fault/offsets_crash.py \
 	tests/system/fault/stopped_writer.py
 TSAN_NEEDS = tests/unit/unit tests/system/client/host tests/system/fault/hostile \
-	tests/system/lib/member tests/system/lib/worker
+	tests/system/lib/member tests/system/lib/worker tests/system/storage/recycler
 EXTRA_DIST += tests/sanitizers.sh
 
 check-sanitizers:

@@ -68,6 +68,8 @@ libbusd_la_SOURCES += \
 libbusd_la_SOURCES += \
 	busd/storage/segment/batch_reader.c \
 	busd/storage/segment/batch_reader.h \
+	busd/storage/segment/file_pool.c \
+	busd/storage/segment/file_pool.h \
 	busd/storage/segment/files.c \
 	busd/storage/segment/files.h \
 	busd/storage/segment/index.c \

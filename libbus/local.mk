@@ -151,6 +151,7 @@ libshm_la_SOURCES = \
 	libbus/shm/lock.h \
 	libbus/shm/partition.c \
 	libbus/shm/partition.h \
+	libbus/shm/pin.h \
 	libbus/shm/segment.c \
 	libbus/shm/segment.h \
 	libbus/shm/wait.c \

@@ -8,6 +8,9 @@ minutes=${1:?usage: soak.sh MINUTES}
 tests=(tests/system/fault/{client_faults,corruption,hostile,kill_daemon,power_loss}.py)
 [ -f asan/Makefile ] || echo "soak: not fuzzing; run make check-sanitizers first to build the fuzzers"
 
+echo "soak: a reader is lapped a million times"
+SHMBUS_LAPS=1000000 SHMBUS_TEST_LIMIT_S=14400 make -s check TESTS=tests/system/storage/recycle.py
+
 SECONDS=0
 rounds=0
 while ((SECONDS < minutes * 60)); do

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The send queue of a connection: frame bytes, the fds that accompany them, and regions of segment
- * files, which go from the file to the socket without being copied.
+ * files, which go from the file to the socket without being copied, unless they are recyclable.
  */
 #include "api/request/session.h"
 #include "base/check.h"
@@ -15,9 +15,11 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/uio.h>
+#include <unistd.h>
 
 enum {
     IOV_MAX_ONCE = 16,
+    COPY_BYTES = 64 * 1024,
     SEND_CHUNK_BYTES = 1 << 20, /* per connection and loop iteration; may need disk reads */
 };
 
@@ -157,15 +159,32 @@ send_frames(struct connection *c)
     return n;
 }
 
+/**
+ * Sends the start of a region from a buffer. sendfile() would leave references to the file's pages
+ * in the socket, and the client would receive whatever they hold when it reads.
+ */
+static ssize_t
+send_copy(struct connection *c, int fd, off_t position, size_t bytes)
+{
+    uint8_t buffer[COPY_BYTES];
+    ssize_t n = pread(fd, buffer, bytes < sizeof buffer ? bytes : sizeof buffer, position);
+    if (n <= 0)
+        return n;
+    struct iovec iov = {buffer, (size_t)n};
+    struct msghdr message = {.msg_iov = &iov, .msg_iovlen = 1};
+    return c->stream.ops->send(&c->stream, &message, (size_t)n < bytes);
+}
+
 static ssize_t
 send_region(struct connection *c)
 {
     struct send_entry *entry = c->first;
     const struct log_slice *slice = &entry->response.regions[entry->region].slice;
     size_t left = slice->bytes - entry->region_sent;
-    ssize_t n =
-        c->stream.ops->send_file(&c->stream, slice->fd, slice->position + (off_t)entry->region_sent,
-            left > SEND_CHUNK_BYTES ? SEND_CHUNK_BYTES : left);
+    off_t position = slice->position + (off_t)entry->region_sent;
+    ssize_t n = slice->is_recyclable ? send_copy(c, slice->fd, position, left)
+                                     : c->stream.ops->send_file(&c->stream, slice->fd, position,
+                                           left > SEND_CHUNK_BYTES ? SEND_CHUNK_BYTES : left);
     if (n <= 0)
         return n;
     c->output_bytes -= n;

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "process/fd.h"
 #include "shm/guard.h"
+#include "shm/pin.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -39,6 +40,7 @@ attachment_init(struct attachment *attachment, struct bus *bus, const char *topi
         .partition = partition,
         .access = access,
         .query_epoch = -1,
+        .recyclable.mutex = PTHREAD_MUTEX_INITIALIZER,
         .current_epoch = conn_epoch_word(bus->conn),
         .kick_fd = -1,
         .lock_fd = -1};
@@ -57,6 +59,7 @@ struct segment_info {
     int64_t next_offset;
     int64_t end;      /* bytes; -1 for the active segment */
     int64_t capacity; /* bytes to map */
+    int reuse;        /* enum shm_reuse */
 };
 
 /* Maps a segment received from busd. Takes ownership of the fd. Thread: also the connection's. */
@@ -78,7 +81,13 @@ map_segment(struct attachment *attachment, int fd, const struct segment_info *in
             "%s-%d: busd sent a read-only segment: the partition must be reattached",
             attachment->topic, attachment->partition);
     }
-    int rc = shm_segment_open(fd, (size_t)info->capacity, writable, segment);
+    /* The log has stopped recycling, so busd will not free the files for this process. */
+    if (info->reuse == SHM_REUSE_NONE)
+        shm_segment_cache_clear(&attachment->recyclable);
+    int rc = info->reuse == SHM_REUSE_NONE
+                 ? shm_segment_open(fd, (size_t)info->capacity, writable, segment)
+                 : shm_segment_cache_open(
+                       &attachment->recyclable, fd, (size_t)info->capacity, writable, segment);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
     if (fd_is_scarce(fd))
@@ -89,6 +98,20 @@ map_segment(struct attachment *attachment, int fd, const struct segment_info *in
     (*segment)->next_offset = info->next_offset;
     (*segment)->end = info->end > 0 ? (size_t)info->end : 0;
     return 0;
+}
+
+/* Maps the segment whose descriptor is at `index`. If it has a pin, that is the last descriptor. */
+static int
+map_and_pin(struct attachment *attachment, struct conn_response *response, int index,
+    const struct segment_info *info, struct shm_segment **segment)
+{
+    int rc = map_segment(attachment, conn_response_take_fd(response, index), info, segment);
+    if (rc < 0 || info->reuse != SHM_REUSE_READER)
+        return rc;
+    rc = shm_segment_pin(*segment, conn_response_take_fd(response, response->fd_count - 1));
+    if (rc < 0)
+        shm_segment_unref(segment);
+    return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
 }
 
 static int
@@ -104,8 +127,9 @@ map_segment_from_response(
         .base_offset = body->base_offset,
         .next_offset = body->next_base_offset,
         .end = body->bytes,
-        .capacity = body->capacity};
-    return map_segment(attachment, conn_response_take_fd(response, 0), &info, segment);
+        .capacity = body->capacity,
+        .reuse = body->reuse};
+    return map_and_pin(attachment, response, 0, &info, segment);
 }
 
 static struct open_segment_request
@@ -116,6 +140,7 @@ segment_request(const struct attachment *attachment, int64_t seq, int64_t offset
         .generation = (int32_t)attachment->generation,
         .seq = seq,
         .offset = offset,
+        .reuse = attachment->access == ATTACH_WRITE ? SHM_REUSE_WRITER : SHM_REUSE_READER,
         .layout_version = SHM_LAYOUT_VERSION};
 }
 
@@ -378,10 +403,10 @@ add_segments(
             .base_offset = body->segments[i].base_offset,
             .next_offset = -1,
             .end = -1,
-            .capacity = body->segments[i].reserved_bytes};
+            .capacity = body->segments[i].reserved_bytes,
+            .reuse = body->segments[i].reuse};
         struct shm_segment *segment;
-        int rc =
-            map_segment(attachment, conn_response_take_fd(response, fd_index + i), &info, &segment);
+        int rc = map_and_pin(attachment, response, fd_index + i, &info, &segment);
         if (rc < 0)
             return rc;
         if (segment->seq >= 0)
@@ -522,9 +547,12 @@ update_view(struct attachment *attachment, struct conn_response *response)
                 &attachment->view, conn_response_take_fd(response, FD_DOORBELL));
             guard_exclude_from_fork(attachment->view.doorbell);
         }
+        /* Neither a restarted busd nor a new shm generation recycles the earlier files. */
+        shm_segment_cache_clear(&attachment->recyclable);
         return ATTACH_DONE;
     }
     cancel_prefetch(attachment);
+    shm_segment_cache_clear(&attachment->recyclable);
     bool first = !attachment->mapped;
     int rc = map_view(attachment, response);
     if (rc < 0)
@@ -568,6 +596,7 @@ attach_once(struct attachment *attachment, unsigned flags, int64_t deadline_ns)
         .access = (int8_t)attachment->access,
         .leader_epoch = attachment->query_epoch,
         .mirror_offset = attachment->mirror_offset,
+        .reuses_mappings = true,
         .layout_version = SHM_LAYOUT_VERSION};
     uint32_t epoch = conn_epoch(attachment->bus->conn);
     struct conn_response *response;
@@ -630,13 +659,16 @@ is_unlinked(const struct shm_segment *segment)
 {
     static const char suffix[] = " (deleted)";
     const ssize_t suffix_bytes = sizeof suffix - 1;
-    const uintptr_t start = (uintptr_t)segment->bytes, page_mask = (uintptr_t)getpagesize() - 1;
+    /* A recycled file was mapped under an earlier name, but pinned under the current one. */
+    const uintptr_t start = (uintptr_t)(segment->pin ? segment->pin : segment->bytes);
+    const uintptr_t bytes = segment->pin ? 1 : segment->capacity;
+    const uintptr_t page_mask = (uintptr_t)getpagesize() - 1;
     char link[64], target[PATH_MAX];
     if (segment->fd >= 0)
         snprintf(link, sizeof link, "/proc/self/fd/%d", segment->fd);
     else
         snprintf(link, sizeof link, "/proc/self/map_files/%" PRIxPTR "-%" PRIxPTR, start,
-            (start + segment->capacity + page_mask) & ~page_mask);
+            (start + bytes + page_mask) & ~page_mask);
     ssize_t length = readlink(link, target, sizeof target);
     return length < 0 || (length >= suffix_bytes && memcmp(target + length - suffix_bytes, suffix,
                                                         sizeof suffix - 1) == 0);
@@ -663,6 +695,8 @@ attachment_release_deleted(struct attachment *attachment)
 {
     if (!attachment->mapped)
         return;
+    if (view_state(attachment) != SHM_STATE_OPEN || attachment_is_stale(attachment))
+        shm_segment_cache_clear(&attachment->recyclable);
     for (int i = 0; i < SHM_SLOTS; i++) {
         const struct shm_segment *segment = attachment->view.segments[i];
         if (segment && attachment_segment_is_deleted(attachment, segment))
@@ -682,6 +716,7 @@ attachment_fini(struct attachment *attachment)
     if (attachment->mapped)
         shm_partition_fini(&attachment->view);
     attachment->mapped = false;
+    shm_segment_cache_clear(&attachment->recyclable);
     unmap_lock_page(attachment);
     release_kick_fd(attachment);
     close_fd(&attachment->lock_fd);

@@ -43,6 +43,7 @@ struct attachment {
     struct uuid view_topic_id;             /* the topic that `view` and `generation` belong to */
     bool registered;                       /* topic_id is valid and an attachment_ref is held */
     struct shm_partition view;
+    struct shm_segment_cache recyclable;
     bool only_flushes; /* the owner never appends, so it needs no writers.lock */
     int kick_fd;       /* bus->kick_fd, for requesting preallocation; -1 if none */
     int lock_fd; /* its flock shows busd that a writer is alive; -1 if only lock_page holds it */

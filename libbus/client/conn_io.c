@@ -7,6 +7,7 @@
 #include "client/conn_internal.h"
 #include "process/fd.h"
 #include "protocol/wire.h"
+#include "shm/pin.h"
 
 #include <errno.h>
 #include <poll.h>
@@ -136,10 +137,15 @@ expected_fd_count(const struct api_info *api, const void *message)
         const struct attach_partition_response *attach = message;
         if (attach->error_code != 0 || attach->access == 0)
             return 0;
-        return 2 + (attach->access == 2 ? 2 : 0) + attach->segments_count;
+        int count = 2 + (attach->access == 2 ? 2 : 0) + attach->segments_count;
+        for (int32_t i = 0; i < attach->segments_count; i++)
+            count += attach->segments[i].reuse == SHM_REUSE_READER;
+        return count;
     }
-    if (api->key == API_OPEN_SEGMENT)
-        return ((const struct open_segment_response *)message)->error_code == 0 ? 1 : 0;
+    if (api->key == API_OPEN_SEGMENT) {
+        const struct open_segment_response *segment = message;
+        return segment->error_code != 0 ? 0 : segment->reuse == SHM_REUSE_READER ? 2 : 1;
+    }
     if (api->key == API_ATTACH_BROKER)
         return ((const struct attach_broker_response *)message)->error_code == 0 ? 1 : 0;
     return 0;

@@ -1,13 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
  * bus_record_hold(): references to the segment or the buffers that contain a record.
  *
- * A reference to a segment suffices because no published byte is ever overwritten. Truncation and
- * compaction create new files, and busd frees a deleted file only when no process has it mapped.
+ * A reference to a segment suffices. Truncation and compaction create new files, busd frees a
+ * deleted file only when no process has it mapped, and the reference pins a recyclable file.
  */
 #include "base/err.h"
 #include "consumer/consumer.h"
 #include "process/fork.h"
-#include "shm/guard.h"
 
 #include <stdlib.h>
 
@@ -91,7 +90,7 @@ hold_memory(struct partition_reader *reader, const struct bus_record *record, st
     int rc = 0;
     if (segment && contains(segment->bytes, segment->capacity, inside)) {
         hold->segment = shm_segment_ref(segment);
-        guard_keep_in_fork(segment->bytes, 1);
+        shm_segment_keep_in_fork(segment, 1);
     } else if (contains(unpacked->data, unpacked->length, inside)) {
         rc = hold_buffer(&reader->held_decompressed, unpacked->data, &hold->batch);
     } else if (contains(fetch->batches, fetch->size, inside)) {
@@ -138,7 +137,7 @@ bus_hold_release(struct bus_hold **hold)
     if (!old || fork_is_inherited(old->fork_depth))
         return;
     if (old->segment)
-        guard_keep_in_fork(old->segment->bytes, -1);
+        shm_segment_keep_in_fork(old->segment, -1);
     shm_segment_unref(&old->segment);
     release_buffer(old->batch);
     release_buffer(old->value);

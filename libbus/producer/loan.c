@@ -17,7 +17,8 @@
 
 enum {
     LOCK_WAIT_MS = 20, /* for the append lock, before the stall is reported */
-    SPACE_POLL_MS = 2, /* between attempts */
+    PAUSE_US_MIN = 50, /* between attempts; busd recycles a segment in about that time */
+    PAUSE_US_MAX = 2000,
     REATTACH_WAIT_MS = 500,
 };
 
@@ -55,11 +56,13 @@ check_message(const struct bus_message *message)
     return 0;
 }
 
+/* Sleeps for *pause_us, and doubles it for the next time. */
 static void
-sleep_before_retry(void)
+sleep_before_retry(int *pause_us)
 {
-    struct timespec pause = {.tv_nsec = SPACE_POLL_MS * NS_PER_MS};
+    struct timespec pause = {.tv_nsec = *pause_us * 1000L};
     nanosleep(&pause, NULL);
+    *pause_us = *pause_us < PAUSE_US_MAX / 2 ? *pause_us * 2 : PAUSE_US_MAX;
 }
 
 static bool
@@ -113,11 +116,11 @@ try_reserve(struct loan *loan)
 static int
 await_queue(struct partition_writer *writer, int64_t deadline_ns)
 {
-    while (writer->unsent > 0) {
+    for (int pause_us = PAUSE_US_MIN; writer->unsent > 0;) {
         if (clock_mono_ns() >= deadline_ns)
             return err_set(BUS_ERR_QUEUE_FULL, "earlier records are still waiting to be appended");
         pthread_mutex_unlock(&writer->lock);
-        sleep_before_retry();
+        sleep_before_retry(&pause_us);
         pthread_mutex_lock(&writer->lock);
     }
     return 0;
@@ -131,7 +134,7 @@ reserve_in_log(struct loan *loan)
     int64_t deadline_ns =
         clock_mono_ns() + writer->topic->producer->settings.max_block_ms * NS_PER_MS;
     int rc;
-    for (;;) {
+    for (int pause_us = PAUSE_US_MIN;;) {
         rc = await_queue(writer, deadline_ns);
         if (rc < 0)
             return rc;
@@ -140,7 +143,7 @@ reserve_in_log(struct loan *loan)
         if (rc != RESERVE_RETRY || clock_mono_ns() >= deadline_ns)
             break;
         pthread_mutex_unlock(&writer->lock);
-        sleep_before_retry();
+        sleep_before_retry(&pause_us);
         pthread_mutex_lock(&writer->lock);
     }
     if (rc == RESERVE_RETRY)

@@ -43,6 +43,18 @@ out_of_range(const struct cursor *cursor, int64_t start, int64_t end)
         (long long)start, (long long)end);
 }
 
+/* Takes over a reference. The view must not pin earlier segments, even if the reader never waits.
+ */
+static int
+enter_segment(struct cursor *cursor, struct shm_segment *segment, uint32_t position)
+{
+    cursor->segment = segment;
+    cursor->position = cursor->end = position;
+    if (segment->pin)
+        shm_partition_release_segments(cursor->view, segment->seq);
+    return AGAIN;
+}
+
 /*
  * Finds the segment that contains the offset. The start and the end of the active segment are
  * located without a lookup in the source.
@@ -69,11 +81,7 @@ locate(struct cursor *cursor)
     } else {
         rc = view->source.open(view->source.context, -1, cursor->offset, &segment, &position);
     }
-    if (rc < 0)
-        return rc;
-    cursor->segment = segment;
-    cursor->position = cursor->end = position;
-    return AGAIN;
+    return rc < 0 ? rc : enter_segment(cursor, segment, position);
 }
 
 /* Moves from the end of a segment to the next one. */
@@ -91,10 +99,10 @@ next_segment(struct cursor *cursor, int64_t next_offset)
         return AGAIN;
     struct shm_segment *segment;
     int rc = shm_partition_segment(cursor->view, seq + 1, &segment);
-    if (rc < 0)
-        return rc;
-    cursor->segment = shm_segment_ref(segment);
-    return AGAIN;
+    /* The writers have overtaken the reader, which locate() will report. */
+    if (rc == -BUS_ERR_RESOURCE_NOT_FOUND)
+        return AGAIN;
+    return rc < 0 ? rc : enter_segment(cursor, shm_segment_ref(segment), 0);
 }
 
 static bool

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Mapping, reference counting and prefaulting of segment files.
+ * Mapping, reference counting, pinning, prefaulting and reuse of segment files.
  */
 #include "shm/segment.h"
 
@@ -12,8 +12,10 @@
 #include <errno.h>
 #include <stdatomic.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 enum {
@@ -74,6 +76,7 @@ shm_segment_open(int fd, size_t capacity, bool writable, struct shm_segment **se
         .flush_position = SIZE_MAX,
         .fd = fd,
         .references = 1,
+        .owners = 1,
         .writable = writable,
         .can_pwrite = writable && fits_file_size_limit(capacity)};
     int rc = map(created);
@@ -102,6 +105,19 @@ shm_segment_ref(struct shm_segment *segment)
     return segment;
 }
 
+static void
+drop_owner(struct shm_segment *segment)
+{
+    /* Acq_rel: pairs with the other owner's decrement, and with the load in is_idle(). */
+    if (!segment || atomic_fetch_sub_explicit(&segment->owners, 1, memory_order_acq_rel) > 1)
+        return;
+    guard_remove(segment->bytes);
+    /* Close first: fd_close() holds a lock, and the last reference to a deleted file frees it. */
+    fd_close(segment->fd);
+    munmap(segment->bytes, segment->capacity);
+    free(segment);
+}
+
 void
 shm_segment_unref(struct shm_segment **segment)
 {
@@ -114,11 +130,40 @@ shm_segment_unref(struct shm_segment **segment)
     MUST(before > 0);
     if (before > 1)
         return;
-    guard_remove(old->bytes);
-    /* Close first: fd_close() holds a lock, and the last reference to a deleted file frees it. */
-    fd_close(old->fd);
-    munmap(old->bytes, old->capacity);
-    free(old);
+    if (old->pin) {
+        guard_remove(old->pin);
+        munmap(old->pin, PAGE_BYTES);
+        old->pin = NULL;
+    }
+    drop_owner(old);
+}
+
+/*
+ * A mapping holds the lock of its open file description as a descriptor would. It does not count
+ * against RLIMIT_NOFILE, and a forked child can inherit it together with a held record.
+ */
+int
+shm_segment_pin(struct shm_segment *segment, int fd)
+{
+    MUST(!segment->pin);
+    void *page = mmap_unlocked(NULL, PAGE_BYTES, PROT_NONE, MAP_SHARED, fd);
+    int rc = page == MAP_FAILED ? mmap_error(PAGE_BYTES, errno) : 0;
+    fd_close(fd);
+    if (rc == 0 && (rc = guard_add(page, PAGE_BYTES, &segment->corrupt)) < 0)
+        munmap(page, PAGE_BYTES);
+    if (rc < 0)
+        return rc;
+    guard_exclude_from_fork(page);
+    segment->pin = page;
+    return 0;
+}
+
+void
+shm_segment_keep_in_fork(struct shm_segment *segment, int change)
+{
+    guard_keep_in_fork(segment->bytes, change);
+    if (segment->pin)
+        guard_keep_in_fork(segment->pin, change);
 }
 
 /* Prefaults the pages of [from, until) that are not populated yet. */
@@ -154,4 +199,71 @@ shm_segment_prefault(struct shm_segment *segment, size_t position, size_t limit)
         return false;
     populate(segment, position, min_size(position + ahead, limit));
     return true;
+}
+
+/* ---- the mappings of recyclable files -------------------------------------------------------- */
+
+/* Returns true if only the cache owns the segment. That lasts while the cache is locked. */
+static bool
+is_idle(struct shm_segment *segment)
+{
+    /* Acquire: pairs with drop_owner(), so the last user has finished with the segment. */
+    return atomic_load_explicit(&segment->owners, memory_order_acquire) == 1;
+}
+
+/* Returns the index of the file's entry, or of the least recently used one. */
+static int
+find_entry(const struct shm_segment_cache *cache, const struct stat *status, bool *found)
+{
+    for (int i = 0; i < SHM_CACHE_FILES && cache->files[i].segment; i++) {
+        *found =
+            cache->files[i].inode == status->st_ino && cache->files[i].device == status->st_dev;
+        if (*found)
+            return i;
+    }
+    return SHM_CACHE_FILES - 1;
+}
+
+int
+shm_segment_cache_open(struct shm_segment_cache *cache, int fd, size_t capacity, bool writable,
+    struct shm_segment **segment)
+{
+    struct stat status;
+    if (fstat(fd, &status) < 0)
+        return shm_segment_open(fd, capacity, writable, segment);
+    pthread_mutex_lock(&cache->mutex);
+    bool found = false;
+    int at = find_entry(cache, &status, &found), rc = 0;
+    struct shm_segment *old = cache->files[at].segment;
+    /* A reader that seeks within its segment opens it twice. The first mapping has the pages. */
+    bool is_busy = found && !is_idle(old);
+    if (found && !is_busy && !old->corrupt && old->capacity >= capacity &&
+        old->writable == writable) {
+        fd_close(fd);
+        /* Relaxed, here and below: no other thread has the segment. */
+        atomic_store_explicit(&old->references, 1, memory_order_relaxed);
+        *segment = old;
+        old = NULL;
+    } else if ((rc = shm_segment_open(fd, capacity, writable, segment)) == 0) {
+        shm_segment_close_fd(*segment);
+    }
+    if (rc == 0 && !is_busy) {
+        atomic_store_explicit(&(*segment)->owners, 2, memory_order_relaxed);
+        memmove(cache->files + 1, cache->files, (size_t)at * sizeof cache->files[0]);
+        cache->files[0] = (struct shm_cached_file){status.st_dev, status.st_ino, *segment};
+        drop_owner(old);
+    }
+    pthread_mutex_unlock(&cache->mutex);
+    return rc;
+}
+
+void
+shm_segment_cache_clear(struct shm_segment_cache *cache)
+{
+    pthread_mutex_lock(&cache->mutex);
+    for (int i = 0; i < SHM_CACHE_FILES && cache->files[i].segment; i++) {
+        drop_owner(cache->files[i].segment);
+        cache->files[i].segment = NULL;
+    }
+    pthread_mutex_unlock(&cache->mutex);
 }

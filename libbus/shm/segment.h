@@ -6,6 +6,7 @@
 #ifndef SHM_SEGMENT_H
 #define SHM_SEGMENT_H
 
+#include <pthread.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -24,6 +25,8 @@ struct shm_segment {
     bool fast;              /* the segment grew quickly before that flush; see is_trickle() */
     int fd;                 /* owned; -1 after shm_segment_close_fd() */
     _Atomic int references; /* held by views and cursors in any thread of this process */
+    _Atomic int owners;     /* of the mapping: all references as one, and a cache */
+    void *pin;              /* a page that is mapped from a pinned descriptor, or NULL */
     bool writable;
     bool can_pwrite;      /* pwrite() is allowed: RLIMIT_FSIZE covers the capacity */
     _Atomic bool corrupt; /* set by the guard when a page was missing */
@@ -36,8 +39,8 @@ struct shm_segment {
 int shm_segment_open(int fd, size_t capacity, bool writable, struct shm_segment **segment);
 
 /**
- * Releases a reference and sets the pointer to NULL. The last release unmaps and closes the file.
- * Thread: any.
+ * Releases a reference and sets the pointer to NULL. The last release ends the pin and, unless a
+ * cache has the segment, unmaps and closes the file. Thread: any.
  */
 void shm_segment_unref(struct shm_segment **segment);
 
@@ -48,10 +51,43 @@ void shm_segment_close_fd(struct shm_segment *segment);
 struct shm_segment *shm_segment_ref(struct shm_segment *segment);
 
 /**
+ * Pins the file until the last reference is released (pin.h). Takes ownership of `fd`, which busd
+ * has pinned. Returns 0 or an error. No other thread may use the segment yet.
+ */
+int shm_segment_pin(struct shm_segment *segment, int fd);
+
+/** Works like guard_keep_in_fork() on the mapping and its pin. Thread: any with a reference. */
+void shm_segment_keep_in_fork(struct shm_segment *segment, int change);
+
+/**
  * Prefaults the pages after `position`, up to `limit`, to avoid one fault per page. The window
  * grows with the amount accessed so far, so idle segments use little memory. Returns true if it did
  * any work. Thread: the segment's user. Blocks: to fault in at most 1 MiB.
  */
 bool shm_segment_prefault(struct shm_segment *segment, size_t position, size_t limit);
+
+enum { SHM_CACHE_FILES = 16 };
+
+/**
+ * The mappings of one partition's recyclable files. They outlast their segments, so that the pages
+ * are still mapped when busd recycles a file. Initialize `mutex`, and zero the rest.
+ */
+struct shm_segment_cache {
+    pthread_mutex_t mutex;
+    struct shm_cached_file {
+        uint64_t device, inode;
+        struct shm_segment *segment; /* owned, but not referenced; NULL if the entry is unused */
+    } files[SHM_CACHE_FILES];        /* the most recently used first */
+};
+
+/**
+ * Works like shm_segment_open(), but reuses an earlier mapping of the file if that has no
+ * references. The segment has no descriptor. Thread: any.
+ */
+int shm_segment_cache_open(struct shm_segment_cache *cache, int fd, size_t capacity, bool writable,
+    struct shm_segment **segment);
+
+/** Empties the cache. Segments that have references remain valid. Thread: any. */
+void shm_segment_cache_clear(struct shm_segment_cache *cache);
 
 #endif

@@ -4,4 +4,5 @@
 TESTS += tests/model/check.sh
 EXTRA_DIST += \
 	tests/model/bias.pml \
-	tests/model/check.sh
+	tests/model/check.sh \
+	tests/model/recycle.pml

@@ -83,6 +83,7 @@ SYSTEM_TESTS = \
 	tests/system/storage/compaction.py \
 	tests/system/storage/delete_topic.py \
 	tests/system/storage/idempotence.py \
+	tests/system/storage/recycle.py \
 	tests/system/storage/space.py
 TESTS += $(SYSTEM_TESTS)
 EXTRA_DIST += $(SYSTEM_TESTS)
@@ -126,6 +127,10 @@ tests_system_lib_member_SOURCES = tests/system/lib/member.c
 check_PROGRAMS += tests/system/lib/worker
 tests_system_lib_worker_LDADD = $(LIBBUS_LAYERS)
 tests_system_lib_worker_SOURCES = tests/system/lib/worker.c
+
+check_PROGRAMS += tests/system/storage/recycler
+tests_system_storage_recycler_LDADD = libbus.la
+tests_system_storage_recycler_SOURCES = tests/system/storage/recycler.c
 
 check_PROGRAMS += tests/system/fault/single_step
 TESTS += tests/system/fault/single_step

@@ -6,6 +6,7 @@
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/metadata_topic.h"
+#include "base/check.h"
 #include "base/err.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
@@ -14,10 +15,12 @@
 #include "replication/replica.h"
 #include "security/topic_access.h"
 #include "shm/control.h"
+#include "shm/pin.h"
 #include "storage/log/log.h"
 
 #include <errno.h>
 #include <fcntl.h>
+#include <stdio.h>
 #include <unistd.h>
 
 /** Values of the Access field. */
@@ -45,6 +48,29 @@ get_log(struct api_request *r, const struct topic_image *topic, int32_t partitio
 {
     return is_reader ? request_get_readable_log(r, topic, partition, log)
                      : request_get_log(r, topic, partition, log);
+}
+
+/**
+ * Separates the pin from the descriptor of a recyclable segment, so that the client's mapping can
+ * outlast it. Returns the enum shm_reuse that applies. For a reader, sets *pin to a new descriptor.
+ */
+static int8_t
+separate_pin(struct log_segment *segment, int wanted, int *pin)
+{
+    if (!segment->is_recyclable || (wanted != SHM_REUSE_READER && wanted != SHM_REUSE_WRITER))
+        return SHM_REUSE_NONE;
+    if (wanted == SHM_REUSE_WRITER) {
+        shm_unpin(segment->fd);
+        return SHM_REUSE_WRITER;
+    }
+    char path[32];
+    snprintf(path, sizeof path, "/proc/self/fd/%d", segment->fd);
+    int unpinned = open(path, O_RDONLY | O_CLOEXEC);
+    if (unpinned < 0)
+        return SHM_REUSE_NONE;
+    *pin = segment->fd;
+    segment->fd = unpinned;
+    return SHM_REUSE_READER;
 }
 
 /* ---- AttachPartition ------------------------------------------------------------------------ */
@@ -96,6 +122,7 @@ add_kick_fd(struct api_request *r)
 static int
 add_attachment_fds(struct api_request *r, struct log_attachment *a, bool writable)
 {
+    const struct attach_partition_request *request = r->message;
     struct attach_partition_response *out = r->response;
     out->segments =
         wire_array(&attach_partition_response_segment_schema, &r->arena, API_SEGMENT_FDS_MAX);
@@ -112,16 +139,21 @@ add_attachment_fds(struct api_request *r, struct log_attachment *a, bool writabl
         request_add_fd(r, a->writers);
         a->writers = -1;
     }
+    MUST(writable || a->segment_count == 1);
+    int reuse = writable ? SHM_REUSE_WRITER : SHM_REUSE_READER, pin = -1;
     for (int i = 0; i < a->segment_count; i++) {
         struct log_segment *segment = &a->segments[i];
         out->segments[out->segments_count++] = (struct attach_partition_response_segment){
             .seq = segment->seq,
             .base_offset = segment->base_offset,
             .reserved_bytes = segment->capacity,
+            .reuse = separate_pin(segment, request->reuses_mappings ? reuse : SHM_REUSE_NONE, &pin),
         };
         request_add_fd(r, segment->fd);
         segment->fd = -1;
     }
+    if (pin >= 0)
+        request_add_fd(r, pin);
     return 0;
 }
 
@@ -313,7 +345,7 @@ open_segment(struct api_request *r, struct log_segment *segment)
         .access = writable ? LOG_ACCESS_WRITE : LOG_ACCESS_READ,
     };
     rc = log_open_segment(log->log, &requested, segment);
-    if (rc < 0 || segment->next_offset >= 0)
+    if (rc < 0 || (segment->next_offset >= 0 && !segment->is_recyclable))
         return rc; /* a closed segment receives no more records */
     rc = attach_record_grant(r->api, r->session, log, writable);
     if (rc < 0)
@@ -324,6 +356,7 @@ open_segment(struct api_request *r, struct log_segment *segment)
 int
 handle_open_segment(struct api_request *r)
 {
+    const struct open_segment_request *request = r->message;
     struct open_segment_response *out = r->response;
     struct log_segment segment;
     int rc = open_segment(r, &segment);
@@ -332,7 +365,11 @@ handle_open_segment(struct api_request *r)
         out->error_message = request_error_text(r);
         return HANDLED_DONE;
     }
+    int pin = -1;
+    out->reuse = separate_pin(&segment, request->reuse, &pin);
     request_add_fd(r, segment.fd);
+    if (pin >= 0)
+        request_add_fd(r, pin);
     out->seq = segment.seq;
     out->base_offset = segment.base_offset;
     out->next_base_offset = segment.next_offset;

@@ -118,6 +118,9 @@ open_segment(
         rc = out->fd < 0 ? err_sys(errno, "cannot open %s", path)
                          : check_file_size(log, segment, out->fd);
     }
+    if (rc == 0)
+        segment_pin(segment, out->fd);
+    out->is_recyclable = segment->file_id > 0;
     free(path);
     if (rc < 0)
         close_fd(&out->fd);

@@ -212,6 +212,8 @@ generation_roll(struct log *log, bool reuse, int64_t durable_offset)
     int rc = 0;
     reuse = reuse && !log->active_exposed;
     segment_free(&log->spare);
+    segments_forget_file_ids(log);
+    file_pool_clear(&log->retired, log->in_memory ? log->dir : NULL);
     if (!reuse)
         rc = close_active_segment(log);
     if (rc == 0)
@@ -228,6 +230,7 @@ generation_roll(struct log *log, bool reuse, int64_t durable_offset)
     if (rc == 0 && !reuse) {
         grants_clear(&log->manager->shm, log_grants_key(log));
         log->active_exposed = log->has_grants = false;
+        segment_assign_file_id(log, segments_active(log));
     }
     log->corrupt = rc < 0;
     log->stall_owner = 0;

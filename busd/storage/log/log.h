@@ -122,6 +122,7 @@ struct log_slice {
     int64_t first_offset;       /* base offset of the first batch; may precede the requested one */
     int64_t next_offset;        /* offset after the last batch; the requested offset if empty */
     bool has_unsupported_codec; /* a batch uses one of unsupported_codecs */
+    bool is_recyclable;         /* `file` pins it, but not what sendfile() leaves in a socket */
     bool has_more;              /* more readable data follows the slice */
     bool has_records;           /* false if compaction emptied all of its batches */
 };
@@ -208,6 +209,7 @@ struct log_segment {
     int64_t end;         /* valid bytes if closed; otherwise 0 (see the control page) */
     int64_t capacity;    /* bytes to map */
     int64_t position;    /* of the batch with the requested offset; 0 if opened by seq */
+    bool is_recyclable;  /* the file may get new records once `fd`, which pins it, is closed */
     bool writable;       /* fd is O_RDWR: for writers, in this shm generation only */
 };
 

@@ -17,6 +17,7 @@
 #include "storage/log/data_dir.h"
 #include "storage/log/log.h"
 #include "storage/log/producer_scan.h"
+#include "storage/segment/file_pool.h"
 #include "storage/segment/files.h"
 #include "storage/segment/index.h"
 #include "storage/segment/range_set.h"
@@ -83,6 +84,8 @@ struct segment {
     int64_t next_offset;        /* end offset; -1 if active */
     int64_t allocated;          /* preallocated bytes; the limit for writers */
     int64_t capacity;           /* bytes that clients map */
+    int64_t file_id;            /* 1 + the first `seq` of a recyclable file; otherwise 0 */
+    bool rolled_early;          /* busd has rolled it before it was full */
     bool preexisting;           /* already closed when the log was opened */
     bool trimmed;               /* the space after `end` has been deallocated */
     bool recently_used;         /* the file was used since the last maintenance pass */
@@ -142,7 +145,10 @@ struct log {
 
     struct segment **segments; /* ordered by base offset; the last one is active */
     size_t count, capacity;
-    struct segment *spare; /* ready in the slot after the active segment, or NULL */
+    struct segment *spare;       /* ready in the slot after the active segment, or NULL */
+    struct file_pool retired;    /* guarded by maintenance_lock */
+    int64_t rolled_ms;           /* when the last roll was seen, monotonic; 0 if never */
+    bool has_idempotent_batches; /* busd has appended one since the log was opened */
 
     int64_t start_offset;
     int64_t high_watermark;
@@ -392,6 +398,49 @@ int segment_create(struct log *log, const struct segment_spec *spec, struct segm
  */
 int segment_create_active(struct log *log, int64_t base_offset, struct segment **segment);
 
+/* ---- recycling, in segments.c: requires log->mutex ------------------------------------------- */
+
+/*
+ * A file is recyclable if this busd has created it in the current shm generation, while the log was
+ * recycling. Then every descriptor for reading it was pinned, no evicted writer has it mapped, and
+ * every client that has it mapped may still read the log.
+ */
+
+/** Returns true if the log is a memory topic with a size limit, and is not compacted. */
+static inline bool
+log_is_recycling(const struct log *log)
+{
+    const struct cleanup_config *cleanup = &log->options.cleanup;
+    return log->in_memory && cleanup->delete_enabled && cleanup->retention_bytes >= 0 &&
+           !cleanup->compact;
+}
+
+/** Returns true if the segment keeps all its pages after it is closed, for the next use. */
+static inline bool
+segment_is_kept_whole(const struct segment *segment)
+{
+    return segment->file_id > 0 && !segment->rolled_early;
+}
+
+/** Makes a new, unopened segment recyclable if the log is recycling. It must have its `seq`. */
+void segment_assign_file_id(const struct log *log, struct segment *segment);
+
+/** Pins a new descriptor of a recyclable segment. If that fails, the file is never recycled. */
+void segment_pin(struct segment *segment, int fd);
+
+/** Excludes all segments of the log, and the spare, from recycling. */
+void segments_forget_file_ids(struct log *log);
+
+/** Returns the most memory that one segment of a recycling log takes. */
+int64_t segment_memory_max(const struct log *log);
+
+/**
+ * Returns how many of the oldest segments a recycling log must delete before it may have a spare.
+ * The closed segments may take retention.bytes, rounded up to whole segments. Returns 0 for other
+ * logs.
+ */
+size_t segments_over_bound(const struct log *log);
+
 /* ---- tail.c --------------------------------------------------------------------------------- */
 
 /**
@@ -591,6 +640,12 @@ bool producer_scan_catch_up(struct log *log);
  */
 bool producer_scan_before_delete(struct log *log, int64_t offset);
 
+/**
+ * Works like producer_scan_before_delete(), for each roll of an unreplicated log that is recycling.
+ * It saves nothing, and reads nothing unless busd has appended for an idempotent producer.
+ */
+bool producer_scan_before_recycle(struct log *log, int64_t offset);
+
 /** Removes the batches from `offset` on from the producer state. Returns 0 or an error. */
 int producer_scan_truncate(struct log *log, int64_t offset);
 
@@ -701,7 +756,15 @@ enum spare_urgency {
     SPARE_TO_DELETE, /* even without any space, because the roll will free some */
 };
 
-/** Creates a spare segment. Returns 0, also on a full disk. Requires log->maintenance_lock. */
+/**
+ * Returns true if the log gets no spare until retention has deleted a segment. Requires log->mutex.
+ */
+bool prealloc_awaits_retention(const struct log *log);
+
+/**
+ * Creates a spare segment, or recycles a retired file as one. Returns 0, also on a full disk or if
+ * prealloc_awaits_retention(). Requires log->maintenance_lock.
+ */
 int prealloc_ensure_spare(struct log *log, enum spare_urgency urgency);
 
 /** Returns the size at which the active segment is rolled. Requires log->mutex. */

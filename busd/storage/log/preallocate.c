@@ -174,6 +174,9 @@ static int64_t
 spare_threshold(const struct log *log)
 {
     int64_t bytes = prealloc_roll_position(log);
+    /* The file that a roll has retired would otherwise be freed. */
+    if (log_is_recycling(log) && log->count > 1)
+        return -1;
     return min_i64(
         bytes / 2, bytes - max_i64(log->prealloc_step, expected_batch_bytes(&log->options)));
 }
@@ -377,9 +380,32 @@ install_spare(struct log *log, struct segment *spare)
         return;
     }
     spare->seq = spare->spare_number;
+    segment_assign_file_id(log, spare);
     shm_slot_prepare(
         log->generation->view.control, spare->seq, -1, 0, 0, (uint32_t)spare->allocated);
     log->spare = spare;
+}
+
+/* Returns a retired file as the spare that `spec` describes, or NULL if none is free. */
+static struct segment *
+recycle_spare(struct log *log, const struct segment_spec *spec)
+{
+    if (log->retired.count == 0)
+        return NULL;
+    pthread_mutex_lock(&log->mutex);
+    struct retired_file file = {.allocated = segment_memory_max(log), .capacity = spec->capacity};
+    pthread_mutex_unlock(&log->mutex);
+    struct segment *spare = segment_new(-1, spec->spare_number);
+    char *path = spare ? segment_path(log, spare) : NULL;
+    if (path && file_pool_take(&log->retired, log->dir, path, &file)) {
+        spare->file_id = file.id;
+        spare->allocated = file.allocated;
+        spare->capacity = file.capacity;
+    } else {
+        segment_free(&spare);
+    }
+    free(path);
+    return spare;
 }
 
 static int
@@ -387,9 +413,9 @@ create_spare(struct log *log, const struct segment_spec *spec, enum spare_urgenc
 {
     char name[FILES_NAME_BYTES_MAX];
     files_spare_name(name, spec->spare_number);
-    struct segment *spare;
     int rc = files_remove(log->dir, name);
-    if (rc == 0)
+    struct segment *spare = rc == 0 ? recycle_spare(log, spec) : NULL;
+    if (rc == 0 && !spare)
         rc = segment_create(log, spec, &spare);
     if (rc == -BUS_ERR_DISK_FULL) {
         set_disk_full(log, true);
@@ -450,6 +476,16 @@ prealloc_rename_spares(struct log *log)
     return rc;
 }
 
+bool
+prealloc_awaits_retention(const struct log *log)
+{
+    /* A follower must not wait for the high watermark, which may depend on its own progress. The
+     * leader's bound limits how far it can get ahead. */
+    return !log->spare && segments_over_bound(log) > 0 &&
+           (log->options.role != LOG_ROLE_FOLLOWER ||
+               log->segments[0]->next_offset <= log->high_watermark);
+}
+
 int
 prealloc_ensure_spare(struct log *log, enum spare_urgency urgency)
 {
@@ -458,7 +494,8 @@ prealloc_ensure_spare(struct log *log, enum spare_urgency urgency)
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     bool needed = rc == 0 && is_open(&tail) && !log->spare &&
-                  (urgency != SPARE_IF_NEEDED || needs_spare(log, &tail));
+                  (urgency != SPARE_IF_NEEDED || needs_spare(log, &tail)) &&
+                  !prealloc_awaits_retention(log);
     if (needed) {
         spec.spare_number = tail.seq + 1;
         spec.capacity = log->options.segment_bytes;
@@ -493,7 +530,8 @@ check_prealloc_result(struct log *log, int64_t bytes, int prealloc_rc)
     /* The records appended since the last check may have made the oldest segment deletable. */
     if (log->disk_full && log->size_checked_offset != log->end_offset)
         log_request_size_check(log);
-    if (log->size_check_due || (log->disk_full && clock_mono_ms() < log->freeing_until_ms))
+    if (log->size_check_due || prealloc_awaits_retention(log) ||
+        (log->disk_full && clock_mono_ms() < log->freeing_until_ms))
         return LOG_PREALLOC_BUSY;
     if (prealloc_rc == 0 && log->disk_full)
         return err_set(BUS_ERR_DISK_FULL, "%s: the disk is full; free some space in %s", log->name,

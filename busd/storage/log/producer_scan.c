@@ -243,6 +243,17 @@ producer_scan_before_delete(struct log *log, int64_t offset)
     return true;
 }
 
+bool
+producer_scan_before_recycle(struct log *log, int64_t offset)
+{
+    struct producer_scan scan;
+    pthread_mutex_lock(&log->mutex);
+    bool is_needed = log->has_idempotent_batches;
+    pthread_mutex_unlock(&log->mutex);
+    return !is_needed || !init_scan(&scan, log) ||
+           catch_up(&scan, offset, DELETE_CHUNK_BYTES, true) < 0 || scan.from >= offset;
+}
+
 int
 producer_scan_truncate(struct log *log, int64_t offset)
 {

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Feeds batch headers to the state of idempotent producers, which a higher layer maintains. Direct
  * producers bypass busd, so the maintenance thread reports their batches as it indexes them. No
- * batch is deleted before it has been reported.
+ * batch is deleted before it has been reported, unless its segment is recycled.
  */
 #ifndef STORAGE_LOG_PRODUCER_SCAN_H
 #define STORAGE_LOG_PRODUCER_SCAN_H

@@ -222,6 +222,7 @@ fill_slice(struct read_state *state)
     MUST(state->segment->file);
     slice->file = log_file_ref(state->segment->file);
     slice->fd = slice->file->fd;
+    slice->is_recyclable = state->segment->file_id > 0;
     log_add_hint(
         state->log, state->segment, slice->next_offset, slice->position + (int64_t)slice->bytes);
     return LOG_READ_OK;

@@ -250,7 +250,7 @@ fits_segment(const struct log *log, const struct batch_header *header, int64_t p
            batch_next_offset(header) - segments_active(log)->base_offset <= INT32_MAX;
 }
 
-/* Returns an enum follower_step or an error. Requires log->mutex. */
+/* Returns an enum follower_step, LOG_REPLICA_BUSY or an error. Requires log->mutex. */
 static int
 choose_step(struct log *log, const struct follower_append *append)
 {
@@ -270,7 +270,13 @@ choose_step(struct log *log, const struct follower_append *append)
     struct batch_header first = header_at(append, 0);
     int64_t bytes = (int64_t)batch_bytes(&first);
     log->replica_batch_bytes = bytes;
-    if (tail.sealed || (tail.position > 0 && !fits_segment(log, &first, tail.position)))
+    bool must_roll =
+        tail.sealed || (tail.position > 0 && !fits_segment(log, &first, tail.position));
+    if (must_roll && prealloc_awaits_retention(log)) {
+        log_request_size_check(log);
+        return LOG_REPLICA_BUSY;
+    }
+    if (must_roll)
         return log->spare ? STEP_ROLL : STEP_ADD_SPARE;
     if (bytes > active->capacity)
         return STEP_ENLARGE;
@@ -412,7 +418,7 @@ append_batches(struct log *log, struct follower_append *append)
         if (step == STEP_ROLL && (rc = shm_roll(&log->generation->view, clock_mono_ns())) > 0)
             rc = LOG_REPLICA_BUSY;
         pthread_mutex_unlock(&log->mutex);
-        if (step < 0)
+        if (step < 0 || step == LOG_REPLICA_BUSY)
             return step;
         if (step == previous && (step == STEP_EXTEND || step == STEP_ADD_SPARE))
             return err_set(BUS_ERR_DISK_FULL, "%s: the disk is full; free some space in %s",

@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The segment table of a log, and lazy loading of each segment's file, index and end position.
+ * The segment table of a log, lazy loading of each segment's file, index and end position, and the
+ * rules for recycling files.
  */
 #include "base/array.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "base/file.h"
 #include "base/trace.h"
+#include "shm/pin.h"
 #include "storage/log/log_internal.h"
 #include "storage/segment/batch_reader.h"
 
@@ -107,6 +109,7 @@ segment_file(struct log *log, struct segment *segment, struct log_file **file)
         free(path);
         if (rc < 0)
             return rc;
+        segment_pin(segment, segment->file->fd);
     }
     *file = segment->file;
     return 0;
@@ -419,4 +422,63 @@ log_hints_clear(struct log *log)
 {
     for (int i = 0; i < POSITION_HINTS; i++)
         log->hints[i].base_offset = -1;
+}
+
+/* ---- recycling ------------------------------------------------------------------------------- */
+
+void
+segment_assign_file_id(const struct log *log, struct segment *segment)
+{
+    MUST(segment->seq >= 0 && !segment->file);
+    if (!log_is_recycling(log))
+        segment->file_id = 0;
+    else if (segment->file_id == 0)
+        segment->file_id = segment->seq + 1;
+}
+
+void
+segment_pin(struct segment *segment, int fd)
+{
+    if (segment->file_id > 0 && !shm_pin(fd))
+        segment->file_id = 0;
+}
+
+void
+segments_forget_file_ids(struct log *log)
+{
+    for (size_t i = 0; i < log->count; i++)
+        log->segments[i]->file_id = 0;
+    if (log->spare)
+        log->spare->file_id = 0;
+}
+
+int64_t
+segment_memory_max(const struct log *log)
+{
+    return (log_roll_bytes(log) + 4095) & ~INT64_C(4095);
+}
+
+/* A whole segment counts as full in any case, so that each roll retires exactly one file. */
+static int64_t
+closed_memory(const struct segment *segment, int64_t full)
+{
+    if (!segment_is_kept_whole(segment))
+        return segment->end > 0 ? segment->end : 0;
+    return segment->allocated > full ? segment->allocated : full;
+}
+
+size_t
+segments_over_bound(const struct log *log)
+{
+    if (!log_is_recycling(log))
+        return 0;
+    /* Count in whole segments, because retention.bytes may be close to INT64_MAX. */
+    int64_t full = segment_memory_max(log), bytes = 0;
+    int64_t allowed = (log->options.cleanup.retention_bytes - 1) / log_roll_bytes(log) + 1;
+    for (size_t closed = log->count - 1; closed > 0; closed--) {
+        bytes += closed_memory(log->segments[closed - 1], full);
+        if ((bytes + full - 1) / full > allowed)
+            return closed;
+    }
+    return 0;
 }

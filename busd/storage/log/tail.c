@@ -3,6 +3,7 @@
  * validated against busd's own state.
  */
 #include "base/check.h"
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "shm/flush.h"
@@ -60,6 +61,7 @@ apply_roll(struct log *log, const struct shm_tail *tail)
     log->end_offset = tail->base_offset;
     log->end_position = 0;
     log->active_since_ms = -1;
+    log->rolled_ms = clock_mono_ms();
     log_request_size_check(log);
     return 0;
 }

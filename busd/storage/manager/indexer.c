@@ -14,6 +14,7 @@
 #include <fcntl.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 /* Maximum number of segment bytes indexed per call. */
@@ -288,7 +289,7 @@ skip_truncated_batches(const struct segment *segment, int fd, int64_t *end)
 
 /*
  * Deallocates the preallocated space after the end of a closed segment. Truncated batches stay,
- * because a reader may still hold pointers to them.
+ * because a reader may still hold pointers to them. A file that will be recycled keeps its pages.
  */
 static int
 trim_segment(struct log *log, struct segment *segment, int fd)
@@ -296,8 +297,11 @@ trim_segment(struct log *log, struct segment *segment, int fd)
     int64_t end = segment->end;
     segment->trimmed = true;
     pthread_mutex_lock(&log->mutex);
-    bool is_replicated = log_is_replicated(log);
+    bool is_replicated = log_is_replicated(log), is_kept = segment_is_kept_whole(segment);
     pthread_mutex_unlock(&log->mutex);
+    /* Retention may use the modification time, which stores into mapped pages do not update. */
+    if (is_kept)
+        return futimens(fd, NULL) < 0 ? err_sys(errno, "cannot set the time of a segment") : 0;
     int rc = is_replicated ? skip_truncated_batches(segment, fd, &end) : 0;
     int64_t from = (end + 4095) & ~INT64_C(4095);
     return rc < 0 ? rc : segment_punch_hole(log, segment, from, segment->capacity);

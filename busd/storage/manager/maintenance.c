@@ -18,6 +18,8 @@ enum {
     APPEND_LOCK_TIMEOUT_MS = 5, /* on timeout, a later pass retries the roll */
 };
 
+enum { ROLLING_MS = 250 }; /* a recycling log that has rolled within this time is not indexed */
+
 /*
  * Replaces a corrupt shm generation and reads the new tail. Every pass retries until it succeeds.
  */
@@ -87,8 +89,10 @@ roll_if_due(struct log *log, bool *more)
     pthread_mutex_lock(&log->mutex);
     rc = log_tail(log, &tail);
     /* Without a spare, as on a full disk, shm_roll() would only request one. */
-    if (rc == 0 && log->spare && should_roll(log, &tail, cutoff_ms))
+    if (rc == 0 && log->spare && should_roll(log, &tail, cutoff_ms)) {
         rc = shm_roll(&log->generation->view, clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * NS_PER_MS);
+        segments_active(log)->rolled_early |= rc == APPEND_DONE;
+    }
     /* If no other writer waits for the lock, a stopped holder would block retention and compaction
      * for ever. An eviction also closes the segment. */
     if (rc == APPEND_BUSY)
@@ -136,6 +140,21 @@ report_offline(struct log *log, const struct shm_tail *tail)
 }
 
 /*
+ * Returns true if the records are likely to be overwritten before an index is of any use. Indexing
+ * small batches takes about as long as writing them, and the writers would wait for it. A replica
+ * needs the index for its checkpoint, and a segment from an earlier run for its size.
+ */
+static bool
+is_too_fast_to_index(struct log *log)
+{
+    pthread_mutex_lock(&log->mutex);
+    bool is_too_fast = log_is_recycling(log) && !log_is_replicated(log) &&
+                       log->segments[0]->end >= 0 && clock_mono_ms() - log->rolled_ms < ROLLING_MS;
+    pthread_mutex_unlock(&log->mutex);
+    return is_too_fast;
+}
+
+/*
  * Indexes until the time budget is used up. Stops early if another thread waits for
  * log->maintenance_lock, unless indexing is lagging: retention cannot delete unindexed segments.
  */
@@ -144,7 +163,7 @@ index_within_budget(struct log *log, bool *more)
 {
     int64_t until_ns = clock_mono_ns() + INDEX_BUDGET_MS * NS_PER_MS;
     int rc = 0;
-    *more = true;
+    *more = !is_too_fast_to_index(log);
     for (int chunks = 0; rc == 0 && *more && clock_mono_ns() < until_ns; chunks++) {
         if (chunks >= INDEX_CHUNKS_MIN && log_maintenance_should_yield(log) &&
             !log_indexing_lags(log))
@@ -162,6 +181,7 @@ maintain_tail(struct log *log, bool *more)
     int rc = prealloc_extend(log, 0);
     if (rc == 0)
         rc = prealloc_ensure_spare(log, SPARE_IF_NEEDED);
+    file_pool_shrink(&log->retired, log->dir);
     if (rc == 0)
         rc = prealloc_trim_idle(log);
     if (rc == 0)

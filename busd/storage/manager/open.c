@@ -18,6 +18,7 @@ log_free(struct log *log)
 {
     segments_clear(log);
     generation_unref(&log->generation);
+    file_pool_clear(&log->retired, log->retired.count > 0 && !log->deleted ? log->dir : NULL);
     pthread_mutex_destroy(&log->maintenance_lock);
     pthread_mutex_destroy(&log->mutex);
     free(log->epochs);
@@ -93,6 +94,12 @@ active_since_from_file(struct log *log)
 static int
 finish_open(struct log *log)
 {
+    if (log->in_memory)
+        file_pool_clear(&log->retired, log->dir);
+    /* See enforce_memory_bound() in retention.c. */
+    if (log->in_memory && !log_is_replicated(log) &&
+        log->start_offset < log->segments[0]->base_offset)
+        log->start_offset = log->segments[0]->base_offset;
     int rc = epochs_load(log);
     if (rc == 0)
         rc = log_delete_old_segments(log);
@@ -188,6 +195,8 @@ log_configure(struct log *log, const struct log_options *options)
     copy_settings(&log->options, options);
     if (log->options.cleanup.retention_bytes != retention_bytes)
         log_request_size_check(log);
+    if (!log_is_recycling(log))
+        segments_forget_file_ids(log);
     log_publish_settings(log);
     bool compact = log->options.cleanup.compact;
     pthread_mutex_unlock(&log->mutex);

@@ -107,7 +107,10 @@ prealloc_trim_idle(struct log *log)
         log->prealloc_step = min;
     if (log->prealloc_step > log_roll_bytes(log)) /* retention.bytes was lowered */
         log->prealloc_step = log_roll_bytes(log);
-    bool release = idle_ms > PREALLOC_IDLE_MS || log->prealloc_step < step;
+    /* A log that has wrapped keeps the pages that its clients have mapped. */
+    const struct segment *newest = log->spare ? log->spare : segments_active(log);
+    bool has_wrapped = newest->file_id > 0 && newest->file_id <= newest->seq;
+    bool release = !has_wrapped && (idle_ms > PREALLOC_IDLE_MS || log->prealloc_step < step);
     pthread_mutex_unlock(&log->mutex);
     return rc == 0 && release ? release_excess(log) : rc;
 }

@@ -193,27 +193,40 @@ remove_segments(struct log *log, struct segment **detached, size_t count)
     MUST(count <= DELETE_BATCH_SEGMENTS);
     int rc = 0;
     for (size_t i = 0; i < count; i++) {
-        trash_add(log, detached[i]->base_offset);
-        int removed = files_remove_segment(log->dir, detached[i]->base_offset);
+        const struct segment *segment = detached[i];
+        struct retired_file file = {.id = segment->file_id,
+            .allocated = segment_is_kept_whole(segment) ? segment->allocated : 0,
+            .capacity = segment->capacity};
+        if (file.id > 0)
+            file_pool_add(&log->retired, log->dir, segment->base_offset, &file);
+        else
+            trash_add(log, segment->base_offset);
+        int removed = files_remove_segment(log->dir, segment->base_offset);
         rc = rc < 0 ? rc : removed;
         segment_free(&detached[i]);
-        trash_wake_deleter(log);
+        if (file.id == 0)
+            trash_wake_deleter(log);
     }
     return rc;
+}
+
+static void
+publish_start(struct log *log, int64_t offset)
+{
+    pthread_mutex_lock(&log->mutex);
+    if (offset > log->start_offset)
+        log->start_offset = offset;
+    log_publish_settings(log);
+    pthread_mutex_unlock(&log->mutex);
 }
 
 int
 log_advance_start(struct log *log, int64_t offset)
 {
     int rc = offset > log->start_offset ? save_start_offset(log, offset) : 0;
-    if (rc < 0)
-        return rc;
-    pthread_mutex_lock(&log->mutex);
-    if (offset > log->start_offset)
-        log->start_offset = offset;
-    log_publish_settings(log);
-    pthread_mutex_unlock(&log->mutex);
-    return 0;
+    if (rc == 0)
+        publish_start(log, offset);
+    return rc;
 }
 
 /* Deletes some of the segments below the log start offset, and sets *more if any remain. */
@@ -338,6 +351,8 @@ current_policy(struct log *log, const struct cleanup_snapshot *snapshot, bool by
     pthread_mutex_lock(&log->mutex);
     if (log_is_replicated(log))
         policy.limit_offset = log->high_watermark;
+    if (log_is_recycling(log))
+        policy.retention_bytes = -1; /* see enforce_memory_bound() */
     pthread_mutex_unlock(&log->mutex);
     return policy;
 }
@@ -377,6 +392,36 @@ enforce_retention(struct log *log, bool by_age, bool *unfinished)
     return rc;
 }
 
+/*
+ * Applies retention.bytes to a log that is recycling. That can happen a thousand times a second, so
+ * it does not wait for the indexer. An unreplicated log also saves nothing: no crash
+ * brings a deleted file back to memory, so its first file tells where it starts. Sets *more if the
+ * producer state must catch up first.
+ */
+static int
+enforce_memory_bound(struct log *log, bool *more)
+{
+    pthread_mutex_lock(&log->mutex);
+    bool is_replicated = log_is_replicated(log);
+    size_t count = segments_over_bound(log);
+    while (is_replicated && count > 0 && log->segments[count]->base_offset > log->high_watermark)
+        count--;
+    int64_t offset = log->segments[count]->base_offset;
+    bool advances = count > 0 && offset > log->start_offset;
+    pthread_mutex_unlock(&log->mutex);
+    if (!advances)
+        return 0;
+    if (is_replicated ? !producer_scan_before_delete(log, offset)
+                      : !producer_scan_before_recycle(log, offset)) {
+        *more = true;
+        return 0;
+    }
+    if (is_replicated)
+        return log_advance_start(log, offset);
+    publish_start(log, offset);
+    return 0;
+}
+
 /* Applies log_raise_start_offset(). Sets *more if the producer state must catch up first. */
 static int
 follow_leader_start(struct log *log, bool *more)
@@ -400,10 +445,10 @@ log_apply_retention(struct log *log, bool *more)
 {
     bool by_age = retention_check_is_due(log), unfinished = false;
     pthread_mutex_lock(&log->mutex);
-    bool by_size = log->size_check_due;
-    log->size_check_due = false;
-    if (by_size)
+    bool is_recycling = log_is_recycling(log), by_size = log->size_check_due && !is_recycling;
+    if (log->size_check_due)
         log->size_checked_offset = log->end_offset;
+    log->size_check_due = false;
     pthread_mutex_unlock(&log->mutex);
     if (by_age)
         generation_trim(log);
@@ -411,12 +456,14 @@ log_apply_retention(struct log *log, bool *more)
     if (unfinished && by_age)
         log->retention_checked_ms = -1;
     *more = unfinished && by_size;
+    int next = is_recycling ? enforce_memory_bound(log, more) : 0;
+    rc = rc < 0 ? rc : next;
     pthread_mutex_lock(&log->mutex);
     log->size_check_due |= *more;
     const struct segment *active = segments_active(log);
     bool awaits_rename = active->spare_number >= 0 && active->base_offset <= log->start_offset;
     pthread_mutex_unlock(&log->mutex);
-    int next = awaits_rename ? prealloc_rename_spares(log) : 0;
+    next = awaits_rename ? prealloc_rename_spares(log) : 0;
     rc = rc < 0 ? rc : next;
     next = follow_leader_start(log, more);
     rc = rc < 0 ? rc : next;

@@ -46,7 +46,7 @@ log_take_suspect_offset(struct log *log)
 
 /* Opens the file by its name, because a cached descriptor would hide that it has been deleted. */
 static int
-open_step(struct log *log, const struct segment *segment, struct scrub_step *step)
+open_step(struct log *log, struct segment *segment, struct scrub_step *step)
 {
     struct stat status = {0};
     char *path = segment_path(log, segment);
@@ -58,6 +58,8 @@ open_step(struct log *log, const struct segment *segment, struct scrub_step *ste
                  ? 0
                  : err_sys(errno, "cannot open %s", path);
     free(path);
+    if (step->fd >= 0)
+        segment_pin(segment, step->fd);
     step->end_position = step->is_closed ? segment->end : log->end_position;
     if (step->end_position < 0)
         step->end_position = min_i64(status.st_size, SHM_SEGMENT_BYTES_MAX);

@@ -620,6 +620,28 @@ try_to_write(void)
     detach(&a);
 }
 
+/*
+ * Keeps the active segment of each round pinned, in many ranges, and tries every lock that could
+ * keep busd from pinning it for others. In odd rounds, removes every pin that it can instead.
+ */
+static void
+abuse_pins(void)
+{
+    for (long round = 0; round < rounds; round++) {
+        struct attached_partition a;
+        attach(&a, ACCESS_READ);
+        int fd = dup(a.response.fds[a.response.fd_count - 1]);
+        detach(&a);
+        flock(fd, LOCK_EX | LOCK_NB);
+        if (fcntl(fd, F_OFD_SETLK, &(struct flock){.l_type = F_WRLCK}) == 0)
+            die("a reader has taken a write lock");
+        for (off_t at = 0; at < (round % 2 ? 1 : 200); at += 2)
+            fcntl(fd, F_OFD_SETLK,
+                &(struct flock){.l_type = F_UNLCK, .l_start = at, .l_len = round % 2 ? 0 : 1});
+        poll(NULL, 0, 10);
+    }
+}
+
 /* ---- modes ----------------------------------------------------------------------------------- */
 
 static const struct {
@@ -637,6 +659,7 @@ static const struct {
     {"leave", NULL, disconnect_at_every_byte},
     {"locks", attack_locks, NULL},
     {"offline", attack_offline, NULL},
+    {"pins", NULL, abuse_pins},
     {"reader", NULL, try_to_write},
     {"rights", NULL, send_rights},
     {"silent", NULL, flood_without_reading},

@@ -44,16 +44,19 @@ def rss_kib(pid):
 class Fixture:
     """busd and well-behaved clients, on the attacked partition and on another one."""
 
-    def __init__(self, bus):
+    def __init__(self, bus, recycles=False):
         self.bus = bus
         bus.start()
-        for topic in ("victim", "other"):
-            bus.busctl("topic", "create", topic, "-p", "1")
+        bus.busctl("topic", "create", "victim", "-p", "1", *(("--memory", "4m") * recycles))
+        bus.busctl("topic", "create", "other", "-p", "1")
         os.chmod(bus.directory, 0o755)
         self.writer = bus.worker("produce", "other", 1, 0, "worker.pause_us=1000")
         self.reader = bus.worker("consume", "other", 0, 0)
         self.victim_reader = bus.worker("consume", "victim", 0, 0, *ON_VICTIM)
-        self.victim_writer = bus.worker("produce", "victim", 2, 0, "worker.pause_us=3000", "acks=1")
+        size = f"worker.size={400000 if recycles else 200}"  # a lap takes 20 large records
+        self.victim_writer = bus.worker(
+            "produce", "victim", 2, 0, "worker.pause_us=3000", "acks=1", size
+        )
         for worker in (self.writer, self.victim_writer):
             worker.wait_for_lines("ack", 50)
         for worker in (self.reader, self.victim_reader):
@@ -239,6 +242,28 @@ def reader_cannot_write():
         fixture.end()
 
 
+def recycling_victim():
+    """A reader can only delay the recycling of segments, and a writer cannot stop it for good."""
+    with harness.Bus(settings=SETTINGS) as bus:
+        fixture = Fixture(bus, recycles=True)
+        attacker = fixture.attack("pins", 500)
+        fixture.victim_writer.wait_for_lines("ack", 150)
+        fixture.victim_reader.wait_for_lines("read", 20)
+        assert attacker.alive() or attacker.wait() == 0, attacker.tail()
+        attacker.kill()
+        for worker, word in ((fixture.victim_writer, "fail"), (fixture.victim_reader, "torn")):
+            assert worker.count(word) == worker.count("error") == 0, worker.tail()
+        assert bus.generations() == fixture.generations, bus.busd.tail()
+        for mode in ("sizes", "data"):
+            assert fixture.attack(mode, 10).wait() == 0
+        fixture.expect_alive()
+        fixture.victim_writer.wait_for_lines("ack", 60)
+        directory = bus.shm_directories()[0] / "victim-0"
+        harness.until(lambda: not list(directory.glob("retired-*")), "the files to be freed")
+        fixture.expect_no_leak()
+        fixture.end()
+
+
 def main():
     print(f"# seed {SEED}", flush=True)
     tap.run("a consumer cannot write", reader_cannot_write)
@@ -258,6 +283,7 @@ def main():
     ):
         tap.run(f"{mode}", attack, mode, rounds, corrupting)
     tap.run("a flood from a client that has exited", flood_then_disconnect)
+    tap.run("a topic that recycles its segments", recycling_victim)
     tap.run("offline", marked_offline)
     tap.run("the attacker is killed during an attack", killed_during_attack)
     tap.run("busd restarts during an attack", restart_during_attack)

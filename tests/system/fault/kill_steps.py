@@ -7,6 +7,7 @@ fewer calls. The operations are the first startup, a startup with existing data,
 and deletion, and segment rolls under load. After each crash, busd must restart without losing
 data."""
 
+import itertools
 import shutil
 
 import harness
@@ -181,6 +182,37 @@ def rolls(call, acks):
     return crashes
 
 
+def recycling(call):
+    """A memory topic recycles its segments under clients that outlive every crash."""
+    crashes = 0
+    with harness.Bus() as bus:
+        armed = bus.directory / "armed"
+        bus.start()
+        bus.busctl("topic", "create", "t", "--memory", "4m")
+        producer = bus.worker("produce", "t", 1, 0, "worker.size=400000", "worker.pause_us=1000")
+        reader = bus.worker("consume", "t", 9, 0, "auto.offset.reset=earliest")
+        reader.wait_for_lines("read", 1)
+        for when, nth in itertools.product(("before", "after"), (1, 2)):
+            bus.kill()
+            bus.start(env=bus.environment(fault=f"{when}:{call}:{nth}:kill", when=armed))
+            producer.wait_for_lines("ack", 50)  # busd recycles only files that it has created
+            armed.touch()
+            assert bus.busd.wait() == -9, bus.busd.tail()
+            armed.unlink()
+            crashes += 1
+        bus.start()
+        producer.wait_for_lines("ack", 50)
+        assert producer.stop() == 0, producer.tail()
+        acks = [line.split() for line in producer.lines() if line.startswith(("ack", "fail"))]
+        assert all(ack[0] == "ack" and ack[2] == ack[4] for ack in acks), producer.tail()
+        reader.wait_for_line(f"^read 0 {len(acks) - 1} ")
+        for words in map(str.split, reader.lines()):
+            assert words[0] == "read" and words[2] == words[4], words
+        kept = bus.json("consume", "-e", "t")
+        assert kept and all(row["offset"] == int(row["value"].split()[1]) for row in kept)
+    return crashes
+
+
 def every_call(what, *arguments, calls=CALLS):
     """Runs the case for each call. Checks that busd crashed, since the case would otherwise pass
     trivially."""
@@ -201,4 +233,5 @@ tap.run("a startup that scans the log", every_call, start_on_data, True)
 tap.run("topics are created and deleted", every_call, create_and_delete_topic)
 tap.run("rolls under load, acks=1", every_call, rolls, "1")
 tap.run("rolls under load, acks=all", rolls_with_acks_all)
+tap.run("segments are recycled", lambda: every_call(recycling, calls=("unlink", "rename")))
 tap.done()

@@ -16,6 +16,10 @@
  *
  * Concurrent append: the victim reads the tail while the log and its preallocated space grow. It
  * must see a consistent tail.
+ *
+ * Recycling: the victim maps and pins a recyclable file, reads it and releases it. Wherever it is
+ * stopped, the file must be pinned unless the victim has read it already. The pin must end when the
+ * victim releases the segment or is killed.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -24,6 +28,7 @@
 #include "shm/append.h"
 #include "shm/cursor.h"
 #include "shm/flush.h"
+#include "shm/pin.h"
 
 #include <signal.h>
 #include <stdio.h>
@@ -386,6 +391,66 @@ append_at_every_instruction(void)
     tear_down();
 }
 
+/* ---- recycling ------------------------------------------------------------------------------- */
+
+static struct shm_segment_cache cache = {.mutex = PTHREAD_MUTEX_INITIALIZER};
+static int unpinned_fd, pinned_fd; /* as busd passes them to a reader */
+
+static void
+victim_read_pinned(const struct append_batch *batch)
+{
+    struct shm_segment *segment;
+    (void)batch;
+    if (shm_segment_cache_open(&cache, unpinned_fd, SEGMENT_BYTES, false, &segment) < 0 ||
+        shm_segment_pin(segment, pinned_fd) < 0)
+        return;
+    victim_state->result = segment->bytes[0];
+    shm_segment_unref(&segment);
+}
+
+static void
+open_for_reader(int file)
+{
+    char path[32];
+    snprintf(path, sizeof path, "/proc/self/fd/%d", file);
+    unpinned_fd = open(path, O_RDONLY | O_CLOEXEC);
+    pinned_fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (pwrite(file, "o", 1, 0) != 1 || unpinned_fd < 0 || !shm_pin(pinned_fd))
+        fail("opening a recyclable file", 0);
+}
+
+static void
+recycle_at_every_instruction(void)
+{
+    int file = memfd_create("segment", MFD_CLOEXEC);
+    bool finished = false;
+    int64_t steps = 0, pinned_steps = 0;
+    set_up();
+    open_for_reader(file);
+    victim_read_pinned(NULL); /* the victims reuse this mapping */
+    for (; !finished && steps < STEPS_MAX; steps++) {
+        open_for_reader(file);
+        victim_state->result = 0;
+        pid_t victim = start_victim(victim_read_pinned, steps);
+        close(unpinned_fd);
+        close(pinned_fd);
+        finished = victim_state->finished;
+        bool is_pinned = shm_is_pinned(file);
+        if (is_pinned ? finished : victim_state->result != 'o')
+            fail("the pin does not last exactly as long as the read", steps);
+        pinned_steps += is_pinned;
+        kill(victim, SIGKILL);
+        waitpid(victim, NULL, 0);
+        if (shm_is_pinned(file))
+            fail("a pin has outlasted its process", steps);
+    }
+    printf("%s - read a recyclable file: killed at each of %lld instructions, %lld with a pin\n",
+        finished && pinned_steps > 0 ? "ok" : "not ok", (long long)steps, (long long)pinned_steps);
+    shm_segment_cache_clear(&cache);
+    close(file);
+    tear_down();
+}
+
 int
 main(void)
 {
@@ -400,6 +465,7 @@ main(void)
     if (victim_state == MAP_FAILED)
         fail("set-up", 0);
     append_at_every_instruction();
+    recycle_at_every_instruction();
     kill_at_every_instruction("append", victim_append);
     kill_at_every_instruction("append by pwrite", victim_write);
     kill_at_every_instruction("roll and append", victim_roll_and_append);

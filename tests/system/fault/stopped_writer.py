@@ -139,6 +139,27 @@ def stopped_at_random(bus):
     finish(bus, producers + [victim], reader)
 
 
+def stopped_in_a_recycled_file(bus):
+    """The evicted writer still has its file mapped, so busd must never recycle that one."""
+    bus.settings["append.lock.timeout.ms"] = 2000
+    bus.start()
+    bus.busctl("topic", "create", "t", "--memory", "4m")
+    producer = bus.worker("produce", "t", 1, 0, "worker.size=100000", "worker.pause_us=500")
+    reader = bus.worker("consume", "t", 0, 0, "auto.offset.reset=latest")
+    producer.wait_for_lines("ack", 150)  # a lap takes about 80
+    loan = stop_with_loan(bus)
+    with open(f"/proc/{loan.pid}/maps") as maps:
+        mapped = {int(line.split()[4]) for line in maps if ".log" in line}
+    bus.busd.wait_for_line(EVICTION_MESSAGE)
+    expect_progress([producer], reader, more=150)
+    with bus.paused():
+        in_use = {path.stat().st_ino for path in bus.shm_directories()[0].glob("t-0/*.log")}
+    assert mapped and in_use and not mapped & in_use, (mapped, in_use)
+    assert resume_and_commit(loan).startswith("commit EVICTED"), loan.tail()
+    expect_progress([producer], reader)
+    assert reader.count("torn") == producer.count("fail") == 0, reader.tail() + producer.tail()
+
+
 def killed_with_a_loan(bus):
     """The kernel releases the lock of a dead owner, so busd does not need to evict it."""
     start(bus, 60000)
@@ -156,6 +177,7 @@ for name, function in (
     ("a writer stopped while it holds the lock", stopped_with_a_loan),
     ("a briefly stopped writer keeps its loan", stopped_briefly),
     ("a writer stopped at random times", stopped_at_random),
+    ("a writer stopped in a recycled file", stopped_in_a_recycled_file),
     ("a writer killed while it holds the lock", killed_with_a_loan),
 ):
     with harness.Bus() as one_bus:

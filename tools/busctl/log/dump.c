@@ -136,7 +136,8 @@ dump_file(struct ctl *ctl, struct dump *dump, const struct segment_entry *entry)
     int code = CTL_OK;
     /* A closed segment may have unpublished data past its end. */
     while (code == CTL_OK && position >= 0 && !reached_limit(dump) &&
-           (entry->next < 0 || offset < entry->next)) {
+           (entry->next < 0 || offset < entry->next) &&
+           !segment_file_is_leftover(&file, position, offset)) {
         const uint8_t *bytes;
         struct batch_header header;
         int rc = segment_file_read_batch(&file, position, &bytes, &header);

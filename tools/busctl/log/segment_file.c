@@ -3,10 +3,14 @@
  */
 #include "busctl/log/segment_file.h"
 
+#include "base/bytes.h"
 #include "base/err.h"
+#include "shm/pin.h"
 
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
+#include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -43,6 +47,16 @@ segment_file_open_error(const char *path, int errnum)
         (unsigned)status.st_uid);
 }
 
+/** Returns true if busd has marked the directory of `path`; see shmbus-format(7). */
+static bool
+is_recycled(const char *path)
+{
+    char marker[PATH_MAX];
+    int directory_bytes = strrchr(path, '/') ? (int)(strrchr(path, '/') + 1 - path) : 0;
+    snprintf(marker, sizeof marker, "%.*srecycled", directory_bytes, path);
+    return access(marker, F_OK) == 0;
+}
+
 int
 segment_file_open(struct segment_file *file, const char *path)
 {
@@ -56,11 +70,26 @@ segment_file_open(struct segment_file *file, const char *path)
         rc = err_sys(errno, "%s", path);
     else if (!S_ISREG(status.st_mode))
         rc = err_set(BUS_ERR_INVALID_ARGUMENT, "%s: not a regular file", path);
-    if (rc < 0)
+    /* A pin protects the file only if it still has its name afterwards, which is never reused. */
+    else if (shm_pin(file->fd) && access(path, F_OK) < 0)
+        rc = segment_file_open_error(path, errno);
+    if (rc < 0) {
         close(file->fd);
-    else
-        file->size = status.st_size;
-    return rc;
+        return rc;
+    }
+    file->size = status.st_size;
+    file->is_recycled = is_recycled(path);
+    return 0;
+}
+
+bool
+segment_file_is_leftover(const struct segment_file *file, int64_t position, int64_t offset)
+{
+    uint8_t head[BATCH_OVERHEAD_BYTES];
+    if (!file->is_recycled || pread(file->fd, head, sizeof head, position) != (ssize_t)sizeof head)
+        return false;
+    return bytes_get_i32(head + BATCH_AT_LENGTH) == 0 ||
+           (position > 0 && offset >= 0 && bytes_get_i64(head + BATCH_AT_BASE_OFFSET) != offset);
 }
 
 void

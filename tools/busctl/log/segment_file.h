@@ -17,6 +17,7 @@ struct segment_file {
     struct buf scratch;  /* decompressed records */
     const char *path;    /* borrowed */
     int64_t base_offset; /* from the file name; -1 for a spare segment */
+    bool is_recycled;    /* old batches may follow the end of the segment */
 };
 
 /** Statuses returned by segment_file_read_batch(). */
@@ -31,11 +32,17 @@ enum {
  */
 int segment_file_open_error(const char *path, int errnum);
 
-/** Opens `path` (borrowed). Returns 0 or a negative error. */
+/** Opens `path` (borrowed), and keeps busd from recycling it. Returns 0 or a negative error. */
 int segment_file_open(struct segment_file *file, const char *path);
 
 /** Closes the file and frees its buffers. */
 void segment_file_close(struct segment_file *file);
+
+/**
+ * Returns true if the bytes from `position` on are left over from an earlier use of a recycled
+ * file. `offset` is the end offset of the batches before them.
+ */
+bool segment_file_is_leftover(const struct segment_file *file, int64_t position, int64_t offset);
 
 /**
  * Reads the batch at byte `position`, validating only its header. *bytes is valid until the next

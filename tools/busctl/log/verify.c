@@ -194,6 +194,8 @@ check_batches(struct segment_check *check)
     for (bool more = true; more && !is_complete(check);) {
         const uint8_t *bytes;
         struct batch_header header;
+        if (segment_file_is_leftover(check->file, check->position, check->offset))
+            break;
         int rc = segment_file_read_batch(check->file, check->position, &bytes, &header);
         if (rc == SEGMENT_FILE_BATCH)
             check_batch(check, bytes, &header);

@@ -1,0 +1,224 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Memory topics recycle their segments, and readers pin what they hold.
+
+SHMBUS_LAPS sets how often a reader is lapped; `make soak` asks for a million."""
+
+import contextlib
+import fcntl
+import os
+import select
+import signal
+import socket
+import struct
+
+import cluster
+import harness
+import kafka_wire as wire
+import tap
+
+MIB = 1 << 20
+LAPS = int(os.environ.get("SHMBUS_LAPS", "200"))
+SANITIZED = os.environ.get("SANITIZED") == "yes"
+OPEN_SEGMENT = 1001
+
+
+def create(bus, topic, size="4m", *options):
+    bus.busctl("topic", "create", topic, "-p", "1", "--memory", size, *options)
+
+
+def recycler(bus, *arguments):
+    program = harness.BUILD / "tests/system/storage/recycler"
+    done = bus.run(program, bus.socket, *arguments, seconds=2 * harness.TIMEOUT_S + LAPS / 10)
+    assert done.returncode == 0, (done, bus.busd.tail())
+    return done.stdout
+
+
+def directory(bus, topic):
+    return bus.shm_directories()[0] / f"{topic}-0"
+
+
+def files(bus, topic):
+    """Returns the allocated bytes of each segment file, also of the retired ones, by inode."""
+    with bus.paused():
+        paths = [*directory(bus, topic).glob("*.log"), *directory(bus, topic).glob("retired-*")]
+        return {path.stat().st_ino: path.stat().st_blocks * 512 for path in paths}
+
+
+def memory(bus, topic):
+    return sum(files(bus, topic).values())
+
+
+def fill(bus, topic, *options, mib=6):
+    """Appends lines of 50,000 bytes that start with their offsets."""
+    first = bus.partitions(topic)[0]["end_offset"]
+    lines = (f"{offset:<49999}\n" for offset in range(first, first + 21 * mib))
+    bus.busctl("produce", *options, topic, stdin="".join(lines))
+
+
+def expect_readable(bus, topic):
+    """Asserts that the log has what fill() appended, and at least two segments of it."""
+    rows = bus.json("consume", "-e", topic)
+    assert all(int(row["value"]) == row["offset"] for row in rows) and len(rows) >= 38, len(rows)
+    assert rows[-1]["offset"] + 1 == bus.partitions(topic)[0]["end_offset"]
+
+
+def lapped_reader(bus):
+    create(bus, "laps")
+    recycler(bus, "laps", "laps", LAPS)
+    harness.until(lambda: memory(bus, "laps") <= 4 * MIB, "the pinned files to be freed")
+
+
+def held_record(bus):
+    create(bus, "hold")
+    recycler(bus, "hold", "hold", 0)
+
+
+def large_frames(bus, mib):
+    if os.statvfs("/dev/shm").f_bavail * os.statvfs("/dev/shm").f_frsize < 20 * mib * MIB:
+        raise tap.Skip("/dev/shm is too small")
+    create(bus, "frames", 4 * (mib * MIB + 4096))
+    first, *later = map(int, recycler(bus, "frames", "faults", mib * MIB).split())
+    bus.busctl("topic", "delete", "frames")
+    print(f"# faults in each lap: {first} {later}", flush=True)
+    # The heap may still grow by a few pages. A single frame that is mapped again takes 256 faults.
+    assert SANITIZED or (first > 0 and sum(later) < 8), (first, later)
+
+
+def bounded(bus):
+    """The same four files serve for ever, for direct producers and through busd."""
+    create(bus, "bounded")
+    fill(bus, "bounded")
+    first = harness.until(lambda: len(found := files(bus, "bounded")) == 4 and found, "the spare")
+    for direct in ("require", "never"):
+        fill(bus, "bounded", "-X", f"direct={direct}", mib=12)
+        now = files(bus, "bounded")
+        assert now.keys() == first.keys() and sum(now.values()) <= 4 * MIB, (first, now)
+    expect_readable(bus, "bounded")
+
+
+def stopped_reader(bus):
+    """A stopped reader keeps its own segment and the next one, until it dies."""
+    create(bus, "stopped")
+    fill(bus, "stopped")
+    last = bus.partitions("stopped")[0]["end_offset"] - 1
+    reader = bus.worker("consume", "stopped", 0, 0, f"worker.from={last}")
+    reader.wait_for_line(f" 0 {last}$")
+    reader.signal(signal.SIGSTOP)
+    reader.wait_stopped()
+    fill(bus, "stopped", mib=10)
+    harness.until(lambda: memory(bus, "stopped") > 4 * MIB, "a replacement")
+    assert memory(bus, "stopped") <= 6 * MIB, files(bus, "stopped")
+    reader.kill()
+    harness.until(lambda: memory(bus, "stopped") <= 4 * MIB, "the pins to end")
+
+
+def kafka_client(bus):
+    """A response is lapped while it waits in the socket, or partly still in busd."""
+    create(bus, "kafka")
+    fill(bus, "kafka")
+    offset = bus.partitions("kafka")[0]["end_offset"] - 35
+    with contextlib.ExitStack() as stack:
+        waiting = []
+        for max_bytes, receive_bytes in ((1, None), (MIB, 4096)):
+            request = wire.fetch("kafka", offset, 0, max_bytes)
+            with wire.Client(bus.kafka()[0]) as client:
+                expected = client.request(wire.FETCH, 4, request).raw
+            client = stack.enter_context(wire.Client(bus.kafka()[0], receive_bytes))
+            client.send(wire.FETCH, 4, request)
+            assert len(expected) > 50000 and select.select([client.socket], [], [], 60)[0]
+            waiting.append((client, expected))
+        fill(bus, "kafka", mib=10)
+        for client, expected in waiting:
+            assert client.receive().raw == expected
+
+
+def log_tools(bus):
+    """Old batches follow the end of the active segment."""
+    create(bus, "tools")
+    fill(bus, "tools")
+    (bounds,) = bus.partitions("tools")
+    harness.until(lambda: len(files(bus, "tools")) == 4, "the spare")
+    with bus.paused():
+        summary = bus.json("log", "verify", directory(bus, "tools"))[-1]
+        batches = bus.json("log", "dump", directory(bus, "tools"))
+    assert summary["damages"] == 0 and summary["records"] >= 38, summary
+    assert batches[-1]["last_offset"] + 1 == bounds["end_offset"], batches[-1]
+
+
+def revoked_reader(bus):
+    """A client keeps a closed segment open without a pin, and has never attached."""
+    if os.geteuid() != 0:
+        raise tap.Skip("acting as another user requires root")
+    os.chmod(bus.directory, 0o755)
+    known = bus.generations()
+    create(bus, "secret")
+    fill(bus, "secret")
+    (control,) = set(bus.generations()) - set(known)
+    offset = bus.partitions("secret")[0]["end_offset"] - 30
+    body = b"\0" + bytes.fromhex(control[:32]) + struct.pack(">iiqqib", 0, 0, -1, offset, 1, 0)
+    with socket.socket(socket.AF_UNIX) as client:
+        with harness.as_user(harness.NOBODY):
+            client.connect(str(bus.socket))
+        client.sendall(wire.Client.frame(OPEN_SEGMENT, 0, body))
+        _, (fd,), _, _ = socket.recv_fds(client, 4096, 1)
+    with os.fdopen(fd, "rb") as segment:
+        fcntl.fcntl(fd, fcntl.F_OFD_SETLK, struct.pack("hhqqi4x", fcntl.F_UNLCK, 0, 0, 0, 0))
+        before = segment.read()
+        bus.busctl("acl", "add", "nobody", "-d", "-t", "secret", "-o", "read")
+        bus.busd.wait_for_line("secret-0: direct access was revoked")
+        fill(bus, "secret", mib=10)
+        assert os.pread(fd, len(before), 0) == before
+
+
+def restarted(bus, loses_control_page):
+    """Recovery does not take the old batches after the end for new ones."""
+    topic = f"restarted-{loses_control_page}"
+    create(bus, topic)
+    fill(bus, topic)
+    end = bus.partitions(topic)[0]["end_offset"]
+    bus.kill()
+    for path in bus.objects():
+        if loses_control_page and path.suffix == ".ctl":
+            path.unlink()
+    bus.start()
+    assert bus.partitions(topic)[0]["end_offset"] == end, bus.busd.tail()
+    expect_readable(bus, topic)
+    fill(bus, topic)
+    expect_readable(bus, topic)
+    assert memory(bus, topic) <= 4 * MIB, files(bus, topic)
+
+
+def replicated():
+    """Leader and followers recycle, and a follower that takes over has the same records."""
+    with cluster.Cluster() as brokers:
+        create(brokers.node(1), "t", "4m", "-r", "3")
+        brokers.wait_isr("t", list(brokers))
+        leader = brokers.leader("t")
+        fill(leader, "t", mib=12)
+        for broker in brokers:
+            assert (directory(broker, "t") / "recycled").exists(), broker
+            harness.until(lambda b=broker: memory(b, "t") <= 4 * MIB, "the bound")
+        leader.kill()
+        successor = brokers.leader("t", other_than=leader)
+        expect_readable(successor, "t")
+        leader.start()
+        fill(successor, "t")
+        brokers.wait_isr("t", list(brokers))
+        expect_readable(leader, "t")
+
+
+with harness.Bus(settings={"listeners": "127.0.0.1:0"}) as one:
+    one.start()
+    tap.run("a revoked reader sees no new records in its files", revoked_reader, one)
+    tap.run("memory stays within the bound", bounded, one)
+    tap.run(f"a reader is lapped {LAPS} times", lapped_reader, one)
+    tap.run("a held record outlasts laps", held_record, one)
+    for size in (1, 4, 64):
+        tap.run(f"frames of {size} MiB cause no page faults after a lap", large_frames, one, size)
+    tap.run("a pin ends with its process", stopped_reader, one)
+    tap.run("a Fetch response outlasts laps", kafka_client, one)
+    tap.run("busctl log stops at the end of a recycled file", log_tools, one)
+    tap.run("busd is killed", restarted, one, False)
+    tap.run("busd is killed, and the control page is lost", restarted, one, True)
+tap.run("replicas recycle", replicated)
+tap.done()
