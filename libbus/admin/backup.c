@@ -7,6 +7,7 @@
  * producer id in the logs.
  */
 #include "admin/backup_file.h"
+#include "base/check.h"
 #include "base/err.h"
 #include "base/file.h"
 #include "client/list_offsets.h"
@@ -27,8 +28,9 @@
 enum {
     FETCH_BYTES = 4 << 20,
     SEGMENT_BYTES = 64 << 20, /* small, because retention deletes whole segments */
-    NAME_BYTES = 320,         /* of a path within the backup */
-    ATTEMPTS_MAX = 5,         /* for a partition that retention or a truncation overtakes */
+    UNPACKED_BYTES_MAX = 100 << 20,
+    NAME_BYTES = 320, /* of a path within the backup */
+    ATTEMPTS_MAX = 5, /* for a partition that retention or a truncation overtakes */
 };
 
 struct backup {
@@ -97,13 +99,34 @@ create_file(const struct copy *copy, const char *file_name, struct backup_file *
     return rc < 0 ? rc : backup_file_create(file, copy->backup->dir, name);
 }
 
+/** Ends a segment before a gap with an empty batch, so that it does not look truncated. */
+static int
+fill_gap(struct copy *copy, int64_t end)
+{
+    if (copy->segment.fd < 0 || end <= copy->offset || end - 1 - copy->base_offset > INT32_MAX)
+        return 0;
+    const struct batch_header header = {.base_offset = end - 1,
+        .length = BATCH_HEADER_BYTES - BATCH_OVERHEAD_BYTES,
+        .leader_epoch = copy->leader_epoch,
+        .magic = BATCH_MAGIC,
+        .base_timestamp = -1,
+        .max_timestamp = -1,
+        .producer_id = -1,
+        .producer_epoch = -1,
+        .base_sequence = -1};
+    uint8_t batch[BATCH_HEADER_BYTES];
+    batch_header_write(batch, &header);
+    batch_seal(batch, sizeof batch);
+    return backup_file_write(&copy->segment, batch, sizeof batch);
+}
+
 static int
 roll_segment(struct copy *copy, int64_t base_offset)
 {
     char name[32];
     snprintf(name, sizeof name, "%020" PRId64 ".log", base_offset);
+    int rc = finish_file(copy->backup, &copy->segment, fill_gap(copy, base_offset));
     copy->base_offset = base_offset;
-    int rc = finish_file(copy->backup, &copy->segment, 0);
     return rc < 0 ? rc : create_file(copy, name, &copy->segment);
 }
 
@@ -147,6 +170,41 @@ take_batches(struct copy *copy, const uint8_t *data, size_t size)
     return at;
 }
 
+/** Appends a batch without the records before the log start, which DeleteRecords has deleted. */
+static int
+store_trimmed(struct copy *copy, const uint8_t *data, struct batch_header *header)
+{
+    struct buf unpacked = {0}, batch = {0};
+    struct batch_iter it;
+    struct record record;
+    int rc = batch_iter_init(&it, data, batch_bytes(header), header, &unpacked, UNPACKED_BYTES_MAX);
+    const uint8_t *kept = it.at;
+    while (rc == 0 && it.remaining > 0 && (rc = batch_iter_next(&it, &record)) == 1) {
+        rc = 0;
+        if (record.offset < copy->offset) {
+            kept = it.at;
+            header->count--;
+        }
+    }
+    size_t bytes = rc == 0 ? (size_t)(it.end - kept) : 0;
+    header->attributes &= ~BATCH_ATTR_CODEC;
+    header->length = (int32_t)(BATCH_HEADER_BYTES - BATCH_OVERHEAD_BYTES + bytes);
+    buf_extend(&batch, BATCH_HEADER_BYTES);
+    buf_put(&batch, kept, bytes);
+    if (rc == 0 && buf_failed(&batch))
+        rc = err_no_memory();
+    if (rc == 0) {
+        batch_header_write(batch.data, header);
+        batch_seal(batch.data, batch.length);
+        bytes = take_batches(copy, batch.data, batch.length);
+        MUST(bytes == batch.length);
+        rc = backup_file_write(&copy->segment, batch.data, bytes);
+    }
+    buf_fini(&unpacked);
+    buf_fini(&batch);
+    return rc;
+}
+
 /** Appends batches to the log. The next request fetches again what this leaves. */
 static int
 store_batches(struct copy *copy, const uint8_t *data, size_t size)
@@ -158,6 +216,9 @@ store_batches(struct copy *copy, const uint8_t *data, size_t size)
         int rc = rolls ? roll_segment(copy, first.base_offset) : 0;
         if (rc < 0)
             return rc;
+        if (first.base_offset < copy->offset && batch_next_offset(&first) > copy->offset &&
+            batch_crc_ok(data, batch_bytes(&first)))
+            return store_trimmed(copy, data, &first);
         if ((size = take_batches(copy, data, size)) > 0)
             return backup_file_write(&copy->segment, data, size);
     }

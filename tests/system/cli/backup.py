@@ -40,6 +40,9 @@ def fill(bus):
     for partition in (0, 0, 1):
         bus.busctl("produce", "-p", partition, "trimmed", stdin="x\n")
     bus.busctl("topic", "delete-records", "trimmed", "--before", "offset", 1, "--yes")
+    bus.busctl("topic", "create", "cut")
+    bus.busctl("produce", "--compression", "zstd", "cut", stdin=lines)
+    bus.busctl("topic", "delete-records", "cut", "--before", "offset", 20, "--yes")
     bus.busctl("consume", "-G", "readers", "-o", "beginning", "-c", 20, "plain")
     bus.busctl("acl", "add", "anna", "-t", "guarded", "-o", "read")
     bus.busctl("user", "add", "anna", "-f", "-", stdin=PASSWORD + "\n")
@@ -56,6 +59,7 @@ def round_trip(bus, backup):
         for topic in ("plain", "prices", "trimmed"):
             assert records(new, topic) == records(bus, topic) != [], topic
             assert bounds(new, topic) == bounds(bus, topic), topic
+        assert records(new, "cut") == records(bus, "cut") != []
         for command in (("topic", "list"), ("acl", "list"), ("user", "list")):
             names = [[next(iter(row.values())) for row in b.json(*command)] for b in (bus, new)]
             assert names[0] == names[1] != [], names
