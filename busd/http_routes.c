@@ -4,6 +4,7 @@
 #include "http_routes.h"
 
 #include "api/request/authorize.h"
+#include "http/health.h"
 
 /** Tells the client which principal the ACLs see. */
 static int
@@ -14,6 +15,9 @@ handle_principal(struct http_request *r)
 }
 
 const struct http_route http_routes[] = {
+    {.path = "/healthz", .handle = http_healthz, .is_public = true},
+    {.path = "/readyz", .handle = http_readyz, .is_public = true},
+    {.path = "/livez", .handle = http_livez, .is_public = true},
     {.path = "/principal", .handle = handle_principal},
     {0},
 };

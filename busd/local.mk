@@ -407,6 +407,13 @@ libbusd_la_SOURCES += \
 	busd/api/security/password_check.h \
 	busd/api/security/sasl.c \
 	busd/api/security/sasl.h \
+	busd/api/status/activity.c \
+	busd/api/status/activity.h \
+	busd/api/status/clients.c \
+	busd/api/status/clients.h \
+	busd/api/status/health.c \
+	busd/api/status/health.h \
+	busd/api/status/viewer.h \
 	busd/api/security/scram_credentials.c
 
 libbusd_la_SOURCES += \
@@ -454,6 +461,8 @@ libbusd_la_SOURCES += \
 	busd/http/connection.c \
 	busd/http/head.c \
 	busd/http/head.h \
+	busd/http/health.c \
+	busd/http/health.h \
 	busd/http/internal.h \
 	busd/http/login.c \
 	busd/http/request.c \

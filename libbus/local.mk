@@ -191,6 +191,8 @@ libclient_la_SOURCES += \
 	libbus/client/local_broker.h \
 	libbus/client/metadata.c \
 	libbus/client/metadata.h \
+	libbus/client/positions.c \
+	libbus/client/positions.h \
 	libbus/client/reserved.h \
 	libbus/client/router.c \
 	libbus/client/router.h \
@@ -250,6 +252,7 @@ libclient_la_SOURCES += \
 	libbus/admin/backup.c \
 	libbus/admin/backup_file.c \
 	libbus/admin/backup_file.h \
+	libbus/admin/clients.c \
 	libbus/admin/cluster.c \
 	libbus/admin/compact.c \
 	libbus/admin/configs.c \
@@ -261,6 +264,7 @@ libclient_la_SOURCES += \
 	libbus/admin/group_request.c \
 	libbus/admin/group_request.h \
 	libbus/admin/groups.c \
+	libbus/admin/health.c \
 	libbus/admin/invite.c \
 	libbus/admin/list_offsets.c \
 	libbus/admin/log_dirs.c \

@@ -121,8 +121,11 @@ libbusctl_la_SOURCES += \
 
 libbusctl_la_SOURCES += \
 	tools/busctl/cluster/backup.c \
+	tools/busctl/cluster/client_list.c \
 	tools/busctl/cluster/cluster_status.c \
 	tools/busctl/cluster/departure.c \
+	tools/busctl/cluster/health.c \
+	tools/busctl/cluster/health.h \
 	tools/busctl/cluster/history.c \
 	tools/busctl/cluster/invite.c \
 	tools/busctl/cluster/rebalance.c \

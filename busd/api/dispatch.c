@@ -8,6 +8,7 @@
 #include "api/request/throttle.h"
 #include "api/request/unsupported.h"
 #include "api/security/sasl.h"
+#include "api/status/activity.h"
 #include "base/err.h"
 #include "controller/controller.h"
 #include "coordinator/group/coordinator.h"
@@ -83,6 +84,7 @@ call_handler(struct api_request *r, const uint8_t *body, size_t n)
     int rc = decode_body(r, body, n);
     if (rc < 0)
         return err_prefix(rc, "%s", r->info->name);
+    activity_note_request(r);
     return handler_find(r->info->key)(r);
 }
 
@@ -214,6 +216,7 @@ api_session_closed(struct api *api, struct session *session)
     attach_end_all(session);
     mirrors_detach_all(api->deps.replication, session);
     sasl_end(session);
+    activity_end(api, session);
     throttle_release_session(api, session);
     coordinator_schedule(api->deps.coordinator);
 }

@@ -265,6 +265,20 @@ open_cached_log(struct log_cache *cache, const struct topic_image *topic, int32_
     return 0;
 }
 
+static void
+note_open(struct open_failure *failure, const struct topic_image *topic, int32_t partition, int rc)
+{
+    uint8_t key[PARTITION_KEY_BYTES];
+    partition_key(topic->id.b, partition, key);
+    if (rc < 0) {
+        memcpy(failure->key, key, sizeof key);
+        failure->time_ms = clock_mono_ms();
+        err_save(failure->reason, sizeof failure->reason);
+    } else if (memcmp(failure->key, key, sizeof key) == 0) {
+        failure->reason[0] = '\0';
+    }
+}
+
 int
 log_cache_get(struct log_cache *cache, const struct topic_image *topic, int32_t partition,
     struct cached_log **log)
@@ -284,7 +298,9 @@ log_cache_get(struct log_cache *cache, const struct topic_image *topic, int32_t 
     int rc = evict_if_full(cache);
     if (rc == 0)
         rc = open_cached_log(cache, topic, partition, log);
-    return err_prefix(rc, "topic %s partition %d", topic->name, partition);
+    rc = err_prefix(rc, "topic %s partition %d", topic->name, partition);
+    note_open(&cache->open_failure, topic, partition, rc);
+    return rc;
 }
 
 void

@@ -9,6 +9,7 @@
 #ifndef PARTITION_LOG_CACHE_H
 #define PARTITION_LOG_CACHE_H
 
+#include "base/err.h"
 #include "base/hash.h"
 #include "partition/topic_deletion.h"
 #include "runtime/task.h"
@@ -66,6 +67,13 @@ struct cached_log {
     struct cached_log *newer, *older; /* LRU list */
 };
 
+/** The last failure to open a log, unless that log has been opened since. */
+struct open_failure {
+    uint8_t key[PARTITION_KEY_BYTES];
+    int64_t time_ms;                 /* clock_mono_ms() */
+    char reason[ERR_TEXT_BYTES_MAX]; /* begins with the partition; "" if there is no failure */
+};
+
 struct log_cache {
     struct log_manager *manager; /* borrowed */
     struct worker *flusher;      /* borrowed */
@@ -79,6 +87,7 @@ struct log_cache {
     struct cached_log *table;  /* owned; hash table by partition key */
     struct cached_log *oldest; /* list of the same logs, least recently used first */
     int count;
+    struct open_failure open_failure;
     pthread_mutex_t lock;       /* protects `flushed`, which the flusher adds to */
     struct cached_log *flushed; /* logs whose flush has completed */
 };

@@ -98,6 +98,12 @@ replica_expects_repair(const struct cached_log *log, int64_t offset)
            (!scrub_has_failed_at(log->replica, offset) || log->replica->health.has_misfit);
 }
 
+bool
+replica_is_damaged(const struct cached_log *log)
+{
+    return log->replica && log->replica->health.failed_end_offset > 0;
+}
+
 void
 replica_on_append(struct cached_log *log)
 {

@@ -38,6 +38,9 @@ bool replica_is_readable(const struct cached_log *log);
 /** Returns true if damage at `offset` is about to be repaired, as far as is known. */
 bool replica_expects_repair(const struct cached_log *log, int64_t offset);
 
+/** Returns true if the replica has damage that an attempt to repair has left behind. */
+bool replica_is_damaged(const struct cached_log *log);
+
 /** Reports an append by busd or a kick of a direct writer, so that the followers get the records.
  */
 void replica_on_append(struct cached_log *log);

@@ -278,6 +278,85 @@ struct bus_status {
 /** Fetches the status of busd. In C++, write the type as `struct bus_status`. */
 int bus_status(struct bus *bus, struct bus_status *status);
 
+/** A snapshot of the problems that the local broker knows of. Thread: any. */
+struct bus_health;
+
+/**
+ * Fetches the problems of the local broker, its cluster and the topics that the caller may
+ * describe. Also works without a quorum. The caller frees the result.
+ */
+int bus_health_fetch(struct bus *bus, struct bus_health **health);
+
+/** Frees a snapshot and its strings. Thread: owner. */
+void bus_health_free(struct bus_health **health);
+
+/** Returns the number of problems. */
+size_t bus_health_count(const struct bus_health *health);
+
+/** Returns true if only topics were checked, because the caller may not describe the cluster. */
+bool bus_health_is_partial(const struct bus_health *health);
+
+/** One problem. The strings are borrowed from the snapshot. */
+struct bus_problem {
+    const char *check;   /* a stable name, such as "disk_space" */
+    const char *message; /* what is wrong */
+    const char *remedy;  /* what to do about it */
+    bool is_critical;    /* some requests fail, or are about to; otherwise it is a warning */
+    uint64_t reserved[4];
+};
+
+/** Reads problem `index`; critical ones come first. Fails with INVALID_ARGUMENT if out of range. */
+int bus_health_get(const struct bus_health *health, size_t index, struct bus_problem *problem);
+
+/** A snapshot of the clients of all brokers that respond. Thread: any. */
+struct bus_clients;
+
+/**
+ * Fetches the clients: all of them for a super user or with an ACL for Describe on the cluster, and
+ * otherwise those of the caller's user. Leaves out the topics and groups that the caller may not
+ * describe. The caller frees the result.
+ */
+int bus_clients_fetch(struct bus *bus, struct bus_clients **clients);
+
+/** Frees a snapshot, its strings and its arrays. Thread: owner. */
+void bus_clients_free(struct bus_clients **clients);
+
+/** Returns the number of clients. */
+size_t bus_clients_count(const struct bus_clients *clients);
+
+/** One way in which a client uses a topic. */
+struct bus_client_topic {
+    const char *topic;
+    int64_t lag;        /* records after a reader's positions; -1 for a writer, or if unknown */
+    int32_t partitions; /* how many it uses in this way */
+    bool is_writer;
+    bool is_direct; /* in shared memory, as opposed to through busd */
+    uint64_t reserved[4];
+};
+
+/**
+ * The libbus connections of a process that have the same client.id, or one connection of a Kafka
+ * client. The pointers are borrowed from the snapshot, and an unknown string is "".
+ */
+struct bus_client_info {
+    const char *user; /* the principal without "User:" */
+    const char *client_id;
+    const char *command;                   /* the name of the process */
+    const char *address;                   /* of a Kafka client */
+    const char *group;                     /* the consumer group that it has joined */
+    const struct bus_client_topic *topics; /* sorted by name */
+    size_t topic_count;
+    int64_t connected_ms; /* the age of its oldest connection */
+    int32_t pid;          /* on the host of its broker; -1 if unknown */
+    int32_t node_id;      /* the broker that it has connected to */
+    int32_t connections;
+    uint64_t reserved[8];
+};
+
+/** Reads client `index`, by broker and pid. Fails with INVALID_ARGUMENT if out of range. */
+int bus_clients_get(
+    const struct bus_clients *clients, size_t index, struct bus_client_info *client);
+
 /** A snapshot of the brokers and the health of the cluster. A single busd is a cluster of one. */
 struct bus_cluster;
 

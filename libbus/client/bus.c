@@ -150,6 +150,7 @@ bus_open(const struct bus_config *config, struct bus **bus)
     pthread_mutex_init(&created->attachment_refs_lock, NULL);
     pthread_mutex_init(&created->broker_page_lock, NULL);
     pthread_mutex_init(&created->log_lock, NULL);
+    positions_init(&created->positions, created->conn);
     conn_observe(created->conn, log_connection, created);
     *bus = created;
     return 0;
@@ -164,6 +165,7 @@ bus_close(struct bus **bus)
         return;
     router_free(&old->router);
     conn_close(&old->conn);
+    positions_fini(&old->positions);
     while (old->attachment_refs) {
         struct attachment_ref *ref = old->attachment_refs;
         HASH_DEL(old->attachment_refs, ref);

@@ -6,6 +6,7 @@
 
 #include "base/hash.h"
 #include "client/conn.h"
+#include "client/positions.h"
 #include "client/settings.h"
 
 #include <bus/client.h>
@@ -30,6 +31,7 @@ struct bus {
     struct router *router; /* owned; see client/router.h */
     pthread_mutex_t attachment_refs_lock;
     struct attachment_ref *attachment_refs; /* hash table */
+    struct positions positions;             /* of the readers of all consumers */
     /* The eventfd of the connection, which all direct writers share. Under the same lock. */
     int kick_fd; /* valid while it has users, and keeps its number meanwhile */
     int kick_users;

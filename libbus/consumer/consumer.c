@@ -44,6 +44,7 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
     new_consumer->event_fd = -1;
     pthread_mutex_init(&new_consumer->lock, NULL);
     pthread_cond_init(&new_consumer->armed_cond, NULL);
+    positions_start(&bus->positions);
     *consumer = new_consumer;
     return 0;
 }

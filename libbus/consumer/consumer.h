@@ -51,7 +51,7 @@ struct partition_reader {
     int64_t truncated_at; /* with auto.offset.reset=none, where the log has diverged; or -1 */
     int64_t reset_from;   /* the position before a reset that is yet to be reported, or -1 */
     int64_t reset_to;
-    int64_t position;         /* the next offset to return */
+    int64_t position;         /* the next offset to return; set by reader_move() */
     int64_t committed;        /* the group's committed offset; -1: unknown */
     int64_t sent;             /* offset in the latest commit while in flight, or -1 */
     uint64_t commit_seq;      /* sequence number of that commit */
@@ -76,6 +76,7 @@ struct partition_reader {
     int64_t mirror_retry_ms;   /* the last such delay */
     int64_t known_end;         /* the end that the leader reported last, or -1 */
     struct fetch_state fetch;
+    struct position_entry reported; /* a copy of `position` for the connection's thread */
 };
 
 /** See struct bus_consumer_counters. Only the owner's thread writes them. */
@@ -173,6 +174,23 @@ static inline int64_t
 reader_deadline_ns(void)
 {
     return clock_mono_ns() + READER_BUSD_WAIT_MS * NS_PER_MS;
+}
+
+/** Sets the reader's position, and nothing else of its state. Thread: owner. */
+static inline void
+reader_move(struct partition_reader *reader, int64_t position)
+{
+    reader->position = position;
+    position_publish(&reader->reported, position);
+}
+
+/** Sets `is_fetching`, and nothing else of the reader's state. Thread: owner. */
+static inline void
+reader_set_fetching(struct partition_reader *reader, bool is_fetching)
+{
+    reader->is_fetching = is_fetching;
+    /* Relaxed: like position_publish(). */
+    atomic_store_explicit(&reader->reported.is_fetching, is_fetching, memory_order_relaxed);
 }
 
 /** Acknowledges the notification in group_word, before handling it. Thread: owner. */

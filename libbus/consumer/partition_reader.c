@@ -36,6 +36,7 @@ reader_new(struct bus *bus, const char *topic, int32_t partition)
     reader->reset_from = -1;
     reader->epoch = reader->route.leader = -1;
     attachment_init(&reader->attachment, bus, name, partition, ATTACH_READ);
+    positions_add(&bus->positions, &reader->reported, name, partition);
     buf_init(&reader->compressed);
     buf_init(&reader->decompressed);
     buf_init(&reader->aligned);
@@ -49,6 +50,7 @@ reader_free(struct partition_reader **reader)
     *reader = NULL;
     if (!old)
         return;
+    positions_remove(&old->attachment.bus->positions, &old->reported);
     cursor_fini(&old->cursor);
     attachment_fini(&old->attachment);
     fetch_state_reset(&old->fetch);
@@ -140,7 +142,7 @@ reader_set_position(struct partition_reader *reader, int64_t offset)
 {
     reader->in_batch = false;
     reader->corrupt = false;
-    reader->position = offset;
+    reader_move(reader, offset);
     reader->retry_ns = 0;
     cursor_seek(&reader->cursor, offset);
     fetch_state_reset(&reader->fetch);
@@ -201,7 +203,7 @@ reader_open(struct partition_reader *reader, const struct bus_consumer *consumer
     struct shm_tail tail;
     bool is_bound = offset < 0;
     cursor_init(&reader->cursor, &reader->attachment.view, 0, consumer->isolation);
-    reader->position = offset;
+    reader_move(reader, offset);
     reader->epoch = is_bound ? -1 : epoch;
     int rc = reader_connect(reader, deadline_ns);
     if (rc == 0 && !reader->is_fetching)
@@ -341,7 +343,7 @@ begin_batch(struct partition_reader *reader, const struct bus_consumer *consumer
     if (header->leader_epoch > reader->epoch)
         reader->epoch = header->leader_epoch;
     if ((header->attributes & BATCH_ATTR_CONTROL) || header->count == 0) {
-        reader->position = next;
+        reader_move(reader, next);
         return 1;
     }
     held_buffer_reclaim(&reader->held_decompressed, &reader->decompressed);
@@ -514,7 +516,7 @@ take_records(struct partition_reader *reader, struct bus_record *records, int ma
         export_record(reader, &record, &records[taken++]);
     }
     if (taken > 0)
-        reader->position = records[taken - 1].offset + 1;
+        reader_move(reader, records[taken - 1].offset + 1);
     if (rc < 0 && taken > 0) {
         reader->corrupt = true; /* return the valid records first */
         return taken;
@@ -525,7 +527,7 @@ take_records(struct partition_reader *reader, struct bus_record *records, int ma
     if (rc == 0 || reader->iter.remaining == 0) {
         reader->in_batch = false;
         if (reader->batch_next > reader->position)
-            reader->position = reader->batch_next;
+            reader_move(reader, reader->batch_next);
     }
     return taken;
 }
@@ -703,7 +705,7 @@ reader_read_simple(struct partition_reader *reader, struct bus_consumer *consume
     if (!cursor_advance(cursor, &range, (uint32_t)(range.at - last)))
         return 0;
     int count = (int)(to - records);
-    reader->position = range.offset;
+    reader_move(reader, range.offset);
     if (epoch > reader->epoch)
         reader->epoch = epoch;
     consumer_count(&consumer->counters.bytes, bytes);
@@ -730,7 +732,7 @@ read_mapped(struct partition_reader *reader, struct bus_consumer *consumer,
         reader, &range, cursor_has_gaps(cursor), verify_below(reader, consumer), records, max);
     if (taken.records == 0 || !cursor_advance(cursor, &range, taken.last_bytes))
         return 0;
-    reader->position = range.offset;
+    reader_move(reader, range.offset);
     reader->epoch = taken.epoch;
     if (taken.batches > 1)
         plan_pause(reader, consumer);
@@ -754,7 +756,7 @@ read_fetched(struct partition_reader *reader, struct bus_consumer *consumer,
     if (taken.records == 0)
         return 0;
     fetch->at = (size_t)(range.at - fetch->batches);
-    reader->position = range.offset;
+    reader_move(reader, range.offset);
     reader->epoch = taken.epoch;
     return finish_read(reader, consumer, records, taken.records);
 }

@@ -127,7 +127,8 @@ reader_start_fetching(struct partition_reader *reader)
     if (!reader->is_fetching)
         reader_set_position(reader, reader->position);
     detach(reader);
-    reader->is_fetching = reader->is_routed = true;
+    reader_set_fetching(reader, true);
+    reader->is_routed = true;
     reader->is_mirrored = false;
     reader->live_from = INT64_MAX;
 }
@@ -173,7 +174,7 @@ adopt_page(struct partition_reader *reader, bool may_rewind)
         reader_start_fetching(reader);
         return;
     }
-    reader->is_fetching = false;
+    reader_set_fetching(reader, false);
     reader->is_mirrored = flags & SHM_FLAG_MIRROR;
     reader_set_position(reader, reader->position);
     if (reader->is_routed)

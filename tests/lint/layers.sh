@@ -33,7 +33,8 @@ awk '
         layer_of(13, "busd/coordinator/offsets")
         layer_of(14, "busd/coordinator/group busd/coordinator/txn")
         layer_of(15, "busd/api/request")
-        layer_of(16, "busd/api/data busd/api/group busd/api/admin busd/api/security")
+        layer_of(16, "busd/api/data busd/api/group busd/api/admin busd/api/security " \
+            "busd/api/status")
         layer_of(17, "busd/api")
         layer_of(18, "busd/network/socket")
         layer_of(19, "busd/network")

@@ -5,10 +5,12 @@ SYSTEM_TESTS = \
 	tests/system/cli/backup.py \
 	tests/system/cli/bad_input.py \
 	tests/system/cli/busctl.py \
+	tests/system/cli/clients.py \
 	tests/system/cli/completion.py \
 	tests/system/cli/consume_group.py \
 	tests/system/cli/doc_examples.py \
 	tests/system/cli/group_admin.py \
+	tests/system/cli/health.py \
 	tests/system/cli/interrupted.py \
 	tests/system/cli/log_files.py \
 	tests/system/cli/replay.py \
@@ -23,6 +25,7 @@ SYSTEM_TESTS = \
 	tests/system/cluster/coordinator.py \
 	tests/system/cluster/demo.py \
 	tests/system/cluster/faults.py \
+	tests/system/cluster/health.py \
 	tests/system/cluster/join.py \
 	tests/system/cluster/life_cycle.py \
 	tests/system/cluster/mirrors.py \

@@ -27,6 +27,8 @@ struct api {
     struct login_limiter *limiter;      /* owned */
     struct client_quota *quotas;        /* owned; hash table of users; see api/request/throttle.h */
     struct session *attached;           /* list of sessions with attachments */
+    struct activity *activities;        /* list; see api/status/activity.h */
+    size_t usage_count;                 /* of all activities */
     uint64_t reauthorize_pass;          /* number of reauthorization passes so far */
     bool revocation_failed;             /* the last pass failed; has been logged */
     struct task reauthorize_task;       /* retries revocations that had to be postponed */

@@ -16,6 +16,7 @@
 #include <stdint.h>
 #include <sys/types.h>
 
+struct activity;
 struct api;
 struct api_attachment;
 struct api_request;
@@ -171,6 +172,7 @@ struct session {
     int attachment_count;
     struct api *attached_to; /* set while in api.attached */
     struct session *attached_next, *attached_previous;
+    struct activity *activity;            /* owned; see api/status/activity.h; may be NULL */
     struct api_sasl *sasl;                /* owned; NULL until the first handshake */
     struct group_pending_id *pending_ids; /* list of member ids issued but not yet joined */
     struct session_member *member;        /* owned; from LeaveOnDisconnect; may be NULL */

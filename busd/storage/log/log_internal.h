@@ -56,7 +56,7 @@ struct log_manager {
     atomic_bool stopping;             /* tells the cleaner and the deleter to stop */
     atomic_bool compaction_requested; /* select the next job without delay */
     _Atomic int64_t full_until_ms[2]; /* see log_space_is_short(); indexed by log->in_memory */
-    bool logged_save_error;           /* a checkpoint error has been logged */
+    atomic_bool save_failed;          /* the last save of checkpoints failed; logged */
 };
 
 /** The mapped pages of one shm generation, shared by the log, flushes and watches. */
@@ -189,7 +189,7 @@ struct log {
         int64_t base_offset, position;
     } writeback;
     bool disk_full;                    /* the last preallocation failed; has been logged */
-    bool logged_maintenance_error;     /* the last pass failed; has been logged */
+    atomic_bool maintenance_failed;    /* the last pass failed; has been logged */
     int64_t pruned_ms;                 /* last quarantine pruning, monotonic; 0 if never */
     atomic_bool maintenance_contended; /* another thread failed to take maintenance_lock */
     atomic_bool maintenance_pending;   /* the last pass left work to do */

@@ -262,9 +262,9 @@ log_maintain(struct log *log, bool *more)
     close_idle_files(log);
     prune_quarantine(log);
     bool failed = log_is_maintenance_error(rc) && rc != -BUS_ERR_PARTITION_OFFLINE;
-    if (failed && !log->logged_maintenance_error)
+    /* Relaxed: it publishes no other data. Pairs with log_faults(). */
+    if (!atomic_exchange_explicit(&log->maintenance_failed, failed, memory_order_relaxed) && failed)
         trace(TRACE_ERROR, "%s: %s", log->name, err_text());
-    log->logged_maintenance_error = failed;
     /* Relaxed: hints for the next pass, which finds the work under the locks. A waiting thread
      * either finds the lock free now, or does not retry because this pass preallocated its space.
      */
@@ -285,4 +285,18 @@ log_needs_maintenance(struct log *log)
              log->leader_start_offset > log->start_offset;
     pthread_mutex_unlock(&log->mutex);
     return needed || compaction_needs_maintenance(log);
+}
+
+void
+log_faults(struct log *log, struct log_faults *faults)
+{
+    struct log_bounds bounds;
+    faults->is_offline = log_bounds(log, &bounds) < 0 || bounds.state == SHM_STATE_OFFLINE;
+    /* Relaxed: pairs with log_maintain(). */
+    faults->maintenance_fails =
+        atomic_load_explicit(&log->maintenance_failed, memory_order_relaxed);
+    pthread_mutex_lock(&log->mutex);
+    faults->lacks_space = log->disk_full;
+    faults->compaction_fails = log->options.cleanup.compact && log->cleaner.failure[0] != '\0';
+    pthread_mutex_unlock(&log->mutex);
 }

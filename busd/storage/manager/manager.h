@@ -119,6 +119,20 @@ void log_compaction_status(struct log *log, struct log_compaction_status *status
  */
 int log_request_compaction(struct log *log);
 
+/** What is currently wrong with a log. The cause of each has been logged. */
+struct log_faults {
+    bool is_offline;  /* a flush has failed, or the control page is corrupt */
+    bool lacks_space; /* the last preallocation failed */
+    bool maintenance_fails;
+    bool compaction_fails; /* the last run failed, or skipped a segment */
+};
+
+/** Reads the faults of a log. Blocks: briefly. */
+void log_faults(struct log *log, struct log_faults *faults);
+
+/** Returns true if the last background flush could not save the checkpoints. Thread: any. */
+bool log_manager_checkpoints_fail(const struct log_manager *manager);
+
 /* ---- the work of the background threads, on all open logs ----------------------------------- */
 
 /**

@@ -185,9 +185,9 @@ save_checkpoints(struct log_manager *manager, struct checkpoint_batch *batch)
         rc = checkpoints->save(checkpoints->context, batch->checkpoints, batch->count);
     for (size_t i = 0; rc == 0 && i < batch->count; i++)
         batch->logs[i]->checkpoint = batch->checkpoints[i];
-    if (rc < 0 && !manager->logged_save_error)
+    /* Relaxed: it publishes no other data. Pairs with log_manager_checkpoints_fail(). */
+    if (!atomic_exchange_explicit(&manager->save_failed, rc < 0, memory_order_relaxed) && rc < 0)
         trace(TRACE_ERROR, "cannot save checkpoints: %s", err_text());
-    manager->logged_save_error = rc < 0;
     pthread_mutex_unlock(&manager->checkpoint_lock);
     return rc;
 }
@@ -216,4 +216,11 @@ log_manager_final_flush(struct log_manager *manager, int64_t timeout_ms)
     while (log_manager_maintain(manager, true) > 0 && clock_mono_ms() < until_ms)
         continue;
     return log_manager_flush(manager);
+}
+
+bool
+log_manager_checkpoints_fail(const struct log_manager *manager)
+{
+    /* Relaxed: pairs with the exchange after each save. */
+    return atomic_load_explicit(&manager->save_failed, memory_order_relaxed);
 }

@@ -30,6 +30,7 @@ COMMANDS = (
     "config set",
     "config unset",
     "status",
+    "client list",
     "cluster status",
     "topic alter",
     "topic offsets",

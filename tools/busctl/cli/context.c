@@ -129,7 +129,7 @@ ctl_out(struct ctl *ctl)
 }
 
 int
-ctl_connect_with(const struct ctl *ctl, struct bus_config *config, struct bus **bus)
+ctl_open_bus(const struct ctl *ctl, struct bus_config *config, struct bus **bus)
 {
     /* The client id appears in group descriptions. */
     int rc = bus_config_set(config, "client.id", ctl->program);
@@ -138,8 +138,13 @@ ctl_connect_with(const struct ctl *ctl, struct bus_config *config, struct bus **
     /* Wait briefly, so that "busd & busctl …" works in a script. */
     if (rc == 0 && strcmp(bus_config_get(config, "daemon.wait.ms"), "0") == 0)
         rc = bus_config_set(config, "daemon.wait.ms", STARTUP_GRACE_MS);
-    if (rc == 0)
-        rc = bus_open(config, bus);
+    return rc < 0 ? rc : bus_open(config, bus);
+}
+
+int
+ctl_connect_with(const struct ctl *ctl, struct bus_config *config, struct bus **bus)
+{
+    int rc = ctl_open_bus(ctl, config, bus);
     return rc < 0 ? ctl_fail_bus(ctl, rc, ctl->socket) : CTL_OK;
 }
 

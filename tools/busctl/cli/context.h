@@ -69,6 +69,9 @@ bool ctl_confirm_names(const char *prompt, char **names);
 /** Like ctl_connect(), but uses `config`, to which it adds --socket and the client id. */
 int ctl_connect_with(const struct ctl *ctl, struct bus_config *config, struct bus **bus);
 
+/** Like ctl_connect_with(), but reports nothing, and returns what bus_open() returns. */
+int ctl_open_bus(const struct ctl *ctl, struct bus_config *config, struct bus **bus);
+
 /** Flushes stdout. A closed pipe is not an error. Returns an exit code. */
 int ctl_flush(const struct ctl *ctl);
 

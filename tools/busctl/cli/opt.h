@@ -38,8 +38,8 @@ extern const struct opt_def opt_global[];
 /** Keys of the global options. */
 enum {
     OPT_HELP = 'h',
+    OPT_JSON = 'J',
     OPT_SOCKET = OPT_LONG + 1000,
-    OPT_JSON,
     OPT_VERSION,
 };
 

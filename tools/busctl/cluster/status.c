@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * `status`: shows the version, uptime and resource usage of busd.
+ * `status`: shows the version, uptime, resource usage and problems of busd.
  */
 #include "busctl/cli/command.h"
+#include "busctl/cluster/health.h"
 
 static const char *const examples[] = {
     "$0 status",
@@ -10,8 +11,9 @@ static const char *const examples[] = {
 };
 
 static void
-print(struct out *out, const struct bus_status *status)
+print(const struct ctl *ctl, const struct bus_status *status, const struct bus_health *health)
 {
+    struct out *out = ctl->out;
     out_object(out, NULL);
     out_text(out, "version", status->version);
     out_text(out, "data_folder", status->data_dir);
@@ -23,7 +25,11 @@ print(struct out *out, const struct bus_status *status)
     out_integer(out, "connections", status->connections);
     out_text(out, "listeners", status->listeners);
     out_offset(out, "memory_bytes", status->memory_bytes);
+    if (ctl->json)
+        health_put_problems(out, health);
     out_end(out);
+    if (!ctl->json)
+        health_print_problems(health);
 }
 
 static int
@@ -31,6 +37,7 @@ run(struct ctl *ctl, struct opts *opts)
 {
     struct bus *bus;
     struct bus_status status;
+    struct bus_health *health = NULL;
     if (opts_next(opts) == OPTS_EXIT)
         return opts->exit_code;
     int code = opts_expect(opts, 0, 0, "");
@@ -39,10 +46,14 @@ run(struct ctl *ctl, struct opts *opts)
     if (code != CTL_OK)
         return code;
     int rc = bus_status(bus, &status);
-    if (rc < 0)
+    if (rc == 0)
+        rc = bus_health_fetch(bus, &health);
+    /* An older busd, which still runs after an upgrade, has no health checks. */
+    if (rc < 0 && rc != -BUS_ERR_UNSUPPORTED_VERSION)
         code = ctl_fail_bus(ctl, rc, NULL);
     else if ((code = ctl_out(ctl)) == CTL_OK)
-        print(ctl->out, &status);
+        print(ctl, &status, health);
+    bus_health_free(&health);
     bus_close(&bus);
     return code;
 }
@@ -50,7 +61,7 @@ run(struct ctl *ctl, struct opts *opts)
 const struct command command_status = {
     .name = "status",
     .arguments = "",
-    .text = "Show the status of busd.",
+    .text = "Show the status of busd, and its problems.",
     .examples = examples,
     .run = run,
 };

@@ -52,7 +52,6 @@ static const struct opt_def options[] = {
         "output format: %t topic %p partition %o offset %k key %s value %h headers %T timestamp %K "
         "%S sizes %% \\n \\t \\xNN; default: %s\\n",
         OPT_NOTHING},
-    {'J', "json-records", NULL, "print one JSON object per record; same as --json", OPT_NOTHING},
     {OPT_DURABLE, "durable", NULL, "read only records that are on stable storage", OPT_NOTHING},
     {'X', "set", "NAME=VALUE",
         "set a consumer setting (see 'config list -s consumer'); may be repeated",
@@ -92,9 +91,6 @@ parse_option(struct opts *opts, struct consume *consume, int key)
         return CTL_OK;
     case 'f':
         consume->format_text = opts->value;
-        return CTL_OK;
-    case 'J':
-        opts->ctl->json = true;
         return CTL_OK;
     case OPT_DURABLE:
         return opts_config(opts, consume->config, "isolation.level", "read_durable");

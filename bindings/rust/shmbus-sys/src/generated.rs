@@ -313,6 +313,51 @@ pub struct bus_status {
 }
 zero_default!(bus_status);
 
+opaque!(bus_health);
+
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct bus_problem {
+    pub check: *const c_char,
+    pub message: *const c_char,
+    pub remedy: *const c_char,
+    pub is_critical: bool,
+    pub reserved: [u64; 4],
+}
+zero_default!(bus_problem);
+
+opaque!(bus_clients);
+
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct bus_client_topic {
+    pub topic: *const c_char,
+    pub lag: i64,
+    pub partitions: i32,
+    pub is_writer: bool,
+    pub is_direct: bool,
+    pub reserved: [u64; 4],
+}
+zero_default!(bus_client_topic);
+
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct bus_client_info {
+    pub user: *const c_char,
+    pub client_id: *const c_char,
+    pub command: *const c_char,
+    pub address: *const c_char,
+    pub group: *const c_char,
+    pub topics: *const bus_client_topic,
+    pub topic_count: usize,
+    pub connected_ms: i64,
+    pub pid: i32,
+    pub node_id: i32,
+    pub connections: i32,
+    pub reserved: [u64; 8],
+}
+zero_default!(bus_client_info);
+
 opaque!(bus_cluster);
 
 #[repr(C)]
@@ -690,6 +735,15 @@ extern "C" {
     pub fn bus_sizes_get(sizes: *const bus_sizes, index: usize, size: *mut bus_size) -> c_int;
     pub fn bus_sizes_disk(sizes: *const bus_sizes, total_bytes: *mut i64, usable_bytes: *mut i64);
     pub fn bus_status(bus: *mut bus, status: *mut bus_status) -> c_int;
+    pub fn bus_health_fetch(bus: *mut bus, health: *mut *mut bus_health) -> c_int;
+    pub fn bus_health_free(health: *mut *mut bus_health);
+    pub fn bus_health_count(health: *const bus_health) -> usize;
+    pub fn bus_health_is_partial(health: *const bus_health) -> bool;
+    pub fn bus_health_get(health: *const bus_health, index: usize, problem: *mut bus_problem) -> c_int;
+    pub fn bus_clients_fetch(bus: *mut bus, clients: *mut *mut bus_clients) -> c_int;
+    pub fn bus_clients_free(clients: *mut *mut bus_clients);
+    pub fn bus_clients_count(clients: *const bus_clients) -> usize;
+    pub fn bus_clients_get(clients: *const bus_clients, index: usize, client: *mut bus_client_info) -> c_int;
     pub fn bus_cluster_fetch(bus: *mut bus, cluster: *mut *mut bus_cluster) -> c_int;
     pub fn bus_cluster_free(cluster: *mut *mut bus_cluster);
     pub fn bus_cluster_summary(cluster: *const bus_cluster, state: *mut bus_cluster_state);

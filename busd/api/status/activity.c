@@ -1,0 +1,184 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Notes the client id, the group and the partitions of each session, and handles ReportPositions.
+ */
+#include "api/status/activity.h"
+
+#include "api/request/checks.h"
+#include "api/request/handlers.h"
+#include "base/list.h"
+#include "metadata/image.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    NAME_BYTES_MAX = 255, /* of a client id or a group id, as far as it is kept */
+    /* Usages are not charged to the client, whose requests would otherwise fail for their sake. */
+    SESSION_USAGES_MAX = 1 << 15,
+    USAGES_MAX = 1 << 18, /* of all sessions; 25 MiB */
+    FETCH_TOPIC_IDS_FROM_VERSION = 13,
+};
+
+static void
+set_name(char **name, const char *text)
+{
+    if (!text || (*name && strncmp(*name, text, NAME_BYTES_MAX) == 0))
+        return;
+    free(*name);
+    *name = strndup(text, NAME_BYTES_MAX);
+}
+
+struct partition_usage *
+activity_find(const struct activity *activity, const struct usage_key *key)
+{
+    struct partition_usage *usage;
+    HASH_FIND(hh, activity->usages, key, sizeof *key, usage);
+    return usage;
+}
+
+/** Returns the usage of a partition, or NULL if the client cannot use it. `topic` may be NULL. */
+static struct partition_usage *
+get_usage(const struct api_request *r, const struct topic_image *topic, int32_t partition,
+    enum usage_kind kind)
+{
+    struct activity *activity = r->session->activity;
+    if (!topic || !image_find_partition(topic, partition))
+        return NULL;
+    const struct usage_key key = {topic->id, partition, kind};
+    struct partition_usage *usage = activity_find(activity, &key);
+    if (usage || r->api->usage_count >= USAGES_MAX ||
+        HASH_COUNT(activity->usages) >= SESSION_USAGES_MAX)
+        return usage;
+    struct topic_access access = request_access(r, topic);
+    if (!(kind == USAGE_PRODUCE ? access.via_broker : access.read) ||
+        !(usage = calloc(1, sizeof *usage)))
+        return NULL;
+    usage->key = key;
+    usage->position = -1;
+    HASH_ADD(hh, activity->usages, key, sizeof key, usage);
+    if (!hash_added(&usage->hh)) {
+        free(usage);
+        return NULL;
+    }
+    r->api->usage_count++;
+    return usage;
+}
+
+static void
+remove_usage(struct api *api, struct activity *activity, struct partition_usage *usage)
+{
+    HASH_DEL(activity->usages, usage);
+    free(usage);
+    api->usage_count--;
+}
+
+static void
+note_produce(const struct api_request *r)
+{
+    const struct produce_request *request = r->message;
+    int64_t now_ms = request_now_ms(r);
+    for (int32_t i = 0; i < request->topic_data_count; i++) {
+        const struct produce_request_topic *requested = &request->topic_data[i];
+        const struct topic_image *topic = image_find_topic(request_cluster(r), requested->name);
+        for (int32_t j = 0; j < requested->partition_data_count; j++) {
+            struct partition_usage *usage =
+                get_usage(r, topic, requested->partition_data[j].index, USAGE_PRODUCE);
+            if (usage)
+                usage->used_ms = now_ms;
+        }
+    }
+}
+
+static void
+note_fetch(const struct api_request *r)
+{
+    const struct fetch_request *request = r->message;
+    int64_t now_ms = r->session->activity->fetched_ms = request_now_ms(r);
+    for (int32_t i = 0; i < request->topics_count; i++) {
+        const struct fetch_request_topic *requested = &request->topics[i];
+        const struct topic_image *topic =
+            r->header.api_version >= FETCH_TOPIC_IDS_FROM_VERSION
+                ? image_find_topic_by_id(request_cluster(r), &requested->topic_id)
+                : image_find_topic(request_cluster(r), requested->topic);
+        for (int32_t j = 0; j < requested->partitions_count; j++) {
+            struct partition_usage *usage =
+                get_usage(r, topic, requested->partitions[j].partition, USAGE_FETCH);
+            if (usage) {
+                usage->position = requested->partitions[j].fetch_offset;
+                usage->used_ms = now_ms;
+            }
+        }
+    }
+}
+
+void
+activity_note_request(const struct api_request *r)
+{
+    struct session *session = r->session;
+    if (!session->activity) {
+        if (!session->authenticated || !(session->activity = calloc(1, sizeof(struct activity))))
+            return;
+        session->activity->session = session;
+        session->activity->since_ms = request_now_ms(r);
+        DL_APPEND(r->api->activities, session->activity);
+    }
+    struct activity *activity = session->activity;
+    set_name(&activity->client_id, r->header.client_id);
+    switch (r->header.api_key) {
+    case API_PRODUCE:
+        note_produce(r);
+        return;
+    case API_FETCH:
+        if (session->listener_kind == API_LISTENER_TCP)
+            note_fetch(r);
+        return;
+    case API_JOIN_GROUP:
+        set_name(&activity->group, ((const struct join_group_request *)r->message)->group_id);
+        return;
+    case API_HEARTBEAT:
+        set_name(&activity->group, ((const struct heartbeat_request *)r->message)->group_id);
+        return;
+    default:
+        return;
+    }
+}
+
+void
+activity_end(struct api *api, struct session *session)
+{
+    struct activity *activity = session->activity;
+    if (!activity)
+        return;
+    while (activity->usages)
+        remove_usage(api, activity, activity->usages);
+    DL_DELETE(api->activities, activity);
+    free(activity->client_id);
+    free(activity->group);
+    free(activity);
+    session->activity = NULL;
+}
+
+int
+handle_report_positions(struct api_request *r)
+{
+    const struct report_positions_request *request = r->message;
+    struct activity *activity = r->session->activity;
+    if (!activity)
+        return HANDLED_DONE;
+    for (struct partition_usage *usage = activity->usages, *next; usage; usage = next) {
+        next = usage->hh.next;
+        if (usage->key.kind == USAGE_REPORTED)
+            remove_usage(r->api, activity, usage);
+    }
+    for (int32_t i = 0; i < request->readers_count && i < SESSION_USAGES_MAX; i++) {
+        const struct report_positions_request_reader *reader = &request->readers[i];
+        struct partition_usage *usage = get_usage(r,
+            image_find_topic(request_cluster(r), reader->topic), reader->partition, USAGE_REPORTED);
+        /* Of several consumers of one partition, the slowest matters. */
+        if (usage && (usage->position < 0 || reader->position < usage->position)) {
+            usage->position = reader->position;
+            usage->is_direct = !reader->is_fetching;
+        }
+    }
+    return HANDLED_DONE;
+}

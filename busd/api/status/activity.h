@@ -1,0 +1,52 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * What each session does, as far as the list of clients needs it. The position of a Kafka consumer
+ * comes from its Fetch requests. libbus reads without requests, so it sends ReportPositions.
+ *
+ * These notes are never a reason to fail a request: without memory, they stay incomplete.
+ *
+ * Thread: event loop. No function blocks.
+ */
+#ifndef API_STATUS_ACTIVITY_H
+#define API_STATUS_ACTIVITY_H
+
+#include "base/hash.h"
+#include "protocol/wire.h"
+
+struct api;
+struct api_request;
+struct session;
+
+enum usage_kind { USAGE_PRODUCE, USAGE_FETCH, USAGE_REPORTED };
+
+/** A session's use of a partition. */
+struct partition_usage {
+    struct usage_key {
+        struct uuid topic_id;
+        int32_t partition;
+        int32_t kind; /* enum usage_kind */
+    } key;            /* hashed as bytes, so it must have no padding */
+    int64_t position; /* of a reader; -1 if unknown */
+    int64_t used_ms;  /* monotonic */
+    bool is_direct;   /* as reported */
+    UT_hash_handle hh;
+};
+
+/** Exists from the first request after the login until the session closes. */
+struct activity {
+    struct session *session;
+    char *client_id, *group;        /* owned, and possibly shortened; NULL if unknown */
+    int64_t since_ms, fetched_ms;   /* monotonic: the first request, and the last Fetch */
+    struct partition_usage *usages; /* owned; hash table */
+    struct activity *prev, *next;   /* in api.activities, oldest first */
+};
+
+/** Takes note of a decoded request, before its handler runs. */
+void activity_note_request(const struct api_request *r);
+
+/** Returns the session's usage with this key (borrowed), or NULL. */
+struct partition_usage *activity_find(const struct activity *activity, const struct usage_key *key);
+
+/** Forgets a session that closes. */
+void activity_end(struct api *api, struct session *session);
+
+#endif

@@ -1,0 +1,371 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Builds the list of clients from the activities and attachments of the sessions, and handles
+ * ListClients.
+ */
+#include "api/status/clients.h"
+
+#include "api/request/attachments.h"
+#include "api/request/handlers.h"
+#include "api/status/activity.h"
+#include "api/status/viewer.h"
+#include "base/array.h"
+#include "base/err.h"
+#include "controller/controller.h"
+#include "partition/log_cache.h"
+#include "replication/replica.h"
+#include "runtime/clock_source.h"
+
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+/* A Kafka client does not say when it is done with a partition. It has moved on if it leaves the
+ * partition out of its requests for this long, or if the leader has changed. */
+enum { USAGE_EXPIRY_MS = 10000 };
+
+/** A client's use of one partition. */
+struct use {
+    const struct topic_image *topic;
+    bool is_writer, is_direct;
+    struct client_position at;
+};
+
+struct listing {
+    struct api *api;
+    const struct metadata_image *image;
+    struct viewer viewer;
+    struct arena *arena;
+    int64_t now_ms;
+    struct use *uses; /* owned; those of the current client */
+    size_t use_count, use_capacity;
+};
+
+#define COMPARE(a, b) (((a) > (b)) - ((a) < (b)))
+
+/* ---- topics ---------------------------------------------------------------------------------- */
+
+static int
+add_use(struct listing *l, struct use use)
+{
+    if (!ARRAY_RESERVE(l->uses, l->use_capacity, l->use_count + 1))
+        return -BUS_ERR_NO_MEMORY;
+    l->uses[l->use_count++] = use;
+    return 0;
+}
+
+static int
+collect_usage(
+    struct listing *l, const struct activity *activity, const struct partition_usage *usage)
+{
+    const struct usage_key *key = &usage->key;
+    struct use use = {.topic = image_find_topic_by_id(l->image, &key->topic_id),
+        .is_writer = key->kind == USAGE_PRODUCE,
+        .is_direct = usage->is_direct,
+        .at = {key->partition, usage->position < 0 ? -1 : usage->position}};
+    if (!use.topic)
+        return 0;
+    if (key->kind == USAGE_REPORTED)
+        return add_use(l, use);
+    bool is_leader = use.topic->partitions[key->partition].leader == l->image->local_node;
+    if (!is_leader && l->now_ms - usage->used_ms > USAGE_EXPIRY_MS)
+        return 0;
+    if (key->kind == USAGE_FETCH && activity->fetched_ms - usage->used_ms > USAGE_EXPIRY_MS)
+        return 0;
+    const struct api_attachment *attachment =
+        attach_find(activity->session, key->topic_id.b, key->partition);
+    return use.is_writer && attachment && attachment->writable ? 0 : add_use(l, use);
+}
+
+static int
+collect_uses(struct listing *l, const struct activity *activity)
+{
+    int rc = 0;
+    for (const struct partition_usage *u = activity->usages; u && rc == 0; u = u->hh.next)
+        rc = collect_usage(l, activity, u);
+    for (struct api_attachment *a = activity->session->attachments; a && rc == 0; a = a->hh.next) {
+        struct usage_key key = {.partition = a->log->partition, .kind = USAGE_REPORTED};
+        memcpy(key.topic_id.b, a->log->topic_id, sizeof key.topic_id.b);
+        struct use use = {.topic = image_find_topic_by_id(l->image, &key.topic_id),
+            .is_writer = a->writable,
+            .is_direct = true,
+            .at = {key.partition, -1}};
+        /* A reader is listed before its first report too. */
+        if (use.topic && !a->revoked && log_cache_is_live(a->log) &&
+            (a->writable || !activity_find(activity, &key)))
+            rc = add_use(l, use);
+    }
+    return rc;
+}
+
+static int
+compare_kinds(const struct use *a, const struct use *b)
+{
+    if (a->topic != b->topic)
+        return strcmp(a->topic->name, b->topic->name);
+    return COMPARE(a->is_writer * 2 + a->is_direct, b->is_writer * 2 + b->is_direct);
+}
+
+static int
+compare_uses(const void *left, const void *right)
+{
+    const struct use *a = left, *b = right;
+    int order = compare_kinds(a, b);
+    if (order == 0)
+        order = COMPARE(a->at.partition, b->at.partition);
+    return order != 0 ? order : COMPARE(a->at.position, b->at.position);
+}
+
+/** Returns the sum of the lags, or -1 if this broker does not know where one of the logs ends. */
+static int64_t
+sum_lag(const struct listing *l, const struct topic_image *topic, const struct client_topic *out)
+{
+    int64_t lag = 0;
+    for (int32_t i = 0; i < out->partitions; i++) {
+        const struct client_position *at = &out->positions[i];
+        struct cached_log *log = log_cache_find(l->api->deps.cache, topic->id.b, at->partition);
+        struct log_bounds bounds;
+        if (!log || !replica_is_readable(log) || log_bounds(log->log, &bounds) < 0)
+            return -1;
+        if (bounds.visible_offset > at->position &&
+            __builtin_add_overflow(lag, bounds.visible_offset - at->position, &lag))
+            return INT64_MAX;
+    }
+    return lag;
+}
+
+/** Summarizes `count` sorted uses of one kind. */
+static int
+describe_topic(struct listing *l, const struct use *uses, size_t count, struct client_topic *out)
+{
+    const struct topic_image *topic = uses[0].topic;
+    *out = (struct client_topic){.name = arena_string(l->arena, topic->name, strlen(topic->name)),
+        .is_writer = uses[0].is_writer,
+        .is_direct = uses[0].is_direct,
+        .lag = -1,
+        .positions = arena_array(l->arena, count, sizeof *out->positions)};
+    if (!out->name || !out->positions)
+        return -BUS_ERR_NO_MEMORY;
+    bool has_positions = !out->is_writer && viewer_sees_offsets(&l->viewer, topic);
+    for (size_t i = 0; i < count; i++) {
+        if (i == 0 || uses[i].at.partition != uses[i - 1].at.partition)
+            out->positions[out->partitions++] = uses[i].at;
+        has_positions &= uses[i].at.position >= 0;
+    }
+    if (has_positions)
+        out->lag = sum_lag(l, topic, out);
+    else
+        out->positions = NULL;
+    return 0;
+}
+
+static int
+describe_topics(struct listing *l, struct client_info *client)
+{
+    if (l->use_count == 0)
+        return 0;
+    qsort(l->uses, l->use_count, sizeof *l->uses, compare_uses);
+    size_t kinds = 1;
+    for (size_t i = 1; i < l->use_count; i++)
+        kinds += compare_kinds(&l->uses[i - 1], &l->uses[i]) != 0;
+    client->topics = arena_array(l->arena, kinds, sizeof *client->topics);
+    int rc = client->topics ? 0 : -BUS_ERR_NO_MEMORY;
+    for (size_t first = 0, end = 0; first < l->use_count && rc == 0; first = end) {
+        while (end < l->use_count && compare_kinds(&l->uses[first], &l->uses[end]) == 0)
+            end++;
+        if (viewer_sees_topic(&l->viewer, l->uses[first].topic))
+            rc = describe_topic(
+                l, &l->uses[first], end - first, &client->topics[client->topic_count++]);
+    }
+    return rc;
+}
+
+/* ---- clients --------------------------------------------------------------------------------- */
+
+/** Copies a string that may be NULL into the arena. */
+static const char *
+copy_text(const struct listing *l, const char *text)
+{
+    return text ? arena_string(l->arena, text, strlen(text)) : "";
+}
+
+/** Returns the name of a local process. Its arguments are left out, since they may be secret. */
+static const char *
+command_of(const struct listing *l, const struct session *session)
+{
+    char path[32], name[64];
+    snprintf(path, sizeof path, "/proc/%d/comm", (int)session->pid);
+    int fd = session->pid > 0 && !session->remote ? open(path, O_RDONLY | O_CLOEXEC) : -1;
+    if (fd < 0)
+        return "";
+    ssize_t length = read(fd, name, sizeof name);
+    close(fd);
+    return length > 0 ? arena_string(l->arena, name, (size_t)length - 1) : "";
+}
+
+static const char *
+address_of(const struct listing *l, const struct session *session)
+{
+    if (session->listener_kind != API_LISTENER_TCP)
+        return "";
+    if (session->remote)
+        return copy_text(l, session->address + 1);
+    return arena_string(l->arena, session->name, strcspn(session->name, ","));
+}
+
+static bool
+is_own(const struct listing *l, struct session *session)
+{
+    struct session *viewer = l->viewer.request.session;
+    const char *principal = authorize_principal(l->api, session);
+    return viewer && strcmp(principal, "User:ANONYMOUS") != 0 &&
+           strcmp(principal, authorize_principal(l->api, viewer)) == 0;
+}
+
+/** Describes the client whose connections have these activities. The first is the oldest. */
+static int
+describe_client(
+    struct listing *l, struct activity *const *activities, size_t count, struct client_info *client)
+{
+    struct session *session = activities[0]->session;
+    *client = (struct client_info){
+        .user = copy_text(l, authorize_principal(l->api, session) + strlen("User:")),
+        .client_id = copy_text(l, activities[0]->client_id),
+        .command = command_of(l, session),
+        .pid = session->pid > 0 ? session->pid : -1,
+        .address = address_of(l, session),
+        .node =
+            session->remote ? session->remote->node : controller_node_id(l->api->deps.controller),
+        .group = "",
+        .connections = (int32_t)count,
+        .connected_ms = l->now_ms - activities[0]->since_ms};
+    int rc = 0;
+    l->use_count = 0;
+    for (size_t i = 0; i < count && rc == 0; i++) {
+        const char *group = activities[i]->group;
+        if (group && viewer_may_describe(&l->viewer, ACL_GROUP, group, is_own(l, session)))
+            client->group = copy_text(l, group);
+        rc = collect_uses(l, activities[i]);
+    }
+    if (!client->user || !client->client_id || !client->command || !client->address ||
+        !client->group)
+        return -BUS_ERR_NO_MEMORY;
+    return rc < 0 ? rc : describe_topics(l, client);
+}
+
+/** Returns 0 for two connections of the same client. Their principals must have been looked up. */
+static int
+compare_clients(const struct activity *a, const struct activity *b)
+{
+    const struct session *x = a->session, *y = b->session;
+    int order = COMPARE(x->pid, y->pid);
+    if (order == 0 && x->pid <= 0)
+        return COMPARE((uintptr_t)a, (uintptr_t)b);
+    if (order == 0)
+        order = COMPARE(x->remote ? x->remote->node : -1, y->remote ? y->remote->node : -1);
+    if (order == 0)
+        order = strcmp(x->principal, y->principal);
+    return order ? order
+                 : strcmp(a->client_id ? a->client_id : "", b->client_id ? b->client_id : "");
+}
+
+static int
+compare_activities(const void *left, const void *right)
+{
+    const struct activity *a = *(struct activity *const *)left,
+                          *b = *(struct activity *const *)right;
+    int order = compare_clients(a, b);
+    return order != 0 ? order : COMPARE(a->since_ms, b->since_ms);
+}
+
+static int
+oldest_first(const void *left, const void *right)
+{
+    const struct client_info *a = left, *b = right;
+    return COMPARE(b->connected_ms, a->connected_ms);
+}
+
+int
+clients_list(
+    struct api *api, struct session *session, struct arena *arena, struct client_list *list)
+{
+    struct listing l = {.api = api,
+        .image = &api->deps.controller->image,
+        .viewer.request = {.api = api, .session = session},
+        .arena = arena,
+        .now_ms = clock_source_mono_ms(api->deps.clock)};
+    size_t count = 0;
+    for (const struct activity *a = api->activities; a; a = a->next)
+        count++;
+    struct activity **visible = arena_array(arena, count, sizeof *visible);
+    *list = (struct client_list){.clients = arena_array(arena, count, sizeof *list->clients)};
+    if (!visible || !list->clients)
+        return -BUS_ERR_NO_MEMORY;
+
+    bool sees_all = viewer_may_describe(&l.viewer, ACL_CLUSTER, ACL_CLUSTER_NAME, false);
+    count = 0;
+    for (struct activity *a = api->activities; a; a = a->next)
+        if (is_own(&l, a->session) || sees_all)
+            visible[count++] = a;
+    qsort(visible, count, sizeof *visible, compare_activities);
+
+    int rc = 0;
+    for (size_t first = 0, end = 0; first < count && rc == 0; first = end) {
+        while (end < count && compare_clients(visible[first], visible[end]) == 0)
+            end++;
+        rc = describe_client(&l, &visible[first], end - first, &list->clients[list->count++]);
+    }
+    free(l.uses);
+    qsort(list->clients, list->count, sizeof *list->clients, oldest_first);
+    return rc;
+}
+
+/* ---- ListClients ----------------------------------------------------------------------------- */
+
+static int
+put_topic(struct arena *arena, const struct client_topic *topic,
+    struct list_clients_response_client_topic *out)
+{
+    int32_t count = topic->positions && topic->lag < 0 ? topic->partitions : 0;
+    *out = (struct list_clients_response_client_topic){.name = topic->name,
+        .is_writer = topic->is_writer,
+        .is_direct = topic->is_direct,
+        .partitions = topic->partitions,
+        .lag = topic->lag,
+        .positions = arena_array(arena, (size_t)count, sizeof *out->positions),
+        .positions_count = count};
+    for (int32_t i = 0; out->positions && i < count; i++)
+        out->positions[i] = (struct list_clients_response_client_topic_position){
+            .partition = topic->positions[i].partition, .offset = topic->positions[i].position};
+    return out->positions ? 0 : -BUS_ERR_NO_MEMORY;
+}
+
+int
+handle_list_clients(struct api_request *r)
+{
+    struct list_clients_response *out = r->response;
+    struct client_list list;
+    int rc = clients_list(r->api, r->session, &r->arena, &list);
+    if (rc == 0 && !(out->clients = arena_array(&r->arena, list.count, sizeof *out->clients)))
+        rc = -BUS_ERR_NO_MEMORY;
+    for (size_t i = 0; i < list.count && rc == 0; i++) {
+        const struct client_info *client = &list.clients[i];
+        struct list_clients_response_client *entry = &out->clients[out->clients_count++];
+        *entry = (struct list_clients_response_client){.user = client->user,
+            .client_id = client->client_id,
+            .command = client->command,
+            .pid = client->pid,
+            .address = client->address,
+            .node_id = client->node,
+            .group_id = client->group,
+            .connections = client->connections,
+            .connected_ms = client->connected_ms,
+            .topics = arena_array(&r->arena, client->topic_count, sizeof *entry->topics),
+            .topics_count = (int32_t)client->topic_count};
+        rc = entry->topics ? 0 : -BUS_ERR_NO_MEMORY;
+        for (size_t j = 0; j < client->topic_count && rc == 0; j++)
+            rc = put_topic(&r->arena, &client->topics[j], &entry->topics[j]);
+    }
+    return rc < 0 ? rc : HANDLED_DONE;
+}

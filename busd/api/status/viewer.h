@@ -1,0 +1,42 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * What the user who asks for a status may see. The questions do not come only from requests, but
+ * the rules must be theirs, so a viewer wraps the session in a request that has no message.
+ *
+ * Thread: event loop.
+ */
+#ifndef API_STATUS_VIEWER_H
+#define API_STATUS_VIEWER_H
+
+#include "api/request/authorize.h"
+#include "api/request/checks.h"
+#include "api/request/request.h"
+
+/** Initialize `api` and `session` of the request. Without a session, it may see everything. */
+struct viewer {
+    struct api_request request;
+};
+
+/** Returns true for the Describe operation; see authorize() for `by_default`. */
+static inline bool
+viewer_may_describe(
+    const struct viewer *viewer, enum acl_resource resource, const char *name, bool by_default)
+{
+    return !viewer->request.session ||
+           authorize(&viewer->request, ACL_DESCRIBE, resource, name, by_default);
+}
+
+/** Returns true if the viewer may know that a topic exists. */
+static inline bool
+viewer_sees_topic(const struct viewer *viewer, const struct topic_image *topic)
+{
+    return !viewer->request.session || request_may_describe(&viewer->request, topic);
+}
+
+/** Returns true if the viewer may know the offsets of a topic. */
+static inline bool
+viewer_sees_offsets(const struct viewer *viewer, const struct topic_image *topic)
+{
+    return !viewer->request.session || check_topic_describe(&viewer->request, topic) == 0;
+}
+
+#endif

@@ -1,0 +1,63 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * /healthz, /readyz and /livez.
+ */
+#include "http/health.h"
+
+#include "api/status/health.h"
+#include "protocol/arena.h"
+
+#include <string.h>
+
+enum { ARENA_BYTES = 1 << 20 };
+
+static const struct health_problem *
+find_problem(const struct health_report *report, const char *check)
+{
+    for (size_t i = 0; i < report->count; i++)
+        if (strcmp(report->problems[i].check, check) == 0)
+            return &report->problems[i];
+    return NULL;
+}
+
+int
+http_healthz(struct http_request *r)
+{
+    /* The result must not depend on the user, or a probe without rights would always succeed. */
+    struct health_report all, visible = {0};
+    struct arena arena;
+    arena_init(&arena, ARENA_BYTES);
+    int rc = health_check(r->api, NULL, &arena, &all);
+    if (rc == 0 && all.count > 0 && r->is_admitted)
+        rc = health_check(r->api, r->session, &arena, &visible);
+    if (rc == 0)
+        buf_printf(&r->body, "%s\n", health_severity_name(all.severity));
+    for (size_t i = 0; rc == 0 && i < all.count; i++) {
+        const struct health_problem *problem = &all.problems[i];
+        const struct health_problem *details = find_problem(&visible, problem->check);
+        buf_printf(&r->body, "%s %s", health_severity_name(problem->severity), problem->check);
+        if (details)
+            buf_printf(&r->body, ": %s\n  remedy: %s", details->message, details->remedy);
+        buf_printf(&r->body, "\n");
+    }
+    arena_fini(&arena);
+    if (rc < 0)
+        return http_fail(r, HTTP_INTERNAL_ERROR, "cannot run the health checks: out of memory");
+    return all.severity == HEALTH_CRITICAL ? HTTP_UNAVAILABLE : HTTP_OK;
+}
+
+int
+http_readyz(struct http_request *r)
+{
+    const char *reason = health_why_not_ready(r->api);
+    if (reason)
+        return http_fail(r, HTTP_UNAVAILABLE, "not ready: %s", reason);
+    buf_printf(&r->body, "ready\n");
+    return HTTP_OK;
+}
+
+int
+http_livez(struct http_request *r)
+{
+    buf_printf(&r->body, "alive\n");
+    return HTTP_OK;
+}

@@ -1,0 +1,107 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The client side of ReportPositions.
+ */
+#include "client/positions.h"
+
+#include "base/list.h"
+
+#include <stdlib.h>
+
+static void
+on_response(void *context, int rc, struct conn_response *response)
+{
+    struct positions *positions = context;
+    (void)rc; /* after a lost connection, the new epoch causes another report */
+    conn_response_free(&response);
+    positions->is_in_flight = false;
+}
+
+/** Sends the collected values. Returns true on success. The caller holds the lock. */
+static bool
+send_report(struct positions *positions)
+{
+    struct report_positions_request request = {
+        .readers = calloc(positions->count + 1, sizeof *request.readers)};
+    if (!request.readers)
+        return false;
+    for (const struct position_entry *entry = positions->entries; entry; entry = entry->next)
+        request.readers[request.readers_count++] =
+            (struct report_positions_request_reader){.topic = entry->topic,
+                .partition = entry->partition,
+                .position = entry->sent_position,
+                .is_fetching = entry->sent_fetching};
+    int rc =
+        conn_start(positions->conn, API_REPORT_POSITIONS, &request, on_response, positions, NULL);
+    free(request.readers);
+    return rc == 0;
+}
+
+/** Runs on the connection's thread. */
+static void
+report(void *context)
+{
+    struct positions *positions = context;
+    /* Reports must not pile up for a busd that is stopped. */
+    if (positions->is_in_flight)
+        return;
+    uint32_t epoch = conn_epoch(positions->conn);
+    pthread_mutex_lock(&positions->lock);
+    for (struct position_entry *entry = positions->entries; entry; entry = entry->next) {
+        /* Relaxed: pairs with position_publish(). */
+        int64_t position = atomic_load_explicit(&entry->position, memory_order_relaxed);
+        bool is_fetching = atomic_load_explicit(&entry->is_fetching, memory_order_relaxed);
+        positions->has_changed |= position != entry->sent_position ||
+                                  is_fetching != entry->sent_fetching || epoch != positions->epoch;
+        entry->sent_position = position;
+        entry->sent_fetching = is_fetching;
+    }
+    positions->epoch = epoch;
+    if (positions->has_changed && send_report(positions)) {
+        positions->has_changed = false;
+        positions->is_in_flight = true;
+    }
+    pthread_mutex_unlock(&positions->lock);
+}
+
+void
+positions_init(struct positions *positions, struct conn *conn)
+{
+    *positions = (struct positions){.conn = conn, .task = {.run = report, .context = positions}};
+    pthread_mutex_init(&positions->lock, NULL);
+}
+
+void
+positions_fini(struct positions *positions)
+{
+    pthread_mutex_destroy(&positions->lock);
+}
+
+void
+positions_start(struct positions *positions)
+{
+    /* Relaxed: it only selects the caller that adds the task. */
+    if (!atomic_exchange_explicit(&positions->is_started, true, memory_order_relaxed))
+        conn_task_add(positions->conn, &positions->task);
+}
+
+void
+positions_add(
+    struct positions *positions, struct position_entry *entry, const char *topic, int32_t partition)
+{
+    *entry = (struct position_entry){.topic = topic, .partition = partition, .position = -1};
+    pthread_mutex_lock(&positions->lock);
+    DL_APPEND(positions->entries, entry);
+    positions->count++;
+    positions->has_changed = true;
+    pthread_mutex_unlock(&positions->lock);
+}
+
+void
+positions_remove(struct positions *positions, struct position_entry *entry)
+{
+    pthread_mutex_lock(&positions->lock);
+    DL_DELETE(positions->entries, entry);
+    positions->count--;
+    positions->has_changed = true;
+    pthread_mutex_unlock(&positions->lock);
+}

@@ -1,0 +1,62 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Reports the positions of a handle's readers to busd, which cannot see a reader that reads in
+ * place. A reader only stores its position in its entry. The connection's thread collects the
+ * entries every two seconds, and sends them if any has changed. So it also reports a reader whose
+ * application has stopped polling.
+ */
+#ifndef CLIENT_POSITIONS_H
+#define CLIENT_POSITIONS_H
+
+#include "client/conn.h"
+
+#include <pthread.h>
+
+/** One reader. */
+struct position_entry {
+    const char *topic; /* borrowed */
+    int32_t partition;
+    _Atomic int64_t position; /* the next offset to return; -1 if unknown */
+    _Atomic bool is_fetching; /* as opposed to reading in place */
+    int64_t sent_position;    /* as in the last report, like the next field */
+    bool sent_fetching;
+    struct position_entry *prev, *next;
+};
+
+/** The readers of a handle. */
+struct positions {
+    struct conn *conn; /* borrowed */
+    struct conn_task task;
+    _Atomic bool is_started;
+    bool is_in_flight;    /* private to the connection's thread */
+    pthread_mutex_t lock; /* protects the fields below; taken before the connection's lock */
+    struct position_entry *entries;
+    size_t count;
+    bool has_changed; /* an entry was added or removed since the last report */
+    uint32_t epoch;   /* of the connection at the last report */
+};
+
+/** Initializes an empty set, which must not be moved. */
+void positions_init(struct positions *positions, struct conn *conn);
+
+/** Releases the set, after its connection has been closed. */
+void positions_fini(struct positions *positions);
+
+/** Starts the reports, unless they are running. Thread: any, with no lock held. */
+void positions_start(struct positions *positions);
+
+/** Initializes and adds an entry, which is borrowed until positions_remove(). Thread: any. */
+void positions_add(struct positions *positions, struct position_entry *entry, const char *topic,
+    int32_t partition);
+
+/** Removes an entry. Thread: any. Blocks: while a report is being encoded. */
+void positions_remove(struct positions *positions, struct position_entry *entry);
+
+/** Stores the position for the next report. Thread: the reader's. */
+static inline void
+position_publish(struct position_entry *entry, int64_t position)
+{
+    /* Relaxed: it publishes no other data. Pairs with the load in positions.c. */
+    atomic_store_explicit(&entry->position, position, memory_order_relaxed);
+}
+
+#endif

@@ -1,0 +1,185 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests `busctl health`, the problems in `busctl status`, and /healthz on a single broker. If
+permitted, the test mounts its own /dev/shm and its own disk."""
+
+import contextlib
+import ctypes
+import json
+import os
+import subprocess
+
+import harness
+import kafka_wire
+import small_disk
+import tap
+import web
+
+OK, WARNING, CRITICAL, UNKNOWN = range(4)
+SETTINGS = {**web.LISTENER, "listeners": "127.0.0.1:0", "socket.mode": "0666"}
+MIB = 1 << 20
+
+
+def isolate():
+    if os.geteuid() != 0 or ctypes.CDLL(None).unshare(harness.CLONE_NEWNS) != 0:
+        return False
+    subprocess.run(["mount", "--make-rprivate", "/"], check=True)
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=32m", "shm", "/dev/shm"], check=True)
+    return True
+
+
+@contextlib.contextmanager
+def small_bus(**start_options):
+    """Yields a bus and its disk of 64 MiB. The free space of the machine then does not matter."""
+    with harness.Bus(settings=SETTINGS) as bus:
+        disk = small_disk.Disk(bus.directory, "tmpfs", 64 * MIB)
+        try:
+            os.chmod(disk.path, 0o755)
+            bus.data = disk.path / "data"
+            bus.start(**start_options)
+            yield bus, disk
+        finally:
+            disk.close()
+
+
+def health(bus, *options, nobody=False):
+    program = bus.program("busctl"), "--socket", bus.socket
+    env = harness.without_leak_check(bus.environment())
+    preexec = harness.drop_root if nobody else None
+    return bus.run(*program, "health", *options, env=env, preexec=preexec)
+
+
+def problems(bus, **options):
+    return {p["check"]: p for p in json.loads(health(bus, "-J", **options).stdout)["problems"]}
+
+
+def expect(bus, code, *words, options=(), nobody=False):
+    """Waits for a result with these words in its first line. Returns the whole output."""
+    title = ("OK", "WARNING", "CRITICAL", "UNKNOWN")[code]
+    last = []
+
+    def has_result():
+        last[:] = [health(bus, *options, nobody=nobody)]
+        line = last[0].stdout.partition("\n")[0]
+        matches = line.startswith(f"SHMBUS {title}: ") and all(word in line for word in words)
+        return last[0].returncode == code and matches
+
+    harness.until(has_result, f"{title} with {words}", detail=lambda: str(last))
+    return last[0].stdout
+
+
+def healthy(bus):
+    assert expect(bus, OK) == "SHMBUS OK: no problems\n"
+    result = bus.json("health")
+    assert result == [{"status": "ok", "summary": "no problems", "problems": []}], result
+    assert bus.json("status")[0]["problems"] == []
+    for path, text in (("/healthz", "ok\n"), ("/readyz", "ready\n"), ("/livez", "alive\n")):
+        response = web.get(bus, path)
+        assert (response.status, response.text) == (200, text), response
+
+
+def disk_fills(bus, disk):
+    with open(disk.ballast, "wb") as ballast:
+        status = os.statvfs(disk.path)
+        os.posix_fallocate(ballast.fileno(), 0, status.f_bavail * status.f_frsize - 5 * MIB)
+    assert "remedy: lower retention" in expect(bus, WARNING, "little disk space", str(bus.data))
+    response = web.get(bus, "/healthz")
+    assert response.status == 200 and response.text.startswith("warning\nwarning disk_space: ")
+    disk.empty()
+    disk.fill()
+    expect(bus, CRITICAL, "no disk space", "0 of 64 MiB")
+    disk.empty()
+    expect(bus, OK)
+
+
+def memory_topic_fills_shared_memory(bus):
+    bus.busctl("topic", "create", "frames", "-c", "storage.type=memory", "-c", "retention.bytes=-1")
+    writer = bus.worker("stream", "frames", 1, 0, "worker.size=500000")
+    expect(bus, CRITICAL, "no shared memory", "/dev/shm", "cannot grow: frames-0")
+    text = bus.busctl("status").stdout
+    assert "\ncritical: no shared memory" in text and "remedy: lower retention.bytes" in text, text
+    assert [p["check"] for p in bus.json("status")[0]["problems"]] == ["shared_memory"]
+    response = web.get(bus, "/healthz")
+    assert response.status == 503 and "frames-0" in response.text, response
+    assert web.get(bus, "/readyz").status == 200
+    writer.kill()
+    bus.busctl("topic", "delete-records", "frames", "--before", "end", "--yes")
+    expect(bus, OK)
+    bus.busctl("topic", "delete", "frames", "--yes")
+
+
+def acls(bus):
+    for topic, count in (("public", 1), ("secret", 5)):
+        bus.busctl("topic", "create", topic, "-p", count, "-c", "min.insync.replicas=2")
+    expect(bus, CRITICAL, "min.insync.replicas: public-0, secret-0, secret-1 and 3 more")
+    bus.busctl("acl", "add", "nobody", "-d", "-t", "secret", "-o", "describe")
+    assert problems(bus, nobody=True)["under_min_isr"]["message"].endswith(": public-0")
+    bus.busctl("topic", "delete", "public", "--yes")
+    bus.busctl("config", "set", "max.connections=1")
+    expect(bus, WARNING, "connections are in use", nobody=True)
+    bus.busctl("config", "unset", "max.connections")
+    bus.busctl("acl", "add", "nobody", "-d", "-C", "-o", "describe")
+    expect(bus, OK, "need Describe on the cluster", nobody=True)
+    web.url(bus)  # reads the log, which the other user may not
+    with harness.as_user(harness.NOBODY):
+        response = web.get(bus, "/healthz")
+    assert (response.status, response.text) == (503, "critical\ncritical under_min_isr\n"), response
+    bus.busctl("topic", "delete", "secret", "--yes")
+
+
+def log_cannot_be_opened(bus):
+    bus.busctl("topic", "create", "blocked")
+    obstacle = bus.partition_dir("blocked")
+    obstacle.touch()
+    with kafka_wire.Client(bus.kafka()[0]) as client:
+        client.fetch("blocked", 0)
+        expect(bus, CRITICAL, "cannot open topic blocked partition 0")
+        obstacle.unlink()
+        client.fetch("blocked", 0)
+        assert problems(bus) == {}
+
+
+def flush_fails(bus):
+    switch = bus.directory / "on"
+    assert bus.stop() == 0
+    bus.start(env=bus.environment(fault="before:fdatasync@bad-0:1+:EIO", when=switch))
+    bus.busctl("topic", "create", "bad")
+    bus.busctl("produce", "bad", stdin="1\n")
+    switch.touch()
+    bus.busctl("produce", "bad", "-X", "acks=1", stdin="2\n")
+    assert "restart busd" in expect(bus, CRITICAL, "storage error: bad-0")
+
+
+def without_response():
+    with harness.Bus() as bus:
+        expect(bus, CRITICAL, str(bus.socket))
+        bus.start()
+        with bus.paused():
+            expect(bus, CRITICAL, "whether busd is stopped", options=("-t", 1))
+        bus.kill()
+        done = health(bus, "-J")
+        assert done.returncode == CRITICAL and json.loads(done.stdout)["status"] == "critical", done
+
+
+def unknown():
+    with harness.Bus(settings={"socket.mode": "0600"}) as bus:
+        for options in (("--nonsense",), ("-t", "0"), ("extra",)):
+            expect(bus, UNKNOWN, "invalid command line", options=options)
+        assert health(bus, "--help").returncode == 0
+        if os.geteuid() == 0:
+            bus.start()
+            expect(bus, UNKNOWN, "ermission", nobody=True)
+
+
+tap.run("a busd that is down or hangs is critical", without_response)
+tap.run("a wrong command line or a lack of rights is unknown", unknown)
+if isolate():
+    with small_bus() as (shared, its_disk):
+        tap.run("a healthy busd", healthy, shared)
+        tap.run("the disk fills", disk_fills, shared, its_disk)
+        tap.run("a memory topic fills /dev/shm", memory_topic_fills_shared_memory, shared)
+        tap.run("problems follow the ACLs", acls, shared)
+        tap.run("a log cannot be opened", log_cannot_be_opened, shared)
+        tap.run("a flush fails", flush_fails, shared)
+else:
+    tap.skip("the checks of a running busd", "cannot mount file systems")
+tap.done()
