@@ -156,6 +156,8 @@ libshm_la_SOURCES = \
 	libbus/shm/segment.h \
 	libbus/shm/wait.c \
 	libbus/shm/wait.h \
+	libbus/shm/wait_pool.c \
+	libbus/shm/wait_pool.h \
 	libbus/shm/zero_fill.c \
 	libbus/shm/zero_fill.h
 

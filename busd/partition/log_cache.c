@@ -563,7 +563,7 @@ log_cache_ensure_watched(struct cached_log *log)
     if (!log->cache->watcher || !log_cache_is_live(log) || log_bounds(log->log, &bounds) < 0)
         return false;
     if (log->watch && watch_item_generation(log->watch) == bounds.generation)
-        return true;
+        return watch_item_renew(log->watch);
     /* The other waiters rely on the old watch, and creating the new one may fail. */
     if (log->watch)
         wait_list_wake(&log->append_waiters);

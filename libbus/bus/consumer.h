@@ -129,7 +129,7 @@ void bus_consumer_close(struct bus_consumer **consumer);
  * member, provided that the group has no members: in bus_poll(), before the next assignment, and on
  * close.
  *
- * Thread: owner. Blocks: up to `request.timeout.ms`, and as long again for that commit.
+ * Thread: owner. Blocks: up to `request.timeout.ms` for each partition, and for that commit.
  */
 int bus_assign(
     struct bus_consumer *consumer, const struct bus_assignment *assignments, size_t count);

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/programs.h"
 #include "client/attachment.h"
+#include "client/local_broker.h"
 #include "client/metadata.h"
 #include "client/router.h"
 #include "shm/flush.h"
@@ -167,6 +168,45 @@ find_leader(struct bus *bus, const char *topic, int32_t partition, int64_t deadl
     return rc;
 }
 
+/* Gets the offsets in a cluster. It tries the router's cache, because Metadata lists the whole
+ * topic. */
+static int
+state_from_cluster(struct bus *bus, const char *topic, int32_t partition, int64_t deadline_ns,
+    struct bus_partition_state *state)
+{
+    struct partition_route route;
+    if (local_broker_attach(bus, deadline_ns) < 0 ||
+        router_find_leader(bus, topic, partition, false, deadline_ns, &route) < 0) {
+        int rc = find_leader(bus, topic, partition, deadline_ns, state);
+        return rc < 0 ? rc : state_from_leader(bus, topic, partition, deadline_ns, state);
+    }
+    state->leader = route.leader;
+    state->leader_epoch = route.leader_epoch;
+    int rc = state_from_leader(bus, topic, partition, deadline_ns, state);
+    if (rc == 0 && state->leader_epoch != route.leader_epoch)
+        rc = find_leader(bus, topic, partition, deadline_ns, state);
+    return rc;
+}
+
+static int
+state_from_local_broker(struct bus *bus, const char *topic, int32_t partition, int64_t deadline_ns,
+    struct bus_partition_state *state)
+{
+    struct attachment attachment;
+    attachment_init(&attachment, bus, topic, partition, ATTACH_READ);
+    int rc = attachment_attach(&attachment, CONN_WAIT_RESTART | CONN_RETRY, deadline_ns);
+    if (rc == ATTACH_DONE)
+        rc = state_from_page(&attachment, state);
+    attachment_fini(&attachment);
+    if (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
+        rc = state_from_list_offsets(bus, topic, partition, deadline_ns, state);
+    else if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
+        rc = partition_error(topic, partition, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    if (rc == 0)
+        state->leader = router_local_node(bus);
+    return rc;
+}
+
 int
 bus_partition_state(
     struct bus *bus, const char *topic, int32_t partition, struct bus_partition_state *state)
@@ -177,20 +217,9 @@ bus_partition_state(
         .durable_offset = -1,
         .leader = -1,
         .leader_epoch = -1};
-    int rc = find_leader(bus, topic, partition, deadline_ns, state);
-    if (rc < 0)
-        return rc;
     if (router_is_routed(bus, topic))
-        return state_from_leader(bus, topic, partition, deadline_ns, state);
-    struct attachment attachment;
-    attachment_init(&attachment, bus, topic, partition, ATTACH_READ);
-    rc = attachment_attach(&attachment, CONN_WAIT_RESTART | CONN_RETRY, deadline_ns);
-    if (rc == ATTACH_DONE)
-        rc = state_from_page(&attachment, state);
-    attachment_fini(&attachment);
-    if (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
-        rc = state_from_list_offsets(bus, topic, partition, deadline_ns, state);
-    return rc;
+        return state_from_cluster(bus, topic, partition, deadline_ns, state);
+    return state_from_local_broker(bus, topic, partition, deadline_ns, state);
 }
 
 /*

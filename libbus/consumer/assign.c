@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * bus_assign(), and the partitions that are later added to a topic that was assigned as a whole.
+ * The array of readers, bus_assign(), and the partitions that are later added to a topic that was
+ * assigned as a whole.
  */
 #include "base/err.h"
 #include "client/metadata.h"
@@ -26,6 +27,71 @@ struct new_assignment {
     struct whole_topic *whole_topics;
 };
 
+/* ---- the array of readers -------------------------------------------------------------------- */
+
+static int
+compare_partitions(const char *topic, int32_t partition, const char *other_topic, int32_t other)
+{
+    int order = strcmp(topic, other_topic);
+    return order != 0 ? order : (partition > other) - (partition < other);
+}
+
+static int
+compare_readers(const void *a, const void *b)
+{
+    const struct partition_reader *left = *(struct partition_reader *const *)a;
+    const struct partition_reader *right = *(struct partition_reader *const *)b;
+    return compare_partitions(left->topic, left->partition, right->topic, right->partition);
+}
+
+/* Returns the index at which the reader of a partition is, or would be inserted. */
+static size_t
+reader_index(const struct bus_consumer *consumer, const char *topic, int32_t partition)
+{
+    size_t low = 0, high = consumer->count;
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+        const struct partition_reader *reader = consumer->readers[middle];
+        if (compare_partitions(reader->topic, reader->partition, topic, partition) < 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
+}
+
+int
+consumer_find_reader(const struct bus_consumer *consumer, const char *topic, int32_t partition,
+    struct partition_reader **reader)
+{
+    if (fork_is_inherited(consumer->fork_depth))
+        return fork_error();
+    size_t index = reader_index(consumer, topic, partition);
+    *reader = index < consumer->count ? consumer->readers[index] : NULL;
+    if (*reader && (*reader)->partition == partition && strcmp((*reader)->topic, topic) == 0)
+        return 0;
+    return err_set(BUS_ERR_WRONG_STATE, "%s-%d is not assigned to this consumer", topic, partition);
+}
+
+void
+consumer_set_readers(struct bus_consumer *consumer, struct partition_reader **readers, size_t count)
+{
+    struct partition_reader *last_read = consumer->last_read;
+    for (size_t i = 0; i < consumer->count; i++)
+        wait_item_remove(&consumer->readers[i]->wait);
+    consumer->awake = consumer->last_read = NULL;
+    consumer->awake_count = 0;
+    for (size_t i = 0; i < count; i++) {
+        consumer_add_awake(consumer, readers[i]);
+        if (readers[i] == last_read)
+            consumer->last_read = last_read;
+    }
+    if (count > 1)
+        qsort(readers, count, sizeof *readers, compare_readers);
+    consumer->readers = readers;
+    consumer->count = count;
+}
+
 void
 assignment_free(struct partition_reader **readers, size_t count, struct whole_topic *topics)
 {
@@ -45,13 +111,35 @@ too_many_partitions(void)
         CONSUMER_PARTITIONS_MAX);
 }
 
-static bool
-is_listed(const struct bus_assignment *list, size_t count, const char *topic, int32_t partition)
+/* ---- bus_assign() ---------------------------------------------------------------------------- */
+
+static int
+compare_entries(const void *a, const void *b)
 {
-    for (size_t i = 0; i < count; i++)
-        if (list[i].partition == partition && strcmp(list[i].topic, topic) == 0)
-            return true;
-    return false;
+    const struct bus_assignment *left = a, *right = b;
+    return compare_partitions(left->topic, left->partition, right->topic, right->partition);
+}
+
+static bool
+is_listed(const struct bus_assignment *sorted, size_t count, const char *topic, int32_t partition)
+{
+    const struct bus_assignment key = {.topic = topic, .partition = partition};
+    return bsearch(&key, sorted, count, sizeof key, compare_entries) != NULL;
+}
+
+static int
+check_duplicates(const struct bus_assignment *sorted, size_t count)
+{
+    for (size_t i = 1; i < count; i++) {
+        const struct bus_assignment *entry = &sorted[i];
+        if (compare_entries(entry - 1, entry) != 0)
+            continue;
+        if (entry->partition == BUS_PARTITION_ALL)
+            return err_set(BUS_ERR_INVALID_ARGUMENT, "topic %s is assigned twice", entry->topic);
+        return err_set(
+            BUS_ERR_INVALID_ARGUMENT, "%s-%d is assigned twice", entry->topic, entry->partition);
+    }
+    return 0;
 }
 
 static int
@@ -70,13 +158,6 @@ check_assignments(const struct bus_assignment *assignments, size_t count)
         if ((assignment->partition < 0 && !is_whole) || assignment->offset < BUS_OFFSET_BEGINNING)
             return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid assignment: %s-%d at offset %lld",
                 assignment->topic, assignment->partition, (long long)assignment->offset);
-        if (!is_listed(assignments, i, assignment->topic, assignment->partition))
-            continue;
-        if (is_whole)
-            return err_set(
-                BUS_ERR_INVALID_ARGUMENT, "topic %s is assigned twice", assignment->topic);
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "%s-%d is assigned twice", assignment->topic,
-            assignment->partition);
     }
     return 0;
 }
@@ -111,8 +192,9 @@ grow_readers(struct partition_reader ***readers, size_t count)
 
 static int
 add_partition(const struct bus_consumer *consumer, struct new_assignment *to,
-    const struct bus_assignment *entry, int32_t partition, int64_t deadline_ns)
+    const struct bus_assignment *entry, int32_t partition)
 {
+    int64_t deadline_ns = consumer_deadline_ns(consumer); /* busd may have thousands to open */
     int rc = grow_readers(&to->readers, to->count);
     if (rc == 0)
         rc = open_reader(
@@ -145,19 +227,25 @@ static int
 open_all(const struct bus_consumer *consumer, const struct bus_assignment *list, size_t count,
     struct new_assignment *to)
 {
-    int64_t deadline_ns = consumer_deadline_ns(consumer);
-    int rc = 0;
+    struct bus_assignment *sorted = calloc(count + 1, sizeof *sorted);
+    if (!sorted)
+        return err_no_memory();
+    for (size_t i = 0; i < count; i++)
+        sorted[i] = list[i];
+    qsort(sorted, count, sizeof *sorted, compare_entries);
+    int rc = check_duplicates(sorted, count);
     for (size_t i = 0; rc == 0 && i < count; i++) {
         if (list[i].partition != BUS_PARTITION_ALL) {
-            rc = add_partition(consumer, to, &list[i], list[i].partition, deadline_ns);
+            rc = add_partition(consumer, to, &list[i], list[i].partition);
             continue;
         }
-        rc = add_whole_topic(consumer->bus, to, list[i].topic, deadline_ns);
+        rc = add_whole_topic(consumer->bus, to, list[i].topic, consumer_deadline_ns(consumer));
         for (int32_t partition = 0; rc == 0 && partition < to->whole_topics->partitions;
              partition++)
-            if (!is_listed(list, count, list[i].topic, partition))
-                rc = add_partition(consumer, to, &list[i], partition, deadline_ns);
+            if (!is_listed(sorted, count, list[i].topic, partition))
+                rc = add_partition(consumer, to, &list[i], partition);
     }
+    free(sorted);
     return rc;
 }
 
@@ -182,9 +270,7 @@ bus_assign(struct bus_consumer *consumer, const struct bus_assignment *assignmen
     autocommit_start(consumer);
     fd_watcher_lock(consumer);
     struct new_assignment old = {consumer->readers, consumer->count, consumer->whole_topics};
-    consumer->readers = opened.readers;
-    consumer->count = opened.count;
-    consumer->next_index = 0;
+    consumer_set_readers(consumer, opened.readers, opened.count);
     consumer->whole_topics = opened.whole_topics;
     consumer->whole_topics_version = (struct metadata_version){0};
     consumer->next_topic_check_ns = clock_mono_ns() + METADATA_CHECK_MS * NS_PER_MS;
@@ -208,8 +294,13 @@ assign_new_partition(struct bus_consumer *consumer, const char *topic, int32_t p
         return err_prefix(rc, "%s-%d", topic, partition);
     fd_watcher_lock(consumer);
     rc = grow_readers(&consumer->readers, consumer->count);
-    if (rc == 0)
-        consumer->readers[consumer->count++] = reader;
+    if (rc == 0) {
+        size_t index = reader_index(consumer, topic, partition);
+        struct partition_reader **at = &consumer->readers[index];
+        memmove(at + 1, at, (consumer->count++ - index) * sizeof *at);
+        *at = reader;
+        consumer_add_awake(consumer, reader);
+    }
     consumer_unlock_changed(consumer);
     if (rc < 0)
         reader_free(&reader);

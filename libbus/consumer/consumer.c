@@ -18,7 +18,10 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { POLLS_PER_RELEASE = 32 }; /* a consumer that is never idle reads the clock this rarely */
+enum {
+    POLLS_PER_RELEASE = 32, /* a consumer that is never idle reads the clock this rarely */
+    FETCHER_READERS_PER_POLL = 64,
+};
 
 int
 bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_consumer **consumer)
@@ -84,23 +87,10 @@ bus_consumer_close(struct bus_consumer **consumer)
     fd_watcher_stop(old);
     fetcher_fini(&old->fetcher);
     assignment_free(old->readers, old->count, old->whole_topics);
+    wait_pool_free(&old->pool);
     pthread_cond_destroy(&old->armed_cond);
     pthread_mutex_destroy(&old->lock);
     free(old);
-}
-
-int
-consumer_find_reader(const struct bus_consumer *consumer, const char *topic, int32_t partition,
-    struct partition_reader **reader)
-{
-    if (fork_is_inherited(consumer->fork_depth))
-        return fork_error();
-    for (size_t i = 0; i < consumer->count; i++) {
-        *reader = consumer->readers[i];
-        if ((*reader)->partition == partition && strcmp((*reader)->topic, topic) == 0)
-            return 0;
-    }
-    return err_set(BUS_ERR_WRONG_STATE, "%s-%d is not assigned to this consumer", topic, partition);
 }
 
 int
@@ -116,6 +106,7 @@ bus_seek(struct bus_consumer *consumer, const char *topic, int32_t partition, in
         return rc;
     fd_watcher_lock(consumer);
     rc = reader_seek(reader, consumer, offset);
+    consumer_unpark(consumer, reader);
     consumer_unlock_changed(consumer);
     return rc;
 }
@@ -173,6 +164,7 @@ set_paused(struct bus_consumer *consumer, const char *topic, int32_t partition, 
         return rc;
     fd_watcher_lock(consumer);
     reader->paused = paused;
+    consumer_unpark(consumer, reader);
     consumer_unlock_changed(consumer);
     return 0;
 }
@@ -215,17 +207,19 @@ bus_record_header(const struct bus_record *record, int32_t index, struct bus_rec
 static int
 read_round(struct bus_consumer *consumer, struct bus_record *records, int max)
 {
-    size_t count = consumer->count;
-    for (size_t i = 0; i < count; i++) {
-        struct partition_reader *reader = consumer->readers[consumer->next_index];
-        if (++consumer->next_index >= count)
-            consumer->next_index = 0;
+    if (__builtin_expect(consumer->awake_count < consumer->count, 0))
+        consumer_unpark_reported(consumer);
+    for (size_t left = consumer->awake_count; left > 0; left--) {
+        struct partition_reader *reader = consumer->awake;
+        consumer->awake = reader->next;
         int rc = reader->paused ? reader_refresh(reader, consumer)
                                 : reader_read(reader, consumer, records, max);
-        if (rc > 0)
+        if (rc > 0) {
             consumer->last_read = reader;
-        else if (rc < 0) /* the application may not poll again */
-            reader_release_deleted(reader, false);
+        } else if (rc < 0) {
+            consumer->last_failed = reader;
+            reader_release_deleted(reader, false); /* the application may not poll again */
+        }
         if (rc != 0)
             return rc;
     }
@@ -235,8 +229,10 @@ read_round(struct bus_consumer *consumer, struct bus_record *records, int max)
 int
 consumer_read_next(struct bus_consumer *consumer, struct bus_record *records, int max)
 {
-    /* The fetcher runs first, so that busy local partitions do not starve the others. */
-    if (__builtin_expect(consumer->fetcher.is_active, 0))
+    /* The fetcher runs first, so that busy local partitions do not starve the others. It visits
+     * every reader, so with many of them it skips some polls. */
+    if (__builtin_expect(consumer->fetcher.is_active, 0) &&
+        consumer->polls % (consumer->count / FETCHER_READERS_PER_POLL + 1) == 0)
         fetcher_run(consumer);
     int rc = read_round(consumer, records, max);
     /* Readers may have made room for a response, or asked for a request. */
@@ -261,12 +257,12 @@ poll_readers(struct bus_consumer *consumer, struct bus_record *records, int max,
     fd_watcher_lock(consumer);
     consumer->last_read = NULL;
     if (__builtin_expect(++consumer->polls % POLLS_PER_RELEASE == 0, 0))
-        consumer_release_deleted(consumer);
+        consumer_check_readers(consumer);
     int rc = consumer_read_next(consumer, records, max);
     if (rc == 0 && wait)
         rc = consumer_wait(consumer, records, max, deadline_ns);
     else if (rc == 0)
-        consumer_prefetch(consumer);
+        rc = consumer_read_parked(consumer, records, max);
     if (rc == 0 && __builtin_expect(consumer->has_watcher, 0))
         fd_watcher_arm(consumer);
     fd_watcher_unlock(consumer);
@@ -318,9 +314,7 @@ check_topic_deleted(struct bus_consumer *consumer, int rc)
     if (!consumer->membership || rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         return false;
     membership_on_topic_deleted(consumer->membership);
-    /* read_round() has just moved past the reader that failed. */
-    size_t index = (consumer->next_index + consumer->count - 1) % consumer->count;
-    return membership_is_pattern_match(consumer->membership, consumer->readers[index]->topic);
+    return membership_is_pattern_match(consumer->membership, consumer->last_failed->topic);
 }
 
 /*

@@ -3,7 +3,8 @@
  *
  * Each assigned partition has a partition reader. It gets batches from a cursor over a read-only
  * attachment or, in a cluster, from the fetcher. While a batch is being returned, it has an
- * iterator over its records. Polls visit the readers round-robin.
+ * iterator over its records. Polls visit the readers round-robin, except those that are parked: a
+ * consumer of many partitions leaves its idle readers to a wait pool (consumer_wait.c).
  */
 #ifndef CONSUMER_CONSUMER_H
 #define CONSUMER_CONSUMER_H
@@ -17,6 +18,7 @@
 #include "record/batch.h"
 #include "shm/cursor.h"
 #include "shm/wait.h"
+#include "shm/wait_pool.h"
 
 #include <bus/consumer.h>
 #include <pthread.h>
@@ -32,6 +34,7 @@ struct membership;
 struct whole_topic;
 
 struct partition_reader {
+    struct partition_reader *prev, *next; /* in consumer->awake, unless it is parked */
     struct attachment attachment;
     struct cursor cursor;
     struct batch_iter iter;
@@ -77,6 +80,11 @@ struct partition_reader {
     int64_t known_end;         /* the end that the leader reported last, or -1 */
     struct fetch_state fetch;
     struct position_entry reported; /* a copy of `position` for the connection's thread */
+
+    bool is_parked;
+    bool is_kept;             /* during a rebalance: it stays in the assignment */
+    int64_t checked_position; /* at the last consumer_check_readers() */
+    struct wait_item wait;    /* must be removed before the control page is unmapped */
 };
 
 /** See struct bus_consumer_counters. Only the owner's thread writes them. */
@@ -91,13 +99,17 @@ struct bus_consumer {
     struct bus *bus;
     struct settings settings;
     enum cursor_isolation isolation;
-    struct partition_reader **readers; /* owned, as is each reader */
+    struct partition_reader **readers; /* owned, as is each reader; sorted by topic and partition */
     size_t count;
-    size_t next_index;     /* the reader to try next */
+    struct partition_reader *awake; /* a ring of those not parked, from the one to try next */
+    size_t awake_count;
     int64_t spin_ns;       /* how long the next wait spins */
     unsigned waits;        /* number of waits so far */
     _Atomic uint32_t wake; /* bumped by bus_wakeup() */
     uint32_t wake_seen;
+    struct wait_pool *pool;     /* owned; NULL until a reader is parked */
+    _Atomic uint32_t pool_word; /* bumped when the pool has a changed item */
+    uint32_t pool_seen;
     struct fetcher fetcher;
     struct consumer_counters counters;
     bus_reset_callback *on_reset;
@@ -107,10 +119,11 @@ struct bus_consumer {
     struct metadata_version whole_topics_version; /* all their partitions in it are assigned */
     int64_t next_topic_check_ns;                  /* they are not looked up before this time */
 
-    /* The reader that the records of the last poll came from, or NULL. Never dereferenced. */
-    const struct partition_reader *last_read;
-    unsigned polls;         /* number of polls so far */
-    int64_t release_second; /* wall-clock second of the last consumer_release_deleted() */
+    /* The reader that the records of the last poll came from, or NULL. */
+    struct partition_reader *last_read;
+    const struct partition_reader *last_failed; /* valid just after a read has failed */
+    unsigned polls;                             /* number of polls so far */
+    int64_t check_second; /* wall-clock second of the last consumer_check_readers() */
 
     struct membership *membership; /* owned; NULL: not subscribed */
     struct commit_queue commits;
@@ -199,6 +212,11 @@ void consumer_ack_notification(struct bus_consumer *consumer);
 /** Returns the deadline for a consumer call that starts now. Thread: owner. Blocks: no. */
 int64_t consumer_deadline_ns(const struct bus_consumer *consumer);
 
+/** Releases the watcher lock after a change to the readers, their positions or their pauses. */
+void consumer_unlock_changed(struct bus_consumer *consumer);
+
+/* ---- assign.c -------------------------------------------------------------------------------- */
+
 /**
  * Finds the reader of a partition. Fails with WRONG_STATE if it is not assigned, or in a forked
  * child. Thread: owner.
@@ -206,10 +224,13 @@ int64_t consumer_deadline_ns(const struct bus_consumer *consumer);
 int consumer_find_reader(const struct bus_consumer *consumer, const char *topic, int32_t partition,
     struct partition_reader **reader);
 
-/** Releases the watcher lock after a change to the readers, their positions or their pauses. */
-void consumer_unlock_changed(struct bus_consumer *consumer);
-
-/* ---- assign.c -------------------------------------------------------------------------------- */
+/**
+ * Replaces the array of readers, and takes ownership of the new one, which it sorts. Polls visit
+ * them in the order given. The caller then frees the old array and the readers that were dropped.
+ * Watcher lock held.
+ */
+void consumer_set_readers(
+    struct bus_consumer *consumer, struct partition_reader **readers, size_t count);
 
 /** Frees the readers of an assignment, their array and its whole topics. */
 void assignment_free(struct partition_reader **readers, size_t count, struct whole_topic *topics);
@@ -428,11 +449,29 @@ int reader_find_epoch_end(struct bus *bus, const char *topic, int32_t partition,
 int consumer_wait(
     struct bus_consumer *consumer, struct bus_record *records, int max, int64_t deadline_ns);
 
-/** Tries each reader at most once, without waiting. Returns what bus_poll() returns. */
+/** Tries each reader that is not parked, without waiting. Returns what bus_poll() returns. */
 int consumer_read_next(struct bus_consumer *consumer, struct bus_record *records, int max);
 
-/** Releases the deleted segments of all readers, at most once a second. Watcher lock held. */
-void consumer_release_deleted(struct bus_consumer *consumer);
+/**
+ * Does the work that is due once a second: releases deleted segments, parks the readers that have
+ * been idle, and checks the parked ones. Watcher lock held.
+ */
+void consumer_check_readers(struct bus_consumer *consumer);
+
+/** Adds a new reader to those that polls visit. Watcher lock held. */
+void consumer_add_awake(struct bus_consumer *consumer, struct partition_reader *reader);
+
+/** Makes polls visit the reader again, if it is parked. Watcher lock held. */
+void consumer_unpark(struct bus_consumer *consumer, struct partition_reader *reader);
+
+/** Unparks the readers that the wait pool has reported. Watcher lock held. */
+void consumer_unpark_reported(struct bus_consumer *consumer);
+
+/**
+ * Ends a poll that has found nothing and may not wait. It reads from any parked reader that the
+ * pool has yet to report, or else uses the idle time. Returns what bus_poll() returns.
+ */
+int consumer_read_parked(struct bus_consumer *consumer, struct bus_record *records, int max);
 
 /**
  * Uses idle time to map the segments that a roll will need, and to release those that are no longer
@@ -440,8 +479,12 @@ void consumer_release_deleted(struct bus_consumer *consumer);
  */
 void consumer_prefetch(struct bus_consumer *consumer);
 
-/** Fills a wait set. Returns false if some words did not fit; sleeps must then be short. */
-bool consumer_wait_set(const struct bus_consumer *consumer, struct wait_set *set);
+/**
+ * Prepares a sleep that ends when a reader becomes ready or `word` changes, and calls wait_begin().
+ * The caller must then check consumer_ready(). Watcher lock held.
+ */
+void consumer_wait_begin(
+    struct bus_consumer *consumer, const _Atomic uint32_t *word, struct wait_set *set);
 
 /** Returns true if a poll may make progress. Otherwise lowers `next_ns` to the next retry. */
 bool consumer_ready(const struct bus_consumer *consumer, int64_t now_ns, int64_t *next_ns);

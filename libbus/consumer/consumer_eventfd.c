@@ -67,21 +67,16 @@ watcher_main(void *arg)
         struct wait_set set;
         int64_t now_ns = clock_mono_ns();
         int64_t until_ns = now_ns + SLEEP_MAX_MS * NS_PER_MS;
-        wait_init(&set);
-        wait_add_word(&set, &consumer->watch_word);
-        bool complete = consumer_wait_set(consumer, &set);
-        wait_begin(&set);
+        consumer_prefetch(consumer);
+        consumer_check_readers(consumer);
+        consumer_wait_begin(consumer, &consumer->watch_word, &set);
         if (now_ns >= consumer->alarm_ns || assignment_needs_check(consumer, now_ns) ||
             consumer_ready(consumer, now_ns, &until_ns)) {
             raise_event(consumer);
             continue;
         }
-        consumer_prefetch(consumer);
-        consumer_release_deleted(consumer);
         if (consumer->alarm_ns < until_ns)
             until_ns = consumer->alarm_ns;
-        if (!complete)
-            until_ns = now_ns + INT64_C(2000000);
         pthread_mutex_unlock(&consumer->lock);
         wait_sleep(&set, until_ns);
         pthread_mutex_lock(&consumer->lock);

@@ -1,24 +1,223 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Waiting for records: an adaptive spin, then a futex sleep.
+ *
+ * A consumer whose partitions do not fit in one wait set parks its idle readers. Polls skip a
+ * parked reader until the wait pool reports its partition. What wakes no futex, such as a restart
+ * of busd or the death of a writer just before its wake-up call, is found by a check once a second.
  */
 #include "base/clock.h"
 #include "base/cpu.h"
+#include "base/list.h"
 #include "consumer/consumer.h"
 
 enum {
-    SPIN_MIN_NS = 1000, /* long enough that a spin can still succeed */
-    SPIN_PROBE = 64,    /* every Nth wait spins for the full spin.us */
-    SPINS_PER_CLOCK_READ = 16,
-    SHORT_SLEEP_MS = 2, /* when not all partitions fit in the wait set */
-    FALSE_ALARM_MS = 5, /* backoff for a reader that looks ready but is empty */
+    SPIN_MIN_NS = 1000,         /* long enough that a spin can still succeed */
+    SPIN_PROBE = 64,            /* every Nth wait spins for the full spin.us */
+    CHECKS_PER_CLOCK_READ = 16, /* of readers, during a spin */
+    SHORT_SLEEP_MS = 2,         /* when not all partitions fit in the wait set */
+    FALSE_ALARM_MS = 5,         /* backoff for a reader that looks ready but is empty */
+    UNPARKED_MAX = 120,         /* a consumer with no more partitions than this parks none */
+    AWAKE_MAX = 16,             /* any other parks its readers before it sleeps on more than this */
+    ALL_PARKED_SLEEP_MS = 250,
 };
+
+/* ---- parking --------------------------------------------------------------------------------- */
+
+void
+consumer_add_awake(struct bus_consumer *consumer, struct partition_reader *reader)
+{
+    reader->is_parked = false;
+    reader->wait.context = reader;
+    CDL_APPEND(consumer->awake, reader);
+    consumer->awake_count++;
+}
+
+void
+consumer_unpark(struct bus_consumer *consumer, struct partition_reader *reader)
+{
+    if (reader->is_parked)
+        consumer_add_awake(consumer, reader);
+}
+
+static void
+park(struct bus_consumer *consumer, struct partition_reader *reader)
+{
+    reader->is_parked = true;
+    CDL_DELETE(consumer->awake, reader);
+    consumer->awake_count--;
+}
+
+/* Runs on a thread of the pool. */
+static void
+on_pool_change(void *context)
+{
+    struct bus_consumer *consumer = context;
+    wait_word_wake(&consumer->pool_word);
+}
+
+static bool
+pool_has_reports(const struct bus_consumer *consumer)
+{
+    /* Relaxed: the pool's lock orders the reports themselves. */
+    return atomic_load_explicit(&consumer->pool_word, memory_order_relaxed) != consumer->pool_seen;
+}
+
+void
+consumer_unpark_reported(struct bus_consumer *consumer)
+{
+    if (!pool_has_reports(consumer))
+        return;
+    /* Acquire: pairs with on_pool_change(), so every report that this value counts is taken. */
+    consumer->pool_seen = atomic_load_explicit(&consumer->pool_word, memory_order_acquire);
+    for (struct wait_item *item; (item = wait_pool_take(consumer->pool));)
+        consumer_unpark(consumer, item->context);
+}
+
+/* Returns true if no record can make the reader ready. */
+static bool
+is_suspended(const struct partition_reader *reader)
+{
+    return reader->paused || reader->deletion_reported;
+}
+
+/* Returns true if the reader waits for the futex of its control page. */
+static bool
+waits_for_page(const struct partition_reader *reader)
+{
+    return !is_suspended(reader) && !reader->is_fetching && reader->retry_ns == 0;
+}
+
+/* Returns true if a poll has something to do for a reader that is suspended or waits for its page.
+ */
+static bool
+needs_visit(const struct partition_reader *reader)
+{
+    if (reader->paused)
+        return conn_is_connected(reader->attachment.bus->conn) && !reader_is_current(reader);
+    return reader_ready(reader, 0);
+}
+
+/* Parks those readers of a set that have nothing to read, and empties the set. */
+static void
+park_set(struct bus_consumer *consumer, struct wait_set *set, struct partition_reader **readers)
+{
+    if (set->count == 0)
+        return;
+    wait_begin(set);
+    for (int i = 0; i < set->count; i++) {
+        struct partition_reader *reader = readers[i];
+        if (needs_visit(reader) || shm_partition_doorbell_lost(&reader->attachment.view))
+            continue;
+        if (wait_pool_arm(
+                consumer->pool, &reader->wait, set->entries[i].word, set->entries[i].seen) < 0)
+            break;
+        park(consumer, reader);
+    }
+    wait_init(set);
+}
+
+/*
+ * Parks the readers that have nothing to read or, with `only_idle`, those of them that have not
+ * moved since the last check. After a failure readers stay awake, and the consumer polls them.
+ */
+static void
+park_readers(struct bus_consumer *consumer, bool only_idle)
+{
+    if (!consumer->pool &&
+        wait_pool_new("bus-watcher", on_pool_change, consumer, &consumer->pool) < 0)
+        return;
+    struct partition_reader *readers[WAIT_WORDS_MAX], *next = consumer->awake;
+    struct wait_set set;
+    wait_init(&set);
+    for (size_t left = consumer->awake_count; left > 0; left--) {
+        struct partition_reader *reader = next;
+        next = reader->next;
+        if (is_suspended(reader) && !needs_visit(reader)) {
+            park(consumer, reader);
+        } else if (waits_for_page(reader) &&
+                   (!only_idle || reader->position == reader->checked_position)) {
+            readers[set.count] = reader;
+            wait_add(&set, &reader->attachment.view);
+        }
+        if (set.count == WAIT_WORDS_MAX)
+            park_set(consumer, &set, readers);
+    }
+    park_set(consumer, &set, readers);
+    wait_pool_apply(consumer->pool);
+}
+
+/* ---- idle time ------------------------------------------------------------------------------- */
+
+static void
+prefetch_reader(struct partition_reader *reader)
+{
+    attachment_prefetch(&reader->attachment);
+    if (reader->cursor.segment)
+        shm_partition_release_segments(&reader->attachment.view, reader->cursor.segment->seq);
+}
+
+void
+consumer_check_readers(struct bus_consumer *consumer)
+{
+    int64_t second = clock_wall_coarse_ms() / 1000;
+    if (second == consumer->check_second)
+        return;
+    consumer->check_second = second;
+    if (consumer->count > UNPARKED_MAX)
+        park_readers(consumer, true);
+    for (size_t i = 0; i < consumer->count; i++) {
+        struct partition_reader *reader = consumer->readers[i];
+        reader->checked_position = reader->position;
+        reader_release_deleted(reader, reader == consumer->last_read);
+        if (!reader->is_parked)
+            continue;
+        prefetch_reader(reader);
+        if ((waits_for_page(reader) && !wait_renew(&reader->attachment.view)) ||
+            needs_visit(reader))
+            consumer_unpark(consumer, reader);
+    }
+}
+
+void
+consumer_prefetch(struct bus_consumer *consumer)
+{
+    bool any_skipped = consumer->awake_count < consumer->count;
+    struct partition_reader *reader;
+    CDL_FOREACH(consumer->awake, reader)
+    {
+        prefetch_reader(reader);
+        any_skipped |= reader->paused;
+    }
+    /* Other readers move on by themselves, so a busy-polling consumer need not read the clock. */
+    if (any_skipped)
+        consumer_check_readers(consumer);
+}
+
+/*
+ * A caller that does not wait expects every record whose send has returned, and the pool's threads
+ * may not have run since. The eventfd, however, becomes readable when they do.
+ */
+int
+consumer_read_parked(struct bus_consumer *consumer, struct bus_record *records, int max)
+{
+    size_t awake_count = consumer->awake_count;
+    bool is_needed = awake_count < consumer->count && !consumer->has_watcher;
+    for (size_t i = 0; is_needed && i < consumer->count; i++)
+        if (consumer->readers[i]->is_parked && reader_ready(consumer->readers[i], 0))
+            consumer_unpark(consumer, consumer->readers[i]);
+    if (consumer->awake_count > awake_count)
+        return consumer_read_next(consumer, records, max);
+    consumer_prefetch(consumer);
+    return 0;
+}
+
+/* ---- waiting --------------------------------------------------------------------------------- */
 
 /* Lowers `next_ns` to the reader's retry time, if it has one. */
 static void
 lower_to_retry(const struct partition_reader *reader, int64_t *next_ns)
 {
-    if (!reader->paused && !reader->deletion_reported && reader->retry_ns != 0 &&
-        reader->retry_ns < *next_ns)
+    if (!is_suspended(reader) && reader->retry_ns != 0 && reader->retry_ns < *next_ns)
         *next_ns = reader->retry_ns;
 }
 
@@ -39,8 +238,9 @@ consumer_ready(const struct bus_consumer *consumer, int64_t now_ns, int64_t *nex
     if (fetcher->is_active && (fetcher_is_notified(fetcher) || now_ns >= fetcher->due_ns))
         return true;
     lower_to_fetcher(fetcher, next_ns);
-    for (size_t i = 0; i < consumer->count; i++) {
-        const struct partition_reader *reader = consumer->readers[i];
+    const struct partition_reader *reader;
+    CDL_FOREACH(consumer->awake, reader)
+    {
         if (reader_ready(reader, now_ns))
             return true;
         lower_to_retry(reader, next_ns);
@@ -48,22 +248,54 @@ consumer_ready(const struct bus_consumer *consumer, int64_t now_ns, int64_t *nex
     return false;
 }
 
-bool
-consumer_wait_set(const struct bus_consumer *consumer, struct wait_set *set)
+/* A cheap readiness check that does not read the clock. */
+static bool
+any_ready(const struct bus_consumer *consumer)
 {
-    bool complete = wait_add_word(set, &consumer->group_word);
-    if (consumer->fetcher.is_active)
-        complete = wait_add_word(set, &consumer->fetcher.word);
-    for (size_t i = 0; i < consumer->count && complete; i++) {
-        const struct partition_reader *reader = consumer->readers[i];
-        const struct shm_partition *view = &reader->attachment.view;
-        if (reader->paused || reader->is_fetching)
-            continue;
-        complete = wait_add(set, view);
-        if (complete && consumer->isolation == CURSOR_DURABLE)
-            complete = wait_add_word(set, &view->control->durable_seq);
+    const struct partition_reader *reader;
+    CDL_FOREACH(consumer->awake, reader)
+    {
+        if (reader->retry_ns == 0 && reader_ready(reader, 0))
+            return true;
     }
-    return complete;
+    return pool_has_reports(consumer) ||
+           (consumer->fetcher.is_active && fetcher_is_notified(&consumer->fetcher));
+}
+
+/*
+ * The readers that had records last stay awake, so that their writers wake this thread directly.
+ * If records have arrived, nothing is parked or armed, because they are about to be read.
+ */
+void
+consumer_wait_begin(
+    struct bus_consumer *consumer, const _Atomic uint32_t *word, struct wait_set *set)
+{
+    wait_init(set);
+    wait_add_word(set, word);
+    wait_add_word(set, &consumer->group_word);
+    if (consumer->fetcher.is_active)
+        wait_add_word(set, &consumer->fetcher.word);
+    consumer_unpark_reported(consumer);
+    if (consumer->count > UNPARKED_MAX) {
+        if (any_ready(consumer)) {
+            set->max_sleep_ms = 0;
+            return;
+        }
+        if (consumer->awake_count > AWAKE_MAX)
+            park_readers(consumer, false);
+        if (consumer->awake_count == 0)
+            set->max_sleep_ms = ALL_PARKED_SLEEP_MS;
+        wait_add_word(set, &consumer->pool_word);
+    }
+    const struct partition_reader *reader;
+    CDL_FOREACH(consumer->awake, reader)
+    {
+        if (waits_for_page(reader) && !wait_add(set, &reader->attachment.view))
+            set->max_sleep_ms = SHORT_SLEEP_MS;
+    }
+    wait_begin(set);
+    if (pool_has_reports(consumer))
+        set->max_sleep_ms = 0;
 }
 
 /*
@@ -77,26 +309,17 @@ read_if_ready(struct bus_consumer *consumer, struct bus_record *records, int max
     if (!consumer_ready(consumer, now_ns, next_ns))
         return 0;
     int rc = consumer_read_next(consumer, records, max);
-    for (size_t i = 0; rc == 0 && i < consumer->count; i++) {
-        struct partition_reader *reader = consumer->readers[i];
+    if (rc != 0)
+        return rc;
+    struct partition_reader *reader;
+    CDL_FOREACH(consumer->awake, reader)
+    {
         if (reader_ready(reader, now_ns))
             reader->retry_ns = now_ns + FALSE_ALARM_MS * NS_PER_MS;
         lower_to_retry(reader, next_ns);
     }
     lower_to_fetcher(&consumer->fetcher, next_ns);
-    return rc;
-}
-
-/* A cheap readiness check that does not read the clock. */
-static bool
-any_ready(const struct bus_consumer *consumer)
-{
-    for (size_t i = 0; i < consumer->count; i++) {
-        const struct partition_reader *reader = consumer->readers[i];
-        if (reader->retry_ns == 0 && reader_ready(reader, 0))
-            return true;
-    }
-    return consumer->fetcher.is_active && fetcher_is_notified(&consumer->fetcher);
+    return 0;
 }
 
 /* Spins for up to the current budget. Returns 1 if a reader became ready, else 0. */
@@ -111,7 +334,7 @@ spin(struct bus_consumer *consumer, int64_t deadline_ns)
     if (until_ns > deadline_ns)
         until_ns = deadline_ns;
     do {
-        for (int i = 0; i < SPINS_PER_CLOCK_READ; i++) {
+        for (size_t i = 0; i < CHECKS_PER_CLOCK_READ; i += consumer->awake_count | 1) {
             if (any_ready(consumer)) {
                 int64_t longer_ns = consumer->spin_ns * 2 + SPIN_MIN_NS;
                 consumer->spin_ns = longer_ns < max_ns ? longer_ns : max_ns;
@@ -124,34 +347,6 @@ spin(struct bus_consumer *consumer, int64_t deadline_ns)
     } while (clock_mono_ns() < until_ns);
     consumer->spin_ns = consumer->spin_ns / 2 > SPIN_MIN_NS ? consumer->spin_ns / 2 : SPIN_MIN_NS;
     return 0;
-}
-
-void
-consumer_release_deleted(struct bus_consumer *consumer)
-{
-    int64_t second = clock_wall_coarse_ms() / 1000;
-    if (second == consumer->release_second)
-        return;
-    consumer->release_second = second;
-    for (size_t i = 0; i < consumer->count; i++)
-        reader_release_deleted(consumer->readers[i], consumer->readers[i] == consumer->last_read);
-}
-
-void
-consumer_prefetch(struct bus_consumer *consumer)
-{
-    bool any_paused = false;
-    for (size_t i = 0; i < consumer->count; i++) {
-        struct attachment *attachment = &consumer->readers[i]->attachment;
-        const struct shm_segment *segment = consumer->readers[i]->cursor.segment;
-        attachment_prefetch(attachment);
-        if (segment)
-            shm_partition_release_segments(&attachment->view, segment->seq);
-        any_paused |= consumer->readers[i]->paused;
-    }
-    /* Other readers move on by themselves, so a busy-polling consumer need not read the clock. */
-    if (any_paused)
-        consumer_release_deleted(consumer);
 }
 
 /*
@@ -177,21 +372,15 @@ consumer_wait(
     for (;;) {
         int64_t until_ns = deadline_ns;
         consumer_prefetch(consumer);
-        consumer_release_deleted(consumer);
-        wait_init(&set);
-        wait_add_word(&set, &consumer->wake);
-        bool complete = consumer_wait_set(consumer, &set);
-        wait_begin(&set);
+        consumer_check_readers(consumer);
+        consumer_wait_begin(consumer, &consumer->wake, &set);
         if (is_late(consumer, deadline_ns))
             return 0;
         int rc = read_if_ready(consumer, records, max, &until_ns);
         if (rc != 0 || consumer_is_notified(consumer) || consumer_is_woken(consumer))
             return rc;
-        int64_t now_ns = clock_mono_ns();
-        if (now_ns >= deadline_ns)
+        if (clock_mono_ns() >= deadline_ns)
             return 0;
-        if (!complete && until_ns > now_ns + SHORT_SLEEP_MS * NS_PER_MS)
-            until_ns = now_ns + SHORT_SLEEP_MS * NS_PER_MS;
         wait_sleep(&set, until_ns);
     }
 }

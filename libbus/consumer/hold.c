@@ -110,10 +110,7 @@ bus_record_hold(
     *hold = NULL;
     if (fork_is_inherited(consumer->fork_depth))
         return fork_error();
-    struct partition_reader *reader = NULL;
-    for (size_t i = 0; i < consumer->count && !reader; i++)
-        if (consumer->readers[i] == consumer->last_read)
-            reader = consumer->readers[i];
+    struct partition_reader *reader = consumer->last_read;
     if (!reader || reader->topic != record->topic)
         return reject_record();
     *hold = malloc(sizeof **hold);

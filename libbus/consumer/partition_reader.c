@@ -51,6 +51,7 @@ reader_free(struct partition_reader **reader)
     if (!old)
         return;
     positions_remove(&old->attachment.bus->positions, &old->reported);
+    wait_item_remove(&old->wait);
     cursor_fini(&old->cursor);
     attachment_fini(&old->attachment);
     fetch_state_reset(&old->fetch);

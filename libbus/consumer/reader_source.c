@@ -116,6 +116,7 @@ static void
 detach(struct partition_reader *reader)
 {
     struct bus *bus = reader->attachment.bus;
+    wait_item_remove(&reader->wait);
     attachment_fini(&reader->attachment);
     attachment_init(&reader->attachment, bus, reader->topic, reader->partition, ATTACH_READ);
     reader->next_attach_ns = clock_mono_ns() + ATTACH_RETRY_MS * NS_PER_MS;
@@ -204,6 +205,7 @@ attach(struct partition_reader *reader, bool may_rewind, unsigned flags, int64_t
     struct attachment *attachment = &reader->attachment;
     bool was_mapped = attachment->mapped;
     attachment->query_epoch = reader->epoch;
+    wait_item_remove(&reader->wait);
     int rc = attachment_attach(attachment, flags, deadline_ns);
     if (should_fetch(reader, rc)) {
         reader_start_fetching(reader);

@@ -96,9 +96,7 @@ install_readers(
 {
     struct partition_reader **before = consumer->readers;
     fd_watcher_lock(consumer);
-    consumer->readers = list->items;
-    consumer->count = list->count;
-    consumer->next_index = 0;
+    consumer_set_readers(consumer, list->items, list->count);
     consumer_unlock_changed(consumer);
     list->items = NULL;
     for (size_t i = 0; i < revoked->count; i++)
@@ -239,25 +237,35 @@ change_init(struct assignment_change *change, const struct membership *membershi
     return rc < 0 ? rc : reader_list_init(&change->added, get);
 }
 
-static bool
-was_reopened(const struct assignment_change *change, const struct partition_reader *reader)
+/* Marks the readers that are still assigned, unless their partition was opened again. */
+static void
+mark_kept(const struct membership *membership, const struct reader_list *added)
 {
-    for (size_t i = 0; i < change->added.count; i++)
-        if (change->added.items[i]->partition == reader->partition &&
-            strcmp(change->added.items[i]->topic, reader->topic) == 0)
-            return true;
-    return false;
+    const struct bus_consumer *consumer = membership->consumer;
+    const struct assign_list *assignment = &membership->assignment;
+    struct partition_reader *reader;
+    for (size_t i = 0; i < consumer->count; i++)
+        consumer->readers[i]->is_kept = false;
+    for (size_t i = 0; i < assignment->count; i++) {
+        const struct assign_partition *entry = &assignment->items[i];
+        if (consumer_find_reader(consumer, entry->topic, entry->partition, &reader) == 0)
+            reader->is_kept = true;
+    }
+    for (size_t i = 0; i < added->count; i++) {
+        const struct partition_reader *opened = added->items[i];
+        if (consumer_find_reader(consumer, opened->topic, opened->partition, &reader) == 0)
+            reader->is_kept = false;
+    }
 }
 
 static void
 apply_change(struct membership *membership, struct assignment_change *change)
 {
     struct bus_consumer *consumer = membership->consumer;
+    mark_kept(membership, &change->added);
     for (size_t i = 0; i < consumer->count; i++) {
         struct partition_reader *reader = consumer->readers[i];
-        bool stays = assign_has(&membership->assignment, reader->topic, reader->partition) &&
-                     !was_reopened(change, reader);
-        reader_list_add(stays ? &change->kept : &change->revoked, reader);
+        reader_list_add(reader->is_kept ? &change->kept : &change->revoked, reader);
     }
     if (change->revoked.count == 0 && change->added.count == 0)
         return;

@@ -79,15 +79,6 @@ assign_parse(const char *text, enum assign_strategy strategies[ASSIGN_STRATEGIES
     }
 }
 
-bool
-assign_has(const struct assign_list *list, const char *topic, int32_t partition)
-{
-    for (size_t i = 0; i < list->count; i++)
-        if (list->items[i].partition == partition && strcmp(list->items[i].topic, topic) == 0)
-            return true;
-    return false;
-}
-
 /* Orders static members first, by instance id, then dynamic members by member id. */
 static int
 by_member(const void *a, const void *b)

@@ -41,9 +41,6 @@ struct assign_list {
     size_t count;
 };
 
-/** Returns true if the list contains the partition. */
-bool assign_has(const struct assign_list *list, const char *topic, int32_t partition);
-
 struct assign_topic {
     const char *name;
     int32_t partitions; /* < 1: the topic does not exist */

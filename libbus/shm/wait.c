@@ -4,6 +4,7 @@
  */
 #include "shm/wait.h"
 
+#include "base/check.h"
 #include "base/clock.h"
 
 #include <errno.h>
@@ -44,6 +45,7 @@ void
 wait_init(struct wait_set *set)
 {
     set->count = 0;
+    set->max_sleep_ms = SHM_SLEEP_MAX_MS;
     set->must_poll = false;
 }
 
@@ -67,6 +69,23 @@ wait_add_word(struct wait_set *set, const _Atomic uint32_t *word)
     set->entries[set->count].view = NULL;
     set->count++;
     return true;
+}
+
+void
+wait_add_seen(struct wait_set *set, const _Atomic uint32_t *word, uint32_t seen)
+{
+    bool added = wait_add_word(set, word);
+    MUST(added);
+    set->entries[set->count - 1].seen = seen;
+}
+
+bool
+wait_renew(const struct shm_partition *view)
+{
+    /* Relaxed: the caller checks the log periodically, so a late store only delays one wakeup. */
+    atomic_store_explicit(&view->doorbell->sleeping, 1, memory_order_relaxed);
+    atomic_signal_fence(memory_order_seq_cst); /* that store may have run the guard */
+    return !shm_partition_doorbell_lost(view);
 }
 
 void
@@ -120,7 +139,8 @@ void
 wait_sleep(struct wait_set *set, int64_t deadline_ns)
 {
     int64_t now_ns = clock_mono_ns();
-    int64_t bound_ns = now_ns + (set->must_poll ? FALLBACK_POLL_MS : SHM_SLEEP_MAX_MS) * NS_PER_MS;
+    bool polls = set->must_poll && set->max_sleep_ms > FALLBACK_POLL_MS;
+    int64_t bound_ns = now_ns + (polls ? FALLBACK_POLL_MS : set->max_sleep_ms) * NS_PER_MS;
     int64_t until_ns = deadline_ns < bound_ns ? deadline_ns : bound_ns;
     if (until_ns <= now_ns)
         return;

@@ -32,7 +32,8 @@ struct wait_set {
         uint32_t seen;
     } entries[WAIT_WORDS_MAX + 1];
     int count;
-    bool must_poll; /* wait_begin() found a lost doorbell, so writers may not wake this thread */
+    int max_sleep_ms; /* SHM_SLEEP_MAX_MS, unless the caller changes it */
+    bool must_poll;   /* wait_begin() found a lost doorbell, so writers may not wake this thread */
 };
 
 /** Initializes an empty set. */
@@ -47,11 +48,21 @@ bool wait_add(struct wait_set *set, const struct shm_partition *view);
 /** Adds a private word, through which another thread of this process can interrupt the wait. */
 bool wait_add_word(struct wait_set *set, const _Atomic uint32_t *word);
 
+/** Adds a word with its last value, for a set that needs no wait_begin(). The set must have room.
+ */
+void wait_add_seen(struct wait_set *set, const _Atomic uint32_t *word, uint32_t seen);
+
+/**
+ * Sets a partition's doorbell flag again during a long wait, since any client can clear it. Returns
+ * false if the doorbell is lost, so that writers may not wake this process. Thread: any.
+ */
+bool wait_renew(const struct shm_partition *view);
+
 /** Sets the doorbell flag of every partition and records the current value of each word. */
 void wait_begin(struct wait_set *set);
 
 /**
- * Sleeps until a word changes, `deadline_ns` (CLOCK_MONOTONIC) passes, or SHM_SLEEP_MAX_MS elapses.
+ * Sleeps until a word changes, `deadline_ns` (CLOCK_MONOTONIC) passes, or `max_sleep_ms` elapses.
  * Wakeups may be spurious, so the caller must check again. Blocks: yes.
  */
 void wait_sleep(struct wait_set *set, int64_t deadline_ns);

@@ -18,6 +18,7 @@ SYSTEM_TESTS = \
 	tests/system/cli/top.py \
 	tests/system/cli/tour.py \
 	tests/system/client/embedding.py \
+	tests/system/client/many_partitions.py \
 	tests/system/client/producer_api.py \
 	tests/system/cluster/admin.py \
 	tests/system/cluster/consumer.py \
@@ -114,6 +115,10 @@ EXTRA_DIST += \
 check_PROGRAMS += tests/system/client/host
 tests_system_client_host_LDADD = libbus.la
 tests_system_client_host_SOURCES = tests/system/client/host.c
+
+check_PROGRAMS += tests/system/client/many_partitions
+tests_system_client_many_partitions_LDADD = libbus.la
+tests_system_client_many_partitions_SOURCES = tests/system/client/many_partitions.c
 
 check_PROGRAMS += tests/system/client/producer_api
 tests_system_client_producer_api_LDADD = libbus.la

@@ -45,15 +45,11 @@ end_deleted(struct session *session)
 static int
 charge_attachment(struct session *session)
 {
-    if (session->attachment_count >= API_ATTACHMENTS_MAX ||
-        (session->limits && !resource_limit_allows(session->limits, RESOURCE_ATTACHMENTS, 1)))
+    if (!session->limits)
+        return 0;
+    if (!resource_limit_allows(session->limits, RESOURCE_ATTACHMENTS, 1))
         end_deleted(session);
-    if (session->attachment_count >= API_ATTACHMENTS_MAX)
-        return err_set(BUS_ERR_LIMIT_REACHED,
-            "%s has reached the limit of %d attached partitions per connection: open another "
-            "connection",
-            session->name, session->attachment_count);
-    return session->limits ? resource_limit_charge(session->limits, RESOURCE_ATTACHMENTS, 1) : 0;
+    return resource_limit_charge(session->limits, RESOURCE_ATTACHMENTS, 1);
 }
 
 static void

@@ -37,9 +37,8 @@ struct client_quota;
 struct worker;
 
 enum {
-    API_GROUPS_MAX = 64,        /* groups per session; further ones are ignored */
-    API_ATTACHMENTS_MAX = 4096, /* attached partitions per session */
-    API_SEGMENT_FDS_MAX = 8,    /* segment fds passed with an attachment */
+    API_GROUPS_MAX = 64,     /* groups per session; further ones are ignored */
+    API_SEGMENT_FDS_MAX = 8, /* segment fds passed with an attachment */
     API_FDS_MAX = 4 + API_SEGMENT_FDS_MAX,
     API_PIPELINED_MAX = 32,    /* pipelined requests per session */
     API_MISSING_NAMES_MAX = 8, /* names remembered per session by api/request/missing_log.h */

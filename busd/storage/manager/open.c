@@ -152,7 +152,9 @@ log_open(struct log_manager *manager, const struct log_options *options, struct 
     }
     log_configure(new_log, options);
     register_log(new_log);
-    log_wake_maintenance(new_log);
+    /* A pass looks at every open log, so it must not follow each of thousands of opens. */
+    if (log_needs_maintenance(new_log))
+        log_wake_maintenance(new_log);
     *log = new_log;
     return 0;
 }

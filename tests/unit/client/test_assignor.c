@@ -22,6 +22,15 @@ struct fixture {
     bool seen[TOPICS_MAX][32];
 };
 
+static bool
+assign_has(const struct assign_list *list, const char *topic, int32_t partition)
+{
+    for (size_t i = 0; i < list->count; i++)
+        if (list->items[i].partition == partition && strcmp(list->items[i].topic, topic) == 0)
+            return true;
+    return false;
+}
+
 static const char *const topic_names[TOPICS_MAX] = {"t0", "t1", "t2", "t3", "t4", "t5"};
 static const char *const member_names[MEMBERS_MAX] = {
     "C0", "C1", "C2", "C3", "C4", "C5", "C6", "C7"};

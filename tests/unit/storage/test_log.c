@@ -684,6 +684,16 @@ test_memory_topic(void)
 }
 
 static void
+test_open_is_quiet(void)
+{
+    struct storage_fixture fixture;
+    fixture_init(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    CU_ASSERT_EQUAL(fixture.wakeups, 0);
+    fixture_fini(&fixture);
+}
+
+static void
 test_watch(void)
 {
     struct storage_fixture fixture;
@@ -846,6 +856,7 @@ static const struct unit_case cases[] = {
     {"a flush never waits for a client's flush lock", test_flush_never_waits_for_a_client},
     {"clients see that a partition was deleted", test_delete},
     {"a memory topic survives a restart but not a reboot", test_memory_topic},
+    {"opening an idle log starts no pass over all logs", test_open_is_quiet},
     {"a watch sees an append", test_watch},
     {"maintenance, flushes, reads and appends run concurrently", test_stress},
     {"the data directory is locked and versioned", test_data_dir},

@@ -23,7 +23,8 @@ enum {
 struct assigned_partition {
     const char *topic; /* owned */
     int32_t partition;
-    int64_t end; /* the log end at the time of the assignment */
+    bool is_removed; /* only within remove_partitions() */
+    int64_t end;     /* the log end at the time of the assignment */
 };
 
 struct group_consumer {
@@ -33,8 +34,9 @@ struct group_consumer {
     struct bus_consumer *consumer;
     struct assigned_partition *assigned; /* owned */
     size_t assigned_count, held_capacity;
-    int64_t remaining;        /* records to print; -1: no limit */
-    int64_t commit_ms;        /* time of the next periodic commit */
+    size_t ended_count; /* this many of the first assigned partitions have reached their end */
+    int64_t remaining;  /* records to print; -1: no limit */
+    int64_t commit_ms;  /* time of the next periodic commit */
     int32_t empty_generation; /* generation with an empty assignment; -1: not empty */
     int64_t empty_ms;         /* when the assignment became empty */
     bool reported_empty;      /* see report_no_assignment() */
@@ -62,17 +64,37 @@ report_rebalance(const struct group_consumer *g, enum bus_rebalance event,
         used < sizeof line ? "" : "...");
 }
 
-static void
-remove_partition(struct group_consumer *g, const struct bus_assignment *one)
+static int
+compare_partitions(const void *a, const void *b)
 {
-    for (size_t i = 0; i < g->assigned_count; i++) {
-        struct assigned_partition *assigned = &g->assigned[i];
-        if (assigned->partition != one->partition || strcmp(assigned->topic, one->topic) != 0)
-            continue;
-        free((char *)assigned->topic);
-        *assigned = g->assigned[--g->assigned_count];
+    const struct assigned_partition *left = a, *right = b;
+    int order = strcmp(left->topic, right->topic);
+    return order != 0 ? order
+                      : (left->partition > right->partition) - (left->partition < right->partition);
+}
+
+static void
+remove_partitions(struct group_consumer *g, const struct bus_assignment *list, size_t count)
+{
+    if (g->assigned_count == 0)
         return;
+    qsort(g->assigned, g->assigned_count, sizeof *g->assigned, compare_partitions);
+    for (size_t i = 0; i < count; i++) {
+        struct assigned_partition key = {.topic = list[i].topic, .partition = list[i].partition};
+        struct assigned_partition *found =
+            bsearch(&key, g->assigned, g->assigned_count, sizeof key, compare_partitions);
+        if (found)
+            found->is_removed = true;
     }
+    size_t kept = 0;
+    for (size_t i = 0; i < g->assigned_count; i++) {
+        if (g->assigned[i].is_removed)
+            free((char *)g->assigned[i].topic);
+        else
+            g->assigned[kept++] = g->assigned[i];
+    }
+    g->assigned_count = kept;
+    g->ended_count = 0;
 }
 
 static void
@@ -121,11 +143,9 @@ on_rebalance(void *context, struct bus_consumer *consumer, enum bus_rebalance ev
     if (event == BUS_REVOKED && g->code == CTL_OK)
         g->code = commit(g, false);
     report_rebalance(g, event, list, count);
-    for (size_t i = 0; i < count; i++) {
-        remove_partition(g, &list[i]);
-        if (event == BUS_ASSIGNED)
-            add_partition(g, &list[i]);
-    }
+    remove_partitions(g, list, count);
+    for (size_t i = 0; event == BUS_ASSIGNED && i < count; i++)
+        add_partition(g, &list[i]);
     /* Commit the initial position, so that a member that started at the end resumes there. */
     g->needs_commit |= event == BUS_ASSIGNED;
 }
@@ -164,8 +184,8 @@ report_no_assignment(struct group_consumer *g)
 static bool
 is_at_end(struct group_consumer *g)
 {
-    for (size_t i = 0; i < g->assigned_count; i++) {
-        const struct assigned_partition *assigned = &g->assigned[i];
+    for (; g->ended_count < g->assigned_count; g->ended_count++) {
+        const struct assigned_partition *assigned = &g->assigned[g->ended_count];
         int64_t position;
         int rc = bus_position(g->consumer, assigned->topic, assigned->partition, &position);
         if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE || (rc == 0 && position < assigned->end))

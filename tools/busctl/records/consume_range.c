@@ -185,13 +185,18 @@ consume_ranges_assign(struct ctl *ctl, struct bus_consumer *consumer, struct con
     return rc < 0 ? ctl_fail_bus(ctl, rc, ranges->topic) : CTL_OK;
 }
 
+static int
+compare_partitions(const void *a, const void *b)
+{
+    const struct consume_range *left = a, *right = b;
+    return (left->partition > right->partition) - (left->partition < right->partition);
+}
+
 struct consume_range *
 consume_ranges_find(struct consume_ranges *ranges, int32_t partition)
 {
-    for (size_t i = 0; i < ranges->count; i++)
-        if (ranges->items[i].partition == partition)
-            return &ranges->items[i];
-    return NULL;
+    const struct consume_range key = {.partition = partition};
+    return bsearch(&key, ranges->items, ranges->count, sizeof key, compare_partitions);
 }
 
 static void

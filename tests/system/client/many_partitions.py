@@ -1,0 +1,167 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Clients of many partitions: sleeping without polling, few descriptors, and linear costs. The
+program is many_partitions.c."""
+
+import os
+import pathlib
+import resource
+import struct
+import subprocess
+import time
+
+import harness
+import kafka_wire
+import tap
+
+PROGRAM = harness.BUILD / "tests/system/client/many_partitions"
+PARTITIONS = 300  # three wait sets
+# Too many for a test's deadline if each of them had to wait for the periodic check.
+RECORDS = 2 * PARTITIONS
+WAKEUPS_MAX = 30  # per second; polling takes at least 100
+SMALL = ("-c", "max.message.bytes=1k", "-c", "segment.preallocate.bytes=64k")
+
+
+def limit_files(count):
+    return lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (count, count))
+
+
+def start(bus, mode):
+    return bus.spawn(
+        [PROGRAM, mode, "wide"],
+        mode,
+        env=bus.environment(extra={"BUS_SOCKET": str(bus.socket)}),
+        stdin=subprocess.PIPE,
+        preexec=limit_files(128),
+    )
+
+
+def exchange(client, count):
+    before = client.count("received")
+    client.popen.stdin.write(b"%d\n" % count)
+    client.popen.stdin.flush()
+    client.until(lambda c: c.count("received") > before, f"{count} records")
+
+
+def wakeups(process, prefix):
+    """Returns how often the threads whose names start with `prefix` have gone to sleep."""
+    total = 0
+    for path in pathlib.Path(f"/proc/{process.pid}/task").glob("*/status"):
+        fields = dict(line.split(":", 1) for line in path.read_text().splitlines())
+        if fields["Name"].strip().startswith(prefix):
+            total += int(fields["voluntary_ctxt_switches"])
+    return total
+
+
+def expect_quiet(process, prefix=""):
+    """Waits for half a second with few wake-ups. Load on the machine can only lower the rate."""
+    start_s, before = time.monotonic(), wakeups(process, prefix)
+
+    def is_quiet():
+        nonlocal start_s, before
+        seconds, count = time.monotonic() - start_s, wakeups(process, prefix) - before
+        if seconds < 0.5:
+            return False
+        start_s, before = start_s + seconds, before + count
+        return count / seconds < WAKEUPS_MAX
+
+    harness.until(is_quiet, "the process to stop polling")
+
+
+def doorbells(bus):
+    return [path for path in bus.objects() if path.suffix == ".bell"]
+
+
+def sleeps(bus, mode):
+    client = start(bus, mode)
+    exchange(client, RECORDS)
+    other = [bus.worker("produce", "other", 1, 0, "worker.pause_us=1000")]
+    other.append(bus.worker("consume", "other", 0, 0, "spin.us=0"))
+    other[1].wait_for_lines("read", 10)
+    expect_quiet(client)
+    for worker in other:
+        worker.stop()
+    bus.kill()
+    exchange(client, RECORDS)
+    bus.start()
+    exchange(client, RECORDS)
+    client.popen.stdin.close()
+    assert client.wait() == 0, client.tail()
+
+
+def hostile_reader(bus):
+    """Any reader can clear the flags in the doorbells, or truncate them."""
+    client = start(bus, "block")
+    exchange(client, 1)
+    for size in (None, 0):
+        for path in doorbells(bus):
+            with open(path, "r+b") as doorbell:
+                doorbell.write(bytes(128)) if size is None else doorbell.truncate(size)
+        exchange(client, RECORDS)
+    client.popen.stdin.close()
+    assert client.wait() == 0, client.tail()
+
+
+def calls(bus):
+    client = start(bus, "calls")
+    assert client.wait() == 0, client.tail()
+
+
+def parked_fetch(bus):
+    """busd sleeps on all partitions of a Fetch, and an append to the last one wakes it."""
+    ends = [row["end_offset"] for row in bus.partitions("wide")]
+    body = struct.pack(">iiiibi", -1, 300000, 1, 1 << 20, 0, 1) + kafka_wire.text("wide")
+    body += struct.pack(">i", PARTITIONS)
+    body += b"".join(struct.pack(">iqi", i, end, 1024) for i, end in enumerate(ends))
+    with kafka_wire.Client(bus.socket) as client:
+        client.send(1, 4, body)
+        tasks = pathlib.Path(f"/proc/{bus.busd.pid}/task")
+        harness.until(
+            lambda: [p.read_text() for p in tasks.glob("*/comm")].count("busd-watcher\n") == 3,
+            "three watcher threads",
+        )
+        expect_quiet(bus.busd, "busd-watcher")
+        before = wakeups(bus.busd, "busd-watcher")
+        bus.busctl("produce", "-p", PARTITIONS - 1, "wide", stdin="the last one\n")
+        assert b"the last one" in client.receive().raw
+        harness.until(lambda: wakeups(bus.busd, "busd-watcher") > before, "a watcher to wake")
+
+
+def linear_traffic(bus):
+    """No command asks for the metadata of the whole topic once for each partition."""
+    for arguments in (
+        ("topic", "describe", "wide"),
+        ("consume", "-e", "-o", "-1", "wide"),
+        ("consume", "-e", "-G", "group", "wide"),
+    ):
+        _, moved = bus.trace_io(lambda: bus.busctl(*arguments, preexec=limit_files(128)))
+        assert 0 < sum(size for _, size in moved) < 2000 * PARTITIONS, arguments
+
+
+def without_descriptors(bus):
+    """A client flushes a segment, and notices its deletion, after it has closed the file."""
+    bus.busctl("topic", "create", "disk", "-p", 40, *SMALL)
+    lines = "".join(f"{i}:value\n" for i in range(1000))
+    bus.busctl("produce", "-k", ":", "disk", stdin=lines, preexec=limit_files(40))
+    rows = bus.partitions("disk")
+    assert all(row["durable_offset"] == row["end_offset"] > 0 for row in rows), rows
+    reader = bus.worker("consume", "disk", 0, 0, "worker.from=-1", preexec=limit_files(40))
+    maps, segment = pathlib.Path(f"/proc/{reader.pid}/maps"), f"disk-39/{0:020}.log"
+    reader.until(lambda _: segment in maps.read_text(), "the segment to be mapped")
+    open_files = [os.path.realpath(fd) for fd in pathlib.Path(f"/proc/{reader.pid}/fd").iterdir()]
+    assert not [path for path in open_files if segment in path], open_files
+    assert bus.worker("cut", "disk", 39, rows[39]["end_offset"]).wait() == 0
+    reader.until(lambda _: segment not in maps.read_text(), "the segment to be released")
+
+
+with harness.Bus(settings={"flush.interval.ms": 3600000}) as one_bus:
+    one_bus.start()
+    one_bus.busctl("topic", "create", "wide", "-p", PARTITIONS, "-c", "storage.type=memory", *SMALL)
+    one_bus.busctl("topic", "create", "other", "-c", "storage.type=memory")
+    tap.run("a blocking poll sleeps on all partitions", sleeps, one_bus, "block")
+    tap.run("so does the eventfd", sleeps, one_bus, "eventfd")
+    tap.run("tampering with the doorbells delays records only once", hostile_reader, one_bus)
+    tap.run("polls, seeks and pauses reach idle partitions at once", calls, one_bus)
+    tap.run("busd sleeps on all partitions of a Fetch", parked_fetch, one_bus)
+    tap.run("busctl's requests grow linearly", linear_traffic, one_bus)
+    tap.run("a client needs no descriptor for a segment", without_descriptors, one_bus)
+tap.done()
