@@ -199,11 +199,10 @@ disturb_network(struct sim_cluster *c, enum fault fault, int32_t node, int64_t u
 }
 
 static void
-inject(struct sim_cluster *c, enum fault fault)
+inject(struct sim_broker *b, enum fault fault)
 {
+    struct sim_cluster *c = b->cluster;
     struct sim *sim = c->sim;
-    int64_t last_node = has_grown(c) ? c->size : (int64_t)c->image.node_count;
-    struct sim_broker *b = &c->brokers[sim_between(sim, 1, last_node)];
     int64_t longest_ms = sim_chance(sim, 40) ? 200 : sim_chance(sim, 90) ? 4 * c->session_ms : 8000;
     int64_t duration_ms = sim_between(sim, 1, longest_ms), until_ms = sim->now_ms + duration_ms;
     if (fault == FAULT_KILL_CONTROLLER_IN_MOVE && !(b = sim_controller_during_move(c)))
@@ -234,6 +233,16 @@ inject(struct sim_cluster *c, enum fault fault)
         lose_tail(b, (int)sim_pick(sim, TOPICS));
     else if (fault >= FAULT_SPLIT)
         disturb_network(c, fault, b->node, until_ms);
+}
+
+/* A change of the members is committed within a few steps, so random faults rarely hit one. */
+static void
+disturb_member_change(struct sim_cluster *c)
+{
+    static const enum fault faults[] = {FAULT_KILL, FAULT_POWER_LOSS, FAULT_SPLIT, FAULT_ONE_WAY};
+    struct sim_broker *controller = sim_controller_changing_members(c);
+    if (controller && sim_chance(c->sim, c->member_fault_percent))
+        inject(controller, faults[sim_pick(c->sim, sizeof faults / sizeof faults[0])]);
 }
 
 /* ---- a run ----------------------------------------------------------------------------------- */
@@ -269,6 +278,7 @@ set_up(struct sim_cluster *c, struct sim *sim)
     c->special_node = sim_chance(sim, 70) ? 0 : (int32_t)sim_between(sim, 2, c->size);
     c->omitted_roles = (uint8_t)sim_between(sim, 1, NODE_ROLES_ALL);
     c->has_retention = sim_chance(sim, 40);
+    c->member_fault_percent = sim->seed % 3 == 1 ? 50 : 0; /* not in the regression seeds */
     sim_records_add(&c->appended, (struct sim_record){0});
     image_init(&c->image, NULL);
     int min_isr = settings_find(&setting_table_broker, "min.insync.replicas");
@@ -389,8 +399,11 @@ run(struct sim *sim)
     uint32_t steps_per_fault = 15U << sim_pick(sim, 4);
     while (sim->step < sim->steps && !sim->failed) {
         enum fault fault = (enum fault)sim_pick(sim, FAULT_COUNT);
+        int64_t last_node = has_grown(c) ? c->size : (int64_t)c->image.node_count;
         if (c->faults & 1U << fault && sim_pick(sim, steps_per_fault) == 0)
-            inject(c, fault);
+            inject(&c->brokers[sim_between(sim, 1, last_node)], fault);
+        if (c->member_fault_percent > 0)
+            disturb_member_change(c);
         step(c);
     }
     sim_trace(sim, "the faults end");

@@ -150,9 +150,10 @@ struct sim_broker {
     struct settings static_settings;
     struct sim_process process;
     int32_t runs, boots;
-    int64_t raft_id;  /* 0 until its first start; stays that of the lost disk while `is_wiped` */
-    bool is_wiped;    /* it has lost its disk, and has not been replaced */
-    bool is_retiring; /* the operator wants to remove it */
+    int64_t raft_id; /* 0 until its first start; stays that of the lost disk while `is_wiped` */
+    bool is_wiped;   /* it has lost its disk, and has not been replaced */
+    uint32_t seen_members; /* see sim_controller_changing_members() */
+    bool is_retiring;      /* the operator wants to remove it */
     bool knows_revocation;
     bool is_powered;
     int64_t start_ms, slow_until_ms, failing_until_ms, dies_in_write_until_ms;
@@ -209,8 +210,9 @@ struct sim_cluster {
     struct sim_topic topics[TOPICS];
     struct sim_records appended; /* all records, by id */
     bool has_retention;
-    unsigned retire_permille; /* how readily the operator drains a broker, or cancels that */
-    int32_t special_node;     /* a broker that joins without `omitted_roles`, or 0 */
+    unsigned retire_permille;      /* how readily the operator drains a broker, or cancels that */
+    uint32_t member_fault_percent; /* the changes of the members that a fault interrupts */
+    int32_t special_node;          /* a broker that joins without `omitted_roles`, or 0 */
     uint8_t omitted_roles;
     int64_t controller_ms; /* when there last was a controller, or a fault could strike */
     unsigned move_percent; /* how readily the operator starts a reassignment */
@@ -381,6 +383,9 @@ void sim_operate_members(struct sim_broker *via);
 
 /** Recovers the quorum if it has been lost with a disk. */
 void sim_recover_quorum(struct sim_cluster *c);
+
+/** Returns a controller whose members or voters have changed since the last call, or NULL. */
+struct sim_broker *sim_controller_changing_members(struct sim_cluster *c);
 
 /** Returns what is still wrong with the members and the voters, or NULL. */
 const char *sim_members_problem(const struct sim_cluster *c);

@@ -36,6 +36,27 @@ count_voters(const struct quorum_status *status)
     return count;
 }
 
+struct sim_broker *
+sim_controller_changing_members(struct sim_cluster *c)
+{
+    struct quorum_status status;
+    for (struct sim_broker *b = c->brokers + 1; b <= c->brokers + c->size; b++) {
+        if (!b->process.quorum)
+            continue;
+        quorum_get_status(b->process.quorum, &status);
+        if (status.controller != b->node)
+            continue;
+        uint32_t members = 0;
+        for (size_t i = 0; i < status.member_count; i++)
+            members |= (status.members[i].is_voter ? 2U : 1U) << 2 * status.members[i].node;
+        bool has_changed = members != b->seen_members && b->seen_members != 0;
+        b->seen_members = members;
+        if (has_changed)
+            return b;
+    }
+    return NULL;
+}
+
 /* ---- lost disks ------------------------------------------------------------------------------ */
 
 /** Returns true if the loss of this disk would leave all committed metadata on a lasting broker. */
