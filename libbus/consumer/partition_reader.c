@@ -332,7 +332,7 @@ verify_below(const struct partition_reader *reader, const struct bus_consumer *c
                                                                      : reader->live_from;
 }
 
-/* Starts reading a batch, or skips one without records. Returns 1 or a negative error. */
+/* Starts reading a batch, or skips one without records. Returns like advance(). */
 static int
 begin_batch(struct partition_reader *reader, const struct bus_consumer *consumer,
     const uint8_t *bytes, const struct batch_header *header)
@@ -356,8 +356,14 @@ begin_batch(struct partition_reader *reader, const struct bus_consumer *consumer
             return report_corrupt_batch(reader, next, err_no_memory());
         bytes = reader->compressed.data;
     }
-    if (header->base_offset < verify_below(reader, consumer) && !batch_crc_ok(bytes, size))
+    if (header->base_offset < verify_below(reader, consumer) && !batch_crc_ok(bytes, size)) {
+        /* A leader trusts a batch for up to a second. Then it notices this too, and repairs it. */
+        if (reader->is_fetching && reader->route.is_replicated && !reader_has_waited(reader)) {
+            reader_set_position(reader, reader->position);
+            return reader_back_off(reader);
+        }
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "CRC mismatch");
+    }
     if (rc == 0)
         rc = batch_iter_init(&reader->iter, bytes, size, header, &reader->decompressed,
             (size_t)consumer->settings.max_unpacked_batch_bytes);

@@ -68,6 +68,19 @@ def readers_find_damage():
         wait_repaired(broker)
 
 
+def fresh_damage():
+    """The leader has just verified the batch, and so sends it to a host without a replica."""
+    leader.busctl("topic", "create", "fresh", "-r", 2)
+    owner = brokers.leader("fresh")
+    replicas = brokers.partition("fresh")["replicas"]
+    (outside,) = [broker for broker in brokers if broker.node not in replicas]
+    writer = owner.worker("produce", "fresh", 2, 3, "acks=all")
+    assert writer.wait() == 0, writer.tail()
+    originals["fresh"] = stored(owner, "fresh")
+    flip(owner, 1, topic="fresh")
+    history.expect_valid([writer], outside.read_all("fresh"), min_acked=3)
+
+
 def scrub_finds_damage():
     flip(leader, 1, at=7)  # the base offset
     flip(leader, 30, at=10)  # the length
@@ -162,6 +175,7 @@ with cluster.Cluster(3, settings=SETTINGS) as brokers:
     originals, places = {"t": stored(leader)}, {}
     wait_repaired(*brokers)
     tap.run("damage that a reader finds is repaired, and not passed on", readers_find_damage)
+    tap.run("so is damage to a batch that was intact a moment ago", fresh_damage)
     tap.run("the scrub repairs different batches on all replicas", scrub_finds_damage)
     tap.run("truncated and deleted segments are restored", files_are_lost)
     tap.run("a consumer does not skip the lost end of a segment", cut_between_batches)
