@@ -99,10 +99,24 @@ class LifeCycle:
             os.pwrite(file.fileno(), bytes([raw[at] ^ 1 << self.random.randrange(8)]), start + at)
         return lambda: path.read_bytes()[start : start + len(raw)] == raw
 
-    def damage(self, victims):
-        """Damages one replica of each partition that the victims have."""
-        ends, checks = self.load.acked_ends(), []
-        self.load.wait_reads()  # consumers do not verify the newest batches; see busd(8)
+    def consumed_ends(self):
+        """Returns offsets that all running consumers have passed for good. They do not verify the
+        batches that were appended after they started; see CAVEATS in busd(8)."""
+
+        def committed():
+            ends = collections.Counter()
+            for client in self.load.select("group"):
+                ends |= client.commits
+            return len(ends) == PARTITIONS and ends
+
+        ends = self.load.until(committed, "a commit for each partition")
+        self.load.wait_acks()
+        self.load.wait_reads()
+        return ends
+
+    def damage(self, victims, ends):
+        """Damages one replica of each partition that the victims have, below `ends`."""
+        checks = []
         for (topic, partition), row in self.load.view(self.first).items():
             holders = [broker for broker in victims if broker.node in row["ReplicaNodes"]]
             if topic == TOPIC and holders:
@@ -112,14 +126,14 @@ class LifeCycle:
 
     def flip_bits(self):
         """New consumers on the damaged hosts read everything. The scrub finds what they did not."""
-        victims = self.random.sample(self.brokers.brokers, 2)
-        checks = self.damage(victims)
+        victims, ends = self.random.sample(self.brokers.brokers, 2), self.consumed_ends()
+        checks = self.damage(victims, ends)
         readers = [self.load.start_libbus(b, "consume", "auto.offset.reset=none") for b in victims]
         self.load.wait_reads()
         self.load.stop_clients(readers)
         self.first.busctl("config", "set", "log.scrub.interval.ms=200")
         self.load.until(lambda: all(check() for check in checks), "the repairs")
-        checks = self.damage(victims)
+        checks = self.damage(victims, ends)
         self.load.until(lambda: all(check() for check in checks), "the repairs by the scrub")
         self.first.busctl("config", "unset", "log.scrub.interval.ms")
         self.load.wait_recovered()
