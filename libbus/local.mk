@@ -46,6 +46,8 @@ libbase_la_SOURCES = \
 	libbus/base/trusted_path.c \
 	libbus/base/trusted_path.h
 libbase_la_SOURCES += \
+	libbus/process/bias.c \
+	libbus/process/bias.h \
 	libbus/process/fd.c \
 	libbus/process/fd.h \
 	libbus/process/fork.c \
@@ -158,6 +160,7 @@ libshm_la_SOURCES = \
 	libbus/shm/wait.h \
 	libbus/shm/wait_pool.c \
 	libbus/shm/wait_pool.h \
+	libbus/shm/window.h \
 	libbus/shm/zero_fill.c \
 	libbus/shm/zero_fill.h
 
@@ -217,6 +220,7 @@ libclient_la_SOURCES += \
 	libbus/producer/send.c \
 	libbus/producer/send.h \
 	libbus/producer/sender.c \
+	libbus/producer/short_send.c \
 	libbus/producer/writer_flush.c \
 	libbus/producer/writer_limits.c \
 	libbus/producer/writer_report.c

@@ -146,12 +146,6 @@ idempotence_stamp_bytes(const struct partition_writer *writer, uint8_t *bytes)
     bytes_put_i32(bytes + BATCH_AT_BASE_SEQUENCE, writer->sequence);
 }
 
-void
-idempotence_advance(struct partition_writer *writer, uint32_t records)
-{
-    writer->sequence = (int32_t)(((uint32_t)writer->sequence + records) & INT32_MAX);
-}
-
 /* ---- responses ------------------------------------------------------------------------------- */
 
 /*

@@ -119,9 +119,9 @@ await_queue(struct partition_writer *writer, int64_t deadline_ns)
     for (int pause_us = PAUSE_US_MIN; writer->unsent > 0;) {
         if (clock_mono_ns() >= deadline_ns)
             return err_set(BUS_ERR_QUEUE_FULL, "earlier records are still waiting to be appended");
-        pthread_mutex_unlock(&writer->lock);
+        writer_unlock(writer);
         sleep_before_retry(&pause_us);
-        pthread_mutex_lock(&writer->lock);
+        writer_lock(writer);
     }
     return 0;
 }
@@ -142,9 +142,9 @@ reserve_in_log(struct loan *loan)
         rc = lends_in_place(writer) ? try_reserve(loan) : 0;
         if (rc != RESERVE_RETRY || clock_mono_ns() >= deadline_ns)
             break;
-        pthread_mutex_unlock(&writer->lock);
+        writer_unlock(writer);
         sleep_before_retry(&pause_us);
-        pthread_mutex_lock(&writer->lock);
+        writer_lock(writer);
     }
     if (rc == RESERVE_RETRY)
         return -BUS_ERR_QUEUE_FULL;
@@ -189,7 +189,7 @@ begin_loan(struct bus_topic *topic, int32_t partition, const struct builder_reco
     if (rc == 0) {
         rc = allocate_loan(state);
         if (rc < 0 || !state->direct)
-            pthread_mutex_unlock(&state->writer->lock);
+            writer_unlock(state->writer);
     }
     if (rc < 0) {
         free(state);
@@ -254,7 +254,7 @@ commit_direct(struct loan *loan, struct bus_delivery *delivery)
         writer_report_failure(writer, 1, rc);
     }
     bool flush = rc == 0 && writer_must_flush(writer);
-    pthread_mutex_unlock(&writer->lock);
+    writer_unlock(writer);
     *delivery = (struct bus_delivery){.partition = writer->partition,
         .offset = rc == 0 ? offset : -1,
         .timestamp_ms = loan->timestamp_ms};
@@ -273,7 +273,7 @@ commit_private(struct loan *loan, struct bus_delivery *delivery)
     int rc = sender_start(producer);
     if (rc < 0)
         return rc;
-    pthread_mutex_lock(&writer->lock);
+    writer_lock(writer);
     writer_send(writer);
     struct producer_batch *batch = producer_batch_new(writer, BATCH_WAITING);
     if (batch) {
@@ -288,7 +288,7 @@ commit_private(struct loan *loan, struct bus_delivery *delivery)
         loan->bytes = NULL;
         sender_wake(writer, 0);
     }
-    pthread_mutex_unlock(&writer->lock);
+    writer_unlock(writer);
     return batch ? send_await(producer, &waiter, delivery) : -BUS_ERR_NO_MEMORY;
 }
 
@@ -333,7 +333,7 @@ bus_loan_abort(struct bus_loan *loan)
         return;
     if (state->direct) {
         shm_loan_abort(&state->writer->attachment.view, &state->reservation);
-        pthread_mutex_unlock(&state->writer->lock);
+        writer_unlock(state->writer);
     } else {
         free(state->bytes);
     }

@@ -44,7 +44,8 @@ writer_new(struct bus_topic *topic, int32_t partition)
     writer->producer_id = -1;
     writer->max_request_stale = true;
     writer->route.metadata_index = -1;
-    pthread_mutex_init(&writer->lock, NULL);
+    writer->tick.tv_nsec = WINDOW_CLOSED;
+    biased_mutex_init(&writer->lock);
     pthread_mutex_init(&writer->flush_lock, NULL);
     attachment_init(&writer->attachment, bus, topic->name, partition, ATTACH_WRITE);
     attachment_init(&writer->flush_attachment, bus, topic->name, partition, ATTACH_WRITE);
@@ -64,7 +65,7 @@ writer_free(struct partition_writer **writer)
     free(old->contexts);
     free(old->route.error_text);
     pthread_mutex_destroy(&old->flush_lock);
-    pthread_mutex_destroy(&old->lock);
+    biased_mutex_fini(&old->lock);
     free(old);
 }
 
@@ -300,13 +301,12 @@ writer_release_segments(struct partition_writer *writer)
         writer_flush_sync_segments(writer);
 }
 
-/*
- * Maps the spare segment while busd is available, so that neither a roll nor a flush after the roll
- * depends on busd.
- */
-static void
-prefetch_segments(struct partition_writer *writer)
+void
+writer_look_ahead(struct partition_writer *writer, int64_t now_ns)
 {
+    topic_refresh_when_due(writer->topic, now_ns);
+    /* Map the spare while busd is available, so that neither a roll nor a flush after the roll
+     * depends on busd. */
     attachment_prefetch(&writer->attachment);
     writer_release_segments(writer);
 }
@@ -317,8 +317,7 @@ writer_appended(struct partition_writer *writer, int64_t end, int64_t now_ns)
     writer->log_full_since_ns = 0;
     if (writer_must_flush(writer) && !writer->is_replicated)
         writer->flush_end = end;
-    topic_refresh_when_due(writer->topic, now_ns);
-    prefetch_segments(writer);
+    writer_look_ahead(writer, now_ns);
 }
 
 /* Works like shm_append(), on a replicated log. */
@@ -620,18 +619,6 @@ queue_uncommitted(struct partition_writer *writer, const struct append_batch *ba
     return rc;
 }
 
-/* Moves the sticky partition on, so that the next records without a key go elsewhere. */
-static void
-move_sticky(struct partition_writer *writer)
-{
-    struct bus_topic *topic = writer->topic;
-    int32_t seen = writer->partition;
-    int32_t count = atomic_load_explicit(&topic->partitions, memory_order_relaxed);
-    if (count > 1 && atomic_load_explicit(&topic->sticky, memory_order_relaxed) == seen)
-        atomic_compare_exchange_strong_explicit(&topic->sticky, &seen,
-            (writer->partition + 1) % count, memory_order_relaxed, memory_order_relaxed);
-}
-
 /* Returns true if retrying an append that failed with `rc` would fail the same way. */
 static bool
 is_permanent_error(int rc)
@@ -703,7 +690,7 @@ writer_send_with_waiter(
     struct partition_writer *writer, struct send_waiter *waiter, struct bus_delivery *delivery)
 {
     int rc = dispatch_batch(writer, waiter, delivery);
-    move_sticky(writer);
+    writer_move_sticky(writer);
     writer->linger_deadline_ns = 0;
     writer->has_null_key = false;
     builder_reset(&writer->builder, &writer->topic->producer->builder_options);

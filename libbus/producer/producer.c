@@ -63,7 +63,7 @@ static int
 release_writer_segments(struct partition_writer *writer, int64_t deadline_ns)
 {
     (void)deadline_ns;
-    if (pthread_mutex_trylock(&writer->lock) != 0)
+    if (!writer_trylock(writer))
         return 0;
     attachment_release_deleted(&writer->attachment);
     /* Keep the writer lock: writer_flush_prepare() takes a busy flush_lock for a running flush. */
@@ -71,7 +71,7 @@ release_writer_segments(struct partition_writer *writer, int64_t deadline_ns)
         writer_flush_release(writer);
         pthread_mutex_unlock(&writer->flush_lock);
     }
-    pthread_mutex_unlock(&writer->lock);
+    writer_unlock(writer);
     return 0;
 }
 
@@ -109,6 +109,14 @@ bus_producer_open(struct bus *bus, const struct bus_config *config, struct bus_p
     new_producer->builder_options = BUILDER_OPTIONS_PLAIN;
     new_producer->builder_options.codec = new_producer->settings.compression_type;
     new_producer->builder_options.level = (int)new_producer->settings.compression_level;
+    new_producer->has_short_path =
+        new_producer->linger_ns == 0 && new_producer->settings.compression_type == CODEC_NONE &&
+        new_producer->settings.direct != SETTING_DIRECT_NEVER && batch_plain_is_supported();
+    if (new_producer->settings.exclusive && !bias_register()) {
+        client_log(bus, BUS_LOG_WARNING,
+            "exclusive=true has no effect, because the kernel or a sandbox rejects membarrier()");
+        new_producer->settings.exclusive = false;
+    }
     init_sync(new_producer);
     new_producer->release_task =
         (struct conn_task){.run = release_deleted_segments, .context = new_producer};
@@ -122,6 +130,7 @@ bus_producer_on_delivery(
     struct bus_producer *producer, bus_delivery_callback *callback, void *context)
 {
     producer->delivered = callback;
+    producer->has_short_path &= !callback;
     producer->delivered_context = context;
 }
 
@@ -139,9 +148,9 @@ static int
 send_writer(struct partition_writer *writer, int64_t deadline_ns)
 {
     (void)deadline_ns;
-    pthread_mutex_lock(&writer->lock);
+    writer_lock(writer);
     writer_send(writer);
-    pthread_mutex_unlock(&writer->lock);
+    writer_unlock(writer);
     return 0;
 }
 
@@ -171,23 +180,23 @@ await_batches(struct partition_writer *writer, uint64_t created, int64_t deadlin
 static int
 await_writer(struct partition_writer *writer, int64_t deadline_ns)
 {
-    pthread_mutex_lock(&writer->lock);
+    writer_lock(writer);
     uint64_t created = writer->batches_created;
-    pthread_mutex_unlock(&writer->lock);
+    writer_unlock(writer);
     producer_deliver(writer->topic->producer);
     int rc = await_batches(writer, created, deadline_ns);
     if (rc < 0)
         return rc;
-    pthread_mutex_lock(&writer->lock);
+    writer_lock(writer);
     int64_t end = writer->flush_end;
-    pthread_mutex_unlock(&writer->lock);
+    writer_unlock(writer);
     rc = end > 0 ? writer_flush(writer, end, deadline_ns) : 0;
     if (rc != -BUS_ERR_TIMED_OUT) {
         /* Report the result only once. The offset would also be meaningless in a recreated log. */
-        pthread_mutex_lock(&writer->lock);
+        writer_lock(writer);
         if (writer->flush_end == end)
             writer->flush_end = 0;
-        pthread_mutex_unlock(&writer->lock);
+        writer_unlock(writer);
         if (rc < 0) /* this bus_flush() may return another partition's error */
             producer_record_error(writer->topic->producer, rc);
     }
@@ -227,9 +236,9 @@ static int
 abandon_writer(struct partition_writer *writer, int64_t deadline_ns)
 {
     (void)deadline_ns;
-    pthread_mutex_lock(&writer->lock);
+    writer_lock(writer);
     int rc = writer_abandon(writer);
-    pthread_mutex_unlock(&writer->lock);
+    writer_unlock(writer);
     return rc;
 }
 

@@ -9,6 +9,8 @@
  * starts on first use, then completes it. In a cluster, route.c finds the broker for a Produce
  * request, and commit.c keeps direct appends with acks=all queued until they are replicated.
  *
+ * A record that forms a batch of its own usually bypasses the builder too; see short_send.c.
+ *
  * A topic and its writers live while the application has a reference, while a thread has pinned the
  * topic, or while a writer has records to deliver; see topic_unpin().
  *
@@ -19,8 +21,9 @@
 
 #include "base/err.h"
 #include "client/attachment.h"
-#include "record/builder.h"
-#include "shm/append.h"
+#include "process/bias.h"
+#include "record/single.h"
+#include "shm/window.h"
 
 #include <bus/producer.h>
 #include <pthread.h>
@@ -31,6 +34,7 @@ enum {
 };
 
 #define NEVER_NS INT64_MAX
+#define WINDOW_CLOSED (-1)
 
 /* Per-record data for the delivery callback. */
 struct record_context {
@@ -146,9 +150,19 @@ struct logged_problem {
 };
 
 struct partition_writer {
-    pthread_mutex_t lock;
+    /* What the short path uses is adjacent, for producers of many partitions. */
+    struct timespec tick; /* the coarse wall clock while `window` is open; see writer_lock() */
+    int64_t tick_ms;
+    struct batch_template header;
+    struct shm_window window;
     struct bus_topic *topic;
     int32_t partition;
+    int64_t producer_id; /* for this partition; -1: not idempotent */
+    int32_t sequence;    /* of the next batch */
+    int16_t epoch;       /* producer epoch */
+    struct writer_counters counters;
+    struct biased_mutex lock; /* see writer_lock() */
+
     enum write_mode mode;
     bool is_replicated;     /* `attachment` maps a replicated log */
     bool needs_key;         /* the topic is compacted */
@@ -170,17 +184,14 @@ struct partition_writer {
     int unflushed;             /* in BATCH_APPENDED */
     int64_t log_full_since_ns; /* 0: the log has preallocated space */
     int64_t flush_end;     /* end offset of our records that acks requires to be flushed; 0: none */
-    int64_t producer_id;   /* for this partition; -1: not idempotent */
-    int32_t sequence;      /* of the next batch */
-    int16_t epoch;         /* producer epoch */
     bool needs_resequence; /* resequence waiting batches once none is in flight */
     bool id_accepted;      /* busd accepted a batch with this id, so it detects sequence gaps */
     uint64_t batches_created;
     struct writer_route route;
     struct writer_commit commit;
-    struct writer_counters counters;
     int path_reason; /* enum path_reason, as last logged */
     struct logged_problem logged_delay, logged_failure;
+    bool logged_other_exclusive;
 
     /* Incremented when `attachment` moves to another shm generation or topic. */
     _Atomic uint32_t view_version;
@@ -228,6 +239,7 @@ struct bus_producer {
     void *partitioner_context;
     struct builder_options builder_options;
     int64_t linger_ns;
+    bool has_short_path;           /* each record may be appended at once, and without a callback */
     struct conn_task release_task; /* releases the deleted segments of idle writers */
     _Atomic size_t queued_bytes;   /* total charged to buffer.memory */
     _Atomic int idempotence;       /* enum idempotence_state */
@@ -277,7 +289,11 @@ void idempotence_stamp(struct partition_writer *writer);
 void idempotence_stamp_bytes(const struct partition_writer *writer, uint8_t *bytes);
 
 /** Advances the sequence number past a batch that was appended or queued. Writer lock held. */
-void idempotence_advance(struct partition_writer *writer, uint32_t records);
+static inline void
+idempotence_advance(struct partition_writer *writer, uint32_t records)
+{
+    writer->sequence = (int32_t)(((uint32_t)writer->sequence + records) & INT32_MAX);
+}
 
 /** Returns how many batches the writer may have in flight. Writer lock held. */
 int64_t idempotence_in_flight_max(const struct partition_writer *writer);
@@ -363,6 +379,44 @@ topic_refresh_when_due(struct bus_topic *topic, int64_t now_ns)
 
 /* ---- partition_writer.c ---------------------------------------------------------------------- */
 
+/** Takes the writer lock. Since the caller may change anything, that closes the window. */
+static inline void
+writer_lock(struct partition_writer *writer)
+{
+    biased_mutex_lock(&writer->lock);
+    writer->tick.tv_nsec = WINDOW_CLOSED;
+}
+
+/** Like writer_lock(), but returns false instead of waiting. */
+static inline bool
+writer_trylock(struct partition_writer *writer)
+{
+    if (!biased_mutex_trylock(&writer->lock))
+        return false;
+    writer->tick.tv_nsec = WINDOW_CLOSED;
+    return true;
+}
+
+/** Releases the writer lock. */
+static inline void
+writer_unlock(struct partition_writer *writer)
+{
+    biased_mutex_unlock(&writer->lock);
+}
+
+/** Moves the sticky partition on after a batch, so that records without a key go elsewhere. */
+static inline void
+writer_move_sticky(const struct partition_writer *writer)
+{
+    struct bus_topic *topic = writer->topic;
+    /* Relaxed: if two threads race, either partition will do. */
+    int32_t count = atomic_load_explicit(&topic->partitions, memory_order_relaxed);
+    int32_t next = writer->partition + 1;
+    if (count > 1 &&
+        atomic_load_explicit(&topic->sticky, memory_order_relaxed) == writer->partition)
+        atomic_store_explicit(&topic->sticky, next < count ? next : 0, memory_order_relaxed);
+}
+
 /** Returns CLOCK_MONOTONIC as of the last tick: it costs a few ns and lags by a few ms. */
 int64_t producer_coarse_ns(void);
 
@@ -435,6 +489,12 @@ int writer_reattach(struct partition_writer *writer, int64_t deadline_ns);
  * held, direct mode.
  */
 void writer_refresh(struct partition_writer *writer, int64_t now_ns);
+
+/**
+ * Refreshes the topic's metadata if that is due, maps the spare segment, and releases closed ones.
+ * Writer lock held, direct mode. Blocks: no.
+ */
+void writer_look_ahead(struct partition_writer *writer, int64_t now_ns);
 
 /** Updates the writer after a direct append that ended at offset `end`. Writer lock held. */
 void writer_appended(struct partition_writer *writer, int64_t end, int64_t now_ns);

@@ -139,14 +139,14 @@ attach_all(struct bus_topic *topic, int64_t deadline_ns)
         struct partition_writer *writer = writer_get(topic, i);
         if (!writer)
             return 0;
-        pthread_mutex_lock(&writer->lock);
+        writer_lock(writer);
         int rc = writer->mode == WRITE_CLOSED ? writer_open(writer, 0, deadline_ns) : 0;
         bool is_ruled_out = rc == -BUS_ERR_DIRECT_UNAVAILABLE;
         is_any_usable |= !is_ruled_out;
         /* In a cluster, the next partition may have another leader. */
         continues =
             (rc >= 0 || is_ruled_out) && (writer->mode == WRITE_DIRECT || route_is_cluster(writer));
-        pthread_mutex_unlock(&writer->lock);
+        writer_unlock(writer);
     }
     return is_any_usable ? 0 : -BUS_ERR_DIRECT_UNAVAILABLE;
 }
@@ -280,9 +280,9 @@ bus_topic_close(struct bus_topic **topic)
         struct partition_writer *writer = topic_writer(old, i);
         if (!writer)
             continue;
-        pthread_mutex_lock(&writer->lock);
+        writer_lock(writer);
         finish_writer(writer);
-        pthread_mutex_unlock(&writer->lock);
+        writer_unlock(writer);
     }
     producer_deliver(producer);
     topic_unpin(old);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The send calls: choose a partition, add the record to its writer's batch, and send the batch.
+ * The general send path: choose a partition, add the record to its writer's batch, and send the
+ * batch.
  */
 #include "producer/send.h"
 #include "base/clock.h"
@@ -79,9 +80,9 @@ open_writer(struct partition_writer *writer)
             clock_mono_ns() + 2 * LEADER_POLL_MS * NS_PER_MS >= deadline_ns)
             return rc;
         struct timespec pause = {.tv_nsec = LEADER_POLL_MS * NS_PER_MS};
-        pthread_mutex_unlock(&writer->lock); /* the sender may need it */
+        writer_unlock(writer); /* the sender may need it */
         nanosleep(&pause, NULL);
-        pthread_mutex_lock(&writer->lock);
+        writer_lock(writer);
         if (writer->mode != WRITE_CLOSED && writer->has_builder)
             return 0;
     }
@@ -93,11 +94,11 @@ send_lock_writer(struct bus_topic *topic, int32_t partition, struct partition_wr
     struct partition_writer *found = writer_get(topic, partition);
     if (!found)
         return -BUS_ERR_NO_MEMORY;
-    pthread_mutex_lock(&found->lock);
+    writer_lock(found);
     if (__builtin_expect(found->mode == WRITE_CLOSED || !found->has_builder, 0)) {
         int rc = open_writer(found);
         if (rc < 0) {
-            pthread_mutex_unlock(&found->lock);
+            writer_unlock(found);
             return rc;
         }
     }
@@ -115,7 +116,7 @@ memory_is_full(const struct bus_producer *producer)
 int
 send_timestamp(const struct bus_message *message, int64_t *now_ms, int64_t *timestamp_ms)
 {
-    if (message->timestamp_ms > 0 || (message->timestamp_ms == 0 && message->has_timestamp)) {
+    if (send_has_timestamp(message)) {
         *timestamp_ms = message->timestamp_ms;
         return 0;
     }
@@ -161,7 +162,7 @@ unlock_writer(struct used_writers *used, bool linger)
         else if (!known)
             used->open[used->count++] = writer;
     }
-    pthread_mutex_unlock(&writer->lock);
+    writer_unlock(writer);
 }
 
 /* Unlocks the last writer and, without linger, sends every batch that the call left open. */
@@ -172,14 +173,14 @@ finish_call(struct used_writers *used, bool linger)
         send_at_end_of_call(used->held);
     struct partition_writer *last = used->held;
     if (last)
-        pthread_mutex_unlock(&last->lock);
+        writer_unlock(last);
     for (int i = 0; i < used->count; i++) {
         struct partition_writer *writer = used->open[i];
         if (writer == last)
             continue;
-        pthread_mutex_lock(&writer->lock);
+        writer_lock(writer);
         send_at_end_of_call(writer);
-        pthread_mutex_unlock(&writer->lock);
+        writer_unlock(writer);
     }
 }
 
@@ -232,15 +233,14 @@ bus_send_many(struct bus_topic *topic, const struct bus_message *messages, int c
 }
 
 int
-bus_send_async(struct bus_topic *topic, const struct bus_message *message)
+send_async_general(struct bus_topic *topic, int32_t partition, const struct bus_message *message)
 {
     struct bus_producer *producer = topic->producer;
     int64_t now_ms = 0, timestamp_ms;
     struct partition_writer *writer;
     int rc = send_timestamp(message, &now_ms, &timestamp_ms);
-    int partition = rc < 0 ? rc : send_choose_partition(topic, message);
-    if (partition < 0)
-        return partition;
+    if (rc < 0)
+        return rc;
     if (__builtin_expect(memory_is_full(producer), 0) && (rc = producer_await_buffer(producer)) < 0)
         return rc;
     rc = send_lock_writer(topic, partition, &writer);
@@ -249,7 +249,7 @@ bus_send_async(struct bus_topic *topic, const struct bus_message *message)
     rc = writer_add_record(writer, message, timestamp_ms);
     if (producer->linger_ns == 0)
         send_at_end_of_call(writer);
-    pthread_mutex_unlock(&writer->lock);
+    writer_unlock(writer);
     if (producer->delivered)
         producer_deliver(producer);
     return rc;
@@ -278,7 +278,8 @@ send_flush(struct partition_writer *writer, int64_t end)
 }
 
 int
-bus_send(struct bus_topic *topic, const struct bus_message *message, struct bus_delivery *delivery)
+send_general(struct bus_topic *topic, int32_t partition, const struct bus_message *message,
+    struct bus_delivery *delivery)
 {
     struct bus_producer *producer = topic->producer;
     struct send_waiter *waiter = NULL, slow;
@@ -286,9 +287,8 @@ bus_send(struct bus_topic *topic, const struct bus_message *message, struct bus_
     struct partition_writer *writer;
     int64_t now_ms = 0, timestamp_ms;
     int rc = send_timestamp(message, &now_ms, &timestamp_ms);
-    int partition = rc < 0 ? rc : send_choose_partition(topic, message);
-    if (partition < 0)
-        return partition;
+    if (rc < 0)
+        return rc;
     if (__builtin_expect(memory_is_full(producer), 0) && (rc = producer_await_buffer(producer)) < 0)
         return rc;
     rc = send_lock_writer(topic, partition, &writer);
@@ -301,7 +301,7 @@ bus_send(struct bus_topic *topic, const struct bus_message *message, struct bus_
     if (rc == 0)
         rc = writer_send_with_waiter(writer, waiter, &result);
     bool flush = rc == 0 && writer_must_flush(writer);
-    pthread_mutex_unlock(&writer->lock);
+    writer_unlock(writer);
     if (rc == WRITER_QUEUED)
         rc = send_await(producer, waiter, &result);
     else if (flush)

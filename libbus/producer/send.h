@@ -13,6 +13,13 @@
  */
 int send_choose_partition(struct bus_topic *topic, const struct bus_message *message);
 
+/** Returns true if the message has a valid timestamp of its own. */
+static inline bool
+send_has_timestamp(const struct bus_message *message)
+{
+    return message->timestamp_ms > 0 || (message->timestamp_ms == 0 && message->has_timestamp);
+}
+
 /** Determines a message's timestamp. `*now_ms`, initially 0, caches the time across messages. */
 int send_timestamp(const struct bus_message *message, int64_t *now_ms, int64_t *timestamp_ms);
 
@@ -21,6 +28,14 @@ int send_timestamp(const struct bus_message *message, int64_t *now_ms, int64_t *
  * error. Blocks: for busd, on first use.
  */
 int send_lock_writer(struct bus_topic *topic, int32_t partition, struct partition_writer **writer);
+
+/** Works like bus_send_async(), for a chosen partition and without the short path. */
+int send_async_general(
+    struct bus_topic *topic, int32_t partition, const struct bus_message *message);
+
+/** Works like bus_send(), for a chosen partition and without the short path. */
+int send_general(struct bus_topic *topic, int32_t partition, const struct bus_message *message,
+    struct bus_delivery *delivery);
 
 /** Waits until the sender has completed the waiter's record. No lock held. */
 int send_await(

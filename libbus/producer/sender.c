@@ -353,12 +353,12 @@ static int64_t
 flush_uncommitted(struct partition_writer *writer, int64_t end)
 {
     int rc = writer_flush_replicated(writer, end, after_ms(clock_mono_ns(), FLUSH_SLICE_MS));
-    pthread_mutex_lock(&writer->lock);
+    writer_lock(writer);
     if (rc < 0 && rc != -BUS_ERR_TIMED_OUT)
         commit_doubt(writer);
     int64_t next_ns = commit_advance(writer, clock_mono_ns());
     writer_collect_batches(writer);
-    pthread_mutex_unlock(&writer->lock);
+    writer_unlock(writer);
     return next_ns;
 }
 
@@ -366,7 +366,7 @@ flush_uncommitted(struct partition_writer *writer, int64_t end)
 static int64_t
 process_writer(struct partition_writer *writer)
 {
-    pthread_mutex_lock(&writer->lock);
+    writer_lock(writer);
     int64_t now_ns = clock_mono_ns();
     if (linger_due_ns(writer, now_ns) <= now_ns)
         writer_send(writer);
@@ -377,21 +377,21 @@ process_writer(struct partition_writer *writer)
     struct flush_target target = find_flush_target(writer);
     int64_t uncommitted_end = commit_flush_target(writer);
     writer_collect_batches(writer);
-    pthread_mutex_unlock(&writer->lock);
+    writer_unlock(writer);
     if (uncommitted_end > 0)
         next_ns = sooner(next_ns, flush_uncommitted(writer, uncommitted_end));
     if (target.end == 0)
         return next_ns;
     int rc = writer_flush(
         writer, target.end, sooner(target.deadline_ns, after_ms(now_ns, FLUSH_SLICE_MS)));
-    pthread_mutex_lock(&writer->lock);
+    writer_lock(writer);
     now_ns = clock_mono_ns();
     complete_flushed(writer, target.end, rc, now_ns);
     writer_collect_batches(writer);
     /* Other threads may have appended during the flush. */
     if (find_flush_target(writer).end != 0 || writer->unsent > 0)
         next_ns = now_ns;
-    pthread_mutex_unlock(&writer->lock);
+    writer_unlock(writer);
     return next_ns;
 }
 
@@ -411,10 +411,10 @@ process_responses(struct bus_producer *producer)
     while (batch) {
         struct producer_batch *next = batch->next_responded;
         struct partition_writer *writer = batch->writer;
-        pthread_mutex_lock(&writer->lock);
+        writer_lock(writer);
         produce_handle_response(batch, clock_mono_ns());
         writer_collect_batches(writer);
-        pthread_mutex_unlock(&writer->lock);
+        writer_unlock(writer);
         sender_wake(writer, 0);
         topic_unpin(writer->topic);
         batch = next;

@@ -171,9 +171,9 @@ flush_mapped(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
 {
     struct shm_partition *view = &writer->flush_attachment.view;
     /* A loan may hold the lock for a long time; then use the segments that we already have. */
-    if (pthread_mutex_trylock(&writer->lock) == 0) {
+    if (writer_trylock(writer)) {
         copy_segment_refs(writer);
-        pthread_mutex_unlock(&writer->lock);
+        writer_unlock(writer);
     }
     int rc = shm_flush(view, end, deadline_ns);
     if (rc == FLUSH_TIMED_OUT)

@@ -73,12 +73,12 @@ bus_topic_path(struct bus_topic *topic, int32_t partition, const char **reason)
     struct partition_writer *writer = topic_writer(topic, partition);
     if (!writer)
         return BUS_PATH_UNKNOWN;
-    pthread_mutex_lock(&writer->lock);
+    writer_lock(writer);
     enum write_mode mode = writer->mode;
     /* A closed writer keeps the reason for which direct=require failed. */
     if (reason && (mode != WRITE_CLOSED || writer->path_reason != PATH_DIRECT))
         *reason = path_reason_text(writer->path_reason);
-    pthread_mutex_unlock(&writer->lock);
+    writer_unlock(writer);
     return mode == WRITE_DIRECT       ? BUS_PATH_DIRECT
            : mode == WRITE_VIA_BROKER ? BUS_PATH_BROKER
                                       : BUS_PATH_UNKNOWN;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Single-record batches that are built in place, for loans.
+ * Single-record batches that are built in place.
  */
 #include "record/single.h"
 
@@ -156,4 +156,20 @@ batch_single_end(struct batch_single *single, size_t value_bytes)
         .count = 1};
     batch_header_write(single->batch, &header);
     return bytes;
+}
+
+void
+batch_template_init(
+    struct batch_template *header, int64_t ts, int64_t producer_id, int16_t producer_epoch)
+{
+    /* Six zero bytes (the attributes and the last offset delta), the timestamp twice, the id and
+     * the epoch. They are stored as whole words, so that the CRC can load them at once. */
+    uint64_t time = (uint64_t)ts, id = (uint64_t)producer_id;
+    bytes_put_u64(header->bytes, time >> 48);
+    bytes_put_u64(header->bytes + 8, time << 16 | time >> 48);
+    bytes_put_u64(header->bytes + 16, time << 16 | id >> 48);
+    bytes_put_u64(header->bytes + 24, id << 16 | (uint16_t)(producer_id < 0 ? -1 : producer_epoch));
+    header->ts = ts;
+    header->sum = ~crc32c(header->bytes, sizeof header->bytes);
+    header->no_sequence = producer_id < 0 ? UINT32_MAX : 0;
 }

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A batch of one record that is built in place around its value, for loans.
+ * Batches of one record that are built in place: around its value for a loan, and in one pass for
+ * the short send path.
  *
- * The value is aligned in memory, and its size may shrink after it has been written. Both are
+ * A loan's value is aligned in memory, and its size may shrink after it has been written. Both are
  * possible because a varint may be encoded in more bytes than it needs: the varints before the
  * value are stretched to fill the space. Only the record's length is always minimal, because sarama
  * checks that.
@@ -9,7 +10,9 @@
 #ifndef RECORD_SINGLE_H
 #define RECORD_SINGLE_H
 
+#include "base/bytes.h"
 #include "record/builder.h"
+#include "record/crc32c.h"
 
 enum { BATCH_SINGLE_ALIGNMENT = 16 };
 
@@ -43,5 +46,174 @@ uint8_t *batch_single_begin(
  * stays in place, unless a capacity of about 128 MiB or more has shrunk to almost nothing.
  */
 size_t batch_single_end(struct batch_single *single, size_t value_bytes);
+
+/* ---- in one pass ----------------------------------------------------------------------------- */
+
+/** The part of the header that successive batches of a producer share, with its part of the CRC. */
+struct batch_template {
+    int64_t ts;
+    uint8_t bytes[BATCH_AT_BASE_SEQUENCE - BATCH_AT_ATTRIBUTES];
+    uint32_t sum;         /* the complement of their CRC */
+    uint32_t no_sequence; /* all ones without a producer id, else 0 */
+};
+
+/** Fills in a template. A `producer_id` of -1 means none. */
+void batch_template_init(
+    struct batch_template *header, int64_t ts, int64_t producer_id, int16_t producer_epoch);
+
+/** A record without headers, which forms a batch of its own. */
+struct batch_plain {
+    const void *key, *value;         /* borrowed; may be NULL */
+    uint32_t key_bytes, value_bytes; /* 0 for NULL */
+    uint32_t length;                 /* the record's length field */
+    uint32_t size;                   /* of the batch */
+};
+
+enum { BATCH_PLAIN_WORDS_BYTES_MAX = 256 }; /* longer fields use memcpy() and crc32c_extend() */
+
+/** Returns the encoded size of a length, or of -1 for `n` = 0. */
+static inline uint32_t
+plain_length_bytes(uint32_t n)
+{
+    return n < 64 ? 1 : __builtin_expect(n < 8192, 1) ? 2 : (uint32_t)varint_size_u32(2 * n);
+}
+
+/** Measures a record whose key and value are below 256 MiB each. */
+static inline struct batch_plain
+batch_plain_measure(const void *key, uint32_t key_bytes, const void *value, uint32_t value_bytes)
+{
+    /* The attributes, the two deltas and the header count are 0, in one byte each. */
+    uint32_t length = 4 + key_bytes + value_bytes, size;
+    if (length + 2 < 64) {
+        length += 2;
+        size = BATCH_HEADER_BYTES + 1 + length;
+    } else {
+        length += plain_length_bytes(key_bytes) + plain_length_bytes(value_bytes);
+        size = BATCH_HEADER_BYTES + plain_length_bytes(length) + length;
+    }
+    return (struct batch_plain){key, value, key_bytes, value_bytes, length, size};
+}
+
+/**
+ * The output of batch_plain_write(). On x86, the CRC is computed from the values that are stored,
+ * because loading them again would wait for stores into a cache line that is usually not present.
+ * The intrinsics for that cannot be inlined into code that is compiled for every x86-64.
+ */
+struct plain_output {
+    uint8_t *at;
+    uint64_t sum; /* the 32-bit complement of the CRC so far */
+};
+
+#ifdef __x86_64__
+#define PLAIN_SUMS_STORES true
+#define PLAIN_SUM(instruction, out, value) __asm__(instruction : "+r"((out)->sum) : "r"(value))
+#else
+#define PLAIN_SUMS_STORES false
+#define PLAIN_SUM(instruction, out, value) ((void)0)
+#endif
+
+/** Returns true if this processor can run batch_plain_write(). */
+static inline bool
+batch_plain_is_supported(void)
+{
+#ifdef __x86_64__
+    return __builtin_cpu_supports("sse4.2");
+#else
+    return true;
+#endif
+}
+
+/** Writes one byte. */
+static inline void
+plain_put_byte(struct plain_output *out, uint8_t byte)
+{
+    *out->at++ = byte;
+    PLAIN_SUM("crc32b %1, %k0", out, byte);
+}
+
+/** Writes eight bytes in the order that they have in `word`. */
+static inline void
+plain_put_word(struct plain_output *out, uint64_t word)
+{
+    memcpy(out->at, &word, sizeof word);
+    out->at += sizeof word;
+    PLAIN_SUM("crc32q %1, %0", out, word);
+}
+
+/** Copies eight bytes and advances *from. */
+static inline void
+plain_copy_word(struct plain_output *out, const uint8_t **from)
+{
+    uint64_t word;
+    memcpy(&word, *from, sizeof word);
+    *from += sizeof word;
+    plain_put_word(out, word);
+}
+
+/** Writes a length as a zigzag varint. */
+static inline void
+plain_put_length(struct plain_output *out, uint32_t n)
+{
+    for (n *= 2; __builtin_expect(n >= 0x80, 0); n >>= 7)
+        plain_put_byte(out, (uint8_t)(n | 0x80));
+    plain_put_byte(out, (uint8_t)n);
+}
+
+/** Writes a key or a value with its length. */
+static inline __attribute__((always_inline)) void
+plain_put_field(struct plain_output *out, const uint8_t *from, size_t n)
+{
+    if (!from) {
+        plain_put_byte(out, 1); /* -1 */
+        return;
+    }
+    plain_put_length(out, (uint32_t)n);
+    if (__builtin_expect(n > BATCH_PLAIN_WORDS_BYTES_MAX, 0)) {
+        memcpy(out->at, from, n);
+        out->at += n;
+        if (PLAIN_SUMS_STORES)
+            out->sum = ~crc32c_extend(~(uint32_t)out->sum, from, n);
+        return;
+    }
+    for (; n >= 32; n -= 32) {
+        plain_copy_word(out, &from);
+        plain_copy_word(out, &from);
+        plain_copy_word(out, &from);
+        plain_copy_word(out, &from);
+    }
+    if (n == 0)
+        return;
+    for (; n >= 8; n -= 8)
+        plain_copy_word(out, &from);
+    for (; n > 0; n--)
+        plain_put_byte(out, *from++);
+}
+
+/**
+ * Writes the plain->size bytes of the batch at `p`, as the builder would, except for the fields of
+ * batch_patch(). Requires batch_plain_is_supported(). Thread: any.
+ */
+static inline __attribute__((always_inline)) void
+batch_plain_write(uint8_t *p, const struct batch_template *header, int32_t sequence,
+    const struct batch_plain *plain)
+{
+    struct plain_output out = {.at = p + BATCH_AT_BASE_SEQUENCE, .sum = header->sum};
+    uint64_t sequence_and_count = (uint64_t)((uint32_t)sequence | header->no_sequence) << 32 | 1;
+    bytes_put_u32(p + BATCH_AT_LENGTH, plain->size - BATCH_OVERHEAD_BYTES);
+    p[BATCH_AT_MAGIC] = BATCH_MAGIC;
+    memcpy(p + BATCH_AT_ATTRIBUTES, header->bytes, sizeof header->bytes);
+    plain_put_word(&out, htobe64(sequence_and_count));
+    plain_put_length(&out, plain->length);
+    plain_put_byte(&out, 0); /* attributes */
+    plain_put_byte(&out, 0); /* timestamp delta */
+    plain_put_byte(&out, 0); /* offset delta */
+    plain_put_field(&out, plain->key, plain->key_bytes);
+    plain_put_field(&out, plain->value, plain->value_bytes);
+    plain_put_byte(&out, 0); /* header count */
+    if (PLAIN_SUMS_STORES)
+        bytes_put_u32(p + BATCH_AT_CRC, ~(uint32_t)out.sum);
+    else
+        batch_seal(p, plain->size);
+}
 
 #endif

@@ -6,9 +6,11 @@
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/err.h"
+#include "process/bias.h"
 #include "record/batch.h"
 #include "shm/lock.h"
 #include "shm/wait.h"
+#include "shm/window.h"
 
 #include <errno.h>
 #include <string.h>
@@ -18,6 +20,7 @@ enum {
     WRITE_BYTES_MIN = 32 * 1024,      /* batches of this size or more use pwritev() */
     TRICKLE_BYTES = 256 * 1024,       /* so do logs that grow by less between two flushes */
     TRICKLE_POSITION_MIN = 64 * 1024, /* except at the start of a segment, where folios are small */
+    WINDOWS_PER_SEGMENT_MIN = 16,
 };
 
 /* Internal status: the active segment is not mapped. Map it outside the lock and retry. */
@@ -248,10 +251,11 @@ static int
 lock_and_find_space(struct shm_partition *view, size_t bytes, bool roll_only, int64_t deadline_ns,
     struct append_point *point)
 {
+    shm_partition_unbias(view);
     /* Needing more attempts than there are slots means that the control page is being tampered
      * with. */
     for (int attempt = 0; attempt < SHM_SLOTS; attempt++) {
-        enum shm_lock_status lock = shm_lock(&view->control->append_lock, deadline_ns);
+        enum shm_lock_status lock = shm_lock_append(view->control, deadline_ns);
         if (lock == SHM_LOCK_TIMED_OUT)
             return APPEND_BUSY;
         if (lock == SHM_LOCK_NESTED)
@@ -550,12 +554,102 @@ shm_roll(struct shm_partition *view, int64_t deadline_ns)
     return rc;
 }
 
+/* ---- windows --------------------------------------------------------------------------------- */
+
+static size_t
+min_size(size_t a, size_t b)
+{
+    return a < b ? a : b;
+}
+
+/* Returns the position up to which shm_append() would do nothing but copy and publish. */
+static size_t
+window_end(const struct shm_control *control, const struct append_point *point, uint32_t flags)
+{
+    struct shm_segment *segment = point->segment;
+    /* Relaxed: a writer may notice a change of either word late. */
+    size_t roll = atomic_load_explicit(&control->segment_bytes, memory_order_relaxed);
+    size_t end =
+        min_size(roll, atomic_load_explicit(&control->prealloc_trigger, memory_order_relaxed));
+    /* A recycled segment needs no prefaulting and can fill within one tick of the clock, but its
+     * writer must still get to map the spare in time. */
+    end = min_size(end, point->position + roll / WINDOWS_PER_SEGMENT_MIN);
+    end = min_size(
+        min_size(end, SHM_SEGMENT_BYTES_MAX), shm_segment_prefault_position(segment, point->limit));
+    if (!segment->can_pwrite || (flags & SHM_FLAG_MEMORY))
+        return end;
+    bool may_trickle =
+        is_trickle(control, point) || (!segment->fast && point->position < TRICKLE_POSITION_MIN);
+    return may_trickle ? min_size(end, TRICKLE_POSITION_MIN) : end;
+}
+
+bool
+shm_window_open(struct shm_partition *view, struct shm_window *window)
+{
+    static const _Atomic uint32_t never_ended = 0;
+    struct shm_control *control = view->control;
+    struct shm_tail tail;
+    /* Acquire: pairs with activate_spare(), which has set the base offset. */
+    int64_t seq = atomic_load_explicit(&control->active_seq, memory_order_acquire);
+    /* Relaxed: each append compares them. */
+    uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
+    struct shm_segment *segment = view->segments[(uint64_t)seq % SHM_SLOTS];
+    if (!segment || segment->seq != seq || (flags & SHM_FLAG_FOLLOWER) ||
+        !shm_slot_read(control, seq, &tail) || tail.base_offset < 0 ||
+        tail.base_offset > INT64_MAX - UINT32_MAX || must_roll(control, &tail, 0))
+        return false;
+    struct append_point point = {
+        .segment = segment, .position = tail.position, .limit = tail.limit};
+    *window = (struct shm_window){.control = control,
+        .slot = &control->slots[(uint64_t)seq % SHM_SLOTS],
+        .segment = segment,
+        .seq = seq,
+        .base_offset = tail.base_offset,
+        .end = (uint32_t)window_end(control, &point, flags),
+        .batch_bytes_max = segment->can_pwrite ? WRITE_BYTES_MIN - 1 : WINDOW_BATCH_BYTES_MAX,
+        .flags = flags,
+        .generation = view->ended_generation ? control->generation : UINT32_MAX,
+        .ended_generation = view->ended_generation ? view->ended_generation : &never_ended};
+    return tail.position < window->end;
+}
+
+bool
+shm_window_lock(struct shm_partition *view)
+{
+    shm_partition_unbias(view);
+    enum shm_lock_status lock = shm_lock_append(view->control, 0);
+    return lock == SHM_LOCK_TAKEN || lock == SHM_LOCK_OWNER_DIED;
+}
+
+void
+shm_window_announce(struct shm_partition *view)
+{
+    if (announce(view) && view->source.kick)
+        view->source.kick(view->source.context);
+}
+
+/* ---- fencing --------------------------------------------------------------------------------- */
+
 static void
-seal_all(struct shm_control *control)
+seal_slots(struct shm_control *control)
 {
     /* Seq_cst: after this, the compare-and-swap in publish() fails in every slot. */
     for (int i = 0; i < SHM_SLOTS; i++)
         atomic_fetch_or_explicit(&control->slots[i].published, SHM_SEALED, memory_order_seq_cst);
+}
+
+/* Requires that the state is no longer OPEN. */
+static void
+seal_all(struct shm_control *control)
+{
+    /* After the first barrier, a writer with the bias begins no further append. The one that it may
+     * be in either sees the first seal, or has overwritten it by the second barrier. */
+    if (shm_is_biased(control)) {
+        bias_barrier_or_sleep();
+        seal_slots(control);
+        bias_barrier_or_sleep();
+    }
+    seal_slots(control);
     wait_word_wake(&control->wake_seq);
     wait_word_wake(&control->durable_seq);
     wait_word_wake(&control->replicated_seq);

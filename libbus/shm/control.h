@@ -58,6 +58,7 @@ enum shm_flag {
     SHM_FLAG_FOLLOWER = 64,       /* layout 2: only batches from the leader are appended */
     SHM_FLAG_BELOW_MIN_ISR = 128, /* layout 2: acks=all fails with NOT_ENOUGH_REPLICAS */
     SHM_FLAG_MIRROR = 256,        /* layout 2: a copy of only the newest records */
+    SHM_FLAG_BIAS = 0x8000,       /* busd can revoke a bias of the append lock; see lock.h */
 };
 
 /* `published` holds, in one word, a segment's readable size and its number of offsets. */
@@ -91,11 +92,15 @@ struct shm_control {
     _Atomic int32_t leader_epoch;       /* stamped into each batch */
     _Atomic uint32_t max_message_bytes; /* maximum batch size */
     _Atomic uint32_t segment_bytes;     /* roll when a batch would exceed it */
-    uint8_t unused1[44];
+    /* The process whose exclusive producer may bias the append lock, or 0. It writes the word. */
+    _Atomic uint32_t bias_owner;
+    uint8_t unused1[40];
 
     /* The append lock (lock.h). */
     _Atomic uint32_t append_lock;
-    uint8_t unused2[60];
+    _Atomic uint32_t bias_holder; /* the thread that has entered the lock through its bias */
+    _Atomic uint32_t bias_count;  /* the number of biases so far */
+    uint8_t unused2[52];
 
     /* The active segment. Written only by the holder of the append lock. */
     _Atomic int64_t active_seq;

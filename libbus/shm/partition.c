@@ -8,8 +8,10 @@
 #include "base/err.h"
 #include "process/fd.h"
 #include "shm/guard.h"
+#include "shm/lock.h"
 
 #include <errno.h>
+#include <signal.h>
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
@@ -83,9 +85,45 @@ shm_partition_init(struct shm_partition *view, struct shm_partition_fds fds, boo
     return rc;
 }
 
+/*
+ * Only one view may set control->bias_holder, since it may do so once more after its bias has been
+ * revoked. A reused process id only keeps the next producer from getting the bias.
+ */
+uint32_t
+shm_partition_bias(struct shm_partition *view)
+{
+    _Atomic uint32_t *word = &view->control->bias_owner;
+    if (!view->owns_bias) {
+        /* Relaxed: the exchange validates it. */
+        uint32_t owner = atomic_load_explicit(word, memory_order_relaxed);
+        if (owner > 0 && owner <= INT32_MAX && (kill((pid_t)owner, 0) == 0 || errno != ESRCH))
+            return owner;
+        /* Seq_cst: pairs with shm_partition_fini() in the last owner, and with shm_is_biased(). */
+        if (!atomic_compare_exchange_strong_explicit(
+                word, &owner, (uint32_t)getpid(), memory_order_seq_cst, memory_order_relaxed))
+            return owner;
+        view->owns_bias = true;
+    }
+    view->bias = shm_lock_bias(view->control, view->bias);
+    return 0;
+}
+
+void
+shm_partition_unbias(struct shm_partition *view)
+{
+    if (view->bias)
+        shm_lock_unbias(view->control, view->bias);
+    view->bias = 0;
+}
+
 void
 shm_partition_fini(struct shm_partition *view)
 {
+    shm_partition_unbias(view);
+    if (view->owns_bias)
+        /* Release: pairs with shm_partition_bias() in the next owner. */
+        atomic_store_explicit(&view->control->bias_owner, 0, memory_order_release);
+    view->owns_bias = false;
     for (int i = 0; i < SHM_SLOTS; i++)
         shm_segment_unref(&view->segments[i]);
     page_unmap(view->control);

@@ -44,6 +44,8 @@ struct shm_partition {
     _Atomic bool doorbell_lost; /* set by the guard; see shm_partition_restore_doorbell() */
     /* A flush failed after the shm generation had ended, so its successor must be notified. */
     bool late_flush_failure;
+    bool owns_bias; /* control->bias_owner stands for this view */
+    uint32_t bias;  /* the value of the append lock while it is biased to this view; or 0 */
     struct shm_flush_holder flush_holder;    /* outlasts a call, whose deadline may be short */
     struct shm_segment *segments[SHM_SLOTS]; /* by slot, or NULL; each holds a reference */
     uint32_t added;                          /* total number of segments ever added */
@@ -97,6 +99,17 @@ shm_partition_doorbell_lost(const struct shm_partition *view)
  * other threads use the view.
  */
 int shm_partition_restore_doorbell(struct shm_partition *view, int fd);
+
+/**
+ * Biases the append lock to this view, unless the lock is held. The control page must have
+ * SHM_FLAG_BIAS, and bias_register() must have succeeded. Returns 0, or the process in which
+ * another view has that right. A view keeps it until shm_partition_fini() or the death of its
+ * process. Thread: the view's user. Blocks: no.
+ */
+uint32_t shm_partition_bias(struct shm_partition *view);
+
+/** Gives up the view's bias, if it has one, but not the right to it. Thread: the view's user. */
+void shm_partition_unbias(struct shm_partition *view);
 
 /** Adds a segment of this shm generation to the view, which takes over the reference. */
 void shm_partition_add(struct shm_partition *view, struct shm_segment *segment);

@@ -201,6 +201,20 @@ shm_segment_prefault(struct shm_segment *segment, size_t position, size_t limit)
     return true;
 }
 
+size_t
+shm_segment_prefault_position(const struct shm_segment *segment, size_t limit)
+{
+    size_t populated = segment->populated;
+    limit = min_size(limit, segment->capacity);
+    if (populated >= limit)
+        return limit;
+    if (segment->first_use >= populated)
+        return 0;
+    /* Solves position + ahead / 2 = populated, with `ahead` as above. */
+    size_t half = (populated - segment->first_use + PAGE_BYTES + 2) / 3;
+    return populated - min_size(half, PREFAULT_BYTES_MAX / 2);
+}
+
 /* ---- the mappings of recyclable files -------------------------------------------------------- */
 
 /* Returns true if only the cache owns the segment. That lasts while the cache is locked. */

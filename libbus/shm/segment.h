@@ -66,6 +66,12 @@ void shm_segment_keep_in_fork(struct shm_segment *segment, int change);
  */
 bool shm_segment_prefault(struct shm_segment *segment, size_t position, size_t limit);
 
+/**
+ * Returns the last position at which shm_segment_prefault() has nothing to do. It is at most
+ * `limit` and the capacity. Thread: the segment's user.
+ */
+size_t shm_segment_prefault_position(const struct shm_segment *segment, size_t limit);
+
 enum { SHM_CACHE_FILES = 16 };
 
 /**

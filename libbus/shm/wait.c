@@ -6,6 +6,8 @@
 
 #include "base/check.h"
 #include "base/clock.h"
+#include "process/bias.h"
+#include "shm/lock.h"
 
 #include <errno.h>
 #include <limits.h>
@@ -91,6 +93,7 @@ wait_renew(const struct shm_partition *view)
 void
 wait_begin(struct wait_set *set)
 {
+    bool is_biased = false;
     set->must_poll = false;
     for (int i = 0; i < set->count; i++) {
         const struct shm_partition *view = set->entries[i].view;
@@ -103,9 +106,13 @@ wait_begin(struct wait_set *set)
         atomic_store_explicit(&view->doorbell->sleeping, 1, memory_order_seq_cst);
         atomic_signal_fence(memory_order_seq_cst); /* that store may have run the guard */
         set->must_poll |= shm_partition_doorbell_lost(view);
+        is_biased |= shm_is_biased(view->control);
     }
     /* The caller's loads are only acquire loads, so a fence must order them after the flag. */
     atomic_thread_fence(memory_order_seq_cst);
+    /* A writer with the bias has no fence between publishing and its load of the flag. */
+    if (is_biased && !bias_barrier())
+        set->must_poll = true;
 }
 
 static struct timespec

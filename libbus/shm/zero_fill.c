@@ -30,7 +30,7 @@ int
 shm_zero_fill(struct shm_partition *view, const struct zero_fill_range *range, int64_t deadline_ns)
 {
     struct shm_tail tail;
-    enum shm_lock_status lock = shm_lock(&view->control->append_lock, deadline_ns);
+    enum shm_lock_status lock = shm_lock_append(view->control, deadline_ns);
     if (lock == SHM_LOCK_TIMED_OUT || lock == SHM_LOCK_NESTED)
         return ZERO_FILL_SKIPPED;
     int rc = shm_partition_tail(view, &tail);

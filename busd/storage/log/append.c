@@ -17,12 +17,29 @@ enum { PREALLOC_ATTEMPTS_MAX = 3 }; /* per append */
 
 /* ---- stalled lock holders -------------------------------------------------------------------- */
 
+/*
+ * Returns the thread that holds the append lock, or 0. Ends a bias, for the writers that cannot:
+ * those with an older libbus, or without membarrier().
+ */
+static uint32_t
+append_lock_owner(struct shm_control *control)
+{
+    if (!shm_is_biased(control))
+        return shm_lock_owner(&control->append_lock);
+    enum shm_lock_status lock = shm_lock_append(control, 0);
+    if (lock == SHM_LOCK_TAKEN || lock == SHM_LOCK_OWNER_DIED) {
+        shm_unlock(&control->append_lock);
+        return 0;
+    }
+    uint32_t holder = shm_lock_owner(&control->bias_holder);
+    return holder != 0 ? holder : shm_lock_owner(&control->append_lock);
+}
+
 /* Samples the append lock. Here, LOG_STALL_EVICTED means that the holder is due for eviction. */
 static enum log_stall_status
 sample_append_lock(struct log *log)
 {
-    const struct shm_control *control = log->generation->view.control;
-    uint32_t owner = shm_lock_owner(&control->append_lock);
+    uint32_t owner = append_lock_owner(log->generation->view.control);
     int64_t now_ns = clock_mono_ns();
     int64_t seq = segments_active(log)->seq;
     uint64_t published = SHM_PUBLISHED((uint64_t)log->end_position,

@@ -8,6 +8,7 @@
 #include "base/file.h"
 #include "base/hex.h"
 #include "base/trace.h"
+#include "process/bias.h"
 #include "storage/cleaner/job.h"
 #include "storage/log/log_internal.h"
 
@@ -187,6 +188,7 @@ open_data_dir(struct log_manager *manager)
         finish_deletions(manager);
     if (rc == 0)
         rc = shm_boot_id(manager->boot_id);
+    manager->has_barrier = bias_is_supported();
     return rc;
 }
 

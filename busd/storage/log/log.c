@@ -87,7 +87,7 @@ change_epoch(struct log *log, int32_t leader_epoch)
     struct shm_control *control = log->generation->view.control;
     struct shm_tail tail;
     int64_t deadline_ns = clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * NS_PER_MS;
-    enum shm_lock_status lock = shm_lock(&control->append_lock, deadline_ns);
+    enum shm_lock_status lock = shm_lock_append(control, deadline_ns);
     /* Release: gives the same ordering as the append lock, which may not be held. */
     atomic_store_explicit(&control->leader_epoch, leader_epoch, memory_order_release);
     if (log_tail(log, &tail) == 0)

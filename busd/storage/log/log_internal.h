@@ -39,6 +39,7 @@ struct log_manager {
     struct shm_dir shm;       /* holds the shared-memory objects and the memory topics */
     uint8_t instance[STORAGE_ID_BYTES];
     uint8_t boot_id[STORAGE_ID_BYTES];
+    bool has_barrier;                 /* see bias_is_supported() */
     pthread_mutex_t checkpoint_lock;  /* guards log->checkpoint and orders the saves */
     pthread_mutex_t mutex;            /* guards `logs` and log->pin_count */
     pthread_cond_t log_unpinned;      /* signaled when a pin_count drops to 0 */
@@ -520,7 +521,10 @@ log_has_gaps(const struct log *log)
 static inline uint32_t
 log_flags(const struct log *log)
 {
-    return log->options.flags | (log_has_gaps(log) ? SHM_FLAG_OFFSET_GAPS : 0);
+    /* With replication, busd would need a barrier each time that it waits for the next batch. */
+    bool allows_bias = log->manager->has_barrier && !(log->options.flags & SHM_FLAG_REPLICATED);
+    return log->options.flags | (log_has_gaps(log) ? SHM_FLAG_OFFSET_GAPS : 0) |
+           (allows_bias ? SHM_FLAG_BIAS : 0);
 }
 
 /** Deletes all spare files except log->spare and activated spares. Returns 0 or an error. */

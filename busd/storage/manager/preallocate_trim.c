@@ -37,8 +37,8 @@ lower_limits(struct log *log, struct excess_range excess[2])
     struct shm_tail tail;
     if (log_tail(log, &tail) < 0)
         return;
-    _Atomic uint32_t *lock = &log->generation->view.control->append_lock;
-    enum shm_lock_status taken = shm_lock_try(lock);
+    struct shm_control *control = log->generation->view.control;
+    enum shm_lock_status taken = shm_lock_append(control, 0);
     /* A writer is appending, so the log is not idle. */
     if (taken != SHM_LOCK_TAKEN && taken != SHM_LOCK_OWNER_DIED)
         return;
@@ -49,7 +49,7 @@ lower_limits(struct log *log, struct excess_range excess[2])
         if (log->zero_fill.until > active->allocated)
             log->zero_fill.until = active->allocated;
     }
-    shm_unlock(lock);
+    shm_unlock(&control->append_lock);
 }
 
 /* Requires log->maintenance_lock. */
@@ -81,8 +81,8 @@ release_unwritten(struct log *log)
     int rc = log_writers_alive(log, &alive);
     if (rc < 0 || alive)
         return rc;
-    _Atomic uint32_t *lock = &log->generation->view.control->append_lock;
-    enum shm_lock_status taken = shm_lock_try(lock);
+    struct shm_control *control = log->generation->view.control;
+    enum shm_lock_status taken = shm_lock_append(control, 0);
     if (taken != SHM_LOCK_TAKEN && taken != SHM_LOCK_OWNER_DIED)
         return 0;
     struct excess_range excess = {0};
@@ -90,7 +90,7 @@ release_unwritten(struct log *log)
         excess = lower_limit(log, segments_active(log), 0);
         log->has_writer = false;
     }
-    shm_unlock(lock);
+    shm_unlock(&control->append_lock);
     return excess.to > 0 ? segment_punch_hole(log, excess.segment, 0, excess.to) : 0;
 }
 

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "process/bias.h"
 #include "shm/append.h"
 #include "shm/flush.h"
 #include "storage/recovery/recovery.h"
@@ -385,6 +386,7 @@ end_lost_generation(struct log *log, uint32_t number)
         close(fd);
     /* Seq_cst: pairs with has_ended() in shm/append.c, and orders the write before the scan. */
     atomic_thread_fence(memory_order_seq_cst);
+    (void)bias_barrier(); /* an exclusive producer has no fence of its own */
     return rc;
 }
 

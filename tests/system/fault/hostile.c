@@ -381,6 +381,23 @@ attack_offline(struct attached_partition *a)
         atomic_store_explicit(&control->state, SHM_STATE_OFFLINE, memory_order_release);
 }
 
+/* Forges a bias of the append lock, its holder and its owner. */
+static void
+attack_bias(struct attached_partition *a)
+{
+    struct shm_control *control = (void *)a->maps[FD_CONTROL];
+    const uint32_t ids[] = {0, 1, (uint32_t)getpid(), 0x3ffffff0, UINT32_MAX, 0x40000000};
+    size_t count = sizeof ids / sizeof ids[0];
+    if (!control)
+        return;
+    /* Relaxed: ordering is irrelevant to the attack. */
+    uint32_t bias = 0x2b000000 | atomic_load_explicit(&control->bias_count, memory_order_relaxed);
+    atomic_store_explicit(&control->bias_owner, ids[random_below(count)], memory_order_relaxed);
+    atomic_store_explicit(&control->bias_holder, ids[random_below(count)], memory_order_relaxed);
+    atomic_store_explicit(&control->append_lock,
+        (bias + (uint32_t)random_below(2)) | (uint32_t)random_below(4) << 30, memory_order_relaxed);
+}
+
 /* Sets both locks to a bogus owner, another process or this process, and never releases them. */
 static void
 attack_locks(struct attached_partition *a)
@@ -651,6 +668,7 @@ static const struct {
     void (*run)(void);
 } modes[] = {
     {"bell", attack_doorbell, NULL},
+    {"bias", attack_bias, NULL},
     {"control", attack_control, NULL},
     {"data", attack_data, NULL},
     {"everything", attack_everything, NULL},

@@ -57,7 +57,10 @@ class Fixture:
         self.victim_writer = bus.worker(
             "produce", "victim", 2, 0, "worker.pause_us=3000", "acks=1", size
         )
-        for worker in (self.writer, self.victim_writer):
+        self.exclusive_writer = bus.worker(
+            "produce", "victim", 5, 0, "worker.pause_us=3000", "acks=1", "exclusive=true"
+        )
+        for worker in (self.writer, self.victim_writer, self.exclusive_writer):
             worker.wait_for_lines("ack", 50)
         for worker in (self.reader, self.victim_reader):
             worker.wait_for_lines("read", 50)
@@ -83,6 +86,7 @@ class Fixture:
             self.reader,
             self.victim_reader,
             self.victim_writer,
+            self.exclusive_writer,
         ):
             assert (
                 process.alive()
@@ -113,6 +117,7 @@ class Fixture:
         late = self.bus.worker("consume", "victim", 0, 30, f"worker.from={first}", *ON_VICTIM)
         assert late.wait() == 0, late.tail()
         self.victim_writer.wait_for_lines("ack", 30)
+        self.exclusive_writer.wait_for_lines("ack", 1)
         return producer
 
     def expect_no_leak(self):
@@ -127,7 +132,8 @@ class Fixture:
             assert now <= self.rss + RSS_MARGIN_KIB, (self.rss, now)
 
     def end(self):
-        for worker in (self.writer, self.reader, self.victim_reader, self.victim_writer):
+        victims = (self.victim_reader, self.victim_writer, self.exclusive_writer)
+        for worker in (self.writer, self.reader, *victims):
             status = worker.stop()
             assert status == 0, f"{worker.name} exited with {status}\n{worker.tail()}"
         history.expect_valid([self.writer], self.bus.read_all("other"), readers=[self.reader])
@@ -167,7 +173,7 @@ def marked_offline():
         assert "victim-0: the partition is offline" in strict.out(), strict.tail()
         bus.busd.wait_for_line("victim-0: partition is offline.*until busd restarts")
         fixture.expect_alive()
-        producers = [strict, fixture.victim_writer, fixture.expect_repair()]
+        producers = [strict, fixture.victim_writer, fixture.exclusive_writer, fixture.expect_repair()]
         strict.wait_for_lines("ack", 20)
         for producer in producers:
             assert producer.stop() == 0, producer.tail()
@@ -275,6 +281,7 @@ def main():
         ("everything", 40, True),
         ("sizes", 40, True),
         ("locks", 15, False),
+        ("bias", 30, False),
         ("kick", 15, False),
         ("silent", 300, False),
         ("frames", 600, False),

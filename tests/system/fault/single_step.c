@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Faults F3 and F4: a producer is killed, or stopped and evicted, at every instruction of an
- * append, a roll, a loan with its commit, and a flush.
+ * append, a short append with and without the bias, a roll, a loan with its commit, and a flush.
  *
  * The processor's trap flag sends the victim a signal after each instruction. For n = 0, 1, 2, …,
  * the victim stops itself n instructions into the operation. Once it reaches the end of the
@@ -14,6 +14,9 @@
  * Eviction: the shm generation is fenced, then the victim runs to the end. The published position
  * must not change, and the victim must see success if and only if its batch is in the log.
  *
+ * Revocation: this process appends while the victim is stopped, if it gets the lock, and then the
+ * victim runs to the end. Neither batch may be lost or torn.
+ *
  * Concurrent append: the victim reads the tail while the log and its preallocated space grow. It
  * must see a consistent tail.
  *
@@ -24,11 +27,13 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "lib/shm_fixture.h"
+#include "process/bias.h"
 #include "record/builder.h"
 #include "shm/append.h"
 #include "shm/cursor.h"
 #include "shm/flush.h"
 #include "shm/pin.h"
+#include "shm/window.h"
 
 #include <signal.h>
 #include <stdio.h>
@@ -50,6 +55,7 @@ enum {
 
 static struct shm_fixture fixture;
 static struct shm_partition view;
+static struct shm_window window; /* the victim's */
 static struct cursor cursor;
 static struct batch_builder builder;
 static int64_t own_batches,
@@ -58,8 +64,9 @@ static int64_t survived; /* victims' batches, summed over all fixtures */
 
 /* Shared with the victim. */
 static struct {
-    int result;    /* the operation's return value */
-    bool finished; /* the victim completed the operation */
+    int result;                        /* the operation's return value */
+    bool finished;                     /* the victim completed the operation */
+    int short_appends, biased_appends; /* begun by all victims */
 } * victim_state;
 
 _Noreturn static void
@@ -130,6 +137,45 @@ victim_loan(const struct append_batch *batch)
     victim_state->result = shm_loan_commit(&view, &loan, 1);
 }
 
+/* Appends through the window, or like a producer through the general path if that is closed. */
+static void
+victim_short(const struct append_batch *batch)
+{
+    struct window_append append;
+    uint32_t bytes = (uint32_t)batch->size_bytes;
+    if (!window.control || !shm_window_enter(&view, &window, &append) ||
+        !shm_window_begin(&window, bytes, &append)) {
+        victim_append(batch);
+        return;
+    }
+    victim_state->short_appends++;
+    victim_state->biased_appends += append.entered != NULL;
+    memcpy(append.bytes, batch->bytes, bytes);
+    batch_patch(append.bytes, shm_window_offset(&window, &append), 0);
+    victim_state->result = shm_window_commit(&view, &window, bytes, &append);
+}
+
+/* Takes the bias over from the last victim, which is dead, and appends. */
+static void
+victim_exclusive(const struct append_batch *batch)
+{
+    if (shm_partition_bias(&view) != 0)
+        abort();
+    victim_short(batch);
+}
+
+/* Does what a producer has done before its first short append. */
+static void
+prepare_window(void)
+{
+    _Atomic uint32_t word = 0;
+    bias_register();
+    shm_lock(&word, 0); /* initializes the thread */
+    shm_unlock(&word);
+    if (!shm_window_open(&view, &window))
+        window.control = NULL;
+}
+
 static void
 victim_flush(const struct append_batch *batch)
 {
@@ -191,6 +237,7 @@ start_victim(void (*operation)(const struct append_batch *), int64_t steps)
     victim_state->finished = false;
     pid_t victim = fork();
     if (victim == 0) {
+        prepare_window();
         steps_left = steps;
         begin_steps();
         operation(&batch);
@@ -367,6 +414,55 @@ evict_at_every_instruction(const char *name, void (*operation)(const struct appe
         steps < STEPS_MAX && both ? "ok" : "not ok", name, (long long)steps);
 }
 
+/* Returns 1 if this process could append during the stop, 0 if not, and -1 after the last step. */
+static int
+revoke_at(int64_t at)
+{
+    struct append_result result;
+    set_up();
+    append_and_check(at);
+    pid_t victim = start_victim(victim_exclusive, at);
+    struct append_batch batch = build_batch('r');
+    int rc = shm_append(&view, &batch, 0, &result);
+    bool is_inside = view.control->bias_holder == (uint32_t)victim;
+    if (rc != (is_inside ? APPEND_BUSY : APPEND_DONE))
+        fail("the lock must be available exactly while the victim is outside it", at);
+    bool finished = victim_state->finished;
+    finish_victim(victim, at);
+    append_and_check(at);
+    if (victim_state->result != APPEND_DONE || victim_batches != 1 + !is_inside)
+        fail("a batch is missing", at);
+    tear_down();
+    return finished ? -1 : !is_inside;
+}
+
+static void
+revoke_at_every_instruction(void)
+{
+    int64_t steps = 0, revoked = 0;
+    for (int rc; (rc = revoke_at(steps)) >= 0 && steps < STEPS_MAX; steps++)
+        revoked += rc;
+    printf("%s - exclusive append: another producer came at each of %lld instructions\n",
+        revoked > 0 && revoked < steps && steps < STEPS_MAX ? "ok" : "not ok", (long long)steps);
+}
+
+/* Covers the short path, and checks that the victims did not fall back to the general one. */
+static void
+step_through_short_appends(void)
+{
+    kill_at_every_instruction("short append", victim_short);
+    evict_at_every_instruction("short append", victim_short);
+    if (victim_state->short_appends == 0)
+        fail("no victim took the short path", 0);
+    if (!bias_is_supported())
+        return;
+    kill_at_every_instruction("exclusive append", victim_exclusive);
+    evict_at_every_instruction("exclusive append", victim_exclusive);
+    revoke_at_every_instruction();
+    if (victim_state->biased_appends == 0)
+        fail("no victim had the bias", 0);
+}
+
 static void
 append_at_every_instruction(void)
 {
@@ -475,6 +571,7 @@ main(void)
     evict_at_every_instruction("append by pwrite", victim_write);
     evict_at_every_instruction("roll", victim_roll);
     evict_at_every_instruction("loan and commit", victim_loan);
+    step_through_short_appends();
     return 0;
 }
 

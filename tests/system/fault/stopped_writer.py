@@ -5,6 +5,7 @@ evicted it. Other clients continue in the meantime, and never see its late write
 import random
 import re
 import signal
+import struct
 import subprocess
 
 import harness
@@ -19,6 +20,8 @@ EVICTIONS = 2  # the number of stops that must occur while the lock is held
 
 DIRECT = ("acks=1", "worker.pause_us=2000")
 VIA_BROKER = ("acks=1", "direct=never", "worker.pause_us=2000")
+EXCLUSIVE = "exclusive=true"
+BIAS_TAG = 0x2B
 EVICTION_MESSAGE = "evicted thread .*; started shm generation"
 
 
@@ -173,12 +176,73 @@ def killed_with_a_loan(bus):
     finish(bus, producers, reader)
 
 
+def lock_words(bus):
+    """Returns the append lock and the bias holder of the only partition."""
+    (page,) = (path for path in bus.objects() if path.suffix == ".ctl")
+    return struct.unpack_from("=II", page.read_bytes(), 128)
+
+
+def stop_in_short_append(bus, number, *settings):
+    """Returns a producer that is stopped while it encodes a record in the log."""
+    victim = bus.worker("produce", "t", number, 0, *DIRECT, "worker.stop_in=3", *settings)
+    victim.wait_stopped()
+    assert lock_words(bus)[EXCLUSIVE in settings] == victim.pid, lock_words(bus)
+    return victim
+
+
+def stopped_in_a_short_append(bus):
+    """The evicted producer sends its record again, and the log has it once."""
+    start(bus, 500)
+    producers, reader = [], bus.worker("consume", "t", 0, 0)
+    for round_number, settings in enumerate(((), (EXCLUSIVE,))):
+        victim = stop_in_short_append(bus, 10 + round_number, *settings)
+        other = bus.worker("produce", "t", 1 + round_number, 0, *VIA_BROKER)
+        expect_progress([other], reader)
+        bus.busd.wait_for_line(f"evicted thread {victim.pid},")
+        victim.signal(signal.SIGCONT)
+        expect_progress([victim, other], reader)
+        assert victim.stop() == 0 and other.stop() == 0, victim.tail() + other.tail()
+        assert victim.count("fail") == 0, victim.tail()
+        producers += [victim, other]
+    finish(bus, producers, reader)
+
+
+def exclusive_is_not_evicted(bus):
+    """Nothing waits for an exclusive producer that is killed, or stopped between two appends. Its
+    successor gets the bias, and keeps appending next to other producers."""
+    start(bus, 60000)
+    killed = stop_in_short_append(bus, 10, EXCLUSIVE)
+    before = bus.generations()
+    killed.kill()
+    idle = stop_in_short_append(bus, 11, EXCLUSIVE, "worker.pause_us=200000")
+    idle.signal(signal.SIGCONT)
+    while True:
+        idle.wait_for_lines("ack", 1)
+        idle.signal(signal.SIGSTOP)
+        idle.wait_stopped()
+        lock, holder = lock_words(bus)
+        if lock >> 24 == BIAS_TAG and holder == 0:
+            break
+        idle.signal(signal.SIGCONT)
+    producers, reader = start_clients(bus, direct=1)
+    idle.kill()
+    successor = bus.worker("produce", "t", 12, 0, "acks=1", EXCLUSIVE, "worker.pause_us=100")
+    expect_progress(producers + [successor], reader)
+    assert bus.generations() == before and evictions(bus) == 0, bus.busd.tail()
+    for producer in producers + [successor]:
+        assert producer.stop() == 0, producer.tail()
+    violations = history.check(producers + [killed, idle, successor], bus.read_all("t"))
+    assert not violations, violations[:20]
+
+
 for name, function in (
     ("a writer stopped while it holds the lock", stopped_with_a_loan),
     ("a briefly stopped writer keeps its loan", stopped_briefly),
     ("a writer stopped at random times", stopped_at_random),
     ("a writer stopped in a recycled file", stopped_in_a_recycled_file),
     ("a writer killed while it holds the lock", killed_with_a_loan),
+    ("a writer stopped in a short append", stopped_in_a_short_append),
+    ("an idle or dead exclusive producer holds up no other", exclusive_is_not_evicted),
 ):
     with harness.Bus() as one_bus:
         tap.run(name, function, one_bus)

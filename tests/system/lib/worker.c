@@ -21,6 +21,7 @@
  *   worker.partition=N     the partition; -1 produces by key, or consumes all partitions
  *   worker.size=BYTES      the maximum value size
  *   worker.pause_us=US     produce: the pause between records, which keeps the history short
+ *   worker.stop_in=SEQ     produce: stop (SIGSTOP) while libbus copies the value of this record
  *   worker.from=OFFSET     consume: the start offset
  *   worker.give_up_ms=MS   consume: exit after this long without a record
  *   worker.commit_ms=MS    group: commit after a record this often; prints
@@ -47,6 +48,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -73,12 +75,14 @@ static struct {
     long commit_ms;
     long on_corruption;
     long loan_spare;
+    long stop_in;
     struct bus_config *config;
 } options = {.partition = -1,
     .size = 200,
     .from = BUS_OFFSET_BEGINNING,
     .idle_timeout_ms = -1,
-    .loan_spare = -1};
+    .loan_spare = -1,
+    .stop_in = -1};
 
 static void
 on_term(int number)
@@ -104,7 +108,7 @@ set_worker_option(const char *text)
         {"worker.from=", &options.from}, {"worker.give_up_ms=", &options.idle_timeout_ms},
         {"worker.commit_ms=", &options.commit_ms}, {"worker.pause_us=", &options.pause_us},
         {"worker.on_corruption=", &options.on_corruption},
-        {"worker.loan_spare=", &options.loan_spare}};
+        {"worker.loan_spare=", &options.loan_spare}, {"worker.stop_in=", &options.stop_in}};
     for (size_t i = 0; i < sizeof own / sizeof own[0]; i++) {
         size_t length = strlen(own[i].name);
         if (strncmp(text, own[i].name, length) == 0) {
@@ -204,6 +208,29 @@ should_send(long seq)
     return !stopping && (options.count == 0 || seq < options.count);
 }
 
+static void *trapped; /* VALUE_BYTES_MAX bytes */
+
+static void
+on_trap(int number)
+{
+    (void)number;
+    signal(SIGSEGV, SIG_DFL);
+    raise(SIGSTOP);
+    mprotect(trapped, VALUE_BYTES_MAX, PROT_READ);
+}
+
+/* Moves the value to memory whose first access stops the process. */
+static void
+trap_value(struct bus_message *message)
+{
+    trapped = mmap(NULL, VALUE_BYTES_MAX, PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    if (trapped == MAP_FAILED)
+        die("map memory");
+    message->value = memcpy(trapped, message->value, message->value_size);
+    sigaction(SIGSEGV, &(struct sigaction){.sa_handler = on_trap}, NULL);
+    mprotect(trapped, VALUE_BYTES_MAX, PROT_NONE);
+}
+
 static void
 produce(struct bus *bus)
 {
@@ -213,6 +240,8 @@ produce(struct bus *bus)
     for (long seq = 0; should_send(seq); seq++) {
         struct bus_delivery delivery;
         struct bus_message message = next_message(seq);
+        if (seq == options.stop_in)
+            trap_value(&message);
         int rc = bus_send(topic, &message, &delivery);
         if (rc < 0)
             printf("fail %d %ld %s %s\n", options.id, seq, bus_err_name(rc), bus_error());

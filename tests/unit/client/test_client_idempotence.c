@@ -259,9 +259,9 @@ test_not_sent(void)
     set_up(FAULT_NONE);
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
     struct partition_writer *writer = writer_get(topic, 0);
-    pthread_mutex_lock(&writer->lock);
+    writer_lock(writer);
     writer->max_request = 65536;
-    pthread_mutex_unlock(&writer->lock);
+    writer_unlock(writer);
     message.value = large;
     message.value_size = sizeof large;
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), -BUS_ERR_MESSAGE_TOO_LARGE);
@@ -281,10 +281,10 @@ test_epochs_exhausted(void)
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
     int64_t first_id = producer_id;
     struct partition_writer *writer = writer_get(topic, 0);
-    pthread_mutex_lock(&writer->lock);
+    writer_lock(writer);
     writer->epoch = INT16_MAX;
     writer->sequence = 0;
-    pthread_mutex_unlock(&writer->lock);
+    writer_unlock(writer);
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
     CU_ASSERT_EQUAL(last_epoch, INT16_MAX);
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), -BUS_ERR_MESSAGE_TOO_LARGE);

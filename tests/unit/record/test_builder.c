@@ -417,6 +417,50 @@ test_single(void)
     CU_ASSERT(builds_in_place(-1, 1 << 27, 5, true));
 }
 
+/* Checks a batch with these sizes, where -1 is null, against the builder's. */
+static void
+expect_plain(struct batch_builder *b, int32_t key_bytes, int32_t value_bytes)
+{
+    static uint8_t data[10000], written[2 * sizeof data];
+    for (size_t i = 0; i < 300; i++)
+        data[i] = (uint8_t)(i * 7 + 1);
+    bool has_id = value_bytes % 2;
+    struct batch_template header;
+    int64_t id = has_id ? INT64_C(0x1112131415161718) : -1;
+    batch_template_init(&header, INT64_C(0x0102030405060708), id, 0x2122);
+    struct batch_plain one = batch_plain_measure(key_bytes < 0 ? NULL : data + 1,
+        key_bytes < 0 ? 0 : (uint32_t)key_bytes, value_bytes < 0 ? NULL : data,
+        value_bytes < 0 ? 0 : (uint32_t)value_bytes);
+    const void *expected;
+    size_t bytes;
+    builder_reset(b, &BUILDER_OPTIONS_PLAIN);
+    if (has_id)
+        builder_set_producer(b, id, 0x2122, 0x31323334);
+    CU_ASSERT_FATAL(builder_append(b, &(struct builder_record){.ts = header.ts,
+                                          .key = one.key,
+                                          .key_bytes = key_bytes,
+                                          .value = one.value,
+                                          .value_bytes = value_bytes}) == BUILDER_OK);
+    CU_ASSERT_EQUAL_FATAL(builder_finish(b, &expected, &bytes), 0);
+    CU_ASSERT_EQUAL_FATAL(one.size, bytes);
+    memset(written, 0xee, bytes + 1);
+    batch_plain_write(written, &header, 0x31323334, &one);
+    batch_patch(written, 0, -1);
+    CU_ASSERT(memcmp(written, expected, bytes) == 0 && written[bytes] == 0xee);
+}
+
+static void
+test_plain(void)
+{
+    static const int32_t keys[] = {-1, 0, 1, 23, 63, 64, 257, 8191, 8192};
+    struct batch_builder b;
+    CU_ASSERT_EQUAL_FATAL(builder_init(&b, CAPACITY, LIMIT_BYTES), 0);
+    for (size_t k = 0; k < sizeof keys / sizeof keys[0] && batch_plain_is_supported(); k++)
+        for (int32_t value = -1; value < 8200; value = value == 300 ? 8170 : value + 1)
+            expect_plain(&b, keys[k], value);
+    builder_fini(&b);
+}
+
 static const struct unit_case cases[] = {
     {"the builder reproduces the hand-encoded batch", test_golden},
     {"sizes out of range are rejected", test_init_limits},
@@ -430,6 +474,7 @@ static const struct unit_case cases[] = {
     {"a batch may be finished again", test_finish},
     {"compression is used where it helps", test_compression},
     {"a value built in place is aligned, and may shrink", test_single},
+    {"a batch written in one pass equals the builder's", test_plain},
     {NULL, NULL},
 };
 

@@ -3,6 +3,7 @@
  */
 #include "base/clock.h"
 #include "base/err.h"
+#include "process/bias.h"
 #include "record/batch.h"
 #include "record/builder.h"
 #include "shm/lock.h"
@@ -540,6 +541,29 @@ hold_lock(void *context)
     return NULL;
 }
 
+/* A writer with an older libbus takes the bias for a holder, and reports a stall. */
+static void
+test_stall_ends_a_bias(void)
+{
+    struct storage_fixture fixture;
+    struct shm_partition view;
+    fixture_init(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    storage_client_open(&fixture, &view, NULL);
+    uint32_t generation = fixture_bounds(&fixture).generation;
+    CU_ASSERT_EQUAL(!!(view.control->flags & SHM_FLAG_BIAS), bias_is_supported());
+    if (bias_register()) {
+        CU_ASSERT_EQUAL(shm_partition_bias(&view), 0);
+        CU_ASSERT_EQUAL(shm_lock(&view.control->append_lock, 0), SHM_LOCK_TIMED_OUT);
+        CU_ASSERT_EQUAL(log_check_stall(fixture.log, generation), LOG_STALL_CLEARED);
+        CU_ASSERT_EQUAL(view.control->append_lock, 0);
+        CU_ASSERT_PTR_NULL(shm_bias_enter(view.control, view.bias));
+        CU_ASSERT_EQUAL(fixture_bounds(&fixture).generation, generation);
+    }
+    shm_partition_fini(&view);
+    fixture_fini(&fixture);
+}
+
 static void
 test_evicts_a_stuck_writer(void)
 {
@@ -852,6 +876,7 @@ static const struct unit_case cases[] = {
     {"a direct writer appends and rolls", test_direct_writer},
     {"segments are opened by offset and by sequence number", test_segment_by_offset_and_number},
     {"a stalled writer is evicted and its late write is never visible", test_evicts_a_stuck_writer},
+    {"a report of a stall ends an idle bias without an eviction", test_stall_ends_a_bias},
     {"an append via the broker evicts a stalled writer", test_broker_append_evicts},
     {"a flush never waits for a client's flush lock", test_flush_never_waits_for_a_client},
     {"clients see that a partition was deleted", test_delete},

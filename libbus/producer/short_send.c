@@ -1,0 +1,232 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * bus_send(), bus_send_async(), and their short path, which encodes a record that forms a batch of
+ * its own directly into the log.
+ *
+ * Whatever can change only under the writer lock, or may be noticed a few milliseconds late, is
+ * checked by open_window(). Its result holds until the coarse clock ticks or writer_lock() is
+ * called, so a send needs one comparison for all of it.
+ */
+#include "base/clock.h"
+#include "process/fork.h"
+#include "producer/producer.h"
+#include "producer/send.h"
+#include "record/single.h"
+
+#include <stdlib.h>
+
+#define UNLIKELY(condition) __builtin_expect(!!(condition), 0)
+
+/* Status: nothing was sent, and the caller must take the general path. */
+enum { NOT_SHORT = WRITER_QUEUED + 1 };
+
+/* Biases both locks to this thread. Without that, an exclusive producer is only slower. */
+static void
+request_bias(struct partition_writer *writer)
+{
+    struct shm_partition *view = &writer->attachment.view;
+    biased_mutex_favor(&writer->lock);
+    if (!(writer->window.flags & SHM_FLAG_BIAS)) {
+        shm_partition_unbias(view);
+        return;
+    }
+    uint32_t other = shm_partition_bias(view);
+    if (other != 0 && !writer->logged_other_exclusive)
+        client_log(writer->topic->producer->bus, BUS_LOG_WARNING,
+            "%s-%d: process %u has an exclusive producer for this partition, so this producer "
+            "takes "
+            "the append lock until that one is closed",
+            writer->topic->name, writer->partition, other);
+    writer->logged_other_exclusive |= other != 0;
+}
+
+/* Returns true if the writer can use the short path during the clock tick `now`. */
+static __attribute__((noinline)) bool
+open_window(struct partition_writer *writer, const struct timespec *now)
+{
+    writer->tick.tv_nsec = WINDOW_CLOSED;
+    if (writer->mode != WRITE_DIRECT || writer->queue || builder_count(&writer->builder) > 0 ||
+        writer->log_full_since_ns || writer->route.failing_since_ns ||
+        attachment_is_stale(&writer->attachment) || writer_must_flush(writer) ||
+        writer_must_commit(writer))
+        return false;
+    writer_look_ahead(writer, producer_coarse_ns());
+    if (!shm_window_open(&writer->attachment.view, &writer->window))
+        return false;
+    if (writer->topic->producer->settings.exclusive)
+        request_bias(writer);
+    writer->tick = *now;
+    writer->tick_ms = (int64_t)now->tv_sec * 1000 + now->tv_nsec / NS_PER_MS;
+    batch_template_init(&writer->header, writer->tick_ms, writer->producer_id, writer->epoch);
+    return true;
+}
+
+static inline struct batch_plain
+measure(const struct bus_message *message)
+{
+    return batch_plain_measure(
+        message->key, (uint32_t)message->key_size, message->value, (uint32_t)message->value_size);
+}
+
+/* Hands a batch that may be in the log to the sender. Returns WRITER_QUEUED or an error. */
+static __attribute__((noinline, cold)) int
+queue_indeterminate(
+    struct partition_writer *writer, const struct bus_message *message, struct send_waiter *waiter)
+{
+    struct batch_plain plain = measure(message);
+    int32_t sequence = writer->sequence;
+    writer->tick.tv_nsec = WINDOW_CLOSED;
+    idempotence_advance(writer, 1); /* even on failure: log recovery may find the batch */
+    int rc = sender_start(writer->topic->producer);
+    if (rc < 0)
+        return rc;
+    uint8_t *bytes = malloc(plain.size);
+    struct producer_batch *batch = bytes ? producer_batch_new(writer, BATCH_WAITING) : NULL;
+    if (!batch) {
+        free(bytes);
+        return err_no_memory();
+    }
+    batch_plain_write(bytes, &writer->header, sequence, &plain);
+    batch_patch(bytes, 0, -1);
+    producer_batch_set_bytes(batch, bytes, plain.size);
+    batch->records = 1;
+    batch->has_null_key = !message->key;
+    batch->timestamp_ms = writer->header.ts;
+    batch->waiter = waiter;
+    idempotence_mark_indeterminate(batch);
+    sender_wake(writer, 0);
+    return WRITER_QUEUED;
+}
+
+/* Returns true if the kind of topic allows the record. The general path explains why not. */
+static __attribute__((noinline)) bool
+topic_accepts(struct partition_writer *writer, const struct bus_message *message)
+{
+    if (!message->key && (writer->window.flags & SHM_FLAG_COMPACTED))
+        return false;
+    return !writer->is_replicated || commit_check_append(writer, producer_coarse_ns()) == 0;
+}
+
+/* Works like send_short(), with the writer lock held or entered. */
+static inline __attribute__((always_inline)) int
+append_record(struct partition_writer *writer, const struct bus_message *message,
+    const struct timespec *now, struct send_waiter *waiter)
+{
+    struct shm_partition *view = &writer->attachment.view;
+    const struct shm_window *window = &writer->window;
+    if (UNLIKELY(now->tv_nsec != writer->tick.tv_nsec || now->tv_sec != writer->tick.tv_sec) &&
+        !open_window(writer, now))
+        return NOT_SHORT;
+    if (UNLIKELY(window->flags & (SHM_FLAG_COMPACTED | SHM_FLAG_REPLICATED)) &&
+        !topic_accepts(writer, message))
+        return NOT_SHORT;
+    int64_t timestamp_ms = send_has_timestamp(message) ? message->timestamp_ms : writer->tick_ms;
+    if (UNLIKELY(timestamp_ms != writer->header.ts))
+        batch_template_init(&writer->header, timestamp_ms, writer->producer_id, writer->epoch);
+    struct window_append append;
+    if (UNLIKELY(!shm_window_enter(view, window, &append)))
+        return NOT_SHORT;
+    struct batch_plain plain = measure(message);
+    if (UNLIKELY(!shm_window_begin(window, plain.size, &append)))
+        return NOT_SHORT;
+    batch_plain_write(append.bytes, &writer->header, writer->sequence, &plain);
+    if (UNLIKELY(window->flags & SHM_FLAG_LOG_APPEND_TIME)) {
+        timestamp_ms = clock_wall_ms();
+        batch_stamp_log_append(append.bytes, plain.size, timestamp_ms);
+    }
+    enum append_status status = shm_window_commit(view, window, plain.size, &append);
+    if (UNLIKELY(status != APPEND_DONE))
+        return status == APPEND_FENCED ? NOT_SHORT : queue_indeterminate(writer, message, waiter);
+    idempotence_advance(writer, 1);
+    writer_count_batch(writer, true, 1, plain.size);
+    writer_move_sticky(writer);
+    if (waiter)
+        waiter->delivery = (struct bus_delivery){.partition = writer->partition,
+            .offset = shm_window_offset(window, &append),
+            .timestamp_ms = timestamp_ms};
+    return 0;
+}
+
+/*
+ * Appends a record as a batch of its own, if nothing else is due. `waiter` may be NULL. Returns 0
+ * if the record is in the log and needs no flush (waiter->delivery is filled in), NOT_SHORT,
+ * WRITER_QUEUED or a negative error.
+ */
+static inline __attribute__((always_inline)) int
+send_short(struct bus_topic *topic, int32_t partition, const struct bus_message *message,
+    struct send_waiter *waiter)
+{
+    struct partition_writer *writer = topic_writer(topic, partition);
+    if (UNLIKELY(!writer || !topic->producer->has_short_path || message->header_count != 0 ||
+                 message->timestamp_ms < BUS_TIME_NOW ||
+                 (message->key_size | message->value_size) > WINDOW_BATCH_BYTES_MAX ||
+                 (!message->key && message->key_size > 0) ||
+                 (!message->value && message->value_size > 0)))
+        return NOT_SHORT;
+    struct timespec now;
+    clock_gettime(CLOCK_REALTIME_COARSE, &now);
+    struct bias_thread *entered = biased_mutex_enter(&writer->lock);
+    if (UNLIKELY(!entered))
+        biased_mutex_lock(&writer->lock); /* writer_lock() would close the window */
+    int rc = append_record(writer, message, &now, waiter);
+    if (UNLIKELY(!entered))
+        biased_mutex_unlock(&writer->lock);
+    else
+        biased_mutex_leave(entered);
+    return rc;
+}
+
+/* Works like send_choose_partition(), but needs no call for a given or the sticky partition. */
+static inline int
+choose_partition(struct bus_topic *topic, const struct bus_message *message)
+{
+    const struct bus_producer *producer = topic->producer;
+    static_assert(sizeof message->reserved == 2 * sizeof(uint64_t), "all words are checked");
+    if (UNLIKELY(fork_is_inherited(producer->fork_depth) ||
+                 (message->reserved[0] | message->reserved[1]) != 0))
+        return send_choose_partition(topic, message);
+    /* Relaxed, both: they publish no other data. */
+    if (message->has_partition) {
+        if (message->partition >= 0 &&
+            message->partition < atomic_load_explicit(&topic->partitions, memory_order_relaxed))
+            return message->partition;
+    } else if (message->partition == 0 && !message->key && !producer->partitioner) {
+        return atomic_load_explicit(&topic->sticky, memory_order_relaxed);
+    }
+    return send_choose_partition(topic, message);
+}
+
+int
+bus_send_async(struct bus_topic *topic, const struct bus_message *message)
+{
+    int partition = choose_partition(topic, message);
+    if (UNLIKELY(partition < 0))
+        return partition;
+    int rc = send_short(topic, partition, message, NULL);
+    if (UNLIKELY(rc == NOT_SHORT))
+        return send_async_general(topic, partition, message);
+    return UNLIKELY(rc == WRITER_QUEUED) ? 0 : rc;
+}
+
+int
+bus_send(struct bus_topic *topic, const struct bus_message *message, struct bus_delivery *delivery)
+{
+    int partition = choose_partition(topic, message);
+    if (partition < 0)
+        return partition;
+    struct send_waiter waiter;
+    waiter.done = false;
+    int rc = send_short(topic, partition, message, &waiter);
+    if (rc == NOT_SHORT)
+        return send_general(topic, partition, message, delivery);
+    struct bus_delivery result = {.partition = -1, .timestamp_ms = -1};
+    if (rc == WRITER_QUEUED)
+        rc = send_await(topic->producer, &waiter, &result);
+    else if (rc == 0)
+        result = waiter.delivery;
+    if (rc < 0)
+        result.offset = -1;
+    result.error = rc;
+    if (delivery)
+        *delivery = result;
+    return rc;
+}

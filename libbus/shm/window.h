@@ -1,0 +1,178 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The short append path. A window is the part of the active segment in which an append is only a
+ * copy and a publication: no roll, prefault, request for space or pwrite() is due. The writer
+ * encodes its batch there in place. Everything else is left to shm_append().
+ */
+#ifndef SHM_WINDOW_H
+#define SHM_WINDOW_H
+
+#include "base/bytes.h"
+#include "record/batch_header.h"
+#include "shm/append.h"
+#include "shm/lock.h"
+
+/** The largest batch in a window. Its CRC is computed while the append lock is held. */
+enum { WINDOW_BATCH_BYTES_MAX = 1024 * 1024 };
+
+/**
+ * What shm_window_open() has validated or derived. It points into the view, so any other use of
+ * the view closes the window.
+ */
+struct shm_window {
+    struct shm_control *control;
+    struct shm_slot *slot;
+    struct shm_segment *segment;
+    int64_t seq;
+    int64_t base_offset; /* of the segment */
+    uint32_t end;        /* the last position at which a batch may end */
+    uint32_t batch_bytes_max;
+    uint32_t flags; /* of the control page; the window closes when they change */
+    uint32_t generation;
+    const _Atomic uint32_t *ended_generation; /* never NULL */
+};
+
+/** An append between shm_window_enter() and shm_window_commit(). */
+struct window_append {
+    uint8_t *bytes;                   /* where the caller writes the batch */
+    uint64_t published;               /* private */
+    struct robust_list_head *entered; /* private: the result of shm_bias_enter() */
+};
+
+/**
+ * Opens a window at the tail of the log, for batches that need no flush. Returns false if there is
+ * none. Open it again every few milliseconds, since busd's flushes and preallocation move its end.
+ * Thread: the view's user. Blocks: no.
+ */
+bool shm_window_open(struct shm_partition *view, struct shm_window *window);
+
+/** Takes the append lock for shm_window_enter(), if that needs no sleep. Returns true if so. */
+bool shm_window_lock(struct shm_partition *view);
+
+/** Wakes the readers after an append, or kicks busd if it waits to replicate the log. */
+void shm_window_announce(struct shm_partition *view);
+
+/** Returns true if busd has ended the shm generation through writers.lock. */
+static inline bool
+shm_window_has_ended(const struct shm_window *window)
+{
+    /* Seq_cst: as in has_ended() in append.c. With the bias, busd's barrier orders it. */
+    return atomic_load_explicit(window->ended_generation, memory_order_seq_cst) >=
+           window->generation;
+}
+
+/** Returns the offset of the batch that shm_window_begin() has found space for. */
+static inline int64_t
+shm_window_offset(const struct shm_window *window, const struct window_append *append)
+{
+    return window->base_offset + SHM_PUBLISHED_COUNT(append->published);
+}
+
+/** Releases the append lock that shm_window_enter() has taken or entered. */
+static inline void
+shm_window_unlock(const struct shm_window *window, const struct window_append *append)
+{
+    if (append->entered)
+        shm_bias_leave(window->control, append->entered);
+    else
+        shm_unlock(&window->control->append_lock);
+}
+
+/**
+ * Enters the append lock if it is biased to the view, or else takes it. Returns true if the caller
+ * must call shm_window_begin(), and false if it must use shm_append(). Thread: the view's user.
+ * Blocks: for microseconds.
+ */
+static inline bool
+shm_window_enter(
+    struct shm_partition *view, const struct shm_window *window, struct window_append *append)
+{
+    append->entered = view->bias ? shm_bias_enter(window->control, view->bias) : NULL;
+    return __builtin_expect(append->entered != NULL, 1) || shm_window_lock(view);
+}
+
+/**
+ * Finds space for a batch of `bytes`, and sets the fields of batch_patch() there. Returns true if
+ * the caller must write the rest and call shm_window_commit(). Otherwise it has released the lock,
+ * and the caller must use shm_append().
+ */
+static inline __attribute__((always_inline)) bool
+shm_window_begin(const struct shm_window *window, uint32_t bytes, struct window_append *append)
+{
+    const struct shm_control *control = window->control;
+    const struct shm_slot *slot = window->slot;
+    /* Relaxed: acquiring the lock or its bias ordered these loads after the last owner's stores. */
+    uint64_t published = atomic_load_explicit(&slot->published, memory_order_relaxed);
+    uint64_t position = published >> 32; /* SHM_SEALED puts it past the end of every window */
+    uint64_t end = position + bytes;
+    if (__builtin_expect(
+            end > window->end || bytes > window->batch_bytes_max ||
+                (uint32_t)end > atomic_load_explicit(&slot->limit, memory_order_relaxed) ||
+                atomic_load_explicit(&slot->seq, memory_order_relaxed) != window->seq ||
+                atomic_load_explicit(&control->state, memory_order_relaxed) != SHM_STATE_OPEN ||
+                atomic_load_explicit(&control->flags, memory_order_relaxed) != window->flags ||
+                bytes > atomic_load_explicit(&control->max_message_bytes, memory_order_relaxed) ||
+                shm_window_has_ended(window),
+            0)) {
+        shm_window_unlock(window, append);
+        return false;
+    }
+    append->bytes = window->segment->bytes + position;
+    append->published = published;
+    bytes_put_i64(append->bytes + BATCH_AT_BASE_OFFSET, shm_window_offset(window, append));
+    bytes_put_i32(append->bytes + BATCH_AT_LEADER_EPOCH,
+        atomic_load_explicit(&control->leader_epoch, memory_order_relaxed));
+    return true;
+}
+
+/**
+ * Replaces `seen` with `next` in the published end. Returns false if the word has another value.
+ *
+ * With the bias, x86 needs no lock prefix. The instruction is still atomic with respect to a stop,
+ * so an evicted writer that continues cannot publish. It can overwrite a seal that another
+ * processor sets at the same moment, which shm_fence() therefore sets twice.
+ */
+static inline bool
+shm_window_publish(struct shm_slot *slot, uint64_t seen, uint64_t next, bool is_biased)
+{
+#if defined(__x86_64__) && !defined(__SANITIZE_THREAD__)
+    if (is_biased) {
+        bool is_equal;
+        __asm__ volatile("cmpxchgq %3, %1"
+                         : "=@ccz"(is_equal), "+m"(slot->published), "+a"(seen)
+                         : "r"(next)
+                         : "memory");
+        return is_equal;
+    }
+#endif
+    (void)is_biased;
+    /* Seq_cst: as in publish() in append.c. */
+    return atomic_compare_exchange_strong_explicit(
+        &slot->published, &seen, next, memory_order_seq_cst, memory_order_relaxed);
+}
+
+/**
+ * Publishes a batch of `bytes` with one record, releases the lock, and wakes the readers. Returns
+ * APPEND_DONE, APPEND_INDETERMINATE, or APPEND_FENCED if the batch did not reach the file.
+ */
+static inline __attribute__((always_inline)) enum append_status
+shm_window_commit(struct shm_partition *view, const struct shm_window *window, uint32_t bytes,
+    const struct window_append *append)
+{
+    atomic_signal_fence(memory_order_seq_cst); /* the caller's stores may have run the guard */
+    if (__builtin_expect(window->segment->corrupt, 0)) {
+        shm_window_unlock(window, append);
+        return APPEND_FENCED;
+    }
+    bool is_published = shm_window_publish(window->slot, append->published,
+        append->published + SHM_PUBLISHED(bytes, 1), append->entered != NULL);
+    shm_window_unlock(window, append);
+    if (__builtin_expect(!is_published || view->corrupt || shm_window_has_ended(window), 0))
+        return APPEND_INDETERMINATE;
+    /* Seq_cst: as in shm_wake(). With the bias, the barrier in wait_begin() orders it. */
+    if (atomic_load_explicit(&view->doorbell->sleeping, memory_order_seq_cst) != 0 ||
+        shm_partition_doorbell_lost(view) || (window->flags & SHM_FLAG_REPLICATED))
+        shm_window_announce(view);
+    return APPEND_DONE;
+}
+
+#endif

@@ -1,0 +1,286 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the short send path and of the exclusive producer.
+ */
+#include "base/clock.h"
+#include "lib/fake_busd.h"
+#include "producer/producer.h"
+#include "shm/wait.h"
+#include "unit/unit.h"
+
+#include <bus/bus.h>
+
+enum { WARM_UP_MAX = 50, THREADS = BIAS_THREADS_MAX + 2, RECORDS = 4000 };
+
+static struct fake_busd fake;
+static struct bus *bus;
+
+struct client {
+    struct bus_producer *producer;
+    struct bus_topic *topic;
+};
+
+static const struct bus_message small = {.value = "value", .value_size = 5};
+
+static void
+set_up(void)
+{
+    struct shm_fixture_options options = {.flags = SHM_FLAG_MEMORY | SHM_FLAG_BIAS,
+        .segment_bytes = 8 << 20,
+        .max_message_bytes = 4096};
+    struct bus_config *config = bus_config_new();
+    CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &options), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_config_set(config, "socket.path", fake.path), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_open(config, &bus), 0);
+    bus_config_free(&config);
+}
+
+static void
+tear_down(void)
+{
+    bus_close(&bus);
+    fake_busd_fini(&fake);
+}
+
+static struct client
+open_client(bool is_exclusive)
+{
+    struct client client;
+    struct bus_config *config = bus_config_new();
+    CU_ASSERT_EQUAL_FATAL(bus_config_set(config, "exclusive", is_exclusive ? "true" : "false"), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_producer_open(bus, config, &client.producer), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_producer_topic(client.producer, "t", &client.topic), 0);
+    bus_config_free(&config);
+    return client;
+}
+
+static struct shm_tail
+tail(void)
+{
+    struct shm_tail found;
+    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.view, &found), 0);
+    return found;
+}
+
+/* Sends a record. Returns true if that left the window open, as only the short path does. */
+static bool
+sends_short(struct client client, const struct bus_message *message, struct bus_delivery *delivery)
+{
+    struct partition_writer *writer = topic_writer(client.topic, 0);
+    CU_ASSERT_EQUAL_FATAL(bus_send(client.topic, message, delivery), 0);
+    pthread_mutex_lock(&writer->lock.mutex);
+    bool is_open = writer->tick.tv_nsec != WINDOW_CLOSED;
+    pthread_mutex_unlock(&writer->lock.mutex);
+    return is_open;
+}
+
+/* Sends until a record takes the short path. A few do not, because they prefault pages. */
+static struct bus_delivery
+send_until_short(struct client client, const struct bus_message *message)
+{
+    struct bus_delivery delivery;
+    for (int i = 0; !sends_short(client, message, &delivery); i++)
+        CU_ASSERT_FATAL(i < WARM_UP_MAX);
+    return delivery;
+}
+
+/* Sends a record on the short path, and returns its batch. */
+static struct batch_header
+send_and_read(struct client client, const struct bus_message *message, int64_t *timestamp_ms)
+{
+    struct bus_delivery delivery = send_until_short(client, message);
+    struct shm_segment *segment;
+    struct batch_header header;
+    CU_ASSERT_EQUAL_FATAL(shm_partition_segment(&fake.view, 0, &segment), 0);
+    const uint8_t *at = segment->bytes;
+    for (int64_t offset = 0; offset <= delivery.offset; offset++, at += batch_bytes(&header)) {
+        CU_ASSERT_EQUAL_FATAL(batch_header_read(at, 4096, &header), BATCH_OK);
+        CU_ASSERT(header.base_offset == offset && header.count == 1);
+        CU_ASSERT(batch_crc_ok(at, batch_bytes(&header)));
+    }
+    CU_ASSERT_EQUAL(at - segment->bytes, tail().position);
+    *timestamp_ms = delivery.timestamp_ms;
+    return header;
+}
+
+static void
+test_fields(void)
+{
+    struct bus_message dated = small;
+    struct bus_producer_counters counters;
+    int64_t timestamp_ms;
+    set_up();
+    struct client client = open_client(false);
+    fake.view.control->leader_epoch = 7;
+    dated.has_timestamp = true;
+    struct batch_header header = send_and_read(client, &dated, &timestamp_ms);
+    CU_ASSERT(header.max_timestamp == 0 && timestamp_ms == 0 && header.leader_epoch == 7);
+    int64_t before_ms = clock_wall_coarse_ms();
+    header = send_and_read(client, &small, &timestamp_ms);
+    CU_ASSERT(header.max_timestamp == timestamp_ms && timestamp_ms >= before_ms);
+    CU_ASSERT_EQUAL(header.producer_id, topic_writer(client.topic, 0)->producer_id);
+    CU_ASSERT_EQUAL(header.base_sequence, header.producer_id < 0 ? -1 : header.base_offset);
+    fake.view.control->flags |= SHM_FLAG_LOG_APPEND_TIME;
+    header = send_and_read(client, &dated, &timestamp_ms);
+    CU_ASSERT(header.attributes & BATCH_ATTR_LOG_APPEND);
+    CU_ASSERT(header.max_timestamp == timestamp_ms && timestamp_ms >= before_ms);
+    bus_producer_get_counters(client.producer, &counters);
+    CU_ASSERT(counters.records == (uint64_t)tail().end_offset && counters.bytes == tail().position);
+    bus_producer_close(&client.producer, 0);
+    tear_down();
+}
+
+static void
+test_rules(void)
+{
+    static const char large[200];
+    set_up();
+    struct client client = open_client(true);
+    send_until_short(client, &small);
+    CU_ASSERT_EQUAL(bus_send_async(client.topic, &(struct bus_message){.value_size = 1}),
+        -BUS_ERR_INVALID_ARGUMENT);
+    CU_ASSERT_EQUAL(bus_send_async(client.topic, &(struct bus_message){.key_size = 1}),
+        -BUS_ERR_INVALID_ARGUMENT);
+    CU_ASSERT_EQUAL(bus_send_async(client.topic, &(struct bus_message){.timestamp_ms = -2}),
+        -BUS_ERR_INVALID_TIMESTAMP);
+    send_until_short(client, &small);
+    fake.view.control->max_message_bytes = sizeof large;
+    CU_ASSERT_EQUAL(
+        bus_send_async(client.topic, &(struct bus_message){.value = large, .value_size = 200}),
+        -BUS_ERR_MESSAGE_TOO_LARGE);
+    send_until_short(client, &small);
+    fake.view.control->flags |= SHM_FLAG_COMPACTED;
+    CU_ASSERT_EQUAL(bus_send_async(client.topic, &small), -BUS_ERR_INVALID_RECORD);
+    send_until_short(client, &(struct bus_message){.key = "k", .key_size = 1});
+    CU_ASSERT_EQUAL(bus_send_async(client.topic, &small), -BUS_ERR_INVALID_RECORD);
+    bus_producer_close(&client.producer, 0);
+    tear_down();
+}
+
+/* Returns true if the producer gets the bias at its next opportunity. */
+static bool
+gets_bias(struct client client)
+{
+    for (int i = 0; i < 2; i++) { /* a thread's first append takes the lock */
+        CU_ASSERT_EQUAL(bus_topic_path(client.topic, 0, NULL), BUS_PATH_DIRECT); /* closes it */
+        send_until_short(client, &small);
+    }
+    return shm_is_biased(fake.view.control);
+}
+
+static void
+test_hand_over(void)
+{
+    set_up();
+    struct client first = open_client(true), second = open_client(true);
+    struct client shared = open_client(false);
+    CU_ASSERT_FALSE(gets_bias(shared));
+    CU_ASSERT_EQUAL(gets_bias(first), bias_is_supported());
+    CU_ASSERT_FALSE(gets_bias(shared));
+    CU_ASSERT_FALSE(gets_bias(second));
+    CU_ASSERT_EQUAL(gets_bias(first), bias_is_supported());
+    bus_producer_close(&first.producer, 0);
+    CU_ASSERT(fake.view.control->append_lock == 0 && fake.view.control->bias_owner == 0);
+    CU_ASSERT_EQUAL(gets_bias(second), bias_is_supported());
+    fake.view.control->flags &= ~(uint32_t)SHM_FLAG_BIAS; /* as after a downgrade of busd */
+    CU_ASSERT_FALSE(gets_bias(second));
+    bus_producer_close(&second.producer, 0);
+    bus_producer_close(&shared.producer, 0);
+    tear_down();
+}
+
+struct sender {
+    pthread_t thread;
+    struct client client;
+    int32_t id;
+    int failures;
+};
+
+/* Most records take the short path. A few have a header, or are followed by a flush. */
+static void *
+send_numbered(void *context)
+{
+    struct sender *sender = context;
+    const struct bus_header header = {.key = "h"};
+    for (int32_t n = 0; n < RECORDS; n++) {
+        int32_t value[] = {sender->id, n};
+        struct bus_message message = {.value = value,
+            .value_size = sizeof value,
+            .headers = &header,
+            .header_count = n % 97 == 0};
+        sender->failures += bus_send_async(sender->client.topic, &message) != 0;
+        if (n % 501 == 0)
+            sender->failures += bus_flush(sender->client.producer, -1) != 0;
+        if (n % 50 == 0)
+            sched_yield(); /* so that the threads alternate on one CPU too */
+    }
+    return NULL;
+}
+
+static void
+test_threads(void)
+{
+    struct sender senders[THREADS + 1];
+    struct bus_consumer *consumer;
+    struct bus_record record;
+    int32_t next[THREADS + 1] = {0};
+    set_up();
+    struct client exclusive = open_client(true), shared = open_client(false);
+    CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, NULL, &consumer), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_assign(consumer, &(struct bus_assignment){.topic = "t"}, 1), 0);
+    for (int32_t i = 0; i <= THREADS; i++) {
+        senders[i] = (struct sender){.client = i < THREADS ? exclusive : shared, .id = i};
+        CU_ASSERT_FATAL(pthread_create(&senders[i].thread, NULL, send_numbered, &senders[i]) == 0);
+    }
+    bool is_ordered = true;
+    for (int offset = 0; offset < (THREADS + 1) * RECORDS && is_ordered; offset++) {
+        int32_t value[2] = {-1};
+        if (bus_poll(consumer, &record, 1, 60000) == 1 && record.value_size == sizeof value)
+            memcpy(value, record.value, sizeof value);
+        is_ordered = value[0] >= 0 && value[0] <= THREADS && value[1] == next[value[0]]++ &&
+                     record.offset == offset;
+    }
+    CU_ASSERT(is_ordered);
+    for (int i = 0; i <= THREADS; i++) {
+        pthread_join(senders[i].thread, NULL);
+        CU_ASSERT_EQUAL(senders[i].failures, 0);
+    }
+    CU_ASSERT_EQUAL(tail().end_offset, (THREADS + 1) * RECORDS);
+    CU_ASSERT(fake.view.control->bias_count > 0 || !bias_is_supported());
+    bus_consumer_close(&consumer);
+    bus_producer_close(&exclusive.producer, 0);
+    bus_producer_close(&shared.producer, 0);
+    tear_down();
+}
+
+static void
+test_wakes(void)
+{
+    struct wait_set set;
+    set_up();
+    struct client client = open_client(true);
+    CU_ASSERT_EQUAL(gets_bias(client), bias_is_supported());
+    wait_init(&set);
+    wait_add(&set, &fake.view);
+    for (int i = 0; i < WARM_UP_MAX; i++) {
+        wait_begin(&set);
+        CU_ASSERT_EQUAL(bus_send_async(client.topic, &small), 0);
+        CU_ASSERT_NOT_EQUAL(fake.view.control->wake_seq, set.entries[0].seen);
+    }
+    bus_producer_close(&client.producer, 0);
+    tear_down();
+}
+
+static const struct unit_case cases[] = {
+    {"batches and reports have the same fields as on the general path", test_fields},
+    {"the topic's rules apply at once", test_rules},
+    {"the bias passes between producers", test_hand_over},
+    {"threads and producers that share a partition lose and reorder nothing", test_threads},
+    {"every append wakes a sleeping reader", test_wakes},
+    {NULL, NULL},
+};
+
+void
+register_client_short_send(void)
+{
+    unit_register("client_short_send", cases);
+}
