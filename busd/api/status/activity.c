@@ -44,7 +44,7 @@ get_usage(const struct api_request *r, const struct topic_image *topic, int32_t 
     struct activity *activity = r->session->activity;
     if (!topic || !image_find_partition(topic, partition))
         return NULL;
-    const struct usage_key key = {topic->id, partition, kind};
+    const struct usage_key key = {topic->id, partition, (int32_t)kind};
     struct partition_usage *usage = activity_find(activity, &key);
     if (usage || r->api->usage_count >= USAGES_MAX ||
         HASH_COUNT(activity->usages) >= SESSION_USAGES_MAX)

@@ -716,6 +716,7 @@ def status():
     row = bus.json("status")[0]
     keys = ["version", "data_folder", "cluster_id", "node_id", "uptime_ms"]
     keys += ["partitions", "open_partitions", "connections", "listeners", "memory_bytes"]
+    keys += ["problems"]
     assert (
         list(row) == keys and row["data_folder"] == str(bus.data) and row["connections"] == 1
     ), row
