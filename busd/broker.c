@@ -7,14 +7,44 @@
 #include "api/group/membership.h"
 #include "api/request/request.h"
 #include "coordinator/group/coordinator.h"
+#include "metrics/metrics.h"
 #include "partition/append_watcher.h"
 #include "partition/producer_tracker.h"
 #include "replication/replication.h"
+
+static int
+count_missing(const struct partition_info *of, const struct partition_info *in)
+{
+    int count = 0;
+    for (int32_t i = 0; i < of->isr_count; i++)
+        count += !nodes_contain(in->isr, in->isr_count, of->isr[i]);
+    return count;
+}
+
+/** Only the new leader counts a change, so that the sum over the brokers counts it once. */
+static void
+count_changes(const struct metadata_delta *delta)
+{
+    for (size_t i = 0; i < delta->change_count; i++) {
+        const struct topic_change *change = &delta->changes[i];
+        for (int32_t k = 0; k < change->topic->partition_count; k++) {
+            const struct partition_info *old = &change->partitions[k];
+            const struct partition_info *now = &change->topic->partitions[k];
+            if (now->leader != delta->image->local_node ||
+                now->partition_epoch == old->partition_epoch)
+                continue;
+            metrics_add(METRIC_LEADER_ELECTIONS, now->leader != old->leader);
+            metrics_add(METRIC_ISR_SHRINKS, count_missing(old, now));
+            metrics_add(METRIC_ISR_EXPANDS, count_missing(now, old));
+        }
+    }
+}
 
 static void
 on_metadata_change(void *context, const struct metadata_delta *delta)
 {
     struct broker *broker = context;
+    count_changes(delta);
     replication_on_metadata_change(broker->replication, delta);
     switch (delta->type) {
     case METADATA_TOPIC_DELETE:

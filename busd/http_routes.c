@@ -5,6 +5,7 @@
 
 #include "api/request/authorize.h"
 #include "http/health.h"
+#include "http/metrics_page.h"
 
 /** Tells the client which principal the ACLs see. */
 static int
@@ -18,6 +19,7 @@ const struct http_route http_routes[] = {
     {.path = "/healthz", .handle = http_healthz, .is_public = true},
     {.path = "/readyz", .handle = http_readyz, .is_public = true},
     {.path = "/livez", .handle = http_livez, .is_public = true},
+    {.path = "/metrics", .handle = handle_metrics},
     {.path = "/principal", .handle = handle_principal},
     {0},
 };

@@ -22,6 +22,11 @@ libbusd_la_SOURCES += \
 	busd/runtime/worker.h
 
 libbusd_la_SOURCES += \
+	busd/metrics/metrics.c \
+	busd/metrics/metrics.def \
+	busd/metrics/metrics.h
+
+libbusd_la_SOURCES += \
 	busd/metastore/backup.c \
 	busd/metastore/cache_tables.c \
 	busd/metastore/env.c \
@@ -228,6 +233,8 @@ libbusd_la_SOURCES += \
 	busd/storage/manager/preallocate_trim.c \
 	busd/storage/manager/retention.c \
 	busd/storage/manager/scheduler.c \
+	busd/storage/manager/stats.c \
+	busd/storage/manager/stats.h \
 	busd/storage/manager/zero_fill.c
 
 libbusd_la_SOURCES += \
@@ -265,7 +272,9 @@ libbusd_la_SOURCES += \
 	busd/partition/producer_tracker.h \
 	busd/partition/producer_tracker_internal.h \
 	busd/partition/topic_deletion.c \
-	busd/partition/topic_deletion.h
+	busd/partition/topic_deletion.h \
+	busd/partition/topic_stats.c \
+	busd/partition/topic_stats.h
 
 libbusd_la_SOURCES += \
 	busd/replication/divergence.c \
@@ -465,6 +474,9 @@ libbusd_la_SOURCES += \
 	busd/http/health.h \
 	busd/http/internal.h \
 	busd/http/login.c \
+	busd/http/metrics_broker.c \
+	busd/http/metrics_page.c \
+	busd/http/metrics_page.h \
 	busd/http/request.c \
 	busd/http/request.h \
 	busd/http/server.c \
@@ -495,6 +507,8 @@ sbin_PROGRAMS += busd/busd
 busd_busd_CFLAGS = $(AM_CFLAGS) $(LMDB_CFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS)
 busd_busd_LDADD = $(BUSD_LAYERS)
 busd_busd_SOURCES = busd/main.c
+
+dist_pkgdata_DATA = busd/metrics/rules.yml
 
 # ---- systemd ------------------------------------------------------------------------------------
 

@@ -94,6 +94,7 @@ librecord_la_SOURCES = \
 	libbus/record/once.h \
 	libbus/record/single.c \
 	libbus/record/single.h \
+	libbus/record/utf8.h \
 	libbus/record/varint.c \
 	libbus/record/varint.h
 librecord_la_CFLAGS = $(AM_CFLAGS) $(ZSTD_CFLAGS) $(LZ4_CFLAGS) $(SNAPPY_CFLAGS) $(ZLIB_CFLAGS) \

@@ -7,7 +7,8 @@ MAN_PAGES = \
 	man/busd.conf.5 \
 	man/libbus.3 \
 	man/shmbus-format.7 \
-	man/shmbus-kafka.7
+	man/shmbus-kafka.7 \
+	man/shmbus-metrics.7
 man_MANS = $(MAN_PAGES)
 doc_DATA = man/busd.conf
 MAN_INPUTS = $(MAN_PAGES:=.in) man/busd.conf.in

@@ -9,6 +9,7 @@
  *     @TABLE topic@     the settings in busd/config/topic.def
  *     @TABLE client@    the settings in libbus/client/client.def
  *     @TABLE errors@    the errors in libbus/bus/errors.def
+ *     @TABLE metrics@   the metrics in busd/metrics/metrics.def
  *     @TABLE requests@  the Kafka requests in libbus/protocol/kafka.messages
  *
  * For busd.conf.in, it replaces these lines with settings that are commented out:
@@ -267,6 +268,23 @@ put_errors(void)
 }
 
 static void
+put_metric(const char *name, const char *type, const char *labels, const char *text)
+{
+    printf(
+        ".It Li %s%s%s%s Pq %s\n", name, labels[0] ? "{" : "", labels, labels[0] ? "}" : "", type);
+    put_text(text);
+    end_line();
+}
+
+static void
+put_metrics(void)
+{
+#define X(id, name, type, scope, labels, text) put_metric((name), #type, (labels), (text));
+#include "metrics/metrics.def"
+#undef X
+}
+
+static void
 put_requests(void)
 {
     for (size_t i = 0; i < api_table_count; i++) {
@@ -292,6 +310,7 @@ static const struct {
     {"@TABLE config@\n", put_config},
     {"@TABLE config-file@\n", put_config_file},
     {"@TABLE errors@\n", put_errors},
+    {"@TABLE metrics@\n", put_metrics},
     {"@TABLE requests@\n", put_requests},
     {"@TABLE topic@\n", put_topic},
     {"@TABLE topic-file@\n", put_topic_file},

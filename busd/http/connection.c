@@ -98,6 +98,7 @@ end_handler(struct http_connection *c)
     if (r->end)
         r->end(r);
     r->end = NULL;
+    r->state_bytes = 0;
     password_check_end(&c->check);
 }
 

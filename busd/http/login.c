@@ -17,6 +17,7 @@
 #include "base/programs.h"
 #include "config/settings.h"
 #include "metadata/image.h"
+#include "metrics/metrics.h"
 #include "network/socket/tcp_peer_uid.h"
 #include "security/base64.h"
 #include "security/login_limiter.h"
@@ -144,6 +145,7 @@ login_by_password(struct http_connection *c)
     if (rc < 0) {
         login_limiter_record_failure(
             c->request.api->limiter, c->client.network, per_minute, clock_mono_ms());
+        metrics_add(METRIC_FAILED_LOGINS, 1);
         http_log(c, "invalid user name or password");
         return refuse(HTTP_UNAUTHORIZED, "invalid user name or password");
     }

@@ -88,6 +88,7 @@ struct http_request {
     /* For a handler that returns HTTP_PENDING. */
     struct task task;                    /* for wait lists, asynchronous jobs and deadlines */
     void *state;                         /* private to the handler; initially NULL */
+    size_t state_bytes;                  /* its size if large; counts against the server's limit */
     void (*end)(struct http_request *r); /* if set, called once, however the request ends */
 
     /* Private. */

@@ -53,7 +53,7 @@ count_one(const struct http_connection *c)
 static size_t
 count_bytes(const struct http_connection *c)
 {
-    return c->request.body.capacity;
+    return c->request.body.capacity + c->request.state_bytes;
 }
 
 /** A local user can connect from any loopback address, so its uid takes precedence. */

@@ -10,6 +10,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "metrics/metrics.h"
 #include "network/in_flight.h"
 #include "network/time_slice.h"
 #include "network/tunnel.h"
@@ -714,6 +715,7 @@ int
 connection_open(struct connection *c)
 {
     int rc = admit_connection(c);
+    metrics_add(rc < 0 ? METRIC_CONNECTIONS_REJECTED : METRIC_CONNECTIONS_ACCEPTED, 1);
     if (rc < 0) {
         close(c->stream.fd);
         free(c);

@@ -9,7 +9,9 @@
 #include "base/trace.h"
 #include "metadata/image.h"
 #include "metadata/pending_deletion.h"
+#include "metrics/metrics.h"
 #include "partition/append_watcher.h"
+#include "partition/topic_stats.h"
 #include "runtime/loop.h"
 #include "runtime/worker.h"
 #include "shm/control.h"
@@ -149,6 +151,15 @@ log_cache_needs_cleanup(
     return log_cleanup_is_due(cache->manager, &options);
 }
 
+bool
+log_cache_peek(const struct log_cache *cache, const struct topic_image *topic, int32_t partition,
+    struct partition_stats *stats)
+{
+    struct log_options options = options_of(cache, topic, partition);
+    return !topic_deletions_contain(&cache->deletions, topic->name, partition) &&
+           log_peek_stats(cache->manager, &options, stats);
+}
+
 enum { FLUSH_MS_MIN = 10 }; /* same minimum as flush.interval.ms */
 
 static void
@@ -230,6 +241,8 @@ evict_if_full(struct log_cache *cache)
     if (!log)
         return err_set(BUS_ERR_LIMIT_REACHED,
             "%d partitions are open and in use: raise max.open.partitions", cache->count);
+    topic_stats_save(log);
+    metrics_add(METRIC_PARTITION_EVICTIONS, 1);
     close_log(log);
     return 0;
 }
@@ -242,6 +255,7 @@ open_cached_log(struct log_cache *cache, const struct topic_image *topic, int32_
     struct cached_log *log = calloc(1, sizeof *log);
     if (!log)
         return err_no_memory();
+    topic_stats_invalidate(cache, topic->id.b, partition);
     int rc = log_open(cache->manager, &options, &log->log);
     if (rc < 0) {
         free(log);
@@ -329,6 +343,7 @@ log_cache_fini(struct log_cache *cache)
     topic_deletions_fini(&cache->deletions);
     while (cache->oldest)
         close_log(cache->oldest);
+    topic_stats_drop(cache, NULL);
     pthread_mutex_destroy(&cache->lock);
     cache->initialized = false;
 }
@@ -388,6 +403,7 @@ log_cache_delete_topic(struct log_cache *cache, const struct topic_image *topic)
     struct pending_deletion pending = pending_deletion_from_topic(topic);
     struct topic_deletion *deletion = topic_deletion_new(&cache->deletions, &pending);
     MUST(deletion); /* preallocated by topic_deletions_prepare() */
+    topic_stats_drop(cache, topic->id.b);
     for (int32_t i = 0; i < topic->partition_count; i++) {
         struct cached_log *log = log_cache_find(cache, topic->id.b, i);
         if (log)
@@ -414,6 +430,9 @@ log_cache_delete_replica(
         return err_no_memory();
     struct cached_log *log = log_cache_find(cache, topic->id.b, partition);
     struct log_options options = options_of(cache, topic, partition);
+    if (log)
+        topic_stats_save(log);
+    topic_stats_invalidate(cache, topic->id.b, partition);
     if (log)
         delete_cached_log(log, deletion, true);
     else /* before the lease is renewed; the deletion tries again, and reports a failure */

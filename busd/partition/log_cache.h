@@ -22,7 +22,9 @@ struct topic_image;
 struct log;
 struct loop;
 struct loop_timer;
+struct partition_stats;
 struct replica;
+struct topic_stats;
 struct watch_item;
 struct watcher;
 struct worker;
@@ -88,6 +90,7 @@ struct log_cache {
     struct cached_log *oldest; /* list of the same logs, least recently used first */
     int count;
     struct open_failure open_failure;
+    struct topic_stats *stats;  /* owned; hash table; see partition/topic_stats.h */
     pthread_mutex_t lock;       /* protects `flushed`, which the flusher adds to */
     struct cached_log *flushed; /* logs whose flush has completed */
 };
@@ -120,6 +123,10 @@ struct cached_log *log_cache_find(
 /** Returns true if a closed partition is due for retention or compaction. Blocks: for disk I/O. */
 bool log_cache_needs_cleanup(
     const struct log_cache *cache, const struct topic_image *topic, int32_t partition);
+
+/** Calls log_peek_stats() for a closed partition. */
+bool log_cache_peek(const struct log_cache *cache, const struct topic_image *topic,
+    int32_t partition, struct partition_stats *stats);
 
 /** Pins a log, which prevents its eviction but not its deletion. */
 void log_cache_pin(struct cached_log *log);

@@ -75,6 +75,7 @@ SYSTEM_TESTS = \
 	tests/system/group/subscriptions.py \
 	tests/system/lib/checker_test.py \
 	tests/system/lib/tap_test.py \
+	tests/system/http/metrics.py \
 	tests/system/http/server.py \
 	tests/system/network/fairness.py \
 	tests/system/network/pipelining.py \
@@ -90,7 +91,7 @@ SYSTEM_TESTS = \
 	tests/system/storage/recycle.py \
 	tests/system/storage/space.py
 TESTS += $(SYSTEM_TESTS)
-EXTRA_DIST += $(SYSTEM_TESTS)
+EXTRA_DIST += $(SYSTEM_TESTS) tests/system/http/rules_test.yml
 
 EXTRA_DIST += \
 	tests/ktls.sh \

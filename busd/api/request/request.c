@@ -4,10 +4,12 @@
 #include "api/request/request.h"
 #include "api/request/throttle.h"
 #include "base/check.h"
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
 #include "controller/controller.h"
 #include "coordinator/group/coordinator.h"
+#include "metrics/metrics.h"
 #include "protocol/wire.h"
 #include "quota/resource_limit.h"
 #include "runtime/clock_source.h"
@@ -97,6 +99,7 @@ request_new(struct api *api, struct session *session)
     }
     r->api = api;
     r->session = session;
+    r->start_ns = clock_mono_ns();
     r->deadline_ms = -1;
     arena_init(&r->arena, REQUEST_ARENA_BYTES_MAX);
     buf_init(&r->encoded.frame);
@@ -271,6 +274,17 @@ complete_request(struct api_request *r)
     return API_RESPONDED;
 }
 
+static void
+record_metrics(const struct api_request *r, int rc)
+{
+    /* After a failure, the response may be half built. */
+    if (r->info)
+        metrics_record_request(r->info, r->header.api_version, rc < 0 ? NULL : r->response,
+            clock_mono_ns() - r->start_ns);
+    if (rc < 0)
+        metrics_record_error(r->info, -rc);
+}
+
 int
 request_handle_result(struct api_request *r, int rc)
 {
@@ -283,6 +297,7 @@ request_handle_result(struct api_request *r, int rc)
         try_pipeline(r->session);
         return API_PARKED;
     }
+    record_metrics(r, rc);
     bool last = rc == HANDLED_LAST;
     if ((rc == HANDLED_DONE || last) && !r->raw)
         rc = encode_response(r);

@@ -63,6 +63,8 @@ struct api_request {
     void *response;
     struct encoded_response encoded; /* the encoded response; handlers may add fds */
 
+    int64_t start_ns; /* for the metrics; CLOCK_MONOTONIC */
+
     /* Quota accounting. */
     size_t bytes;     /* frame size; for Fetch, the record bytes returned */
     int64_t since_ms; /* start of the current time slice; -1: no time quota */

@@ -11,6 +11,7 @@
 #include "controller/controller.h"
 #include "metadata/image.h"
 #include "metastore/metastore.h"
+#include "metrics/metrics.h"
 #include "security/base64.h"
 #include "security/crypto.h"
 #include "security/login_limiter.h"
@@ -158,6 +159,7 @@ record_failed_login(const struct api_request *r)
     const struct session *session = r->session;
     int64_t allowed = settings_int(&request_cluster(r)->settings, BROKER_FAILED_LOGINS_PER_MINUTE);
     int64_t now_ms = request_now_ms(r);
+    metrics_add(METRIC_FAILED_LOGINS, 1);
     bool waited = login_limiter_wait_ms(r->api->limiter, session->network, allowed, now_ms) > 0;
     if (login_limiter_record_failure(r->api->limiter, session->network, allowed, now_ms) > 0 &&
         !waited)

@@ -7,6 +7,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "metrics/metrics.h"
 #include "record/batch_header.h"
 #include "shm/lock.h"
 #include "storage/log/log_internal.h"
@@ -94,6 +95,7 @@ log_evict_if_stalled(struct log *log)
     if (rc < 0)
         return rc;
     report_eviction(log, owner);
+    metrics_add(METRIC_WRITER_EVICTIONS, 1);
     return LOG_STALL_EVICTED;
 }
 

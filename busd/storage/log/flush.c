@@ -7,6 +7,7 @@
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/err.h"
+#include "metrics/metrics.h"
 #include "shm/append.h"
 #include "storage/log/log_internal.h"
 
@@ -92,13 +93,17 @@ unmap_closed_segments(struct generation *generation)
 
 /* Makes one flush attempt within one shm generation. */
 static int
-flush_generation(struct generation *generation, int64_t offset, int64_t deadline_ns)
+flush_generation(
+    const struct log *log, struct generation *generation, int64_t offset, int64_t deadline_ns)
 {
     if (shm_durable_offset(&generation->view) >= offset)
         return FLUSH_DONE;
     if (!acquire_flush_view(generation, deadline_ns))
         return FLUSH_TIMED_OUT;
+    int64_t start_ns = clock_mono_ns();
     int rc = shm_flush_nowait(&generation->flush_view, offset);
+    if (!log->in_memory)
+        metrics_record_flush(clock_mono_ns() - start_ns);
     unmap_closed_segments(generation);
     release_flush_view(generation);
     return rc;
@@ -147,7 +152,7 @@ log_flush(struct log *log, int64_t offset, int64_t deadline_ns)
         int64_t until_ns =
             retry && offline_deadline_ns < deadline_ns ? offline_deadline_ns : deadline_ns;
         if (rc == 0) {
-            rc = flush_generation(generation, offset, deadline_ns);
+            rc = flush_generation(log, generation, offset, deadline_ns);
             /* The kernel reports a writeback error only once, so a later flush would succeed and
              * prove nothing. Take the log offline even if its shm generation has changed since. */
             bool failed = rc == -BUS_ERR_KAFKA_STORAGE_ERROR;

@@ -217,6 +217,7 @@ struct log {
     bool has_suspect;
 
     int64_t evictions, rebuilds;
+    int64_t appended_records, appended_bytes; /* since the last log_take_stats() */
     struct position_hint hints[POSITION_HINTS];
     unsigned next_hint;
 };

@@ -37,6 +37,18 @@ log_mark_corrupt(struct log *log, const char *what)
         "%s: shared memory is corrupt and is being replaced; try again", log->name);
 }
 
+/* Advances within the active segment. Every append is found here, so no writer has to count. */
+static void
+advance_end(struct log *log, const struct shm_tail *tail)
+{
+    if (log->options.role != LOG_ROLE_FOLLOWER) {
+        log->appended_records += tail->end_offset - log->end_offset;
+        log->appended_bytes += tail->position - log->end_position;
+    }
+    log->end_offset = tail->end_offset;
+    log->end_position = tail->position;
+}
+
 /* Applies a roll found in the control page: closes the active segment and activates the spare. */
 static int
 apply_roll(struct log *log, const struct shm_tail *tail)
@@ -58,7 +70,7 @@ apply_roll(struct log *log, const struct shm_tail *tail)
     active->end = old.position;
     active->next_offset = old.end_offset;
     shm_segment_unref(&log->generation->view.segments[active->seq % SHM_SLOTS]);
-    log->end_offset = tail->base_offset;
+    advance_end(log, &old);
     log->end_position = 0;
     log->active_since_ms = -1;
     log->rolled_ms = clock_mono_ms();
@@ -111,8 +123,7 @@ log_tail(struct log *log, struct shm_tail *tail)
     if (rc < 0)
         return rc;
     log->writers_seen |= tail->end_offset > log->end_offset;
-    log->end_offset = tail->end_offset;
-    log->end_position = tail->position;
+    advance_end(log, tail);
     return 0;
 }
 

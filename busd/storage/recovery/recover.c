@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "metrics/metrics.h"
 #include "process/bias.h"
 #include "shm/append.h"
 #include "shm/flush.h"
@@ -517,6 +518,7 @@ log_rebuild(struct log *log)
     if (rc < 0)
         return rc;
     log->rebuilds++;
+    metrics_add(METRIC_SHM_REBUILDS, 1);
     if (!log_is_replicated(log))
         return verify_and_roll(log, alive, false);
     log->epochs_dirty = true; /* holds the checkpoint back until they are loaded again */

@@ -34,6 +34,7 @@ PAGES = (
     "man5/busd.conf.5",
     "man7/shmbus-format.7",
     "man7/shmbus-kafka.7",
+    "man7/shmbus-metrics.7",
     "man8/busd.8",
 )
 WARNINGS = ("-Wall", "-Wextra", "-Werror", "-pedantic")
@@ -122,7 +123,7 @@ def installs_everything():
     make("install")
     for page in PAGES:
         assert installed_file(page.split("/")[1]).match(f"man/{page}"), files()
-    for name in ("bin/busctl", "bin/shmbusctl", "sbin/busd", "lib/libbus.so"):
+    for name in ("bin/busctl", "bin/shmbusctl", "sbin/busd", "lib/libbus.so", "shmbus/rules.yml"):
         assert any(path.endswith(name) for path in files()), (name, files())
     headers = {path.name for path in (harness.SOURCE / "libbus/bus").iterdir()}
     assert {path.name for path in installed_file("bus.h").parent.iterdir()} == headers

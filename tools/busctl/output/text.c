@@ -5,33 +5,12 @@
 
 #include "base/buf.h"
 #include "base/err.h"
+#include "record/utf8.h"
 
 #include <ctype.h>
 #include <stdio.h>
 #include <string.h>
 #include <time.h>
-
-/** The smallest code point that may be encoded in each length; smaller ones are overlong. */
-static const uint32_t min_code_point[5] = {0, 0, 0x80, 0x800, 0x10000};
-
-size_t
-text_utf8_length(const uint8_t *bytes, size_t size)
-{
-    if (bytes[0] < 0x80)
-        return 1;
-    size_t length = bytes[0] >= 0xf0 ? 4 : bytes[0] >= 0xe0 ? 3 : 2;
-    if (bytes[0] < 0xc2 || bytes[0] > 0xf4 || length > size)
-        return 0;
-    uint32_t point = bytes[0] & (0x7fU >> length);
-    for (size_t i = 1; i < length; i++) {
-        if ((bytes[i] & 0xc0) != 0x80)
-            return 0;
-        point = point << 6 | (bytes[i] & 0x3f);
-    }
-    if (point < min_code_point[length] || point > 0x10ffff || (point >= 0xd800 && point < 0xe000))
-        return 0;
-    return length;
-}
 
 static void
 put_visible(struct buf *to, const uint8_t *bytes, size_t length)
@@ -61,7 +40,7 @@ text_visible(const void *bytes, size_t size)
     struct buf text;
     buf_init(&text);
     while (at < end) {
-        size_t length = text_utf8_length(at, (size_t)(end - at));
+        size_t length = utf8_length(at, (size_t)(end - at));
         put_visible(&text, at, length);
         at += length ? length : 1;
     }

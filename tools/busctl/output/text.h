@@ -19,12 +19,6 @@ char *text_visible(const void *bytes, size_t size);
 /** Returns the number of characters in a UTF-8 string, counting each as one column. */
 size_t text_columns(const char *text);
 
-/**
- * Returns the length of the UTF-8 character at `bytes` (1 to 4), or 0 if it is invalid. `size` must
- * not be 0.
- */
-size_t text_utf8_length(const uint8_t *bytes, size_t size);
-
 /** Formats a time as "2026-08-01T14:00:00.000+0200" in the local zone, or "-" for -1. */
 void text_time(int64_t time_ms, char text[TEXT_TIME_BYTES]);
 

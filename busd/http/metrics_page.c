@@ -1,0 +1,268 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The metrics of topics, partitions and groups. The format keeps the samples of a metric together,
+ * so each metric is one pass over them. A pass may yield, and resumes by name, so that no series
+ * appears twice if topics or groups change meanwhile.
+ */
+#include "http/metrics_page.h"
+
+#include "api/request/request.h"
+#include "base/array.h"
+#include "base/err.h"
+#include "coordinator/group/coordinator.h"
+#include "coordinator/group/group.h"
+#include "coordinator/offsets/offsets.h"
+#include "metadata/image.h"
+#include "partition/topic_stats.h"
+#include "record/utf8.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+/* Samples end here, which leaves space for the longest one and for the remaining headers. */
+enum { SAMPLE_BYTES_MAX = HTTP_BODY_BYTES_MAX - (1 << 20) };
+
+struct scrape {
+    enum metric metric;
+    bool is_truncated;
+
+    /* Where the pass continues. */
+    char topic[CLUSTER_TOPIC_NAME_MAX + 1];
+    int32_t partition;
+    size_t group_at; /* in `groups` */
+
+    struct buf groups; /* their names, each with its NUL */
+    struct buf label;  /* the name of the current group, escaped, with a NUL */
+};
+
+static bool
+has_space(struct http_request *r)
+{
+    struct scrape *s = r->state;
+    s->is_truncated |= r->body.length > SAMPLE_BYTES_MAX;
+    return !s->is_truncated;
+}
+
+/* ---- topics and partitions; their names need no escapes -------------------------------------- */
+
+static void
+put_partition(struct http_request *r, const struct topic_image *topic, int32_t index)
+{
+    const struct scrape *s = r->state;
+    const struct metadata_image *image = http_cluster(r);
+    const struct partition_info *partition = &topic->partitions[index];
+    struct partition_stats stats = {0};
+    if (!image_has_local_replica(image, partition) || !has_space(r))
+        return;
+    if (s->metric != METRIC_IS_LEADER &&
+        log_cache_stats(r->api->deps.cache, topic, index, &stats) < 0)
+        return; /* the health checks report it */
+    int64_t value = s->metric == METRIC_START_OFFSET     ? stats.start_offset
+                    : s->metric == METRIC_HIGH_WATERMARK ? stats.high_watermark
+                    : s->metric == METRIC_END_OFFSET     ? stats.end_offset
+                    : s->metric == METRIC_PARTITION_SIZE ? stats.bytes
+                                                         : partition->leader == image->local_node;
+    buf_printf(&r->body, "%s{topic=\"%s\",partition=\"%" PRId32 "\"} %" PRId64 "\n",
+        metric_defs[s->metric].name, topic->name, index, value);
+}
+
+/** The passes over the partitions have brought the totals up to date. */
+static void
+put_topic(struct http_request *r, const struct topic_image *topic)
+{
+    const struct scrape *s = r->state;
+    struct log_appended appended = log_cache_appended(r->api->deps.cache, topic);
+    if (has_space(r))
+        buf_printf(&r->body, "%s{topic=\"%s\"} %" PRId64 "\n", metric_defs[s->metric].name,
+            topic->name, s->metric == METRIC_APPENDED_RECORDS ? appended.records : appended.bytes);
+}
+
+static int
+compare_topic(const void *name, const void *item)
+{
+    return strcmp(name, (*(struct topic_image *const *)item)->name);
+}
+
+/** Continues a pass over the topics or their partitions. Returns false if it has yielded. */
+static bool
+put_topics(struct http_request *r)
+{
+    struct scrape *s = r->state;
+    const struct metadata_image *image = http_cluster(r);
+    bool by_partition = metric_defs[s->metric].scope == METRIC_OF_PARTITION;
+    size_t at = array_lower_bound(
+        s->topic, image->by_name, image->topic_count, sizeof *image->by_name, compare_topic);
+    for (const struct topic_image *topic; (topic = image_topic_at(image, at)); at++) {
+        if (strcmp(s->topic, topic->name) != 0) {
+            memcpy(s->topic, topic->name, sizeof s->topic);
+            s->partition = 0;
+        }
+        bool is_visible = http_may_describe(r, ACL_TOPIC, topic->name);
+        int32_t count = by_partition && is_visible ? topic->partition_count : 1;
+        while (s->partition < count) {
+            if (is_visible && by_partition)
+                put_partition(r, topic, s->partition);
+            else if (is_visible)
+                put_topic(r, topic);
+            s->partition++;
+            if (http_yields(r))
+                return false;
+        }
+    }
+    return true;
+}
+
+/* ---- groups ---------------------------------------------------------------------------------- */
+
+/**
+ * Escapes the name of a group, which may have any bytes. Prometheus rejects a whole response that
+ * is not UTF-8, so such bytes become %XX; and so does the percent sign, to keep names distinct.
+ */
+static void
+escape_label(struct buf *out, const char *name)
+{
+    const uint8_t *at = (const uint8_t *)name, *end = at + strlen(name);
+    buf_clear(out);
+    while (at < end) {
+        size_t length = utf8_length(at, (size_t)(end - at));
+        if (length == 0 || *at < ' ' || *at == '%')
+            buf_printf(out, "%%%02X", *at);
+        else if (*at == '"' || *at == '\\')
+            buf_printf(out, "\\%c", *at);
+        else
+            buf_put(out, at, length);
+        at += length ? length : 1;
+    }
+    buf_put(out, "", 1);
+}
+
+struct group_pass {
+    struct http_request *r;
+    const struct topic_image *topic; /* of the previous offset */
+    bool is_visible;                 /* that topic */
+};
+
+static int
+put_offset(void *context, const char *name, int32_t index, const struct offsets_position *position)
+{
+    struct group_pass *pass = context;
+    struct http_request *r = pass->r;
+    const struct scrape *s = r->state;
+    const struct metadata_image *image = http_cluster(r);
+    if (!pass->topic || strcmp(pass->topic->name, name) != 0) {
+        pass->topic = image_find_topic(image, name);
+        pass->is_visible = http_may_describe(r, ACL_TOPIC, name) && http_may_see_commits(r, name);
+    }
+    const struct partition_info *partition =
+        pass->topic ? image_find_partition(pass->topic, index) : NULL;
+    int64_t value = position->offset;
+    if (!partition || !pass->is_visible || value < 0 || !has_space(r))
+        return 0;
+    if (s->metric == METRIC_GROUP_LAG) {
+        struct partition_stats stats;
+        if (!nodes_contain(partition->isr, partition->isr_count, image->local_node) ||
+            log_cache_stats(r->api->deps.cache, pass->topic, index, &stats) < 0)
+            return 0;
+        value = stats.high_watermark > value ? stats.high_watermark - value : 0;
+    }
+    buf_printf(&r->body, "%s{group=\"%s\",topic=\"%s\",partition=\"%" PRId32 "\"} %" PRId64 "\n",
+        metric_defs[s->metric].name, (const char *)s->label.data, name, index, value);
+    return 0;
+}
+
+static int
+put_group(struct http_request *r, const char *name)
+{
+    struct scrape *s = r->state;
+    const struct api_deps *deps = &r->api->deps;
+    if (!has_space(r) || offsets_ready(deps->offsets, name) < 0 ||
+        !http_may_describe(r, ACL_GROUP, name))
+        return 0;
+    escape_label(&s->label, name);
+    if (buf_failed(&s->label))
+        return err_no_memory();
+    if (s->metric != METRIC_GROUP_MEMBERS)
+        return offsets_each(deps->offsets, name, put_offset, &(struct group_pass){.r = r});
+    const struct group *group = groups_find(coordinator_groups(deps->coordinator), name);
+    buf_printf(&r->body, "%s{group=\"%s\"} %" PRId32 "\n", metric_defs[s->metric].name,
+        (const char *)s->label.data, group ? group->member_count : 0);
+    return 0;
+}
+
+/** Continues a pass over the groups. Returns 1 at its end, 0 if it has yielded, or NO_MEMORY. */
+static int
+put_groups(struct http_request *r)
+{
+    struct scrape *s = r->state;
+    while (s->group_at < s->groups.length) {
+        const char *name = (const char *)s->groups.data + s->group_at;
+        s->group_at += strlen(name) + 1;
+        int rc = put_group(r, name);
+        if (rc < 0 || http_yields(r))
+            return rc;
+    }
+    return 1;
+}
+
+static int
+add_group_name(void *context, const char *name)
+{
+    buf_put(context, name, strlen(name) + 1);
+    return buf_failed(context) ? err_no_memory() : 0;
+}
+
+/* ---- the request ----------------------------------------------------------------------------- */
+
+static void
+end_scrape(struct http_request *r)
+{
+    struct scrape *s = r->state;
+    buf_fini(&s->groups);
+    buf_fini(&s->label);
+    free(s);
+}
+
+static void
+begin_pass(struct http_request *r, enum metric metric)
+{
+    struct scrape *s = r->state;
+    s->metric = metric;
+    s->topic[0] = '\0';
+    s->group_at = 0;
+    metrics_put_header(&r->body, metric);
+}
+
+static int
+begin_scrape(struct http_request *r)
+{
+    struct scrape *s = r->state = calloc(1, sizeof *s);
+    if (!s)
+        return err_no_memory();
+    r->end = end_scrape;
+    r->content_type = "text/plain; version=0.0.4; charset=utf-8";
+    int rc = offsets_each_name(r->api->deps.offsets, add_group_name, &s->groups);
+    r->state_bytes = s->groups.capacity;
+    if (rc == 0)
+        rc = metrics_put_broker(r);
+    if (rc >= 0)
+        begin_pass(r, (enum metric)rc);
+    return rc;
+}
+
+int
+handle_metrics(struct http_request *r)
+{
+    int rc = r->state ? 0 : begin_scrape(r);
+    struct scrape *s = r->state;
+    while (rc >= 0 && s->metric != METRIC_TRUNCATED) {
+        rc = metric_defs[s->metric].scope == METRIC_OF_GROUP ? put_groups(r) : put_topics(r);
+        if (rc == 0)
+            return HTTP_PENDING;
+        begin_pass(r, s->metric + 1);
+    }
+    if (rc < 0)
+        return http_fail(r, HTTP_INTERNAL_ERROR, "%s", err_text());
+    buf_printf(&r->body, "%s %d\n", metric_defs[s->metric].name, s->is_truncated);
+    return HTTP_OK;
+}

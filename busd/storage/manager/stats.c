@@ -1,0 +1,103 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The offsets and size of open and closed logs.
+ */
+#include "storage/manager/stats.h"
+
+#include "base/bytes.h"
+#include "record/batch.h"
+#include "storage/manager/manager_internal.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+int
+log_take_stats(struct log *log, struct partition_stats *stats, struct log_appended *total)
+{
+    struct log_bounds bounds;
+    struct log_usage usage;
+    int rc = log_bounds(log, &bounds);
+    pthread_mutex_lock(&log->mutex);
+    total->records += log->appended_records;
+    total->bytes += log->appended_bytes;
+    log->appended_records = log->appended_bytes = 0;
+    pthread_mutex_unlock(&log->mutex);
+    if (rc < 0)
+        return rc;
+    log_usage(log, &usage);
+    *stats = (struct partition_stats){.start_offset = bounds.start_offset,
+        .high_watermark = bounds.visible_offset,
+        .end_offset = bounds.end_offset,
+        .bytes = usage.bytes};
+    return 0;
+}
+
+/** Returns true if the batch with `offset` starts at `position`, or the file cannot be read. */
+static bool
+may_continue(const char *dir, const struct files_entry *entry, int64_t position, int64_t offset)
+{
+    char name[FILES_NAME_BYTES_MAX];
+    uint8_t head[BATCH_OVERHEAD_BYTES] = {0};
+    if (entry->spare)
+        files_spare_name(name, entry->number);
+    else
+        files_name(name, entry->number, ".log");
+    char *path = files_path(dir, name);
+    int fd = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
+    free(path);
+    if (fd < 0)
+        return true;
+    bool failed = pread(fd, head, sizeof head, position) < 0;
+    close(fd);
+    return failed || (bytes_get_i64(head) == offset && bytes_get_i32(head + BATCH_AT_LENGTH) > 0);
+}
+
+/** Returns true if the files end at the checkpoint, and adds up their sizes. */
+static bool
+ends_at_checkpoint(const char *dir, const struct log_checkpoint *checkpoint, int64_t *bytes)
+{
+    struct files_list list;
+    if (access(dir, F_OK) < 0)
+        return errno == ENOENT && checkpoint->durable_offset == 0;
+    if (files_list_read(dir, &list) < 0)
+        return false;
+    bool has_end = checkpoint->durable_offset == 0, continues = false;
+    for (size_t i = 0; i < list.count; i++) {
+        const struct files_entry *entry = &list.entries[i];
+        if (entry->spare) {
+            continues |= may_continue(dir, entry, 0, checkpoint->durable_offset);
+        } else if (entry->number < checkpoint->segment_base) {
+            *bytes += entry->bytes;
+        } else if (entry->number == checkpoint->segment_base) {
+            *bytes += checkpoint->position;
+            has_end = true;
+            continues |= may_continue(dir, entry, checkpoint->position, checkpoint->durable_offset);
+        } else {
+            continues = true;
+        }
+    }
+    files_list_fini(&list);
+    return has_end && !continues;
+}
+
+bool
+log_peek_stats(
+    struct log_manager *manager, const struct log_options *options, struct partition_stats *stats)
+{
+    const struct checkpoint_ops *checkpoints = &manager->options.checkpoints;
+    struct log_checkpoint checkpoint;
+    int rc =
+        checkpoints->load(checkpoints->context, options->topic_id, options->partition, &checkpoint);
+    if (rc != 0)
+        checkpoint = (struct log_checkpoint){0};
+    *stats = (struct partition_stats){.start_offset = checkpoint.log_start_offset,
+        .high_watermark = checkpoint.durable_offset,
+        .end_offset = checkpoint.durable_offset};
+    char *dir = log_dir(manager, options);
+    bool is_known = rc >= 0 && dir && checkpoint.flags == 0 &&
+                    stats->start_offset <= stats->end_offset &&
+                    ends_at_checkpoint(dir, &checkpoint, &stats->bytes);
+    free(dir);
+    return is_known;
+}

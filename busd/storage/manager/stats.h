@@ -1,0 +1,42 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The offsets, size and throughput of a log, for monitoring.
+ *
+ * Thread: any.
+ */
+#ifndef STORAGE_MANAGER_STATS_H
+#define STORAGE_MANAGER_STATS_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+struct log;
+struct log_manager;
+struct log_options;
+
+struct partition_stats {
+    int64_t start_offset;
+    int64_t high_watermark; /* the end offset if the log is unreplicated */
+    int64_t end_offset;
+    int64_t bytes; /* as in struct log_usage */
+};
+
+/** What producers have appended, directly or through busd. A follower's copies do not count. */
+struct log_appended {
+    int64_t records;
+    int64_t bytes; /* of the batches, as stored */
+};
+
+/**
+ * Reads the state of an open log, and adds to `*total` what was appended since the last call.
+ * Returns 0 or an error of log_bounds(). Blocks: briefly.
+ */
+int log_take_stats(struct log *log, struct partition_stats *stats, struct log_appended *total);
+
+/**
+ * Derives the state of a log that is not open from its checkpoint and its directory. Returns false
+ * if only a recovery can tell, because records follow the checkpoint. Blocks: on disk I/O.
+ */
+bool log_peek_stats(
+    struct log_manager *manager, const struct log_options *options, struct partition_stats *stats);
+
+#endif

@@ -1,0 +1,347 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests /metrics: its values, its format, what the ACLs hide, and the rules for Prometheus."""
+
+import collections
+import contextlib
+import json
+import os
+import re
+import signal
+import socket
+import struct
+import subprocess
+import urllib.parse
+import urllib.request
+
+import cluster
+import harness
+import kafka_wire as wire
+import tap
+import web
+
+# ./quickstart unpacks Prometheus there, because installing its package would start a service.
+os.environ["PATH"] += f":{harness.BUILD}/tests/prometheus/usr/bin"
+
+OFFSET_COMMIT = 8
+RULES = harness.SOURCE / "busd/metrics/rules.yml"
+DEFINITIONS = re.findall(
+    r'^X\(\w+, "(\w+)", (\w+), \w+,\s+"([\w,]*)"',
+    (harness.SOURCE / "busd/metrics/metrics.def").read_text(),
+    re.M,
+)
+ANNA = "anna", "secret"
+SETTINGS = {
+    **web.LISTENER,
+    **harness.SMALL_SEGMENTS,
+    "listeners": "127.0.0.1:0",
+    "append.lock.timeout.ms": 200,
+    "group.initial.rebalance.delay.ms": 0,
+}
+
+
+class Scrape:
+    """The samples of one response. The prefix "shmbus_" of a name is implied."""
+
+    def __init__(self, bus, **options):
+        response = web.get(bus, "/metrics", **options)
+        assert response.status == 200, response
+        self.text = response.body.decode()
+        self.samples = collections.defaultdict(list)
+        lines = re.findall(r"^(\w+)(?:\{(.*)\})? (\S+)$", self.text, re.M)
+        assert len({line[:2] for line in lines}) == len(lines), "a series is repeated"
+        for name, labels, value in lines:
+            labels = dict(re.findall(r'(\w+)="((?:\\.|[^"])*)"', labels))
+            self.samples[name.removeprefix("shmbus_")].append((labels, float(value)))
+
+    def values(self, name, **labels):
+        wanted = {key: str(value) for key, value in labels.items()}.items()
+        return [value for have, value in self.samples[name] if wanted <= have.items()]
+
+    def __call__(self, name, **labels):
+        """Returns the sum of the matching series, of which there must be at least one."""
+        values = self.values(name, **labels)
+        assert values, (name, labels, self.samples[name])
+        return sum(values)
+
+    def partitions(self):
+        return {name: rows for name, rows in self.samples.items() if name.startswith("partition_")}
+
+
+def produce(bus, topic, count, *options, line="x"):
+    bus.busctl("produce", topic, *options, stdin=f"{line}\n" * count)
+
+
+def commit(bus, group, topic, offset):
+    """Commits an offset of partition 0. The name of the group is bytes."""
+    body = struct.pack(">h", len(group)) + group + struct.pack(">i", -1) + wire.text("")
+    body += struct.pack(">qi", -1, 1) + wire.text(topic)
+    body += struct.pack(">iiq", 1, 0, offset) + wire.text("")
+    with wire.Client(bus.socket) as client:
+        return client.request(OFFSET_COMMIT, 2, body).raw[-2:] == bytes(2)
+
+
+# ---- one broker ---------------------------------------------------------------------------------
+
+
+def counts_appends(bus):
+    """Direct appends count across rolls, and so do those of Kafka clients."""
+    bus.busctl("topic", "create", "t", "-p", 2)
+    before = Scrape(bus)
+    assert before("topic_appended_records_total", topic="t") == 0
+    assert before("partition_end_offset", topic="t") == 0 and before("open_partitions") == 0
+    produce(bus, "t", 300, "-p", 0, line="x" * 10000)
+    assert not Scrape(bus).values("request_duration_seconds_count", api="Produce")
+    with wire.Client(bus.kafka()[0]) as client:
+        client.request(wire.PRODUCE, 3, wire.produce("t", wire.batch([b"a", b"b"]), acks=-1))
+    after = Scrape(bus)
+    assert after("topic_appended_records_total", topic="t") == 302
+    size = after("partition_size_bytes", topic="t")
+    assert after("topic_appended_bytes_total", topic="t") == size and 3e6 < size < 3.1e6
+    assert after.values("partition_high_watermark", topic="t") == [302, 0]
+    assert after("request_duration_seconds_count", api="Produce") == 1
+    assert after("request_duration_seconds_bucket", api="Produce", le="+Inf") == 1
+    assert after("flush_duration_seconds_count") >= 1 and after("flush_duration_seconds_sum") > 0
+    bus.busctl("topic", "delete-records", "t:0", "--before", "offset", 7, "--yes")
+    assert Scrape(bus).values("partition_start_offset", topic="t") == [7, 0]
+
+
+def reports_groups(bus):
+    """No name of a group can break the format, or hide another group."""
+    names = b"g", b'q"\\\n', b"\xff", b"%FF", "größe".encode()
+    for name in names:
+        assert commit(bus, name, "t", 100)
+    scrape = Scrape(bus)
+    for label in "g", 'q\\"\\\\%0A', "%FF", "%25FF", "größe":
+        assert scrape("group_committed_offset", group=label, topic="t", partition=0) == 100
+        assert scrape("group_lag_records", group=label) == 202
+        assert scrape("group_members", group=label) == 0
+    command = [harness.BUILD / "tools/busctl/busctl", "--socket", bus.socket, "consume", "t"]
+    member = bus.spawn([*command, "-G", "live"], "consume", env=bus.environment())
+    member.until(lambda _: Scrape(bus).values("group_members", group="live") == [1], "a member")
+    member.stop()
+
+
+def counts_errors(bus):
+    before = Scrape(bus)
+    with wire.Client(bus.kafka()[0]) as client:
+        client.request(wire.PRODUCE, 3, wire.produce("t", wire.batch([b"a"]), partition=9))
+        assert Scrape(bus)("connections") >= 1
+        client.send(999, 0, b"")
+        assert client.closed()
+    assert web.get(bus, "/metrics", login=("anna", "wrong")).status == 401
+    after = Scrape(bus)
+    assert after("request_errors_total", api="Produce", error="UNKNOWN_TOPIC_OR_PARTITION") == 1
+    assert after("request_errors_total", api="Unknown") == 1
+    assert after("failed_logins_total") == 1
+    assert after("connections_accepted_total") > before("connections_accepted_total")
+
+
+def counts_evictions(bus):
+    loan = bus.worker("loan", "t", 0, 1, stdin=subprocess.PIPE)
+    loan.wait_for_line("^lent$")
+    loan.signal(signal.SIGSTOP)
+    for partition in 0, 1:
+        produce(bus, "t", 1, "-p", partition)
+    loan.kill()
+    scrape = Scrape(bus)
+    assert scrape("writer_evictions_total") >= 1
+    assert scrape("topic_appended_records_total", topic="t") == 304
+
+
+def reports_space(bus):
+    scrape = Scrape(bus)
+    for name, path in ("disk", bus.data), ("shm", "/dev/shm"):
+        fs = os.statvfs(path)
+        assert scrape(f"{name}_size_bytes") == fs.f_blocks * fs.f_frsize
+        assert 0 < scrape(f"{name}_available_bytes") < scrape(f"{name}_size_bytes")
+
+
+def follows_the_acls(bus):
+    def visible(name, label):
+        return {labels[label] for labels, _ in Scrape(bus, login=ANNA).samples[name]}
+
+    bus.busctl("user", "add", "anna", stdin="secret\n")
+    bus.busctl("topic", "create", "hidden")
+    bus.busctl("topic", "create", "private", "-c", "access.read=self", "-c", "access.direct=self")
+    assert commit(bus, b"g", "hidden", 0) and commit(bus, b"g", "private", 0)
+    assert commit(bus, b"hidden", "t", 0)
+    assert visible("group_lag_records", "topic") == {"t", "hidden"}
+    bus.busctl("acl", "add", "bert", "-t", "hidden", "-g", "hidden", "-o", "describe")
+    scrape = Scrape(bus, login=ANNA)
+    assert "hidden" not in scrape.text and scrape("has_controller") == 1
+    assert visible("partition_end_offset", "topic") >= {"t", "private"}
+    bus.busctl("acl", "add", "bert", "-C", "-o", "describe")
+    scrape = Scrape(bus, login=ANNA)
+    assert not scrape.values("broker_info") and not scrape.values("disk_size_bytes")
+    assert scrape("partition_end_offset", topic="t") == 304
+    assert Scrape(bus)("group_lag_records", group="hidden") == 303
+
+
+def matches_the_definitions(bus):
+    """Every metric has samples, with the labels that the manual lists."""
+    bus.busctl("topic", "create", "unsafe", "-c", "min.insync.replicas=2")
+    scrape = Scrape(bus)
+    assert scrape("health_status") == 2 and scrape("health_problem", check="under_min_isr") == 1
+    assert scrape("cluster_under_min_isr_partitions") == 1
+    assert re.findall(r"^# TYPE (\w+) (\w+)$", scrape.text, re.M) == [d[:2] for d in DEFINITIONS]
+    for name, kind, labels in DEFINITIONS:
+        name = name.removeprefix("shmbus_") + ("_count" if kind == "histogram" else "")
+        assert {",".join(have) for have, _ in scrape.samples[name]} == {labels}, name
+    used = set(re.findall(r"\bshmbus_\w+", RULES.read_text().replace("_bucket", "")))
+    assert used <= {name for name, _, _ in DEFINITIONS}, used
+
+
+def satisfies_promtool(bus):
+    done = bus.run("promtool", "check", "metrics", stdin=Scrape(bus).text)
+    assert (done.returncode, done.stdout + done.stderr) == (0, ""), done
+
+
+def rules_pass_their_tests(bus):
+    tests = harness.SOURCE / "tests/system/http/rules_test.yml"
+    done = bus.run("promtool", "test", "rules", tests)
+    assert done.returncode == 0, done
+    for alert in re.findall(r"alert: (\w+)", RULES.read_text()):
+        assert f'"{alert}"' in tests.read_text(), f"{alert} has no test"
+
+
+@contextlib.contextmanager
+def prometheus(bus):
+    """Starts a Prometheus that scrapes busd as anna. Yields a function that evaluates a query."""
+    job = {
+        "job_name": "shmbus",
+        "basic_auth": {"username": ANNA[0], "password": ANNA[1]},
+        "static_configs": [{"targets": ["%s:%d" % web.address(bus)]}],
+    }
+    intervals = {"scrape_interval": "2s", "evaluation_interval": "500ms"}
+    config = bus.directory / "prometheus.yml"
+    config.write_text(
+        json.dumps({"global": intervals, "rule_files": [str(RULES)], "scrape_configs": [job]})
+    )
+    options = f"--config.file={config}", f"--storage.tsdb.path={bus.directory}/tsdb"
+    server = bus.spawn(["prometheus", *options, "--web.listen-address=127.0.0.1:0"], "prometheus")
+    address = server.wait_for_line(r'"Listening on" address=(\S+)\s').group(1)
+    server.wait_for_line("ready to receive")
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+    def query(expression):
+        url = f"http://{address}/api/v1/query?query={urllib.parse.quote(expression)}"
+        with opener.open(url, timeout=harness.TIMEOUT_S) as response:
+            return [float(row["value"][1]) for row in json.load(response)["data"]["result"]]
+
+    yield query
+    server.kill()
+
+
+def prometheus_scrapes(bus):
+    bus.busctl("acl", "add", "anna", "-C", "-o", "describe")
+    with prometheus(bus) as query:
+        lag = 'shmbus:group_lag_records{group="größe"}'
+        harness.until(lambda: query(lag) == [203], "the lag")
+        harness.until(lambda: query('ALERTS{alertname="ShmbusUnderMinIsr"}'), "a pending alert")
+
+
+# ---- many partitions ----------------------------------------------------------------------------
+
+
+def closed_logs():
+    """A scrape opens a log only if records follow its checkpoint."""
+
+    def append(partition, count):
+        with wire.Client(bus.socket) as client:
+            batch = wire.batch([b"x"] * count)
+            client.request(wire.PRODUCE, 3, wire.produce("t", batch, partition=partition))
+
+    with harness.Bus(settings={**SETTINGS, "max.open.partitions": 2}) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t", "-p", 5)
+        for partition in 0, 1, 2, 0, 3:
+            append(partition, 10)
+        scrape = Scrape(bus)
+        assert scrape.values("partition_end_offset") == [20, 10, 10, 10, 0]
+        assert scrape("topic_appended_records_total") == 50
+        assert scrape("open_partition_evictions_total") == 3
+        assert bus.stop() == 0
+        bus.settings.update({"max.open.partitions": 10, "flush.interval.ms": 60000})
+        bus.start()
+        assert Scrape(bus).partitions() == scrape.partitions()
+        assert bus.stop() == 0  # saves the checkpoints that the evictions have left behind
+        bus.start()
+        assert Scrape(bus).partitions() == scrape.partitions()
+        assert Scrape(bus)("open_partitions") == 0
+        append(1, 5)
+        bus.kill()
+        bus.start()
+        assert Scrape(bus).values("partition_end_offset") == [20, 15, 10, 10, 0]
+        bus.busctl("topic", "delete", "t", "--yes")
+        bus.busctl("topic", "create", "t")
+        assert Scrape(bus).values("partition_end_offset") == [0]
+        assert bus.stop() == 0, bus.busd.tail()
+
+
+def unread_responses():
+    """Clients that do not read large responses lose them, and delay no other client."""
+    with harness.Bus(settings=SETTINGS) as bus, contextlib.ExitStack() as stack:
+        bus.start()
+        bus.busctl("topic", "create", "x" * 249, "-p", 3000)
+        for _ in range(12):
+            client = stack.enter_context(socket.create_connection(web.address(bus)))
+            client.sendall(b"GET /metrics HTTP/1.0\r\n\r\n")
+        bus.busctl("topic", "create", "t")
+        produce(bus, "t", 1)
+        bus.busd.wait_for_line("unread responses take too much memory")
+        stack.close()
+        assert len(Scrape(bus).values("partition_end_offset")) == 3001
+        assert bus.stop() == 0, bus.busd.tail()
+
+
+# ---- a cluster ----------------------------------------------------------------------------------
+
+
+def fail_over():
+    with cluster.Cluster(settings=web.LISTENER) as brokers:
+
+        def total(name, **labels):
+            return sum(sum(Scrape(b).values(name, **labels)) for b in brokers.running())
+
+        brokers.node(1).busctl("topic", "create", "t", "-r", 3)
+        brokers.wait_isr("t", brokers)
+        leader = brokers.leader("t")
+        produce(leader, "t", 10)
+        brokers.until(lambda: total("partition_high_watermark", topic="t") == 30, "replication")
+        assert total("topic_appended_records_total", topic="t") == 10
+        assert total("partition_is_leader", topic="t") == 1 and total("is_controller") == 1
+        leader.busctl("topic", "create", "alone", "-r", 1)
+        leader.kill()
+        survivor = brokers.leader("t", other_than=leader)
+        brokers.until(lambda: Scrape(survivor)("cluster_fenced_brokers") == 1, "the fencing")
+        scrape = Scrape(survivor)
+        assert scrape("leader_elections_total") >= 1 and scrape("isr_shrinks_total") >= 1
+        assert scrape("cluster_under_replicated_partitions") == 1
+        assert scrape("cluster_brokers") == 3
+        assert scrape("cluster_offline_partitions") == 1
+        assert not scrape.values("partition_end_offset", topic="alone")
+        leader.start()
+        brokers.until(lambda: total("isr_expands_total") >= 1, "the return to the ISR")
+
+
+def main():
+    with harness.Bus(settings=SETTINGS) as bus:
+        bus.start()
+        tap.run("records, bytes, offsets and latencies", counts_appends, bus)
+        tap.run("groups and their lag", reports_groups, bus)
+        tap.run("errors and connections", counts_errors, bus)
+        tap.run("evictions", counts_evictions, bus)
+        tap.run("free space", reports_space, bus)
+        tap.run("the ACLs", follows_the_acls, bus)
+        tap.run("the definitions", matches_the_definitions, bus)
+        tap.run("promtool check metrics", satisfies_promtool, bus, needs=["promtool"])
+        tap.run("promtool test rules", rules_pass_their_tests, bus, needs=["promtool"])
+        tap.run("Prometheus scrapes busd", prometheus_scrapes, bus, needs=["prometheus"])
+        assert bus.stop() == 0, bus.busd.tail()
+    tap.run("closed logs", closed_logs)
+    tap.run("unread responses", unread_responses)
+    tap.run("a fail-over", fail_over)
+
+
+main()
+tap.done()
