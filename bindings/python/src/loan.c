@@ -139,6 +139,7 @@ struct loan_value {
     PyObject ob_base;
     uint8_t *pages; /* a second mapping of the log if `spare` is set, and otherwise private */
     uint8_t *spare; /* untouched private pages, mapped in advance so that the end cannot fail */
+    void *origin;   /* where libbus maps `pages`, if their page tables were moved; otherwise NULL */
     size_t mapped_size;
     size_t start, size;      /* of the value in `pages` */
     struct loan_value *next; /* in `shared_values` */
@@ -146,6 +147,37 @@ struct loan_value {
 
 /* The values that map the log. */
 static struct loan_value *shared_values;
+
+#ifndef MREMAP_DONTUNMAP
+#define MREMAP_DONTUNMAP 4
+#endif
+
+enum { MOVED_BYTES_MIN = 256 * 1024 };
+
+/*
+ * Replaces the second mapping by one that takes over libbus's page tables, so that the pages of a
+ * recycled segment cause no faults. Both mappings remain valid. Linux supports this since 5.13.
+ */
+static void
+borrow_page_tables(struct loan_value *self, void *origin)
+{
+    size_t size = self->mapped_size;
+    void *moved = mremap(origin, size, size, MREMAP_MAYMOVE | MREMAP_DONTUNMAP, NULL);
+    if (moved == MAP_FAILED)
+        return;
+    munmap(self->pages, size);
+    self->pages = moved;
+    self->origin = origin;
+}
+
+static void
+return_page_tables(struct loan_value *self)
+{
+    int flags = MREMAP_MAYMOVE | MREMAP_FIXED | MREMAP_DONTUNMAP;
+    if (self->origin && mremap(self->pages, self->mapped_size, self->mapped_size, flags,
+                            self->origin) == MAP_FAILED)
+        Py_FatalError("shmbus: cannot end a loan: raise vm.max_map_count");
+}
 
 static struct loan_value *
 loan_value_new(const struct bus_loan *loan)
@@ -165,15 +197,18 @@ loan_value_new(const struct bus_loan *loan)
     self->pages = pages;
     /* With an old size of 0, mremap() duplicates a shared mapping. It fails if libbus has lent
      * private memory, and the commit then copies the value there. */
-    void *log = mremap((char *)loan->value - self->start, 0, self->mapped_size, MREMAP_MAYMOVE);
+    void *origin = (char *)loan->value - self->start;
+    void *log = mremap(origin, 0, self->mapped_size, MREMAP_MAYMOVE);
     if (log == MAP_FAILED)
         return self;
     self->spare = pages;
     self->pages = log;
     self->next = shared_values;
     shared_values = self;
+    if (self->size >= MOVED_BYTES_MIN)
+        borrow_page_tables(self, origin);
 #ifdef MADV_POPULATE_WRITE
-    madvise(log, self->mapped_size, MADV_POPULATE_WRITE); /* cheaper than a fault for each page */
+    madvise(self->pages, self->mapped_size, MADV_POPULATE_WRITE); /* cheaper than single faults */
 #endif
     return self;
 }
@@ -262,6 +297,7 @@ end_loan(struct loan *self, bool commits, size_t size)
     if (value && value->spare) {
         if (Py_REFCNT(&value->ob_base) > 1)
             memcpy(value->spare + value->start, value->pages + value->start, value->size);
+        return_page_tables(value);
         loan_value_detach(value);
     } else if (commits) {
         memcpy(self->task->loan.value, value->pages + value->start, size);

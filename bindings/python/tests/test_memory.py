@@ -7,6 +7,8 @@ import itertools
 import os
 import pathlib
 import pickle
+import re
+import resource
 
 from support import SETTINGS, TIMEOUT, BusTest, harness, in_thread, need, shmbus
 
@@ -123,6 +125,31 @@ class LoanTest(BusTest):
         message = self.reader().poll(TIMEOUT)
         self.assertEqual((message.key(), message.headers()), (b"k", [("h", b"v")]))
         self.assertEqual(message.value(), b"a" * 10000)
+
+    def test_large_loans_cause_no_page_faults_after_a_lap(self):
+        if tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) < (5, 13):
+            self.skipTest("the kernel cannot move the page tables of a shared mapping")
+        config = {"storage.type": "memory", "retention.bytes": 8 << 20}
+        config["segment.bytes"] = config["max.message.bytes"] = 4 << 20
+        self.topic = self.create_topic(config=config)
+        producer, frame, faults = self.producer(), b"f" * (1 << 20), []
+        for _ in range(3):
+            before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
+            for _ in range(12):
+                with producer.loan(self.topic, len(frame)) as loan:
+                    loan.value[:] = frame
+            faults.append(resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before)
+        self.assertLess(max(faults[1:]), faults[0] / 10)  # the threads of the loans cause a few
+        maps = pathlib.Path("/proc/self/maps").read_text()
+        self.assertEqual(maps.count(f"/{self.topic}-0/") - maps.count(f"{self.topic}-0/writers"), 4)
+        loan = producer.loan(self.topic, len(frame))
+        view = loan.value
+        view[:] = frame
+        loan.commit()
+        view[0] = 0
+        consumer = self.consumer()
+        consumer.assign([self.at(loan.delivery.offset)])
+        self.assertEqual(consumer.poll(TIMEOUT).value(), frame)
 
     def test_views_cannot_reach_the_log_after_the_end(self):
         for direct in ("auto", "never"):
