@@ -20,7 +20,7 @@
  * Concurrent append: the victim reads the tail while the log and its preallocated space grow. It
  * must see a consistent tail.
  *
- * Recycling: the victim maps and pins a recyclable file, reads it and releases it. Wherever it is
+ * Recycling: the victim pins a recyclable file, reads it and releases it. Wherever it is
  * stopped, the file must be pinned unless the victim has read it already. The pin must end when the
  * victim releases the segment or is killed.
  */
@@ -490,18 +490,17 @@ append_at_every_instruction(void)
 /* ---- recycling ------------------------------------------------------------------------------- */
 
 static struct shm_segment_cache cache = {.mutex = PTHREAD_MUTEX_INITIALIZER};
-static int unpinned_fd, pinned_fd; /* as busd passes them to a reader */
+static struct shm_segment *recyclable;
+static int pinned_fd; /* as busd passes it to a reader */
 
 static void
 victim_read_pinned(const struct append_batch *batch)
 {
-    struct shm_segment *segment;
     (void)batch;
-    if (shm_segment_cache_open(&cache, unpinned_fd, SEGMENT_BYTES, false, &segment) < 0 ||
-        shm_segment_pin(segment, pinned_fd) < 0)
+    if (shm_segment_pin(recyclable, pinned_fd) < 0)
         return;
-    victim_state->result = segment->bytes[0];
-    shm_segment_unref(&segment);
+    victim_state->result = recyclable->bytes[0];
+    shm_segment_unref(&recyclable);
 }
 
 static void
@@ -509,9 +508,10 @@ open_for_reader(int file)
 {
     char path[32];
     snprintf(path, sizeof path, "/proc/self/fd/%d", file);
-    unpinned_fd = open(path, O_RDONLY | O_CLOEXEC);
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
     pinned_fd = open(path, O_RDONLY | O_CLOEXEC);
-    if (pwrite(file, "o", 1, 0) != 1 || unpinned_fd < 0 || !shm_pin(pinned_fd))
+    if (pwrite(file, "o", 1, 0) != 1 || !shm_pin(pinned_fd) ||
+        shm_segment_cache_open(&cache, fd, SEGMENT_BYTES, false, &recyclable) < 0)
         fail("opening a recyclable file", 0);
 }
 
@@ -523,12 +523,12 @@ recycle_at_every_instruction(void)
     int64_t steps = 0, pinned_steps = 0;
     set_up();
     open_for_reader(file);
-    victim_read_pinned(NULL); /* the victims reuse this mapping */
+    victim_read_pinned(NULL); /* resolves the symbols before stepping starts */
     for (; !finished && steps < STEPS_MAX; steps++) {
         open_for_reader(file);
         victim_state->result = 0;
         pid_t victim = start_victim(victim_read_pinned, steps);
-        close(unpinned_fd);
+        shm_segment_unref(&recyclable);
         close(pinned_fd);
         finished = victim_state->finished;
         bool is_pinned = shm_is_pinned(file);

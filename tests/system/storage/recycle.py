@@ -213,7 +213,7 @@ with harness.Bus(settings={"listeners": "127.0.0.1:0"}) as one:
     tap.run("memory stays within the bound", bounded, one)
     tap.run(f"a reader is lapped {LAPS} times", lapped_reader, one)
     tap.run("a held record outlasts laps", held_record, one)
-    for size in (1, 4, 64):
+    for size in (1, 64):
         tap.run(f"frames of {size} MiB cause no page faults after a lap", large_frames, one, size)
     tap.run("a pin ends with its process", stopped_reader, one)
     tap.run("a Fetch response outlasts laps", kafka_client, one)

@@ -161,6 +161,7 @@ release_hold(void *hold)
 static void
 run_hold(void)
 {
+    write_small(LAP_RECORDS); /* the value at offset 0 is all zeros, like a file that is freed */
     struct bus_consumer *consumer = open_consumer("latest");
     struct bus_hold *hold;
     write_small(1);
