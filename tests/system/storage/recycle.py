@@ -54,6 +54,12 @@ def fill(bus, topic, *options, mib=6):
     lines = (f"{offset:<49999}\n" for offset in range(first, first + 21 * mib))
     bus.busctl("produce", *options, topic, stdin="".join(lines))
 
+    def has_recycled():  # two closed segments of 20 lines remain, and the active one
+        (bounds,) = bus.partitions(topic)
+        return bounds["end_offset"] - bounds["start_offset"] <= 60
+
+    harness.until(has_recycled, "the last roll to take effect")
+
 
 def expect_readable(bus, topic):
     """Asserts that the log has what fill() appended, and at least two segments of it."""
@@ -85,15 +91,15 @@ def large_frames(bus, mib):
 
 
 def bounded(bus):
-    """The same four files serve for ever, for direct producers and through busd."""
+    """The same four files serve for ever, for every kind of producer."""
     create(bus, "bounded")
     fill(bus, "bounded")
     first = harness.until(lambda: len(found := files(bus, "bounded")) == 4 and found, "the spare")
-    for direct in ("require", "never"):
-        fill(bus, "bounded", "-X", f"direct={direct}", mib=12)
+    for setting in ("direct=require", "exclusive=true", "direct=never"):
+        fill(bus, "bounded", "-X", setting, mib=8)
+        expect_readable(bus, "bounded")
         now = files(bus, "bounded")
         assert now.keys() == first.keys() and sum(now.values()) <= 4 * MIB, (first, now)
-    expect_readable(bus, "bounded")
 
 
 def stopped_reader(bus):
