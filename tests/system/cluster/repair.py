@@ -128,8 +128,10 @@ def all_copies_are_damaged():
     assert "cannot be repaired yet" in leader.busd.err()
     assert fetch(leader, 39) == fetch(leader, 41) == 0
     assert all(stored(broker) == damaged for broker in brokers)
+    leader.wait_problem("corrupt_records")
     flip(first, 40)
     wait_repaired(*brokers)
+    leader.wait_problem("corrupt_records", False)
 
 
 def compacted_replica_is_copied():

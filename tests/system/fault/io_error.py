@@ -209,6 +209,7 @@ def metadata(call):
             assert rejected.returncode == 1, rejected
             assert "data.mdb" in rejected.stderr or "meta" in rejected.stderr, rejected
         fixture.producer.wait_for_lines("ack", 500)
+        bus.wait_problem("metadata_store")
         fixture.off()
         assert "late" not in bus.busctl("topic", "list").stdout.split()
         assert bus.stop() == 0, bus.busd.tail()

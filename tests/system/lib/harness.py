@@ -467,6 +467,14 @@ class Bus:
         moves = re.compile("read|write|send|recv")
         return result, [(name, int(n)) for name, n in calls_made if moves.search(name)]
 
+    def wait_problem(self, check, present=True):
+        """Waits until a health check fails or, unless `present`, passes."""
+
+        def checks():
+            return [problem["check"] for problem in self.json("status")[0]["problems"]]
+
+        until(lambda: (check in checks()) == present, check, detail=lambda: str(checks()))
+
     def partitions(self, topic):
         """Returns the partitions listed by `busctl topic describe`."""
         return self.json("topic", "describe", topic)[0]["partitions"]

@@ -107,7 +107,9 @@ def retried():
         obstacle.mkdir()
         bus.busctl("acl", "add", "nobody", "-d", "-t", "t", "-o", "read")
         bus.busd.wait_for_line("cannot revoke")
+        bus.wait_problem("revocation")
         obstacle.rmdir()
+        bus.wait_problem("revocation", False)
         assert not sees("secret")
 
 
