@@ -21,7 +21,6 @@ RECORDS = sorted(str(n) for n in range(1, 1001))
 SHELL = """set -o pipefail
 shmbusctl() { "$BUSCTL" "$@"; }
 ssh() { BUS_SOCKET=$HOSTS/$1 "${@:2}"; }
-sleep() { command sleep 0.05; }
 chown() { :; }
 """
 
@@ -69,18 +68,23 @@ class Host:
             self.broker.start()
 
     def run(self, line):
-        """Runs a command of the guide, and returns its output."""
+        """Runs a command of the guide. A loop that polls gets a deadline."""
         if found := re.fullmatch("systemctl (.+) shmbus", line):
-            return self.systemctl(found[1])
+            self.systemctl(found[1])
+        elif found := re.fullmatch(r"until (.+); do \w+ 1; done", line):
+            harness.until(lambda: self.shell(found[1]).returncode == 0, f"{self.name}: {line}")
+        else:
+            done = self.shell(line)
+            assert done.returncode == int("# exit status 1" in line), (self.name, line, done)
+
+    def shell(self, line):
         extra = {
             "BUSCTL": str(harness.BUILD / "tools/busctl/busctl"),
             "BUS_SOCKET": str(self.broker.socket),
             "HOSTS": str(shared.directory),
         }
         env = harness.without_leak_check(self.broker.environment(extra=extra))
-        done = self.broker.run("bash", "-c", SHELL + self.localize(line), env=env)
-        assert done.returncode == int("# exit status 1" in line), (self.name, line, done)
-        return done.stdout
+        return self.broker.run("bash", "-c", SHELL + self.localize(line), env=env)
 
     def crash(self, loses_disk=False):
         self.broker.kill()
