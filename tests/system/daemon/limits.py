@@ -103,10 +103,11 @@ def client_descriptors():
     with start_bus() as bus:
         bus.busctl("topic", "create", "wide", "-p", "64")
         bus.busctl("produce", "-p", "63", "wide", stdin="far\n")
-        done = bus.busctl("consume", "-e", "wide", check=False, preexec=limit_files(40))
+        # Partitions need no descriptors, but this leaves no room to receive those of the first.
+        done = bus.busctl("consume", "-e", "wide", check=False, preexec=limit_files(7))
         expect_failure(done, 1, "wide")
         assert "ulimit -n" in done.stderr or "open files" in done.stderr, done
-        assert bus.busctl("consume", "-e", "wide").stdout == "far\n"
+        assert bus.busctl("consume", "-e", "wide", preexec=limit_files(40)).stdout == "far\n"
         expect_healthy(bus, bus.busd.pid)
 
 
