@@ -155,6 +155,7 @@ struct partition_writer {
     int64_t tick_ms;
     struct batch_template header;
     struct shm_window window;
+    const uint8_t *last_end; /* where the short path stopped writing; only for prefetching */
     struct bus_topic *topic;
     int32_t partition;
     int64_t producer_id; /* for this partition; -1: not idempotent */

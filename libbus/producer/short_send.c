@@ -7,6 +7,7 @@
  * called, so a send needs one comparison for all of it.
  */
 #include "base/clock.h"
+#include "base/cpu.h"
 #include "process/fork.h"
 #include "producer/producer.h"
 #include "producer/send.h"
@@ -18,6 +19,12 @@
 
 /* Status: nothing was sent, and the caller must take the general path. */
 enum { NOT_SHORT = WRITER_QUEUED + 1 };
+
+enum {
+    CACHED_PARTITIONS_MAX = 16, /* the pages of a larger topic may have left the cache */
+    CACHE_LINE_BYTES = 64,
+    PREFETCH_LINES = 4, /* enough for a batch with one short record */
+};
 
 /* Biases both locks to this thread. Without that, an exclusive producer is only slower. */
 static void
@@ -106,6 +113,30 @@ topic_accepts(struct partition_writer *writer, const struct bus_message *message
     return !writer->is_replicated || commit_check_append(writer, producer_coarse_ns()) == 0;
 }
 
+/*
+ * An append touches four pages, and its locked instructions make it miss the cache and the TLB for
+ * one after the other. Prefetching overlaps the misses. The addresses may be stale, which is
+ * harmless.
+ */
+static __attribute__((noinline)) void
+prefetch_pages(const struct partition_writer *writer)
+{
+    const struct shm_window *window = &writer->window;
+    const struct shm_doorbell *doorbell = writer->attachment.view.doorbell;
+    if (!writer->last_end || !doorbell)
+        return;
+    cpu_prefetch_write(&window->control->append_lock);
+    for (int i = 0; i < PREFETCH_LINES; i++)
+        cpu_prefetch_write(writer->last_end + i * CACHE_LINE_BYTES);
+    cpu_prefetch_write(window->slot);
+    __builtin_prefetch(&window->control->state);
+    __builtin_prefetch(window->ended_generation);
+    __builtin_prefetch(&doorbell->sleeping);
+    __builtin_prefetch(window->segment);
+    __builtin_prefetch(&window->control->active_seq); /* for open_window() */
+    __builtin_prefetch(window->slot + 1);
+}
+
 /* Works like send_short(), with the writer lock held or entered. */
 static inline __attribute__((always_inline)) int
 append_record(struct partition_writer *writer, const struct bus_message *message,
@@ -113,6 +144,10 @@ append_record(struct partition_writer *writer, const struct bus_message *message
 {
     struct shm_partition *view = &writer->attachment.view;
     const struct shm_window *window = &writer->window;
+    /* Relaxed: only a hint. */
+    if (atomic_load_explicit(&writer->topic->partitions, memory_order_relaxed) >
+        CACHED_PARTITIONS_MAX)
+        prefetch_pages(writer);
     if (UNLIKELY(now->tv_nsec != writer->tick.tv_nsec || now->tv_sec != writer->tick.tv_sec) &&
         !open_window(writer, now))
         return NOT_SHORT;
@@ -136,6 +171,7 @@ append_record(struct partition_writer *writer, const struct bus_message *message
     enum append_status status = shm_window_commit(view, window, plain.size, &append);
     if (UNLIKELY(status != APPEND_DONE))
         return status == APPEND_FENCED ? NOT_SHORT : queue_indeterminate(writer, message, waiter);
+    writer->last_end = append.bytes + plain.size;
     idempotence_advance(writer, 1);
     writer_count_batch(writer, true, 1, plain.size);
     writer_move_sticky(writer);
