@@ -138,8 +138,6 @@ libbusd_la_SOURCES += \
 	busd/security/acl.h \
 	busd/security/acl_internal.h \
 	busd/security/acl_match.c \
-	busd/security/base64.c \
-	busd/security/base64.h \
 	busd/security/credentials.c \
 	busd/security/credentials.h \
 	busd/security/crypto.c \

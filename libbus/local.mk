@@ -45,6 +45,14 @@ libbase_la_SOURCES = \
 	libbus/base/trace.h \
 	libbus/base/trusted_path.c \
 	libbus/base/trusted_path.h
+
+libbase_la_SOURCES += \
+	libbus/text/base64.c \
+	libbus/text/base64.h \
+	libbus/text/topic_pattern.c \
+	libbus/text/topic_pattern.h \
+	libbus/text/units.c \
+	libbus/text/units.h
 libbase_la_SOURCES += \
 	libbus/process/bias.c \
 	libbus/process/bias.h \

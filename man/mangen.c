@@ -21,6 +21,7 @@
  * @BUSCTL@ …) are replaced by sed; see SUBSTITUTE in Makefile.am.
  */
 #include "protocol/apis.h"
+#include "text/units.h"
 
 #include <inttypes.h>
 #include <stdbool.h>
@@ -153,7 +154,7 @@ put_option(const struct option *option)
     snprintf(line, sizeof line, "Value: %s.", range);
     put_text(line);
     snprintf(line, sizeof line, "Default: %s.",
-        option->default_value[0] ? option->default_value : "empty");
+        option->default_value[0] ? units_display(option->default_value) : "empty");
     put_text(line);
     put_text(option->remark);
     end_line();
@@ -185,7 +186,8 @@ put_file_setting(const struct option *option)
     put_comment(line);
     put_comment(option->remark);
     end_line();
-    printf("#%s =%s%s\n", option->name, option->default_value[0] ? " " : "", option->default_value);
+    printf("#%s =%s%s\n", option->name, option->default_value[0] ? " " : "",
+        units_display(option->default_value));
 }
 
 static void

@@ -69,6 +69,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/records/consume_group.c \
 	tools/busctl/records/consume_print.c \
 	tools/busctl/records/consume_range.c \
+	tools/busctl/records/consume_topics.c \
 	tools/busctl/records/delivery_count.c \
 	tools/busctl/records/delivery_count.h \
 	tools/busctl/records/format.c \
@@ -78,6 +79,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/records/produce.c \
 	tools/busctl/records/produce.h \
 	tools/busctl/records/produce_file.c \
+	tools/busctl/records/produce_json.c \
 	tools/busctl/records/replay.c \
 	tools/busctl/records/replay.h \
 	tools/busctl/records/replay_merge.c \

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "base/trusted_path.h"
+#include "text/units.h"
 
 #include <bus/errors.h>
 #include <errno.h>
@@ -404,7 +405,8 @@ apply_dynamic(struct settings *settings, const struct settings *loaded)
             continue;
         }
         if (!same)
-            trace(TRACE_NOTICE, "%s=%s (was %s)", settings->table->defs[i].name, new, old);
+            trace(TRACE_NOTICE, "%s=%s (was %s)", settings->table->defs[i].name, units_display(new),
+                units_display(old));
         int rc = 0;
         if (settings_is_set(loaded, i))
             rc = settings_set(settings, i, new);

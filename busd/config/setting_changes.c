@@ -7,6 +7,7 @@
 #include "base/trace.h"
 #include "config/endpoint.h"
 #include "config/settings.h"
+#include "text/units.h"
 
 #include <inttypes.h>
 #include <string.h>
@@ -106,7 +107,7 @@ settings_log_changes(const char *topic, const struct settings *current, const st
             continue;
         trace(TRACE_NOTICE, "%s%s: %s=%.300s (was %.300s): %s at run time",
             topic ? "topic " : "broker settings", topic ? topic : "", current->table->defs[id].name,
-            new, old, is_set ? "set" : "unset");
+            units_display(new), units_display(old), is_set ? "set" : "unset");
     }
 }
 

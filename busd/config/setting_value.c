@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "config/endpoint.h"
+#include "text/units.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -14,54 +15,6 @@
 #include <string.h>
 #include <strings.h>
 
-/** A unit suffix of a number, and its multiplier. */
-struct suffix {
-    const char *word;
-    int64_t factor;
-};
-
-static const struct suffix size_suffixes[] = {
-    {"", 1},
-    {"k", INT64_C(1) << 10},
-    {"m", INT64_C(1) << 20},
-    {"g", INT64_C(1) << 30},
-    {"t", INT64_C(1) << 40},
-    {NULL, 0},
-};
-
-static const struct suffix duration_suffixes[] = {
-    {"", 1},
-    {"ms", 1},
-    {"s", 1000},
-    {"m", 60000},
-    {"h", 3600000},
-    {"d", 86400000},
-    {NULL, 0},
-};
-
-static const struct suffix no_suffixes[] = {
-    {"", 1},
-    {NULL, 0},
-};
-
-static const struct suffix *
-unit_suffixes(const struct setting_def *def)
-{
-    if (strcmp(def->unit, "bytes") == 0)
-        return size_suffixes;
-    return strcmp(def->unit, "ms") == 0 ? duration_suffixes : no_suffixes;
-}
-
-static const char *
-unit_hint(const struct setting_def *def)
-{
-    if (strcmp(def->unit, "bytes") == 0)
-        return " bytes (suffixes are allowed: 64k, 1m, 1g)";
-    if (strcmp(def->unit, "ms") == 0)
-        return " ms (suffixes are allowed: 10ms, 5s, 2m, 1h, 7d)";
-    return "";
-}
-
 static int
 reject_number(const struct setting_def *def, const char *text)
 {
@@ -69,28 +22,31 @@ reject_number(const struct setting_def *def, const char *text)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "%s=%s: expected permissions in octal, 0000 to %04" PRIo64, def->name, text,
             (uint64_t)def->max);
-    return err_set(BUS_ERR_INVALID_CONFIG,
-        "%s=%s: expected a number from %" PRId64 " to %" PRId64 "%s", def->name, text, def->min,
-        def->max, unit_hint(def));
+    char range[64];
+    if (def->max == INT64_MAX)
+        snprintf(range, sizeof range, "from %" PRId64 " to " UNITS_UNLIMITED,
+            def->min == INT64_MIN ? -1 : def->min);
+    else
+        snprintf(range, sizeof range, "from %" PRId64 " to %" PRId64, def->min, def->max);
+    return err_set(BUS_ERR_INVALID_CONFIG, "%s=%s: expected a number %s%s%s%s", def->name, text,
+        range, *def->unit ? ", in " : "", def->unit, units_hint(def->unit));
 }
 
 static int
 parse_number(const struct setting_def *def, const char *text, int64_t *number)
 {
-    char *end;
-    errno = 0;
-    *number = strtoll(text, &end, strcmp(def->unit, "octal") == 0 ? 8 : 10);
-    if (errno != 0 || end == text)
-        return reject_number(def, text);
-    for (const struct suffix *at = unit_suffixes(def); at->word; at++) {
-        if (strcasecmp(end, at->word) != 0)
-            continue;
-        if (__builtin_mul_overflow(*number, at->factor, number) || *number < def->min ||
-            *number > def->max)
-            break;
-        return 0;
+    bool is_valid = true;
+    if (strcmp(def->unit, "octal") == 0) {
+        char *end;
+        *number = strtoll(text, &end, 8);
+        is_valid = end != text && *end == '\0';
+    } else if (def->max == INT64_MAX && strcasecmp(text, UNITS_UNLIMITED) == 0) {
+        /* As in Kafka, a setting that may be negative uses -1 for "no limit". */
+        *number = def->min < 0 ? -1 : INT64_MAX;
+    } else {
+        is_valid = units_parse(text, def->unit, number);
     }
-    return reject_number(def, text);
+    return is_valid && *number >= def->min && *number <= def->max ? 0 : reject_number(def, text);
 }
 
 static int

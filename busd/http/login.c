@@ -19,9 +19,9 @@
 #include "metadata/image.h"
 #include "metrics/metrics.h"
 #include "network/socket/tcp_peer_uid.h"
-#include "security/base64.h"
 #include "security/login_limiter.h"
 #include "security/sasl.h"
+#include "text/base64.h"
 
 #include <grp.h>
 #include <pwd.h>

@@ -5,7 +5,7 @@
 
 #include "base/bytes.h"
 #include "base/err.h"
-#include "security/base64.h"
+#include "text/base64.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -7,9 +7,8 @@
 #include "base/err.h"
 #include "group/assignor.h"
 #include "record/codec.h"
+#include "text/units.h"
 
-#include <ctype.h>
-#include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -85,48 +84,15 @@ reject_value(const struct setting_def *def, const char *value)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "%s: the value is longer than %" PRId64 " characters: use a shorter one", def->name,
             def->max);
-    return err_set(BUS_ERR_INVALID_CONFIG, "%s: invalid value \"%s\": expected %s%s%s", def->name,
-        value, def->range, *def->unit ? " " : "", def->unit);
-}
-
-/* Returns the multiplier for a suffix, or 0 if the suffix is not valid for the unit. */
-static int64_t
-suffix_factor(const char *unit, const char *suffix)
-{
-    static const struct {
-        const char *unit, *suffix;
-        int64_t factor;
-    } factors[] = {
-        {"bytes", "k", 1 << 10},
-        {"bytes", "m", 1 << 20},
-        {"bytes", "g", 1 << 30},
-        {"ms", "ms", 1},
-        {"ms", "s", 1000},
-        {"ms", "m", 60000},
-        {"ms", "h", 3600000},
-        {"us", "us", 1},
-        {"us", "ms", 1000},
-    };
-    if (*suffix == '\0')
-        return 1;
-    for (size_t i = 0; i < sizeof factors / sizeof factors[0]; i++)
-        if (strcmp(factors[i].unit, unit) == 0 && strcasecmp(factors[i].suffix, suffix) == 0)
-            return factors[i].factor;
-    return 0;
+    return err_set(BUS_ERR_INVALID_CONFIG, "%s: invalid value \"%s\": expected %s%s%s%s", def->name,
+        value, def->range, *def->unit ? " " : "", def->unit, units_hint(def->unit));
 }
 
 static int
 parse_int(const struct setting_def *def, const char *value, int64_t *out)
 {
-    char *end;
-    if (!isdigit((unsigned char)*value) && *value != '-')
-        return reject_value(def, value);
-    errno = 0;
-    long long number = strtoll(value, &end, 10);
-    int64_t factor = end == value ? 0 : suffix_factor(def->unit, end);
     int64_t result;
-    if (errno != 0 || factor == 0 || __builtin_mul_overflow((int64_t)number, factor, &result) ||
-        result < def->min || result > def->max)
+    if (!units_parse(value, def->unit, &result) || result < def->min || result > def->max)
         return reject_value(def, value);
     *out = result;
     return 0;

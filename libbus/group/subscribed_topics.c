@@ -4,37 +4,12 @@
 #include "group/subscribed_topics.h"
 
 #include "base/err.h"
+#include "text/topic_pattern.h"
 
 #include <stdlib.h>
 #include <string.h>
 
 enum { NAMES_BYTES_MAX = 64 << 20 };
-
-static bool
-is_pattern(const char *entry)
-{
-    return entry[0] == '^';
-}
-
-static int
-compile(regex_t *pattern, const char *text)
-{
-    /* Kafka's clients know \d. The C library would silently take it for the letter. */
-    if (strstr(text, "\\d") || strstr(text, "\\D"))
-        return err_set(BUS_ERR_INVALID_ARGUMENT,
-            "invalid topic pattern %s: POSIX regular expressions have no \\d or \\D: use [0-9] or "
-            "[^0-9]",
-            text);
-    int code = regcomp(pattern, text, REG_EXTENDED | REG_NOSUB);
-    if (code == 0)
-        return 0;
-    if (code == REG_ESPACE)
-        return err_no_memory();
-    char why[100];
-    regerror(code, pattern, why, sizeof why);
-    return err_set(BUS_ERR_INVALID_ARGUMENT,
-        "invalid topic pattern %s: %s: use a POSIX extended regular expression", text, why);
-}
 
 static int
 add_entry(struct subscribed_topics *subscribed, const char *entry)
@@ -43,9 +18,9 @@ add_entry(struct subscribed_topics *subscribed, const char *entry)
     if (!copy)
         return -BUS_ERR_NO_MEMORY;
     subscribed->entries[subscribed->entry_count++] = copy;
-    if (!is_pattern(entry))
+    if (!topic_is_pattern(entry))
         return 0;
-    int rc = compile(&subscribed->patterns[subscribed->pattern_count], entry);
+    int rc = topic_pattern_compile(&subscribed->patterns[subscribed->pattern_count], entry);
     if (rc == 0)
         subscribed->pattern_count++;
     return rc;
@@ -108,7 +83,7 @@ list_topics(const struct subscribed_topics *subscribed, const struct metadata_re
     if (!topics)
         return NULL;
     for (size_t i = 0; i < subscribed->entry_count; i++)
-        if (!is_pattern(subscribed->entries[i]))
+        if (!topic_is_pattern(subscribed->entries[i]))
             topics[total++] = subscribed->entries[i];
     for (int32_t i = 0; i < all->topics_count; i++) {
         const struct metadata_response_topic *topic = &all->topics[i];

@@ -18,7 +18,7 @@ awk '
     BEGIN {
         layer_of(-1, "libbus/bus")
         layer_of(0, "libbus/base")
-        layer_of(1, "libbus/record libbus/protocol libbus/process")
+        layer_of(1, "libbus/record libbus/protocol libbus/process libbus/text")
         layer_of(2, "libbus/shm libbus/group")
         layer_of(3, "libbus/client")
         layer_of(4, "libbus/producer libbus/consumer libbus/admin")
@@ -57,7 +57,7 @@ awk '
             allowed["snappy-c.h"] = "^libbus/record/codec"
         allowed["isa-l.h"] = allowed["isa-l/crc.h"] = "^libbus/record/crc32c\\.c"
         allowed["ini.h"] = "^busd/config/config_file\\.c"
-        allowed["jansson.h"] = "^tools/busctl/output/out_json\\.c"
+        allowed["jansson.h"] = "^tools/busctl/(output/out_json|records/produce_json)\\.c"
         allowed["ncurses.h"] = "^tools/busctl/top/(screen|terminfo)\\.c"
         allowed["uthash.h"] = "^libbus/base/hash\\.h"
         allowed["utlist.h"] = "^libbus/base/list\\.h"
@@ -106,8 +106,8 @@ awk '
             report(own " (layer " layer[own] ") includes " header " (layer " layer[other] ")")
         else if (own ~ /^busd/ && other ~ /^libbus\/(group|client|producer|consumer|admin)$/)
             report("busd must not use the client library: " header)
-        else if (own ~ /^tools/ && other !~ /^(tools\/|libbus\/(base|process|record|shm)$)/)
-            report("a tool may use only <bus/...>, base, process, record and shm: " header)
+        else if (own ~ /^tools/ && other !~ /^(tools\/|libbus\/(base|process|record|shm|text)$)/)
+            report("a tool may use only <bus/...>, base, process, record, shm and text: " header)
     }
     END { exit bad }
 ' "${sources[@]}" || bad=1

@@ -31,11 +31,26 @@ same_name(const char *a, const char *b)
     return a == b || (a && b && strcmp(a, b) == 0);
 }
 
+const char *
+command_alias(const struct command *command)
+{
+    if (strcmp(command->name, "list") == 0)
+        return "ls";
+    return strcmp(command->name, "delete") == 0 || strcmp(command->name, "remove") == 0 ? "rm"
+                                                                                        : NULL;
+}
+
+bool
+command_has_name(const struct command *command, const char *name)
+{
+    return same_name(command->name, name) || same_name(command_alias(command), name);
+}
+
 const struct command *
 command_find(const char *group, const char *name)
 {
     for (size_t i = 0; i < COMMANDS; i++)
-        if (same_name(commands[i]->group, group) && same_name(commands[i]->name, name))
+        if (same_name(commands[i]->group, group) && command_has_name(commands[i], name))
             return commands[i];
     return NULL;
 }

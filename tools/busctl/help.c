@@ -45,12 +45,21 @@ print_description(FILE *to, int at, const char *text)
     print_wrapped(to, LEFT_COLUMN, text);
 }
 
+static bool
+has_key(const struct opt_def *options, int key)
+{
+    while (options && options->key && options->key != key)
+        options++;
+    return options && options->key;
+}
+
+/** Prints `options`, without the short forms that `overriding` (may be NULL) redefines. */
 static void
-print_options(FILE *to, const struct opt_def *options)
+print_options(FILE *to, const struct opt_def *options, const struct opt_def *overriding)
 {
     for (; options->key; options++) {
         int at;
-        if (options->key < OPT_LONG)
+        if (options->key < OPT_LONG && !has_key(overriding, options->key))
             at = fprintf(to, "  -%c, --%s", options->key, options->name);
         else
             at = fprintf(to, "      --%s", options->name);
@@ -79,12 +88,14 @@ help_command(const struct ctl *ctl, const struct command *command)
     fprintf(to, "%s [option]...%s%s\n\n", command->name, *command->arguments ? " " : "",
         command->arguments);
     print_wrapped(to, 0, command->text);
+    if (command_alias(command))
+        fprintf(to, "\nAlias: %s %s\n", command->group, command_alias(command));
     if (command->options && command->options->key) {
         fputs("\nOptions:\n", to);
-        print_options(to, command->options);
+        print_options(to, command->options, NULL);
     }
     fputs("\nGlobal options:\n", to);
-    print_options(to, opt_global);
+    print_options(to, opt_global, command->options);
     fputs("\nExamples:\n", to);
     for (size_t i = 0; command->examples[i]; i++)
         print_example(to, ctl->program, command->examples[i]);
@@ -102,10 +113,12 @@ help_program(const struct ctl *ctl, const char *group, bool to_stderr)
             continue;
         int at = fprintf(to, "  %s%s%s", command->group ? command->group : "",
             command->group ? " " : "", command->name);
+        if (command_alias(command))
+            at += fprintf(to, ", %s", command_alias(command));
         print_description(to, at, command->text);
     }
     fputs("\nOptions:\n", to);
-    print_options(to, opt_global);
+    print_options(to, opt_global, NULL);
     fprintf(to, "\nRun '%s %s%scommand --help' for details and examples. See also %s(1).\n",
         ctl->program, group ? group : "", group ? " " : "", ctl->program);
 }

@@ -25,9 +25,9 @@ suggest_groups(const struct ctl *ctl, const char *name)
     size_t at = 0;
     const struct command *command;
     for (size_t i = 0; (command = command_at(i)) && at < sizeof words; i++)
-        if (command->group && strcmp(command->name, name) == 0)
-            at += (size_t)snprintf(
-                words + at, sizeof words - at, "%s'%s %s'", at ? " or " : "", command->group, name);
+        if (command->group && command_has_name(command, name))
+            at += (size_t)snprintf(words + at, sizeof words - at, "%s'%s %s'", at ? " or " : "",
+                command->group, command->name);
     if (at > 0)
         ctl_fail(ctl, "unknown command '%s': did you mean %s?", name, words);
     return at > 0;

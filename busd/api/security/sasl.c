@@ -12,10 +12,10 @@
 #include "metadata/image.h"
 #include "metastore/metastore.h"
 #include "metrics/metrics.h"
-#include "security/base64.h"
 #include "security/crypto.h"
 #include "security/login_limiter.h"
 #include "security/sasl.h"
+#include "text/base64.h"
 
 #include <inttypes.h>
 #include <stdio.h>

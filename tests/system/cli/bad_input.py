@@ -287,9 +287,9 @@ def topic_exists():
         ["topic", "create", "kept", "-p", "9"], FAILURE, "kept", "already exists", "another name"
     )
     assert topics()["kept"] == 1
-    expect_error(
-        ["topic", "create", "beside1", "kept", "beside2"], FAILURE, "kept", "already exists"
-    )
+    done = bus.busctl("topic", "create", "beside1", "kept", "beside2", check=False)
+    expect_failure(done, FAILURE, "kept", "already exists")
+    assert done.stdout == "topic beside1: created\ntopic beside2: created\n", done
     assert {"beside1", "beside2"} <= set(topics()), "the other topics must be created"
 
 

@@ -47,7 +47,7 @@ def script(topic, lines, *settings):
 
 def topics():
     done = bus.busctl("topic", "create", "orders", "-p", "4", "-c", "retention.ms=3600000")
-    assert done.stdout == "" and done.stderr == ""
+    assert done.stdout == "topic orders: created\n" and done.stderr == ""
     bus.busctl("topic", "create", "one", "two")
     listed = bus.json("topic", "list")
     assert [(row["topic"], row["partitions"]) for row in listed] == [
@@ -266,7 +266,7 @@ def files():
         str(bus.directory),
         "is a directory",
     )
-    assert len(consumed("files")) == 7, "the input before the error must be sent"
+    assert len(consumed("files")) == 5, "nothing must be sent if a file is missing"
 
 
 def keys():
@@ -730,7 +730,7 @@ def suggestions():
         ["list", "did you mean 'topic list' or 'group list' or '"],
         ["topics", "did you mean 'topic'?"],
         ["topic creat", "did you mean 'topic create'?"],
-        ["topic ls", "unknown command 'topic ls'", "topic --help'"],
+        ["topic xyzzy", "unknown command 'topic xyzzy'", "topic --help'"],
         ["consume --cuont 4 t", "unknown option --cuont: did you mean --count?"],
         ["consume --exit=1 t", "option --exit does not take a value"],
         ["consume --json -xe t", "unknown option -x:"],
@@ -856,7 +856,9 @@ def completion():
         (("consume", "-X", "auto.offset.reset", "=", "ear"), ["earliest"]),
         (("consume", "-X", "storage.type", "=", ""), []),
         (("topic", "alter", "-c", "retention.ms", "=", ""), []),
-        (("group", "reset", "--to", ""), ["beginning", "end", "offset", "time", "shift"]),
+        (("group", "reset", "--to", ""), "beginning earliest end latest offset time shift".split()),
+        (("consume", "-o", "l"), ["latest"]),
+        (("--socket", str(bus.socket), "topic", "rm", "complete"), ["complete-me"]),
     ):
         assert candidates("busctl", *words) == expected, (words, candidates("busctl", *words))
     bus.busctl("group", "reset", "--execute", "complete-us", "complete-me", "--to", "end")

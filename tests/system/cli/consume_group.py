@@ -220,7 +220,7 @@ def invalid_arguments():
             )
         expect_failure(bus, 2, "-G", "", "t", words=["-G"])
         expect_failure(bus, 2, "-G", "g", words=["missing topic names"])
-        expect_failure(bus, 2, "t", "u", words=["t"])
+        expect_failure(bus, 1, "t", "u", words=["topic u does not exist"])
         expect_failure(bus, 1, "-G", "g", "-e", "t", "nowhere", words=["nowhere"])
         one = member(bus, "-X", "partition.assignment.strategy=sticky", "t")
         one.wait_for_line(r"assigned t-0@0$")

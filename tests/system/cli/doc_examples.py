@@ -43,10 +43,6 @@ COMMANDS = (
     "topic delete-records",
     "topic delete",
 )
-QUIET = (
-    "produce", "topic create", "topic alter", "topic delete",
-    "group remove-member", "group delete", "group delete-offsets", "config set", "config unset",
-)  # fmt: skip
 LINES = "".join(f"line {i} of many\n" for i in range(1000))
 
 bus = harness.Bus(settings=harness.SMALL_SEGMENTS)
@@ -119,7 +115,7 @@ def run_examples(command, env):
             "--from 14:00" in line and "nothing to replay" in done.stderr
         )
         assert done.returncode == 0 and (may_warn or not done.stderr), (line, done)
-        quiet = command in QUIET or "@-1h:@-30m" in line
+        quiet = command == "produce" or "@-1h:@-30m" in line
         assert bool(done.stdout) != quiet, (line, done)
 
 

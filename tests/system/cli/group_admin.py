@@ -365,7 +365,8 @@ def delete_groups_and_offsets():
     reset("doomed", "gone", "kept", "--to", "end")
     reset("doomed2", "gone", "--to", "end")
     done = bus.busctl("group", "delete-offsets", "doomed", "gone:1", "kept")
-    assert done.stdout == done.stderr == "" and sorted(committed("doomed")) == [("gone", 0)], done
+    assert done.stdout == "group doomed: offsets of 3 partitions deleted\n", done
+    assert done.stderr == "" and sorted(committed("doomed")) == [("gone", 0)], done
     expect_failure(
         bus.busctl("group", "delete-offsets", "doomed", "kept", check=False),
         1,

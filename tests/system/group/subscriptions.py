@@ -61,7 +61,7 @@ def busctl_takes_patterns(bus):
     printed = bus.busctl("consume", "-G", "cli", "-e", "-f", "%t\\n", "^cli\\.").stdout
     assert sorted(printed.split()) == ["cli.a", "cli.a", "cli.b"]
     assert "no topic matches" in bus.busctl("consume", "-G", "cli", "-e", "^typo").stderr
-    assert "requires -G" in bus.busctl("consume", "^cli", check=False).stderr
+    assert bus.busctl("consume", "-e", "-f", "%t\\n", "^cli\\.").stdout.count("cli.") == 3
 
 
 def whole_topic(bus):

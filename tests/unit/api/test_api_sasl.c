@@ -3,7 +3,7 @@
  */
 #include "base/bytes.h"
 #include "base/err.h"
-#include "security/base64.h"
+#include "text/base64.h"
 #include "unit/fixture/api.h"
 
 #include <stdio.h>

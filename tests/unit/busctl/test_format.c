@@ -113,8 +113,9 @@ test_escapes(void)
 static void
 test_rejects_formats(void)
 {
-    static const char *const bad[] = {
-        "%", "%x", "%q%s", "%s%", "\\", "\\y", "\\x", "\\x4", "\\xg0", "a\\", "\\%s"};
+    static const char *const bad[] = {"%", "%x", "%q%s", "%s%", "\\", "\\y", "\\x", "\\x4", "\\xg0",
+        "a\\", "\\%s", "%{", "%{hex", "%{hex}", "%{}s", "%{hex}T", "%{date}s", "%{utc}T",
+        "%{hex}p"};
     struct format format;
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++) {
         CU_ASSERT_EQUAL(format_init(&format, bad[i]), -BUS_ERR_INVALID_FORMAT);

@@ -41,6 +41,10 @@ test_numbers(void)
     expect("batch.size", "64k", "65536");
     expect("batch.size", "1M", "1048576");
     expect("buffer.memory", "1g", "1073741824");
+    expect("buffer.memory", "1GiB", "1073741824");
+    expect("buffer.memory", "1GB", "1000000000");
+    expect("delivery.timeout.ms", "1w", "604800000");
+    expect("spin.us", "1s", "1000000");
     expect("linger.ms", "5", "5");
     expect("linger.ms", "2s", "2000");
     expect("max.block.ms", "1m", "60000");

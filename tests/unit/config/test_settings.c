@@ -151,6 +151,15 @@ test_units(void)
         {TOPIC_RETENTION_MS, "1h", 3600000},
         {TOPIC_RETENTION_MS, "7d", 604800000},
         {TOPIC_RETENTION_MS, "-1", -1},
+        {TOPIC_RETENTION_BYTES, "1GB", 1000000000},
+        {TOPIC_RETENTION_BYTES, "1GiB", 1073741824},
+        {TOPIC_RETENTION_BYTES, "2tb", INT64_C(2000000000000)},
+        {TOPIC_RETENTION_BYTES, "512B", 512},
+        {TOPIC_RETENTION_MS, "1w", 604800000},
+        {TOPIC_RETENTION_MS, "1h30m", 5400000},
+        {TOPIC_RETENTION_MS, "2000us", 2},
+        {TOPIC_RETENTION_MS, "unlimited", -1},
+        {TOPIC_FLUSH_MESSAGES, "unlimited", INT64_MAX},
     };
     struct settings layer;
     settings_init(&layer, &setting_table_topic, SETTING_FROM_TOPIC, NULL);
@@ -158,6 +167,12 @@ test_units(void)
         CU_ASSERT_EQUAL(settings_set(&layer, good[i].id, good[i].text), 0);
         CU_ASSERT_EQUAL(settings_int(&layer, good[i].id), good[i].value);
     }
+    settings_fini(&layer);
+}
+
+static void
+test_invalid_values(void)
+{
     static const struct {
         unsigned id;
         const char *text;
@@ -172,6 +187,16 @@ test_units(void)
         {TOPIC_RETENTION_MS, "9223372036854775808"},
         {TOPIC_RETENTION_MS, "9223372036854775807d"},
         {TOPIC_RETENTION_MS, "h"},
+        {TOPIC_RETENTION_MS, "1h30"},
+        {TOPIC_RETENTION_MS, "1h-30m"},
+        {TOPIC_RETENTION_MS, "1500us"},
+        {TOPIC_RETENTION_MS, "1GB"},
+        {TOPIC_RETENTION_MS, "9223372036854775807ms1ms"},
+        {TOPIC_RETENTION_BYTES, "1.5GB"},
+        {TOPIC_RETENTION_BYTES, "1w"},
+        {TOPIC_RETENTION_BYTES, "9999999TiB"},
+        {TOPIC_SEGMENT_BYTES, "unlimited"},
+        {TOPIC_FLUSH_MESSAGES, "1k"},
         {TOPIC_MIN_CLEANABLE_DIRTY_RATIO, "nan"},
         {TOPIC_MIN_CLEANABLE_DIRTY_RATIO, "1.01"},
         {TOPIC_MIN_CLEANABLE_DIRTY_RATIO, "-0.01"},
@@ -189,6 +214,8 @@ test_units(void)
         {TOPIC_LEADER_REPLICATION_THROTTLED_REPLICAS, "0:1:2"},
         {TOPIC_LEADER_REPLICATION_THROTTLED_REPLICAS, "0:1,**"},
     };
+    struct settings layer;
+    settings_init(&layer, &setting_table_topic, SETTING_FROM_TOPIC, NULL);
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++)
         CU_ASSERT_EQUAL(settings_set(&layer, bad[i].id, bad[i].text), -BUS_ERR_INVALID_CONFIG);
     CU_ASSERT_EQUAL(settings_set(&layer, 0, NULL), -BUS_ERR_INVALID_CONFIG);
@@ -350,6 +377,7 @@ static const struct unit_case cases[] = {
     {"the topic and broker tables agree", test_tables_agree},
     {"numbers are checked at their limits", test_numbers_at_their_limits},
     {"size and duration suffixes are parsed", test_units},
+    {"invalid values are rejected", test_invalid_values},
     {"enums, booleans and doubles are parsed", test_words_and_reals},
     {"lists are normalized and support append and subtract", test_lists},
     {"overlong values are rejected", test_long_values},

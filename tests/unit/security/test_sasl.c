@@ -2,8 +2,8 @@
  * Tests of SASL: SCRAM with the example of RFC 7677 (and a SHA-512 vector computed by an
  * independent program), PLAIN, and the order of messages.
  */
-#include "security/base64.h"
 #include "security/sasl.h"
+#include "text/base64.h"
 
 #include "unit/unit.h"
 

@@ -40,7 +40,7 @@ parse_option(struct bench *bench, struct opts *opts, int key)
 {
     switch (key) {
     case 's':
-        return opts_number(opts, "--size", 8, 1 << 24, &bench->size);
+        return opts_quantity(opts, "--size", "bytes", 8, 1 << 24, &bench->size);
     case 'b':
         return opts_number(opts, "--batch", 1, 100000, &bench->batch);
     case 'n':
@@ -48,7 +48,7 @@ parse_option(struct bench *bench, struct opts *opts, int key)
         return opts_number(opts, "--count", 1, INT64_MAX / 2, &bench->count);
     case 't':
         bench->count = 0;
-        return opts_number(opts, "--seconds", 1, 86400, &bench->seconds);
+        return opts_quantity(opts, "--seconds", "s", 1, 86400, &bench->seconds);
     case 'P':
         return opts_number(opts, "--producers", 1, WORKERS_MAX / 2, &bench->producers);
     case 'R':

@@ -24,6 +24,12 @@ struct command {
 /** Returns command number `index` in the order of commands.def, or NULL past the last. */
 const struct command *command_at(size_t index);
 
+/** Returns "ls" for a command named list, "rm" for delete and remove, and otherwise NULL. */
+const char *command_alias(const struct command *command);
+
+/** Returns true if `name` is the name of the command, or its alias. */
+bool command_has_name(const struct command *command, const char *name);
+
 /**
  * Returns the command `name` in `group` (NULL for a top-level command), or NULL if there is none.
  */

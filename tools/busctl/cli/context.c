@@ -4,10 +4,12 @@
 #include "busctl/cli/context.h"
 
 #include "busctl/cli/command.h"
+#include "text/units.h"
 
 #include <errno.h>
 #include <stdarg.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
@@ -126,6 +128,56 @@ ctl_out(struct ctl *ctl)
 {
     ctl->out = ctl->json ? out_json_open(stdout) : out_text_open(stdout);
     return ctl->out ? CTL_OK : ctl_no_memory(ctl);
+}
+
+const char *
+ctl_setting_value(const struct ctl *ctl, const char *value)
+{
+    return ctl->json ? value : units_display(value);
+}
+
+int
+ctl_done(const struct ctl *ctl, const char *kind, const char *name, const char *format, ...)
+{
+    char *result;
+    va_list args;
+    va_start(args, format);
+    int length = vasprintf(&result, format, args);
+    va_end(args);
+    if (length < 0)
+        return ctl_no_memory(ctl);
+    bool is_printed = !ctl->json;
+    struct out *out = ctl->json ? out_json_open(stdout) : NULL;
+    if (out) {
+        out_object(out, NULL);
+        out_text(out, kind, name);
+        out_text(out, "result", result);
+        out_end(out);
+        is_printed = out_close(&out);
+    } else if (!ctl->json) {
+        printf("%s %s: %s\n", kind, name, result);
+    }
+    free(result);
+    return is_printed ? CTL_OK : ctl_no_memory(ctl);
+}
+
+int
+ctl_done_settings(
+    const struct ctl *ctl, const char *topic, const struct bus_setting *settings, size_t count)
+{
+    int code = CTL_OK;
+    for (size_t i = 0; i < count && code == CTL_OK; i++) {
+        const char *name = settings[i].name, *value = settings[i].value;
+        if (topic && value)
+            code = ctl_done(ctl, "topic", topic, "%s set to %s", name, *value ? value : "''");
+        else if (topic)
+            code = ctl_done(ctl, "topic", topic, "%s unset", name);
+        else if (value)
+            code = ctl_done(ctl, "setting", name, "set to %s", *value ? value : "''");
+        else
+            code = ctl_done(ctl, "setting", name, "unset");
+    }
+    return code;
 }
 
 int

@@ -51,6 +51,23 @@ int ctl_no_memory(const struct ctl *ctl);
 /** Opens ctl->out on stdout, as text or JSON; main() closes it. Returns an exit code. */
 int ctl_out(struct ctl *ctl);
 
+/** Returns the value of a setting as it is printed: INT64_MAX is "unlimited", except in JSON. */
+const char *ctl_setting_value(const struct ctl *ctl, const char *value);
+
+/**
+ * Confirms a change on stdout, as "KIND NAME: RESULT" or as {"KIND":NAME,"result":RESULT}. `kind`
+ * is a static word such as "topic", and `format` gives the result. Returns an exit code.
+ */
+int ctl_done(const struct ctl *ctl, const char *kind, const char *name, const char *format, ...)
+    __attribute__((format(printf, 4, 5)));
+
+/**
+ * Confirms, with a line each, that settings of `topic` have been changed, or those of busd if it is
+ * NULL. Returns an exit code.
+ */
+int ctl_done_settings(
+    const struct ctl *ctl, const char *topic, const struct bus_setting *settings, size_t count);
+
 /** Connects to busd. Reports errors and returns an exit code. */
 int ctl_connect(const struct ctl *ctl, struct bus **bus);
 

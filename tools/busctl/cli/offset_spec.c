@@ -16,7 +16,9 @@ static const struct {
     enum offset_spec_kind kind;
 } keywords[] = {
     {"beginning", OFFSET_SPEC_BEGINNING},
+    {"earliest", OFFSET_SPEC_BEGINNING},
     {"end", OFFSET_SPEC_END},
+    {"latest", OFFSET_SPEC_END},
     {"offset", OFFSET_SPEC_OFFSET},
     {"time", OFFSET_SPEC_TIME},
     {"shift", OFFSET_SPEC_SHIFT},

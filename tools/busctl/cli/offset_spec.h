@@ -25,9 +25,9 @@ struct offset_spec {
 bool offset_spec_needs_value(const char *word);
 
 /**
- * Parses "beginning", "end", "offset N", "time T", "shift ±N", or the short forms N and @T.
- * `next_word` is the value, or NULL if there is none or it follows a space within `word`. Returns 0
- * or -BUS_ERR_INVALID_FORMAT.
+ * Parses "beginning" or "earliest", "end" or "latest", "offset N", "time T", "shift ±N", or the
+ * short forms N and @T. `next_word` is the value, or NULL if there is none or it follows a space
+ * within `word`. Returns 0 or -BUS_ERR_INVALID_FORMAT.
  */
 int offset_spec_parse(
     const char *word, const char *next_word, int64_t now_ms, struct offset_spec *spec);

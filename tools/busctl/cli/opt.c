@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/suggest.h"
 #include "busctl/cli/number.h"
+#include "text/units.h"
 
 #include <bus/client.h>
 #include <stdio.h>
@@ -29,12 +30,13 @@ add_options(struct opts *opts, const struct opt_def *defs, size_t *longs, size_t
 {
     for (; defs && defs->key; defs++) {
         MUST(*longs < OPT_DEFS_MAX);
+        int key = defs->key == OPT_JSON && opts->has_own_j ? OPT_JSON_LONG : defs->key;
         opts->longs[(*longs)++] = (struct option){.name = defs->name,
             .has_arg = defs->value ? required_argument : no_argument,
-            .val = defs->key};
-        if (defs->key >= OPT_LONG)
+            .val = key};
+        if (key >= OPT_LONG)
             continue;
-        opts->shorts[(*shorts)++] = (char)defs->key;
+        opts->shorts[(*shorts)++] = (char)key;
         if (defs->value)
             opts->shorts[(*shorts)++] = ':';
     }
@@ -54,6 +56,7 @@ opts_init(struct opts *opts, struct ctl *ctl, const struct opt_def *defs, int ar
         opts->shorts[shorts++] = '+';
     opts->shorts[shorts++] = ':';
     add_options(opts, defs, &longs, &shorts);
+    opts->has_own_j = strchr(opts->shorts, OPT_JSON) != NULL;
     add_options(opts, opt_global, &longs, &shorts);
     opterr = 0;
     optind = 0; /* makes glibc reinitialize */
@@ -134,6 +137,8 @@ opts_next(struct opts *opts)
     for (;;) {
         int key = getopt_long(opts->argc, opts->argv, opts->shorts, opts->longs, NULL);
         opts->value = optarg;
+        if (key == OPT_JSON && opts->has_own_j)
+            return key;
         switch (key) {
         case -1:
             return OPTS_END;
@@ -144,6 +149,7 @@ opts_next(struct opts *opts)
             opts->ctl->socket = optarg;
             continue;
         case OPT_JSON:
+        case OPT_JSON_LONG:
             opts->ctl->json = true;
             continue;
         case OPT_HELP:
@@ -194,6 +200,19 @@ opts_number(const struct opts *opts, const char *name, int64_t min, int64_t max,
             opts->value, (long long)min);
     return ctl_usage(opts->ctl, "invalid %s '%s': expected a number from %lld to %lld", name,
         opts->value, (long long)min, (long long)max);
+}
+
+int
+opts_quantity(const struct opts *opts, const char *name, const char *unit, int64_t min, int64_t max,
+    int64_t *number)
+{
+    if (units_parse(opts->value, unit, number) && *number >= min && *number <= max)
+        return CTL_OK;
+    if (max == INT64_MAX)
+        return ctl_usage(opts->ctl, "invalid %s '%s': expected a number of at least %lld %s%s",
+            name, opts->value, (long long)min, unit, units_hint(unit));
+    return ctl_usage(opts->ctl, "invalid %s '%s': expected a number from %lld to %lld %s%s", name,
+        opts->value, (long long)min, (long long)max, unit, units_hint(unit));
 }
 
 int

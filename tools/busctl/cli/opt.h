@@ -41,6 +41,7 @@ enum {
     OPT_JSON = 'J',
     OPT_SOCKET = OPT_LONG + 1000,
     OPT_VERSION,
+    OPT_JSON_LONG, /* --json in a command that has its own -J */
 };
 
 /** The values that opts_next() returns other than option keys. */
@@ -55,6 +56,7 @@ struct opts {
     char **argv; /* permuted by getopt */
     const char *value;
     int exit_code;
+    bool has_own_j; /* the command defines -J */
     struct option longs[OPT_DEFS_MAX + 1];
     char shorts[2 * OPT_DEFS_MAX + 3];
 };
@@ -91,6 +93,11 @@ int opts_expect(struct opts *opts, int min, int max, const char *what);
  */
 int opts_number(
     const struct opts *opts, const char *name, int64_t min, int64_t max, int64_t *number);
+
+/** Like opts_number(), for a size or a duration. `unit` and the suffixes are as in units_parse().
+ */
+int opts_quantity(const struct opts *opts, const char *name, const char *unit, int64_t min,
+    int64_t max, int64_t *number);
 
 /** A list of name=value arguments. */
 struct opt_settings {

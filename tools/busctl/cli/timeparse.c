@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "busctl/cli/number.h"
+#include "text/units.h"
 
 #include <ctype.h>
 #include <stdlib.h>
@@ -17,12 +18,6 @@
 #define DAY_MS INT64_C(86400000)
 
 enum { YEAR_MAX = 9999, DIGITS_MAX = 15 };
-
-static const struct unit {
-    const char *name;
-    int64_t ms;
-} units[] = {
-    {"ms", 1}, {"s", 1000}, {"m", 60000}, {"h", 3600000}, {"d", 86400000}, {"w", 604800000}};
 
 /** Parses `min` to `max` digits. Returns false if there are fewer than `min`. */
 static bool
@@ -47,36 +42,6 @@ parse_fraction(const char **at, int64_t *ms)
         return false;
     for (; isdigit((unsigned char)**at); (*at)++, scale /= 10)
         *ms += (**at - '0') * scale;
-    return true;
-}
-
-/** Parses the unit of a duration. */
-static bool
-unit(const char **at, int64_t *ms)
-{
-    size_t letters = 0;
-    while (isalpha((unsigned char)(*at)[letters]))
-        letters++;
-    for (size_t i = 0; i < sizeof units / sizeof units[0]; i++)
-        if (strlen(units[i].name) == letters && memcmp(units[i].name, *at, letters) == 0) {
-            *ms = units[i].ms;
-            *at += letters;
-            return true;
-        }
-    return false;
-}
-
-/** Parses "1h30m". */
-static bool
-parse_duration(const char *at, int64_t *ms)
-{
-    *ms = 0;
-    do {
-        int64_t count, each, part;
-        if (!parse_digits(&at, 1, DIGITS_MAX, &count) || !unit(&at, &each) ||
-            __builtin_mul_overflow(count, each, &part) || __builtin_add_overflow(*ms, part, ms))
-            return false;
-    } while (*at);
     return true;
 }
 
@@ -208,7 +173,9 @@ parse_any_form(const char *text, int64_t now_ms, int64_t *time_ms)
         return true;
     }
     if (text[0] == '-') {
-        bool good = parse_duration(text + 1, &before);
+        /* A bare number could be meant in any unit, or as a number of records. */
+        bool good =
+            isalpha((unsigned char)text[strlen(text) - 1]) && units_parse(text + 1, "ms", &before);
         *time_ms = now_ms - before;
         return good;
     }
@@ -237,9 +204,9 @@ start_parse(const char *text, int64_t now_ms, struct start_spec *start)
         start->kind = START_TIME;
         return time_parse(text + 1, now_ms, &start->value);
     }
-    if (strcmp(text, "beginning") == 0)
+    if (strcmp(text, "beginning") == 0 || strcmp(text, "earliest") == 0)
         *start = (struct start_spec){.kind = START_BEGINNING};
-    else if (strcmp(text, "end") == 0)
+    else if (strcmp(text, "end") == 0 || strcmp(text, "latest") == 0)
         *start = (struct start_spec){.kind = START_END};
     else if (number_parse(text, -INT64_MAX, INT64_MAX, &number) < 0)
         return err_set(BUS_ERR_INVALID_FORMAT,
@@ -252,16 +219,16 @@ start_parse(const char *text, int64_t now_ms, struct start_spec *start)
 }
 
 /**
- * Returns the start of TO in FROM:TO, or NULL. After a time, only ":@" and ":end" separate the two,
- * since a time of day contains colons itself.
+ * Returns the start of TO in FROM:TO, or NULL. After a time, only ":@", ":end" and ":latest"
+ * separate the two, since a time of day contains colons itself.
  */
 static const char *
 find_range_end(const char *text)
 {
     const char *colon = text[0] == '@' ? strstr(text, ":@") : strchr(text, ':');
-    size_t n = strlen(text);
-    if (!colon && n > 4 && strcmp(text + n - 4, ":end") == 0)
-        colon = text + n - 4;
+    const char *last = strrchr(text, ':');
+    if (!colon && last && (strcmp(last, ":end") == 0 || strcmp(last, ":latest") == 0))
+        colon = last;
     return colon ? colon + 1 : NULL;
 }
 

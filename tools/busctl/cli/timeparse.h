@@ -34,7 +34,10 @@ struct start_spec {
     int64_t value;
 };
 
-/** Parses beginning, end, N, -N or @TIME. Returns 0 or -BUS_ERR_INVALID_FORMAT. */
+/**
+ * Parses beginning (or earliest), end (or latest), N, -N or @TIME. Returns 0 or
+ * -BUS_ERR_INVALID_FORMAT.
+ */
 int start_parse(const char *text, int64_t now_ms, struct start_spec *start);
 
 /** The records to read: a start position and an optional end. */

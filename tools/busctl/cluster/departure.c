@@ -24,12 +24,12 @@ connect_for_broker(struct ctl *ctl, struct opts *opts, int32_t *node, struct bus
     return ctl_connect(ctl, bus);
 }
 
-/** Reports the new state of a broker: as JSON, or in a note that ends with `advice`. */
+/** Reports the new state of a broker: as JSON, or in a line that ends with `advice`. */
 static int
 print_state(struct ctl *ctl, int32_t node, const char *state, const char *advice)
 {
     if (!ctl->json) {
-        ctl_note(ctl, "broker %d is %s%s", node, state, advice);
+        printf("broker %d: %s%s\n", node, state, advice);
         return CTL_OK;
     }
     int code = ctl_out(ctl);

@@ -25,7 +25,7 @@ print_setting(struct ctl *ctl, const struct setting *setting, bool *first)
     out_text(ctl->out, "scope", setting->scope);
     out_text(ctl->out, "text", setting->text);
     out_text(ctl->out, "type", setting->type);
-    out_text(ctl->out, "default", setting->default_value);
+    out_text(ctl->out, "default", ctl_setting_value(ctl, setting->default_value));
     out_text(ctl->out, "range", setting->range);
     out_text(ctl->out, "unit", *setting->unit ? setting->unit : NULL);
     if (strcmp(setting->scope, "topic") == 0)

@@ -30,8 +30,9 @@ static const char *const examples[] = {
 };
 
 static void
-print_table(struct out *out, const char *scope)
+print_table(const struct ctl *ctl, const char *scope)
 {
+    struct out *out = ctl->out;
     struct setting setting;
     out_list(out, NULL);
     for (size_t i = 0; settings_at(i, &setting); i++) {
@@ -41,7 +42,7 @@ print_table(struct out *out, const char *scope)
         out_text(out, "name", setting.name);
         out_text(out, "scope", setting.scope);
         out_text(out, "type", setting.type);
-        out_text(out, "default", setting.default_value);
+        out_text(out, "default", ctl_setting_value(ctl, setting.default_value));
         out_text(out, "range", setting.range);
         out_text(out, "unit", setting.unit);
         out_end(out);
@@ -50,18 +51,19 @@ print_table(struct out *out, const char *scope)
 }
 
 static void
-print_values(struct out *out, const struct bus_settings *settings)
+print_values(const struct ctl *ctl, const struct bus_settings *settings)
 {
     static const char *const sources[] = {[BUS_SETTING_DEFAULT] = "default",
         [BUS_SETTING_STATIC] = "static",
         [BUS_SETTING_DYNAMIC] = "dynamic",
         [BUS_SETTING_TOPIC] = "topic"};
+    struct out *out = ctl->out;
     struct bus_setting_state state;
     out_list(out, NULL);
     for (size_t i = 0; bus_settings_get(settings, i, &state) == 0; i++) {
         out_object(out, NULL);
         out_text(out, "name", state.name);
-        out_text(out, "value", state.value);
+        out_text(out, "value", ctl_setting_value(ctl, state.value));
         out_text(out, "source", sources[state.source]);
         out_boolean(out, "default", state.is_default);
         out_boolean(out, "read_only", state.read_only);
@@ -82,7 +84,7 @@ list_values(struct ctl *ctl, const char *topic)
     if (rc < 0) {
         code = ctl_fail_bus(ctl, rc, topic);
     } else {
-        print_values(ctl->out, settings);
+        print_values(ctl, settings);
         bus_settings_free(&settings);
     }
     bus_close(&bus);
@@ -133,7 +135,7 @@ run(struct ctl *ctl, struct opts *opts)
         return code;
     if (args.topic || args.busd)
         return list_values(ctl, args.topic);
-    print_table(ctl->out, args.scope);
+    print_table(ctl, args.scope);
     return CTL_OK;
 }
 

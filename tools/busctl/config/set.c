@@ -30,8 +30,8 @@ alter(struct ctl *ctl, const char *topic, const struct opt_settings *settings)
         return code;
     int rc = topic ? bus_topic_alter(bus, topic, settings->items, settings->count)
                    : bus_settings_alter(bus, settings->items, settings->count);
-    if (rc < 0)
-        code = ctl_fail_bus(ctl, rc, topic);
+    code = rc < 0 ? ctl_fail_bus(ctl, rc, topic)
+                  : ctl_done_settings(ctl, topic, settings->items, settings->count);
     bus_close(&bus);
     return code;
 }

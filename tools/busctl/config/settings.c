@@ -3,6 +3,8 @@
  */
 #include "busctl/config/settings.h"
 
+#include "text/units.h"
+
 #include <bus/client.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -69,9 +71,9 @@ static void
 put_limit(char *to, size_t capacity, double limit, bool octal)
 {
     if (limit >= 9.2e18)
-        snprintf(to, capacity, "%lld", (long long)INT64_MAX);
-    else if (limit <= -9.2e18)
-        snprintf(to, capacity, "%lld", (long long)INT64_MIN);
+        snprintf(to, capacity, UNITS_UNLIMITED);
+    else if (limit <= -9.2e18) /* all negative values mean the same */
+        snprintf(to, capacity, "-1");
     else if (octal)
         snprintf(to, capacity, "0%llo", (unsigned long long)limit);
     else

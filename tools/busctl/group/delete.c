@@ -24,8 +24,9 @@ delete_all(struct ctl *ctl, char **groups)
         return code;
     for (; *groups; groups++) {
         int rc = bus_group_delete(bus, *groups);
-        if (rc < 0)
-            code = group_fail(ctl, bus, rc, *groups, "delete the group");
+        int one = rc < 0 ? group_fail(ctl, bus, rc, *groups, "delete the group")
+                         : ctl_done(ctl, "group", *groups, "deleted");
+        code = one == CTL_OK ? code : one;
     }
     bus_close(&bus);
     return code;

@@ -59,7 +59,9 @@ delete_selected(struct ctl *ctl, struct bus *bus, const char *group,
         code = ctl_fail(ctl, "cancelled; nothing was deleted (confirm with y, or use --yes)");
     if (code == CTL_OK) {
         int rc = bus_commits_delete(bus, group, changes, count);
-        code = rc < 0 ? group_fail(ctl, bus, rc, group, "delete its offsets") : CTL_OK;
+        code = rc < 0 ? group_fail(ctl, bus, rc, group, "delete its offsets")
+                      : ctl_done(ctl, "group", group, "offsets of %zu partition%s deleted", count,
+                            count == 1 ? "" : "s");
     }
     free(changes);
     return code;

@@ -15,8 +15,9 @@ remove_all(struct ctl *ctl, struct bus *bus, const char *group, char **members)
     int code = CTL_OK;
     for (; *members; members++) {
         int rc = bus_group_remove_member(bus, group, *members);
-        if (rc < 0)
-            code = ctl_fail_bus(ctl, rc, NULL);
+        int one = rc < 0 ? ctl_fail_bus(ctl, rc, NULL)
+                         : ctl_done(ctl, "group", group, "member %s removed", *members);
+        code = one == CTL_OK ? code : one;
     }
     return code;
 }

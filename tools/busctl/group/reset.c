@@ -32,7 +32,7 @@ struct reset {
 };
 
 static const struct opt_def options[] = {
-    {OPT_TO, "to", "beginning|end|offset N|time T|shift ±N",
+    {OPT_TO, "to", "beginning|earliest|end|latest|offset N|time T|shift ±N",
         "the new position; T is a time such as -1h, 14:00 or 2026-08-01T14:00:00Z; shift is "
         "relative to the committed offset",
         OPT_NOTHING},

@@ -4,6 +4,7 @@
 #include "base/buf.h"
 #include "base/check.h"
 #include "busctl/output/out.h"
+#include "text/base64.h"
 
 #include <jansson.h>
 #include <stdlib.h>
@@ -120,18 +121,9 @@ json_put_boolean(struct out *out, const char *key, bool value)
 static json_t *
 base64(const uint8_t *bytes, size_t size)
 {
-    static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     struct buf text;
     buf_init(&text);
-    for (size_t i = 0; i < size; i += 3) {
-        size_t have = size - i < 3 ? size - i : 3;
-        uint32_t word = (uint32_t)bytes[i] << 16;
-        word |= have > 1 ? (uint32_t)bytes[i + 1] << 8 : 0;
-        word |= have > 2 ? (uint32_t)bytes[i + 2] : 0;
-        char four[4] = {digits[word >> 18], digits[word >> 12 & 63],
-            have > 1 ? digits[word >> 6 & 63] : '=', have > 2 ? digits[word & 63] : '='};
-        buf_put(&text, four, sizeof four);
-    }
+    base64_encode(&text, bytes, size);
     json_t *string = NULL;
     if (!buf_failed(&text))
         string = json_stringn_nocheck((const char *)text.data, text.length);

@@ -4,6 +4,7 @@
 #include "busctl/records/consume.h"
 
 #include "base/clock.h"
+#include "base/err.h"
 #include "busctl/cli/command.h"
 #include "busctl/cli/interrupt.h"
 
@@ -14,7 +15,7 @@
 
 enum {
     POLL_RECORDS_MAX = 1000,
-    WAIT_MS = 1000, /* poll timeout, after which the ends are checked again */
+    WAIT_MS = 1000, /* poll timeout, after which the ends and patterns are checked again */
 };
 
 enum { OPT_DURABLE = OPT_LONG };
@@ -31,7 +32,9 @@ struct consume {
     struct range_spec spec;
     int64_t count; /* records to print; -1: no limit */
     bool exit_at_end;
-    struct consume_ranges ranges;
+    struct consume_topics topics;
+    int64_t update_ms; /* when the patterns are expanded again, on the monotonic clock */
+    struct bus *bus;
     struct bus_consumer *consumer;
 };
 
@@ -40,7 +43,7 @@ static const char reset_name[] = "auto.offset.reset";
 static const struct opt_def options[] = {
     {'G', "group", "GROUP", "join this consumer group and commit the offsets of printed records",
         OPT_GROUP},
-    {'o', "offset", "beginning|end|N|-N|@TIME|FROM:TO",
+    {'o', "offset", "beginning|earliest|end|latest|N|-N|@TIME|FROM:TO",
         "where to start: an offset, N records before the end, or a time such as @14:00, @-1h or "
         "@2026-08-01T14:00:00Z; default: beginning. A range such as 10:20 or @-1h:@-30m stops "
         "before TO",
@@ -50,7 +53,8 @@ static const struct opt_def options[] = {
     {'e', "exit", NULL, "exit at the current end of the partitions", OPT_NOTHING},
     {'f', "format", "FORMAT",
         "output format: %t topic %p partition %o offset %k key %s value %h headers %T timestamp %K "
-        "%S sizes %% \\n \\t \\xNN; default: %s\\n",
+        "%S sizes %% \\n \\t \\xNN; also %{hex}s, %{base64}s (or k, h), %{date}T and %{%H:%M:%S}T; "
+        "default: %s\\n",
         OPT_NOTHING},
     {OPT_DURABLE, "durable", NULL, "read only records that are on stable storage", OPT_NOTHING},
     {'X', "set", "NAME=VALUE",
@@ -65,6 +69,7 @@ static const char *const examples[] = {
     "$0 consume -o @-1h -c 10 -J logs",
     "$0 consume -o -5 -p 0 -e orders",
     "$0 consume -o @-1h:@-30m logs",
+    "$0 consume -e -f '%{date}T %t %{hex}k %{base64}s\\n' users '^greet'",
     "$0 consume -G billing orders payments",
     "$0 consume -G audit '^orders|^payments'",
     NULL,
@@ -121,18 +126,16 @@ check_group(const struct opts *opts, const struct consume *consume)
 }
 
 static int
-expect_topics(struct opts *opts, bool is_member)
+parse_topics(struct opts *opts, struct consume *consume)
 {
-    int code = opts_expect(opts, 1, -1, is_member ? "topic names" : "topic name");
-    char **topics = opts_arguments(opts);
-    if (code != CTL_OK || is_member)
+    int code = opts_expect(opts, 1, -1, consume->group ? "topic names" : "topic name");
+    if (code != CTL_OK || consume->group)
         return code;
-    if (topics[0][0] == '^')
-        return ctl_usage(opts->ctl, "the pattern '%s' requires -G GROUP", topics[0]);
-    if (!topics[1])
-        return CTL_OK;
-    return ctl_usage(
-        opts->ctl, "unexpected argument '%s': reading several topics requires -G GROUP", topics[1]);
+    if (consume_topics_init(&consume->topics, opts_arguments(opts)) < 0)
+        return ctl_usage(opts->ctl, "%s", bus_error());
+    if (consume->partitions && consume->topics.pattern_count > 0)
+        return ctl_usage(opts->ctl, "-p cannot be used with a pattern: name the topics");
+    return CTL_OK;
 }
 
 static int
@@ -145,7 +148,7 @@ parse(struct opts *opts, struct consume *consume)
         code = parse_option(opts, consume, key);
     }
     if (code == CTL_OK)
-        code = expect_topics(opts, consume->group != NULL);
+        code = parse_topics(opts, consume);
     if (code != CTL_OK)
         return code;
     if (format_init(&consume->format, consume->format_text) < 0)
@@ -165,9 +168,9 @@ parse(struct opts *opts, struct consume *consume)
 static int
 print_records(struct ctl *ctl, struct consume *consume, const struct bus_record *records, int count)
 {
-    struct consume_range *range = NULL;
-    if (consume->exit_at_end)
-        range = consume_ranges_find(&consume->ranges, records[0].partition);
+    struct consume_ranges *topic =
+        consume->exit_at_end ? consume_topics_find(&consume->topics, records[0].topic) : NULL;
+    struct consume_range *range = topic ? consume_ranges_find(topic, records[0].partition) : NULL;
     for (int i = 0; i < count && consume->count != 0; i++) {
         /* Ignore records that were appended after the command started. */
         if (range && records[i].offset >= range->end)
@@ -180,37 +183,75 @@ print_records(struct ctl *ctl, struct consume *consume, const struct bus_record 
     return ferror(stdout) ? CTL_FAILED : CTL_OK;
 }
 
-/** Returns true if the command was interrupted, or has reached its count or the end. */
+/**
+ * Returns true if the command was interrupted, or has reached its count or the end. If `record` is
+ * not NULL, only its partition has advanced.
+ */
 static bool
-is_finished(struct consume *consume, struct consume_range *range)
+is_finished(struct consume *consume, const struct bus_record *record)
 {
     if (interrupted() || consume->count == 0)
         return true;
-    return consume->exit_at_end && consume_ranges_done(&consume->ranges, range, consume->consumer);
+    if (!consume->exit_at_end)
+        return false;
+    struct consume_ranges *topic =
+        record ? consume_topics_find(&consume->topics, record->topic) : NULL;
+    if (topic && !consume_ranges_done(
+                     topic, consume_ranges_find(topic, record->partition), consume->consumer))
+        return false;
+    bool is_done = true;
+    for (size_t i = 0; i < consume->topics.count; i++) {
+        topic = &consume->topics.items[i];
+        is_done &= record ? topic->done == topic->count
+                          : consume_ranges_done(topic, NULL, consume->consumer);
+    }
+    return is_done;
+}
+
+/**
+ * Polls. Meanwhile, follows the creation and deletion of topics that match a pattern, unless the
+ * command reads only the records that existed when it started.
+ */
+static int
+poll_topics(struct consume *consume, struct bus_record *records, int timeout_ms)
+{
+    bool follows = consume->topics.pattern_count > 0 && !consume->exit_at_end;
+    if (follows && clock_mono_ms() >= consume->update_ms && bus_connected(consume->bus)) {
+        consume_topics_update(consume->bus, consume->consumer, &consume->topics);
+        consume->update_ms = clock_mono_ms() + WAIT_MS;
+    }
+    int got = bus_poll(consume->consumer, records, POLL_RECORDS_MAX, timeout_ms);
+    if (got != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION || !follows)
+        return got;
+    char message[ERR_TEXT_BYTES_MAX];
+    err_save(message, sizeof message);
+    if (consume_topics_update(consume->bus, consume->consumer, &consume->topics))
+        return 0;
+    return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "%s", message);
 }
 
 static int
 consume_loop(struct ctl *ctl, struct consume *consume)
 {
     static struct bus_record records[POLL_RECORDS_MAX];
+    const struct consume_topics *topics = &consume->topics;
     bool finished = is_finished(consume, NULL);
     while (!finished) {
-        int got = bus_poll(consume->consumer, records, POLL_RECORDS_MAX, 0);
+        int got = poll_topics(consume, records, 0);
         if (got == 0) {
             if (fflush(stdout) != 0)
                 return CTL_FAILED;
             /* A partition may end with batches that compaction has emptied. */
             if (is_finished(consume, NULL))
                 return CTL_OK;
-            got = bus_poll(consume->consumer, records, POLL_RECORDS_MAX, WAIT_MS);
+            got = poll_topics(consume, records, WAIT_MS);
         }
         if (got < 0)
-            return ctl_fail_bus(ctl, got, consume->ranges.topic);
+            return ctl_fail_bus(ctl, got, topics->count == 1 ? topics->items[0].topic : NULL);
         if (got > 0 && print_records(ctl, consume, records, got) != CTL_OK)
             return CTL_FAILED;
-        struct consume_range *range =
-            got > 0 ? consume_ranges_find(&consume->ranges, records[0].partition) : NULL;
-        finished = is_finished(consume, range) || (got == 0 && consume_stdout_is_closed());
+        finished = is_finished(consume, got > 0 ? records : NULL) ||
+                   (got == 0 && consume_stdout_is_closed());
     }
     return CTL_OK;
 }
@@ -220,15 +261,17 @@ run_standalone(struct ctl *ctl, struct opts *opts, struct consume *consume, stru
 {
     /* Without -G, never commit offsets, even if the settings include a group.id. */
     int code = opts_config(opts, consume->config, "enable.auto.commit", "false");
-    if (code == CTL_OK)
-        code = consume_ranges_init(ctl, bus, &consume->ranges, consume->partitions, &consume->spec);
     if (code != CTL_OK)
         return code;
     int rc = bus_consumer_open(bus, consume->config, &consume->consumer);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
     bus_on_reset(consume->consumer, consume_report_reset, ctl);
-    code = consume_ranges_assign(ctl, consume->consumer, &consume->ranges);
+    code = consume_topics_assign(
+        ctl, bus, consume->consumer, &consume->topics, consume->partitions, &consume->spec);
+    if (code == CTL_OK && consume->topics.count == 0)
+        ctl_note(ctl, "no topic matches%s",
+            consume->exit_at_end ? "" : "; waiting for one to be created");
     if (code == CTL_OK) {
         interrupt_catch(consume->consumer);
         code = consume_loop(ctl, consume);
@@ -272,12 +315,12 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK)
         code = ctl_connect(ctl, &bus);
     if (code == CTL_OK) {
-        consume.ranges.topic = opts_arguments(opts)[0];
+        consume.bus = bus;
         code = consume.group ? run_group(ctl, opts, &consume, bus)
                              : run_standalone(ctl, opts, &consume, bus);
         bus_close(&bus);
     }
-    consume_ranges_fini(&consume.ranges);
+    consume_topics_fini(&consume.topics);
     format_fini(&consume.format);
     bus_config_free(&consume.config);
     return code < 0 ? opts->exit_code : code;
@@ -286,7 +329,7 @@ run(struct ctl *ctl, struct opts *opts)
 const struct command command_consume = {
     .name = "consume",
     .arguments = "TOPIC...",
-    .text = "Print the records of a topic, or of several topics as a member of a consumer group.",
+    .text = "Print the records of topics. A TOPIC that starts with ^ is a regular expression.",
     .options = options,
     .examples = examples,
     .first = OPT_TOPIC,

@@ -7,6 +7,7 @@
 #include "busctl/cli/context.h"
 #include "busctl/cli/timeparse.h"
 #include "busctl/records/format.h"
+#include "text/topic_pattern.h"
 
 /** The range of offsets to read from one partition. */
 struct consume_range {
@@ -23,6 +24,7 @@ struct consume_ranges {
     struct consume_range *items; /* owned; sorted by partition */
     size_t count;
     size_t done;
+    uint8_t id[16]; /* of the topic */
 };
 
 /**
@@ -36,11 +38,14 @@ int consume_ranges_init(struct ctl *ctl, struct bus *bus, struct consume_ranges 
 void consume_ranges_fini(struct consume_ranges *ranges);
 
 /**
- * Assigns the partitions to `consumer` and records their effective ends. Reports errors and returns
- * an exit code.
+ * Assigns the partitions of the `count` topics at `ranges` to `consumer`, at their `offset`.
+ * Returns 0 or an error of bus_assign().
  */
 int consume_ranges_assign(
-    struct ctl *ctl, struct bus_consumer *consumer, struct consume_ranges *ranges);
+    struct bus_consumer *consumer, const struct consume_ranges *ranges, size_t count);
+
+/** Records the effective ends of assigned partitions. Returns 0 or an error of bus_end_offset(). */
+int consume_ranges_find_ends(struct bus_consumer *consumer, struct consume_ranges *ranges);
 
 /** Returns the range of a partition, or NULL if the partition is not being read. */
 struct consume_range *consume_ranges_find(struct consume_ranges *ranges, int32_t partition);
@@ -51,6 +56,42 @@ struct consume_range *consume_ranges_find(struct consume_ranges *ranges, int32_t
  */
 bool consume_ranges_done(
     struct consume_ranges *ranges, struct consume_range *range, struct bus_consumer *consumer);
+
+/* ---- consume_topics.c ---- */
+
+/** The topics that `consume` reads without a group. Empty when zeroed. */
+struct consume_topics {
+    char **arguments;  /* the names and patterns; NULL-terminated; borrowed */
+    regex_t *patterns; /* owned */
+    size_t pattern_count;
+    struct consume_ranges *items; /* owned, including their topic names; sorted by those */
+    size_t count;
+};
+
+/** Compiles the patterns among `arguments`. Returns 0, INVALID_ARGUMENT or NO_MEMORY. */
+int consume_topics_init(struct consume_topics *topics, char **arguments);
+
+/**
+ * Expands the patterns, resolves `list` and `spec` in each topic like
+ * consume_ranges_init(), and assigns the partitions to `consumer`. Reports errors and returns an
+ * exit code.
+ */
+int consume_topics_assign(struct ctl *ctl, struct bus *bus, struct bus_consumer *consumer,
+    struct consume_topics *topics, const char *list, const struct range_spec *spec);
+
+/**
+ * Expands the patterns again, stops reading the matching topics that were deleted, and reads new
+ * ones from their beginning. Returns true if there were any. After a failure, the assignment is
+ * unchanged, and the next call tries again. Blocks: on busd.
+ */
+bool consume_topics_update(
+    struct bus *bus, struct bus_consumer *consumer, struct consume_topics *topics);
+
+/** Returns the ranges of a topic, or NULL if it is not being read. */
+struct consume_ranges *consume_topics_find(const struct consume_topics *topics, const char *name);
+
+/** Frees the contents, also after a failure. */
+void consume_topics_fini(struct consume_topics *topics);
 
 /* ---- consume_print.c ---- */
 

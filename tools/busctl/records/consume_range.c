@@ -4,6 +4,7 @@
 #include "busctl/records/consume.h"
 
 #include "base/clock.h"
+#include "base/err.h"
 #include "busctl/cli/partition_list.h"
 #include "busctl/output/text.h"
 
@@ -122,13 +123,15 @@ fill_ranges(struct ctl *ctl, struct bus *bus, struct consume_ranges *ranges, con
     return CTL_OK;
 }
 
-/** Warns about a start time in the future, which is valid but rarely intended. */
+/** Warns once about a start time in the future, which is valid but rarely intended. */
 static void
 warn_if_future(const struct ctl *ctl, const struct start_spec *from)
 {
     char time[TEXT_TIME_BYTES];
-    if (from->kind != START_TIME || from->value <= clock_wall_ms())
+    static bool has_warned;
+    if (has_warned || from->kind != START_TIME || from->value <= clock_wall_ms())
         return;
+    has_warned = true;
     text_time(from->value, time);
     ctl_note(
         ctl, "%s is in the future: partitions without a record that recent start at the end", time);
@@ -143,6 +146,7 @@ consume_ranges_init(struct ctl *ctl, struct bus *bus, struct consume_ranges *ran
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, ranges->topic);
     int32_t partitions = bus_topics_partitions(topics, 0);
+    memcpy(ranges->id, bus_topics_id(topics, 0), sizeof ranges->id);
     bus_topics_free(&topics);
     bool *selected = calloc((size_t)partitions, sizeof *selected);
     if (!selected)
@@ -165,24 +169,37 @@ consume_ranges_fini(struct consume_ranges *ranges)
 }
 
 int
-consume_ranges_assign(struct ctl *ctl, struct bus_consumer *consumer, struct consume_ranges *ranges)
+consume_ranges_assign(
+    struct bus_consumer *consumer, const struct consume_ranges *ranges, size_t count)
 {
-    struct bus_assignment *assignments = calloc(ranges->count, sizeof *assignments);
+    size_t total = 0;
+    for (size_t i = 0; i < count; i++)
+        total += ranges[i].count;
+    struct bus_assignment *assignments = calloc(total + 1, sizeof *assignments),
+                          *next = assignments;
     if (!assignments)
-        return ctl_no_memory(ctl);
-    for (size_t i = 0; i < ranges->count; i++)
-        assignments[i] = (struct bus_assignment){.topic = ranges->topic,
-            .partition = ranges->items[i].partition,
-            .offset = ranges->items[i].offset};
-    int rc = bus_assign(consumer, assignments, ranges->count);
+        return err_no_memory();
+    for (size_t i = 0; i < count; i++)
+        for (size_t j = 0; j < ranges[i].count; j++)
+            *next++ = (struct bus_assignment){.topic = ranges[i].topic,
+                .partition = ranges[i].items[j].partition,
+                .offset = ranges[i].items[j].offset};
+    int rc = bus_assign(consumer, assignments, total);
     free(assignments);
+    return rc;
+}
+
+int
+consume_ranges_find_ends(struct bus_consumer *consumer, struct consume_ranges *ranges)
+{
+    int rc = 0;
     for (size_t i = 0; i < ranges->count && rc == 0; i++) {
         struct consume_range *range = &ranges->items[i];
         rc = bus_end_offset(consumer, ranges->topic, range->partition, &range->end);
         if (range->end > range->stop)
             range->end = range->stop;
     }
-    return rc < 0 ? ctl_fail_bus(ctl, rc, ranges->topic) : CTL_OK;
+    return rc;
 }
 
 static int

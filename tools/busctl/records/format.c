@@ -4,10 +4,18 @@
 #include "busctl/records/format.h"
 
 #include "base/err.h"
+#include "base/hex.h"
 #include "busctl/output/text.h"
+#include "text/base64.h"
 
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
+
+enum {
+    ENCODE_BYTES = 3 * 256, /* encoded at a time; a multiple of 3 needs no Base64 padding */
+    DATE_BYTES = 256,
+};
 
 static const char tokens[] = "tpoksThKS";
 
@@ -39,6 +47,35 @@ add_token(struct format *format, size_t *used, const char *at)
     return 0;
 }
 
+/** Adds the token %{STYLE}LETTER at `at`, and stores its length in *length. */
+static int
+add_styled_token(struct format *format, size_t *used, const char *at, size_t *length)
+{
+    size_t size = strcspn(at + 2, "}");
+    char *style = format->text + *used;
+    memcpy(style, at + 2, size);
+    style[size] = '\0';
+    struct format_part part = {.token = at[2 + size] ? at[3 + size] : '\0', .from = *used};
+    bool is_bytes = part.token == 'k' || part.token == 's' || part.token == 'h';
+    *length = size + 4;
+    if (is_bytes && strcmp(style, "hex") == 0)
+        part.style = FORMAT_HEX;
+    else if (is_bytes && strcmp(style, "base64") == 0)
+        part.style = FORMAT_BASE64;
+    else if (part.token == 'T' && strcmp(style, "date") == 0)
+        part.style = FORMAT_DATE;
+    else if (part.token == 'T' && strchr(style, '%'))
+        part.style = FORMAT_STRFTIME;
+    else
+        return err_set(BUS_ERR_INVALID_FORMAT,
+            "invalid token '%.*s': expected %%{hex} or %%{base64} before k, s or h, or %%{date} or "
+            "a format such as %%{%%H:%%M} before T",
+            (int)*length, at);
+    format->parts[format->count++] = part;
+    *used += size + 1;
+    return 0;
+}
+
 static int
 compile(struct format *format, const char *text)
 {
@@ -47,11 +84,13 @@ compile(struct format *format, const char *text)
         if (format->count == FORMAT_PARTS_MAX)
             return err_set(BUS_ERR_INVALID_FORMAT,
                 "the format is too long: it has more than %d parts", FORMAT_PARTS_MAX);
-        size_t plain = strcspn(at, "%");
-        int rc = plain ? add_plain(format, &used, at, plain) : add_token(format, &used, at);
+        size_t plain = strcspn(at, "%"), length = plain ? plain : 2;
+        int rc = plain          ? add_plain(format, &used, at, plain)
+                 : at[1] == '{' ? add_styled_token(format, &used, at, &length)
+                                : add_token(format, &used, at);
         if (rc < 0)
             return rc;
-        at += plain ? plain : 2;
+        at += length;
     }
     return 0;
 }
@@ -115,6 +154,26 @@ put_bytes(const struct format *format, FILE *to, const void *bytes, size_t size)
     put(to, plain, (size_t)(end - plain));
 }
 
+/** Writes record data in a style. `bytes` may be NULL if `size` is 0. */
+static void
+put_styled(
+    const struct format *format, FILE *to, enum format_style style, const void *bytes, size_t size)
+{
+    if (style == FORMAT_PLAIN) {
+        put_bytes(format, to, bytes, size);
+        return;
+    }
+    for (size_t at = 0; at < size; at += ENCODE_BYTES) {
+        char text[HEX_BYTES(ENCODE_BYTES)];
+        const uint8_t *from = (const uint8_t *)bytes + at;
+        size_t n = size - at < ENCODE_BYTES ? size - at : ENCODE_BYTES;
+        if (style == FORMAT_HEX)
+            put(to, hex_format(text, from, n), 2 * n);
+        else
+            put(to, text, base64_format(text, from, n));
+    }
+}
+
 static void
 put_number(FILE *to, int64_t number)
 {
@@ -129,8 +188,27 @@ put_number(FILE *to, int64_t number)
     put(to, at, (size_t)(text + sizeof text - at));
 }
 
+/** Writes a timestamp as a date in the local zone, or "-" if the record has none. */
 static void
-put_headers(const struct format *format, FILE *to, const struct bus_record *record)
+put_date(const struct format *format, FILE *to, const struct format_part *part, int64_t time_ms)
+{
+    char text[DATE_BYTES];
+    time_t seconds = (time_t)(time_ms / 1000);
+    struct tm local;
+    if (part->style == FORMAT_DATE || time_ms < 0 || !localtime_r(&seconds, &local)) {
+        text_time(time_ms, text);
+        put(to, text, strlen(text));
+        return;
+    }
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored "-Wformat-nonliteral" /* any format is safe for strftime() */
+    put(to, text, strftime(text, sizeof text, format->text + part->from, &local));
+#pragma GCC diagnostic pop
+}
+
+static void
+put_headers(
+    const struct format *format, FILE *to, enum format_style style, const struct bus_record *record)
 {
     struct bus_record_header header;
     for (int32_t i = 0; i < record->header_count; i++) {
@@ -139,7 +217,7 @@ put_headers(const struct format *format, FILE *to, const struct bus_record *reco
         put(to, ",", i > 0);
         put_bytes(format, to, header.key, header.key_size);
         put(to, "=", 1);
-        put_bytes(format, to, header.value, header.value ? header.value_size : 0);
+        put_styled(format, to, style, header.value, header.value ? header.value_size : 0);
     }
 }
 
@@ -150,9 +228,10 @@ size_of(const void *bytes, uint32_t size)
 }
 
 static void
-put_token(const struct format *format, FILE *to, char token, const struct bus_record *record)
+put_token(const struct format *format, FILE *to, const struct format_part *part,
+    const struct bus_record *record)
 {
-    switch (token) {
+    switch (part->token) {
     case 't':
         put(to, record->topic, strlen(record->topic));
         return;
@@ -163,16 +242,19 @@ put_token(const struct format *format, FILE *to, char token, const struct bus_re
         put_number(to, record->offset);
         return;
     case 'k':
-        put_bytes(format, to, record->key, record->key ? record->key_size : 0);
+        put_styled(format, to, part->style, record->key, record->key ? record->key_size : 0);
         return;
     case 's':
-        put_bytes(format, to, record->value, record->value ? record->value_size : 0);
+        put_styled(format, to, part->style, record->value, record->value ? record->value_size : 0);
         return;
     case 'T':
-        put_number(to, record->timestamp_ms);
+        if (part->style == FORMAT_PLAIN)
+            put_number(to, record->timestamp_ms);
+        else
+            put_date(format, to, part, record->timestamp_ms);
         return;
     case 'h':
-        put_headers(format, to, record);
+        put_headers(format, to, part->style, record);
         return;
     case 'K':
         put_number(to, size_of(record->key, record->key_size));
@@ -191,7 +273,7 @@ format_write(const struct format *format, const struct bus_record *record, FILE 
     for (size_t i = 0; i < format->count; i++) {
         const struct format_part *part = &format->parts[i];
         if (part->token)
-            put_token(format, to, part->token, record);
+            put_token(format, to, part, record);
         else
             put(to, format->text + part->from, part->size);
     }

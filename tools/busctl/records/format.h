@@ -11,9 +11,13 @@
 
 enum { FORMAT_PARTS_MAX = 64 };
 
+/** How a token is printed; selected by the text in braces. */
+enum format_style { FORMAT_PLAIN, FORMAT_HEX, FORMAT_BASE64, FORMAT_DATE, FORMAT_STRFTIME };
+
 struct format_part {
-    char token;  /* the letter after '%'; '\0': literal text */
-    size_t from; /* literal text: offset into `text` */
+    char token; /* the letter of the token; '\0': literal text */
+    enum format_style style;
+    size_t from; /* literal text and FORMAT_STRFTIME: offset into `text` */
     size_t size; /* literal text: length */
 };
 
@@ -27,8 +31,9 @@ struct format {
 /**
  * Compiles `text`. The tokens are %t topic, %p partition, %o offset, %k key, %s value, %h headers,
  * %T timestamp in milliseconds, %K and %S key and value size in bytes (-1: null), and %% a percent
- * sign; the escapes are \n \t \r \0 \\ \xNN. Returns 0, -BUS_ERR_INVALID_FORMAT with a message that
- * names the token, or -BUS_ERR_NO_MEMORY.
+ * sign. %k, %s and %h take {hex} or {base64}, as in %{hex}s, and %T takes {date} or a format of
+ * strftime(3). The escapes are \n \t \r \0 \\ \xNN. Returns 0, -BUS_ERR_INVALID_FORMAT with a
+ * message that names the token, or -BUS_ERR_NO_MEMORY.
  */
 int format_init(struct format *format, const char *text);
 

@@ -3,7 +3,6 @@
  */
 #include "busctl/records/input.h"
 
-#include "base/check.h"
 #include "base/err.h"
 
 #include <errno.h>
@@ -16,7 +15,6 @@ enum { FIRST_BYTES = 1 << 20 };
 int
 input_init(struct input *input, int fd, const char *separator, size_t separator_size)
 {
-    MUST(separator_size > 0);
     *input = (struct input){.fd = fd,
         .separator = separator,
         .separator_size = separator_size,
@@ -47,8 +45,9 @@ last_record(struct input *input, char **record, size_t *size)
 {
     if (!input->end)
         return INPUT_MORE;
-    if (input->at == input->used)
+    if (input->is_exhausted || (input->at == input->used && input->separator_size > 0))
         return INPUT_END;
+    input->is_exhausted = true;
     *record = input->buffer + input->at;
     *size = input->used - input->at;
     input->consumed += (int64_t)*size;
@@ -59,6 +58,8 @@ last_record(struct input *input, char **record, size_t *size)
 int
 input_next(struct input *input, char **record, size_t *size)
 {
+    if (input->separator_size == 0)
+        return last_record(input, record, size);
     char *found = find_separator(input);
     if (!found) {
         /* The last bytes may be the start of a separator. */
@@ -88,8 +89,9 @@ ensure_capacity(struct input *input)
     if (input->used < input->capacity / 2)
         return 0;
     if (input->used > INPUT_RECORD_BYTES_MAX)
-        return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
-            "record is larger than %d bytes: check the record delimiter", INPUT_RECORD_BYTES_MAX);
+        return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "record is larger than %d bytes: %s",
+            INPUT_RECORD_BYTES_MAX,
+            input->separator_size > 0 ? "check the record delimiter" : "split the file");
     char *buffer = realloc(input->buffer, 2 * input->capacity);
     if (!buffer)
         return err_no_memory();

@@ -13,13 +13,14 @@ enum { INPUT_RECORD_BYTES_MAX = 1 << 30 };
 struct input {
     int fd;                /* borrowed */
     const char *separator; /* terminates a record; borrowed */
-    size_t separator_size; /* at least 1 */
+    size_t separator_size; /* 0: the whole input is one record */
     char *buffer;          /* owned */
     size_t capacity;       /* bytes */
     size_t used;           /* bytes read into the buffer */
     size_t at;             /* start of the next record */
     size_t searched;       /* no separator starts before this position */
     int64_t consumed;      /* bytes returned as records, including separators */
+    bool is_exhausted;     /* the last record has been returned */
     bool end;              /* end of file was reached */
 };
 
@@ -38,8 +39,8 @@ void input_fini(struct input *input);
 
 /**
  * Finds the next record, excluding its separator. The record points into the buffer and is valid
- * until input_fill(). Data after the last separator is a record unless it is empty. Returns a
- * status.
+ * until input_fill(). Data after the last separator is a record unless it is empty; without a
+ * separator, it always is. Returns a status.
  */
 int input_next(struct input *input, char **record, size_t *size);
 

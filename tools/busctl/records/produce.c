@@ -15,14 +15,22 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-enum { OPT_ACKS = OPT_LONG, OPT_COMPRESSION, OPT_LINGER, OPT_STRICT };
+enum { OPT_ACKS = OPT_LONG, OPT_COMPRESSION, OPT_LINGER, OPT_STRICT, OPT_KEY };
 
 static const struct opt_def options[] = {
     {'k', "key-delimiter", "DELIM", "split each record into key and value at the first DELIM",
         OPT_NOTHING},
+    {OPT_KEY, "key", "KEY", "give every record this key", OPT_NOTHING},
+    {'w', "whole", NULL, "send each file as one record", OPT_NOTHING},
+    {'J', "json-records", NULL,
+        "read one JSON object per line, as 'consume -J' prints them; files are checked before "
+        "anything is sent",
+        OPT_NOTHING},
     {'D', "delimiter", "DELIM", "record delimiter; default: \\n", OPT_NOTHING},
     {'H', "header", "NAME=VALUE", "add a header to every record; may be repeated", OPT_NOTHING},
-    {'p', "partition", "N", "send to this partition; default: chosen by key", OPT_NOTHING},
+    {'p', "partition", "N|any",
+        "send to this partition, or choose it by key; default: any, or with -J the record's own",
+        OPT_NOTHING},
     {'Z', "null", NULL, "send empty values as null (tombstones)", OPT_NOTHING},
     {OPT_ACKS, "acks", "0|1|all", "acknowledgement level; default: all (on stable storage)",
         OPT_NOTHING},
@@ -41,6 +49,8 @@ static const char *const examples[] = {
     "echo hello | $0 produce greetings",
     "$0 produce -k : users /etc/passwd",
     "$0 produce -D '\\n\\n' packages /var/lib/dpkg/status",
+    "$0 produce --whole --key passwd logs /etc/passwd",
+    "$0 consume -e -J users | $0 produce -J logs",
     "journalctl -f -o json | $0 produce --acks 1 -H source=journal logs",
     NULL,
 };
@@ -85,11 +95,25 @@ parse_option(struct opts *opts, struct produce *produce, int key)
     switch (key) {
     case 'k':
         return parse_delimiter(opts, &produce->key_delimiter, &produce->key_delimiter_size);
+    case OPT_KEY:
+        produce->key = opts->value;
+        return CTL_OK;
+    case 'w':
+        produce->is_whole = true;
+        return CTL_OK;
+    case 'J':
+        produce->is_json = true;
+        return CTL_OK;
     case 'D':
+        produce->has_separator = true;
         return parse_delimiter(opts, &produce->separator, &produce->separator_size);
     case 'H':
         return add_header(opts, produce);
     case 'p':
+        produce->has_partition = true;
+        produce->partition = BUS_PARTITION_ANY;
+        if (strcmp(opts->value, "any") == 0)
+            return CTL_OK;
         return opts_number(opts, "-p", 0, INT32_MAX, &produce->partition);
     case 'Z':
         produce->empty_is_null = true;
@@ -117,7 +141,48 @@ parse(struct opts *opts, struct produce *produce)
             return -1;
         code = parse_option(opts, produce, key);
     }
-    return code != CTL_OK ? code : opts_expect(opts, 1, -1, "topic name");
+    if (code != CTL_OK)
+        return code;
+    bool splits = produce->key_delimiter || produce->has_separator;
+    if (produce->is_json && (splits || produce->key || produce->is_whole || produce->empty_is_null))
+        return ctl_usage(opts->ctl, "-J cannot be used with -k, --key, -w, -D or -Z");
+    if (produce->is_whole && splits)
+        return ctl_usage(opts->ctl, "-w cannot be used with -k or -D; for a key, use --key");
+    if (produce->key && produce->key_delimiter)
+        return ctl_usage(opts->ctl, "--key cannot be used with -k");
+    if (produce->is_whole)
+        produce->separator_size = 0;
+    return opts_expect(opts, 1, -1, "topic name");
+}
+
+/**
+ * Checks that a file can be read and, if it can be read twice, that its records are valid. A FIFO
+ * is not opened, because its writer would notice.
+ */
+static int
+check_path(struct ctl *ctl, struct produce *produce, const char *path)
+{
+    bool is_stdin = strcmp(path, "-") == 0;
+    struct stat status;
+    produce->path = is_stdin ? "standard input" : path;
+    if (is_stdin ? fstat(STDIN_FILENO, &status) < 0
+                 : stat(path, &status) < 0 || faccessat(AT_FDCWD, path, R_OK, AT_EACCESS) < 0)
+        return ctl_fail(
+            ctl, "cannot open %s: %s; nothing was sent", produce->path, strerror(errno));
+    if (S_ISDIR(status.st_mode))
+        return ctl_fail(ctl, "%s is a directory; nothing was sent", produce->path);
+    if (!S_ISREG(status.st_mode) || !(produce->is_json || produce->strict))
+        return CTL_OK;
+    int fd = is_stdin ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC);
+    if (fd < 0)
+        return ctl_fail(ctl, "cannot open %s: %s; nothing was sent", path, strerror(errno));
+    off_t start = lseek(fd, 0, SEEK_CUR);
+    int code = start < 0 ? CTL_OK : produce_check_file(ctl, produce, fd);
+    if (!is_stdin)
+        close(fd);
+    else if (start >= 0 && lseek(fd, start, SEEK_SET) < 0 && code == CTL_OK)
+        code = ctl_fail(ctl, "cannot rewind standard input: %s; nothing was sent", strerror(errno));
+    return code;
 }
 
 /** Sends the records of one file; "-" is standard input. */
@@ -133,8 +198,6 @@ send_path(struct ctl *ctl, struct produce *produce, const char *path)
     int code;
     if (fstat(fd, &status) < 0) {
         code = ctl_fail(ctl, "cannot stat %s: %s", path, strerror(errno));
-    } else if (S_ISDIR(status.st_mode)) {
-        code = ctl_fail(ctl, "%s is a directory", path);
     } else {
         progress_init(&produce->progress, "sent", S_ISREG(status.st_mode) ? status.st_size : 0);
         produce->bytes = 0;
@@ -155,8 +218,10 @@ send_all(struct ctl *ctl, struct produce *produce, char **paths)
 {
     static char *const standard_input[] = {"-", NULL};
     int code = CTL_OK;
-    interrupt_catch(NULL);
     char *const *path = *paths ? paths : standard_input;
+    for (size_t i = 0; path[i] && code == CTL_OK; i++)
+        code = check_path(ctl, produce, path[i]);
+    interrupt_catch(NULL);
     for (;
          *path && code == CTL_OK && !interrupted() && !delivery_count_failed(&produce->deliveries);
          path++)

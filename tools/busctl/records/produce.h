@@ -11,13 +11,18 @@
 struct produce {
     /* Options. */
     struct bus_config *config; /* owned */
+    const char *key;           /* of every record; borrowed; NULL: none */
     const char *key_delimiter; /* borrowed; NULL: no keys */
     size_t key_delimiter_size;
-    const char *separator; /* between records; borrowed */
-    size_t separator_size;
+    const char *separator;      /* between records; borrowed */
+    size_t separator_size;      /* 0: each file is one record */
+    bool has_separator;         /* -D was specified */
+    bool is_whole;              /* -w */
+    bool is_json;               /* -J */
     struct bus_header *headers; /* owned; the strings are borrowed */
     size_t header_count, header_capacity;
-    int64_t partition;
+    int64_t partition;  /* or BUS_PARTITION_ANY */
+    bool has_partition; /* -p was specified; it overrides the partitions in JSON input */
     bool empty_is_null;
     bool strict;
 
@@ -41,6 +46,20 @@ struct produce {
  * log.
  */
 int produce_file(struct ctl *ctl, struct produce *produce, int fd);
+
+/**
+ * Parses the records of `fd` like produce_file(), but sends nothing. Reports the first invalid
+ * record and returns an exit code. Blocks: on input.
+ */
+int produce_check_file(struct ctl *ctl, struct produce *produce, int fd);
+
+/**
+ * Parses a line of `consume -J` into `message`. The `extra_count` headers at `extra` are borrowed,
+ * and follow the record's own. All other data is in one allocation, which the caller releases by
+ * freeing message->headers. Returns 0, or INVALID_FORMAT or NO_MEMORY with nothing to free.
+ */
+int produce_parse_json(const char *line, size_t size, const struct bus_header *extra,
+    size_t extra_count, struct bus_message *message);
 
 /**
  * Waits for all acknowledgements and prints the summary. `code` is the exit code so far. Returns

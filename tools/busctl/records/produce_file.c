@@ -1,92 +1,142 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Reads the records of one input file and sends them in batches.
  */
+#include "base/err.h"
 #include "busctl/cli/interrupt.h"
 #include "busctl/records/input.h"
 #include "busctl/records/produce.h"
 
+#include <stdlib.h>
 #include <string.h>
 
 enum { MESSAGES_MAX = 1000 }; /* per call of bus_send_many() */
 
-/** The state of sending one file. */
+/** The state of sending or checking one file. */
 struct run {
     struct input input;
+    bool only_checks;
+    int64_t number; /* of the last record or line read, from 1 */
     struct bus_message messages[MESSAGES_MAX];
+    int64_t numbers[MESSAGES_MAX];
     int count;
-    int64_t first; /* 1-based number of messages[0] in the file */
 };
+
+/** Reports bus_error() for a record, and says what has been sent. */
+static int
+fail_record(struct ctl *ctl, struct produce *produce, const struct run *run, int64_t number)
+{
+    progress_clear(&produce->progress);
+    return ctl_fail(ctl, "%s: %s %lld: %s; %s", produce->path, produce->is_json ? "line" : "record",
+        (long long)number, bus_error(),
+        run->only_checks || produce->records == 0
+            ? "nothing was sent"
+            : "the preceding records were sent, and no others");
+}
+
+static void
+clear_collected(const struct produce *produce, struct run *run)
+{
+    for (int i = 0; produce->is_json && i < run->count; i++)
+        free((void *)run->messages[i].headers);
+    run->count = 0;
+}
 
 /** Passes the collected messages to the producer. */
 static int
 send_collected(struct ctl *ctl, struct produce *produce, struct run *run)
 {
-    int sent = 0;
-    while (sent < run->count) {
-        int rc = bus_send_many(produce->topic, run->messages + sent, run->count - sent);
-        if (rc < 0) {
-            progress_clear(&produce->progress);
-            run->count = 0;
-            long long number = run->first + sent;
-            return ctl_fail(ctl, "%s: record %lld: %s%s", produce->path, number, bus_error(),
-                number > 1 ? ": the preceding records were sent" : "");
-        }
+    int count = run->only_checks ? 0 : run->count;
+    for (int sent = 0; sent < count;) {
+        int rc = bus_send_many(produce->topic, run->messages + sent, count - sent);
+        if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION && produce->is_json &&
+            !produce->has_partition)
+            err_hint(rc, "use -p any to ignore the partitions in the input");
+        if (rc < 0)
+            return fail_record(ctl, produce, run, run->numbers[sent]);
         sent += rc;
         produce->records += rc;
     }
-    run->first += run->count;
-    run->count = 0;
-    produce->bytes = run->input.consumed;
-    progress_show(&produce->progress, run->input.consumed, produce->records);
-    return CTL_OK;
-}
-
-/** Counts a record that lacks the key delimiter, or fails with --strict. */
-static int
-handle_missing_key(struct ctl *ctl, struct produce *produce, const struct run *run)
-{
-    int64_t number = run->first + run->count;
-    if (produce->strict) {
-        progress_clear(&produce->progress);
-        return ctl_fail(ctl,
-            "%s: record %lld has no key delimiter '%s': add it or omit --strict; the preceding "
-            "records were sent",
-            produce->path, (long long)number, produce->key_delimiter);
-    }
-    if (produce->without_key++ == 0) {
-        produce->without_key_first = number;
-        produce->without_key_path = produce->path;
+    clear_collected(produce, run);
+    if (!run->only_checks) {
+        produce->bytes = run->input.consumed;
+        progress_show(&produce->progress, run->input.consumed, produce->records);
     }
     return CTL_OK;
 }
 
+/** Fills in a message from delimited input. Returns 0, or an error with --strict. */
 static int
-collect(struct ctl *ctl, struct produce *produce, struct run *run, char *record, size_t size)
+parse_plain(struct produce *produce, const struct run *run, const char *record, size_t size,
+    struct bus_message *message)
 {
-    struct bus_message *message = &run->messages[run->count];
-    *message = (struct bus_message){.partition = (int32_t)produce->partition,
-        .has_partition = produce->partition != BUS_PARTITION_ANY,
+    *message = (struct bus_message){.key = produce->key,
+        .key_size = produce->key ? strlen(produce->key) : 0,
         .value = record,
         .value_size = size,
         .headers = produce->headers,
         .header_count = produce->header_count};
-    int code = CTL_OK;
-    if (produce->key_delimiter) {
-        char *found = memmem(record, size, produce->key_delimiter, produce->key_delimiter_size);
-        if (found) {
-            message->key = record;
-            message->key_size = (size_t)(found - record);
-            message->value = found + produce->key_delimiter_size;
-            message->value_size = size - message->key_size - produce->key_delimiter_size;
-        } else {
-            code = handle_missing_key(ctl, produce, run);
-        }
+    const char *delimiter = produce->key_delimiter;
+    const char *found =
+        delimiter ? memmem(record, size, delimiter, produce->key_delimiter_size) : NULL;
+    if (found) {
+        message->key = record;
+        message->key_size = (size_t)(found - record);
+        message->value = found + produce->key_delimiter_size;
+        message->value_size = size - message->key_size - produce->key_delimiter_size;
+    } else if (delimiter && produce->strict) {
+        return err_set(
+            BUS_ERR_INVALID_FORMAT, "no key delimiter '%s': add it or omit --strict", delimiter);
+    } else if (delimiter && produce->without_key++ == 0) {
+        produce->without_key_first = run->number;
+        produce->without_key_path = produce->path;
     }
     if (produce->empty_is_null && message->value_size == 0)
         message->value = NULL;
-    if (code == CTL_OK)
-        run->count++;
-    return code;
+    return 0;
+}
+
+static bool
+is_blank(const char *line, size_t size)
+{
+    while (size > 0 && (line[size - 1] == ' ' || line[size - 1] == '\t' || line[size - 1] == '\r'))
+        size--;
+    return size == 0;
+}
+
+/** Parses a record and adds it to the messages. Returns 0, or an error if it is invalid. */
+static int
+collect(struct produce *produce, struct run *run, const char *record, size_t size)
+{
+    struct bus_message *message = &run->messages[run->count];
+    run->numbers[run->count] = ++run->number;
+    if (produce->is_json && is_blank(record, size))
+        return 0;
+    int rc = produce->is_json ? produce_parse_json(
+                                    record, size, produce->headers, produce->header_count, message)
+                              : parse_plain(produce, run, record, size, message);
+    if (rc < 0)
+        return rc;
+    run->count++;
+    if (produce->has_partition) {
+        message->partition = (int32_t)produce->partition;
+        message->has_partition = produce->partition != BUS_PARTITION_ANY;
+    } else if (run->only_checks && message->partition >= bus_topic_partitions(produce->topic)) {
+        return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
+            "the topic has no partition %d: add partitions, or use -p any",
+            (int)message->partition);
+    }
+    return 0;
+}
+
+/** Sends the records before the invalid one that bus_error() describes, and then reports it. */
+static int
+send_and_fail(struct ctl *ctl, struct produce *produce, struct run *run)
+{
+    char message[ERR_TEXT_BYTES_MAX];
+    err_save(message, sizeof message);
+    int code = send_collected(ctl, produce, run);
+    err_set(BUS_ERR_INVALID_FORMAT, "%s", message);
+    return code == CTL_OK ? fail_record(ctl, produce, run, run->number) : code;
 }
 
 /** Sends the records that point into the buffer, then refills the buffer. */
@@ -96,35 +146,49 @@ send_and_fill(struct ctl *ctl, struct produce *produce, struct run *run)
     int code = send_collected(ctl, produce, run);
     if (code == CTL_OK && !delivery_count_failed(&produce->deliveries) &&
         input_fill(&run->input) < 0)
-        code = ctl_fail(ctl, "%s: %s", produce->path, bus_error());
+        code = fail_record(ctl, produce, run, run->number + 1);
+    return code;
+}
+
+static int
+read_file(struct ctl *ctl, struct produce *produce, int fd, bool only_checks)
+{
+    struct run run = {.only_checks = only_checks};
+    int code = CTL_OK, status = INPUT_MORE;
+    if (input_init(&run.input, fd, produce->separator, produce->separator_size) < 0)
+        return ctl_no_memory(ctl);
+    while (code == CTL_OK && !delivery_count_failed(&produce->deliveries)) {
+        char *record;
+        size_t size;
+        status = input_next(&run.input, &record, &size);
+        if (status == INPUT_END || (status == INPUT_MORE && interrupted()))
+            break;
+        if (status == INPUT_MORE)
+            code = send_and_fill(ctl, produce, &run);
+        else if (collect(produce, &run, record, size) < 0)
+            code = send_and_fail(ctl, produce, &run);
+        else if (run.count == MESSAGES_MAX)
+            code = send_collected(ctl, produce, &run);
+    }
+    if (code == CTL_OK && !delivery_count_failed(&produce->deliveries))
+        code = send_collected(ctl, produce, &run);
+    if (code == CTL_OK && produce->is_whole && status == INPUT_MORE && interrupted())
+        code = ctl_fail(ctl, "interrupted: %s was not sent", produce->path);
+    clear_collected(produce, &run);
+    input_fini(&run.input);
     return code;
 }
 
 int
 produce_file(struct ctl *ctl, struct produce *produce, int fd)
 {
-    struct run run = {.first = 1};
-    int code = CTL_OK;
-    if (input_init(&run.input, fd, produce->separator, produce->separator_size) < 0)
-        return ctl_no_memory(ctl);
-    while (code == CTL_OK && !delivery_count_failed(&produce->deliveries)) {
-        char *record;
-        size_t size;
-        int status = input_next(&run.input, &record, &size);
-        if (status == INPUT_END || (status == INPUT_MORE && interrupted()))
-            break;
-        if (status == INPUT_MORE)
-            code = send_and_fill(ctl, produce, &run);
-        else
-            code = collect(ctl, produce, &run, record, size);
-        if (code == CTL_OK && run.count == MESSAGES_MAX)
-            code = send_collected(ctl, produce, &run);
-    }
-    /* Records collected before a failure are still sent. */
-    int final_code =
-        delivery_count_failed(&produce->deliveries) ? CTL_OK : send_collected(ctl, produce, &run);
-    input_fini(&run.input);
-    return code == CTL_OK ? final_code : code;
+    return read_file(ctl, produce, fd, false);
+}
+
+int
+produce_check_file(struct ctl *ctl, struct produce *produce, int fd)
+{
+    return read_file(ctl, produce, fd, true);
 }
 
 static void

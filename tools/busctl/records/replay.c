@@ -134,8 +134,9 @@ static int
 parse_point(const struct opts *opts, const char *option, const char *text, struct start_spec *start)
 {
     size_t digits = strspn(text, "0123456789");
-    if (strcmp(text, "beginning") == 0 || strcmp(text, "end") == 0)
-        return start_parse(text, clock_wall_ms(), start) < 0 ? CTL_USAGE : CTL_OK;
+    if (start_parse(text, clock_wall_ms(), start) == 0 &&
+        (start->kind == START_BEGINNING || start->kind == START_END))
+        return CTL_OK;
     start->kind = START_TIME;
     if (time_parse(text + (text[0] == '@'), clock_wall_ms(), &start->value) < 0)
         return ctl_usage(opts->ctl, "%s: %s", option, bus_error());

@@ -42,7 +42,10 @@ source_open(struct ctl *ctl, struct bus *bus, struct replay_sources *sources, si
     bus_config_free(&config);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, one.topic);
-    int code = consume_ranges_assign(ctl, source->consumer, &one);
+    rc = consume_ranges_assign(source->consumer, &one, 1);
+    if (rc == 0)
+        rc = consume_ranges_find_ends(source->consumer, &one);
+    int code = rc < 0 ? ctl_fail_bus(ctl, rc, one.topic) : CTL_OK;
     if (code != CTL_OK)
         return code;
     rc = bus_position(source->consumer, one.topic, source->range->partition, &source->position);

@@ -30,7 +30,9 @@ add_acls(struct ctl *ctl, struct bus *bus, const struct acl_args *plan, const ch
         if (rc < 0)
             return ctl_fail_bus(ctl, rc, principal);
     }
-    return CTL_OK;
+    int count = plan->resource_count * plan->operation_count;
+    return ctl_done(ctl, "principal", principal, "%d %s ACL%s added", count,
+        plan->permission == BUS_ACL_DENY ? "deny" : "allow", count == 1 ? "" : "s");
 }
 
 static int

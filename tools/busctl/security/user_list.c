@@ -79,7 +79,7 @@ delete_user(struct ctl *ctl, struct bus *bus, const char *name)
             code = ctl_fail_bus(ctl, rc, name);
     }
     bus_users_free(&users);
-    return code;
+    return code == CTL_OK ? ctl_done(ctl, "user", name, "deleted") : code;
 }
 
 static int

@@ -132,6 +132,8 @@ set_user(struct ctl *ctl, struct opts *opts, bool is_new)
             ctl, "user %s does not exist: use '%s user add' to create it", user, ctl->program);
     if (code == CTL_OK)
         code = set_password(ctl, bus, user, &args);
+    if (code == CTL_OK)
+        code = ctl_done(ctl, "user", user, is_new ? "added" : "password changed");
     bus_close(&bus);
     return code;
 }

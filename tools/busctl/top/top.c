@@ -6,7 +6,9 @@
 #include "busctl/cli/command.h"
 #include "busctl/cli/interrupt.h"
 #include "busctl/cli/number.h"
+#include "text/units.h"
 
+#include <float.h>
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
@@ -18,7 +20,8 @@
 static const double delay_min_s = 0.1, delay_max_s = 3600;
 
 static const struct opt_def options[] = {
-    {'d', "delay", "SECONDS", "refresh interval, 0.1 to 3600; default: 1", OPT_NOTHING},
+    {'d', "delay", "SECONDS", "refresh interval, 0.1 to 3600, or as in 500ms; default: 1",
+        OPT_NOTHING},
     {'s', "sort", "name|records|bytes|size|partitions|lag",
         "sort by name, or descending by records/s, bytes/s, size, partitions or lag; default: name",
         OPT_NOTHING},
@@ -57,15 +60,26 @@ parse_sort(const struct opts *opts, struct top *top)
         "invalid --sort '%s': expected name, records, bytes, size, partitions or lag", opts->value);
 }
 
+/** Parses seconds, which may have a fraction, or a duration such as 500ms. */
+static int
+parse_delay(const struct opts *opts, struct top *top)
+{
+    int64_t ms;
+    if (decimal_parse(opts->value, 0, DBL_MAX, &top->delay_s) < 0)
+        top->delay_s = units_parse(opts->value, "ms", &ms) ? (double)ms / 1000 : 0;
+    if (top->delay_s < delay_min_s || top->delay_s > delay_max_s)
+        return ctl_usage(opts->ctl,
+            "invalid --delay '%s': expected 0.1 to 3600 seconds, as in 0.5, 500ms or 1m",
+            opts->value);
+    return CTL_OK;
+}
+
 static int
 parse_option(struct opts *opts, struct top *top, int key)
 {
     switch (key) {
     case 'd':
-        if (decimal_parse(opts->value, delay_min_s, delay_max_s, &top->delay_s) < 0)
-            return ctl_usage(
-                opts->ctl, "invalid --delay '%s': expected 0.1 to 3600 seconds", opts->value);
-        return CTL_OK;
+        return parse_delay(opts, top);
     case 's':
         return parse_sort(opts, top);
     case 'r':

@@ -28,7 +28,7 @@ static const struct opt_def options[] = {
 };
 
 static const char *const examples[] = {
-    "$0 topic alter orders -c retention.ms=86400000",
+    "$0 topic alter orders -c retention.ms=1d",
     "$0 topic alter orders -c retention.ms",
     "$0 topic alter orders -p 8",
     "$0 topic alter orders -r 1",
@@ -66,7 +66,10 @@ change_factor(struct ctl *ctl, struct bus *bus, const char *topic, const struct 
     int code =
         changes->no_wait ? CTL_OK : moves_wait(ctl, bus, moves, topic, (int32_t)changes->factor);
     bus_moves_free(&moves);
-    return code;
+    if (code != CTL_OK)
+        return code;
+    return ctl_done(ctl, "topic", topic, "replication factor %s to %d",
+        changes->no_wait ? "is being set" : "set", (int)changes->factor);
 }
 
 static int
@@ -76,14 +79,19 @@ alter(struct ctl *ctl, const char *topic, const struct changes *changes)
     int code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
         return code;
-    int rc = 0;
-    if (changes->settings.count > 0)
-        rc = bus_topic_alter(bus, topic, changes->settings.items, changes->settings.count);
-    if (rc == 0 && changes->partitions > 0)
-        rc = bus_topic_add_partitions(bus, topic, (int32_t)changes->partitions);
-    if (rc < 0)
-        code = ctl_fail_bus(ctl, rc, topic);
-    else if (changes->factor > 0)
+    const struct opt_settings *settings = &changes->settings;
+    if (settings->count > 0) {
+        int rc = bus_topic_alter(bus, topic, settings->items, settings->count);
+        code = rc < 0 ? ctl_fail_bus(ctl, rc, topic)
+                      : ctl_done_settings(ctl, topic, settings->items, settings->count);
+    }
+    if (code == CTL_OK && changes->partitions > 0) {
+        int partitions = (int)changes->partitions;
+        int rc = bus_topic_add_partitions(bus, topic, partitions);
+        code = rc < 0 ? ctl_fail_bus(ctl, rc, topic)
+                      : ctl_done(ctl, "topic", topic, "partitions increased to %d", partitions);
+    }
+    if (code == CTL_OK && changes->factor > 0)
         code = change_factor(ctl, bus, topic, changes);
     bus_close(&bus);
     return code;

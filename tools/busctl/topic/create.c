@@ -7,7 +7,7 @@
 #include <stdio.h>
 #include <string.h>
 
-enum { PARTITIONS_MAX = 10000, REPLICAS_MAX = 7 };
+enum { PARTITIONS_MAX = 10000, REPLICAS_MAX = 7, OPT_IF_NOT_EXISTS = OPT_LONG };
 
 enum {
     SEGMENT_BYTES_MIN = 1 << 20,
@@ -18,6 +18,7 @@ enum {
 
 struct create_args {
     struct opt_settings settings;
+    bool if_not_exists;
     int64_t partitions;
     int64_t replication_factor;                                      /* 0: the default */
     int64_t memory_bytes;                                            /* 0: not a memory topic */
@@ -35,12 +36,15 @@ static const struct opt_def options[] = {
         OPT_NOTHING},
     {'c', "config", "NAME=VALUE",
         "set a topic setting (see 'config list -s topic'); may be repeated", OPT_TOPIC_SETTING},
+    {OPT_IF_NOT_EXISTS, "if-not-exists", NULL,
+        "leave an existing topic as it is, instead of failing", OPT_NOTHING},
     {0},
 };
 
 static const char *const examples[] = {
     "$0 topic create orders -p 4",
-    "$0 topic create readings -c retention.ms=3600000 -c segment.bytes=67108864",
+    "$0 topic create readings -c retention.ms=1w -c retention.bytes=1GiB",
+    "$0 topic create --if-not-exists orders -p 4",
     "$0 topic create scratch -r 1 --memory 64m",
     NULL,
 };
@@ -89,8 +93,10 @@ parse(struct opts *opts, struct create_args *args)
         else if (key == 'r')
             code = opts_number(opts, "-r", 1, REPLICAS_MAX, &args->replication_factor);
         else if (key == 'm')
-            code = opts_number(opts, "--memory", MEMORY_SEGMENTS * SEGMENT_BYTES_MIN, INT64_MAX,
-                &args->memory_bytes);
+            code = opts_quantity(opts, "--memory", "bytes", MEMORY_SEGMENTS * SEGMENT_BYTES_MIN,
+                INT64_MAX, &args->memory_bytes);
+        else if (key == OPT_IF_NOT_EXISTS)
+            args->if_not_exists = true;
         else
             code = opts_setting(opts, (char *)opts->value, false, &args->settings);
     }
@@ -109,8 +115,13 @@ create(struct ctl *ctl, struct opts *opts, const struct create_args *args)
     for (char **topic = opts_arguments(opts); *topic; topic++) {
         int rc = bus_topic_create_replicated(bus, *topic, (int32_t)args->partitions,
             (int32_t)args->replication_factor, args->settings.items, args->settings.count);
-        if (rc < 0)
-            code = ctl_fail_bus(ctl, rc, *topic);
+        int one;
+        if (rc == -BUS_ERR_TOPIC_ALREADY_EXISTS && args->if_not_exists)
+            one = ctl_done(ctl, "topic", *topic, "already exists");
+        else
+            one =
+                rc < 0 ? ctl_fail_bus(ctl, rc, *topic) : ctl_done(ctl, "topic", *topic, "created");
+        code = one == CTL_OK ? code : one;
     }
     bus_close(&bus);
     return code;

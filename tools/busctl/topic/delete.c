@@ -7,6 +7,7 @@
 
 static const struct opt_def options[] = {
     {'y', "yes", NULL, "do not ask for confirmation", OPT_NOTHING},
+    {OPT_LONG, "if-exists", NULL, "do not fail if a topic does not exist", OPT_NOTHING},
     {0},
 };
 
@@ -29,7 +30,7 @@ includes_offsets_topic(char **topics)
 }
 
 static int
-delete_all(struct ctl *ctl, char **topics)
+delete_all(struct ctl *ctl, char **topics, bool if_exists)
 {
     struct bus *bus;
     int code = ctl_connect(ctl, &bus);
@@ -37,8 +38,13 @@ delete_all(struct ctl *ctl, char **topics)
         return code;
     for (; *topics; topics++) {
         int rc = bus_topic_delete(bus, *topics);
-        if (rc < 0)
-            code = ctl_fail_bus(ctl, rc, *topics);
+        int one;
+        if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION && if_exists)
+            one = ctl_done(ctl, "topic", *topics, "does not exist");
+        else
+            one = rc < 0 ? ctl_fail_bus(ctl, rc, *topics)
+                         : ctl_done(ctl, "topic", *topics, "deleted");
+        code = one == CTL_OK ? code : one;
     }
     bus_close(&bus);
     return code;
@@ -47,10 +53,13 @@ delete_all(struct ctl *ctl, char **topics)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    bool yes = false;
-    for (int key; (key = opts_next(opts)) != OPTS_END; yes = true)
+    bool yes = false, if_exists = false;
+    for (int key; (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return opts->exit_code;
+        yes |= key == 'y';
+        if_exists |= key == OPT_LONG;
+    }
     int code = opts_expect(opts, 1, -1, "topic name");
     if (code != CTL_OK)
         return code;
@@ -60,7 +69,7 @@ run(struct ctl *ctl, struct opts *opts)
     if (!yes && ctl_is_interactive() &&
         !ctl_confirm_names("Delete these topics and all their records:", opts_arguments(opts)))
         return ctl_fail(ctl, "cancelled; nothing was deleted (confirm with y, or use --yes)");
-    return delete_all(ctl, opts_arguments(opts));
+    return delete_all(ctl, opts_arguments(opts), if_exists);
 }
 
 const struct command command_topic_delete = {

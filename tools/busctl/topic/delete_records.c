@@ -20,7 +20,7 @@ struct deletion {
 };
 
 static const struct opt_def options[] = {
-    {OPT_BEFORE, "before", "end|offset N|time T",
+    {OPT_BEFORE, "before", "end|latest|offset N|time T",
         "the first record to keep; T is a time such as -1h, 14:00 or 2026-08-01T14:00:00Z",
         OPT_NOTHING},
     {'n', "dry-run", NULL, "only show what would be deleted", OPT_NOTHING},

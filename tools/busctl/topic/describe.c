@@ -69,7 +69,7 @@ put_settings(struct ctl *ctl, struct bus *bus, const char *topic, bool all)
             continue;
         out_object(ctl->out, NULL);
         out_text(ctl->out, "name", state.name);
-        out_text(ctl->out, "value", state.value);
+        out_text(ctl->out, "value", ctl_setting_value(ctl, state.value));
         out_boolean(ctl->out, "default", state.is_default);
         out_end(ctl->out);
     }

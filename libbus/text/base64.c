@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Base64 for SCRAM, which needs stricter decoding than OpenSSL provides.
+ * Base64, with the strict decoding that SCRAM needs and OpenSSL lacks.
  */
-#include "security/base64.h"
+#include "text/base64.h"
 
 #include "base/buf.h"
 #include "base/err.h"
@@ -10,8 +10,8 @@
 
 static const char alphabet[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
-void
-base64_encode(struct buf *out, const void *bytes, size_t n)
+size_t
+base64_format(char *text, const void *bytes, size_t n)
 {
     const uint8_t *from = bytes;
     for (size_t i = 0; i < n; i += 3) {
@@ -22,8 +22,17 @@ base64_encode(struct buf *out, const void *bytes, size_t n)
             group |= from[i + 2];
         char chars[4] = {alphabet[group >> 18], alphabet[group >> 12 & 63],
             i + 1 < n ? alphabet[group >> 6 & 63] : '=', i + 2 < n ? alphabet[group & 63] : '='};
-        buf_put(out, chars, sizeof chars);
+        memcpy(text + i / 3 * 4, chars, sizeof chars);
     }
+    return (n + 2) / 3 * 4;
+}
+
+void
+base64_encode(struct buf *out, const void *bytes, size_t n)
+{
+    uint8_t *text = n > 0 ? buf_extend(out, (n + 2) / 3 * 4) : NULL;
+    if (text)
+        base64_format((char *)text, bytes, n);
 }
 
 /** Returns the value of a Base64 character, or 64 if it is invalid. */

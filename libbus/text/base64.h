@@ -1,12 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Strict Base64 (RFC 4648, section 4): only the canonical encoding is accepted.
  */
-#ifndef SECURITY_BASE64_H
-#define SECURITY_BASE64_H
+#ifndef TEXT_BASE64_H
+#define TEXT_BASE64_H
 
 #include <stddef.h>
 
 struct buf;
+
+/**
+ * Writes the encoding of `n` bytes, with padding and without a NUL, to `text`, which holds four
+ * characters for every three bytes, rounded up. Returns its length. Thread: any.
+ */
+size_t base64_format(char *text, const void *bytes, size_t n);
 
 /** Appends the encoding of `n` bytes, with padding. Thread: any. */
 void base64_encode(struct buf *out, const void *bytes, size_t n);

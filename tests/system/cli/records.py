@@ -1,0 +1,283 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests the input formats of `busctl produce`, `consume` with several topics, and the aliases,
+confirmations and units of the other commands."""
+
+import base64
+import json
+import signal
+
+import harness
+import tap
+from harness import expect_failure
+
+BINARY = bytes(range(256)) * 9 + b"\n\n"
+
+bus = harness.Bus()
+
+
+def encoded(data):
+    return {"base64": base64.b64encode(data).decode()}
+
+
+def lines(*records):
+    return "".join(json.dumps(record) + "\n" for record in records)
+
+
+def create(*arguments):
+    bus.busctl("topic", "create", *arguments)
+
+
+def contents(topic):
+    """Returns the records of a topic, by partition and offset, without the name of the topic."""
+    rows = bus.json("consume", "-e", topic)
+    rows.sort(key=lambda row: (row["partition"], row["offset"]))
+    return [{name: row[name] for name in row if name != "topic"} for row in rows]
+
+
+def values(topic):
+    return [row["value"] for row in contents(topic)]
+
+
+def shell(line, **variables):
+    """Runs a command line in which `busctl` connects to the test's busd."""
+    function = f'busctl() {{ "{bus.program("busctl")}" --socket "{bus.socket}" "$@"; }}'
+    env = harness.without_leak_check(bus.environment(extra=variables))
+    return bus.run("bash", "-c", f"set -o pipefail; {function}; {line}", env=env)
+
+
+def whole_files():
+    create("whole")
+    binary, empty, large = (bus.directory / name for name in ("binary", "empty", "large"))
+    binary.write_bytes(BINARY)
+    empty.touch()
+    large.write_bytes(b"x" * 3_000_000)
+    bus.busctl("produce", "-w", "--key", "k", "whole", binary, empty, "-", stdin="a\nb\n")
+    bus.busctl("produce", "--key", "", "whole", stdin="c\n")
+    pairs = [(row["key"], row["value"]) for row in contents("whole")]
+    assert pairs == [("k", encoded(BINARY)), ("k", ""), ("k", "a\nb\n"), ("", "c")], pairs
+    done = bus.busctl("produce", "-w", "whole", large, check=False)
+    expect_failure(done, 1, str(large), "max.message.bytes", "nothing was sent")
+    bus.busctl("topic", "alter", "whole", "-c", "max.message.bytes=4MB")
+    bus.busctl("produce", "-w", "whole", large)
+    assert values("whole")[4:] == ["x" * 3_000_000]
+    for options in ("-w -k :", "-w -D x", "--key a -k :", "-J -w", "-J -Z", "-J --key a"):
+        done = bus.busctl("produce", *options.split(), "whole", check=False)
+        expect_failure(done, 2, "cannot be used with")
+
+
+def exact_copy():
+    create("-p", 3, "-c", "retention.ms=unlimited", "source", "copy")
+    fields = [None, "", "text \u00e4\U0001f600\n", "nul\0nul", encoded(BINARY), encoded(b"\xff")]
+    headers = [{"key": "same", "value": field} for field in fields] + [{"key": "", "value": "x"}]
+    records = [
+        {
+            "partition": partition,
+            "offset": i,
+            "timestamp": (i * 7919) % 1000 * 1_700_000_001,
+            "key": fields[i % 6],
+            "value": fields[i // 6 % 6],
+            "headers": headers[: i % 8],
+        }
+        for partition, count in ((0, 36), (2, 1100))
+        for i in range(count)
+    ]
+    bus.busctl("produce", "-J", "source", stdin=lines(*records))
+    assert contents("source") == records
+    done = shell("busctl consume -e -J source | busctl produce -J copy")
+    assert (done.returncode, done.stdout, done.stderr) == (0, "", ""), done
+    assert contents("copy") == records
+
+
+def json_defaults():
+    create("narrow")
+    text = lines({"value": "a", "partition": 5, "headers": [{"key": "own", "value": "1"}]})
+    done = bus.busctl("produce", "-J", "narrow", stdin=text, check=False)
+    expect_failure(done, 1, "line 1", "-p any")
+    bus.busctl("produce", "-J", "-p", "any", "-H", "added=2", "narrow", stdin=f"\n{text} \r\n")
+    (row,) = contents("narrow")
+    assert row["key"] is None and row["timestamp"] > 1_700_000_000_000, row
+    assert [header["key"] for header in row["headers"]] == ["own", "added"], row
+
+
+def invalid_files():
+    """Nothing is sent, neither from the invalid file nor from the one before it."""
+    create("checked")
+    good, bad = bus.directory / "good", bus.directory / "bad"
+    good.write_text(lines(*({"value": f"k:{i}"} for i in range(1500))))
+    for line, words in (
+        ('{"value":"cut', "malformed JSON"),
+        ('{"value":"a"} \x1b', "malformed JSON"),
+        ('{"value":"a","value":"b"}', "duplicate"),
+        ("[" * 100_000, "malformed JSON"),
+        ("[]", "expected an object"),
+        ('{"key":"a"}', '"value" is missing'),
+        ('{"value":"a","kye":"b"}', 'unknown field "kye"'),
+        ('{"value":{"a":1}}', '"value" must be a string'),
+        ('{"value":"a","key":{"base64":"@@@@"}}', '"key" is not valid Base64'),
+        ('{"value":"a","timestamp":"now"}', '"timestamp" must be'),
+        ('{"value":"a","partition":4294967296}', '"partition" must be'),
+        ('{"value":"a","partition":1}', "no partition 1"),
+        ('{"value":"a","headers":{}}', "must be an array"),
+        ('{"value":"a","headers":[7]}', "a header must be"),
+        ('{"value":"a","headers":[{"key":"\\u0000","value":null}]}', "NUL"),
+    ):
+        bad.write_text(f'{{"value":"a"}}\n\n{line}\n{{"value":"b"}}\n')
+        done = bus.busctl("produce", "-J", "checked", good, bad, check=False)
+        expect_failure(done, 1, f"{bad}: line 3: ", words, "nothing was sent")
+        assert "\x1b" not in done.stderr
+    expect_failure(shell(f"busctl produce -J checked <{bad}"), 1, "line 3", "nothing was sent")
+    done = bus.busctl("produce", "--strict", "-k", ":", "checked", good, bad, check=False)
+    expect_failure(done, 1, "record 2", "nothing was sent")
+    assert values("checked") == []
+    assert shell(f"{{ read -r; busctl produce -J checked; }} <{good}").returncode == 0
+    assert values("checked") == [f"k:{i}" for i in range(1, 1500)]
+
+
+def invalid_stream():
+    """Exactly the records before the invalid line are sent, also if the topic rejects it."""
+    create("-c", "max.message.bytes=64k", "stream")
+    good = [str(i) for i in range(1500)]
+    text = lines(*({"value": value} for value in good))
+    for line in ("{", json.dumps({"value": "x" * 100_000})):
+        done = bus.busctl("produce", "-J", "stream", stdin=f"{text}\n{line}\n{text}", check=False)
+        expect_failure(done, 1, "standard input: line 1502: ", "preceding records were sent")
+    assert values("stream") == good * 2
+
+
+def several_topics():
+    create("-p", 2, "m.a", "m.b", "m.empty", "other")
+    for topic in ("m.a", "m.b", "other"):
+        bus.busctl("produce", "-p", 1, topic, stdin="1\n2\n")
+    bus.busctl("group", "reset", "--execute", "g", "other", "--to", "latest")
+
+    def printed(*arguments):
+        return sorted(bus.busctl("consume", "-e", "-f", "%t:%s ", *arguments).stdout.split())
+
+    assert printed("other", "m.a", "other") == ["m.a:1", "m.a:2", "other:1", "other:2"]
+    assert printed("-o", "-1", "^m\\.", "m.a", "other") == ["m.a:2", "m.b:2", "other:2"]
+    assert printed("-o", "earliest:1", "-p", 1, "m.a", "m.b") == ["m.a:1", "m.b:1"]
+    assert printed("-o", "@-1h:latest", "m.a") == ["m.a:1", "m.a:2"]
+    assert printed("-o", "latest", "^m") == [] and len(printed("-c", 3, "^m")) == 3
+    assert "no topic matches" in bus.busctl("consume", "-e", "^__").stderr
+    expect_failure(bus.busctl("consume", "m.a", "missing", check=False), 1, "missing")
+    expect_failure(bus.busctl("consume", "^(", check=False), 2, "invalid topic pattern")
+    expect_failure(bus.busctl("consume", "-p", 0, "^m", check=False), 2, "-p", "pattern")
+
+
+def pattern_follows_topics():
+    create("named")
+    bus.busctl("produce", "named", stdin="old\n")
+    command = [bus.program("busctl"), "--socket", bus.socket, "consume"]
+    lonely = bus.spawn([*command, "^live.b"], "lonely")
+    reader = bus.spawn([*command, "^live", "named"], "reader")
+    expected = []
+
+    def expect(value, topic=None):
+        if topic:
+            bus.busctl("produce", topic, stdin=f"{value}\n")
+        expected.append(value)
+        reader.wait_for_line(f"^{value}$")
+
+    expect("old")
+    create("live.a")
+    expect("first", "live.a")
+    create("live.b")
+    expect("second", "live.b")
+    lonely.wait_for_line("^second$")
+    bus.busctl("topic", "rm", "live.a")
+    create("live.a")
+    expect("recreated", "live.a")
+    bus.busctl("topic", "rm", "live.a")
+    expect("third", "live.b")
+    lonely.signal(signal.SIGINT)
+    assert lonely.wait() == 0, lonely.tail()
+    bus.busctl("topic", "rm", "named")
+    assert reader.wait() == 1 and "named" in reader.err(), reader.tail()
+    assert reader.lines() == expected, reader.tail()
+
+
+def formats():
+    create("-c", "retention.ms=unlimited", "styles")
+    header = {"key": "h", "value": "\0\1"}
+    record = {"value": encoded(BINARY), "timestamp": 1785592800250, "headers": [header]}
+    bus.busctl("produce", "-J", "styles", stdin=lines(record))
+    tokens = "%{hex}s|%{base64}s|%{hex}k|%{hex}h|%{date}T|%{%d.%m. %H:%M}T|%T"
+    done = shell(f"busctl consume -e -f '{tokens}' styles", TZ="XYZ-2")
+    expected = [BINARY.hex(), encoded(BINARY)["base64"], "", "h=0001"]
+    expected += ["2026-08-01T16:00:00.250+0200", "01.08. 16:00", "1785592800250"]
+    assert done.stdout.split("|") == expected, done
+    expect_failure(bus.busctl("consume", "-f", "%{oct}s", "styles", check=False), 2, "'%{oct}s'")
+
+
+def confirmations():
+    for words, *expected in (
+        ["topic create a b", "topic a: created", "topic b: created"],
+        ["topic create --if-not-exists -p 9 a c", "topic a: already exists", "topic c: created"],
+        ["topic alter a -c segment.ms=1w", "topic a: segment.ms set to 1w"],
+        ["topic alter a -p 2", "topic a: partitions increased to 2"],
+        ["topic alter a -r 1", "topic a: replication factor set to 1"],
+        ["config unset -t a segment.ms", "topic a: segment.ms unset"],
+        ["config set num.partitions=2", "setting num.partitions: set to 2"],
+        ["config unset num.partitions", "setting num.partitions: unset"],
+        ["acl add anna -t a -o read,write", "principal User:anna: 2 allow ACLs added"],
+        ["user add anna", "user anna: added"],
+        ["user passwd anna", "user anna: password changed"],
+        ["user rm anna", "user anna: deleted"],
+        ["group rm g", "group g: deleted"],
+        ["topic rm --if-exists b d", "topic b: deleted", "topic d: does not exist"],
+        ["--json topic rm c", '{"topic":"c","result":"deleted"}'],
+    ):
+        done = bus.busctl(*words.split(), stdin="a password\n")
+        assert done.stdout.splitlines() == expected and not done.stderr, done
+    done = bus.busctl("topic", "create", "a", "e", check=False)
+    assert (done.returncode, done.stdout) == (1, "topic e: created\n"), done
+    done = bus.busctl("topic", "create", "--if-not-exists", "a/b", check=False)
+    assert (done.returncode, done.stdout) == (1, ""), done
+
+
+def aliases():
+    for group in ("topic", "group", "acl", "user", "config"):
+        assert bus.busctl(group, "ls").stdout == bus.busctl(group, "list").stdout
+    assert len(bus.json("acl", "rm", "anna")) == 2
+    assert "Alias: cluster rm" in bus.busctl("help", "cluster", "rm").stdout
+    expect_failure(bus.busctl("ls", check=False), 2, "did you mean 'topic list' or")
+
+
+def units():
+    create("units", "-m", "8MiB", "-c", "retention.ms=2w", "-c", "flush.ms=unlimited")
+    bus.busctl("config", "set", "offsets.retention.minutes=2d", "quota.producer.default=1GB")
+    rows = bus.json("config", "ls", "-t", "units") + bus.json("config", "ls", "-b")
+    found = {row["name"]: row["value"] for row in rows}
+    expected = {
+        "segment.bytes": 2 << 20,
+        "retention.ms": 14 * 86400_000,
+        "flush.ms": (1 << 63) - 1,
+        "offsets.retention.minutes": 2880,
+        "quota.producer.default": 10**9,
+    }
+    assert {name: int(found[name]) for name in expected} == expected
+    bus.busctl("produce", "-X", "buffer.memory=1GB", "--linger", "1s", "units")
+    bus.busctl("top", "-b", "-n", 1, "-d", "100ms")
+    for words in ("topic describe units", "config ls", "config ls -b", "config explain flush.ms"):
+        text = bus.busctl(*words.split()).stdout
+        assert "unlimited" in text and "92233720368" not in text, (words, text)
+    done = bus.busctl("topic", "alter", "units", "-c", "flush.ms=1y", check=False)
+    expect_failure(done, 1, "from 0 to unlimited", "h, d, w")
+    expect_failure(bus.busctl("topic", "create", "x", "-m", "1w", check=False), 2, "1GB")
+
+
+with bus:
+    bus.start()
+    tap.run("produce --whole and --key", whole_files)
+    tap.run("consume -J | produce -J copies a topic exactly", exact_copy)
+    tap.run("produce -J with omitted fields, -p and -H", json_defaults)
+    tap.run("an invalid file sends nothing", invalid_files)
+    tap.run("a stream stops at the invalid line", invalid_stream)
+    tap.run("consume reads several topics and patterns", several_topics)
+    tap.run("a pattern follows new and deleted topics", pattern_follows_topics)
+    tap.run("consume -f with hex, Base64 and dates", formats)
+    tap.run("each change is confirmed", confirmations)
+    tap.run("ls and rm", aliases)
+    tap.run("sizes, durations and unlimited", units)
+    tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
+tap.done()

@@ -1,0 +1,223 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The topics that `consume` reads without a group: those named, and those that match a pattern.
+ */
+#include "busctl/records/consume.h"
+
+#include "base/err.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+/** A topic to be read. */
+struct choice {
+    const char *name;
+    bool is_named; /* on the command line */
+    size_t index;  /* in `all`, unless it is named */
+};
+
+/** The result of expanding the arguments. */
+struct expansion {
+    struct bus_topics *all; /* owned; NULL if there are no patterns */
+    struct choice *choices; /* owned; sorted by name, without duplicates */
+    size_t count;
+};
+
+int
+consume_topics_init(struct consume_topics *topics, char **arguments)
+{
+    size_t count = 0;
+    while (arguments[count])
+        count++;
+    *topics = (struct consume_topics){
+        .arguments = arguments, .patterns = calloc(count + 1, sizeof(regex_t))};
+    if (!topics->patterns)
+        return err_no_memory();
+    for (; *arguments; arguments++) {
+        if (!topic_is_pattern(*arguments))
+            continue;
+        int rc = topic_pattern_compile(&topics->patterns[topics->pattern_count], *arguments);
+        if (rc < 0)
+            return rc;
+        topics->pattern_count++;
+    }
+    return 0;
+}
+
+static int
+compare_name(const void *name, const void *item)
+{
+    return strcmp(name, ((const struct consume_ranges *)item)->topic);
+}
+
+struct consume_ranges *
+consume_topics_find(const struct consume_topics *topics, const char *name)
+{
+    return bsearch(name, topics->items, topics->count, sizeof *topics->items, compare_name);
+}
+
+static void
+free_items(struct consume_ranges *items, size_t count)
+{
+    for (size_t i = 0; i < count; i++) {
+        free((char *)items[i].topic);
+        consume_ranges_fini(&items[i]);
+    }
+    free(items);
+}
+
+void
+consume_topics_fini(struct consume_topics *topics)
+{
+    free_items(topics->items, topics->count);
+    for (size_t i = 0; i < topics->pattern_count; i++)
+        regfree(&topics->patterns[i]);
+    free(topics->patterns);
+    *topics = (struct consume_topics){0};
+}
+
+/** Returns true for the topics that busd's metadata marks as internal. */
+static bool
+is_internal(const char *name)
+{
+    return strcmp(name, "__consumer_offsets") == 0 || strcmp(name, "__transaction_state") == 0 ||
+           strcmp(name, "__share_group_state") == 0 || strcmp(name, "__cluster_metadata") == 0;
+}
+
+static bool
+matches(const struct consume_topics *topics, const char *name)
+{
+    for (size_t i = 0; i < topics->pattern_count; i++)
+        if (regexec(&topics->patterns[i], name, 0, NULL, 0) == 0)
+            return !is_internal(name);
+    return false;
+}
+
+/** Orders by name, and puts a named topic before the same one as a match. */
+static int
+compare_choices(const void *a, const void *b)
+{
+    const struct choice *left = a, *right = b;
+    int order = strcmp(left->name, right->name);
+    return order != 0 ? order : right->is_named - left->is_named;
+}
+
+/** Lists the topics that the arguments stand for now. Call expansion_fini() even on failure. */
+static int
+expand(struct bus *bus, const struct consume_topics *topics, struct expansion *to)
+{
+    *to = (struct expansion){0};
+    int rc = topics->pattern_count > 0 ? bus_topics_fetch(bus, NULL, &to->all) : 0;
+    if (rc < 0)
+        return rc;
+    size_t existing = to->all ? bus_topics_count(to->all) : 0, arguments = 0, total = 0;
+    while (topics->arguments[arguments])
+        arguments++;
+    struct choice *choices = to->choices = calloc(arguments + existing + 1, sizeof *choices);
+    if (!choices)
+        return err_no_memory();
+    for (size_t i = 0; i < arguments; i++)
+        if (!topic_is_pattern(topics->arguments[i]))
+            choices[total++] = (struct choice){.name = topics->arguments[i], .is_named = true};
+    for (size_t i = 0; i < existing; i++)
+        if (matches(topics, bus_topics_name(to->all, i)))
+            choices[total++] = (struct choice){.name = bus_topics_name(to->all, i), .index = i};
+    qsort(choices, total, sizeof *choices, compare_choices);
+    for (size_t i = 0; i < total; i++)
+        if (to->count == 0 || strcmp(choices[to->count - 1].name, choices[i].name) != 0)
+            choices[to->count++] = choices[i];
+    return 0;
+}
+
+static void
+expansion_fini(struct expansion *expansion)
+{
+    bus_topics_free(&expansion->all);
+    free(expansion->choices);
+}
+
+int
+consume_topics_assign(struct ctl *ctl, struct bus *bus, struct bus_consumer *consumer,
+    struct consume_topics *topics, const char *list, const struct range_spec *spec)
+{
+    struct expansion found;
+    int rc = expand(bus, topics, &found);
+    int code = rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : CTL_OK;
+    topics->items = calloc(found.count + 1, sizeof *topics->items);
+    if (code == CTL_OK && !topics->items)
+        code = ctl_no_memory(ctl);
+    while (code == CTL_OK && topics->count < found.count) {
+        struct consume_ranges *ranges = &topics->items[topics->count];
+        ranges->topic = strdup(found.choices[topics->count++].name);
+        code =
+            ranges->topic ? consume_ranges_init(ctl, bus, ranges, list, spec) : ctl_no_memory(ctl);
+    }
+    expansion_fini(&found);
+    if (code != CTL_OK)
+        return code;
+    rc = consume_ranges_assign(consumer, topics->items, topics->count);
+    for (size_t i = 0; i < topics->count && rc == 0; i++)
+        rc = consume_ranges_find_ends(consumer, &topics->items[i]);
+    return rc < 0 ? ctl_fail_bus(ctl, rc, topics->count == 1 ? topics->items[0].topic : NULL)
+                  : CTL_OK;
+}
+
+/**
+ * Returns the ranges with which a topic is being read, or NULL if it is new, which includes a
+ * matching topic that was deleted and created again.
+ */
+static const struct consume_ranges *
+find_unchanged(
+    const struct consume_topics *topics, const struct bus_topics *all, const struct choice *choice)
+{
+    const struct consume_ranges *old = consume_topics_find(topics, choice->name);
+    if (!old || choice->is_named)
+        return old; /* the deletion of a named topic is an error, which bus_poll() reports */
+    return memcmp(old->id, bus_topics_id(all, choice->index), sizeof old->id) == 0 ? old : NULL;
+}
+
+/** Fills `items` with the topics found, at their current positions or their beginning. */
+static int
+fill_items(struct bus_consumer *consumer, const struct consume_topics *topics,
+    const struct expansion *found, struct consume_ranges *items)
+{
+    int rc = 0;
+    for (size_t i = 0; i < found->count && rc == 0; i++) {
+        const struct choice *choice = &found->choices[i];
+        const struct consume_ranges *old = find_unchanged(topics, found->all, choice);
+        struct consume_ranges *ranges = &items[i];
+        memcpy(ranges->id, old ? old->id : bus_topics_id(found->all, choice->index),
+            sizeof ranges->id);
+        ranges->count = old ? old->count : (size_t)bus_topics_partitions(found->all, choice->index);
+        ranges->items = calloc(ranges->count + 1, sizeof *ranges->items);
+        ranges->topic = strdup(choice->name);
+        if (!ranges->items || !ranges->topic)
+            return err_no_memory();
+        for (int32_t p = 0; (size_t)p < ranges->count && rc == 0; p++) {
+            ranges->items[p] =
+                (struct consume_range){.partition = p, .offset = BUS_OFFSET_BEGINNING};
+            if (old)
+                rc = bus_position(consumer, choice->name, p, &ranges->items[p].offset);
+        }
+    }
+    return rc;
+}
+
+bool
+consume_topics_update(struct bus *bus, struct bus_consumer *consumer, struct consume_topics *topics)
+{
+    struct expansion found;
+    bool has_changed = expand(bus, topics, &found) == 0 && found.count != topics->count;
+    for (size_t i = 0; i < found.count && !has_changed; i++)
+        has_changed = !find_unchanged(topics, found.all, &found.choices[i]);
+    struct consume_ranges *items = has_changed ? calloc(found.count + 1, sizeof *items) : NULL;
+    if (items && fill_items(consumer, topics, &found, items) == 0 &&
+        consume_ranges_assign(consumer, items, found.count) == 0) {
+        free_items(topics->items, topics->count);
+        topics->items = items;
+        topics->count = found.count;
+    } else if (items) {
+        free_items(items, found.count);
+    }
+    expansion_fini(&found);
+    return has_changed;
+}
