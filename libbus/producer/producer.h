@@ -152,7 +152,7 @@ struct logged_problem {
 struct partition_writer {
     /* What the short path uses is adjacent, for producers of many partitions. */
     struct timespec tick; /* the coarse wall clock while `window` is open; see writer_lock() */
-    int64_t tick_ms;
+    int64_t tick_ms, window_until_ms;
     struct batch_template header;
     struct shm_window window;
     const uint8_t *last_end; /* where the short path stopped writing; only for prefetching */

@@ -3,8 +3,8 @@
  * its own directly into the log.
  *
  * Whatever can change only under the writer lock, or may be noticed a few milliseconds late, is
- * checked by open_window(). Its result holds until the coarse clock ticks or writer_lock() is
- * called, so a send needs one comparison for all of it.
+ * checked by open_window(). Its result holds for WINDOW_MS or until writer_lock() is called. A
+ * send tests all of it by comparing the coarse clock, which it needs anyway, with `tick`.
  */
 #include "base/clock.h"
 #include "base/cpu.h"
@@ -16,6 +16,9 @@
 #include <stdlib.h>
 
 #define UNLIKELY(condition) __builtin_expect(!!(condition), 0)
+
+/* With thousands of partitions, every send would have to open a shorter window. */
+enum { WINDOW_MS = 20 };
 
 /* Status: nothing was sent, and the caller must take the general path. */
 enum { NOT_SHORT = WRITER_QUEUED + 1 };
@@ -46,11 +49,9 @@ request_bias(struct partition_writer *writer)
     writer->logged_other_exclusive |= other != 0;
 }
 
-/* Returns true if the writer can use the short path during the clock tick `now`. */
-static __attribute__((noinline)) bool
-open_window(struct partition_writer *writer, const struct timespec *now)
+static bool
+open_window(struct partition_writer *writer)
 {
-    writer->tick.tv_nsec = WINDOW_CLOSED;
     if (writer->mode != WRITE_DIRECT || writer->queue || builder_count(&writer->builder) > 0 ||
         writer->log_full_since_ns || writer->route.failing_since_ns ||
         attachment_is_stale(&writer->attachment) || writer_must_flush(writer) ||
@@ -61,9 +62,25 @@ open_window(struct partition_writer *writer, const struct timespec *now)
         return false;
     if (writer->topic->producer->settings.exclusive)
         request_bias(writer);
+    return true;
+}
+
+/* Returns true if the writer can use the short path during the clock tick `now`. */
+static __attribute__((noinline)) bool
+begin_tick(struct partition_writer *writer, const struct timespec *now)
+{
+    int64_t now_ms = (int64_t)now->tv_sec * 1000 + now->tv_nsec / NS_PER_MS;
+    bool is_open = writer->tick.tv_nsec != WINDOW_CLOSED && now_ms > writer->tick_ms &&
+                   now_ms < writer->window_until_ms && !attachment_is_stale(&writer->attachment);
+    if (!is_open) {
+        writer->tick.tv_nsec = WINDOW_CLOSED;
+        if (!open_window(writer))
+            return false;
+        writer->window_until_ms = now_ms + WINDOW_MS;
+    }
     writer->tick = *now;
-    writer->tick_ms = (int64_t)now->tv_sec * 1000 + now->tv_nsec / NS_PER_MS;
-    batch_template_init(&writer->header, writer->tick_ms, writer->producer_id, writer->epoch);
+    writer->tick_ms = now_ms;
+    batch_template_init(&writer->header, now_ms, writer->producer_id, writer->epoch);
     return true;
 }
 
@@ -149,7 +166,7 @@ append_record(struct partition_writer *writer, const struct bus_message *message
         CACHED_PARTITIONS_MAX)
         prefetch_pages(writer);
     if (UNLIKELY(now->tv_nsec != writer->tick.tv_nsec || now->tv_sec != writer->tick.tv_sec) &&
-        !open_window(writer, now))
+        !begin_tick(writer, now))
         return NOT_SHORT;
     if (UNLIKELY(window->flags & (SHM_FLAG_COMPACTED | SHM_FLAG_REPLICATED)) &&
         !topic_accepts(writer, message))

@@ -150,13 +150,22 @@ plain_copy_word(struct plain_output *out, const uint8_t **from)
     plain_put_word(out, word);
 }
 
-/** Writes a length as a zigzag varint. */
+/** Writes four bytes in the order that they have in `half`. */
 static inline void
-plain_put_length(struct plain_output *out, uint32_t n)
+plain_put_half(struct plain_output *out, uint32_t half)
+{
+    memcpy(out->at, &half, sizeof half);
+    out->at += sizeof half;
+    PLAIN_SUM("crc32l %1, %k0", out, half);
+}
+
+/** Writes a length as a zigzag varint, except for its last byte, which it returns. */
+static inline uint8_t
+plain_begin_length(struct plain_output *out, uint32_t n)
 {
     for (n *= 2; __builtin_expect(n >= 0x80, 0); n >>= 7)
         plain_put_byte(out, (uint8_t)(n | 0x80));
-    plain_put_byte(out, (uint8_t)n);
+    return (uint8_t)n;
 }
 
 /** Writes a key or a value with its length. */
@@ -167,7 +176,7 @@ plain_put_field(struct plain_output *out, const uint8_t *from, size_t n)
         plain_put_byte(out, 1); /* -1 */
         return;
     }
-    plain_put_length(out, (uint32_t)n);
+    plain_put_byte(out, plain_begin_length(out, (uint32_t)n));
     if (__builtin_expect(n > BATCH_PLAIN_WORDS_BYTES_MAX, 0)) {
         memcpy(out->at, from, n);
         out->at += n;
@@ -175,17 +184,23 @@ plain_put_field(struct plain_output *out, const uint8_t *from, size_t n)
             out->sum = ~crc32c_extend(~(uint32_t)out->sum, from, n);
         return;
     }
-    for (; n >= 32; n -= 32) {
+    for (const uint8_t *end = from + (n & ~(size_t)31); from != end;) {
         plain_copy_word(out, &from);
         plain_copy_word(out, &from);
         plain_copy_word(out, &from);
         plain_copy_word(out, &from);
     }
-    if (n == 0)
+    if ((n &= 31) == 0)
         return;
     for (; n >= 8; n -= 8)
         plain_copy_word(out, &from);
-    for (; n > 0; n--)
+    if (n >= 4) {
+        uint32_t half;
+        memcpy(&half, from, sizeof half);
+        plain_put_half(out, half);
+        from += sizeof half;
+    }
+    for (n &= 3; n > 0; n--)
         plain_put_byte(out, *from++);
 }
 
@@ -203,10 +218,8 @@ batch_plain_write(uint8_t *p, const struct batch_template *header, int32_t seque
     p[BATCH_AT_MAGIC] = BATCH_MAGIC;
     memcpy(p + BATCH_AT_ATTRIBUTES, header->bytes, sizeof header->bytes);
     plain_put_word(&out, htobe64(sequence_and_count));
-    plain_put_length(&out, plain->length);
-    plain_put_byte(&out, 0); /* attributes */
-    plain_put_byte(&out, 0); /* timestamp delta */
-    plain_put_byte(&out, 0); /* offset delta */
+    /* The attributes, the timestamp delta and the offset delta follow the length, and are 0. */
+    plain_put_half(&out, htole32(plain_begin_length(&out, plain->length)));
     plain_put_field(&out, plain->key, plain->key_bytes);
     plain_put_field(&out, plain->value, plain->value_bytes);
     plain_put_byte(&out, 0); /* header count */

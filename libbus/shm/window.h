@@ -40,7 +40,7 @@ struct window_append {
 
 /**
  * Opens a window at the tail of the log, for batches that need no flush. Returns false if there is
- * none. Open it again every few milliseconds, since busd's flushes and preallocation move its end.
+ * none. Open it again many times a second, since busd's flushes and preallocation move its end.
  * Thread: the view's user. Blocks: no.
  */
 bool shm_window_open(struct shm_partition *view, struct shm_window *window);

@@ -152,7 +152,7 @@ victim_short(const struct append_batch *batch)
     victim_state->biased_appends += append.entered != NULL;
     memcpy(append.bytes, batch->bytes, bytes);
     batch_patch(append.bytes, shm_window_offset(&window, &append), 0);
-    victim_state->result = shm_window_commit(&view, &window, bytes, &append);
+    victim_state->result = (int)shm_window_commit(&view, &window, bytes, &append);
 }
 
 /* Takes the bias over from the last victim, which is dead, and appends. */
