@@ -4,6 +4,7 @@
 #include "lib/fake_busd.h"
 
 #include "base/bytes.h"
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "protocol/wire.h"
@@ -76,7 +77,8 @@ fake_respond(const struct fake_request *request, const void *message, const int 
 static void
 handle_api_versions(const struct fake_busd *fake, const struct fake_request *request)
 {
-    struct api_versions_response_api_key keys[64];
+    struct api_versions_response_api_key keys[256];
+    MUST(api_table_count <= sizeof keys / sizeof keys[0]);
     struct api_versions_response response = {.api_keys = keys,
         .finalized_features_epoch = -1,
         .node_id = request->node,
