@@ -97,6 +97,7 @@ ASAN_TESTS = \
 	tests/system/storage/delete_topic.py \
 	tests/system/daemon/exhausted.py \
 	tests/system/cli/group_admin.py \
+	tests/system/http/console_api.py \
 	tests/system/network/tcp_listener.py \
 	tests/system/daemon/limits.py \
 	tests/system/cli/log_files.py \
@@ -125,6 +126,7 @@ TSAN_TESTS = \
 	tests/system/daemon/daemon.py \
 	tests/system/group/groups.py \
 	tests/system/group/groups_wire.py \
+	tests/system/http/console_api.py \
 	tests/system/storage/idempotence.py \
 	tests/system/network/pipelining.py \
 	tests/system/network/tcp_listener.py \

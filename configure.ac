@@ -193,6 +193,14 @@ AC_COMPILE_IFELSE([AC_LANG_PROGRAM([[#include <nng/nng.h>
     [AC_MSG_RESULT([no])
      AC_MSG_ERROR([nng is missing or has another version: apt-get install libnng-dev])])
 AC_SUBST([NNG_LIBS], [-lnng])
+# busd embeds Chart.js for its web console.
+AC_ARG_WITH([chart-js],
+    [AS_HELP_STRING([--with-chart-js=FILE],
+        [chart.min.js of Chart.js 3 @<:@/usr/share/javascript/chart.js/chart.min.js@:>@])],
+    [], [with_chart_js=/usr/share/javascript/chart.js/chart.min.js])
+AS_IF([test ! -f "$with_chart_js"],
+    [AC_MSG_ERROR([Chart.js is missing: apt-get install libjs-chart.js, or use --with-chart-js=FILE])])
+AC_SUBST([CHART_JS], [$(realpath -s "$with_chart_js")])
 SHMBUS_USE([LZ4], [liblz4], [lz4], [liblz4-dev])
 SHMBUS_USE([SNAPPY], [snappy], [snappy], [libsnappy-dev])
 SHMBUS_USE([ZLIB], [zlib], [zlib], [zlib1g-dev])

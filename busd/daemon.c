@@ -11,6 +11,7 @@
 #include "base/trace.h"
 #include "broker.h"
 #include "config/config_file.h"
+#include "console/console.h"
 #include "controller/controller.h"
 #include "controller/join_handler.h"
 #include "directories.h"
@@ -71,6 +72,7 @@ struct daemon {
     struct join_handler join_handler;
     struct user_cache user_cache;
     struct broker broker;
+    struct console *console;
     struct server *server;
     struct unix_listener *unix_listener;
     struct tcp_listener *tcp_listener;
@@ -656,6 +658,18 @@ stop_api(struct daemon *d)
     loop_timer_free(&d->api_timer);
 }
 
+static int
+start_console(struct daemon *d)
+{
+    return console_open(d->broker.api, &d->console);
+}
+
+static void
+stop_console(struct daemon *d)
+{
+    console_close(&d->console);
+}
+
 static void
 close_listeners(struct daemon *d)
 {
@@ -672,7 +686,9 @@ start_listeners(struct daemon *d)
         .settings = effective_settings(d),
         .controller = &d->controller,
         .tasks = d->broker.tasks,
-        .is_system = d->config->flags.system};
+        .is_system = d->config->flags.system,
+        .take_event = console_take_event,
+        .context = d->console};
     int rc = server_open(&options, &d->server);
     if (rc == 0)
         rc = unix_listener_open(d->server, d->socket, &d->unix_listener);
@@ -708,6 +724,7 @@ start_http(struct daemon *d)
     struct http_server_options options = {.loop = d->loop,
         .api = d->broker.api,
         .routes = http_routes,
+        .context = d->console,
         .is_system = d->config->flags.system};
     return http_server_open(&options, &d->http);
 }
@@ -846,6 +863,7 @@ static const struct component components[] = {
     {start_maintenance, stop_maintenance},
     {start_api, stop_api},
     {start_consensus, NULL},
+    {start_console, stop_console},
     {start_listeners, stop_listeners},
     {start_http, stop_http},
     {start_peers, stop_admitting},

@@ -4,6 +4,7 @@
 #include "http_routes.h"
 
 #include "api/request/authorize.h"
+#include "console/console.h"
 #include "http/health.h"
 #include "http/metrics_page.h"
 
@@ -16,6 +17,9 @@ handle_principal(struct http_request *r)
 }
 
 const struct http_route http_routes[] = {
+    {.path = "/", .handle = console_serve_file},
+    {.path = "/api/", .handle = console_serve_view, .is_prefix = true},
+    {.path = "/console/", .handle = console_serve_file, .is_prefix = true},
     {.path = "/healthz", .handle = http_healthz, .is_public = true},
     {.path = "/readyz", .handle = http_readyz, .is_public = true},
     {.path = "/livez", .handle = http_livez, .is_public = true},

@@ -480,6 +480,39 @@ libbusd_la_SOURCES += \
 	busd/http/server.c \
 	busd/http/server.h
 
+libbusd_la_CFLAGS += $(JANSSON_CFLAGS)
+libbusd_la_LIBADD += $(JANSSON_LIBS) libconsole.la
+libbusd_la_SOURCES += \
+	busd/console/brokers.c \
+	busd/console/console.c \
+	busd/console/console.h \
+	busd/console/endpoints.c \
+	busd/console/groups.c \
+	busd/console/internal.h \
+	busd/console/records.c \
+	busd/console/topics.c \
+	busd/console/view.c \
+	busd/console/view.h
+
+# The console's page. files.c includes these files, and Chart.js from the system.
+CONSOLE_FILES = \
+	busd/console/web/charts.js \
+	busd/console/web/console.css \
+	busd/console/web/dom.js \
+	busd/console/web/format.js \
+	busd/console/web/icon.svg \
+	busd/console/web/index.html \
+	busd/console/web/main.js \
+	busd/console/web/model.js \
+	busd/console/web/pages.js \
+	busd/console/web/records.js
+EXTRA_DIST += $(CONSOLE_FILES)
+noinst_LTLIBRARIES += libconsole.la
+libconsole_la_CPPFLAGS = $(AM_CPPFLAGS) -DWEB_DIR='"$(srcdir)/busd/console/web"' \
+	-DCHART_JS='"$(CHART_JS)"'
+libconsole_la_SOURCES = busd/console/files.c
+$(libconsole_la_OBJECTS): $(CONSOLE_FILES) $(CHART_JS)
+
 libbusd_la_SOURCES += \
 	busd/broker.c \
 	busd/broker.h \

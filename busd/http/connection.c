@@ -109,8 +109,8 @@ respond(struct http_connection *c, int status)
     /* No response may be cached, be shown in a frame, or be loaded by another site. */
     static const char fixed_headers[] =
         "Cache-Control: no-store\r\n"
-        "Content-Security-Policy: default-src 'self'; img-src 'self' data:; "
-        "frame-ancestors 'none'\r\n"
+        "Content-Security-Policy: default-src 'self'; object-src 'none'; base-uri 'none'; "
+        "form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'\r\n"
         "Cross-Origin-Resource-Policy: same-origin\r\n"
         "X-Content-Type-Options: nosniff\r\n";
     struct http_request *r = &c->request;
@@ -146,6 +146,7 @@ begin_request(struct http_connection *c)
 {
     struct http_request *r = &c->request;
     *r = (struct http_request){.api = c->server->options.api,
+        .context = c->server->options.context,
         .session = &c->session,
         .path = c->head.path,
         .parameter_count = c->head.parameter_count,

@@ -74,6 +74,7 @@ struct http_parameter {
 /** A request, until its response is complete or its connection closes. */
 struct http_request {
     struct api *api; /* api->deps leads to every component; see api/request/request.h */
+    void *context;   /* from struct http_server_options */
     /* The client's identity, for the functions of api/request/authorize.h. It has no `ops`. */
     struct session *session;
     bool is_admitted; /* false only on a public route: the client must learn no names or data */

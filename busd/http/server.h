@@ -19,6 +19,7 @@ struct http_server_options {
     struct loop *loop;
     struct api *api;
     const struct http_route *routes;
+    void *context;  /* for the handlers */
     bool is_system; /* only the groups of the system service need no login */
 };
 

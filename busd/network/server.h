@@ -16,6 +16,7 @@ struct server;
 struct task_queue;
 struct loop;
 struct settings;
+struct transport_event;
 
 /** The server's dependencies; all are borrowed and must outlive it. */
 struct server_options {
@@ -25,6 +26,10 @@ struct server_options {
     struct controller *controller;   /* tunnels use its transport, if it has one; may be NULL */
     struct task_queue *tasks;        /* for tunnels */
     bool is_system; /* the Unix socket admits only the groups of the system service */
+    /* Required with a transport. Sees each event of the tunnel channel first, and returns true if
+     * it has taken the event over. */
+    bool (*take_event)(void *context, struct transport_event *event);
+    void *context;
 };
 
 /** Creates a server without connections in `*server`. Returns 0 or a negative error. */

@@ -667,10 +667,13 @@ static void
 run_events(void *context)
 {
     struct tunnels *tunnels = context;
+    const struct server_options *options = &tunnels->server->options;
     struct transport_event event;
     for (int i = 0; i < EVENTS_PER_RUN; i++) {
         if (!transport_next(tunnels->transport, PEER_TUNNEL, &event))
             return;
+        if (options->take_event(options->context, &event))
+            continue;
         on_event(tunnels, &event);
         transport_event_fini(tunnels->transport, &event);
     }

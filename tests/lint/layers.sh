@@ -57,7 +57,7 @@ awk '
             allowed["snappy-c.h"] = "^libbus/record/codec"
         allowed["isa-l.h"] = allowed["isa-l/crc.h"] = "^libbus/record/crc32c\\.c"
         allowed["ini.h"] = "^busd/config/config_file\\.c"
-        allowed["jansson.h"] = "^tools/busctl/(output/out_json|records/produce_json)\\.c"
+        allowed["jansson.h"] = "^busd/console/|^tools/busctl/(output/out_json|records/produce_json)\\.c"
         allowed["ncurses.h"] = "^tools/busctl/top/(screen|terminfo)\\.c"
         allowed["uthash.h"] = "^libbus/base/hash\\.h"
         allowed["utlist.h"] = "^libbus/base/list\\.h"

@@ -76,6 +76,8 @@ SYSTEM_TESTS = \
 	tests/system/group/subscriptions.py \
 	tests/system/lib/checker_test.py \
 	tests/system/lib/tap_test.py \
+	tests/system/http/console.py \
+	tests/system/http/console_api.py \
 	tests/system/http/metrics.py \
 	tests/system/http/server.py \
 	tests/system/network/fairness.py \
@@ -97,6 +99,7 @@ EXTRA_DIST += $(SYSTEM_TESTS) tests/system/http/rules_test.yml
 EXTRA_DIST += \
 	tests/ktls.sh \
 	tests/system/daemon/outside.c \
+	tests/system/lib/browser.py \
 	tests/system/lib/certificates.py \
 	tests/system/lib/checker.py \
 	tests/system/lib/cluster.py \

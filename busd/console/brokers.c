@@ -1,0 +1,136 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The views of the cluster, of this broker and of its clients.
+ */
+#include "api/request/authorize.h"
+#include "api/request/checks.h"
+#include "api/request/handlers.h"
+#include "api/status/clients.h"
+#include "api/status/health.h"
+#include "base/err.h"
+#include "console/view.h"
+#include "metadata/image.h"
+
+#include <string.h>
+#include <sys/statvfs.h>
+
+static bool
+may_describe_cluster(const struct view *view)
+{
+    return authorize(&view->request, ACL_DESCRIBE, ACL_CLUSTER, ACL_CLUSTER_NAME, true);
+}
+
+static int
+describe_brokers(struct view *view, json_t *brokers)
+{
+    struct cluster_status_response status = {0};
+    view->request.response = &status;
+    if (handle_cluster_status(&view->request) < 0)
+        return err_no_memory();
+    view_set(view, view->page, "cluster_id", view_text(status.cluster_id));
+    view_set(view, view->page, "controller", json_integer(status.controller_id));
+    for (int32_t i = 0; i < status.brokers_count; i++) {
+        const struct cluster_status_response_broker *broker = &status.brokers[i];
+        const struct node_info *node =
+            image_find_node(request_cluster(&view->request), broker->node_id);
+        view_append(view, brokers,
+            json_pack("{si so si so sb sb sb sb sb si si}", "id", broker->node_id, "host",
+                view_text(broker->host), "port", broker->port, "rack",
+                view_text(node->addresses.rack), "fenced", broker->is_fenced, "reachable",
+                broker->is_reachable, "voter", broker->is_voter, "draining", broker->is_draining,
+                "lost", broker->is_lost, "leaders", broker->leaders, "replicas", broker->replicas));
+    }
+    return 0;
+}
+
+int
+view_cluster(struct view *view)
+{
+    struct api_request *r = &view->request;
+    const struct metadata_image *image = request_cluster(r);
+    const char *principal = authorize_principal(r->api, r->session);
+    view_set(view, view->page, "broker", json_integer(image->local_node));
+    view_set(view, view->page, "user", view_text(principal + strlen("User:")));
+    json_t *brokers = view_set(view, view->page, "brokers", json_array());
+    if (may_describe_cluster(view))
+        return describe_brokers(view, brokers);
+    /* Any client learns this much from Metadata, and the page needs it to ask the brokers. */
+    for (size_t i = 0; i < image->node_count; i++)
+        view_append(view, brokers,
+            json_pack("{si sb}", "id", image->nodes[i].id, "fenced", image->nodes[i].is_fenced));
+    return 0;
+}
+
+static void
+describe_resources(struct view *view)
+{
+    struct daemon_status_response status = {0};
+    struct statvfs disk;
+    view->request.response = &status;
+    (void)handle_daemon_status(&view->request);
+    view_set(view, view->page, "version", view_text(status.version));
+    view_set(view, view->page, "uptime_ms", json_integer(status.uptime_ms));
+    view_set(view, view->page, "connections", json_integer(status.connections));
+    view_set(view, view->page, "memory_bytes", json_integer(status.memory_bytes));
+    if (statvfs(status.data_dir, &disk) < 0)
+        return;
+    view_set(
+        view, view->page, "disk_bytes", json_integer((json_int_t)(disk.f_blocks * disk.f_frsize)));
+    view_set(view, view->page, "disk_free_bytes",
+        json_integer((json_int_t)(disk.f_bavail * disk.f_frsize)));
+}
+
+int
+view_broker(struct view *view)
+{
+    struct api_request *r = &view->request;
+    struct health_report report;
+    int rc = health_check(r->api, r->session, &r->arena, &report);
+    if (rc < 0)
+        return rc;
+    if (may_describe_cluster(view))
+        describe_resources(view);
+    json_t *problems = view_set(view, view->page, "problems", json_array());
+    for (size_t i = 0; i < report.count; i++) {
+        const struct health_problem *problem = &report.problems[i];
+        view_append(view, problems,
+            json_pack("{ss ss so so}", "severity", health_severity_name(problem->severity), "check",
+                problem->check, "message", view_text(problem->message), "remedy",
+                view_text(problem->remedy)));
+    }
+    return 0;
+}
+
+static void
+describe_client(struct view *view, json_t *clients, const struct client_info *client)
+{
+    json_t *entry = view_append(view, clients,
+        json_pack("{si so so so si so si so si sI}", "index", view->entry, "user",
+            view_text(client->user), "client_id", view_text(client->client_id), "command",
+            view_text(client->command), "pid", client->pid, "address", view_text(client->address),
+            "broker", client->node, "group", view_text(client->group), "connections",
+            client->connections, "connected_ms", (json_int_t)client->connected_ms));
+    json_t *topics = view_set(view, entry, "topics", json_array());
+    for (size_t i = 0; i < client->topic_count && !view->is_full; i++) {
+        const struct client_topic *topic = &client->topics[i];
+        if (view_next_item(view))
+            view_append(view, topics,
+                json_pack("{so sb sb si sI}", "name", view_text(topic->name), "writes",
+                    topic->is_writer, "direct", topic->is_direct, "partitions", topic->partitions,
+                    "lag", (json_int_t)topic->lag));
+    }
+}
+
+int
+view_clients(struct view *view)
+{
+    struct api_request *r = &view->request;
+    struct client_list list;
+    int rc = clients_list(r->api, r->session, &r->arena, &list);
+    if (rc < 0)
+        return rc;
+    json_t *clients = view_set(view, view->page, "clients", json_array());
+    for (size_t i = 0; i < list.count && !view->is_full; i++)
+        if (view_next_entry(view))
+            describe_client(view, clients, &list.clients[i]);
+    return 0;
+}

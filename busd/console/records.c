@@ -1,0 +1,219 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The view of records. The event loop only finds the batches, as for a Fetch request. A worker
+ * reads and decompresses them, and writes keys, values and headers in Base64.
+ */
+#include "api/request/checks.h"
+#include "base/err.h"
+#include "console/view.h"
+#include "partition/log_cache.h"
+#include "record/batch_iter.h"
+#include "runtime/async_job.h"
+#include "text/base64.h"
+
+#include <stdlib.h>
+
+enum {
+    SLICE_BYTES = 256 << 10,           /* read per request, unless the first batch is larger */
+    DECOMPRESSED_BYTES_MAX = 64 << 20, /* of one batch */
+    PAGE_BYTES = 256 << 10,            /* the page ends after the record that exceeds this */
+    VALUE_BYTES_MAX = 16 << 10,        /* longer values are cut off */
+    KEY_BYTES_MAX = 1 << 10,           /* the same for keys and for both parts of a header */
+    HEADERS_MAX = 64,
+};
+
+struct records_job {
+    struct async_job job; /* must be first */
+    struct log_slice slice;
+    struct log_bounds bounds;
+    int64_t next_offset; /* of the next record to add */
+    int32_t records_left;
+    int64_t bytes_left;
+
+    /* The result. */
+    int rc;
+    char error[ERR_TEXT_BYTES_MAX];
+    struct buf text;
+};
+
+/* ---- on the worker --------------------------------------------------------------------------- */
+
+static json_t *
+describe_bytes(struct records_job *job, const uint8_t *data, int32_t size, int32_t max)
+{
+    if (size < 0)
+        return json_null();
+    struct buf text;
+    buf_init(&text);
+    base64_encode(&text, data, (size_t)(size < max ? size : max));
+    buf_put(&text, "", 1);
+    job->bytes_left -= (int64_t)text.length + 32;
+    json_t *value =
+        buf_failed(&text) ? NULL : json_pack("{si ss}", "size", size, "base64", (char *)text.data);
+    buf_fini(&text);
+    return value;
+}
+
+static int
+add_record(struct records_job *job, json_t *records, const struct record *record)
+{
+    json_t *entry = json_pack("{sI sI so so si s[]}", "offset", (json_int_t)record->offset,
+        "timestamp", (json_int_t)record->timestamp, "key",
+        describe_bytes(job, record->key, record->key_bytes, KEY_BYTES_MAX), "value",
+        describe_bytes(job, record->value, record->value_bytes, VALUE_BYTES_MAX), "header_count",
+        record->header_count, "headers");
+    if (json_array_append_new(records, entry) < 0)
+        return err_no_memory();
+    struct record_header_cursor cursor = {0};
+    struct record_header header;
+    int rc = 0;
+    while (cursor.index < HEADERS_MAX && (rc = record_header_next(record, &cursor, &header)) > 0) {
+        json_t *pair = json_pack("{so so}", "key",
+            describe_bytes(job, header.key, header.key_bytes, KEY_BYTES_MAX), "value",
+            describe_bytes(job, header.value, header.value_bytes, KEY_BYTES_MAX));
+        if (json_array_append_new(json_object_get(entry, "headers"), pair) < 0)
+            return err_no_memory();
+    }
+    job->records_left--;
+    job->next_offset = record->offset + 1;
+    return rc < 0 ? rc : 0;
+}
+
+static bool
+has_room(const struct records_job *job)
+{
+    return job->records_left > 0 && job->bytes_left > 0;
+}
+
+static int
+add_batch(struct records_job *job, json_t *records, const uint8_t *batch,
+    const struct batch_header *header)
+{
+    struct batch_iter iter;
+    struct record record;
+    struct buf scratch;
+    buf_init(&scratch);
+    int rc = batch_iter_init(
+        &iter, batch, batch_bytes(header), header, &scratch, DECOMPRESSED_BYTES_MAX);
+    while (rc >= 0 && has_room(job) && (rc = batch_iter_next(&iter, &record)) > 0)
+        if (record.offset >= job->next_offset)
+            rc = add_record(job, records, &record);
+    if (rc == 0 && has_room(job))
+        job->next_offset = batch_next_offset(header);
+    buf_fini(&scratch);
+    return err_prefix(rc < 0 ? rc : 0, "cannot read offsets %lld to %lld",
+        (long long)header->base_offset, (long long)batch_next_offset(header) - 1);
+}
+
+static int
+add_batches(struct records_job *job, json_t *records)
+{
+    struct batch_header header;
+    struct buf batches;
+    buf_init(&batches);
+    int rc = job->slice.bytes > 0 ? log_slice_copy(&job->slice, &batches) : 0;
+    for (size_t at = 0; rc == 0 && at < batches.length && has_room(job);
+         at += batch_bytes(&header)) {
+        if (batch_header_read(batches.data + at, batches.length - at, &header) == BATCH_OK)
+            rc = add_batch(job, records, batches.data + at, &header);
+        else
+            rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "the batch at offset %lld is corrupt",
+                (long long)job->next_offset);
+    }
+    buf_fini(&batches);
+    /* The records before a bad batch are shown. The request for the next ones gets the error. */
+    return json_array_size(records) > 0 ? 0 : rc;
+}
+
+static void
+run_job(struct async_job *base)
+{
+    struct records_job *job = (struct records_job *)base;
+    int64_t offset = job->next_offset;
+    json_t *records = json_array();
+    job->rc = add_batches(job, records);
+    json_t *page =
+        json_pack("{sI sI sI sI so}", "start_offset", (json_int_t)job->bounds.start_offset,
+            "end_offset", (json_int_t)job->bounds.visible_offset, "offset", (json_int_t)offset,
+            "next_offset", (json_int_t)job->next_offset, "records", records);
+    if (job->rc == 0)
+        job->rc = view_dump(page, &job->text);
+    err_save(job->error, sizeof job->error);
+    json_decref(page);
+}
+
+static void
+free_job(struct async_job *base)
+{
+    struct records_job *job = (struct records_job *)base;
+    log_slice_release(&job->slice);
+    buf_fini(&job->text);
+    free(job);
+}
+
+/* ---- on the event loop ----------------------------------------------------------------------- */
+
+/** Sets job->next_offset to where the query starts, or to the nearest offset that the log has. */
+static int
+seek(struct records_job *job, struct log *log, const struct peer_console_request *query)
+{
+    int rc = log_bounds(log, &job->bounds);
+    int64_t start = job->bounds.start_offset, end = job->bounds.visible_offset;
+    int64_t offset = query->offset >= 0 ? query->offset : end - job->records_left;
+    if (rc == 0 && query->timestamp >= 0) {
+        struct timestamp_offset found = {.offset = -1};
+        rc = log_find_time(log, query->timestamp, &found);
+        offset = found.offset >= 0 ? found.offset : end;
+    }
+    job->next_offset = offset < start ? start : offset > end ? end : offset;
+    return rc;
+}
+
+int
+view_records(struct view *view)
+{
+    const struct peer_console_request *query = view->query;
+    struct api_request *r = &view->request;
+    const struct topic_image *topic = request_find_topic(r, query->topic);
+    if (query->limit < 1 || query->limit > VIEW_RECORDS_MAX)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "limit must be 1 to %d", VIEW_RECORDS_MAX);
+    /* The answer must not reveal whether a hidden topic exists. */
+    int rc = check_topic_acl(r, ACL_DESCRIBE, query->topic, "describe", true);
+    if (rc < 0)
+        return rc;
+    if (!topic)
+        return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "there is no topic %s", query->topic);
+    struct cached_log *log;
+    if ((rc = check_topic_read(r, topic)) < 0 ||
+        (rc = request_get_log(r, topic, query->partition, &log)) < 0)
+        return rc;
+
+    struct records_job *job = malloc(sizeof *job);
+    if (!job)
+        return err_no_memory();
+    *job = (struct records_job){.job = {.run = run_job, .free = free_job},
+        .slice = {.fd = -1},
+        .records_left = query->limit,
+        .bytes_left = PAGE_BYTES};
+    rc = seek(job, log->log, query);
+    struct log_read_options options = {.offset = job->next_offset,
+        .max_bytes = SLICE_BYTES,
+        .isolation = LOG_READ_VISIBLE,
+        .at_least_one = true,
+        .skip_empty = true};
+    if (rc < 0 || (rc = log_read(log->log, &options, &job->slice)) < 0) {
+        free_job(&job->job);
+        return rc;
+    }
+    view->job = &job->job;
+    return 0;
+}
+
+int
+view_records_end(const struct async_job *base, struct buf *out)
+{
+    const struct records_job *job = (const struct records_job *)base;
+    if (job->rc < 0)
+        return err_set((enum bus_err) - job->rc, "%s", job->error);
+    buf_put(out, job->text.data, job->text.length);
+    return buf_failed(out) ? err_no_memory() : 0;
+}

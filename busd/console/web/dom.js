@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: Apache-2.0
+// Describes elements, and updates the document to match. Elements are changed in place, so the
+// focus, a selection and scroll positions survive each refresh. Every string becomes a text node
+// or the value of an attribute: nothing in the console is ever parsed as HTML.
+
+import { count, visible } from "./format.js";
+
+/**
+ * Describes an element: h("a.button", {href}, "text"). The properties are optional. They are
+ * attributes, event handlers (onclick), `key`, a change of which replaces the element, or `update`,
+ * a function that is called with the element and manages its children.
+ */
+export function h(selector, ...rest) {
+  const [tag, ...classes] = selector.split(".");
+  const hasProperties = rest[0]?.constructor === Object && !rest[0].tag;
+  const properties = hasProperties ? rest.shift() : {};
+  if (classes.length > 0) properties.class = [...classes, properties.class ?? ""].join(" ").trim();
+  return { tag, properties, children: rest };
+}
+
+const lastProperties = new WeakMap();
+
+function updateElement(element, { properties, children }) {
+  for (const name of Object.keys({ ...lastProperties.get(element), ...properties })) {
+    const value = properties[name];
+    if (name === "key" || name === "update") continue;
+    if (name.startsWith("on")) element[name] = value;
+    else if (value == null || value === false) element.removeAttribute(name);
+    else if (element.getAttribute(name) !== String(value)) element.setAttribute(name, value);
+  }
+  lastProperties.set(element, properties);
+  if (properties.update) properties.update(element);
+  else render(element, children);
+}
+
+/** Makes the children of `parent` match a nested list of descriptions. null and false are empty. */
+export function render(parent, children) {
+  let node = parent.firstChild;
+  for (const child of children.flat(Infinity)) {
+    const matches = child?.tag
+      ? node?.localName === child.tag && lastProperties.get(node).key === child.properties.key
+      : node?.nodeType === Node.TEXT_NODE;
+    if (!matches) {
+      const created = child?.tag ? document.createElement(child.tag) : new Text();
+      if (node) node.replaceWith(created);
+      else parent.append(created);
+      node = created;
+    }
+    if (child?.tag) {
+      updateElement(node, child);
+    } else {
+      const text = child == null || child === false ? "" : visible(String(child));
+      if (node.data !== text) node.data = text;
+    }
+    node = node.nextSibling;
+  }
+  while (node) {
+    const next = node.nextSibling;
+    node.remove();
+    node = next;
+  }
+}
+
+/** Asks main.js to draw the page again. */
+export function redraw() {
+  dispatchEvent(new Event("redraw"));
+}
+
+// ---- building blocks ---------------------------------------------------------------------------
+
+/** Returns the address of a page of the console. */
+export function address(page, parameters) {
+  return `#/${page}${parameters ? "?" + new URLSearchParams(parameters) : ""}`;
+}
+
+export const link = (page, name) => h("a.name", { href: address(page, { name }) }, name);
+export const badge = (text, kind = "") => h("span.badge", { class: kind }, text);
+export const muted = (...text) => h("span.muted", ...text);
+export const empty = (text) => h("p.empty", text);
+
+export function card(title, extra, ...body) {
+  return h("section.card", h("header", h("h2", title), extra), body);
+}
+
+export function tile(label, value, note, kind = "") {
+  const parts = [h("div.label", label), h("div.value", value), h("div.note", note)];
+  return h("div.tile", { class: kind }, parts);
+}
+
+const ROWS_STEP = 100;
+const tableStates = new Map();
+
+/**
+ * Describes a sortable table. A column has a `title`, a function `cell`, and optionally a function
+ * `order` for sorting, `isNumber`, and `isMinor`, which hides it on a narrow screen.
+ */
+export function table(id, columns, rows, emptyText) {
+  if (rows.length === 0) return empty(emptyText);
+  if (!tableStates.has(id)) tableStates.set(id, { column: -1, sign: 1, limit: ROWS_STEP });
+  const state = tableStates.get(id);
+  const order = columns[state.column]?.order;
+  if (order) rows = [...rows].sort((a, b) => state.sign * compare(order(a), order(b)));
+  const classOf = (column) => `${column.isNumber ? "number" : ""} ${column.isMinor ? "minor" : ""}`;
+  const heading = (column, i) => {
+    const onclick = () => {
+      state.sign = state.column === i ? -state.sign : column.isNumber ? -1 : 1;
+      state.column = i;
+      redraw();
+    };
+    const sort = state.column === i && (state.sign > 0 ? "ascending" : "descending");
+    const title = column.order ? h("button", { onclick }, column.title) : column.title;
+    return h("th", { class: classOf(column), "aria-sort": sort }, title);
+  };
+  const line = (row) => h("tr", columns.map((c) => h("td", { class: classOf(c) }, c.cell(row))));
+  const showMore = () => {
+    state.limit *= 4;
+    redraw();
+  };
+  const body = h("tbody", rows.slice(0, state.limit).map(line));
+  return [
+    h("div.scroll", h("table", { id }, h("thead", h("tr", columns.map(heading))), body)),
+    rows.length > state.limit &&
+      h("footer", muted(`${count(state.limit)} of ${count(rows.length)} rows `),
+        h("button.button", { onclick: showMore }, "Show more")),
+  ];
+}
+
+/** Compares numbers or strings. An unknown value is the smallest. */
+export function compare(a, b) {
+  if (a == null || b == null) return (a != null) - (b != null);
+  return a < b ? -1 : a > b ? 1 : 0;
+}

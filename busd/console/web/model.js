@@ -1,0 +1,196 @@
+// SPDX-License-Identifier: Apache-2.0
+// Polls the JSON endpoints, and combines what the brokers report into one picture of the cluster.
+// Offsets come from the leaders and groups from their coordinators, so a broker that does not
+// answer leaves some values unknown. A sum that lacks some of its terms is marked as partial.
+
+import { compare } from "./dom.js";
+
+export const HISTORY_MS = 5 * 60000;
+const TIMEOUT_MS = 15000;
+
+export const model = {
+  cluster: null, // until the first poll has succeeded
+  brokers: [],
+  topics: new Map(), // by name
+  groups: new Map(),
+  total: null, // the rates of all topics that are not internal
+  updatedMs: 0,
+  error: null, // why the last poll failed; the other members are then out of date
+};
+
+/** Returns the JSON of an endpoint. Throws an Error whose message can be shown. */
+export async function get(view, parameters = {}) {
+  const url = new URL(`api/${view}`, location.origin + location.pathname);
+  url.search = new URLSearchParams(parameters);
+  let response, text;
+  try {
+    response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+    text = await response.text();
+  } catch {
+    throw new Error("busd does not respond");
+  }
+  if (!response.ok) throw new Error(text.trim() || response.statusText);
+  return JSON.parse(text);
+}
+
+async function getPages(view, parameters) {
+  const pages = [];
+  do {
+    const page = await get(view, { ...parameters, ...pages.at(-1)?.next });
+    pages.push({ ...page, receivedMs: performance.now() });
+  } while (pages.at(-1).next);
+  return pages;
+}
+
+/** Returns the entries of all pages, in order. Joins the `lists` of those that span pages. */
+async function getEntries(view, parameters, key, lists) {
+  const entries = new Map();
+  for (const entry of (await getPages(view, parameters)).flatMap((page) => page[view])) {
+    const earlier = entries.get(entry[key]);
+    if (earlier) lists.forEach((list) => earlier[list].push(...entry[list]));
+    else entries.set(entry[key], entry);
+  }
+  return [...entries.values()];
+}
+
+/** Adds what a broker reports about itself. Sets `error` if anything is missing. */
+async function askBroker(broker, wantsClients) {
+  const where = { broker: broker.id };
+  Object.assign(broker, { problems: [], groups: [], offsets: [], clients: null });
+  try {
+    Object.assign(broker, await get("broker", where), { hasAnswered: true });
+    broker.offsets = await getPages("offsets", where);
+    if (wantsClients) broker.clients = await getEntries("clients", where, "index", ["topics"]);
+    broker.groups = await getEntries("groups", where, "name", ["members", "offsets"]);
+  } catch (error) {
+    broker.error = error.message;
+  }
+}
+
+// ---- sums and histories ------------------------------------------------------------------------
+
+/** Adds numbers and sums. The value is null if there are terms, but none is known. */
+export function sum(terms) {
+  const known = terms.map((t) => (typeof t === "number" ? t : t?.value)).filter((n) => n != null);
+  return {
+    value: known.length === 0 && terms.length > 0 ? null : known.reduce((a, b) => a + b, 0),
+    isPartial: known.length < terms.length || terms.some((term) => term?.isPartial),
+  };
+}
+
+const histories = new Map();
+
+/** Appends a sum to the history with this key, and returns its points. */
+function remember(key, { value, isPartial }) {
+  if (!histories.has(key)) histories.set(key, []);
+  histories.get(key).push({ x: model.updatedMs, y: value, isPartial });
+  return histories.get(key);
+}
+
+/** Drops old points, and leaves a gap in each history that has no point for `now`. */
+function ageHistories(now) {
+  for (const [key, points] of histories) {
+    if (points.at(-1).x !== now && points.at(-1).y !== null) points.push({ x: now, y: null });
+    while (points[0]?.x < now - HISTORY_MS) points.shift();
+    if (points.length === 0) histories.delete(key);
+  }
+}
+
+// ---- topics and groups -------------------------------------------------------------------------
+
+/** Sets the rates of a partition from two samples, as `busctl top` does. */
+function setRates(partition, before, now) {
+  if (!before || now.end_offset < before.end_offset) return;
+  // The broker's clock does not include delays in the network, but is valid only for one process.
+  const isSameClock = now.broker === before.broker && now.clockMs > before.clockMs;
+  const ms = isSameClock ? now.clockMs - before.clockMs : now.receivedMs - before.receivedMs;
+  const records = now.end_offset - before.end_offset;
+  let bytes = now.bytes - before.bytes;
+  // After a deletion, the size says nothing about the new records: use the average record.
+  if (!isSameClock || bytes < 0 || now.start_offset !== before.start_offset)
+    bytes = (records * now.bytes) / Math.max(1, now.end_offset - now.start_offset);
+  partition.recordRate = (records * 1000) / ms;
+  partition.byteRate = (bytes * 1000) / ms;
+}
+
+function addOffsets(topics, broker) {
+  for (const page of broker.offsets) {
+    const source = { broker: broker.id, clockMs: page.clock_ms, receivedMs: page.receivedMs };
+    for (const { name, partitions } of page.topics) {
+      for (const offsets of partitions) {
+        const partition = topics.get(name)?.partitions[offsets.partition];
+        if (partition?.leader !== broker.id) continue;
+        if (offsets.error) partition.error = offsets.error;
+        else partition.log = { ...offsets, ...source };
+      }
+    }
+  }
+}
+
+function summarizeTopic(topic, before) {
+  for (const p of topic.partitions) {
+    const sample = before?.id === topic.id ? before.partitions[p.partition]?.sample : null;
+    if (p.log) setRates(p, sample, p.log);
+    p.sample = p.log ?? sample;
+    p.isOffline = p.leader < 0;
+    p.isUnderReplicated = !p.isOffline && p.isr.length < p.replicas.length - p.adding.length;
+  }
+  const total = (term) => sum(topic.partitions.map(term));
+  topic.records = total((p) => p.log && p.log.end_offset - p.log.start_offset);
+  topic.bytes = total((p) => p.log?.bytes);
+  topic.recordRate = total((p) => p.recordRate);
+  topic.byteRate = total((p) => p.byteRate);
+  topic.offline = topic.partitions.filter((p) => p.isOffline).length;
+  topic.underReplicated = topic.partitions.filter((p) => p.isUnderReplicated).length;
+  topic.recordHistory = remember(`records ${topic.id}`, topic.recordRate);
+  topic.byteHistory = remember(`bytes ${topic.id}`, topic.byteRate);
+}
+
+function summarizeGroup(group, topics) {
+  const owners = new Map();
+  for (const member of group.members)
+    for (const { topic, partitions } of member.assignment ?? [])
+      partitions.forEach((partition) => owners.set(`${partition} ${topic}`, member));
+  for (const row of group.offsets) {
+    row.end = topics.get(row.topic)?.partitions[row.partition]?.log?.end_offset;
+    row.lag = row.end == null ? null : Math.max(0, row.end - row.offset);
+    row.owner = owners.get(`${row.partition} ${row.topic}`);
+  }
+  const assigned = group.members.flatMap((member) => member.assignment ?? []);
+  group.topics = [...new Set([...group.offsets, ...assigned].map((row) => row.topic))].sort();
+  // A group that has committed nothing has no lag that could be known.
+  group.lag = group.offsets.length > 0 ? sum(group.offsets.map((row) => row.lag)) : { value: null };
+  group.lagHistory = remember(`lag ${group.name}`, group.lag);
+}
+
+function update(cluster, topicList) {
+  const byName = (list) => new Map(list.map((entry) => [entry.name, entry]));
+  const topics = byName(topicList);
+  const groupList = cluster.brokers.flatMap((broker) =>
+    broker.groups.map((group) => ({ ...group, coordinator: broker.id })),
+  );
+  const groups = byName(groupList.sort((a, b) => compare(a.name, b.name)));
+  model.updatedMs = Date.now();
+  cluster.brokers.forEach((broker) => addOffsets(topics, broker));
+  topics.forEach((topic) => summarizeTopic(topic, model.topics.get(topic.name)));
+  groups.forEach((group) => summarizeGroup(group, topics));
+  const total = (name) => sum(topicList.filter((t) => !t.internal).map((t) => t[name]));
+  model.total = { recordRate: total("recordRate"), byteRate: total("byteRate") };
+  Object.assign(model, { cluster, brokers: cluster.brokers, topics, groups, error: null });
+  ageHistories(model.updatedMs);
+}
+
+/** Updates the model. Listing clients costs the brokers more, so it is done only on request. */
+export async function poll(wantsClients) {
+  try {
+    const cluster = await get("cluster");
+    const [topics] = await Promise.all([
+      getEntries("topics", {}, "id", ["partitions"]),
+      ...cluster.brokers.map((broker) => askBroker(broker, wantsClients)),
+    ]);
+    update(cluster, topics);
+  } catch (error) {
+    model.error = error.message;
+    ageHistories(Date.now());
+  }
+}

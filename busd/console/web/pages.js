@@ -1,0 +1,382 @@
+// SPDX-License-Identifier: Apache-2.0
+// The pages that show the model: the overview, topics, groups and clients.
+
+import { chart } from "./charts.js";
+import { address, compare, h, redraw } from "./dom.js";
+import { badge, card, empty, link, muted, table, tile } from "./dom.js";
+import * as format from "./format.js";
+import { model, sum } from "./model.js";
+
+const { UNKNOWN, byteRate, bytes, compact, count, duration, plural, rate } = format;
+
+const MAP_TOPICS_MAX = 12;
+const MAP_REPLICAS_MAX = 48; // for one topic and broker
+
+/** Formats a sum. */
+function total({ value, isPartial }, formatter) {
+  if (value == null || !isPartial) return formatter(value);
+  return h("span", { title: "Some partitions are not included" }, "≥ ", formatter(value));
+}
+
+const numberColumn = (title, value, formatter, isMinor = false) => ({
+  title, isMinor, isNumber: true, order: value, cell: (row) => formatter(value(row)),
+});
+
+const sumColumn = (title, name, formatter, isMinor = false) => ({
+  title, isMinor, isNumber: true,
+  order: (row) => row[name].value,
+  cell: (row) => total(row[name], formatter),
+});
+
+const nameColumn = (title, page, name, isMinor = false) => ({
+  title, isMinor, order: name, cell: (row) => (name(row) ? link(page, name(row)) : UNKNOWN),
+});
+
+const textColumn = (title, text, isMinor = false) => ({
+  title, isMinor, order: text, cell: (row) => h("span.name", text(row) || UNKNOWN),
+});
+
+const filters = new Map();
+
+/** Describes a card with a table and a field that filters its rows by `text`. */
+function listCard(title, columns, rows, text, emptyText) {
+  const filter = filters.get(title) ?? "";
+  const oninput = (event) => {
+    filters.set(title, event.target.value);
+    redraw();
+  };
+  const matches = rows.filter((row) => text(row).toLowerCase().includes(filter.toLowerCase()));
+  const field = { type: "search", placeholder: "Filter", "aria-label": "Filter", value: filter };
+  return card(title, h("input", { ...field, oninput }),
+    table(title.toLowerCase(), columns, matches, rows.length > 0 ? "Nothing matches." : emptyText));
+}
+
+// ---- charts ------------------------------------------------------------------------------------
+
+function historyCard(title, unit, page, entries, history, formatter) {
+  const series = entries.map((entry) => ({
+    name: entry.name,
+    points: entry[history],
+    href: page && address(page, { name: entry.name }),
+  }));
+  return card(title, muted(unit), chart(`${title}, ${unit}`, series, formatter));
+}
+
+const recordChart = (topics, page) =>
+  historyCard("Throughput", "records per second", page, topics, "recordHistory", compact);
+const byteChart = (topics, page) =>
+  historyCard("Volume", "bytes per second", page, topics, "byteHistory", bytes);
+const lagChart = (groups, page) =>
+  historyCard("Consumer lag", "records", page, groups, "lagHistory", compact);
+
+const userTopics = () => [...model.topics.values()].filter((topic) => !topic.internal);
+const allTopics = () => [...model.topics.values()].sort((a, b) => a.internal - b.internal);
+
+/** A fenced broker coordinates no groups, but then they may have no coordinator. */
+const mayLackGroups = () =>
+  model.brokers.some((broker) => broker.error && !broker.fenced) ||
+  model.topics.get("__consumer_offsets")?.offline > 0;
+
+// ---- brokers and replicas ----------------------------------------------------------------------
+
+function brokerState(broker) {
+  if (broker.lost) return badge("lost", "bad");
+  if (broker.fenced) return badge("fenced", "bad");
+  if (!broker.hasAnswered) return badge(broker.reachable ? "no answer" : "unreachable", "bad");
+  return broker.draining ? badge("draining", "warn") : badge("up", "good");
+}
+
+function brokerRoles(broker) {
+  if (broker.id === model.cluster.controller) return badge("controller", "accent");
+  return broker.voter ? muted("voter") : null;
+}
+
+function disk(broker) {
+  if (!broker.disk_bytes) return UNKNOWN;
+  const used = 1 - broker.disk_free_bytes / broker.disk_bytes;
+  const meter = { value: used.toFixed(2), title: `${bytes(broker.disk_bytes)} in all` };
+  return [h("progress.minor", meter), `${bytes(broker.disk_free_bytes)} free`];
+}
+
+function brokerTable() {
+  const where = (b) => [b.port ? `${b.host}:${b.port}` : UNKNOWN, b.rack && muted(` ${b.rack}`)];
+  const columns = [
+    { title: "Broker", cell: (b) => [h("b", b.id), " ", brokerState(b), " ", brokerRoles(b)] },
+    { title: "Address", cell: where, isMinor: true },
+    { title: "Version", cell: (b) => b.version ?? UNKNOWN, isMinor: true },
+    numberColumn("Uptime", (b) => b.uptime_ms, duration, true),
+    numberColumn("Leaders", (b) => b.leaders, count),
+    numberColumn("Replicas", (b) => b.replicas, count, true),
+    numberColumn("Connections", (b) => b.connections, count, true),
+    numberColumn("Memory", (b) => (b.memory_bytes < 0 ? null : b.memory_bytes), bytes, true),
+    { title: "Disk", cell: disk, isNumber: true, order: (b) => b.disk_free_bytes },
+  ];
+  const { cluster_id: id } = model.cluster;
+  return card("Brokers", muted(id ? `cluster ${id}` : "The ACLs hide the details."),
+    table("brokers", columns, model.brokers));
+}
+
+const ROLES = { leader: "leader", follower: "in sync", behind: "out of sync", offline: "offline" };
+
+function replica(partition, node, text) {
+  let role = partition.isr.includes(node) ? "follower" : "behind";
+  if (partition.leader === node) role = "leader";
+  if (partition.isOffline) role = "offline";
+  const title = `partition ${partition.partition} on broker ${node}: ${ROLES[role]}`;
+  return h("span.replica", { class: role, title }, text);
+}
+
+const roleLegend = () =>
+  h("div.legend", Object.entries(ROLES).map(([role, text]) =>
+    h("span", h("i.replica", { class: role }), text)));
+
+/** Puts the elements with problems first, so that a shortened list includes them. */
+function shorten(list, max, hasProblem) {
+  if (list.length <= max) return list;
+  return [...list.filter(hasProblem), ...list.filter((one) => !hasProblem(one))].slice(0, max);
+}
+
+function replicaMap() {
+  const all = allTopics();
+  const topics = shorten(all, MAP_TOPICS_MAX, (topic) => topic.offline + topic.underReplicated > 0);
+  const cell = (topic, node) => {
+    const held = topic.partitions.filter((p) => p.replicas.includes(node));
+    const shown = shorten(held, MAP_REPLICAS_MAX, (p) => p.isOffline || !p.isr.includes(node));
+    return h("div.replicas", shown.map((p) => replica(p, node, p.partition)),
+      held.length > shown.length && muted(`+${count(held.length - shown.length)}`));
+  };
+  const columns = [
+    { title: "Topic", cell: (topic) => link("topic", topic.name) },
+    ...model.brokers.map(({ id }) => ({ title: `Broker ${id}`, cell: (t) => cell(t, id) })),
+  ];
+  return card("Leaders and replicas", roleLegend(),
+    table("map", columns, topics, "There are no topics."),
+    all.length > topics.length &&
+      h("footer", h("a", { href: address("topics") }, `All ${count(all.length)} topics`)));
+}
+
+/** Describes the state of some topics as a text and a class. */
+function replicationState(topics) {
+  const offline = sum(topics.map((topic) => topic.offline)).value;
+  const behind = sum(topics.map((topic) => topic.underReplicated)).value;
+  if (offline > 0) return [`${count(offline)} offline`, "bad"];
+  return behind > 0 ? [`${count(behind)} under-replicated`, "warn"] : ["in sync", "good"];
+}
+
+export function overviewPage() {
+  const topics = allTopics();
+  const groups = [...model.groups.values()];
+  const { controller } = model.cluster;
+  const up = model.brokers.filter((broker) => broker.hasAnswered && !broker.fenced).length;
+  const role = controller < 0 ? "no controller" : `controller: broker ${controller}`;
+  const lag = sum(groups.filter((group) => group.offsets.length > 0).map((group) => group.lag));
+  lag.isPartial ||= mayLackGroups();
+  const partitions = sum(topics.map((topic) => topic.partitions.length)).value;
+  return [
+    h("div.tiles",
+      tile("Brokers up", `${up} of ${model.brokers.length}`, controller != null && role,
+        controller < 0 ? "bad" : up < model.brokers.length ? "warn" : ""),
+      tile("Partitions", count(partitions), ...replicationState(topics)),
+      tile("Records per second", total(model.total.recordRate, rate),
+        [total(model.total.byteRate, byteRate), ` in ${plural(userTopics().length, "topic")}`]),
+      tile("Consumer lag", total(lag, count), `in ${plural(groups.length, "group")}`)),
+    h("div.pair", recordChart(userTopics(), "topic"), lagChart(groups, "group")),
+    brokerTable(),
+    replicaMap(),
+  ];
+}
+
+// ---- topics ------------------------------------------------------------------------------------
+
+const factor = (topic) => Math.max(...topic.partitions.map((p) => p.replicas.length));
+
+const topicBadges = ({ internal, settings }) => [
+  internal && [" ", badge("internal")],
+  settings?.["storage.type"] === "memory" && [" ", badge("memory")],
+  settings?.["cleanup.policy"].includes("compact") && [" ", badge("compacted")],
+];
+
+export function topicsPage() {
+  const columns = [
+    { title: "Topic", order: (t) => t.name, cell: (t) => [link("topic", t.name), topicBadges(t)] },
+    { title: "State", cell: (t) => badge(...replicationState([t])) },
+    numberColumn("Partitions", (t) => t.partitions.length, count, true),
+    numberColumn("Replicas", factor, count, true),
+    sumColumn("Records", "records", count, true),
+    sumColumn("Size", "bytes", bytes, true),
+    sumColumn("Records/s", "recordRate", rate),
+    sumColumn("Bytes/s", "byteRate", byteRate, true),
+  ];
+  return [
+    h("div.pair", recordChart(userTopics(), "topic"), byteChart(userTopics(), "topic")),
+    listCard("Topics", columns, allTopics(), (t) => t.name, "There are no topics."),
+  ];
+}
+
+function retention({ settings }) {
+  if (!settings) return null;
+  if (settings["cleanup.policy"].includes("compact")) return "including those that were compacted";
+  const limits = [
+    settings["retention.ms"] >= 0 && duration(settings["retention.ms"]),
+    settings["retention.bytes"] >= 0 && `${bytes(settings["retention.bytes"])} per partition`,
+  ];
+  return `retention: ${limits.filter(Boolean).join(" or ") || "unlimited"}`;
+}
+
+const missing = (what, name) =>
+  card(`No such ${what}`, null, empty(`There is no ${what} “${name}”, or the ACLs hide it.`));
+
+export function topicPage(parameters) {
+  const topic = model.topics.get(parameters.get("name"));
+  if (!topic) return missing("topic", parameters.get("name"));
+  const browse = (partition) => address("records", { topic: topic.name, partition });
+  const replicas = (p) => h("div.replicas", p.replicas.map((node) => replica(p, node, node)));
+  const number = (p) => [
+    h("a", { href: browse(p.partition), title: "Browse the records" }, p.partition),
+    p.error && h("span.name.muted", ` ${p.error}`),
+  ];
+  const columns = [
+    { title: "Partition", order: (p) => p.partition, cell: number },
+    { title: "Brokers", order: (p) => p.leader, cell: replicas },
+    numberColumn("Start offset", (p) => p.log?.start_offset, count, true),
+    numberColumn("End offset", (p) => p.log?.end_offset, count),
+    numberColumn("Size", (p) => p.log?.bytes, bytes, true),
+    numberColumn("Records/s", (p) => p.recordRate, rate, true),
+  ];
+  const lagHere = (g) => sum(g.offsets.filter((o) => o.topic === topic.name).map((o) => o.lag));
+  const groups = [...model.groups.values()]
+    .filter((group) => group.topics.includes(topic.name))
+    .map((group) => ({ ...group, lag: group.offsets.length > 0 ? lagHere(group) : group.lag }));
+  return [
+    h("div.title", h("h1.name", topic.name), topicBadges(topic),
+      h("a.button.primary", { href: browse(0) }, "Browse records")),
+    h("div.tiles",
+      tile("Partitions", count(topic.partitions.length), ...replicationState([topic])),
+      tile("Records", total(topic.records, count), retention(topic)),
+      tile("Size", total(topic.bytes, bytes), "of one replica"),
+      tile("Records per second", total(topic.recordRate, rate), total(topic.byteRate, byteRate))),
+    h("div.pair", recordChart([topic]), byteChart([topic])),
+    card("Partitions", roleLegend(), table("partitions", columns, topic.partitions)),
+    card("Groups", null, table("readers", groupColumns(), groups, "No group reads this topic.")),
+  ];
+}
+
+// ---- groups ------------------------------------------------------------------------------------
+
+const groupState = ({ state }) => badge(state, { Stable: "good", Empty: "" }[state] ?? "warn");
+
+const groupColumns = () => [
+  { title: "Group", order: (g) => g.name, cell: (g) => link("group", g.name) },
+  { title: "State", order: (g) => g.state, cell: groupState },
+  { title: "Topics", cell: (g) => h("div.list", g.topics.map((name) => link("topic", name))),
+    isMinor: true },
+  numberColumn("Members", (g) => g.members.length, count, true),
+  numberColumn("Coordinator", (g) => g.coordinator, (id) => `broker ${id}`, true),
+  sumColumn("Lag", "lag", count),
+];
+
+export function groupsPage() {
+  const groups = [...model.groups.values()];
+  return [
+    lagChart(groups, "group"),
+    listCard("Groups", groupColumns(), groups, (g) => g.name, "There are no groups."),
+  ];
+}
+
+export function groupPage(parameters) {
+  const group = model.groups.get(parameters.get("name"));
+  if (!group && mayLackGroups())
+    return card("Group unknown", null, empty("Its coordinator may be a broker that is down."));
+  if (!group) return missing("group", parameters.get("name"));
+  const assignment = (member) =>
+    h("div.list", member.assignment?.map(({ topic, partitions }) =>
+      h("span", link("topic", topic), muted(" ", format.ranges(partitions)))));
+  const members = [
+    textColumn("Client", (m) => m.client_id),
+    textColumn("Member", (m) => m.instance_id ?? m.member_id, true),
+    textColumn("Host", (m) => m.host.replace(/^\//, ""), true),
+    { title: "Partitions", cell: assignment },
+  ];
+  const next = ({ topic, partition, offset }) =>
+    h("a", { href: address("records", { topic, partition, offset: Math.max(0, offset) }) },
+      count(offset));
+  const offsets = [
+    nameColumn("Topic", "topic", (o) => o.topic),
+    numberColumn("Partition", (o) => o.partition, count),
+    { ...numberColumn("Committed", (o) => o.offset), cell: next },
+    numberColumn("End offset", (o) => o.end, count, true),
+    numberColumn("Lag", (o) => o.lag, count),
+    textColumn("Client", (o) => o.owner?.client_id, true),
+  ];
+  return [
+    h("div.title", h("h1.name", group.name), groupState(group)),
+    h("div.tiles",
+      tile("Lag", total(group.lag, count), "records not yet committed"),
+      tile("Members", count(group.members.length), group.protocol && `assignor: ${group.protocol}`),
+      tile("Partitions", count(group.offsets.length), `in ${plural(group.topics.length, "topic")}`),
+      tile("Coordinator", `broker ${group.coordinator}`)),
+    lagChart([group]),
+    card("Members", null, table("members", members, group.members, "The group has no members.")),
+    card("Offsets", null, table("offsets", offsets, group.offsets, "The group has no offsets.")),
+  ];
+}
+
+// ---- clients -----------------------------------------------------------------------------------
+
+/** Lists the clients. A process that uses several brokers is reported by each, but listed once. */
+function allClients() {
+  const clients = new Map();
+  for (const broker of model.brokers) {
+    for (const client of broker.clients ?? []) {
+      const { user, client_id: id, pid, address: peer } = client;
+      const key = JSON.stringify([client.broker, user, id, pid, peer]);
+      if (!clients.has(key)) clients.set(key, { ...client, uses: new Map() });
+      const merged = clients.get(key);
+      merged.command ||= client.command;
+      merged.group ||= client.group;
+      merged.connected_ms = Math.max(merged.connected_ms, client.connected_ms);
+      for (const { name, writes, direct, lag } of client.topics) {
+        const use = `${writes} ${name}`;
+        if (!merged.uses.has(use)) merged.uses.set(use, { name, writes, lag: 0, brokers: [] });
+        const topic = merged.uses.get(use);
+        topic.lag += Math.max(0, lag);
+        if (direct) topic.isDirect = true;
+        else topic.brokers.push(broker.id);
+      }
+    }
+  }
+  return [...clients.values()]
+    .map((client) => ({ ...client, topics: [...client.uses.values()] }))
+    .sort((a, b) => compare(a.client_id, b.client_id));
+}
+
+function clientTopic({ name, writes, isDirect, brokers, lag }) {
+  const via = model.brokers.length > 1 ? `via broker ${brokers.join(", ")}` : "via busd";
+  return h("div.list", h("span", muted(writes ? "writes " : "reads "), link("topic", name)),
+    isDirect && badge("direct", "accent"), brokers.length > 0 && badge(via),
+    lag > 0 && muted(`${count(lag)} behind`));
+}
+
+export function clientsPage() {
+  const clients = allClients();
+  const identity = (c) => [
+    h("span.name", c.client_id || UNKNOWN),
+    h("div.name.muted", c.address || [c.command, c.pid >= 0 && ` pid ${c.pid}`]),
+  ];
+  const columns = [
+    { title: "Client", order: (c) => c.client_id, cell: identity },
+    textColumn("User", (c) => c.user, true),
+    { title: "Broker", order: (c) => c.broker, cell: (c) => c.broker, isMinor: true },
+    { title: "Topics", cell: (c) => h("div.lines", c.topics.map(clientTopic)) },
+    nameColumn("Group", "group", (c) => c.group, true),
+    numberColumn("Connected", (c) => c.connected_ms, duration, true),
+  ];
+  const text = (c) =>
+    [c.client_id, c.user, c.command, c.address, c.group, ...c.topics.map((t) => t.name)].join(" ");
+  const isLoading = model.brokers.every((broker) => !broker.clients);
+  return [
+    listCard("Clients", columns, clients, text, isLoading ? "Loading…" : "There are no clients."),
+    h("p.note", "The clients of other users are listed only for super users, or with an ACL to " +
+      "describe the cluster."),
+  ];
+}

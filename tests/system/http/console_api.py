@@ -1,0 +1,310 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests the JSON endpoints of the web console, on a cluster of three brokers."""
+
+import base64
+import os
+import sys
+import urllib.parse
+
+import cluster
+import harness
+import tap
+import web
+import wire_member
+
+sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
+from wire_client import batches, connection  # noqa: E402
+
+SETTINGS = {"offsets.topic.num.partitions": 3, **wire_member.SETTINGS}
+TIME = 1700000000000
+ANNA = ("anna", "a long password")
+ZSTD = 4
+
+
+def request(via, view, login=None, **parameters):
+    return web.get(via, f"/api/{view}?{urllib.parse.urlencode(parameters)}", login=login)
+
+
+def get(via, view, **parameters):
+    """Returns the JSON of an endpoint. Repeats the request while a broker is not ready for it."""
+
+    def attempt():
+        response = request(via, view, **parameters)
+        return response.status != 503 and response
+
+    return harness.until(attempt, f"/api/{view}").json()
+
+
+def pages(via, view, **parameters):
+    found = [get(via, view, **parameters)]
+    while "next" in found[-1]:
+        found.append(get(via, view, **parameters, **found[-1]["next"]))
+    return found
+
+
+def entries(brokers, view, member=None, **parameters):
+    """Returns the entries that all brokers have, as the first one reports them."""
+    first = brokers.node(1)
+    found = [page for b in brokers for page in pages(first, view, broker=b.node, **parameters)]
+    return [entry for page in found for entry in page[member or view]]
+
+
+def call(broker, name, version, **values):
+    with connection.Client(broker.socket) as client:
+        return client.call(name, version, **values)
+
+
+def produce(brokers, topic, partition, batch):
+    def attempt():
+        data = [{"Name": topic, "PartitionData": [{"Index": partition, "Records": batch}]}]
+        leader = brokers.leader(topic, partition)
+        response = call(leader, "Produce", 9, Acks=-1, TimeoutMs=60000, TopicData=data)
+        return response["Responses"][0]["PartitionResponses"][0]["ErrorCode"] == 0
+
+    harness.until(attempt, "an acknowledgment")
+
+
+def content(field):
+    return field and base64.b64decode(field["base64"])
+
+
+def remote_partition(brokers, topic):
+    """Returns a partition that the first broker does not lead."""
+    return next(p["partition"] for p in brokers.node(1).partitions(topic) if p["leader"] != 1)
+
+
+def set_up(brokers):
+    """Gives partition N of t the offsets 0 to 99 + N, in a plain and a compressed batch."""
+    brokers.node(1).busctl("topic", "create", "t", "-p", 3, "-r", 3, "-c", "retention.ms=-1")
+    for partition in range(3):
+        records = [(TIME + i, b"k%d" % i, b"v%d" % i, []) for i in range(100 + partition)]
+        produce(brokers, "t", partition, batches.build(records[:60]))
+        produce(brokers, "t", partition, batches.build(records[60:], ZSTD))
+
+
+def files(brokers):
+    page = web.get(brokers.node(1), "/")
+    assert page.status == 200 and page.headers["Content-Type"].startswith("text/html"), page
+    policy = page.headers["Content-Security-Policy"]
+    assert "default-src 'self'" in policy and "unsafe" not in policy, policy
+    for path in (harness.SOURCE / "busd/console/web").iterdir():
+        served = page if path.name == "index.html" else None
+        served = served or web.get(brokers.node(1), f"/console/{path.name}")
+        assert served.body == path.read_bytes(), path
+    assert "Chart.js" in web.get(brokers.node(1), "/console/chart.min.js").text
+    assert web.get(brokers.node(1), "/console/../../etc/passwd").status in (400, 404)
+
+
+def whole_cluster(brokers):
+    first = brokers.node(1)
+    state = get(first, "cluster")
+    assert state["broker"] == 1 and state["controller"] == brokers.controller().node, state
+    assert [(b["id"], b["host"]) for b in state["brokers"]] == [
+        (b.node, b.address) for b in brokers
+    ], state
+    for broker in brokers:
+        assert get(first, "cluster", broker=broker.node)["broker"] == broker.node
+        assert get(first, "broker", broker=broker.node)["disk_free_bytes"] > 0
+    (topic,) = [t for t in get(first, "topics")["topics"] if t["name"] == "t"]
+    assert topic["settings"]["retention.ms"] == -1 and not topic["internal"], topic
+    assert [(p["leader"], p["replicas"]) for p in topic["partitions"]] == [
+        (p["leader"], p["replicas"]) for p in first.partitions("t")
+    ], topic
+    offsets = [t["partitions"] for t in entries(brokers, "offsets", "topics") if t["name"] == "t"]
+    ends = sorted((p["partition"], p["end_offset"]) for each in offsets for p in each)
+    assert ends == [(0, 100), (1, 101), (2, 102)], offsets
+
+
+def seeks(brokers):
+    for partition in range(3):
+
+        def read(**parameters):
+            page = get(brokers.node(1), "records", topic="t", partition=partition, **parameters)
+            for r in page["records"]:
+                i = r["offset"]
+                assert (content(r["key"]), content(r["value"])) == (b"k%d" % i, b"v%d" % i), r
+                assert r["timestamp"] == TIME + i, r
+            return [r["offset"] for r in page["records"]], page["next_offset"]
+
+        end = 100 + partition
+        assert read(limit=2) == ([end - 2, end - 1], end)
+        assert read(offset=58, limit=4) == ([58, 59, 60, 61], 62)
+        assert read(offset=0, limit=500) == (list(range(end)), end)
+        assert read(timestamp=TIME + 70, limit=1) == ([70], 71)
+        assert read(timestamp=TIME + 1000) == read(offset=1 << 62) == ([], end)
+
+
+def odd_records(brokers):
+    brokers.node(1).busctl("topic", "create", "odd", "-p", 3, "-r", 3)
+    partition = remote_partition(brokers, "odd")
+    big = os.urandom(100000)
+    headers = [("h", bytes([i])) for i in range(100)]
+    odd = [(TIME, None, None, []), (TIME, b"", bytes(range(256)), headers)]
+    produce(brokers, "odd", partition, batches.build(odd + [(TIME, big, big, [])] * 40, ZSTD))
+    page = get(brokers.node(1), "records", topic="odd", partition=partition, offset=0)
+    null, binary, large, *_ = page["records"]
+    assert null["key"] is None and null["value"] is None, null
+    assert content(binary["key"]) == b"" and content(binary["value"]) == bytes(range(256))
+    assert binary["header_count"] == 100 and content(binary["headers"][63]["value"]) == b"\x3f"
+    assert large["value"]["size"] == len(big) and content(large["value"]) == big[: 16 << 10]
+    assert page["next_offset"] == len(page["records"]) < 42, "the page is not limited in bytes"
+
+
+def groups_and_clients(brokers):
+    name = os.fsdecode(b'"quoted" \xff')
+    second = brokers.node(2)
+    command = [harness.BUILD / "tools/busctl/busctl", "--socket", second.socket, "consume", "t"]
+    command += ["-G", name, "-X", "auto.commit.interval.ms=100"]
+    consumer = second.spawn(command, "consume", env=second.environment())
+
+    def find_group():
+        groups = entries(brokers, "groups")
+        ends = [offset["offset"] for group in groups for offset in group["offsets"]]
+        return ends == [100, 101, 102] and len(groups) == 1 and groups[0]
+
+    group = harness.until(find_group, "the commits", detail=consumer.tail)
+    assert group["name"] == '"quoted" \\xff' and group["state"] == "Stable", group
+    (member,) = group["members"]
+    assert member["client_id"] == "busctl", member
+    assert member["assignment"] == [{"topic": "t", "partitions": [0, 1, 2]}], member
+    clients = get(brokers.node(1), "clients", broker=2)["clients"]
+    (client,) = [client for client in clients if client["pid"] == consumer.pid]
+    assert [(t["name"], t["direct"]) for t in client["topics"]] == [("t", True)], client
+    consumer.stop()
+
+
+def acls(brokers):
+    first = brokers.node(1)
+    first.busctl("user", "add", ANNA[0], stdin=ANNA[1] + "\n")
+    first.busctl("topic", "create", "private", "-p", 3, "-r", 3, "-c", "access.read=user:bert")
+    first.busctl("acl", "add", "anna", "-t", "odd", "-o", "describe")
+    first.busctl("acl", "add", "bert", "-t", "t", "-o", "read")
+    first.busctl("acl", "add", "bert", "--cluster", "-o", "describe")
+    first.busctl("acl", "add", "bert", "--group", "hidden", "-o", "read")
+    first.busctl("group", "reset", "hidden", "odd", "--to", 0, "--execute")
+    first.busctl("group", "reset", "open", "odd", "t", "--to", 0, "--execute")
+    for broker in brokers:
+        harness.until(lambda: len(broker.json("acl", "list")) == 4, "the ACLs")
+
+    def names(view, member=None, **options):
+        return {entry["name"] for entry in entries(brokers, view, member, **options)}
+
+    assert names("topics") >= {"t", "odd", "private"} and "hidden" in names("groups")
+    assert {"t", "odd"} & names("topics", login=ANNA) == {"odd"}
+    assert {"t", "odd", "private"} & names("offsets", "topics", login=ANNA) == {"odd"}
+    groups = {group["name"]: group for group in entries(brokers, "groups", login=ANNA)}
+    assert "hidden" not in groups and {o["topic"] for o in groups["open"]["offsets"]} == {"odd"}
+    with connection.Client(brokers.node(2).socket) as client:
+        client.call("ApiVersions", 0)
+        assert entries(brokers, "clients") and not entries(brokers, "clients", login=ANNA)
+    for broker in brokers:
+        state = get(first, "cluster", broker=broker.node, login=ANNA)
+        assert state["user"] == "anna" and "host" not in state["brokers"][0], state
+        assert "version" not in get(first, "broker", broker=broker.node, login=ANNA)
+    for topic in ("t", "odd", "private"):
+        for partition in range(3):
+            response = request(first, "records", topic=topic, partition=partition, login=ANNA)
+            assert response.status == 403, response
+    # A hidden topic is indistinguishable from one that does not exist.
+    first.busctl("acl", "add", "bert", "-t", "absent", "-o", "read")
+    assert request(first, "records", topic="absent", login=ANNA).status == 403
+    # The leader knows the name of the user.
+    first.busctl("topic", "create", "own", "-p", 3, "-r", 3, "-c", "access.read=user:anna")
+    for partition in range(3):
+        leader = brokers.leader("own", partition)
+        harness.until(lambda: "own" in leader.busctl("topic", "list").stdout, "the metadata")
+        assert get(first, "records", topic="own", partition=partition, login=ANNA)["records"] == []
+
+
+def anonymous(_):
+    if os.geteuid() != 0:
+        raise tap.Skip("connecting as another user requires root")
+    settings = {**web.LISTENER, "socket.mode": "0600", "http.anonymous.access": "describe"}
+    with harness.Bus(settings=settings) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        link = web.connect(bus)
+        link.close()
+        with harness.as_user(harness.NOBODY):
+            link.connect()
+        assert web.request(link, "/api/topics").json()["topics"][0]["name"] == "t"
+        response = web.request(link, "/api/records?topic=t")
+        assert response.status == 403 and "login" in response.text, response
+        link.close()
+
+
+def bad_requests(brokers):
+    for status, word, view, parameters in (
+        (404, "endpoint", "nothing", {}),
+        (404, "no broker 9", "offsets", {"broker": 9}),
+        (400, "broker", "offsets", {"broker": "one"}),
+        (400, "entry", "topics", {"entry": -1}),
+        (400, "topic", "records", {}),
+        (400, "topic", "records", {"topic": "../t"}),
+        (404, "no topic", "records", {"topic": "none"}),
+        (404, "no partition 3", "records", {"topic": "t", "partition": 3}),
+        (400, "limit", "records", {"topic": "t", "limit": 501}),
+        (400, "not both", "records", {"topic": "t", "offset": 1, "timestamp": 1}),
+    ):
+        response = request(brokers.node(1), view, **parameters)
+        assert response.status == status and word in response.text, (view, parameters, response)
+    assert get(brokers.node(1), "topics", entry=(1 << 31) - 1) == {"topics": []}
+
+
+def paging(_):
+    with harness.Bus(settings=web.LISTENER) as bus:
+        bus.start()
+        sizes = {"a": 1, "b": 2500, "c": 700}
+        for name, size in sizes.items():
+            bus.busctl("topic", "create", name, "-p", size)
+        expected = [(name, i) for name, size in sizes.items() for i in range(size)]
+        for view in ("topics", "offsets"):
+            found = [
+                [(t["name"], p["partition"]) for t in page["topics"] for p in t["partitions"]]
+                for page in pages(bus, view)
+            ]
+            assert sum(found, []) == expected and max(map(len, found)) <= 1000, view
+        assert not list(bus.data.glob("topics/*")), "looking at partitions has created them"
+        assert bus.stop() == 0, bus.busd.tail()
+
+
+def failed_broker(brokers):
+    first, second, third = brokers
+    with third.paused():
+        # The request is still waiting for that broker when its client leaves.
+        abandoned = web.connect(first)
+        abandoned.request("GET", "/api/groups?broker=3")
+        assert get(first, "broker", broker=2)["version"]
+        abandoned.close()
+        waiting = web.connect(first)
+        waiting.request("GET", "/api/offsets?broker=3")
+        assert get(first, "cluster")["broker"] == 1
+        third.kill()
+        response = web.Response(waiting.getresponse())
+    assert response.status == 503 and "broker 3" in response.text, response
+    assert request(first, "offsets", broker=3).status == 503
+    for partition in range(3):
+        assert get(first, "records", topic="t", partition=partition, limit=1)["records"]
+    harness.until(lambda: get(first, "broker", broker=2)["problems"], "a problem")
+    third.start()
+    assert get(first, "cluster", broker=3)["broker"] == 3
+    assert second.stop() == 0, second.busd.tail()
+
+
+with cluster.Cluster(0, settings=SETTINGS) as three:
+    # The other brokers answer for the console although they have no HTTP listener.
+    for own_settings in (web.LISTENER, {}, {}):
+        three.add(own_settings, wait=False)
+    three.wait_healthy()
+    set_up(three)
+    tap.run("busd serves the console's files with a strict policy", files, three)
+    tap.run("one broker reports on the whole cluster", whole_cluster, three)
+    tap.run("records are found by offset and by time, on any leader", seeks, three)
+    tap.run("null, binary and large records", odd_records, three)
+    tap.run("groups and clients of other brokers", groups_and_clients, three)
+    tap.run("every broker applies the ACLs to the HTTP client", acls, three)
+    tap.run("http.anonymous.access=describe does not allow reading records", anonymous, three)
+    tap.run("bad requests get clear errors", bad_requests, three)
+    tap.run("long views come in pages", paging, three)
+    tap.run("a broker that is stopped or killed", failed_broker, three)
+tap.done()
