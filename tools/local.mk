@@ -238,4 +238,6 @@ tools_demo_demo_SOURCES = \
 	tools/demo/stanzas.c \
 	tools/demo/stanzas.h \
 	tools/demo/stream.c \
-	tools/demo/stream.h
+	tools/demo/stream.h \
+	tools/demo/traffic.c \
+	tools/demo/traffic.h

@@ -162,7 +162,7 @@ form_cluster(struct run *run)
     bool good = true;
     for (int32_t broker = 1; good && broker <= DEMO_BROKERS; broker++) {
         struct demo_daemon *daemon = daemon_of(run, broker);
-        good = demo_daemon_reserve_port(daemon) == 0 && (broker == 1 || invite(bus, daemon)) &&
+        good = demo_reserve_port(&daemon->port) == 0 && (broker == 1 || invite(bus, daemon)) &&
                demo_daemon_start(daemon, &ready_ms) == 0;
         if (good && broker == 1)
             good = demo_connect(daemon->socket, &bus) == 0 || report_failure(1);

@@ -42,7 +42,7 @@ demo_daemon_prepare(struct demo_daemon *daemon, const char *program)
 }
 
 int
-demo_daemon_reserve_port(struct demo_daemon *daemon)
+demo_reserve_port(int *port)
 {
     /* The socket stays open and never listens. With SO_REUSEADDR, busd can bind the same port, but
      * the kernel gives it to no other connection while busd is down. */
@@ -53,7 +53,7 @@ demo_daemon_reserve_port(struct demo_daemon *daemon)
         setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) < 0 ||
         getsockname(fd, (struct sockaddr *)&address, &size) < 0)
         return report_errno("cannot find a free port on 127.0.0.1");
-    daemon->port = ntohs(address.sin_port);
+    *port = ntohs(address.sin_port);
     return 0;
 }
 
@@ -86,20 +86,28 @@ notify_socket(const struct demo_daemon *daemon, struct sockaddr_un *address)
 static void
 exec_busd(const struct demo_daemon *daemon, const char *notify)
 {
-    char data[96], log_path[96], listener[48];
+    char data[96], log_path[96], listener[48], http[48];
     snprintf(data, sizeof data, "%s/data", daemon->dir);
     snprintf(log_path, sizeof log_path, "%s/busd.log", daemon->dir);
     int fd = open(log_path, O_WRONLY | O_CREAT | O_APPEND, 0600);
     if (fd >= 0)
         dup2(fd, STDERR_FILENO);
     setenv("NOTIFY_SOCKET", notify, 1);
-    const char *argv[14] = {daemon->program, "--data", data, "--socket", daemon->socket, "--config",
+    const char *argv[18] = {daemon->program, "--data", data, "--socket", daemon->socket, "--config",
         "/dev/null", "--set", "listeners="};
     size_t count = 9;
     if (daemon->port != 0) {
         snprintf(listener, sizeof listener, "cluster.listener=127.0.0.1:%d", daemon->port);
         argv[count++] = "--set";
         argv[count++] = listener;
+    }
+    if (daemon->http_port != 0) {
+        snprintf(http, sizeof http, "http.listener=127.0.0.1:%d", daemon->http_port);
+        argv[count++] = "--set";
+        argv[count++] = http;
+        /* The demo often runs with sudo, and so not as the browser's user. */
+        argv[count++] = "--set";
+        argv[count++] = "http.anonymous.access=read";
     }
     if (daemon->token[0] != '\0') {
         argv[count++] = "--join";

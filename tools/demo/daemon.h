@@ -12,6 +12,7 @@ struct demo_daemon {
     char socket[96];
     pid_t pid;      /* 0 when it is not running */
     int port;       /* of its cluster.listener on 127.0.0.1; 0 if it has none */
+    int http_port;  /* likewise for its http.listener */
     char token[96]; /* the file for --join, or "" */
 };
 
@@ -19,10 +20,10 @@ struct demo_daemon {
 int demo_daemon_prepare(struct demo_daemon *daemon, const char *program);
 
 /**
- * Gives busd a cluster.listener on a free port, which stays reserved until the demo exits. Returns
- * 0, or prints an error and returns -1.
+ * Finds a free port for a listener of busd. It stays reserved until the demo exits. Returns 0, or
+ * prints an error and returns -1.
  */
-int demo_daemon_reserve_port(struct demo_daemon *daemon);
+int demo_reserve_port(int *port);
 
 /** Saves the token with which busd joins a cluster. Returns 0, or prints an error and returns -1.
  */

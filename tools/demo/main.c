@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The demo run by ./quickstart. It sends real input through a topic with four partitions and reads
- * it back, killing busd along the way. With --cluster, it runs the demo of cluster.c instead.
+ * it back, killing busd along the way. With --cluster, it runs the demo of cluster.c instead,
+ * and with --keep that of traffic.c afterwards.
  *
- *     demo [--cluster] BUSD FILE
+ *     demo [--cluster [--keep]] BUSD FILE
  */
 #include "demo/clients.h"
 #include "demo/cluster.h"
 #include "demo/daemon.h"
 #include "demo/process.h"
+#include "demo/traffic.h"
 
 #include <inttypes.h>
 #include <signal.h>
@@ -153,10 +155,8 @@ run(struct demo_daemon *daemon, const struct stanzas *stanzas, const char *path)
 static void
 finish(struct demo_daemon *daemons, int count, bool good)
 {
-    if (demo_signal())
-        printf("\nInterrupted.\n");
-    else
-        puts(good ? "Success: the output matches the input." : "\nThe demo FAILED; see above.");
+    if (demo_signal() || !good)
+        puts(demo_signal() ? "\nInterrupted." : "\nThe demo FAILED; see above.");
     for (int i = 0; i < count; i++) {
         bool keep = !good && !demo_signal();
         demo_daemon_stop(&daemons[i], keep ? SIGTERM : SIGKILL);
@@ -173,8 +173,9 @@ main(int argc, char **argv)
     struct demo_daemon daemons[DEMO_BROKERS];
     struct stanzas stanzas;
     bool is_cluster = argc > 1 && strcmp(argv[1], "--cluster") == 0;
-    if (argc != 3 + is_cluster) {
-        fprintf(stderr, "usage: demo [--cluster] BUSD FILE\n");
+    bool keeps = is_cluster && argc > 2 && strcmp(argv[2], "--keep") == 0;
+    if (argc != 3 + is_cluster + keeps) {
+        fprintf(stderr, "usage: demo [--cluster [--keep]] BUSD FILE\n");
         return 2;
     }
     const char *busd = argv[argc - 2], *path = argv[argc - 1];
@@ -184,8 +185,15 @@ main(int argc, char **argv)
     int count = 0, needed = is_cluster ? DEMO_BROKERS : 1;
     while (count < needed && demo_daemon_prepare(&daemons[count], busd) == 0)
         count++;
-    bool good = count == needed &&
-                (is_cluster ? demo_cluster(daemons, &stanzas, path) : run(daemons, &stanzas, path));
+    bool good = count == needed;
+    for (int i = 0; good && keeps && i < count; i++)
+        good = demo_reserve_port(&daemons[i].http_port) == 0;
+    if (good)
+        good = is_cluster ? demo_cluster(daemons, &stanzas, path) : run(daemons, &stanzas, path);
+    if (good && !demo_signal())
+        puts("Success: the output matches the input.");
+    if (good && keeps)
+        good = demo_traffic(daemons, &stanzas);
     finish(daemons, count, good);
     stanzas_free(&stanzas);
     return demo_signal() ? 128 + demo_signal() : !good;

@@ -1,10 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs the demo of `./quickstart cluster` as an unprivileged user."""
 
+import json
 import pathlib
 import re
 import shutil
 import signal
+import urllib.request
 
 import harness
 import tap
@@ -15,7 +17,7 @@ TIMEOUT_S = 600
 class Demo:
     """The demo, with a busd wrapper that notes each start and then runs `hook`, a shell command."""
 
-    def __init__(self, bus, name, hook=""):
+    def __init__(self, bus, name, hook="", options=()):
         self.seen = bus.directory / name
         self.seen.mkdir()
         self.seen.chmod(0o777)
@@ -28,7 +30,7 @@ echo "$$ $*" >>{self.seen}/calls
 exec {bus.program("busd")} "$@"
 """)
         busd.chmod(0o755)
-        command = [bus.program("demo"), "--cluster", busd, path]
+        command = [bus.program("demo"), "--cluster", *options, busd, path]
         self.process = bus.spawn(command, "demo", env=bus.environment(), preexec=harness.drop_root)
 
     def calls(self):
@@ -75,6 +77,28 @@ def interrupted(bus):
     demo.assert_gone(files)
 
 
+def kept(bus):
+    demo = Demo(bus, "kept", options=["--keep"])
+    files = demo.files()
+    demo.process.wait_for_line("Ctrl-C stops the cluster", TIMEOUT_S)
+    urls = re.findall(r"http://\S+", demo.process.out())
+    assert len(urls) == 3 and "Success" in demo.process.out(), demo.process.tail()
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+    def reading_groups():
+        try:
+            views = [json.load(opener.open(f"{url}api/groups")) for url in urls]
+        except urllib.error.HTTPError:  # while a coordinator loads its groups
+            return set()
+        groups = [group for view in views for group in view["groups"]]
+        return {g["name"] for g in groups if any(row["offset"] > 0 for row in g["offsets"])}
+
+    harness.until(lambda: reading_groups() >= {"billing", "alerts"}, "traffic", TIMEOUT_S)
+    demo.process.signal(signal.SIGINT)
+    assert demo.process.wait(TIMEOUT_S) == 128 + signal.SIGINT, demo.process.tail()
+    demo.assert_gone(files)
+
+
 def foreign_record(bus):
     """Before the killed broker restarts, the wrapper adds a record through another broker."""
     calls = bus.directory / "foreign/calls"
@@ -94,5 +118,6 @@ def foreign_record(bus):
 with harness.Bus() as one_bus:
     tap.run("the demo kills a leader and the controller, and cleans up", succeeds, one_bus)
     tap.run("the demo cleans up after Ctrl-C", interrupted, one_bus)
+    tap.run("--keep leaves the cluster running, with traffic and consoles", kept, one_bus)
     tap.run("the demo fails if a record is wrong", foreign_record, one_bus)
 tap.done()
