@@ -173,9 +173,11 @@ def handover(brokers):
         leader.start()
 
 
-def set_restart_grace(broker, milliseconds):
-    change = {"Name": "broker.restart.grace.ms", "Value": str(milliseconds), "ConfigOperation": 0}
-    resource = {"ResourceType": BROKER_RESOURCE, "ResourceName": "", "Configs": [change]}
+def set_restart_grace(broker, grace_ms, session_ms):
+    """A restart that outlasts either limit is a fail-over, which may lose records with acks=1."""
+    values = {"broker.restart.grace.ms": grace_ms, "broker.session.timeout.ms": session_ms}
+    changes = [{"Name": k, "Value": str(v), "ConfigOperation": 0} for k, v in values.items()]
+    resource = {"ResourceType": BROKER_RESOURCE, "ResourceName": "", "Configs": changes}
     with connection.Client(broker.socket) as client:
         (row,) = client.call("IncrementalAlterConfigs", 1, Resources=[resource])["Responses"]
     assert row["ErrorCode"] == 0, row
@@ -183,13 +185,13 @@ def set_restart_grace(broker, milliseconds):
 
 def leader_restarted(brokers):
     """The producers keep appending to the control page while busd restarts within the grace."""
-    set_restart_grace(brokers.node(1), 600000)
+    set_restart_grace(brokers.node(1), 600000, 30000)
     for acks in ("all", "1"):
         with Load(brokers, acks=acks) as load:
             leader = brokers.leader(load.topic)
             leader.kill()
             leader.start()
-    set_restart_grace(brokers.node(1), 200)
+    set_restart_grace(brokers.node(1), 200, 3000)
 
 
 def direct_required(brokers):
