@@ -196,6 +196,19 @@ def pattern_follows_topics():
     assert reader.lines() == expected, reader.tail()
 
 
+def named_topic_deleted_with_matching():
+    create("both", "pair.a")
+    bus.busctl("produce", "both", stdin="read\n")
+    command = [bus.program("busctl"), "--socket", bus.socket, "consume", "^pair", "both"]
+    reader = bus.spawn(command, "pair")
+    reader.wait_for_line("^read$")
+    reader.signal(signal.SIGSTOP)
+    reader.wait_stopped()
+    bus.busctl("topic", "rm", "both", "pair.a")
+    reader.signal(signal.SIGCONT)
+    assert reader.wait() == 1 and "both" in reader.err(), reader.tail()
+
+
 def formats():
     create("-c", "retention.ms=unlimited", "styles")
     header = {"key": "h", "value": "\0\1"}
@@ -275,6 +288,7 @@ with bus:
     tap.run("a stream stops at the invalid line", invalid_stream)
     tap.run("consume reads several topics and patterns", several_topics)
     tap.run("a pattern follows new and deleted topics", pattern_follows_topics)
+    tap.run("a named topic is deleted with a matching one", named_topic_deleted_with_matching)
     tap.run("consume -f with hex, Base64 and dates", formats)
     tap.run("each change is confirmed", confirmations)
     tap.run("ls and rm", aliases)

@@ -217,7 +217,9 @@ poll_topics(struct consume *consume, struct bus_record *records, int timeout_ms)
 {
     bool follows = consume->topics.pattern_count > 0 && !consume->exit_at_end;
     if (follows && clock_mono_ms() >= consume->update_ms && bus_connected(consume->bus)) {
-        consume_topics_update(consume->bus, consume->consumer, &consume->topics);
+        int rc = consume_topics_update(consume->bus, consume->consumer, &consume->topics);
+        if (rc < 0)
+            return rc;
         consume->update_ms = clock_mono_ms() + WAIT_MS;
     }
     int got = bus_poll(consume->consumer, records, POLL_RECORDS_MAX, timeout_ms);
@@ -225,8 +227,9 @@ poll_topics(struct consume *consume, struct bus_record *records, int timeout_ms)
         return got;
     char message[ERR_TEXT_BYTES_MAX];
     err_save(message, sizeof message);
-    if (consume_topics_update(consume->bus, consume->consumer, &consume->topics))
-        return 0;
+    int rc = consume_topics_update(consume->bus, consume->consumer, &consume->topics);
+    if (rc != 0)
+        return rc < 0 ? rc : 0;
     return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "%s", message);
 }
 

@@ -81,10 +81,11 @@ int consume_topics_assign(struct ctl *ctl, struct bus *bus, struct bus_consumer 
 
 /**
  * Expands the patterns again, stops reading the matching topics that were deleted, and reads new
- * ones from their beginning. Returns true if there were any. After a failure, the assignment is
- * unchanged, and the next call tries again. Blocks: on busd.
+ * ones from their beginning. Returns 1 if there were any, or 0. After a temporary failure, the
+ * assignment is unchanged, and the next call tries again. Returns an error if a named topic was
+ * deleted meanwhile, or if a matching one cannot be read. Blocks: on busd.
  */
-bool consume_topics_update(
+int consume_topics_update(
     struct bus *bus, struct bus_consumer *consumer, struct consume_topics *topics);
 
 /** Returns the ranges of a topic, or NULL if it is not being read. */

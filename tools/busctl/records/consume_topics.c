@@ -202,22 +202,60 @@ fill_items(struct bus_consumer *consumer, const struct consume_topics *topics,
     return rc;
 }
 
-bool
+/**
+ * Returns an error if a named topic has been deleted. A new assignment would otherwise always
+ * fail, or read a topic that was created again from the position in the old one.
+ */
+static int
+check_named(struct bus *bus, const struct consume_topics *topics)
+{
+    for (char **name = topics->arguments; *name; name++) {
+        const struct consume_ranges *old = consume_topics_find(topics, *name);
+        struct bus_topics *now = NULL;
+        if (!old)
+            continue; /* a pattern */
+        int rc = bus_topics_fetch(bus, *name, &now);
+        bool is_deleted = rc == 0 ? memcmp(old->id, bus_topics_id(now, 0), sizeof old->id) != 0
+                                  : rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+        bus_topics_free(&now);
+        if (is_deleted)
+            return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "topic %s was deleted", *name);
+    }
+    return 0;
+}
+
+/** Reads the topics found from now on. Returns 0, also if it must be tried again, or an error. */
+static int
+reassign(
+    struct bus_consumer *consumer, struct consume_topics *topics, const struct expansion *found)
+{
+    struct consume_ranges *items = calloc(found->count + 1, sizeof *items);
+    if (!items)
+        return err_no_memory();
+    int rc = fill_items(consumer, topics, found, items);
+    if (rc == 0)
+        rc = consume_ranges_assign(consumer, items, found->count);
+    if (rc < 0) {
+        free_items(items, found->count);
+        /* An error that lasts would keep all later topics from being read, without notice. */
+        return bus_err_retriable(rc) && rc != -BUS_ERR_LIMIT_REACHED ? 0 : rc;
+    }
+    free_items(topics->items, topics->count);
+    topics->items = items;
+    topics->count = found->count;
+    return 0;
+}
+
+int
 consume_topics_update(struct bus *bus, struct bus_consumer *consumer, struct consume_topics *topics)
 {
     struct expansion found;
     bool has_changed = expand(bus, topics, &found) == 0 && found.count != topics->count;
     for (size_t i = 0; i < found.count && !has_changed; i++)
         has_changed = !find_unchanged(topics, found.all, &found.choices[i]);
-    struct consume_ranges *items = has_changed ? calloc(found.count + 1, sizeof *items) : NULL;
-    if (items && fill_items(consumer, topics, &found, items) == 0 &&
-        consume_ranges_assign(consumer, items, found.count) == 0) {
-        free_items(topics->items, topics->count);
-        topics->items = items;
-        topics->count = found.count;
-    } else if (items) {
-        free_items(items, found.count);
-    }
+    int rc = has_changed ? check_named(bus, topics) : 0;
+    if (has_changed && rc == 0)
+        rc = reassign(consumer, topics, &found);
     expansion_fini(&found);
-    return has_changed;
+    return rc < 0 ? rc : has_changed;
 }
