@@ -173,9 +173,10 @@ parse_any_form(const char *text, int64_t now_ms, int64_t *time_ms)
         return true;
     }
     if (text[0] == '-') {
-        /* A bare number could be meant in any unit, or as a number of records. */
-        bool good =
-            isalpha((unsigned char)text[strlen(text) - 1]) && units_parse(text + 1, "ms", &before);
+        /* A bare number could be meant in any unit, or as a number of records. Other programs take
+         * M for months, and a deletion of records would then keep only minutes. */
+        bool good = isalpha((unsigned char)text[strlen(text) - 1]) && !strchr(text, 'M') &&
+                    units_parse(text + 1, "ms", &before);
         *time_ms = now_ms - before;
         return good;
     }
