@@ -161,7 +161,7 @@ run(struct ctl *ctl, struct opts *opts)
         if (key == OPTS_EXIT && opts->exit_code == CTL_OK)
             return CTL_OK;
         code = key == OPTS_EXIT ? opts->exit_code
-                                : opts_number(opts, "timeout", 1, TIMEOUT_S_MAX, &timeout_s);
+                                : opts_quantity(opts, "timeout", "s", 1, TIMEOUT_S_MAX, &timeout_s);
     }
     if (code == CTL_OK)
         code = opts_expect(opts, 0, 0, "");
