@@ -37,8 +37,9 @@ trackers_configure(struct producer_trackers *trackers)
     const struct settings *settings = &trackers->options.controller->image.settings;
     pthread_mutex_lock(&trackers->lock);
     trackers->expiration_ms = settings_int(settings, BROKER_PRODUCER_ID_EXPIRATION_MS);
-    trackers->expiration_check_ms =
-        settings_int(settings, BROKER_PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS);
+    /* It may be unlimited, and is added to times. */
+    int64_t check_ms = settings_int(settings, BROKER_PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS);
+    trackers->expiration_check_ms = check_ms < INT64_MAX / 2 ? check_ms : INT64_MAX / 2;
     trackers->max_bytes = settings_int(settings, BROKER_METADATA_MAP_BYTES) / TRACKER_MAP_DIVISOR;
     pthread_mutex_unlock(&trackers->lock);
 }

@@ -176,7 +176,8 @@ offsets_expire_run(struct offsets *o)
     if (now < o->expiration_check_ms)
         return;
     int64_t interval_ms = offsets_setting(o, BROKER_OFFSETS_RETENTION_CHECK_INTERVAL_MS);
-    o->expiration_check_ms = now + interval_ms;
+    if (__builtin_add_overflow(now, interval_ms, &o->expiration_check_ms))
+        o->expiration_check_ms = INT64_MAX;
     /* Every save stores the uptime, so make sure that one happens. */
     if (o->snapshot.due_ms < 0 && o->groups)
         o->snapshot.due_ms = now;

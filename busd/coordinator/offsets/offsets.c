@@ -642,8 +642,9 @@ offsets_open(const struct offsets_options *options, struct offsets **offsets)
     o->options = *options;
     o->snapshot.due_ms = -1;
     o->opened_ms = clock_source_mono_ms(options->clock);
-    o->expiration_check_ms =
-        o->opened_ms + offsets_setting(o, BROKER_OFFSETS_RETENTION_CHECK_INTERVAL_MS);
+    int64_t interval_ms = offsets_setting(o, BROKER_OFFSETS_RETENTION_CHECK_INTERVAL_MS);
+    if (__builtin_add_overflow(o->opened_ms, interval_ms, &o->expiration_check_ms))
+        o->expiration_check_ms = INT64_MAX;
     buf_init(&o->scratch);
     arena_init(&o->arena, OFFSETS_ARENA_BYTES_MAX);
     int rc = task_init(&o->task, options->tasks, TASK_SYSTEM, run_task, o);

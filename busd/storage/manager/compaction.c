@@ -372,7 +372,8 @@ compaction_schedule(struct log_manager *manager)
         atomic_exchange_explicit(&manager->compaction_requested, false, memory_order_acq_rel);
     if (!requested && now_ms < manager->next_selection_ms)
         return;
-    manager->next_selection_ms = now_ms + selection.config.backoff_ms;
+    if (__builtin_add_overflow(now_ms, selection.config.backoff_ms, &manager->next_selection_ms))
+        manager->next_selection_ms = INT64_MAX;
     set_urgent(manager, false);
     log_manager_for_each(manager, visit_log, &selection);
     start_selected_job(manager);
