@@ -611,7 +611,7 @@ test_spare_after_fence(void)
     set_up(0, 0);
     shm_fence(&writer, SHM_STATE_OFFLINE);
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
-    struct shm_tail spare;
+    struct shm_tail spare = {0};
     CU_ASSERT_FATAL(shm_slot_read(writer.control, 1, &spare));
     CU_ASSERT(spare.sealed);
     tear_down();
