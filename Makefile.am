@@ -76,6 +76,8 @@ ASAN_TESTS = \
 	tests/system/cluster/routing.py \
 	tests/system/cluster/join.py \
 	tests/system/cluster/trouble.py \
+	tests/system/cluster/mirrors.py \
+	tests/system/cluster/repair.py \
 	tests/system/fault/disk_full.py \
 	tests/system/storage/recycle.py \
 	tests/unit/unit \
@@ -90,7 +92,11 @@ ASAN_TESTS = \
 	tests/interop/wire_topics.py \
 	tests/system/daemon/admin.py \
 	tests/system/daemon/background.py \
+	tests/system/cli/backup.py \
 	tests/system/cli/bad_input.py \
+	tests/system/cli/clients.py \
+	tests/system/cli/records.py \
+	tests/system/http/server.py \
 	tests/system/storage/compaction.py \
 	tests/system/fault/compaction_faults.py \
 	tests/system/cli/consume_group.py \
