@@ -91,8 +91,8 @@ shm_window_enter(
 }
 
 /**
- * Finds space for a batch of `bytes`, and sets the fields of batch_patch() there. Returns true if
- * the caller must write the rest and call shm_window_commit(). Otherwise it has released the lock,
+ * Finds space for a batch of `bytes`. Returns true if the caller must write it there, except for
+ * the fields of batch_patch(), and call shm_window_commit(). Otherwise it has released the lock,
  * and the caller must use shm_append().
  */
 static inline __attribute__((always_inline)) bool
@@ -118,7 +118,6 @@ shm_window_begin(const struct shm_window *window, uint32_t bytes, struct window_
     }
     append->bytes = window->segment->bytes + position;
     append->published = published;
-    bytes_put_i64(append->bytes + BATCH_AT_BASE_OFFSET, shm_window_offset(window, append));
     bytes_put_i32(append->bytes + BATCH_AT_LEADER_EPOCH,
         atomic_load_explicit(&control->leader_epoch, memory_order_relaxed));
     return true;
@@ -158,7 +157,12 @@ static inline __attribute__((always_inline)) enum append_status
 shm_window_commit(struct shm_partition *view, const struct shm_window *window, uint32_t bytes,
     const struct window_append *append)
 {
-    atomic_signal_fence(memory_order_seq_cst); /* the caller's stores may have run the guard */
+    /* A recycled file may have an old batch here, and the CRC does not cover the offset. If that
+     * came first and the writer stopped, recovery would take the old batch for the next one.
+     * Release: pairs with recovery's read of the file. */
+    atomic_thread_fence(memory_order_release);
+    bytes_put_i64(append->bytes + BATCH_AT_BASE_OFFSET, shm_window_offset(window, append));
+    atomic_signal_fence(memory_order_seq_cst); /* the stores may have run the guard */
     if (__builtin_expect(window->segment->corrupt, 0)) {
         shm_window_unlock(window, append);
         return APPEND_FENCED;

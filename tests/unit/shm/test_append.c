@@ -8,6 +8,7 @@
 #include "shm/append.h"
 #include "shm/cursor.h"
 #include "shm/lock.h"
+#include "shm/window.h"
 #include "unit/unit.h"
 
 #include <pthread.h>
@@ -209,6 +210,26 @@ test_roll_on_demand(void)
     CU_ASSERT_EQUAL(append(2, 3, 10), APPEND_DONE);
     expect_batch(0, 3);
     expect_batch(3, 2);
+    tear_down();
+}
+
+static void
+test_old_batch_keeps_its_offset(void)
+{
+    struct shm_window window;
+    struct window_append pending;
+    struct shm_tail tail;
+    set_up(SHM_FLAG_MEMORY, 0);
+    CU_ASSERT_EQUAL(append(1, 0, 10), APPEND_DONE);
+    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&writer, &tail), 0);
+    uint8_t *first = writer.segments[0]->bytes, *old = first + tail.position;
+    memcpy(old, first, tail.position); /* as in a recycled file */
+    CU_ASSERT_FATAL(shm_window_open(&writer, &window));
+    CU_ASSERT_FATAL(shm_window_enter(&writer, &window, &pending));
+    CU_ASSERT_FATAL(shm_window_begin(&window, tail.position, &pending));
+    CU_ASSERT_EQUAL(bytes_get_i64(old + BATCH_AT_BASE_OFFSET), 0);
+    CU_ASSERT_EQUAL(shm_window_commit(&writer, &window, tail.position, &pending), APPEND_DONE);
+    CU_ASSERT_EQUAL(bytes_get_i64(old + BATCH_AT_BASE_OFFSET), 1);
     tear_down();
 }
 
@@ -708,6 +729,7 @@ static const struct unit_case cases[] = {
     {"an append never exceeds the preallocated space", test_limit_is_never_exceeded},
     {"a full segment rolls to the spare", test_roll_to_the_spare},
     {"a segment rolls on demand", test_roll_on_demand},
+    {"an unfinished append gives no old batch a new offset", test_old_batch_keeps_its_offset},
     {"an interrupted roll is completed", test_half_done_roll_is_finished},
     {"a late reader learns where a segment ends", test_late_reader_finds_segment_ends},
     {"a fence ends the generation", test_fence_ends_the_generation},
