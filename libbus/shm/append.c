@@ -273,6 +273,11 @@ lock_and_find_space(struct shm_partition *view, size_t bytes, bool roll_only, in
             return rc;
         struct shm_segment *segment;
         rc = shm_partition_segment(view, point->seq, &segment);
+        /* Other writers may have moved on, and busd recycled the segment. Relaxed: the next attempt
+         * reads the word again under the lock. */
+        if (rc == -BUS_ERR_RESOURCE_NOT_FOUND &&
+            atomic_load_explicit(&view->control->active_seq, memory_order_relaxed) > point->seq)
+            continue;
         if (rc < 0)
             return rc;
     }

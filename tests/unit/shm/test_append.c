@@ -233,6 +233,33 @@ test_old_batch_keeps_its_offset(void)
     tear_down();
 }
 
+/* Lets the first writer leave the requested segment, and then responds as if it were recycled. */
+static int
+open_too_late(
+    void *context, int64_t seq, int64_t offset, struct shm_segment **segment, uint32_t *position)
+{
+    if (seq > 0)
+        return writer.source.open(context, seq, offset, segment, position);
+    CU_ASSERT_EQUAL(shm_roll(&writer, long_deadline()), 0);
+    return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "no such segment");
+}
+
+static void
+test_overtaken_writer(void)
+{
+    struct shm_partition slow;
+    int64_t base;
+    set_up(SHM_FLAG_MEMORY, 0);
+    CU_ASSERT_EQUAL(append(1, 0, 10), APPEND_DONE);
+    CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &slow), 0);
+    slow.source.open = open_too_late;
+    CU_ASSERT_EQUAL(append_to(&slow, 1, 1, 10, &base), APPEND_DONE);
+    CU_ASSERT_EQUAL(base, 1);
+    shm_partition_fini(&slow);
+    tear_down();
+}
+
 static void
 test_half_done_roll_is_finished(void)
 {
@@ -730,6 +757,7 @@ static const struct unit_case cases[] = {
     {"a full segment rolls to the spare", test_roll_to_the_spare},
     {"a segment rolls on demand", test_roll_on_demand},
     {"an unfinished append gives no old batch a new offset", test_old_batch_keeps_its_offset},
+    {"a writer continues if its segment is recycled before it is mapped", test_overtaken_writer},
     {"an interrupted roll is completed", test_half_done_roll_is_finished},
     {"a late reader learns where a segment ends", test_late_reader_finds_segment_ends},
     {"a fence ends the generation", test_fence_ends_the_generation},
