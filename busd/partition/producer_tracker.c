@@ -333,7 +333,9 @@ get_current_tracker(
     if (rc < 0)
         return rc;
     (*tracker)->used_ms = trackers_now_ms(trackers);
-    return catch_up(trackers, *tracker, log->log);
+    rc = catch_up(trackers, *tracker, log->log);
+    /* Recycling does not wait for the tracker. The next call continues at the new start. */
+    return rc == -BUS_ERR_OFFSET_OUT_OF_RANGE ? TRACKER_CATCHING_UP : rc;
 }
 
 int
