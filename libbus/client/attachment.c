@@ -90,7 +90,7 @@ map_segment(struct attachment *attachment, int fd, const struct segment_info *in
                        &attachment->recyclable, fd, (size_t)info->capacity, writable, segment);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
-    if (fd_is_scarce(fd))
+    if ((*segment)->fd >= 0 && fd_is_scarce(fd))
         shm_segment_close_fd(*segment);
     guard_exclude_from_fork((*segment)->bytes);
     (*segment)->seq = info->seq;

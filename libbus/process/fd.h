@@ -37,8 +37,9 @@ int fd_eventfd(void);
 void fd_close(int fd);
 
 /**
- * Returns true if the process had used half of RLIMIT_NOFILE when it got `fd`. The caller should
- * then close it if it can do without, and leave the other half to the program. Thread: any.
+ * Returns true if the process had used half of RLIMIT_NOFILE when it got `fd`, and a mapping keeps
+ * the file open. The caller should then close it if it can do without, and leave the other half to
+ * the program. Thread: any.
  */
 bool fd_is_scarce(int fd);
 

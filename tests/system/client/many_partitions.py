@@ -22,6 +22,8 @@ SMALL = ("-c", "max.message.bytes=1k", "-c", "segment.preallocate.bytes=64k")
 
 
 def limit_files(count):
+    if harness.is_on_overlayfs():
+        return None
     return lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (count, count))
 
 

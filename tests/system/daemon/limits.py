@@ -107,7 +107,8 @@ def client_descriptors():
         done = bus.busctl("consume", "-e", "wide", check=False, preexec=limit_files(7))
         expect_failure(done, 1, "wide")
         assert "ulimit -n" in done.stderr or "open files" in done.stderr, done
-        assert bus.busctl("consume", "-e", "wide", preexec=limit_files(40)).stdout == "far\n"
+        few = None if harness.is_on_overlayfs() else limit_files(40)
+        assert bus.busctl("consume", "-e", "wide", preexec=few).stdout == "far\n"
         expect_healthy(bus, bus.busd.pid)
 
 

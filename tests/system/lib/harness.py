@@ -46,6 +46,12 @@ REPORT = re.compile(
 SMALL_SEGMENTS = {"log.segment.bytes": 1 << 20, "log.segment.preallocate.bytes": 1 << 20}
 
 
+def is_on_overlayfs():
+    """Returns true if data directories are on overlayfs, where clients keep their files open."""
+    command = ["stat", "--file-system", "--format=%t", tempfile.gettempdir()]
+    return subprocess.check_output(command, text=True).strip() == "794c7630"
+
+
 def until(predicate, what, seconds=TIMEOUT_S, detail=lambda: ""):
     """Waits until the predicate is true and returns its value. Raises TimeoutError on timeout."""
     try:
