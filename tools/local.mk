@@ -28,6 +28,8 @@ libbusctl_la_SOURCES += \
 	tools/busctl/cli/context.h \
 	tools/busctl/cli/interrupt.c \
 	tools/busctl/cli/interrupt.h \
+	tools/busctl/cli/memory_topic.c \
+	tools/busctl/cli/memory_topic.h \
 	tools/busctl/cli/moves.c \
 	tools/busctl/cli/moves.h \
 	tools/busctl/cli/number.c \
@@ -141,7 +143,9 @@ libbusctl_la_SOURCES += \
 	tools/busctl/bench/bench.h \
 	tools/busctl/bench/client.c \
 	tools/busctl/bench/durable.c \
+	tools/busctl/bench/idle.c \
 	tools/busctl/bench/latency.c \
+	tools/busctl/bench/suite.c \
 	tools/busctl/bench/throughput.c \
 	tools/busctl/bench/workers.c \
 	tools/busctl/bench/workers.h

@@ -4,6 +4,7 @@
 SYSTEM_TESTS = \
 	tests/system/cli/backup.py \
 	tests/system/cli/bad_input.py \
+	tests/system/cli/bench.py \
 	tests/system/cli/busctl.py \
 	tests/system/cli/clients.py \
 	tests/system/cli/completion.py \

@@ -762,6 +762,7 @@ COMMANDS = [
     ["replay"],
     ["log", "dump"],
     ["log", "verify"],
+    ["bench", "suite"],
     ["bench", "latency"],
     ["bench", "throughput"],
     ["bench", "durable"],

@@ -14,12 +14,12 @@
 
 enum {
     LINE_ROUNDS = 200000,
-    LINE_WARM_ROUNDS = 20000,
     COPY_AREA_BYTES = 256 << 20, /* larger than any cache */
     DISK_AREA_BYTES = 64 << 20,
     DISK_SYNCS_MAX = 100000,
 };
 
+static const int64_t line_ns = 1000000000; /* on a busy machine, a round takes a time slice */
 static const int64_t copy_ns = 500000000;
 static const int64_t disk_ns = 1500000000;
 
@@ -34,22 +34,25 @@ ping_pong(struct bench_worker *worker)
     worker_pin(worker);
     if (!worker_wait_for_start(worker))
         return -1;
-    int64_t before = clock_mono_ns();
-    for (int64_t i = 1; i <= LINE_ROUNDS + LINE_WARM_ROUNDS; i++) {
-        /* Release and acquire: pair with the same operations in the other process. */
-        if (first)
-            atomic_store_explicit(own, i, memory_order_release);
+    int64_t before = clock_mono_ns(), end_ns = before + line_ns;
+    /* Release and acquire: pair with the same operations in the other process. */
+    for (int64_t i = 1; !first; i++) {
+        int64_t seen;
+        while ((seen = atomic_load_explicit(other, memory_order_acquire)) == i - 1) {
+        }
+        if (seen < 0)
+            return 0;
+        atomic_store_explicit(own, i, memory_order_release);
+    }
+    for (int64_t i = 1; i <= LINE_ROUNDS && before < end_ns; i++) {
+        atomic_store_explicit(own, i, memory_order_release);
         while (atomic_load_explicit(other, memory_order_acquire) != i) {
         }
-        if (!first) {
-            atomic_store_explicit(own, i, memory_order_release);
-            continue;
-        }
         int64_t now = clock_mono_ns();
-        if (i > LINE_WARM_ROUNDS)
-            worker_add_sample(worker, now - before);
+        worker_add_sample(worker, now - before);
         before = now;
     }
+    atomic_store_explicit(own, -1, memory_order_release);
     return 0;
 }
 

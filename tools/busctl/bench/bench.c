@@ -3,15 +3,26 @@
  */
 #include "busctl/bench/bench.h"
 
+#include "base/array.h"
 #include "base/check.h"
+#include "base/clock.h"
 #include "busctl/cli/interrupt.h"
+#include "busctl/output/progress.h"
 
 #include <sched.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 #include <unistd.h>
 
-enum { REPLICAS_MAX = 7 };
+enum { REPLICAS_MAX = 7, TIME_LIMIT_S = 120, RETRY_NS = 50000000 };
+
+/* The state of bench_repeat(), which is the same for every copy of a struct bench. */
+static struct {
+    struct progress progress;
+    int64_t done, runs;
+    int64_t deadline_ms; /* monotonic */
+} repetition;
 
 /** Parses the value of --pin: "0,1" or "none". */
 static int
@@ -40,15 +51,26 @@ parse_option(struct bench *bench, struct opts *opts, int key)
 {
     switch (key) {
     case 's':
-        return opts_quantity(opts, "--size", "bytes", 8, 1 << 24, &bench->size);
+        return opts_quantity(opts, "--size", "bytes", 8, 1 << 26, &bench->size);
     case 'b':
         return opts_number(opts, "--batch", 1, 100000, &bench->batch);
     case 'n':
-        bench->seconds = 0;
         return opts_number(opts, "--count", 1, INT64_MAX / 2, &bench->count);
     case 't':
-        bench->count = 0;
         return opts_quantity(opts, "--seconds", "s", 1, 86400, &bench->seconds);
+    case BENCH_TIME_LIMIT:
+        return opts_quantity(opts, "--time-limit", "s", 1, 86400, &bench->time_limit_s);
+    case 'p':
+        return opts_number(opts, "--partitions", 1, BENCH_PARTITIONS_MAX, &bench->partitions);
+    case 'm':
+        return opts_quantity(opts, "--memory", "bytes", MEMORY_TOPIC_BYTES_MIN, INT64_C(1) << 40,
+            &bench->memory_bytes);
+    case BENCH_EXCLUSIVE:
+        bench->is_exclusive = true;
+        return CTL_OK;
+    case BENCH_LOAN:
+        bench->uses_loans = true;
+        return CTL_OK;
     case 'P':
         return opts_number(opts, "--producers", 1, WORKERS_MAX / 2, &bench->producers);
     case 'R':
@@ -94,16 +116,32 @@ int
 bench_parse(struct bench *bench, struct opts *opts)
 {
     int code = CTL_OK;
+    bool has_seconds = false, has_length = false;
     find_cpus(bench);
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return -1;
+        has_seconds |= key == 't';
+        has_length |= key == 't' || key == 'n' || key == BENCH_RUNS;
         code = parse_option(bench, opts, key);
     }
+    /* The default limits must not shorten what the user has asked for. */
+    if (bench->count > 0 && !has_seconds)
+        bench->seconds = 0;
+    if (bench->count == 0 && has_seconds)
+        bench->count = BENCH_ANY_COUNT;
+    if (bench->time_limit_s == 0 && !has_length)
+        bench->time_limit_s = TIME_LIMIT_S;
     if (code == CTL_OK)
         code = opts_expect(opts, 0, 0, "");
     if (code == CTL_OK && bench->topic && bench->replication_factor > 0)
         code = ctl_usage(bench->ctl, "-r and --topic are mutually exclusive");
+    if (code == CTL_OK && bench->topic && bench->memory_bytes > 0)
+        code = ctl_usage(bench->ctl, "--memory and --topic are mutually exclusive");
+    if (code == CTL_OK && bench->topic && bench->partitions > 1)
+        code = ctl_usage(bench->ctl, "--partitions and --topic are mutually exclusive");
+    if (code == CTL_OK && bench->uses_loans && bench->batch > 1)
+        code = ctl_usage(bench->ctl, "--loan and --batch are mutually exclusive");
     if (code == CTL_OK)
         code = ctl_out(bench->ctl);
     /* Catch signals so that temporary topics are deleted after the workers have been stopped. */
@@ -120,10 +158,74 @@ bench_fini(struct bench *bench)
 }
 
 int
-bench_topic_open(struct bench *bench, const char *purpose, struct bench_topic *topic)
+bench_repeat(struct bench *bench, bench_run_fn *run_once, int64_t *runs)
+{
+    int code = CTL_OK;
+    progress_init(&repetition.progress, "run", 0);
+    repetition.runs = *runs;
+    repetition.deadline_ms =
+        bench->time_limit_s > 0 ? clock_mono_ms() + bench->time_limit_s * 1000 : INT64_MAX;
+    for (repetition.done = 0; repetition.done < *runs; repetition.done++)
+        if ((code = run_once(bench, repetition.done)) != CTL_OK)
+            break;
+    *runs = repetition.done;
+    if (code != BENCH_TIME_IS_UP)
+        return code;
+    if (*runs == 0)
+        return ctl_fail(bench->ctl,
+            "no run has finished within the time limit of %lld s: raise --time-limit, or shorten "
+            "the runs with --seconds",
+            (long long)bench->time_limit_s);
+    ctl_note(bench->ctl, "the time limit of %lld s was reached after %lld of %lld runs",
+        (long long)bench->time_limit_s, (long long)*runs, (long long)repetition.runs);
+    return CTL_OK;
+}
+
+void
+bench_name_run(const char *text)
+{
+    snprintf(repetition.progress.note, sizeof repetition.progress.note, ": %s", text);
+}
+
+int64_t
+bench_end_ns(const struct bench *bench, int64_t start_ns)
+{
+    return bench->seconds > 0 ? start_ns + bench->seconds * 1000000000 : INT64_MAX;
+}
+
+static bool
+may_continue(void)
+{
+    progress_show_step(&repetition.progress, repetition.done, repetition.runs);
+    return !interrupted() && clock_mono_ms() < repetition.deadline_ms;
+}
+
+static int
+create_topic(const struct bench *bench, const char *name, const struct opt_settings *settings)
 {
     struct bus *bus;
-    *topic = (struct bench_topic){.is_temporary = !bench->topic};
+    int code = ctl_connect(bench->ctl, &bus);
+    if (code != CTL_OK)
+        return code;
+    int32_t replicas = bench->replication_factor > 0 ? (int32_t)bench->replication_factor : 1;
+    /* busd refuses the name while it deletes the files of the previous run. Waiting for that keeps
+     * the deletion out of the measurement, and the space in use to that of one run. */
+    int rc;
+    while ((rc = bus_topic_create_replicated(bus, name, (int32_t)bench->partitions, replicas,
+                settings->items, settings->count)) == -BUS_ERR_REQUEST_TIMED_OUT &&
+           repetition.done > 0 && may_continue())
+        nanosleep(&(struct timespec){.tv_nsec = RETRY_NS}, NULL);
+    progress_clear(&repetition.progress);
+    if (rc < 0 && (code = bench_check_interrupt(bench)) == CTL_OK)
+        code = ctl_fail_bus(bench->ctl, rc, name);
+    bus_close(&bus);
+    return code;
+}
+
+int
+bench_topic_open(struct bench *bench, const char *purpose, struct bench_topic *topic)
+{
+    *topic = (struct bench_topic){0};
     if (bench->topic) {
         if (strlen(bench->topic) >= sizeof topic->name)
             return ctl_fail(
@@ -132,15 +234,18 @@ bench_topic_open(struct bench *bench, const char *purpose, struct bench_topic *t
         return CTL_OK;
     }
     snprintf(topic->name, sizeof topic->name, "busctl-bench-%s-%ld", purpose, (long)getpid());
-    int code = ctl_connect(bench->ctl, &bus);
-    if (code != CTL_OK)
-        return code;
-    int32_t replicas = bench->replication_factor > 0 ? (int32_t)bench->replication_factor : 1;
-    int rc = bus_topic_create_replicated(
-        bus, topic->name, 1, replicas, bench->settings.items, bench->settings.count);
-    if (rc < 0)
-        code = ctl_fail_bus(bench->ctl, rc, topic->name);
-    bus_close(&bus);
+    struct memory_topic memory = {.bytes = bench->memory_bytes};
+    struct opt_settings settings = {0};
+    if (!ARRAY_RESERVE(settings.items, settings.capacity, bench->settings.count + 1))
+        return ctl_no_memory(bench->ctl);
+    for (; settings.count < bench->settings.count; settings.count++)
+        settings.items[settings.count] = bench->settings.items[settings.count];
+    int code =
+        memory.bytes > 0 ? memory_topic_add_settings(bench->ctl, &memory, &settings) : CTL_OK;
+    if (code == CTL_OK)
+        code = create_topic(bench, topic->name, &settings);
+    topic->is_temporary = code == CTL_OK;
+    opts_settings_fini(&settings);
     return code;
 }
 
@@ -242,20 +347,25 @@ bench_may_spin(const struct bench *bench, int count)
 int
 bench_check_interrupt(const struct bench *bench)
 {
-    return interrupted() ? ctl_fail(bench->ctl, "interrupted") : CTL_OK;
+    if (interrupted())
+        return ctl_fail(bench->ctl, "interrupted");
+    return clock_mono_ms() < repetition.deadline_ms ? CTL_OK : BENCH_TIME_IS_UP;
 }
 
 int
 bench_run(struct bench *bench, struct workers *workers, const struct workers_options *options)
 {
     *workers = (struct workers){0};
-    if (bench_check_interrupt(bench) != CTL_OK)
-        return CTL_FAILED;
+    int code = bench_check_interrupt(bench);
+    if (code != CTL_OK)
+        return code;
     fflush(stdout); /* or every child would inherit the buffered output */
-    if (workers_run(workers, options) == 0)
+    int rc = workers_run(workers, options, may_continue);
+    progress_clear(&repetition.progress);
+    if (rc == 0)
         return CTL_OK;
     /* A signal from the terminal also reaches the workers; their exit status is then irrelevant. */
-    int code = bench_check_interrupt(bench);
+    code = bench_check_interrupt(bench);
     return code == CTL_OK ? ctl_fail(bench->ctl, "%s", bus_error()) : code;
 }
 

@@ -1,17 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Code shared by the three benchmarks: options, temporary topics, statistics and baselines.
+ * Code shared by the benchmarks: options, temporary topics, statistics and baselines.
  */
 #ifndef BUSCTL_BENCH_BENCH_H
 #define BUSCTL_BENCH_BENCH_H
 
 #include "busctl/bench/workers.h"
 #include "busctl/cli/command.h"
+#include "busctl/cli/memory_topic.h"
 
 enum {
     BENCH_RUNS_MAX = 99,
     BENCH_TOPIC_BYTES = 64,
     BENCH_CPUS_MAX = 1024,
+    BENCH_PARTITIONS_MAX = 10000,
 };
+
+/** A `count` that leaves it to `seconds` to end a run. */
+#define BENCH_ANY_COUNT (INT64_MAX / 2)
 
 /** Keys of the options that have no short form. */
 enum {
@@ -20,7 +25,22 @@ enum {
     BENCH_DIRECTORY,
     BENCH_RUNS,
     BENCH_ACKS,
+    BENCH_EXCLUSIVE,
+    BENCH_LOAN,
+    BENCH_TIME_LIMIT,
 };
+
+/** Returned in place of an exit code, and not yet reported, when the time limit has ended a run. */
+enum { BENCH_TIME_IS_UP = CTL_USAGE + 1 };
+
+/** The definition of --time-limit, for a table of options. */
+#define BENCH_TIME_LIMIT_OPTION                                                                    \
+    {                                                                                              \
+        BENCH_TIME_LIMIT, "time-limit", "SECONDS",                                                 \
+            "stop after this time, and report the finished runs; default: 120, or none with -n, "  \
+            "-t or --runs",                                                                        \
+            OPT_NOTHING                                                                            \
+    }
 
 /** Where the records of a benchmark went. */
 struct bench_placement {
@@ -34,10 +54,15 @@ struct bench_placement {
 
 struct bench {
     struct ctl *ctl;
-    int64_t size;      /* bytes per value */
-    int64_t batch;     /* records per batch */
-    int64_t count;     /* records or round trips per run; 0: limited by time */
-    int64_t seconds;   /* per run; 0: limited by count */
+    int64_t size;         /* bytes per value */
+    int64_t batch;        /* records per batch */
+    int64_t count;        /* records or round trips per run; 0: the default */
+    int64_t seconds;      /* per run; 0: limited by count */
+    int64_t time_limit_s; /* of the whole command; 0: none */
+    int64_t partitions;
+    int64_t memory_bytes; /* the bound of each partition; 0: the topic is on disk */
+    bool is_exclusive;    /* the producers set exclusive=true */
+    bool uses_loans;
     int64_t producers; /* processes */
     int64_t readers;   /* processes */
     int64_t runs;
@@ -62,6 +87,41 @@ int bench_parse(struct bench *bench, struct opts *opts);
 
 /** Frees the parsed options and restores the default signal handling. */
 void bench_fini(struct bench *bench);
+
+/** Performs run number `run`, from 0, of the benchmark that begins with `bench`. */
+typedef int bench_run_fn(struct bench *bench, int64_t run);
+
+/**
+ * Performs `*runs` runs within the time limit, shows the progress, and sets `*runs` to the number
+ * that have finished. Reports errors and returns an exit code; CTL_OK means at least one run.
+ */
+int bench_repeat(struct bench *bench, bench_run_fn *run_once, int64_t *runs);
+
+/** Adds `text` to the progress line, until the next call. */
+void bench_name_run(const char *text);
+
+/** Returns the monotonic time at which a run that begins at `start_ns` must end, or INT64_MAX. */
+int64_t bench_end_ns(const struct bench *bench, int64_t start_ns);
+
+/** The percentiles of a round trip, in nanoseconds. */
+struct bench_latency {
+    double p50, p99, p999;
+};
+
+/** Performs one run of `bench latency`. Reports errors and returns an exit code. */
+int bench_measure_latency(const struct bench *bench, struct bench_latency *result);
+
+/** Performs one run of `bench throughput`. Reports errors and returns an exit code. */
+int bench_measure_throughput(const struct bench *bench, double *records_per_s);
+
+/** The cost of a consumer that waits on idle partitions, summed over its threads. */
+struct bench_idle {
+    double wakeups_per_s;
+    double cpu_percent; /* of one CPU */
+};
+
+/** Measures an idle consumer for bench->seconds. Reports errors and returns an exit code. */
+int bench_measure_idle(const struct bench *bench, struct bench_idle *result);
 
 /** The topic that a benchmark runs on. */
 struct bench_topic {
@@ -97,12 +157,12 @@ const int *bench_cpus(const struct bench *bench, int count);
  * broker needs one to replicate their records. */
 bool bench_may_spin(const struct bench *bench, int count);
 
-/** Runs the workers to completion. Reports errors and returns an exit code. */
+/** Runs the workers to completion. Reports errors and returns an exit code, or BENCH_TIME_IS_UP. */
 int bench_run(struct bench *bench, struct workers *workers, const struct workers_options *options);
 
 /**
- * Returns CTL_OK, or reports the interruption and returns CTL_FAILED after SIGINT or SIGTERM. The
- * caller then deletes its temporary topics.
+ * Returns CTL_OK, or BENCH_TIME_IS_UP, or reports the interruption and returns CTL_FAILED after
+ * SIGINT or SIGTERM. The caller then deletes its temporary topics.
  */
 int bench_check_interrupt(const struct bench *bench);
 
@@ -126,12 +186,13 @@ struct bench_producer_options {
     const char *topic;
     const char *acks;
     int64_t batch_bytes; /* 0: the default */
+    bool is_exclusive;
 };
 
 /**
- * Connects, then opens a producer with `producer_options` and a consumer at the end of partition 0
- * of `consume_topic`; either may be NULL. Returns 0, or a negative value after calling
- * worker_fail().
+ * Connects, then opens a producer with `producer_options` and a consumer at the end of
+ * `consume_topic` (partition 0, or all if bench->partitions > 1); either may be NULL. Returns 0, or
+ * a negative value after calling worker_fail().
  */
 int bench_client_open(struct bench_client *client, struct bench_worker *worker,
     const struct bench_producer_options *producer_options, const char *consume_topic);

@@ -13,6 +13,8 @@ producer_open(struct bench_client *client, const struct bench_producer_options *
     if (!config)
         return -BUS_ERR_NO_MEMORY;
     int rc = bus_config_set(config, "acks", producer_options->acks);
+    if (rc == 0 && producer_options->is_exclusive)
+        rc = bus_config_set(config, "exclusive", "true");
     if (rc == 0 && producer_options->batch_bytes > 0) {
         snprintf(batch_bytes, sizeof batch_bytes, "%lld", (long long)producer_options->batch_bytes);
         rc = bus_config_set(config, "batch.size", batch_bytes);
@@ -26,9 +28,11 @@ producer_open(struct bench_client *client, const struct bench_producer_options *
 }
 
 static int
-consumer_open(struct bench_client *client, const char *topic)
+consumer_open(struct bench_client *client, const char *topic, int64_t partitions)
 {
-    struct bus_assignment assignment = {.topic = topic, .offset = BUS_OFFSET_END};
+    struct bus_assignment assignment = {.topic = topic,
+        .partition = partitions > 1 ? BUS_PARTITION_ALL : 0,
+        .offset = BUS_OFFSET_END};
     int rc = bus_consumer_open(client->bus, NULL, &client->consumer);
     return rc == 0 ? bus_assign(client->consumer, &assignment, 1) : rc;
 }
@@ -56,7 +60,7 @@ bench_client_open(struct bench_client *client, struct bench_worker *worker,
     if (rc == 0 && producer_options)
         rc = producer_open(client, producer_options);
     if (rc == 0 && consume_topic)
-        rc = consumer_open(client, consume_topic);
+        rc = consumer_open(client, consume_topic, bench->partitions);
     return rc < 0 ? worker_fail(worker, producer_options ? producer_options->topic : consume_topic)
                   : 0;
 }

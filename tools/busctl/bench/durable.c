@@ -11,10 +11,16 @@
 
 enum { SAMPLES_MAX = 1 << 20 };
 
+struct results {
+    double rate[BENCH_RUNS_MAX], p50[BENCH_RUNS_MAX], p99[BENCH_RUNS_MAX];
+    double baseline[BENCH_RUNS_MAX], baseline_p50[BENCH_RUNS_MAX], baseline_p99[BENCH_RUNS_MAX];
+};
+
 struct durable {
     struct bench bench; /* must be first: the workers' context */
     struct bench_topic topic;
     char directory[PATH_MAX];
+    struct results results;
 };
 
 static const struct opt_def options[] = {
@@ -24,6 +30,7 @@ static const struct opt_def options[] = {
     {'t', "seconds", "N", "duration of each run; default: 3", OPT_NOTHING},
     {'r', "replication-factor", "N", "replicas of the temporary topic; default: 1", OPT_NOTHING},
     {BENCH_RUNS, "runs", "N", "report the median of N runs; default: 5", OPT_NOTHING},
+    BENCH_TIME_LIMIT_OPTION,
     {BENCH_PIN, "pin", "none|CPU,CPU",
         "pin the producers to these CPUs, round-robin; default: none", OPT_NOTHING},
     {'T', "topic", "TOPIC", "use an existing topic instead of a temporary one", OPT_TOPIC},
@@ -105,11 +112,6 @@ run_worker(struct bench_worker *worker)
     return rc;
 }
 
-struct results {
-    double rate[BENCH_RUNS_MAX], p50[BENCH_RUNS_MAX], p99[BENCH_RUNS_MAX];
-    double baseline[BENCH_RUNS_MAX], baseline_p50[BENCH_RUNS_MAX], baseline_p99[BENCH_RUNS_MAX];
-};
-
 static void
 evaluate(struct workers *workers, struct results *results, int64_t run)
 {
@@ -137,7 +139,7 @@ measure(struct durable *durable, struct results *results, int64_t run)
         .samples_max = SAMPLES_MAX,
         .run_worker = run_worker,
         .context = durable};
-    int code = bench_topic_open(bench, "durable", &durable->topic);
+    int code = bench_topic_open(bench, "records", &durable->topic);
     if (code != CTL_OK)
         return code;
     code = bench_locate(bench, &durable->topic);
@@ -202,39 +204,41 @@ print_results(struct bench *bench, struct results *results)
 }
 
 static int
-run_all(struct durable *durable, struct results *results)
+run_once(struct bench *bench, int64_t run)
 {
-    struct bench *bench = &durable->bench;
+    struct durable *durable = (struct durable *)bench;
+    struct results *results = &durable->results;
     size_t group = (size_t)(bench->producers * bench->batch * bench->size);
-    int code = find_directory(durable);
-    for (int64_t i = 0; i < bench->runs && code == CTL_OK; i++) {
-        struct bench_disk disk;
-        code = bench_baseline_disk(bench, durable->directory, group, &disk);
-        if (code != CTL_OK)
-            break;
-        results->baseline[i] = disk.bytes_per_s;
-        results->baseline_p50[i] = disk.p50_us;
-        results->baseline_p99[i] = disk.p99_us;
-        if (!bench->baseline_only)
-            code = measure(durable, results, i);
-    }
-    if (code == CTL_OK)
-        print_results(bench, results);
-    return code;
+    struct bench_disk disk;
+    int code = bench_baseline_disk(bench, durable->directory, group, &disk);
+    if (code != CTL_OK)
+        return code;
+    results->baseline[run] = disk.bytes_per_s;
+    results->baseline_p50[run] = disk.p50_us;
+    results->baseline_p99[run] = disk.p99_us;
+    return bench->baseline_only ? CTL_OK : measure(durable, results, run);
 }
 
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    static struct results results;
     static struct durable durable;
-    durable.bench = (struct bench){
-        .ctl = ctl, .size = 1024, .batch = 1, .producers = 16, .seconds = 3, .runs = 5};
+    durable.bench = (struct bench){.ctl = ctl,
+        .size = 1024,
+        .batch = 1,
+        .producers = 16,
+        .seconds = 3,
+        .partitions = 1,
+        .runs = 5};
     int code = bench_parse(&durable.bench, opts);
     if (code < 0)
         return opts->exit_code;
     if (code == CTL_OK)
-        code = run_all(&durable, &results);
+        code = find_directory(&durable);
+    if (code == CTL_OK)
+        code = bench_repeat(&durable.bench, run_once, &durable.bench.runs);
+    if (code == CTL_OK)
+        print_results(&durable.bench, &durable.results);
     bench_fini(&durable.bench);
     return code;
 }

@@ -1,16 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
- * `bench throughput`: the rate of records through one partition.
+ * `bench throughput`: the rate of records from producers to readers.
  */
 #include "base/clock.h"
 #include "base/err.h"
 #include "busctl/bench/bench.h"
 
+#include <sched.h>
 #include <stdlib.h>
 #include <string.h>
 
 enum {
     POLL_RECORDS_MAX = 1000,
     WAIT_MS = 20,              /* poll timeout for readers that share a CPU */
+    CHUNK_RECORDS = 256,       /* between a producer's looks at the clock and the readers */
     HEADER_BYTES = 61,         /* of a batch */
     RECORD_OVERHEAD_BYTES = 24 /* upper bound for a record's lengths and deltas */
 };
@@ -21,14 +23,24 @@ static const int64_t default_count_max = 10000000;
 struct throughput {
     struct bench bench; /* must be first: the workers' context */
     struct bench_topic topic;
+    int64_t warm_records; /* sent by each producer to let a memory topic wrap */
+    int64_t window;       /* records that the producers may be ahead of the readers; 0: any */
+    int64_t chunk;        /* records that a producer sends without a check; whole batches */
+    double rates[BENCH_RUNS_MAX], baselines[BENCH_RUNS_MAX];
 };
 
 static const struct opt_def options[] = {
     {'s', "size", "BYTES", "value size; default: 100", OPT_NOTHING},
     {'b', "batch", "N", "records per batch; default: 1000, or as many as fit in 1 MiB",
         OPT_NOTHING},
-    {'n', "count", "N", "records per run; default: 256 MiB worth, at most 10000000", OPT_NOTHING},
-    {'t', "seconds", "N", "run for N seconds instead of a fixed count", OPT_NOTHING},
+    {'n', "count", "N", "records per run; default: on disk, 256 MiB worth and at most 10000000",
+        OPT_NOTHING},
+    {'t', "seconds", "N", "end a run after N seconds; default: 2, or never with -n", OPT_NOTHING},
+    {'m', "memory", "SIZE", "use a memory topic with this size per partition, as in 'topic create'",
+        OPT_NOTHING},
+    {'p', "partitions", "N", "send the batches to N partitions in turn; default: 1", OPT_NOTHING},
+    {BENCH_EXCLUSIVE, "exclusive", NULL, "use an exclusive producer", OPT_NOTHING},
+    {BENCH_LOAN, "loan", NULL, "write each value in place, through a loan", OPT_NOTHING},
     {'P', "producers", "N", "number of producer processes; default: 1", OPT_NOTHING},
     {'R', "readers", "N",
         "number of consumer processes, each reading every record; may be 0; default: 1",
@@ -36,6 +48,7 @@ static const struct opt_def options[] = {
     {BENCH_ACKS, "acks", "1|all", "when a record is acknowledged; default: 1", OPT_NOTHING},
     {'r', "replication-factor", "N", "replicas of the temporary topic; default: 1", OPT_NOTHING},
     {BENCH_RUNS, "runs", "N", "report the median of N runs; default: 5", OPT_NOTHING},
+    BENCH_TIME_LIMIT_OPTION,
     {BENCH_PIN, "pin", "none|CPU,CPU",
         "pin the producers, then the readers, to these CPUs; default: one CPU each, if there are "
         "enough",
@@ -52,9 +65,17 @@ static const char *const examples[] = {
     "$0 bench throughput --size 1k --json",
     "$0 bench throughput --batch 1 --producers 2",
     "$0 bench throughput -r 3 --acks all --size 1k",
-    "$0 bench throughput --readers 4 -c storage.type=memory",
+    "$0 bench throughput --batch 1 --memory 16m --exclusive",
+    "$0 bench throughput --size 4m --loan --memory 32m",
     NULL,
 };
+
+/** Returns an upper bound for the size of a batch. */
+static int64_t
+batch_bytes(const struct bench *bench)
+{
+    return HEADER_BYTES + bench->batch * (bench->size + RECORD_OVERHEAD_BYTES);
+}
 
 /** Allocates the messages of one batch; their values lie in `*block`. */
 static struct bus_message *
@@ -63,47 +84,131 @@ make_messages(const struct bench *bench, char **block)
     struct bus_message *messages = calloc((size_t)bench->batch, sizeof *messages);
     *block = calloc((size_t)bench->batch, (size_t)bench->size);
     for (int64_t i = 0; messages && *block && i < bench->batch; i++)
-        messages[i] = (struct bus_message){.timestamp_ms = BUS_TIME_NOW,
+        messages[i] = (struct bus_message){.has_partition = true,
+            .timestamp_ms = BUS_TIME_NOW,
             .value = *block + i * bench->size,
             .value_size = (size_t)bench->size};
     return *block ? messages : NULL;
 }
 
+/** Fills a value in place. A producer that loses its CPU for long has its loan revoked. */
 static int
-send_batch(struct bench_worker *worker, struct bench_client *client,
-    const struct bus_message *messages, int64_t count)
+send_loan(struct bus_topic *topic, const struct bus_message *message)
 {
-    for (int64_t sent = 0; sent < count;) {
-        int rc = bus_send_many(client->topic, messages + sent, (int)(count - sent));
-        if (rc < 0)
-            return worker_fail(worker, "send");
-        sent += rc;
-    }
-    worker->report->records += count;
-    return 0;
+    struct bus_message request = *message;
+    struct bus_loan loan;
+    int rc;
+    request.value = NULL;
+    do {
+        if ((rc = bus_loan(topic, &request, &loan)) < 0)
+            return rc;
+        memset(loan.value, 1, loan.value_size);
+    } while ((rc = bus_loan_commit(&loan, NULL)) == -BUS_ERR_EVICTED);
+    return rc;
 }
 
 static int
-send_all(
-    struct bench_worker *worker, struct bench_client *client, const struct bus_message *messages)
+send_batch(struct bus_topic *topic, struct bus_message *messages, int64_t count)
+{
+    for (int64_t i = 1; i < count && messages[i].partition != messages[0].partition; i++)
+        messages[i].partition = messages[0].partition;
+    for (int64_t sent = 0; sent < count;) {
+        int rc = bus_send_many(topic, messages + sent, (int)(count - sent));
+        if (rc < 0)
+            return rc;
+        sent += rc;
+    }
+    return 0;
+}
+
+/** Sends `count` records. messages[0] holds the partition of the next batch. */
+static int
+send_chunk(
+    const struct bench *bench, struct bus_topic *topic, struct bus_message *messages, int64_t count)
+{
+    for (; count > 0; count -= bench->batch) {
+        int rc = bench->uses_loans ? send_loan(topic, messages)
+                 : bench->batch == 1
+                     ? bus_send_async(topic, messages)
+                     : send_batch(topic, messages, count < bench->batch ? count : bench->batch);
+        if (rc < 0)
+            return rc;
+        if (++messages->partition == bench->partitions)
+            messages->partition = 0;
+    }
+    return 0;
+}
+
+/**
+ * Waits until every reader has seen `records`. Returns the smallest number that one has seen, or -1
+ * if a worker has failed.
+ */
+static int64_t
+wait_for_readers(const struct bench_worker *worker, int64_t records)
 {
     const struct bench *bench = worker->context;
-    int64_t records_per_producer = bench->count / bench->producers;
-    int64_t stop_ns = worker->report->start_ns + bench->seconds * 1000000000;
-    int rc = 0;
-    while (rc == 0 && !worker_should_stop(worker)) {
-        int64_t left = bench->count ? records_per_producer - worker->report->records : bench->batch;
-        if (left <= 0 || (!bench->count && clock_mono_ns() >= stop_ns))
-            break;
-        bool first = worker->report->records == 0;
-        rc = send_batch(worker, client, messages, left < bench->batch ? left : bench->batch);
-        /* Pin only now, so that threads started by the first batch do not inherit our CPU. */
-        if (first)
-            worker_pin(worker);
+    int64_t least = INT64_MAX;
+    for (int64_t i = bench->producers; i < bench->producers + bench->readers; i++) {
+        int64_t read;
+        /* Relaxed: the count only delays the producer, and libbus protects the records. */
+        while ((read = atomic_load_explicit(
+                    &worker->shared->reports[i].read, memory_order_relaxed)) < records) {
+            if (worker_should_stop(worker))
+                return -1;
+            sched_yield();
+        }
+        least = read < least ? read : least;
     }
-    if (rc == 0 && bus_flush(client->producer, -1) < 0)
-        rc = worker_fail(worker, "flush");
-    return rc;
+    return least;
+}
+
+/** Sends `count` records, or fewer if `end_ns` passes. Returns their number, or -1. */
+static int64_t
+send_records(struct bench_worker *worker, struct bench_client *client, struct bus_message *messages,
+    int64_t count, int64_t end_ns)
+{
+    const struct throughput *throughput = worker->context;
+    int64_t sent = 0, read = 0;
+    while (sent < count && clock_mono_ns() < end_ns) {
+        int64_t chunk = count - sent < throughput->chunk ? count - sent : throughput->chunk;
+        /* Relaxed: the release of `finished` in produce() publishes the sum. */
+        int64_t before =
+            atomic_fetch_add_explicit(&worker->shared->sent, chunk, memory_order_relaxed);
+        if (throughput->window > 0 && before + chunk - throughput->window > read)
+            read = wait_for_readers(worker, before + chunk - throughput->window);
+        if (worker_should_stop(worker))
+            return -1;
+        if (send_chunk(&throughput->bench, client->topic, messages, chunk) < 0)
+            return worker_fail(worker, "send");
+        /* Pin only now, so that threads started by the first batch do not inherit our CPU. */
+        if (sent == 0)
+            worker_pin(worker);
+        sent += chunk;
+    }
+    return bus_flush(client->producer, -1) < 0 ? worker_fail(worker, "flush") : sent;
+}
+
+static int
+send_all(struct bench_worker *worker, struct bench_client *client, struct bus_message *messages)
+{
+    const struct throughput *throughput = worker->context;
+    const struct bench *bench = &throughput->bench;
+    struct worker_report *report = worker->report;
+    /* The warm-up attaches every partition, however long that takes. */
+    int64_t first =
+        send_records(worker, client, messages, bench->partitions * bench->batch, INT64_MAX);
+    if (first < 0)
+        return -1;
+    int64_t end_ns = bench_end_ns(bench, clock_mono_ns());
+    int64_t warm = send_records(worker, client, messages, throughput->warm_records, end_ns);
+    if (warm < 0 || wait_for_readers(worker, first + warm) < 0)
+        return -1;
+    report->start_ns = clock_mono_ns();
+    end_ns = bench_end_ns(bench, report->start_ns);
+    report->records =
+        send_records(worker, client, messages, bench->count / bench->producers, end_ns);
+    report->end_ns = clock_mono_ns();
+    return report->records < 0 ? -1 : 0;
 }
 
 static int
@@ -113,19 +218,16 @@ produce(struct bench_worker *worker)
     const struct bench *bench = &throughput->bench;
     struct bench_producer_options producer_options = {.topic = throughput->topic.name,
         .acks = bench->acks,
-        .batch_bytes = HEADER_BYTES + bench->batch * (bench->size + RECORD_OVERHEAD_BYTES)};
+        .batch_bytes = bench->uses_loans ? 0 : batch_bytes(bench),
+        .is_exclusive = bench->is_exclusive};
     struct bench_client client;
     char *block = NULL;
     struct bus_message *messages = make_messages(bench, &block);
     int rc = messages ? bench_client_open(&client, worker, &producer_options, NULL) : -1;
     if (rc == 0 && !worker_wait_for_start(worker))
         rc = -1;
-    if (rc == 0) {
-        worker->report->start_ns = clock_mono_ns();
+    if (rc == 0)
         rc = send_all(worker, &client, messages);
-        worker->report->end_ns = clock_mono_ns();
-    }
-    atomic_fetch_add(&worker->shared->sent, worker->report->records);
     /* Release: pairs with the acquire in has_read_all(), and publishes our part of `sent`. */
     atomic_fetch_add_explicit(&worker->shared->finished, 1, memory_order_release);
     if (messages)
@@ -143,16 +245,34 @@ has_read_all(const struct bench_worker *worker)
     /* Acquire: pairs with the release in produce(). */
     return atomic_load_explicit(&worker->shared->finished, memory_order_acquire) ==
                (int)bench->producers &&
-           atomic_load(&worker->shared->sent) <= worker->report->records;
+           atomic_load_explicit(&worker->shared->sent, memory_order_relaxed) <=
+               worker->report->records;
+}
+
+/** Reads every whole word of a value, as an application would. */
+static uint64_t
+sum_words(const uint8_t *value, size_t size)
+{
+    uint64_t sum = 0, words[4];
+    for (; size >= sizeof words; size -= sizeof words, value += sizeof words) {
+        memcpy(words, value, sizeof words);
+        sum += words[0] + words[1] + words[2] + words[3];
+    }
+    for (; size >= sizeof *words; size -= sizeof *words, value += sizeof *words) {
+        memcpy(words, value, sizeof *words);
+        sum += words[0];
+    }
+    return sum;
 }
 
 static int
 read_all(struct bench_worker *worker, struct bench_client *client)
 {
     static struct bus_record records[POLL_RECORDS_MAX];
+    static int64_t next_offsets[BENCH_PARTITIONS_MAX]; /* 0: no record yet */
     const struct bench *bench = worker->context;
+    struct worker_report *report = worker->report;
     bool spin = bench_may_spin(bench, (int)(bench->producers + bench->readers));
-    int64_t next = -1;
     uint64_t sum = 0;
     while (!has_read_all(worker)) {
         int got = bus_poll(client->consumer, records, POLL_RECORDS_MAX, spin ? 0 : WAIT_MS);
@@ -160,21 +280,25 @@ read_all(struct bench_worker *worker, struct bench_client *client)
             return worker_fail(worker, "poll");
         if (got == 0 && worker_should_stop(worker))
             return -1;
-        if (got > 0 && next < 0)
+        if (got == 0)
+            continue;
+        if (report->records == 0)
             worker_pin(worker);
         for (int i = 0; i < got; i++) {
-            if (next >= 0 && records[i].offset != next) {
+            int64_t *next = &next_offsets[records[i].partition];
+            if (*next > 0 && records[i].offset != *next) {
                 err_set(BUS_ERR_CORRUPT_MESSAGE, "received offset %lld, expected %lld",
-                    (long long)records[i].offset, (long long)next);
+                    (long long)records[i].offset, (long long)*next);
                 return worker_fail(worker, "poll");
             }
-            next = records[i].offset + 1;
-            sum += *(const uint8_t *)records[i].value;
+            *next = records[i].offset + 1;
+            sum += sum_words(records[i].value, records[i].value_size);
         }
-        worker->report->records += got;
-        if (got > 0)
-            worker->report->end_ns = clock_mono_ns();
+        report->records += got;
+        /* Relaxed: see wait_for_readers(). */
+        atomic_store_explicit(&report->read, report->records, memory_order_relaxed);
     }
+    report->end_ns = clock_mono_ns();
     __asm__ volatile("" : : "r"(sum)); /* keeps the compiler from dropping the reads */
     return 0;
 }
@@ -195,10 +319,6 @@ run_worker(struct bench_worker *worker)
     return rc;
 }
 
-struct results {
-    double rate[BENCH_RUNS_MAX], baseline[BENCH_RUNS_MAX];
-};
-
 static void
 evaluate(const struct bench *bench, const struct workers *workers, double *rate)
 {
@@ -216,6 +336,39 @@ evaluate(const struct bench *bench, const struct workers *workers, double *rate)
     *rate = end > start ? (double)records * 1e9 / (double)(end - start) : 0;
 }
 
+/** Fills in the defaults that depend on other options, and plans the warm-up and the pacing. */
+static void
+prepare(struct throughput *throughput)
+{
+    struct bench *bench = &throughput->bench;
+    bool in_memory = bench->memory_bytes > 0;
+    int64_t segment = in_memory ? memory_topic_segment_bytes(bench->memory_bytes) : 0;
+    if (bench->batch == 0) {
+        int64_t fits = ((1 << 20) - HEADER_BYTES) / (bench->size + RECORD_OVERHEAD_BYTES);
+        bench->batch = fits < 1 || bench->uses_loans ? 1 : fits < 1000 ? fits : 1000;
+    }
+    if (bench->count == 0) {
+        int64_t fits = default_bytes / bench->size;
+        bench->count = in_memory                  ? BENCH_ANY_COUNT
+                       : fits < default_count_max ? fits
+                                                  : default_count_max;
+    }
+    int64_t batches = bench->memory_bytes * 3 / 2 / batch_bytes(bench) / bench->producers;
+    throughput->warm_records = batches * bench->batch * bench->partitions;
+    if (throughput->warm_records > bench->count)
+        throughput->warm_records = bench->count;
+    /* A memory topic does not wait for its readers, so the producers must. Within half a segment,
+     * or two batches, a reader is not overtaken and does not pin the segment that is recycled. */
+    int64_t window = segment / 2 / batch_bytes(bench) * bench->partitions;
+    window = (window > 2 ? window : 2) * bench->batch;
+    throughput->window = in_memory ? window : 0;
+    int64_t chunk =
+        (1 << 20) / bench->size < CHUNK_RECORDS ? (1 << 20) / bench->size : CHUNK_RECORDS;
+    if (in_memory && chunk > window / 4)
+        chunk = window / 4;
+    throughput->chunk = chunk > bench->batch ? chunk - chunk % bench->batch : bench->batch;
+}
+
 static int
 measure(struct throughput *throughput, double *rate)
 {
@@ -224,9 +377,11 @@ measure(struct throughput *throughput, double *rate)
     int count = (int)(bench->producers + bench->readers);
     struct workers_options workers_options = {
         .count = count, .run_worker = run_worker, .context = throughput};
-    bench_prefault(
-        bench->count ? bench->count * (bench->size + RECORD_OVERHEAD_BYTES) : default_bytes);
-    int code = bench_topic_open(bench, "throughput", &throughput->topic);
+    if (bench->memory_bytes == 0)
+        bench_prefault(bench->count < default_count_max * 10
+                           ? (bench->count / bench->batch + 1) * batch_bytes(bench)
+                           : default_bytes);
+    int code = bench_topic_open(bench, "records", &throughput->topic);
     if (code != CTL_OK)
         return code;
     code = bench_locate(bench, &throughput->topic);
@@ -242,12 +397,21 @@ measure(struct throughput *throughput, double *rate)
     return code;
 }
 
-static void
-print_results(struct bench *bench, struct results *results)
+int
+bench_measure_throughput(const struct bench *bench, double *records_per_s)
 {
+    struct throughput throughput = {.bench = *bench};
+    prepare(&throughput);
+    return measure(&throughput, records_per_s);
+}
+
+static void
+print_results(struct throughput *throughput)
+{
+    struct bench *bench = &throughput->bench;
     struct out *out = bench->ctl->out;
     size_t runs = (size_t)bench->runs;
-    double rate = bench_median(results->rate, runs);
+    double rate = bench_median(throughput->rates, runs);
     out_object(out, NULL);
     out_text(out, "bench", "throughput");
     out_integer(out, "size", bench->size);
@@ -256,45 +420,43 @@ print_results(struct bench *bench, struct results *results)
         out_integer(out, "msgs_per_s", (int64_t)rate);
         out_integer(out, "bytes_per_s", (int64_t)(rate * (double)bench->size));
     }
-    out_integer(out, "floor_bytes_per_s", (int64_t)bench_median(results->baseline, runs));
+    out_integer(out, "floor_bytes_per_s", (int64_t)bench_median(throughput->baselines, runs));
     bench_print_placement(bench);
     out_end(out);
 }
 
-/** Fills in the defaults that depend on other options. */
-static void
-apply_defaults(struct bench *bench)
+static int
+run_once(struct bench *bench, int64_t run)
 {
-    if (bench->batch == 0) {
-        int64_t fits = ((1 << 20) - HEADER_BYTES) / (bench->size + RECORD_OVERHEAD_BYTES);
-        bench->batch = fits < 1 ? 1 : fits < 1000 ? fits : 1000;
-    }
-    if (bench->count == 0 && bench->seconds == 0) {
-        bench->count = default_bytes / bench->size;
-        if (bench->count > default_count_max)
-            bench->count = default_count_max;
-    }
+    struct throughput *throughput = (struct throughput *)bench;
+    int code = bench_baseline_memcpy(
+        bench, (size_t)(bench->batch * bench->size), &throughput->baselines[run]);
+    if (code == CTL_OK && !bench->baseline_only)
+        code = measure(throughput, &throughput->rates[run]);
+    return code;
 }
 
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    static struct results results;
-    struct throughput throughput = {
-        .bench = {.ctl = ctl, .size = 100, .producers = 1, .readers = 1, .runs = 5, .acks = "1"}};
+    struct throughput throughput = {.bench = {.ctl = ctl,
+                                        .size = 100,
+                                        .seconds = 2,
+                                        .partitions = 1,
+                                        .producers = 1,
+                                        .readers = 1,
+                                        .runs = 5,
+                                        .acks = "1"}};
     struct bench *bench = &throughput.bench;
     int code = bench_parse(bench, opts);
     if (code < 0)
         return opts->exit_code;
-    apply_defaults(bench);
-    for (int64_t i = 0; i < bench->runs && code == CTL_OK; i++) {
-        code = bench_baseline_memcpy(
-            bench, (size_t)(bench->batch * bench->size), &results.baseline[i]);
-        if (code == CTL_OK && !bench->baseline_only)
-            code = measure(&throughput, &results.rate[i]);
+    if (code == CTL_OK) {
+        prepare(&throughput);
+        code = bench_repeat(bench, run_once, &bench->runs);
     }
     if (code == CTL_OK)
-        print_results(bench, &results);
+        print_results(&throughput);
     bench_fini(bench);
     return code;
 }
@@ -303,7 +465,7 @@ const struct command command_bench_throughput = {
     .group = "bench",
     .name = "throughput",
     .arguments = "",
-    .text = "Measure end-to-end throughput through one partition, compared with memcpy() of the "
+    .text = "Measure end-to-end throughput between processes, compared with memcpy() of the "
             "same data.",
     .options = options,
     .examples = examples,

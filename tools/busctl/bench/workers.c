@@ -18,6 +18,9 @@
 #include <time.h>
 #include <unistd.h>
 
+/* Each wake-up of the parent may take a CPU from a worker, which would show in its percentiles. */
+enum { SUPERVISE_EVERY_NS = 50000000 };
+
 static void *
 map_shared(size_t bytes)
 {
@@ -160,31 +163,33 @@ kill_all(struct workers *workers, pid_t *pids, int left)
 
 /** Waits until all workers are ready, releases them, and waits for them to exit. */
 static int
-supervise(struct workers *workers, pid_t *pids)
+supervise(struct workers *workers, pid_t *pids, bool (*may_continue)(void))
 {
     struct workers_shared *shared = workers->shared;
     int left = workers->count;
-    while (atomic_load_explicit(&shared->ready, memory_order_acquire) < workers->count &&
-           left == workers->count && !atomic_load(&shared->failed)) {
-        if (!reap(workers, pids, &left, WNOHANG))
-            sleep_briefly();
+    bool is_cancelled = false;
+    /* Relaxed: the text of a failure is read only after its worker has been reaped. */
+    while (left > 0 && !atomic_load_explicit(&shared->failed, memory_order_relaxed)) {
+        if (reap(workers, pids, &left, WNOHANG))
+            continue;
+        if ((is_cancelled = !may_continue()))
+            break;
+        /* Acquire and release: pair with those in worker_wait_for_start(). */
+        if (atomic_load_explicit(&shared->ready, memory_order_acquire) == workers->count)
+            atomic_store_explicit(&shared->go, 1, memory_order_release);
+        nanosleep(&(struct timespec){.tv_nsec = SUPERVISE_EVERY_NS}, NULL);
     }
-    /* Release: pairs with the acquire in worker_wait_for_start(). */
-    if (left == workers->count)
-        atomic_store_explicit(&shared->go, 1, memory_order_release);
-    bool signalled = false;
-    while (left > 0 && !signalled && !atomic_load(&shared->failed))
-        signalled = !reap(workers, pids, &left, 0) && errno == EINTR;
     kill_all(workers, pids, left);
-    if (signalled)
-        return err_set(BUS_ERR_TIMED_OUT, "interrupted");
+    if (is_cancelled)
+        return err_set(BUS_ERR_TIMED_OUT, "cancelled");
     if (atomic_load(&shared->failed))
         return err_set(BUS_ERR_SYSTEM, "%s", shared->error);
     return 0;
 }
 
 int
-workers_run(struct workers *workers, const struct workers_options *options)
+workers_run(
+    struct workers *workers, const struct workers_options *options, bool (*may_continue)(void))
 {
     pid_t pids[WORKERS_MAX] = {0};
     int rc = workers_init(workers, options);
@@ -198,7 +203,7 @@ workers_run(struct workers *workers, const struct workers_options *options)
             kill_all(workers, pids, i);
         }
     }
-    return rc < 0 ? rc : supervise(workers, pids);
+    return rc < 0 ? rc : supervise(workers, pids, may_continue);
 }
 
 static int

@@ -18,11 +18,14 @@ enum {
 
 /** The results of one worker. */
 struct worker_report {
-    int64_t start_ns; /* monotonic */
+    _Alignas(CACHE_LINE_BYTES) int64_t start_ns; /* monotonic */
     int64_t end_ns;
     int64_t records;
-    size_t samples; /* number collected */
-    bool is_direct; /* its producer appended in place at the end of the run */
+    int64_t cpu_ns, wakeups; /* of an idle consumer */
+    size_t samples;          /* number collected */
+    bool is_direct;          /* its producer appended in place at the end of the run */
+    /* The records that a reader has seen so far, including the warm-up. Producers poll it. */
+    _Alignas(CACHE_LINE_BYTES) _Atomic int64_t read;
 };
 
 /** State shared by all workers. Frequently written fields have their own cache line. */
@@ -68,11 +71,13 @@ struct workers {
 };
 
 /**
- * Forks the workers, releases them together when all are ready, and waits for them to exit. Returns
- * 0 or a negative error (see bus_error()); no worker is left running. The caller reads the reports
- * and must call workers_fini() in either case. Blocks: until all workers have exited.
+ * Forks the workers, releases them together when all are ready, and waits for them to exit. Calls
+ * `may_continue` many times a second, and kills the workers if it returns false. Returns 0 or a
+ * negative error (see bus_error()); no worker is left running. The caller reads the reports and
+ * must call workers_fini() in either case. Blocks: until all workers have exited.
  */
-int workers_run(struct workers *workers, const struct workers_options *options);
+int workers_run(
+    struct workers *workers, const struct workers_options *options, bool (*may_continue)(void));
 
 /** Unmaps the shared memory. */
 void workers_fini(struct workers *workers);

@@ -51,15 +51,33 @@ progress_show(struct progress *progress, int64_t bytes, int64_t records)
     end_line(progress, now_ms);
 }
 
+static void
+begin_bar(double share)
+{
+    fputs("\r\033[K[", stderr);
+    for (int i = 0; i < BAR_COLUMNS; i++)
+        fputc(i < (int)(share * BAR_COLUMNS) ? '#' : '-', stderr);
+}
+
+void
+progress_show_step(struct progress *progress, int64_t done, int64_t steps)
+{
+    if (!progress_due(progress))
+        return;
+    int64_t now_ms = clock_mono_ms();
+    begin_bar((double)done / (double)steps);
+    fprintf(stderr, "] %lld s, %s %lld of %lld", (long long)(now_ms - progress->started_ms) / 1000,
+        progress->what, (long long)done + 1, (long long)steps);
+    end_line(progress, now_ms);
+}
+
 void
 progress_show_bar(struct progress *progress, int64_t bytes)
 {
     if (!progress_due(progress))
         return;
     double share = progress->total > bytes ? (double)bytes / (double)progress->total : 1;
-    fputs("\r\033[K[", stderr);
-    for (int i = 0; i < BAR_COLUMNS; i++)
-        fputc(i < (int)(share * BAR_COLUMNS) ? '#' : '-', stderr);
+    begin_bar(share);
     fprintf(stderr, "] %3d %%, %s %.1f of %.1f MiB", (int)(100 * share), progress->what,
         (double)bytes / 1048576, (double)progress->total / 1048576);
     end_line(progress, clock_mono_ms());

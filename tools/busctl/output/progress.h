@@ -33,6 +33,9 @@ void progress_show(struct progress *progress, int64_t bytes, int64_t records);
 /** Like progress_show(), with a bar in place of the records. `total` must be set. */
 void progress_show_bar(struct progress *progress, int64_t bytes);
 
+/** Like progress_show_bar(), for step `done` + 1 of `steps` of the work that `what` names. */
+void progress_show_step(struct progress *progress, int64_t done, int64_t steps);
+
 /** Erases the line, so that other output can follow. */
 void progress_clear(struct progress *progress);
 

@@ -1,28 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0
  * `topic create`: creates topics.
  */
-#include "base/array.h"
 #include "busctl/cli/command.h"
+#include "busctl/cli/memory_topic.h"
 
 #include <stdio.h>
 #include <string.h>
 
 enum { PARTITIONS_MAX = 10000, REPLICAS_MAX = 7, OPT_IF_NOT_EXISTS = OPT_LONG };
 
-enum {
-    SEGMENT_BYTES_MIN = 1 << 20,
-    SEGMENT_BYTES_MAX = 1 << 30,
-    MEMORY_SEGMENTS = 4, /* for --memory: two closed segments, the active one and the spare */
-    NUMBER_BYTES = 24,
-};
-
 struct create_args {
     struct opt_settings settings;
     bool if_not_exists;
     int64_t partitions;
-    int64_t replication_factor;                                      /* 0: the default */
-    int64_t memory_bytes;                                            /* 0: not a memory topic */
-    char segment_bytes[NUMBER_BYTES], retention_bytes[NUMBER_BYTES]; /* `settings` points here */
+    int64_t replication_factor; /* 0: the default */
+    struct memory_topic memory;
 };
 
 static const struct opt_def options[] = {
@@ -49,38 +41,6 @@ static const char *const examples[] = {
     NULL,
 };
 
-/** Adds the settings that --memory stands for, except those that -c has given. */
-static int
-add_memory_settings(struct ctl *ctl, struct create_args *args)
-{
-    int64_t segment = args->memory_bytes / MEMORY_SEGMENTS & ~INT64_C(4095);
-    if (segment > SEGMENT_BYTES_MAX)
-        segment = SEGMENT_BYTES_MAX;
-    /* retention.bytes counts neither the active segment nor the spare. */
-    long long retention = (args->memory_bytes / segment - 2) * segment;
-    snprintf(args->segment_bytes, NUMBER_BYTES, "%lld", (long long)segment);
-    snprintf(args->retention_bytes, NUMBER_BYTES, "%lld", retention);
-    const struct bus_setting defaults[] = {
-        {.name = "storage.type", .value = "memory"},
-        {.name = "cleanup.policy", .value = "delete"},
-        {.name = "retention.bytes", .value = args->retention_bytes},
-        {.name = "segment.bytes", .value = args->segment_bytes},
-        {.name = "max.message.bytes", .value = args->segment_bytes},
-    };
-    struct opt_settings *list = &args->settings;
-    for (size_t i = 0; i < sizeof defaults / sizeof defaults[0]; i++) {
-        bool is_given = false;
-        for (size_t j = 0; j < list->count; j++)
-            is_given |= strcmp(list->items[j].name, defaults[i].name) == 0;
-        if (is_given)
-            continue;
-        if (!ARRAY_RESERVE(list->items, list->capacity, list->count + 1))
-            return ctl_no_memory(ctl);
-        list->items[list->count++] = defaults[i];
-    }
-    return CTL_OK;
-}
-
 static int
 parse(struct opts *opts, struct create_args *args)
 {
@@ -93,15 +53,15 @@ parse(struct opts *opts, struct create_args *args)
         else if (key == 'r')
             code = opts_number(opts, "-r", 1, REPLICAS_MAX, &args->replication_factor);
         else if (key == 'm')
-            code = opts_quantity(opts, "--memory", "bytes", MEMORY_SEGMENTS * SEGMENT_BYTES_MIN,
-                INT64_MAX, &args->memory_bytes);
+            code = opts_quantity(
+                opts, "--memory", "bytes", MEMORY_TOPIC_BYTES_MIN, INT64_MAX, &args->memory.bytes);
         else if (key == OPT_IF_NOT_EXISTS)
             args->if_not_exists = true;
         else
             code = opts_setting(opts, (char *)opts->value, false, &args->settings);
     }
-    if (code == CTL_OK && args->memory_bytes > 0)
-        code = add_memory_settings(opts->ctl, args);
+    if (code == CTL_OK && args->memory.bytes > 0)
+        code = memory_topic_add_settings(opts->ctl, &args->memory, &args->settings);
     return code != CTL_OK ? code : opts_expect(opts, 1, -1, "topic name");
 }
 
