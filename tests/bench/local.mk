@@ -84,6 +84,10 @@ tests_bench_bench_kafka_SOURCES = \
 	tests/bench/bench_kafka.c \
 	tests/bench/lib/kafka_sink.c \
 	tests/bench/lib/kafka_sink.h
-EXTRA_DIST += tests/bench/README.md tests/bench/bench_cluster.py tests/bench/bench_start.py
+EXTRA_DIST += \
+	tests/bench/README.md \
+	tests/bench/bench_cluster.py \
+	tests/bench/bench_start.py \
+	tests/bench/compare.py
 bench-programs: $(EXTRA_PROGRAMS)
 .PHONY: bench-programs

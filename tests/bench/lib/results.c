@@ -59,3 +59,11 @@ results_median(double *values, int count)
     qsort(values, (size_t)count, sizeof *values, compare_values);
     return values[count / 2];
 }
+
+void
+results_print_json(const char *name, const char *metric, double *values, int count)
+{
+    double median = results_median(values, count);
+    printf("{\"case\":\"%s\",\"metric\":\"%s\",\"median\":%g,\"min\":%g,\"max\":%g,\"runs\":%d}\n",
+        name, metric, median, values[0], values[count - 1], count);
+}

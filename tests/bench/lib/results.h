@@ -19,4 +19,7 @@ void results_report(const char *name, int64_t *ns, int count);
 /** Sorts `count` > 0 values and returns their median. */
 double results_median(double *values, int count);
 
+/** Sorts `count` > 0 values and prints them as a row of `busctl bench suite --json`. */
+void results_print_json(const char *name, const char *metric, double *values, int count);
+
 #endif

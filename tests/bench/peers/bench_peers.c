@@ -2,7 +2,7 @@
  * Compares shmbus with other message buses. For each, it measures pipelined publishing, reading
  * everything back, the latency of one acknowledged record, and the wake-up latency of a sleeping
  * reader. The other protocols are implemented by hand, so that their client libraries are not part
- * of the measurement.
+ * of the measurement. The output is JSON lines like those of `busctl bench suite --json`.
  *
  *     bench_peers BUS_SOCKET REDIS_SOCKET NATS_PORT      "-" skips one
  */
@@ -112,10 +112,12 @@ measure(const struct peer *peer, const char *address, size_t size, int count)
         peer->close(link);
         woken[i] = wake(peer, address, size);
     }
-    printf("%-16s %4zu B  %8.0f k/s published  %8.0f k/s read  %7.1f us per acknowledged record  "
-           "%7.1f us to a sleeping reader\n",
-        peer->name, size, results_median(published, RUNS), results_median(read, RUNS),
-        results_median(single, RUNS), results_median(woken, RUNS));
+    char name[64];
+    snprintf(name, sizeof name, "%s, %zu B", peer->name, size);
+    results_print_json(name, "k published/s", published, RUNS);
+    results_print_json(name, "k read/s", read, RUNS);
+    results_print_json(name, "us until acknowledged", single, RUNS);
+    results_print_json(name, "us until woken", woken, RUNS);
 }
 
 int

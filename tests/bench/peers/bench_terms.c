@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * A point of comparison: the term-based log buffer on which single-host message buses are built, as
- * described in the literature. A writer claims space with fetch-and-add and commits a frame by
- * storing its length, and memory is reused. Nothing is retained or checksummed, and a writer that
- * dies inside a frame blocks all others. The extra cost of shmbus is therefore the price of a
- * persistent log.
+ * described in the literature. A writer claims space with fetch-and-add (or a store, if it is
+ * exclusive) and commits a frame by storing its length, and memory is reused. Nothing is retained
+ * or checksummed, and a writer that dies inside a frame blocks all others. The extra cost of shmbus
+ * is therefore the price of a persistent log.
  *
- *     bench_terms        takes no arguments; needs two CPUs
+ *     bench_terms        needs two CPUs; prints JSON lines like `busctl bench suite --json`
  */
 #include "base/clock.h"
 #include "bench/lib/results.h"
@@ -24,11 +24,13 @@ enum {
     TERMS = 3,
     BUFFER_BYTES = TERM_BYTES * TERMS,
     WINDOW_BYTES = TERM_BYTES / 2, /* how far a writer may be ahead of the reader */
+    LARGE_BYTES = 4 << 20,         /* such a frame is filled in place, and doubles the window */
     HEADER_BYTES = 32,
     FRAMES_PER_READ = 64, /* between updates of the reader's position */
     ROUNDS = 300000,
     WARM_UP = 50000,
     RUNS = 5,
+    STREAM_BYTES = 1 << 30,
     STALL_NS_MIN = 3000, /* far longer than two clock reads */
 };
 
@@ -40,6 +42,7 @@ struct frame {
 
 struct terms {
     _Alignas(128) _Atomic int64_t tail; /* total bytes claimed */
+    int64_t limit; /* for `tail`; spares the writer a look at `read` for each frame */
     _Alignas(128) _Atomic int64_t read; /* bytes read */
     _Alignas(128) uint8_t bytes[BUFFER_BYTES];
 };
@@ -81,27 +84,54 @@ pad(struct terms *terms, int64_t start, int64_t end)
             &frame_at(terms, boundary)->length, (int32_t)(boundary - end), memory_order_release);
 }
 
-static void
-terms_write(struct terms *terms, const void *value, int size)
+static int64_t
+claim(struct terms *terms, int64_t bytes, bool is_exclusive)
 {
-    int64_t bytes = frame_bytes(size);
+    if (!is_exclusive)
+        return atomic_fetch_add_explicit(&terms->tail, bytes, memory_order_relaxed);
+    int64_t at = atomic_load_explicit(&terms->tail, memory_order_relaxed);
+    atomic_store_explicit(&terms->tail, at + bytes, memory_order_relaxed);
+    return at;
+}
+
+static void
+terms_write(struct terms *terms, const void *value, int size, bool is_exclusive)
+{
+    int64_t bytes = frame_bytes(size), window = size < LARGE_BYTES ? WINDOW_BYTES : TERM_BYTES;
     for (;;) {
         /* Acquire: pairs with the release in terms_read(), which zeroes what it has read. */
-        while (atomic_load_explicit(&terms->tail, memory_order_relaxed) + bytes -
-                   atomic_load_explicit(&terms->read, memory_order_acquire) >
-               WINDOW_BYTES) {
-        }
-        int64_t at = atomic_fetch_add_explicit(&terms->tail, bytes, memory_order_relaxed);
+        while (atomic_load_explicit(&terms->tail, memory_order_relaxed) + bytes > terms->limit)
+            terms->limit = atomic_load_explicit(&terms->read, memory_order_acquire) + window;
+        int64_t at = claim(terms, bytes, is_exclusive);
         if (at / TERM_BYTES != (at + bytes - 1) / TERM_BYTES) {
             pad(terms, at, at + bytes);
             continue;
         }
         struct frame *frame = frame_at(terms, at);
-        memcpy(frame->value, value, (size_t)size);
+        if (size < LARGE_BYTES)
+            memcpy(frame->value, value, (size_t)size);
+        else
+            memset(frame->value, 1, (size_t)size);
         /* Release: pairs with the acquire in terms_read(). */
         atomic_store_explicit(&frame->length, HEADER_BYTES + size, memory_order_release);
         return;
     }
+}
+
+/* Reads every whole word of a value, as the readers of `busctl bench` do. */
+static uint64_t
+sum_words(const uint8_t *value, size_t size)
+{
+    uint64_t sum = 0, words[4];
+    for (; size >= sizeof words; size -= sizeof words, value += sizeof words) {
+        memcpy(words, value, sizeof words);
+        sum += words[0] + words[1] + words[2] + words[3];
+    }
+    for (; size >= sizeof *words; size -= sizeof *words, value += sizeof *words) {
+        memcpy(words, value, sizeof *words);
+        sum += words[0];
+    }
+    return sum;
 }
 
 /* Reads up to `max` available frames. Returns their number, excluding padding. */
@@ -110,7 +140,7 @@ terms_read(struct terms *terms, int max, uint64_t *sum)
 {
     int64_t start = atomic_load_explicit(&terms->read, memory_order_relaxed), position = start;
     int count = 0;
-    while (count < max) {
+    while (count < max && position - start < LARGE_BYTES) {
         struct frame *frame = frame_at(terms, position);
         /* Acquire: pairs with the releases of the writer. */
         int32_t length = atomic_load_explicit(&frame->length, memory_order_acquire);
@@ -118,7 +148,7 @@ terms_read(struct terms *terms, int max, uint64_t *sum)
             break;
         int64_t bytes = length < 0 ? -length : frame_bytes(length - HEADER_BYTES);
         if (length > 0) {
-            *sum += frame->value[0];
+            *sum += sum_words(frame->value, (size_t)(length - HEADER_BYTES));
             count++;
         }
         memset(frame, 0, (size_t)bytes); /* for the next writer to claim it */
@@ -139,10 +169,11 @@ receive(struct terms *terms)
     __asm__ volatile("" : : "r"(sum)); /* keeps the compiler from dropping the reads */
 }
 
+/* Stores the p50 and the p99.9 of a round trip of 32 bytes, in nanoseconds. */
 static void
-round_trip(void)
+round_trip(bool is_exclusive, double *p50, double *p999)
 {
-    static int64_t ns[ROUNDS];
+    static double ns[ROUNDS];
     char value[32] = "round trip";
     struct terms *ping = terms_new(), *pong = terms_new();
     pid_t child = fork();
@@ -151,32 +182,34 @@ round_trip(void)
         int64_t start = clock_mono_ns();
         if (child == 0)
             receive(ping);
-        terms_write(child == 0 ? pong : ping, value, sizeof value);
+        terms_write(child == 0 ? pong : ping, value, sizeof value, is_exclusive);
         if (child == 0)
             continue;
         receive(pong);
         if (i >= 0)
-            ns[i] = clock_mono_ns() - start;
+            ns[i] = (double)(clock_mono_ns() - start);
     }
     if (child == 0)
         _exit(0);
     waitpid(child, NULL, 0);
-    results_report("round trip, 32 B", ns, ROUNDS);
+    *p50 = results_median(ns, ROUNDS); /* which sorts them */
+    *p999 = ns[ROUNDS - ROUNDS / 1000];
     munmap(ping, sizeof *ping);
     munmap(pong, sizeof *pong);
 }
 
 /* Returns the records per second from one writer to one reader. */
 static double
-stream(int size, int count)
+stream(int size, bool is_exclusive)
 {
+    int count = (int)(STREAM_BYTES / frame_bytes(size));
     static const char value[1024];
     struct terms *terms = terms_new();
     pid_t child = fork();
     pin_to_cpu(child == 0 ? 1 : 0);
     if (child == 0) {
         for (int i = 0; i < count; i++)
-            terms_write(terms, value, size);
+            terms_write(terms, value, size, is_exclusive);
         _exit(0);
     }
     uint64_t sum = 0;
@@ -197,33 +230,50 @@ stream(int size, int count)
 static void
 measure_stalls(void)
 {
-    static int64_t ns[ROUNDS];
+    static double ns[ROUNDS];
     int count = 0;
     pin_to_cpu(0);
     int64_t start = clock_mono_ns(), before = start, now = start;
     for (; now < start + 1000000000 && count < ROUNDS; before = now) {
         now = clock_mono_ns();
         if (now - before > STALL_NS_MIN)
-            ns[count++] = now - before;
+            ns[count++] = (double)(now - before);
     }
-    printf("CPU stalls    %14d per second\n", count);
+    results_print_json("CPU stalls", "per second", &(double){count}, 1);
     if (count > 0)
-        results_report("stall duration", ns, count);
+        results_print_json("CPU stalls", "ns", ns, count);
+}
+
+static void
+measure_stream(const char *name, int size, bool is_exclusive)
+{
+    double rates[RUNS];
+    for (int run = 0; run < RUNS; run++)
+        rates[run] = stream(size, is_exclusive) * (size < LARGE_BYTES ? 1e-6 : size / 1e9);
+    results_print_json(name, size < LARGE_BYTES ? "M records/s" : "GB/s", rates, RUNS);
+}
+
+static void
+measure_round_trip(const char *name, bool is_exclusive)
+{
+    double p50[RUNS], p999[RUNS];
+    for (int run = 0; run < RUNS; run++)
+        round_trip(is_exclusive, &p50[run], &p999[run]);
+    results_print_json(name, "p50 ns", p50, RUNS);
+    results_print_json(name, "p99.9 ns", p999, RUNS);
 }
 
 int
 main(void)
 {
-    static const int sizes[] = {32, 100, 1024};
     setvbuf(stdout, NULL, _IOLBF, 0);
     measure_stalls();
-    round_trip();
-    for (size_t i = 0; i < sizeof sizes / sizeof *sizes; i++) {
-        double rate[RUNS];
-        for (int run = 0; run < RUNS; run++)
-            rate[run] = stream(sizes[i], (1 << 30) / (sizes[i] + HEADER_BYTES));
-        printf(
-            "one by one, %4d B            %6.2f M/s\n", sizes[i], results_median(rate, RUNS) / 1e6);
-    }
+    measure_stream("100 B, memory, exclusive", 100, true);
+    measure_stream("100 B, memory, shared", 100, false);
+    measure_stream("1 KiB, memory, exclusive", 1024, true);
+    measure_stream("1 KiB, memory, shared", 1024, false);
+    measure_stream("4 MiB, memory, loans", LARGE_BYTES, false);
+    measure_round_trip("round trip, memory, exclusive", true);
+    measure_round_trip("round trip, memory, shared", false);
     return 0;
 }
