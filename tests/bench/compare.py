@@ -223,7 +223,8 @@ def render_text(results):
             "time with `acks=1`, and another polls without sleeping and reads each value. A round "
             f"trip carries 32 bytes; that of a cache line took {line}. The bare ring buffer is "
             "[`bench_terms`](tests/bench/peers/bench_terms.c), our own minimal program in the "
-            "design of Aeron's log buffer. It is not Aeron, keeps no log and computes no checksum."
+            "design of Aeron's log buffer. It keeps no log and computes no checksum. It is not "
+            "Aeron, which may well be faster."
         ),
         table(*fast),
         paragraph(

@@ -4,7 +4,7 @@
  * reader. The other protocols are implemented by hand, so that their client libraries are not part
  * of the measurement. The output is JSON lines like those of `busctl bench suite --json`.
  *
- *     bench_peers BUS_SOCKET REDIS_SOCKET NATS_PORT      "-" skips one
+ *     bench_peers BUS_SOCKET REDIS_SOCKET NATS_PORT [1k]      "-" skips one; 1k: values of 1 KiB
  */
 #include "bench/lib/results.h"
 #include "bench/peers/peers.h"
@@ -83,9 +83,10 @@ wake(const struct peer *peer, const char *address, size_t size)
     for (int i = 0; i <= WAKES; i++) {
         atomic_store(&shared->sent_ns, now_ns());
         peer->publish(link, value, size, 1);
+        /* The reader exits after its last record, perhaps between these two checks. */
         while (atomic_load(&shared->reads) <= i)
-            if (waitpid(child, NULL, WNOHANG) == child)
-                exit(1);
+            if (waitpid(child, NULL, WNOHANG) == child && atomic_load(&shared->reads) <= i)
+                peer_fail(peer->name, "the reader has exited early");
         if (i < WAKES)
             wait_until_asleep(child);
     }
@@ -127,15 +128,15 @@ main(int argc, char **argv)
         const struct peer *peer;
         int count; /* records per run, sized for a few seconds at most */
     } peers[] = {{&peer_bus, 2000000}, {&peer_redis, 200000}, {&peer_nats, 200000}};
-    if (argc != 4) {
-        fprintf(stderr, "usage: bench_peers BUS_SOCKET REDIS_SOCKET NATS_PORT ('-' skips one)\n");
+    if (argc != 4 && (argc != 5 || strcmp(argv[4], "1k") != 0)) {
+        fprintf(
+            stderr, "usage: bench_peers BUS_SOCKET REDIS_SOCKET NATS_PORT [1k] ('-' skips one)\n");
         return 2;
     }
     setvbuf(stdout, NULL, _IOLBF, 0);
     memset(value, 'v', sizeof value);
-    for (size_t size = 100; size <= VALUE_MAX; size += VALUE_MAX - 100)
-        for (int i = 0; i < 3; i++)
-            if (strcmp(argv[i + 1], "-") != 0)
-                measure(peers[i].peer, argv[i + 1], size, peers[i].count);
+    for (int i = 0; i < 3; i++)
+        if (strcmp(argv[i + 1], "-") != 0)
+            measure(peers[i].peer, argv[i + 1], argc == 5 ? VALUE_MAX : 100, peers[i].count);
     return 0;
 }

@@ -30,7 +30,7 @@ enum {
     ROUNDS = 300000,
     WARM_UP = 50000,
     RUNS = 5,
-    STREAM_BYTES = 1 << 30,
+    STREAM_BYTES = 1 << 29,
     STALL_NS_MIN = 3000, /* far longer than two clock reads */
 };
 
