@@ -108,7 +108,15 @@ clock_monitor_init(struct clock_monitor *monitor, const char *data_dir)
         return err_no_memory();
     }
     int rc = shm_boot_id(monitor->boot_id);
-    return rc < 0 ? rc : load_history(monitor);
+    if (rc == 0)
+        rc = load_history(monitor);
+    /* A clock is most likely to be set just after a boot. The first poll saves this sample, because
+     * a flush here would delay the start. */
+    int64_t jump_ms;
+    monitor->is_unsaved = rc == 0 && monitor->history.boot_ms < 0;
+    if (monitor->is_unsaved)
+        clock_history_update(&monitor->history, clock_wall_ms(), boot_ms(), &jump_ms);
+    return rc;
 }
 
 void
@@ -138,7 +146,8 @@ static int64_t
 poll_locked(struct clock_monitor *monitor)
 {
     int64_t jump_ms, wall_ms = clock_wall_ms();
-    bool first = monitor->history.boot_ms < 0;
+    bool first = monitor->is_unsaved;
+    monitor->is_unsaved = false;
     enum clock_change change =
         clock_history_update(&monitor->history, wall_ms, boot_ms(), &jump_ms);
     if (change != CLOCK_JUMP_NONE)

@@ -23,7 +23,8 @@ enum { BOOT_ID_BYTES = 16 };
 struct clock_monitor {
     pthread_mutex_t mutex; /* guards the fields below */
     struct clock_history history;
-    char *path; /* owned */
+    bool is_unsaved; /* the first sample of this boot is not in the file yet */
+    char *path;      /* owned */
     uint8_t boot_id[BOOT_ID_BYTES];
 };
 
