@@ -503,7 +503,9 @@ consume(struct bus *bus, bool in_group)
     int32_t partitions = in_group ? subscribe(consumer) : assign(bus, consumer);
     int64_t last_ms = now_ms();
     for (long seen = 0; !stopping && (options.count == 0 || seen < options.count);) {
-        int got = bus_poll(consumer, records, RECORDS_MAX, POLL_MS);
+        long left = options.count == 0 ? RECORDS_MAX : options.count - seen;
+        int got =
+            bus_poll(consumer, records, left < RECORDS_MAX ? (int)left : RECORDS_MAX, POLL_MS);
         if (got < 0 && !handle_poll_error(consumer, got))
             break;
         if (got > 0 && in_group)

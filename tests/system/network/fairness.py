@@ -175,9 +175,11 @@ def parked_requests_unlimited():
         bus.busctl("topic", "create", "t")
         waiting = [stack.enter_context(wire.Client(bus.kafka()[0])) for _ in range(5)]
         waiting[0].fetch("t", 0)
+        waiting[0].send(wire.FETCH, 4, wire.fetch("t", 0, 60000))  # starts the watcher thread
+        wait_until_idle(bus)
         threads = pathlib.Path(f"/proc/{bus.busd.pid}/task")
         before = len(list(threads.iterdir()))
-        for client in waiting:
+        for client in waiting[1:]:
             client.send(wire.FETCH, 4, wire.fetch("t", 0, 60000))
         wait_until_idle(bus)
         assert len(list(threads.iterdir())) == before, "a parked request uses a thread"
