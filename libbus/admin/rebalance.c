@@ -125,8 +125,8 @@ fetch_sizes(struct bus *bus, struct bus_moves *moves)
 }
 
 int
-bus_rebalance(struct bus *bus, enum bus_rebalance_action action, const char *topic, int32_t factor,
-    struct bus_moves **moves)
+bus_cluster_rebalance(struct bus *bus, enum bus_rebalance_action action, const char *topic,
+    int32_t factor, struct bus_moves **moves)
 {
     static const char *const verbs[] = {"list", "plan", "start", "cancel"};
     struct rebalance_request request = {.action = (int8_t)action, .topic = topic, .factor = factor};

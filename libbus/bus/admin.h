@@ -455,7 +455,7 @@ int64_t bus_restore(const char *dir, const char *data_dir);
 /** A snapshot of reassignments, and of their effect on each broker. Thread: any. */
 struct bus_moves;
 
-/** What bus_rebalance() does, and which reassignments it returns. */
+/** What bus_cluster_rebalance() does, and which reassignments it returns. */
 enum bus_rebalance_action {
     BUS_REBALANCE_STATUS = 0, /* nothing; those in progress */
     BUS_REBALANCE_PLAN = 1,   /* nothing; those in progress and those that START would add */
@@ -470,7 +470,7 @@ enum bus_rebalance_action {
  * INVALID_REPLICATION_FACTOR, or CLUSTER_AUTHORIZATION_FAILED unless the caller may alter the
  * cluster.
  */
-int bus_rebalance(struct bus *bus, enum bus_rebalance_action action, const char *topic,
+int bus_cluster_rebalance(struct bus *bus, enum bus_rebalance_action action, const char *topic,
     int32_t factor, struct bus_moves **moves);
 
 /** Frees `*moves`, which may be NULL, and sets it to NULL. */

@@ -115,7 +115,7 @@ wait_for_end(struct ctl *ctl, struct bus *bus, struct progress *progress, const 
     int32_t missing = -1;
     for (int pause_ms = FIRST_POLL_MS; !interrupted(); poll(NULL, 0, pause_ms)) {
         struct bus_moves *moves;
-        int rc = bus_rebalance(bus, BUS_REBALANCE_STATUS, topic, 0, &moves);
+        int rc = bus_cluster_rebalance(bus, BUS_REBALANCE_STATUS, topic, 0, &moves);
         bool has_ended = rc < 0 || moves_count(moves) == 0;
         if (!has_ended)
             show(ctl, progress, moves, &missing);
@@ -144,7 +144,7 @@ moves_wait(struct ctl *ctl, struct bus *bus, const struct bus_moves *started, co
             "interrupted, but the moves continue: stop them with '%s cluster rebalance --cancel'",
             ctl->program);
     if (rc == 0)
-        rc = bus_rebalance(bus, BUS_REBALANCE_PLAN, topic, factor, &rest);
+        rc = bus_cluster_rebalance(bus, BUS_REBALANCE_PLAN, topic, factor, &rest);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, topic);
     size_t count = moves_count(rest);

@@ -13,8 +13,9 @@ size_t moves_count(const struct bus_moves *moves);
 int moves_print(struct ctl *ctl, const struct bus_moves *moves);
 
 /**
- * Waits with a progress bar until the moves that bus_rebalance() has started for `topic` (NULL:
- * all) and `factor` have ended. Fails if they were cancelled, or on a signal. Returns an exit code.
+ * Waits with a progress bar until the moves that bus_cluster_rebalance() has started for `topic`
+ * (NULL: all) and `factor` have ended. Fails if they were cancelled, or on a signal. Returns an
+ * exit code.
  */
 int moves_wait(struct ctl *ctl, struct bus *bus, const struct bus_moves *started, const char *topic,
     int32_t factor);

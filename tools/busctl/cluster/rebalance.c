@@ -32,7 +32,7 @@ rebalance(struct ctl *ctl, struct bus *bus, enum bus_rebalance_action action, bo
         [BUS_REBALANCE_CANCEL] = "there is no move to cancel",
     };
     struct bus_moves *moves;
-    int rc = bus_rebalance(bus, action, NULL, 0, &moves);
+    int rc = bus_cluster_rebalance(bus, action, NULL, 0, &moves);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
     int code = moves_print(ctl, moves);

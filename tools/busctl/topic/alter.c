@@ -56,7 +56,8 @@ change_factor(struct ctl *ctl, struct bus *bus, const char *topic, const struct 
 {
     struct bus_moves *moves;
     long old_min_isr = get_min_isr(bus, topic);
-    int rc = bus_rebalance(bus, BUS_REBALANCE_START, topic, (int32_t)changes->factor, &moves);
+    int rc =
+        bus_cluster_rebalance(bus, BUS_REBALANCE_START, topic, (int32_t)changes->factor, &moves);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, topic);
     long min_isr = get_min_isr(bus, topic);

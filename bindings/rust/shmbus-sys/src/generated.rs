@@ -752,7 +752,7 @@ extern "C" {
     pub fn bus_cluster_upgrade(bus: *mut bus, force: bool) -> c_int;
     pub fn bus_backup(bus: *mut bus, dir: *const c_char) -> i64;
     pub fn bus_restore(dir: *const c_char, data_dir: *const c_char) -> i64;
-    pub fn bus_rebalance(bus: *mut bus, action: bus_rebalance_action, topic: *const c_char, factor: i32, moves: *mut *mut bus_moves) -> c_int;
+    pub fn bus_cluster_rebalance(bus: *mut bus, action: bus_rebalance_action, topic: *const c_char, factor: i32, moves: *mut *mut bus_moves) -> c_int;
     pub fn bus_moves_free(moves: *mut *mut bus_moves);
     pub fn bus_moves_get(moves: *const bus_moves, index: usize, r#move: *mut bus_move) -> c_int;
     pub fn bus_moves_get_broker(moves: *const bus_moves, index: usize, load: *mut bus_broker_load) -> c_int;
