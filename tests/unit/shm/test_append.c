@@ -217,7 +217,7 @@ static void
 test_old_batch_keeps_its_offset(void)
 {
     struct shm_window window;
-    struct window_append pending;
+    struct window_append pending = {0};
     struct shm_tail tail;
     set_up(SHM_FLAG_MEMORY, 0);
     CU_ASSERT_EQUAL(append(1, 0, 10), APPEND_DONE);
