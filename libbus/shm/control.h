@@ -149,7 +149,7 @@ struct shm_doorbell {
      * clients reject the page. */
     uint64_t magic;
     uint8_t unused[56];
-    _Atomic uint32_t sleeping; /* 1 if a reader may be sleeping on wake_seq */
+    _Atomic uint32_t sleeping; /* not 0 if a reader may be sleeping on wake_seq */
 };
 
 static_assert(ATOMIC_INT_LOCK_FREE == 2 && ATOMIC_LLONG_LOCK_FREE == 2,

@@ -22,6 +22,7 @@
 #endif
 
 enum { FALLBACK_POLL_MS = 2 }; /* used if futex_waitv is unavailable or a doorbell is lost */
+enum { DOORBELL_WAKING = 2 };  /* readers store 1 */
 
 void
 wait_word_wake(_Atomic uint32_t *word)
@@ -39,8 +40,13 @@ shm_wake(struct shm_partition *view)
     if (atomic_load_explicit(&view->doorbell->sleeping, memory_order_seq_cst) == 0 &&
         !shm_partition_doorbell_lost(view))
         return;
-    atomic_store_explicit(&view->doorbell->sleeping, 0, memory_order_seq_cst);
+    /* The flag stays set until the wakeup is sent, so if this writer dies or is stopped first, the
+     * next one sends it. Seq_cst: a reader's store in wait_begin() makes the exchange fail. */
+    uint32_t waking = DOORBELL_WAKING;
+    atomic_store_explicit(&view->doorbell->sleeping, waking, memory_order_seq_cst);
     wait_word_wake(&view->control->wake_seq);
+    atomic_compare_exchange_strong_explicit(
+        &view->doorbell->sleeping, &waking, 0, memory_order_seq_cst, memory_order_seq_cst);
 }
 
 void
