@@ -249,7 +249,8 @@ run_plan(const struct plan_goal *goal)
     int copies = 0;
     CU_ASSERT_EQUAL_FATAL(
         goal ? planner_run(&image, goal, &plan) : planner_run_automatic(&image, &plan), 0);
-    for (const struct partition_change *m = plan.moves; m != plan.moves + plan.count; m++) {
+    for (size_t at = 0; at < (size_t)plan.count; at++) {
+        const struct partition_change *m = &plan.moves[at];
         const struct partition_info *p =
             &image_find_topic_by_id(&image, &m->topic_id)->partitions[m->partition];
         for (int32_t i = 0; i < m->isr.count; i++)
