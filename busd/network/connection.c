@@ -265,7 +265,10 @@ charge_reader(struct connection *c)
 static void
 trim_read_buffer(struct connection *c, size_t kept)
 {
+    size_t before = c->reader.capacity;
     frame_reader_trim(&c->reader, kept);
+    if (kept == 0)
+        c->server->idle_freed_bytes += before - c->reader.capacity;
     if (charge_reader(c) < 0)
         connection_fail(c, err_text()); /* unreachable: the charge only shrinks */
 }

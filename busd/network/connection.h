@@ -142,8 +142,9 @@ struct server {
     struct loop_timer *timeout_timer;
     struct loop_timer *fd_poll_timer; /* polls connections blocked on unreceived fds */
     int connection_count;
-    int spare_fd;                   /* closed briefly to reject a client when out of fds */
-    bool quiesced;                  /* no new requests are handled */
+    size_t idle_freed_bytes; /* read buffers freed since memory was last returned to the system */
+    int spare_fd;            /* closed briefly to reject a client when out of fds */
+    bool quiesced;           /* no new requests are handled */
     struct log_limit log_limit;     /* a hostile client must not flood the log */
     int64_t handshake_iteration_ms; /* loop iteration that handshake_since_ms refers to */
     int64_t handshake_since_ms;     /* start of the first handshake in that iteration */

@@ -18,6 +18,7 @@
 #include <assert.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <malloc.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/resource.h>
@@ -25,9 +26,10 @@
 #include <unistd.h>
 
 enum {
-    SERVER_FDS_FACTOR = 16,    /* all clients together get this multiple of client.max.fds */
-    LOCAL_RESERVE_DIVISOR = 8, /* 1/8 of each limit is reserved for local clients */
-    FDS_PER_CONNECTION = 3,    /* its socket, its kick eventfd, and one left for the logs */
+    IDLE_FREED_BYTES_MAX = 1 << 20, /* see idle_freed_bytes */
+    SERVER_FDS_FACTOR = 16,         /* all clients together get this multiple of client.max.fds */
+    LOCAL_RESERVE_DIVISOR = 8,      /* 1/8 of each limit is reserved for local clients */
+    FDS_PER_CONNECTION = 3,         /* its socket, its kick eventfd, and one left for the logs */
 };
 
 /* ---- logging --------------------------------------------------------------------------------- */
@@ -172,6 +174,11 @@ on_timeout_check(void *context)
     for (struct connection *c = server->connections, *next; c; c = next) {
         next = c->next;
         connection_check_timeouts(c, now);
+    }
+    /* The freed buffers lie between objects that are in use, so free() has kept their pages. */
+    if (server->idle_freed_bytes >= IDLE_FREED_BYTES_MAX) {
+        server->idle_freed_bytes = 0;
+        malloc_trim(0);
     }
 }
 
