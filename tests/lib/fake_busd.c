@@ -314,6 +314,11 @@ handle_request(struct fake_busd *fake, const struct fake_request *request)
         handle_route(fake, request);
         return;
     }
+    /* A timer sends this one, so it would disturb a test that counts or intercepts requests. */
+    if (request->api->key == API_REPORT_POSITIONS) {
+        respond_empty(request);
+        return;
+    }
     fake->requests++;
     fake_hook *hook = fake->hook;
     if (hook && hook(fake, request))

@@ -64,7 +64,7 @@ struct fake_busd {
         int32_t node;
         struct frame_reader reader;
     } clients[FAKE_CLIENTS_MAX];
-    _Atomic int requests;    /* count, excluding ApiVersions and Route */
+    _Atomic int requests;    /* count, excluding ApiVersions, Route and ReportPositions */
     _Atomic int connections; /* number accepted */
 };
 
