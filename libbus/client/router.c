@@ -366,7 +366,8 @@ call_target(struct bus *bus, const struct target *target, const struct routed_ca
         int error = rc < 0 ? rc : err_from_wire(call->error_of((*response)->message));
         bool retry =
             router_is_retriable(error) || (rc == -BUS_ERR_NETWORK_EXCEPTION && is_repeatable);
-        if (!retry || !router_is_cluster(bus))
+        /* A single broker too is offline for a moment while it replaces a corrupt control page. */
+        if (error != -BUS_ERR_PARTITION_OFFLINE && !(retry && router_is_cluster(bus)))
             return rc;
         /* The first attempt may have lasted until its broker was fenced, so count from its end. */
         if (!refresh)

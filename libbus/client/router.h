@@ -109,9 +109,10 @@ int router_call_node(struct bus *bus, int32_t node, const struct routed_call *ca
     int64_t deadline_ns, struct conn_response **response);
 
 /**
- * Calls the leader of a partition, and follows a change of leader until router_retry_deadline_ns().
- * Returns like conn_call(); the last response may still contain a retriable error. Also fails like
- * router_find_leader(), and with LEADER_NOT_AVAILABLE. Blocks: until `deadline_ns`.
+ * Calls the leader of a partition. Until router_retry_deadline_ns(), it follows a change of leader
+ * and retries PARTITION_OFFLINE. Returns like conn_call(); the last response may still contain a
+ * retriable error. Also fails like router_find_leader(), and with LEADER_NOT_AVAILABLE. Blocks:
+ * until `deadline_ns`.
  */
 int router_call_leader(struct bus *bus, const char *topic, int32_t partition,
     const struct routed_call *call, int64_t deadline_ns, struct conn_response **response);

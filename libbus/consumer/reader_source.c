@@ -354,7 +354,8 @@ reader_find_epoch_end(struct bus *bus, const char *topic, int32_t partition, int
     if (rc == 0 && body->topics_count == 1 && body->topics[0].partitions_count == 1)
         *end = body->topics[0].partitions[0].end_offset;
     conn_response_free(&response);
-    return router_is_retriable(rc) ? err_prefix(rc, "%s-%d", topic, partition) : 0;
+    bool is_undecided = router_is_retriable(rc) || rc == -BUS_ERR_PARTITION_OFFLINE;
+    return is_undecided ? err_prefix(rc, "%s-%d", topic, partition) : 0;
 }
 
 /* ---- fetching -------------------------------------------------------------------------------- */

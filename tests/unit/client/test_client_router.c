@@ -14,6 +14,7 @@
 static struct fake_busd fake;
 static struct bus *bus;
 static _Atomic int32_t dying; /* this broker closes the connection, and broker 2 takes over */
+static _Atomic int offline_responses; /* the leader sends this many before it serves ListOffsets */
 
 static int64_t
 test_deadline(void)
@@ -37,6 +38,10 @@ serve_if_leader(struct fake_busd *busd, const struct fake_request *request)
         return false;
     struct list_offsets_response_topic_partition partition = {.offset = request->node,
         .error_code = request->node == busd->leader ? 0 : BUS_ERR_NOT_LEADER_OR_FOLLOWER};
+    if (partition.error_code == 0 && offline_responses > 0) {
+        offline_responses--;
+        partition.error_code = BUS_ERR_PARTITION_OFFLINE;
+    }
     struct list_offsets_response_topic topic = {
         .name = "t", .partitions = &partition, .partitions_count = 1};
     struct list_offsets_response response = {.topics = &topic, .topics_count = 1};
@@ -104,6 +109,19 @@ test_follows_leader(void)
 }
 
 static void
+test_briefly_offline(void)
+{
+    for (int leader = 0; leader <= 1; leader++) {
+        set_up(leader > 0);
+        fake.leader = leader;
+        offline_responses = 2;
+        CU_ASSERT_EQUAL(serving_broker(), leader);
+        CU_ASSERT_EQUAL(offline_responses, 0);
+        tear_down();
+    }
+}
+
+static void
 test_not_idempotent(void)
 {
     set_up(true);
@@ -161,6 +179,7 @@ test_unreachable(void)
 static const struct unit_case cases[] = {
     {"a single broker needs no lookup and no further connection", test_single_broker},
     {"a call follows the leader", test_follows_leader},
+    {"waits for a leader that replaces its control page", test_briefly_offline},
     {"a call that is not idempotent is not repeated", test_not_idempotent},
     {"lookups report missing leaders, coordinators and partitions", test_lookups},
     {"an unreachable broker never counts as an absent busd", test_unreachable},
