@@ -2,6 +2,7 @@
 """Damaged segments are repaired from other replicas, and no consumer sees the damage (F9)."""
 
 import os
+import signal
 
 import cluster
 import cluster_load
@@ -134,6 +135,26 @@ def all_copies_are_damaged():
     leader.wait_problem("corrupt_records", False)
 
 
+def repair_is_interrupted():
+    path = cluster_load.segments(second, "t", 0)[0]
+    target, trigger = f"pwrite@{path.parent.name}/{path.name}", second.directory / "trigger"
+    failure, crash = f"before:{target}:1+:EIO", f"before:{target}:1:kill"
+    assert second.stop() == 0, second.busd.tail()
+    trigger.write_text(failure)
+    second.start(env=second.environment(fault=f"{failure};{crash}", when=trigger))
+    brokers.wait_healthy()
+    flip(second, 50)
+    second.busd.wait_for_line("the segment cannot be written")
+    second.wait_problem("corrupt_records")
+    check_records(second)
+    (second.directory / "next").write_text(crash)  # an empty trigger would enable both rules
+    (second.directory / "next").rename(trigger)
+    assert second.busd.wait() == -signal.SIGKILL, second.busd.tail()
+    second.start()
+    brokers.wait_healthy()
+    wait_repaired(*brokers)
+
+
 def compacted_replica_is_copied():
     """An exact fit must come in one response, which this damage exceeds."""
     set_interval(0)
@@ -182,6 +203,7 @@ with cluster.Cluster(3, settings=SETTINGS) as brokers:
     tap.run("truncated and deleted segments are restored", files_are_lost)
     tap.run("a consumer does not skip the lost end of a segment", cut_between_batches)
     tap.run("without a good copy, only that batch is withheld", all_copies_are_damaged)
+    tap.run("a repair resumes after a write error and a crash", repair_is_interrupted)
     tap.run("a compacted leader that cannot be repaired is copied", compacted_replica_is_copied)
     tap.run("a compacted log has no damage, and takes an exact fit", compaction_is_no_damage)
     tap.case("the brokers shut down cleanly", all(b.stop() == 0 for b in brokers), brokers.logs())

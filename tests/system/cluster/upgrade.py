@@ -100,6 +100,26 @@ def too_old(brokers):
     assert new.busd.wait() != 0 and "supports only 1" in new.busd.err(), new.busd.tail()
 
 
+def forced():
+    with cluster.Cluster(3, settings={LIMIT: 1}) as brokers:
+        a, b, c = brokers
+        for broker in (a, b):
+            assert broker.stop() == 0, broker.busd.tail()
+            broker.settings[LIMIT] = None
+            broker.start()
+            brokers.wait_healthy()
+        fails(a, "broker 3 does not support", "cluster", "upgrade", "--force")
+        assert c.stop() == 0, c.busd.tail()
+        brokers.until(lambda: versions(a) == (1, [2, 2, None]), "broker 3 to be down")
+        assert a.json("cluster", "upgrade", "--force") == [{"metadata_version": 2}]
+        c.launch()
+        assert c.busd.wait() == 78 and "cannot be lowered" in c.busd.err(), c.busd.tail()
+        c.settings[LIMIT] = None
+        c.start()
+        brokers.wait_healthy()
+        brokers.until(lambda: versions(c) == (2, [2, 2, 2]), "broker 3 to catch up")
+
+
 def single():
     with harness.Bus(settings={LIMIT: 1}) as bus:
         bus.start()
@@ -121,5 +141,6 @@ with cluster.Cluster(3, settings={**cluster_load.SETTINGS, LIMIT: 1}) as three:
     tap.run("a backup of a cluster under load is consistent", backup, three, clients)
     tap.run("no record is lost, duplicated or reordered", clients.finish)
     tap.run("an older broker can neither start nor join", too_old, three)
+tap.run("--force excludes a broker that is down until it is upgraded", forced)
 tap.run("a single broker upgrades itself", single)
 tap.done()
