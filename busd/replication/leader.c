@@ -365,19 +365,10 @@ stamp_epochs(const struct replica *replica, uint8_t *batches, size_t n, int64_t 
 static int
 put_end_of_gap(struct buf *records, int64_t end_offset)
 {
-    const struct batch_header header = {.base_offset = end_offset - 1,
-        .length = BATCH_HEADER_BYTES - BATCH_OVERHEAD_BYTES,
-        .magic = BATCH_MAGIC,
-        .base_timestamp = -1,
-        .max_timestamp = -1,
-        .producer_id = -1,
-        .producer_epoch = -1,
-        .base_sequence = -1};
     uint8_t *batch = buf_extend(records, BATCH_HEADER_BYTES);
     if (!batch)
         return err_no_memory();
-    batch_header_write(batch, &header);
-    batch_seal(batch, BATCH_HEADER_BYTES);
+    batch_write_empty(batch, end_offset - 1, 0);
     return LOG_READ_OK;
 }
 

@@ -105,18 +105,8 @@ fill_gap(struct copy *copy, int64_t end)
 {
     if (copy->segment.fd < 0 || end <= copy->offset || end - 1 - copy->base_offset > INT32_MAX)
         return 0;
-    const struct batch_header header = {.base_offset = end - 1,
-        .length = BATCH_HEADER_BYTES - BATCH_OVERHEAD_BYTES,
-        .leader_epoch = copy->leader_epoch,
-        .magic = BATCH_MAGIC,
-        .base_timestamp = -1,
-        .max_timestamp = -1,
-        .producer_id = -1,
-        .producer_epoch = -1,
-        .base_sequence = -1};
     uint8_t batch[BATCH_HEADER_BYTES];
-    batch_header_write(batch, &header);
-    batch_seal(batch, sizeof batch);
+    batch_write_empty(batch, end - 1, copy->leader_epoch);
     return backup_file_write(&copy->segment, batch, sizeof batch);
 }
 

@@ -111,6 +111,22 @@ batch_seal(void *p, size_t bytes)
 }
 
 void
+batch_write_empty(void *p, int64_t offset, int32_t leader_epoch)
+{
+    const struct batch_header header = {.base_offset = offset,
+        .length = BATCH_HEADER_BYTES - BATCH_OVERHEAD_BYTES,
+        .leader_epoch = leader_epoch,
+        .magic = BATCH_MAGIC,
+        .base_timestamp = -1,
+        .max_timestamp = -1,
+        .producer_id = -1,
+        .producer_epoch = -1,
+        .base_sequence = -1};
+    batch_header_write(p, &header);
+    batch_seal(p, BATCH_HEADER_BYTES);
+}
+
+void
 batch_patch(void *p, int64_t base_offset, int32_t leader_epoch)
 {
     uint8_t *at = p;

@@ -111,6 +111,9 @@ bool batch_crc_ok(const void *p, size_t bytes);
 /** Computes the CRC of a batch that is otherwise complete and stores it. */
 void batch_seal(void *p, size_t bytes);
 
+/** Writes a complete batch without records at `p` (BATCH_HEADER_BYTES). It occupies one offset. */
+void batch_write_empty(void *p, int64_t offset, int32_t leader_epoch);
+
 /** Sets the fields that the log assigns and the CRC does not cover. `p` need not be aligned. */
 void batch_patch(void *p, int64_t base_offset, int32_t leader_epoch);
 
