@@ -367,6 +367,8 @@ libbusd_la_SOURCES += \
 	busd/api/data/produce_validate.h \
 	busd/api/data/record_validator.c \
 	busd/api/data/record_validator.h \
+	busd/api/data/rejected_batches.c \
+	busd/api/data/rejected_batches.h \
 	busd/api/data/resolve_appends.c \
 	busd/api/data/shm_attach.c
 

@@ -2,6 +2,7 @@
  * Decodes a request frame and calls its handler.
  */
 #include "api/api.h"
+#include "api/data/rejected_batches.h"
 #include "api/group/membership.h"
 #include "api/request/attachments.h"
 #include "api/request/handlers.h"
@@ -215,6 +216,7 @@ api_session_closed(struct api *api, struct session *session)
     membership_end_session(api, session);
     attach_end_all(session);
     mirrors_detach_all(api->deps.replication, session);
+    rejected_batches_clear(session);
     sasl_end(session);
     activity_end(api, session);
     throttle_release_session(api, session);

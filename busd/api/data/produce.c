@@ -5,6 +5,7 @@
  * committed. The request is parked while any partition waits for the append lock or its commit.
  */
 #include "api/data/produce_validate.h"
+#include "api/data/rejected_batches.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
@@ -117,19 +118,45 @@ causes_failover(struct api_request *r, const struct produce_partition *partition
            (p->isr_count + p->eligible_count > 1 || p->leader != request_cluster(r)->local_node);
 }
 
+static struct batch_metadata
+producer_of(const struct batch_header *header)
+{
+    return (struct batch_metadata){.producer_id = header->producer_id,
+        .epoch = header->producer_epoch,
+        .first_sequence = header->base_sequence,
+        .last_delta = header->last_offset_delta};
+}
+
+/** Remembers a batch that was not appended, if it is idempotent. It may not have been validated. */
+static void
+expect_retry(struct api_request *r, const struct produce_partition *partition)
+{
+    struct batch_header header;
+    if (partition->records.len <= 0 ||
+        batch_header_read(partition->records.data, (size_t)partition->records.len, &header) !=
+            BATCH_OK ||
+        header.producer_id < 0)
+        return;
+    struct batch_metadata batch = producer_of(&header);
+    rejected_batches_add(r->session, partition->topic, partition->out->index, &batch);
+}
+
 static void
 fail_partition(struct api_request *r, struct produce_partition *partition, int rc)
 {
     struct produce *p = r->state;
     if (is_bad_data(rc))
         request_log_bad_data(r);
-    partition->step = PARTITION_DONE;
     partition->out->error_code = request_error_code(r, rc);
     partition->out->error_message = request_error_text(r);
     partition->out->base_offset = -1;
     /* libbus takes a storage error as final, which it is only for the last replica. */
     if (causes_failover(r, partition, rc))
         partition->out->error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+    if (partition->step <= PARTITION_APPEND && !is_bad_data(rc) &&
+        bus_err_retriable(partition->out->error_code))
+        expect_retry(r, partition);
+    partition->step = PARTITION_DONE;
     p->failed = true;
     if (rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER)
         add_current_leader(r, request_find_topic(r, partition->topic), partition->out);
@@ -192,10 +219,7 @@ check_partition(struct api_request *r, struct produce_partition *partition)
     partition->topic_id = topic->id;
     partition->flush_messages = settings_int(&topic->settings, TOPIC_FLUSH_MESSAGES);
     partition->offsets = (uint32_t)header.last_offset_delta + 1;
-    partition->producer = (struct batch_metadata){.producer_id = header.producer_id,
-        .epoch = header.producer_epoch,
-        .first_sequence = header.base_sequence,
-        .last_delta = header.last_offset_delta};
+    partition->producer = producer_of(&header);
     return 0;
 }
 
@@ -256,6 +280,11 @@ append_once(struct api_request *r, struct produce_partition *partition, struct c
         .flush = request->acks == ACKS_ALL || partition->offsets >= partition->flush_messages};
     struct batch_metadata original;
     bool idempotent = partition->producer.producer_id >= 0;
+    if (idempotent &&
+        rejected_batches_take(r->session, partition->topic, log->partition, &partition->producer))
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
+            "topic %s partition %d has rejected the previous batch, which must be sent again first",
+            partition->topic, log->partition);
     int rc = idempotent ? trackers_check_batch(trackers, log, &partition->producer, &original)
                         : PRODUCER_STATE_NEW;
     if (rc == PRODUCER_STATE_DUPLICATE) {

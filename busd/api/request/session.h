@@ -28,6 +28,7 @@ struct group_pending_id;
 struct log_cache;
 struct offsets;
 struct producer_trackers;
+struct rejected_batch;
 struct replication;
 struct resource_limit;
 struct log_manager;
@@ -176,6 +177,8 @@ struct session {
     struct group_pending_id *pending_ids; /* list of member ids issued but not yet joined */
     struct session_member *member;        /* owned; from LeaveOnDisconnect; may be NULL */
     struct client_quota *client_quota;    /* usage of its user; NULL if no quota has applied */
+
+    struct rejected_batch *rejected_batches; /* hash table; see api/data/rejected_batches.h */
 
     bool is_librdkafka; /* according to its ApiVersions request */
 

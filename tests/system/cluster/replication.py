@@ -19,7 +19,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "interop"))
 from wire_client import batches, connection, fixture  # noqa: E402
 
 NOT_LEADER, TIMED_OUT, NOT_ENOUGH_REPLICAS = 6, 7, 19
-OUT_OF_RANGE = 1
+OUT_OF_RANGE, OUT_OF_ORDER = 1, 45
 TOPIC, BROKER = 2, 4  # resource types
 
 
@@ -173,6 +173,33 @@ def stopped_follower(brokers):
         t.wait(c, isr=[c, a])
         assert t.produce(c, batch(b"again")) == 3
         t.wait_stored([a], ["both", "late", "hidden", "again"])
+
+
+def batches_after_a_rejection(brokers):
+    """The client has not seen the first error when it sends the next batches."""
+    a, b, c = ordered(brokers)
+    with Topic(brokers, "retry", [c, a], min_insync_replicas=2) as t:
+        with connection.Client(c.socket) as client:
+
+            def send(producer, *sequences):
+                errors = []
+                for n in sequences:
+                    records = batch(b"%d" % n, ProducerId=producer, ProducerEpoch=0, BaseSequence=n)
+                    data = [{"Name": t.name, "PartitionData": [{"Index": 0, "Records": records}]}]
+                    response = client.call("Produce", 11, Acks=-1, TimeoutMs=60000, TopicData=data)
+                    errors.append(response["Responses"][0]["PartitionResponses"][0]["ErrorCode"])
+                return errors
+
+            t.produce(c, batch(b"first"))
+            assert send(1, 0) == send(3, 0) == [0]
+            with a.paused(), broker_setting(c, "replica.lag.time.max.ms", 100, 10000):
+                t.produce(c, batch(b"lag"), acks=1)
+                t.wait(c, isr=[c])
+                assert send(1, 1) == send(2, 0) == send(3, 1) == [NOT_ENOUGH_REPLICAS]
+            t.wait(c, isr=[c, a])
+            assert send(1, 2, 3, 1, 2, 3, 4) == [NOT_LEADER] * 2 + [0] * 4
+            assert send(2, 1, 0, 1) == [NOT_LEADER, 0, 0]  # the log does not know this producer
+            assert send(3, 2, 2) == [NOT_LEADER, OUT_OF_ORDER]  # it has given up batch 1
 
 
 def commit_needs_every_flush(brokers):
@@ -395,6 +422,7 @@ def main():
         for name, case in (
             ("all replicas store the same records", replicas_are_equal),
             ("a stopped follower leaves the ISR and returns", stopped_follower),
+            ("batches that follow a rejected one are retriable too", batches_after_a_rejection),
             ("acks=all waits for the flush of a follower", commit_needs_every_flush),
             ("a killed leader truncates what only it had", old_leader_truncates),
             ("only a confirmed leader says out of range", out_of_range_needs_the_controller),

@@ -1,0 +1,39 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The idempotent batches that a connection has to send again, because they were rejected with a
+ * retriable error.
+ *
+ * The client may have sent further batches before it sees that error. If the cause is gone by the
+ * time they arrive, they are out of order. OUT_OF_ORDER_SEQUENCE_NUMBER, however, makes librdkafka
+ * renumber all its unacknowledged batches, which duplicates those that are in a log already. If the
+ * rejected batch was the producer's first, the next one would even be appended before it. Such
+ * batches therefore get a retriable error as well.
+ *
+ * Thread: event loop.
+ */
+#ifndef API_DATA_REJECTED_BATCHES_H
+#define API_DATA_REJECTED_BATCHES_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+struct batch_metadata;
+struct session;
+
+/**
+ * Remembers a batch that was not appended, in place of its producer's earlier one for that
+ * partition. With too many partitions, forgets the oldest; without memory, does nothing.
+ */
+void rejected_batches_add(struct session *session, const char *topic, int32_t partition,
+    const struct batch_metadata *batch);
+
+/**
+ * Returns true if `batch` directly follows a remembered one. Forgets that one in either case, so a
+ * client that has given it up gets the proper error with its next attempt.
+ */
+bool rejected_batches_take(struct session *session, const char *topic, int32_t partition,
+    const struct batch_metadata *batch);
+
+/** Forgets all batches of a session. */
+void rejected_batches_clear(struct session *session);
+
+#endif
