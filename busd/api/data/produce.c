@@ -264,6 +264,37 @@ find_log(struct api_request *r, const struct produce_partition *partition, struc
 }
 
 /**
+ * Returns like trackers_check_batch(). A client renumbers its batches after
+ * OUT_OF_ORDER_SEQUENCE_NUMBER, so the error is a retriable one while the gap may still be filled.
+ */
+static int
+check_sequence(struct api_request *r, const struct produce_partition *partition,
+    struct cached_log *log, struct batch_metadata *original)
+{
+    const struct batch_metadata *batch = &partition->producer;
+    enum rejected_relation relation =
+        rejected_batches_find(r->session, partition->topic, log->partition, batch);
+    int rc = relation == REJECTED_NEXT
+                 ? -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER
+                 : trackers_check_batch(r->api->deps.trackers, log, batch, original);
+    bool has_gap = rc == -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER;
+    /* When the leader changes, librdkafka can send a batch before it has queued the previous one
+     * for its retry. */
+    bool may_be_early = r->session->is_librdkafka && log->replica && relation != REJECTED_FIRST;
+    if (has_gap && (relation == REJECTED_NEXT || may_be_early))
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
+            "topic %s partition %d expects an earlier batch to be sent again first",
+            partition->topic, log->partition);
+    if (has_gap && !replica_is_epoch_committed(log))
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
+            "topic %s partition %d has a new leader, whose followers have not caught up yet",
+            partition->topic, log->partition);
+    if (rc != TRACKER_CATCHING_UP)
+        rejected_batches_remove(r->session, partition->topic, log->partition, batch);
+    return rc;
+}
+
+/**
  * Appends a batch, unless it is a duplicate, in which case it reports the original's offset.
  * Returns like log_append(); LOG_APPEND_BUSY also means that the producer tracker is catching up.
  */
@@ -280,24 +311,13 @@ append_once(struct api_request *r, struct produce_partition *partition, struct c
         .flush = request->acks == ACKS_ALL || partition->offsets >= partition->flush_messages};
     struct batch_metadata original;
     bool idempotent = partition->producer.producer_id >= 0;
-    if (idempotent &&
-        rejected_batches_take(r->session, partition->topic, log->partition, &partition->producer))
-        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
-            "topic %s partition %d has rejected the previous batch, which must be sent again first",
-            partition->topic, log->partition);
-    int rc = idempotent ? trackers_check_batch(trackers, log, &partition->producer, &original)
-                        : PRODUCER_STATE_NEW;
+    int rc = idempotent ? check_sequence(r, partition, log, &original) : PRODUCER_STATE_NEW;
     if (rc == PRODUCER_STATE_DUPLICATE) {
         result->base_offset = original.base_offset;
         result->log_append_time_ms = original.append_time_ms;
         result->leader_epoch = log_options(log->log)->leader_epoch;
         return LOG_APPENDED;
     }
-    /* A client renumbers its batches after this error, so the log that causes it must be final. */
-    if (rc == -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER && !replica_is_epoch_committed(log))
-        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
-            "topic %s partition %d has a new leader, whose followers have not caught up yet",
-            partition->topic, log->partition);
     if (rc != PRODUCER_STATE_NEW)
         return rc < 0 ? rc : LOG_APPEND_BUSY;
     rc = log_append(log->log, &batch, p->copied || p->busy ? 0 : LOCK_TIMEOUT_MS, result);

@@ -21,7 +21,7 @@ struct rejected_key {
 struct rejected_batch {
     UT_hash_handle hh; /* in session.rejected_batches, oldest first */
     struct rejected_key key;
-    int32_t next_sequence;
+    int32_t first_sequence, next_sequence; /* of one or more consecutive batches */
 };
 
 static struct rejected_key
@@ -38,38 +38,67 @@ remove_batch(struct session *session, struct rejected_batch *rejected)
     free(rejected);
 }
 
-void
-rejected_batches_add(struct session *session, const char *topic, int32_t partition,
+static struct rejected_batch *
+find_batch(const struct session *session, const char *topic, int32_t partition,
     const struct batch_metadata *batch)
 {
-    (void)rejected_batches_take(session, topic, partition, batch);
+    if (!session->rejected_batches)
+        return NULL;
+    struct rejected_key key = key_of(topic, partition, batch);
+    struct rejected_batch *rejected;
+    HASH_FIND(hh, session->rejected_batches, &key, sizeof key, rejected);
+    return rejected;
+}
+
+static struct rejected_batch *
+insert_batch(struct session *session, struct rejected_key key)
+{
     if (HASH_COUNT(session->rejected_batches) >= REJECTED_BATCHES_MAX)
         remove_batch(session, session->rejected_batches);
     struct rejected_batch *rejected = calloc(1, sizeof *rejected);
     if (!rejected)
-        return;
-    rejected->key = key_of(topic, partition, batch);
-    rejected->next_sequence =
-        sequence_add(sequence_add(batch->first_sequence, batch->last_delta), 1);
-    HASH_ADD(hh, session->rejected_batches, key, sizeof rejected->key, rejected);
-    if (!hash_added(&rejected->hh))
-        free(rejected);
+        return NULL;
+    rejected->key = key;
+    HASH_ADD(hh, session->rejected_batches, key, sizeof key, rejected);
+    if (hash_added(&rejected->hh))
+        return rejected;
+    free(rejected);
+    return NULL;
 }
 
-bool
-rejected_batches_take(struct session *session, const char *topic, int32_t partition,
+void
+rejected_batches_add(struct session *session, const char *topic, int32_t partition,
     const struct batch_metadata *batch)
 {
-    if (!session->rejected_batches)
-        return false;
-    struct rejected_key key = key_of(topic, partition, batch);
-    struct rejected_batch *rejected;
-    HASH_FIND(hh, session->rejected_batches, &key, sizeof key, rejected);
-    if (!rejected)
-        return false;
-    bool follows = batch->first_sequence == rejected->next_sequence;
-    remove_batch(session, rejected);
-    return follows;
+    struct rejected_batch *rejected = find_batch(session, topic, partition, batch);
+    bool is_next = rejected && batch->first_sequence == rejected->next_sequence;
+    if (!rejected && !(rejected = insert_batch(session, key_of(topic, partition, batch))))
+        return;
+    if (!is_next)
+        rejected->first_sequence = batch->first_sequence;
+    rejected->next_sequence =
+        sequence_add(sequence_add(batch->first_sequence, batch->last_delta), 1);
+}
+
+enum rejected_relation
+rejected_batches_find(const struct session *session, const char *topic, int32_t partition,
+    const struct batch_metadata *batch)
+{
+    const struct rejected_batch *rejected = find_batch(session, topic, partition, batch);
+    if (rejected && batch->first_sequence == rejected->first_sequence)
+        return REJECTED_FIRST;
+    if (rejected && batch->first_sequence == rejected->next_sequence)
+        return REJECTED_NEXT;
+    return REJECTED_UNRELATED;
+}
+
+void
+rejected_batches_remove(struct session *session, const char *topic, int32_t partition,
+    const struct batch_metadata *batch)
+{
+    struct rejected_batch *rejected = find_batch(session, topic, partition, batch);
+    if (rejected)
+        remove_batch(session, rejected);
 }
 
 void

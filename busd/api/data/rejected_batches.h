@@ -13,24 +13,31 @@
 #ifndef API_DATA_REJECTED_BATCHES_H
 #define API_DATA_REJECTED_BATCHES_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct batch_metadata;
 struct session;
 
+/** How a batch relates to the consecutive rejected batches of its producer and partition. */
+enum rejected_relation {
+    REJECTED_UNRELATED, /* or none is remembered */
+    REJECTED_FIRST,     /* it is the first of them, sent again */
+    REJECTED_NEXT,      /* it follows the last of them */
+};
+
 /**
- * Remembers a batch that was not appended, in place of its producer's earlier one for that
- * partition. With too many partitions, forgets the oldest; without memory, does nothing.
+ * Remembers a batch that was not appended. Unless it is REJECTED_NEXT, it replaces the earlier
+ * ones. With too many partitions, forgets the oldest; without memory, does nothing.
  */
 void rejected_batches_add(struct session *session, const char *topic, int32_t partition,
     const struct batch_metadata *batch);
 
-/**
- * Returns true if `batch` directly follows a remembered one. Forgets that one in either case, so a
- * client that has given it up gets the proper error with its next attempt.
- */
-bool rejected_batches_take(struct session *session, const char *topic, int32_t partition,
+/** Returns the relation of `batch` to those that are remembered. */
+enum rejected_relation rejected_batches_find(const struct session *session, const char *topic,
+    int32_t partition, const struct batch_metadata *batch);
+
+/** Forgets the rejected batches of this batch's producer in one partition. */
+void rejected_batches_remove(struct session *session, const char *topic, int32_t partition,
     const struct batch_metadata *batch);
 
 /** Forgets all batches of a session. */
