@@ -304,7 +304,8 @@ TEST_F(Binding, FailedDeliveriesAreReported)
     std::optional<Error> failure;
     producer = Producer(bus, {{"linger.ms", "60000"}, {"direct", "never"}},
         [&](const DeliveryReport &report) { failure = report.error; });
-    producer.topic(name).send_async({});
+    topic = producer.topic(name); // a temporary handle would send the batch when it is destroyed
+    topic.send_async({});
     admin.delete_topic(name);
     FAILS(UNKNOWN_TOPIC_OR_PARTITION, producer.close());
     CHECK(failure && std::string_view(failure->what()).find(name) != std::string_view::npos);
