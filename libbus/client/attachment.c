@@ -170,6 +170,7 @@ start_prefetch(struct attachment *attachment, int64_t seq)
         return;
     struct open_segment_request request = segment_request(attachment, seq, -1);
     attachment->prefetching = true;
+    attachment->prefetch_seq = seq;
     int rc = conn_start(attachment->bus->conn, API_OPEN_SEGMENT, &request, on_prefetch_response,
         attachment, &attachment->prefetch_call);
     if (rc < 0) {
@@ -313,6 +314,9 @@ source_open(
     }
     int64_t active =
         atomic_load_explicit(&attachment->view.control->active_seq, memory_order_relaxed);
+    /* A late response would take the cached mapping of a recycled file, and so its pages. */
+    if (seq <= active && seq == attachment->prefetch_seq)
+        cancel_prefetch(attachment);
     if (seq <= active)
         return request_segment(attachment, seq, offset, segment, NULL);
     start_prefetch(attachment, seq);

@@ -53,6 +53,7 @@ struct attachment {
     int64_t retry_ns;                       /* after a failure, do not retry before this time */
     int64_t doorbell_retry_ns; /* do not reattach for a lost doorbell before this time */
     bool prefetching;          /* an OpenSegment request is in flight */
+    int64_t prefetch_seq;      /* the segment that it asks for */
     uint64_t prefetch_call;
     _Atomic(struct shm_segment *) prefetched; /* set by the connection's thread */
     _Atomic bool prefetch_failed;             /* set instead if the request failed */
