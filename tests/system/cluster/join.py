@@ -131,7 +131,7 @@ def invite_errors():
 def former_single_broker():
     b = brokers.prepare({"log.retention.ms": 1111111})
     b.start()
-    b.busctl("topic", "create", "own")
+    b.busctl("topic", "create", "own", wait=False)
     assert b.stop() == 0
     give(b, invite())
     expect_failure(b, "already has topics, such as own")

@@ -166,7 +166,7 @@ def full_follower(brokers, disk):
             producer.wait_for_lines("ack", 5)
         reader.wait_for_lines("read", 5)
         for number in range(3):
-            a.busctl("topic", "create", f"meanwhile-{number}", "-p", 200, "-r", 1)
+            a.busctl("topic", "create", f"meanwhile-{number}", "-p", 200, "-r", 1, wait=False)
         for producer in producers[:2]:
             producer.wait_for_lines("ack", 5)
     finally:

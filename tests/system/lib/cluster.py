@@ -79,6 +79,7 @@ class Broker(harness.Bus):
         self.mac = f"02:00:00:00:00:{node:02x}"
         self.network = network
         self.token = None
+        self.on_topic_created = lambda topic: None
 
     def __repr__(self):
         return f"broker {self.node}"
@@ -97,6 +98,13 @@ class Broker(harness.Bus):
     def run(self, *arguments, **options):
         with self.on_host():
             return super().run(*arguments, **options)
+
+    def busctl(self, *arguments, wait=True, **options):
+        """With `wait`, `topic create` returns once the other brokers know the topic."""
+        done = super().busctl(*arguments, **options)
+        if wait and arguments[:2] == ("topic", "create") and options.get("check", True):
+            self.on_topic_created(arguments[2])
+        return done
 
     def is_running(self):
         return self.busd is not None and self.busd.alive() and self.busd.state() != "T"
@@ -156,6 +164,7 @@ class Cluster:
         network = self._new_network() if self.hosts else None
         address = f"192.0.2.{node}" if self.hosts else f"{self._subnet}.{node}"
         broker = Broker(node, address, network, {**self.settings, **(settings or {})})
+        broker.on_topic_created = self._wait_known
         self._cleanup.enter_context(broker)
         self.brokers.append(broker)
         if network:
@@ -173,6 +182,15 @@ class Cluster:
         if wait:
             self.wait_healthy()
         return broker
+
+    def _wait_known(self, topic):
+        """Only the broker that has created a topic is sure to know it. A test may use any next."""
+
+        def knows(broker):
+            return topic in broker.busctl("topic", "list").stdout.split()
+
+        for broker in () if self._cuts else self.running():
+            self.until(lambda: knows(broker), f"{broker} to know topic {topic}")
 
     def node(self, node):
         return next(broker for broker in self if broker.node == node)
