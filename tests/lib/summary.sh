@@ -26,9 +26,11 @@ for log in "$@"; do
     fi
     sed -n 's/^:test-result: SKIP \(.*\)/skipped: \1/p' "$trs"
 done
-# Repeat the failures briefly, since often only the end of a long output is visible.
+# Repeat the failures briefly, since often only the end of a long output is visible. The comments
+# that follow a failed case, such as a traceback, say why it failed.
 for log in "${bad[@]}"; do
-    grep -a '^not ok\|^# failed in ' "$log" | head -n 5 | sed "s|^|failed in ${log%.log}: |" | cut -c 1-240
+    LC_ALL=C awk '!/^#/ { after_failure = /^not ok/ } after_failure || /^# failed in /' "$log" |
+        head -n 30 | sed "s|^|failed in ${log%.log}: |" | cut -c 1-400
 done
 [ "$skipped" -eq 0 ] || echo "skipped cases: $skipped"
 echo "$passed passed, $failed failed"

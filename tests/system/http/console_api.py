@@ -42,11 +42,23 @@ def pages(via, view, **parameters):
     return found
 
 
-def entries(brokers, view, member=None, **parameters):
+def listed(via, view, **parameters):
+    """Returns the entries of all pages. A page is limited in time, so even a short entry may
+    continue on the next one."""
+    joined = {}
+    for page in pages(via, view, **parameters):
+        for part in page["topics" if view == "offsets" else view]:
+            entry = joined.setdefault(part["index" if view == "clients" else "name"], part)
+            for member, value in part.items():
+                if entry is not part and isinstance(value, list):
+                    entry[member] += value
+    return list(joined.values())
+
+
+def entries(brokers, view, **parameters):
     """Returns the entries that all brokers have, as the first one reports them."""
     first = brokers.node(1)
-    found = [page for b in brokers for page in pages(first, view, broker=b.node, **parameters)]
-    return [entry for page in found for entry in page[member or view]]
+    return [entry for b in brokers for entry in listed(first, view, broker=b.node, **parameters)]
 
 
 def call(broker, name, version, **values):
@@ -105,12 +117,12 @@ def whole_cluster(brokers):
     for broker in brokers:
         assert get(first, "cluster", broker=broker.node)["broker"] == broker.node
         assert get(first, "broker", broker=broker.node)["disk_free_bytes"] > 0
-    (topic,) = [t for t in get(first, "topics")["topics"] if t["name"] == "t"]
+    (topic,) = [t for t in listed(first, "topics") if t["name"] == "t"]
     assert topic["settings"]["retention.ms"] == -1 and not topic["internal"], topic
     assert [(p["leader"], p["replicas"]) for p in topic["partitions"]] == [
         (p["leader"], p["replicas"]) for p in first.partitions("t")
     ], topic
-    offsets = [t["partitions"] for t in entries(brokers, "offsets", "topics") if t["name"] == "t"]
+    offsets = [t["partitions"] for t in entries(brokers, "offsets") if t["name"] == "t"]
     ends = sorted((p["partition"], p["end_offset"]) for each in offsets for p in each)
     assert ends == [(0, 100), (1, 101), (2, 102)], offsets
 
@@ -167,7 +179,7 @@ def groups_and_clients(brokers):
     (member,) = group["members"]
     assert member["client_id"] == "busctl", member
     assert member["assignment"] == [{"topic": "t", "partitions": [0, 1, 2]}], member
-    clients = get(brokers.node(1), "clients", broker=2)["clients"]
+    clients = listed(brokers.node(1), "clients", broker=2)
     (client,) = [client for client in clients if client["pid"] == consumer.pid]
     assert [(t["name"], t["direct"]) for t in client["topics"]] == [("t", True)], client
     consumer.stop()
@@ -186,12 +198,12 @@ def acls(brokers):
     for broker in brokers:
         harness.until(lambda: len(broker.json("acl", "list")) == 4, "the ACLs")
 
-    def names(view, member=None, **options):
-        return {entry["name"] for entry in entries(brokers, view, member, **options)}
+    def names(view, **options):
+        return {entry["name"] for entry in entries(brokers, view, **options)}
 
     assert names("topics") >= {"t", "odd", "private"} and "hidden" in names("groups")
     assert {"t", "odd"} & names("topics", login=ANNA) == {"odd"}
-    assert {"t", "odd", "private"} & names("offsets", "topics", login=ANNA) == {"odd"}
+    assert {"t", "odd", "private"} & names("offsets", login=ANNA) == {"odd"}
     groups = {group["name"]: group for group in entries(brokers, "groups", login=ANNA)}
     assert "hidden" not in groups and {o["topic"] for o in groups["open"]["offsets"]} == {"odd"}
     with connection.Client(brokers.node(2).socket) as client:
