@@ -281,7 +281,12 @@ def metadata(*writes):
         worker.wait_for_lines("ack", 20)
         expect_metadata_rejected(bus, fault, worker)
         bus.busctl("topic", "create", "late")
-        assert ("reopened" in bus.busd.err()) == (META_PAGE in writes), bus.busd.tail()
+        # A fault that starts in the middle of a commit hits the meta page, whatever the rule.
+        has_reopened = "reopened" in bus.busd.err()
+        if "+dsync" in fault.fault_log.read_text():
+            bus.busd.wait_for_line("reopened")
+        else:
+            assert META_PAGE not in writes and not has_reopened, bus.busd.tail()
         produce_without_errors(bus, "late", 3)
         worker.wait_for_lines("ack", 100)
         stop_cleanly(worker)
