@@ -296,7 +296,8 @@ log_faults(struct log *log, struct log_faults *faults)
     faults->maintenance_fails =
         atomic_load_explicit(&log->maintenance_failed, memory_order_relaxed);
     pthread_mutex_lock(&log->mutex);
-    faults->lacks_space = log->disk_full;
+    /* Only a successful preallocation clears disk_full, and without writers there may be none. */
+    faults->lacks_space = log->disk_full && log_space_is_short(log);
     faults->compaction_fails = log->options.cleanup.compact && log->cleaner.failure[0] != '\0';
     pthread_mutex_unlock(&log->mutex);
 }

@@ -351,6 +351,27 @@ test_nearly_full_disk(void)
     fixture_fini(&fixture);
 }
 
+static bool
+lacks_space(int64_t shortage_until_ms)
+{
+    struct log_faults faults;
+    atomic_store(&fixture.log->manager->full_until_ms[fixture.log->in_memory], shortage_until_ms);
+    log_faults(fixture.log, &faults);
+    return faults.lacks_space;
+}
+
+/* After the last writer has left, the log may need no preallocation that could succeed. */
+static void
+test_shortage_ends_without_writers(void)
+{
+    set_up();
+    CU_ASSERT_FALSE(lacks_space(INT64_MAX));
+    fixture.log->disk_full = true;
+    CU_ASSERT(lacks_space(INT64_MAX));
+    CU_ASSERT_FALSE(lacks_space(0));
+    fixture_fini(&fixture);
+}
+
 static const struct unit_case cases[] = {
     {"the next step depends on how long the last one lasted", test_step},
     {"a nearly empty log uses little space and requests no more", test_small_log},
@@ -367,6 +388,7 @@ static const struct unit_case cases[] = {
     {"a spare is created when half of the segment is used", test_spare},
     {"a log that is full at startup gets a spare", test_found_full},
     {"a nearly full disk is preallocated in smaller steps", test_nearly_full_disk},
+    {"a lack of space is reported only while it lasts", test_shortage_ends_without_writers},
     {NULL, NULL},
 };
 
