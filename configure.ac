@@ -219,8 +219,8 @@ AM_CONDITIONAL([HAVE_RDKAFKA], [test "x$have_rdkafka" = xyes])
 # ---- bindings --------------------------------------------------------------------------------
 
 # SHMBUS_BINDING(OPTION, LANGUAGE, TEST, WHAT, PACKAGES): sets have_OPTION to whether the shell
-# commands TEST succeed, unless --disable-OPTION is given. A binding that was asked for, by
-# --enable-OPTION or by SHMBUS_CHECK=whole as in CI, must be available.
+# commands TEST succeed, unless --disable-OPTION is given. With --enable-OPTION, the binding
+# must be available.
 AC_DEFUN([SHMBUS_BINDING], [
     AC_ARG_ENABLE([$1], [AS_HELP_STRING([--disable-$1], [omit the $2 binding])])
     AC_MSG_CHECKING([for $4])
@@ -228,7 +228,7 @@ AC_DEFUN([SHMBUS_BINDING], [
     AS_IF([test "x$enable_$1" != xno && { $3; } >&AS_MESSAGE_LOG_FD 2>&1], [have_$1=yes])
     AC_MSG_RESULT([$have_$1])
     AS_IF([test $have_$1 = yes || test "x$enable_$1" = xno], [],
-        [test "x$enable_$1" = xyes || test "x$SHMBUS_CHECK" = xwhole],
+        [test "x$enable_$1" = xyes],
         [AC_MSG_ERROR([the $2 binding needs $4: apt-get install $5])],
         [AC_MSG_NOTICE([the $2 binding is disabled, because it needs $4: apt-get install $5])])
 ])

@@ -14,6 +14,7 @@ fi
 jobs=${SHMBUS_JOBS:-2}
 # We run inside make check; keep the inner make from using the outer job server.
 unset MAKEFLAGS MFLAGS MAKELEVEL TESTS TEST_LOGS
+export SHMBUS_TEST_LIMIT_S=1800 # for each inner test
 rc=0
 
 # step NAME COMMAND…: runs COMMAND in $work as one test case.

@@ -15,20 +15,11 @@ import tempfile
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 import powerloss
+import tap
 from waiting import wait_until
 
 BUILD = os.environ.get("top_builddir", ".")
 SHIM = os.path.join(BUILD, "tests/lib/.libs/faultshim.so")
-
-failures = 0
-
-
-def case(name, passed, why=""):
-    global failures
-    print(f"{'ok' if passed else 'not ok'} - faultshim: {name}", flush=True)
-    if not passed:
-        failures += 1
-        print(f"#   {why}", flush=True)
 
 
 def run(program, directory, **variables):
@@ -66,33 +57,33 @@ def lines(finished):
 def check_faults(directory):
     good = [f"done {i}" for i in range(4)]
     finished = run(WRITES, directory)
-    case("does nothing without a rule", lines(finished) == good, finished)
+    tap.case("does nothing without a rule", lines(finished) == good, finished)
     finished = run(WRITES, directory, SHMBUS_FAULT="before:fdatasync:3:kill")
-    case(
+    tap.case(
         "kills before the third fdatasync",
         finished.returncode == -signal.SIGKILL and lines(finished) == good[:2],
         finished,
     )
     finished = run(WRITES, directory, SHMBUS_FAULT="after:pwrite:2:EIO")
-    case(
+    tap.case(
         "reports an error after the call",
         lines(finished) == ["done 0", f"error 1 {errno.EIO}", "done 2", "done 3"]
         and os.path.getsize(os.path.join(directory, "a.log")) == 4,
         finished,
     )
     finished = run(READS, directory, SHMBUS_FAULT="before:pread:2:EIO")
-    case(
+    tap.case(
         "fails a read",
         lines(finished) == ["done 0", f"error 1 {errno.EIO}", "done 2", "done 3"],
         finished,
     )
     finished = run(WRITES, directory, SHMBUS_FAULT="before:pwrite:3+:ENOSPC")
     full = [f"error {i} {errno.ENOSPC}" for i in (2, 3)]
-    case("keeps failing with n+", lines(finished) == good[:2] + full, finished)
+    tap.case("keeps failing with n+", lines(finished) == good[:2] + full, finished)
     finished = run(
         WRITES, directory, SHMBUS_FAULT="before:pwrite@b.log:1:EIO;before:fdatasync@a.lo:4:EIO"
     )
-    case(
+    tap.case(
         "matches the path and accepts several rules",
         lines(finished) == good[:3] + [f"error 3 {errno.EIO}"],
         finished,
@@ -105,14 +96,14 @@ def check_faults(directory):
         SHMBUS_FAULT_WHEN=os.path.join(directory, "armed"),
         SHMBUS_FAULT_LOG=os.path.join(directory, "log"),
     )
-    case(
+    tap.case(
         "counts calls only once it is armed",
         lines(finished) == good[:2] + [f"error 2 {errno.EIO}", "done 3"],
         finished,
     )
     with open(os.path.join(directory, "log"), encoding="utf-8") as log:
         words = log.read().split()
-    case(
+    tap.case(
         "logs each injected fault",
         words[1:5] == ["before", "fdatasync", "1", "EIO"] and words[5].endswith("/a.log"),
         words,
@@ -125,7 +116,7 @@ def check_faults(directory):
         SHMBUS_FAULT="before:pwrite:1:EIO;before:fdatasync:4:EIO",
         SHMBUS_FAULT_WHEN=os.path.join(directory, "armed"),
     )
-    case(
+    tap.case(
         "arms only the rules that the file quotes",
         lines(finished) == good[:3] + [f"error 3 {errno.EIO}"],
         finished,
@@ -137,7 +128,7 @@ def check_faults(directory):
         "before:fsync:1:EWHAT",
     ):
         finished = run(WRITES, directory, SHMBUS_FAULT=bad)
-        case(
+        tap.case(
             f"rejects the rule {bad}", finished.returncode == 2 and bad in finished.stderr, finished
         )
 
@@ -153,7 +144,7 @@ def check_stop(directory):
     os.kill(child.pid, signal.SIGCONT)
     _, status = os.waitpid(child.pid, 0)
     child.returncode = os.waitstatus_to_exitcode(status)
-    case("stops the process until SIGCONT", stopped and child.returncode == 7, (stopped, status))
+    tap.case("stops the process until SIGCONT", stopped and child.returncode == 7, (stopped, status))
 
 
 def check_hold(directory):
@@ -183,7 +174,7 @@ def check_hold(directory):
     held = child.poll() is None
     os.unlink(armed)
     output += child.communicate()[0]
-    case(
+    tap.case(
         "holds a call until the file is removed",
         held and output.splitlines() == ["done 0", f"error 1 {errno.EIO}", "done 2", "done 3"],
         output,
@@ -222,7 +213,7 @@ def check_power_loss(directory):
     os.mkdir(live)
     powerloss.begin(live, shadow)
     finished = run(PAGES, live, SHMBUS_SHADOW=shadow)
-    case("shadowing does not affect the writer", finished.returncode == 0, finished)
+    tap.case("shadowing does not affect the writer", finished.returncode == 0, finished)
     flushed, new, none = b"F" * 4096, b"U" * 4096, bytes(4096)
     torn = [b"U" * 2048 + bytes(2048), bytes(2048) + b"U" * 2048]
     kept_all, names, mixtures, late_bytes, once = True, set(), set(), set(), set()
@@ -247,19 +238,19 @@ def check_power_loss(directory):
                 with open(os.path.join(out, name), "rb") as file:
                     seen.add(file.read())
         shutil.rmtree(out)
-    case("flushed pages and one name of a renamed file always survive", kept_all)
-    case("unflushed pages may or may not survive", len(mixtures) > 20, len(mixtures))
-    case(
+    tap.case("flushed pages and one name of a renamed file always survive", kept_all)
+    tap.case("unflushed pages may or may not survive", len(mixtures) > 20, len(mixtures))
+    tap.case(
         "an unflushed directory entry may or may not survive",
         names == {"log", "renamed", "late", "once"},
         names,
     )
-    case(
+    tap.case(
         "an unflushed file may be empty, zero-filled or complete",
         {b"", b"late"} <= late_bytes <= {b"", b"late", bytes(4)},
         late_bytes,
     )
-    case("a write with O_DSYNC is a flush", once == {b"S" * 10}, once)
+    tap.case("a write with O_DSYNC is a flush", once == {b"S" * 10}, once)
 
 
 MEMORY = """
@@ -285,21 +276,21 @@ def check_memory_and_begin(directory):
         file.write("was flushed before")
     powerloss.begin(live, shadow)
     finished = run(MEMORY, live, SHMBUS_SHADOW=shadow)
-    case("a mapped file can be flushed", finished.returncode == 0, finished)
+    tap.case("a mapped file can be flushed", finished.returncode == 0, finished)
     out, counts = cut(live, shadow, 0)
     with open(os.path.join(out, "mapped"), "rb") as file:
         data = file.read()
     firsts = [data[i * 4096] for i in range(4)]
-    case("msync flushes only the given pages", firsts == [0, 66, 0, 0], (firsts, counts))
+    tap.case("msync flushes only the given pages", firsts == [0, 66, 0, 0], (firsts, counts))
     # The directory was flushed before the file was removed and before d was created.
-    case("an unflushed unlink is undone", os.path.exists(os.path.join(out, "gone")))
-    case(
+    tap.case("an unflushed unlink is undone", os.path.exists(os.path.join(out, "gone")))
+    tap.case(
         "a directory is lost if its parent was not flushed",
         not os.path.exists(os.path.join(out, "d")),
     )
     with open(os.path.join(out, "gone"), encoding="utf-8") as file:
         text = file.read()
-    case("the content recorded by begin is restored", text == "was flushed before", text)
+    tap.case("the content recorded by begin is restored", text == "was flushed before", text)
     tool = os.path.join(HERE, "powerloss.py")
     finished = subprocess.run(
         [sys.executable, tool, "cut", live, shadow, out + "b", "1"],
@@ -308,7 +299,7 @@ def check_memory_and_begin(directory):
         check=False,
     )
     output = json.loads(finished.stdout)
-    case(
+    tap.case(
         "seed 1 loses nothing",
         output["pages_lost"] == 0 and sorted(os.listdir(out + "b")) == ["d", "mapped"],
         finished,
@@ -321,7 +312,7 @@ def main():
     for check in (check_faults, check_stop, check_hold, check_power_loss, check_memory_and_begin):
         with tempfile.TemporaryDirectory() as directory:
             check(directory)
-    sys.exit(1 if failures else 0)
+    tap.done()
 
 
 main()

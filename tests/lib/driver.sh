@@ -5,11 +5,13 @@
 #
 # A test may print one line per case, "ok - name" (optionally followed by "# SKIP reason") or
 # "not ok - name"; each counts as a separate result. A test that prints no such line is a single
-# case, and its exit status decides: 0 passed, 77 skipped, anything else failed.
+# case, and its exit status decides: 0 passed, 77 skipped (its last line is the reason), anything
+# else failed. A Python test must end with the plan "1..N", which shows that it did not exit early.
 #
-# SHMBUS_TEST_LIMIT_S is the time limit in seconds, after which a test fails. The default is 2400,
-# because sanitizers.sh builds everything twice and reruns most tests.
+# SHMBUS_CHECK=whole   a skipped case fails, unless expected_skips lists the reason
+# SHMBUS_TEST_LIMIT_S  the time limit in seconds, after which a test fails (600)
 set -u
+here=$(dirname "$0")
 
 test_name='' log_file='' trs_file='' color=no
 while [ $# -gt 0 ]; do
@@ -29,29 +31,47 @@ if [ -z "$test_name" ] || [ -z "$log_file" ] || [ -z "$trs_file" ] || [ $# -eq 0
     exit 2
 fi
 
-limit_s=${SHMBUS_TEST_LIMIT_S:-2400}
 started=$(date +%s)
-timeout --kill-after=10 "$limit_s" "$@" >"$log_file" 2>&1 </dev/null
+"${PYTHON:-python3}" -I "$here/supervise.py" "${SHMBUS_TEST_LIMIT_S:-600}" "$@" >"$log_file" 2>&1 </dev/null
 status=$?
-if [ "$status" -eq 124 ] || [ "$status" -eq 137 ]; then
-    echo "# $test_name: killed by a signal, or timed out after $limit_s s" >>"$log_file"
-fi
 
-counts=$(LC_ALL=C awk -v status="$status" -v test="$test_name" -v trs="$trs_file" '
+counts=$(LC_ALL=C awk -v status="$status" -v test="$test_name" -v trs="$trs_file" \
+    -v check="${SHMBUS_CHECK-}" -v expected_skips="$here/expected_skips" '
     function result(kind, name) {
         count[kind]++
         printf ":test-result: %s %s\n", kind, name >trs
     }
-    BEGIN { printf "" >trs }
-    /^ok .*# SKIP/ { result("SKIP", substr($0, 4)); next }
-    /^ok /         { result("PASS", substr($0, 4)); next }
-    /^not ok /     { result("FAIL", substr($0, 8)); next }
+    function skip(name, reason) {
+        if (check == "whole" && !(reason in is_expected))
+            result("FAIL", name ": skipped, which SHMBUS_CHECK=whole forbids: " reason)
+        else
+            result("SKIP", name " # SKIP " reason)
+    }
+    BEGIN {
+        printf "" >trs
+        while ((getline line <expected_skips) > 0)
+            if (line ~ /^[^#]/)
+                is_expected[line] = 1
+    }
+    { last_line = $0 }
+    /^ok .* # SKIP / {
+        at = index($0, " # SKIP ")
+        skip(substr($0, 6, at - 6), substr($0, at + 8))
+        next
+    }
+    /^ok /         { result("PASS", substr($0, 6)); next }
+    /^not ok /     { result("FAIL", substr($0, 10)); next }
+    /^1\.\.[0-9]+$/ { planned = substr($0, 4) + 0 }
     END {
         cases = count["PASS"] + count["FAIL"] + count["SKIP"]
-        if (cases == 0)
-            result(status == 0 ? "PASS" : status == 77 ? "SKIP" : "FAIL", test)
+        if (cases == 0 && status == 77)
+            skip(test, last_line)
         else if (status != 0 && (status != 1 || !count["FAIL"]))
-            result("FAIL", "exit status " status)
+            result("FAIL", status == 124 ? "timed out" : "exit status " status)
+        else if (test ~ /\.py$/ && (cases == 0 || planned != cases))
+            result("FAIL", "reported " cases " cases, but did not end with the plan 1.." cases)
+        else if (cases == 0)
+            result("PASS", test)
         overall = count["FAIL"] ? "FAIL" : count["PASS"] ? "PASS" : "SKIP"
         printf ":global-test-result: %s\n", overall >trs
         printf ":recheck: %s\n", overall == "FAIL" ? "yes" : "no" >trs

@@ -10,16 +10,19 @@ tests_lib_faultshim_la_SOURCES = \
 	tests/lib/faultshim.c \
 	tests/lib/shadow.c \
 	tests/lib/shadow.h
-TESTS += tests/lib/check_faultshim.py
+TESTS += tests/lib/check_driver.py tests/lib/check_faultshim.py
 EXTRA_DIST += \
+	tests/lib/check_driver.py \
 	tests/lib/check_faultshim.py \
 	tests/lib/codec_lookup.h \
 	tests/lib/driver.sh \
 	tests/lib/frame_feed.h \
 	tests/lib/metadata_apply.h \
 	tests/lib/offsets_count.h \
+	tests/lib/expected_skips \
 	tests/lib/powerloss.py \
 	tests/lib/summary.sh \
+	tests/lib/supervise.py \
 	tests/lib/tsan.supp \
 	tests/lib/waiting.py \
 	tests/lib/waiting.sh

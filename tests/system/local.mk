@@ -76,7 +76,6 @@ SYSTEM_TESTS = \
 	tests/system/group/members.py \
 	tests/system/group/subscriptions.py \
 	tests/system/lib/checker_test.py \
-	tests/system/lib/tap_test.py \
 	tests/system/http/console.py \
 	tests/system/http/console_api.py \
 	tests/system/http/metrics.py \
