@@ -43,6 +43,7 @@ class Authority:
             directory,
             *("req", "-x509", *KEY, "-keyout", "ca.key"),
             *("-out", "ca.pem", "-subj", "/CN=test CA", "-days", "2"),
+            *("-addext", "keyUsage=critical,keyCertSign"),  # Python 3.13 requires it
         )
         certificate(directory, "server", "/CN=localhost")
         certificate(directory, "anna", "/O=there/CN=anna")
