@@ -6,6 +6,7 @@ machine.
 See security.py for client certificates."""
 
 import contextlib
+import functools
 import os
 import pathlib
 import re
@@ -27,6 +28,12 @@ HANDSHAKES = 400
 VERSIONS = {"TLS 1.2": ssl.TLSVersion.TLSv1_2, "TLS 1.3": ssl.TLSVersion.TLSv1_3}
 
 
+@functools.cache
+def batches():
+    """Python needs seconds for their checksums, so all cases use the same batches."""
+    return [wire.batch([os.urandom(VALUE_BYTES)] * BATCH_RECORDS) for _ in range(BATCHES)]
+
+
 @contextlib.contextmanager
 def running_bus(segment_bytes=64 << 20, fault=None):
     """Starts busd with a plaintext and a TLS listener, and a topic t that exceeds the socket
@@ -38,8 +45,8 @@ def running_bus(segment_bytes=64 << 20, fault=None):
             bus.start(env=bus.environment(fault=fault, when=bus.directory / "armed"))
             bus.busctl("topic", "create", "t")
             with wire.Client(bus.kafka()[0]) as client:
-                for _ in range(BATCHES):
-                    client.produce("t", wire.batch([os.urandom(VALUE_BYTES)] * BATCH_RECORDS))
+                for batch in batches():
+                    client.produce("t", batch)
             yield bus, certified
             assert bus.stop() == 0, bus.busd.tail()
 
