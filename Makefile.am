@@ -61,6 +61,37 @@ include tests/model/local.mk
 include tests/lint/local.mk
 include tests/packages/local.mk
 
+# ---- the quick tests ----------------------------------------------------------------------------
+
+# `make check-quick` covers each subject once, in about two minutes, and needs no root. The longest
+# tests come first.
+QUICK_TESTS = \
+	tests/unit/unit \
+	tests/sim/sim \
+	tests/system/fault/kill_daemon.py \
+	tests/system/group/groups.py \
+	tests/system/storage/compaction.py \
+	tests/interop/kcat.py \
+	bindings/python/tests/run.py \
+	tests/system/cluster/demo.py \
+	tests/system/cluster/admin.py \
+	tests/system/http/server.py \
+	tests/system/storage/idempotence.py \
+	tests/system/network/tls.py \
+	tests/torture/torture \
+	tests/system/cli/tour.py \
+	tests/system/client/producer_api.py \
+	tests/system/daemon/admin.py \
+	tests/interop/wire_data.py \
+	tests/interop/wire_groups.py \
+	tests/interop/wire_security.py \
+	tests/interop/wire_topics.py \
+	tests/fuzz/run.sh \
+	$(LINTS)
+
+check-quick:
+	$(MAKE) $(AM_MAKEFLAGS) check TESTS='$(QUICK_TESTS)'
+
 # ---- sanitizers ---------------------------------------------------------------------------------
 
 # `make check-sanitizers` runs these tests again in separate builds (tests/sanitizers.sh), the longest
@@ -190,11 +221,16 @@ soak: all-for-check
 list-distfiles:
 	@echo $(DISTFILES)
 
-.PHONY: all-for-check check-sanitizers list-distfiles soak soak-cluster
+.PHONY: all-for-check check-quick check-sanitizers list-distfiles soak soak-cluster
 
-# Replaces the rule of automake, to end with one line that counts all test cases.
+# Replaces the rule of automake, to end with one line that counts all test cases. With RESUME=yes,
+# a test that passed in its last run is not run again.
 check-TESTS: $(check_PROGRAMS) $(check_LTLIBRARIES)
-	@rm -f $(TEST_SUITE_LOG) $(TEST_LOGS) $(TEST_LOGS:.log=.trs); status=0; \
+	@rm -f $(TEST_SUITE_LOG); status=0; \
+	for test in $(TEST_LOGS:.log=); do \
+		if test '$(RESUME)' = yes && grep -qs '^:global-test-result: PASS' $$test.trs; \
+		then touch $$test.log $$test.trs; else rm -f $$test.log $$test.trs; fi; \
+	done; \
 	$(MAKE) $(AM_MAKEFLAGS) $(TEST_SUITE_LOG) || status=$$?; \
 	$(BASH) $(srcdir)/tests/lib/summary.sh $(TEST_LOGS) && exit $$status
 

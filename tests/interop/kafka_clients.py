@@ -4,7 +4,7 @@ client sends, groups mix client types, and administration works. clients/JOBS.md
 client is driven.
 
 Requires python3-kafka, python3-confluent-kafka, node, and clients/package.json installed in the
-build directory (`./quickstart check` does all that). A missing client is reported as skipped."""
+build directory (`./quickstart check all` does all that). A missing client is skipped."""
 
 import base64
 import json

@@ -104,9 +104,9 @@ def passed_test_leaves_nothing():
 
 def interrupted_test_leaves_nothing(send, number):
     with driver(LEAVES_A_PROCESS + HANGS) as (process, directory):
-        wait_until((directory / "pid").exists, "the start of the test")
+        wait_until((directory / "pid").exists, what="the start of the test")
         send(process.pid, number)
-        wait_until(lambda: not is_running(directory / "pid"), "the end of the grandchild")
+        wait_until(lambda: not is_running(directory / "pid"), what="the end of the grandchild")
         assert (directory / "cleaned").exists()
 
 

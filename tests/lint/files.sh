@@ -26,6 +26,15 @@ files() {
     done <<<"$list"
 }
 
+# require_version PROGRAM VERSION: skips the lint unless Debian's PROGRAM has that version. Other
+# versions of a formatter or a linter give other results.
+require_version() {
+    PATH=/usr/bin:$PATH
+    "$1" --version 2>/dev/null | grep -qwF "$2" && return
+    echo "needs $1 $2, which ./quickstart style installs on Debian 12"
+    exit 77
+}
+
 # public_functions: prints the sorted names of the functions that the headers of libbus declare.
 public_functions() {
     local compiler header

@@ -6,13 +6,22 @@ LINTS = \
 	tests/lint/debian.sh \
 	tests/lint/dist.sh \
 	tests/lint/docs.sh \
-	tests/lint/format.sh \
 	tests/lint/headers.sh \
 	tests/lint/layers.sh \
 	tests/lint/length.sh \
 	tests/lint/man.sh \
 	tests/lint/optional.sh \
-	tests/lint/shell.sh \
 	tests/lint/symbols.sh
 TESTS += $(LINTS)
-EXTRA_DIST += $(LINTS) tests/lint/files.sh
+
+# Third-party formatters and linters, in pinned versions. `make check` does not depend on them.
+STYLE_LINTS = \
+	tests/lint/format.sh \
+	tests/lint/groff.sh \
+	tests/lint/mypy.sh \
+	tests/lint/shell.sh
+check-style:
+	$(MAKE) $(AM_MAKEFLAGS) check TESTS='$(STYLE_LINTS)' check_PROGRAMS= check_LTLIBRARIES=
+.PHONY: check-style
+
+EXTRA_DIST += $(LINTS) $(STYLE_LINTS) tests/lint/files.sh

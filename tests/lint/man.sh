@@ -1,23 +1,14 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# Checks that the built manuals are valid mdoc with no placeholder left, and that their sources name
-# the programs through placeholders, because they may be installed under other names. Each message
-# under DIAGNOSTICS must occur in the code; "..." stands for its variable parts.
+# Checks that the built manuals have no placeholder left, and that their sources name the programs
+# through placeholders, because they may be installed under other names. Each message under
+# DIAGNOSTICS must occur in the code; "..." stands for its variable parts.
 : "${top_srcdir:?run by make check}" "${top_builddir:?run by make check}"
 
 [ -n "${MAN_PAGES:-}" ] || { echo "no man pages" && exit 77; }
-command -v groff >/dev/null || { echo "groff is missing" && exit 77; }
 bad=0
 code=$(find "$top_srcdir"/{busd,libbus} -name "*.c" -exec cat {} + | tr -d "\n" | sed 's/" *"//g')
 for page in $MAN_PAGES; do
-    warnings=$(groff -mdoc -ww -z -Tutf8 -K utf8 "$top_builddir/$page" 2>&1)
-    if [ -n "$warnings" ]; then
-        printf '%s\n' "$warnings"
-        bad=1
-    fi
-    if command -v mandoc >/dev/null && ! mandoc -T lint -W warning "$top_builddir/$page"; then
-        bad=1
-    fi
     grep -nE '@[A-Za-z_]+( [a-z]+)?@' "$top_builddir/$page" && bad=1
     grep -nE '^\.(Nm|Xr) (busd|busctl)( |$)' "$top_srcdir/$page.in" && bad=1
     while IFS= read -r words; do

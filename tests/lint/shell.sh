@@ -3,7 +3,7 @@
 # Runs shellcheck on every shell script.
 . "$(dirname "$0")/files.sh"
 
-command -v shellcheck >/dev/null || { echo "shellcheck is missing" && exit 77; }
+require_version shellcheck 0.9.0
 scripts=()
 while IFS= read -r file; do
     case $file in

@@ -7,6 +7,8 @@ tests_unit_unit_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests -I$(srcdir)/tools
 tests_unit_unit_CFLAGS = $(AM_CFLAGS) $(CUNIT_CFLAGS) $(LMDB_CFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS)
 tests_unit_unit_LDADD = libbusctl.la libbusd.la $(LIBBUS_LAYERS) $(CUNIT_LIBS)
 tests_unit_unit_LDFLAGS = $(AM_LDFLAGS) -Wl,--wrap=crc32c,--wrap=crc32c_extend
+# Optimizing the tests themselves would double the time that it takes to compile them.
+$(tests_unit_unit_OBJECTS): CFLAGS += -O0
 tests_unit_unit_SOURCES = \
 	tests/lib/fake_busd.c \
 	tests/lib/fake_busd.h \

@@ -39,11 +39,6 @@ class PackageTest(BusTest):
         self.run_program(*self.script("shmbus.Producer().send(topic, b'installed')"), env=env)
         self.assertEqual(self.values(), [b"installed"])
 
-    def test_types(self):
-        need("mypy")
-        options = ["--strict", "--python-version", "3.9", "--cache-dir", os.devnull]
-        self.run_program(sys.executable, "-m", "mypy", *options, "shmbus", cwd=PROJECT)
-
     def test_the_stubs_name_what_the_module_has(self):
         stubs = (PROJECT / "shmbus/_native.pyi").read_text()
         found = set()
