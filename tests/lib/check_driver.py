@@ -15,6 +15,7 @@ from waiting import wait_until
 
 HERE = pathlib.Path(__file__).resolve().parent
 
+IMPORTS = "import os, select, signal, subprocess, sys, tap\n"
 SKIPS = """
 tap.run("there", lambda: None, needs=["sh"])
 tap.run("first", lambda: None, needs=["sh", "no-such-program"])
@@ -25,7 +26,8 @@ tap.done()
 
 # The grandchild has its own session, has lost its parent, and is stopped.
 LEAVES_A_PROCESS = """
-daemon = subprocess.check_output("sleep 1000 >/dev/null & echo $!", shell=True, start_new_session=True)
+command = "tail -f /dev/null >/dev/null & echo $!"
+daemon = subprocess.check_output(command, shell=True, start_new_session=True)
 os.kill(int(daemon), signal.SIGSTOP)
 with open("pid.new", "wb") as file:
     file.write(daemon)
@@ -34,7 +36,7 @@ HANGS = """
 try:
     os.rename("pid.new", "pid")
     while True:
-        time.sleep(1)
+        select.select([], [], [], 1)
 finally:
     open("cleaned", "w").close()
 """
@@ -45,7 +47,7 @@ def driver(script, **settings):
     """Starts the driver on a Python test. Yields its process and its directory."""
     with tempfile.TemporaryDirectory() as name:
         directory = pathlib.Path(name)
-        (directory / "t.py").write_text("import os, signal, subprocess, sys, tap, time\n" + script)
+        (directory / "t.py").write_text(IMPORTS + script)
         env = {**os.environ, "SHMBUS_CHECK": "", **settings}
         env["PYTHONPATH"] = os.path.dirname(tap.__file__)
         command = ["bash", HERE / "driver.sh", "--test-name", "t.py", "--log-file", "t.log"]
@@ -111,7 +113,7 @@ def interrupted_test_leaves_nothing(send, number):
 
 
 def hanging_test_fails():
-    status, lines = summary("time.sleep(1000)", SHMBUS_TEST_LIMIT_S="1")
+    status, lines = summary("signal.pause()", SHMBUS_TEST_LIMIT_S="1")
     assert status == 1 and "failed in t: timed out" in lines, lines
 
 
