@@ -18,6 +18,8 @@ libbusd_la_SOURCES += \
 	busd/runtime/priority.h \
 	busd/runtime/task.c \
 	busd/runtime/task.h \
+	busd/runtime/tls_context.c \
+	busd/runtime/tls_context.h \
 	busd/runtime/worker.c \
 	busd/runtime/worker.h
 
@@ -64,6 +66,8 @@ libbusd_la_SOURCES += \
 	busd/transport/message.h \
 	busd/transport/peer_messages.def \
 	busd/transport/peer_thread.c \
+	busd/transport/preface.c \
+	busd/transport/preface.h \
 	busd/transport/tls.c \
 	busd/transport/token.c \
 	busd/transport/token.h \

@@ -17,6 +17,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 /* Not counting the largest frame. Only senders that ignore the window can reach it. */
 enum { BACKLOG_BYTES_MAX = 16 * TRANSPORT_WINDOW_BYTES };
@@ -144,6 +145,8 @@ on_sent(void *context)
     connection->is_sending = false;
     if (error) {
         close_for_error(connection, error);
+    } else if (!connection->tls) {
+        peer_connection_close(connection, "rejected");
     } else {
         char *sent;
         BIO_nread(connection->ciphertext, &sent, (int)nng_aio_count(connection->send_aio));
@@ -190,6 +193,19 @@ peer_connection_refuse(struct peer_connection *connection)
     if (is_open(connection))
         connection->state = CONNECTION_REFUSING;
     transmit(connection);
+}
+
+void
+peer_connection_reject(struct peer_connection *connection, uint8_t description, const char *reason)
+{
+    const uint8_t alert[] = {SSL3_RT_ALERT, 3, 3, 0, 2, SSL3_AL_FATAL, description}; /* RFC 8446 */
+    nng_iov bytes = {memcpy(connection->first_bytes, alert, sizeof alert), sizeof alert};
+    MUST(!connection->tls && !connection->is_sending);
+    snprintf(connection->reason, sizeof connection->reason, "%s", reason);
+    connection->state = CONNECTION_REFUSING;
+    connection->is_sending = true;
+    MUST(nng_aio_set_iov(connection->send_aio, 1, &bytes) == 0);
+    nng_stream_send(connection->stream, connection->send_aio);
 }
 
 /* ---- receiving ------------------------------------------------------------------------------- */
@@ -275,6 +291,8 @@ receive(struct peer_connection *connection)
     char *space;
     int n = BIO_nwrite0(connection->ciphertext, &space);
     MUST(n > 0);
+    if (connection->node < 0 && n > UNTRUSTED_READ_BYTES)
+        n = UNTRUSTED_READ_BYTES;
     MUST(nng_aio_set_iov(connection->receive_aio, 1, &(nng_iov){space, (size_t)n}) == 0);
     nng_stream_recv(connection->stream, connection->receive_aio);
     transmit(connection);
@@ -288,7 +306,11 @@ on_received(void *context)
     int error = nng_aio_result(connection->receive_aio);
     if (error) {
         close_for_error(connection, error);
-    } else {
+    } else if (connection->state == CONNECTION_ACCEPTED) {
+        connection->first_bytes_count += nng_aio_count(connection->receive_aio);
+        connection->state = CONNECTION_PREFACED;
+        transport_wake_thread(connection->transport);
+    } else if (connection->state != CONNECTION_CLOSED) {
         char *received;
         BIO_nwrite(connection->ciphertext, &received, (int)nng_aio_count(connection->receive_aio));
         connection->was_heard = true;
@@ -307,13 +329,23 @@ peer_connection_resume(struct peer_connection *connection)
 /* ---- opening and freeing --------------------------------------------------------------------- */
 
 void
-peer_connection_start(struct peer_connection *connection, nng_stream *stream)
+peer_connection_read_preface(struct peer_connection *connection)
 {
-    connection->stream = stream;
+    size_t have = connection->first_bytes_count;
+    nng_iov space = {connection->first_bytes + have, sizeof connection->first_bytes - have};
+    MUST(have < PREFACE_BYTES);
+    connection->state = CONNECTION_ACCEPTED;
+    MUST(nng_aio_set_iov(connection->receive_aio, 1, &space) == 0);
+    nng_stream_recv(connection->stream, connection->receive_aio);
+}
+
+void
+peer_connection_start(struct peer_connection *connection)
+{
     if (connection->state == CONNECTION_CLOSED)
         return;
     connection->state = CONNECTION_GREETING;
-    (void)nng_stream_set_bool(stream, NNG_OPT_TCP_NODELAY, true);
+    (void)nng_stream_set_bool(connection->stream, NNG_OPT_TCP_NODELAY, true);
     if (peer_tls_open(connection))
         receive(connection);
     else
@@ -326,10 +358,12 @@ on_dialed(void *context)
     struct peer_connection *connection = context;
     pthread_mutex_lock(&connection->lock);
     int error = nng_aio_result(connection->dial_aio);
-    if (error)
+    if (error) {
         close_for_error(connection, error);
-    else
-        peer_connection_start(connection, nng_aio_get_output(connection->dial_aio, 0));
+    } else {
+        connection->stream = nng_aio_get_output(connection->dial_aio, 0);
+        peer_connection_start(connection);
+    }
     pthread_mutex_unlock(&connection->lock);
 }
 

@@ -13,6 +13,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "protocol/schema.h"
+#include "transport/preface.h"
 #include "transport/transport.h"
 
 #include <nng/nng.h>
@@ -22,7 +23,12 @@
 struct outgoing_frame;
 struct worker;
 
-enum { PEER_ADDRESS_BYTES = PEER_HOST_BYTES_MAX + 16 }; /* [HOST]:PORT */
+enum {
+    PEER_ADDRESS_BYTES = PEER_HOST_BYTES_MAX + 16, /* [HOST]:PORT */
+    /* The most that is read at once until the peer is known to be a member. It bounds the time for
+     * which that peer can occupy a thread of nng, for example with key updates. */
+    UNTRUSTED_READ_BYTES = 2048,
+};
 
 /** A queued event. */
 struct peer_frame {
@@ -39,6 +45,8 @@ struct peer_frame {
 
 enum peer_connection_state {
     CONNECTION_DIALING,
+    CONNECTION_ACCEPTED, /* waiting for the preface */
+    CONNECTION_PREFACED, /* the peer thread has yet to examine what has arrived of it */
     CONNECTION_GREETING, /* in the TLS handshake, or waiting for the peer's Hello */
     CONNECTION_GREETED,  /* the peer thread has yet to examine that Hello */
     CONNECTION_ESTABLISHED,
@@ -58,13 +66,13 @@ struct peer_connection {
     int32_t node;
     enum peer_channel channel;
     bool was_established;
-    struct uuid incarnation; /* of the peer's process */
+    struct uuid incarnation;     /* of the peer's process */
+    uint8_t key[PEER_KEY_BYTES]; /* that the peer must hold; inbound: zeros until the preface */
     /* Peer thread only. They leave out time in which this process did not run. */
     int64_t age_ms, silent_ms;
 
     pthread_mutex_t lock; /* protects everything below */
     enum peer_connection_state state;
-    uint8_t key[PEER_KEY_BYTES];     /* outbound: expected; inbound: presented in the handshake */
     char reason[ERR_TEXT_BYTES_MAX]; /* why it was closed */
     bool was_refused;                /* nothing listened */
     struct peer_frame *closed_event; /* allocated early, since it must not be lost */
@@ -72,7 +80,9 @@ struct peer_connection {
     nng_stream_dialer *dialer;
     nng_stream *stream;
     nng_aio *dial_aio, *receive_aio, *send_aio;
-    SSL *tls;
+    uint8_t first_bytes[UNTRUSTED_READ_BYTES]; /* inbound: the preface and what came with it */
+    size_t first_bytes_count;
+    SSL *tls;        /* inbound: NULL until the preface was accepted */
     BIO *ciphertext; /* nng reads into this pair of buffers and writes from it */
 
     uint8_t header[PEER_HEADER_BYTES];
@@ -132,6 +142,7 @@ struct transport {
     char host[PEER_HOST_BYTES_MAX + 1];
     struct transport_peer self;
     struct uuid incarnation;
+    uint8_t preface[PREFACE_BYTES]; /* for preface_decode() */
     SSL_CTX *tls;
     nng_stream_listener *listener;
     nng_aio *accept_aio;
@@ -139,6 +150,7 @@ struct transport {
     /* Peer thread only. */
     struct remote_broker *brokers;
     uint64_t last_connection_id;
+    uint64_t accept_count;
     int64_t last_run_ms;
     int64_t accept_due_ms;  /* INT64_MAX while `accept_aio` is in use */
     int64_t quiet_until_ms; /* refused inbound connections are not logged until then */
@@ -181,11 +193,21 @@ bool transport_knows_key(struct transport *transport, const uint8_t key[PEER_KEY
 
 /* ---- tls.c ----------------------------------------------------------------------------------- */
 
-/** Creates transport->tls. Returns 0 or SYSTEM. */
+/** Creates transport->tls and transport->preface. Returns 0, NO_MEMORY or SYSTEM. */
 int peer_tls_init(struct transport *transport);
 
-/** Creates connection->tls and connection->ciphertext. Returns false without memory. */
+/**
+ * Creates connection->tls and connection->ciphertext. The latter gets the preface to send, or the
+ * bytes that have arrived after the preface. Returns false without memory.
+ */
 bool peer_tls_open(struct peer_connection *connection);
+
+/**
+ * Checks the preface of a connection in CONNECTION_PREFACED, and sets its key. Returns true if the
+ * TLS handshake may start. Otherwise the connection reads more of the preface, or closes. The
+ * caller holds the connection's lock. Thread: peer.
+ */
+bool peer_tls_check_preface(struct peer_connection *connection);
 
 /** Sets connection->reason, unless it is set, from this thread's last error in OpenSSL. */
 void peer_tls_explain(struct peer_connection *connection);
@@ -201,8 +223,15 @@ void peer_connection_free(struct peer_connection *connection);
 /** Starts to connect to connection->address. */
 void peer_connection_dial(struct peer_connection *connection);
 
-/** Takes ownership of a TCP stream and starts the TLS handshake on it. */
-void peer_connection_start(struct peer_connection *connection, nng_stream *stream);
+/** Starts to read the preface, or more of it, from connection->stream. */
+void peer_connection_read_preface(struct peer_connection *connection);
+
+/** Closes a connection without TLS state, after it has sent a TLS alert with this description. */
+void peer_connection_reject(
+    struct peer_connection *connection, uint8_t description, const char *reason);
+
+/** Starts the TLS handshake on connection->stream, unless the connection is closed. */
+void peer_connection_start(struct peer_connection *connection);
 
 /** Queues a frame and starts to send it. Takes ownership of the contents of `bytes`. */
 void peer_connection_queue(struct peer_connection *connection, struct buf *bytes);

@@ -6,6 +6,7 @@
 #include "transport/join.h"
 
 #include "base/buf.h"
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/file.h"
 #include "protocol/messages.h"
@@ -19,6 +20,10 @@
 
 enum {
     ATTEMPTS = 4, /* to connect */
+    /* The kernel drops connection requests during a flood. So attempts that take SLOW_FAILURE_MS to
+     * fail are repeated for at least SLOW_RETRY_MS. */
+    SLOW_FAILURE_MS = 1000,
+    SLOW_RETRY_MS = 30000,
     ANSWER_PENDING = 1,
 };
 
@@ -27,7 +32,8 @@ struct join_attempt {
     struct peer_join_request request;
     const char *path;
     struct join_result *result;
-    int failures;
+    int failures, quick_failures;
+    int64_t start_ms, last_failure_ms;
 };
 
 /** Validates the members of an answer and converts them; they borrow from it. Returns 0 or an
@@ -68,6 +74,18 @@ save_answer(const struct join_attempt *attempt, const struct peer_join_response 
     return rc;
 }
 
+/** Records a failure to connect. Returns true if it was the last attempt. */
+static bool
+record_failure(struct join_attempt *attempt, int64_t now_ms)
+{
+    bool was_slow = now_ms - attempt->last_failure_ms >= SLOW_FAILURE_MS;
+    attempt->last_failure_ms = now_ms;
+    attempt->failures++;
+    attempt->quick_failures += !was_slow;
+    return attempt->quick_failures == ATTEMPTS ||
+           (attempt->failures >= ATTEMPTS && now_ms - attempt->start_ms >= SLOW_RETRY_MS);
+}
+
 /** Returns ANSWER_PENDING, or the outcome of the join. */
 static int
 handle_event(struct join_attempt *attempt, const struct transport_event *event)
@@ -76,7 +94,7 @@ handle_event(struct join_attempt *attempt, const struct transport_event *event)
         transport_send(attempt->transport, event->connection, PEER_JOIN_REQUEST, &attempt->request);
     if (event->type == TRANSPORT_MESSAGE && event->message_type == PEER_JOIN_RESPONSE)
         return save_answer(attempt, event->message);
-    if (event->reason && ++attempt->failures == ATTEMPTS)
+    if (event->reason && record_failure(attempt, event->received_ms))
         return err_set(BUS_ERR_NETWORK_EXCEPTION, "%s", event->reason);
     return ANSWER_PENDING;
 }
@@ -101,6 +119,7 @@ ask_inviter(const struct join_token *token, int64_t silence_ms, struct join_atte
     int rc = transport_new(&options, &attempt->transport);
     if (rc < 0)
         return rc;
+    attempt->start_ms = attempt->last_failure_ms = clock_mono_ms();
     sem_t woken;
     sem_init(&woken, 0, 0);
     transport_subscribe(attempt->transport, PEER_JOINING, wake, &woken);

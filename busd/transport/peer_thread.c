@@ -4,6 +4,7 @@
  */
 #include "config.h"
 
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/list.h"
 #include "base/trace.h"
@@ -13,6 +14,7 @@
 
 #include <arpa/inet.h>
 #include <netdb.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -24,9 +26,12 @@ enum {
     HANDSHAKE_TIMEOUT_MS = 2000, /* or the limit of silence, if that is longer */
     JOINING_TIMEOUT_MS = 30000,  /* the lifetime of a connection on PEER_JOINING */
     ACCEPT_RETRY_MS = 100,
+    ACCEPTS_PER_MARKER = 64, /* see post_marker() */
+    PENDING_MARKERS_MAX = 2,
     REFUSAL_LOG_INTERVAL_MS = 5000,
-    UNTRUSTED_CONNECTIONS_MAX = 128, /* inbound, and not known to be of a member */
-    QUEUED_EVENTS_MAX = 1024,        /* beyond this, TRANSPORT_REFUSED is not queued */
+    UNKNOWN_CONNECTIONS_MAX = 128, /* inbound, without a valid preface */
+    CONNECTIONS_PER_KEY_MAX = 8,   /* with one, but not known to be of a member */
+    QUEUED_EVENTS_MAX = 1024,      /* beyond this, TRANSPORT_REFUSED is not queued */
     KEEP_ALIVES_PER_SILENCE = 4,
     RUNS_PER_SILENCE = 8,
 };
@@ -113,19 +118,41 @@ peer_thread_listen(struct transport *transport)
 }
 
 /**
- * Limits the connections that anyone can open. It closes an old one rather than refuse the new one,
- * so that idle clients cannot keep members out.
+ * Limits the inbound connections that have the key of `newest` and are not known to be of a member.
+ * Those without a valid preface have a key of zeros, so they replace only each other. The oldest is
+ * closed rather than the new one, so that idle clients cannot keep members out.
  */
 static void
-limit_untrusted(struct transport *transport)
+limit_untrusted(const struct peer_connection *newest, size_t max, const char *kind)
 {
     struct peer_connection *oldest = NULL;
     size_t count = 0;
-    for (struct peer_connection *at = transport->connections; at; at = at->hh.next)
-        if (!at->outbound && at->node < 0 && count++ == 0)
+    for (struct peer_connection *at = newest->transport->connections; at; at = at->hh.next) {
+        if (at->outbound || at->node >= 0 || memcmp(at->key, newest->key, PEER_KEY_BYTES) != 0)
+            continue;
+        pthread_mutex_lock(&at->lock);
+        if (at->state != CONNECTION_CLOSED && count++ == 0)
             oldest = at;
-    if (count > UNTRUSTED_CONNECTIONS_MAX)
-        close_connection(oldest, "too many connections have not authenticated");
+        pthread_mutex_unlock(&at->lock);
+    }
+    if (count <= max)
+        return;
+    pthread_mutex_lock(&oldest->lock);
+    peer_connection_close(oldest, "it was the oldest of more than %zu connections %s", max, kind);
+    pthread_mutex_unlock(&oldest->lock);
+}
+
+/** Examines a connection in CONNECTION_PREFACED. The caller holds no lock. */
+static void
+receive_preface(struct peer_connection *connection)
+{
+    pthread_mutex_lock(&connection->lock);
+    bool is_valid = connection->state == CONNECTION_PREFACED && peer_tls_check_preface(connection);
+    if (is_valid)
+        peer_connection_start(connection);
+    pthread_mutex_unlock(&connection->lock);
+    if (is_valid)
+        limit_untrusted(connection, CONNECTIONS_PER_KEY_MAX, "that claim the same key");
 }
 
 static void
@@ -147,9 +174,39 @@ add_inbound(struct transport *transport, nng_stream *stream)
         format_address(connection->address,
             inet_ntop(AF_INET6, from.s_in6.sa_addr, host, sizeof host), ntohs(from.s_in6.sa_port));
     pthread_mutex_lock(&connection->lock);
-    peer_connection_start(connection, stream);
+    connection->stream = stream;
+    peer_connection_read_preface(connection);
     pthread_mutex_unlock(&connection->lock);
-    limit_untrusted(transport);
+    limit_untrusted(connection, UNKNOWN_CONNECTIONS_MAX, "that have not named a known key");
+}
+
+/* Of all transports, which share nng's threads. Relaxed: the count publishes nothing. */
+static atomic_int pending_markers;
+
+static void
+on_marker_reached(nng_aio *marker, void *context, int error)
+{
+    (void)context;
+    atomic_fetch_sub_explicit(&pending_markers, 1, memory_order_relaxed);
+    nng_aio_finish(marker, error);
+}
+
+/**
+ * nng closes the socket of a freed stream later, on one background thread, and does not report
+ * that. Accepting faster than that thread closes would use up busd's descriptors. A marker is an
+ * operation that the same thread cancels, so pending markers show that the thread has fallen
+ * behind.
+ */
+static void
+post_marker(void)
+{
+    nng_aio *marker;
+    if (nng_aio_alloc(&marker, NULL, NULL) != 0)
+        return;
+    atomic_fetch_add_explicit(&pending_markers, 1, memory_order_relaxed);
+    MUST(nng_aio_begin(marker));
+    nng_aio_defer(marker, on_marker_reached, NULL);
+    nng_aio_reap(marker);
 }
 
 static void
@@ -159,13 +216,19 @@ accept_next(struct transport *transport, bool has_accepted, int64_t now_ms)
         int error = nng_aio_result(transport->accept_aio);
         if (!error)
             add_inbound(transport, nng_aio_get_output(transport->accept_aio, 0));
+        if (!error && ++transport->accept_count % ACCEPTS_PER_MARKER == 0)
+            post_marker();
         if (error && now_ms >= transport->quiet_until_ms) {
             transport->quiet_until_ms = now_ms + REFUSAL_LOG_INTERVAL_MS;
             trace(TRACE_WARNING, "cannot accept on cluster.listener: %s", nng_strerror(error));
         }
         transport->accept_due_ms = error ? now_ms + ACCEPT_RETRY_MS : now_ms;
     }
-    if (transport->accept_due_ms <= now_ms) {
+    if (transport->accept_due_ms > now_ms)
+        return;
+    if (atomic_load_explicit(&pending_markers, memory_order_relaxed) >= PENDING_MARKERS_MAX) {
+        transport->accept_due_ms = now_ms + 1;
+    } else {
         transport->accept_due_ms = INT64_MAX;
         nng_stream_listener_accept(transport->listener, transport->accept_aio);
     }
@@ -399,6 +462,7 @@ peer_thread_run(void *context)
     transport->last_run_ms = now_ms;
 
     update_brokers(transport);
+    accept_next(transport, has_accepted, now_ms);
     struct peer_connection *connection, *next;
     HASH_ITER(hh, transport->connections, connection, next)
     {
@@ -408,12 +472,13 @@ peer_thread_run(void *context)
         if (state == CONNECTION_CLOSED)
             report_closed(connection, now_ms);
         pthread_mutex_unlock(&connection->lock);
-        if (state == CONNECTION_GREETED)
+        if (state == CONNECTION_PREFACED)
+            receive_preface(connection);
+        else if (state == CONNECTION_GREETED)
             hello_receive(connection);
         else if (state == CONNECTION_CLOSED)
             peer_connection_free(connection);
     }
-    accept_next(transport, has_accepted, now_ms);
     int64_t next_ms = min_i64(dial_brokers(transport, now_ms), transport->accept_due_ms);
     worker_wake_in(thread, min_i64(next_ms - now_ms, interval_ms));
 }

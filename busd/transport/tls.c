@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * TLS between brokers: version 1.3, mutual, with pinned keys. A certificate only carries its key;
- * its names, dates and signature are ignored.
+ * its names, dates and signature are ignored. A handshake starts only after a valid preface.
  */
 #include "config.h"
 
 #include "base/programs.h"
+#include "runtime/tls_context.h"
 #include "transport/internal.h"
 #include "transport/key.h"
 
@@ -16,9 +17,48 @@
 /* For each direction; the most that one system call transfers. Pages that stay unused are free. */
 enum { CIPHERTEXT_BYTES = 256 << 10 };
 
+static const struct tls_policy policy = {
+    .min_version = TLS1_3_VERSION,
+    .cipher_suites = "TLS_AES_128_GCM_SHA256",
+    .groups = "X25519",
+    .signature_algorithms = "ed25519",
+    .chain_bytes_max = 1024,
+};
+
+static const char other_listener[] =
+    "the server at that address has another key than the expected broker; check that the address "
+    "leads to that broker, with its original data directory";
+
+/* The alerts take the place of those that a handshake would have ended with. */
+bool
+peer_tls_check_preface(struct peer_connection *connection)
+{
+    struct transport *transport = connection->transport;
+    uint8_t key[PEER_KEY_BYTES];
+    enum preface_status status = preface_decode(
+        transport->preface, connection->first_bytes, connection->first_bytes_count, key);
+    if (status == PREFACE_VALID && transport_knows_key(transport, key)) {
+        memcpy(connection->key, key, sizeof key);
+        return true;
+    }
+    if (status == PREFACE_INCOMPLETE)
+        peer_connection_read_preface(connection);
+    else if (status == PREFACE_OTHER_PROTOCOL)
+        peer_connection_reject(connection, SSL_AD_HANDSHAKE_FAILURE,
+            "it speaks another protocol; cluster.listener is a port for brokers only");
+    else if (status == PREFACE_OTHER_LISTENER)
+        peer_connection_reject(
+            connection, SSL_AD_UNRECOGNIZED_NAME, "it expected another broker at this address");
+    else
+        peer_connection_reject(connection, SSL_AD_BAD_CERTIFICATE,
+            "its key belongs to no known member or invitation of this cluster; a new broker needs "
+            "a token from `" BUSCTL " cluster invite`");
+    return false;
+}
+
 /** Returns NULL if the peer may use this certificate's key, and otherwise the reason. */
 static const char *
-check_key(struct peer_connection *connection, const X509 *certificate)
+check_key(const struct peer_connection *connection, const X509 *certificate)
 {
     struct public_key key;
     size_t n = sizeof key.bytes;
@@ -26,16 +66,10 @@ check_key(struct peer_connection *connection, const X509 *certificate)
     if (!presented || EVP_PKEY_get_id(presented) != EVP_PKEY_ED25519 ||
         EVP_PKEY_get_raw_public_key(presented, key.bytes, &n) != 1 || key_hash(&key) < 0)
         return "its certificate is not that of a broker";
-    if (connection->outbound)
-        return memcmp(key.hash, connection->key, PEER_KEY_BYTES) == 0
-                   ? NULL
-                   : "the server at that address has another key than the expected broker; check "
-                     "that the address leads to that broker, with its original data directory";
-    memcpy(connection->key, key.hash, PEER_KEY_BYTES);
-    return transport_knows_key(connection->transport, key.hash)
-               ? NULL
-               : "its key belongs to no known member or invitation of this cluster; a new broker "
-                 "needs a token from `" BUSCTL " cluster invite`";
+    if (memcmp(key.hash, connection->key, PEER_KEY_BYTES) == 0)
+        return NULL;
+    return connection->outbound ? other_listener
+                                : "its certificate has another key than its preface names";
 }
 
 /** Replaces OpenSSL's check of the chain. OpenSSL still verifies that the peer holds the key. */
@@ -83,11 +117,15 @@ last_error_text(void)
 int
 peer_tls_init(struct transport *transport)
 {
-    SSL_CTX *context = transport->tls = SSL_CTX_new(TLS_method());
+    static const uint8_t zeros[PEER_KEY_BYTES];
+    int rc = preface_encode(transport->self.key, zeros, transport->preface);
+    if (rc == 0)
+        rc = tls_context_new(&policy, &transport->tls);
+    if (rc < 0)
+        return rc;
+    SSL_CTX *context = transport->tls;
     /* Without tickets there is no resumption, so every handshake checks the key. */
-    if (!context || !SSL_CTX_set_min_proto_version(context, TLS1_3_VERSION) ||
-        !SSL_CTX_set_ciphersuites(context, "TLS_AES_128_GCM_SHA256") ||
-        !SSL_CTX_set_num_tickets(context, 0) || !use_key(context, transport->seed))
+    if (!SSL_CTX_set_num_tickets(context, 0) || !use_key(context, transport->seed))
         return err_set(BUS_ERR_SYSTEM, "cannot set up TLS: %s", last_error_text());
     SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_mode(context, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_NO_AUTO_CHAIN);
@@ -105,11 +143,15 @@ peer_tls_open(struct peer_connection *connection)
         !BIO_new_bio_pair(&inner, CIPHERTEXT_BYTES, &connection->ciphertext, CIPHERTEXT_BYTES))
         return false;
     SSL_set_bio(connection->tls, inner, inner);
-    if (connection->outbound)
+    if (connection->outbound) {
+        uint8_t preface[PREFACE_BYTES];
         SSL_set_connect_state(connection->tls);
-    else
-        SSL_set_accept_state(connection->tls);
-    return true;
+        return preface_encode(connection->key, connection->transport->self.key, preface) == 0 &&
+               BIO_write(inner, preface, sizeof preface) == sizeof preface;
+    }
+    int n = (int)connection->first_bytes_count - PREFACE_BYTES;
+    SSL_set_accept_state(connection->tls);
+    return BIO_write(connection->ciphertext, connection->first_bytes + PREFACE_BYTES, n) == n;
 }
 
 void
@@ -119,6 +161,8 @@ peer_tls_explain(struct peer_connection *connection)
     size_t size = sizeof connection->reason;
     if (reason[0] != '\0') {
         /* verify_certificate() knows better. */
+    } else if (ERR_GET_REASON(ERR_peek_error()) == SSL_R_TLSV1_UNRECOGNIZED_NAME) {
+        snprintf(reason, size, "%s", other_listener);
     } else if (ERR_GET_REASON(ERR_peek_error()) != SSL_R_SSLV3_ALERT_BAD_CERTIFICATE) {
         snprintf(reason, size, "TLS failed (%s)%s", last_error_text(),
             connection->was_established ? "" : "; cluster.listener is a port for brokers only");

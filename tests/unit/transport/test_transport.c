@@ -8,9 +8,11 @@
 #include "base/trace.h"
 #include "protocol/messages.h"
 #include "transport/key.h"
+#include "transport/preface.h"
 #include "unit/unit.h"
 
 #include <arpa/inet.h>
+#include <openssl/ssl.h>
 #include <poll.h>
 #include <semaphore.h>
 #include <stdlib.h>
@@ -18,7 +20,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { DEADLINE_S = 60, NEVER_SILENT_MS = 600000, MIB = 1 << 20 };
+enum { DEADLINE_S = 60, NEVER_SILENT_MS = 600000, MIB = 1 << 20, HELLO_BYTES_MAX = 1024 };
 
 struct test_broker {
     struct transport *transport;
@@ -340,29 +342,119 @@ test_false_claims(void)
     stop_pair(&pair);
 }
 
+/** Opens a plain socket to a broker, and sends `n` bytes. */
+static int
+dial_raw(const struct test_broker *broker, const void *bytes, size_t n)
+{
+    struct sockaddr_in address = {.sin_family = AF_INET,
+        .sin_port = htons((uint16_t)broker->self.port),
+        .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
+    int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    MUST(connect(fd, (struct sockaddr *)&address, sizeof address) == 0);
+    MUST(write(fd, bytes, n) == (ssize_t)n);
+    return fd;
+}
+
+/** Waits for a record or the end of the connection. Returns the record's type, or 0. */
+static int
+read_record_type(int fd)
+{
+    uint8_t type = 0;
+    MUST(poll(&(struct pollfd){.fd = fd, .events = POLLIN}, 1, DEADLINE_S * 1000) == 1);
+    return read(fd, &type, 1) == 1 ? type : 0;
+}
+
+/** What a TLS client sends first, preceded by a preface. */
+struct first_bytes {
+    uint8_t preface[PREFACE_BYTES];
+    uint8_t hello[HELLO_BYTES_MAX];
+    size_t hello_bytes;
+};
+
+static struct first_bytes
+make_first_bytes(const struct test_broker *listener, const uint8_t *dialer_key, const char *groups)
+{
+    struct first_bytes first;
+    SSL_CTX *context = SSL_CTX_new(TLS_client_method());
+    SSL *client = SSL_new(context);
+    BIO *out = BIO_new(BIO_s_mem());
+    SSL_set_bio(client, BIO_new(BIO_s_mem()), out);
+    MUST(SSL_set1_groups_list(client, groups) && SSL_connect(client) < 0);
+    MUST(BIO_read_ex(out, first.hello, sizeof first.hello, &first.hello_bytes));
+    MUST(preface_encode(listener->self.key, dialer_key, first.preface) == 0);
+    SSL_free(client);
+    SSL_CTX_free(context);
+    return first;
+}
+
+/** Returns the type of the record with which a broker answers these bytes. */
+static int
+get_answer(const struct test_broker *broker, const void *bytes, size_t n)
+{
+    int fd = dial_raw(broker, bytes, n);
+    int type = read_record_type(fd);
+    close(fd);
+    return type;
+}
+
+static void
+test_preface(void)
+{
+    struct test_broker a;
+    const uint8_t invitation[PEER_KEY_BYTES] = {7};
+    start(&a, 1);
+    transport_set_invitations(a.transport, invitation, 1);
+    struct first_bytes first = make_first_bytes(&a, invitation, "X25519");
+    size_t n = PREFACE_BYTES + first.hello_bytes;
+    CU_ASSERT_EQUAL(get_answer(&a, &first, n), SSL3_RT_HANDSHAKE);
+    CU_ASSERT_EQUAL(get_answer(&a, first.hello, first.hello_bytes), SSL3_RT_ALERT);
+    for (size_t i = 0; i < PREFACE_BYTES; i++) {
+        first.preface[i] ^= 1;
+        CU_ASSERT_EQUAL(get_answer(&a, &first, n), SSL3_RT_ALERT);
+        first.preface[i] ^= 1;
+    }
+
+    /* The answer to a later connection gives the broker time to read the first part. */
+    int fd = dial_raw(&a, &first, PREFACE_BYTES - 1);
+    CU_ASSERT_EQUAL(get_answer(&a, "GET", 3), SSL3_RT_ALERT);
+    MUST(write(fd, (uint8_t *)&first + PREFACE_BYTES - 1, first.hello_bytes + 1) > 0);
+    CU_ASSERT_EQUAL(read_record_type(fd), SSL3_RT_HANDSHAKE);
+    close(fd);
+
+    first = make_first_bytes(&a, invitation, "ffdhe2048:P-521");
+    CU_ASSERT_EQUAL(get_answer(&a, &first, PREFACE_BYTES + first.hello_bytes), SSL3_RT_ALERT);
+    stop(&a);
+}
+
+/** The timeout of all handshakes is NEVER_SILENT_MS, so only the limits close connections. */
 static void
 test_idle_clients(void)
 {
-    enum { CLIENTS = 160 };
+    enum { CLIENTS = 160, HOLDERS = 20 };
+    const uint8_t invitations[2][PEER_KEY_BYTES] = {{7}, {8}};
     struct test_broker a, b;
-    int clients[CLIENTS];
+    int clients[CLIENTS + HOLDERS];
     start(&a, 1);
     start(&b, 2);
-    struct sockaddr_in address = {.sin_family = AF_INET,
-        .sin_port = htons((uint16_t)a.self.port),
-        .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
-    for (int i = 0; i < CLIENTS; i++) { /* the timeout of their handshakes is NEVER_SILENT_MS */
-        clients[i] = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
-        MUST(connect(clients[i], (struct sockaddr *)&address, sizeof address) == 0);
-    }
-    struct pollfd first = {.fd = clients[0], .events = POLLIN};
-    CU_ASSERT_EQUAL(poll(&first, 1, DEADLINE_S * 1000), 1);
+    transport_set_invitations(a.transport, (const uint8_t *)invitations, 2);
+    struct first_bytes first = make_first_bytes(&a, invitations[0], "X25519");
+    int slow = dial_raw(&a, &first, PREFACE_BYTES + first.hello_bytes);
+    CU_ASSERT_EQUAL(read_record_type(slow), SSL3_RT_HANDSHAKE);
+
+    /* Unknown clients, and the holders of another token, replace only their own connections. */
+    first = make_first_bytes(&a, invitations[1], "X25519");
+    for (int i = 0; i < CLIENTS + HOLDERS; i++)
+        clients[i] = dial_raw(&a, &first, i < CLIENTS ? (size_t)i % 2 : PREFACE_BYTES);
+    CU_ASSERT_EQUAL(read_record_type(clients[0]), 0);
+    CU_ASSERT_EQUAL(read_record_type(clients[CLIENTS]), 0);
     SET_PEERS(&a, 1, a.self, b.self);
     SET_PEERS(&b, 1, a.self, b.self);
     await(&b, PEER_CONTROL, TRANSPORT_CONNECTED, 1, true);
+    CU_ASSERT_EQUAL(poll(&(struct pollfd){.fd = slow, .events = POLLRDHUP}, 1, 0), 0);
     stop(&a);
     stop(&b);
-    for (int i = 0; i < CLIENTS; i++)
+    close(slow);
+    for (int i = 0; i < CLIENTS + HOLDERS; i++)
         close(clients[i]);
 }
 
@@ -374,6 +466,7 @@ static const struct unit_case cases[] = {
     {"the newest list of members wins, and a broker's own address", test_newer_members},
     {"only known keys connect, and an invitation can only join", test_keys},
     {"another id, another cluster and a copy of a member are refused", test_false_claims},
+    {"a handshake needs a valid preface, and the one group", test_preface},
     {"idle clients are closed and do not keep members out", test_idle_clients},
     {NULL, NULL},
 };
