@@ -196,6 +196,7 @@ log_in(struct http_connection *c)
     if (status == HTTP_PENDING)
         return;
     r->is_admitted = status == HTTP_OK;
+    c->was_admitted |= r->is_admitted;
     if (r->is_admitted || c->route->is_public)
         c->phase = HTTP_HANDLING;
     else
@@ -232,7 +233,7 @@ receive_request(struct http_connection *c)
         ssize_t n = c->stream.ops->receive(
             &c->stream, c->input + c->received, sizeof c->input - c->received);
         if (n <= 0)
-            return n < 0 && wait_for(c, c->stream.wants_write ? LOOP_WRITABLE : LOOP_READABLE);
+            return n < 0 && wait_for(c, stream_receive_events(&c->stream));
         c->received += (size_t)n;
         status = http_head_parse(c->input, c->received, &c->head);
     }
@@ -308,6 +309,7 @@ time_out(struct http_connection *c)
 bool
 http_connection_step(struct http_connection *c)
 {
+    task_set_deadline(&c->timer, c->deadline_ms); /* a wake-up by TLS has cleared it */
     if (clock_mono_ms() >= c->deadline_ms && !time_out(c))
         return false;
     if (c->phase == HTTP_RECEIVING && !receive_request(c))
@@ -351,7 +353,7 @@ http_connection_open(struct http_server *server, int fd)
     }
     c->server = server;
     c->stream = (struct stream){.ops = &stream_plain, .fd = fd};
-    c->tls_events = (struct tls_events){on_tls_established, on_tls_failed, c};
+    c->tls_events = (struct tls_events){on_tls_established, on_tls_failed, c, &c->timer};
     DL_APPEND(server->connections, c);
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     setsockopt(fd, SOL_SOCKET, SO_SNDBUF, &send_bytes, sizeof send_bytes);
@@ -378,9 +380,9 @@ http_connection_free(struct http_connection *c)
     if (c->is_queued)
         DL_DELETE2(c->server->run_queue, c, run_prev, run_next);
     DL_DELETE(c->server->connections, c);
-    task_fini(&c->timer);
     loop_fd_free(&c->watch);
     tls_finish(&c->stream);
+    task_fini(&c->timer);
     close(c->stream.fd);
     free(c);
 }

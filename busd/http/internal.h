@@ -14,6 +14,7 @@
 #include "network/socket/stream.h"
 #include "network/socket/tls.h"
 #include "quota/token_bucket.h"
+#include "security/crypto.h"
 
 struct password_check;
 
@@ -37,18 +38,26 @@ struct http_client {
     char principal[API_PRINCIPAL_BYTES];  /* from its certificate; "" without one */
 };
 
+/** The last password of a connection, if it was right. */
+struct verified_password {
+    bool is_set;
+    uint8_t digest[CRYPTO_BYTES_MAX]; /* of the header, keyed with the user's credential */
+};
+
 struct http_connection {
     struct http_server *server;
     struct http_connection *prev, *next;         /* in server.connections */
     struct http_connection *run_prev, *run_next; /* in server.run_queue */
     bool is_queued;
+    bool was_admitted; /* for one of its requests */
     struct http_client client;
     struct stream stream;
     struct tls_events tls_events;
     struct loop_fd *watch;
     enum http_phase phase;
     int64_t deadline_ms; /* of the phase */
-    struct task timer;   /* runs at the deadline */
+    struct task timer;   /* runs at the deadline, and after a step of the TLS handshake */
+    struct verified_password verified;
 
     /* The current request. */
     struct http_head head;
@@ -79,6 +88,7 @@ struct http_server {
     struct task task;                    /* runs the queue */
     struct token_bucket time_used;       /* in microseconds */
     int64_t paused_until_ms;
+    int64_t accept_after_ms; /* see tls_is_overloaded() */
     struct log_limit log_limit;
 };
 

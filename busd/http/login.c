@@ -105,34 +105,77 @@ read_password(const struct http_connection *c, struct sasl *sasl)
     return rc;
 }
 
+/** The digest changes with the user's credential. It is not set if the user does not exist. */
+static struct verified_password
+digest_password(const struct http_connection *c, const struct sasl_password *password)
+{
+    struct verified_password result = {0};
+    const struct scram_credential *credential = &password->credential;
+    const char *header = c->head.authorization;
+    int rc = crypto_hmac(CRYPTO_SHA256, credential->stored_key, crypto_bytes(CRYPTO_SHA256), header,
+        strlen(header), result.digest);
+    result.is_set = rc == 0 && password->known;
+    return result;
+}
+
+static int
+accept_password(struct http_connection *c, const struct sasl_password *password)
+{
+    c->verified = digest_password(c, password);
+    c->listener.sasl = true;
+    snprintf(c->session.principal, sizeof c->session.principal, "User:%s", password->user);
+    return HTTP_OK;
+}
+
+/**
+ * Returns true if the connection repeats its last password, which is still right. Such a client
+ * does not wait for the failed logins of others. Any other password makes the connection forget the
+ * last one, so that this is no way to guess without the delay.
+ */
+static bool
+repeats_password(struct http_connection *c, const struct sasl_password *password)
+{
+    struct verified_password current = digest_password(c, password);
+    c->verified.is_set = c->verified.is_set && current.is_set &&
+                         crypto_equal(c->verified.digest, current.digest, sizeof current.digest);
+    return c->verified.is_set;
+}
+
+/** Returns true, and sets the request's deadline, while failed logins delay this one. */
+static bool
+must_delay_login(struct http_connection *c, int64_t failures_per_minute)
+{
+    int64_t now_ms = clock_mono_ms();
+    if (c->login_after_ms == 0)
+        c->login_after_ms = now_ms + login_limiter_wait_ms(c->request.api->limiter,
+                                         c->client.network, failures_per_minute, now_ms);
+    if (now_ms < c->login_after_ms)
+        task_set_deadline(&c->request.task, c->login_after_ms);
+    return now_ms < c->login_after_ms;
+}
+
 /** Returns HTTP_PENDING if the check has started, or must wait because of failed logins. */
 static int
 start_password_check(struct http_connection *c, int64_t failures_per_minute)
 {
-    struct api *api = c->request.api;
-    int64_t now_ms = clock_mono_ms();
     if (!c->server->tls && !c->server->is_loopback)
         return refuse(HTTP_FORBIDDEN,
             "busd accepts no password from the network without TLS: use an https:// listener");
-    if (c->login_after_ms == 0)
-        c->login_after_ms = now_ms + login_limiter_wait_ms(api->limiter, c->client.network,
-                                         failures_per_minute, now_ms);
-    if (now_ms < c->login_after_ms) {
-        task_set_deadline(&c->request.task, c->login_after_ms);
-        return HTTP_PENDING;
-    }
     struct sasl sasl = {0};
     int status = HTTP_PENDING;
     if (read_password(c, &sasl) != SASL_VERIFY)
         status = refuse(HTTP_UNAUTHORIZED, "cannot use the header Authorization: send a user and a "
                                            "password with the scheme Basic");
-    else if (password_check_start(api, &c->request.task, &sasl.password, &c->check) < 0)
+    else if (repeats_password(c, sasl.password))
+        status = accept_password(c, sasl.password);
+    else if (!must_delay_login(c, failures_per_minute) &&
+             password_check_start(c->request.api, &c->request.task, &sasl.password, &c->check) < 0)
         status = refuse(HTTP_UNAVAILABLE, "too many logins are in progress: try again");
     sasl_fini(&sasl);
     return status;
 }
 
-/** Checks the password of every request, so that a deleted user loses access at once. */
+/** Looks the user up for every request, so that a deleted user loses access at once. */
 static int
 login_by_password(struct http_connection *c)
 {
@@ -149,10 +192,7 @@ login_by_password(struct http_connection *c)
         http_log(c, "invalid user name or password");
         return refuse(HTTP_UNAUTHORIZED, "invalid user name or password");
     }
-    c->listener.sasl = true;
-    snprintf(c->session.principal, sizeof c->session.principal, "User:%s",
-        password_check_password(c->check)->user);
-    return HTTP_OK;
+    return accept_password(c, password_check_password(c->check));
 }
 
 /* ---- clients without a password -------------------------------------------------------------- */

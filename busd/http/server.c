@@ -18,7 +18,7 @@
 #include <unistd.h>
 
 enum {
-    CONNECTIONS_MAX = 64,
+    CONNECTIONS_MAX = 64,                         /* that were admitted, and as many others */
     RESPONSE_BYTES_MAX = 2 * HTTP_BODY_BYTES_MAX, /* in all connections */
     ACCEPT_RETRY_MS = 100,                        /* when busd is out of descriptors or memory */
     LOG_LINES_PER_SECOND = 2,
@@ -44,10 +44,15 @@ http_log(const struct http_connection *c, const char *message)
 /* ---- limits ---------------------------------------------------------------------------------- */
 
 static size_t
-count_one(const struct http_connection *c)
+count_admitted(const struct http_connection *c)
 {
-    (void)c;
-    return 1;
+    return c->was_admitted;
+}
+
+static size_t
+count_others(const struct http_connection *c)
+{
+    return !c->was_admitted;
 }
 
 static size_t
@@ -127,8 +132,10 @@ accept_client(struct http_server *server)
     loop_fd_set_events(server->watch, LOOP_READABLE);
     if (fd >= 0 && http_connection_open(server, fd) < 0)
         log_line(server, "not accepted", err_text());
-    enforce_limit(
-        server, count_one, CONNECTIONS_MAX, "closed, because it has too many connections");
+    enforce_limit(server, count_others, CONNECTIONS_MAX,
+        "closed, because it has too many connections without a login");
+    if (server->tls && tls_is_overloaded(server->tls))
+        server->accept_after_ms = clock_mono_ms() + TLS_ACCEPT_PAUSE_MS;
 }
 
 static void
@@ -141,6 +148,8 @@ run_step(struct http_server *server)
     DL_APPEND(server->connections, c);
     if (!http_connection_step(c))
         http_connection_free(c);
+    enforce_limit(
+        server, count_admitted, CONNECTIONS_MAX, "closed, because it has too many connections");
     enforce_limit(server, count_bytes, RESPONSE_BYTES_MAX,
         "closed, because its unread responses take too much memory");
 }
@@ -155,8 +164,10 @@ run_server(void *context)
         task_set_deadline(&server->task, server->paused_until_ms);
         return;
     }
-    if (server->may_accept)
+    if (server->may_accept && start_ns / NS_PER_MS >= server->accept_after_ms)
         accept_client(server);
+    if (server->may_accept)
+        task_set_deadline(&server->task, server->accept_after_ms);
     if (server->run_queue)
         run_step(server);
     int64_t end_ns = clock_mono_ns(), now_ms = end_ns / NS_PER_MS;

@@ -26,7 +26,10 @@
 #include <unistd.h>
 
 enum {
-    PRE_AUTH_FRAME_BYTES_MAX = 65536, /* frame size limit before authentication */
+    /* Before authentication. A login takes at most five requests, and such frames fit into the
+     * smallest read buffer, so they take little of clients.max.bytes. */
+    PRE_AUTH_FRAME_BYTES_MAX = 8192,
+    PRE_AUTH_REQUESTS_MAX = 16,
     KEPT_BYTES_MAX = 2 << 20,  /* read buffer that a busy connection keeps between requests */
     ARRIVAL_BYTES_PER_MS = 16, /* minimum transfer rate; extends timeouts for large frames */
     EVENTS_UNKNOWN = 1 << 16,  /* a poll error stops polling, so force an update */
@@ -36,6 +39,13 @@ static struct connection *
 connection_of(struct session *session)
 {
     return (struct connection *)session;
+}
+
+/** Returns true if the client has yet to complete a required TLS handshake or authentication. */
+static bool
+is_unauthenticated(const struct connection *c)
+{
+    return c->stream.handshaking || !c->session.authenticated;
 }
 
 static void
@@ -240,6 +250,13 @@ handle_frame(struct connection *c, const uint8_t *frame, size_t n)
     if (c->discards_responses && c->session.authenticated && n >= 2 &&
         api_is_query(bytes_get_i16(frame)))
         return;
+    if (!c->session.authenticated && ++c->pre_auth_requests > PRE_AUTH_REQUESTS_MAX) {
+        err_set(BUS_ERR_LIMIT_REACHED,
+            "more than %d requests before authentication: this listener requires SASL",
+            PRE_AUTH_REQUESTS_MAX);
+        reject_input(c, err_text());
+        return;
+    }
     c->parked = true; /* cleared by the response, possibly during the dispatch */
     int rc = api_dispatch(c->server->options.api, &c->session, frame, n);
     if (rc >= 0)
@@ -403,10 +420,10 @@ poll_events(const struct connection *c)
     unsigned what = 0;
     if (!c->hung_up)
         what |= LOOP_BROKEN; /* detect a disconnect even while not reading */
-    if (c->first || (c->stream.wants_write && may_receive(c)))
+    if (c->first)
         what |= LOOP_WRITABLE;
     if (may_receive(c) && !c->resuming)
-        what |= LOOP_READABLE;
+        what |= stream_receive_events(&c->stream);
     return what;
 }
 
@@ -496,11 +513,12 @@ on_ready(void *context, unsigned what)
         tunnel_on_ready(c->tunnel, what);
         return;
     }
-    if (c->stream.handshaking && !server_may_handshake(c->server)) {
+    if (is_unauthenticated(c) && !server_may_serve_unauthenticated(c->server)) {
         c->active_ms = clock_mono_ms(); /* our delay does not count as idle time */
         return;                         /* the next loop iteration reports it again */
     }
-    bool writes = (what & LOOP_WRITABLE) && c->stream.wants_write && may_receive(c);
+    bool writes =
+        (what & LOOP_WRITABLE) && c->stream.wait == STREAM_AWAITS_OUTPUT && may_receive(c);
     if ((what & LOOP_READABLE) || writes)
         receive(c); /* also detects end of file after the last request */
     else if (what & LOOP_BROKEN)
@@ -511,13 +529,6 @@ on_ready(void *context, unsigned what)
 }
 
 /* ---- timeouts -------------------------------------------------------------------------------- */
-
-/** Returns true if the client has yet to complete a required TLS handshake or authentication. */
-static bool
-is_unauthenticated(const struct connection *c)
-{
-    return c->stream.handshaking || !c->session.authenticated;
-}
 
 /** Returns true if an unauthenticated client has been idle, or connected, for too long. */
 static bool

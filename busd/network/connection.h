@@ -18,7 +18,7 @@ enum {
     TIMEOUT_CHECK_MS = 1000,     /* interval between timeout checks */
     FD_POLL_MS = 2,              /* interval between checks whether a client has received its fds */
     TIME_BUDGET_MS = 10,         /* handler time per quota entity and loop iteration */
-    HANDSHAKE_BUDGET_MS = 5,     /* time for TLS handshakes per loop iteration */
+    PRE_AUTH_BUDGET_MS = 5,      /* time for all unauthenticated clients per loop iteration */
     LINGER_MS = 2000,            /* time allowed to deliver the last responses before closing */
     LOG_LINES_PER_SECOND = 10,   /* rate limit of log lines about clients */
     ENTITY_KEY_BYTES = 16,
@@ -113,6 +113,7 @@ struct connection {
     bool muted;               /* throttled: no request is handled until `unmute` fires */
     bool blocked;             /* waiting for an in-flight slot in quota_entity.blocked */
     bool has_slot;            /* holds an in-flight slot for its current or next request */
+    int pre_auth_requests;    /* requests received before authentication */
     int pipelined;            /* pipelined requests awaiting a response; one slot each */
     bool parked;              /* the last request must complete before the next starts */
     bool busy;                /* inside handle_frames(), which sends responses at its end */
@@ -145,9 +146,9 @@ struct server {
     size_t idle_freed_bytes; /* read buffers freed since memory was last returned to the system */
     int spare_fd;            /* closed briefly to reject a client when out of fds */
     bool quiesced;           /* no new requests are handled */
-    struct log_limit log_limit;     /* a hostile client must not flood the log */
-    int64_t handshake_iteration_ms; /* loop iteration that handshake_since_ms refers to */
-    int64_t handshake_since_ms;     /* start of the first handshake in that iteration */
+    struct log_limit log_limit;    /* a hostile client must not flood the log */
+    int64_t pre_auth_iteration_ms; /* loop iteration that pre_auth_since_ms refers to */
+    int64_t pre_auth_since_ms;     /* when it first served an unauthenticated client */
 };
 
 /* ---- server.c -------------------------------------------------------------------------------- */
@@ -156,10 +157,10 @@ struct server {
 void server_log(struct server *server, const char *subject, const char *message);
 
 /**
- * Returns true if this loop iteration has time left for another TLS handshake. The budget keeps a
- * burst of new clients from delaying established ones.
+ * Returns true if this loop iteration has time left for an unauthenticated client. All of them
+ * share one budget, because an attacker can have any number of addresses.
  */
-bool server_may_handshake(struct server *server);
+bool server_may_serve_unauthenticated(struct server *server);
 
 /**
  * Accepts a connection, coping with fd exhaustion and logging failures. Returns a non-blocking

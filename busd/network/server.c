@@ -75,14 +75,14 @@ server_accept(struct server *server, int listening_fd)
 }
 
 bool
-server_may_handshake(struct server *server)
+server_may_serve_unauthenticated(struct server *server)
 {
     int64_t iteration_ms = loop_now_ms(server->options.loop), now_ms = clock_mono_ms();
-    if (iteration_ms != server->handshake_iteration_ms) {
-        server->handshake_iteration_ms = iteration_ms;
-        server->handshake_since_ms = now_ms;
+    if (iteration_ms != server->pre_auth_iteration_ms) {
+        server->pre_auth_iteration_ms = iteration_ms;
+        server->pre_auth_since_ms = now_ms;
     }
-    return now_ms - server->handshake_since_ms < HANDSHAKE_BUDGET_MS;
+    return now_ms - server->pre_auth_since_ms < PRE_AUTH_BUDGET_MS;
 }
 
 /* ---- quota entities -------------------------------------------------------------------------- */

@@ -24,7 +24,7 @@ struct server_options {
     struct api *api;
     const struct settings *settings; /* effective broker settings */
     struct controller *controller;   /* tunnels use its transport, if it has one; may be NULL */
-    struct task_queue *tasks;        /* for tunnels */
+    struct task_queue *tasks;        /* for tunnels and TLS */
     bool is_system; /* the Unix socket admits only the groups of the system service */
     /* Required with a transport. Sees each event of the tunnel channel first, and returns true if
      * it has taken the event over. */

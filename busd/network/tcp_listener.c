@@ -15,6 +15,7 @@
 #include "network/socket/tcp_peer_uid.h"
 #include "network/socket/tls.h"
 #include "runtime/loop.h"
+#include "runtime/task.h"
 
 #include <errno.h>
 #include <linux/sockios.h>
@@ -58,6 +59,7 @@ struct tcp_listener {
     struct tcp_endpoint endpoints[LISTENERS_MAX];
     struct endpoint advertised[LISTENERS_MAX];
     struct tls *tls;            /* NULL if no endpoint uses TLS */
+    struct loop_timer *pause;   /* ends a pause in accepting; NULL if no endpoint uses TLS */
     int count;                  /* endpoints in use */
     bool is_default;            /* the listeners setting is not set */
     char addresses[TEXT_BYTES]; /* bound addresses, comma-separated */
@@ -69,6 +71,7 @@ struct tcp_connection {
     struct tcp_endpoint *endpoint;
     struct listener_info info; /* target of session.listener */
     struct tls_events events;
+    struct task resume; /* target of events.resume */
     char host[ADDRESS_TEXT_BYTES];
     char address[ADDRESS_TEXT_BYTES + 1];
 };
@@ -107,17 +110,26 @@ on_tls_failed(void *context, const char *why)
     connection_fail(&tcp->connection, why);
 }
 
+static void
+on_tls_step_done(void *context)
+{
+    connection_resume(context);
+}
+
 static int
 begin_tls(struct tcp_connection *tcp)
 {
-    tcp->events = (struct tls_events){on_tls_established, on_tls_failed, tcp};
-    return tls_begin(tcp->endpoint->listener->tls, &tcp->events, &tcp->connection.stream);
+    struct connection *c = &tcp->connection;
+    tcp->events = (struct tls_events){on_tls_established, on_tls_failed, tcp, &tcp->resume};
+    int rc = task_init(&tcp->resume, c->server->options.tasks, TASK_REQUEST, on_tls_step_done, c);
+    return rc < 0 ? rc : tls_begin(tcp->endpoint->listener->tls, &tcp->events, &c->stream);
 }
 
 static void
 end_tls(struct connection *c)
 {
     tls_finish(&c->stream);
+    task_fini(&((struct tcp_connection *)c)->resume);
 }
 
 /* ---- identity and limits of TCP clients ------------------------------------------------------ */
@@ -308,9 +320,29 @@ add_connection(struct tcp_endpoint *endpoint, int32_t routed_to, int fd)
 }
 
 static void
-accept_client(struct tcp_endpoint *endpoint, int32_t routed_to, int listening_fd)
+resume_accepting(void *context)
 {
-    struct server *server = endpoint->listener->server;
+    struct tcp_listener *listener = context;
+    for (int i = 0; i < listener->count; i++) {
+        struct tcp_endpoint *endpoint = &listener->endpoints[i];
+        if (endpoint->watch)
+            loop_fd_set_events(endpoint->watch, LOOP_READABLE);
+        for (struct tunnel_port *port = endpoint->tunnel_ports; port; port = port->next)
+            if (port->watch)
+                loop_fd_set_events(port->watch, LOOP_READABLE);
+    }
+}
+
+static void
+accept_client(
+    struct tcp_endpoint *endpoint, int32_t routed_to, int listening_fd, struct loop_fd *watch)
+{
+    struct tcp_listener *listener = endpoint->listener;
+    struct server *server = listener->server;
+    if (endpoint->spec.tls && tls_is_overloaded(listener->tls)) {
+        loop_fd_set_events(watch, 0);
+        loop_timer_start(listener->pause, TLS_ACCEPT_PAUSE_MS, 0);
+    }
     int fd = server_accept(server, listening_fd);
     int rc = fd >= 0 ? add_connection(endpoint, routed_to, fd) : 0;
     if (rc < 0 && rc != -BUS_ERR_NETWORK_EXCEPTION)
@@ -322,7 +354,7 @@ on_accept(void *context, unsigned what)
 {
     struct tcp_endpoint *endpoint = context;
     (void)what;
-    accept_client(endpoint, -1, endpoint->fd);
+    accept_client(endpoint, -1, endpoint->fd, endpoint->watch);
 }
 
 static void
@@ -330,7 +362,7 @@ on_tunnel_accept(void *context, unsigned what)
 {
     struct tunnel_port *port = context;
     (void)what;
-    accept_client(port->endpoint, port->node, port->fd);
+    accept_client(port->endpoint, port->node, port->fd, port->watch);
 }
 
 /* ---- listening ------------------------------------------------------------------------------ */
@@ -507,6 +539,14 @@ listen_at(struct tcp_endpoint *endpoint)
 }
 
 static int
+open_tls(struct tcp_listener *listener)
+{
+    const struct server_options *options = &listener->server->options;
+    int rc = loop_timer_new(options->loop, resume_accepting, listener, &listener->pause);
+    return rc < 0 ? rc : tls_open(options->settings, &listener->tls);
+}
+
+static int
 add_endpoint(struct tcp_listener *listener, const struct endpoint *spec, int advertised)
 {
     struct tcp_endpoint *endpoint = &listener->endpoints[listener->count++];
@@ -516,8 +556,7 @@ add_endpoint(struct tcp_listener *listener, const struct endpoint *spec, int adv
         endpoint->advertised = &listener->advertised[listener->count - 1];
     int rc = address_resolve(spec, &endpoint->address);
     if (rc == 0 && spec->tls && !listener->tls)
-        rc = err_prefix(
-            tls_open(listener->server->options.settings, &listener->tls), "%s", endpoint->name);
+        rc = err_prefix(open_tls(listener), "%s", endpoint->name);
     if (rc == 0)
         rc = check_endpoint_security(listener->server->options.settings, endpoint);
     return rc < 0 ? rc : listen_at(endpoint);
@@ -588,6 +627,7 @@ tcp_listener_close(struct tcp_listener **listener)
             free(port);
         }
     }
+    loop_timer_free(&l->pause);
     tls_close(&l->tls);
     free(l);
     *listener = NULL;

@@ -435,7 +435,7 @@ update(struct tunnel *t)
         send_data(t, 0, END_NONE);
     int events = t->stalled_since_ms >= 0 ? LOOP_WRITABLE : 0;
     if (may_read(t))
-        events |= t->stream->wants_write ? LOOP_WRITABLE : LOOP_READABLE;
+        events |= (int)stream_receive_events(t->stream);
     if (events != t->events)
         loop_fd_set_events(t->watch, (unsigned)events);
     t->events = events;

@@ -245,6 +245,15 @@ worker_post(struct worker *worker, void (*run)(void *context), void *context)
         worker->options.jobs_max, worker->options.name);
 }
 
+size_t
+worker_queue_length(struct worker *worker)
+{
+    pthread_mutex_lock(&worker->mutex);
+    size_t length = worker->queued;
+    pthread_mutex_unlock(&worker->mutex);
+    return length;
+}
+
 void
 worker_drain(struct worker *worker)
 {

@@ -45,6 +45,9 @@ void worker_tick_every(struct worker *worker, int64_t tick_ms);
  */
 int worker_post(struct worker *worker, void (*run)(void *context), void *context);
 
+/** Returns the number of jobs that have yet to start. Thread: any. Blocks: no. */
+size_t worker_queue_length(struct worker *worker);
+
 /** Waits until all jobs posted so far have run. Thread: any except the worker. Blocks. */
 void worker_drain(struct worker *worker);
 

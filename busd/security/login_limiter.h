@@ -7,6 +7,7 @@
 #ifndef SECURITY_LOGIN_LIMITER_H
 #define SECURITY_LOGIN_LIMITER_H
 
+#include "base/trace.h"
 #include "quota/token_bucket.h"
 
 enum {
@@ -23,6 +24,7 @@ struct login_source {
 /** A zeroed limiter has no recorded failures. */
 struct login_limiter {
     struct login_source sources[LOGIN_SOURCES_MAX];
+    struct log_limit log_limit; /* for lines about sources, of which an attacker has many */
 };
 
 /**

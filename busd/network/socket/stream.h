@@ -4,6 +4,8 @@
 #ifndef NETWORK_SOCKET_STREAM_H
 #define NETWORK_SOCKET_STREAM_H
 
+#include "runtime/loop.h"
+
 #include <stdbool.h>
 #include <stddef.h>
 #include <sys/socket.h>
@@ -19,17 +21,33 @@ struct stream_ops {
     ssize_t (*send)(struct stream *stream, const struct msghdr *message, bool more);
     /** Like sendfile(); returns 0 at the end of the file. */
     ssize_t (*send_file)(struct stream *stream, int fd, off_t position, size_t bytes);
-    /** Returns true if input that was already read from the socket is buffered. */
+    /** Returns true if receive can make progress without new input on the socket. */
     bool (*pending)(const struct stream *stream);
+};
+
+/** What the next receive waits for. */
+enum stream_wait {
+    STREAM_AWAITS_INPUT,
+    STREAM_AWAITS_OUTPUT,    /* it must send first */
+    STREAM_AWAITS_HANDSHAKE, /* the handshake thread has the socket; see tls_events.resume */
 };
 
 struct stream {
     const struct stream_ops *ops;
     void *state;      /* private to the ops */
     int fd;           /* non-blocking socket, owned by the connection */
-    bool handshaking; /* the TLS handshake, which is expensive, is in progress */
-    bool wants_write; /* receive must send first; call it when the socket is writable */
+    bool handshaking; /* the TLS handshake is in progress */
+    enum stream_wait wait;
 };
+
+/** Returns the events (enum loop_ready) after which receive must be called; may be 0. */
+static inline unsigned
+stream_receive_events(const struct stream *stream)
+{
+    if (stream->wait == STREAM_AWAITS_HANDSHAKE)
+        return 0;
+    return stream->wait == STREAM_AWAITS_OUTPUT ? LOOP_WRITABLE : LOOP_READABLE;
+}
 
 /** An unencrypted socket. Blocks only to read file pages from disk. */
 extern const struct stream_ops stream_plain;

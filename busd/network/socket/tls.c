@@ -8,11 +8,15 @@
 #include "base/trusted_path.h"
 #include "config/settings.h"
 #include "network/socket/stream.h"
+#include "runtime/async_job.h"
+#include "runtime/tls_context.h"
+#include "runtime/worker.h"
 
 #include <errno.h>
 #include <openssl/err.h>
 #include <openssl/ssl.h>
 #include <openssl/x509.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -23,19 +27,57 @@ enum {
     SUBJECT_BYTES = 512,
     REASON_BYTES = 160,
     READS_AT_ONCE = 64, /* socket reads per receive call; a record needs two */
+    CHAIN_BYTES_MAX = 16 << 10,
+    QUEUED_STEPS_HIGH = 16,
+};
+
+/* With '?', OpenSSL omits the group if no provider has it. */
+#if OPENSSL_VERSION_PREREQ(3, 5)
+#define HYBRID_GROUPS "?X25519MLKEM768:"
+#else
+#define HYBRID_GROUPS ""
+#endif
+
+/* No finite-field Diffie-Hellman, which costs the server up to 200 ms and the client nothing. */
+static const struct tls_policy policy = {
+    .min_version = TLS1_2_VERSION,
+    .ciphers = "ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES+SHA384:ECDHE+AES+SHA256",
+    .cipher_suites = "TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256:TLS_AES_128_GCM_SHA256",
+    .groups = HYBRID_GROUPS "X25519:P-256:P-384:P-521",
+    .signature_algorithms = "ECDSA+SHA256:ECDSA+SHA384:ECDSA+SHA512:ed25519:ed448:"
+                            "rsa_pss_pss_sha256:rsa_pss_pss_sha384:rsa_pss_pss_sha512:"
+                            "rsa_pss_rsae_sha256:rsa_pss_rsae_sha384:rsa_pss_rsae_sha512:"
+                            "RSA+SHA256:RSA+SHA384:RSA+SHA512",
+    .chain_bytes_max = CHAIN_BYTES_MAX,
 };
 
 struct tls {
-    SSL_CTX *context; /* owned; each stream holds its own reference */
+    SSL_CTX *context;       /* owned; each stream holds its own reference */
+    struct worker *worker;  /* the handshake thread */
+    atomic_bool is_closing; /* queued steps are skipped */
+};
+
+/** The result of a call of OpenSSL, whose error queue belongs to the calling thread. */
+struct call_result {
+    int kind;  /* SSL_ERROR_* */
+    int error; /* errno */
+    char reason[REASON_BYTES];
 };
 
 struct tls_stream {
+    /* A step of the handshake; must be first. While the stream is in STREAM_AWAITS_HANDSHAKE, the
+     * event loop leaves `ssl`, `reads` and `step_result` to the job. */
+    struct async_job step;
+    struct call_result step_result;
+    atomic_bool is_step_claimed; /* by the thread, to run it, or by tls_finish(), to cancel it */
+    int owned_fd;                /* the socket, if tls_finish() came during the step; or -1 */
+
+    struct tls *tls; /* valid only during the handshake */
     SSL *ssl;
     const struct tls_events *events;
-    bool established;
     bool failed; /* nothing more may be written */
     bool ktls;   /* kTLS: the kernel encrypts what is sent */
-    int reads;   /* socket reads in the current receive call */
+    int reads;   /* socket reads in the current call of OpenSSL */
 };
 
 /* ---- certificates --------------------------------------------------------------------------- */
@@ -144,22 +186,20 @@ static int
 make_context(const struct settings *settings, SSL_CTX **out)
 {
     static const unsigned char name[] = "shmbus";
-    ERR_clear_error();
-    SSL_CTX *context = SSL_CTX_new(TLS_server_method());
-    if (!context)
-        return err_no_memory();
-    SSL_CTX_set_min_proto_version(context, TLS1_2_VERSION);
+    SSL_CTX *context;
+    int rc = tls_context_new(&policy, &context);
+    if (rc < 0)
+        return rc;
     /* Many clients close without close_notify. Frames carry their length, so truncation is detected
      * anyway. */
-    SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION | SSL_OP_CIPHER_SERVER_PREFERENCE |
-                                     SSL_OP_IGNORE_UNEXPECTED_EOF | SSL_OP_ENABLE_KTLS);
+    SSL_CTX_set_options(context, SSL_OP_IGNORE_UNEXPECTED_EOF | SSL_OP_ENABLE_KTLS);
     SSL_CTX_set_mode(context, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER |
                                   SSL_MODE_RELEASE_BUFFERS);
     /* By default OpenSSL keeps reading until it has application data, so a client that sends only
      * key updates could monopolize the event loop. */
     SSL_CTX_clear_mode(context, SSL_MODE_AUTO_RETRY);
     SSL_CTX_set_session_id_context(context, name, sizeof name - 1);
-    int rc = check_paths(settings);
+    rc = check_paths(settings);
     if (rc == 0)
         rc = load_certificate(context, settings);
     if (rc == 0)
@@ -174,15 +214,19 @@ make_context(const struct settings *settings, SSL_CTX **out)
 int
 tls_open(const struct settings *settings, struct tls **tls)
 {
+    /* The listener's limit on connections, and tls_is_overloaded(), bound the queue. */
+    static const struct worker_options options = {
+        .name = "busd-handshake", .jobs_max = SIZE_MAX, .priority = PRIORITY_BACKGROUND};
     *tls = NULL;
     struct tls *t = calloc(1, sizeof *t);
     if (!t)
         return err_no_memory();
     int rc = make_context(settings, &t->context);
+    if (rc == 0)
+        rc = worker_start(&options, &t->worker);
     if (rc < 0)
-        free(t);
-    else
-        *tls = t;
+        tls_close(&t);
+    *tls = t;
     return rc;
 }
 
@@ -203,54 +247,73 @@ tls_close(struct tls **tls)
 {
     if (!*tls)
         return;
+    /* Relaxed, as in run_step(): the flag publishes nothing. */
+    atomic_store_explicit(&(*tls)->is_closing, true, memory_order_relaxed);
+    worker_stop(&(*tls)->worker);
     SSL_CTX_free((*tls)->context);
     free(*tls);
     *tls = NULL;
 }
 
+bool
+tls_is_overloaded(const struct tls *tls)
+{
+    return worker_queue_length(tls->worker) >= QUEUED_STEPS_HIGH;
+}
+
 /* ---- the stream ----------------------------------------------------------------------------- */
 
-/** Stores a short description of OpenSSL's last error. */
+/** Collects the result of a call that has returned `n`. Thread: the one that made the call. */
 static void
-last_reason(char text[REASON_BYTES])
+collect_result(const SSL *ssl, int n, struct call_result *result)
 {
+    result->error = errno;
+    result->kind = SSL_get_error(ssl, n);
     unsigned long code = ERR_peek_last_error();
-    const char *reason = code ? ERR_reason_error_string(code) : NULL;
-    if (ERR_GET_LIB(code) == ERR_LIB_SSL && ERR_GET_REASON(code) == SSL_R_WRONG_VERSION_NUMBER)
-        reason = "the client is not using TLS"; /* the input was not a TLS record */
-    snprintf(text, REASON_BYTES, "%s", reason ? reason : code ? "protocol error" : strerror(errno));
+    int ssl_reason = ERR_GET_LIB(code) == ERR_LIB_SSL ? ERR_GET_REASON(code) : 0;
+    const char *text = code ? ERR_reason_error_string(code) : NULL;
+    if (ssl_reason == SSL_R_WRONG_VERSION_NUMBER)
+        text = "the client is not using TLS"; /* the input was not a TLS record */
+    else if (ssl_reason == SSL_R_EXCESSIVE_MESSAGE_SIZE)
+        text = "a handshake message is too large; the limit for a certificate chain is 16 KiB";
+    if (result->kind == SSL_ERROR_SSL)
+        snprintf(result->reason, sizeof result->reason, "TLS: %s", text ? text : "protocol error");
     ERR_clear_error();
 }
 
-/** Translates the OpenSSL result `n` into a system call result and errno. */
+/** Translates the result of a call that has not succeeded into a system call result and errno. */
 static ssize_t
-translate_result(struct stream *stream, int n)
+translate_result(struct tls_stream *t, const struct call_result *result)
 {
-    struct tls_stream *t = stream->state;
-    int why = errno;
-    switch (SSL_get_error(t->ssl, n)) {
+    switch (result->kind) {
     case SSL_ERROR_WANT_WRITE:
     case SSL_ERROR_WANT_READ:
         errno = EAGAIN;
         return -1;
     case SSL_ERROR_ZERO_RETURN:
         return 0;
-    case SSL_ERROR_SYSCALL:
+    case SSL_ERROR_SSL:
+        if (!t->failed)
+            t->events->failed(t->events->context, result->reason);
         t->failed = true;
-        ERR_clear_error();
-        errno = why ? why : ECONNRESET;
+        errno = EPROTO;
         return -1;
     default:
-        break;
+        t->failed = true;
+        errno = result->error ? result->error : ECONNRESET;
+        return -1;
     }
-    char reason[REASON_BYTES], text[REASON_BYTES + 32];
-    last_reason(reason);
-    snprintf(text, sizeof text, "TLS: %s", reason);
-    if (!t->failed)
-        t->events->failed(t->events->context, text);
-    t->failed = true;
-    errno = EPROTO;
-    return -1;
+}
+
+/** Translates `n`, which SSL_read() or SSL_write() has just returned. */
+static ssize_t
+translate_count(struct tls_stream *t, int n)
+{
+    struct call_result result;
+    if (n > 0)
+        return n;
+    collect_result(t->ssl, n, &result);
+    return translate_result(t, &result);
 }
 
 /**
@@ -308,19 +371,55 @@ log_encryption_mode(bool ktls)
     logged = true;
 }
 
+/* Relaxed, here and in tls_finish(): the exchange only picks a winner, and the job's lock orders
+ * the data. */
 static bool
-run_handshake(struct stream *stream)
+claim_step(struct tls_stream *t)
+{
+    return !atomic_exchange_explicit(&t->is_step_claimed, true, memory_order_relaxed);
+}
+
+/** Advances the handshake as far as the socket allows. Thread: handshake. */
+static void
+run_step(struct async_job *job)
+{
+    struct tls_stream *t = (struct tls_stream *)job;
+    if (atomic_load_explicit(&t->tls->is_closing, memory_order_relaxed) || !claim_step(t))
+        return;
+    t->reads = 0;
+    errno = 0;
+    collect_result(t->ssl, SSL_accept(t->ssl), &t->step_result);
+}
+
+/** Thread: handshake, or event loop. */
+static void
+free_stream(struct async_job *job)
+{
+    struct tls_stream *t = (struct tls_stream *)job;
+    SSL_free(t->ssl);
+    if (t->owned_fd >= 0)
+        close(t->owned_fd);
+    free(t);
+}
+
+static void
+start_step(struct stream *stream)
+{
+    struct tls_stream *t = stream->state;
+    /* Relaxed: the worker's lock publishes it to run_step(). */
+    atomic_store_explicit(&t->is_step_claimed, false, memory_order_relaxed);
+    t->failed = async_job_start(&t->step, t->events->resume, t->tls->worker) < 0;
+    if (t->failed)
+        t->events->failed(t->events->context, err_text());
+    else
+        stream->wait = STREAM_AWAITS_HANDSHAKE;
+}
+
+static void
+complete_handshake(struct stream *stream)
 {
     struct tls_stream *t = stream->state;
     char subject[SUBJECT_BYTES];
-    ERR_clear_error();
-    int n = SSL_accept(t->ssl);
-    if (n != 1) {
-        if (translate_result(stream, n) == 0)
-            errno = ECONNRESET;
-        return false;
-    }
-    t->established = true;
     stream->handshaking = false;
     t->ktls = BIO_get_ktls_send(SSL_get_wbio(t->ssl));
     if (t->ktls) {
@@ -329,31 +428,47 @@ run_handshake(struct stream *stream)
     }
     log_encryption_mode(t->ktls);
     t->events->established(t->events->context, subject_of(t->ssl, subject));
-    return true;
 }
 
-static ssize_t
-read_plaintext(struct stream *stream, void *to, size_t bytes)
+/**
+ * Starts a step, or takes the result of one. Returns true once the handshake is complete, and
+ * otherwise sets errno.
+ */
+static bool
+advance_handshake(struct stream *stream)
 {
     struct tls_stream *t = stream->state;
-    if (!t->established && !run_handshake(stream))
-        return -1;
-    ERR_clear_error();
-    int n = SSL_read(t->ssl, to, (int)(bytes > INT32_MAX ? INT32_MAX : bytes));
-    return n > 0 ? n : translate_result(stream, n);
+    bool was_started = stream->wait == STREAM_AWAITS_HANDSHAKE;
+    if (!was_started)
+        start_step(stream);
+    if (!was_started || !async_job_is_done(&t->step)) {
+        errno = t->failed ? ENOMEM : EAGAIN;
+        return false;
+    }
+    int kind = t->step_result.kind;
+    stream->wait = kind == SSL_ERROR_WANT_WRITE ? STREAM_AWAITS_OUTPUT : STREAM_AWAITS_INPUT;
+    if (kind == SSL_ERROR_NONE)
+        complete_handshake(stream);
+    else if (translate_result(t, &t->step_result) == 0)
+        errno = ECONNRESET;
+    return kind == SSL_ERROR_NONE;
 }
 
 static ssize_t
 tls_receive(struct stream *stream, void *to, size_t bytes)
 {
     struct tls_stream *t = stream->state;
-    t->reads = 0;
     if (t->failed) {
         errno = EPROTO;
         return -1;
     }
-    ssize_t n = read_plaintext(stream, to, bytes);
-    stream->wants_write = n < 0 && SSL_want_write(t->ssl);
+    if (stream->handshaking && !advance_handshake(stream))
+        return -1;
+    t->reads = 0;
+    ERR_clear_error();
+    ssize_t n =
+        translate_count(t, SSL_read(t->ssl, to, (int)(bytes > INT32_MAX ? INT32_MAX : bytes)));
+    stream->wait = n < 0 && SSL_want_write(t->ssl) ? STREAM_AWAITS_OUTPUT : STREAM_AWAITS_INPUT;
     return n;
 }
 
@@ -361,13 +476,13 @@ static ssize_t
 tls_write(struct stream *stream, const void *from, size_t bytes)
 {
     struct tls_stream *t = stream->state;
-    if (t->failed || !t->established) {
+    if (t->failed || stream->handshaking) {
         errno = t->failed ? EPIPE : EAGAIN;
         return -1;
     }
     ERR_clear_error();
     int n = SSL_write(t->ssl, from, (int)(bytes > RECORD_BYTES ? RECORD_BYTES : bytes));
-    return n > 0 ? n : translate_result(stream, n);
+    return translate_count(t, n);
 }
 
 /** Sends the message in chunks. Returns the bytes sent; the caller retries with the remainder. */
@@ -421,11 +536,13 @@ tls_send_file(struct stream *stream, int fd, off_t position, size_t bytes)
     return n <= 0 ? n : tls_write(stream, buffer, (size_t)n);
 }
 
-/** Returns true if decrypted input is buffered. A partial record still needs the socket. */
+/** A partial record does not count, since it still needs the socket. */
 static bool
 tls_pending(const struct stream *stream)
 {
     const struct tls_stream *t = stream->state;
+    if (stream->handshaking)
+        return stream->wait == STREAM_AWAITS_HANDSHAKE && async_job_is_done(&t->step);
     return !t->failed && SSL_pending(t->ssl) > 0;
 }
 
@@ -457,11 +574,13 @@ tls_begin(struct tls *tls, const struct tls_events *events, struct stream *strea
     struct tls_stream *t = calloc(1, sizeof *t);
     if (!t)
         return err_no_memory();
+    t->step = (struct async_job){.run = run_step, .free = free_stream};
+    t->owned_fd = -1;
+    t->tls = tls;
     t->events = events;
     t->ssl = SSL_new(tls->context);
     if (!t->ssl || SSL_set_fd(t->ssl, stream->fd) != 1) {
-        SSL_free(t->ssl);
-        free(t);
+        free_stream(&t->step);
         ERR_clear_error();
         return err_no_memory();
     }
@@ -480,10 +599,20 @@ tls_finish(struct stream *stream)
     struct tls_stream *t = stream->state;
     if (!t)
         return;
-    if (t->established && !t->failed)
+    stream->state = NULL;
+    if (stream->wait == STREAM_AWAITS_HANDSHAKE) {
+        if (claim_step(t)) {
+            SSL_free(t->ssl);
+            t->ssl = NULL;
+        } else {
+            t->owned_fd = stream->fd;
+            stream->fd = -1;
+        }
+        async_job_release(&t->step);
+        return;
+    }
+    if (!stream->handshaking && !t->failed)
         SSL_shutdown(t->ssl);
     ERR_clear_error();
-    SSL_free(t->ssl);
-    free(t);
-    stream->state = NULL;
+    free_stream(&t->step);
 }

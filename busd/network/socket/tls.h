@@ -1,14 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0
  * TLS streams. This is the only module of the network layer that uses OpenSSL.
  *
+ * Handshakes run on a thread of their own, so no client can make the event loop parse a certificate
+ * or compute with a public key.
+ *
  * Thread: event loop.
  */
 #ifndef NETWORK_SOCKET_TLS_H
 #define NETWORK_SOCKET_TLS_H
 
+#include <stdbool.h>
+
 struct stream;
 struct settings;
+struct task;
 struct tls;
+
+enum { TLS_ACCEPT_PAUSE_MS = 10 }; /* see tls_is_overloaded() */
 
 /** Whether clients must present a certificate (ssl.client.auth). */
 enum tls_client_auth {
@@ -18,8 +26,9 @@ enum tls_client_auth {
 };
 
 /**
- * Loads the certificate, key and CA certificates named by the ssl.* settings. Returns 0, or
- * INVALID_CONFIG with the file and the reason. Blocks: for file I/O.
+ * Loads the certificate, key and CA certificates named by the ssl.* settings, and starts the
+ * handshake thread. Returns 0, INVALID_CONFIG with the file and the reason, or
+ * another negative error. Blocks: for file I/O.
  */
 int tls_open(const struct settings *settings, struct tls **tls);
 
@@ -29,8 +38,18 @@ int tls_open(const struct settings *settings, struct tls **tls);
  */
 int tls_reload(struct tls *tls, const struct settings *settings);
 
-/** Frees the TLS configuration; existing streams keep working. `*tls` may be NULL. */
+/**
+ * Frees `*tls`, which may be NULL. Streams in their handshake may then only be finished. Blocks:
+ * for one step of a handshake.
+ */
 void tls_close(struct tls **tls);
+
+/**
+ * Returns true if many handshakes wait for the thread. A listener should then pause for
+ * TLS_ACCEPT_PAUSE_MS after each accept. New clients wait in the kernel, in order, instead of
+ * displacing those whose handshakes have begun.
+ */
+bool tls_is_overloaded(const struct tls *tls);
 
 /** Callbacks of a TLS stream. The handshake result is reported before any input is delivered. */
 struct tls_events {
@@ -43,6 +62,8 @@ struct tls_events {
     /** Reports a failed handshake or a later protocol error; the stream is then unusable. */
     void (*failed)(void *context, const char *why);
     void *context;
+    /** Is woken, until tls_finish(), when STREAM_AWAITS_HANDSHAKE ends; it must call receive. */
+    struct task *resume;
 };
 
 /**
@@ -51,7 +72,10 @@ struct tls_events {
  */
 int tls_begin(struct tls *tls, const struct tls_events *events, struct stream *stream);
 
-/** Sends close_notify and frees the stream's TLS state. Does nothing for a plaintext stream. */
+/**
+ * Sends close_notify and frees the stream's TLS state. If the handshake thread is using the socket,
+ * that thread closes it, and stream->fd becomes -1. Does nothing for a plaintext stream.
+ */
 void tls_finish(struct stream *stream);
 
 #endif

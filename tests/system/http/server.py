@@ -3,7 +3,9 @@
 
 import contextlib
 import os
+import pathlib
 import pwd
+import select
 import signal
 import socket
 import ssl
@@ -118,6 +120,16 @@ def limits_connections(bus):
     harness.until(lambda: open_files(bus) <= before, "the connections to close")
 
 
+def keeps_admitted_connections(bus):
+    """Idle connections do not displace one that was admitted, even if they have the same user."""
+    with contextlib.ExitStack() as stack:
+        admitted = stack.enter_context(contextlib.closing(web.connect(bus)))
+        assert web.request(admitted, "/principal").text == SELF
+        idle = [stack.enter_context(connect(bus)) for _ in range(CONNECTIONS_MAX + 1)]
+        assert select.select(idle, [], [], harness.TIMEOUT_S)[0]
+        assert web.request(admitted, "/principal").text == SELF
+
+
 # ---- logins -------------------------------------------------------------------------------------
 
 
@@ -130,6 +142,34 @@ def rejects_foreign_host_names(bus):
     for host in "example.com", "localhost.example.com:1", "127.0.0.1.example.com", "example.":
         expect(get(host), 421, "does not know the host name")
     assert get("example.com", login=ANNA).text == "User:anna\n"
+
+
+def verifies_a_password_once(bus):
+    """A client that repeats its password does not queue behind the attempts of others."""
+
+    def verifier_activity():
+        tasks = pathlib.Path(f"/proc/{bus.busd.pid}/task").iterdir()
+        (task,) = (task for task in tasks if (task / "comm").read_text() == "busd-auth\n")
+        harness.until(lambda: ") S " in (task / "stat").read_text(), "the thread to sleep")
+        return int((task / "schedstat").read_text().split()[0])
+
+    with contextlib.closing(web.connect(bus)) as connection:
+
+        def cost(login, status=200, count=1):
+            before = verifier_activity()
+            for _ in range(count):
+                assert web.request(connection, "/principal", login=login).status == status
+            return verifier_activity() - before
+
+        first = cost(ANNA)
+        assert cost(ANNA, count=20) < first / 2
+        cost(("anna", "wrong"), 401)
+        assert cost(ANNA) > 0, "a wrong guess must not leave a faster way to guess"
+        bus.busctl("user", "delete", "anna")
+        bus.busctl("user", "add", "anna", stdin="another password\n")
+        cost(ANNA, 401)
+        bus.busctl("user", "delete", "anna")
+        add_anna(bus)
 
 
 def checks_passwords(bus):
@@ -238,7 +278,9 @@ def main():
         tap.run("pipelined and fragmented requests", reassembles_requests, bus)
         tap.run("malformed and huge requests", rejects_bad_requests, bus)
         tap.run("the limit on connections", limits_connections, bus)
+        tap.run("admitted connections are counted apart", keeps_admitted_connections, bus)
         tap.run("DNS rebinding", rejects_foreign_host_names, bus)
+        tap.run("a repeated password", verifies_a_password_once, bus)
         tap.run("passwords", checks_passwords, bus)
         tap.run("a port that is in use", port_in_use, bus)
         waiting = connect(bus)  # must not delay the shutdown

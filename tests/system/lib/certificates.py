@@ -11,15 +11,16 @@ import kafka_wire as wire
 
 # EC keys are fast to generate, even on an emulated machine.
 KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes")
+RSA_KEY = ("-newkey", "rsa:3072", "-nodes")
 
 
 def openssl(directory, *arguments):
     subprocess.run(["openssl", *arguments], cwd=directory, check=True, capture_output=True)
 
 
-def certificate(directory, name, subject):
+def certificate(directory, name, subject, key=KEY):
     (directory / "ext").write_text("subjectAltName=DNS:localhost,IP:127.0.0.1\n")
-    openssl(directory, "req", *KEY, "-keyout", f"{name}.key", "-out", "csr", "-subj", subject)
+    openssl(directory, "req", *key, "-keyout", f"{name}.key", "-out", "csr", "-subj", subject)
     signed = [
         "-CA",
         "ca.pem",

@@ -320,11 +320,17 @@ def scram_accepts():
             client.produce("t", wire.batch([os.urandom(1000) for _ in range(300)]))
         with wire.Client(bus.kafka()[0]) as client:
             frame = client.frame(wire.API_VERSIONS, 0, b"")[4:]
-            client.socket.sendall(struct.pack(">i", 65536) + frame + bytes(65536 - len(frame)))
+            client.socket.sendall(struct.pack(">i", 8192) + frame + bytes(8192 - len(frame)))
             assert client.receive().number("h") == 0
-            client.socket.sendall(struct.pack(">i", 65537))
+            client.socket.sendall(struct.pack(">i", 8193))
             assert client.closed()
-            bus.busd.wait_for_line(f"{client.name()}.*65537")
+            bus.busd.wait_for_line(f"{client.name()}.*8193")
+        # So are many requests, whose responses would take memory and time.
+        with wire.Client(bus.kafka()[0]) as client:
+            client.socket.sendall(17 * client.frame(wire.API_VERSIONS, 0, b""))
+            assert all(client.receive().number("h") == 0 for _ in range(16))
+            assert client.closed()
+            bus.busd.wait_for_line(f"{client.name()}.*more than 16 requests before authentication")
         # Before authentication, only ApiVersions and the SASL requests are allowed.
         with wire.Client(bus.kafka()[0]) as client:
             client.send(wire.METADATA, 1, struct.pack(">i", 0))

@@ -10,9 +10,7 @@ import functools
 import os
 import pathlib
 import re
-import select
 import shutil
-import signal
 import ssl
 import subprocess
 
@@ -20,11 +18,26 @@ import certificates
 import harness
 import kafka_wire as wire
 import tap
+import web
 
 KERNEL_TLS = pathlib.Path("/proc/net/tls_stat")
 BATCHES, BATCH_RECORDS, VALUE_BYTES = 24, 500, 800
 FETCH_MAX_BYTES = 1 << 30
-HANDSHAKES = 400
+HANDSHAKES = 60  # below the HTTP listener's limit on connections
+HOSTILE_CONFIGURATION = """
+openssl_conf = init
+[init]
+ssl_conf = ssl
+[ssl]
+system_default = defaults
+[defaults]
+Groups = ffdhe2048:ffdhe8192:brainpoolP512r1
+CipherString = DHE:kRSA:@SECLEVEL=0
+SignatureAlgorithms = RSA+SHA1:RSA+SHA256
+Protocol = -TLSv1.3
+MaxProtocol = TLSv1.2
+VerifyMode = Require
+"""
 VERSIONS = {"TLS 1.2": ssl.TLSVersion.TLSv1_2, "TLS 1.3": ssl.TLSVersion.TLSv1_3}
 
 
@@ -111,30 +124,70 @@ def client_hello():
     return sent.read()
 
 
-def handshakes_are_fair():
-    """Many concurrent handshakes do not delay an established connection."""
-    with running_bus(fault="before:sendmsg:1:stop") as (bus, _), contextlib.ExitStack() as stack:
-        established = stack.enter_context(wire.Client(bus.kafka()[0]))
-        assert established.brokers()
-        address, hello = bus.kafka()[1], client_hello()
+def cpu_ns(bus):
+    """Returns the CPU time of the event loop, and that of all other threads."""
+    tasks = pathlib.Path(f"/proc/{bus.busd.pid}/task").iterdir()
+    times = {int(task.name): int((task / "schedstat").read_text().split()[0]) for task in tasks}
+    return times.pop(bus.busd.pid), sum(times.values())
+
+
+@contextlib.contextmanager
+def bus_with_rsa_key():
+    """Starts busd with a Kafka and an HTTP listener, whose addresses it yields with the CA."""
+    with certificates.temporary_directory() as directory:
+        certified = certificates.Authority(directory)
+        certificates.certificate(directory, "server", "/CN=localhost", certificates.RSA_KEY)
+        (directory / "openssl.cnf").write_text(HOSTILE_CONFIGURATION)
+        settings = {
+            "listeners": "SSL://127.0.0.1:0",
+            "http.listener": "https://127.0.0.1:0",
+            "ssl.client.auth": "requested",
+        }
+        with harness.Bus(settings=certified.settings(**settings)) as bus:
+            bus.start(env=bus.environment(extra={"OPENSSL_CONF": str(directory / "openssl.cnf")}))
+            yield bus, certified, {"Kafka": bus.kafka()[0], "HTTP": web.address(bus)}
+            assert bus.stop() == 0, bus.busd.tail()
+
+
+def handshakes_leave_the_loop(bus, address):
+    """Every client of a burst is served, and the event loop does not do the work."""
+    hello = client_hello()
+    with contextlib.ExitStack() as stack:
         clients = [stack.enter_context(wire.Client(address)) for _ in range(HANDSHAKES)]
-        bus.json("status")  # all connections have been accepted
-        bus.busd.signal(signal.SIGSTOP)
-        bus.busd.wait_stopped()
+        before = cpu_ns(bus)
         for client in clients:
             client.socket.sendall(hello)
-        established.send(wire.API_VERSIONS, 0, b"")
-        # OpenSSL uses write(), so the next sendmsg() is for the established client
-        (bus.directory / "armed").touch()
-        bus.busd.signal(signal.SIGCONT)
-        harness.until((bus.directory / "faults").exists, "the response to the established client")
-        bus.busd.wait_stopped()
-        completed = len(select.select([client.socket for client in clients], [], [], 0)[0])
-        bus.busd.signal(signal.SIGCONT)
-        established.receive()
-        assert completed < HANDSHAKES // 2, completed
-        # Every handshake is served eventually.
-        assert all(client.read_exactly(1) for client in clients)
+        assert all(client.read_exactly(1) == b"\x16" for client in clients)
+        loop, others = (b - a for a, b in zip(before, cpu_ns(bus)))
+    assert loop < others, (loop, others)
+
+
+def algorithms_are_fixed(address):
+    def connects(*options):
+        command = ["openssl", "s_client", "-connect", "{}:{}".format(*address), *options]
+        environment = {**os.environ, "OPENSSL_CONF": os.devnull}
+        done = subprocess.run(command, input=b"", capture_output=True, env=environment, check=False)
+        return done.returncode == 0
+
+    assert connects("-tls1_3", "-groups", "X25519")
+    assert connects("-tls1_3", "-groups", "ffdhe2048:P-256")  # after a HelloRetryRequest
+    assert connects("-tls1_2", "-cipher", "ECDHE-RSA-AES128-GCM-SHA256")
+    assert not connects("-tls1_3", "-groups", "ffdhe2048")
+    assert not connects("-tls1_2", "-cipher", "DHE:kRSA")
+    assert not connects("-tls1_2", "-groups", "brainpoolP512r1:sect571r1")
+    assert not connects("-tls1_2", "-cipher", "ALL:@SECLEVEL=0", "-sigalgs", "RSA+SHA1")
+
+
+def chains_are_limited(bus, certified, address):
+    directory = certified.directory
+    chain = (directory / "anna.pem").read_text() + 50 * (directory / "ca.pem").read_text()
+    (directory / "long.pem").write_text(chain)
+    shutil.copy(directory / "anna.key", directory / "long.key")
+    with certified.client(address, "anna") as client:
+        assert client.brokers()
+    with contextlib.suppress(OSError), certified.client(address, "long"):
+        pass
+    bus.busd.wait_for_line("the limit for a certificate chain is 16 KiB")
 
 
 def key_update():
@@ -195,7 +248,11 @@ tap.run("the encryption mode is logged once", logs_encryption_mode)
 for label, version in VERSIONS.items():
     tap.run(f"a truncated segment is logged, {label}", logs_truncated_segment, version)
     tap.run(f"closed connections are released, {label}", frees_closed_connections, version)
-tap.run("concurrent handshakes do not block other clients", handshakes_are_fair)
+with bus_with_rsa_key() as (daemon, authority, listeners):
+    tap.run("a long certificate chain", chains_are_limited, daemon, authority, listeners["Kafka"])
+    for label, target in listeners.items():
+        tap.run(f"openssl.cnf changes no algorithm, {label}", algorithms_are_fixed, target)
+        tap.run(f"handshakes on a thread, {label}", handshakes_leave_the_loop, daemon, target)
 tap.run("a client can request a key update", key_update)
 if KERNEL_TLS.exists():
     tap.run("the kernel encrypts, and no batch is copied", kernel_encrypts, needs=["strace"])

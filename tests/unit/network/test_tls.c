@@ -1,9 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
  * TLS streams, tested against a hostile client in the same process.
  */
+#include "base/check.h"
+#include "base/clock.h"
 #include "config/settings.h"
 #include "network/socket/stream.h"
 #include "network/socket/tls.h"
+#include "runtime/clock_source.h"
+#include "runtime/task.h"
 #include "unit/unit.h"
 
 #include <errno.h>
@@ -12,20 +16,27 @@
 #include <openssl/pem.h>
 #include <openssl/ssl.h>
 #include <openssl/x509.h>
+#include <poll.h>
+#include <sched.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/ioctl.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
+enum { DEADLINE_MS = 60000, HELLO_MAX = 2000 };
+
 static struct {
     char path[40]; /* certificate and key file */
     struct settings settings;
     struct tls *tls;
+    struct task_queue *tasks;
+    struct task resume;
     struct tls_events events;
     struct stream stream;
     int client; /* the client's socket */
     int established, failed;
+    bool was_resumed;
 } t;
 
 /** Writes a self-signed certificate and its key to one file. */
@@ -68,28 +79,61 @@ failed(void *context, const char *why)
 }
 
 static void
-set_up(void)
+resume(void *context)
+{
+    (void)context;
+    t.was_resumed = true;
+}
+
+static void
+ignore_deadline(void *context, int64_t deadline_ms)
+{
+    (void)context;
+    (void)deadline_ms;
+}
+
+static void
+open_stream(void)
 {
     int ends[2];
-    memset(&t, 0, sizeof t);
-    make_certificate();
-    settings_init(&t.settings, &setting_table_broker, SETTING_FROM_STATIC, NULL);
-    CU_ASSERT_EQUAL(settings_set_named(&t.settings, "ssl.certificate.location", t.path), 0);
-    CU_ASSERT_EQUAL_FATAL(tls_open(&t.settings, &t.tls), 0);
     CU_ASSERT_EQUAL_FATAL(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, ends), 0);
     t.client = ends[1];
-    t.events = (struct tls_events){established, failed, NULL};
     t.stream = (struct stream){.ops = &stream_plain, .fd = ends[0]};
     CU_ASSERT_EQUAL_FATAL(tls_begin(t.tls, &t.events, &t.stream), 0);
 }
 
 static void
-tear_down(void)
+close_stream(void)
 {
     tls_finish(&t.stream);
-    close(t.stream.fd);
+    if (t.stream.fd >= 0)
+        close(t.stream.fd);
+}
+
+static void
+set_up(void)
+{
+    struct task_queue_options options = {
+        .clock = &clock_source_system, .arm = ignore_deadline, .time_slice_ms = DEADLINE_MS};
+    memset(&t, 0, sizeof t);
+    make_certificate();
+    settings_init(&t.settings, &setting_table_broker, SETTING_FROM_STATIC, NULL);
+    CU_ASSERT_EQUAL(settings_set_named(&t.settings, "ssl.certificate.location", t.path), 0);
+    CU_ASSERT_EQUAL_FATAL(tls_open(&t.settings, &t.tls), 0);
+    CU_ASSERT_EQUAL_FATAL(task_queue_new(&options, &t.tasks), 0);
+    CU_ASSERT_EQUAL_FATAL(task_init(&t.resume, t.tasks, TASK_REQUEST, resume, NULL), 0);
+    t.events = (struct tls_events){established, failed, NULL, &t.resume};
+    open_stream();
+}
+
+static void
+tear_down(void)
+{
+    close_stream();
     close(t.client);
     tls_close(&t.tls);
+    task_fini(&t.resume);
+    task_queue_free(&t.tasks);
     settings_fini(&t.settings);
     unlink(t.path);
 }
@@ -102,13 +146,45 @@ waiting(void)
     return bytes;
 }
 
-/** Checks that one receive call returns no data. */
 static void
-expect_nothing(void)
+receive_nothing(void)
 {
     char byte;
     CU_ASSERT_EQUAL(t.stream.ops->receive(&t.stream, &byte, 1), -1);
     CU_ASSERT_EQUAL(errno, EAGAIN);
+}
+
+/** Checks that one receive call, with the step of the handshake that it starts, returns no data. */
+static void
+expect_nothing(void)
+{
+    int64_t deadline_ms = clock_mono_ms() + DEADLINE_MS;
+    receive_nothing();
+    if (t.stream.wait != STREAM_AWAITS_HANDSHAKE)
+        return;
+    for (t.was_resumed = false; !t.was_resumed; sched_yield()) {
+        MUST(clock_mono_ms() < deadline_ms);
+        task_queue_run(t.tasks);
+    }
+    CU_ASSERT(t.stream.ops->pending(&t.stream));
+    receive_nothing();
+}
+
+/** Stores a ClientHello record in `hello` and returns its size. */
+static int
+make_hello(uint8_t *hello, int size)
+{
+    SSL_CTX *context = SSL_CTX_new(TLS_client_method());
+    SSL *client = SSL_new(context);
+    BIO *in = BIO_new(BIO_s_mem()), *out = BIO_new(BIO_s_mem());
+    SSL_set_bio(client, in, out);
+    SSL_set_connect_state(client);
+    (void)SSL_do_handshake(client);
+    int n = BIO_read(out, hello, size);
+    CU_ASSERT_FATAL(n > 100 && n < size);
+    SSL_free(client);
+    SSL_CTX_free(context);
+    return n;
 }
 
 /** A flood of messages without application data is not processed in a single call. */
@@ -148,17 +224,9 @@ test_key_updates(void)
 static void
 test_fragmented_handshake(void)
 {
-    enum { HELLO_MAX = 2000 };
     uint8_t hello[HELLO_MAX], fragments[6 * HELLO_MAX];
     set_up();
-    SSL_CTX *context = SSL_CTX_new(TLS_client_method());
-    SSL *client = SSL_new(context);
-    BIO *in = BIO_new(BIO_s_mem()), *out = BIO_new(BIO_s_mem());
-    SSL_set_bio(client, in, out);
-    SSL_set_connect_state(client);
-    (void)SSL_do_handshake(client);
-    int n = BIO_read(out, hello, sizeof hello);
-    CU_ASSERT_FATAL(n > 100);
+    int n = make_hello(hello, sizeof hello);
     size_t bytes = 0;
     for (int i = 5; i < n; i++) {
         const uint8_t record[] = {22, 3, 1, 0, 1, hello[i]}; /* one byte of payload */
@@ -173,14 +241,40 @@ test_fragmented_handshake(void)
     CU_ASSERT_EQUAL(t.failed, 0);
     CU_ASSERT(read(t.client, hello, sizeof hello) > 5);
     CU_ASSERT_EQUAL(hello[0], 22); /* the server replied with a handshake record */
-    SSL_free(client);
-    SSL_CTX_free(context);
+    tear_down();
+}
+
+/** The step is queued, running or done. The next stream is likely to get the same descriptor. */
+static void
+test_finish_during_step(void)
+{
+    enum { ROUNDS = 60 };
+    uint8_t hello[HELLO_MAX];
+    set_up();
+    int n = make_hello(hello, sizeof hello);
+    for (int i = 0; i < ROUNDS; i++) {
+        struct pollfd old = {.fd = t.client};
+        int64_t deadline_ms = clock_mono_ms() + DEADLINE_MS;
+        CU_ASSERT_EQUAL(write(t.client, hello, (size_t)n), n);
+        receive_nothing();
+        while ((i % 3 == 1 && waiting() > 0) || (i % 3 == 2 && !t.stream.ops->pending(&t.stream))) {
+            MUST(clock_mono_ms() < deadline_ms);
+            sched_yield();
+        }
+        close_stream();
+        open_stream();
+        CU_ASSERT(poll(&old, 1, DEADLINE_MS) == 1 && (old.revents & POLLHUP));
+        close(old.fd);
+        CU_ASSERT_EQUAL(poll(&(struct pollfd){.fd = t.client, .events = POLLIN}, 1, 0), 0);
+    }
+    CU_ASSERT_EQUAL(t.failed, 0);
     tear_down();
 }
 
 static const struct unit_case cases[] = {
     {"endless key updates do not block the event loop", test_key_updates},
     {"a fragmented handshake does not block the event loop", test_fragmented_handshake},
+    {"a stream may end while the handshake thread has it", test_finish_during_step},
     {NULL, NULL},
 };
 
