@@ -8,6 +8,7 @@
 #include "base/err.h"
 #include "base/list.h"
 #include "base/trace.h"
+#include "process/thread.h"
 
 #include <pthread.h>
 #include <signal.h>
@@ -144,12 +145,10 @@ static int
 start_thread(struct worker *worker)
 {
     pthread_attr_t attributes;
-    sigset_t all, before;
-    sigfillset(&all);
-    sigdelset(&all, SIGBUS); /* handled by shm/guard.h */
+    sigset_t before;
     pthread_attr_init(&attributes);
     pthread_attr_setstacksize(&attributes, STACK_BYTES);
-    pthread_sigmask(SIG_SETMASK, &all, &before);
+    thread_block_signals(&before);
     int rc = pthread_create(&worker->thread, &attributes, run_worker, worker);
     pthread_sigmask(SIG_SETMASK, &before, NULL);
     pthread_attr_destroy(&attributes);

@@ -4,7 +4,6 @@
 #include "process/thread.h"
 
 #include <link.h>
-#include <signal.h>
 
 enum { SMALL_STACK_BYTES = 512 * 1024 };
 
@@ -29,16 +28,25 @@ measure_tls(void)
     dl_iterate_phdr(add_tls_bytes, &small_stack_bytes);
 }
 
+void
+thread_block_signals(sigset_t *old)
+{
+    static const int faults[] = {SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGSYS, SIGTRAP};
+    sigset_t blocked;
+    sigfillset(&blocked);
+    for (size_t i = 0; i < sizeof faults / sizeof faults[0]; i++)
+        sigdelset(&blocked, faults[i]);
+    pthread_sigmask(SIG_SETMASK, &blocked, old);
+}
+
 int
 thread_start(pthread_t *thread, enum thread_stack stack, void *(*run)(void *), void *arg)
 {
     pthread_attr_t small;
     pthread_attr_init(&small);
     pthread_attr_setstacksize(&small, small_stack_bytes);
-    sigset_t all, old;
-    sigfillset(&all);
-    sigdelset(&all, SIGBUS);
-    pthread_sigmask(SIG_SETMASK, &all, &old);
+    sigset_t old;
+    thread_block_signals(&old);
     int errnum = pthread_create(thread, stack == THREAD_STACK_SMALL ? &small : NULL, run, arg);
     pthread_sigmask(SIG_SETMASK, &old, NULL);
     pthread_attr_destroy(&small);

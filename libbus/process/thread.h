@@ -5,6 +5,7 @@
 #define PROCESS_THREAD_H
 
 #include <pthread.h>
+#include <signal.h>
 
 /** The stack of a thread. Under mlockall(), all of it is locked. */
 enum thread_stack {
@@ -13,8 +14,16 @@ enum thread_stack {
 };
 
 /**
- * Starts a thread that blocks all signals except SIGBUS (see shm/guard.h), so that the kernel
- * delivers them to the program's threads. Returns 0 or an errno value. Thread: any.
+ * Gives the calling thread the signal mask that a new background thread should inherit, and stores
+ * the previous mask in *old. All signals are blocked except those that report a fault of the thread
+ * itself: if one of those is blocked, the kernel kills the process without running its handler.
+ * Thread: any.
+ */
+void thread_block_signals(sigset_t *old);
+
+/**
+ * Starts a thread with the mask of thread_block_signals(), so that the kernel delivers asynchronous
+ * signals to the program's threads. Returns 0 or an errno value. Thread: any.
  */
 int thread_start(pthread_t *thread, enum thread_stack stack, void *(*run)(void *), void *arg);
 

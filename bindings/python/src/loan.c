@@ -114,10 +114,12 @@ task_main(void *argument)
 static bool
 task_start(struct task *task)
 {
-    /* Signals are for Python's threads, except that libbus handles the faults of its mappings. */
+    /* Signals are for Python's threads, except faults: a blocked one would bypass its handler. */
+    static const int faults[] = {SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGSYS, SIGTRAP};
     sigset_t blocked, saved;
     sigfillset(&blocked);
-    sigdelset(&blocked, SIGBUS);
+    for (size_t i = 0; i < sizeof faults / sizeof faults[0]; i++)
+        sigdelset(&blocked, faults[i]);
     pthread_sigmask(SIG_SETMASK, &blocked, &saved);
     /* Relaxed: pthread_create() publishes it. */
     atomic_store_explicit(&task->references, 2, memory_order_relaxed);

@@ -9,6 +9,7 @@ import pathlib
 import pickle
 import re
 import resource
+import signal
 
 from support import SETTINGS, TIMEOUT, BusTest, harness, in_thread, need, shmbus
 
@@ -125,6 +126,14 @@ class LoanTest(BusTest):
         message = self.reader().poll(TIMEOUT)
         self.assertEqual((message.key(), message.headers()), (b"k", [("h", b"v")]))
         self.assertEqual(message.value(), b"a" * 10000)
+
+    def test_the_thread_of_a_loan_does_not_block_faults(self):
+        producer, tasks = self.producer(), pathlib.Path("/proc/self/task")
+        before = set(tasks.iterdir())
+        with producer.loan(self.topic, 10000):
+            statuses = [(task / "status").read_text() for task in set(tasks.iterdir()) - before]
+        masks = [int(re.search(r"SigBlk:\s*(\w+)", status)[1], 16) for status in statuses]
+        self.assertEqual({mask >> (signal.SIGSEGV - 1) & 1 for mask in masks}, {0})
 
     def test_large_loans_cause_no_page_faults_after_a_lap(self):
         if tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) < (5, 13):

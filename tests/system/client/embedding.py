@@ -37,6 +37,14 @@ sys.exit("the handler did not run")
 """
 
 
+FAULTS = {signal.Signals[f"SIG{name}"] for name in "ABRT BUS FPE ILL SEGV SYS TRAP".split()}
+
+
+def blocked_signals(thread):
+    mask = int(re.search(r"SigBlk:\s*(\w+)", (thread / "status").read_text())[1], 16)
+    return {n for n in signal.valid_signals() if mask >> (n - 1) & 1}
+
+
 @contextlib.contextmanager
 def bus_with_topic(**settings):
     with harness.Bus(settings=settings) as bus:
@@ -139,10 +147,11 @@ def signals():
         tasks = pathlib.Path(f"/proc/{host.pid}/task").iterdir()
         threads = [task for task in tasks if task.name != str(host.pid)]
         assert len(threads) == 5, threads
-        expected = signal.valid_signals() - {signal.SIGBUS, signal.SIGKILL, signal.SIGSTOP}
+        expected = signal.valid_signals() - FAULTS - {signal.SIGKILL, signal.SIGSTOP}
         for thread in threads:
-            mask = int(re.search(r"SigBlk:\s*(\w+)", (thread / "status").read_text())[1], 16)
-            assert {n for n in signal.valid_signals() if mask >> (n - 1) & 1} == expected
+            assert blocked_signals(thread) == expected
+        for thread in pathlib.Path(f"/proc/{bus.busd.pid}/task").iterdir():
+            assert not blocked_signals(thread) & FAULTS, (thread / "comm").read_text()
         finish(host)
 
 
