@@ -101,6 +101,7 @@ ASAN_TESTS = \
 	tests/system/cluster/faults.py \
 	tests/system/fault/corruption.py \
 	tests/system/fault/hostile.py \
+	tests/system/fault/hostile_fields.py \
 	tests/system/cli/busctl.py \
 	tests/bindings/cpp.py \
 	tests/system/cluster/replication.py \

@@ -61,7 +61,8 @@ read_varint(struct decoder *d, const char *name, uint32_t *value)
  * of the message is rejected.
  */
 static int
-read_length(struct decoder *d, const struct field *field, size_t bytes, int32_t *length)
+read_length(
+    struct decoder *d, const struct field *field, size_t bytes, bool nullable, int32_t *length)
 {
     int64_t n;
     if (d->flexible) {
@@ -78,7 +79,7 @@ read_length(struct decoder *d, const struct field *field, size_t bytes, int32_t 
     }
     if (n < -1 || (n >= 0 && (uint64_t)n > remaining(d)) || n > INT32_MAX)
         return malformed(d, field->name, "is longer than the message");
-    if (n == -1 && !field_nullable(field, d->version))
+    if (n == -1 && !nullable)
         return malformed(d, field->name, "is null");
     *length = (int32_t)n;
     return 0;
@@ -101,7 +102,8 @@ static int
 decode_string(struct decoder *d, const struct field *field, const char **out)
 {
     int32_t length;
-    int rc = read_length(d, field, sizeof(int16_t), &length);
+    int rc =
+        read_length(d, field, sizeof(int16_t), field_value_nullable(field, d->version), &length);
     if (rc < 0)
         return rc;
     *out = NULL;
@@ -123,7 +125,8 @@ static int
 decode_bytes(struct decoder *d, const struct field *field, struct bytes *out)
 {
     int32_t length;
-    int rc = read_length(d, field, sizeof(int32_t), &length);
+    int rc =
+        read_length(d, field, sizeof(int32_t), field_value_nullable(field, d->version), &length);
     if (rc < 0)
         return rc;
     *out = (struct bytes){NULL, length};
@@ -210,7 +213,7 @@ static int
 decode_array(struct decoder *d, const struct field *field, void *member, int32_t *count_out)
 {
     int32_t count;
-    int rc = read_length(d, field, sizeof(int32_t), &count);
+    int rc = read_length(d, field, sizeof(int32_t), field_nullable(field, d->version), &count);
     if (rc < 0)
         return rc;
     *count_out = count;

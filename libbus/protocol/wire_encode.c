@@ -33,10 +33,10 @@ put_varint(struct encoder *e, uint32_t value)
 
 /* Writes a length or count; negative means null. `bytes` is its size in non-flexible versions. */
 static void
-put_length(struct encoder *e, const struct field *field, size_t bytes, int32_t length)
+put_length(struct encoder *e, size_t bytes, bool nullable, int32_t length)
 {
     if (length < 0)
-        length = field_nullable(field, e->version) ? -1 : 0;
+        length = nullable ? -1 : 0;
     uint8_t plain[sizeof length];
     if (e->flexible) {
         put_varint(e, (uint32_t)length + 1);
@@ -78,7 +78,7 @@ encode_string(struct encoder *e, const struct field *field, const char *text)
                 field->name, n, WIRE_STRING_BYTES_MAX);
         return;
     }
-    put_length(e, field, sizeof(int16_t), text ? (int32_t)n : -1);
+    put_length(e, sizeof(int16_t), field_value_nullable(field, e->version), text ? (int32_t)n : -1);
     if (text && field->holds_nul)
         put_with_nul(e->out, text);
     else
@@ -104,7 +104,7 @@ add_gap(struct encoder *e, const struct bytes *bytes)
 static void
 encode_bytes(struct encoder *e, const struct field *field, const struct bytes *bytes)
 {
-    put_length(e, field, sizeof(int32_t), bytes->len);
+    put_length(e, sizeof(int32_t), field_value_nullable(field, e->version), bytes->len);
     if (bytes->len <= 0)
         return;
     if (field->type == FIELD_RECORDS && e->gaps)
@@ -195,7 +195,7 @@ encode_field(struct encoder *e, const struct field *field, const void *in)
     int32_t count = array_count(field, in);
     const char *items = member_pointer(member);
     size_t size = field_size(field);
-    put_length(e, field, sizeof(int32_t), count);
+    put_length(e, sizeof(int32_t), field_nullable(field, e->version), count);
     for (int32_t i = 0; i < count && e->rc == 0; i++)
         encode_value(e, field, items + (size_t)i * size);
 }

@@ -26,6 +26,16 @@ field_nullable(const struct field *field, int16_t version)
 }
 
 /**
+ * Returns true if a string or byte string of the field may be null in `version`. The elements of an
+ * array never may, even if the array itself is nullable.
+ */
+static inline bool
+field_value_nullable(const struct field *field, int16_t version)
+{
+    return !field->array && field_nullable(field, version);
+}
+
+/**
  * Loads a member that points to a struct or an array. The codec does not know the pointer's type,
  * so it uses memcpy().
  */

@@ -60,6 +60,7 @@ SYSTEM_TESTS = \
 	tests/system/fault/corruption.py \
 	tests/system/fault/disk_full.py \
 	tests/system/fault/hostile.py \
+	tests/system/fault/hostile_fields.py \
 	tests/system/fault/io_error.py \
 	tests/system/fault/kill_daemon.py \
 	tests/system/fault/kill_steps.py \

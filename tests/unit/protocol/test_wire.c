@@ -324,6 +324,36 @@ test_rejected_strings(void)
 }
 
 static void
+test_null_elements(void)
+{
+    struct arena arena;
+    struct buf buf;
+    struct describe_configs_request request;
+    const struct schema *schema = &describe_configs_request_schema;
+    arena_init(&arena, ARENA_BYTES);
+    buf_init(&buf);
+    CU_ASSERT_EQUAL_FATAL(
+        DECODE(*schema, 0, "\0\0\0\1\2\0\1t\xff\xff\xff\xff", &request, &arena), 0);
+    CU_ASSERT_EQUAL(request.resources[0].configuration_keys_count, -1);
+
+    /* The encoder writes a null element as empty. */
+    request.resources[0].configuration_keys = (const char *[]){NULL};
+    request.resources[0].configuration_keys_count = 1;
+    CU_ASSERT_EQUAL(wire_encode(schema, 0, &request, &buf), 0);
+    CU_ASSERT_EQUAL_FATAL(decode_copy(schema, 0, buf.data, buf.length, &request, &arena), 0);
+    const char *key = request.resources[0].configuration_keys[0];
+    CU_ASSERT_TRUE(key && *key == '\0');
+
+    CU_ASSERT_EQUAL(DECODE(*schema, 0, "\0\0\0\1\2\0\1t\0\0\0\1\xff\xff", &request, &arena),
+        -BUS_ERR_INVALID_REQUEST);
+    CU_ASSERT_EQUAL(
+        DECODE(*schema, 4, "\2\2\2t\2\0\0\0\0\0", &request, &arena), -BUS_ERR_INVALID_REQUEST);
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "configuration_keys is null"));
+    buf_fini(&buf);
+    arena_fini(&arena);
+}
+
+static void
 test_longest_string(void)
 {
     struct arena arena;
@@ -479,6 +509,7 @@ static const struct unit_case cases[] = {
     {"unknown tags are skipped", test_unknown_tags},
     {"malformed tags are rejected", test_malformed_tags},
     {"NUL bytes, nulls and negative lengths are rejected", test_rejected_strings},
+    {"the elements of a nullable array are not nullable", test_null_elements},
     {"the maximum string length is enforced", test_longest_string},
     {"unknown versions are rejected", test_unknown_versions},
     {"record payloads can be left out", test_gaps},
