@@ -210,7 +210,9 @@ generation_roll(struct log *log, bool reuse, int64_t durable_offset)
 {
     MUST(!reuse || log->count > 0);
     int rc = 0;
-    reuse = reuse && !log->active_exposed;
+    /* A direct writer can forge batches that span more offsets than a slot can count. */
+    reuse = reuse && !log->active_exposed &&
+            log->end_offset - segments_active(log)->base_offset <= INT32_MAX;
     segment_free(&log->spare);
     segments_forget_file_ids(log);
     file_pool_clear(&log->retired, log->in_memory ? log->dir : NULL);

@@ -85,6 +85,7 @@ struct segment {
     int64_t next_offset;        /* end offset; -1 if active */
     int64_t allocated;          /* preallocated bytes; the limit for writers */
     int64_t capacity;           /* bytes that clients map */
+    int64_t recovered;          /* recovery has accepted the bytes before this position */
     int64_t file_id;            /* 1 + the first `seq` of a recyclable file; otherwise 0 */
     bool rolled_early;          /* busd has rolled it before it was full */
     bool preexisting;           /* already closed when the log was opened */
@@ -142,7 +143,8 @@ struct log {
     bool has_direct_writer;        /* a client may have this shm generation mapped for writing */
     bool has_loss;                 /* see log_has_loss() */
     bool logged_offline;           /* the OFFLINE state has been logged */
-    bool logged_rebuild_error;     /* the failure to rebuild has been logged */
+    bool rebuild_failed;           /* logged; only the periodic maintenance pass tries again */
+    int invalid_rebuilds;          /* consecutive rebuilds whose result log_tail() rejected */
 
     struct segment **segments; /* ordered by base offset; the last one is active */
     size_t count, capacity;
@@ -230,6 +232,17 @@ static inline bool
 log_is_replicated(const struct log *log)
 {
     return log->options.role != LOG_ROLE_UNREPLICATED;
+}
+
+/**
+ * Returns true if recovery keeps producing a log that is invalid. It would do so again, so the
+ * partition stays offline until the log is reopened. Requires log->mutex.
+ */
+static inline bool
+log_is_unrecoverable(const struct log *log)
+{
+    enum { INVALID_REBUILDS_MAX = 3 };
+    return log->invalid_rebuilds >= INVALID_REBUILDS_MAX;
 }
 
 /** Sets the role, its flags and the epoch in log->options. Requires log->mutex. */
@@ -477,8 +490,9 @@ int segment_rename(struct log *log, struct segment *segment);
 
 /**
  * Starts a new shm generation at log->end_offset. With `reuse` the last segment stays active,
- * unless log->active_exposed is set; otherwise it is closed and a new one is created. All records
- * below `durable_offset` must be on stable storage. Returns 0 or an error.
+ * unless log->active_exposed is set or it has too many offsets; otherwise it is closed and a new
+ * one is created. All records below `durable_offset` must be on stable storage. Returns 0 or an
+ * error.
  */
 int generation_roll(struct log *log, bool reuse, int64_t durable_offset);
 

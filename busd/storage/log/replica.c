@@ -228,7 +228,7 @@ check_batches(struct log *log, const struct log_bounds *bounds, struct follower_
             return invalid_batch_error(log, header.base_offset, "it overlaps the previous batch");
         if (header.leader_epoch < epoch || header.leader_epoch > bounds->leader_epoch)
             return invalid_batch_error(log, header.base_offset, "its leader epoch is out of order");
-        if (batch_next_offset(&header) - offset > INT32_MAX)
+        if (batch_next_offset(&header) - 1 - offset > INT32_MAX)
             return invalid_batch_error(log, header.base_offset, "it follows too large a gap");
         if (!batch_crc_ok(append->bytes + at, batch_bytes(&header)))
             return invalid_batch_error(log, header.base_offset, "its CRC is wrong");

@@ -25,6 +25,9 @@ log_wake_maintenance(struct log *log)
 int
 log_mark_corrupt(struct log *log, const char *what)
 {
+    if (log_is_unrecoverable(log))
+        return err_set(BUS_ERR_PARTITION_OFFLINE,
+            "%s is offline because its files cannot be recovered; see the busd log", log->name);
     if (!log->corrupt) {
         trace(TRACE_ERROR,
             "%s: the control page of shm generation %" PRIu32

@@ -117,6 +117,9 @@ prepare_indexer(struct indexer *indexer)
         indexer->flushed = INT64_MAX;
     else if (checkpoint.generation > 0 && checkpoint.segment_base == segment->base_offset)
         indexer->flushed = checkpoint.position;
+    /* Another recovery would accept the same bytes, and this indexer would request the next. */
+    if (indexer->flushed < segment->recovered)
+        indexer->flushed = segment->recovered;
     MUST(segment->index.loaded);
     indexer->index = segment->index;
     return 0;
@@ -221,8 +224,10 @@ index_batches(struct indexer *indexer)
         if (reader.batch.leader_epoch != epoch)
             rc = record_epoch(indexer, &reader.batch);
         epoch = reader.batch.leader_epoch;
+        /* An entry has a 32-bit relative offset, which forged batches can exceed. */
+        bool fits = batch_next_offset(&reader.batch) - indexer->segment->base_offset <= INT32_MAX;
         index_add_batch(&indexer->index, indexer->batch, &reader.batch, reader.batch_position,
-            indexer->interval);
+            fits ? indexer->interval : INT64_MAX);
         producer_scan_batch(&indexer->producer_scan, &reader.batch);
         if (++count % YIELD_INTERVAL_BATCHES == 0 && !log_maintenance_should_yield(indexer->log))
             cpu_yield_until(until_ns);

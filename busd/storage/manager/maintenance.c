@@ -21,17 +21,27 @@ enum {
 enum { ROLLING_MS = 250 }; /* a recycling log that has rolled within this time is not indexed */
 
 /*
- * Replaces a corrupt shm generation and reads the new tail. Every pass retries until it succeeds.
+ * Replaces a corrupt shm generation and reads the new tail. An error, such as a full disk, may
+ * pass, so the next periodic pass tries again. An invalid result does not, and ends the attempts.
  */
 static int
 rebuild_generation(struct log *log, struct shm_tail *tail)
 {
     int rc = log_rebuild(log);
-    if (rc < 0 && !log->logged_rebuild_error)
+    if (rc < 0 && !log->rebuild_failed)
         trace(TRACE_ERROR, "%s: cannot rebuild shared memory; the partition stays offline: %s",
             log->name, err_text());
-    log->logged_rebuild_error = rc < 0;
-    return rc < 0 ? rc : log_tail(log, tail);
+    log->rebuild_failed = rc < 0;
+    if (rc < 0)
+        return rc;
+    rc = log_tail(log, tail);
+    log->invalid_rebuilds = rc < 0 && log->corrupt ? log->invalid_rebuilds + 1 : 0;
+    if (log_is_unrecoverable(log))
+        trace(TRACE_ERROR,
+            "%s: partition is offline because recovery keeps producing an invalid log, which ends "
+            "at offset %" PRId64 "; check the files in %s, then restart busd or delete the topic",
+            log->name, log->end_offset, log_location(log));
+    return rc;
 }
 
 /*
@@ -213,7 +223,7 @@ run_maintenance(struct log *log, bool *more)
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
-    bool rebuilds = rc < 0 && log->corrupt;
+    bool rebuilds = rc < 0 && log->corrupt && !log_is_unrecoverable(log);
     if (rebuilds)
         rc = rebuild_generation(log, &tail);
     else if (rc == 0 && tail.state == SHM_STATE_OPEN && capacity_is_too_small(log))
@@ -279,6 +289,10 @@ log_needs_maintenance(struct log *log)
 {
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
+    if (log->rebuild_failed || log_is_unrecoverable(log)) {
+        pthread_mutex_unlock(&log->mutex);
+        return false;
+    }
     bool needed = log_tail(log, &tail) < 0 || segments_active(log)->spare_number >= 0 ||
                   prealloc_is_needed(log, &tail);
     needed = needed || log->cleaner.requested || log->size_check_due ||

@@ -133,6 +133,7 @@ verify_segment(struct scan *scan, struct segment *segment)
         scan->position = reader.position;
         scan->offset = batch_next_offset(&reader.batch);
     }
+    segment->recovered = scan->position;
     batch_reader_fini(&reader);
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc < 0 ? rc : 0;
 }

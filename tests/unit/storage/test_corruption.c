@@ -2,16 +2,23 @@
  * Tests of control pages and segments that a client has corrupted, and of interrupted changes of
  * shm generation.
  */
+#include "base/bytes.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "record/batch_header.h"
 #include "shm/flush.h"
 #include "shm/partition.h"
+#include "storage/log/log_internal.h"
 #include "storage/log/replica.h"
 #include "storage/manager/manager.h"
+#include "unit/fixture/follower.h"
 #include "unit/fixture/storage.h"
 #include "unit/fixture/storage_client.h"
 #include "unit/unit.h"
 
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
 #include <unistd.h>
@@ -322,6 +329,132 @@ test_failed_flush_and_corrupt_page(void)
     }
 }
 
+static int64_t
+rebuilds_of(struct storage_fixture *fixture)
+{
+    struct log_usage usage;
+    log_usage(fixture->log, &usage);
+    return usage.rebuilds;
+}
+
+/* Runs enough periodic passes to show a recovery that repeats. */
+static void
+maintain_repeatedly(struct storage_fixture *fixture)
+{
+    for (int round = 0; round < 10; round++)
+        fixture_maintain(fixture);
+}
+
+static void
+force_rebuild(struct storage_fixture *fixture)
+{
+    atomic_store(&fixture->log->generation->view.control->durable_offset, -1);
+    maintain_repeatedly(fixture);
+}
+
+static void
+write_to_first_log(struct storage_fixture *fixture, const void *bytes, size_t n, size_t position)
+{
+    int fd = open(fixture_path(fixture, first_log), O_WRONLY);
+    CU_ASSERT_EQUAL(pwrite(fd, bytes, n, (off_t)position), (ssize_t)n);
+    close(fd);
+}
+
+static void
+test_huge_offset_spans(void)
+{
+    const int64_t span = INT64_C(1) << 31;
+    for (int count = 1; count <= 4; count++) {
+        struct storage_fixture fixture;
+        struct timestamp_offset found;
+        size_t bytes;
+        fixture_init(&fixture);
+        CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+        CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 0);
+        for (int i = 0; i < count; i++) {
+            uint8_t *batch = fixture_batch(1, 5000, 10 + i, &bytes);
+            bytes_put_i32(batch + BATCH_AT_LAST_OFFSET_DELTA, INT32_MAX);
+            batch_patch(batch, i * span, 0);
+            batch_seal(batch, bytes);
+            write_to_first_log(&fixture, batch, bytes, (size_t)i * bytes);
+            free(batch);
+        }
+        force_rebuild(&fixture);
+        CU_ASSERT_EQUAL(rebuilds_of(&fixture), 1);
+        CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 100), count * span);
+        CU_ASSERT_EQUAL(fixture_read(&fixture, (count - 1) * span), count * span);
+        CU_ASSERT_EQUAL(log_find_time(fixture.log, 9 + count, &found), 0);
+        CU_ASSERT_EQUAL(found.offset, (count - 1) * span);
+        fixture_reboot(&fixture);
+        CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+        maintain_repeatedly(&fixture);
+        CU_ASSERT_EQUAL(rebuilds_of(&fixture), 0);
+        CU_ASSERT_EQUAL(fixture_read_all(&fixture, count * span), count * span + 1);
+        fixture_fini(&fixture);
+    }
+}
+
+/* The name of a segment gives it a base offset that no control page may have. */
+static void
+test_unrecoverable_log(void)
+{
+    struct storage_fixture fixture;
+    struct log_faults faults;
+    fixture_init(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    fixture_reboot(&fixture);
+    char *path = strdup(fixture_path(&fixture, first_log));
+    CU_ASSERT_EQUAL(rename(path, fixture_path(&fixture, "09223372036854775800.log")), 0);
+    free(path);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    maintain_repeatedly(&fixture);
+    CU_ASSERT_EQUAL(rebuilds_of(&fixture), 3);
+    CU_ASSERT_FALSE(log_needs_maintenance(fixture.log));
+    CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), -BUS_ERR_PARTITION_OFFLINE);
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "cannot be recovered"));
+    log_faults(fixture.log, &faults);
+    CU_ASSERT_TRUE(faults.is_offline);
+    fixture_fini(&fixture);
+}
+
+/*
+ * The last batch before the checkpoint of a replica claims too few offsets. To the indexer, the
+ * next batch then does not continue the log; recovery starts after the checkpoint and accepts it.
+ */
+static void
+test_indexer_disagrees_with_recovery(void)
+{
+    struct follower_fixture f;
+    follower_fixture_init(&f);
+    follower_fixture_fill(&f, 1);
+    follower_fixture_settle(&f);
+    follower_fixture_fill(&f, 1);
+    write_to_first_log(&f.storage, &(int32_t){0}, sizeof(int32_t), BATCH_AT_LAST_OFFSET_DELTA);
+    write_to_first_log(&f.storage, &(int32_t){0}, sizeof(int32_t), BATCH_AT_COUNT);
+    force_rebuild(&f.storage);
+    CU_ASSERT_EQUAL(rebuilds_of(&f.storage), 1);
+    CU_ASSERT_EQUAL(fixture_bounds(&f.storage).end_offset, f.end_offset);
+    follower_fixture_fini(&f);
+}
+
+/* Each attempt scans the log, so the requests of other logs must not cause one. */
+static void
+test_failed_rebuild_waits(void)
+{
+    struct storage_fixture fixture;
+    fixture_init(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    fixture.save_fails = true;
+    force_rebuild(&fixture);
+    int64_t rebuilds = rebuilds_of(&fixture);
+    log_manager_maintain(fixture.manager, false);
+    CU_ASSERT_EQUAL(rebuilds_of(&fixture), rebuilds);
+    fixture.save_fails = false;
+    fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 0);
+    fixture_fini(&fixture);
+}
+
 static const struct unit_case cases[] = {
     {"a corrupt control page is replaced at run time", test_corrupt_page_while_running},
     {"a corrupt control page is replaced at startup", test_corrupt_page_at_start},
@@ -330,6 +463,10 @@ static const struct unit_case cases[] = {
     {"recovery completes if only the generation number was saved", test_number_saved_only},
     {"a file extended by a writer does not enlarge the preallocation", test_extended_file},
     {"a failed rebuild is retried", test_failed_rebuild},
+    {"only the periodic pass retries a failed rebuild", test_failed_rebuild_waits},
+    {"batches that span 2^31 offsets each are recovered once", test_huge_offset_spans},
+    {"a log that recovery cannot make valid goes offline", test_unrecoverable_log},
+    {"the indexer requests no recovery of recovered batches", test_indexer_disagrees_with_recovery},
     {"a failed flush is remembered if the control page is corrupted",
         test_failed_flush_and_corrupt_page},
     {NULL, NULL},

@@ -56,8 +56,9 @@ test_extreme_batches(void)
 {
     follower_fixture_init(&f);
     follower_fixture_fill(&f, 1);
-    follower_fixture_add(&f, 0, 1, 150000); /* above max.message.bytes */
-    follower_fixture_add(&f, 0, 1, 700000); /* above segment.bytes */
+    follower_fixture_add(&f, 0, 1, 150000);     /* above max.message.bytes */
+    follower_fixture_add(&f, 0, 1, 700000);     /* above segment.bytes */
+    follower_fixture_add(&f, INT32_MAX, 1, 10); /* as many offsets as one batch can span */
     follower_fixture_add(&f, INT32_MAX - 10, 1, 10);
     follower_fixture_add(&f, INT32_MAX - 10, 1, 10);
     follower_fixture_fill(&f, 1);
