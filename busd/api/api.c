@@ -63,6 +63,12 @@ api_is_admin(const struct api *api, struct session *session)
 }
 
 int
+api_check_login(const struct api *api, const struct session *session)
+{
+    return authorize_check_login(api, session);
+}
+
+int
 api_check_service_member(const struct api *api, struct session *session)
 {
     if (authorize_is_super(api, session) || authorize_is_member(api, session, CLIENT_GROUP) ||

@@ -39,6 +39,10 @@ bool api_is_query(int key);
 /** Returns true if the session belongs to a super user. */
 bool api_is_admin(const struct api *api, struct session *session);
 
+/** Returns 0, or an error if the password with which the session has logged in is no longer valid.
+ */
+int api_check_login(const struct api *api, const struct session *session);
+
 /**
  * Checks that a client of the Unix socket may use the system service: it must be a super user or in
  * one of the service's groups. Returns 0 or PERMISSION.

@@ -5,6 +5,7 @@
 #include "api/data/rejected_batches.h"
 #include "api/group/membership.h"
 #include "api/request/attachments.h"
+#include "api/request/authorize.h"
 #include "api/request/handlers.h"
 #include "api/request/throttle.h"
 #include "api/request/unsupported.h"
@@ -151,6 +152,9 @@ handle_request(struct api_request *r, const uint8_t *frame, size_t n)
             "%s request on an expired session: the client did not reauthenticate within "
             "connections.max.reauth.ms",
             r->info->name);
+    r->outlives_login = is_allowed_before_auth(r);
+    if (!r->outlives_login && authorize_check_login(r->api, r->session) < 0)
+        return -BUS_ERR_SASL_AUTHENTICATION_FAILED;
     if (r->info->key == API_API_VERSIONS && r->header.api_version > r->info->max)
         return reject_newer_api_versions(r);
     if (!api_supports_version(r->info, r->header.api_version))

@@ -67,6 +67,8 @@ const struct handler_entry handler_table[] = {
     {API_DRAIN_BROKER, handle_drain_broker},
     {API_REPLACE_BROKER, handle_replace_broker},
     {API_RECOVER_CLUSTER, handle_recover_cluster},
+    {API_LIST_TOKENS, handle_list_tokens},
+    {API_REVOKE_TOKEN, handle_revoke_token},
     {API_EXPORT_METADATA, handle_export_metadata},
     {API_UPGRADE_CLUSTER, handle_upgrade_cluster},
     {API_LEAVE_ON_DISCONNECT, handle_leave_on_disconnect},

@@ -90,6 +90,7 @@ peer_call_start(struct peer_call *call, struct console *console, int32_t node,
     message.is_admin = client.is_admin;
     message.groups = groups;
     message.groups_count = client.group_count;
+    message.rights_epoch = console->api->deps.controller->image.rights_epoch;
     transport_send(transport_of(console), connection, PEER_CONSOLE_REQUEST, &message);
     *call = (struct peer_call){.console = console,
         .node = node,
@@ -218,6 +219,21 @@ read_identity(struct remote_session *remote, const struct transport_event *event
         BUS_ERR_INVALID_REQUEST, "broker %d sent an invalid client identity", event->node);
 }
 
+/** The other broker has checked the password, and this one checks the ACLs: both must be current.
+ */
+static int
+check_rights_epoch(const struct console *console, const struct transport_event *event)
+{
+    const struct peer_console_request *query = event->message;
+    const struct metadata_image *image = &console->api->deps.controller->image;
+    if (query->is_self || query->is_admin || query->rights_epoch == image->rights_epoch)
+        return 0;
+    return err_set(BUS_ERR_BROKER_NOT_AVAILABLE,
+        "broker %d has yet to apply a change of rights: try again, or see " BUSCTL
+        " cluster status",
+        query->rights_epoch < image->rights_epoch ? event->node : image->local_node);
+}
+
 /** Sends `page`, or err_text() if `rc` is an error, and frees the query. */
 static void
 respond(struct console *console, struct transport_event *event, int rc, const struct buf *page)
@@ -239,6 +255,8 @@ serve_first_query(struct console *console)
     struct buf page;
     buf_init(&page);
     int rc = read_identity(&remote, event);
+    if (rc == 0)
+        rc = check_rights_epoch(console, event);
     if (rc == 0)
         rc = console_run_view(
             console, &console->run, &remote.session, event->message, &console->task, &page);

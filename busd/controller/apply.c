@@ -47,6 +47,35 @@ log_settings(const struct metadata_delta *delta)
             delta->next->name, min_isr, delta->next->partitions[0].replica_count);
 }
 
+/** Logs the tokens that an uncommitted delta revokes. */
+static void
+log_revoked_tokens(const struct metadata_delta *delta)
+{
+    const char *why = delta->type == METADATA_TOKEN_REVOKE ? "on request"
+                      : delta->node                        ? "because that broker has left"
+                                    : "because its issuer has left super.users";
+    for (int32_t i = 0; delta->admission && i < delta->admission->invitation_count; i++) {
+        const struct invitation *now = &delta->admission->invitations[i];
+        if (now->is_revoked && !image_find_invitation(delta->image, now->key)->is_revoked)
+            trace(TRACE_NOTICE,
+                "revoked token %08" PRIx32 ", issued by %s on broker %" PRId32 ", %s",
+                (uint32_t)invitation_id(now), now->issuer, now->issuer_node, why);
+    }
+}
+
+/** Logs the brokers on which a change of rights has no effect yet. */
+static void
+log_stale_brokers(const struct metadata_image *image)
+{
+    for (const struct node_info *at = image->nodes; at < image->nodes + image->node_count; at++)
+        if (at->is_fenced && !at->is_lost && at->id != image->local_node)
+            trace(TRACE_NOTICE,
+                "broker %" PRId32 " is fenced and may miss this change of rights: it gets no new "
+                "records until it has caught up, but applies the old rights to the records that "
+                "it has and to its unreplicated partitions",
+                at->id);
+}
+
 static int
 apply_record(struct controller *controller, const struct quorum_item *item,
     const struct metadata_record *record)
@@ -64,12 +93,15 @@ apply_record(struct controller *controller, const struct quorum_item *item,
     rc = is_deletion ? prepare_deletion(controller, delta.topic) : 0;
     if (rc == 0) {
         log_settings(&delta);
+        log_revoked_tokens(&delta);
         image_store_add_delta(&controller->store, &delta);
         image_commit(&controller->image, &delta);
         history_append(&controller->history, item->index, record, &delta);
         controller->applied_index = item->index;
         if (is_deletion) /* the deleter must find the pending deletion in order to drop it */
             controller_save(controller);
+        if (delta.changes_rights && item->sequence > 0) /* proposed by this broker */
+            log_stale_brokers(&controller->image);
         notify(controller, &delta);
         proposal_complete(controller, item->sequence, 0, &delta);
     }

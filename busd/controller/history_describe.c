@@ -36,6 +36,7 @@ static const char *const type_names[METADATA_TYPE_LAST + 1] = {
     NAME(PARTITION_ELECT),
     NAME(NODE_BALANCED),
     NAME(UPGRADE),
+    NAME(TOKEN_REVOKE),
 #undef NAME
 };
 
@@ -135,6 +136,10 @@ put_event(
     } else if (record->type == METADATA_NODE_INVITE) {
         buf_printf(
             text, "token issued for %d broker%s", record->count, record->count == 1 ? "" : "s");
+    } else if (record->type == METADATA_TOKEN_REVOKE && record->count == -1) {
+        buf_printf(text, "all unused tokens revoked");
+    } else if (record->type == METADATA_TOKEN_REVOKE) {
+        buf_printf(text, "token %08x revoked", (unsigned)record->count);
     } else if (record->type == METADATA_UPGRADE && delta->version > 0) {
         buf_printf(text, "metadata.version raised to %d", delta->version);
     } else if (record->type == METADATA_SNAPSHOT) {

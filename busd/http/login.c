@@ -185,14 +185,17 @@ login_by_password(struct http_connection *c)
         return start_password_check(c, per_minute);
     if (!password_check_is_done(c->check, &rc))
         return HTTP_PENDING;
-    if (rc < 0) {
+    /* The password may have changed while the check was queued. */
+    const struct sasl_password *password = password_check_password(c->check);
+    if (rc < 0 ||
+        !user_set_has(&http_cluster(&c->request)->users, password->user, &password->credential)) {
         login_limiter_record_failure(
             c->request.api->limiter, c->client.network, per_minute, clock_mono_ms());
         metrics_add(METRIC_FAILED_LOGINS, 1);
         http_log(c, "invalid user name or password");
         return refuse(HTTP_UNAUTHORIZED, "invalid user name or password");
     }
-    return accept_password(c, password_check_password(c->check));
+    return accept_password(c, password);
 }
 
 /* ---- clients without a password -------------------------------------------------------------- */

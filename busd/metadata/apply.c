@@ -389,6 +389,8 @@ prepare_broker(struct metadata_image *image, const struct metadata_record *recor
     int rc = settings_copy(&delta->settings, &image->settings);
     if (rc == 0)
         rc = apply_setting_changes(&delta->settings, record, false);
+    if (rc == 0)
+        rc = node_revoke_tokens_of_former_admins(image, delta);
     return rc < 0 ? rc : election_settle(image, delta);
 }
 
@@ -442,6 +444,7 @@ prepare_record(struct metadata_image *image, const struct metadata_record *recor
         return prepare_elect(image, record, delta);
     case METADATA_NODE_INVITE:
         return prepare_invite(image, record, delta);
+    case METADATA_TOKEN_REVOKE:
     case METADATA_NODE_REGISTER:
     case METADATA_NODE_JOIN:
     case METADATA_NODE_FENCE:
@@ -480,6 +483,8 @@ image_prepare(struct metadata_image *image, const struct metadata_record *record
     int rc = prepare_record(image, record, delta);
     if (rc < 0)
         metadata_delta_fini(delta);
+    else
+        delta->changes_rights = security_changes_rights(image, record);
     return rc;
 }
 
@@ -543,6 +548,7 @@ image_commit(struct metadata_image *image, struct metadata_delta *delta)
         image_set_admission(image, delta->admission);
     if (delta->version > 0)
         image->version = delta->version;
+    image->rights_epoch += delta->changes_rights;
     delta->committed = true;
 }
 

@@ -10,6 +10,7 @@
 #include "metadata/reassignment.h"
 
 #include <inttypes.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -65,7 +66,17 @@ is_revoked(const struct metadata_image *image, const uint8_t key[CLUSTER_KEY_BYT
     return false;
 }
 
-/** Notes why a broker's key is no longer accepted, unless that was noted when it was lost. */
+static void
+revoke_invitation(struct invitation *invitation)
+{
+    invitation->is_revoked = invitation->is_revoked || invitation->uses_left > 0;
+    invitation->uses_left = 0;
+}
+
+/**
+ * Notes why a broker's key is no longer accepted, unless that was noted when it was lost. Revokes
+ * the tokens that it has issued, which any other broker would accept.
+ */
 static int
 revoke_key(const struct metadata_image *image, struct metadata_delta *delta,
     const struct node_info *node, enum revocation_cause cause)
@@ -73,6 +84,9 @@ revoke_key(const struct metadata_image *image, struct metadata_delta *delta,
     int rc = edit_admission(image, delta);
     if (rc < 0 || node->is_lost)
         return rc;
+    for (int32_t i = 0; i < delta->admission->invitation_count; i++)
+        if (delta->admission->invitations[i].issuer_node == node->id)
+            revoke_invitation(&delta->admission->invitations[i]);
     struct revocation *all = delta->admission->revocations;
     int32_t *count = &delta->admission->revocation_count;
     if (*count == CLUSTER_REVOCATIONS_MAX)
@@ -373,8 +387,45 @@ prepare_invite(struct metadata_image *image, const struct metadata_record *recor
     struct invitation *added = &all[(*count)++];
     *added = (struct invitation){.uses_left = record->count,
         .expires_ms = record->time_ms,
-        .replaced_raft_id = replaced ? replaced->raft_id : 0};
+        .replaced_raft_id = replaced ? replaced->raft_id : 0,
+        .issuer_node = record->node};
+    snprintf(added->issuer, sizeof added->issuer, "%s", record->name ? record->name : "");
     memcpy(added->key, record->invitation, sizeof added->key);
+    return 0;
+}
+
+static int
+prepare_revoke(struct metadata_image *image, int32_t id, struct metadata_delta *delta)
+{
+    bool is_found = id == -1;
+    int rc = edit_admission(image, delta);
+    for (int32_t i = 0; rc == 0 && i < image->admission.invitation_count; i++) {
+        struct invitation *invitation = &delta->admission->invitations[i];
+        if (id != -1 && id != invitation_id(invitation))
+            continue;
+        is_found = is_found || invitation->uses_left > 0 || invitation->is_revoked;
+        revoke_invitation(invitation);
+    }
+    if (rc < 0 || is_found)
+        return rc;
+    return err_set(BUS_ERR_RESOURCE_NOT_FOUND,
+        "token %08" PRIx32 " is unknown or has been used: see `" BUSCTL " cluster tokens`",
+        (uint32_t)id);
+}
+
+int
+node_revoke_tokens_of_former_admins(struct metadata_image *image, struct metadata_delta *delta)
+{
+    const char *old = settings_text(&image->settings, BROKER_SUPER_USERS);
+    const char *now = settings_text(&delta->settings, BROKER_SUPER_USERS);
+    for (int32_t i = 0; i < image->admission.invitation_count; i++) {
+        const char *issuer = image->admission.invitations[i].issuer;
+        if (!acl_lists_principal(old, issuer) || acl_lists_principal(now, issuer))
+            continue;
+        if (!delta->admission && edit_admission(image, delta) < 0)
+            return -BUS_ERR_NO_MEMORY;
+        revoke_invitation(&delta->admission->invitations[i]);
+    }
     return 0;
 }
 
@@ -394,6 +445,7 @@ prepare_join(struct metadata_image *image, const struct metadata_record *record,
         if (memcmp(image->nodes[i].addresses.key, joiner->key, sizeof joiner->key) == 0)
             return edit_node(delta, &image->nodes[i]);
     const char *problem = !invitation                  ? "is not known to this cluster"
+                          : invitation->is_revoked     ? "has been revoked"
                           : invitation->uses_left == 0 ? "has already been used"
                           : record->time_ms > invitation->expires_ms ? "has expired"
                                                                      : NULL;
@@ -435,6 +487,8 @@ node_prepare(struct metadata_image *image, const struct metadata_record *record,
         return prepare_register(image, record, delta);
     if (record->type == METADATA_NODE_INVITE)
         return prepare_invite(image, record, delta);
+    if (record->type == METADATA_TOKEN_REVOKE)
+        return prepare_revoke(image, record->count, delta);
     if (record->type == METADATA_NODE_JOIN)
         return prepare_join(image, record, delta);
     if (record->type == METADATA_NODE_DRAIN || record->type == METADATA_NODE_REMOVE ||

@@ -13,4 +13,10 @@
 int node_prepare(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta);
 
+/**
+ * Adds to a delta with new broker settings the revocation of the tokens whose issuers these take
+ * out of super.users. Returns 0 or NO_MEMORY.
+ */
+int node_revoke_tokens_of_former_admins(struct metadata_image *image, struct metadata_delta *delta);
+
 #endif

@@ -91,6 +91,36 @@ security_find_user(struct metadata_image *image, const struct metadata_record *r
                                                                  : "this mechanism");
 }
 
+static bool
+is_rights_setting(const char *name)
+{
+    const struct setting_def *broker = setting_table_broker.defs;
+    return strncmp(name, "access.", strlen("access.")) == 0 ||
+           strncmp(name, "topic.access.", strlen("topic.access.")) == 0 ||
+           strcmp(name, broker[BROKER_SUPER_USERS].name) == 0 ||
+           strcmp(name, broker[BROKER_ALLOW_EVERYONE_IF_NO_ACL_FOUND].name) == 0;
+}
+
+bool
+security_changes_rights(const struct metadata_image *image, const struct metadata_record *record)
+{
+    switch (record->type) {
+    case METADATA_ACL_ADD: /* the first ACL of a resource denies what it does not allow */
+    case METADATA_ACL_REMOVE:
+    case METADATA_USER_REMOVE:
+        return true;
+    case METADATA_USER_SET:
+        return user_set_find(&image->users, record->name, record->credential->mechanism) != NULL;
+    case METADATA_TOPIC_CREATE:
+        return false;
+    default:
+        for (size_t i = 0; i < record->setting_count; i++)
+            if (is_rights_setting(record->settings[i].name))
+                return true;
+        return false;
+    }
+}
+
 void
 security_commit(struct metadata_image *image, struct metadata_delta *delta)
 {

@@ -4,6 +4,8 @@
 #ifndef METADATA_APPLY_SECURITY_H
 #define METADATA_APPLY_SECURITY_H
 
+#include <stdbool.h>
+
 struct metadata_image;
 struct metadata_record;
 struct metadata_delta;
@@ -32,5 +34,9 @@ void security_commit(struct metadata_image *image, struct metadata_delta *delta)
 
 /** Frees the ACL and the credentials that `delta` owns. */
 void security_delta_fini(struct metadata_delta *delta);
+
+/** Returns true if a valid record that has yet to be applied may take a right from a client. */
+bool security_changes_rights(
+    const struct metadata_image *image, const struct metadata_record *record);
 
 #endif

@@ -4,6 +4,7 @@
 #include "metadata/image.h"
 
 #include "base/array.h"
+#include "base/bytes.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "metadata/image_internal.h"
@@ -300,6 +301,12 @@ image_has_min_isr(const struct topic_image *topic, const struct partition_info *
 {
     return settings_int(&topic->settings, TOPIC_MIN_INSYNC_REPLICAS) <= partition->replica_count &&
            partition->isr_count >= image_min_isr(topic, partition);
+}
+
+int32_t
+invitation_id(const struct invitation *invitation)
+{
+    return bytes_get_i32(invitation->key) & INT32_MAX;
 }
 
 const struct invitation *

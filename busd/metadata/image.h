@@ -81,9 +81,15 @@ bool node_may_vote(const struct node_info *node);
 struct invitation {
     uint8_t key[CLUSTER_KEY_BYTES];
     int32_t uses_left;
-    int64_t expires_ms;       /* wall clock */
-    int64_t replaced_raft_id; /* of the broker that the new one replaces, or 0 */
+    int64_t expires_ms;                        /* wall clock */
+    int64_t replaced_raft_id;                  /* of the broker that the new one replaces, or 0 */
+    bool is_revoked;                           /* it has no uses left for that reason */
+    int32_t issuer_node;                       /* the broker on which it was issued */
+    char issuer[CLUSTER_ISSUER_BYTES_MAX + 1]; /* the principal; "" if unknown */
 };
+
+/** Returns the number, 0 or above, by which an operator names an invitation. It is no secret. */
+int32_t invitation_id(const struct invitation *invitation);
 
 /** These values are stored on disk. */
 enum revocation_cause { REVOKED_BY_REMOVAL = 1, REVOKED_BY_REPLACEMENT = 2, REVOKED_AS_LOST = 3 };
@@ -120,6 +126,9 @@ struct metadata_image {
     struct settings settings;
     struct acl_set acls;
     struct user_set users;
+    /* The number of records that may have taken a right from a client. Brokers with the same epoch
+     * authorize alike, and only those exchange records. */
+    int64_t rights_epoch;
 
     /* This broker's own state, which the controller sets. It is not replicated, and not used to
      * apply records. */
@@ -226,6 +235,7 @@ struct metadata_delta {
     bool removes_node;           /* `node` leaves the image */
     struct admission *admission; /* owned; the new state, if it changes */
     int32_t version;             /* the new metadata.version, or 0 */
+    bool changes_rights;         /* the record raises rights_epoch */
     struct settings settings;    /* BROKER_ALTER, NODE_INVITE: the new settings */
     /* ACL_ADD: the new ACL, owned until the commit. ACL_REMOVE: the old ACL, owned after the
      * commit. */

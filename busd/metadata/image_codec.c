@@ -17,6 +17,7 @@
 enum entry_kind {
     ENTRY_VERSION = 'V',   /* absent for version 1; sorts first, so an older busd stops here */
     ENTRY_ACL = 'a',       /* followed by the ACL id */
+    ENTRY_RIGHTS = 'e',    /* the rights epoch; absent while that is 0 */
     ENTRY_ADMISSION = 'i', /* the invitations */
     ENTRY_LOCAL = 'l',     /* not replicated: the boot id and the count of reboots */
     ENTRY_NODE = 'n',      /* followed by the node id */
@@ -152,14 +153,11 @@ emit_node(struct encoder *e, const struct node_info *node)
     emit_node_key(e, node);
 }
 
-/** Appends the part of the admission entry that exists only once a broker has been given up. */
+/** Appends the part of the admission entry that a single broker usually lacks. */
 static void
 put_departures(struct buf *out, const struct admission *admission)
 {
-    bool is_needed = admission->revocation_count > 0;
-    for (int32_t i = 0; i < admission->invitation_count; i++)
-        is_needed = is_needed || admission->invitations[i].replaced_raft_id != 0;
-    if (!is_needed)
+    if (admission->invitation_count == 0 && admission->revocation_count == 0)
         return;
     for (int32_t i = 0; i < admission->invitation_count; i++)
         pack_i64(out, admission->invitations[i].replaced_raft_id);
@@ -169,6 +167,11 @@ put_departures(struct buf *out, const struct admission *admission)
         buf_put(out, admission->revocations[i].key, CLUSTER_KEY_BYTES);
         pack_i64(out, admission->revocations[i].raft_id);
         pack_u8(out, admission->revocations[i].cause);
+    }
+    for (int32_t i = 0; i < admission->invitation_count; i++) {
+        pack_u8(out, admission->invitations[i].is_revoked);
+        pack_i32(out, admission->invitations[i].issuer_node);
+        pack_string(out, admission->invitations[i].issuer);
     }
 }
 
@@ -207,6 +210,15 @@ emit_user(struct encoder *e, const struct user_credential *user, bool exists)
 }
 
 static void
+emit_rights_epoch(struct encoder *e, int64_t epoch)
+{
+    if (epoch == 0)
+        return;
+    pack_i64(begin(e), epoch);
+    emit(e, ENTRY_RIGHTS, NULL, 0);
+}
+
+static void
 emit_version(struct encoder *e, int32_t version)
 {
     if (version <= METADATA_VERSION_FIRST)
@@ -238,6 +250,8 @@ image_encode_delta(const struct metadata_delta *delta, image_entry_visitor *each
         emit_node(&e, delta->node);
     if (delta->admission)
         emit_admission(&e, delta->admission);
+    if (delta->changes_rights)
+        emit_rights_epoch(&e, delta->image->rights_epoch + 1);
     if (delta->acl)
         emit_acl(&e, delta->acl, delta->type == METADATA_ACL_ADD);
     if (delta->user)
@@ -253,6 +267,7 @@ image_encode(const struct metadata_image *image, image_entry_visitor *each, void
     buf_init(&e.value);
     emit_version(&e, image->version);
     emit_admission(&e, &image->admission);
+    emit_rights_epoch(&e, image->rights_epoch);
     emit_settings(&e, &image->settings);
     for (size_t i = 0; i < image->node_count; i++)
         emit_node(&e, &image->nodes[i]);
@@ -458,8 +473,20 @@ get_departures(struct unpack *in, struct admission *admission)
     }
 }
 
+static void
+get_issuer(struct unpack *in, struct invitation *invitation, struct arena *arena)
+{
+    invitation->is_revoked = unpack_u8(in) != 0;
+    invitation->issuer_node = unpack_i32(in);
+    const char *issuer = unpack_string(in, arena);
+    if (issuer && strlen(issuer) < sizeof invitation->issuer)
+        memcpy(invitation->issuer, issuer, strlen(issuer));
+    else
+        in->bad = true;
+}
+
 static int
-load_admission(struct metadata_image *image, struct unpack *in)
+load_admission(struct metadata_image *image, struct unpack *in, struct arena *arena)
 {
     struct admission admission = {.last_raft_id = unpack_i64(in)};
     admission.invitation_count = unpack_i32(in);
@@ -474,6 +501,8 @@ load_admission(struct metadata_image *image, struct unpack *in)
     }
     if (!in->bad && in->at != in->end)
         get_departures(in, &admission);
+    for (int32_t i = 0; !in->bad && i < admission.invitation_count && in->at != in->end; i++)
+        get_issuer(in, &admission.invitations[i], arena);
     if (in->bad)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt entry for the invitations");
     image_set_admission(image, &admission);
@@ -532,6 +561,16 @@ load_version(struct metadata_image *image, struct unpack *in)
 }
 
 static int
+load_rights_epoch(struct metadata_image *image, struct unpack *in)
+{
+    int64_t epoch = unpack_i64(in);
+    if (in->bad || epoch < 1 || epoch > INT64_MAX / 2)
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt entry for the rights epoch");
+    image->rights_epoch = epoch;
+    return 0;
+}
+
+static int
 load_acl(struct metadata_image *image, const struct image_entry *entry, struct unpack *in,
     struct arena *arena)
 {
@@ -579,12 +618,14 @@ load_entry(struct metadata_image *image, const struct image_entry *entry, struct
     case ENTRY_NODE:
         return load_node(image, entry, in, arena);
     case ENTRY_ADMISSION:
-        return load_admission(image, in);
+        return load_admission(image, in, arena);
     case ENTRY_LOCAL:
     case ENTRY_BOOT:
         return load_boot(image, entry, in);
     case ENTRY_PRODUCERS:
         return load_producer_ids(image, in);
+    case ENTRY_RIGHTS:
+        return load_rights_epoch(image, in);
     case ENTRY_ACL:
         return load_acl(image, entry, in, arena);
     case ENTRY_USER:

@@ -38,7 +38,8 @@ enum metadata_record_type {
     METADATA_PARTITION_ELECT = 24,    /* an unclean election on request */
     METADATA_NODE_BALANCED = 25,      /* a new broker has been assigned its share of the replicas */
     METADATA_UPGRADE = 26,            /* raises metadata.version */
-    METADATA_TYPE_LAST = METADATA_UPGRADE,
+    METADATA_TOKEN_REVOKE = 27,
+    METADATA_TYPE_LAST = METADATA_TOKEN_REVOKE,
     /* Not a record. Listeners get it after a snapshot was installed: anything may have changed. */
     METADATA_SNAPSHOT = 255,
 };
@@ -62,6 +63,7 @@ enum {
     CLUSTER_HOST_BYTES_MAX = 255,        /* host name of a node */
     CLUSTER_LISTENERS_BYTES_MAX = 2047,  /* advertised listeners of a node */
     CLUSTER_RACK_BYTES_MAX = 63,         /* broker.rack */
+    CLUSTER_ISSUER_BYTES_MAX = 263,      /* the principal that has issued a token */
     CLUSTER_KEY_BYTES = 32,              /* SHA-256 of a public key */
     CLUSTER_NODE_ID_MAX = 1000000,       /* same limit as node.id */
     CLUSTER_BOOTS_MAX = 100000000,       /* reboots of a node; added to leader epochs */
@@ -132,14 +134,15 @@ struct partition_change {
 /** A metadata record. Which members are valid depends on `type`. All pointers are borrowed. */
 struct metadata_record {
     enum metadata_record_type type;
-    const char *name; /* TOPIC_CREATE: the topic. USER_*: the user. */
+    const char *name; /* TOPIC_CREATE: the topic. USER_*: the user. NODE_INVITE: the issuer. */
     struct uuid id;   /* TOPIC_*: topic id. ACL_*: ACL id. NODE_REGISTER: boot id. */
-    /* NODE_* other than NODE_INVITE and NODE_JOIN, PARTITION_CHANGE, REPLICA_LOST: the broker.
+    /* NODE_* other than NODE_JOIN, PARTITION_CHANGE, REPLICA_LOST: the broker.
      * BROKER_ALTER: -1 for all brokers. */
     int32_t node;
     /* TOPIC_CREATE, TOPIC_ADD_PARTITIONS: the resulting partition count. NODE_REGISTER: the
      * broker's count of reboots. NODE_INVITE: the number of uses. USER_REMOVE: the mechanism.
-     * NODE_DRAIN: an enum drain_mode. NODE_REMOVE: an enum removal_step. UPGRADE: the version. */
+     * NODE_DRAIN: an enum drain_mode. NODE_REMOVE: an enum removal_step. UPGRADE: the version.
+     * TOKEN_REVOKE: an invitation_id(), or -1 for all. */
     int32_t count;
     /* One more than the proposer's partitions.max, acls.max or users.max, since applying a record
      * must not depend on local settings. 0: no limit. */

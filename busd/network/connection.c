@@ -242,6 +242,18 @@ set_frame_limit(struct connection *c)
     c->reader.frame_bytes_max = (size_t)max;
 }
 
+/**
+ * Checks that a client that was admitted as an administrator still is one. It would otherwise keep
+ * the limits of administrators, and its access to the system service. Returns 0 or PERMISSION.
+ */
+static int
+check_admin(struct connection *c)
+{
+    if (!c->is_admin || api_is_admin(c->server->options.api, &c->session))
+        return 0;
+    return err_set(BUS_ERR_PERMISSION, "the client is no longer an administrator");
+}
+
 static void
 handle_frame(struct connection *c, const uint8_t *frame, size_t n)
 {
@@ -258,7 +270,9 @@ handle_frame(struct connection *c, const uint8_t *frame, size_t n)
         return;
     }
     c->parked = true; /* cleared by the response, possibly during the dispatch */
-    int rc = api_dispatch(c->server->options.api, &c->session, frame, n);
+    int rc = check_admin(c);
+    if (rc == 0)
+        rc = api_dispatch(c->server->options.api, &c->session, frame, n);
     if (rc >= 0)
         return;
     c->parked = false;
@@ -587,6 +601,10 @@ connection_check_timeouts(struct connection *c, int64_t now_ms)
     }
     cancel_abandoned_poll(c); /* a reset that follows a hang-up causes no event */
     const char *why = timeout_reason(c, now_ms);
+    /* The requests of a busy client are checked when they are handled. */
+    if (!why && !awaits_response(c) && now_ms - c->active_ms >= TIMEOUT_CHECK_MS &&
+        (check_admin(c) < 0 || api_check_login(c->server->options.api, &c->session) < 0))
+        why = err_text();
     if (why)
         connection_fail(c, why);
     else if (now_ms - c->active_ms >= TIMEOUT_CHECK_MS)

@@ -51,6 +51,7 @@ struct link {
 struct chunk {
     struct chunk *prev, *next;
     int64_t metadata_index; /* write it only after this index has been applied */
+    int64_t rights_epoch;   /* of the origin at that index */
     size_t bytes, written;
     uint8_t data[];
 };
@@ -235,19 +236,30 @@ tunnel_detach(struct tunnel *t)
 /**
  * Returns true if the first chunk must wait until this broker knows all metadata that the origin
  * knew, such as a topic that the client has just created. Without a quorum it may never catch up,
- * and must still serve its unreplicated partitions, so each index is waited for only once.
+ * and must still serve its unreplicated partitions, so each index is waited for only once. A missed
+ * change of rights fails the tunnel instead, unless the client's rights do not depend on metadata.
  */
 static bool
 is_behind_origin(struct tunnel *t)
 {
     struct tunnels *tunnels = t->owner;
     int64_t index = t->chunks->metadata_index, now_ms = clock_mono_ms();
-    if (index <= tunnels->controller->applied_index || index <= tunnels->waived_index)
+    if (index <= tunnels->controller->applied_index)
+        return false;
+    const struct remote_client *client = t->connection->session.remote;
+    bool has_stale_rights = t->chunks->rights_epoch > tunnels->controller->image.rights_epoch &&
+                            client && !client->is_self && !client->is_admin;
+    if (!has_stale_rights && index <= tunnels->waived_index)
         return false;
     if (t->behind_since_ms < 0)
         t->behind_since_ms = now_ms;
     int64_t until_ms = t->behind_since_ms + settings_int(tunnels->server->options.settings,
                                                 BROKER_BROKER_SESSION_TIMEOUT_MS);
+    if (now_ms >= until_ms && has_stale_rights) {
+        fail(t, "this broker has not received a change of rights that the client's broker has "
+                "applied: see " BUSCTL " cluster status");
+        return true;
+    }
     if (now_ms >= until_ms) {
         tunnels->waived_index = index;
         return false;
@@ -304,7 +316,9 @@ queue_chunk(struct tunnel *t, const struct peer_tunnel_data *message)
         free(chunk);
         return rc;
     }
-    *chunk = (struct chunk){.metadata_index = message->metadata_index, .bytes = bytes};
+    *chunk = (struct chunk){.metadata_index = message->metadata_index,
+        .rights_epoch = message->rights_epoch,
+        .bytes = bytes};
     memcpy(chunk->data, message->data.data, bytes);
     DL_APPEND(t->chunks, chunk);
     t->queued_bytes += message->data.len;
@@ -319,6 +333,7 @@ send_data(struct tunnel *t, size_t bytes, enum tunnel_end end)
     struct tunnels *tunnels = t->owner;
     struct peer_tunnel_data message = {.id = t->id,
         .metadata_index = t->is_origin ? tunnels->controller->applied_index : 0,
+        .rights_epoch = t->is_origin ? tunnels->controller->image.rights_epoch : 0,
         .credit = (int32_t)t->credit_owed,
         .end = (int8_t)end,
         .data = {.data = tunnels->buffer, .len = (int32_t)bytes}};

@@ -255,13 +255,15 @@ fill_entry(struct replica *replica, struct peer_replica_fetch_partition *entry)
 void
 follower_send(struct replication *r, struct replication_peer *peer)
 {
-    struct peer_replica_fetch fetch = {
-        .is_stopping = r->is_stopping, .partitions = r->fetch_entries};
+    struct peer_replica_fetch fetch = {.is_stopping = r->is_stopping,
+        .partitions = r->fetch_entries,
+        .rights_epoch = r->rights_epoch};
     while (peer->reports && fetch.partitions_count < REPLICATION_BATCH_MAX) {
         struct replica *replica = peer->reports;
         dequeue_report(replica);
         fetch.partitions_count += fill_entry(replica, &fetch.partitions[fetch.partitions_count]);
     }
+    peer->sent_rights_epoch = fetch.rights_epoch;
     transport_send(r->transport, peer->outbound, PEER_REPLICA_FETCH, &fetch);
 }
 
@@ -328,8 +330,9 @@ void
 follower_on_data(
     struct replication *r, struct replication_peer *peer, const struct peer_replica_data *data)
 {
-    struct peer_replica_fetch stops = {
-        .is_stopping = r->is_stopping, .partitions = r->fetch_entries};
+    struct peer_replica_fetch stops = {.is_stopping = r->is_stopping,
+        .partitions = r->fetch_entries,
+        .rights_epoch = r->rights_epoch};
     for (int32_t i = 0; i < data->partitions_count; i++) {
         const struct peer_replica_data_partition *in = &data->partitions[i];
         struct replica *replica = replication_find(r, &in->topic_id, in->partition);

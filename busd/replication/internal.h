@@ -33,10 +33,12 @@ enum {
 /** Another broker. */
 struct replication_peer {
     int32_t node;
-    uint64_t inbound;        /* it fetches from this broker on this connection; 0 if none */
-    uint64_t outbound;       /* this broker fetches from it; 0 if none */
-    struct stream *streams;  /* queue of the streams that have something to send to it */
-    struct replica *reports; /* queue of the replicas that have something to tell it */
+    uint64_t inbound;          /* it fetches from this broker on this connection; 0 if none */
+    uint64_t outbound;         /* this broker fetches from it; 0 if none */
+    struct stream *streams;    /* queue of the streams that have something to send to it */
+    struct replica *reports;   /* queue of the replicas that have something to tell it */
+    int64_t rights_epoch;      /* that it enforces, as of its last fetch */
+    int64_t sent_rights_epoch; /* in the last fetch from this broker */
 };
 
 /** The leader's side of a fetch. */
@@ -225,6 +227,9 @@ struct replication {
     bool has_loss;                /* a replica may be in LOSS_FOUND */
     struct proposal *loss_report; /* at most one is pending */
     int64_t next_loss_report_ms;
+
+    int64_t rights_epoch; /* the image's, as of the last time that no revocation was pending */
+    bool is_revoking;     /* see replication_set_revoking() */
 
     struct task receive_task, send_task;
     struct replication_peer peers[CLUSTER_NODES_MAX];

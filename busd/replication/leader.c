@@ -314,6 +314,9 @@ leader_on_fetch(
     struct replication *r, struct replication_peer *peer, const struct peer_replica_fetch *fetch)
 {
     struct peer_replica_data refusals = {.partitions = r->data_entries};
+    if (peer->rights_epoch != fetch->rights_epoch)
+        task_wake(&r->send_task);
+    peer->rights_epoch = fetch->rights_epoch;
     for (int32_t i = 0; i < fetch->partitions_count; i++) {
         const struct peer_replica_fetch_partition *in = &fetch->partitions[i];
         struct peer_replica_data_partition *out = &refusals.partitions[refusals.partitions_count];

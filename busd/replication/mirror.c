@@ -22,6 +22,7 @@ struct mirror {
     int32_t leader;
     uint64_t connection;
     int64_t fetch_id;
+    int64_t rights_epoch; /* with which its readers were authorized */
     const void **readers; /* owned; never empty */
     size_t reader_count, reader_capacity;
     uint8_t key[PARTITION_KEY_BYTES];
@@ -60,7 +61,8 @@ send_request(struct replication *r, const struct mirror *mirror)
         .fetch_id = mirror->fetch_id,
         .offset = mirror->log.end.offset,
         .last_epoch = mirror->log.end.epoch,
-        .max_batch_bytes = (int32_t)mirror->log.segment_bytes};
+        .max_batch_bytes = (int32_t)mirror->log.segment_bytes,
+        .rights_epoch = mirror->rights_epoch};
     transport_send(r->transport, mirror->connection, PEER_MIRROR_FETCH, &fetch);
 }
 
@@ -161,7 +163,8 @@ start_mirror(struct replication *r, const struct topic_image *topic, int32_t par
         .partition = partition,
         .leader = leader->node,
         .connection = leader->outbound,
-        .fetch_id = ++r->last_fetch_id};
+        .fetch_id = ++r->last_fetch_id,
+        .rights_epoch = r->image->rights_epoch};
     memcpy(mirror->name, topic->name, strlen(topic->name));
     partition_key(topic->id.b, partition, mirror->key);
     int rc = mirror_log_open(&mirror->log, topic->id.b, partition, position,

@@ -48,6 +48,9 @@ find_log(struct mirror_request *request)
     struct cached_log *log;
     if (!topic || !image_find_partition(topic, request->fetch.partition))
         return -BUS_ERR_UNKNOWN_TOPIC_ID;
+    /* The readers then use Fetch, which this broker authorizes itself. */
+    if (request->fetch.rights_epoch != r->image->rights_epoch)
+        return -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
     int rc = replication_get_leader_log(r, topic, request->fetch.partition, &log);
     if (rc < 0)
         return rc;

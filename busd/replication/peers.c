@@ -130,20 +130,29 @@ peers_receive(void *context)
     task_set_deadline(&r->receive_task, replication_now_ms(r) + REPLICATION_BUSY_RETRY_MS);
 }
 
-/* Sends one message in each direction to each peer, and then lets other tasks run. */
+/*
+ * Sends one message in each direction to each peer, and then lets other tasks run. A follower with
+ * older rights than its leader would show new records to revoked readers, and one with newer rights
+ * would help to commit the records of revoked writers. Its streams wait until both agree.
+ */
 void
 peers_send(void *context)
 {
     struct replication *r = context;
     bool has_more = false;
+    if (!r->is_revoking)
+        r->rights_epoch = r->image->rights_epoch;
     throttle_release(r);
     for (int i = 0; i < r->peer_count; i++) {
         struct replication_peer *peer = &r->peers[i];
-        if (peer->reports && transport_is_writable(r->transport, peer->outbound)) {
+        bool has_new_rights = peer->outbound && peer->sent_rights_epoch != r->rights_epoch;
+        if ((peer->reports || has_new_rights) &&
+            transport_is_writable(r->transport, peer->outbound)) {
             follower_send(r, peer);
             has_more = has_more || peer->reports;
         }
-        if (peer->streams && transport_is_writable(r->transport, peer->inbound)) {
+        if (peer->streams && peer->rights_epoch == r->image->rights_epoch &&
+            transport_is_writable(r->transport, peer->inbound)) {
             leader_send(r, peer);
             has_more = has_more || peer->streams;
         }

@@ -129,9 +129,19 @@ scan_all_topics(struct replication *r)
 }
 
 void
+replication_set_revoking(struct replication *r, bool is_revoking)
+{
+    if (r->is_revoking && !is_revoking)
+        task_wake(&r->send_task);
+    r->is_revoking = is_revoking;
+}
+
+void
 replication_on_metadata_change(struct replication *r, const struct metadata_delta *delta)
 {
     mirrors_on_metadata_change(r, delta);
+    if (r->transport && (delta->changes_rights || delta->type == METADATA_SNAPSHOT))
+        task_wake(&r->send_task);
     switch (delta->type) {
     case METADATA_TOPIC_DELETE:
         for (int32_t i = 0; r->replicas && i < delta->topic->partition_count; i++) {

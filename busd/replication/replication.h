@@ -45,6 +45,12 @@ void replication_on_metadata_change(
     struct replication *replication, const struct metadata_delta *delta);
 
 /**
+ * Reports whether a client that has lost a right may still have a log mapped. While one may, the
+ * leaders are not told that this broker enforces the new rights, and so send it no records.
+ */
+void replication_set_revoking(struct replication *replication, bool is_revoking);
+
+/**
  * Looks up the log of an existing partition for a client's request, which only the leader serves.
  * Returns 0, -BUS_ERR_NOT_LEADER_OR_FOLLOWER or an error of log_cache_get(). Blocks: for the disk,
  * if the log must be opened or change its role.

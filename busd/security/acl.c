@@ -277,3 +277,38 @@ acl_set_find_by_id(const struct acl_set *set, const struct uuid *id)
             return set->items[i];
     return NULL;
 }
+
+/* ---- lists of principals --------------------------------------------------------------------- */
+
+/**
+ * Returns the length of the first list entry. A comma ends it only if another principal follows,
+ * because certificate subjects contain commas.
+ */
+static size_t
+entry_bytes(const char *list)
+{
+    size_t n = 0;
+    for (; list[n] && list[n] != ';'; n++) {
+        const char *next = list + n + 1;
+        if (list[n] == ',' && strncmp(next + strspn(next, " \t"), "User:", strlen("User:")) == 0)
+            break;
+    }
+    return n;
+}
+
+bool
+acl_lists_principal(const char *list, const char *principal)
+{
+    size_t n = strlen(principal);
+    while (*list) {
+        list += strspn(list, "; ,\t");
+        size_t length = entry_bytes(list);
+        size_t text = length;
+        while (text > 0 && (list[text - 1] == ' ' || list[text - 1] == '\t'))
+            text--;
+        if (text == n && memcmp(list, principal, n) == 0)
+            return true;
+        list += length;
+    }
+    return false;
+}

@@ -159,6 +159,9 @@ enum acl_result acl_authorize(const struct acl_set *set, const struct acl_action
  */
 bool acl_authorize_any(const struct acl_set *set, const struct acl_action *action);
 
+/** Returns true if the principal is in a list separated by semicolons (as in Kafka) or commas. */
+bool acl_lists_principal(const char *list, const char *principal);
+
 /** Formats a binding for logs and errors: "Allow User:anna Write on topic orders-*". */
 void acl_format(const struct acl_binding *binding, char *text, size_t bytes);
 

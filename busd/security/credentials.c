@@ -133,6 +133,15 @@ user_set_find(const struct user_set *set, const char *name, enum scram_mechanism
     return is_at(set, at, name, mechanism) ? set->entries[at] : NULL;
 }
 
+bool
+user_set_has(
+    const struct user_set *set, const char *name, const struct scram_credential *credential)
+{
+    const struct user_credential *entry = user_set_find(set, name, credential->mechanism);
+    return entry && crypto_equal(entry->credential.stored_key, credential->stored_key,
+                        crypto_bytes(scram_hash(credential->mechanism)));
+}
+
 int
 user_check_name(const char *name)
 {

@@ -78,6 +78,10 @@ struct user_credential *user_set_remove(
 struct user_credential *user_set_find(
     const struct user_set *set, const char *name, enum scram_mechanism mechanism);
 
+/** Returns true if `credential` is still the one that user `name` has for its mechanism. */
+bool user_set_has(
+    const struct user_set *set, const char *name, const struct scram_credential *credential);
+
 /** Validates a user name. Returns 0 or UNACCEPTABLE_CREDENTIAL. */
 int user_check_name(const char *name);
 

@@ -25,6 +25,7 @@ sasl_fini(struct sasl *sasl)
 {
     scram_fini(&sasl->scram);
     sasl_password_free(&sasl->password);
+    crypto_wipe(&sasl->credential, sizeof sasl->credential);
 }
 
 const char *
@@ -69,13 +70,14 @@ sasl_handshake(struct sasl *sasl, unsigned offered, const char *mechanism, bool 
 
 /** Completes authentication as `user`. A reauthentication must not change the user. */
 static int
-accept_user(struct sasl *sasl, const char *user)
+accept_user(struct sasl *sasl, const char *user, const struct scram_credential *credential)
 {
     if (sasl->authenticated && strcmp(sasl->user, user) != 0)
         return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
             "cannot change the principal from User:%.80s to User:%.80s during reauthentication",
             sasl->user, user);
     memcpy(sasl->user, user, strlen(user) + 1);
+    sasl->credential = *credential;
     sasl->authenticated = true;
     sasl->used = sasl->chosen;
     sasl->state = SASL_IDLE;
@@ -185,7 +187,7 @@ sasl_finish_verify(struct sasl *sasl, const struct sasl_password *password, int 
 {
     MUST(sasl->state == SASL_VERIFYING);
     if (rc == 0)
-        rc = accept_user(sasl, password->user);
+        rc = accept_user(sasl, password->user, &password->credential);
     else if (rc == -BUS_ERR_SASL_AUTHENTICATION_FAILED)
         rc = err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
             "Authentication failed: Invalid username or password");
@@ -222,7 +224,7 @@ step_final(struct sasl *sasl, const uint8_t *token, size_t n, struct buf *out)
 {
     int rc = scram_final(&sasl->scram, token, n, out);
     if (rc == 0)
-        rc = accept_user(sasl, sasl->scram.user);
+        rc = accept_user(sasl, sasl->scram.user, &sasl->scram.credential);
     scram_fini(&sasl->scram);
     return rc;
 }

@@ -46,6 +46,7 @@ struct sasl {
     struct scram scram;
     struct sasl_password *password;     /* owned; set when sasl_step() returns SASL_VERIFY */
     char user[USER_NAME_BYTES_MAX + 1]; /* valid once authenticated */
+    struct scram_credential credential; /* likewise; the one that the client has proved */
 };
 
 /** The inputs of a step. The pointers are borrowed. */

@@ -6,6 +6,7 @@
 #include "config/setting_value.h"
 
 #include <assert.h>
+#include <stdio.h>
 #include <string.h>
 
 static bool
@@ -67,4 +68,14 @@ topic_access_get(const struct settings *topic, const struct access_client *clien
             direct || list_matches(settings_text(topic, TOPIC_ACCESS_WRITE), client, resolver),
         .read = direct || list_matches(settings_text(topic, TOPIC_ACCESS_READ), client, resolver),
     };
+}
+
+bool
+topic_access_names_user(const struct settings *topic, const char *name)
+{
+    char item[sizeof "user:" + ACCESS_NAME_BYTES_MAX];
+    return (size_t)snprintf(item, sizeof item, "user:%s", name) < sizeof item &&
+           (settings_list_has(topic, TOPIC_ACCESS_DIRECT, item) ||
+               settings_list_has(topic, TOPIC_ACCESS_WRITE, item) ||
+               settings_list_has(topic, TOPIC_ACCESS_READ, item));
 }

@@ -45,4 +45,7 @@ struct user_resolver {
 struct topic_access topic_access_get(const struct settings *topic,
     const struct access_client *client, const struct user_resolver *resolver);
 
+/** Returns true if an access.* setting of the topic has the item user:`name`. */
+bool topic_access_names_user(const struct settings *topic, const char *name);
+
 #endif

@@ -424,6 +424,34 @@ struct bus_invitation {
  */
 int bus_cluster_invite(struct bus *bus, int32_t uses, struct bus_invitation *invitation);
 
+#define BUS_TOKENS_MAX 64   /* a cluster keeps this many; a further one replaces the oldest */
+#define BUS_ALL_TOKENS (-1) /* for bus_cluster_revoke_token() */
+
+/** Describes a token that can still be used. It does not contain the secret. */
+struct bus_token {
+    int32_t id; /* 0 or above */
+    int32_t uses_left;
+    int64_t expires_ms;    /* since the Unix epoch */
+    int32_t node;          /* the broker on which it was issued */
+    int32_t replaced_node; /* the broker that its holder replaces, or -1 */
+    char issuer[264];      /* the principal that requested it, such as "User:anna" */
+    uint64_t reserved[4];
+};
+
+/**
+ * Stores up to `capacity` of the tokens that are not used up, expired or revoked, oldest first, and
+ * returns the number stored. Fails with CLUSTER_AUTHORIZATION_FAILED unless the caller is a super
+ * user.
+ */
+int bus_cluster_list_tokens(struct bus *bus, struct bus_token *tokens, size_t capacity);
+
+/**
+ * Revokes the token with this id, or all with BUS_ALL_TOKENS. Brokers that have joined with it
+ * stay. Fails with RESOURCE_NOT_FOUND if it is unknown or used up, and with
+ * CLUSTER_AUTHORIZATION_FAILED unless the caller is a super user.
+ */
+int bus_cluster_revoke_token(struct bus *bus, int32_t id);
+
 /**
  * Raises metadata.version to the newest that the local broker supports, and returns that version.
  * This cannot be undone. Fails with INVALID_UPDATE_VERSION if a broker does not support it, or is

@@ -158,6 +158,7 @@ def rows():
     assert (row["raft id"], row["fenced"], row["host"], row["port"]) == (1, 0, "", 0), row
     assert fixture.meta.rows[b"l"] == {"boot": row["boot"], "boots": 0} and any(row["boot"]), row
     assert fixture.meta.rows[b"p"] == 1000
+    assert fixture.meta.rows[b"e"] > 0
 
 
 def acls():

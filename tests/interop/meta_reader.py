@@ -196,6 +196,8 @@ def state_entry(key, f):
             "last raft id": f.number("q"),
             "invitations": f.array("i", lambda: (f.take(32), f.number("i"), f.number("q"))),
         }
+    if key == b"e":
+        return f.number("q")
     if key == b"V":
         return f.number("i")
     if key == b"l":

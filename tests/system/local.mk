@@ -40,6 +40,7 @@ SYSTEM_TESTS = \
 	tests/system/cluster/replication.py \
 	tests/system/cluster/routing.py \
 	tests/system/cluster/shrink.py \
+	tests/system/cluster/stale_rights.py \
 	tests/system/cluster/trouble.py \
 	tests/system/cluster/upgrade.py \
 	tests/system/daemon/admin.py \

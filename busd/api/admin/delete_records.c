@@ -55,6 +55,8 @@ delete_below(struct api_request *r, const struct topic_image *topic,
     int rc = check_delete(r, topic);
     if (rc == 0)
         rc = request_get_log(r, topic, requested->partition_index, &log);
+    if (rc == 0 && deletion->start < 0) /* without a lease, the rights may be stale */
+        rc = replica_check_append(log, false);
     if (rc < 0)
         return rc;
     if (requested->offset < -1)

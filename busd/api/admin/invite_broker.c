@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * InviteBroker and ReplaceBroker: commit a one-time key to the metadata, and return it in a token
- * for busd --join.
+ * for busd --join. ListTokens and RevokeToken manage the unused ones.
  */
 #include "api/admin/departure.h"
 #include "api/request/authorize.h"
@@ -10,6 +10,7 @@
 #include "base/err.h"
 #include "controller/controller.h"
 #include "metastore/metastore.h"
+#include "protocol/wire.h"
 #include "transport/key.h"
 #include "transport/token.h"
 
@@ -18,15 +19,26 @@
 
 enum { INVITATION_LIFETIME_MS = 3600 * 1000 };
 
+_Static_assert((int)API_PRINCIPAL_BYTES == CLUSTER_ISSUER_BYTES_MAX + 1, "any principal fits");
+
+/** A broker has every right, so no ACL can grant the right to handle tokens. */
+static int
+check_super_user(struct api_request *r, const char *what)
+{
+    if (authorize_is_super(r->api, r->session))
+        return 0;
+    return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
+        "%s is not authorized to %s: only root, busd's user, the group " ADMIN_GROUP
+        " and super.users are",
+        r->session->name, what);
+}
+
 static int
 check_request(struct api_request *r)
 {
-    /* A broker has every right, so no ACL can grant this. */
-    if (!authorize_is_super(r->api, r->session))
-        return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
-            "%s is not authorized to invite brokers: only root, busd's user, the group " ADMIN_GROUP
-            " and super.users are",
-            r->session->name);
+    int rc = check_super_user(r, "invite brokers");
+    if (rc < 0)
+        return rc;
     if (!r->api->deps.controller->transport)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "other brokers cannot reach this one: restart busd with --set "
@@ -87,6 +99,8 @@ prepare_invitation(
     struct api_request *r, struct metadata_record *record, const char **token, int64_t *expires_ms)
 {
     record->type = METADATA_NODE_INVITE;
+    record->name = authorize_principal(r->api, r->session);
+    record->node = request_cluster(r)->local_node;
     record->time_ms = *expires_ms = request_wall_ms(r) + INVITATION_LIFETIME_MS;
     int rc = check_request(r);
     if (rc == 0)
@@ -167,4 +181,72 @@ handle_replace_broker(struct api_request *r)
     static const struct proposal_iter_ops ops = {
         .prepare = prepare_replace, .finish = finish_replace};
     return proposal_iter_run(r, &(struct proposal_iter){.ops = &ops, .count = REPLACE_STEPS});
+}
+
+/* ---- ListTokens and RevokeToken -------------------------------------------------------------- */
+
+static int32_t
+find_replaced_node(const struct metadata_image *image, const struct invitation *invitation)
+{
+    for (size_t i = 0; i < image->node_count; i++)
+        if (image->nodes[i].raft_id == invitation->replaced_raft_id)
+            return image->nodes[i].id;
+    return -1;
+}
+
+int
+handle_list_tokens(struct api_request *r)
+{
+    const struct metadata_image *image = request_cluster(r);
+    struct list_tokens_response *out = r->response;
+    int rc = check_super_user(r, "list tokens");
+    if (rc < 0) {
+        out->error_code = request_error_code(r, rc);
+        out->error_message = request_error_text(r);
+        return HANDLED_DONE;
+    }
+    out->tokens =
+        wire_array(&list_tokens_response_token_schema, &r->arena, CLUSTER_INVITATIONS_MAX);
+    if (!out->tokens)
+        return -BUS_ERR_NO_MEMORY;
+    for (int32_t i = 0; i < image->admission.invitation_count; i++) {
+        const struct invitation *at = &image->admission.invitations[i];
+        if (at->uses_left > 0 && at->expires_ms >= request_wall_ms(r))
+            out->tokens[out->tokens_count++] =
+                (struct list_tokens_response_token){.id = invitation_id(at),
+                    .uses_left = at->uses_left,
+                    .expires_ms = at->expires_ms,
+                    .issuer = at->issuer,
+                    .node_id = at->issuer_node,
+                    .replaced_node_id = find_replaced_node(image, at)};
+    }
+    return HANDLED_DONE;
+}
+
+static int
+prepare_revoke(struct api_request *r, int32_t index, struct metadata_record *record)
+{
+    const struct revoke_token_request *request = r->message;
+    (void)index;
+    *record = (struct metadata_record){.type = METADATA_TOKEN_REVOKE, .count = request->id};
+    return check_super_user(r, "revoke tokens");
+}
+
+static int
+finish_revoke(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
+{
+    struct revoke_token_response *out = r->response;
+    (void)index;
+    (void)delta;
+    out->error_code = request_error_code(r, rc);
+    out->error_message = rc < 0 ? request_error_text(r) : NULL;
+    return 0;
+}
+
+int
+handle_revoke_token(struct api_request *r)
+{
+    static const struct proposal_iter_ops ops = {
+        .prepare = prepare_revoke, .finish = finish_revoke};
+    return proposal_iter_run(r, &(struct proposal_iter){.ops = &ops, .count = 1});
 }

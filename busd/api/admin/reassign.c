@@ -48,11 +48,16 @@ item_at(const struct api_request *r, int32_t index)
     return &items->all[index];
 }
 
-/** Returns an item's partition and names it in `record`, or returns NULL with the error in *rc. */
+/**
+ * Returns an item's partition and names it in `record`, or returns NULL with the error in *rc. The
+ * client is authorized again, because the handler may have seen stale rights.
+ */
 static const struct partition_info *
 find_partition(
     const struct api_request *r, struct item *item, struct metadata_record *record, int *rc)
 {
+    if ((*rc = check_cluster_admin(r, "change the replicas or leaders of partitions")) < 0)
+        return NULL;
     const struct topic_image *topic = request_find_topic(r, item->topic);
     if (!topic) {
         *rc = request_missing_topic(r, item->topic);

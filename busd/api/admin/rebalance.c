@@ -196,7 +196,9 @@ prepare(struct api_request *r, int32_t index, struct metadata_record *record)
 {
     struct rebalance *state = proposal_iter_context(r);
     (void)index;
-    int rc = state->plan.moves ? 0 : make_plan(r, &state->plan);
+    int rc = check_cluster_admin(r, "reassign partitions"); /* now with the current rights */
+    if (rc == 0 && !state->plan.moves)
+        rc = make_plan(r, &state->plan);
     if (rc < 0 || state->plan.count == 0)
         return rc < 0 ? rc : PROPOSAL_NONE;
     state->next = plan_record(&state->plan, state->next, record);

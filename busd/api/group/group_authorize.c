@@ -9,6 +9,7 @@
 #include "api/request/missing_log.h"
 #include "api/request/request.h"
 #include "base/err.h"
+#include "controller/controller.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
 #include "coordinator/group/subscription.h"
@@ -83,6 +84,24 @@ coordinator_check_join(const struct api_request *r, const char *id, struct bytes
         return BUS_ERR_INVALID_REQUEST;
     enum subscription_status end = subscription_each_topic_in(metadata, is_forbidden, (void *)r);
     return end == SUBSCRIPTION_FOUND ? BUS_ERR_GROUP_AUTHORIZATION_FAILED : BUS_ERR_NONE;
+}
+
+bool
+coordinator_keeps_access(const struct api_request *r, const char *id, const char *member_id)
+{
+    const struct group *group = coordinator_find(r, id);
+    struct group_member *member = group && member_id ? group_member_find(group, member_id) : NULL;
+    /* A subscription can be long, so it is checked again only after a change or a reload. */
+    uint64_t changes = (uint64_t)r->api->deps.controller->applied_index + r->api->reauthorize_pass;
+    if (!member || member->authorized_as_of == changes)
+        return true;
+    if (group->protocol_type && strcmp(group->protocol_type, SUBSCRIPTION_CONSUMER) == 0 &&
+        authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, id) != ACL_ALLOWED &&
+        subscription_each_topic_in(member->protocols[0].metadata, is_forbidden, (void *)r) ==
+            SUBSCRIPTION_FOUND)
+        return false;
+    member->authorized_as_of = changes;
+    return true;
 }
 
 static int

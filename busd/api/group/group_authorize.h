@@ -46,6 +46,13 @@ enum bus_err coordinator_check_offsets(
 enum bus_err coordinator_check_acls(
     const struct api_request *r, const char *group, enum acl_operation operation);
 
+/**
+ * Returns false if a member subscribes to a topic that the client could no longer join with. Its
+ * request must then not extend its session, or it would keep partitions that it cannot read.
+ */
+bool coordinator_keeps_access(
+    const struct api_request *r, const char *group, const char *member_id);
+
 /** Returns true if the client may read the topic, or if the topic does not exist. */
 bool coordinator_may_read(const struct api_request *r, const char *topic);
 

@@ -132,6 +132,16 @@ member_code(const struct api_request *r, const char *group, enum bus_err error)
     return coordinator_error_code(r, error);
 }
 
+/** Authorizes a member's request. One that has lost a topic must rejoin, which then removes it. */
+static enum bus_err
+check_member(const struct api_request *r, const char *group, const char *member_id)
+{
+    enum bus_err error = coordinator_check_acls(r, group, ACL_READ);
+    if (error || coordinator_keeps_access(r, group, member_id))
+        return error;
+    return BUS_ERR_REBALANCE_IN_PROGRESS;
+}
+
 /* ---- waiting for the coordinator ------------------------------------------------------------- */
 
 /** The state of a JoinGroup or SyncGroup request until the coordinator completes it. */
@@ -389,7 +399,7 @@ handle_sync_group(struct api_request *r)
     if (error == BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
         error = BUS_ERR_REBALANCE_IN_PROGRESS; /* the code clients expect here; they rejoin */
     if (!error)
-        error = coordinator_check_acls(r, request->group_id, ACL_READ);
+        error = check_member(r, request->group_id, request->member_id);
     if (error) {
         out->error_code = coordinator_error_code(r, error);
         return HANDLED_DONE;
@@ -415,7 +425,7 @@ handle_heartbeat(struct api_request *r)
         request->group_id, request->member_id, request->group_instance_id, request->generation_id};
     enum bus_err error = coordinator_ready(r->api->deps.coordinator, request->group_id);
     if (!error)
-        error = coordinator_check_acls(r, request->group_id, ACL_READ);
+        error = check_member(r, request->group_id, request->member_id);
     if (!error)
         error = group_heartbeat(all_groups(r), request_now_ms(r), &ref);
     else if (error == BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)

@@ -135,6 +135,8 @@ check_commit(const struct api_request *r)
     enum bus_err error = coordinator_ready(r->api->deps.coordinator, request->group_id);
     if (!error)
         error = coordinator_check_acls(r, request->group_id, ACL_READ);
+    if (!error && !coordinator_keeps_access(r, request->group_id, request->member_id))
+        error = BUS_ERR_GROUP_AUTHORIZATION_FAILED;
     if (!error)
         error = group_check_commit(
             coordinator_groups(r->api->deps.coordinator), request_now_ms(r), &claim);

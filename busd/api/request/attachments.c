@@ -13,6 +13,7 @@
 #include "partition/log_cache.h"
 #include "quota/resource_limit.h"
 #include "replication/replica.h"
+#include "replication/replication.h"
 #include "runtime/clock_source.h"
 #include "security/topic_access.h"
 #include "storage/log/log.h"
@@ -282,6 +283,7 @@ attach_reauthorize(struct api *api)
     if (log_manager_for_each_grant(api->deps.manager, reauthorize_grant, &state) < 0)
         record_failure(&state);
     api->revocation_failed = state.failed;
+    replication_set_revoking(api->deps.replication, state.busy || state.failed);
     int64_t retry_ms =
         clock_source_mono_ms(api->deps.clock) + (state.busy ? LOG_RETRY_MS : REVOKE_RETRY_MS);
     task_set_deadline(&api->reauthorize_task, state.busy || state.failed ? retry_ms : -1);

@@ -4,6 +4,7 @@
 #include "api/request/authorize.h"
 #include "api/request/request.h"
 #include "api/request/session.h"
+#include "base/err.h"
 #include "config/settings.h"
 #include "controller/controller.h"
 #include "metadata/image.h"
@@ -44,39 +45,15 @@ authorize_principal(const struct api *api, struct session *session)
     return session->principal;
 }
 
-/**
- * Returns the length of the first list entry. A comma ends it only if another principal follows,
- * because certificate subjects contain commas.
- */
-static size_t
-entry_bytes(const char *list)
+int
+authorize_check_login(const struct api *api, const struct session *session)
 {
-    size_t n = 0;
-    for (; list[n] && list[n] != ';'; n++) {
-        const char *next = list + n + 1;
-        if (list[n] == ',' &&
-            strncmp(next + strspn(next, " \t"), user_prefix, sizeof user_prefix - 1) == 0)
-            break;
-    }
-    return n;
-}
-
-/** Returns true if the principal is in a list separated by semicolons (as in Kafka) or commas. */
-static bool
-is_listed(const char *list, const char *principal)
-{
-    size_t n = strlen(principal);
-    while (*list) {
-        list += strspn(list, "; ,\t");
-        size_t length = entry_bytes(list);
-        size_t text = length;
-        while (text > 0 && (list[text - 1] == ' ' || list[text - 1] == '\t'))
-            text--;
-        if (text == n && memcmp(list, principal, n) == 0)
-            return true;
-        list += length;
-    }
-    return false;
+    if (!session->credential ||
+        user_set_has(&api->deps.controller->image.users,
+            session->principal + sizeof user_prefix - 1, session->credential))
+        return 0;
+    return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
+        "the password with which %s logged in has been changed or deleted", session->principal);
 }
 
 static bool
@@ -84,7 +61,7 @@ is_super_user(const struct api *api, struct session *session)
 {
     const struct settings *settings = &api->deps.controller->image.settings;
     const char *list = settings_text(settings, BROKER_SUPER_USERS);
-    return list[0] && is_listed(list, authorize_principal(api, session));
+    return list[0] && acl_lists_principal(list, authorize_principal(api, session));
 }
 
 bool
@@ -93,7 +70,7 @@ authorize_names_super_user(const struct api *api, const char *name)
     const struct settings *settings = &api->deps.controller->image.settings;
     char principal[API_PRINCIPAL_BYTES];
     snprintf(principal, sizeof principal, "%s%s", user_prefix, name);
-    return is_listed(settings_text(settings, BROKER_SUPER_USERS), principal);
+    return acl_lists_principal(settings_text(settings, BROKER_SUPER_USERS), principal);
 }
 
 /** Returns true if the kernel identified the client as root or as busd's own user. */

@@ -43,6 +43,12 @@ struct access_client authorize_credentials(const struct api *api, struct session
 /** Returns true if the client is in the named system group. A TCP client is in no group. */
 bool authorize_is_member(const struct api *api, const struct session *session, const char *group);
 
+/**
+ * Checks that the password with which the session has logged in, if any, is still valid. Returns 0
+ * or SASL_AUTHENTICATION_FAILED, after which the connection must be closed.
+ */
+int authorize_check_login(const struct api *api, const struct session *session);
+
 /** Returns true if the session belongs to a super user. */
 bool authorize_is_super(const struct api *api, struct session *session);
 

@@ -2,6 +2,7 @@
  * The life cycle of a dispatched request: parking, waking, and responding in order.
  */
 #include "api/request/request.h"
+#include "api/request/authorize.h"
 #include "api/request/throttle.h"
 #include "base/check.h"
 #include "base/clock.h"
@@ -315,7 +316,8 @@ request_wake(struct api_request *r)
 {
     struct coordinator *coordinator = r->api->deps.coordinator;
     throttle_begin(r);
-    request_handle_result(r, r->wake(r));
+    int rc = r->outlives_login ? 0 : authorize_check_login(r->api, r->session);
+    request_handle_result(r, rc < 0 ? rc : r->wake(r));
     coordinator_schedule(coordinator);
 }
 

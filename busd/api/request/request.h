@@ -76,6 +76,7 @@ struct api_request {
     int64_t deadline_ms;                /* latest time to wake; -1: never */
     bool parked;
     bool raw;             /* a SASL token without a header; the handler builds the frame */
+    bool outlives_login;  /* it logs in again, or changes the session's own password */
     int64_t charged;      /* bytes charged to the session while waiting */
     struct task task;     /* calls `wake` while the request is parked */
     struct waiter waiter; /* for request_wait() */

@@ -31,6 +31,7 @@ struct producer_trackers;
 struct rejected_batch;
 struct replication;
 struct resource_limit;
+struct scram_credential;
 struct log_manager;
 struct session_member;
 struct task_queue;
@@ -172,11 +173,12 @@ struct session {
     int attachment_count;
     struct api *attached_to; /* set while in api.attached */
     struct session *attached_next, *attached_previous;
-    struct activity *activity;            /* owned; see api/status/activity.h; may be NULL */
-    struct api_sasl *sasl;                /* owned; NULL until the first handshake */
-    struct group_pending_id *pending_ids; /* list of member ids issued but not yet joined */
-    struct session_member *member;        /* owned; from LeaveOnDisconnect; may be NULL */
-    struct client_quota *client_quota;    /* usage of its user; NULL if no quota has applied */
+    struct activity *activity;                 /* owned; see api/status/activity.h; may be NULL */
+    struct api_sasl *sasl;                     /* owned; NULL until the first handshake */
+    const struct scram_credential *credential; /* in `sasl`; NULL until the login */
+    struct group_pending_id *pending_ids;      /* list of member ids issued but not yet joined */
+    struct session_member *member;             /* owned; from LeaveOnDisconnect; may be NULL */
+    struct client_quota *client_quota;         /* usage of its user; NULL if no quota has applied */
 
     struct rejected_batch *rejected_batches; /* hash table; see api/data/rejected_batches.h */
 

@@ -74,6 +74,7 @@ sasl_end(struct session *session)
     sasl_fini(&session->sasl->machine);
     free(session->sasl);
     session->sasl = NULL;
+    session->credential = NULL;
 }
 
 bool
@@ -185,6 +186,7 @@ set_authenticated(struct api_request *r)
         lifetime_ms > 0 && lifetime_ms < INT64_MAX - now_ms ? now_ms + lifetime_ms : -1;
     snprintf(session->principal, sizeof session->principal, "User:%s", sasl->machine.user);
     memcpy(session->account, session->principal, sizeof session->account);
+    session->credential = &sasl->machine.credential;
     session->authenticated = true;
     trace(TRACE_DEBUG, "%s authenticated as %s", session->name, session->principal);
 }
@@ -304,6 +306,7 @@ sasl_handle_raw_token(struct api_request *r, const uint8_t *token, size_t n)
 {
     r->info = api_find(API_SASL_AUTHENTICATE);
     r->raw = true;
+    r->outlives_login = true;
     return handle_token(r, token, n);
 }
 

@@ -12,6 +12,7 @@
 #include "protocol/wire.h"
 #include "security/credentials.h"
 
+#include <stdio.h>
 #include <string.h>
 
 /* ---- DescribeUserScramCredentials ----------------------------------------------------------- */
@@ -264,6 +265,34 @@ prepare_change(struct api_request *r, int32_t index, struct metadata_record *rec
     return rc < 0 ? rc : make_record(r, index, record);
 }
 
+/**
+ * Logs the rights that remain with the name of a deleted user. They are not removed, because the
+ * name may also be that of a Unix user or of a certificate.
+ */
+static void
+log_remaining_rights(const struct metadata_image *image, const char *name)
+{
+    char principal[API_PRINCIPAL_BYTES];
+    size_t acls = 0, topics = 0;
+    if (user_set_find(&image->users, name, SCRAM_SHA_256) ||
+        user_set_find(&image->users, name, SCRAM_SHA_512))
+        return;
+    snprintf(principal, sizeof principal, "User:%s", name);
+    for (size_t i = 0; i < image->acls.count; i++)
+        acls += strcmp(image->acls.items[i]->binding.principal, principal) == 0;
+    for (size_t i = 0; i < image->topic_count; i++)
+        topics += topic_access_names_user(&image_topic_at(image, i)->settings, name);
+    bool is_super =
+        acl_lists_principal(settings_text(&image->settings, BROKER_SUPER_USERS), principal);
+    if (acls > 0 || topics > 0 || is_super)
+        trace(TRACE_WARNING,
+            "%.105s was deleted, but is still named in %zu ACL%s%s and in the access settings of "
+            "%zu topic%s, which may be meant for a Unix user or a certificate: remove these, or a "
+            "new user of that name gets the same rights",
+            principal, acls, acls == 1 ? "" : "s", is_super ? ", in super.users" : "", topics,
+            topics == 1 ? "" : "s");
+}
+
 static int
 finish_change(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
 {
@@ -275,6 +304,11 @@ finish_change(struct api_request *r, int32_t index, int rc, const struct metadat
         trace(TRACE_NOTICE, "%s (%s) %s the %s password of User:%.100s", r->session->name,
             authorize_principal(r->api, r->session), change.upsertion ? "set" : "removed",
             scram_name(change.mechanism), change.name);
+    if (delta && !change.upsertion)
+        log_remaining_rights(request_cluster(r), change.name);
+    if (delta && r->session->credential &&
+        strcmp(r->session->principal + strlen("User:"), change.name) == 0)
+        r->outlives_login = true;
     if (!result)
         result = &out->results[out->results_count++];
     if (result->error_code == 0)

@@ -77,6 +77,7 @@ struct group_member {
     uint8_t expiry_checks;            /* checks since the last contact; see group.c */
     struct group_waiter *join, *sync; /* parked requests; borrowed */
     uint64_t save;                    /* number of the save that its join waits for, or 0 */
+    uint64_t authorized_as_of;        /* for the API; see coordinator_keeps_access() */
     struct share_charge memory;       /* without the assignment; charged to the user that joined */
     struct share_charge assignment_memory; /* charged to the leader's user */
     bool is_new;                           /* has not yet received a JoinGroup response */

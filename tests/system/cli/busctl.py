@@ -772,6 +772,8 @@ COMMANDS = [
     ["config", "unset"],
     ["cluster", "status"],
     ["cluster", "invite"],
+    ["cluster", "tokens"],
+    ["cluster", "revoke"],
     ["cluster", "drain"],
     ["cluster", "remove"],
     ["cluster", "recover"],

@@ -122,10 +122,37 @@ def invite_errors():
         assert done.returncode == 1 and "cluster.listener=HOST:PORT" in done.stderr, done
     if os.geteuid() != 0:
         raise tap.Skip("running as another user requires root")
-    done = a.run(
-        a.program("busctl"), "--socket", a.socket, "cluster", "invite", preexec=harness.drop_root
-    )
-    assert done.returncode == 1 and "not authorized" in done.stderr and not done.stdout, done
+    for words in ["invite"], ["tokens"], ["revoke", "all"]:
+        command = a.program("busctl"), "--socket", a.socket, "cluster", *words
+        done = a.run(*command, preexec=harness.drop_root)
+        assert done.returncode == 1 and "not authorized" in done.stderr and not done.stdout, done
+
+
+def revoked_token():
+    a.busctl("cluster", "revoke", "all")
+    assert a.json("cluster", "tokens") == []
+    with outsider() as broker:
+        give(broker, "")
+        broker.token.chmod(0o644)
+        script = '"$0" --socket "$1" cluster invite --uses 2 > "$2"'
+        env = harness.without_leak_check(a.environment())
+        done = a.run("sh", "-c", script, a.program("busctl"), a.socket, broker.token, env=env)
+        assert done.returncode == 0 and broker.token.stat().st_mode & 0o777 == 0o600, done
+        invite()
+        first, second = a.json("cluster", "tokens")
+        assert (first["uses_left"], first["broker"], first["replaces"]) == (2, a.node, None), first
+        assert first["issuer"].startswith("User:"), first
+        a.busctl("cluster", "revoke", first["id"])
+        assert a.json("cluster", "tokens") == [second]
+        expect_failure(broker, "has been revoked", "cluster invite")
+        token = broker.token.read_text().strip()
+    a.busd.wait_for_line(f"revoked token {first['id']}, issued by {first['issuer']}")
+    history = a.busctl("cluster", "log").stdout
+    assert f"token {first['id']} revoked" in history, history
+    done = a.busctl("cluster", "revoke", token, check=False)
+    harness.expect_failure(done, 2, "cluster tokens")
+    assert token[-80:-16] not in done.stderr + history + a.busd.err()
+    harness.expect_failure(a.busctl("cluster", "revoke", "00000000", check=False), 1, "unknown")
 
 
 def former_single_broker():
@@ -238,6 +265,7 @@ with cluster.Cluster(0) as brokers:
     tap.run("a token expires", expired_token)
     tap.run("a new broker applies the cluster's rules from the start", request_before_metadata)
     tap.run("inviting takes a cluster.listener and a super user", invite_errors)
+    tap.run("a token is private, and can be listed and revoked", revoked_token)
     tap.run("a former single broker joins once it has no topics", former_single_broker)
     tap.run("a token admits one broker", used_token)
     tap.run("a join survives a kill at each step, and the loss of the token", crashes)

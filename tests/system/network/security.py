@@ -374,6 +374,29 @@ def scram_rejects():
             assert log_in(client, "anna", "a new one")[0] == 58
 
 
+def sessions_end():
+    """The clients send nothing more, so busd must close their connections by itself."""
+    if os.geteuid() != 0:
+        raise tap.Skip("connecting as another user requires root")
+    settings = {"socket.mode": "0666", "super.users": "User:nobody"}
+    with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0", **settings) as bus:
+        bus.directory.chmod(0o755)
+        bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
+        bus.busctl("topic", "create", "t", "-c", "access.read=user:anna")
+        bus.busctl("acl", "add", "anna", "-t", "t", "-o", "read")
+        with harness.as_user(harness.NOBODY):
+            admin = wire.Client(bus.socket)
+        with admin, wire.Client(bus.kafka()[0]) as client:
+            admin.api_versions()
+            assert log_in(client, "anna", PASSWORD, "sha256")[0] == 0
+            bus.busctl("user", "delete", "anna")
+            bus.busctl("config", "set", "super.users=User:root")
+            assert client.closed() and admin.closed()
+        bus.busd.wait_for_line("User:anna logged in has been changed or deleted")
+        bus.busd.wait_for_line("no longer an administrator")
+        bus.busd.wait_for_line("User:anna was deleted, but is still named in 1 ACL and .* 1 topic,")
+
+
 def failed_logins_are_throttled():
     """Repeated failures are logged. A client with the right password still logs in from that
     address."""
@@ -656,6 +679,7 @@ if os.geteuid() == 0:
     tap.run("access without an ACL is denied if so configured", deny_without_acls)
     tap.run("only administrators may change a super user's password", super_users_are_protected)
     tap.run("a producer that loses write access is evicted", evicts, "produce", "write", "produce")
+    tap.run("removing a user or an administrator ends its sessions", sessions_end)
     tap.run("a consumer that loses read access is evicted", evicts, "consume", "read", "produce")
 else:
     tap.skip("ACLs for local users", "switching users requires root")

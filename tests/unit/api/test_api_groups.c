@@ -497,6 +497,34 @@ test_access(void)
     api_fixture_fini(&f);
 }
 
+static void
+test_revoked_member(void)
+{
+    struct incremental_alter_configs_request_resource_config config = {"access.read", 0, "self"};
+    struct incremental_alter_configs_request_resource resource = {2, "t", &config, 1};
+    struct incremental_alter_configs_request request = {&resource, 1, false};
+    set_up();
+    make_stable(2);
+    CU_ASSERT_EQUAL(heartbeat(1), 0);
+    api_fixture_call(&f, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
+    CU_ASSERT_EQUAL(heartbeat(1), BUS_ERR_REBALANCE_IN_PROGRESS);
+    /* A member that ignores this cannot keep its session alive. */
+    for (int i = 0; i < 3; i++) {
+        struct offset_commit_request commit = {.group_id = "g",
+            .member_id = members[1].id,
+            .generation_id_or_member_epoch = members[1].generation};
+        advance(4000);
+        heartbeat(0);
+        heartbeat(1);
+        send_sync(1, 0);
+        api_fixture_call(&f, 1, API_OFFSET_COMMIT, 8, &commit);
+    }
+    const struct describe_groups_response_group *group = describe(0, 5, "g");
+    CU_ASSERT_EQUAL_FATAL(group->members_count, 1);
+    CU_ASSERT_STRING_EQUAL(group->members[0].member_id, members[0].id);
+    api_fixture_fini(&f);
+}
+
 /* ---- administration ------------------------------------------------------------------------- */
 
 static void
@@ -665,6 +693,7 @@ static const struct unit_case cases[] = {
     {"several members leave at once", test_leave},
     {"changed settings take effect immediately", test_settings},
     {"a client needs read access to the group's topics", test_access},
+    {"a member that loses access to its topic leaves the group", test_revoked_member},
     {"describes a group", test_describe},
     {"a member can leave while groups are being described", test_describe_yields},
     {"lists groups by state and type", test_list},

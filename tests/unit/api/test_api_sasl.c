@@ -343,6 +343,71 @@ test_expires(void)
     api_fixture_fini(&f);
 }
 
+/** Replaces anna's password, or with NULL deletes it. */
+static void
+change_password(int client, const uint8_t *with)
+{
+    struct alter_user_scram_credentials_request_deletion deletion = {"anna", SCRAM_SHA_256};
+    struct alter_user_scram_credentials_request_upsertion upsertion = {
+        "anna", SCRAM_SHA_256, 4096, {salt, sizeof salt}, {with, 32}};
+    struct alter_user_scram_credentials_request request = {.deletions = &deletion,
+        .deletions_count = !with,
+        .upsertions = &upsertion,
+        .upsertions_count = with != NULL};
+    const struct alter_user_scram_credentials_response *a =
+        api_fixture_call(&f, client, API_ALTER_USER_SCRAM_CREDENTIALS, 0, &request);
+    CU_ASSERT_EQUAL_FATAL(a->results[0].error_code, 0);
+}
+
+static void
+log_in(void)
+{
+    set_up(false);
+    CU_ASSERT_EQUAL(handshake(1, "SCRAM-SHA-256")->error_code, 0);
+    CU_ASSERT_EQUAL(exchange("anna", salted)->error_code, 0);
+}
+
+static void
+test_password_change(void)
+{
+    static const uint8_t other[32] = {1};
+    for (int client = 0; client <= 1; client++) { /* the user's own request gets its response */
+        log_in();
+        change_password(client, salted);
+        CU_ASSERT_EQUAL(send_metadata(), API_RESPONDED);
+        change_password(client, other);
+        CU_ASSERT_EQUAL(send_metadata(), -BUS_ERR_SASL_AUTHENTICATION_FAILED);
+        api_fixture_fini(&f);
+    }
+    /* A new user of the same name does not revive the session. */
+    log_in();
+    change_password(0, NULL);
+    change_password(0, other);
+    CU_ASSERT_EQUAL(send_metadata(), -BUS_ERR_SASL_AUTHENTICATION_FAILED);
+    api_fixture_fini(&f);
+}
+
+static void
+test_parked_request_of_deleted_user(void)
+{
+    struct fetch_request_topic_partition p = {
+        .current_leader_epoch = -1, .last_fetched_epoch = -1, .partition_max_bytes = 1000};
+    struct fetch_request_topic t = {.topic = "t", .partitions = &p, .partitions_count = 1};
+    struct fetch_request request = {.replica_id = -1,
+        .max_wait_ms = 1000,
+        .min_bytes = 1,
+        .max_bytes = 1000,
+        .topics = &t,
+        .topics_count = 1};
+    log_in();
+    api_fixture_create_topic(&f, "t", 1, NULL);
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 1, API_FETCH, 4, &request), API_PARKED);
+    change_password(0, NULL);
+    api_fixture_advance(&f, 1000);
+    CU_ASSERT(f.clients[1].response.close && f.clients[1].response.frame.length == 0);
+    api_fixture_fini(&f);
+}
+
 /** ACLs match the authenticated name and the client's address. */
 static void
 test_acls(void)
@@ -391,6 +456,8 @@ static const struct unit_case cases[] = {
     {"repeated failures delay further logins", test_guesses},
     {"accepts tokens without headers", test_raw},
     {"a session expires and can reauthenticate", test_expires},
+    {"a session ends with its password", test_password_change},
+    {"a parked request of a deleted user gets no response", test_parked_request_of_deleted_user},
     {"ACLs and access lists use the authenticated identity", test_acls},
     {NULL, NULL},
 };

@@ -409,6 +409,77 @@ test_remove(void)
     stop_cluster();
 }
 
+static void
+set_broker(const char *name, const char *value)
+{
+    struct setting_change setting = {name, value, SETTING_OP_SET};
+    MUST_APPLY(BROKER_ALTER, .node = -1, .settings = &setting, .setting_count = 1);
+}
+
+/** Replaces the image with one that is loaded from its entries. */
+static void
+reload(void)
+{
+    struct metadata_image copy;
+    char deltas[8] = "";
+    image_init(&copy, &file);
+    CU_ASSERT_EQUAL(image_encode(&image, load, &copy), 0);
+    image_install(&image, &copy, describe_delta, deltas);
+    image_fini(&copy);
+}
+
+static void
+test_revoked_tokens(void)
+{
+    start_cluster(3);
+    set_broker("super.users", "User:anna;User:bert");
+    MUST_APPLY(NODE_INVITE, .count = 1, .invitation = {2}, .name = "User:anna", .node = 1);
+    MUST_APPLY(NODE_INVITE, .count = 1, .invitation = {3}, .name = "User:bert", .node = 1);
+    MUST_APPLY(NODE_INVITE, .count = 1, .invitation = {4}, .name = "User:root", .node = 3);
+    MUST_APPLY(NODE_INVITE, .count = 1, .invitation = {5}, .name = "User:root", .node = 2);
+    reload();
+    const struct invitation *all = image.admission.invitations;
+    MUST_APPLY(TOKEN_REVOKE, .count = invitation_id(&all[0]));
+    CU_ASSERT_EQUAL(APPLY(TOKEN_REVOKE, .count = 7), -BUS_ERR_RESOURCE_NOT_FOUND);
+    reload();
+    CU_ASSERT_EQUAL(join(9, 0), -BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "revoked"));
+    set_broker("super.users", "User:bert");
+    CU_ASSERT(all[1].uses_left == 0 && all[2].uses_left == 1 && all[3].uses_left == 1);
+    MUST_APPLY(NODE_LOST, .node = 3);
+    CU_ASSERT(all[3].uses_left == 0 && all[4].uses_left == 1);
+    MUST_APPLY(NODE_REMOVE, .node = 2, .count = REMOVAL_BEGIN);
+    MUST_APPLY(NODE_REMOVE, .node = 2, .count = REMOVAL_FINISH);
+    CU_ASSERT(all[4].uses_left == 0 && all[2].uses_left == 1);
+    MUST_APPLY(TOKEN_REVOKE, .count = -1);
+    CU_ASSERT_EQUAL(all[2].uses_left, 0);
+    stop_cluster();
+}
+
+static void
+test_rights_epoch(void)
+{
+    const struct scram_credential credential = {SCRAM_SHA_256, 4096, {1}, 16, {0}, {0}};
+    const struct acl_binding acl = {
+        ACL_TOPIC, ACL_LITERAL, "t", "User:anna", "*", ACL_READ, ACL_ALLOW};
+    start_with_topic();
+    set("retention.ms", "5");
+    MUST_APPLY(NODE_FENCE, .node = 3);
+    MUST_APPLY(USER_SET, .name = "anna", .credential = &credential);
+    CU_ASSERT_EQUAL(image.rights_epoch, 0);
+    MUST_APPLY(USER_SET, .name = "anna", .credential = &credential);
+    MUST_APPLY(USER_REMOVE, .name = "anna", .count = SCRAM_SHA_256);
+    MUST_APPLY(ACL_ADD, .id = {{1}}, .acl = &acl);
+    MUST_APPLY(ACL_REMOVE, .id = {{1}});
+    set("access.read", "self");
+    set_broker("topic.access.write", "self");
+    set_broker("super.users", "User:anna");
+    set_broker("allow.everyone.if.no.acl.found", "false");
+    reload();
+    CU_ASSERT_EQUAL(image.rights_epoch, 8);
+    stop_cluster();
+}
+
 static const struct unit_case cases[] = {
     {"a token admits its number of brokers until it expires", test_join},
     {"a cluster takes shared settings from the metadata only", test_shared_settings},
@@ -421,6 +492,8 @@ static const struct unit_case cases[] = {
     {"a snapshot replaces the image and reports deleted topics", test_snapshot},
     {"a replacement is in no ISR, and gives up records only if told to", test_replace},
     {"a removed broker has no replicas, and its id and key are not used again", test_remove},
+    {"a token is revoked on request, and with its issuer or its broker", test_revoked_tokens},
+    {"each record that may take a right raises the rights epoch", test_rights_epoch},
     {NULL, NULL},
 };
 

@@ -1,7 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
- * `cluster invite`: prints a token with which another broker joins the cluster.
+ * `cluster invite`, `cluster tokens` and `cluster revoke`: the tokens with which brokers join.
  */
 #include "busctl/cli/command.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+/* ---- cluster invite -------------------------------------------------------------------------- */
 
 enum { OPT_USES = OPT_LONG, OPT_REPLACE, OPT_FORCE, USES_MAX = 63 };
 
@@ -21,6 +29,22 @@ static const char *const examples[] = {
     "$0 cluster invite --replace 3 > token",
     NULL,
 };
+
+/** The shell has usually created the file for the token with a mode that lets every user read it.
+ */
+static int
+protect_output(struct ctl *ctl)
+{
+    struct stat status;
+    if (fstat(STDOUT_FILENO, &status) < 0 || !S_ISREG(status.st_mode) ||
+        !(status.st_mode & (S_IRWXG | S_IRWXO)) ||
+        fchmod(STDOUT_FILENO, status.st_mode & S_IRWXU) == 0)
+        return CTL_OK;
+    return ctl_fail(ctl,
+        "other users could read the token, because the mode of the output file cannot be changed "
+        "(%s): create the file with umask 077",
+        strerror(errno));
+}
 
 static int
 print(struct ctl *ctl, const struct bus_invitation *invitation, int64_t uses)
@@ -69,6 +93,8 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK)
         code = opts_expect(opts, 0, 0, "");
     if (code == CTL_OK)
+        code = protect_output(ctl);
+    if (code == CTL_OK)
         code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
         return code;
@@ -87,4 +113,101 @@ const struct command command_cluster_invite = {
     .options = options,
     .examples = examples,
     .run = run,
+};
+
+/* ---- cluster tokens -------------------------------------------------------------------------- */
+
+enum { ID_DIGITS = 8 };
+
+static const char *const tokens_examples[] = {"$0 cluster tokens", NULL};
+
+static void
+print_tokens(struct out *out, const struct bus_token *tokens, int count)
+{
+    out_list(out, NULL);
+    for (const struct bus_token *token = tokens; token < tokens + count; token++) {
+        char id[ID_DIGITS + 1];
+        snprintf(id, sizeof id, "%08x", (unsigned)token->id);
+        out_object(out, NULL);
+        out_text(out, "id", id);
+        out_integer(out, "uses_left", token->uses_left);
+        out_time(out, "expires", token->expires_ms);
+        out_text(out, "issuer", token->issuer);
+        out_integer(out, "broker", token->node);
+        if (token->replaced_node < 0)
+            out_none(out, "replaces");
+        else
+            out_integer(out, "replaces", token->replaced_node);
+        out_end(out);
+    }
+    out_end(out);
+}
+
+static int
+run_tokens(struct ctl *ctl, struct opts *opts)
+{
+    struct bus *bus;
+    struct bus_token tokens[BUS_TOKENS_MAX];
+    if (opts_next(opts) == OPTS_EXIT)
+        return opts->exit_code;
+    int code = opts_expect(opts, 0, 0, "");
+    if (code == CTL_OK)
+        code = ctl_connect(ctl, &bus);
+    if (code != CTL_OK)
+        return code;
+    int count = bus_cluster_list_tokens(bus, tokens, BUS_TOKENS_MAX);
+    code = count < 0 ? ctl_fail_bus(ctl, count, NULL) : ctl_out(ctl);
+    if (code == CTL_OK)
+        print_tokens(ctl->out, tokens, count);
+    bus_close(&bus);
+    return code;
+}
+
+const struct command command_cluster_tokens = {
+    .group = "cluster",
+    .name = "tokens",
+    .arguments = "",
+    .text = "List the tokens with which a broker can still join.",
+    .examples = tokens_examples,
+    .run = run_tokens,
+};
+
+/* ---- cluster revoke -------------------------------------------------------------------------- */
+
+static const char *const revoke_examples[] = {
+    "$0 cluster revoke 3fa81c07",
+    "$0 cluster revoke all",
+    NULL,
+};
+
+static int
+run_revoke(struct ctl *ctl, struct opts *opts)
+{
+    struct bus *bus;
+    if (opts_next(opts) == OPTS_EXIT)
+        return opts->exit_code;
+    int code = opts_expect(opts, 1, 1, "token id");
+    if (code != CTL_OK)
+        return code;
+    const char *text = opts_arguments(opts)[0];
+    bool is_all = strcmp(text, "all") == 0;
+    /* The message does not repeat the argument, which may be the token itself. */
+    if (!is_all && (strlen(text) != ID_DIGITS || strspn(text, "0123456789abcdef") != ID_DIGITS ||
+                       text[0] > '7'))
+        return ctl_usage(ctl, "invalid token id: expected an id from 'cluster tokens', or all");
+    if ((code = ctl_connect(ctl, &bus)) != CTL_OK)
+        return code;
+    int rc =
+        bus_cluster_revoke_token(bus, is_all ? BUS_ALL_TOKENS : (int32_t)strtol(text, NULL, 16));
+    bus_close(&bus);
+    return rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : ctl_done(ctl, "token", text, "revoked");
+}
+
+const struct command command_cluster_revoke = {
+    .group = "cluster",
+    .name = "revoke",
+    .arguments = "ID|all",
+    .text = "Revoke an unused token, or all of them.",
+    .examples = revoke_examples,
+    .run = run_revoke,
 };

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Generated from the headers of libbus by generate.py. Do not edit.
 
+pub const BUS_TOKENS_MAX: c_int = 64;
+pub const BUS_ALL_TOKENS: c_int = -1;
 pub const BUS_SETTING_DEFAULT: bus_setting_source = 0;
 pub const BUS_SETTING_STATIC: bus_setting_source = 1;
 pub const BUS_SETTING_DYNAMIC: bus_setting_source = 2;
@@ -407,6 +409,19 @@ pub struct bus_invitation {
 }
 zero_default!(bus_invitation);
 
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct bus_token {
+    pub id: i32,
+    pub uses_left: i32,
+    pub expires_ms: i64,
+    pub node: i32,
+    pub replaced_node: i32,
+    pub issuer: [c_char; 264],
+    pub reserved: [u64; 4],
+}
+zero_default!(bus_token);
+
 opaque!(bus_moves);
 
 #[repr(C)]
@@ -749,6 +764,8 @@ extern "C" {
     pub fn bus_cluster_summary(cluster: *const bus_cluster, state: *mut bus_cluster_state);
     pub fn bus_cluster_get(cluster: *const bus_cluster, index: usize, state: *mut bus_broker_state) -> c_int;
     pub fn bus_cluster_invite(bus: *mut bus, uses: i32, invitation: *mut bus_invitation) -> c_int;
+    pub fn bus_cluster_list_tokens(bus: *mut bus, tokens: *mut bus_token, capacity: usize) -> c_int;
+    pub fn bus_cluster_revoke_token(bus: *mut bus, id: i32) -> c_int;
     pub fn bus_cluster_upgrade(bus: *mut bus, force: bool) -> c_int;
     pub fn bus_backup(bus: *mut bus, dir: *const c_char) -> i64;
     pub fn bus_restore(dir: *const c_char, data_dir: *const c_char) -> i64;
