@@ -41,9 +41,10 @@ bus_topic_create(struct bus *bus, const char *topic, int32_t partitions,
     return bus_topic_create_replicated(bus, topic, partitions, 0, settings, setting_count);
 }
 
-int
-bus_topic_create_replicated(struct bus *bus, const char *topic, int32_t partitions,
-    int32_t replication_factor, const struct bus_setting *settings, size_t setting_count)
+/* Sets *is_as_requested if the topic already exists with these counts and settings. */
+static int
+create_topic(struct bus *bus, const char *topic, int32_t partitions, int32_t replication_factor,
+    const struct bus_setting *settings, size_t setting_count, bool *is_as_requested)
 {
     if (replication_factor < 0 || replication_factor > INT16_MAX)
         return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
@@ -73,8 +74,28 @@ bus_topic_create_replicated(struct bus *bus, const char *topic, int32_t partitio
     rc = body->topics_count == 1
              ? topic_error(topic, body->topics[0].error_code, body->topics[0].error_message)
              : missing_result(topic);
+    *is_as_requested = rc == -BUS_ERR_TOPIC_ALREADY_EXISTS && body->topics[0].is_as_requested;
     conn_response_free(&response);
     return rc;
+}
+
+int
+bus_topic_create_replicated(struct bus *bus, const char *topic, int32_t partitions,
+    int32_t replication_factor, const struct bus_setting *settings, size_t setting_count)
+{
+    bool ignored;
+    return create_topic(
+        bus, topic, partitions, replication_factor, settings, setting_count, &ignored);
+}
+
+int
+bus_topic_ensure(struct bus *bus, const char *topic, int32_t partitions, int32_t replication_factor,
+    const struct bus_setting *settings, size_t setting_count)
+{
+    bool is_as_requested = false;
+    int rc = create_topic(
+        bus, topic, partitions, replication_factor, settings, setting_count, &is_as_requested);
+    return rc == 0 ? 1 : is_as_requested ? 0 : rc;
 }
 
 int

@@ -46,6 +46,15 @@ int bus_topic_create_replicated(struct bus *bus, const char *topic, int32_t part
     int32_t replication_factor, const struct bus_setting *settings, size_t setting_count);
 
 /**
+ * Like bus_topic_create_replicated(), but accepts an existing topic that has the given numbers of
+ * partitions and replicas and the given settings. What the call leaves to busd's defaults is not
+ * compared. Returns 1 if the topic was created, and 0 if it existed. Fails with
+ * TOPIC_ALREADY_EXISTS if it differs; the message names the difference.
+ */
+int bus_topic_ensure(struct bus *bus, const char *topic, int32_t partitions,
+    int32_t replication_factor, const struct bus_setting *settings, size_t setting_count);
+
+/**
  * Deletes a topic and its records. Consumers that are reading it fail with
  * UNKNOWN_TOPIC_OR_PARTITION.
  */

@@ -442,6 +442,7 @@ TEST_F(Binding, Administration)
 {
     send_three();
     FAILS(TOPIC_ALREADY_EXISTS, admin.create_topic(name));
+    FAILS(TOPIC_ALREADY_EXISTS, admin.ensure_topic(name, {.partitions = 2}));
     CHECK(created && !admin.ensure_topic(name) && !admin.topics().empty());
     admin.add_partitions(name, 2);
     CHECK(admin.describe_topic(name).partitions.at(1).isr.size() == 1);

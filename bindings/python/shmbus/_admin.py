@@ -10,7 +10,6 @@ from ._client import (
     OFFSET_BEGINNING,
     OFFSET_END,
     PARTITION_ANY,
-    ErrorCode,
     TopicPartition,
     closed_error,
     connect,
@@ -19,7 +18,6 @@ from ._client import (
     setting_text,
     to_tuples,
 )
-from ._native import Error
 
 T = TypeVar("T")
 
@@ -122,14 +120,11 @@ class AdminClient:
     ) -> None:
         """Creates a topic. The numbers of partitions and replicas default to busd's settings.
 
-        Raises TOPIC_ALREADY_EXISTS, unless `exist_ok` is set; the topic then stays as it is.
+        Raises TOPIC_ALREADY_EXISTS, unless `exist_ok` is set and the existing topic has the given
+        numbers and settings.
         """
         settings = _settings(config or {})
-        try:
-            self._call(_native.create_topic, topic, partitions, replication_factor, settings)
-        except Error as error:
-            if not (exist_ok and error.code == ErrorCode.TOPIC_ALREADY_EXISTS):
-                raise
+        self._call(_native.create_topic, topic, partitions, replication_factor, settings, exist_ok)
 
     def delete_topic(self, topic: str) -> None:
         """Deletes a topic and its records."""

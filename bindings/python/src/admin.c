@@ -52,14 +52,16 @@ create_topic(PyObject *Py_UNUSED(module), PyObject *args)
 {
     struct bus *bus;
     const char *topic;
-    int partitions, replicas, rc;
+    int partitions, replicas, may_exist, rc;
     PyObject *tuple;
     struct bus_setting *settings;
     size_t count;
-    if (!PyArg_ParseTuple(args, "O&siiO", to_bus, &bus, &topic, &partitions, &replicas, &tuple) ||
+    if (!PyArg_ParseTuple(
+            args, "O&siiOp", to_bus, &bus, &topic, &partitions, &replicas, &tuple, &may_exist) ||
         !(settings = settings_parse(tuple, &count)))
         return NULL;
-    WITHOUT_GIL(rc, bus_topic_create_replicated(bus, topic, partitions, replicas, settings, count));
+    WITHOUT_GIL(rc, (may_exist ? bus_topic_ensure : bus_topic_create_replicated)(
+                        bus, topic, partitions, replicas, settings, count));
     free(settings);
     return none_or_error(rc);
 }

@@ -11,6 +11,8 @@ class AdminTest(BusTest):
         with self.raises("TOPIC_ALREADY_EXISTS"):
             admin.create_topic("t")
         admin.create_topic("t", exist_ok=True)
+        with self.raises("TOPIC_ALREADY_EXISTS"):
+            admin.create_topic("t", 2, config={"cleanup.policy": "delete"}, exist_ok=True)
         admin.add_partitions("t", 3)
         topic = admin.describe_topic("t")
         leader = topic.partitions[0].leader

@@ -142,6 +142,63 @@ fill_settings(struct api_request *r, const struct settings *settings,
     return 0;
 }
 
+/** Returns 0 if the topic has the requested value, or an error that names the setting. */
+static int
+compare_setting(
+    const struct topic_image *topic, const struct create_topics_request_topic_config *config)
+{
+    int id = settings_find(&setting_table_topic, config->name);
+    if (id < 0)
+        return id;
+    char buffers[2][SETTING_FORMAT_BYTES];
+    struct settings requested;
+    settings_init(&requested, &setting_table_topic, topic->settings.source, topic->settings.parent);
+    int rc = config->value ? settings_set(&requested, (unsigned)id, config->value) : 0;
+    if (rc == 0 && strcmp(settings_format(&requested, (unsigned)id, buffers[0]),
+                       settings_format(&topic->settings, (unsigned)id, buffers[1])) != 0)
+        rc = err_set(BUS_ERR_TOPIC_ALREADY_EXISTS,
+            "it already exists, but not with %s=%.200s: alter or delete it", config->name,
+            config->value ? config->value : "(default)");
+    settings_fini(&requested);
+    return rc;
+}
+
+/** Returns 0 if the topic has all that is requested, or an error that names one difference. */
+static int
+compare_topic(const struct topic_image *topic, const struct create_topics_request_topic *requested)
+{
+    if (requested->num_partitions != -1 && requested->num_partitions != topic->partition_count)
+        return err_set(BUS_ERR_TOPIC_ALREADY_EXISTS,
+            "it already exists with %d partitions instead of %d: alter or delete it",
+            topic->partition_count, requested->num_partitions);
+    for (int32_t i = 0; requested->replication_factor != -1 && i < topic->partition_count; i++) {
+        int32_t factor = topic->partitions[i].replica_count - topic->partitions[i].adding_count;
+        if (factor != requested->replication_factor)
+            return err_set(BUS_ERR_TOPIC_ALREADY_EXISTS,
+                "it already exists with replication factor %d instead of %d: alter or delete it",
+                factor, requested->replication_factor);
+    }
+    int rc = 0;
+    for (int32_t i = 0; i < requested->configs_count && rc == 0; i++)
+        rc = compare_setting(topic, &requested->configs[i]);
+    return rc;
+}
+
+/** Reports to libbus whether the existing topic is as requested. Returns the error to send. */
+static int
+report_existing(struct api_request *r, const struct create_topics_request_topic *requested,
+    struct create_topics_response_topic *out)
+{
+    const struct topic_image *topic = request_find_topic(r, requested->name);
+    int rc = -BUS_ERR_TOPIC_ALREADY_EXISTS;
+    if (topic && r->session->listener_kind == API_LISTENER_UNIX &&
+        requested->assignments_count <= 0 && request_may_describe(r, topic)) {
+        rc = compare_topic(topic, requested);
+        out->is_as_requested = rc == 0;
+    }
+    return rc < 0 ? rc : -BUS_ERR_TOPIC_ALREADY_EXISTS;
+}
+
 static int
 finish_topic(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
 {
@@ -150,6 +207,8 @@ finish_topic(struct api_request *r, int32_t index, int rc, const struct metadata
     struct create_topics_response_topic *out = &response->topics[index];
     out->name = request->topics[index].name;
     out->configs_count = -1;
+    if (rc == -BUS_ERR_TOPIC_ALREADY_EXISTS)
+        rc = report_existing(r, &request->topics[index], out);
     if (delta) {
         const struct topic_image *topic = delta->committed ? delta->topic : delta->next;
         out->num_partitions = topic->partition_count;
@@ -195,12 +254,9 @@ int
 topics_prepare_auto_create(struct api_request *r, const char *name, struct metadata_record *record)
 {
     *record = (struct metadata_record){.type = METADATA_TOPIC_CREATE, .name = name};
-    int rc = check_no_pending_deletion(r, name);
-    /* If neither the cluster nor the topic has ACLs, every client may create the topic this way. */
-    bool by_default = authorize(r, ACL_CREATE, ACL_CLUSTER, ACL_CLUSTER_NAME, true);
-    if (rc == 0 && !authorize(r, ACL_CREATE, ACL_CLUSTER, ACL_CLUSTER_NAME, false) &&
-        check_topic_acl(r, ACL_CREATE, name, "create", by_default) < 0)
-        rc = -BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
+    int rc = check_topic_create(r, name);
+    if (rc == 0)
+        rc = check_no_pending_deletion(r, name);
     if (rc == 0)
         rc = take_counts(r, -1, -1, record);
     return rc == 0 ? controller_new_id(&record->id) : rc;

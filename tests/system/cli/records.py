@@ -225,8 +225,9 @@ def formats():
 def confirmations():
     for words, *expected in (
         ["topic create a b", "topic a: created", "topic b: created"],
-        ["topic create --if-not-exists -p 9 a c", "topic a: already exists", "topic c: created"],
+        ["topic create --if-not-exists -p 1 a c", "topic a: already exists", "topic c: created"],
         ["topic alter a -c segment.ms=1w", "topic a: segment.ms set to 1w"],
+        ["topic create --if-not-exists -r 1 a -c segment.ms=7d", "topic a: already exists"],
         ["topic alter a -p 2", "topic a: partitions increased to 2"],
         ["topic alter a -r 1", "topic a: replication factor set to 1"],
         ["config unset -t a segment.ms", "topic a: segment.ms unset"],
@@ -244,6 +245,15 @@ def confirmations():
         assert done.stdout.splitlines() == expected and not done.stderr, done
     done = bus.busctl("topic", "create", "a", "e", check=False)
     assert (done.returncode, done.stdout) == (1, "topic e: created\n"), done
+    for options, difference in (
+        ("-p 3", "2 partitions instead of 3"),
+        ("-r 2", "replication factor"),
+        ("-c access.read=self", "not with access.read=self"),
+        ("--memory 8m", "not with storage.type=memory"),
+        ("-c retention.ms=soon", "retention.ms"),
+    ):
+        done = bus.busctl("topic", "create", "--if-not-exists", "a", *options.split(), check=False)
+        assert done.returncode != 0 and difference in done.stderr, done
     done = bus.busctl("topic", "create", "--if-not-exists", "a/b", check=False)
     assert (done.returncode, done.stdout) == (1, ""), done
 

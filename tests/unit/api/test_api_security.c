@@ -393,7 +393,7 @@ test_auto_creation(void)
     CU_ASSERT_EQUAL(auto_create(1, "denied"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(auto_create(1, "readable"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(auto_create(1, "mine"), 0);
-    CU_ASSERT_EQUAL(auto_create(1, "other"), 0);
+    CU_ASSERT_EQUAL(auto_create(1, "other"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     tear_down();
 }
 

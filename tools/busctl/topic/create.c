@@ -29,7 +29,8 @@ static const struct opt_def options[] = {
     {'c', "config", "NAME=VALUE",
         "set a topic setting (see 'config list -s topic'); may be repeated", OPT_TOPIC_SETTING},
     {OPT_IF_NOT_EXISTS, "if-not-exists", NULL,
-        "leave an existing topic as it is, instead of failing", OPT_NOTHING},
+        "accept an existing topic that has the given partitions, replicas and settings",
+        OPT_NOTHING},
     {0},
 };
 
@@ -73,14 +74,12 @@ create(struct ctl *ctl, struct opts *opts, const struct create_args *args)
     if (code != CTL_OK)
         return code;
     for (char **topic = opts_arguments(opts); *topic; topic++) {
-        int rc = bus_topic_create_replicated(bus, *topic, (int32_t)args->partitions,
-            (int32_t)args->replication_factor, args->settings.items, args->settings.count);
-        int one;
-        if (rc == -BUS_ERR_TOPIC_ALREADY_EXISTS && args->if_not_exists)
-            one = ctl_done(ctl, "topic", *topic, "already exists");
-        else
-            one =
-                rc < 0 ? ctl_fail_bus(ctl, rc, *topic) : ctl_done(ctl, "topic", *topic, "created");
+        int rc = (args->if_not_exists ? bus_topic_ensure : bus_topic_create_replicated)(bus, *topic,
+            (int32_t)args->partitions, (int32_t)args->replication_factor, args->settings.items,
+            args->settings.count);
+        const char *result = rc == 0 && args->if_not_exists ? "already exists" : "created";
+        int one =
+            rc < 0 ? ctl_fail_bus(ctl, rc, *topic) : ctl_done(ctl, "topic", *topic, "%s", result);
         code = one == CTL_OK ? code : one;
     }
     bus_close(&bus);

@@ -72,25 +72,16 @@ public:
     /** Creates a topic. Throws BUS_ERR_TOPIC_ALREADY_EXISTS if it exists. */
     void create_topic(const std::string &topic, const TopicOptions &options = {}) const
     {
-        detail::Call call;
-        std::vector<bus_setting> settings;
-        for (const auto &[name, value] : options.settings.entries())
-            settings.push_back({detail::c_str(name), detail::c_str(value)});
-        detail::check(bus_topic_create_replicated(raw(), detail::c_str(topic), options.partitions,
-            options.replication_factor, settings.data(), settings.size()));
+        create_with(bus_topic_create_replicated, topic, options);
     }
 
-    /** Creates a topic unless it exists, and returns true if it did not. */
+    /**
+     * Creates a topic unless it exists, and returns true if it did not. Throws
+     * BUS_ERR_TOPIC_ALREADY_EXISTS if the existing topic differs from what `options` specifies.
+     */
     bool ensure_topic(const std::string &topic, const TopicOptions &options = {}) const
     {
-        try {
-            create_topic(topic, options);
-            return true;
-        } catch (const Error &error) {
-            if (error.code() != BUS_ERR_TOPIC_ALREADY_EXISTS)
-                throw;
-            return false;
-        }
+        return create_with(bus_topic_ensure, topic, options) == 1;
     }
 
     /** Deletes a topic and its records. */
@@ -236,6 +227,17 @@ public:
     }
 
 private:
+    int create_with(decltype(bus_topic_ensure) *create, const std::string &topic,
+        const TopicOptions &options) const
+    {
+        detail::Call call;
+        std::vector<bus_setting> settings;
+        for (const auto &[name, value] : options.settings.entries())
+            settings.push_back({detail::c_str(name), detail::c_str(value)});
+        return detail::check(create(raw(), detail::c_str(topic), options.partitions,
+            options.replication_factor, settings.data(), settings.size()));
+    }
+
     ::bus *raw() const
     {
         if (!bus_)

@@ -724,6 +724,7 @@ opaque!(bus_acls);
 extern "C" {
     pub fn bus_topic_create(bus: *mut bus, topic: *const c_char, partitions: i32, settings: *const bus_setting, setting_count: usize) -> c_int;
     pub fn bus_topic_create_replicated(bus: *mut bus, topic: *const c_char, partitions: i32, replication_factor: i32, settings: *const bus_setting, setting_count: usize) -> c_int;
+    pub fn bus_topic_ensure(bus: *mut bus, topic: *const c_char, partitions: i32, replication_factor: i32, settings: *const bus_setting, setting_count: usize) -> c_int;
     pub fn bus_topic_delete(bus: *mut bus, topic: *const c_char) -> c_int;
     pub fn bus_topic_alter(bus: *mut bus, topic: *const c_char, settings: *const bus_setting, setting_count: usize) -> c_int;
     pub fn bus_topic_add_partitions(bus: *mut bus, topic: *const c_char, partitions: i32) -> c_int;

@@ -147,13 +147,14 @@ impl Admin {
         permit_call().map(|()| self.0.as_raw())
     }
 
-    /// Creates a topic. Fails with [`ErrorCode::TOPIC_ALREADY_EXISTS`] if it exists.
-    pub fn create_topic(&self, topic: &str, options: &TopicOptions) -> Result<()> {
+    fn create(&self, topic: &str, options: &TopicOptions, may_exist: bool) -> Result<bool> {
         let mut strings = Strings::default();
         let settings = options.settings.0.iter().map(|(name, value)| (&**name, Some(&**value)));
         let settings = strings.add_settings(settings)?;
-        check_unit(unsafe {
-            sys::bus_topic_create_replicated(
+        let create =
+            if may_exist { sys::bus_topic_ensure } else { sys::bus_topic_create_replicated };
+        let rc = unsafe {
+            create(
                 self.raw()?,
                 strings.add(topic)?,
                 options.partitions.unwrap_or(-1),
@@ -161,15 +162,20 @@ impl Admin {
                 settings.as_ptr(),
                 settings.len(),
             )
-        })
+        };
+        check_unit(rc).map(|()| rc == 1)
     }
 
-    /// Creates a topic unless it exists, and returns true if it did not.
+    /// Creates a topic. Fails with [`ErrorCode::TOPIC_ALREADY_EXISTS`] if it exists.
+    pub fn create_topic(&self, topic: &str, options: &TopicOptions) -> Result<()> {
+        self.create(topic, options, false).map(drop)
+    }
+
+    /// Creates a topic unless it exists, and returns true if it did not. Fails with
+    /// [`ErrorCode::TOPIC_ALREADY_EXISTS`] if the existing topic differs from what `options`
+    /// specifies.
     pub fn ensure_topic(&self, topic: &str, options: &TopicOptions) -> Result<bool> {
-        match self.create_topic(topic, options) {
-            Err(error) if error.code() == ErrorCode::TOPIC_ALREADY_EXISTS => Ok(false),
-            result => result.map(|()| true),
-        }
+        self.create(topic, options, true)
     }
 
     /// Deletes a topic and its records.

@@ -58,7 +58,7 @@ impl ErrorCode {
     pub const INVALID_SESSION_TIMEOUT: Self = Self(sys::BUS_ERR_INVALID_SESSION_TIMEOUT);
     /// `the group is rebalancing`
     pub const REBALANCE_IN_PROGRESS: Self = Self(sys::BUS_ERR_REBALANCE_IN_PROGRESS);
-    /// `the offset commit is too large or has too many offsets`
+    /// `the offset commit is too large, or exceeds the user's share of metadata.map.bytes`
     pub const INVALID_COMMIT_OFFSET_SIZE: Self = Self(sys::BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
     /// `not authorized for this topic: check its access.read and access.write settings, or the ACLs`
     pub const TOPIC_AUTHORIZATION_FAILED: Self = Self(sys::BUS_ERR_TOPIC_AUTHORIZATION_FAILED);

@@ -371,6 +371,8 @@ fn administration() -> Result<()> {
     let Fixture { name, bus, .. } = Fixture::with_three("admin")?;
     let admin = bus.admin();
     assert!(!admin.ensure_topic(name, &TopicOptions::default())?);
+    let other = TopicOptions { partitions: Some(2), ..Default::default() };
+    assert!(admin.ensure_topic(name, &other).is_err());
     assert!(admin.topics()?.iter().any(|topic| topic.name == name));
     admin.add_partitions(name, 2)?;
     assert_eq!(admin.describe_topic(name)?.partitions[1].isr.len(), 1);
