@@ -5,6 +5,7 @@
 
 #include "api/api.h"
 #include "api/group/membership.h"
+#include "api/request/partition_limits.h"
 #include "api/request/request.h"
 #include "coordinator/group/coordinator.h"
 #include "metrics/metrics.h"
@@ -46,6 +47,7 @@ on_metadata_change(void *context, const struct metadata_delta *delta)
     struct broker *broker = context;
     count_changes(delta);
     replication_on_metadata_change(broker->replication, delta);
+    partition_limits_on_metadata_change(broker->api, delta);
     switch (delta->type) {
     case METADATA_TOPIC_DELETE:
         log_cache_delete_topic(&broker->cache, delta->topic);

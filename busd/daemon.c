@@ -60,6 +60,7 @@ enum { VALIDATOR_QUEUE_MAX = 64 }; /* each queued batch is a copy */
 struct daemon {
     struct config *config;
     int64_t start_ns;
+    int64_t inherited_fds; /* see server_options */
     char data_dir[CONFIG_PATH_BYTES_MAX];
     char socket[CONFIG_PATH_BYTES_MAX];
     struct loop *loop;
@@ -118,9 +119,11 @@ set_trace_level(const struct settings *settings)
 static int
 start_process(struct daemon *d)
 {
-    (void)d;
     signal(SIGPIPE, SIG_IGN);
-    return environment_raise_limits();
+    int rc = environment_raise_limits();
+    if (rc == 0)
+        d->inherited_fds = environment_count_fds_in_flight();
+    return rc;
 }
 
 static int
@@ -605,6 +608,14 @@ listeners_text(void *context)
 }
 
 static void
+report_limits(void *context, const struct limit_visitor *visitor)
+{
+    struct daemon *d = context;
+    if (d->server)
+        server_report_limits(d->server, visitor);
+}
+
+static void
 on_api_timer(void *context)
 {
     struct daemon *d = context;
@@ -614,7 +625,7 @@ on_api_timer(void *context)
 static int
 start_api(struct daemon *d)
 {
-    static const struct api_daemon_ops ops = {connection_count, listeners_text};
+    static const struct api_daemon_ops ops = {connection_count, listeners_text, report_limits};
     struct api_deps deps = {
         .ops = &ops,
         .context = d,
@@ -687,6 +698,7 @@ start_listeners(struct daemon *d)
         .controller = &d->controller,
         .tasks = d->broker.tasks,
         .is_system = d->config->flags.system,
+        .inherited_fds = d->inherited_fds,
         .take_event = console_take_event,
         .context = d->console};
     int rc = server_open(&options, &d->server);

@@ -4,8 +4,10 @@
  */
 #include "environment.h"
 
+#include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "network/fd_passing.h"
 #include "process/mapping.h"
 #include "storage/segment/files.h"
 
@@ -51,6 +53,44 @@ environment_raise_limits(void)
     return rc < 0 ? rc
                   : raise_limit(RLIMIT_FSIZE, (rlim_t)INT32_MAX + 1, "file size",
                         "ulimit -f, or LimitFSIZE= of the service");
+}
+
+/** Returns true if the kernel rejects a descriptor under this limit on open files. */
+static bool
+exceeds_fd_limit(const struct rlimit *limit)
+{
+    int pair[2];
+    if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, pair) < 0)
+        return false;
+    const struct encoded_response probe = {.fds = {pair[0]}, .fd_count = 1};
+    union fd_passing_buffer control;
+    struct msghdr message = {.msg_iov = &(struct iovec){pair, 1}, .msg_iovlen = 1};
+    fd_passing_attach(&message, &control, &probe);
+    struct rlimit before;
+    MUST(getrlimit(RLIMIT_NOFILE, &before) == 0);
+    bool exceeds = setrlimit(RLIMIT_NOFILE, limit) == 0 && sendmsg(pair[0], &message, 0) < 0 &&
+                   errno == ETOOMANYREFS;
+    MUST(setrlimit(RLIMIT_NOFILE, &before) == 0);
+    close(pair[1]);
+    close(pair[0]);
+    return exceeds;
+}
+
+/* The kernel does not show the number, but compares it with the limit at each send; see unix(7). */
+int64_t
+environment_count_fds_in_flight(void)
+{
+    struct rlimit limit;
+    if (getrlimit(RLIMIT_NOFILE, &limit) < 0)
+        return 0;
+    rlim_t low = 0, high = limit.rlim_cur;
+    for (limit.rlim_cur = 0; low < high; limit.rlim_cur = low + (high - low) / 2) {
+        if (exceeds_fd_limit(&limit))
+            low = limit.rlim_cur + 1;
+        else
+            high = limit.rlim_cur;
+    }
+    return (int64_t)low;
 }
 
 /* ---- file systems ---------------------------------------------------------------------------- */

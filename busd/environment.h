@@ -11,6 +11,13 @@
 int environment_raise_limits(void);
 
 /**
+ * Returns the number of file descriptors that processes of busd's user, such as an earlier busd,
+ * have sent and that are not received yet; 0 if the kernel does not limit that number for busd.
+ * Briefly lowers the limit on open files, so no other thread may exist.
+ */
+int64_t environment_count_fds_in_flight(void);
+
+/**
  * Tries memfd_create() and the file operations that logs need, in the data directory and in the shm
  * directory, and maps segments of `segment_bytes`. Returns 0, or an error if one is not supported.
  * A full or failing disk is not an error here. Blocks: on file operations, but flushes nothing.

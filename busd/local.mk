@@ -108,6 +108,7 @@ libbusd_la_SOURCES += \
 libbusd_la_SOURCES += \
 	busd/quota/fair_share.c \
 	busd/quota/fair_share.h \
+	busd/quota/limit_usage.h \
 	busd/quota/resource_limit.c \
 	busd/quota/resource_limit.h \
 	busd/quota/token_bucket.c \
@@ -345,6 +346,8 @@ libbusd_la_SOURCES += \
 	busd/api/request/missing_log.h \
 	busd/api/request/partition_iter.c \
 	busd/api/request/partition_iter.h \
+	busd/api/request/partition_limits.c \
+	busd/api/request/partition_limits.h \
 	busd/api/request/placement.c \
 	busd/api/request/placement.h \
 	busd/api/request/proposal_iter.c \

@@ -44,6 +44,7 @@ api_free(struct api **api)
         return;
     task_fini(&(*api)->reauthorize_task);
     throttle_free_all(*api);
+    partition_limits_fini(&(*api)->partition_limits);
     free((*api)->limiter);
     free(*api);
     *api = NULL;

@@ -36,6 +36,9 @@ bool api_can_pipeline(int key);
  */
 bool api_is_query(int key);
 
+/** Returns true if the response to a request with this API key may carry file descriptors. */
+bool api_passes_fds(int key);
+
 /** Returns true if the session belongs to a super user. */
 bool api_is_admin(const struct api *api, struct session *session);
 

@@ -192,6 +192,12 @@ api_is_query(int key)
            key == API_ATTACH_PARTITION || key == API_OPEN_SEGMENT;
 }
 
+bool
+api_passes_fds(int key)
+{
+    return key == API_ATTACH_PARTITION || key == API_OPEN_SEGMENT || key == API_ATTACH_BROKER;
+}
+
 static bool
 is_long_poll(int key)
 {

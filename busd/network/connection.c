@@ -11,6 +11,7 @@
 #include "base/err.h"
 #include "base/list.h"
 #include "metrics/metrics.h"
+#include "network/fd_passing.h"
 #include "network/in_flight.h"
 #include "network/time_slice.h"
 #include "network/tunnel.h"
@@ -564,7 +565,10 @@ timeout_reason(const struct connection *c, int64_t now_ms)
     int64_t enough_ms = send_ms + c->full_sent / ARRIVAL_BYTES_PER_MS;
     bool too_slow = c->full_since_ms >= 0 && now_ms - c->full_since_ms >= enough_ms;
     bool fds_stalled = c->fd_wait_since_ms >= 0 && now_ms - c->fd_wait_since_ms >= send_ms;
-    if (stalled || fds_stalled)
+    if (fds_stalled)
+        return "too many file descriptors were sent but not received (client.max.fds, "
+               "response.send.timeout.ms)";
+    if (stalled)
         return "the client stopped reading responses (response.send.timeout.ms)";
     if (too_slow)
         return "the client is reading responses too slowly (response.send.timeout.ms)";
@@ -599,6 +603,7 @@ connection_check_timeouts(struct connection *c, int64_t now_ms)
         send_queue_flush(c);
         connection_resume_later(c);
     }
+    fd_passing_release_received(c);
     cancel_abandoned_poll(c); /* a reset that follows a hang-up causes no event */
     const char *why = timeout_reason(c, now_ms);
     /* The requests of a busy client are checked when they are handled. */
@@ -765,6 +770,30 @@ connection_open(struct connection *c)
     return rc;
 }
 
+static void
+close_and_release(struct connection *c)
+{
+    close(c->stream.fd);
+    resource_limit_release_all(&c->limits);
+    fair_share_release(&c->server->connection_share, &c->share);
+    server_release_entity(c->server, c->entity);
+    free(c);
+}
+
+void
+connection_free_unread(struct server *server, bool all)
+{
+    for (struct connection *c = server->unread, *next; c; c = next) {
+        next = c->next;
+        if (!all && fd_passing_is_unread(c))
+            continue;
+        DL_DELETE2(server->unread, c, previous, next);
+        close_and_release(c);
+    }
+    if (!server->unread && server->unread_timer)
+        loop_timer_stop(server->unread_timer);
+}
+
 void
 connection_free(struct connection *c)
 {
@@ -780,10 +809,14 @@ connection_free(struct connection *c)
     loop_timer_free(&c->unmute);
     if (c->kind->fini)
         c->kind->fini(c);
-    close(c->stream.fd);
     frame_reader_fini(&c->reader);
-    resource_limit_release_all(&c->limits);
-    fair_share_release(&c->server->connection_share, &c->share);
-    server_release_entity(c->server, c->entity);
-    free(c);
+    resource_limit_release(&c->limits, RESOURCE_BYTES, c->limits.used[RESOURCE_BYTES]);
+    if (!fd_passing_is_unread(c)) {
+        close_and_release(c);
+        return;
+    }
+    fd_passing_shut_down(c);
+    if (!c->server->unread)
+        loop_timer_start(c->server->unread_timer, TIMEOUT_CHECK_MS, TIMEOUT_CHECK_MS);
+    DL_PREPEND2(c->server->unread, c, previous, next);
 }

@@ -59,8 +59,9 @@ struct quota_entity {
     /* The hash key consists of these two members. */
     const struct connection_kind *kind;
     uint8_t key[ENTITY_KEY_BYTES];
-    struct resource_limit limits; /* its parent is one of the server's limits */
-    bool is_admin;                /* its parent is server.admin_limits */
+    struct resource_limit limits;   /* its parent is one of the server's limits */
+    bool is_admin;                  /* its parent is server.admin_limits */
+    char name[API_PRINCIPAL_BYTES]; /* the account of its first connection */
     UT_hash_handle hh;
     struct connection *blocked; /* FIFO of connections waiting for an in-flight slot */
     bool logged_blocked;        /* the warning about that was logged */
@@ -137,6 +138,9 @@ struct server {
     struct fair_share connection_share;  /* authenticated connections, by session.account */
     struct connection *connections;
     struct connection *resume;       /* FIFO of connections to resume */
+    struct connection *unread;       /* closed, but with fds in flight; see fd_passing.h */
+    struct loop_timer *unread_timer; /* checks those */
+    int64_t pipelined_fds_max;       /* see fd_passing_has_capacity() */
     struct quota_entity *entities;   /* hash table */
     struct tunnels *tunnels;         /* NULL on a single broker */
     struct loop_async *resume_async; /* processes the resume queue */
@@ -198,8 +202,14 @@ int connection_open(struct connection *connection);
  */
 int connection_complete_login(struct connection *connection);
 
-/** Closes and frees the connection and releases everything charged to it. */
+/**
+ * Closes and frees the connection and releases everything charged to it. If the client has yet to
+ * receive fds, the connection moves to server.unread instead, and stays charged to its user.
+ */
 void connection_free(struct connection *connection);
+
+/** Frees the connections in server.unread whose fds are no longer in flight, or all of them. */
+void connection_free_unread(struct server *server, bool all);
 
 /** Handles the requests that have arrived and sends pending output. May free the connection. */
 void connection_resume(struct connection *connection);

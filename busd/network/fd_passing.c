@@ -3,6 +3,7 @@
  */
 #include "network/fd_passing.h"
 
+#include "api/api.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "network/connection.h"
@@ -11,6 +12,11 @@
 #include <linux/sockios.h>
 #include <string.h>
 #include <sys/ioctl.h>
+
+/* From Linux 6.16. The architectures that are excluded have other numbers. */
+#if !defined(SO_PASSRIGHTS) && !defined(__hppa__) && !defined(__sparc__)
+#define SO_PASSRIGHTS 83
+#endif
 
 void
 fd_passing_attach(struct msghdr *message, union fd_passing_buffer *control,
@@ -38,14 +44,47 @@ fd_passing_count_sent(struct connection *c, int count)
  * An fd in an unread socket is still open: it keeps deleted segments on disk, and the kernel counts
  * it against busd. Only an empty socket queue proves that the client received them all.
  */
-static void
-release_received_fds(struct connection *c)
+static bool
+has_unread_output(const struct connection *c)
 {
     int left;
-    if (c->sent_fds == 0 || ioctl(c->stream.fd, SIOCOUTQ, &left) < 0 || left > 0)
+    return ioctl(c->stream.fd, SIOCOUTQ, &left) == 0 && left > 0;
+}
+
+bool
+fd_passing_is_unread(const struct connection *c)
+{
+    return c->limits.used[RESOURCE_FDS] > 0 && has_unread_output(c);
+}
+
+void
+fd_passing_release_received(struct connection *c)
+{
+    if (c->sent_fds == 0 || has_unread_output(c))
         return;
     resource_limit_release(&c->limits, RESOURCE_FDS, c->sent_fds);
     c->sent_fds = 0;
+}
+
+void
+fd_passing_shut_down(struct connection *c)
+{
+    char discarded[4096];
+    shutdown(c->stream.fd, SHUT_RDWR);
+    /* The input could hold the client's own socket, which would then never be closed. */
+    while (recv(c->stream.fd, discarded, sizeof discarded, MSG_DONTWAIT) > 0)
+        continue;
+}
+
+/* Closing a descriptor can block, as with SO_LINGER, and busd would have to close what it gets. */
+void
+fd_passing_reject_incoming(int listening_fd)
+{
+#ifdef SO_PASSRIGHTS
+    (void)setsockopt(listening_fd, SOL_SOCKET, SO_PASSRIGHTS, &(int){0}, sizeof(int));
+#else
+    (void)listening_fd;
+#endif
 }
 
 int64_t
@@ -54,15 +93,25 @@ fd_passing_limit(const struct settings *settings)
     return settings_int(settings, BROKER_CLIENT_MAX_FDS);
 }
 
+static bool
+may_send_fds(const struct connection *c)
+{
+    const struct server *server = c->server;
+    /* Assume the largest possible response, but no more than a small limit could ever allow. */
+    int64_t max = fd_passing_limit(server->options.settings);
+    int64_t next = API_FDS_MAX < max ? API_FDS_MAX : max;
+    int64_t total = c->entity->limits.parent->used[RESOURCE_FDS] + server->options.inherited_fds;
+    if (total >= server->pipelined_fds_max && !c->is_admin &&
+        c->entity->limits.used[RESOURCE_FDS] >= API_FDS_MAX)
+        return false;
+    return resource_limit_allows(&c->limits, RESOURCE_FDS, next);
+}
+
 bool
 fd_passing_has_capacity(struct connection *c)
 {
-    /* Assume the largest possible response, but no more than a small limit could ever allow. */
-    int64_t max = fd_passing_limit(c->server->options.settings);
-    int64_t next = API_FDS_MAX < max ? API_FDS_MAX : max;
-    if (!resource_limit_allows(&c->limits, RESOURCE_FDS, next))
-        release_received_fds(c);
-    bool has_capacity = resource_limit_allows(&c->limits, RESOURCE_FDS, next);
+    fd_passing_release_received(c);
+    bool has_capacity = !api_passes_fds(frame_reader_peek_api_key(&c->reader)) || may_send_fds(c);
     if (has_capacity)
         c->fd_wait_since_ms = -1;
     else if (c->fd_wait_since_ms < 0)

@@ -220,6 +220,9 @@ check_send_result(struct connection *c, ssize_t n)
         connection_fail(c, "a segment file was truncated while it was being sent");
     else if (errno == EPIPE || errno == ECONNRESET)
         discard_responses(c); /* an ordinary disconnect is not logged */
+    else if (errno == ETOOMANYREFS)
+        connection_fail(c, "the file descriptors in flight exceed busd's limit on open files; "
+                           "find their holders with 'grep scm_fds /proc/*/fdinfo/*'");
     else if (errno != EAGAIN && errno != EWOULDBLOCK && errno != EINTR)
         connection_fail(c, strerror(errno));
     return n < 0 && errno == EINTR;

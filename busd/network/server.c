@@ -18,6 +18,7 @@
 #include <assert.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <inttypes.h>
 #include <malloc.h>
 #include <stdlib.h>
 #include <string.h>
@@ -27,7 +28,7 @@
 
 enum {
     IDLE_FREED_BYTES_MAX = 1 << 20, /* see idle_freed_bytes */
-    SERVER_FDS_FACTOR = 16,         /* all clients together get this multiple of client.max.fds */
+    SERVER_FDS_FACTOR = 16,         /* pipelined_fds_max is this multiple of client.max.fds */
     LOCAL_RESERVE_DIVISOR = 8,      /* 1/8 of each limit is reserved for local clients */
     FDS_PER_CONNECTION = 3,         /* its socket, its kick eventfd, and one left for the logs */
 };
@@ -107,6 +108,7 @@ server_get_entity(const struct connection *c, const uint8_t key[ENTITY_KEY_BYTES
     entity->kind = kind;
     memcpy(entity->key, key, ENTITY_KEY_BYTES);
     entity->is_admin = c->is_admin;
+    memcpy(entity->name, c->session.account, sizeof entity->name);
     struct resource_limit *shared = kind->is_remote ? &server->remote_limits : &server->limits;
     resource_limit_init(
         &entity->limits, kind->entity_name, c->is_admin ? &server->admin_limits : shared);
@@ -159,11 +161,19 @@ static void
 on_fd_poll(void *context)
 {
     struct server *server = context;
+    for (struct connection *c = server->connections; c; c = c->next)
+        fd_passing_release_received(c);
     for (struct connection *c = server->connections, *next; c; c = next) {
         next = c->next;
         if (c->fd_wait_since_ms >= 0)
             connection_resume(c);
     }
+}
+
+static void
+on_unread_check(void *context)
+{
+    connection_free_unread(context, false);
 }
 
 static void
@@ -195,13 +205,20 @@ cap_by_file_limit(int64_t max, unsigned divisor)
 }
 
 /**
- * Returns the limit on fds in transit to all clients. The kernel does not let an unprivileged
- * process have more in transit than RLIMIT_NOFILE.
+ * Sets the limits on fds in transit to all clients. The kernel does not let an unprivileged process
+ * have more in transit than RLIMIT_NOFILE. Users get half of that, less what is in transit already,
+ * and administrators a quarter.
  */
-static int64_t
-total_fd_limit(const struct settings *settings)
+static void
+set_fd_limits(struct server *server)
 {
-    return cap_by_file_limit(SERVER_FDS_FACTOR * fd_passing_limit(settings), 2);
+    int64_t users = cap_by_file_limit(INT32_MAX, 2) - server->options.inherited_fds;
+    server->pipelined_fds_max =
+        cap_by_file_limit(SERVER_FDS_FACTOR * fd_passing_limit(server->options.settings), 4);
+    resource_limit_set(&server->limits, RESOURCE_FDS, users > API_FDS_MAX ? users : API_FDS_MAX,
+        BROKER_CLIENT_MAX_FDS);
+    resource_limit_set(
+        &server->admin_limits, RESOURCE_FDS, server->pipelined_fds_max, BROKER_CLIENT_MAX_FDS);
 }
 
 /**
@@ -220,14 +237,12 @@ void
 server_configure(struct server *server)
 {
     const struct settings *settings = server->options.settings;
-    int64_t fds = total_fd_limit(settings);
     int64_t bytes = settings_int(settings, BROKER_CLIENTS_MAX_BYTES);
     int64_t connections =
         cap_by_file_limit(settings_int(settings, BROKER_MAX_CONNECTIONS), FDS_PER_CONNECTION);
-    resource_limit_set(&server->limits, RESOURCE_FDS, fds, BROKER_CLIENT_MAX_FDS);
+    set_fd_limits(server);
     set_total_limit(server, RESOURCE_CONNECTIONS, connections, BROKER_MAX_CONNECTIONS);
     set_total_limit(server, RESOURCE_BYTES, bytes, BROKER_CLIENTS_MAX_BYTES);
-    resource_limit_set(&server->admin_limits, RESOURCE_FDS, fds, BROKER_CLIENT_MAX_FDS);
     resource_limit_set(&server->admin_limits, RESOURCE_BYTES, bytes, BROKER_CLIENTS_MAX_BYTES);
     for (struct quota_entity *entity = server->entities; entity; entity = entity->hh.next) {
         entity->kind->set_limits(settings, entity);
@@ -246,6 +261,8 @@ create_handles(struct server *server)
         rc = loop_timer_new(loop, on_timeout_check, server, &server->timeout_timer);
     if (rc == 0)
         rc = loop_timer_new(loop, on_fd_poll, server, &server->fd_poll_timer);
+    if (rc == 0)
+        rc = loop_timer_new(loop, on_unread_check, server, &server->unread_timer);
     return rc;
 }
 
@@ -262,6 +279,12 @@ server_open(const struct server_options *options, struct server **server)
     resource_limit_init(&s->remote_limits, "all TCP connections", &s->limits);
     resource_limit_init(&s->admin_limits, "busd", NULL);
     server_configure(s);
+    if (options->inherited_fds >= s->pipelined_fds_max)
+        trace(TRACE_WARNING,
+            "%" PRId64 " file descriptors that busd's user sent before this start are still in "
+            "flight: end the processes that 'grep scm_fds /proc/*/fdinfo/*' shows, and restart "
+            "busd",
+            options->inherited_fds);
     int rc = create_handles(s);
     if (rc == 0 && options->controller && options->controller->transport)
         rc = tunnels_open(s, &s->tunnels);
@@ -299,6 +322,8 @@ server_close(struct server **server)
     tunnels_close(&s->tunnels);
     while (s->connections)
         connection_free(s->connections);
+    connection_free_unread(s, true);
+    loop_timer_free(&s->unread_timer);
     loop_async_free(&s->resume_async);
     loop_timer_free(&s->timeout_timer);
     loop_timer_free(&s->fd_poll_timer);
@@ -312,4 +337,29 @@ int
 server_connection_count(const struct server *server)
 {
     return server->connection_count;
+}
+
+void
+server_report_limits(struct server *server, const struct limit_visitor *visitor)
+{
+    for (struct connection *c = server->connections; c; c = c->next)
+        fd_passing_release_received(c);
+    for (const struct quota_entity *e = server->entities; e; e = e->hh.next) {
+        resource_limit_report(&e->limits, e->name, visitor);
+        if (e->blocked)
+            visitor->visit(visitor->context,
+                &(struct limit_usage){BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER, "requests", e->name,
+                    e->limits.used[RESOURCE_REQUESTS], e->limits.limit[RESOURCE_REQUESTS]});
+    }
+    for (const struct connection *c = server->connections; c; c = c->next)
+        resource_limit_report(&c->limits, c->name, visitor);
+    resource_limit_report(&server->limits, NULL, visitor);
+    resource_limit_report(&server->remote_limits, NULL, visitor);
+    resource_limit_report(&server->admin_limits, NULL, visitor);
+    fair_share_report(&server->connection_share, server->limits.limit[RESOURCE_CONNECTIONS],
+        BROKER_MAX_CONNECTIONS, "connections", visitor);
+    visitor->visit(visitor->context,
+        &(struct limit_usage){BROKER_CLIENT_MAX_FDS, "file descriptors in flight", NULL,
+            server->limits.used[RESOURCE_FDS] + server->options.inherited_fds,
+            server->pipelined_fds_max});
 }

@@ -9,9 +9,11 @@
 #define NETWORK_SERVER_H
 
 #include <stdbool.h>
+#include <stdint.h>
 
 struct api;
 struct controller;
+struct limit_visitor;
 struct server;
 struct task_queue;
 struct loop;
@@ -25,7 +27,8 @@ struct server_options {
     const struct settings *settings; /* effective broker settings */
     struct controller *controller;   /* tunnels use its transport, if it has one; may be NULL */
     struct task_queue *tasks;        /* for tunnels and TLS */
-    bool is_system; /* the Unix socket admits only the groups of the system service */
+    bool is_system;        /* the Unix socket admits only the groups of the system service */
+    int64_t inherited_fds; /* in flight before the start; the kernel counts them against busd */
     /* Required with a transport. Sees each event of the tunnel channel first, and returns true if
      * it has taken the event over. */
     bool (*take_event)(void *context, struct transport_event *event);
@@ -49,5 +52,8 @@ int server_connection_count(const struct server *server);
 
 /** Applies changed settings. */
 void server_configure(struct server *server);
+
+/** Reports the use of the limits on connections and on what they hold. */
+void server_report_limits(struct server *server, const struct limit_visitor *visitor);
 
 #endif

@@ -129,6 +129,7 @@ listen_at(const char *path, mode_t mode)
     int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (fd < 0)
         return err_sys(errno, "cannot create a socket");
+    fd_passing_reject_incoming(fd);
     rc = bind_socket(fd, &address, mode);
     if (rc == 0)
         return fd;

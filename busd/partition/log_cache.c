@@ -63,6 +63,7 @@ remove_from_table(struct cached_log *log)
     wait_list_wake(&log->commit_waiters);
     DL_DELETE2(log->cache->oldest, log, older, newer);
     log->cache->count--;
+    log->cache->pinned_count -= log->pins > 0;
 }
 
 struct cached_log *
@@ -320,14 +321,17 @@ log_cache_get(struct log_cache *cache, const struct topic_image *topic, int32_t 
 void
 log_cache_pin(struct cached_log *log)
 {
-    log->pins++;
+    if (log->pins++ == 0 && log_cache_is_live(log))
+        log->cache->pinned_count++;
 }
 
 void
 log_cache_unpin(struct cached_log *log)
 {
     MUST(log->pins > 0);
-    if (--log->pins == 0 && !log->log)
+    if (--log->pins == 0 && log_cache_is_live(log))
+        log->cache->pinned_count--;
+    if (log->pins == 0 && !log->log)
         free(log);
 }
 

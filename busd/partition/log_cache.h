@@ -89,6 +89,7 @@ struct log_cache {
     struct cached_log *table;  /* owned; hash table by partition key */
     struct cached_log *oldest; /* list of the same logs, least recently used first */
     int count;
+    int pinned_count; /* of those logs */
     struct open_failure open_failure;
     struct topic_stats *stats;  /* owned; hash table; see partition/topic_stats.h */
     pthread_mutex_t lock;       /* protects `flushed`, which the flusher adds to */

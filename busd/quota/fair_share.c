@@ -49,18 +49,31 @@ get_account(struct fair_share *share, const char *user)
     return NULL;
 }
 
+/** Returns the amount that a known user may have in total, if it has `used`. */
+static int64_t
+share_of(const struct fair_share *share, int64_t used, int64_t limit)
+{
+    int64_t available = limit - (share->total - used);
+    /* The last unit cannot be divided. */
+    return available == 1 ? 1 : available * 3 / 4;
+}
+
+int64_t
+fair_share_remaining(const struct fair_share *share, const char *user, int64_t limit)
+{
+    int64_t remaining = limit - share->total;
+    if (is_known(user)) {
+        const struct share_account *account = find_account(share, user);
+        int64_t used = account ? account->used : 0;
+        remaining = share_of(share, used, limit) - used;
+    }
+    return remaining > 0 ? remaining : 0;
+}
+
 bool
 fair_share_allows(const struct fair_share *share, const char *user, int64_t amount, int64_t limit)
 {
-    if (amount > limit - share->total)
-        return false;
-    if (!is_known(user))
-        return true;
-    const struct share_account *account = find_account(share, user);
-    int64_t used = account ? account->used : 0;
-    int64_t available = limit - (share->total - used);
-    /* The last unit cannot be divided. */
-    return available == 1 || used + amount <= available * 3 / 4;
+    return amount <= fair_share_remaining(share, user, limit);
 }
 
 void
@@ -102,4 +115,15 @@ const char *
 fair_share_user(const struct share_charge *charge)
 {
     return charge->account ? charge->account->user : NULL;
+}
+
+void
+fair_share_report(const struct fair_share *share, int64_t limit, unsigned setting, const char *unit,
+    const struct limit_visitor *visitor)
+{
+    visitor->visit(
+        visitor->context, &(struct limit_usage){setting, unit, NULL, share->total, limit});
+    for (const struct share_account *a = share->accounts; a; a = a->hh.next)
+        visitor->visit(visitor->context, &(struct limit_usage){setting, unit, a->user, a->used,
+                                             share_of(share, a->used, limit)});
 }

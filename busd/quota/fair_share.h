@@ -10,6 +10,8 @@
 #ifndef QUOTA_FAIR_SHARE_H
 #define QUOTA_FAIR_SHARE_H
 
+#include "quota/limit_usage.h"
+
 #include <stdbool.h>
 #include <stdint.h>
 
@@ -26,6 +28,9 @@ struct share_charge {
     struct share_account *account; /* NULL if the user is unknown */
     int64_t amount;
 };
+
+/** Returns how much more (>= 0) `user` may take of a resource whose total limit is `limit`. */
+int64_t fair_share_remaining(const struct fair_share *share, const char *user, int64_t limit);
 
 /** Returns true if `user` may take `amount` more of a resource whose total limit is `limit`. */
 bool fair_share_allows(
@@ -46,5 +51,9 @@ void fair_share_release(struct fair_share *share, struct share_charge *charge);
 
 /** Returns the user of a charge, or NULL if unknown. Valid until the charge changes its user. */
 const char *fair_share_user(const struct share_charge *charge);
+
+/** Reports the total against `limit`, and the usage of each user against its share. */
+void fair_share_report(const struct fair_share *share, int64_t limit, unsigned setting,
+    const char *unit, const struct limit_visitor *visitor);
 
 #endif

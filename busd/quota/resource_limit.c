@@ -83,3 +83,14 @@ resource_limit_release_all(struct resource_limit *limits)
     for (int i = 0; i < RESOURCE_KINDS; i++)
         resource_limit_release(limits, (enum resource_kind)i, limits->used[i]);
 }
+
+void
+resource_limit_report(
+    const struct resource_limit *limits, const char *owner, const struct limit_visitor *visitor)
+{
+    for (int i = 0; i < RESOURCE_KINDS; i++)
+        if (limits->limit[i] < INT64_MAX && i != RESOURCE_REQUESTS && i != RESOURCE_VALIDATIONS)
+            visitor->visit(
+                visitor->context, &(struct limit_usage){limits->setting[i], kind_names[i], owner,
+                                      limits->used[i], limits->limit[i]});
+}

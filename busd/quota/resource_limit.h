@@ -8,6 +8,7 @@
 #define QUOTA_RESOURCE_LIMIT_H
 
 #include "config/settings.h"
+#include "quota/limit_usage.h"
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -55,5 +56,12 @@ void resource_limit_release(struct resource_limit *limits, enum resource_kind ki
 
 /** Releases everything charged to `limits`, from its ancestors too. */
 void resource_limit_release_all(struct resource_limit *limits);
+
+/**
+ * Reports the usage of the limits that are set, as that of `owner`, which may be NULL. Omits
+ * requests and validations, which only wait for their turn.
+ */
+void resource_limit_report(
+    const struct resource_limit *limits, const char *owner, const struct limit_visitor *visitor);
 
 #endif

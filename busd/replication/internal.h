@@ -18,6 +18,7 @@
 #include "quota/token_bucket.h"
 #include "replication/divergence.h"
 #include "replication/isr.h"
+#include "replication/mirror_log.h"
 #include "replication/replication.h"
 #include "storage/log/log.h"
 #include "storage/recovery/repair.h"
@@ -236,7 +237,9 @@ struct replication {
     int peer_count;
     struct throttle throttle;
     struct scrubber scrubber;
-    struct mirror *mirrors;                 /* owned; hash table by partition key */
+    struct mirror *mirrors;             /* owned; hash table by partition key */
+    struct held_segments held_segments; /* of the mirrors */
+    struct task held_task;
     struct mirror_request *mirror_requests; /* owned; hash table; from other brokers */
     struct wait_list writable_waiters;      /* woken when a connection can take more */
     int64_t last_fetch_id;

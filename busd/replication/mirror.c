@@ -6,12 +6,19 @@
 #include "base/array.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "quota/limit_usage.h"
 #include "replication/internal.h"
+#include "runtime/clock_source.h"
 #include "transport/transport.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
+
+enum {
+    HELD_CHECK_MS = 1000,
+    HELD_MIRRORS_EXTRA = 4, /* so that a stopped consumer or two do not end the only mirror */
+};
 
 /** It always has one request at the leader. */
 struct mirror {
@@ -39,6 +46,47 @@ find_mirror(const struct replication *r, const struct uuid *topic_id, int32_t pa
     return mirror;
 }
 
+/* ---- segments that readers keep -------------------------------------------------------------- */
+
+static int64_t
+held_segments_max(const struct replication *r)
+{
+    return MIRROR_SEGMENTS *
+           (settings_int(&r->image->settings, BROKER_MIRRORS_MAX) + HELD_MIRRORS_EXTRA);
+}
+
+/* The memory of a mirror is charged to busd, and a reader could keep every segment. */
+static bool
+holds_too_much(struct replication *r)
+{
+    if ((int64_t)r->held_segments.count >= held_segments_max(r))
+        held_segments_release(&r->held_segments, false);
+    return (int64_t)r->held_segments.count >= held_segments_max(r);
+}
+
+static void
+schedule_held_check(struct replication *r)
+{
+    task_set_deadline(&r->held_task,
+        r->held_segments.count > 0 ? clock_source_mono_ms(r->options.clock) + HELD_CHECK_MS : -1);
+}
+
+void
+mirrors_check_held(void *context)
+{
+    struct replication *r = context;
+    held_segments_release(&r->held_segments, false);
+    schedule_held_check(r);
+}
+
+void
+mirrors_report_limits(const struct replication *r, const struct limit_visitor *visitor)
+{
+    visitor->visit(visitor->context,
+        &(struct limit_usage){BROKER_MIRRORS_MAX, "dropped segments that readers keep", NULL,
+            (int64_t)r->held_segments.count, held_segments_max(r)});
+}
+
 static void
 end_mirror(struct replication *r, struct mirror *mirror, enum shm_state state, const char *why)
 {
@@ -46,6 +94,7 @@ end_mirror(struct replication *r, struct mirror *mirror, enum shm_state state, c
         mirror->name, mirror->partition, mirror->log.end.offset, why);
     HASH_DEL(r->mirrors, mirror);
     mirror_log_close(&mirror->log, state);
+    schedule_held_check(r);
     free(mirror->readers);
     free(mirror);
 }
@@ -78,10 +127,15 @@ mirrors_on_data(struct replication *r, const struct peer_mirror_data *data)
     }
     size_t n = data->records.len > 0 ? (size_t)data->records.len : 0;
     mirror_log_raise_start(&mirror->log, data->start_offset);
+    size_t held = r->held_segments.count;
     if (mirror_log_append(&mirror->log, data->records.data, n) < 0)
         end_mirror(r, mirror, SHM_STATE_FENCED, err_text());
+    else if (r->held_segments.count > held && holds_too_much(r))
+        end_mirror(r, mirror, SHM_STATE_FENCED, "readers keep too many dropped segments");
     else
         send_request(r, mirror);
+    if (held == 0)
+        schedule_held_check(r);
 }
 
 /* Returns the broker from which a partition can be mirrored, or -1. */
@@ -156,6 +210,8 @@ start_mirror(struct replication *r, const struct topic_image *topic, int32_t par
         return refusal(topic, partition, "it has a local replica, or no reachable leader");
     if (HASH_COUNT(r->mirrors) >= settings_int(settings, BROKER_MIRRORS_MAX))
         return refusal(topic, partition, "the broker has reached mirrors.max");
+    if (holds_too_much(r))
+        return refusal(topic, partition, "readers keep more old segments than mirrors.max allows");
     struct mirror *mirror = malloc(sizeof *mirror);
     if (!mirror)
         return err_no_memory();
@@ -168,7 +224,7 @@ start_mirror(struct replication *r, const struct topic_image *topic, int32_t par
     memcpy(mirror->name, topic->name, strlen(topic->name));
     partition_key(topic->id.b, partition, mirror->key);
     int rc = mirror_log_open(&mirror->log, topic->id.b, partition, position,
-        settings_int(settings, BROKER_MIRROR_BYTES));
+        settings_int(settings, BROKER_MIRROR_BYTES), &r->held_segments);
     if (rc == 0)
         HASH_ADD(hh, r->mirrors, key, sizeof mirror->key, mirror);
     if (rc == 0 && !hash_added(&mirror->hh)) {

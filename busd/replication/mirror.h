@@ -13,6 +13,7 @@
 
 #include "replication/mirror_log.h"
 
+struct limit_visitor;
 struct replication;
 struct topic_image;
 struct uuid;
@@ -43,5 +44,12 @@ void mirrors_detach_all(struct replication *replication, const void *reader);
  * shows any later record.
  */
 void mirrors_end_all(struct replication *replication);
+
+/** Runs replication.held_task: frees the dropped segments that their readers have released. */
+void mirrors_check_held(void *replication);
+
+/** Reports how many dropped segments readers keep. At the limit, all consumers use Fetch. */
+void mirrors_report_limits(
+    const struct replication *replication, const struct limit_visitor *visitor);
 
 #endif

@@ -3,15 +3,18 @@
  */
 #include "replication/mirror_log.h"
 
+#include "base/array.h"
 #include "base/err.h"
 #include "record/batch_header.h"
 #include "shm/append.h"
 #include "shm/wait.h"
+#include "storage/segment/files.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/random.h>
@@ -38,6 +41,38 @@ close_fd(int fd)
         close(fd);
 }
 
+/* ---- dropped segments ------------------------------------------------------------------------ */
+
+/* Closes a segment, and remembers it if a reader has it. Only a reopened memfd can be leased. */
+static void
+drop_segment(struct held_segments *held, int fd)
+{
+    if (fd < 0)
+        return;
+    int copy = reopen(fd, O_RDONLY);
+    close(fd);
+    if (copy >= 0 && files_check_use(copy) == FILES_USE_OPEN &&
+        ARRAY_RESERVE(held->fds, held->capacity, held->count + 1))
+        held->fds[held->count++] = copy;
+    else
+        close_fd(copy);
+}
+
+void
+held_segments_release(struct held_segments *held, bool all)
+{
+    for (size_t i = held->count; i-- > 0;) {
+        if (!all && files_check_use(held->fds[i]) == FILES_USE_OPEN)
+            continue;
+        close(held->fds[i]);
+        held->fds[i] = held->fds[--held->count];
+    }
+    if (all) {
+        free(held->fds);
+        *held = (struct held_segments){0};
+    }
+}
+
 /* ---- writing --------------------------------------------------------------------------------- */
 
 void
@@ -61,7 +96,7 @@ roll(struct mirror_log *log)
     struct mirror_segment *segment = &log->segments[seq % MIRROR_SEGMENTS];
     if (segment->fd >= 0)
         mirror_log_raise_start(log, log->segments[(seq + 1) % MIRROR_SEGMENTS].base_offset);
-    close_fd(segment->fd);
+    drop_segment(log->held, segment->fd);
     *segment = (struct mirror_segment){
         .fd = memfd_create("shmbus-mirror", MFD_CLOEXEC), .base_offset = log->end.offset};
     /* With the default mode, a reader could reopen the file for writing through /proc. */
@@ -160,9 +195,10 @@ map_pages(struct mirror_log *log, const struct shm_control_options *options)
 
 int
 mirror_log_open(struct mirror_log *log, const uint8_t *topic_id, int32_t partition,
-    struct mirror_position start, int64_t bytes)
+    struct mirror_position start, int64_t bytes, struct held_segments *held)
 {
     *log = (struct mirror_log){.fds = {-1, -1},
+        .held = held,
         .segment_bytes = (uint32_t)(bytes / MIRROR_SEGMENTS),
         .start_offset = start.offset,
         .end = start,
@@ -203,7 +239,7 @@ mirror_log_close(struct mirror_log *log, enum shm_state state)
     close_fd(log->fds.control);
     close_fd(log->fds.doorbell);
     for (int i = 0; i < MIRROR_SEGMENTS; i++)
-        close_fd(log->segments[i].fd);
+        drop_segment(log->held, log->segments[i].fd);
 }
 
 /* ---- readers --------------------------------------------------------------------------------- */

@@ -24,6 +24,15 @@ struct mirror_segment {
     uint32_t bytes;
 };
 
+/**
+ * The segments that mirrors have dropped but that a reader still has open or mapped. Their memory
+ * exists until then, so it must be counted. Starts zeroed.
+ */
+struct held_segments {
+    int *fds; /* owned */
+    size_t count, capacity;
+};
+
 /** A position in a partition, and the leader epoch of the batch before it or -1 (KIP-320). */
 struct mirror_position {
     int64_t offset;
@@ -34,6 +43,7 @@ struct mirror_position {
 struct mirror_log {
     struct shm_partition view;
     struct shm_partition_fds fds; /* owned; to open the pages for readers */
+    struct held_segments *held;   /* borrowed; shared by all mirrors */
     uint32_t generation;
     uint32_t segment_bytes;
     int64_t start_offset;
@@ -45,7 +55,7 @@ struct mirror_log {
 
 /** Creates an empty log at `start` that takes at most `bytes`. Returns 0 or an error. */
 int mirror_log_open(struct mirror_log *log, const uint8_t *topic_id, int32_t partition,
-    struct mirror_position start, int64_t bytes);
+    struct mirror_position start, int64_t bytes, struct held_segments *held);
 
 /** Sets the state that the readers see, FENCED or DELETED, and releases the memory. */
 void mirror_log_close(struct mirror_log *log, enum shm_state state);
@@ -71,5 +81,8 @@ int mirror_log_attach(const struct mirror_log *log, struct log_attachment *attac
  */
 int mirror_log_open_segment(const struct mirror_log *log, const struct log_segment_query *query,
     struct log_segment *segment);
+
+/** Forgets the segments that the readers have released or, with `all`, frees the list. */
+void held_segments_release(struct held_segments *held, bool all);
 
 #endif

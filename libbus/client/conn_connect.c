@@ -179,8 +179,9 @@ static int
 closed_error(void)
 {
     return err_set(BUS_ERR_NETWORK_EXCEPTION,
-        "busd closed the connection during the handshake: see the busd log; to use the system "
-        "service, a user must be in the group shmbus");
+        "busd closed the connection during the handshake: see the busd log; it may have reached "
+        "max.connections or max.connections.per.user, and to use the system service, a user must "
+        "be in the group shmbus");
 }
 
 static int

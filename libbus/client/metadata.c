@@ -48,6 +48,12 @@ request_metadata(struct bus *bus, const char *name, bool create, int64_t deadlin
         rc = metadata_unknown_topic_error(name);
     else if (body->topics[0].error_code == BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         rc = metadata_unknown_topic_error(name);
+    else if (body->topics[0].error_code == BUS_ERR_POLICY_VIOLATION)
+        rc = err_set(BUS_ERR_POLICY_VIOLATION,
+            "cannot create topic %s: it would exceed busd's partitions.max, or this user's share "
+            "of "
+            "it; see " BUSCTL " health",
+            name);
     else
         rc = err_prefix(conn_server_error(body->topics[0].error_code, NULL), "topic %s", name);
     if (rc == 0)

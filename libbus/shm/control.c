@@ -13,17 +13,21 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/* Creates a one-page object and returns its fd. The caller fills and unmaps *page. */
+/*
+ * Creates a one-page object and returns its fd. The caller fills and unmaps *page. An object
+ * without a name cannot grow, and also gets `seals`; the kernel seals no other files.
+ */
 static int
-object_create(const char *name, void **page)
+object_create(const char *name, int seals, void **page)
 {
     int fd = name ? open(name, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600)
-                  : memfd_create("shmbus", MFD_CLOEXEC);
+                  : memfd_create("shmbus", MFD_CLOEXEC | MFD_ALLOW_SEALING);
     if (fd < 0)
         return err_sys(errno, "cannot create a shared-memory object in /dev/shm");
     int rc = 0;
     /* With the default mode of a memfd, a reader could reopen it for writing through /proc. */
-    if ((!name && fchmod(fd, 0600) < 0) || fallocate(fd, 0, 0, SHM_PAGE_BYTES) < 0) {
+    if ((!name && fchmod(fd, 0600) < 0) || fallocate(fd, 0, 0, SHM_PAGE_BYTES) < 0 ||
+        (!name && fcntl(fd, F_ADD_SEALS, seals | F_SEAL_GROW | F_SEAL_SEAL) < 0)) {
         rc = err_sys(errno, "cannot allocate a shared-memory object in /dev/shm");
     } else {
         *page = mmap(NULL, SHM_PAGE_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
@@ -66,7 +70,7 @@ int
 shm_control_create(const char *name, const struct shm_control_options *options)
 {
     void *page;
-    int fd = object_create(name, &page);
+    int fd = object_create(name, 0, &page);
     if (fd < 0)
         return fd;
     control_init(page, options);
@@ -78,7 +82,7 @@ int
 shm_control_restore(const char *name, const struct shm_control *saved)
 {
     void *page;
-    int fd = object_create(name, &page);
+    int fd = object_create(name, 0, &page);
     if (fd < 0)
         return fd;
     memcpy(page, saved, sizeof *saved);
@@ -90,7 +94,7 @@ int
 shm_doorbell_create(const char *name)
 {
     void *page;
-    int fd = object_create(name, &page);
+    int fd = object_create(name, F_SEAL_SHRINK, &page);
     if (fd < 0)
         return fd;
     ((struct shm_doorbell *)page)->magic = SHM_DOORBELL_MAGIC;

@@ -70,7 +70,7 @@ listeners(void *context)
     return "";
 }
 
-static const struct api_daemon_ops ops = {connections, listeners};
+static const struct api_daemon_ops ops = {.connections = connections, .listeners = listeners};
 
 /** Sets up the listener's dependencies, which are not under test here. */
 static bool

@@ -281,6 +281,8 @@ finish_creation(struct api_request *r, int32_t index, int rc, const struct metad
 {
     int *creations = proposal_iter_context(r);
     (void)delta;
+    if (rc == -BUS_ERR_POLICY_VIOLATION)
+        request_log_bad_data(r); /* the response has no message that could name the limit */
     /* A deletion of the same name may be pending, or an election; clients retry on this error. */
     if (is_missing(r, index))
         creations[index] = rc == -BUS_ERR_REQUEST_TIMED_OUT ? -BUS_ERR_LEADER_NOT_AVAILABLE : rc;

@@ -366,6 +366,7 @@ end_fetch(struct api_request *r)
     for (size_t i = 0; i < f->wait_count; i++) {
         wait_list_remove(&f->waits[i].waiter);
         log_cache_wait_end(f->waits[i].log);
+        partition_limits_release_pin(r->api, r->session);
     }
     if (f->slices)
         release_slices(f);
@@ -382,8 +383,8 @@ begin_waits(struct api_request *r)
         for (int32_t j = 0; topic && j < request->topics[i].partitions_count; j++) {
             struct cached_log *log = log_cache_find(
                 r->api->deps.cache, topic->id.b, request->topics[i].partitions[j].partition);
-            if (!log)
-                continue;
+            if (!log || partition_limits_charge_pin(r->api, r->session, log) < 0)
+                continue; /* its records are found within FETCH_RECHECK_MS */
             log_cache_wait_begin(log);
             f->waits[f->wait_count++].log = log;
         }

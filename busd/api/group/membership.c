@@ -3,6 +3,7 @@
  */
 #include "api/group/membership.h"
 #include "api/group/group_authorize.h"
+#include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
 #include "api/request/request.h"
@@ -129,6 +130,8 @@ member_code(const struct api_request *r, const char *group, enum bus_err error)
     if (error == BUS_ERR_UNKNOWN_MEMBER_ID && !coordinator_find(r, group) &&
         !offsets_has_group(r->api->deps.offsets, group))
         coordinator_missing(r, group);
+    if (error == BUS_ERR_GROUP_MAX_SIZE_REACHED)
+        request_log_bad_data(r); /* the response has no message that could name the limit */
     return coordinator_error_code(r, error);
 }
 

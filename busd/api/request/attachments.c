@@ -83,7 +83,8 @@ attach_add(struct api *api, struct session *session, struct cached_log *log, boo
     int rc = charge_attachment(session);
     if (rc < 0)
         return rc;
-    a = calloc(1, sizeof *a);
+    rc = partition_limits_charge_pin(api, session, log);
+    a = rc < 0 ? NULL : calloc(1, sizeof *a);
     if (a) {
         *a = (struct api_attachment){.log = log, .writable = writable};
         HASH_ADD_KEYPTR(hh, session->attachments, log->key, sizeof log->key, a);
@@ -92,7 +93,9 @@ attach_add(struct api *api, struct session *session, struct cached_log *log, boo
         free(a);
         if (session->limits)
             resource_limit_release(session->limits, RESOURCE_ATTACHMENTS, 1);
-        return err_no_memory();
+        if (rc == 0)
+            partition_limits_release_pin(api, session);
+        return rc < 0 ? rc : err_no_memory();
     }
     link_session(api, session);
     session->attachment_count++;
@@ -107,6 +110,7 @@ attach_end(struct session *session, struct api_attachment *attachment)
     session->attachment_count--;
     if (session->limits)
         resource_limit_release(session->limits, RESOURCE_ATTACHMENTS, 1);
+    partition_limits_release_pin(session->attached_to, session);
     log_cache_unpin(attachment->log);
     free(attachment);
     if (!session->attachments)

@@ -35,6 +35,7 @@ static void
 finish_item(struct api_request *r, int32_t index, int rc, const struct metadata_delta *delta)
 {
     struct proposal_iter *iter = r->state;
+    partition_limits_on_result(r, rc, delta);
     rc = iter->ops->finish(r, index, rc, delta);
     if (rc < 0)
         iter->error = rc;
@@ -87,6 +88,7 @@ submit(struct api_request *r, int32_t index, struct metadata_record *record)
     struct metadata_image *image = &r->api->deps.controller->image;
     struct metadata_delta delta;
     record->limit = metadata_record_limit(record->type, &image->settings);
+    partition_limits_restrict(r, record);
     int rc = image_prepare(image, record, &delta);
     if (rc < 0)
         return rc;
@@ -148,11 +150,9 @@ may_change_anything(const struct api_request *r)
     static const enum acl_operation changes[] = {
         ACL_CREATE, ACL_DELETE, ACL_ALTER, ACL_ALTER_CONFIGS};
     bool is_tcp = r->session->listener_kind != API_LISTENER_UNIX;
-    bool auto_creates = r->info->key == API_METADATA;
     for (size_t i = 0; i < sizeof changes / sizeof changes[0]; i++) {
-        bool by_default = auto_creates && changes[i] == ACL_CREATE;
         if ((changes[i] != ACL_DELETE &&
-                authorize(r, changes[i], ACL_CLUSTER, ACL_CLUSTER_NAME, by_default)) ||
+                authorize(r, changes[i], ACL_CLUSTER, ACL_CLUSTER_NAME, false)) ||
             authorize_any_topic(r, changes[i], is_tcp))
             return true;
     }

@@ -4,6 +4,7 @@
 #ifndef API_REQUEST_REQUEST_H
 #define API_REQUEST_REQUEST_H
 
+#include "api/request/partition_limits.h"
 #include "api/request/session.h"
 #include "protocol/arena.h"
 #include "protocol/frame.h"
@@ -33,6 +34,7 @@ struct api {
     bool revocation_failed;             /* the last pass failed; has been logged */
     struct task reauthorize_task;       /* retries revocations that had to be postponed */
     struct wait_list validator_waiters; /* requests that wait for a slot at the validator */
+    struct partition_limits partition_limits;
 
     /* Rate limits for log lines. */
     struct log_limit server_error_limit; /* errors that the operator has to fix */

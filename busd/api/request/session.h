@@ -8,6 +8,7 @@
 #include "base/buf.h"
 #include "base/trace.h"
 #include "config/endpoint.h"
+#include "quota/fair_share.h"
 #include "security/topic_access.h"
 #include "storage/log/log.h"
 
@@ -171,7 +172,8 @@ struct session {
     int request_count;                  /* length of that queue */
     struct api_attachment *attachments; /* hash table by partition key */
     int attachment_count;
-    struct api *attached_to; /* set while in api.attached */
+    struct share_charge pins; /* see api/request/partition_limits.h */
+    struct api *attached_to;  /* set while in api.attached */
     struct session *attached_next, *attached_previous;
     struct activity *activity;                 /* owned; see api/status/activity.h; may be NULL */
     struct api_sasl *sasl;                     /* owned; NULL until the first handshake */
@@ -202,6 +204,8 @@ struct api_daemon_ops {
     /** For DaemonStatus: return the number of connections and the TCP addresses ("" if none). */
     int (*connections)(void *context);
     const char *(*listeners)(void *context);
+    /** Reports the use of the limits of the network layer. May be NULL. */
+    void (*report_limits)(void *context, const struct limit_visitor *visitor);
 };
 
 /** The dependencies of the API; all are borrowed and must outlive it. */

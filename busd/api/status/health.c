@@ -4,6 +4,7 @@
  */
 #include "api/status/health.h"
 
+#include "api/request/authorize.h"
 #include "api/request/handlers.h"
 #include "api/status/viewer.h"
 #include "base/check.h"
@@ -11,8 +12,11 @@
 #include "base/err.h"
 #include "base/programs.h"
 #include "controller/controller.h"
+#include "coordinator/group/coordinator.h"
+#include "coordinator/group/group.h"
 #include "partition/log_cache.h"
 #include "protocol/wire.h"
+#include "replication/mirror.h"
 #include "replication/replica.h"
 #include "runtime/clock_source.h"
 #include "storage/manager/manager.h"
@@ -32,8 +36,8 @@ enum {
     LOW_SPACE_PERCENT = 10,    /* less free space is a warning, */
     LOW_SPACE_MIB_MAX = 10240, /* unless it is still this much */
     NO_SPACE_MIB = 2,          /* less is not enough for the first write to a partition */
-    HIGH_CONNECTIONS_PERCENT = 90,
-    OPEN_FAILURE_MS = 60000, /* a log that no client has asked for since then may work again */
+    LOW_LIMIT_DIVISOR = 10,    /* a limit of which at most a tenth remains is a warning */
+    OPEN_FAILURE_MS = 60000,   /* a log that no client has asked for since then may work again */
 };
 
 /** The partitions or brokers that have one kind of problem. */
@@ -319,13 +323,60 @@ check_daemon(struct survey *s)
     if (s->api->revocation_failed)
         add_problem(s, warning("revocation", "see the log of busd, which keeps trying"),
             "a client may still have direct access to a partition, although its right was revoked");
-    int64_t connections = deps->ops->connections(deps->context);
-    int64_t limit = settings_int(&s->image->settings, BROKER_MAX_CONNECTIONS);
-    if (connections * 100 >= limit * HIGH_CONNECTIONS_PERCENT)
+}
+
+/* ---- limits ---------------------------------------------------------------------------------- */
+
+/** The limits that are nearly used up. Names the first one that each setting determines. */
+struct exhausted_limits {
+    bool names_owners; /* the names of users and groups are for administrators */
+    bool is_named[BROKER_SETTINGS];
+    char text[MESSAGE_BYTES];
+};
+
+static void
+visit_limit(void *context, const struct limit_usage *usage)
+{
+    struct exhausted_limits *limits = context;
+    int64_t high = usage->max - usage->max / LOW_LIMIT_DIVISOR;
+    if (usage->used == 0 || usage->used < high || limits->is_named[usage->setting])
+        return;
+    limits->is_named[usage->setting] = true;
+    const char *owner = usage->owner && !limits->names_owners ? "a client" : usage->owner;
+    size_t n = strlen(limits->text);
+    snprintf(limits->text + n, sizeof limits->text - n, "%s%s (%.100s%s%lld of %lld %s)",
+        n > 0 ? ", " : "", setting_table_broker.defs[usage->setting].name, owner ? owner : "",
+        owner ? ": " : "", (long long)usage->used, (long long)(usage->max > 0 ? usage->max : 0),
+        usage->unit);
+}
+
+/* Never critical: any user could otherwise make /healthz fail by using up its own share. */
+static void
+check_limits(struct survey *s)
+{
+    const struct api_deps *deps = &s->api->deps;
+    struct session *session = s->viewer.request.session;
+    struct exhausted_limits limits = {
+        .names_owners = session && authorize_is_super(s->api, session)};
+    const struct limit_visitor visitor = {visit_limit, &limits};
+    if (deps->ops->report_limits)
+        deps->ops->report_limits(deps->context, &visitor);
+    partition_limits_report(s->api, &visitor);
+    groups_report_limits(coordinator_groups(deps->coordinator), &visitor);
+    offsets_report_limits(deps->offsets, &visitor);
+    mirrors_report_limits(deps->replication, &visitor);
+    visit_limit(
+        &limits, &(struct limit_usage){BROKER_ACLS_MAX, "ACLs", NULL, (int64_t)s->image->acls.count,
+                     settings_int(&s->image->settings, BROKER_ACLS_MAX)});
+    visit_limit(&limits,
+        &(struct limit_usage){BROKER_USERS_MAX, "credentials", NULL, (int64_t)s->image->users.count,
+            settings_int(&s->image->settings, BROKER_USERS_MAX)});
+    if (limits.text[0])
         add_problem(s,
-            warning("connections",
-                "raise max.connections, or find their owners with '" BUSCTL " client list'"),
-            "%lld of %lld connections are in use", (long long)connections, (long long)limit);
+            warning("limits", "find the clients with '" BUSCTL " client list', or raise the "
+                              "setting; the limit on open files also caps max.connections and "
+                              "client.max.fds"),
+            "limits that are exhausted, or nearly: %s", limits.text);
 }
 
 /* ---- the interface --------------------------------------------------------------------------- */
@@ -354,8 +405,10 @@ health_check(
     check_space(&s, false);
     check_space(&s, true);
     check_open_failure(&s);
-    if (!report->is_partial)
+    if (!report->is_partial) {
         check_daemon(&s);
+        check_limits(&s);
+    }
     return s.is_out_of_memory ? -BUS_ERR_NO_MEMORY : 0;
 }
 

@@ -199,6 +199,9 @@ void groups_fini(struct groups *groups);
 /** Replaces the configuration. It applies to future events. */
 void groups_configure(struct groups *groups, const struct group_config *config);
 
+/** Reports the use of groups.max, groups.max.bytes and group.max.size. */
+void groups_report_limits(const struct groups *groups, const struct limit_visitor *visitor);
+
 /** Returns the group with this id (borrowed), or NULL. */
 struct group *groups_find(const struct groups *groups, const char *id);
 

@@ -173,4 +173,7 @@ void group_assignment_saved(
 void group_replacement_saved(
     struct groups *groups, struct group_member *member, int64_t time_ms, enum bus_err error);
 
+/** Returns GROUP_MAX_SIZE_REACHED, and sets err_text() to name the exceeded setting. */
+enum bus_err group_limit_error(const char *setting);
+
 #endif

@@ -2,6 +2,8 @@
  * The hash table of all groups, and the heap of their timers.
  */
 #include "base/check.h"
+#include "base/err.h"
+#include "config/settings.h"
 #include "coordinator/group/group_internal.h"
 
 #include <stdlib.h>
@@ -233,4 +235,28 @@ groups_saved(struct groups *groups, int64_t now_ms, const char *group_id, uint64
         return;
     complete_save(groups, group, time_ms, save, rc);
     group_try_complete_join(groups, group, time_ms);
+}
+
+void
+groups_report_limits(const struct groups *groups, const struct limit_visitor *visitor)
+{
+    const struct group_config *config = &groups->config;
+    fair_share_report(&groups->slots, config->groups_max, BROKER_GROUPS_MAX, "groups", visitor);
+    fair_share_report(
+        &groups->memory, config->bytes_max, BROKER_GROUPS_MAX_BYTES, "bytes", visitor);
+    if (config->size_max == INT32_MAX)
+        return; /* the default; there may be 100 000 groups */
+    for (const struct group *group = groups->by_id; group; group = group->hh.next)
+        visitor->visit(visitor->context, &(struct limit_usage){BROKER_GROUP_MAX_SIZE, "members",
+                                             group->id, group->member_count, config->size_max});
+}
+
+enum bus_err
+group_limit_error(const char *setting)
+{
+    (void)err_set(BUS_ERR_GROUP_MAX_SIZE_REACHED,
+        "the member would exceed %s, or its user's share of it: remove members or groups, or raise "
+        "the setting",
+        setting);
+    return BUS_ERR_GROUP_MAX_SIZE_REACHED;
 }

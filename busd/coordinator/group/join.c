@@ -335,7 +335,7 @@ validate_join(const struct join_context *j)
         return BUS_ERR_INVALID_SESSION_TIMEOUT;
     if (join->protocol_count > GROUP_PROTOCOLS_MAX)
         return BUS_ERR_INCONSISTENT_GROUP_PROTOCOL;
-    return fits_memory(j) ? BUS_ERR_NONE : BUS_ERR_GROUP_MAX_SIZE_REACHED;
+    return fits_memory(j) ? BUS_ERR_NONE : group_limit_error("groups.max.bytes");
 }
 
 /** Finds the group, or creates it for a client that has no member id yet. */
@@ -344,13 +344,13 @@ find_group(struct join_context *j)
 {
     j->group = groups_find(j->groups, j->join->group_id);
     if (j->group)
-        return fits_group_size(j) ? BUS_ERR_NONE : BUS_ERR_GROUP_MAX_SIZE_REACHED;
+        return fits_group_size(j) ? BUS_ERR_NONE : group_limit_error("group.max.size");
     if (j->join->member_id[0] != '\0')
         return BUS_ERR_UNKNOWN_MEMBER_ID;
     if (j->join->protocol_type[0] == '\0' || j->join->protocol_count == 0)
         return BUS_ERR_INCONSISTENT_GROUP_PROTOCOL;
     if (!fair_share_allows(&j->groups->slots, j->join->user, 1, j->groups->config.groups_max))
-        return BUS_ERR_GROUP_MAX_SIZE_REACHED;
+        return group_limit_error("groups.max");
     j->group = groups_add(j->groups, j->join->group_id, j->join->user);
     return j->group ? BUS_ERR_NONE : BUS_ERR_COORDINATOR_NOT_AVAILABLE;
 }

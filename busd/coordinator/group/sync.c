@@ -62,7 +62,7 @@ mark_synced(struct group_member *member)
 }
 
 /** Stores the leader's assignments. A member that is not listed gets an empty one. */
-static bool
+static enum bus_err
 apply_assignments(struct groups *groups, struct group *group, const struct group_sync *sync)
 {
     for (struct group_member *m = group->first; m; m = m->next)
@@ -72,13 +72,13 @@ apply_assignments(struct groups *groups, struct group *group, const struct group
         bytes += sync->assignments[i].assignment.len;
     const char *user = fair_share_user(&group->leader->memory);
     if (bytes > 0 && !fair_share_allows(&groups->memory, user, bytes, groups->config.bytes_max))
-        return false;
+        return group_limit_error("groups.max.bytes");
     for (int32_t i = 0; i < sync->assignment_count; i++) {
         struct group_member *m = group_member_find(group, sync->assignments[i].member_id);
         if (m && !member_assign(groups, m, sync->assignments[i].assignment))
-            return false;
+            return BUS_ERR_COORDINATOR_NOT_AVAILABLE;
     }
-    return true;
+    return BUS_ERR_NONE;
 }
 
 void
@@ -105,11 +105,15 @@ static void
 accept_assignment(
     struct groups *groups, struct group *group, const struct group_sync *sync, int64_t time_ms)
 {
-    int status = -BUS_ERR_NO_MEMORY;
+    int status = 0;
     if (group->assignment_save != 0)
         return;
-    if (apply_assignments(groups, group, sync))
-        group->assignment_save = group_save(groups, group, &status);
+    enum bus_err error = apply_assignments(groups, group, sync);
+    if (error) {
+        group_assignment_saved(groups, group, time_ms, error);
+        return;
+    }
+    group->assignment_save = group_save(groups, group, &status);
     if (status != 0)
         group_assignment_saved(
             groups, group, time_ms, status < 0 ? BUS_ERR_COORDINATOR_NOT_AVAILABLE : BUS_ERR_NONE);

@@ -381,6 +381,19 @@ commit_growth_bytes(const struct offsets *o, const struct offsets_commit *commit
     return growth;
 }
 
+static int64_t
+space_limit(const struct offsets *o)
+{
+    return offsets_setting(o, BROKER_METADATA_MAP_BYTES) / 2;
+}
+
+void
+offsets_report_limits(const struct offsets *o, const struct limit_visitor *visitor)
+{
+    fair_share_report(
+        &o->space, space_limit(o), BROKER_METADATA_MAP_BYTES, "bytes of offsets", visitor);
+}
+
 /**
  * Limits offsets to half of the LMDB file, so that space remains for topics, users and ACLs. Any
  * client that may read a topic can commit for arbitrary group names, so each user gets only a
@@ -389,8 +402,7 @@ commit_growth_bytes(const struct offsets *o, const struct offsets_commit *commit
 static int
 check_space(struct offsets *o, const char *user, size_t growth)
 {
-    int64_t max = offsets_setting(o, BROKER_METADATA_MAP_BYTES) / 2;
-    if (growth == 0 || fair_share_allows(&o->space, user, (int64_t)growth, max))
+    if (growth == 0 || fair_share_allows(&o->space, user, (int64_t)growth, space_limit(o)))
         return 0;
     err_set(BUS_ERR_INVALID_COMMIT_OFFSET_SIZE,
         "the committed offsets of %s fill their share of metadata.map.bytes: delete unused groups "

@@ -239,4 +239,9 @@ int offsets_store_group(struct offsets *offsets, const char *group,
 /** Cancels the completion callback of a job. The change itself still takes place. */
 void offsets_cancel_wait(struct offsets_job *job);
 
+struct limit_visitor;
+
+/** Reports the use of the space for committed offsets, in total and by user. */
+void offsets_report_limits(const struct offsets *offsets, const struct limit_visitor *visitor);
+
 #endif

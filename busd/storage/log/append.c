@@ -12,7 +12,9 @@
 #include "shm/lock.h"
 #include "storage/log/log_internal.h"
 
+#include <errno.h>
 #include <inttypes.h>
+#include <unistd.h>
 
 enum { PREALLOC_ATTEMPTS_MAX = 3 }; /* per append */
 
@@ -129,6 +131,9 @@ log_revoke(struct log *log)
     pthread_mutex_lock(&log->mutex);
     log->active_exposed = true; /* if this fails, a rebuild must not keep the segment */
     int rc = log_evict(log);
+    /* A former writer could lock the old file, or set its word, and so stop all later writers. */
+    if (rc == 0 && unlink(log->writers_lock_path) < 0 && errno != ENOENT)
+        rc = err_sys(errno, "cannot delete %s", log->writers_lock_path);
     if (rc == 0)
         trace(TRACE_NOTICE,
             "%s: direct access was revoked for a client; fenced its shared memory and "

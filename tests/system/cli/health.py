@@ -115,7 +115,7 @@ def acls(bus):
     assert problems(bus, nobody=True)["under_min_isr"]["message"].endswith(": public-0")
     bus.busctl("topic", "delete", "public", "--yes")
     bus.busctl("config", "set", "max.connections=1")
-    expect(bus, WARNING, "connections are in use", nobody=True)
+    expect(bus, WARNING, "max.connections (1 of 1 connections)", nobody=True)
     bus.busctl("config", "unset", "max.connections")
     bus.busctl("acl", "add", "nobody", "-d", "-C", "-o", "describe")
     expect(bus, OK, "need Describe on the cluster", nobody=True)

@@ -5,6 +5,7 @@ consumer.py has the cases that need a replicated partition."""
 import contextlib
 import os
 import pathlib
+import stat
 import struct
 
 import cluster
@@ -30,14 +31,19 @@ def assigned(broker, topic, *settings, **options):
     return member
 
 
-def segments(broker):
-    """Returns the sizes of the segments of all mirrors."""
-    sizes = []
+def segment_fds(broker):
+    """Returns busd's descriptors of segments. Those of dropped segments are read-only."""
+    found = []
     for fd in pathlib.Path(f"/proc/{broker.busd.popen.pid}/fd").iterdir():
         with contextlib.suppress(FileNotFoundError):
             if "shmbus-mirror" in os.readlink(fd):
-                sizes.append(fd.stat().st_size)
-    return sizes
+                found.append((fd, fd.stat(), fd.lstat().st_mode & stat.S_IWUSR))
+    return found
+
+
+def segments(broker):
+    """Returns the sizes of the segments of all mirrors."""
+    return [status.st_size for _, status, is_current in segment_fds(broker) if is_current]
 
 
 def wait_gone(broker):
@@ -220,11 +226,37 @@ def restarts(leader, other):
     member.end()
 
 
+def held_segments(leader, other):
+    """A reader keeps the descriptor of every segment. With mirrors.max=1, the limit is 20."""
+    create(leader, other, "held")
+    other.busctl("config", "set", "mirrors.max=1")
+    member = assigned(other, "held")
+    count = mirror(leader, "held", member)
+    held = {}
+    for _ in range(30):
+        for fd, status, is_current in segment_fds(other):
+            if is_current and status.st_ino not in held:
+                with contextlib.suppress(FileNotFoundError):  # the mirror may be ending
+                    held[status.st_ino] = fd.open("rb")
+        send_large(leader, "held", 1, MIRROR_BYTES // 5)
+        count += 1
+        expect(count, member)
+    assert 20 <= len(held) <= 24, len(held)
+    other.wait_problem("limits")
+    held.clear()
+    other.wait_problem("limits", present=False)
+    mirror(leader, "held", member)
+    end(other, member)
+    harness.until(lambda: not segment_fds(other), "the release of the dropped segments")
+    other.busctl("config", "unset", "mirrors.max")
+
+
 tap.run("ten consumers cost one transfer", one_transfer)
 with cluster.Cluster(2, settings={**group_member.SETTINGS, **SETTINGS}) as shared:
     tap.run("a mirror has the leader's records, and ends with its reader", same_records, *shared)
     tap.run("what a mirror does not hold is fetched", slow_reader, *shared)
     tap.run("mirrors.max and durable reads fall back to Fetch", limits, *shared)
+    tap.run("readers cannot keep dropped segments without bound", held_segments, *shared)
     tap.run("a mirror ends if the leader rejects its position", rejected_position, *shared)
     tap.run("a reader of a mirror loses its access", revoked_access, *shared)
     tap.run("a mirror follows deletions of records and of the topic", deletions, *shared)

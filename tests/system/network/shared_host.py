@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests busd on a host with several users: which of them it admits, what TCP clients may do, and
-that no user can exhaust connections, group memory or the space for offsets.
+that no user can exhaust connections, descriptors, partitions, group memory or the space for
+offsets.
 
 The test runs as root, in a network namespace of its own."""
 
@@ -9,6 +10,8 @@ import itertools
 import os
 import re
 import resource
+import select
+import socket
 import struct
 
 import harness
@@ -19,6 +22,7 @@ ANNA, BERT, CARL = 61001, 61002, 61003
 GROUPS = {"shmbus": 61010, "shmbus-direct": 61011, "shmbus-admin": 61012}
 OFFSET_COMMIT, JOIN_GROUP, SYNC_GROUP, CREATE_TOPICS, INCREMENTAL_ALTER_CONFIGS = 8, 11, 14, 19, 44
 INVALID_COMMIT_OFFSET_SIZE, TOPIC_DENIED, CLUSTER_DENIED, GROUP_MAX_SIZE_REACHED = 28, 29, 31, 81
+METADATA, ATTACH_BROKER, POLICY_VIOLATION = 3, 1008, 44
 TCP = {"listeners": "127.0.0.1:0"}
 
 
@@ -50,6 +54,16 @@ def is_admitted(address, uid, *groups):
             return is_served(client)
     except PermissionError:
         return False
+
+
+def auto_create(client, name):
+    response = client.request(METADATA, 0, struct.pack(">i", 1) + wire.text(name))
+    return struct.unpack_from(">h", response.raw, response.raw.rindex(wire.text(name)) - 2)[0]
+
+
+def exhausted_limits(bus):
+    problems = bus.json("status")[0]["problems"]
+    return "".join(problem["message"] for problem in problems if problem["check"] == "limits")
 
 
 # ---- admission ----------------------------------------------------------------------------------
@@ -113,6 +127,9 @@ def system_service():
         bus.start(*options, preexec=harness.bind_mount(groups, "/etc/group"))
         assert bus.kafka() == []
         assert all(is_admitted(bus.socket, ANNA, gid) for gid in GROUPS.values())
+        for group, error in ("shmbus", TOPIC_DENIED), ("shmbus-admin", 0):
+            with connect(bus.socket, ANNA, GROUPS[group]) as client:
+                assert auto_create(client, "t") == error
         assert not is_admitted(bus.socket, BERT)
         bus.busd.wait_for_line(f"connection rejected.*uid {BERT}.*usermod -aG shmbus ")
         assert bus.stop() == 0, bus.busd.tail()
@@ -204,6 +221,7 @@ def connections_are_shared(settings, preexec=None):
         assert hoard(stack, tcp, ANNA) == 30
         assert hoard(stack, bus.socket, ANNA) == 0
         bus.busd.wait_for_line(f"connection rejected.*uid {ANNA}.*max.connections")
+        assert f"max.connections (uid {ANNA}: 30 of 30 " in exhausted_limits(bus)
         assert is_served(stack.enter_context(connect(tcp, BERT)))
         assert is_served(stack.enter_context(connect(bus.socket, BERT)))
         for uid in range(CARL, CARL + 8):
@@ -272,9 +290,114 @@ def space_is_shared(settings, take, rejected):
                     while (error := take(client, next(names), size)) == 0:
                         pass
                 assert error == rejected, error
+        assert f"{next(iter(settings))} (uid {ANNA}: " in exhausted_limits(bus)
         for address in bus.socket, bus.kafka()[0]:
             with connect(address, BERT) as client:
                 assert take(client, next(names), 1000) == 0
+
+
+def partitions_are_shared():
+    def take(address, uid):
+        with connect(address, uid) as client:
+            count = 0
+            while (error := auto_create(client, next(names))) == 0:
+                count += 1
+        assert error == POLICY_VIOLATION, error
+        return count
+
+    names = (f"t{i}" for i in itertools.count())
+    with running_bus({**TCP, "partitions.max": 40}) as bus:
+        with connect(bus.socket, ANNA) as client:
+            assert auto_create(client, "t") == TOPIC_DENIED
+        for user in ANNA, BERT, "ANONYMOUS":
+            bus.busctl("acl", "add", user, "-t", "*", "-o", "create,describe")
+        assert (take(bus.socket, ANNA), take(bus.kafka()[0], ANNA)) == (27, 0)
+        bus.busd.wait_for_line(f"uid {ANNA} may add only 0 more partitions.*partitions.max")
+        assert f"partitions.max (uid {ANNA}: 27 of 27 " in exhausted_limits(bus)
+        with connect(bus.socket, ANNA) as client:
+            assert create_topic(client, "explicit") == POLICY_VIOLATION
+        bus.busctl("topic", "delete", "t0", "--yes")
+        assert take(bus.socket, ANNA) == 1
+        assert take(bus.socket, BERT) == 6
+        for expected in 2, 1, 0:
+            bus.kill()
+            bus.start()
+            assert take(bus.kafka()[0], ANNA) == expected
+        assert "partitions.max (36 of 40 " in exhausted_limits(bus)
+        bus.busctl("topic", "create", "reserved", "-p", 4)
+
+
+# ---- descriptors in flight ----------------------------------------------------------------------
+
+SERVICE, OPEN_FILES = 61020, 400  # the kernel counts by user, so no other test may use this one
+ATTACH_FRAME = wire.Client.frame(ATTACH_BROKER, 0, b"\0\0")
+
+
+def start_unprivileged(bus):
+    def become_service():
+        resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES, OPEN_FILES))
+        os.setgid(SERVICE)
+        os.setuid(SERVICE)
+
+    command = [bus.program("busd"), *bus.command()[1:]]
+    os.chown(bus.directory, SERVICE, SERVICE)
+    bus.busd = bus.spawn(command, "busd", env=bus.environment(), preexec=become_service)
+    bus.busd.wait_for_line("ready")
+
+
+def leave_unread(stack, bus, uids, end):
+    """Requests descriptors on new connections, and returns when busd has ended them all."""
+    sockets = [stack.enter_context(socket.socket(socket.AF_UNIX)) for _ in uids]
+    for uid, one in zip(uids, sockets):
+        with harness.as_user(uid):
+            one.connect(str(bus.socket))
+        one.sendall(ATTACH_FRAME * 50)
+        end(one)
+    for one in sockets:
+        poll = select.poll()
+        poll.register(one, select.POLLHUP)
+        assert poll.poll(harness.TIMEOUT_S * 1000)
+
+
+def expect_descriptor(bus, uid):
+    with socket.socket(socket.AF_UNIX) as one:
+        one.settimeout(harness.TIMEOUT_S)
+        with harness.as_user(uid):
+            one.connect(str(bus.socket))
+        one.sendall(ATTACH_FRAME)
+        os.close(socket.recv_fds(one, 4096, 1)[1].pop())
+
+
+def half_close(one):
+    one.shutdown(socket.SHUT_WR)
+
+
+def descriptors_stay_charged(end):
+    settings = {"response.send.timeout.ms": 100, "request.arrival.timeout.ms": 100}
+    with harness.Bus(settings=settings) as bus:
+        start_unprivileged(bus)
+        with contextlib.ExitStack() as stack:
+            leave_unread(stack, bus, [CARL + n // 2 for n in range(12)], end)
+            for uid in 0, BERT:
+                expect_descriptor(bus, uid)
+            assert "client.max.fds" in exhausted_limits(bus)
+        harness.until(lambda: not exhausted_limits(bus), "the release of the descriptors")
+        expect_descriptor(bus, CARL)
+        assert bus.stop() == 0, bus.busd.tail()
+
+
+def descriptors_outlast_restarts():
+    settings = {"response.send.timeout.ms": 100}
+    with harness.Bus(settings=settings) as bus, contextlib.ExitStack() as stack:
+        start_unprivileged(bus)
+        for _ in range(4):
+            leave_unread(stack, bus, [ANNA] * 3, half_close)
+            bus.kill()
+            start_unprivileged(bus)
+        for uid in 0, BERT:
+            expect_descriptor(bus, uid)
+        bus.busd.wait_for_line("file descriptors .* before this start are still in flight")
+        assert "client.max.fds" in exhausted_limits(bus)
 
 
 def main():
@@ -289,6 +412,14 @@ def main():
     tap.run("users share the connections", connections_are_shared, {"max.connections": 40})
     tap.run("users share the open files", connections_are_shared, {}, limit_open_files)
     tap.run("unauthenticated connections yield to local ones", unauthenticated_connections_yield)
+    tap.run("users share the partitions", partitions_are_shared)
+    for how, end in (
+        ("half-closed", half_close),
+        ("rejected", lambda one: one.sendall(b"\xff" * 4)),
+        ("timed-out", lambda one: one.sendall(b"\0")),
+    ):
+        tap.run(f"descriptors on {how} connections stay charged", descriptors_stay_charged, end)
+    tap.run("descriptors from before a restart are counted", descriptors_outlast_restarts)
     memory = {"groups.max.bytes": 1 << 17}
     offsets = {"metadata.map.bytes": 1 << 20, "offset.metadata.max.bytes": 30000}
     for what, settings, take, rejected in (

@@ -10,6 +10,7 @@
 
 #include <fcntl.h>
 #include <string.h>
+#include <sys/file.h>
 #include <sys/mman.h>
 #include <unistd.h>
 
@@ -443,6 +444,67 @@ test_stall_rejects(void)
     tear_down();
 }
 
+static void
+test_open_partitions_are_shared(void)
+{
+    set_up(NULL);
+    CU_ASSERT_EQUAL(settings_set_named(&f.static_settings, "max.open.partitions", "20"), 0);
+    api_fixture_create_topic(&f, "wide", 20, NULL);
+    memcpy(f.clients[1].session.account, "anna", sizeof "anna");
+    for (int32_t i = 0; i < 18; i++)
+        CU_ASSERT_EQUAL(attach_to(1, "wide", i, READ)->error_code, 0);
+    const struct attach_partition_response *response = attach_to(1, "wide", 18, READ);
+    CU_ASSERT_EQUAL_FATAL(response->error_code, BUS_ERR_LIMIT_REACHED);
+    CU_ASSERT_PTR_NOT_NULL(strstr(response->error_message, "max.open.partitions"));
+
+    struct fetch_request_topic_partition partitions[] = {{.partition = 18}, {.partition = 19}};
+    partitions[0].current_leader_epoch = partitions[1].current_leader_epoch = -1;
+    struct fetch_request_topic topic = {
+        .topic = "wide", .partitions = partitions, .partitions_count = 2};
+    struct fetch_request fetch = {.replica_id = -1,
+        .max_wait_ms = 1000,
+        .min_bytes = 1,
+        .max_bytes = 1000,
+        .topics = &topic,
+        .topics_count = 1};
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 1, API_FETCH, 4, &fetch), API_PARKED);
+
+    f.clients[2].session.uid = API_FIXTURE_OTHER_UID + 1;
+    memcpy(f.clients[2].session.account, "bert", sizeof "bert");
+    CU_ASSERT_EQUAL(attach_to(2, "t", 0, READ)->error_code, 0);
+    CU_ASSERT_EQUAL(attach_to(0, "t", 1, READ)->error_code, 0);
+    CU_ASSERT_EQUAL(attach_to(2, "wide", 0, READ)->error_code, 0);
+    tear_down();
+}
+
+static void
+test_revoked_writer_keeps_lock_file(void)
+{
+    enum { WRITERS_LOCK = 3 };
+    set_up(NULL);
+    f.clients[1].session.groups[0] = API_FIXTURE_GID_DIRECT;
+    f.clients[1].session.group_count = 1;
+    CU_ASSERT_EQUAL_FATAL(attach_to(1, "t", 0, WRITE)->access, WRITE);
+    CU_ASSERT_EQUAL(flock(fd_of(1, WRITERS_LOCK), LOCK_EX | LOCK_NB), 0);
+    f.clients[1].session.group_count = 0;
+    api_reauthorize(f.api);
+    CU_ASSERT_EQUAL(attach_to(0, "t", 0, WRITE)->access, WRITE);
+    tear_down();
+}
+
+static void
+test_unnamed_doorbell_is_sealed(void)
+{
+    int fd = shm_doorbell_create(NULL);
+    CU_ASSERT_FATAL(fd >= 0);
+    CU_ASSERT_EQUAL(ftruncate(fd, 0), -1);
+    CU_ASSERT_EQUAL(ftruncate(fd, 1 << 20), -1);
+    CU_ASSERT_EQUAL(fallocate(fd, FALLOC_FL_KEEP_SIZE, 0, 1 << 20), -1);
+    CU_ASSERT_EQUAL(pwrite(fd, "x", 1, 1 << 20), -1);
+    CU_ASSERT_EQUAL(fcntl(fd, F_ADD_SEALS, F_SEAL_FUTURE_WRITE), -1);
+    close(fd);
+}
+
 static const struct unit_case cases[] = {
     {"a direct writer gets writable fds", test_writes},
     {"a reader cannot write to the log", test_reads},
@@ -459,6 +521,9 @@ static const struct unit_case cases[] = {
     {"rejects missing and unauthorized segments", test_rejects_segments},
     {"evicts a writer that stalled while holding the lock", test_evicts},
     {"does not evict without a stall", test_stall_rejects},
+    {"one user cannot keep all partitions open", test_open_partitions_are_shared},
+    {"a revoked writer cannot lock later writers out", test_revoked_writer_keeps_lock_file},
+    {"a reader cannot resize or seal the doorbell of a mirror", test_unnamed_doorbell_is_sealed},
     {NULL, NULL},
 };
 

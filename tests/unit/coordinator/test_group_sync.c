@@ -132,7 +132,7 @@ test_assignment_too_large(void)
     group_fx_advance(&fx, 9000);
     fx.groups.config.bytes_max = fx.groups.memory.total + 3;
     group_fx_sync(&fx, 0, "0=four");
-    CU_ASSERT_EQUAL(fx.clients[0].error, BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+    CU_ASSERT_EQUAL(fx.clients[0].error, BUS_ERR_GROUP_MAX_SIZE_REACHED);
     group_fx_fini(&fx);
 }
 
