@@ -3,6 +3,8 @@
  */
 #include "security/acl_internal.h"
 
+#include "base/array.h"
+
 #include <string.h>
 
 /** The combined effect of the ACLs evaluated so far. */
@@ -58,7 +60,6 @@ static void
 evaluate_binding(
     const struct acl_binding *binding, const struct acl_action *action, struct match_result *found)
 {
-    found->resource_has_acls = true;
     if (!applies_to_action(binding, action))
         return;
     if (binding->permission == ACL_DENY)
@@ -67,14 +68,35 @@ evaluate_binding(
         found->allowed = true;
 }
 
+static int
+compare_principal(const void *principal, const void *item)
+{
+    return strcmp(principal, (*(struct acl *const *)item)->binding.principal);
+}
+
+/** Evaluates the ACLs of one pattern, which are sorted by principal. Returns the first's index. */
+static size_t
+evaluate_pattern(const struct acl_set *set, const struct acl_resource_pattern *key,
+    const struct acl_action *action, struct match_result *found)
+{
+    const char *principals[] = {action->principal, ACL_WILDCARD_PRINCIPAL};
+    size_t first = acl_set_search(set, key, false), end = acl_set_search(set, key, true);
+    found->resource_has_acls |= first < end;
+    for (size_t i = 0; i < sizeof principals / sizeof principals[0]; i++) {
+        size_t at = first + array_lower_bound(principals[i], set->items + first, end - first,
+                                sizeof *set->items, compare_principal);
+        for (; at < end && compare_principal(principals[i], &set->items[at]) == 0; at++)
+            evaluate_binding(&set->items[at]->binding, action, found);
+    }
+    return first;
+}
+
 static void
 evaluate_literals(const struct acl_set *set, const char *name, const struct acl_action *action,
     struct match_result *found)
 {
     struct acl_resource_pattern key = {action->resource, ACL_LITERAL, name, strlen(name)};
-    size_t end = acl_set_search(set, &key, true);
-    for (size_t i = acl_set_search(set, &key, false); i < end; i++)
-        evaluate_binding(&set->items[i]->binding, action, found);
+    evaluate_pattern(set, &key, action, found);
 }
 
 static size_t
@@ -103,13 +125,9 @@ evaluate_prefixes(
         if (binding->resource != action->resource || binding->pattern != ACL_PREFIXED)
             return;
         size_t common = common_bytes(binding->name, action->name);
-        if (binding->name[common] == '\0') {
-            evaluate_binding(binding, action, found);
-            at--;
-            continue;
-        }
         key.name_bytes = common;
-        at = acl_set_search(set, &key, true);
+        at = binding->name[common] == '\0' ? evaluate_pattern(set, &key, action, found)
+                                           : acl_set_search(set, &key, true);
     }
 }
 
