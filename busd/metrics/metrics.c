@@ -85,6 +85,21 @@ metrics_record_error(const struct api_info *api, int error)
     }
 }
 
+static bool
+is_error_code(const struct field *field)
+{
+    return field->type == FIELD_I16 && !field->array && strstr(field->name, "error_code");
+}
+
+static bool
+has_error_codes(const struct schema *schema)
+{
+    for (const struct field *f = schema->fields; f < schema->fields + schema->field_count; f++)
+        if (is_error_code(f) || (f->type == FIELD_STRUCT && has_error_codes(f->schema)))
+            return true;
+    return false;
+}
+
 /** Finds the error codes by the schema, so that no handler can forget to count one. */
 static void
 record_errors(
@@ -97,7 +112,7 @@ record_errors(
         if (field->type == FIELD_I16 && !field->array) {
             int16_t value;
             memcpy(&value, message + field->offset, sizeof value);
-            if (value != 0 && strstr(field->name, "error_code"))
+            if (value != 0 && is_error_code(field))
                 metrics_record_error(api, value);
         } else if (field->type == FIELD_STRUCT) {
             const char *items;
@@ -105,6 +120,8 @@ record_errors(
             memcpy(&items, message + field->offset, sizeof items);
             if (field->array)
                 memcpy(&count, message + field->count_offset, sizeof count);
+            if (count > 1 && !has_error_codes(field->schema))
+                continue; /* such arrays hold millions of settings or members */
             for (int32_t k = 0; items && k < count; k++)
                 record_errors(api, version, field->schema, items + (size_t)k * field->schema->size);
         }
