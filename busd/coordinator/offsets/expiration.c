@@ -105,6 +105,8 @@ scan_subscriptions(struct offsets *o, const struct offsets_group *group)
     return group->has_members ? OFFSETS_READS_ANY : OFFSETS_UNUSED;
 }
 
+enum { EXPIRATION_SLICE_MS = 20 };
+
 /** The current uptime and the default retention, for one expiration check. */
 struct expiration_context {
     struct offsets *offsets;
@@ -175,9 +177,6 @@ offsets_expire_run(struct offsets *o)
     int64_t now = clock_source_mono_ms(o->options.clock);
     if (now < o->expiration_check_ms)
         return;
-    int64_t interval_ms = offsets_setting(o, BROKER_OFFSETS_RETENTION_CHECK_INTERVAL_MS);
-    if (__builtin_add_overflow(now, interval_ms, &o->expiration_check_ms))
-        o->expiration_check_ms = INT64_MAX;
     /* Every save stores the uptime, so make sure that one happens. */
     if (o->snapshot.due_ms < 0 && o->groups)
         o->snapshot.due_ms = now;
@@ -186,10 +185,23 @@ offsets_expire_run(struct offsets *o)
         .retention_ms = offsets_setting(o, BROKER_OFFSETS_RETENTION_MINUTES) * MS_PER_MINUTE};
     for (int32_t i = 0; i < o->partition_count; i++)
         offsets_each_pending(&o->partitions[i], refresh_entry, &expiration);
-    for (struct offsets_group *group = o->groups; group; group = group->hh.next)
-        if (o->partitions[group->partition].ready)
-            expire_group(&expiration, group);
+    bool has_time = true;
+    struct offsets_group *group = o->groups;
+    for (; group && has_time; group = group->hh.next) {
+        if (group->expiration_passes > o->expiration_passes ||
+            !o->partitions[group->partition].ready)
+            continue;
+        group->expiration_passes = o->expiration_passes + 1;
+        expire_group(&expiration, group);
+        has_time = clock_source_mono_ms(o->options.clock) - now < EXPIRATION_SLICE_MS;
+    }
     queue_all_tombstones(o);
+    if (group)
+        return; /* the check is still due, and continues after other work */
+    o->expiration_passes++;
+    int64_t interval_ms = offsets_setting(o, BROKER_OFFSETS_RETENTION_CHECK_INTERVAL_MS);
+    if (__builtin_add_overflow(now, interval_ms, &o->expiration_check_ms))
+        o->expiration_check_ms = INT64_MAX;
 }
 
 /* ---- deleted topics -------------------------------------------------------------------------- */

@@ -46,6 +46,7 @@ struct offsets_group {
     bool simple;                /* no metadata or no protocol type: offsets expire individually */
     bool has_members;           /* according to the metadata */
     int64_t metadata_uptime_ms; /* when the metadata was last set */
+    uint64_t expiration_passes; /* up to the last one that has checked it */
     struct offsets_entry *entries; /* linked list */
     size_t entry_count;
     struct share_charge space; /* for the name, while the group has entries */
@@ -172,6 +173,7 @@ struct offsets {
     int64_t uptime_base_ms;      /* uptime loaded from the snapshot */
     int64_t opened_ms;           /* monotonic time of offsets_open() */
     int64_t expiration_check_ms; /* time of the next expiration check */
+    uint64_t expiration_passes;  /* completed checks of all groups */
     uint64_t scan_id;            /* incremented for each group checked */
     bool running;                /* inside offsets_run() */
     bool listening;

@@ -31,6 +31,33 @@ test_expires(void)
     offsets_fx_tear_down();
 }
 
+static int
+count_committed(const char *const *groups)
+{
+    int count = 0;
+    for (; *groups; groups++)
+        count += offsets_fx_committed(*groups, "t", 0) >= 0;
+    return count;
+}
+
+static void
+test_check_yields(void)
+{
+    static const char *const groups[] = {"a", "b", "c", "d", NULL};
+    offsets_fx_set_up();
+    for (const char *const *group = groups; *group; group++)
+        offsets_fx_commit(*group, "t", 0, 1);
+    offsets_fx.mono_step_ms = 20;
+    offsets_fx_advance(WEEK_MS);
+    offsets_fx_advance(0);
+    CU_ASSERT(count_committed(groups) >= 2);
+    for (int i = 0; i < 4; i++)
+        offsets_fx_advance(0);
+    offsets_fx.mono_step_ms = 0;
+    CU_ASSERT_EQUAL(count_committed(groups), 0);
+    offsets_fx_tear_down();
+}
+
 /** The old offset expires while a new one waits for the append lock. */
 static void
 test_commit_at_the_last_moment(void)
@@ -163,6 +190,7 @@ test_subscriptions_are_read_once(void)
 
 static const struct unit_case cases[] = {
     {"offsets expire", test_expires},
+    {"the check for expired offsets runs in time slices", test_check_yields},
     {"a pending commit keeps its offset from expiring", test_commit_at_the_last_moment},
     {"age accumulates across restarts and ignores the wall clock", test_ages_over_restarts},
     {"groups without members expire", test_group_ages},
