@@ -354,6 +354,8 @@ libbusd_la_SOURCES += \
 	busd/api/request/proposal_iter.h \
 	busd/api/request/request.c \
 	busd/api/request/request.h \
+	busd/api/request/request_job.c \
+	busd/api/request/request_job.h \
 	busd/api/request/session.h \
 	busd/api/request/throttle.c \
 	busd/api/request/throttle.h \

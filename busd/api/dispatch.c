@@ -74,9 +74,15 @@ decode_body(struct api_request *r, const uint8_t *body, size_t n)
      * request for all topics has three extra bytes (librdkafka issue 5049). */
     size_t max = r->arena.limit;
     r->arena.limit = REQUEST_DECODED_BYTES_MAX;
-    int rc =
-        wire_decode_prefix(r->info->request, r->header.api_version, body, n, r->message, &r->arena);
+    size_t items_max = REQUEST_ITEMS_BASE +
+                       REQUEST_ITEMS_PER_PARTITION * (size_t)request_cluster(r)->partition_total;
+    int rc = wire_decode_limited(
+        r->info->request, r->header.api_version, body, n, items_max, r->message, &r->arena);
     r->arena.limit = max;
+    if (rc == -BUS_ERR_LIMIT_REACHED)
+        return err_hint(rc,
+            "the limit is %d, and %d more for each existing partition; split the request",
+            REQUEST_ITEMS_BASE, REQUEST_ITEMS_PER_PARTITION);
     return rc;
 }
 

@@ -100,9 +100,13 @@ view_broker(struct view *view)
     return 0;
 }
 
-static void
-describe_client(struct view *view, json_t *clients, const struct client_info *client)
+static int
+describe_client(struct view *view, json_t *clients, struct client_list *list)
 {
+    struct client_info info, *client = &info;
+    int rc = clients_select(list, view->entry, client);
+    if (rc < 0)
+        return rc;
     json_t *entry = view_append(view, clients,
         json_pack("{si so so so si so si so si sI}", "index", view->entry, "user",
             view_text(client->user), "client_id", view_text(client->client_id), "command",
@@ -110,27 +114,33 @@ describe_client(struct view *view, json_t *clients, const struct client_info *cl
             "broker", client->node, "group", view_text(client->group), "connections",
             client->connections, "connected_ms", (json_int_t)client->connected_ms));
     json_t *topics = view_set(view, entry, "topics", json_array());
-    for (size_t i = 0; i < client->topic_count && !view->is_full; i++) {
-        const struct client_topic *topic = &client->topics[i];
-        if (view_next_item(view))
-            view_append(view, topics,
-                json_pack("{so sb sb si sI}", "name", view_text(topic->name), "writes",
-                    topic->is_writer, "direct", topic->is_direct, "partitions", topic->partitions,
-                    "lag", (json_int_t)topic->lag));
+    while (!view->is_full && clients_next_topic(list)) {
+        struct client_topic topic;
+        if (!view_next_item(view))
+            continue;
+        if ((rc = clients_describe_topic(list, &topic)) < 0)
+            return rc;
+        view_append(view, topics,
+            json_pack("{so sb sb si sI}", "name", view_text(topic.name), "writes", topic.is_writer,
+                "direct", topic.is_direct, "partitions", topic.partitions, "lag",
+                (json_int_t)topic.lag));
     }
+    return 0;
 }
 
 int
 view_clients(struct view *view)
 {
     struct api_request *r = &view->request;
-    struct client_list list;
-    int rc = clients_list(r->api, r->session, &r->arena, &list);
-    if (rc < 0)
-        return rc;
+    struct client_list *list;
+    int count = clients_begin(r->api, r->session, &r->arena, &list);
+    if (count < 0)
+        return count;
     json_t *clients = view_set(view, view->page, "clients", json_array());
-    for (size_t i = 0; i < list.count && !view->is_full; i++)
+    int rc = 0;
+    for (int i = 0; i < count && rc == 0 && !view->is_full; i++)
         if (view_next_entry(view))
-            describe_client(view, clients, &list.clients[i]);
-    return 0;
+            rc = describe_client(view, clients, list);
+    clients_end(list);
+    return rc;
 }

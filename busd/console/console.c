@@ -18,8 +18,23 @@
 
 enum {
     WORKER_JOBS_MAX = 32,
-    PAUSE_FACTOR = 4, /* so the queries of other brokers get at most a fifth of the event loop */
+    USER_JOBS_MAX = 8, /* more than the connections that a browser opens */
+    PAUSE_FACTOR = 4,  /* so the queries of other brokers get at most a fifth of the event loop */
 };
+
+/** Keeps one user from filling the worker's queue. */
+static int
+check_user_jobs(const struct console *console, const char *principal)
+{
+    int count = 0;
+    for (const struct view_run *run = console->runs; run; run = run->next)
+        count += strcmp(run->principal, principal) == 0;
+    if (count < USER_JOBS_MAX)
+        return 0;
+    return err_set(BUS_ERR_LIMIT_REACHED,
+        "%s has reached the limit of %d simultaneous queries for records: try again later",
+        principal, USER_JOBS_MAX);
+}
 
 int
 console_run_view(struct console *console, struct view_run *run, struct session *session,
@@ -27,12 +42,19 @@ console_run_view(struct console *console, struct view_run *run, struct session *
 {
     struct worker_options options = {
         .name = "busd-console", .priority = PRIORITY_BACKGROUND, .jobs_max = WORKER_JOBS_MAX};
-    if (!console->worker && view_find(query->view) == view_records) {
-        int rc = worker_start(&options, &console->worker);
-        if (rc < 0)
-            return rc;
+    const char *principal = authorize_principal(console->api, session);
+    bool starts_job = !run->job && view_find(query->view) == view_records;
+    int rc = starts_job ? check_user_jobs(console, principal) : 0;
+    if (rc == 0 && starts_job && !console->worker)
+        rc = worker_start(&options, &console->worker);
+    if (rc == 0)
+        rc = view_run(run, console->api, session, query, console->worker, task, out);
+    if (run->job && !run->list) {
+        snprintf(run->principal, sizeof run->principal, "%s", principal);
+        run->list = &console->runs;
+        DL_APPEND(console->runs, run);
     }
-    return view_run(run, console->api, session, query, console->worker, task, out);
+    return rc;
 }
 
 static struct transport *

@@ -74,8 +74,9 @@ static int
 describe_group(struct listing *l, const char *id, const struct group *group)
 {
     struct view *view = l->view;
-    if (view->is_full || coordinator_check_access(&view->request, id, ACL_DESCRIBE) ||
-        !view_next_entry(view))
+    /* Hidden groups count as entries, so that a page authorizes only the groups within it. */
+    if (view->is_full || !view_next_entry(view) ||
+        coordinator_check_access(&view->request, id, ACL_DESCRIBE))
         return 0;
     json_t *entry = view_append(view, l->groups,
         json_pack("{so ss so}", "name", view_text(id), "state",

@@ -32,6 +32,7 @@ struct peer_call {
 struct console {
     struct api *api;
     struct worker *worker; /* decodes records; NULL until first used */
+    struct view_run *runs; /* those that have a job there */
 
     /* Queries to other brokers. */
     struct peer_link {

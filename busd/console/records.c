@@ -3,6 +3,7 @@
  * reads and decompresses them, and writes keys, values and headers in Base64.
  */
 #include "api/request/checks.h"
+#include "base/clock.h"
 #include "base/err.h"
 #include "console/view.h"
 #include "partition/log_cache.h"
@@ -14,7 +15,7 @@
 
 enum {
     SLICE_BYTES = 256 << 10,           /* read per request, unless the first batch is larger */
-    DECOMPRESSED_BYTES_MAX = 64 << 20, /* of one batch */
+    DECOMPRESSED_BYTES_MAX = 64 << 20, /* of one batch; the page also ends after this much */
     PAGE_BYTES = 256 << 10,            /* the page ends after the record that exceeds this */
     VALUE_BYTES_MAX = 16 << 10,        /* longer values are cut off */
     KEY_BYTES_MAX = 1 << 10,           /* the same for keys and for both parts of a header */
@@ -22,12 +23,15 @@ enum {
 };
 
 struct records_job {
-    struct async_job job; /* must be first */
+    struct async_job job;       /* must be first */
+    struct time_lookup *lookup; /* owned; if set, the job only continues the search for a time */
+    bool needs_scan;            /* as the last step of that lookup has returned */
     struct log_slice slice;
     struct log_bounds bounds;
     int64_t next_offset; /* of the next record to add */
     int32_t records_left;
     int64_t bytes_left;
+    size_t decompressed_bytes; /* so far */
 
     /* The result. */
     int rc;
@@ -99,6 +103,7 @@ add_batch(struct records_job *job, json_t *records, const uint8_t *batch,
             rc = add_record(job, records, &record);
     if (rc == 0 && has_room(job))
         job->next_offset = batch_next_offset(header);
+    job->decompressed_bytes += scratch.length;
     buf_fini(&scratch);
     return err_prefix(rc < 0 ? rc : 0, "cannot read offsets %lld to %lld",
         (long long)header->base_offset, (long long)batch_next_offset(header) - 1);
@@ -111,7 +116,8 @@ add_batches(struct records_job *job, json_t *records)
     struct buf batches;
     buf_init(&batches);
     int rc = job->slice.bytes > 0 ? log_slice_copy(&job->slice, &batches) : 0;
-    for (size_t at = 0; rc == 0 && at < batches.length && has_room(job);
+    for (size_t at = 0; rc == 0 && at < batches.length && has_room(job) &&
+                        job->decompressed_bytes < DECOMPRESSED_BYTES_MAX;
          at += batch_bytes(&header)) {
         if (batch_header_read(batches.data + at, batches.length - at, &header) == BATCH_OK)
             rc = add_batch(job, records, batches.data + at, &header);
@@ -128,6 +134,10 @@ static void
 run_job(struct async_job *base)
 {
     struct records_job *job = (struct records_job *)base;
+    if (job->needs_scan)
+        time_lookup_scan(job->lookup);
+    if (job->lookup)
+        return;
     int64_t offset = job->next_offset;
     json_t *records = json_array();
     job->rc = add_batches(job, records);
@@ -145,12 +155,31 @@ static void
 free_job(struct async_job *base)
 {
     struct records_job *job = (struct records_job *)base;
+    time_lookup_free(&job->lookup);
     log_slice_release(&job->slice);
     buf_fini(&job->text);
     free(job);
 }
 
 /* ---- on the event loop ----------------------------------------------------------------------- */
+
+/** Advances the lookup for the time of one page. job->lookup is NULL once it has ended. */
+static int
+find_time(
+    struct records_job *job, struct log *log, int64_t timestamp, struct timestamp_offset *found)
+{
+    if (!job->lookup && !(job->lookup = time_lookup_new(timestamp)))
+        return err_no_memory();
+    int64_t end_ns = clock_mono_ns() + VIEW_TIME_NS;
+    int rc;
+    do
+        rc = time_lookup_step(job->lookup, log, found);
+    while (rc == TIME_LOOKUP_MORE && clock_mono_ns() < end_ns);
+    job->needs_scan = rc == TIME_LOOKUP_NEEDS_SCAN;
+    if (rc <= 0)
+        time_lookup_free(&job->lookup);
+    return rc < 0 ? rc : 0;
+}
 
 /** Sets job->next_offset to where the query starts, or to the nearest offset that the log has. */
 static int
@@ -161,7 +190,7 @@ seek(struct records_job *job, struct log *log, const struct peer_console_request
     int64_t offset = query->offset >= 0 ? query->offset : end - job->records_left;
     if (rc == 0 && query->timestamp >= 0) {
         struct timestamp_offset found = {.offset = -1};
-        rc = log_find_time(log, query->timestamp, &found);
+        rc = find_time(job, log, query->timestamp, &found);
         offset = found.offset >= 0 ? found.offset : end;
     }
     job->next_offset = offset < start ? start : offset > end ? end : offset;
@@ -194,13 +223,20 @@ view_records(struct view *view)
         .slice = {.fd = -1},
         .records_left = query->limit,
         .bytes_left = PAGE_BYTES};
+    struct records_job *previous = (struct records_job *)view->previous_job;
+    if (previous) {
+        job->lookup = previous->lookup;
+        previous->lookup = NULL;
+    }
     rc = seek(job, log->log, query);
     struct log_read_options options = {.offset = job->next_offset,
         .max_bytes = SLICE_BYTES,
         .isolation = LOG_READ_VISIBLE,
         .at_least_one = true,
         .skip_empty = true};
-    if (rc < 0 || (rc = log_read(log->log, &options, &job->slice)) < 0) {
+    if (rc == 0 && !job->lookup)
+        rc = log_read(log->log, &options, &job->slice);
+    if (rc < 0) {
         free_job(&job->job);
         return rc;
     }
@@ -212,6 +248,8 @@ int
 view_records_end(const struct async_job *base, struct buf *out)
 {
     const struct records_job *job = (const struct records_job *)base;
+    if (job->lookup)
+        return VIEW_PENDING;
     if (job->rc < 0)
         return err_set((enum bus_err) - job->rc, "%s", job->error);
     buf_put(out, job->text.data, job->text.length);

@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/list.h"
 #include "runtime/async_job.h"
 
 #include <string.h>
@@ -24,32 +25,29 @@ view_find(const char *name)
     return NULL;
 }
 
-static int
-finish_job(struct view_run *run, struct buf *out)
-{
-    if (!async_job_is_done(run->job))
-        return VIEW_PENDING;
-    int rc = view_records_end(run->job, out);
-    view_cancel(run);
-    return rc;
-}
-
 int
 view_run(struct view_run *run, struct api *api, struct session *session,
     const struct peer_console_request *query, struct worker *worker, struct task *task,
     struct buf *out)
 {
-    if (run->job)
-        return finish_job(run, out);
+    if (run->job && !async_job_is_done(run->job))
+        return VIEW_PENDING;
+    int rc = run->job ? view_records_end(run->job, out) : VIEW_PENDING;
+    if (rc != VIEW_PENDING) {
+        view_cancel(run);
+        return rc;
+    }
     view_builder *build = view_find(query->view);
     if (!build)
         return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "this busd has no view %.40s", query->view);
     struct view view = {.request = {.api = api, .session = session},
         .query = query,
         .page = json_object(),
+        .previous_job = run->job,
         .entry = -1};
     arena_init(&view.request.arena, REQUEST_ARENA_BYTES_MAX);
-    int rc = build(&view);
+    rc = build(&view);
+    view_cancel(run);
     if (rc == 0 && view.has_failed)
         rc = err_no_memory();
     run->job = view.job;
@@ -65,6 +63,9 @@ view_run(struct view_run *run, struct api *api, struct session *session,
 void
 view_cancel(struct view_run *run)
 {
+    if (run->list)
+        DL_DELETE(*run->list, run);
+    run->list = NULL;
     async_job_release(run->job);
     run->job = NULL;
 }

@@ -31,7 +31,8 @@ struct view {
     const struct peer_console_request *query;
     json_t *page;          /* the result, an object */
     struct async_job *job; /* set by view_records(), whose result comes from view_records_end() */
-    bool has_failed;       /* an allocation has failed */
+    struct async_job *previous_job; /* that view_records() continues; may be NULL */
+    bool has_failed;                /* an allocation has failed */
 
     /* Paging. */
     int32_t entry, item; /* the current entry, and its next item */
@@ -49,6 +50,8 @@ view_builder *view_find(const char *name);
 /** An evaluation of a view, from the query to the JSON text. It starts zeroed. */
 struct view_run {
     struct async_job *job;
+    struct view_run **list, *prev, *next; /* the list that it is in while it has a job, or NULL */
+    char principal[API_PRINCIPAL_BYTES];  /* of its client, while it is in a list */
 };
 
 enum { VIEW_PENDING = 1 };
@@ -114,7 +117,10 @@ int view_groups(struct view *view);
 /** Finds records of a partition that this broker leads, and sets view->job to decode them. */
 int view_records(struct view *view);
 
-/** Appends the page that a finished job of view_records() has built. Returns 0 or its error. */
+/**
+ * Appends the page that a finished job of view_records() has built. Returns 0, its error, or
+ * VIEW_PENDING if view_records() has to continue the job.
+ */
 int view_records_end(const struct async_job *job, struct buf *out);
 
 #endif

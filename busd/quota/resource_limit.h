@@ -20,7 +20,7 @@ enum resource_kind {
     RESOURCE_ATTACHMENTS, /* attached partitions */
     RESOURCE_CONNECTIONS, /* per user, or in total */
     RESOURCE_REQUESTS,    /* requests started whose response has not been sent */
-    RESOURCE_VALIDATIONS, /* large batches being validated, or queued for it */
+    RESOURCE_VALIDATIONS, /* jobs that run on the validator thread, or are queued for it */
     RESOURCE_KINDS
 };
 

@@ -208,16 +208,14 @@ is_stale(struct replica *replica, int32_t last_epoch)
 {
     const struct cleanup_config *cleanup = &log_options(replica->log->log)->cleanup;
     int64_t now_ms = clock_source_wall_ms(replica->owner->options.clock);
-    struct timestamp_offset newest;
     if (last_epoch < 0)
         replica->in_sync_wall_ms = now_ms;
     if (!cleanup->compact)
         return false;
-    if (replica->in_sync_wall_ms < 0)
-        replica->in_sync_wall_ms =
-            log_find_max_time(replica->log->log, &newest) == 0 && newest.timestamp > 0
-                ? min64(newest.timestamp, now_ms)
-                : 0;
+    if (replica->in_sync_wall_ms < 0) {
+        int64_t newest_ms = log_max_timestamp(replica->log->log);
+        replica->in_sync_wall_ms = newest_ms > 0 ? min64(newest_ms, now_ms) : 0;
+    }
     return now_ms - replica->in_sync_wall_ms > cleanup->delete_retention_ms;
 }
 

@@ -43,12 +43,16 @@ frame_end(struct buf *out, size_t start, size_t gap_bytes)
     return rc;
 }
 
+enum { HEADER_TAGS_MAX = 100 }; /* Kafka defines none, and a frame could hold millions */
+
 /* Skips a block of tagged fields. Returns its size, or 0 if it is malformed. */
 static size_t
 skip_tags(const uint8_t *p, size_t n)
 {
     uint32_t count, tag, size;
     size_t at = uvarint_get(p, n, &count);
+    if (at > 0 && count > HEADER_TAGS_MAX)
+        return 0;
     for (uint32_t i = 0; at > 0 && i < count; i++) {
         size_t tag_bytes = uvarint_get(p + at, n - at, &tag);
         at += tag_bytes;

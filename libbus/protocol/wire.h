@@ -50,6 +50,13 @@ int wire_decode_prefix(const struct schema *schema, int16_t version, const uint8
     void *out, struct arena *arena);
 
 /**
+ * Like wire_decode_prefix(), but returns -BUS_ERR_LIMIT_REACHED if the message has more than
+ * `items_max` array elements and tagged fields in total.
+ */
+int wire_decode_limited(const struct schema *schema, int16_t version, const uint8_t *p, size_t n,
+    size_t items_max, void *out, struct arena *arena);
+
+/**
  * Appends the encoded message to `out`. Returns 0, -BUS_ERR_UNSUPPORTED_VERSION,
  * -BUS_ERR_INVALID_REQUEST if a string or byte string is too long for the format, or
  * -BUS_ERR_NO_MEMORY. On failure, the length of `out` is unchanged. Thread: any. Blocks: no.

@@ -17,6 +17,7 @@ struct decoder {
     int16_t version;
     bool flexible;
     struct arena *arena;
+    size_t items, items_max; /* array elements and tagged fields */
 };
 
 static int decode_struct(struct decoder *d, const struct schema *schema, void *out);
@@ -83,6 +84,16 @@ read_length(
         return malformed(d, field->name, "is null");
     *length = (int32_t)n;
     return 0;
+}
+
+static int
+count_items(struct decoder *d, size_t count)
+{
+    d->items += count;
+    if (d->items <= d->items_max)
+        return 0;
+    return err_set(
+        BUS_ERR_LIMIT_REACHED, "the message has more than %zu array elements", d->items_max);
 }
 
 static const char *
@@ -219,6 +230,8 @@ decode_array(struct decoder *d, const struct field *field, void *member, int32_t
     *count_out = count;
     if (count <= 0)
         return 0;
+    if ((rc = count_items(d, (size_t)count)) < 0)
+        return rc;
     size_t size = field_size(field);
     char *items = arena_array(d->arena, (size_t)count, size);
     if (!items)
@@ -286,7 +299,8 @@ decode_tags(struct decoder *d, const struct schema *schema, void *out)
     int64_t previous = -1;
     int rc = read_varint(d, "count of tagged fields", &count);
     for (uint32_t i = 0; rc == 0 && i < count; i++)
-        rc = decode_tag(d, schema, &previous, out);
+        if ((rc = count_items(d, 1)) == 0)
+            rc = decode_tag(d, schema, &previous, out);
     return rc;
 }
 
@@ -327,6 +341,7 @@ make_decoder(int16_t version, const uint8_t *p, size_t n, struct arena *arena)
         .end = n > 0 ? p + n : p, /* p may be NULL if n is 0 */
         .version = version,
         .arena = arena,
+        .items_max = SIZE_MAX,
     };
 }
 
@@ -343,5 +358,14 @@ wire_decode_prefix(const struct schema *schema, int16_t version, const uint8_t *
     void *out, struct arena *arena)
 {
     struct decoder d = make_decoder(version, p, n, arena);
+    return decode(schema, &d, false, out);
+}
+
+int
+wire_decode_limited(const struct schema *schema, int16_t version, const uint8_t *p, size_t n,
+    size_t items_max, void *out, struct arena *arena)
+{
+    struct decoder d = make_decoder(version, p, n, arena);
+    d.items_max = items_max;
     return decode(schema, &d, false, out);
 }

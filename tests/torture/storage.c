@@ -130,7 +130,13 @@ run_lookups(struct fixture *fixture)
     if (rc < 0)
         return rc;
     log_attachment_close(&attachment);
-    rc = log_find_time(fixture->log, 1, &found);
+    struct time_lookup *lookup = time_lookup_new(1);
+    if (!lookup)
+        return err_no_memory();
+    while ((rc = time_lookup_step(lookup, fixture->log, &found)) > 0)
+        if (rc == TIME_LOOKUP_NEEDS_SCAN)
+            time_lookup_scan(lookup);
+    time_lookup_free(&lookup);
     if (rc == 0 && found.offset != 0)
         return 3;
     if (rc == 0)

@@ -28,6 +28,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/api/test_api_hostile.c \
 	tests/unit/api/test_api_idempotence.c \
 	tests/unit/api/test_api_list_offsets.c \
+	tests/unit/api/test_api_loop_time.c \
 	tests/unit/api/test_api_offset_commit.c \
 	tests/unit/api/test_api_partition_iter.c \
 	tests/unit/api/test_api_pipelining.c \

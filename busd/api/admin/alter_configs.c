@@ -83,6 +83,13 @@ alloc_changes(struct api_request *r, struct change_list *changes, size_t count)
     return changes->items ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
+static int
+reject_too_many(void)
+{
+    return err_set(BUS_ERR_INVALID_REQUEST, "too many settings in one request: the maximum is %d",
+        METADATA_SETTINGS_MAX);
+}
+
 /** Adds a change, rejecting duplicate names. The list is short; see METADATA_SETTINGS_MAX. */
 static int
 add_change(struct change_list *changes, const char *name, const char *value, enum setting_op op)
@@ -91,8 +98,7 @@ add_change(struct change_list *changes, const char *name, const char *value, enu
         if (strcmp(changes->items[i].name, name) == 0)
             return err_set(BUS_ERR_INVALID_REQUEST, "the request lists setting %s twice", name);
     if (changes->count == METADATA_SETTINGS_MAX)
-        return err_set(BUS_ERR_INVALID_REQUEST,
-            "too many settings in one request: the maximum is %d", METADATA_SETTINGS_MAX);
+        return reject_too_many();
     changes->items[changes->count++] = (struct setting_change){name, value, op};
     return 0;
 }
@@ -180,7 +186,10 @@ static int
 list_increments(struct api_request *r, const struct setting_table *table,
     const struct incremental_alter_configs_request_resource *requested, struct change_list *changes)
 {
-    int rc = alloc_changes(r, changes, METADATA_SETTINGS_MAX);
+    /* Ignored deletions count too, because an unknown name is compared with every known one. */
+    int rc = requested->configs_count > METADATA_SETTINGS_MAX
+                 ? reject_too_many()
+                 : alloc_changes(r, changes, METADATA_SETTINGS_MAX);
     for (int32_t i = 0; i < requested->configs_count && rc == 0; i++) {
         const struct incremental_alter_configs_request_resource_config *c = &requested->configs[i];
         rc = check_operation(c);

@@ -108,7 +108,7 @@ visit_partition(struct api_request *r, int32_t topic, int32_t partition)
     int rc = found_topic ? delete_below(r, found_topic, &requested->partitions[partition])
                          : request_missing_topic(r, requested->name);
     if (rc == LOG_DELETE_RECORDS_BUSY) {
-        partition_iter_retry(r);
+        partition_iter_retry(r, LOG_RETRY_MS);
         return;
     }
     entry->partition_index = requested->partitions[partition].partition_index;

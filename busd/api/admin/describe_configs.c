@@ -5,6 +5,7 @@
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
+#include "api/request/request_job.h"
 #include "base/err.h"
 #include "config/settings.h"
 #include "controller/controller.h"
@@ -253,7 +254,7 @@ continue_describe(struct api_request *r)
         if (out->results_count < request->resources_count && request_yields(r, since_ms))
             return HANDLED_PARKED;
     }
-    return HANDLED_DONE;
+    return request_job_respond(r);
 }
 
 int

@@ -45,6 +45,9 @@ static int
 list_named(struct api_request *r, struct page *page)
 {
     const struct describe_topic_partitions_request *request = r->message;
+    int rc = check_topic_count(r, request->topics_count);
+    if (rc < 0)
+        return rc;
     page->names = arena_array(&r->arena, (size_t)request->topics_count, sizeof(char *));
     if (!page->names)
         return -BUS_ERR_NO_MEMORY;

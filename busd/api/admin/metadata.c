@@ -15,12 +15,10 @@
 #include "metastore/metastore.h"
 #include "protocol/wire.h"
 
-#include <inttypes.h>
 #include <string.h>
 
 enum {
-    IDS_FROM_VERSION = 12,    /* first version that accepts topic ids */
-    NAMES_BASE_LIMIT = 10000, /* topics allowed in a request regardless of how many exist */
+    IDS_FROM_VERSION = 12, /* first version that accepts topic ids */
     /* Without a quorum, the client still needs the leaders of the other topics soon. */
     AUTO_CREATE_TIMEOUT_MS = 1000,
 };
@@ -186,25 +184,11 @@ add_all_topics(struct api_request *r, struct metadata_response *out)
     return rc;
 }
 
-/**
- * Limits the number of names. A request can hold a million, and all are looked up without yielding.
- */
-static int
-check_names(const struct api_request *r, int32_t count)
-{
-    size_t known = request_cluster(r)->topic_count;
-    if ((size_t)count <= NAMES_BASE_LIMIT + 2 * known)
-        return 0;
-    return err_set(BUS_ERR_INVALID_REQUEST,
-        "the request lists %" PRId32 " topics, but only %zu exist: list each topic once", count,
-        known);
-}
-
 static int
 add_named_topics(struct api_request *r, struct metadata_response *out)
 {
     const struct metadata_request *request = r->message;
-    int rc = check_names(r, request->topics_count);
+    int rc = check_topic_count(r, request->topics_count);
     if (rc < 0)
         return rc;
     out->topics =

@@ -14,6 +14,7 @@
 /* ---- DescribeQuorum ------------------------------------------------------------------------- */
 
 enum { TEXT_FROM_VERSION = 2 }; /* first version that lists the nodes */
+enum { PARTITIONS_MAX = 100 };  /* in a request; only one has a quorum */
 
 /** Kafka's name for the metadata log. */
 static const char *const quorum_topic = "__cluster_metadata";
@@ -119,6 +120,14 @@ handle_describe_quorum(struct api_request *r)
     const struct describe_quorum_request *request = r->message;
     struct describe_quorum_response *out = r->response;
     int rc = check_cluster_acl(r, ACL_DESCRIBE, "describe the quorum", true);
+    int64_t partitions = 0;
+    for (int32_t i = 0; i < request->topics_count; i++)
+        partitions += request->topics[i].partitions_count;
+    if (rc == 0 && partitions > PARTITIONS_MAX)
+        rc = err_set(BUS_ERR_INVALID_REQUEST,
+            "the request lists %lld partitions, but the maximum is %d: only %s partition 0 has a "
+            "quorum",
+            (long long)partitions, PARTITIONS_MAX, quorum_topic);
     if (rc < 0) {
         out->error_code = request_error_code(r, rc);
         out->error_message = request_error_text(r);

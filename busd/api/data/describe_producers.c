@@ -4,6 +4,7 @@
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/request/request_job.h"
 #include "base/err.h"
 #include "partition/producer_state.h"
 #include "partition/producer_tracker.h"
@@ -149,7 +150,7 @@ continue_listing(struct api_request *r)
                 return HANDLED_PARKED;
         }
     }
-    return HANDLED_DONE;
+    return request_job_respond(r);
 }
 
 int

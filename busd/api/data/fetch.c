@@ -2,7 +2,7 @@
  * Fetch: reads records for clients that cannot or may not use shared memory.
  *
  * A request that finds fewer than min_bytes is parked. Each attempt reads all of its partitions
- * from scratch, and the last attempt becomes the response.
+ * from scratch, in time slices, and the last attempt becomes the response.
  */
 #include "api/data/isolation.h"
 #include "api/request/checks.h"
@@ -43,12 +43,15 @@ struct fetch {
     struct partition_iter iter; /* opens the logs, in time slices */
     struct log_slice *slices;   /* one per partition; released before each attempt */
     size_t partition_count;     /* across all topics */
+    size_t read_count;          /* partitions that this attempt has read; 0 between attempts */
+    int32_t topic, partition;   /* indexes of the next one in the request */
     size_t bytes;               /* total of the slices that contain records */
     struct fetch_wait *waits;
     size_t wait_count;
     int64_t arrived_ms;
     int64_t expires_ms;
     int64_t began_ms;         /* time of the first attempt */
+    int64_t attempt_ms;       /* time spent in this attempt */
     int64_t read_time_ms;     /* time spent in all attempts */
     int64_t backoff_until_ms; /* no attempt before this time */
     size_t left;              /* bytes that this attempt may still add */
@@ -304,32 +307,34 @@ add_current_leader(struct api_request *r, const struct topic_image *topic,
 }
 
 static void
-read_topic(struct api_request *r, const struct fetch_request_topic *requested,
-    struct fetch_response_topic *out, size_t *index)
+read_entry(struct api_request *r, int32_t topic_index, int32_t partition_index)
 {
+    const struct fetch_request *request = r->message;
+    const struct fetch_request_topic *requested = &request->topics[topic_index];
+    const struct fetch_request_topic_partition *partition = &requested->partitions[partition_index];
+    struct fetch_response *out = r->response;
+    struct fetch_response_topic_partition *entry =
+        &out->responses[topic_index].partitions[partition_index];
     struct fetch *f = r->state;
-    int missing;
-    const struct topic_image *topic = find_topic(r, requested, &missing);
-    for (int32_t i = 0; i < requested->partitions_count; i++) {
-        struct fetch_response_topic_partition *entry = &out->partitions[i];
-        struct log_slice *slice = &f->slices[(*index)++];
-        init_partition_response(r, &requested->partitions[i], entry);
-        int rc =
-            topic ? read_partition(r, topic, &requested->partitions[i], slice, entry) : missing;
-        if (is_history(r, requested))
-            rc = read_history(r, &requested->partitions[i], slice, entry);
-        f->failed = f->failed || rc < 0;
-        entry->error_code = request_error_code(r, rc);
-        if (rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER)
-            add_current_leader(r, topic, entry);
-        /* Kafka's Java consumer fails on LEADER_NOT_AVAILABLE in a fetch, so use the code that it
-         * retries. */
-        if (entry->error_code == BUS_ERR_LEADER_NOT_AVAILABLE)
-            entry->error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
-        /* Return no records if an error occurred after the read. */
-        if (rc == 0 && slice->bytes > 0)
-            entry->records = (struct bytes){(const uint8_t *)slice, (int32_t)slice->bytes};
-    }
+    struct log_slice *slice = &f->slices[f->read_count++];
+    int rc;
+    const struct topic_image *topic = find_topic(r, requested, &rc);
+    init_partition_response(r, partition, entry);
+    if (topic)
+        rc = read_partition(r, topic, partition, slice, entry);
+    if (is_history(r, requested))
+        rc = read_history(r, partition, slice, entry);
+    f->failed = f->failed || rc < 0;
+    entry->error_code = request_error_code(r, rc);
+    if (rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER)
+        add_current_leader(r, topic, entry);
+    /* Kafka's Java consumer fails on LEADER_NOT_AVAILABLE in a fetch, so use the code that it
+     * retries. */
+    if (entry->error_code == BUS_ERR_LEADER_NOT_AVAILABLE)
+        entry->error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+    /* Return no records if an error occurred after the read. */
+    if (rc == 0 && slice->bytes > 0)
+        entry->records = (struct bytes){(const uint8_t *)slice, (int32_t)slice->bytes};
 }
 
 static void
@@ -341,20 +346,37 @@ release_slices(struct fetch *f)
 }
 
 static void
-read_all_partitions(struct api_request *r)
+begin_attempt(struct api_request *r)
 {
     const struct fetch_request *request = r->message;
-    struct fetch_response *out = r->response;
     struct fetch *f = r->state;
-    size_t index = 0;
     release_slices(f);
     f->failed = f->is_unconfirmed = f->more = false;
     f->left = request->max_bytes > 0 ? (size_t)request->max_bytes : 0;
     if (f->left > FETCH_BYTES_MAX)
         f->left = FETCH_BYTES_MAX;
     f->check_bytes = CHECK_BYTES_MAX;
-    for (int32_t i = 0; i < request->topics_count; i++)
-        read_topic(r, &request->topics[i], &out->responses[i], &index);
+    f->topic = f->partition = 0;
+    f->attempt_ms = 0;
+}
+
+/** Begins or continues an attempt. Returns false if the request has to yield first. */
+static bool
+read_all_partitions(struct api_request *r, int64_t since_ms)
+{
+    const struct fetch_request *request = r->message;
+    struct fetch *f = r->state;
+    if (f->read_count == 0)
+        begin_attempt(r);
+    for (; f->topic < request->topics_count; f->topic++, f->partition = 0) {
+        while (f->partition < request->topics[f->topic].partitions_count) {
+            read_entry(r, f->topic, f->partition++);
+            if (f->read_count < f->partition_count && request_yields(r, since_ms))
+                return false;
+        }
+    }
+    f->read_count = 0;
+    return true;
 }
 
 /* ---- waiting -------------------------------------------------------------------------------- */
@@ -409,26 +431,28 @@ read_or_park(struct api_request *r)
     int64_t began_ms = request_now_ms(r);
     /* Back off: a request that rereads much data and never has enough would monopolize the event
      * loop. */
+    r->wake = read_or_park;
     if (began_ms < f->backoff_until_ms && began_ms < f->expires_ms) {
         r->deadline_ms = f->backoff_until_ms < f->expires_ms ? f->backoff_until_ms : f->expires_ms;
         return HANDLED_PARKED;
     }
-    read_all_partitions(r);
-    r->bytes = f->bytes;
+    bool is_complete = read_all_partitions(r, began_ms);
     int64_t now_ms = request_now_ms(r);
+    f->attempt_ms += now_ms - began_ms;
+    if (!is_complete)
+        return HANDLED_PARKED;
+    r->bytes = f->bytes;
     if (f->is_unconfirmed) {
         release_slices(f);
-        r->wake = read_or_park;
         r->deadline_ms = now_ms + FETCH_CONFIRM_MS;
         return HANDLED_PARKED;
     }
     /* Most read attempts take less than 1 ms and are measured as 0 or 1 ms, which is correct on
      * average. An attempt that finds nothing after a spurious wake-up is not charged to the client.
      */
-    bool was_spurious =
-        f->bytes == 0 && f->check_bytes == CHECK_BYTES_MAX && now_ms - began_ms <= 1;
+    bool was_spurious = f->bytes == 0 && f->check_bytes == CHECK_BYTES_MAX && f->attempt_ms <= 1;
     f->began_ms = f->began_ms ? f->began_ms : began_ms;
-    f->read_time_ms += was_spurious ? 0 : now_ms - began_ms;
+    f->read_time_ms += was_spurious ? 0 : f->attempt_ms;
     f->backoff_until_ms = f->began_ms + FETCH_BACKOFF_FACTOR * f->read_time_ms - FETCH_RECHECK_MS;
     /* As in Kafka, min_bytes is capped at max_bytes. Waiting is also pointless if a partition
      * returned less than it has, as it does at the end of a segment. */
@@ -448,7 +472,6 @@ read_or_park(struct api_request *r)
     for (size_t i = 0; i < f->wait_count; i++)
         wait_list_add(&f->waits[i].log->append_waiters, &f->waits[i].waiter, &r->task);
     int64_t pause_ms = watched ? FETCH_RECHECK_MS : FETCH_POLL_MS;
-    r->wake = read_or_park;
     r->deadline_ms = f->expires_ms - now_ms < pause_ms ? f->expires_ms : now_ms + pause_ms;
     return HANDLED_PARKED;
 }

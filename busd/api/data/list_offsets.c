@@ -6,11 +6,14 @@
 #include "api/request/handlers.h"
 #include "api/request/metadata_topic.h"
 #include "api/request/partition_iter.h"
+#include "api/request/request_job.h"
 #include "base/err.h"
 #include "partition/log_cache.h"
 #include "protocol/wire.h"
 #include "replication/replica.h"
 #include "storage/log/log.h"
+
+#include <stdlib.h>
 
 /** Negative timestamps with a special meaning. */
 enum {
@@ -22,6 +25,67 @@ enum {
 };
 
 enum { NOT_AVAILABLE_FROM_VERSION = 5 }; /* first version with OFFSET_NOT_AVAILABLE */
+
+/** A lookup by timestamp. */
+struct lookup_job {
+    struct request_job job; /* must be first */
+    struct time_lookup *lookup;
+    bool needs_scan;
+};
+
+struct listing {
+    struct partition_iter iter; /* must be first */
+    struct lookup_job *job;     /* for the current partition; may be NULL */
+};
+
+enum { LOOKUP_PENDING = 1 }; /* the partition will be visited again */
+
+static void
+run_lookup(struct async_job *job)
+{
+    time_lookup_scan(((struct lookup_job *)job)->lookup);
+}
+
+static void
+free_lookup(struct async_job *job)
+{
+    time_lookup_free(&((struct lookup_job *)job)->lookup);
+    free(job);
+}
+
+static void
+end_lookup(struct api_request *r)
+{
+    struct listing *l = r->state;
+    if (l->job)
+        request_job_release(&l->job->job);
+    l->job = NULL;
+}
+
+/** Advances the lookup of the current partition. Returns 0, LOOKUP_PENDING or an error. */
+static int
+find_time(struct api_request *r, struct log *log, int64_t timestamp, struct timestamp_offset *found)
+{
+    struct listing *l = r->state;
+    if (!l->job && (l->job = malloc(sizeof *l->job)))
+        *l->job = (struct lookup_job){.job.job = {.run = run_lookup, .free = free_lookup},
+            .lookup = time_lookup_new(timestamp)};
+    struct lookup_job *job = l->job;
+    if (!job || !job->lookup)
+        return err_no_memory();
+    int rc = job->needs_scan ? request_job_run(r, &job->job) : 0;
+    if (rc == REQUEST_JOB_PENDING) {
+        partition_iter_retry(r, REQUEST_JOB_POLL_MS);
+        return LOOKUP_PENDING;
+    }
+    if (rc == 0)
+        rc = time_lookup_step(job->lookup, log, found);
+    if (rc <= 0)
+        return rc;
+    job->needs_scan = rc == TIME_LOOKUP_NEEDS_SCAN;
+    partition_iter_retry(r, 0);
+    return LOOKUP_PENDING;
+}
 
 static int
 find_latest(
@@ -45,7 +109,7 @@ find_earliest(struct log *log, const struct log_bounds *bounds, struct timestamp
 
 static int
 find_special_offset(
-    const struct api_request *r, struct log *log, int64_t timestamp, struct timestamp_offset *found)
+    struct api_request *r, struct log *log, int64_t timestamp, struct timestamp_offset *found)
 {
     struct log_bounds bounds;
     int rc = log_bounds(log, &bounds);
@@ -58,7 +122,7 @@ find_special_offset(
     if (timestamp == AT_EARLIEST || (timestamp == AT_EARLIEST_LOCAL && version >= 8))
         return find_earliest(log, &bounds, found);
     if (timestamp == AT_MAX_TIMESTAMP && version >= 7)
-        return log_find_max_time(log, found);
+        return find_time(r, log, TIME_LOOKUP_MAX, found);
     if (timestamp == AT_LATEST_TIERED && version >= 9)
         return 0;
     return err_set(BUS_ERR_UNSUPPORTED_VERSION,
@@ -99,8 +163,8 @@ find_offset(struct api_request *r, const struct topic_image *topic,
     if (rc < 0)
         return rc;
     rc = requested->timestamp < 0 ? find_special_offset(r, log->log, requested->timestamp, found)
-                                  : log_find_time(log->log, requested->timestamp, found);
-    return rc < 0 ? rc : check_high_watermark(r, log, requested->timestamp, found);
+                                  : find_time(r, log->log, requested->timestamp, found);
+    return rc != 0 ? rc : check_high_watermark(r, log, requested->timestamp, found);
 }
 
 static int
@@ -188,6 +252,9 @@ visit_partition(struct api_request *r, int32_t topic, int32_t partition)
     struct list_offsets_response_topic_partition *entry = &out->topics[topic].partitions[partition];
     struct timestamp_offset found;
     int rc = find_by_name(r, requested->name, &requested->partitions[partition], &found);
+    if (rc == LOOKUP_PENDING)
+        return;
+    end_lookup(r);
     if (rc == 0 && r->header.api_version == 0)
         rc = list_old_style(r, requested->name, &requested->partitions[partition], &found, entry);
     entry->partition_index = requested->partitions[partition].partition_index;
@@ -208,5 +275,9 @@ handle_list_offsets(struct api_request *r)
     struct list_offsets_response *out = r->response;
     out->topics =
         wire_array(&list_offsets_response_topic_schema, &r->arena, (size_t)request->topics_count);
-    return out->topics ? partition_iter_run(r, &ops, request->topics_count) : -BUS_ERR_NO_MEMORY;
+    r->state = arena_alloc(&r->arena, sizeof(struct listing));
+    if (!out->topics || !r->state)
+        return -BUS_ERR_NO_MEMORY;
+    r->end = end_lookup;
+    return partition_iter_run(r, &ops, request->topics_count);
 }

@@ -1,19 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Validation of produced batches: inline for most, on the validator thread for large compressed
- * ones.
+ * Validation of produced batches: inline for most, on the validator thread for large ones.
  */
 #include "api/data/produce_validate.h"
 
 #include "api/data/record_validator.h"
 #include "api/request/request.h"
+#include "api/request/request_job.h"
 #include "base/bytes.h"
 #include "base/err.h"
 #include "metadata/image.h"
 #include "protocol/wire.h"
-#include "quota/resource_limit.h"
 #include "record/batch_header.h"
 #include "record/codec.h"
-#include "runtime/async_job.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -142,10 +140,7 @@ policy_of(const struct api_request *r, const struct topic_image *topic)
 /* ---- validator thread ------------------------------------------------------------------------ */
 
 struct validation_job {
-    struct async_job job;          /* must be first */
-    struct resource_limit *limits; /* charged while started; may be NULL */
-    struct api *api;
-    bool started; /* false while the queue or the client's share of it is full */
+    struct request_job job; /* must be first */
     struct record_policy policy;
     struct batch_header header;
     int rc; /* valid, like the next two, once the job is done */
@@ -170,34 +165,15 @@ run_validation(struct async_job *job)
     snprintf(c->error, sizeof c->error, "%s", c->rc < 0 ? err_text() : "");
 }
 
-/**
- * Submits the job if the client's limit and the queue allow; otherwise the request retries later.
- */
-static int
-submit_validation(struct api_request *r, struct validation_job *c)
-{
-    if (c->limits && resource_limit_charge(c->limits, RESOURCE_VALIDATIONS, 1) < 0)
-        return PRODUCE_VALIDATE_PENDING;
-    int rc = async_job_start(&c->job, &r->task, r->api->deps.checker);
-    c->started = rc == 0;
-    if (!c->started && c->limits)
-        resource_limit_release(c->limits, RESOURCE_VALIDATIONS, 1);
-    return rc == 0 || rc == -BUS_ERR_QUEUE_FULL ? PRODUCE_VALIDATE_PENDING : rc;
-}
-
 /** Returns the result of the validator thread, or PRODUCE_VALIDATE_PENDING. */
 static int
 collect_validation(
     struct api_request *r, struct validation_job **validation, struct record_validation *found)
 {
     struct validation_job *c = *validation;
-    int rc = c->started ? 0 : submit_validation(r, c);
-    if (rc < 0)
-        return rc;
-    if (!c->started)
-        request_wait(r, &r->api->validator_waiters);
-    if (!c->started || !async_job_is_done(&c->job))
-        return PRODUCE_VALIDATE_PENDING;
+    int rc = request_job_run(r, &c->job);
+    if (rc != 0)
+        return rc < 0 ? rc : PRODUCE_VALIDATE_PENDING;
     rc = c->rc < 0 ? err_set((enum bus_err) - c->rc, "%s", c->error) : 0;
     *found = c->found;
     produce_validate_end(validation);
@@ -212,10 +188,7 @@ start_validation(struct api_request *r, const struct bytes *batch,
     struct validation_job *c = malloc(sizeof *c + (size_t)batch->len);
     if (!c)
         return err_no_memory();
-    c->job = (struct async_job){.run = run_validation, .free = free_validation};
-    c->limits = r->session->limits;
-    c->api = r->api;
-    c->started = false;
+    c->job = (struct request_job){.job = {.run = run_validation, .free = free_validation}};
     c->policy = *policy;
     c->header = *header;
     c->size = batch->len;
@@ -227,16 +200,9 @@ start_validation(struct api_request *r, const struct bytes *batch,
 void
 produce_validate_end(struct validation_job **validation)
 {
-    struct validation_job *c = *validation;
+    if (*validation)
+        request_job_release(&(*validation)->job);
     *validation = NULL;
-    if (!c || !c->started) {
-        free(c);
-        return;
-    }
-    if (c->limits)
-        resource_limit_release(c->limits, RESOURCE_VALIDATIONS, 1);
-    wait_list_wake(&c->api->validator_waiters); /* another request may be waiting for the slot */
-    async_job_release(&c->job);
 }
 
 /** Validates the records: inline if they decompress to little, as nearly all batches do. */
@@ -249,7 +215,8 @@ validate_records(struct api_request *r, const struct topic_image *topic, const s
         return collect_validation(r, validation, found);
     struct record_policy policy = policy_of(r, topic);
     /* A large input can be slow to decompress even if it yields little output. */
-    if (batch_codec(header) != CODEC_NONE && batch->len > PRODUCE_INLINE_COMPRESSED_BYTES_MAX)
+    if (batch->len > (batch_codec(header) == CODEC_NONE ? PRODUCE_INLINE_BYTES_MAX
+                                                        : PRODUCE_INLINE_COMPRESSED_BYTES_MAX))
         return start_validation(r, batch, header, &policy, found, validation);
     size_t max = policy.decompressed_max;
     if (max > PRODUCE_INLINE_BYTES_MAX)

@@ -6,6 +6,7 @@
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/request.h"
+#include "api/request/request_job.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
 #include "protocol/wire.h"
@@ -20,12 +21,20 @@ enum { NOT_FOUND_FROM_VERSION = 6 }; /* since then DescribeGroups fails for an u
 /** The only supported group type. Kafka calls the groups of its newer protocol "consumer". */
 static const char *const group_type = "classic";
 
+static enum bus_err
+check_describe(const struct api_request *r, const char *id)
+{
+    enum bus_err error = coordinator_ready(r->api->deps.coordinator, id);
+    return error ? error : coordinator_check_access(r, id, ACL_DESCRIBE);
+}
+
 /* ---- ListGroups ----------------------------------------------------------------------------- */
 
 struct listing {
     struct api_request *r;
-    int32_t capacity;                 /* entries allocated */
-    bool sees_all;                    /* may Describe the cluster, and so all groups */
+    int32_t capacity;      /* entries allocated */
+    int32_t checked, kept; /* leading entries that were authorized, and those that passed */
+    bool sees_all;         /* may Describe the cluster, and so all groups */
     bool requested[GROUP_STABLE + 1]; /* whether to list groups in each state */
 };
 
@@ -73,8 +82,6 @@ list_group(struct listing *l, const char *id, const char *protocol_type, enum gr
     struct list_groups_response *out = l->r->response;
     if (!l->requested[state])
         return 0;
-    if (!l->sees_all && coordinator_check_access(l->r, id, ACL_DESCRIBE) != BUS_ERR_NONE)
-        return 0;
     if (out->groups_count == l->capacity && grow_list(l) < 0)
         return -BUS_ERR_NO_MEMORY;
     char *type = arena_string(&l->r->arena, protocol_type, strlen(protocol_type));
@@ -96,24 +103,47 @@ list_simple(void *context, const char *id)
     return coordinator_find(l->r, id) ? 0 : list_group(l, id, "", GROUP_EMPTY);
 }
 
+/** Removes the groups that the client may not see, in time slices; each has its subscriptions. */
+static int
+continue_list(struct api_request *r)
+{
+    struct list_groups_response *out = r->response;
+    struct listing *l = r->state;
+    int64_t since_ms = request_now_ms(r);
+    while (l->checked < out->groups_count) {
+        const struct list_groups_response_group *entry = &out->groups[l->checked++];
+        /* A group that has moved to another broker no longer has the subscriptions that hide it. */
+        if (l->sees_all || check_describe(r, entry->group_id) == BUS_ERR_NONE)
+            out->groups[l->kept++] = *entry;
+        if (request_yields(r, since_ms))
+            return HANDLED_PARKED;
+    }
+    out->groups_count = l->kept;
+    return request_job_respond(r);
+}
+
 int
 handle_list_groups(struct api_request *r)
 {
     struct list_groups_response *out = r->response;
-    struct listing l = {.r = r};
-    read_filters(&l);
-    l.sees_all = authorize_query(r->api, r->session, ACL_DESCRIBE, ACL_CLUSTER, ACL_CLUSTER_NAME) ==
-                 ACL_ALLOWED;
+    struct listing *l = r->state = arena_alloc(&r->arena, sizeof *l);
+    if (!l)
+        return -BUS_ERR_NO_MEMORY;
+    l->r = r;
+    read_filters(l);
+    l->sees_all = authorize_query(r->api, r->session, ACL_DESCRIBE, ACL_CLUSTER,
+                      ACL_CLUSTER_NAME) == ACL_ALLOWED;
     if (coordinator_is_loading(r->api->deps.coordinator))
         out->error_code = coordinator_error_code(r, BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS);
     const struct groups *groups = coordinator_groups(r->api->deps.coordinator);
     int rc = 0;
     for (const struct group *g = groups_next(groups, NULL); g && rc == 0;
          g = groups_next(groups, g))
-        rc = list_group(&l, g->id, g->protocol_type ? g->protocol_type : "", g->state);
+        rc = list_group(l, g->id, g->protocol_type ? g->protocol_type : "", g->state);
     if (rc == 0)
-        rc = offsets_each_name(r->api->deps.offsets, list_simple, &l);
-    return rc < 0 ? rc : HANDLED_DONE;
+        rc = offsets_each_name(r->api->deps.offsets, list_simple, l);
+    r->wake = continue_list;
+    return rc < 0 ? rc : continue_list(r);
 }
 
 /* ---- DescribeGroups ------------------------------------------------------------------------- */
@@ -173,13 +203,6 @@ describe_members(
     return copier.failed ? -BUS_ERR_NO_MEMORY : 0;
 }
 
-static enum bus_err
-check_describe(const struct api_request *r, const char *id)
-{
-    enum bus_err error = coordinator_ready(r->api->deps.coordinator, id);
-    return error ? error : coordinator_check_access(r, id, ACL_DESCRIBE);
-}
-
 /**
  * Describes a group that has only offsets or does not exist; newer clients get an error for the
  * latter.
@@ -234,7 +257,7 @@ continue_describe(struct api_request *r)
         if (out->groups_count < request->groups_count && request_yields(r, since_ms))
             return HANDLED_PARKED;
     }
-    return HANDLED_DONE;
+    return request_job_respond(r);
 }
 
 int

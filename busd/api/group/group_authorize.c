@@ -80,7 +80,7 @@ coordinator_check_join(const struct api_request *r, const char *id, struct bytes
     enum bus_err error = coordinator_check_access(r, id, ACL_READ);
     if (error || authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, id) == ACL_ALLOWED)
         return error;
-    if (metadata.len > JOINING_BYTES_MAX)
+    if (metadata.len > JOINING_BYTES_MAX || subscription_is_too_long(metadata))
         return BUS_ERR_INVALID_REQUEST;
     enum subscription_status end = subscription_each_topic_in(metadata, is_forbidden, (void *)r);
     return end == SUBSCRIPTION_FOUND ? BUS_ERR_GROUP_AUTHORIZATION_FAILED : BUS_ERR_NONE;

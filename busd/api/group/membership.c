@@ -34,6 +34,8 @@ enum {
     ID_BYTES_MAX = 512,
     HOST_BYTES = 32,
     CREATION_WAIT_MS = 1000,
+    GROUP_TOPICS_BASE = 65536, /* see check_subscriptions() */
+    GROUP_TOPICS_PER_TOPIC = 8,
 };
 
 static struct groups *
@@ -300,8 +302,24 @@ host_of(const struct api_request *r, char buffer[HOST_BYTES])
     return r->session->listener_kind == API_LISTENER_UNIX ? buffer : r->session->address;
 }
 
+/** Limits the subscriptions of a group, because one authorization checks all their topics. */
 static enum bus_err
-check_join(const struct api_request *r)
+check_subscriptions(const struct api_request *r, const struct group_join *join)
+{
+    int64_t max =
+        GROUP_TOPICS_BASE + GROUP_TOPICS_PER_TOPIC * (int64_t)request_cluster(r)->topic_count;
+    if (subscription_count_topics(coordinator_find(r, join->group_id), join) <= max)
+        return BUS_ERR_NONE;
+    err_set(BUS_ERR_GROUP_MAX_SIZE_REACHED,
+        "the distinct subscriptions of group %.200s would list more than %" PRId64
+        " topics (%d, and %d for each existing topic): give its members the same subscription",
+        join->group_id, max, GROUP_TOPICS_BASE, GROUP_TOPICS_PER_TOPIC);
+    request_log_bad_data(r);
+    return BUS_ERR_GROUP_MAX_SIZE_REACHED;
+}
+
+static enum bus_err
+check_join(const struct api_request *r, const struct group_join *join)
 {
     const struct join_group_request *request = r->message;
     if (request->group_id[0] == '\0')
@@ -311,8 +329,10 @@ check_join(const struct api_request *r)
         return error;
     bool reads = request->protocols_count > 0 && request->protocol_type &&
                  strcmp(request->protocol_type, SUBSCRIPTION_CONSUMER) == 0;
-    return reads ? coordinator_check_join(r, request->group_id, request->protocols[0].metadata)
-                 : coordinator_check_access(r, request->group_id, ACL_READ);
+    if (!reads)
+        return coordinator_check_access(r, request->group_id, ACL_READ);
+    error = coordinator_check_join(r, request->group_id, request->protocols[0].metadata);
+    return error ? error : check_subscriptions(r, join);
 }
 
 /** Removes a member that may no longer rejoin; otherwise its partitions would go unconsumed. */
@@ -349,7 +369,9 @@ handle_join_group(struct api_request *r)
         .skips_assignment = r->header.api_version >= SKIP_FROM_VERSION,
         .is_local = r->session->listener_kind == API_LISTENER_UNIX,
     };
-    enum bus_err error = check_join(r);
+    if (!join.new_id || !join.protocols)
+        return -BUS_ERR_NO_MEMORY;
+    enum bus_err error = check_join(r, &join);
     if (error) {
         if (error == BUS_ERR_GROUP_AUTHORIZATION_FAILED)
             drop_member(r);
@@ -357,7 +379,7 @@ handle_join_group(struct api_request *r)
         return HANDLED_DONE;
     }
     struct group_wait *wait = start_waiting(r);
-    if (!wait || !join.new_id || !join.protocols)
+    if (!wait)
         return -BUS_ERR_NO_MEMORY;
     group_join(all_groups(r), request_now_ms(r), &join, &wait->waiter);
     return poll_wait(r);

@@ -113,15 +113,21 @@ submit_change(struct api_request *r, const char *group, int64_t retention_ms,
     return poll_change(r);
 }
 
-/** Checks that the partition exists and that the client may commit offsets for it. */
+/** Checks that the topic exists and that the client may commit offsets for it. */
+static int
+check_topic(const struct api_request *r, const char *name)
+{
+    const struct topic_image *topic = request_find_topic(r, name);
+    return topic ? check_topic_read(r, topic) : request_missing_topic(r, name);
+}
+
+/** Checks that a partition exists, in a topic that has passed check_topic(). */
 static int
 check_partition(const struct api_request *r, const char *name, int32_t partition)
 {
-    const struct topic_image *topic = request_find_topic(r, name);
-    int rc = topic ? check_topic_read(r, topic) : request_missing_topic(r, name);
-    if (rc == 0 && !image_find_partition(topic, partition))
-        rc = -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
-    return rc;
+    return image_find_partition(request_find_topic(r, name), partition)
+               ? 0
+               : -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
 }
 
 /* ---- OffsetCommit --------------------------------------------------------------------------- */
@@ -177,7 +183,7 @@ check_commit_partition(const struct api_request *r, const char *topic,
 
 static void
 add_commit_partition(struct api_request *r, const char *topic,
-    const struct offset_commit_request_topic_partition *entry, enum bus_err rejected,
+    const struct offset_commit_request_topic_partition *entry, int topic_rc,
     struct offset_commit_response_topic_partition *out)
 {
     const struct offsets_item item = {
@@ -187,7 +193,7 @@ add_commit_partition(struct api_request *r, const char *topic,
         .offset = entry->committed_offset,
         .metadata = entry->committed_metadata,
     };
-    int rc = rejected ? -(int)rejected : check_commit_partition(r, topic, entry);
+    int rc = topic_rc < 0 ? topic_rc : check_commit_partition(r, topic, entry);
     out->partition_index = entry->partition_index;
     out->error_code = request_error_code(r, rc);
     if (rc == 0)
@@ -222,10 +228,12 @@ add_commit_partitions(struct api_request *r, enum bus_err rejected)
     const struct offset_commit_response *out = r->response;
     struct offset_change *change = r->state;
     change->count = 0;
-    for (int32_t i = 0; i < request->topics_count; i++)
+    for (int32_t i = 0; i < request->topics_count; i++) {
+        int rc = rejected ? -(int)rejected : check_topic(r, request->topics[i].name);
         for (int32_t j = 0; j < request->topics[i].partitions_count; j++)
-            add_commit_partition(r, request->topics[i].name, &request->topics[i].partitions[j],
-                rejected, &out->topics[i].partitions[j]);
+            add_commit_partition(r, request->topics[i].name, &request->topics[i].partitions[j], rc,
+                &out->topics[i].partitions[j]);
+    }
 }
 
 /**
@@ -327,11 +335,11 @@ check_delete(const struct api_request *r)
 }
 
 static void
-add_delete_partition(struct api_request *r, const char *topic, int32_t partition, bool subscribed,
-    struct offset_delete_response_topic_partition *out)
+add_delete_partition(struct api_request *r, const char *topic, int32_t partition, int topic_rc,
+    bool subscribed, struct offset_delete_response_topic_partition *out)
 {
     const struct offsets_item item = {.topic = topic, .partition = partition};
-    int rc = check_partition(r, topic, partition);
+    int rc = topic_rc < 0 ? topic_rc : check_partition(r, topic, partition);
     if (rc == 0 && subscribed)
         rc = -BUS_ERR_GROUP_SUBSCRIBED_TO_TOPIC;
     out->partition_index = partition;
@@ -382,8 +390,9 @@ add_delete_partitions(struct api_request *r)
         if (!topic->partitions)
             return -BUS_ERR_NO_MEMORY;
         topic->partitions_count = requested->partitions_count;
+        int rc = check_topic(r, requested->name);
         for (int32_t i = 0; i < requested->partitions_count; i++)
-            add_delete_partition(r, requested->name, requested->partitions[i].partition_index,
+            add_delete_partition(r, requested->name, requested->partitions[i].partition_index, rc,
                 subscribed[out->topics_count], &topic->partitions[i]);
     }
     return out->topics ? 0 : -BUS_ERR_NO_MEMORY;

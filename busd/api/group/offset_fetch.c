@@ -5,6 +5,7 @@
 #include "api/group/group_authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/request/request_job.h"
 #include "coordinator/group/coordinator.h"
 #include "protocol/messages.h"
 #include "protocol/wire.h"
@@ -14,58 +15,79 @@
 
 enum { ONE_GROUP_UNTIL_VERSION = 7 };
 
+/** The progress of a request. The counts in the response say where it continues. */
+struct offset_fetch {
+    const struct offset_fetch_request_group *requested;
+    struct offset_fetch_response_group *groups;
+    int32_t count, done;     /* of both arrays */
+    struct duplicates whole; /* groups requested in full; repeats would amplify the response */
+    int64_t since_ms;        /* start of the time slice */
+};
+
 /* ---- listed partitions ----------------------------------------------------------------------- */
 
-static void
-fill_partition(struct offset_fetch_response_group_topic_partition *entry, int32_t partition,
-    const struct offsets_position *position)
+/** Copies the metadata, because a commit may replace it while the request yields. */
+static int
+fill_partition(struct api_request *r, struct offset_fetch_response_group_topic_partition *entry,
+    int32_t partition, const struct offsets_position *position)
 {
+    const char *metadata = position ? position->metadata : "";
     *entry = (struct offset_fetch_response_group_topic_partition){
         .partition_index = partition,
         .committed_offset = position ? position->offset : -1,
         .committed_leader_epoch = position ? position->leader_epoch : -1,
-        .metadata = position ? position->metadata : "",
+        .metadata = metadata[0] ? arena_string(&r->arena, metadata, strlen(metadata)) : "",
     };
+    return entry->metadata ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
+/** Continues with the partitions of a topic. Returns like a handler, as do its callers. */
 static int
 fill_topic(struct api_request *r, const char *group,
     const struct offset_fetch_request_group_topic *requested, enum bus_err error,
     struct offset_fetch_response_group_topic *out)
 {
+    const struct offset_fetch *f = r->state;
     out->name = requested->name;
-    out->partitions = wire_array(&offset_fetch_response_group_topic_partition_schema, &r->arena,
-        (size_t)requested->partition_indexes_count);
+    if (!out->partitions)
+        out->partitions = wire_array(&offset_fetch_response_group_topic_partition_schema, &r->arena,
+            (size_t)requested->partition_indexes_count);
     if (!out->partitions)
         return -BUS_ERR_NO_MEMORY;
     if (!error && !coordinator_may_read(r, requested->name))
         error = BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
-    for (; out->partitions_count < requested->partition_indexes_count; out->partitions_count++) {
+    while (out->partitions_count < requested->partition_indexes_count) {
         int32_t partition = requested->partition_indexes[out->partitions_count];
         struct offset_fetch_response_group_topic_partition *entry =
-            &out->partitions[out->partitions_count];
+            &out->partitions[out->partitions_count++];
         struct offsets_position position;
         bool found = !error && offsets_find(r->api->deps.offsets, group, requested->name, partition,
                                    &position);
-        fill_partition(entry, partition, found ? &position : NULL);
+        if (fill_partition(r, entry, partition, found ? &position : NULL) < 0)
+            return -BUS_ERR_NO_MEMORY;
         entry->error_code = coordinator_error_code(r, error);
+        if (request_yields(r, f->since_ms))
+            return HANDLED_PARKED;
     }
-    return 0;
+    return HANDLED_DONE;
 }
 
 static int
 fill_named(struct api_request *r, const struct offset_fetch_request_group *requested,
     enum bus_err error, struct offset_fetch_response_group *out)
 {
-    out->topics = wire_array(
-        &offset_fetch_response_group_topic_schema, &r->arena, (size_t)requested->topics_count);
+    if (!out->topics)
+        out->topics = wire_array(
+            &offset_fetch_response_group_topic_schema, &r->arena, (size_t)requested->topics_count);
     if (!out->topics)
         return -BUS_ERR_NO_MEMORY;
-    int rc = 0;
-    for (int32_t i = 0; i < requested->topics_count && rc == 0; i++)
-        rc = fill_topic(r, requested->group_id, &requested->topics[i], error,
-            &out->topics[out->topics_count++]);
-    return rc;
+    for (; out->topics_count < requested->topics_count; out->topics_count++) {
+        int rc = fill_topic(r, requested->group_id, &requested->topics[out->topics_count], error,
+            &out->topics[out->topics_count]);
+        if (rc != HANDLED_DONE)
+            return rc;
+    }
+    return HANDLED_DONE;
 }
 
 /* ---- all partitions -------------------------------------------------------------------------- */
@@ -119,9 +141,8 @@ add_partition(
     if (is_next && start_topic(w, name) < 0)
         return -BUS_ERR_NO_MEMORY;
     struct offset_fetch_response_group_topic *topic = &out->topics[out->topics_count - 1];
-    fill_partition(&topic->partitions[topic->partitions_count++], partition, position);
     w->entries++;
-    return 0;
+    return fill_partition(w->r, &topic->partitions[topic->partitions_count++], partition, position);
 }
 
 static int
@@ -140,6 +161,7 @@ fill_all(struct api_request *r, const char *group, struct offset_fetch_response_
 
 /* ---- the request ---------------------------------------------------------------------------- */
 
+/** Each time slice checks the group again: on a former coordinator, it seems to have no offsets. */
 static int
 fill_group(struct api_request *r, const struct offset_fetch_request_group *requested,
     struct offset_fetch_response_group *out)
@@ -147,38 +169,11 @@ fill_group(struct api_request *r, const struct offset_fetch_request_group *reque
     enum bus_err error = coordinator_ready(r->api->deps.coordinator, requested->group_id);
     if (!error)
         error = coordinator_check_acls(r, requested->group_id, ACL_DESCRIBE);
-    out->group_id = requested->group_id;
-    out->error_code = coordinator_error_code(r, error);
+    if (out->error_code == 0)
+        out->error_code = coordinator_error_code(r, error);
     if (requested->topics_count >= 0)
         return fill_named(r, requested, error, out);
     return error ? 0 : fill_all(r, requested->group_id, out);
-}
-
-static int
-fetch_several(struct api_request *r)
-{
-    const struct offset_fetch_request *request = r->message;
-    struct offset_fetch_response *out = r->response;
-    out->groups =
-        wire_array(&offset_fetch_response_group_schema, &r->arena, (size_t)request->groups_count);
-    struct duplicates whole; /* groups requested in full; repeats would amplify the response */
-    if (!out->groups || duplicates_init(&whole, &r->arena, (size_t)request->groups_count) < 0)
-        return -BUS_ERR_NO_MEMORY;
-    for (int32_t i = 0; i < request->groups_count; i++)
-        duplicates_add(
-            &whole, request->groups[i].topics_count < 0 ? request->groups[i].group_id : NULL);
-    duplicates_sort(&whole);
-    int rc = 0;
-    for (int32_t i = 0; i < request->groups_count && rc == 0; i++) {
-        const struct offset_fetch_request_group *requested = &request->groups[i];
-        struct offset_fetch_response_group *entry = &out->groups[out->groups_count++];
-        entry->group_id = requested->group_id;
-        if (requested->topics_count < 0 && duplicates_contain(&whole, requested->group_id))
-            entry->error_code = BUS_ERR_INVALID_REQUEST;
-        else
-            rc = fill_group(r, requested, entry);
-    }
-    return rc < 0 ? rc : HANDLED_DONE;
 }
 
 static int
@@ -222,15 +217,56 @@ convert_single_response(struct api_request *r, const struct offset_fetch_respons
     return out->topics ? HANDLED_DONE : -BUS_ERR_NO_MEMORY;
 }
 
+static int
+continue_fetch(struct api_request *r)
+{
+    struct offset_fetch_response *out = r->response;
+    struct offset_fetch *f = r->state;
+    f->since_ms = request_now_ms(r);
+    while (f->done < f->count) {
+        const struct offset_fetch_request_group *requested = &f->requested[f->done];
+        struct offset_fetch_response_group *entry = &f->groups[f->done];
+        int rc = HANDLED_DONE;
+        entry->group_id = requested->group_id;
+        if (requested->topics_count < 0 && duplicates_contain(&f->whole, requested->group_id))
+            entry->error_code = BUS_ERR_INVALID_REQUEST;
+        else
+            rc = fill_group(r, requested, entry);
+        if (rc != HANDLED_DONE)
+            return rc;
+        if (++f->done < f->count && request_yields(r, f->since_ms))
+            return HANDLED_PARKED;
+    }
+    if (r->header.api_version > ONE_GROUP_UNTIL_VERSION) {
+        out->groups = f->groups;
+        out->groups_count = f->count;
+    } else if (convert_single_response(r, &f->groups[0]) < 0) {
+        return -BUS_ERR_NO_MEMORY;
+    }
+    return request_job_respond(r);
+}
+
 int
 handle_offset_fetch(struct api_request *r)
 {
-    struct offset_fetch_request_group requested = {0};
-    struct offset_fetch_response_group group = {0};
-    if (r->header.api_version > ONE_GROUP_UNTIL_VERSION)
-        return fetch_several(r);
-    int rc = convert_single_request(r, &requested);
-    if (rc == 0)
-        rc = fill_group(r, &requested, &group);
-    return rc < 0 ? rc : convert_single_response(r, &group);
+    const struct offset_fetch_request *request = r->message;
+    struct offset_fetch *f = r->state = arena_alloc(&r->arena, sizeof *f);
+    if (!f)
+        return -BUS_ERR_NO_MEMORY;
+    *f = (struct offset_fetch){.requested = request->groups, .count = request->groups_count};
+    if (r->header.api_version <= ONE_GROUP_UNTIL_VERSION) {
+        struct offset_fetch_request_group *single = arena_alloc(&r->arena, sizeof *single);
+        if (!single || convert_single_request(r, single) < 0)
+            return -BUS_ERR_NO_MEMORY;
+        *f = (struct offset_fetch){.requested = single, .count = 1};
+    }
+    f->groups = wire_array(&offset_fetch_response_group_schema, &r->arena, (size_t)f->count);
+    if (!f->groups || duplicates_init(&f->whole, &r->arena, (size_t)f->count) < 0)
+        return -BUS_ERR_NO_MEMORY;
+    for (int32_t i = 0; i < f->count; i++)
+        duplicates_add(
+            &f->whole, f->requested[i].topics_count < 0 ? f->requested[i].group_id : NULL);
+    duplicates_sort(&f->whole);
+    r->wake = continue_fetch;
+    return continue_fetch(r);
 }

@@ -23,8 +23,9 @@
 #include <string.h>
 
 enum {
-    LOG_LINES_MAX = 10,      /* log lines per second about bad data, for all clients together */
-    NAMES_BASE_LIMIT = 1000, /* partitions allowed in a request regardless of how many exist */
+    LOG_LINES_MAX = 10,        /* log lines per second about bad data, for all clients together */
+    NAMES_BASE_LIMIT = 1000,   /* partitions allowed in a request regardless of how many exist */
+    TOPICS_BASE_LIMIT = 10000, /* the same for topics */
 };
 
 struct topic_access
@@ -341,6 +342,16 @@ request_other_leader(
         return NULL;
     *epoch = image_leader_epoch(image, p);
     return image_find_node(image, image_leader(image, p));
+}
+
+int
+check_topic_count(const struct api_request *r, int32_t topics)
+{
+    size_t known = request_cluster(r)->topic_count;
+    if ((size_t)topics <= TOPICS_BASE_LIMIT + 2 * known)
+        return 0;
+    return err_set(BUS_ERR_INVALID_REQUEST,
+        "the request lists %d topics, but only %zu exist: list each topic once", topics, known);
 }
 
 int

@@ -135,6 +135,9 @@ const struct node_info *request_other_leader(const struct api_request *r,
  */
 int check_partition_count(const struct api_request *r, size_t partitions);
 
+/** Like check_partition_count(), for a request that describes topics without yielding. */
+int check_topic_count(const struct api_request *r, int32_t topics);
+
 /**
  * Compares the client's leader epoch (-1: not given) with the current one. Returns 0,
  * -BUS_ERR_FENCED_LEADER_EPOCH or -BUS_ERR_UNKNOWN_LEADER_EPOCH.

@@ -7,23 +7,13 @@
 #include "api/request/request.h"
 #include "base/err.h"
 #include "protocol/arena.h"
-#include "storage/log/log.h"
 
 void
-partition_iter_retry(struct api_request *r)
+partition_iter_retry(struct api_request *r, int64_t delay_ms)
 {
     struct partition_iter *iter = r->state;
-    iter->retry = true;
-}
-
-static int
-wait_for_partition(struct api_request *r)
-{
-    struct partition_iter *iter = r->state;
-    iter->retry = false;
     iter->partition--;
-    r->deadline_ms = request_now_ms(r) + LOG_RETRY_MS;
-    return HANDLED_PARKED;
+    iter->delay_ms = delay_ms;
 }
 
 static int
@@ -38,9 +28,12 @@ resume_iteration(struct api_request *r)
             return rc;
         iter->begun = iter->topic + 1;
         while (iter->partition < iter->ops->count(r, iter->topic)) {
+            iter->delay_ms = 0;
             iter->ops->visit(r, iter->topic, iter->partition++);
-            if (iter->retry)
-                return wait_for_partition(r);
+            if (iter->delay_ms > 0) {
+                r->deadline_ms = request_now_ms(r) + iter->delay_ms;
+                return HANDLED_PARKED;
+            }
             if (request_yields(r, since_ms))
                 return HANDLED_PARKED;
         }

@@ -26,12 +26,15 @@ struct partition_iter {
     const struct partition_iter_ops *ops;
     int32_t topics;
     int32_t topic, partition;
-    int32_t begun; /* number of topics for which begin() was called */
-    bool retry;
+    int32_t begun;    /* number of topics for which begin() was called */
+    int64_t delay_ms; /* before the next visit */
 };
 
-/** Called from visit() to have the current partition visited again after LOG_RETRY_MS. */
-void partition_iter_retry(struct api_request *r);
+/**
+ * Called from visit() to have the current partition visited again: after `delay_ms`, which may be
+ * 0, or as soon as the request is woken.
+ */
+void partition_iter_retry(struct api_request *r, int64_t delay_ms);
 
 /**
  * Iterates over the partitions of the request's `topics` topics, allocating r->state if it is NULL.

@@ -193,23 +193,24 @@ take_file_regions(struct encoded_response *response, const struct wire_gaps *gap
     return 0;
 }
 
-static int
-encode_response(struct api_request *r)
+int
+response_encode(const struct api_info *info, const struct request_header *header,
+    const void *response, struct encoded_response *encoded)
 {
-    struct buf *out = &r->encoded.frame;
+    struct buf *out = &encoded->frame;
     struct wire_gaps gaps = {0};
     out->limit = REQUEST_RESPONSE_BYTES_MAX; /* shared data is encoded once per reference */
     size_t start = frame_begin(out);
-    response_header_encode(out, r->info, r->header.api_version, r->header.correlation_id);
-    int rc = wire_encode_gaps(r->info->response, r->header.api_version, r->response, out, &gaps);
+    response_header_encode(out, info, header->api_version, header->correlation_id);
+    int rc = wire_encode_gaps(info->response, header->api_version, response, out, &gaps);
     if (rc == 0)
         rc = frame_end(out, start, gaps.bytes);
     if (rc == 0)
-        rc = take_file_regions(&r->encoded, &gaps);
+        rc = take_file_regions(encoded, &gaps);
     wire_gaps_fini(&gaps);
     if (rc < 0)
         buf_clear(out);
-    return err_prefix(rc, "cannot encode %s response", r->info->name);
+    return err_prefix(rc, "cannot encode %s response", info->name);
 }
 
 /** Lets the session dispatch its next request if the last one allows pipelining. */
@@ -301,7 +302,7 @@ request_handle_result(struct api_request *r, int rc)
     record_metrics(r, rc);
     bool last = rc == HANDLED_LAST;
     if ((rc == HANDLED_DONE || last) && !r->raw)
-        rc = encode_response(r);
+        rc = response_encode(r->info, &r->header, r->response, &r->encoded);
     r->parked = false;
     if (rc < 0 && !r->queued) {
         request_free(r);

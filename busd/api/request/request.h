@@ -17,6 +17,10 @@ enum {
     REQUEST_ARENA_BYTES_MAX = 256 << 20,    /* decoded request and response, excluding records */
     REQUEST_RESPONSE_BYTES_MAX = 256 << 20, /* encoded response, excluding records */
     REQUEST_DECODED_BYTES_MAX = 32 << 20,   /* decoded request; decoding blocks the event loop */
+    /* The array elements of a request, in total. This bounds every loop over them that does not
+     * yield, and still lets a request name each partition with its topic and a few details. */
+    REQUEST_ITEMS_BASE = 65536,
+    REQUEST_ITEMS_PER_PARTITION = 5,
     REQUEST_TIME_SLICE_MS = 20, /* how long a handler or a tick may run before yielding */
 };
 
@@ -77,7 +81,7 @@ struct api_request {
     void *state;                        /* private to the handler */
     int64_t deadline_ms;                /* latest time to wake; -1: never */
     bool parked;
-    bool raw;             /* a SASL token without a header; the handler builds the frame */
+    bool raw;             /* the handler builds the frame, as for a bare SASL token */
     bool outlives_login;  /* it logs in again, or changes the session's own password */
     int64_t charged;      /* bytes charged to the session while waiting */
     struct task task;     /* calls `wake` while the request is parked */
@@ -134,6 +138,10 @@ bool request_add_fd(struct api_request *r, int fd);
  * memory.
  */
 const char *request_error_text(struct api_request *r);
+
+/** Encodes the response to the request with this header. Returns 0 or an error. Thread: any. */
+int response_encode(const struct api_info *info, const struct request_header *header,
+    const void *response, struct encoded_response *encoded);
 
 /* For dispatch.c. */
 

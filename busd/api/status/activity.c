@@ -119,6 +119,7 @@ activity_note_request(const struct api_request *r)
         if (!session->authenticated || !(session->activity = calloc(1, sizeof(struct activity))))
             return;
         session->activity->session = session;
+        session->activity->references = 1;
         session->activity->since_ms = request_now_ms(r);
         DL_APPEND(r->api->activities, session->activity);
     }
@@ -152,10 +153,19 @@ activity_end(struct api *api, struct session *session)
     while (activity->usages)
         remove_usage(api, activity, activity->usages);
     DL_DELETE(api->activities, activity);
+    activity->session = NULL;
+    activity_unref(activity);
+    session->activity = NULL;
+}
+
+void
+activity_unref(struct activity *activity)
+{
+    if (--activity->references > 0)
+        return;
     free(activity->client_id);
     free(activity->group);
     free(activity);
-    session->activity = NULL;
 }
 
 int

@@ -31,9 +31,10 @@ struct partition_usage {
     UT_hash_handle hh;
 };
 
-/** Exists from the first request after the login until the session closes. */
+/** Exists from the first request after the login until the session closes and no list has it. */
 struct activity {
-    struct session *session;
+    struct session *session; /* NULL once it has closed */
+    int references;
     char *client_id, *group;        /* owned, and possibly shortened; NULL if unknown */
     int64_t since_ms, fetched_ms;   /* monotonic: the first request, and the last Fetch */
     struct partition_usage *usages; /* owned; hash table */
@@ -48,5 +49,8 @@ struct partition_usage *activity_find(const struct activity *activity, const str
 
 /** Forgets a session that closes. */
 void activity_end(struct api *api, struct session *session);
+
+/** Drops a reference. The session has one, and so has each list of clients. */
+void activity_unref(struct activity *activity);
 
 #endif

@@ -6,6 +6,7 @@
 
 #include "api/request/attachments.h"
 #include "api/request/handlers.h"
+#include "api/request/request_job.h"
 #include "api/status/activity.h"
 #include "api/status/viewer.h"
 #include "base/array.h"
@@ -25,21 +26,41 @@
  * partition out of its requests for this long, or if the leader has changed. */
 enum { USAGE_EXPIRY_MS = 10000 };
 
+/* Of one client, over all its connections. They are sorted in one step; further ones are omitted.
+ */
+enum { USES_MAX = 1 << 16 };
+
 /** A client's use of one partition. */
 struct use {
-    const struct topic_image *topic;
+    struct uuid topic_id;
+    const struct topic_image *topic; /* valid only during clients_select() */
     bool is_writer, is_direct;
+    bool is_first; /* of those with its topic and kind */
     struct client_position at;
 };
 
-struct listing {
+/** The connections of one client, the oldest first. */
+struct client {
+    struct activity **activities;
+    size_t count;
+};
+
+struct client_list {
     struct api *api;
     const struct metadata_image *image;
     struct viewer viewer;
     struct arena *arena;
+    struct activity **activities; /* holds a reference to each */
+    size_t activity_count;
+    struct client *clients;
+
+    /* The selected client. */
     int64_t now_ms;
-    struct use *uses; /* owned; those of the current client */
+    struct use *uses; /* owned */
     size_t use_count, use_capacity;
+    size_t examined;                 /* usages and attachments */
+    size_t first, end;               /* the uses of the current topic */
+    const struct topic_image *topic; /* that topic */
 };
 
 #define COMPARE(a, b) (((a) > (b)) - ((a) < (b)))
@@ -47,17 +68,18 @@ struct listing {
 /* ---- topics ---------------------------------------------------------------------------------- */
 
 static int
-add_use(struct listing *l, struct use use)
+add_use(struct client_list *l, struct use use)
 {
     if (!ARRAY_RESERVE(l->uses, l->use_capacity, l->use_count + 1))
         return -BUS_ERR_NO_MEMORY;
+    use.topic_id = use.topic->id;
     l->uses[l->use_count++] = use;
     return 0;
 }
 
 static int
 collect_usage(
-    struct listing *l, const struct activity *activity, const struct partition_usage *usage)
+    struct client_list *l, const struct activity *activity, const struct partition_usage *usage)
 {
     const struct usage_key *key = &usage->key;
     struct use use = {.topic = image_find_topic_by_id(l->image, &key->topic_id),
@@ -79,12 +101,14 @@ collect_usage(
 }
 
 static int
-collect_uses(struct listing *l, const struct activity *activity)
+collect_uses(struct client_list *l, const struct activity *activity)
 {
     int rc = 0;
-    for (const struct partition_usage *u = activity->usages; u && rc == 0; u = u->hh.next)
+    for (const struct partition_usage *u = activity->usages;
+         u && rc == 0 && l->examined++ < USES_MAX; u = u->hh.next)
         rc = collect_usage(l, activity, u);
-    for (struct api_attachment *a = activity->session->attachments; a && rc == 0; a = a->hh.next) {
+    for (struct api_attachment *a = activity->session->attachments;
+         a && rc == 0 && l->examined++ < USES_MAX; a = a->hh.next) {
         struct usage_key key = {.partition = a->log->partition, .kind = USAGE_REPORTED};
         memcpy(key.topic_id.b, a->log->topic_id, sizeof key.topic_id.b);
         struct use use = {.topic = image_find_topic_by_id(l->image, &key.topic_id),
@@ -119,7 +143,8 @@ compare_uses(const void *left, const void *right)
 
 /** Returns the sum of the lags, or -1 if this broker does not know where one of the logs ends. */
 static int64_t
-sum_lag(const struct listing *l, const struct topic_image *topic, const struct client_topic *out)
+sum_lag(
+    const struct client_list *l, const struct topic_image *topic, const struct client_topic *out)
 {
     int64_t lag = 0;
     for (int32_t i = 0; i < out->partitions; i++) {
@@ -135,11 +160,12 @@ sum_lag(const struct listing *l, const struct topic_image *topic, const struct c
     return lag;
 }
 
-/** Summarizes `count` sorted uses of one kind. */
-static int
-describe_topic(struct listing *l, const struct use *uses, size_t count, struct client_topic *out)
+int
+clients_describe_topic(struct client_list *l, struct client_topic *out)
 {
-    const struct topic_image *topic = uses[0].topic;
+    const struct topic_image *topic = l->topic;
+    const struct use *uses = &l->uses[l->first];
+    size_t count = l->end - l->first;
     *out = (struct client_topic){.name = arena_string(l->arena, topic->name, strlen(topic->name)),
         .is_writer = uses[0].is_writer,
         .is_direct = uses[0].is_direct,
@@ -160,39 +186,46 @@ describe_topic(struct listing *l, const struct use *uses, size_t count, struct c
     return 0;
 }
 
-static int
-describe_topics(struct listing *l, struct client_info *client)
+bool
+clients_next_topic(struct client_list *l)
 {
-    if (l->use_count == 0)
-        return 0;
-    qsort(l->uses, l->use_count, sizeof *l->uses, compare_uses);
-    size_t kinds = 1;
-    for (size_t i = 1; i < l->use_count; i++)
-        kinds += compare_kinds(&l->uses[i - 1], &l->uses[i]) != 0;
-    client->topics = arena_array(l->arena, kinds, sizeof *client->topics);
-    int rc = client->topics ? 0 : -BUS_ERR_NO_MEMORY;
-    for (size_t first = 0, end = 0; first < l->use_count && rc == 0; first = end) {
-        while (end < l->use_count && compare_kinds(&l->uses[first], &l->uses[end]) == 0)
-            end++;
-        if (viewer_sees_topic(&l->viewer, l->uses[first].topic))
-            rc = describe_topic(
-                l, &l->uses[first], end - first, &client->topics[client->topic_count++]);
+    while (l->end < l->use_count) {
+        l->first = l->end++;
+        while (l->end < l->use_count && !l->uses[l->end].is_first)
+            l->end++;
+        l->topic = image_find_topic_by_id(l->image, &l->uses[l->first].topic_id);
+        if (l->topic && viewer_sees_topic(&l->viewer, l->topic))
+            return true;
     }
-    return rc;
+    return false;
+}
+
+/** Returns the number of kinds. */
+static int
+sort_uses(struct client_list *l)
+{
+    int kinds = 0;
+    if (l->use_count > 0)
+        qsort(l->uses, l->use_count, sizeof *l->uses, compare_uses);
+    for (size_t i = 0; i < l->use_count; i++) {
+        l->uses[i].is_first = i == 0 || compare_kinds(&l->uses[i - 1], &l->uses[i]) != 0;
+        kinds += l->uses[i].is_first;
+    }
+    return kinds;
 }
 
 /* ---- clients --------------------------------------------------------------------------------- */
 
 /** Copies a string that may be NULL into the arena. */
 static const char *
-copy_text(const struct listing *l, const char *text)
+copy_text(const struct client_list *l, const char *text)
 {
     return text ? arena_string(l->arena, text, strlen(text)) : "";
 }
 
 /** Returns the name of a local process. Its arguments are left out, since they may be secret. */
 static const char *
-command_of(const struct listing *l, const struct session *session)
+command_of(const struct client_list *l, const struct session *session)
 {
     char path[32], name[64];
     snprintf(path, sizeof path, "/proc/%d/comm", (int)session->pid);
@@ -205,7 +238,7 @@ command_of(const struct listing *l, const struct session *session)
 }
 
 static const char *
-address_of(const struct listing *l, const struct session *session)
+address_of(const struct client_list *l, const struct session *session)
 {
     if (session->listener_kind != API_LISTENER_TCP)
         return "";
@@ -215,7 +248,7 @@ address_of(const struct listing *l, const struct session *session)
 }
 
 static bool
-is_own(const struct listing *l, struct session *session)
+is_own(const struct client_list *l, struct session *session)
 {
     struct session *viewer = l->viewer.request.session;
     const char *principal = authorize_principal(l->api, session);
@@ -223,10 +256,10 @@ is_own(const struct listing *l, struct session *session)
            strcmp(principal, authorize_principal(l->api, viewer)) == 0;
 }
 
-/** Describes the client whose connections have these activities. The first is the oldest. */
+/** Describes the client whose open connections have these activities. The first is the oldest. */
 static int
-describe_client(
-    struct listing *l, struct activity *const *activities, size_t count, struct client_info *client)
+describe_client(struct client_list *l, struct activity *const *activities, size_t count,
+    struct client_info *client)
 {
     struct session *session = activities[0]->session;
     *client = (struct client_info){
@@ -241,7 +274,6 @@ describe_client(
         .connections = (int32_t)count,
         .connected_ms = l->now_ms - activities[0]->since_ms};
     int rc = 0;
-    l->use_count = 0;
     for (size_t i = 0; i < count && rc == 0; i++) {
         const char *group = activities[i]->group;
         if (group && viewer_may_describe(&l->viewer, ACL_GROUP, group, is_own(l, session)))
@@ -251,7 +283,24 @@ describe_client(
     if (!client->user || !client->client_id || !client->command || !client->address ||
         !client->group)
         return -BUS_ERR_NO_MEMORY;
-    return rc < 0 ? rc : describe_topics(l, client);
+    return rc < 0 ? rc : sort_uses(l);
+}
+
+int
+clients_select(struct client_list *l, int index, struct client_info *client)
+{
+    const struct client *selected = &l->clients[index];
+    struct activity **open = arena_array(l->arena, selected->count, sizeof *open);
+    if (!open)
+        return -BUS_ERR_NO_MEMORY;
+    size_t count = 0;
+    for (size_t i = 0; i < selected->count; i++)
+        if (selected->activities[i]->session)
+            open[count++] = selected->activities[i];
+    l->now_ms = clock_source_mono_ms(l->api->deps.clock);
+    l->use_count = l->examined = l->end = 0;
+    client->connections = 0;
+    return count > 0 ? describe_client(l, open, count, client) : 0;
 }
 
 /** Returns 0 for two connections of the same client. Their principals must have been looked up. */
@@ -282,46 +331,62 @@ compare_activities(const void *left, const void *right)
 static int
 oldest_first(const void *left, const void *right)
 {
-    const struct client_info *a = left, *b = right;
-    return COMPARE(b->connected_ms, a->connected_ms);
+    const struct client *a = left, *b = right;
+    int order = COMPARE(a->activities[0]->since_ms, b->activities[0]->since_ms);
+    return order != 0 ? order : COMPARE(a->activities, b->activities);
 }
 
 int
-clients_list(
-    struct api *api, struct session *session, struct arena *arena, struct client_list *list)
+clients_begin(
+    struct api *api, struct session *session, struct arena *arena, struct client_list **list)
 {
-    struct listing l = {.api = api,
-        .image = &api->deps.controller->image,
-        .viewer.request = {.api = api, .session = session},
-        .arena = arena,
-        .now_ms = clock_source_mono_ms(api->deps.clock)};
     size_t count = 0;
     for (const struct activity *a = api->activities; a; a = a->next)
         count++;
-    struct activity **visible = arena_array(arena, count, sizeof *visible);
-    *list = (struct client_list){.clients = arena_array(arena, count, sizeof *list->clients)};
-    if (!visible || !list->clients)
+    struct client_list *l = arena_alloc(arena, sizeof *l);
+    if (!l)
+        return -BUS_ERR_NO_MEMORY;
+    *l = (struct client_list){.api = api,
+        .image = &api->deps.controller->image,
+        .viewer.request = {.api = api, .session = session},
+        .arena = arena,
+        .activities = arena_array(arena, count, sizeof *l->activities),
+        .clients = arena_array(arena, count, sizeof *l->clients)};
+    if (!l->activities || !l->clients)
         return -BUS_ERR_NO_MEMORY;
 
-    bool sees_all = viewer_may_describe(&l.viewer, ACL_CLUSTER, ACL_CLUSTER_NAME, false);
-    count = 0;
+    bool sees_all = viewer_may_describe(&l->viewer, ACL_CLUSTER, ACL_CLUSTER_NAME, false);
     for (struct activity *a = api->activities; a; a = a->next)
-        if (is_own(&l, a->session) || sees_all)
-            visible[count++] = a;
-    qsort(visible, count, sizeof *visible, compare_activities);
+        if (is_own(l, a->session) || sees_all)
+            l->activities[l->activity_count++] = a;
+    qsort(l->activities, l->activity_count, sizeof *l->activities, compare_activities);
 
-    int rc = 0;
-    for (size_t first = 0, end = 0; first < count && rc == 0; first = end) {
-        while (end < count && compare_clients(visible[first], visible[end]) == 0)
-            end++;
-        rc = describe_client(&l, &visible[first], end - first, &list->clients[list->count++]);
+    count = 0;
+    for (size_t i = 0; i < l->activity_count; i++) {
+        l->activities[i]->references++;
+        if (i == 0 || compare_clients(l->activities[i - 1], l->activities[i]) != 0)
+            l->clients[count++].activities = &l->activities[i];
+        l->clients[count - 1].count++;
     }
-    free(l.uses);
-    qsort(list->clients, list->count, sizeof *list->clients, oldest_first);
-    return rc;
+    qsort(l->clients, count, sizeof *l->clients, oldest_first);
+    *list = l;
+    return (int)count;
+}
+
+void
+clients_end(struct client_list *l)
+{
+    for (size_t i = 0; i < l->activity_count; i++)
+        activity_unref(l->activities[i]);
+    free(l->uses);
 }
 
 /* ---- ListClients ----------------------------------------------------------------------------- */
+
+struct listing {
+    struct client_list *list;
+    int count, selected; /* clients in the list, and those that were selected so far */
+};
 
 static int
 put_topic(struct arena *arena, const struct client_topic *topic,
@@ -341,31 +406,78 @@ put_topic(struct arena *arena, const struct client_topic *topic,
     return out->positions ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
+static int
+add_next_client(struct api_request *r)
+{
+    struct list_clients_response *out = r->response;
+    struct listing *listing = r->state;
+    struct client_info client;
+    int topics = clients_select(listing->list, listing->selected++, &client);
+    if (topics < 0 || client.connections == 0)
+        return topics;
+    struct list_clients_response_client *entry = &out->clients[out->clients_count++];
+    *entry = (struct list_clients_response_client){.user = client.user,
+        .client_id = client.client_id,
+        .command = client.command,
+        .pid = client.pid,
+        .address = client.address,
+        .node_id = client.node,
+        .group_id = client.group,
+        .connections = client.connections,
+        .connected_ms = client.connected_ms,
+        .topics = arena_array(&r->arena, (size_t)topics, sizeof *entry->topics)};
+    return entry->topics ? 0 : -BUS_ERR_NO_MEMORY;
+}
+
+static int
+add_current_topic(struct api_request *r)
+{
+    struct list_clients_response *out = r->response;
+    struct list_clients_response_client *entry = &out->clients[out->clients_count - 1];
+    const struct listing *listing = r->state;
+    struct client_topic topic;
+    int rc = clients_describe_topic(listing->list, &topic);
+    return rc < 0 ? rc : put_topic(&r->arena, &topic, &entry->topics[entry->topics_count++]);
+}
+
+static void
+end_listing(struct api_request *r)
+{
+    const struct listing *listing = r->state;
+    clients_end(listing->list);
+    r->end = NULL;
+}
+
+static int
+continue_listing(struct api_request *r)
+{
+    const struct listing *listing = r->state;
+    int64_t since_ms = request_now_ms(r);
+    do {
+        bool has_topic = clients_next_topic(listing->list);
+        if (!has_topic && listing->selected == listing->count) {
+            end_listing(r);
+            return request_job_respond(r);
+        }
+        int rc = has_topic ? add_current_topic(r) : add_next_client(r);
+        if (rc < 0)
+            return rc;
+    } while (!request_yields(r, since_ms));
+    return HANDLED_PARKED;
+}
+
 int
 handle_list_clients(struct api_request *r)
 {
     struct list_clients_response *out = r->response;
-    struct client_list list;
-    int rc = clients_list(r->api, r->session, &r->arena, &list);
-    if (rc == 0 && !(out->clients = arena_array(&r->arena, list.count, sizeof *out->clients)))
-        rc = -BUS_ERR_NO_MEMORY;
-    for (size_t i = 0; i < list.count && rc == 0; i++) {
-        const struct client_info *client = &list.clients[i];
-        struct list_clients_response_client *entry = &out->clients[out->clients_count++];
-        *entry = (struct list_clients_response_client){.user = client->user,
-            .client_id = client->client_id,
-            .command = client->command,
-            .pid = client->pid,
-            .address = client->address,
-            .node_id = client->node,
-            .group_id = client->group,
-            .connections = client->connections,
-            .connected_ms = client->connected_ms,
-            .topics = arena_array(&r->arena, client->topic_count, sizeof *entry->topics),
-            .topics_count = (int32_t)client->topic_count};
-        rc = entry->topics ? 0 : -BUS_ERR_NO_MEMORY;
-        for (size_t j = 0; j < client->topic_count && rc == 0; j++)
-            rc = put_topic(&r->arena, &client->topics[j], &entry->topics[j]);
-    }
-    return rc < 0 ? rc : HANDLED_DONE;
+    struct listing *listing = r->state = arena_alloc(&r->arena, sizeof *listing);
+    if (!listing)
+        return -BUS_ERR_NO_MEMORY;
+    listing->count = clients_begin(r->api, r->session, &r->arena, &listing->list);
+    if (listing->count < 0)
+        return listing->count;
+    r->end = end_listing;
+    r->wake = continue_listing;
+    out->clients = arena_array(&r->arena, (size_t)listing->count, sizeof *out->clients);
+    return out->clients ? continue_listing(r) : -BUS_ERR_NO_MEMORY;
 }

@@ -42,23 +42,38 @@ struct client_info {
     int32_t node;          /* the broker that it has connected to; another one means a tunnel */
     const char *group;     /* the consumer group that it has joined here, or "" */
     int32_t connections;
-    int64_t connected_ms;        /* the age of the oldest one */
-    struct client_topic *topics; /* sorted by name */
-    size_t topic_count;
+    int64_t connected_ms; /* the age of the oldest one */
 };
 
-struct client_list {
-    struct client_info *clients; /* the oldest first */
-    size_t count;
-};
+/** The clients at one moment. Other work may run between any two calls that describe them. */
+struct client_list;
 
 /**
- * Lists the clients that `session` may see: all of them if it is a super user or an ACL lets it
- * describe the cluster, and otherwise those of its own user. Topics and groups that it may not
- * describe are left out. The list lives in `arena`. Returns 0 or NO_MEMORY. Blocks: to look up user
- * names and to read /proc.
+ * Lists the clients that `session` may see, the oldest first: all of them if it is a super user or
+ * an ACL lets it describe the cluster, and otherwise those of its own user. All results live in
+ * `arena`. Returns the number of clients, after which the caller must call clients_end(), or
+ * NO_MEMORY. Blocks: to look up user names.
  */
-int clients_list(
-    struct api *api, struct session *session, struct arena *arena, struct client_list *list);
+int clients_begin(
+    struct api *api, struct session *session, struct arena *arena, struct client_list **list);
+
+/**
+ * Describes client `index`, and selects it for clients_next_topic(). A group that the viewer may
+ * not describe is left out. Returns the maximum number of its topics or NO_MEMORY. `connections` is
+ * 0 if all have closed meanwhile. Blocks: to read /proc.
+ */
+int clients_select(struct client_list *list, int index, struct client_info *client);
+
+/**
+ * Advances to the selected client's next topic, by name, that the viewer may describe. Returns
+ * false if there is none.
+ */
+bool clients_next_topic(struct client_list *list);
+
+/** Describes the topic that clients_next_topic() has just found. Returns 0 or NO_MEMORY. */
+int clients_describe_topic(struct client_list *list, struct client_topic *topic);
+
+/** Releases what the list holds outside the arena. */
+void clients_end(struct client_list *list);
 
 #endif

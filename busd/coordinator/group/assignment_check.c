@@ -12,6 +12,11 @@
 #include <stdlib.h>
 #include <string.h>
 
+enum {
+    CHECKED_ITEMS_MAX = 200000,  /* a larger group rebalances instead, which is always safe */
+    ASSIGNED_BYTES_PER_ITEM = 8, /* about the smallest size of a topic in an assignment */
+};
+
 struct topic {
     const char *name; /* borrowed; `n` bytes */
     size_t n;
@@ -132,6 +137,11 @@ assignment_is_complete(const struct group *group,
 {
     struct topics all = {0};
     enum status status = COMPLETE;
+    int64_t size = 0;
+    for (const struct group_member *m = group->first; m; m = m->next)
+        size += m->subscription.topic_count + m->assignment.len / ASSIGNED_BYTES_PER_ITEM;
+    if (size > CHECKED_ITEMS_MAX)
+        return false;
     if (subscription_each_topic(group, add_topic, &all) != SUBSCRIPTION_ALL || all.failed)
         status = UNREADABLE;
     sort_topics(&all);

@@ -15,8 +15,9 @@ struct group;
 
 /**
  * Returns true if the assignment is complete, or if that cannot be determined, as for a group that
- * does not use the consumer protocol. `partitions` returns the partition count of a topic (`n`
- * bytes, not NUL-terminated), or 0 if it does not exist. Thread: any. Does not block.
+ * does not use the consumer protocol. Returns false for a group that is too large to check.
+ * `partitions` returns the partition count of a topic (`n` bytes, not NUL-terminated), or 0 if it
+ * does not exist. Thread: any. Does not block.
  */
 bool assignment_is_complete(const struct group *group,
     int32_t (*partitions)(void *context, const char *topic, size_t n), void *context);

@@ -63,6 +63,7 @@ static void
 apply_join_params(struct group_member *member, const struct group_join *join)
 {
     member->protocol_count = join->protocol_count;
+    member->subscription = subscription_digest(join->protocols[0].metadata);
     member->session_timeout_ms = join->session_timeout_ms;
     member->rebalance_timeout_ms = rebalance_timeout_ms(join);
     member->skips_assignment = join->skips_assignment;

@@ -13,6 +13,7 @@
 
 #include "base/hash.h"
 #include "base/heap.h"
+#include "coordinator/group/subscription.h"
 #include "protocol/schema.h"
 #include "quota/fair_share.h"
 
@@ -22,7 +23,7 @@
 #include <stdint.h>
 
 enum {
-    GROUP_PROTOCOLS_MAX = 64,  /* per member */
+    GROUP_PROTOCOLS_MAX = 16,  /* per member; each join compares all pairs, for all members */
     GROUP_PENDING_IDS_MAX = 8, /* member ids issued to a connection but not yet used to join */
     GROUP_NEW_MEMBER_TIMEOUT_MS = 300000, /* how long a new member's join may stay parked */
     GROUP_LOCAL_DELAY_MS = 50,            /* limit of the initial delay if all members are local */
@@ -71,7 +72,8 @@ struct group_member {
     char *replaced_id;                /* previous id of a replaced static member, or NULL */
     struct group_protocol *protocols; /* in order of preference */
     int32_t protocol_count;
-    struct bytes assignment; /* for this generation; len is 0 if none */
+    struct subscription_digest subscription; /* of the first protocol */
+    struct bytes assignment;                 /* for this generation; len is 0 if none */
     int32_t session_timeout_ms, rebalance_timeout_ms;
     int64_t deadline_ms;              /* end of the session */
     uint8_t expiry_checks;            /* checks since the last contact; see group.c */

@@ -176,4 +176,8 @@ void group_replacement_saved(
 /** Returns GROUP_MAX_SIZE_REACHED, and sets err_text() to name the exceeded setting. */
 enum bus_err group_limit_error(const char *setting);
 
+/** Returns the member that is rejoining or being replaced, or NULL for a new member. */
+const struct group_member *group_existing_member(
+    const struct group *group, const struct group_join *join);
+
 #endif

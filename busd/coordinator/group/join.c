@@ -40,9 +40,8 @@ send_current_generation(
 
 /* ---- limits --------------------------------------------------------------------------------- */
 
-/** Returns the member that is rejoining or being replaced, or NULL for a new member. */
-static const struct group_member *
-existing_member(const struct group *group, const struct group_join *join)
+const struct group_member *
+group_existing_member(const struct group *group, const struct group_join *join)
 {
     const struct group_member *member = group_member_find(group, join->member_id);
     if (!member && join->instance_id)
@@ -54,7 +53,7 @@ existing_member(const struct group *group, const struct group_join *join)
 static bool
 fits_group_size(const struct join_context *j)
 {
-    const struct group_member *member = existing_member(j->group, j->join);
+    const struct group_member *member = group_existing_member(j->group, j->join);
     int64_t size_max = j->groups->config.size_max;
     if (j->group->state == GROUP_EMPTY)
         return true;
@@ -72,7 +71,7 @@ fits_memory(const struct join_context *j)
 {
     const struct group_join *join = j->join;
     const struct group *group = groups_find(j->groups, join->group_id);
-    const struct group_member *member = group ? existing_member(group, join) : NULL;
+    const struct group_member *member = group ? group_existing_member(group, join) : NULL;
     int64_t growth;
     if (member)
         growth = (int64_t)group_protocols_bytes(join->protocols, join->protocol_count) -

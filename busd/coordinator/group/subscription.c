@@ -4,7 +4,7 @@
 #include "coordinator/group/subscription.h"
 
 #include "base/bytes.h"
-#include "coordinator/group/group.h"
+#include "coordinator/group/group_internal.h"
 #include "protocol/schema.h"
 
 #include <stdint.h>
@@ -12,6 +12,12 @@
 #include <string.h>
 
 enum { HEAD_BYTES = 6 }; /* version and topic count */
+
+bool
+subscription_is_too_long(struct bytes metadata)
+{
+    return metadata.len >= HEAD_BYTES && bytes_get_i32(metadata.data + 2) > SUBSCRIPTION_TOPICS_MAX;
+}
 
 enum subscription_status
 subscription_each_topic_in(
@@ -21,6 +27,8 @@ subscription_each_topic_in(
     if (end - at < HEAD_BYTES)
         return SUBSCRIPTION_UNREADABLE;
     int32_t topics = bytes_get_i32(at + 2);
+    if (subscription_is_too_long(metadata))
+        return SUBSCRIPTION_UNREADABLE;
     for (at += HEAD_BYTES; topics > 0; topics--) {
         int n = end - at >= 2 ? bytes_get_i16(at) : -1;
         if (n < 0 || end - at - 2 < n)
@@ -32,6 +40,68 @@ subscription_each_topic_in(
     return SUBSCRIPTION_ALL;
 }
 
+static bool
+add_to_digest(void *context, const char *topic, size_t n)
+{
+    struct subscription_digest *digest = context;
+    digest->hash += hash_bytes(topic, n);
+    digest->topic_count++;
+    return false;
+}
+
+struct subscription_digest
+subscription_digest(struct bytes metadata)
+{
+    struct subscription_digest digest = {0};
+    enum subscription_status end = subscription_each_topic_in(metadata, add_to_digest, &digest);
+    digest.hash = digest.hash << 2 | (end == SUBSCRIPTION_ALL ? 1 : 2);
+    return digest;
+}
+
+/** A hash table with open addressing, which is at most half full. */
+struct digest_set {
+    uint64_t *slots; /* owned; 0 is a free slot. If it is NULL, every digest counts as new */
+    size_t capacity;
+};
+
+static struct digest_set
+digest_set_for(const struct group *group)
+{
+    size_t capacity = 2 * (size_t)group->member_count + 2;
+    return (struct digest_set){calloc(capacity, sizeof(uint64_t)), capacity};
+}
+
+/** Returns false if the set has the digest already. */
+static bool
+digest_set_add(struct digest_set *set, const struct subscription_digest *digest)
+{
+    if (!set->slots)
+        return true;
+    size_t at = (size_t)(digest->hash >> 2) % set->capacity;
+    while (set->slots[at] != 0 && set->slots[at] != digest->hash)
+        at = (at + 1) % set->capacity;
+    bool is_new = set->slots[at] == 0;
+    set->slots[at] = digest->hash;
+    return is_new;
+}
+
+int64_t
+subscription_count_topics(const struct group *group, const struct group_join *join)
+{
+    struct subscription_digest joining = subscription_digest(join->protocols[0].metadata);
+    int64_t count = joining.topic_count;
+    if (!group)
+        return count;
+    const struct group_member *replaced = group_existing_member(group, join);
+    struct digest_set seen = digest_set_for(group);
+    digest_set_add(&seen, &joining);
+    for (const struct group_member *m = group->first; m; m = m->next)
+        if (m != replaced && digest_set_add(&seen, &m->subscription))
+            count += m->subscription.topic_count;
+    free(seen.slots);
+    return count;
+}
+
 enum subscription_status
 subscription_each_topic(const struct group *group,
     bool (*each)(void *context, const char *topic, size_t n), void *context)
@@ -41,12 +111,16 @@ subscription_each_topic(const struct group *group,
         return SUBSCRIPTION_ALL;
     if (!group->protocol_type || strcmp(group->protocol_type, SUBSCRIPTION_CONSUMER) != 0)
         return SUBSCRIPTION_UNREADABLE;
+    struct digest_set seen = digest_set_for(group);
     for (const struct group_member *m = group->first; m && end != SUBSCRIPTION_FOUND; m = m->next) {
+        if (!digest_set_add(&seen, &m->subscription))
+            continue;
         enum subscription_status one =
             subscription_each_topic_in(m->protocols[0].metadata, each, context);
         if (one != SUBSCRIPTION_ALL)
             end = one;
     }
+    free(seen.slots);
     return end;
 }
 

@@ -7,9 +7,11 @@
 
 #include <stdbool.h>
 #include <stddef.h>
+#include <stdint.h>
 
 struct bytes;
 struct group;
+struct group_join;
 
 /** The only protocol type whose metadata can be parsed. */
 #define SUBSCRIPTION_CONSUMER "consumer"
@@ -21,9 +23,29 @@ enum subscription_status {
     SUBSCRIPTION_UNREADABLE = 2, /* the metadata of a member cannot be parsed */
 };
 
+enum { SUBSCRIPTION_TOPICS_MAX = 100000 }; /* of one member; a longer list counts as unreadable */
+
+/** Returns true if the metadata announces more than SUBSCRIPTION_TOPICS_MAX topics. */
+bool subscription_is_too_long(struct bytes metadata);
+
+/** Identifies a list of topics, whatever their order. Most members of a group have the same. */
+struct subscription_digest {
+    uint64_t hash;       /* keyed, so that clients cannot cause collisions; never 0 */
+    int32_t topic_count; /* that can be read */
+};
+
+/** Returns the digest of the metadata of a member or join. Thread: any. Does not block. */
+struct subscription_digest subscription_digest(struct bytes metadata);
+
 /**
- * Calls `each` with every topic (`n` bytes, not NUL-terminated) that a member subscribes to, until
- * it returns true. Borrows all arguments. Thread: any. Does not block.
+ * Returns the number of topics that subscription_each_topic() would visit after `join`, which has
+ * at least one protocol. `group` is NULL for a new group.
+ */
+int64_t subscription_count_topics(const struct group *group, const struct group_join *join);
+
+/**
+ * Calls `each` with every topic (`n` bytes, not NUL-terminated) of each distinct subscription of
+ * the members, until it returns true. Borrows all arguments. Thread: any. Does not block.
  */
 enum subscription_status subscription_each_topic(const struct group *group,
     bool (*each)(void *context, const char *topic, size_t n), void *context);

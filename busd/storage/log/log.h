@@ -159,13 +159,49 @@ struct timestamp_offset {
 };
 
 /**
- * Finds the first visible record with a timestamp ≥ `timestamp_ms`. Returns 0 or one of the errors
- * of log_read().
+ * A lookup by timestamp. Clients control what it costs: a small batch can decompress to hundreds of
+ * megabytes, and a header can announce a timestamp that no record has. So a lookup proceeds in
+ * short steps, and leaves long scans to another thread. Thread: one at a time for each lookup.
  */
-int log_find_time(struct log *log, int64_t timestamp_ms, struct timestamp_offset *found);
+struct time_lookup;
 
-/** Finds the first visible record that has the largest timestamp. Returns 0 or an error. */
-int log_find_max_time(struct log *log, struct timestamp_offset *found);
+enum { TIME_LOOKUP_MAX = -1 }; /* instead of a timestamp: the largest one in the log */
+
+/** Results of time_lookup_step(). */
+enum time_lookup_status {
+    TIME_LOOKUP_DONE = 0,
+    TIME_LOOKUP_MORE = 1,       /* take another step */
+    TIME_LOOKUP_NEEDS_SCAN = 2, /* call time_lookup_scan(), and then take another step */
+};
+
+/**
+ * Creates a lookup of the first visible record with a timestamp ≥ `timestamp_ms`, which is not
+ * negative or TIME_LOOKUP_MAX. Returns NULL if out of memory.
+ */
+struct time_lookup *time_lookup_new(int64_t timestamp_ms);
+
+/**
+ * Advances a lookup by at most one segment. The log may be changed or reopened between two steps;
+ * records that become visible after the first step are ignored. Returns an enum time_lookup_status,
+ * with `*found` set if it is TIME_LOOKUP_DONE, or one of the errors of log_read(). Blocks: to read
+ * an index and a few hundred kilobytes.
+ */
+int time_lookup_step(struct time_lookup *lookup, struct log *log, struct timestamp_offset *found);
+
+/**
+ * Searches some megabytes of the current segment, or one larger batch. The next step reports any
+ * error. The log may have been closed. Blocks: to read and to decompress.
+ */
+void time_lookup_scan(struct time_lookup *lookup);
+
+/** Frees `*lookup`, which may be NULL, and sets it to NULL. */
+void time_lookup_free(struct time_lookup **lookup);
+
+/**
+ * Returns the largest timestamp in the headers of the visible batches, or -1 if there is none or
+ * the log cannot be read. Blocks: to read the indexes, and the headers that are not indexed yet.
+ */
+int64_t log_max_timestamp(struct log *log);
 
 /**
  * Finds the leader epoch of the batch at `offset`, or the current epoch if `offset` is the end of

@@ -8,79 +8,172 @@
 #include "storage/log/log_internal.h"
 #include "storage/segment/batch_reader.h"
 
-#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
 
-/* Limit on the decompressed size of a batch during a timestamp lookup. */
-enum { DECOMPRESSED_BYTES_MAX = 256 * 1024 * 1024 };
-
-/* State of a timestamp lookup. */
-struct search {
-    struct log *log;
-    int64_t timestamp;
-    int64_t limit_offset; /* only records below this offset match */
-    bool find_max;        /* find the batch's largest timestamp, not its first match */
-    struct timestamp_offset *found;
+enum {
+    STEP_BYTES = 256 << 10,             /* read or decompressed by time_lookup_step() */
+    SCAN_BYTES = 16 << 20,              /* after which time_lookup_scan() starts no other batch */
+    DECOMPRESSED_BYTES_MAX = 256 << 20, /* of one batch */
 };
 
-static int
-copy_batch(const struct batch_reader *reader, struct buf *bytes)
+enum lookup_goal {
+    FIND_RECORD,
+    FIND_MAX_TIMESTAMP, /* and then the first record that has it */
+    FIND_MAX_HEADER,    /* the largest timestamp in a batch header */
+};
+
+struct time_lookup {
+    enum lookup_goal goal;
+    int64_t timestamp; /* the one to find, or the largest so far */
+    uint8_t topic_id[STORAGE_ID_BYTES];
+    int64_t start_offset, limit_offset; /* only records in this range match */
+    int64_t next_offset; /* where the next segment begins; -1 before the first step */
+    struct timestamp_offset found;
+
+    /* The segment that is being searched. */
+    struct log_file *file; /* holds a reference; NULL if there is none */
+    struct offset_bounds range;
+    struct batch_reader reader;
+    bool has_batch; /* reader.batch has not been searched yet */
+
+    int rc; /* of time_lookup_scan() */
+    char error[ERR_TEXT_BYTES_MAX];
+};
+
+/* ---- searching a segment, without the log ---------------------------------------------------- */
+
+/** What one search may do. */
+struct budget {
+    int64_t bytes;     /* left to read or decompress */
+    bool may_overdraw; /* in order to get past one batch or one corrupt range */
+};
+
+static void
+close_segment(struct time_lookup *lookup)
 {
-    size_t n = (size_t)(reader->position - reader->batch_position);
-    buf_clear(bytes);
-    uint8_t *to = buf_extend(bytes, n);
-    return to ? pread_exact(reader->fd, to, n, reader->batch_position) : err_no_memory();
+    batch_reader_fini(&lookup->reader);
+    log_file_unref(&lookup->file);
 }
 
-static bool
-record_matches(const struct search *search, const struct record *record)
-{
-    return record->timestamp >= search->timestamp && record->offset >= search->log->start_offset &&
-           record->offset < search->limit_offset;
-}
-
-/* Searches the records of a copied batch. Returns 1 on a match, 0 if there is none, or an error. */
 static int
-search_records(struct search *search, const struct buf *bytes, struct buf *scratch)
+search_records(
+    struct time_lookup *lookup, const struct buf *bytes, struct buf *scratch, size_t bytes_max)
 {
     struct batch_header header;
     struct batch_iter iter;
     struct record record;
     int rc = batch_header_read(bytes->data, bytes->length, &header);
     if (rc == BATCH_OK)
-        rc = batch_iter_init(
-            &iter, bytes->data, bytes->length, &header, scratch, DECOMPRESSED_BYTES_MAX);
+        rc = batch_iter_init(&iter, bytes->data, bytes->length, &header, scratch, bytes_max);
     if (rc != 0)
         return rc < 0 ? rc : 0;
-    bool any = false;
-    while ((!any || search->find_max) && (rc = batch_iter_next(&iter, &record)) == 1) {
-        if (!record_matches(search, &record) ||
-            (any && record.timestamp <= search->found->timestamp))
+    while (lookup->found.offset < 0 && (rc = batch_iter_next(&iter, &record)) == 1) {
+        if (record.timestamp < lookup->timestamp || record.offset < lookup->start_offset ||
+            record.offset >= lookup->limit_offset)
             continue;
-        *search->found = (struct timestamp_offset){.offset = record.offset,
-            .timestamp = record.timestamp,
-            .leader_epoch = header.leader_epoch};
-        any = true;
+        lookup->timestamp = record.timestamp;
+        if (lookup->goal == FIND_RECORD)
+            lookup->found = (struct timestamp_offset){.offset = record.offset,
+                .timestamp = record.timestamp,
+                .leader_epoch = header.leader_epoch};
     }
-    return rc < 0 ? rc : any;
+    return rc < 0 ? rc : 0;
 }
 
-/* Skips a corrupt batch, since no client can read its records. */
+/* Returns 0, TIME_LOOKUP_NEEDS_SCAN or an error. Skips a corrupt batch, which no client can read.
+ */
 static int
-search_batch(struct search *search, struct batch_reader *reader)
+read_batch(struct time_lookup *lookup, struct budget *budget)
 {
-    struct buf bytes, scratch;
+    struct batch_reader *reader = &lookup->reader;
+    int64_t size = reader->position - reader->batch_position;
+    if (size > budget->bytes && !budget->may_overdraw)
+        return TIME_LOOKUP_NEEDS_SCAN;
+    struct buf bytes = {0}, scratch = {0};
     int rc = batch_reader_crc_ok(reader);
-    if (rc != 1)
-        return rc;
-    buf_init(&bytes);
-    buf_init(&scratch);
-    rc = copy_batch(reader, &bytes);
-    if (rc == 0)
-        rc = search_records(search, &bytes, &scratch);
+    if (rc == 1) {
+        uint8_t *to = buf_extend(&bytes, (size_t)size);
+        rc = to ? pread_exact(reader->fd, to, (size_t)size, reader->batch_position)
+                : err_no_memory();
+        if (rc == 0)
+            rc = search_records(lookup, &bytes, &scratch,
+                budget->may_overdraw ? DECOMPRESSED_BYTES_MAX : STEP_BYTES);
+    }
+    /* The capacity also counts the output of a decompression that has failed. */
+    budget->bytes -= size + (int64_t)scratch.capacity;
     buf_fini(&bytes);
     buf_fini(&scratch);
-    return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
+    if (rc != -BUS_ERR_CORRUPT_MESSAGE)
+        return rc;
+    /* A batch that decompresses to more than the limit is also reported as corrupt. */
+    return budget->may_overdraw ? 0 : TIME_LOOKUP_NEEDS_SCAN;
 }
+
+static int
+search_batch(struct time_lookup *lookup, struct budget *budget)
+{
+    const struct batch_header *batch = &lookup->reader.batch;
+    if (batch->count == 0 || batch->max_timestamp < lookup->timestamp)
+        return 0;
+    /* If the log starts inside the batch, the header's timestamp may belong to a deleted record. */
+    if (lookup->goal == FIND_RECORD ||
+        (lookup->goal == FIND_MAX_TIMESTAMP && batch->base_offset < lookup->start_offset))
+        return read_batch(lookup, budget);
+    lookup->timestamp = batch->max_timestamp;
+    return 0;
+}
+
+/* Returns like batch_reader_next(), or TIME_LOOKUP_NEEDS_SCAN. Skips corruption. */
+static int
+next_batch(struct time_lookup *lookup, struct budget *budget)
+{
+    struct batch_reader *reader = &lookup->reader;
+    int64_t from = reader->position, first_lost;
+    int rc = batch_reader_next(reader);
+    if (rc != -BUS_ERR_CORRUPT_MESSAGE && !(rc == READER_END && reader->position < reader->end)) {
+        int64_t size = reader->position - from;
+        budget->bytes -= size < READER_LARGE_BATCH_BYTES ? size : READER_LARGE_BATCH_BYTES;
+        return rc;
+    }
+    if (!budget->may_overdraw)
+        return TIME_LOOKUP_NEEDS_SCAN;
+    budget->bytes = 0;
+    rc = batch_reader_resync(reader, &lookup->range, &first_lost);
+    return rc == -BUS_ERR_CORRUPT_MESSAGE ? READER_END : rc;
+}
+
+/* Returns 0 after closing the segment, TIME_LOOKUP_NEEDS_SCAN or an error. */
+static int
+search_segment(struct time_lookup *lookup, struct budget budget)
+{
+    while (lookup->found.offset < 0) {
+        if (budget.bytes <= 0)
+            return TIME_LOOKUP_NEEDS_SCAN;
+        int rc = lookup->has_batch ? READER_BATCH : next_batch(lookup, &budget);
+        if (rc != READER_BATCH && rc != READER_END)
+            return rc;
+        if (rc == READER_END || lookup->reader.batch.base_offset >= lookup->limit_offset)
+            break;
+        rc = search_batch(lookup, &budget);
+        lookup->has_batch = rc != 0;
+        if (rc != 0)
+            return rc;
+    }
+    close_segment(lookup);
+    return 0;
+}
+
+void
+time_lookup_scan(struct time_lookup *lookup)
+{
+    MUST(lookup->file);
+    lookup->rc = search_segment(lookup, (struct budget){SCAN_BYTES, true});
+    if (lookup->rc < 0)
+        err_save(lookup->error, sizeof lookup->error);
+}
+
+/* ---- choosing what to search ----------------------------------------------------------------- */
 
 /*
  * Returns the offset up to which index->max_timestamp covers all batches, or -1. An index loaded
@@ -111,167 +204,158 @@ time_entry_is_valid(struct log *log, struct segment *segment, const struct index
 
 /* Returns the first offset in a segment that could match, or -1 if none can. */
 static int64_t
-search_start_offset(struct search *search, struct segment *segment)
+first_candidate(const struct time_lookup *lookup, struct log *log, struct segment *segment)
 {
     const struct index *index = &segment->index;
-    struct index_files files = segment_index_files(search->log, segment);
+    struct index_files files = segment_index_files(log, segment);
     struct index_time_entry entry;
-    int64_t offset = segment->base_offset;
-    if (index->max_timestamp < search->timestamp) {
-        if (index->complete)
-            return -1;
-        if (covered_offset(index) > offset)
-            offset = covered_offset(index);
-    } else if (index_find_time(index, &files, search->timestamp, &entry) == 0 &&
-               entry.offset >= 0 && time_entry_is_valid(search->log, segment, &entry)) {
-        offset = entry.offset + 1;
+    if (index->max_timestamp < lookup->timestamp) {
+        int64_t covered = covered_offset(index);
+        return index->complete                  ? -1
+               : covered > segment->base_offset ? covered
+                                                : segment->base_offset;
     }
-    return offset > search->log->start_offset ? offset : search->log->start_offset;
+    if (index_find_time(index, &files, lookup->timestamp, &entry) == 0 && entry.offset >= 0 &&
+        time_entry_is_valid(log, segment, &entry))
+        return entry.offset + 1;
+    return segment->base_offset;
 }
 
-/* Reads the next batch, skipping corruption. */
-static int
-next_batch(struct search *search, struct segment *segment, struct batch_reader *reader)
+/* Takes the largest timestamp from the index. Returns the offset to read on from, or -1. */
+static int64_t
+use_indexed_max(struct time_lookup *lookup, const struct segment *segment)
 {
-    int64_t from;
-    int rc = batch_reader_next(reader);
-    if (rc != -BUS_ERR_CORRUPT_MESSAGE && !(rc == READER_END && reader->position < reader->end))
-        return rc;
-    return log_skip_corrupt(search->log, segment, reader, &from);
+    const struct index *index = &segment->index;
+    int64_t covered = covered_offset(index);
+    if (covered < 0 || covered > lookup->limit_offset ||
+        segment->base_offset < lookup->start_offset)
+        return segment->base_offset;
+    if (index->max_timestamp > lookup->timestamp)
+        lookup->timestamp = index->max_timestamp;
+    return index->complete ? -1 : covered;
 }
 
-/* Finds the batch at `offset` or, if that one is corrupt, the first valid batch after it. */
+/* Moves on to the next segment, and sets lookup->file if that has to be read. */
 static int
-first_batch(
-    struct search *search, struct segment *segment, int64_t offset, struct batch_reader *reader)
+open_segment(struct time_lookup *lookup, struct log *log)
 {
-    int rc = log_locate(search->log, segment, offset, reader);
-    if (rc == -BUS_ERR_CORRUPT_MESSAGE && reader->window)
-        rc = reader->position < reader->end ? READER_BATCH : READER_END;
-    return rc;
-}
-
-static int
-search_segment(struct search *search, struct segment *segment)
-{
-    struct batch_reader reader;
-    int rc = segment_load_index(search->log, segment);
-    if (rc < 0)
-        return rc;
-    int64_t offset = search_start_offset(search, segment);
-    if (offset < 0)
+    int64_t from = lookup->next_offset;
+    struct segment *segment = log->segments[segments_find(log, from)];
+    lookup->range = (struct offset_bounds){segment->base_offset, segment_end_offset(log, segment)};
+    lookup->next_offset = lookup->range.end_offset;
+    if (lookup->next_offset <= from) { /* no segment has this offset */
+        size_t next = segments_find(log, from) + 1;
+        lookup->next_offset = next < log->count ? log->segments[next]->base_offset : INT64_MAX;
         return 0;
-    rc = first_batch(search, segment, offset, &reader);
-    int found = 0;
-    while (rc == READER_BATCH && found == 0 && reader.batch.base_offset < search->limit_offset) {
-        if (reader.batch.max_timestamp >= search->timestamp)
-            found = search_batch(search, &reader);
-        if (found == 0)
-            rc = next_batch(search, segment, &reader);
     }
-    batch_reader_fini(&reader);
-    return found != 0 ? found : rc == -BUS_ERR_CORRUPT_MESSAGE || rc > 0 ? 0 : rc;
-}
-
-static int
-search_log(struct search *search)
-{
-    struct log *log = search->log;
-    *search->found = (struct timestamp_offset){.offset = -1, .timestamp = -1, .leader_epoch = -1};
-    for (size_t i = segments_find(log, log->start_offset); i < log->count; i++) {
-        if (log->segments[i]->base_offset >= search->limit_offset)
-            break;
-        int rc = search_segment(search, log->segments[i]);
-        segment_close_file(log, log->segments[i]);
-        if (rc != 0)
-            return rc < 0 ? rc : 0;
+    int rc = segment_load_index(log, segment);
+    int64_t offset = rc < 0                        ? -1
+                     : lookup->goal == FIND_RECORD ? first_candidate(lookup, log, segment)
+                                                   : use_indexed_max(lookup, segment);
+    if (offset >= 0) {
+        struct batch_reader *reader = &lookup->reader;
+        rc = log_locate(log, segment, offset > from ? offset : from, reader);
+        /* If that offset is corrupt, the reader is on the first valid batch after it, if any. */
+        if (rc == -BUS_ERR_CORRUPT_MESSAGE)
+            rc = reader->batch.length > 0 ? READER_BATCH : READER_END;
+        lookup->has_batch = rc == READER_BATCH;
+        if (lookup->has_batch)
+            lookup->file = log_file_ref(segment->file);
+        else
+            batch_reader_fini(reader);
     }
-    return 0;
-}
-
-int
-log_find_time(struct log *log, int64_t timestamp_ms, struct timestamp_offset *found)
-{
-    struct search search = {.log = log, .timestamp = timestamp_ms, .found = found};
-    struct shm_tail tail;
-    pthread_mutex_lock(&log->mutex);
-    int rc = log_tail(log, &tail);
-    if (rc == 0) {
-        search.limit_offset = log_read_limit(log, &tail, LOG_READ_VISIBLE);
-        rc = search_log(&search);
-    }
-    pthread_mutex_unlock(&log->mutex);
-    return rc;
-}
-
-/*
- * Raises *max to the largest timestamp of the current batch. If the log starts inside the batch,
- * the header's timestamp may belong to a deleted record.
- */
-static int
-batch_max_timestamp(struct log *log, struct batch_reader *reader, int64_t *max)
-{
-    struct timestamp_offset found = {.timestamp = reader->batch.max_timestamp};
-    struct search search = {.log = log,
-        .timestamp = *max,
-        .limit_offset = INT64_MAX,
-        .find_max = true,
-        .found = &found};
-    int rc = reader->batch.count > 0 && found.timestamp > *max;
-    if (rc == 1 && reader->batch.base_offset < log->start_offset)
-        rc = search_batch(&search, reader);
-    if (rc == 1)
-        *max = found.timestamp;
+    segment_close_file(log, segment);
     return rc < 0 ? rc : 0;
 }
 
-/* Raises *max to the largest timestamp in the visible batches of a segment. */
+/* Adapts the lookup to the current state of the log, and opens a segment if it needs one. */
 static int
-segment_max_timestamp(struct log *log, struct segment *segment, int64_t limit_offset, int64_t *max)
+prepare_step(struct time_lookup *lookup, struct log *log)
 {
-    struct batch_reader reader;
-    int rc = segment_load_index(log, segment);
+    struct shm_tail tail;
+    int rc = log_tail(log, &tail);
     if (rc < 0)
         return rc;
-    const struct index *index = &segment->index;
-    int64_t from = covered_offset(index);
-    bool covered = from >= 0 && from <= limit_offset && segment->base_offset >= log->start_offset;
-    if (covered && index->max_timestamp > *max)
-        *max = index->max_timestamp;
-    if (covered && index->complete)
-        return 0;
-    if (!covered)
-        from = segment->base_offset;
-    rc = log_locate(log, segment, from > log->start_offset ? from : log->start_offset, &reader);
-    while (rc == READER_BATCH && reader.batch.base_offset < limit_offset) {
-        rc = batch_max_timestamp(log, &reader, max);
-        if (rc == 0)
-            rc = batch_reader_next(&reader);
-    }
-    batch_reader_fini(&reader);
-    return rc == -BUS_ERR_CORRUPT_MESSAGE || rc > 0 ? 0 : rc;
+    if (lookup->next_offset < 0)
+        memcpy(lookup->topic_id, log->options.topic_id, sizeof lookup->topic_id);
+    if (memcmp(lookup->topic_id, log->options.topic_id, sizeof lookup->topic_id) != 0)
+        return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
+    int64_t limit_offset = log_read_limit(log, &tail, LOG_READ_VISIBLE);
+    if (limit_offset < lookup->limit_offset)
+        lookup->limit_offset = limit_offset;
+    lookup->start_offset = log->start_offset;
+    if (lookup->next_offset < log->start_offset)
+        lookup->next_offset = log->start_offset;
+    bool needs_segment =
+        !lookup->file && lookup->found.offset < 0 && lookup->next_offset < lookup->limit_offset;
+    return needs_segment ? open_segment(lookup, log) : 0;
 }
 
 int
-log_find_max_time(struct log *log, struct timestamp_offset *found)
+time_lookup_step(struct time_lookup *lookup, struct log *log, struct timestamp_offset *found)
 {
-    struct search search = {.log = log, .timestamp = -1, .found = found};
-    struct shm_tail tail;
+    if (lookup->rc < 0)
+        return err_set((enum bus_err) - lookup->rc, "%s", lookup->error);
     pthread_mutex_lock(&log->mutex);
-    int rc = log_tail(log, &tail);
-    if (rc == 0) {
-        search.limit_offset = log_read_limit(log, &tail, LOG_READ_VISIBLE);
-        for (size_t i = segments_find(log, log->start_offset); rc == 0 && i < log->count; i++) {
-            rc = segment_max_timestamp(
-                log, log->segments[i], search.limit_offset, &search.timestamp);
-            segment_close_file(log, log->segments[i]);
-        }
-        if (rc == 0)
-            rc = search_log(&search);
-    }
+    int rc = prepare_step(lookup, log);
     pthread_mutex_unlock(&log->mutex);
-    return rc;
+    if (rc == 0 && lookup->file)
+        rc = search_segment(lookup, (struct budget){STEP_BYTES, false});
+    if (rc != 0)
+        return rc;
+    if (lookup->found.offset < 0 && lookup->next_offset < lookup->limit_offset)
+        return TIME_LOOKUP_MORE;
+    if (lookup->goal == FIND_MAX_TIMESTAMP) {
+        lookup->goal = FIND_RECORD;
+        lookup->next_offset = 0;
+        return TIME_LOOKUP_MORE;
+    }
+    *found = lookup->found;
+    return TIME_LOOKUP_DONE;
 }
+
+struct time_lookup *
+time_lookup_new(int64_t timestamp_ms)
+{
+    MUST(timestamp_ms >= TIME_LOOKUP_MAX);
+    struct time_lookup *lookup = malloc(sizeof *lookup);
+    if (lookup)
+        *lookup = (struct time_lookup){
+            .goal = timestamp_ms == TIME_LOOKUP_MAX ? FIND_MAX_TIMESTAMP : FIND_RECORD,
+            .timestamp = timestamp_ms,
+            .limit_offset = INT64_MAX,
+            .next_offset = -1,
+            .found = {.offset = -1, .timestamp = -1, .leader_epoch = -1}};
+    return lookup;
+}
+
+void
+time_lookup_free(struct time_lookup **lookup)
+{
+    if (*lookup)
+        close_segment(*lookup);
+    free(*lookup);
+    *lookup = NULL;
+}
+
+int64_t
+log_max_timestamp(struct log *log)
+{
+    struct timestamp_offset unused;
+    struct time_lookup *lookup = time_lookup_new(TIME_LOOKUP_MAX);
+    if (!lookup)
+        return -1;
+    lookup->goal = FIND_MAX_HEADER;
+    int rc;
+    while ((rc = time_lookup_step(lookup, log, &unused)) > 0)
+        if (rc == TIME_LOOKUP_NEEDS_SCAN)
+            time_lookup_scan(lookup);
+    int64_t timestamp = rc < 0 ? -1 : lookup->timestamp;
+    time_lookup_free(&lookup);
+    return timestamp;
+}
+
+/* ---- leader epochs --------------------------------------------------------------------------- */
 
 int
 log_find_epoch(struct log *log, int64_t offset, int32_t *leader_epoch)

@@ -160,6 +160,11 @@ def odd_records(brokers):
     assert binary["header_count"] == 100 and content(binary["headers"][63]["value"]) == b"\x3f"
     assert large["value"]["size"] == len(big) and content(large["value"]) == big[: 16 << 10]
     assert page["next_offset"] == len(page["records"]) < 42, "the page is not limited in bytes"
+    # The worker has to search this batch for a time, because it decompresses to megabytes.
+    late = [(TIME, big, big, [])] * 10 + [(TIME + 1, b"late", None, [])]
+    produce(brokers, "odd", partition, batches.build(late, ZSTD))
+    page = get(brokers.node(1), "records", topic="odd", partition=partition, timestamp=TIME + 1)
+    assert [(r["offset"], content(r["key"])) for r in page["records"]] == [(52, b"late")], page
 
 
 def groups_and_clients(brokers):

@@ -321,7 +321,7 @@ test_rejects(void)
 static void
 test_too_many(void)
 {
-    enum { MANY = 100000 };
+    enum { MANY = 50000 };
     set_up();
     struct fetch_request_topic_partition *parts = calloc(MANY, sizeof *parts);
     struct list_offsets_request_topic_partition *offsets = calloc(MANY, sizeof *offsets);
@@ -333,7 +333,7 @@ test_too_many(void)
         .replica_id = -1, .session_epoch = -1, .topics = &topic, .topics_count = 1, .rack_id = ""};
     topic.partitions_count = MANY;
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_FETCH, 12, &request), -BUS_ERR_INVALID_REQUEST);
-    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "100000 partitions"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "50000 partitions"));
     topic.partitions_count = 900;
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_FETCH, 12, &request), API_RESPONDED);
     struct list_offsets_request_topic requested = {

@@ -486,11 +486,11 @@ test_delete_unreadable(void)
     }
 }
 
-/** Comparing all pairs of names would block the event loop for minutes. */
+/** Comparing all pairs of names would block the event loop for many seconds. */
 static void
 test_delete_of_many_names(void)
 {
-    enum { READ = 300000, REQUESTED = 100000 };
+    enum { READ = 65000, REQUESTED = 65000 };
     static uint8_t subscription[6 + 2 * READ + 1];
     static struct offset_delete_request_topic requested[REQUESTED];
     struct offset_delete_request_topic_partition entry = {0};

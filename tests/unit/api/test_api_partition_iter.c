@@ -125,7 +125,7 @@ test_commit(void)
     tear_down();
 }
 
-/* Opening the logs yields; then a single pass reads them all. */
+/* Opening the logs yields, and so does reading them. */
 static void
 test_fetch(void)
 {
@@ -144,7 +144,7 @@ test_fetch(void)
         .topics_count = 1,
         .rack_id = ""};
     topic.partitions_count = MANY;
-    CU_ASSERT_EQUAL(count_time_slices(API_FETCH, 11, &request), MANY);
+    CU_ASSERT_EQUAL(count_time_slices(API_FETCH, 11, &request), 2 * MANY - 1);
     const struct fetch_response *response = api_fixture_response(&f, 0);
     CU_ASSERT_EQUAL_FATAL(response->responses_count, 1);
     CU_ASSERT_EQUAL_FATAL(response->responses[0].partitions_count, MANY);
@@ -315,11 +315,13 @@ test_too_many_topics(void)
 static void
 test_more_names_than_fit(void)
 {
-    enum { NAMES = 1600000 };
+    enum { NAMES = 60000 };
+    static char name[601];
+    memset(name, 'n', sizeof name - 1);
     const char **names = malloc(NAMES * sizeof *names);
     CU_ASSERT_PTR_NOT_NULL_FATAL(names);
     for (int i = 0; i < NAMES; i++)
-        names[i] = "";
+        names[i] = name;
     api_fixture_init(&f);
     struct list_groups_request request = {.states_filter = names, .states_filter_count = NAMES};
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_LIST_GROUPS, 4, &request), -BUS_ERR_NO_MEMORY);
