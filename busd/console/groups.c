@@ -43,6 +43,9 @@ describe_assignment(struct view *view, json_t *member, struct bytes bytes)
 static void
 describe_members(struct view *view, json_t *members, const struct group *group)
 {
+    bool shows_topics = group->state == GROUP_STABLE &&
+                        strcmp(group->protocol_type, SUBSCRIPTION_CONSUMER) == 0 &&
+                        coordinator_allows_topics(&view->request, group, ACL_DESCRIBE);
     for (const struct group_member *m = group->first; m && !view->is_full; m = m->next) {
         if (!view_next_item(view))
             continue;
@@ -50,8 +53,7 @@ describe_members(struct view *view, json_t *members, const struct group *group)
             json_pack("{so so so so}", "member_id", view_text(m->id), "instance_id",
                 view_text(m->instance_id), "client_id", view_text(m->client_id), "host",
                 view_text(m->client_host)));
-        if (group->state == GROUP_STABLE &&
-            strcmp(group->protocol_type, SUBSCRIPTION_CONSUMER) == 0)
+        if (shows_topics)
             describe_assignment(view, member, m->assignment);
     }
 }

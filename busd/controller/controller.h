@@ -215,9 +215,11 @@ int64_t controller_answered_ms(const struct controller *controller);
  */
 int controller_count_restart(struct controller *controller);
 
+enum { PRODUCER_ID_BITS = 49 }; /* the Raft id and a counter; see request_producer_id_owner() */
+
 /**
- * Returns a producer id that no broker has used, or a negative error. Needs no quorum. Blocks: for
- * the disk, once in a thousand calls.
+ * Returns a producer id below 2^PRODUCER_ID_BITS that no broker has used, or a negative error.
+ * Needs no quorum. Blocks: for the disk, once in a thousand calls.
  */
 int64_t controller_next_producer_id(struct controller *controller);
 

@@ -204,8 +204,9 @@ int64_t
 controller_next_producer_id(struct controller *controller)
 {
     int64_t *reserved_end = &controller->image.next_producer_id;
+    int64_t block = (controller->store.raft_id - 1) << 32;
     if (controller->producer_ids_left == 0) {
-        if (*reserved_end > UINT32_MAX - PRODUCER_IDS_PER_WRITE)
+        if (*reserved_end > UINT32_MAX - PRODUCER_IDS_PER_WRITE || block >> PRODUCER_ID_BITS != 0)
             return err_set(BUS_ERR_POLICY_VIOLATION, "this broker has used all its producer ids");
         *reserved_end += PRODUCER_IDS_PER_WRITE;
         int rc = controller_save(controller);
@@ -215,7 +216,6 @@ controller_next_producer_id(struct controller *controller)
         }
         controller->producer_ids_left = PRODUCER_IDS_PER_WRITE;
     }
-    int64_t block = (controller->store.raft_id - 1) << 32;
     return block + *reserved_end - controller->producer_ids_left--;
 }
 

@@ -5,6 +5,7 @@
 
 #include "api/group/group_authorize.h"
 #include "api/request/authorize.h"
+#include "api/request/checks.h"
 #include "api/request/request.h"
 #include "base/clock.h"
 #include "base/err.h"
@@ -85,7 +86,10 @@ http_may_describe(const struct http_request *r, enum acl_resource resource, cons
         return false;
     if (resource == ACL_GROUP)
         return coordinator_check_access(&checked, name, ACL_DESCRIBE) == BUS_ERR_NONE;
-    return authorize(&checked, ACL_DESCRIBE, resource, name, true);
+    const struct topic_image *topic =
+        resource == ACL_TOPIC ? request_find_topic(&checked, name) : NULL;
+    return topic ? request_may_describe(&checked, topic)
+                 : authorize(&checked, ACL_DESCRIBE, resource, name, true);
 }
 
 bool

@@ -57,6 +57,14 @@ list_matches(
     return false;
 }
 
+bool
+topic_access_lists_reader(const struct settings *topic, const struct access_client *client,
+    const struct user_resolver *resolver)
+{
+    return settings_source(topic, TOPIC_ACCESS_READ) == SETTING_FROM_TOPIC &&
+           list_matches(settings_text(topic, TOPIC_ACCESS_READ), client, resolver);
+}
+
 struct topic_access
 topic_access_get(const struct settings *topic, const struct access_client *client,
     const struct user_resolver *resolver)

@@ -48,4 +48,8 @@ struct topic_access topic_access_get(const struct settings *topic,
 /** Returns true if an access.* setting of the topic has the item user:`name`. */
 bool topic_access_names_user(const struct settings *topic, const char *name);
 
+/** Returns true if access.read is set on the topic itself, not inherited, and lists the client. */
+bool topic_access_lists_reader(const struct settings *topic, const struct access_client *client,
+    const struct user_resolver *resolver);
+
 #endif

@@ -37,7 +37,8 @@ find_to_delete(struct api_request *r, const char *name, const struct uuid *id,
     *topic = has_id ? request_find_topic_by_id(r, id) : request_find_topic(r, name);
     if (!*topic)
         return has_id ? -BUS_ERR_UNKNOWN_TOPIC_ID : request_missing_topic(r, name);
-    return check_topic_acl(r, ACL_DELETE, (*topic)->name, "delete", false);
+    int rc = has_id ? check_topic_id(r, *topic) : 0;
+    return rc < 0 ? rc : check_topic_acl(r, ACL_DELETE, (*topic)->name, "delete", false);
 }
 
 static int

@@ -209,6 +209,7 @@ static int
 add_needed_elections(struct api_request *r, struct items *items)
 {
     const struct metadata_image *image = request_cluster(r);
+    struct elect_leaders_response *response = r->response;
     int32_t *indexes = arena_array(&r->arena, CLUSTER_PARTITIONS_MAX, sizeof *indexes);
     int rc = indexes ? 0 : -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; i < image->topic_count && rc == 0; i++) {
@@ -217,8 +218,12 @@ add_needed_elections(struct api_request *r, struct items *items)
         for (int32_t j = 0; j < topic->partition_count; j++)
             if (needs_election(r, &topic->partitions[j]))
                 indexes[needed.partitions_count++] = j;
-        if (needed.partitions_count > 0)
-            rc = add_elections(r, &needed, items);
+        if (needed.partitions_count == 0)
+            continue;
+        rc = add_elections(r, &needed, items);
+        /* The elections take place, but the response omits a hidden topic. */
+        if (!request_may_describe(r, topic))
+            response->replica_election_results_count--;
     }
     return rc;
 }

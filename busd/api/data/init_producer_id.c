@@ -2,6 +2,7 @@
  * InitProducerId: issues ids to idempotent producers. No id is ever issued twice.
  */
 #include "api/request/authorize.h"
+#include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/unsupported.h"
 #include "base/err.h"
@@ -45,7 +46,7 @@ handle_init_producer_id(struct api_request *r)
         out->error_code = BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
         return HANDLED_DONE;
     }
-    out->producer_id = id;
+    out->producer_id = request_producer_id_owner(r) | id;
     out->producer_epoch = 0;
     return HANDLED_DONE;
 }

@@ -213,6 +213,8 @@ check_partition(struct api_request *r, struct produce_partition *partition)
         rc = err_prefix(produce_validate(
                             r, topic, &partition->records, &header, partition->out, &p->validation),
             "topic %s partition %d", partition->topic, partition->out->index);
+    if (rc == 0)
+        rc = check_producer_id(r, header.producer_id);
     if (rc != 0)
         return rc;
     partition->step = PARTITION_APPEND;

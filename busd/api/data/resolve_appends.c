@@ -93,7 +93,7 @@ resolve(struct api_request *r)
     if (request->leader_epoch < 0 || request->end_offset < 0)
         return err_set(BUS_ERR_INVALID_REQUEST, "the leader epoch or the end offset is negative");
     /* A writer that has just lost its permission may still learn what became of its records. */
-    int rc = request_may_describe(r, topic) ? 0 : check_topic_write(r, topic);
+    int rc = check_topic_id(r, topic);
     if (rc == 0)
         rc = request_get_log(r, topic, request->partition, &log);
     if (rc == 0)

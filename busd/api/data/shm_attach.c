@@ -99,7 +99,7 @@ grant_access(const struct api_request *r, const struct topic_image *topic)
     case ATTACH_READ:
         return access.read ? ATTACH_READ : check_topic_read(r, topic);
     case ATTACH_NONE:
-        return ATTACH_NONE;
+        return request_may_describe(r, topic) ? ATTACH_NONE : check_topic_describe(r, topic);
     default:
         return err_set(BUS_ERR_INVALID_REQUEST, "invalid access mode %d", request->access);
     }
@@ -332,7 +332,8 @@ open_segment(struct api_request *r, struct log_segment *segment)
     const struct api_attachment *a = attach_find(r->session, topic->id.b, request->partition);
     bool writable =
         a && a->writable && attach_may_write(r->api, r->session, topic, request->partition);
-    rc = writable ? 0 : check_topic_read(r, topic);
+    if (!writable && (rc = check_topic_id(r, topic)) == 0)
+        rc = check_topic_read(r, topic);
     struct cached_log *log;
     if (rc == 0)
         rc = get_log(r, topic, request->partition, !writable, &log);

@@ -176,6 +176,7 @@ copy_bytes(struct copier *c, struct bytes bytes)
 
 /**
  * Describes a group's members. Metadata and assignments are final, and shown, only if it is stable.
+ * They name topics, which an ACL on the group does not reveal.
  */
 static int
 describe_members(
@@ -184,6 +185,7 @@ describe_members(
     struct copier copier = {.arena = &r->arena}, *c = &copier;
     const struct bytes none = {NULL, 0};
     bool is_stable = group->state == GROUP_STABLE;
+    bool shows_topics = is_stable && coordinator_allows_topics(r, group, ACL_DESCRIBE);
     out->group_state = group_state_name(group->state);
     out->protocol_type = copy_text(c, group->protocol_type);
     out->protocol_data = is_stable ? copy_text(c, group->protocol) : "";
@@ -197,8 +199,8 @@ describe_members(
             .group_instance_id = copy_text(c, m->instance_id),
             .client_id = copy_text(c, m->client_id),
             .client_host = copy_text(c, m->client_host),
-            .member_metadata = copy_bytes(c, is_stable ? group_member_metadata(m) : none),
-            .member_assignment = copy_bytes(c, is_stable ? m->assignment : none),
+            .member_metadata = copy_bytes(c, shows_topics ? group_member_metadata(m) : none),
+            .member_assignment = copy_bytes(c, shows_topics ? m->assignment : none),
         };
     return copier.failed ? -BUS_ERR_NO_MEMORY : 0;
 }
@@ -290,15 +292,13 @@ check_delete(const struct api_request *r, const char *id)
 {
     enum bus_err error = coordinator_ready(r->api->deps.coordinator, id);
     if (!error)
-        error = coordinator_check_acls(r, id, ACL_DELETE);
+        error = coordinator_check_offsets(r, id, ACL_DELETE);
     if (error)
         return error;
     const struct group *group = coordinator_find(r, id);
     if (!group && !offsets_has_group(r->api->deps.offsets, id))
         return coordinator_missing(r, id);
-    if (group && group->state != GROUP_EMPTY)
-        return BUS_ERR_NON_EMPTY_GROUP;
-    return coordinator_check_offsets(r, id, ACL_DELETE);
+    return group && group->state != GROUP_EMPTY ? BUS_ERR_NON_EMPTY_GROUP : BUS_ERR_NONE;
 }
 
 static void

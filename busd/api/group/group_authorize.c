@@ -9,11 +9,13 @@
 #include "api/request/missing_log.h"
 #include "api/request/request.h"
 #include "base/err.h"
+#include "base/hash.h"
 #include "controller/controller.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
 #include "coordinator/group/subscription.h"
 #include "metadata/image.h"
+#include "security/topic_access.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -43,23 +45,59 @@ coordinator_may_read(const struct api_request *r, const char *name)
                  : authorize(r, ACL_DESCRIBE, ACL_TOPIC, name, true);
 }
 
+/** An operation on a group, for which the client needs a right on each of the group's topics. */
+struct topic_check {
+    const struct api_request *r;
+    enum acl_operation operation;
+};
+
 static bool
-is_forbidden(void *context, const char *topic, size_t n)
+is_forbidden(void *context, const char *bytes, size_t n)
 {
-    const struct api_request *r = context;
+    const struct topic_check *check = context;
     char name[CLUSTER_TOPIC_NAME_MAX + 1];
     if (n >= sizeof name)
         return false;
-    memcpy(name, topic, n);
+    memcpy(name, bytes, n);
     name[n] = '\0';
-    return !coordinator_may_read(r, name);
+    /* Describe on a topic, which its producers have too, only shows its groups. */
+    const struct topic_image *topic =
+        check->operation == ACL_DESCRIBE ? NULL : request_find_topic(check->r, name);
+    return topic ? !request_access(check->r, topic).read : !coordinator_may_read(check->r, name);
+}
+
+static bool
+allows_subscription(const struct api_request *r, struct bytes metadata)
+{
+    struct topic_check check = {r, ACL_READ};
+    return subscription_each_topic_in(metadata, is_forbidden, &check) != SUBSCRIPTION_FOUND;
+}
+
+bool
+coordinator_allows_topics(
+    const struct api_request *r, const struct group *group, enum acl_operation operation)
+{
+    struct topic_check check = {r, operation};
+    return request_is_admin(r) ||
+           subscription_each_topic(group, is_forbidden, &check) != SUBSCRIPTION_FOUND;
+}
+
+static bool
+is_hidden(const void *r, const char *topic)
+{
+    return !coordinator_may_read(r, topic);
+}
+
+static enum bus_err
+error_unless(bool is_allowed)
+{
+    return is_allowed ? BUS_ERR_NONE : BUS_ERR_GROUP_AUTHORIZATION_FAILED;
 }
 
 enum bus_err
 coordinator_check_acls(const struct api_request *r, const char *id, enum acl_operation operation)
 {
-    return authorize(r, operation, ACL_GROUP, id, true) ? BUS_ERR_NONE
-                                                        : BUS_ERR_GROUP_AUTHORIZATION_FAILED;
+    return error_unless(authorize(r, operation, ACL_GROUP, id, true));
 }
 
 enum bus_err
@@ -67,11 +105,12 @@ coordinator_check_access(const struct api_request *r, const char *id, enum acl_o
 {
     enum acl_result result = authorize_query(r->api, r->session, operation, ACL_GROUP, id);
     if (result != ACL_NO_MATCH)
-        return result == ACL_ALLOWED ? BUS_ERR_NONE : BUS_ERR_GROUP_AUTHORIZATION_FAILED;
+        return error_unless(result == ACL_ALLOWED);
     const struct group *group = coordinator_find(r, id);
-    if (!group || subscription_each_topic(group, is_forbidden, (void *)r) != SUBSCRIPTION_FOUND)
-        return BUS_ERR_NONE;
-    return BUS_ERR_GROUP_AUTHORIZATION_FAILED;
+    if (group && group->first)
+        return error_unless(coordinator_allows_topics(r, group, operation));
+    return error_unless(
+        operation != ACL_DESCRIBE || !offsets_all_topics(r->api->deps.offsets, id, is_hidden, r));
 }
 
 enum bus_err
@@ -82,8 +121,39 @@ coordinator_check_join(const struct api_request *r, const char *id, struct bytes
         return error;
     if (metadata.len > JOINING_BYTES_MAX || subscription_is_too_long(metadata))
         return BUS_ERR_INVALID_REQUEST;
-    enum subscription_status end = subscription_each_topic_in(metadata, is_forbidden, (void *)r);
-    return end == SUBSCRIPTION_FOUND ? BUS_ERR_GROUP_AUTHORIZATION_FAILED : BUS_ERR_NONE;
+    return error_unless(allows_subscription(r, metadata));
+}
+
+uint64_t
+coordinator_principal_hash(const struct api_request *r)
+{
+    const char *principal = authorize_principal(r->api, r->session);
+    return hash_bytes(principal, strlen(principal)) | 1;
+}
+
+/* Checks only this member's topics: those of all members would make heartbeats quadratic. */
+static bool
+may_act_for(const struct api_request *r, const struct group_member *member)
+{
+    return !member || member->principal_hash == coordinator_principal_hash(r) ||
+           strcmp(member->group->protocol_type, SUBSCRIPTION_CONSUMER) != 0 ||
+           allows_subscription(r, member->protocols[0].metadata);
+}
+
+enum bus_err
+coordinator_check_member(const struct api_request *r, const struct group_member_ref *ref)
+{
+    enum acl_result result =
+        authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, ref->group_id);
+    if (result != ACL_NO_MATCH)
+        return error_unless(result == ACL_ALLOWED);
+    const struct group *group = coordinator_find(r, ref->group_id);
+    if (!group)
+        return BUS_ERR_NONE;
+    const struct group_member *member = group_member_find(group, ref->member_id);
+    if (!member && ref->instance_id)
+        member = group_instance_find(group, ref->instance_id);
+    return error_unless(may_act_for(r, member));
 }
 
 bool
@@ -97,8 +167,7 @@ coordinator_keeps_access(const struct api_request *r, const char *id, const char
         return true;
     if (group->protocol_type && strcmp(group->protocol_type, SUBSCRIPTION_CONSUMER) == 0 &&
         authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, id) != ACL_ALLOWED &&
-        subscription_each_topic_in(member->protocols[0].metadata, is_forbidden, (void *)r) ==
-            SUBSCRIPTION_FOUND)
+        !allows_subscription(r, member->protocols[0].metadata))
         return false;
     member->authorized_as_of = changes;
     return true;
@@ -110,7 +179,7 @@ check_position(
 {
     (void)partition;
     (void)position;
-    return coordinator_may_read(context, topic) ? 0 : -BUS_ERR_GROUP_AUTHORIZATION_FAILED;
+    return is_forbidden(context, topic, strlen(topic)) ? -BUS_ERR_GROUP_AUTHORIZATION_FAILED : 0;
 }
 
 enum bus_err
@@ -119,7 +188,8 @@ coordinator_check_offsets(const struct api_request *r, const char *id, enum acl_
     enum bus_err error = coordinator_check_access(r, id, operation);
     if (error || authorize_query(r->api, r->session, operation, ACL_GROUP, id) == ACL_ALLOWED)
         return error;
-    int rc = offsets_each(r->api->deps.offsets, id, check_position, (void *)r);
+    int rc =
+        offsets_each(r->api->deps.offsets, id, check_position, &(struct topic_check){r, operation});
     return rc == 0 ? BUS_ERR_NONE : (enum bus_err) - rc;
 }
 

@@ -7,6 +7,8 @@
 #include "security/acl.h"
 
 struct api_request;
+struct group;
+struct group_member_ref;
 
 /** Returns the group (borrowed) if it has or has had members, or else NULL. */
 struct group *coordinator_find(const struct api_request *r, const char *group);
@@ -20,7 +22,8 @@ enum bus_err coordinator_missing(const struct api_request *r, const char *group)
 /**
  * Authorizes an operation on a group. It is allowed if an ACL allows it, or if no ACL applies to
  * the group and the client may read every topic that the members subscribe to, so that it could do
- * the work of any of them. Returns NONE or GROUP_AUTHORIZATION_FAILED.
+ * the work of any of them. A group without members is hidden if all its offsets are. Returns NONE
+ * or GROUP_AUTHORIZATION_FAILED.
  */
 enum bus_err coordinator_check_access(
     const struct api_request *r, const char *group, enum acl_operation operation);
@@ -40,8 +43,26 @@ enum bus_err coordinator_check_offsets(
     const struct api_request *r, const char *group, enum acl_operation operation);
 
 /**
- * Authorizes an operation by ACLs alone, for a client that already knows a member id. Returns NONE
- * or GROUP_AUTHORIZATION_FAILED.
+ * Authorizes a request in the name of a member; knowing its ids is not enough. Unless an ACL covers
+ * the group, the client must have the principal that joined, or may read the member's topics.
+ * Returns NONE, also if there is no such member, or GROUP_AUTHORIZATION_FAILED.
+ */
+enum bus_err coordinator_check_member(
+    const struct api_request *r, const struct group_member_ref *ref);
+
+/** Returns the client's value for group_join.principal_hash, which is never 0. */
+uint64_t coordinator_principal_hash(const struct api_request *r);
+
+/**
+ * Returns true if the client's rights on the topics that the members subscribe to suffice for the
+ * operation, whatever the ACLs of the group say.
+ */
+bool coordinator_allows_topics(
+    const struct api_request *r, const struct group *group, enum acl_operation operation);
+
+/**
+ * Authorizes an operation by ACLs alone, for a response that has nothing about the members. Returns
+ * NONE or GROUP_AUTHORIZATION_FAILED.
  */
 enum bus_err coordinator_check_acls(
     const struct api_request *r, const char *group, enum acl_operation operation);

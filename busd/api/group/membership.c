@@ -139,10 +139,10 @@ member_code(const struct api_request *r, const char *group, enum bus_err error)
 
 /** Authorizes a member's request. One that has lost a topic must rejoin, which then removes it. */
 static enum bus_err
-check_member(const struct api_request *r, const char *group, const char *member_id)
+check_member(const struct api_request *r, const struct group_member_ref *ref)
 {
-    enum bus_err error = coordinator_check_acls(r, group, ACL_READ);
-    if (error || coordinator_keeps_access(r, group, member_id))
+    enum bus_err error = coordinator_check_member(r, ref);
+    if (error || coordinator_keeps_access(r, ref->group_id, ref->member_id))
         return error;
     return BUS_ERR_REBALANCE_IN_PROGRESS;
 }
@@ -342,7 +342,7 @@ drop_member(const struct api_request *r)
     const struct join_group_request *request = r->message;
     const struct group_member_ref ref = {
         request->group_id, request->member_id, request->group_instance_id, -1};
-    if (request->member_id[0] && !coordinator_check_acls(r, request->group_id, ACL_READ))
+    if (request->member_id[0] && !coordinator_check_member(r, &ref))
         group_leave(all_groups(r), request_now_ms(r), &ref);
 }
 
@@ -358,6 +358,7 @@ handle_join_group(struct api_request *r)
         .new_id = new_member_id(r, request->group_instance_id),
         .pending_ids = &r->session->pending_ids,
         .user = r->session->account,
+        .principal_hash = coordinator_principal_hash(r),
         .client_id = r->header.client_id ? r->header.client_id : "",
         .client_host = host_of(r, host),
         .protocol_type = request->protocol_type,
@@ -424,7 +425,7 @@ handle_sync_group(struct api_request *r)
     if (error == BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
         error = BUS_ERR_REBALANCE_IN_PROGRESS; /* the code clients expect here; they rejoin */
     if (!error)
-        error = check_member(r, request->group_id, request->member_id);
+        error = check_member(r, &sync.ref);
     if (error) {
         out->error_code = coordinator_error_code(r, error);
         return HANDLED_DONE;
@@ -450,7 +451,7 @@ handle_heartbeat(struct api_request *r)
         request->group_id, request->member_id, request->group_instance_id, request->generation_id};
     enum bus_err error = coordinator_ready(r->api->deps.coordinator, request->group_id);
     if (!error)
-        error = check_member(r, request->group_id, request->member_id);
+        error = check_member(r, &ref);
     if (!error)
         error = group_heartbeat(all_groups(r), request_now_ms(r), &ref);
     else if (error == BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
@@ -461,7 +462,7 @@ handle_heartbeat(struct api_request *r)
 
 /* ---- LeaveGroup ----------------------------------------------------------------------------- */
 
-/** Removes one member. A member id is secret and proves identity; an instance id alone does not. */
+/** Removes one member. Removing it by its instance id alone is an operation on the whole group. */
 static enum bus_err
 leave_group(struct api_request *r, const char *member_id, const char *instance_id)
 {
@@ -469,7 +470,7 @@ leave_group(struct api_request *r, const char *member_id, const char *instance_i
     const struct group_member_ref ref = {request->group_id, member_id, instance_id, -1};
     enum bus_err error = member_id[0] == '\0'
                              ? coordinator_check_access(r, request->group_id, ACL_READ)
-                             : BUS_ERR_NONE;
+                             : coordinator_check_member(r, &ref);
     return error ? error : group_leave(all_groups(r), request_now_ms(r), &ref);
 }
 
@@ -543,8 +544,8 @@ handle_leave_on_disconnect(struct api_request *r)
     r->session->member = NULL;
     if (request->member_id[0] == '\0')
         return HANDLED_DONE;
-    /* As in LeaveGroup, the member id is secret and proves identity. */
-    enum bus_err error = coordinator_check_acls(r, request->group_id, ACL_READ);
+    const struct group_member_ref ref = {request->group_id, request->member_id, NULL, -1};
+    enum bus_err error = coordinator_check_member(r, &ref);
     if (strlen(request->group_id) >= ID_BYTES_MAX || strlen(request->member_id) >= ID_BYTES_MAX)
         error = BUS_ERR_INVALID_REQUEST;
     out->error_code = coordinator_error_code(r, error);

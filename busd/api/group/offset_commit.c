@@ -140,7 +140,7 @@ check_commit(const struct api_request *r)
         request->group_instance_id, request->generation_id_or_member_epoch};
     enum bus_err error = coordinator_ready(r->api->deps.coordinator, request->group_id);
     if (!error)
-        error = coordinator_check_acls(r, request->group_id, ACL_READ);
+        error = coordinator_check_member(r, &claim);
     if (!error && !coordinator_keeps_access(r, request->group_id, request->member_id))
         error = BUS_ERR_GROUP_AUTHORIZATION_FAILED;
     if (!error)
@@ -323,7 +323,7 @@ check_delete(const struct api_request *r)
     const struct offset_delete_request *request = r->message;
     enum bus_err error = coordinator_ready(r->api->deps.coordinator, request->group_id);
     if (!error)
-        error = coordinator_check_acls(r, request->group_id, ACL_DELETE);
+        error = coordinator_check_access(r, request->group_id, ACL_DELETE);
     if (error)
         return error;
     const struct group *group = coordinator_find(r, request->group_id);
@@ -331,7 +331,7 @@ check_delete(const struct api_request *r)
         return coordinator_missing(r, request->group_id);
     if (group && group->first && strcmp(group->protocol_type, SUBSCRIPTION_CONSUMER) != 0)
         return BUS_ERR_NON_EMPTY_GROUP;
-    return coordinator_check_access(r, request->group_id, ACL_DELETE);
+    return BUS_ERR_NONE;
 }
 
 static void

@@ -163,6 +163,23 @@ authorize_query(const struct api *api, struct session *session, enum acl_operati
     return result == ACL_NO_MATCH && !lenient ? ACL_DENIED : result;
 }
 
+struct topic_access
+authorize_by_settings(
+    const struct api *api, struct session *session, const struct topic_image *topic)
+{
+    struct access_client identity = authorize_credentials(api, session);
+    struct topic_access access = topic_access_get(&topic->settings, &identity, api->deps.names);
+    /* An internal topic has the groups of all users, so the defaults for other topics do not open
+     * it. Super users read it to make backups. */
+    if (topic_name_is_internal(topic->name)) {
+        bool is_super = authorize_is_super(api, session);
+        access.direct &= is_super;
+        access.read =
+            is_super || topic_access_lists_reader(&topic->settings, &identity, api->deps.names);
+    }
+    return access;
+}
+
 /**
  * Returns true if Kafka's rule applies, by which a resource without ACLs permits every operation.
  * It applies to TCP clients, except on a topic whose access.* settings restrict the client.
@@ -176,8 +193,7 @@ has_kafka_default(const struct api_request *r, enum acl_resource resource, const
         resource == ACL_TOPIC ? image_find_topic(request_cluster(r), name) : NULL;
     if (!topic)
         return true;
-    struct access_client identity = authorize_credentials(r->api, r->session);
-    struct topic_access access = topic_access_get(&topic->settings, &identity, r->api->deps.names);
+    struct topic_access access = authorize_by_settings(r->api, r->session, topic);
     return access.read && access.via_broker;
 }
 
@@ -206,8 +222,7 @@ authorize_any_topic(const struct api_request *r, enum acl_operation operation, b
 struct topic_access
 authorize_topic(const struct api *api, struct session *session, const struct topic_image *topic)
 {
-    struct access_client identity = authorize_credentials(api, session);
-    struct topic_access access = topic_access_get(&topic->settings, &identity, api->deps.names);
+    struct topic_access access = authorize_by_settings(api, session, topic);
     if (acls_are_unused(api))
         return access;
     if (access.read)

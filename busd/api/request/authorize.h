@@ -83,6 +83,10 @@ bool authorize(const struct api_request *r, enum acl_operation operation,
 bool authorize_any_topic(
     const struct api_request *r, enum acl_operation operation, bool by_default);
 
+/** Returns the access to a topic's records that its access.* settings allow, ignoring ACLs. */
+struct topic_access authorize_by_settings(
+    const struct api *api, struct session *session, const struct topic_image *topic);
+
 /** Returns the session's access to the records of a topic. */
 struct topic_access authorize_topic(
     const struct api *api, struct session *session, const struct topic_image *topic);

@@ -8,6 +8,7 @@
 #include "api/request/request.h"
 #include "base/err.h"
 #include "base/programs.h"
+#include "base/topic_id.h"
 #include "base/trace.h"
 #include "config/settings.h"
 #include "controller/controller.h"
@@ -15,6 +16,7 @@
 #include "partition/log_cache.h"
 #include "protocol/apis.h"
 #include "protocol/arena.h"
+#include "record/murmur2.h"
 #include "replication/replica.h"
 #include "replication/replication.h"
 #include "security/topic_access.h"
@@ -34,12 +36,17 @@ request_access(const struct api_request *r, const struct topic_image *topic)
     return authorize_topic(r->api, r->session, topic);
 }
 
-/** Returns the access granted by the topic's settings, ignoring ACLs. */
 static struct topic_access
 access_from_settings(const struct api_request *r, const struct topic_image *topic)
 {
-    struct access_client identity = authorize_credentials(r->api, r->session);
-    return topic_access_get(&topic->settings, &identity, r->api->deps.names);
+    return authorize_by_settings(r->api, r->session, topic);
+}
+
+static bool
+settings_allow_describe(const struct api_request *r, const struct topic_image *topic)
+{
+    struct topic_access access = access_from_settings(r, topic);
+    return access.read || access.via_broker;
 }
 
 /** Returns true if the ACLs let the client know whether a topic with this name exists. */
@@ -52,10 +59,37 @@ acls_allow_describe(const struct api_request *r, const char *topic)
 bool
 request_may_describe(const struct api_request *r, const struct topic_image *topic)
 {
+    return request_is_admin(r) ||
+           (acls_allow_describe(r, topic->name) && settings_allow_describe(r, topic));
+}
+
+bool
+request_has_closed_topic(const struct api_request *r)
+{
+    const struct metadata_image *image = request_cluster(r);
+    struct closed_topics *known = &r->session->closed_topics;
+    int64_t next_index = r->api->deps.controller->applied_index + 1;
     if (request_is_admin(r))
-        return true;
-    struct topic_access access = access_from_settings(r, topic);
-    return acls_allow_describe(r, topic->name) && (access.read || access.via_broker);
+        return false;
+    if (known->next_index != next_index) {
+        *known = (struct closed_topics){.next_index = next_index};
+        for (size_t i = 0; i < image->topic_count && !known->exist; i++)
+            known->exist = !topic_name_is_internal(image_topic_at(image, i)->name) &&
+                           !settings_allow_describe(r, image_topic_at(image, i));
+    }
+    return known->exist;
+}
+
+int
+check_topic_id(const struct api_request *r, const struct topic_image *topic)
+{
+    char id[TOPIC_ID_BYTES];
+    if (request_may_describe(r, topic))
+        return 0;
+    return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+        "%s (%s) is not authorized to describe the topic with id %s: denied by the topic setting "
+        "access.read or by the ACLs",
+        r->session->name, authorize_principal(r->api, r->session), topic_id_text(topic->id.b, id));
 }
 
 /**
@@ -97,7 +131,9 @@ check_topic_write(const struct api_request *r, const struct topic_image *topic)
 int
 check_topic_describe(const struct api_request *r, const struct topic_image *topic)
 {
-    if (!access_from_settings(r, topic).read)
+    /* The offsets of an internal topic reveal no group, and tools list those of all topics. */
+    if (topic_name_is_internal(topic->name) ? !settings_allow_describe(r, topic)
+                                            : !access_from_settings(r, topic).read)
         return deny_topic(r, "read", topic->name, "access.read");
     return check_topic_acl(r, ACL_DESCRIBE, topic->name, "describe", true);
 }
@@ -115,6 +151,26 @@ check_topic_acl(const struct api_request *r, enum acl_operation operation, const
         "own user, a member of the group " ADMIN_GROUP ", or listed in super.users",
         r->session->name, authorize_principal(r->api, r->session), what, topic,
         acl_operation_name(operation));
+}
+
+int64_t
+request_producer_id_owner(const struct api_request *r)
+{
+    const char *principal = authorize_principal(r->api, r->session);
+    int64_t owners = INT64_MAX >> PRODUCER_ID_BITS;
+    return (1 + murmur2(principal, strlen(principal)) % owners) << PRODUCER_ID_BITS;
+}
+
+int
+check_producer_id(const struct api_request *r, int64_t id)
+{
+    int64_t owner = id >> PRODUCER_ID_BITS;
+    if (owner <= 0 || owner == request_producer_id_owner(r) >> PRODUCER_ID_BITS)
+        return 0;
+    return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
+        "%s (%s) is not authorized to use producer id %lld: it belongs to another user; create a "
+        "new producer",
+        r->session->name, authorize_principal(r->api, r->session), (long long)id);
 }
 
 int

@@ -22,6 +22,18 @@ struct topic_access request_access(const struct api_request *r, const struct top
 bool request_may_describe(const struct api_request *r, const struct topic_image *topic);
 
 /**
+ * Returns true if the access.* settings hide any topic from the client. Scans the topics once for
+ * each session and change of the metadata.
+ */
+bool request_has_closed_topic(const struct api_request *r);
+
+/**
+ * Checks that a topic that the request names by its id is visible. Call this before any check whose
+ * message has the topic's name. Returns 0 or -BUS_ERR_TOPIC_AUTHORIZATION_FAILED.
+ */
+int check_topic_id(const struct api_request *r, const struct topic_image *topic);
+
+/**
  * Checks read access. Returns 0, or -BUS_ERR_TOPIC_AUTHORIZATION_FAILED with a message that names
  * the topic, the client and the setting.
  */
@@ -48,6 +60,19 @@ int check_topic_acl(const struct api_request *r, enum acl_operation operation, c
  * Checks that the client may create this topic. Returns 0 or -BUS_ERR_TOPIC_AUTHORIZATION_FAILED.
  */
 int check_topic_create(const struct api_request *r, const char *topic);
+
+/**
+ * Returns the upper bits of the producer ids that this client is given: a hash of its principal,
+ * which is never 0. Every broker can thus check an id without a record of its owner.
+ */
+int64_t request_producer_id_owner(const struct api_request *r);
+
+/**
+ * Checks that a producer id cannot have been issued to another principal. Accepts -1, and the ids
+ * below 2^PRODUCER_ID_BITS, which no client is given. Returns 0 or
+ * -BUS_ERR_CLUSTER_AUTHORIZATION_FAILED.
+ */
+int check_producer_id(const struct api_request *r, int64_t id);
 
 /** Returns true if the client is a super user; see api/request/authorize.h. */
 bool request_is_admin(const struct api_request *r);

@@ -34,6 +34,12 @@ metadata_topic_open(const struct api_request *r, int32_t partition, struct histo
             "%s is not authorized to read topic " METADATA_TOPIC
             ": requires an ACL for Describe on the cluster",
             r->session->name);
+    /* No ACL overrides the access.* settings, and the topic has the names of all others. */
+    if (request_has_closed_topic(r))
+        return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+            "%s is not authorized to read topic " METADATA_TOPIC
+            ": it names topics whose access.* settings exclude this user; read it as a super user",
+            r->session->name);
     if (partition != 0)
         return err_set(
             BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "topic " METADATA_TOPIC " has only partition 0");

@@ -184,6 +184,12 @@ struct session {
 
     struct rejected_batch *rejected_batches; /* hash table; see api/data/rejected_batches.h */
 
+    /* The last result of request_has_closed_topic(). */
+    struct closed_topics {
+        int64_t next_index; /* it holds until this entry of the metadata log is applied; 0: none */
+        bool exist;
+    } closed_topics;
+
     bool is_librdkafka; /* according to its ApiVersions request */
 
     struct log_limit bad_data_limit; /* log lines about its rejected record batches */

@@ -276,7 +276,7 @@ describe_client(struct client_list *l, struct activity *const *activities, size_
     int rc = 0;
     for (size_t i = 0; i < count && rc == 0; i++) {
         const char *group = activities[i]->group;
-        if (group && viewer_may_describe(&l->viewer, ACL_GROUP, group, is_own(l, session)))
+        if (group && viewer_sees_group(&l->viewer, group, is_own(l, session)))
             client->group = copy_text(l, group);
         rc = collect_uses(l, activities[i]);
     }

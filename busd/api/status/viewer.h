@@ -25,6 +25,20 @@ viewer_may_describe(
            authorize(&viewer->request, ACL_DESCRIBE, resource, name, by_default);
 }
 
+/**
+ * Returns true if the viewer may see the group of a client. For another user's client that takes an
+ * ACL, even over TCP, because the group may read hidden topics.
+ */
+static inline bool
+viewer_sees_group(const struct viewer *viewer, const char *group, bool is_own_client)
+{
+    const struct api_request *r = &viewer->request;
+    enum acl_result result =
+        r->session ? authorize_query(r->api, r->session, ACL_DESCRIBE, ACL_GROUP, group)
+                   : ACL_ALLOWED;
+    return result == ACL_ALLOWED || (result == ACL_NO_MATCH && is_own_client);
+}
+
 /** Returns true if the viewer may know that a topic exists. */
 static inline bool
 viewer_sees_topic(const struct viewer *viewer, const struct topic_image *topic)

@@ -62,6 +62,7 @@ rebalance_timeout_ms(const struct group_join *join)
 static void
 apply_join_params(struct group_member *member, const struct group_join *join)
 {
+    member->principal_hash = join->principal_hash;
     member->protocol_count = join->protocol_count;
     member->subscription = subscription_digest(join->protocols[0].metadata);
     member->session_timeout_ms = join->session_timeout_ms;

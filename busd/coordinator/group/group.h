@@ -69,6 +69,7 @@ struct group_member {
     char *id;                          /* owned, like the pointers below */
     char *instance_id;                 /* NULL for a dynamic member */
     char *client_id, *client_host;
+    uint64_t principal_hash;          /* from its last JoinGroup; 0 if the member was restored */
     char *replaced_id;                /* previous id of a replaced static member, or NULL */
     struct group_protocol *protocols; /* in order of preference */
     int32_t protocol_count;
@@ -228,7 +229,8 @@ struct group_join {
     /* The connection's list of pending ids. It starts as NULL and is managed by this module until
      * group_drop_pending_ids(). */
     struct group_pending_id **pending_ids;
-    const char *user; /* charged for the memory; see quota/fair_share.h */
+    const char *user;        /* charged for the memory; see quota/fair_share.h */
+    uint64_t principal_hash; /* identifies the client's principal; 0 if unknown */
     const char *client_id, *client_host;
     const char *protocol_type;
     const struct group_protocol *protocols;
@@ -336,5 +338,8 @@ struct bytes group_member_metadata(const struct group_member *member);
 
 /** Returns the member with this id (borrowed), or NULL. */
 struct group_member *group_member_find(const struct group *group, const char *id);
+
+/** Returns the static member with this instance id (borrowed), or NULL. */
+struct group_member *group_instance_find(const struct group *group, const char *instance_id);
 
 #endif

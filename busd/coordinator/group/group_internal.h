@@ -110,9 +110,6 @@ bool group_index_add(struct groups *groups, struct group *group, struct group_me
 /** Removes a member from the hash tables that contain it, if any. Call it before changing an id. */
 void group_index_drop(struct groups *groups, struct group *group, struct group_member *member);
 
-/** Returns the static member with this instance id, or NULL. */
-struct group_member *group_instance_find(const struct group *group, const char *instance_id);
-
 /* ---- protocol_vote.c ------------------------------------------------------------------------- */
 
 /**

@@ -188,6 +188,22 @@ offsets_each(const struct offsets *o, const char *name,
 }
 
 bool
+offsets_all_topics(const struct offsets *o, const char *name,
+    bool (*matches)(const void *context, const char *topic), const void *context)
+{
+    const struct offsets_group *group = offsets_group_find(o, name);
+    const char *matched = NULL;
+    for (const struct offsets_entry *e = group ? group->entries : NULL; e; e = e->next) {
+        if (e->topic->dead || e->topic->name == matched)
+            continue;
+        if (!matches(context, e->topic->name))
+            return false;
+        matched = e->topic->name;
+    }
+    return matched != NULL;
+}
+
+bool
 offsets_has_group(const struct offsets *o, const char *name)
 {
     const struct offsets_group *group = offsets_group_find(o, name);

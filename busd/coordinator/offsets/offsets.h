@@ -143,6 +143,10 @@ int offsets_each(const struct offsets *offsets, const char *group,
         const struct offsets_position *position),
     void *context);
 
+/** Returns true if a group has offsets, and `matches` returns true for all their topics. */
+bool offsets_all_topics(const struct offsets *offsets, const char *group,
+    bool (*matches)(const void *context, const char *topic), const void *context);
+
 /** Returns true if any offsets or metadata are stored for the group. */
 bool offsets_has_group(const struct offsets *offsets, const char *group);
 

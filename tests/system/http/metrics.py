@@ -177,6 +177,52 @@ def follows_the_acls(bus):
     assert Scrape(bus)("group_lag_records", group="hidden") == 303
 
 
+def hides_closed_topics():
+    """Another user tries every route and every reading command. tests/unit/api/test_api_hidden.c
+    does the same with the requests."""
+    if os.geteuid() != 0:
+        raise tap.Skip("acting as another user requires root")
+    with harness.Bus(settings=web.LISTENER) as bus:
+        bus.start()
+        closed = "-c", "access.read=self", "-c", "access.write=self"
+        bus.busctl("topic", "create", "open")
+        bus.busctl("topic", "create", "secret-topic", *closed, "-c", "min.insync.replicas=2")
+        bus.busctl("user", "add", "secret-user", stdin="a password\n")
+        bus.busctl("acl", "add", "secret-user", "-t", "secret-acl", "-o", "read")
+        assert commit(bus, b"secret-idle", "secret-topic", 0)
+        busctl = bus.program("busctl"), "--socket", bus.socket
+        consume = "consume", "-G", "secret-group", "secret-topic"
+        bus.spawn([*busctl, *consume], "member", env=bus.environment())
+        harness.until(lambda: "Stable" in bus.busctl("group", "list").stdout, "the member")
+        topics = web.get(bus, "/api/topics").json()["topics"]
+        (topic,) = [topic for topic in topics if topic["name"] == "secret-topic"]
+
+        views = "cluster", "topics", "broker", "offsets", "groups", "clients"
+        internal = "__consumer_offsets", "__cluster_metadata"
+        paths = ["/metrics", "/healthz", "/readyz", *(f"/api/{view}" for view in views)]
+        for partition in range(len(bus.partitions(internal[0]))):
+            paths += [f"/api/records?topic={name}&partition={partition}" for name in internal]
+        listings = ["topic list", "group list", "client list", f"topic describe {internal[0]}"]
+        others = ["status", "health", "acl list", "user list", "cluster status", "cluster log"]
+        others += ["cluster rebalance --status", "config list"]
+        others += [f"consume -e {name}" for name in internal] + [f"backup {bus.directory}/copy"]
+
+        def leaks(text):
+            return "secret" in text or topic["id"] in text
+
+        assert leaks(web.get(bus, "/metrics").text) and leaks(web.get(bus, "/healthz").text)
+        with harness.as_user(harness.NOBODY):
+            assert 'topic="open"' in web.get(bus, "/metrics").text
+            found = [path for path in paths if leaks(web.get(bus, path).text)]
+        for command in listings + others:
+            done = bus.run(*busctl, "--json", *command.split(), preexec=harness.drop_root)
+            assert done.returncode == 0 if command in listings else done.returncode != 2, done
+            found += [command] if leaks(done.stdout + done.stderr) else []
+        for directory in bus.shm_directories():
+            assert directory.stat().st_mode & 0o077 == 0 and not leaks(directory.name)
+        assert not found, found
+
+
 def matches_the_definitions(bus):
     """Every metric has samples, with the labels that the manual lists."""
     bus.busctl("topic", "create", "unsafe", "-c", "min.insync.replicas=2")
@@ -344,4 +390,5 @@ def main():
 
 
 main()
+tap.run("a closed topic is hidden in every route and command", hides_closed_topics)
 tap.done()
