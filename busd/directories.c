@@ -55,7 +55,7 @@ make_dir(const char *path, mode_t mode)
     int rc = trusted_path_check(path, TRUSTED_PARENT);
     if (rc == 0)
         rc = create_dir(path, mode);
-    return rc < 0 ? rc : trusted_path_check(path, TRUSTED_PARENT);
+    return rc < 0 ? rc : trusted_path_check(path, TRUSTED_FILE);
 }
 
 /** Creates the missing parent directories of `path`. */

@@ -9,6 +9,7 @@
 #include "base/err.h"
 #include "base/hex.h"
 #include "base/programs.h"
+#include "base/trusted_path.h"
 #include "record/crc32c.h"
 
 #include <errno.h>
@@ -88,6 +89,9 @@ token_read(const char *path, struct join_token *token)
             "users can see a command line");
     char text[2 * TOKEN_TEXT_BYTES];
     bool is_stdin = strcmp(path, "-") == 0;
+    /* A token that another user has written would hand this broker to that user's cluster. */
+    if (!is_stdin && trusted_path_check(path, TRUSTED_FILE) < 0)
+        return err_prefix(-BUS_ERR_INVALID_CONFIG, "token file %s", path);
     FILE *file = is_stdin ? stdin : fopen(path, "re");
     if (!file)
         return err_hint(err_sys(errno, "open the token file %s", path),

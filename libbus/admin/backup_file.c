@@ -5,12 +5,14 @@
 
 #include "base/err.h"
 #include "base/file.h"
+#include "base/trusted_path.h"
 #include "process/fd.h"
 #include "record/crc32c.h"
 
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <libgen.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -43,7 +45,16 @@ backup_make_dir(const char *dir, const char *name)
 int
 backup_make_empty_dir(const char *dir)
 {
-    int rc = make_dir(dir);
+    /* The first check keeps mkdir() from following another user's link. After the second, no other
+     * user can change anything in the directory or on the way to it. */
+    char parent[PATH_MAX];
+    int rc = backup_path(parent, dir, "");
+    if (rc == 0)
+        rc = trusted_path_check(dirname(parent), TRUSTED_FILE);
+    if (rc == 0)
+        rc = make_dir(dir);
+    if (rc == 0)
+        rc = trusted_path_check(dir, TRUSTED_PRIVATE);
     if (rc < 0)
         return rc;
     DIR *stream = opendir(dir);

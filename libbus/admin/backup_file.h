@@ -26,7 +26,10 @@ int backup_path(char path[PATH_MAX], const char *dir, const char *name);
 /** Durably creates a private directory, unless it exists. Returns 0 or a failure. */
 int backup_make_dir(const char *dir, const char *name);
 
-/** Durably creates a private directory, or checks that it is empty. Returns 0 or a failure. */
+/**
+ * Durably creates a private directory, or checks that it is empty. Returns 0, PERMISSION if another
+ * user could modify or replace it, or another failure.
+ */
 int backup_make_empty_dir(const char *dir);
 
 /** Creates a private file that must not exist. Returns 0 or a failure. */

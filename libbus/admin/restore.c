@@ -8,11 +8,11 @@
 #include "base/err.h"
 #include "base/file.h"
 #include "base/hex.h"
+#include "base/trusted_path.h"
 #include "record/crc32c.h"
 
 #include <bus/admin.h>
 #include <errno.h>
-#include <fcntl.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -50,19 +50,36 @@ struct source {
     uint32_t crc;
 };
 
+/**
+ * Opens a file of the backup. It defines the users and ACLs of the new bus, so no other user may be
+ * able to change it. Even then it may come from an archive, so it must not lead out of the backup.
+ */
+static int
+open_file(const struct restore *restore, const char *name, char path[PATH_MAX])
+{
+    char real_dir[PATH_MAX], real[PATH_MAX], expected[PATH_MAX];
+    int rc = backup_path(path, restore->dir, name);
+    if (rc < 0 || (rc = trusted_path_check(path, TRUSTED_PRIVATE)) < 0)
+        return rc;
+    if (!realpath(restore->dir, real_dir) || !realpath(path, real))
+        return errno == ENOENT ? corrupt(restore, name, "is missing")
+                               : err_sys(errno, "cannot open %s", path);
+    if ((rc = backup_path(expected, real_dir[1] ? real_dir : "", name)) < 0)
+        return rc;
+    if (strcmp(real, expected) != 0)
+        return corrupt(restore, name, "is reached through a symbolic link");
+    return trusted_path_open(path, TRUSTED_REGULAR);
+}
+
 static int
 read_file(const struct restore *restore, struct source *source)
 {
     char path[PATH_MAX];
-    int rc = backup_path(path, restore->dir, source->name);
-    if (rc < 0)
-        return rc;
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    int fd = open_file(restore, source->name, path);
     if (fd < 0)
-        return errno == ENOENT ? corrupt(restore, source->name, "is missing")
-                               : err_sys(errno, "cannot open %s", path);
+        return fd;
     uint8_t *chunk = malloc(CHUNK_BYTES);
-    rc = chunk ? 0 : err_no_memory();
+    int rc = chunk ? 0 : err_no_memory();
     for (ssize_t n; rc == 0 && (n = read(fd, chunk, CHUNK_BYTES)) != 0;) {
         if (n < 0) {
             rc = errno == EINTR ? 0 : err_sys(errno, "cannot read %s", path);
@@ -110,14 +127,16 @@ read_manifest(struct restore *restore)
     return 0;
 }
 
-/** Returns true for "topics/<directory>/<file>", which cannot lead out of the data directory. */
+/** Returns true for the name of a segment or a cleaner checkpoint in "topics/<topic>-<number>". */
 static bool
 is_log_file(const char *name)
 {
-    if (strncmp(name, "topics/", strlen("topics/")) != 0 || strstr(name, "/../"))
-        return false;
-    const char *slash = strchr(name + strlen("topics/"), '/');
-    return slash && !strchr(slash + 1, '/');
+    char dir[NAME_MAX + 1];
+    int file = 0, segment_end = 0;
+    sscanf(name, "topics/%255[A-Za-z0-9._-]/%n%*20[0-9].log%n", dir, &file, &segment_end);
+    return file > 0 && strchr(dir, '-') &&
+           (segment_end > 0 ? name[segment_end] == '\0'
+                            : strcmp(name + file, "cleaner-checkpoint") == 0);
 }
 
 static int

@@ -17,6 +17,7 @@ enum file_sync {
  * Atomically replaces or creates the file `path`, with mode 0600: writes "<path>.new" and renames
  * it. After a crash the file has either its old or its new content. Returns 0 or a failure. If only
  * the flush of the directory failed, the new content is visible but may not survive a power loss.
+ * No other user may be able to write to the directory; see base/trusted_path.h.
  * Thread: any, one at a time for each path. Blocks: for the disk.
  */
 int file_replace(const char *path, const void *content, size_t bytes, enum file_sync sync);

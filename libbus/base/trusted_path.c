@@ -1,18 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Resolves a path one component at a time, and checks the owner and the mode of each.
+ * Resolves paths one component at a time, and checks the owner and the mode of each.
  */
 #include "base/trusted_path.h"
 
 #include "base/err.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <grp.h>
 #include <limits.h>
+#include <linux/magic.h>
 #include <pwd.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/vfs.h>
 #include <unistd.h>
 
 enum { LINKS_MAX = 40 }; /* the kernel's limit */
@@ -150,7 +153,114 @@ trusted_path_check(const char *path, enum trusted_use use)
     if (error == 0)
         return check_component(&walk, use != TRUSTED_PRIVATE);
     if (error == EACCES || error == ENOTDIR ||
-        (error == ENOENT && (use != TRUSTED_FILE || !others_can_write(&walk.status))))
+        (error == ENOENT && (use == TRUSTED_PARENT || !others_can_write(&walk.status))))
         return 0;
     return err_sys(error, "cannot resolve %s", path);
+}
+
+/* ---- files of other users -------------------------------------------------------------------- */
+
+/** A resolution by descriptors, so that no component can be exchanged after it was examined. */
+struct descent {
+    int dir;                /* O_PATH; contains `name` */
+    char name[PATH_MAX];    /* the current component */
+    char pending[PATH_MAX]; /* those after it */
+    int follow;             /* O_NOFOLLOW, or 0 for a link in /proc */
+    uid_t link_owner;       /* of the links passed that belong to another user; 0 if none */
+    struct stat status;     /* of `name` */
+    int links;
+};
+
+/* Puts the target of the open link before the pending components. Returns 0 or an errno value. */
+static int
+expand_link(struct descent *d, int link)
+{
+    uid_t owner = d->status.st_uid;
+    struct stat root;
+    if (owner != 0 && owner != geteuid() && (stat("/", &root) < 0 || owner != root.st_uid)) {
+        if (d->link_owner != 0 && d->link_owner != owner)
+            return EPERM;
+        d->link_owner = owner;
+    }
+    char target[PATH_MAX];
+    ssize_t n = readlinkat(link, "", target, sizeof target);
+    size_t remaining = strlen(d->pending) + 1;
+    if (n <= 0)
+        return n < 0 ? errno : ENOENT;
+    if ((size_t)n + remaining > sizeof d->pending)
+        return ENAMETOOLONG;
+    memmove(d->pending + n, d->pending, remaining);
+    memcpy(d->pending, target, (size_t)n);
+    if (target[0] == '/') {
+        close(d->dir);
+        if ((d->dir = open("/", O_PATH | O_CLOEXEC)) < 0)
+            return errno;
+    }
+    return ++d->links > LINKS_MAX ? ELOOP : 0;
+}
+
+/* Examines the next component, and enters it unless it is the last. Returns 0 or an errno value. */
+static int
+descend(struct descent *d)
+{
+    const char *name = d->pending + strspn(d->pending, "/");
+    size_t n = strcspn(name, "/");
+    snprintf(d->name, sizeof d->name, "%.*s", n ? (int)n : 1, n ? name : ".");
+    memmove(d->pending, name + n, strlen(name + n) + 1);
+    /* Only the kernel can follow the links in /proc, such as the one behind /dev/stdin. */
+    struct statfs fs;
+    d->follow = fstatfs(d->dir, &fs) == 0 && fs.f_type == PROC_SUPER_MAGIC ? 0 : O_NOFOLLOW;
+    int fd = openat(d->dir, d->name, O_PATH | O_CLOEXEC | d->follow);
+    if (fd < 0)
+        return errno;
+    int error = fstat(fd, &d->status) < 0 ? errno : 0;
+    if (error == 0 && S_ISLNK(d->status.st_mode)) {
+        error = expand_link(d, fd);
+    } else if (error == 0 && d->pending[0]) {
+        close(d->dir);
+        d->dir = fd;
+        return 0;
+    }
+    close(fd);
+    return error;
+}
+
+static int
+check_target(const struct descent *d, enum trusted_kind kind)
+{
+    if (d->link_owner != 0 && d->link_owner != d->status.st_uid)
+        return EPERM;
+    return kind == TRUSTED_ANY_KIND || S_ISREG(d->status.st_mode) ? 0 : EINVAL;
+}
+
+int
+trusted_path_open(const char *path, enum trusted_kind kind)
+{
+    struct descent d = {.dir = open(path[0] == '/' ? "/" : ".", O_PATH | O_CLOEXEC)};
+    int error = d.dir < 0 ? errno : path[0] ? 0 : ENOENT, fd = -1;
+    if (snprintf(d.pending, sizeof d.pending, "%s", path) >= PATH_MAX)
+        error = ENAMETOOLONG;
+    while (error == 0 && d.pending[0])
+        error = descend(&d);
+    /* Before, because opening a device can have effects; and after, because of a race. */
+    if (error == 0 && (error = check_target(&d, kind)) == 0) {
+        int flags = O_RDONLY | O_CLOEXEC | O_NOCTTY | (kind == TRUSTED_REGULAR ? O_NONBLOCK : 0);
+        fd = openat(d.dir, d.name, flags | d.follow);
+        error = fd < 0 || fstat(fd, &d.status) < 0 ? errno : check_target(&d, kind);
+    }
+    if (d.dir >= 0)
+        close(d.dir);
+    if (error == 0)
+        return fd;
+    if (fd >= 0)
+        close(fd);
+    int rc = error == EINVAL ? err_set(BUS_ERR_INVALID_ARGUMENT, "%s: not a regular file", path)
+             : error == EPERM && d.link_owner != 0
+                 ? err_set(BUS_ERR_PERMISSION,
+                       "%s: a symbolic link of uid %u leads to a file of another user; give the "
+                       "real path if that is intended",
+                       path, (unsigned)d.link_owner)
+                 : err_sys(error, "%s", path);
+    errno = error;
+    return rc;
 }

@@ -475,14 +475,16 @@ int bus_cluster_upgrade(struct bus *bus, bool force);
  * directory `dir`, which must be empty or missing. The copy has every record that was visible
  * before the call. Returns the number of bytes written. Fails with CLUSTER_AUTHORIZATION_FAILED
  * unless the caller is a super user, and if any partition cannot be read; bus_restore() then
- * rejects the directory. Blocks: until the copy is on stable storage.
+ * rejects the directory. Fails with PERMISSION if a user other than the caller or root could modify
+ * or replace `dir`. Blocks: until the copy is on stable storage.
  */
 int64_t bus_backup(struct bus *bus, const char *dir);
 
 /**
  * Verifies the backup in `dir` and, unless `data_dir` is NULL, makes that empty or missing
  * directory the data directory of a new bus with one broker. Needs no busd. Returns the size of the
- * backup in bytes. Fails with CORRUPT_MESSAGE if the backup is incomplete or corrupt. Thread: any.
+ * backup in bytes. Fails with CORRUPT_MESSAGE if the backup is incomplete or corrupt, and with
+ * PERMISSION if a user other than the caller or root could modify either directory. Thread: any.
  * Blocks: for the disk.
  */
 int64_t bus_restore(const char *dir, const char *data_dir);

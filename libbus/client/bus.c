@@ -56,7 +56,7 @@ static void
 default_socket_paths(struct socket_paths *candidates)
 {
     char dir[DIR_BYTES_MAX];
-    const char *runtime = getenv("XDG_RUNTIME_DIR");
+    const char *runtime = secure_getenv("XDG_RUNTIME_DIR");
     candidates->count = 0;
     if (geteuid() == 0)
         add_candidate(candidates, "/run/shmbus");

@@ -199,8 +199,11 @@ remove_shared_memory(const struct demo_daemon *daemon)
     snprintf(path, sizeof path, "/dev/shm/shmbus-%s-*", instance);
     if (instance[0] == '\0' || glob(path, 0, NULL, &found) != 0)
         return;
+    /* Any user can create a matching directory, and put a link into it while it is removed. */
+    struct stat status;
     for (size_t i = 0; i < found.gl_pathc; i++)
-        nftw(found.gl_pathv[i], remove_one, 16, FTW_DEPTH | FTW_PHYS);
+        if (lstat(found.gl_pathv[i], &status) == 0 && status.st_uid == geteuid())
+            nftw(found.gl_pathv[i], remove_one, 16, FTW_DEPTH | FTW_PHYS);
     globfree(&found);
 }
 

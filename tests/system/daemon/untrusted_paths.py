@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests that busd and libbus refuse paths that another user controls."""
+"""Tests that busd, libbus and busctl refuse paths that another user controls."""
 
 import os
 import pathlib
+import shutil
 import socket
 
 import harness
@@ -46,7 +47,10 @@ def own_link_to_foreign_directory(parent):
 
 
 def refused(prepare):
-    with harness.Bus() as bus:
+    with harness.Bus() as bus, socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        peers = f"cluster.listener=127.0.0.1:{reserved.getsockname()[1]}"
         prepare(bus.directory)
         bad = bus.directory / "bad"
         (bad / "file").touch()
@@ -56,12 +60,112 @@ def refused(prepare):
             (1, "--data", bad / "new/data"),
             (1, "--socket", bad / "bus.sock"),
             (78, "--config", bad / "file"),
+            (78, "--set", peers, "--join", bad / "file"),
             (78, *tls, f"ssl.certificate.location={bad}/file"),
             (78, *tls, f"ssl.key.location={bad}/file"),
         ):
             done = bus.run(*bus.command(*arguments), seconds=20)
             harness.expect_failure(done, code, str(bad), "choose another path")
         assert os.listdir(bad) == ["file"]
+
+
+def start_with_backup(bus):
+    bus.start()
+    bus.busctl("topic", "create", "t")
+    bus.busctl("produce", "t", stdin="a record\n")
+    bus.busctl("backup", bus.directory / "backup")
+    (bus.directory / "secret").write_text("a secret of this user\n")
+
+
+def refused_by_busctl(bus, prepare):
+    parent = bus.directory / prepare.__name__
+    parent.mkdir()
+    prepare(parent)
+    bad, backup = parent / "bad", bus.directory / "backup"
+
+    def expect_refusal(*arguments):
+        harness.expect_failure(bus.busctl(*arguments, check=False), 1, str(bad))
+
+    for target in bad, bad / "new":
+        expect_refusal("backup", target)
+        expect_refusal("restore", backup, target)
+    assert os.listdir(bad) == []
+    shutil.copytree(backup, bad / "copy")
+    expect_refusal("restore", "--verify", bad / "copy")
+    expect_refusal("restore", bad / "copy", parent / "data")
+    (bad / "password").write_text("chosen by another user\n")
+    expect_refusal("user", "add", "anna", "-f", bad / "password")
+
+
+def crc32c(data):
+    crc = 0xFFFFFFFF
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ (0x82F63B78 if crc & 1 else 0)
+    return crc ^ 0xFFFFFFFF
+
+
+def hostile_backup(bus):
+    """It belongs to this user, as after unpacking an archive, and its checksums are right."""
+    secret = (bus.directory / "secret").read_bytes()
+    copy, data = bus.directory / "hostile", bus.directory / "restored"
+    outside = bus.directory / "outside"
+    outside.mkdir()
+    (outside / "1.log").write_bytes(secret)
+
+    def write(path):
+        path.write_bytes(secret)
+
+    for name, create, words in (
+        ("topics/t-0/1.log", lambda path: path.symlink_to(outside / "1.log"), "symbolic link"),
+        ("topics/u-0/1.log", lambda path: path.parent.symlink_to(outside), "symbolic link"),
+        ("topics/t-0/1.log", os.mkfifo, "not a regular file"),
+        ("topics/../1.log", write, "invalid line"),
+        ("topics/./1.log", write, "invalid line"),
+        ("topics/t-0/\x1b[2J", write, "invalid line"),
+        ("topics/t-0/1.log.swap", write, "invalid line"),
+    ):
+        for directory in copy, data:
+            shutil.rmtree(directory, ignore_errors=True)
+        shutil.copytree(bus.directory / "backup", copy)
+        create(copy / name)
+        text = (copy / "manifest").read_bytes().rpartition(b"end ")[0]
+        text += f"{crc32c(secret):08x} {len(secret)} {name}\n".encode()
+        (copy / "manifest").write_bytes(text + b"end %08x\n" % crc32c(text))
+        harness.expect_failure(bus.busctl("restore", copy, data, check=False), 1, words)
+        assert secret not in [path.read_bytes() for path in data.rglob("*") if path.is_file()]
+
+
+def files_of_another_user(bus):
+    """busctl reads them, but their owner can neither redirect nor block it."""
+    home = bus.directory / "home"
+    shutil.copytree(bus.directory / "backup/topics/t-0", home)
+    (home / "lines").write_text("a line of the other user\n")
+    (home / "own").symlink_to("lines")
+    (home / "foreign").symlink_to(bus.directory / "secret")
+    (home / "parent").symlink_to("..")
+    (bus.directory / "indirect").symlink_to(home / "foreign")
+    for path in home, *home.iterdir():
+        give_away(path)
+    bus.busctl("produce", "t", home / "own")
+    bus.busctl("produce", "t", "/dev/stdin", stdin="a line from a pipe\n")
+    for path in home / "foreign", home / "parent/secret", bus.directory / "indirect":
+        harness.expect_failure(bus.busctl("produce", "t", path, check=False), 1, "symbolic link")
+    text = bus.busctl("consume", "-e", "t").stdout
+    assert "other user" in text and "pipe" in text and "secret" not in text, text
+
+    bus.busctl("log", "verify", home)
+    for name in f"{0:020}.index", "cleaner-checkpoint", f"{5:020}.log":
+        os.mkfifo(home / name)
+        done = bus.busctl("log", "verify", home, check=False)
+        assert "not a regular file" in done.stdout + done.stderr, done
+        (home / name).unlink()
+        (home / name).symlink_to(bus.directory / "secret")
+        give_away(home / name)
+        done = bus.busctl("log", "verify", home, check=False)
+        assert "symbolic link" in done.stdout + done.stderr, done
+        (home / name).unlink()
 
 
 def planted_link():
@@ -116,14 +220,20 @@ def impostor():
             directory.rmdir()
 
 
-for case in (
-    foreign_directory,
-    writable_directory,
-    group_writable_directory,
-    foreign_link,
-    own_link_to_foreign_directory,
-):
-    tap.run(f"refused: {case.__name__.replace('_', ' ')}", refused, case)
+with harness.Bus() as running:
+    start_with_backup(running)
+    for case in (
+        foreign_directory,
+        writable_directory,
+        group_writable_directory,
+        foreign_link,
+        own_link_to_foreign_directory,
+    ):
+        what = case.__name__.replace("_", " ")
+        tap.run(f"refused: {what}", refused, case)
+        tap.run(f"refused by busctl: {what}", refused_by_busctl, running, case)
+    tap.run("a backup cannot lead out of its directory", hostile_backup, running)
+    tap.run("another user's files cannot redirect busctl", files_of_another_user, running)
 tap.run("refused: a link in the data directory", planted_link)
 tap.run("an empty tmpfs is made private", new_tmpfs)
 tap.run("the user's own links are followed", own_links)

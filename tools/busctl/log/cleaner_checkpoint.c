@@ -4,9 +4,9 @@
 #include "busctl/log/cleaner_checkpoint.h"
 
 #include "base/err.h"
+#include "base/trusted_path.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -82,11 +82,13 @@ cleaner_checkpoint_read(const char *segment, struct cleaner_checkpoint *file)
     *file = (struct cleaner_checkpoint){.swap_base = -1};
     if (!cleaner_checkpoint_path(segment, path))
         return 0;
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    int fd = trusted_path_open(path, TRUSTED_REGULAR);
     if (fd < 0 && (errno == ENOENT || errno == ENOTDIR))
         return 0;
     ssize_t n = fd < 0 ? -1 : read(fd, text, sizeof text - 1);
-    int rc = n < 0 ? err_sys(errno, "cannot read the file") : cleaner_checkpoint_parse(text, file);
+    int rc = fd < 0  ? fd
+             : n < 0 ? err_sys(errno, "cannot read the file")
+                     : cleaner_checkpoint_parse(text, file);
     if (rc < 0)
         *file = (struct cleaner_checkpoint){.rewritten = INT64_MAX, .swap_base = -1};
     if (fd >= 0)

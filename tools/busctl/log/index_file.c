@@ -6,9 +6,9 @@
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "base/trusted_path.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -76,11 +76,11 @@ index_file_open(struct index_file *index, const char *path)
     index->entry_bytes = index->kind == INDEX_FILE_TIME ? TIME_ENTRY_BYTES : OFFSET_ENTRY_BYTES;
     if (snprintf(index->path, sizeof index->path, "%s", path) >= (int)sizeof index->path)
         return err_sys(ENAMETOOLONG, "%.100s…", path);
-    int fd = open(index->path, O_RDONLY | O_CLOEXEC);
+    int fd = trusted_path_open(index->path, TRUSTED_REGULAR);
     if (fd < 0 && errno == ENOENT)
         return INDEX_FILE_MISSING;
     if (fd < 0)
-        return err_sys(errno, "%s", index->path);
+        return fd;
     int rc = fstat(fd, &status) < 0 ? err_sys(errno, "%s", index->path) : 0;
     if (rc == 0)
         rc = read_all(index, fd, (size_t)status.st_size);

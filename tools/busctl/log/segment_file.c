@@ -5,10 +5,10 @@
 
 #include "base/bytes.h"
 #include "base/err.h"
+#include "base/trusted_path.h"
 #include "shm/pin.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <limits.h>
 #include <stdio.h>
 #include <string.h>
@@ -62,14 +62,12 @@ segment_file_open(struct segment_file *file, const char *path)
 {
     struct stat status;
     *file = (struct segment_file){.path = path, .base_offset = segment_file_base_of_name(path)};
-    file->fd = open(path, O_RDONLY | O_CLOEXEC);
+    file->fd = trusted_path_open(path, TRUSTED_REGULAR);
     if (file->fd < 0)
-        return segment_file_open_error(path, errno);
+        return errno == EACCES ? segment_file_open_error(path, errno) : file->fd;
     int rc = 0;
     if (fstat(file->fd, &status) < 0)
         rc = err_sys(errno, "%s", path);
-    else if (!S_ISREG(status.st_mode))
-        rc = err_set(BUS_ERR_INVALID_ARGUMENT, "%s: not a regular file", path);
     /* A pin protects the file only if it still has its name afterwards, which is never reused. */
     else if (shm_pin(file->fd) && access(path, F_OK) < 0)
         rc = segment_file_open_error(path, errno);

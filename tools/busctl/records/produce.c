@@ -3,6 +3,8 @@
  */
 #include "busctl/records/produce.h"
 #include "base/array.h"
+#include "base/err.h"
+#include "base/trusted_path.h"
 #include "busctl/cli/command.h"
 #include "busctl/cli/interrupt.h"
 #include "busctl/output/text.h"
@@ -173,9 +175,9 @@ check_path(struct ctl *ctl, struct produce *produce, const char *path)
         return ctl_fail(ctl, "%s is a directory; nothing was sent", produce->path);
     if (!S_ISREG(status.st_mode) || !(produce->is_json || produce->strict))
         return CTL_OK;
-    int fd = is_stdin ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC);
+    int fd = is_stdin ? STDIN_FILENO : trusted_path_open(path, TRUSTED_ANY_KIND);
     if (fd < 0)
-        return ctl_fail(ctl, "cannot open %s: %s; nothing was sent", path, strerror(errno));
+        return ctl_fail(ctl, "cannot open %s; nothing was sent", err_text());
     off_t start = lseek(fd, 0, SEEK_CUR);
     int code = start < 0 ? CTL_OK : produce_check_file(ctl, produce, fd);
     if (!is_stdin)
@@ -192,9 +194,9 @@ send_path(struct ctl *ctl, struct produce *produce, const char *path)
     bool is_stdin = strcmp(path, "-") == 0;
     struct stat status;
     produce->path = is_stdin ? "standard input" : path;
-    int fd = is_stdin ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC);
+    int fd = is_stdin ? STDIN_FILENO : trusted_path_open(path, TRUSTED_ANY_KIND);
     if (fd < 0)
-        return ctl_fail(ctl, "cannot open %s: %s", path, strerror(errno));
+        return ctl_fail(ctl, "cannot open %s", err_text());
     int code;
     if (fstat(fd, &status) < 0) {
         code = ctl_fail(ctl, "cannot stat %s: %s", path, strerror(errno));

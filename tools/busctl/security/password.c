@@ -2,6 +2,8 @@
  * Password input and SCRAM salting.
  */
 #include "busctl/security/password.h"
+#include "base/err.h"
+#include "base/trusted_path.h"
 
 #include <errno.h>
 #include <openssl/crypto.h>
@@ -43,6 +45,8 @@ read_line(const struct ctl *ctl, FILE *from, struct password *password)
 static int
 read_file(const struct ctl *ctl, const char *file, struct password *password)
 {
+    if (trusted_path_check(file, TRUSTED_FILE) < 0)
+        return ctl_fail(ctl, "password file %s: %s", file, err_text());
     FILE *from = fopen(file, "re");
     if (!from)
         return ctl_fail(ctl, "%s: %s", file, strerror(errno));
