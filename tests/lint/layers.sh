@@ -127,7 +127,8 @@ if ! cycles=$(tsort <<<"$edges" 2>&1 >/dev/null) || [ -n "$cycles" ]; then
     bad=1
 fi
 
-files '*.[ch]' '*.[ch]pp' '*.rs' '*.py' '*.sh' '*.def' | sed 's|/[^/]*$||' | sort | uniq -c |
+# Headers do not count, so that each module can have its own.
+files '*.c' '*.cpp' '*.rs' '*.py' '*.sh' | sed 's|/[^/]*$||' | sort | uniq -c |
     awk -v max="$directory_files_max" '
         $1 > max { printf "%s has %d source files, the limit is %d\n", $2, $1, max; bad = 1 }
         END { exit bad }' || bad=1
