@@ -214,6 +214,23 @@ libclient_la_SOURCES += \
 	libbus/client/settings.h
 
 libclient_la_SOURCES += \
+	libbus/reader/advance.c \
+	libbus/reader/advance.h \
+	libbus/reader/context.h \
+	libbus/reader/decode.c \
+	libbus/reader/decode.h \
+	libbus/reader/fetcher.c \
+	libbus/reader/fetcher.h \
+	libbus/reader/held_buffer.c \
+	libbus/reader/held_buffer.h \
+	libbus/reader/partition_reader.c \
+	libbus/reader/partition_reader.h \
+	libbus/reader/reader_report.c \
+	libbus/reader/reader_report.h \
+	libbus/reader/reader_source.c \
+	libbus/reader/reader_source.h
+
+libclient_la_SOURCES += \
 	libbus/producer/append_outcome.c \
 	libbus/producer/append_outcome.h \
 	libbus/producer/commit.c \
@@ -248,16 +265,12 @@ libclient_la_SOURCES += \
 	libbus/consumer/consumer.h \
 	libbus/consumer/consumer_eventfd.c \
 	libbus/consumer/consumer_wait.c \
-	libbus/consumer/fetcher.c \
-	libbus/consumer/fetcher.h \
 	libbus/consumer/hold.c \
 	libbus/consumer/membership.c \
 	libbus/consumer/membership.h \
 	libbus/consumer/membership_leader.c \
 	libbus/consumer/membership_patterns.c \
 	libbus/consumer/membership_poll.c \
-	libbus/consumer/partition_reader.c \
-	libbus/consumer/reader_source.c \
 	libbus/consumer/rebalance.c \
 	libbus/consumer/report.c \
 	libbus/consumer/subscribe.c

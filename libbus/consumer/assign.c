@@ -2,12 +2,17 @@
  * The array of readers, bus_assign(), and the partitions that are later added to a topic that was
  * assigned as a whole.
  */
+#include "base/clock.h"
 #include "base/err.h"
+#include "client/local_broker.h"
 #include "client/metadata.h"
 #include "client/reserved.h"
 #include "consumer/autocommit.h"
 #include "consumer/consumer.h"
 #include "process/fork.h"
+#include "reader/context.h"
+#include "reader/partition_reader.h"
+#include "reader/reader_source.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -171,7 +176,7 @@ open_reader(const struct bus_consumer *consumer, const char *topic, int32_t part
     *reader = reader_new(consumer->bus, topic, partition);
     if (!*reader)
         return -BUS_ERR_NO_MEMORY;
-    int rc = reader_open(*reader, consumer, offset, -1, strict, deadline_ns);
+    int rc = reader_open(*reader, &consumer->context, offset, -1, strict, deadline_ns);
     if (rc < 0)
         reader_free(reader);
     return rc;

@@ -6,6 +6,9 @@
 #include "base/clock.h"
 #include "client/conn.h"
 #include "consumer/commit.h"
+#include "consumer/consumer.h"
+#include "reader/context.h"
+#include "reader/reader_source.h"
 
 #include <time.h>
 

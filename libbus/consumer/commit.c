@@ -8,9 +8,15 @@
 #include "base/err.h"
 #include "base/list.h"
 #include "client/bus.h"
+#include "client/router.h"
 #include "consumer/commit_filter.h"
+#include "consumer/consumer.h"
 #include "consumer/membership.h"
 #include "process/fork.h"
+#include "reader/advance.h"
+#include "reader/context.h"
+#include "reader/partition_reader.h"
+#include "reader/reader_source.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -228,7 +234,7 @@ record_sent(struct bus_consumer *consumer, const struct bus_assignment *sorted, 
 static void
 record_result(struct bus_consumer *consumer, uint64_t seq, int rc)
 {
-    consumer_count(rc == 0 ? &consumer->counters.commits : &consumer->counters.failed_commits, 1);
+    counter_add(rc == 0 ? &consumer->counters.commits : &consumer->counters.failed_commits, 1);
     if (rc == 0)
         consumer->commit_failure_logged = false;
     for (size_t i = 0; i < consumer->count; i++) {

@@ -3,8 +3,11 @@
  */
 #include "base/err.h"
 #include "client/bus.h"
+#include "client/router.h"
 #include "consumer/commit.h"
+#include "consumer/consumer.h"
 #include "process/fork.h"
+#include "reader/reader_source.h"
 
 #include <string.h>
 

@@ -2,7 +2,11 @@
  * Validation of explicit commit offsets; see commit_filter.h.
  */
 #include "consumer/commit_filter.h"
+
+#include "base/err.h"
 #include "client/reserved.h"
+#include "consumer/consumer.h"
+#include "reader/partition_reader.h"
 
 #include <stdlib.h>
 #include <string.h>

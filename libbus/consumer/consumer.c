@@ -9,12 +9,17 @@
 #include "client/list_offsets.h"
 #include "consumer/autocommit.h"
 #include "consumer/commit.h"
+#include "consumer/commit_queue.h"
 #include "consumer/membership.h"
 #include "process/fork.h"
+#include "reader/advance.h"
+#include "reader/decode.h"
+#include "reader/fetcher.h"
+#include "reader/partition_reader.h"
+#include "reader/reader_source.h"
 
 #include <errno.h>
 #include <stdlib.h>
-#include <string.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -35,9 +40,11 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
     settings_from_config(config, &new_consumer->settings);
     new_consumer->fork_depth = fork_depth;
     new_consumer->bus = bus;
-    new_consumer->isolation = new_consumer->settings.isolation_level == SETTING_READ_DURABLE
-                                  ? CURSOR_DURABLE
-                                  : CURSOR_UNCOMMITTED;
+    new_consumer->context.bus = bus;
+    new_consumer->context.settings = &new_consumer->settings;
+    new_consumer->context.isolation = new_consumer->settings.isolation_level == SETTING_READ_DURABLE
+                                          ? CURSOR_DURABLE
+                                          : CURSOR_UNCOMMITTED;
     /* On a single CPU, the producer cannot run while we spin. */
     if (sysconf(_SC_NPROCESSORS_ONLN) < 2)
         new_consumer->settings.spin_us = 0;
@@ -52,19 +59,11 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
     return 0;
 }
 
-int64_t
-consumer_deadline_ns(const struct bus_consumer *consumer)
-{
-    int64_t timeout_ms = consumer->settings.default_api_timeout_ms;
-    return timeout_ms > 0 ? clock_mono_ns() + timeout_ms * NS_PER_MS
-                          : bus_request_deadline_ns(consumer->bus);
-}
-
 void
 consumer_unlock_changed(struct bus_consumer *consumer)
 {
-    if (consumer->fetcher.is_active)
-        fetcher_wake(&consumer->fetcher);
+    if (consumer->context.fetcher.is_active)
+        fetcher_wake(&consumer->context.fetcher);
     fd_watcher_unlock_and_wake(consumer);
 }
 
@@ -85,7 +84,7 @@ bus_consumer_close(struct bus_consumer **consumer)
     commit_queue_drain(old, deadline_ns);
     *consumer = NULL;
     fd_watcher_stop(old);
-    fetcher_fini(&old->fetcher);
+    fetcher_fini(&old->context.fetcher);
     assignment_free(old->readers, old->count, old->whole_topics);
     wait_pool_free(&old->pool);
     pthread_cond_destroy(&old->armed_cond);
@@ -99,13 +98,13 @@ bus_seek(struct bus_consumer *consumer, const char *topic, int32_t partition, in
     struct partition_reader *reader;
     int rc = consumer_find_reader(consumer, topic, partition, &reader);
     if (rc == 0 && offset == BUS_OFFSET_END)
-        rc = reader_find_end(reader, consumer, &offset);
+        rc = reader_find_end(reader, &consumer->context, &offset);
     else if (rc == 0 && offset == BUS_OFFSET_BEGINNING)
-        rc = reader_resolve(reader, consumer, consumer_deadline_ns(consumer), &offset);
+        rc = reader_resolve(reader, &consumer->context, consumer_deadline_ns(consumer), &offset);
     if (rc < 0)
         return rc;
     fd_watcher_lock(consumer);
-    rc = reader_seek(reader, consumer, offset);
+    rc = reader_seek(reader, &consumer->context, offset);
     consumer_unpark(consumer, reader);
     consumer_unlock_changed(consumer);
     return rc;
@@ -125,7 +124,7 @@ bus_seek_time(
         .topic = topic, .partition = partition, .timestamp_ms = timestamp_ms};
     struct offset_result found;
     int64_t end; /* read before the query: later records are recent enough */
-    rc = reader_find_end(reader, consumer, &end);
+    rc = reader_find_end(reader, &consumer->context, &end);
     if (rc == 0)
         rc = list_offsets(consumer->bus, &query, consumer_deadline_ns(consumer), &found);
     if (rc < 0)
@@ -152,7 +151,7 @@ bus_end_offset(struct bus_consumer *consumer, const char *topic, int32_t partiti
 {
     struct partition_reader *reader;
     int rc = consumer_find_reader(consumer, topic, partition, &reader);
-    return rc < 0 ? rc : reader_find_end(reader, consumer, offset);
+    return rc < 0 ? rc : reader_find_end(reader, &consumer->context, offset);
 }
 
 static int
@@ -212,12 +211,14 @@ read_round(struct bus_consumer *consumer, struct bus_record *records, int max)
     for (size_t left = consumer->awake_count; left > 0; left--) {
         struct partition_reader *reader = consumer->awake;
         consumer->awake = reader->next;
-        int rc = reader->paused ? reader_refresh(reader, consumer)
-                                : reader_read(reader, consumer, records, max);
+        int rc = reader->paused ? reader_refresh(reader, &consumer->context)
+                                : reader_read(reader, &consumer->context, records, max);
         if (rc > 0) {
             consumer->last_read = reader;
         } else if (rc < 0) {
             consumer->last_failed = reader;
+            if (consumer->membership && rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
+                reader->deletion_reported = true;
             reader_release_deleted(reader, false); /* the application may not poll again */
         }
         if (rc != 0)
@@ -231,12 +232,13 @@ consumer_read_next(struct bus_consumer *consumer, struct bus_record *records, in
 {
     /* The fetcher runs first, so that busy local partitions do not starve the others. It visits
      * every reader, so with many of them it skips some polls. */
-    if (__builtin_expect(consumer->fetcher.is_active, 0) &&
+    if (__builtin_expect(consumer->context.fetcher.is_active, 0) &&
         consumer->polls % (consumer->count / FETCHER_READERS_PER_POLL + 1) == 0)
-        fetcher_run(consumer);
+        fetcher_run(&consumer->context, consumer->readers, consumer->count);
     int rc = read_round(consumer, records, max);
     /* Readers may have made room for a response, or asked for a request. */
-    if (rc == 0 && __builtin_expect(consumer->fetcher.is_active, 0) && fetcher_run(consumer))
+    if (rc == 0 && __builtin_expect(consumer->context.fetcher.is_active, 0) &&
+        fetcher_run(&consumer->context, consumer->readers, consumer->count))
         rc = read_round(consumer, records, max);
     return rc;
 }
@@ -413,9 +415,10 @@ bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max_reco
     if (!fork_is_inherited(consumer->fork_depth) && consumer->count == 1 &&
         (unsigned)max_records - 1 < CONSUMER_RECORDS_MAX &&
         max_records <= consumer->settings.max_poll_records && has_no_group_work(consumer) &&
-        !consumer->has_watcher && !consumer->fetcher.is_active && !consumer->readers[0]->paused &&
-        (consumer->polls + 1) % POLLS_PER_RELEASE != 0) {
-        int count = reader_read_simple(consumer->readers[0], consumer, records, max_records);
+        !consumer->has_watcher && !consumer->context.fetcher.is_active &&
+        !consumer->readers[0]->paused && (consumer->polls + 1) % POLLS_PER_RELEASE != 0) {
+        int count =
+            reader_read_simple(consumer->readers[0], &consumer->context, records, max_records);
         if (count > 0) {
             consumer->last_read = consumer->readers[0];
             consumer->polls++;

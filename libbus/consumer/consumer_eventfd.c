@@ -7,6 +7,7 @@
  */
 #include "base/clock.h"
 #include "base/err.h"
+#include "consumer/commit_queue.h"
 #include "consumer/consumer.h"
 #include "process/fd.h"
 #include "process/fork.h"

@@ -9,6 +9,9 @@
 #include "base/cpu.h"
 #include "base/list.h"
 #include "consumer/consumer.h"
+#include "reader/advance.h"
+#include "reader/fetcher.h"
+#include "reader/partition_reader.h"
 
 enum {
     SPIN_MIN_NS = 1000,         /* long enough that a spin can still succeed */
@@ -232,7 +235,7 @@ lower_to_fetcher(const struct fetcher *fetcher, int64_t *next_ns)
 bool
 consumer_ready(const struct bus_consumer *consumer, int64_t now_ns, int64_t *next_ns)
 {
-    const struct fetcher *fetcher = &consumer->fetcher;
+    const struct fetcher *fetcher = &consumer->context.fetcher;
     if (consumer_is_notified(consumer))
         return true;
     if (fetcher->is_active && (fetcher_is_notified(fetcher) || now_ns >= fetcher->due_ns))
@@ -259,7 +262,7 @@ any_ready(const struct bus_consumer *consumer)
             return true;
     }
     return pool_has_reports(consumer) ||
-           (consumer->fetcher.is_active && fetcher_is_notified(&consumer->fetcher));
+           (consumer->context.fetcher.is_active && fetcher_is_notified(&consumer->context.fetcher));
 }
 
 /*
@@ -273,8 +276,8 @@ consumer_wait_begin(
     wait_init(set);
     wait_add_word(set, word);
     wait_add_word(set, &consumer->group_word);
-    if (consumer->fetcher.is_active)
-        wait_add_word(set, &consumer->fetcher.word);
+    if (consumer->context.fetcher.is_active)
+        wait_add_word(set, &consumer->context.fetcher.word);
     consumer_unpark_reported(consumer);
     if (consumer->count > UNPARKED_MAX) {
         if (any_ready(consumer)) {
@@ -318,7 +321,7 @@ read_if_ready(struct bus_consumer *consumer, struct bus_record *records, int max
             reader->retry_ns = now_ns + FALSE_ALARM_MS * NS_PER_MS;
         lower_to_retry(reader, next_ns);
     }
-    lower_to_fetcher(&consumer->fetcher, next_ns);
+    lower_to_fetcher(&consumer->context.fetcher, next_ns);
     return 0;
 }
 

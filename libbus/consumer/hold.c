@@ -7,13 +7,9 @@
 #include "base/err.h"
 #include "consumer/consumer.h"
 #include "process/fork.h"
+#include "reader/held_buffer.h"
 
 #include <stdlib.h>
-
-struct held_buffer {
-    _Atomic size_t references; /* the holds, and the reader until it gives the buffer up */
-    void *data;
-};
 
 struct bus_hold {
     unsigned fork_depth;         /* of the process that created it */
@@ -21,49 +17,6 @@ struct bus_hold {
     struct held_buffer *batch;
     struct held_buffer *value; /* its copy for value.alignment, or NULL */
 };
-
-/* Returns true if that was the last reference. The memory is then the caller's. */
-static bool
-drop_reference(struct held_buffer *held)
-{
-    /* Acq_rel: the thread that drops the last reference sees all other threads' accesses. */
-    if (atomic_fetch_sub_explicit(&held->references, 1, memory_order_acq_rel) > 1)
-        return false;
-    free(held);
-    return true;
-}
-
-bool
-held_buffer_give_up(struct held_buffer **held)
-{
-    struct held_buffer *old = *held;
-    *held = NULL;
-    return old && !drop_reference(old);
-}
-
-static void
-release_buffer(struct held_buffer *held)
-{
-    void *data = held ? held->data : NULL;
-    if (held && drop_reference(held))
-        free(data);
-}
-
-/* Adds a reference to a buffer of the reader, which keeps its own in `*shared`. */
-static int
-hold_buffer(struct held_buffer **shared, void *data, struct held_buffer **held)
-{
-    if (!*shared) {
-        *shared = malloc(sizeof **shared);
-        if (!*shared)
-            return err_no_memory();
-        **shared = (struct held_buffer){.references = 1, .data = data};
-    }
-    /* Relaxed: the reader holds a reference. */
-    atomic_fetch_add_explicit(&(*shared)->references, 1, memory_order_relaxed);
-    *held = *shared;
-    return 0;
-}
 
 /* Includes the end, which is where an empty field of the last record points. */
 static bool
@@ -92,14 +45,14 @@ hold_memory(struct partition_reader *reader, const struct bus_record *record, st
         hold->segment = shm_segment_ref(segment);
         shm_segment_keep_in_fork(segment, 1);
     } else if (contains(unpacked->data, unpacked->length, inside)) {
-        rc = hold_buffer(&reader->held_decompressed, unpacked->data, &hold->batch);
+        rc = held_buffer_acquire(&reader->held_decompressed, unpacked->data, &hold->batch);
     } else if (contains(fetch->batches, fetch->size, inside)) {
-        rc = hold_buffer(&fetch->held, fetch->batches, &hold->batch);
+        rc = held_buffer_acquire(&fetch->held, fetch->batches, &hold->batch);
     } else {
         rc = reject_record();
     }
     if (rc == 0 && contains(reader->aligned.data, reader->aligned.capacity, record->value))
-        rc = hold_buffer(&reader->held_aligned, reader->aligned.data, &hold->value);
+        rc = held_buffer_acquire(&reader->held_aligned, reader->aligned.data, &hold->value);
     return rc;
 }
 
@@ -136,7 +89,7 @@ bus_hold_release(struct bus_hold **hold)
     if (old->segment)
         shm_segment_keep_in_fork(old->segment, -1);
     shm_segment_unref(&old->segment);
-    release_buffer(old->batch);
-    release_buffer(old->value);
+    held_buffer_release(old->batch);
+    held_buffer_release(old->value);
     free(old);
 }

@@ -7,7 +7,11 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "client/bus.h"
+#include "client/router.h"
+#include "consumer/consumer.h"
 #include "process/thread.h"
+#include "reader/context.h"
+#include "reader/partition_reader.h"
 #include "shm/wait.h"
 
 #include <stdio.h>

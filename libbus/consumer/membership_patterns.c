@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Keeps the topics that a member's patterns match up to date, on the membership thread.
  */
+#include "base/clock.h"
+#include "client/local_broker.h"
+#include "consumer/consumer.h"
 #include "consumer/membership.h"
+#include "reader/context.h"
 
 int
 membership_expand_patterns(struct membership *membership)

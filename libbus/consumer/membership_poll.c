@@ -6,7 +6,9 @@
 #include "base/programs.h"
 #include "client/bus.h"
 #include "consumer/autocommit.h"
+#include "consumer/consumer.h"
 #include "consumer/membership.h"
+#include "reader/context.h"
 
 #include <stdio.h>
 
@@ -152,7 +154,7 @@ run_pending_action(struct membership *membership, int64_t now_ms)
     enum member_action action = get_pending_action(membership, now_ms);
     int rc = 0;
     if (action == MEMBER_ACTION_ASSIGN) {
-        consumer_count(&membership->consumer->counters.rebalances, 1);
+        counter_add(&membership->consumer->counters.rebalances, 1);
         rc = apply_assignment(membership, true);
         action =
             get_pending_action(membership, now_ms); /* an outdated assignment is revoked at once */

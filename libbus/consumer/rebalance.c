@@ -5,7 +5,11 @@
 #include "base/err.h"
 #include "consumer/autocommit.h"
 #include "consumer/commit.h"
+#include "consumer/consumer.h"
 #include "consumer/membership.h"
+#include "reader/context.h"
+#include "reader/partition_reader.h"
+#include "reader/reader_source.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -75,7 +79,7 @@ run_callback(struct bus_consumer *consumer, enum bus_rebalance what, const struc
         return;
     log_change(consumer, what, list);
     if (what == BUS_LOST)
-        consumer_count(&consumer->counters.lost_partitions, list->count);
+        counter_add(&consumer->counters.lost_partitions, list->count);
     if (!consumer->rebalanced)
         return;
     for (size_t i = 0; i < list->count; i++)
@@ -174,7 +178,7 @@ open_reader(struct bus_consumer *consumer, const struct bus_assignment *entry, i
     *reader = reader_new(consumer->bus, entry->topic, entry->partition);
     if (!*reader)
         return -BUS_ERR_NO_MEMORY;
-    int rc = reader_open(*reader, consumer, offset, epoch, false, reader_deadline_ns());
+    int rc = reader_open(*reader, &consumer->context, offset, epoch, false, reader_deadline_ns());
     if (rc < 0) {
         reader_free(reader);
         return err_prefix(rc, "%s-%d", entry->topic, entry->partition);

@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "consumer/autocommit.h"
 #include "consumer/commit.h"
+#include "consumer/consumer.h"
 #include "consumer/membership.h"
 #include "process/fork.h"
 

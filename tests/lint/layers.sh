@@ -21,7 +21,8 @@ awk '
         layer_of(1, "libbus/record libbus/protocol libbus/process libbus/text")
         layer_of(2, "libbus/shm libbus/group")
         layer_of(3, "libbus/client")
-        layer_of(4, "libbus/producer libbus/consumer libbus/admin")
+        layer_of(4, "libbus/reader")
+        layer_of(5, "libbus/producer libbus/consumer libbus/admin")
         layer_of(5, "busd/runtime busd/metastore busd/metrics")
         layer_of(6, "busd/config busd/storage/segment busd/transport")
         layer_of(7, "busd/quota busd/storage/cleaner busd/storage/shm busd/raft")
@@ -104,7 +105,7 @@ awk '
             next # busctl prints the tables of settings
         else if (layer[other] >= layer[own])
             report(own " (layer " layer[own] ") includes " header " (layer " layer[other] ")")
-        else if (own ~ /^busd/ && other ~ /^libbus\/(group|client|producer|consumer|admin)$/)
+        else if (own ~ /^busd/ && other ~ /^libbus\/(group|client|reader|producer|consumer|admin)$/)
             report("busd must not use the client library: " header)
         else if (own ~ /^tools/ && other !~ /^(tools\/|libbus\/(base|process|record|shm|text)$)/)
             report("a tool may use only <bus/...>, base, process, record, shm and text: " header)

@@ -6,14 +6,16 @@
  * only briefly as long as responses bring records. A long poll follows an empty response, and if a
  * partition is missing from it, the fetcher cancels it by closing the connection.
  */
-#include "consumer/fetcher.h"
+#include "reader/fetcher.h"
 
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
 #include "client/list_offsets.h"
-#include "consumer/consumer.h"
+#include "reader/held_buffer.h"
+#include "reader/partition_reader.h"
+#include "shm/wait.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -42,6 +44,13 @@ struct leader_conn {
     int64_t deadline_ns;
     _Atomic bool is_complete;       /* publishes `response` */
     struct conn_response *response; /* owned; NULL if the connection was lost */
+};
+
+/* The arguments of fetcher_run(). */
+struct fetcher_run {
+    struct reader_context *context;
+    struct partition_reader *const *readers;
+    size_t count;
 };
 
 bool
@@ -183,21 +192,21 @@ deliver(struct partition_reader *reader, const struct fetch_response *response)
 
 /* Distributes the response. Returns false if readers are still using the previous one. */
 static bool
-distribute(const struct bus_consumer *consumer, struct leader_conn *leader)
+distribute(const struct fetcher_run *run, struct leader_conn *leader)
 {
-    for (size_t i = 0; i < consumer->count; i++) {
-        const struct partition_reader *reader = consumer->readers[i];
+    for (size_t i = 0; i < run->count; i++) {
+        const struct partition_reader *reader = run->readers[i];
         const struct fetch_state *fetch = &reader->fetch;
         if (fetch->request_id == leader->request_id && fetch->batches && !reader->paused)
             return false;
     }
     leader->is_quiet = true;
-    for (size_t i = 0; i < consumer->count; i++) {
-        struct fetch_state *fetch = &consumer->readers[i]->fetch;
+    for (size_t i = 0; i < run->count; i++) {
+        struct fetch_state *fetch = &run->readers[i]->fetch;
         /* A reader that was paused with unread batches fetches this part again later. */
         if (fetch->request_id != leader->request_id || fetch->batches)
             continue;
-        int rc = deliver(consumer->readers[i], leader->response->message);
+        int rc = deliver(run->readers[i], leader->response->message);
         if (rc < 0)
             fail_partition(fetch, rc);
         leader->is_quiet &= fetch->is_wanted && !fetch->batches;
@@ -206,10 +215,10 @@ distribute(const struct bus_consumer *consumer, struct leader_conn *leader)
 }
 
 static bool
-lacks_partition(const struct bus_consumer *consumer, const struct leader_conn *leader)
+lacks_partition(const struct fetcher_run *run, const struct leader_conn *leader)
 {
-    for (size_t i = 0; i < consumer->count; i++) {
-        const struct partition_reader *reader = consumer->readers[i];
+    for (size_t i = 0; i < run->count; i++) {
+        const struct partition_reader *reader = run->readers[i];
         if (is_wanted(reader, leader) && reader->fetch.request_id != leader->request_id)
             return true;
     }
@@ -218,20 +227,20 @@ lacks_partition(const struct bus_consumer *consumer, const struct leader_conn *l
 
 /* Ends the request in flight if it has completed, is overdue or is in the way. */
 static void
-finish_request(struct bus_consumer *consumer, struct leader_conn *leader, int64_t now_ns)
+finish_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t now_ns)
 {
     /* Acquire: pairs with on_response(). */
     if (!atomic_load_explicit(&leader->is_complete, memory_order_acquire)) {
         if (now_ns < leader->deadline_ns &&
-            !(leader->is_long_poll && lacks_partition(consumer, leader))) {
-            lower_due(&consumer->fetcher, leader->deadline_ns);
+            !(leader->is_long_poll && lacks_partition(run, leader))) {
+            lower_due(&run->context->fetcher, leader->deadline_ns);
             return;
         }
         conn_close(&leader->conn);
         leader->is_quiet = false;
     } else if (!leader->response) {
         back_off(leader, now_ns);
-    } else if (distribute(consumer, leader)) {
+    } else if (distribute(run, leader)) {
         leader->backoff_ms = 0;
     } else {
         return; /* the last reader to free its buffer wakes the fetcher */
@@ -247,17 +256,17 @@ finish_request(struct bus_consumer *consumer, struct leader_conn *leader, int64_
  * to get a batch that exceeds the size limits (KIP-74).
  */
 static int
-fill_partitions(struct bus_consumer *consumer, struct leader_conn *leader, uint64_t request_id,
+fill_partitions(const struct fetcher_run *run, struct leader_conn *leader, uint64_t request_id,
     struct fetch_request *request, struct arena *arena)
 {
-    size_t count = consumer->count, start = leader->first_index;
+    size_t count = run->count, start = leader->first_index;
     struct fetch_request_topic *topic = NULL;
     struct fetch_request_topic_partition *entry = arena_array(arena, count, sizeof *entry);
     request->topics = arena_array(arena, count, sizeof *request->topics);
     if (!entry || !request->topics)
         return -BUS_ERR_NO_MEMORY;
     for (size_t i = start; i < start + count; i++) {
-        struct partition_reader *reader = consumer->readers[i % count];
+        struct partition_reader *reader = run->readers[i % count];
         if (!is_wanted(reader, leader))
             continue;
         if (!topic)
@@ -274,7 +283,7 @@ fill_partitions(struct bus_consumer *consumer, struct leader_conn *leader, uint6
             .fetch_offset = reader->fetch.offset,
             .last_fetched_epoch = reader->fetch.epoch,
             .log_start_offset = -1,
-            .partition_max_bytes = (int32_t)consumer->settings.max_partition_fetch_bytes};
+            .partition_max_bytes = (int32_t)run->context->settings->max_partition_fetch_bytes};
         reader->fetch.request_id = request_id;
         reader->fetch.topic_index = request->topics_count - 1;
         reader->fetch.partition_index = topic->partitions_count++;
@@ -283,22 +292,22 @@ fill_partitions(struct bus_consumer *consumer, struct leader_conn *leader, uint6
 }
 
 static int
-send_request(struct bus_consumer *consumer, struct leader_conn *leader, int64_t now_ns)
+send_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t now_ns)
 {
-    uint64_t request_id = ++consumer->fetcher.last_request_id;
-    int64_t max_bytes = consumer->settings.fetch_max_bytes;
+    uint64_t request_id = ++run->context->fetcher.last_request_id;
+    int64_t max_bytes = run->context->settings->fetch_max_bytes;
     struct fetch_request request = {.replica_id = -1,
         .max_wait_ms = leader->is_long_poll ? LONG_WAIT_MS : SHORT_WAIT_MS,
         .min_bytes = 1,
         .max_bytes = max_bytes > 0 ? (int32_t)max_bytes : 1, /* with 0, busd would not wait */
-        .isolation_level = consumer->isolation == CURSOR_DURABLE ? ISOLATION_LEVEL_DURABLE : 0,
+        .isolation_level = run->context->isolation == CURSOR_DURABLE ? ISOLATION_LEVEL_DURABLE : 0,
         .session_epoch = -1,
         .rack_id = ""};
     struct arena arena;
     arena_init(&arena, REQUEST_BYTES_MAX);
     /* Relaxed: the connection's lock orders it before the callback. */
     atomic_store_explicit(&leader->is_complete, false, memory_order_relaxed);
-    int rc = fill_partitions(consumer, leader, request_id, &request, &arena);
+    int rc = fill_partitions(run, leader, request_id, &request, &arena);
     if (rc == 0)
         rc = conn_start(leader->conn, API_FETCH, &request, on_response, leader, NULL);
     arena_fini(&arena);
@@ -306,17 +315,17 @@ send_request(struct bus_consumer *consumer, struct leader_conn *leader, int64_t 
         return rc;
     leader->request_id = request_id;
     leader->deadline_ns =
-        now_ns + (request.max_wait_ms + consumer->bus->settings.request_timeout_ms) * NS_PER_MS;
+        now_ns + (request.max_wait_ms + run->context->bus->settings.request_timeout_ms) * NS_PER_MS;
     return 0;
 }
 
 /* Sends a request if a partition wants one. Returns true if partitions have failed instead. */
 static bool
-start_request(struct bus_consumer *consumer, struct leader_conn *leader, int64_t now_ns)
+start_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t now_ns)
 {
     bool any_wanted = false, any_backing_off = false;
-    for (size_t i = 0; i < consumer->count; i++) {
-        const struct partition_reader *reader = consumer->readers[i];
+    for (size_t i = 0; i < run->count; i++) {
+        const struct partition_reader *reader = run->readers[i];
         any_wanted |= is_wanted(reader, leader);
         any_backing_off |= is_led_by(reader, leader) && !reader->fetch.is_wanted &&
                            !reader->paused && !reader->deletion_reported;
@@ -326,17 +335,18 @@ start_request(struct bus_consumer *consumer, struct leader_conn *leader, int64_t
     leader->is_long_poll = leader->is_quiet && !any_backing_off;
     int rc = 0;
     if (!leader->conn) {
-        rc = conn_open_routed(&consumer->bus->settings, leader->node, &leader->conn);
+        rc = conn_open_routed(&run->context->bus->settings, leader->node, &leader->conn);
         back_off(leader, now_ns); /* it connects in the background */
-    } else if (now_ns >= leader->retry_ns && (rc = send_request(consumer, leader, now_ns)) < 0) {
+    } else if (now_ns >= leader->retry_ns && (rc = send_request(run, leader, now_ns)) < 0) {
         back_off(leader, now_ns);
     }
-    lower_due(&consumer->fetcher, leader->request_id != 0 ? leader->deadline_ns : leader->retry_ns);
+    lower_due(
+        &run->context->fetcher, leader->request_id != 0 ? leader->deadline_ns : leader->retry_ns);
     if (rc == 0 || rc == -BUS_ERR_DAEMON_UNAVAILABLE)
         return false;
-    for (size_t i = 0; i < consumer->count; i++)
-        if (is_wanted(consumer->readers[i], leader))
-            fail_partition(&consumer->readers[i]->fetch, rc);
+    for (size_t i = 0; i < run->count; i++)
+        if (is_wanted(run->readers[i], leader))
+            fail_partition(&run->readers[i]->fetch, rc);
     return true;
 }
 
@@ -353,14 +363,14 @@ remove_leader(struct fetcher *fetcher, struct leader_conn *leader)
 
 /* Marks the leaders that readers have, and adds those that are missing. */
 static void
-mark_leaders(struct bus_consumer *consumer)
+mark_leaders(const struct fetcher_run *run)
 {
-    struct fetcher *fetcher = &consumer->fetcher;
+    struct fetcher *fetcher = &run->context->fetcher;
     struct leader_conn *leader;
     for (leader = fetcher->leaders; leader; leader = leader->next)
         leader->is_used = false;
-    for (size_t i = 0; i < consumer->count; i++) {
-        struct partition_reader *reader = consumer->readers[i];
+    for (size_t i = 0; i < run->count; i++) {
+        struct partition_reader *reader = run->readers[i];
         if (!reader->is_fetching || reader->route.leader < 0)
             continue;
         LL_SEARCH_SCALAR(fetcher->leaders, leader, node, reader->route.leader);
@@ -377,9 +387,9 @@ mark_leaders(struct bus_consumer *consumer)
 }
 
 bool
-fetcher_run(struct bus_consumer *consumer)
+fetcher_run(struct reader_context *context, struct partition_reader *const *readers, size_t count)
 {
-    struct fetcher *fetcher = &consumer->fetcher;
+    struct fetcher *fetcher = &context->fetcher;
     /* Acquire: pairs with wait_word_wake() in on_response(). */
     uint32_t word = atomic_load_explicit(&fetcher->word, memory_order_acquire);
     int64_t now_ns = clock_mono_ns();
@@ -387,7 +397,8 @@ fetcher_run(struct bus_consumer *consumer)
         return false;
     fetcher->seen = word;
     fetcher->due_ns = INT64_MAX;
-    mark_leaders(consumer);
+    const struct fetcher_run *run = &(struct fetcher_run){context, readers, count};
+    mark_leaders(run);
     bool has_news = false;
     for (struct leader_conn *leader = fetcher->leaders, *next; leader; leader = next) {
         next = leader->next;
@@ -396,11 +407,11 @@ fetcher_run(struct bus_consumer *consumer)
             continue;
         }
         if (leader->request_id != 0) {
-            finish_request(consumer, leader, now_ns);
+            finish_request(run, leader, now_ns);
             has_news |= leader->request_id == 0 && !leader->is_quiet;
         }
         if (leader->request_id == 0)
-            has_news |= start_request(consumer, leader, now_ns);
+            has_news |= start_request(run, leader, now_ns);
     }
     fetcher->is_active = fetcher->leaders != NULL;
     return has_news;

@@ -8,16 +8,17 @@
  *
  * The fetcher has no thread: polls run it. Thread: owner, with the watcher lock held.
  */
-#ifndef CONSUMER_FETCHER_H
-#define CONSUMER_FETCHER_H
+#ifndef READER_FETCHER_H
+#define READER_FETCHER_H
 
 #include "record/batch_header.h"
 
 #include <stdatomic.h>
 
-struct bus_consumer;
 struct held_buffer;
 struct leader_conn;
+struct partition_reader;
+struct reader_context;
 
 /** A leader epoch and the offset after its last record. Both are -1 if the epoch is unknown. */
 struct epoch_end {
@@ -36,7 +37,7 @@ struct fetch_state {
 
     uint8_t *batches;         /* owned: whole batches with valid headers; NULL if none */
     size_t size, at;          /* bytes in `batches`, and bytes read */
-    struct held_buffer *held; /* of `batches`; see hold.c */
+    struct held_buffer *held; /* of `batches`; see held_buffer.h */
 
     /* Each of these outcomes clears `is_wanted`. The reader handles them. */
     int error;         /* a negative error, or 0 */
@@ -71,10 +72,11 @@ fetcher_is_notified(const struct fetcher *fetcher)
 }
 
 /**
- * Distributes responses and sends requests, if any are due. Returns true if a reader may have got
- * records or an error. Blocks: no.
+ * Distributes responses and sends requests, if any are due. `readers` are all those of `context`.
+ * Returns true if one of them may have got records or an error. Blocks: no.
  */
-bool fetcher_run(struct bus_consumer *consumer);
+bool fetcher_run(
+    struct reader_context *context, struct partition_reader *const *readers, size_t count);
 
 /** Closes the connections. Blocks: briefly, until their threads have ended. */
 void fetcher_fini(struct fetcher *fetcher);

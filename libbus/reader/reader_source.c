@@ -1,20 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Where a partition reader gets its batches: in place from the local replica, or from the leader.
- *
- * A reader reads in place while the local replica is in sync and holds its position. Whatever such
- * a replica cannot vouch for, the reader asks the leader with Fetch, so that only the leader
- * reports a position as out of range or truncated. An unreplicated log is its own leader.
- *
- * Without such a replica, a reader that has caught up asks for a mirror, and reads there in place
- * until the mirror ends or no longer holds the position.
+ * Attaching, routes, the leader's offsets and the results of fetches; see reader_source.h.
  */
+#include "reader/reader_source.h"
+
 #include "base/clock.h"
 #include "base/err.h"
 #include "client/list_offsets.h"
 #include "client/local_broker.h"
-#include "consumer/consumer.h"
+#include "client/router.h"
+#include "reader/context.h"
+#include "reader/fetcher.h"
+#include "reader/partition_reader.h"
 
-#include <stdlib.h>
 #include <string.h>
 
 enum {
@@ -56,9 +53,9 @@ apply_epoch_end(struct partition_reader *reader, struct epoch_end end, bool may_
 }
 
 static bool
-may_rewind(const struct bus_consumer *consumer)
+may_rewind(const struct reader_context *context)
 {
-    return consumer->settings.auto_offset_reset != SETTING_RESET_NONE;
+    return context->settings->auto_offset_reset != SETTING_RESET_NONE;
 }
 
 /* ---- routes ---------------------------------------------------------------------------------- */
@@ -226,23 +223,9 @@ attach(struct partition_reader *reader, bool may_rewind, unsigned flags, int64_t
 }
 
 int
-reader_attach(struct partition_reader *reader, const struct bus_consumer *consumer)
+reader_attach(struct partition_reader *reader, const struct reader_context *context)
 {
-    return attach(reader, may_rewind(consumer), 0, reader_deadline_ns());
-}
-
-int
-reader_connect(struct partition_reader *reader, int64_t deadline_ns)
-{
-    for (;;) {
-        /* A commit past the end of an unreplicated log is corrected even with reset=none. */
-        int rc = attach(reader, true, CONN_WAIT, deadline_ns);
-        if (rc < 0 || !reader->is_fetching)
-            return rc < 0 ? rc : 0;
-        rc = reader_update_route(reader, deadline_ns);
-        if (!reader_is_transient(rc) || !router_pause(deadline_ns))
-            return rc;
-    }
+    return attach(reader, may_rewind(context), 0, reader_deadline_ns());
 }
 
 /* ---- offsets --------------------------------------------------------------------------------- */
@@ -259,23 +242,23 @@ ask_leader(const struct partition_reader *reader, int64_t which, bool durable, i
 }
 
 int
-reader_find_end(struct partition_reader *reader, const struct bus_consumer *consumer, int64_t *end)
+reader_find_end(struct partition_reader *reader, const struct reader_context *context, int64_t *end)
 {
     *end = -1;
-    int rc = reader->is_fetching ? 0 : reader_page_end(reader, consumer, end);
+    int rc = reader->is_fetching ? 0 : reader_page_end(reader, context, end);
     /* A fenced page may not show the end, but reattaching would invalidate the last records. */
     if (!reader->is_routed && !reader_is_fenced(reader))
         return rc;
     if (reader->is_routed && reader->known_end > *end)
         *end = reader->known_end;
     bool is_known = rc == 0 && *end >= 0;
-    if (is_known && reader->is_routed && !conn_is_connected(consumer->bus->conn))
+    if (is_known && reader->is_routed && !conn_is_connected(context->bus->conn))
         return 0;
     int64_t deadline_ns =
-        is_known || !reader->is_fetching ? reader_deadline_ns() : consumer_deadline_ns(consumer);
+        is_known || !reader->is_fetching ? reader_deadline_ns() : reader_api_deadline_ns(context);
     struct offset_result found;
     rc = ask_leader(
-        reader, BUS_OFFSET_END, consumer->isolation == CURSOR_DURABLE, deadline_ns, &found);
+        reader, BUS_OFFSET_END, context->isolation == CURSOR_DURABLE, deadline_ns, &found);
     if (rc < 0)
         return is_known ? 0 : rc;
     if (reader->is_routed || !is_known || found.offset > *end)
@@ -284,23 +267,23 @@ reader_find_end(struct partition_reader *reader, const struct bus_consumer *cons
 }
 
 int
-reader_resolve(struct partition_reader *reader, const struct bus_consumer *consumer,
+reader_resolve(struct partition_reader *reader, const struct reader_context *context,
     int64_t deadline_ns, int64_t *offset)
 {
     if (*offset != BUS_OFFSET_BEGINNING && *offset != BUS_OFFSET_END)
         return 0;
     if (!reader->is_fetching && !reader->is_mirrored)
-        return *offset == BUS_OFFSET_END ? reader_find_end(reader, consumer, offset) : 0;
+        return *offset == BUS_OFFSET_END ? reader_find_end(reader, context, offset) : 0;
     struct offset_result found;
-    int rc =
-        ask_leader(reader, *offset, consumer->isolation == CURSOR_DURABLE, deadline_ns, &found);
+    int rc = ask_leader(reader, *offset, context->isolation == CURSOR_DURABLE, deadline_ns, &found);
     if (rc == 0)
         *offset = found.offset;
     return rc;
 }
 
-int
-reader_leader_bounds(
+/* Requests the bounds that show whether the position is in range. Fails as list_offsets() does. */
+static int
+find_leader_bounds(
     const struct partition_reader *reader, int64_t deadline_ns, int64_t *start, int64_t *end)
 {
     struct offset_result found;
@@ -358,11 +341,72 @@ reader_find_epoch_end(struct bus *bus, const char *topic, int32_t partition, int
     return is_undecided ? err_prefix(rc, "%s-%d", topic, partition) : 0;
 }
 
+/* ---- opening --------------------------------------------------------------------------------- */
+
+/*
+ * Attaches a new reader and checks its position and epoch, or else starts fetching and finds the
+ * leader. Fails as attachment_attach() does.
+ */
+static int
+connect_reader(struct partition_reader *reader, int64_t deadline_ns)
+{
+    for (;;) {
+        /* A commit past the end of an unreplicated log is corrected even with reset=none. */
+        int rc = attach(reader, true, CONN_WAIT, deadline_ns);
+        if (rc < 0 || !reader->is_fetching)
+            return rc < 0 ? rc : 0;
+        rc = reader_update_route(reader, deadline_ns);
+        if (!reader_is_transient(rc) || !router_pause(deadline_ns))
+            return rc;
+    }
+}
+
+static int
+check_range(const struct partition_reader *reader, int64_t deadline_ns)
+{
+    struct shm_tail tail = {0};
+    int64_t start = 0;
+    int rc;
+    if (reader->is_fetching) {
+        rc = find_leader_bounds(reader, deadline_ns, &start, &tail.end_offset);
+    } else {
+        rc = shm_partition_tail(&reader->attachment.view, &tail);
+        start = reader_page_start(reader);
+    }
+    if (rc < 0 || (reader->position >= start && reader->position <= tail.end_offset))
+        return rc;
+    return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
+        "%s-%d has offsets %lld to %lld; offset %lld is out of range", reader->topic,
+        reader->partition, (long long)start, (long long)tail.end_offset,
+        (long long)reader->position);
+}
+
+int
+reader_open(struct partition_reader *reader, const struct reader_context *context, int64_t offset,
+    int32_t epoch, bool strict, int64_t deadline_ns)
+{
+    struct shm_tail tail;
+    bool is_bound = offset < 0;
+    cursor_init(&reader->cursor, &reader->attachment.view, 0, context->isolation);
+    reader_move(reader, offset);
+    reader->epoch = is_bound ? -1 : epoch;
+    int rc = connect_reader(reader, deadline_ns);
+    if (rc == 0 && !reader->is_fetching)
+        rc = err_prefix(shm_partition_tail(&reader->attachment.view, &tail), "%s-%d", reader->topic,
+            reader->partition);
+    if (rc < 0)
+        return rc;
+    if (!is_bound)
+        return strict ? check_range(reader, deadline_ns) : 0;
+    rc = reader_resolve(reader, context, deadline_ns, &offset);
+    return rc < 0 ? rc : reader_seek(reader, context, offset);
+}
+
 /* ---- fetching -------------------------------------------------------------------------------- */
 
 /* Handles the leader's OFFSET_OUT_OF_RANGE. Returns like reader_refill(). */
 static int
-reset_position(struct partition_reader *reader, const struct bus_consumer *consumer)
+reset_position(struct partition_reader *reader, const struct reader_context *context)
 {
     /* The leader also says so if it does not know our epoch. A commit can be ahead of this broker's
      * metadata for a moment; if that lasts, the epoch comes from another log. */
@@ -373,16 +417,16 @@ reset_position(struct partition_reader *reader, const struct bus_consumer *consu
         reader->waiting_since_ns = 0;
         return 1;
     }
-    if (consumer->settings.auto_offset_reset == SETTING_RESET_NONE)
+    if (context->settings->auto_offset_reset == SETTING_RESET_NONE)
         return reader_fail(reader, err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
                                        "offset %lld is out of range: seek to an offset in the log",
                                        (long long)reader->position));
-    bool earliest = consumer->settings.auto_offset_reset == SETTING_RESET_EARLIEST;
+    bool earliest = context->settings->auto_offset_reset == SETTING_RESET_EARLIEST;
     int64_t offset = earliest ? BUS_OFFSET_BEGINNING : BUS_OFFSET_END;
     int64_t from = reader->position;
-    int rc = reader_resolve(reader, consumer, reader_deadline_ns(), &offset);
+    int rc = reader_resolve(reader, context, reader_deadline_ns(), &offset);
     if (rc == 0)
-        rc = reader_seek(reader, consumer, offset);
+        rc = reader_seek(reader, context, offset);
     if (rc < 0)
         return reader_fail(reader, rc);
     reader_note_reset(reader, from);
@@ -391,7 +435,7 @@ reset_position(struct partition_reader *reader, const struct bus_consumer *consu
 
 /* Handles an error of the fetcher. Returns like reader_refill(). */
 static int
-handle_fetch_error(struct partition_reader *reader, const struct bus_consumer *consumer, int rc)
+handle_fetch_error(struct partition_reader *reader, const struct reader_context *context, int rc)
 {
     fetch_state_reset(&reader->fetch);
     /* The leader will probably repair its log, or be replaced. */
@@ -400,7 +444,7 @@ handle_fetch_error(struct partition_reader *reader, const struct bus_consumer *c
         return reader_back_off(reader);
     switch (-rc) {
     case BUS_ERR_OFFSET_OUT_OF_RANGE:
-        return reset_position(reader, consumer);
+        return reset_position(reader, context);
     case BUS_ERR_UNKNOWN_TOPIC_ID:
         rc = err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
         break;
@@ -421,11 +465,11 @@ handle_fetch_error(struct partition_reader *reader, const struct bus_consumer *c
  * after a success, because a mirror may end at once, as it does at each batch that is too large.
  */
 static void
-try_mirror(struct partition_reader *reader, const struct bus_consumer *consumer)
+try_mirror(struct partition_reader *reader, const struct reader_context *context)
 {
     int64_t now_ns = clock_mono_ns();
     /* A mirror does not know how far the leader has flushed. */
-    if (reader->route.is_local_in_sync || consumer->isolation == CURSOR_DURABLE ||
+    if (reader->route.is_local_in_sync || context->isolation == CURSOR_DURABLE ||
         reader->position < reader->known_end || now_ns < reader->next_mirror_ns)
         return;
     int64_t delay_ms = 2 * reader->mirror_retry_ms;
@@ -434,40 +478,40 @@ try_mirror(struct partition_reader *reader, const struct bus_consumer *consumer)
     reader->mirror_retry_ms = delay_ms < MIRROR_RETRY_MS_MAX ? delay_ms : MIRROR_RETRY_MS_MAX;
     reader->next_mirror_ns = now_ns + reader->mirror_retry_ms * NS_PER_MS;
     reader->attachment.mirror_offset = reader->position;
-    (void)reader_attach(reader, consumer); /* otherwise the reader goes on fetching */
+    (void)reader_attach(reader, context); /* otherwise the reader goes on fetching */
     reader->attachment.mirror_offset = 0;
 }
 
 int
-reader_refill(struct partition_reader *reader, struct bus_consumer *consumer)
+reader_refill(struct partition_reader *reader, struct reader_context *context)
 {
     struct fetch_state *fetch = &reader->fetch;
     bool has_read = fetch->batches != NULL;
     if (has_read) {
         fetch_state_drop_batches(fetch);
         reader->waiting_since_ns = 0;
-        fetcher_wake(&consumer->fetcher);
+        fetcher_wake(&context->fetcher);
     }
     int rc = reader_route_is_stale(reader) ? reader_update_route(reader, reader_deadline_ns()) : 0;
     if (rc < 0)
         return reader_fail(reader, rc);
     if (fetch->error < 0)
-        return handle_fetch_error(reader, consumer, fetch->error);
+        return handle_fetch_error(reader, context, fetch->error);
     if (fetch->has_diverged) {
         fetch->has_diverged = false;
-        apply_epoch_end(reader, fetch->divergence, may_rewind(consumer));
+        apply_epoch_end(reader, fetch->divergence, may_rewind(context));
         return 1;
     }
     if (reader->route.is_local_in_sync && clock_mono_ns() >= reader->next_attach_ns) {
         /* If this fails, Fetch either works or reports the same error. */
-        (void)reader_attach(reader, consumer);
+        (void)reader_attach(reader, context);
         reader->next_attach_ns = clock_mono_ns() + ATTACH_RETRY_MS * NS_PER_MS;
     }
     if (has_read && reader->is_fetching)
-        try_mirror(reader, consumer);
+        try_mirror(reader, context);
     if (fetch->is_wanted)
         return 0;
-    fetcher_wake(&consumer->fetcher); /* also to close a connection that is no longer needed */
+    fetcher_wake(&context->fetcher); /* also to close a connection that is no longer needed */
     if (!reader->is_fetching)
         return 1;
     fetch->is_wanted = true;

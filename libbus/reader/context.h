@@ -1,0 +1,58 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * What the partition readers of one consumer share. The readers know nothing else of their owner.
+ */
+#ifndef READER_CONTEXT_H
+#define READER_CONTEXT_H
+
+#include "base/clock.h"
+#include "client/bus.h"
+#include "reader/fetcher.h"
+#include "shm/cursor.h"
+
+#include <bus/consumer.h>
+
+enum { READER_BUSD_WAIT_MS = 500 }; /* for a response, inside a poll */
+
+/** The readers' part of struct bus_consumer_counters. Only the owner's thread writes them. */
+struct reader_counters {
+    _Atomic uint64_t bytes, direct_records, broker_records, copied_values;
+    _Atomic uint64_t offset_resets, skipped_records;
+};
+
+/** The owner sets the first three fields and zeroes the others. It must outlive the readers. */
+struct reader_context {
+    struct bus *bus;                 /* borrowed */
+    const struct settings *settings; /* borrowed */
+    enum cursor_isolation isolation;
+    struct fetcher fetcher;
+    struct reader_counters counters;
+    bus_reset_callback *on_reset; /* may be NULL */
+    void *on_reset_context;
+};
+
+/** Adds to a counter that only one thread writes. Thread: owner. */
+static inline void
+counter_add(_Atomic uint64_t *counter, uint64_t amount)
+{
+    /* Relaxed: it publishes no other data. With a single writer, no atomic addition is needed. */
+    uint64_t value = atomic_load_explicit(counter, memory_order_relaxed);
+    atomic_store_explicit(counter, value + amount, memory_order_relaxed);
+}
+
+/** Returns the deadline for a request to busd that starts now, inside a poll. */
+static inline int64_t
+reader_deadline_ns(void)
+{
+    return clock_mono_ns() + READER_BUSD_WAIT_MS * NS_PER_MS;
+}
+
+/** Returns the deadline for a call of the application that starts now. */
+static inline int64_t
+reader_api_deadline_ns(const struct reader_context *context)
+{
+    int64_t timeout_ms = context->settings->default_api_timeout_ms;
+    return timeout_ms > 0 ? clock_mono_ns() + timeout_ms * NS_PER_MS
+                          : bus_request_deadline_ns(context->bus);
+}
+
+#endif

@@ -1,0 +1,342 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The three decoders, which fill in the application's records; see decode.h.
+ */
+#include "reader/decode.h"
+
+#include "base/clock.h"
+#include "base/cpu.h"
+#include "base/err.h"
+#include "reader/advance.h"
+#include "reader/context.h"
+#include "reader/held_buffer.h"
+#include "reader/partition_reader.h"
+
+#include <string.h>
+
+enum {
+    VALUE_ALIGNMENT = 16,
+    READ_BYTES_MAX = 256 * 1024, /* a read starts no batch after this much, to stay in the cache */
+    TAIL_PAUSE_NS = 3000,        /* see plan_pause() */
+};
+
+static inline void
+export_record(
+    const struct partition_reader *reader, const struct record *from, struct bus_record *to)
+{
+    to->topic = reader->topic;
+    to->partition = reader->partition;
+    to->header_count = from->header_count;
+    to->offset = from->offset;
+    to->timestamp_ms = from->timestamp;
+    to->key = from->key;
+    to->value = from->value;
+    to->key_size = from->key ? (uint32_t)from->key_bytes : 0;
+    to->value_size = from->value ? (uint32_t)from->value_bytes : 0;
+    to->headers = from->headers;
+    to->headers_size = (uint32_t)from->headers_bytes;
+    to->private_bits = 0;
+    memset(to->reserved, 0, sizeof to->reserved);
+}
+
+/*
+ * Reads records from the current batch. Returns the count (0 if the batch is exhausted) or a
+ * negative error.
+ */
+static int
+take_records(struct partition_reader *reader, struct bus_record *records, int max)
+{
+    int taken = 0;
+    int rc = 1;
+    int64_t position = reader->position;
+    struct record record;
+    while (taken < max) {
+        rc = batch_iter_next(&reader->iter, &record);
+        if (__builtin_expect(rc <= 0, 0))
+            break;
+        if (__builtin_expect(record.offset < position, 0))
+            continue;
+        export_record(reader, &record, &records[taken++]);
+    }
+    if (taken > 0)
+        reader_move(reader, records[taken - 1].offset + 1);
+    if (rc < 0 && taken > 0) {
+        reader->corrupt = true; /* return the valid records first */
+        return taken;
+    }
+    if (rc < 0)
+        return reader_reject_batch(reader, reader->batch_next, rc);
+    /* Finish an exhausted batch now, so that the position is correct without another poll. */
+    if (rc == 0 || reader->iter.remaining == 0) {
+        reader->in_batch = false;
+        if (reader->batch_next > reader->position)
+            reader_move(reader, reader->batch_next);
+    }
+    return taken;
+}
+
+static bool
+is_misaligned(const void *value)
+{
+    return (uintptr_t)value % VALUE_ALIGNMENT != 0;
+}
+
+/* Copies the values that are not aligned. Returns their number, or NO_MEMORY. */
+static int
+align_values(struct partition_reader *reader, struct bus_record *records, int count)
+{
+    size_t bytes = 0;
+    for (int i = 0; i < count; i++)
+        if (is_misaligned(records[i].value))
+            bytes += (size_t)records[i].value_size + VALUE_ALIGNMENT;
+    if (bytes == 0)
+        return 0;
+    held_buffer_reclaim(&reader->held_aligned, &reader->aligned);
+    buf_clear(&reader->aligned);
+    if (buf_reserve(&reader->aligned, bytes) < 0)
+        return err_no_memory();
+    uint8_t *at = reader->aligned.data;
+    int copied = 0;
+    for (int i = 0; i < count; i++) {
+        if (!is_misaligned(records[i].value))
+            continue;
+        at += -(uintptr_t)at % VALUE_ALIGNMENT;
+        records[i].value = memcpy(at, records[i].value, records[i].value_size);
+        at += records[i].value_size;
+        copied++;
+    }
+    return copied;
+}
+
+/* Aligns and counts the records that a read is about to return. Returns `count` or an error. */
+static int
+finish_read(struct partition_reader *reader, struct reader_context *context,
+    struct bus_record *records, int count)
+{
+    struct reader_counters *counters = &context->counters;
+    if (context->settings->value_alignment == SETTING_ALIGNMENT_16) {
+        int copied = align_values(reader, records, count);
+        if (copied < 0) {
+            reader_set_position(reader, records[0].offset);
+            return reader_return_error(reader, copied);
+        }
+        counter_add(&counters->copied_values, (uint64_t)copied);
+    }
+    uint64_t bytes = 0;
+    for (int i = 0; i < count; i++)
+        bytes += (uint64_t)records[i].key_size + records[i].value_size;
+    counter_add(&counters->bytes, bytes);
+    counter_add(reader->is_fetching ? &counters->broker_records : &counters->direct_records,
+        (uint64_t)count);
+    return count;
+}
+
+/* What take_batches() has read. */
+struct taken {
+    int records, batches;
+    uint32_t last_bytes; /* size of the last batch */
+    int32_t epoch;       /* the highest leader epoch, including the reader's */
+};
+
+/*
+ * Reads whole, plain batches from the start of `range`, and removes them from it. Verifies the CRCs
+ * of those that start below `verify_end`. Stops before a batch that does not fit, or is unusual
+ * or corrupt in any way, and leaves it to read_one_batch(), which has the error handling.
+ */
+static struct taken
+take_batches(const struct partition_reader *reader, struct batch_range *range, bool has_gaps,
+    int64_t verify_end, struct bus_record *records, int max)
+{
+    struct taken taken = {.epoch = reader->epoch};
+    size_t size = (size_t)(range->end - range->at);
+    const uint8_t *stop = range->at + (size < READ_BYTES_MAX ? size : READ_BYTES_MAX);
+    struct batch_iter it;
+    while (range->at < stop &&
+           batch_iter_init_plain(&it, range->at, (size_t)(range->end - range->at))) {
+        int64_t next = it.base_offset + it.last_delta + 1;
+        size = (size_t)(it.end - range->at);
+        if (it.count > max - taken.records || next > range->end_offset)
+            break;
+        if (__builtin_expect(it.base_offset != range->offset, 0) &&
+            (it.base_offset < range->offset || !has_gaps))
+            break;
+        if (__builtin_expect(it.base_offset < verify_end, 0) && !batch_crc_ok(range->at, size))
+            break;
+        struct bus_record *to = &records[taken.records];
+        do {
+            struct record record;
+            if (__builtin_expect(!batch_iter_decode(&it, &record), 0))
+                return taken;
+            export_record(reader, &record, to++);
+        } while (--it.remaining > 0);
+        if (it.at != it.end)
+            break;
+        int32_t epoch = once_i32(range->at + BATCH_AT_LEADER_EPOCH);
+        taken = (struct taken){.records = taken.records + it.count,
+            .batches = taken.batches + 1,
+            .last_bytes = (uint32_t)size,
+            .epoch = epoch > taken.epoch ? epoch : taken.epoch};
+        range->at = it.end;
+        range->offset = next;
+    }
+    return taken;
+}
+
+/* Returns true if the reader is between two batches, and has nothing to report or to wait for. */
+static inline bool
+is_between_batches(const struct partition_reader *reader)
+{
+    return !(reader->in_batch | reader->corrupt | reader->deleted | reader->deletion_reported |
+               reader->lacks_position) &&
+           reader->retry_ns == 0 && (reader->reset_from & reader->truncated_at) < 0;
+}
+
+/* Returns true if the reader is between two batches of a mapped log that it can rely on. */
+static inline bool
+can_peek(const struct partition_reader *reader)
+{
+    return !(reader->is_fetching | reader->reported_fetching) && is_between_batches(reader) &&
+           !attachment_is_stale(&reader->attachment);
+}
+
+/*
+ * Each look at the end of the log takes cache lines from the writer, which slows it down several
+ * times. So a reader that has just caught up with a dense stream lets a few records accumulate. It
+ * never does so after a lone batch, which may be a request or a response.
+ */
+static __attribute__((noinline)) void
+plan_pause(struct partition_reader *reader, const struct reader_context *context)
+{
+    if (reader->cursor.position == reader->cursor.end && context->settings->spin_us > 0)
+        reader->pause_until_ns = clock_mono_ns() + TAIL_PAUSE_NS;
+}
+
+int
+reader_read_simple(struct partition_reader *reader, struct reader_context *context,
+    struct bus_record *records, int max)
+{
+    struct cursor *cursor = &reader->cursor;
+    struct batch_range range;
+    if (reader->pause_until_ns != 0 || context->settings->value_alignment == SETTING_ALIGNMENT_16 ||
+        !can_peek(reader) || !cursor_peek(cursor, &range) ||
+        range.offset < reader_verify_below(reader, context) || range.offset >= range.end_offset)
+        return 0;
+    /* Pages that are not mapped yet are left to read_mapped(), which prefaults them. */
+    if (cursor->end > cursor->segment->populated) {
+        if (cursor->position >= cursor->segment->populated)
+            return 0;
+        range.end = cursor->segment->bytes + cursor->segment->populated;
+    }
+    if (range.end_offset - range.offset > max)
+        range.end_offset = range.offset + max;
+    const uint8_t *last = NULL, *next;
+    struct bus_record *to = records;
+    struct record record;
+    uint64_t bytes = 0;
+    while ((next = batch_read_simple(range.at, range.end, range.offset, &record))) {
+        export_record(reader, &record, to);
+        bytes += (uint64_t)to->key_size + to->value_size;
+        to++;
+        last = range.at;
+        range.at = next;
+        if (++range.offset == range.end_offset)
+            break;
+    }
+    if (!last)
+        return 0;
+    int32_t epoch = once_i32(last + BATCH_AT_LEADER_EPOCH); /* epochs never decrease in a log */
+    if (!cursor_advance(cursor, &range, (uint32_t)(range.at - last)))
+        return 0;
+    int count = (int)(to - records);
+    reader_move(reader, range.offset);
+    if (epoch > reader->epoch)
+        reader->epoch = epoch;
+    counter_add(&context->counters.bytes, bytes);
+    counter_add(&context->counters.direct_records, (uint64_t)count);
+    if (count > 1)
+        plan_pause(reader, context);
+    return count;
+}
+
+/* Reads plain batches from the mapped log. Returns 0 if read_one_batch() must continue. */
+static int
+read_mapped(struct partition_reader *reader, struct reader_context *context,
+    struct bus_record *records, int max)
+{
+    struct cursor *cursor = &reader->cursor;
+    struct batch_range range;
+    if (!can_peek(reader) || !cursor_peek(cursor, &range))
+        return 0;
+    shm_segment_prefault(cursor->segment, cursor->position, cursor->end);
+    int count = reader_read_simple(reader, context, records, max);
+    if (count > 0)
+        return count;
+    struct taken taken = take_batches(reader, &range, cursor_has_gaps(cursor),
+        reader_verify_below(reader, context), records, max);
+    if (taken.records == 0 || !cursor_advance(cursor, &range, taken.last_bytes))
+        return 0;
+    reader_move(reader, range.offset);
+    reader->epoch = taken.epoch;
+    if (taken.batches > 1)
+        plan_pause(reader, context);
+    return finish_read(reader, context, records, taken.records);
+}
+
+/* The same for fetched batches, whose offsets the fetcher has checked. */
+static int
+read_fetched(struct partition_reader *reader, struct reader_context *context,
+    struct bus_record *records, int max)
+{
+    struct fetch_state *fetch = &reader->fetch;
+    if (fetch->at == fetch->size || !reader->reported_fetching || !is_between_batches(reader))
+        return 0;
+    struct batch_range range = {.at = fetch->batches + fetch->at,
+        .end = fetch->batches + fetch->size,
+        .offset = reader->position,
+        .end_offset = fetch->offset};
+    struct taken taken =
+        take_batches(reader, &range, true, reader_verify_below(reader, context), records, max);
+    if (taken.records == 0)
+        return 0;
+    fetch->at = (size_t)(range.at - fetch->batches);
+    reader_move(reader, range.offset);
+    reader->epoch = taken.epoch;
+    return finish_read(reader, context, records, taken.records);
+}
+
+/* The general path: reads from one batch of any kind, and handles every event and error. */
+static int
+read_one_batch(struct partition_reader *reader, struct reader_context *context,
+    struct bus_record *records, int max)
+{
+    if (__builtin_expect(reader->deletion_reported, 0))
+        return 0;
+    for (;;) {
+        if (reader->corrupt)
+            return reader_reject_batch(reader, reader->batch_next,
+                err_set(BUS_ERR_CORRUPT_MESSAGE, "a record is malformed"));
+        if (!reader->in_batch) {
+            int rc = reader_advance(reader, context);
+            if (rc != 0)
+                reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+            if (rc <= 0)
+                return rc;
+            if (!reader->in_batch)
+                continue;
+        }
+        int taken = take_records(reader, records, max);
+        if (taken != 0)
+            return taken < 0 ? taken : finish_read(reader, context, records, taken);
+    }
+}
+
+int
+reader_read(struct partition_reader *reader, struct reader_context *context,
+    struct bus_record *records, int max)
+{
+    while (reader->pause_until_ns != 0 && clock_mono_ns() < reader->pause_until_ns)
+        cpu_relax();
+    reader->pause_until_ns = 0;
+    int rc = reader->is_fetching ? read_fetched(reader, context, records, max)
+                                 : read_mapped(reader, context, records, max);
+    return rc != 0 ? rc : read_one_batch(reader, context, records, max);
+}

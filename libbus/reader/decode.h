@@ -1,0 +1,26 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Reads a partition's records into the application's array.
+ *
+ * A read tries three decoders: for batches of one small record, for other uncompressed batches, and
+ * for everything. The first two stop before anything unusual, so only the third handles errors.
+ */
+#ifndef READER_DECODE_H
+#define READER_DECODE_H
+
+#include "reader/partition_reader.h"
+
+/**
+ * Reads up to `max` records from one segment, one response or one compressed batch. Returns the
+ * count (0 if none is available) or a negative error.
+ */
+int reader_read(struct partition_reader *reader, struct reader_context *context,
+    struct bus_record *records, int max);
+
+/**
+ * Reads up to `max` records that batch_read_simple() accepts from the mapped log. Returns the
+ * count, or 0 if reader_read() is needed. Makes no system call.
+ */
+int reader_read_simple(struct partition_reader *reader, struct reader_context *context,
+    struct bus_record *records, int max);
+
+#endif

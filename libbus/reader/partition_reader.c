@@ -1,0 +1,225 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A partition reader's position and backoff, and what it reads from the control page.
+ */
+#include "reader/partition_reader.h"
+
+#include "base/clock.h"
+#include "base/err.h"
+#include "client/router.h"
+#include "reader/fetcher.h"
+#include "reader/held_buffer.h"
+#include "shm/flush.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum { RETRY_MS = 20 }; /* backoff for a reader that needs busd */
+
+struct partition_reader *
+reader_new(struct bus *bus, const char *topic, int32_t partition)
+{
+    struct partition_reader *reader = calloc(1, sizeof *reader);
+    char *name = strdup(topic);
+    if (!reader || !name) {
+        free(reader);
+        free(name);
+        err_no_memory();
+        return NULL;
+    }
+    reader->topic = name;
+    reader->partition = partition;
+    reader->committed = reader->sent = reader->truncated_at = reader->known_end = -1;
+    reader->reset_from = -1;
+    reader->epoch = reader->route.leader = -1;
+    attachment_init(&reader->attachment, bus, name, partition, ATTACH_READ);
+    positions_add(&bus->positions, &reader->reported, name, partition);
+    buf_init(&reader->compressed);
+    buf_init(&reader->decompressed);
+    buf_init(&reader->aligned);
+    return reader;
+}
+
+void
+reader_free(struct partition_reader **reader)
+{
+    struct partition_reader *old = *reader;
+    *reader = NULL;
+    if (!old)
+        return;
+    positions_remove(&old->attachment.bus->positions, &old->reported);
+    wait_item_remove(&old->wait);
+    cursor_fini(&old->cursor);
+    attachment_fini(&old->attachment);
+    fetch_state_reset(&old->fetch);
+    held_buffer_reclaim(&old->held_decompressed, &old->decompressed);
+    held_buffer_reclaim(&old->held_aligned, &old->aligned);
+    buf_fini(&old->compressed);
+    buf_fini(&old->decompressed);
+    buf_fini(&old->aligned);
+    free(old->topic);
+    free(old);
+}
+
+static const struct shm_control *
+control_of(const struct partition_reader *reader)
+{
+    return reader->attachment.view.control;
+}
+
+int32_t
+reader_page_epoch(const struct partition_reader *reader)
+{
+    /* Relaxed: the next consumer of this position is in this epoch or a later one. */
+    int32_t epoch = atomic_load_explicit(&control_of(reader)->leader_epoch, memory_order_relaxed);
+    return epoch < 0 ? -1 : epoch;
+}
+
+/*
+ * Returns true if the page's epoch holds for every offset. That is so for an unreplicated log: no
+ * other history of it exists, and its epoch is known even if no batch has been read.
+ */
+static bool
+uses_page_epoch(const struct partition_reader *reader)
+{
+    return !reader->is_routed && reader->truncated_at < 0 && !reader_is_fenced(reader);
+}
+
+int32_t
+reader_leader_epoch(const struct partition_reader *reader, int64_t offset)
+{
+    if (uses_page_epoch(reader))
+        return reader_page_epoch(reader);
+    return offset <= reader->position ? reader->epoch : -1;
+}
+
+bool
+reader_is_deleted(const struct partition_reader *reader)
+{
+    const struct shm_control *control = control_of(reader);
+    /* Acquire: pairs with shm_fence(). */
+    return reader->deleted || (control && atomic_load_explicit(&control->state,
+                                              memory_order_acquire) == SHM_STATE_DELETED);
+}
+
+bool
+reader_is_fenced(const struct partition_reader *reader)
+{
+    const struct shm_control *control = control_of(reader);
+    return control && shm_control_is_fenced(control);
+}
+
+int64_t
+reader_page_start(const struct partition_reader *reader)
+{
+    return atomic_load_explicit(&control_of(reader)->log_start_offset, memory_order_relaxed);
+}
+
+int
+reader_page_end(
+    const struct partition_reader *reader, const struct reader_context *context, int64_t *end)
+{
+    struct shm_tail tail;
+    int rc = shm_partition_tail(&reader->attachment.view, &tail);
+    if (rc < 0)
+        return err_prefix(rc, "%s-%d", reader->topic, reader->partition);
+    uint32_t flags = atomic_load_explicit(&control_of(reader)->flags, memory_order_relaxed);
+    *end = tail.end_offset;
+    /* Acquire: pairs with the leader's release once the followers have the batch. */
+    int64_t high = atomic_load_explicit(&control_of(reader)->high_watermark, memory_order_acquire);
+    if ((flags & SHM_FLAG_REPLICATED) && high < *end)
+        *end = high;
+    int64_t durable = shm_durable_offset(&reader->attachment.view);
+    if (context->isolation == CURSOR_DURABLE && !(flags & SHM_FLAG_MEMORY) && durable < *end)
+        *end = durable;
+    return 0;
+}
+
+void
+reader_set_position(struct partition_reader *reader, int64_t offset)
+{
+    reader->in_batch = false;
+    reader->corrupt = false;
+    reader_move(reader, offset);
+    reader->retry_ns = 0;
+    cursor_seek(&reader->cursor, offset);
+    fetch_state_reset(&reader->fetch);
+}
+
+void
+reader_note_reset(struct partition_reader *reader, int64_t from)
+{
+    if (reader->reset_from < 0)
+        reader->reset_from = from;
+    reader->reset_to = reader->position;
+}
+
+int
+reader_seek(struct partition_reader *reader, const struct reader_context *context, int64_t offset)
+{
+    int64_t end = 0;
+    bool is_bound = offset == BUS_OFFSET_BEGINNING || offset == BUS_OFFSET_END;
+    if (offset < 0 && (!is_bound || reader->is_fetching || reader->is_mirrored))
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid offset %lld", (long long)offset);
+    /* An absolute offset does not depend on the control page, which busd may have replaced. */
+    int rc = is_bound ? reader_page_end(reader, context, &end) : 0;
+    if (rc < 0)
+        return rc;
+    if (is_bound)
+        offset = offset == BUS_OFFSET_END ? end : reader_page_start(reader);
+    reader_set_position(reader, offset);
+    reader->lacks_position = false;
+    reader->truncated_at = -1;
+    reader->epoch = uses_page_epoch(reader) ? reader_page_epoch(reader) : -1;
+    return 0;
+}
+
+int
+reader_back_off(struct partition_reader *reader)
+{
+    reader->retry_ns = clock_mono_ns() + RETRY_MS * NS_PER_MS;
+    return 0;
+}
+
+bool
+reader_is_transient(int rc)
+{
+    return router_is_retriable(rc) || rc == -BUS_ERR_NETWORK_EXCEPTION ||
+           rc == -BUS_ERR_REQUEST_TIMED_OUT || rc == -BUS_ERR_RESOURCE_NOT_FOUND;
+}
+
+int
+reader_return_error(struct partition_reader *reader, int rc)
+{
+    reader_back_off(reader);
+    return err_prefix(rc, "%s-%d", reader->topic, reader->partition);
+}
+
+int
+reader_fail(struct partition_reader *reader, int rc)
+{
+    return reader_is_transient(rc) ? reader_back_off(reader) : reader_return_error(reader, rc);
+}
+
+bool
+reader_has_waited(struct partition_reader *reader)
+{
+    int64_t now_ns = clock_mono_ns();
+    if (reader->waiting_since_ns == 0)
+        reader->waiting_since_ns = now_ns;
+    return now_ns - reader->waiting_since_ns >= REPLACE_WAIT_MS * NS_PER_MS;
+}
+
+void
+reader_release_deleted(struct partition_reader *reader, bool has_live_records)
+{
+    const struct shm_segment *segment = reader->cursor.segment;
+    attachment_release_deleted(&reader->attachment);
+    if (has_live_records || !segment ||
+        !attachment_segment_is_deleted(&reader->attachment, segment))
+        return;
+    /* Not reader_set_position(): this may be the watcher thread, and the application's thread reads
+     * the position without the lock. */
+    reader->in_batch = false;
+    reader->corrupt = false;
+    cursor_seek(&reader->cursor, reader->position);
+}

@@ -1,0 +1,154 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A partition reader returns the records of one partition. It gets batches from a cursor over a
+ * read-only attachment or, in a cluster, from the fetcher. While a batch is being returned, it has
+ * an iterator over its records. It knows nothing of groups or of its owner's other partitions.
+ *
+ * This header has the reader's state. reader_source.h opens a reader, and decode.h reads from it.
+ *
+ * Thread: one at a time. The owner is the thread that polls.
+ */
+#ifndef READER_PARTITION_READER_H
+#define READER_PARTITION_READER_H
+
+#include "client/attachment.h"
+#include "client/router.h"
+#include "reader/context.h"
+#include "record/batch.h"
+#include "shm/wait_pool.h"
+
+struct partition_reader {
+    struct attachment attachment;
+    struct cursor cursor;
+    struct batch_iter iter;
+    bool in_batch; /* `iter` has more records */
+    bool paused;
+    bool corrupt;           /* `iter` hit corruption after the records returned */
+    bool deleted;           /* reported by busd; cleared by the next read */
+    bool deletion_reported; /* members only: a poll returned the deletion */
+    bool lacks_position;    /* members only: no committed offset, and auto.offset.reset=none */
+    bool is_fetching;       /* batches come from the leader, and nothing is attached */
+    bool is_routed;         /* fetching, or attached to a replicated log: `route` matters */
+    bool is_mirrored;       /* attached to a mirror, which has only the newest records */
+    bool reported_fetching; /* `is_fetching`, as last logged */
+    char *topic;            /* owned */
+    int32_t partition;
+    int32_t epoch;        /* leader epoch of the last batch read, or of the commit; -1: unknown */
+    int64_t truncated_at; /* with auto.offset.reset=none, where the log has diverged; or -1 */
+    int64_t reset_from;   /* the position before a reset that is yet to be reported, or -1 */
+    int64_t reset_to;
+    int64_t position;         /* the next offset to return; set by reader_move() */
+    int64_t batch_next;       /* end offset of the batch in `iter` */
+    int64_t live_from;        /* records from here on were appended after we attached */
+    int64_t retry_ns;         /* back off until this time; 0: no backoff */
+    int64_t pause_until_ns;   /* see plan_pause(); 0: no pause */
+    int64_t waiting_since_ns; /* see reader_has_waited(); 0: not waiting */
+    int64_t next_refresh_ns;  /* reader_refresh() backs off until this time */
+    struct buf compressed;    /* a private copy of a compressed batch */
+    struct buf decompressed;  /* its records */
+    struct buf aligned;       /* the values of the last read that were copied for value.alignment */
+    struct held_buffer *held_decompressed, *held_aligned; /* see held_buffer.h */
+
+    bool has_topic_id;
+    struct uuid topic_id; /* of the topic when the reader was opened */
+    struct partition_route route;
+    int64_t route_index;       /* the local broker's metadata index before `route` was looked up */
+    uint32_t route_conn_epoch; /* the connection's epoch at that time; 0: never looked up */
+    int64_t next_attach_ns;    /* while fetching: when to try the local replica again */
+    int64_t next_mirror_ns;    /* while fetching: when to ask for a mirror again */
+    int64_t mirror_retry_ms;   /* the last such delay */
+    int64_t known_end;         /* the end that the leader reported last, or -1 */
+    struct fetch_state fetch;
+    struct position_entry reported; /* a copy of `position` for the connection's thread */
+    struct wait_item wait;          /* must be removed before the control page is unmapped */
+
+    /* The consumer's state of the partition, which the reader only initializes. */
+    struct partition_reader *prev, *next; /* in consumer->awake, unless it is parked */
+    int64_t committed;                    /* the group's committed offset; -1: unknown */
+    int64_t sent;                         /* offset in the latest commit while in flight, or -1 */
+    uint64_t commit_seq;                  /* sequence number of that commit */
+    bool is_parked;
+    bool is_kept;             /* during a rebalance: it stays in the assignment */
+    int64_t checked_position; /* at the last consumer_check_readers() */
+};
+
+/** Sets the reader's position, and nothing else of its state. Thread: owner. */
+static inline void
+reader_move(struct partition_reader *reader, int64_t position)
+{
+    reader->position = position;
+    position_publish(&reader->reported, position);
+}
+
+/** Sets `is_fetching`, and nothing else of the reader's state. Thread: owner. */
+static inline void
+reader_set_fetching(struct partition_reader *reader, bool is_fetching)
+{
+    reader->is_fetching = is_fetching;
+    /* Relaxed: like position_publish(). */
+    atomic_store_explicit(&reader->reported.is_fetching, is_fetching, memory_order_relaxed);
+}
+
+/** Returns a new, unattached reader, or NULL if out of memory. */
+struct partition_reader *reader_new(struct bus *bus, const char *topic, int32_t partition);
+
+/** Closes and frees the reader, and sets the pointer to NULL. */
+void reader_free(struct partition_reader **reader);
+
+/**
+ * Seeks to an offset or, unless the reader is fetching, to BUS_OFFSET_BEGINNING or BUS_OFFSET_END
+ * of the control page. Returns 0, INVALID_ARGUMENT, or CORRUPT_MESSAGE if that page is corrupt.
+ */
+int reader_seek(
+    struct partition_reader *reader, const struct reader_context *context, int64_t offset);
+
+/** Discards the current batch and all fetched ones, and continues at `offset`. Keeps the epoch. */
+void reader_set_position(struct partition_reader *reader, int64_t offset);
+
+/** Notes that the reader itself has moved its position from `from`. The next read reports it. */
+void reader_note_reset(struct partition_reader *reader, int64_t from);
+
+/** Returns the log start offset in the control page. The reader must not be fetching. */
+int64_t reader_page_start(const struct partition_reader *reader);
+
+/** Gets the offset up to which the control page allows reading. Returns 0 or CORRUPT_MESSAGE. */
+int reader_page_end(
+    const struct partition_reader *reader, const struct reader_context *context, int64_t *end);
+
+/** Returns the leader epoch in the control page, or -1. The reader must not be fetching. */
+int32_t reader_page_epoch(const struct partition_reader *reader);
+
+/** Returns true if the error may clear by itself, so that a poll need not report it. */
+bool reader_is_transient(int rc);
+
+/** Makes the reader back off briefly. Returns 0. */
+int reader_back_off(struct partition_reader *reader);
+
+/** Returns `rc` for the application, and backs off so that other readers are not starved. */
+int reader_return_error(struct partition_reader *reader, int rc);
+
+/** Backs off after an error. Returns 0 if it is transient, and otherwise the error. */
+int reader_fail(struct partition_reader *reader, int rc);
+
+/**
+ * Starts a timer for a condition that should soon end, unless it is running. Returns true after
+ * REPLACE_WAIT_MS. Clearing `waiting_since_ns` stops the timer.
+ */
+bool reader_has_waited(struct partition_reader *reader);
+
+/**
+ * Releases the reader's deleted segments without changing its position. If `has_live_records`, the
+ * application may still use records of this reader, so the cursor keeps its segment. Watcher lock
+ * held.
+ */
+void reader_release_deleted(struct partition_reader *reader, bool has_live_records);
+
+/** Returns the leader epoch to commit with `offset`, or -1 if it is unknown. */
+int32_t reader_leader_epoch(const struct partition_reader *reader, int64_t offset);
+
+/** Returns true if the reader's topic was deleted. */
+bool reader_is_deleted(const struct partition_reader *reader);
+
+/** Returns true if the control page is fenced, so that it may no longer show the log's end. */
+bool reader_is_fenced(const struct partition_reader *reader);
+
+#endif

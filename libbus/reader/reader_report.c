@@ -1,0 +1,54 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Logs a reader's offset resets and changes of source; see reader_report.h.
+ */
+#include "reader/reader_report.h"
+
+#include "reader/context.h"
+#include "reader/partition_reader.h"
+
+#include <inttypes.h>
+
+void
+reader_report_reset(struct reader_context *context, struct partition_reader *reader)
+{
+    int64_t from = reader->reset_from, to = reader->reset_to;
+    reader->reset_from = -1;
+    if (from == to)
+        return;
+    counter_add(&context->counters.offset_resets, 1);
+    if (to > from) {
+        counter_add(&context->counters.skipped_records, (uint64_t)(to - from));
+        client_log(context->bus, BUS_LOG_WARNING,
+            "%s-%d: skipped offsets %" PRId64 " to %" PRId64 ", because the record at the position "
+            "was deleted before it was read: consume faster, or raise the topic's retention",
+            reader->topic, reader->partition, from, to - 1);
+    } else {
+        client_log(context->bus, BUS_LOG_WARNING,
+            "%s-%d: went back from offset %" PRId64 " to %" PRId64 ", because the log ends before "
+            "the position or was truncated",
+            reader->topic, reader->partition, from, to);
+    }
+    if (context->on_reset)
+        context->on_reset(context->on_reset_context, reader->topic, reader->partition, from, to);
+}
+
+const char *
+reader_path_reason(const struct partition_reader *reader)
+{
+    if (reader->is_mirrored)
+        return "the local broker's mirror of the partition is mapped";
+    if (!reader->is_fetching)
+        return "the log of the local broker is mapped";
+    if (reader->route.is_local_in_sync)
+        return "the local replica cannot serve the position at present";
+    return "the local broker has no in-sync replica of the partition";
+}
+
+void
+reader_report_path(const struct reader_context *context, struct partition_reader *reader)
+{
+    reader->reported_fetching = reader->is_fetching;
+    client_log(context->bus, BUS_LOG_INFO, "%s-%d: %s: %s", reader->topic, reader->partition,
+        reader->is_fetching ? "fetching from the leader" : "reading in place",
+        reader_path_reason(reader));
+}

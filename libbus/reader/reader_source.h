@@ -1,0 +1,85 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Where a partition reader gets its batches: in place from the local replica, or from the leader.
+ *
+ * A reader reads in place while the local replica is in sync and holds its position. Whatever such
+ * a replica cannot vouch for, the reader asks the leader with Fetch, so that only the leader
+ * reports a position as out of range or truncated. An unreplicated log is its own leader.
+ *
+ * Without such a replica, a reader that has caught up asks for a mirror, and reads there in place
+ * until the mirror ends or no longer holds the position.
+ */
+#ifndef READER_READER_SOURCE_H
+#define READER_READER_SOURCE_H
+
+#include "reader/partition_reader.h"
+
+/**
+ * Attaches or finds the leader, and seeks to `offset`, which may be BUS_OFFSET_BEGINNING or
+ * BUS_OFFSET_END. `epoch` is the leader epoch that was committed with the offset, or -1. Fails as
+ * attachment_attach() or list_offsets() does or, if `strict`, with OFFSET_OUT_OF_RANGE. Blocks:
+ * until `deadline_ns`.
+ */
+int reader_open(struct partition_reader *reader, const struct reader_context *context,
+    int64_t offset, int32_t epoch, bool strict, int64_t deadline_ns);
+
+/**
+ * Attaches again, within a poll. Returns ATTACH_DONE if the control page is the same;
+ * ATTACH_CHANGED if the position was checked against another one, or if the reader is fetching; or
+ * an error of attachment_attach(). Blocks: up to READER_BUSD_WAIT_MS.
+ */
+int reader_attach(struct partition_reader *reader, const struct reader_context *context);
+
+/** Detaches, so that the reader continues with Fetch. Invalidates its records. Blocks: no. */
+void reader_start_fetching(struct partition_reader *reader);
+
+/** Returns true if the route may have changed, and busd is there to ask. Makes no system call. */
+bool reader_route_is_stale(const struct partition_reader *reader);
+
+/**
+ * Looks the route up. Fails with UNKNOWN_TOPIC_OR_PARTITION if the topic was deleted or recreated,
+ * or as router_find_leader() does. Blocks: until `deadline_ns`.
+ */
+int reader_update_route(struct partition_reader *reader, int64_t deadline_ns);
+
+/**
+ * Marks the readers whose topic was deleted since they last read, and that have no control page to
+ * say so. Call it before a commit. Keeps their records valid. Blocks: until `deadline_ns`.
+ */
+void reader_detect_deletions(
+    struct partition_reader *const *readers, size_t count, int64_t deadline_ns);
+
+/**
+ * Looks the route up, and starts fetching if the local replica has left the ISR. Returns 1 in that
+ * case, 0 otherwise, or an error for the application. Blocks: up to READER_BUSD_WAIT_MS.
+ */
+int reader_check_replica(struct partition_reader *reader);
+
+/**
+ * Continues a fetching reader that has no batch left: handles the outcome of the last request,
+ * returns to the local replica, or asks the fetcher for more. Returns 1 to read again, 0 to wait,
+ * or an error for the application. Blocks: for busd, as bus_poll() may.
+ */
+int reader_refill(struct partition_reader *reader, struct reader_context *context);
+
+/** Returns true if a fetching reader has a batch, or reader_refill() has work at `now_ns`. */
+bool reader_fetch_ready(const struct partition_reader *reader, int64_t now_ns);
+
+/** Gets the end offset as bus_end_offset() does. */
+int reader_find_end(
+    struct partition_reader *reader, const struct reader_context *context, int64_t *end);
+
+/**
+ * Replaces BUS_OFFSET_BEGINNING or BUS_OFFSET_END with an offset, if reader_seek() could not take
+ * it from the control page. Fails as list_offsets() does. Blocks: until `deadline_ns`.
+ */
+int reader_resolve(struct partition_reader *reader, const struct reader_context *context,
+    int64_t deadline_ns, int64_t *offset);
+
+/**
+ * Asks the leader where a leader epoch ends. `end` is -1 if its response does not say. Fails as
+ * router_call_leader() does. Blocks: until `deadline_ns`.
+ */
+int reader_find_epoch_end(struct bus *bus, const char *topic, int32_t partition, int32_t epoch,
+    int64_t deadline_ns, int64_t *end);
+
+#endif
