@@ -253,25 +253,35 @@ libclient_la_SOURCES += \
 
 libclient_la_SOURCES += \
 	libbus/consumer/assign.c \
+	libbus/consumer/assign.h \
 	libbus/consumer/autocommit.c \
 	libbus/consumer/autocommit.h \
 	libbus/consumer/commit.c \
 	libbus/consumer/commit.h \
 	libbus/consumer/commit_fetch.c \
+	libbus/consumer/commit_fetch.h \
 	libbus/consumer/commit_filter.c \
 	libbus/consumer/commit_filter.h \
 	libbus/consumer/commit_queue.h \
 	libbus/consumer/consumer.c \
 	libbus/consumer/consumer.h \
 	libbus/consumer/consumer_eventfd.c \
+	libbus/consumer/consumer_eventfd.h \
 	libbus/consumer/consumer_wait.c \
+	libbus/consumer/consumer_wait.h \
 	libbus/consumer/hold.c \
 	libbus/consumer/membership.c \
 	libbus/consumer/membership.h \
 	libbus/consumer/membership_leader.c \
+	libbus/consumer/membership_leader.h \
 	libbus/consumer/membership_patterns.c \
+	libbus/consumer/membership_patterns.h \
 	libbus/consumer/membership_poll.c \
+	libbus/consumer/membership_poll.h \
+	libbus/consumer/reader_array.c \
+	libbus/consumer/reader_array.h \
 	libbus/consumer/rebalance.c \
+	libbus/consumer/rebalance.h \
 	libbus/consumer/report.c \
 	libbus/consumer/subscribe.c
 

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The array of readers, bus_assign(), and the partitions that are later added to a topic that was
- * assigned as a whole.
+ * bus_assign(), and the partitions that are later added to a topic that was assigned as a whole.
  */
+#include "consumer/assign.h"
+
 #include "base/clock.h"
 #include "base/err.h"
 #include "client/local_broker.h"
@@ -9,6 +10,8 @@
 #include "client/reserved.h"
 #include "consumer/autocommit.h"
 #include "consumer/consumer.h"
+#include "consumer/consumer_eventfd.h"
+#include "consumer/reader_array.h"
 #include "process/fork.h"
 #include "reader/context.h"
 #include "reader/partition_reader.h"
@@ -32,71 +35,6 @@ struct new_assignment {
     struct whole_topic *whole_topics;
 };
 
-/* ---- the array of readers -------------------------------------------------------------------- */
-
-static int
-compare_partitions(const char *topic, int32_t partition, const char *other_topic, int32_t other)
-{
-    int order = strcmp(topic, other_topic);
-    return order != 0 ? order : (partition > other) - (partition < other);
-}
-
-static int
-compare_readers(const void *a, const void *b)
-{
-    const struct partition_reader *left = *(struct partition_reader *const *)a;
-    const struct partition_reader *right = *(struct partition_reader *const *)b;
-    return compare_partitions(left->topic, left->partition, right->topic, right->partition);
-}
-
-/* Returns the index at which the reader of a partition is, or would be inserted. */
-static size_t
-reader_index(const struct bus_consumer *consumer, const char *topic, int32_t partition)
-{
-    size_t low = 0, high = consumer->count;
-    while (low < high) {
-        size_t middle = low + (high - low) / 2;
-        const struct partition_reader *reader = consumer->readers[middle];
-        if (compare_partitions(reader->topic, reader->partition, topic, partition) < 0)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
-}
-
-int
-consumer_find_reader(const struct bus_consumer *consumer, const char *topic, int32_t partition,
-    struct partition_reader **reader)
-{
-    if (fork_is_inherited(consumer->fork_depth))
-        return fork_error();
-    size_t index = reader_index(consumer, topic, partition);
-    *reader = index < consumer->count ? consumer->readers[index] : NULL;
-    if (*reader && (*reader)->partition == partition && strcmp((*reader)->topic, topic) == 0)
-        return 0;
-    return err_set(BUS_ERR_WRONG_STATE, "%s-%d is not assigned to this consumer", topic, partition);
-}
-
-void
-consumer_set_readers(struct bus_consumer *consumer, struct partition_reader **readers, size_t count)
-{
-    struct partition_reader *last_read = consumer->last_read;
-    for (size_t i = 0; i < consumer->count; i++)
-        wait_item_remove(&consumer->readers[i]->wait);
-    consumer->awake = consumer->last_read = NULL;
-    consumer->awake_count = 0;
-    for (size_t i = 0; i < count; i++) {
-        consumer_add_awake(consumer, readers[i]);
-        if (readers[i] == last_read)
-            consumer->last_read = last_read;
-    }
-    if (count > 1)
-        qsort(readers, count, sizeof *readers, compare_readers);
-    consumer->readers = readers;
-    consumer->count = count;
-}
-
 void
 assignment_free(struct partition_reader **readers, size_t count, struct whole_topic *topics)
 {
@@ -118,18 +56,11 @@ too_many_partitions(void)
 
 /* ---- bus_assign() ---------------------------------------------------------------------------- */
 
-static int
-compare_entries(const void *a, const void *b)
-{
-    const struct bus_assignment *left = a, *right = b;
-    return compare_partitions(left->topic, left->partition, right->topic, right->partition);
-}
-
 static bool
 is_listed(const struct bus_assignment *sorted, size_t count, const char *topic, int32_t partition)
 {
     const struct bus_assignment key = {.topic = topic, .partition = partition};
-    return bsearch(&key, sorted, count, sizeof key, compare_entries) != NULL;
+    return bsearch(&key, sorted, count, sizeof key, compare_assignments) != NULL;
 }
 
 static int
@@ -137,7 +68,7 @@ check_duplicates(const struct bus_assignment *sorted, size_t count)
 {
     for (size_t i = 1; i < count; i++) {
         const struct bus_assignment *entry = &sorted[i];
-        if (compare_entries(entry - 1, entry) != 0)
+        if (compare_assignments(entry - 1, entry) != 0)
             continue;
         if (entry->partition == BUS_PARTITION_ALL)
             return err_set(BUS_ERR_INVALID_ARGUMENT, "topic %s is assigned twice", entry->topic);
@@ -237,7 +168,7 @@ open_all(const struct bus_consumer *consumer, const struct bus_assignment *list,
         return err_no_memory();
     for (size_t i = 0; i < count; i++)
         sorted[i] = list[i];
-    qsort(sorted, count, sizeof *sorted, compare_entries);
+    qsort(sorted, count, sizeof *sorted, compare_assignments);
     int rc = check_duplicates(sorted, count);
     for (size_t i = 0; rc == 0 && i < count; i++) {
         if (list[i].partition != BUS_PARTITION_ALL) {
@@ -273,12 +204,12 @@ bus_assign(struct bus_consumer *consumer, const struct bus_assignment *assignmen
     }
     autocommit_final(consumer, consumer->readers, consumer->count, consumer_deadline_ns(consumer));
     autocommit_start(consumer);
-    fd_watcher_lock(consumer);
-    struct new_assignment old = {consumer->readers, consumer->count, consumer->whole_topics};
+    fd_watcher_lock(&consumer->watcher);
+    struct new_assignment old = {consumer->readers, consumer->count, consumer->whole_topics.first};
     consumer_set_readers(consumer, opened.readers, opened.count);
-    consumer->whole_topics = opened.whole_topics;
-    consumer->whole_topics_version = (struct metadata_version){0};
-    consumer->next_topic_check_ns = clock_mono_ns() + METADATA_CHECK_MS * NS_PER_MS;
+    consumer->whole_topics.first = opened.whole_topics;
+    consumer->whole_topics.version = (struct metadata_version){0};
+    consumer->whole_topics.next_check_ns = clock_mono_ns() + METADATA_CHECK_MS * NS_PER_MS;
     consumer_unlock_changed(consumer);
     assignment_free(old.readers, old.count, old.whole_topics);
     return 0;
@@ -297,15 +228,10 @@ assign_new_partition(struct bus_consumer *consumer, const char *topic, int32_t p
         consumer, topic, partition, BUS_OFFSET_BEGINNING, reader_deadline_ns(), &reader);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", topic, partition);
-    fd_watcher_lock(consumer);
+    fd_watcher_lock(&consumer->watcher);
     rc = grow_readers(&consumer->readers, consumer->count);
-    if (rc == 0) {
-        size_t index = reader_index(consumer, topic, partition);
-        struct partition_reader **at = &consumer->readers[index];
-        memmove(at + 1, at, (consumer->count++ - index) * sizeof *at);
-        *at = reader;
-        consumer_add_awake(consumer, reader);
-    }
+    if (rc == 0)
+        consumer_insert_reader(consumer, reader);
     consumer_unlock_changed(consumer);
     if (rc < 0)
         reader_free(&reader);
@@ -335,9 +261,9 @@ follow_topic(struct bus_consumer *consumer, struct whole_topic *topic)
 bool
 assignment_needs_check(const struct bus_consumer *consumer, int64_t now_ns)
 {
-    return consumer->whole_topics && now_ns >= consumer->next_topic_check_ns &&
+    return consumer->whole_topics.first && now_ns >= consumer->whole_topics.next_check_ns &&
            conn_is_connected(consumer->bus->conn) &&
-           !local_broker_has_version(consumer->bus, consumer->whole_topics_version);
+           !local_broker_has_version(consumer->bus, consumer->whole_topics.version);
 }
 
 static int
@@ -345,20 +271,21 @@ check_topics(struct bus_consumer *consumer)
 {
     struct metadata_version version = local_broker_get_version(consumer->bus, reader_deadline_ns());
     int rc = 0;
-    for (struct whole_topic *topic = consumer->whole_topics; topic && rc == 0; topic = topic->next)
+    for (struct whole_topic *topic = consumer->whole_topics.first; topic && rc == 0;
+         topic = topic->next)
         rc = follow_topic(consumer, topic);
-    fd_watcher_lock(consumer);
+    fd_watcher_lock(&consumer->watcher);
     if (rc == 0)
-        consumer->whole_topics_version = version;
-    consumer->next_topic_check_ns = clock_mono_ns() + METADATA_CHECK_MS * NS_PER_MS;
-    fd_watcher_unlock(consumer);
+        consumer->whole_topics.version = version;
+    consumer->whole_topics.next_check_ns = clock_mono_ns() + METADATA_CHECK_MS * NS_PER_MS;
+    fd_watcher_unlock(&consumer->watcher);
     return rc < 0 && !reader_is_transient(rc) ? rc : 0;
 }
 
 int
 assignment_poll(struct bus_consumer *consumer, int64_t *until_ns)
 {
-    if (!consumer->whole_topics)
+    if (!consumer->whole_topics.first)
         return 0;
     int64_t now_ns = clock_mono_ns(), next_ns = now_ns + METADATA_CHECK_MS * NS_PER_MS;
     if (next_ns < *until_ns)

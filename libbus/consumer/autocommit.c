@@ -27,16 +27,16 @@ autocommit_scope(const struct bus_consumer *consumer)
 void
 autocommit_start(struct bus_consumer *consumer)
 {
-    consumer->next_commit_ms = clock_mono_ms() + consumer->settings.auto_commit_interval_ms;
+    consumer->autocommit.next_ms = clock_mono_ms() + consumer->settings.auto_commit_interval_ms;
 }
 
 void
 autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns)
 {
-    if (!consumer->auto_commit)
+    if (!consumer->autocommit.is_enabled)
         return;
-    if (now_ms >= consumer->next_commit_ms) {
-        consumer->next_commit_ms = now_ms + consumer->settings.auto_commit_interval_ms;
+    if (now_ms >= consumer->autocommit.next_ms) {
+        consumer->autocommit.next_ms = now_ms + consumer->settings.auto_commit_interval_ms;
         bool each_poll = consumer->settings.auto_commit_interval_ms == 0;
         reader_detect_deletions(consumer->readers, consumer->count, reader_deadline_ns());
         /* If this commit fails, the next one supersedes it. */
@@ -65,7 +65,7 @@ autocommit_final(struct bus_consumer *consumer, struct partition_reader *const *
 {
     const struct timespec pause = {.tv_nsec = RETRY_MS * NS_PER_MS};
     enum commit_scope scope = autocommit_scope(consumer);
-    if (!consumer->auto_commit)
+    if (!consumer->autocommit.is_enabled)
         return;
     for (;;) {
         int rc = commit_positions(consumer, readers, count, scope, CONN_WAIT_RESTART, deadline_ns);

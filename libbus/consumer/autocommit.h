@@ -7,7 +7,17 @@
 #ifndef CONSUMER_AUTOCOMMIT_H
 #define CONSUMER_AUTOCOMMIT_H
 
-#include "consumer/consumer.h"
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+struct bus_consumer;
+struct partition_reader;
+
+struct autocommit {
+    bool is_enabled; /* enable.auto.commit, with a group.id */
+    int64_t next_ms; /* when the next commit is due */
+};
 
 /** Schedules the first commit for auto.commit.interval.ms from now. Blocks: no. */
 void autocommit_start(struct bus_consumer *consumer);

@@ -12,6 +12,7 @@
 #include "consumer/commit_filter.h"
 #include "consumer/consumer.h"
 #include "consumer/membership.h"
+#include "consumer/reader_array.h"
 #include "process/fork.h"
 #include "reader/advance.h"
 #include "reader/context.h"
@@ -60,16 +61,6 @@ static void settle_queue(struct bus_consumer *consumer, int64_t deadline_ns);
 
 /* ---- the request ----------------------------------------------------------------------------- */
 
-static int
-by_partition(const void *a, const void *b)
-{
-    const struct bus_assignment *left = a, *right = b;
-    int order = strcmp(left->topic, right->topic);
-    if (order != 0)
-        return order;
-    return left->partition < right->partition ? -1 : left->partition > right->partition;
-}
-
 /* Groups the sorted offsets by topic. */
 static int
 fill_request(struct offset_commit_request *request, const struct bus_assignment *sorted,
@@ -108,7 +99,8 @@ identify_logs(const struct bus_consumer *consumer, const struct offset_commit_re
         const struct partition_reader *reader = consumer->readers[i];
         struct bus_assignment key = {
             .topic = reader->topic, .partition = reader->partition, .offset = 0};
-        const struct bus_assignment *found = bsearch(&key, sorted, count, sizeof key, by_partition);
+        const struct bus_assignment *found =
+            bsearch(&key, sorted, count, sizeof key, compare_assignments);
         if (!found)
             continue;
         /* The partitions of all topics are in one array. */
@@ -141,7 +133,7 @@ commit_request_init(struct commit_request *commit_req, const struct bus_consumer
                 "the consumer is not currently a member of group %s: call bus_poll() to rejoin",
                 commit_req->request.group_id);
     }
-    qsort(list, count, sizeof *list, by_partition);
+    qsort(list, count, sizeof *list, compare_assignments);
     int rc = fill_request(&commit_req->request, list, count, &commit_req->arena);
     if (rc == 0)
         identify_logs(consumer, &commit_req->request, list, count);
@@ -217,7 +209,8 @@ record_sent(struct bus_consumer *consumer, const struct bus_assignment *sorted, 
         struct partition_reader *reader = consumer->readers[i];
         struct bus_assignment key = {
             .topic = reader->topic, .partition = reader->partition, .offset = 0};
-        const struct bus_assignment *found = bsearch(&key, sorted, count, sizeof key, by_partition);
+        const struct bus_assignment *found =
+            bsearch(&key, sorted, count, sizeof key, compare_assignments);
         if (!found)
             continue;
         reader->committed = -1;
@@ -236,7 +229,7 @@ record_result(struct bus_consumer *consumer, uint64_t seq, int rc)
 {
     counter_add(rc == 0 ? &consumer->counters.commits : &consumer->counters.failed_commits, 1);
     if (rc == 0)
-        consumer->commit_failure_logged = false;
+        consumer->commits.logged_failure = false;
     for (size_t i = 0; i < consumer->count; i++) {
         struct partition_reader *reader = consumer->readers[i];
         if (reader->commit_seq != seq)
@@ -249,9 +242,9 @@ record_result(struct bus_consumer *consumer, uint64_t seq, int rc)
 void
 commit_log_failure(struct bus_consumer *consumer, int rc)
 {
-    if (rc >= 0 || consumer->commit_failure_logged)
+    if (rc >= 0 || consumer->commits.logged_failure)
         return;
-    consumer->commit_failure_logged = true;
+    consumer->commits.logged_failure = true;
     client_log(consumer->bus, BUS_LOG_WARNING, "cannot commit offsets: %s", err_text());
 }
 
@@ -633,8 +626,8 @@ static void
 delay_autocommit(struct bus_consumer *consumer)
 {
     int64_t until_ms = clock_mono_ms() + consumer->bus->settings.retry_backoff_ms + 1;
-    if (consumer->next_commit_ms < until_ms)
-        consumer->next_commit_ms = until_ms;
+    if (consumer->autocommit.next_ms < until_ms)
+        consumer->autocommit.next_ms = until_ms;
 }
 
 static void

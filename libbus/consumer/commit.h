@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Committing a group's offsets, synchronously or asynchronously, and fetching them.
+ * Committing a group's offsets, synchronously or asynchronously.
  *
  * Each asynchronous commit is a struct commit in the consumer's queue, in call order. The
  * connection's thread stores the response, and the application's thread runs the callback.
@@ -54,13 +54,5 @@ bool commit_queue_dispatch(struct bus_consumer *consumer);
  * Thread: owner. Blocks: until `deadline_ns`.
  */
 void commit_queue_drain(struct bus_consumer *consumer, int64_t deadline_ns);
-
-/**
- * Fetches the committed offsets of `count` partitions into `offsets[].offset`, and their leader
- * epochs into `epochs` (each -1 if there is none). Fails with the coordinator's error, or as
- * router_call_coordinator() does. Thread: owner. Blocks: until `deadline_ns`.
- */
-int commit_fetch(struct bus_consumer *consumer, struct bus_assignment *offsets, int32_t *epochs,
-    size_t count, int64_t deadline_ns);
 
 #endif

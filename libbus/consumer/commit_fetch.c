@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Fetching a group's committed offsets.
+ * OffsetFetch requests; see commit_fetch.h.
  */
+#include "consumer/commit_fetch.h"
+
 #include "base/err.h"
 #include "client/bus.h"
 #include "client/router.h"
-#include "consumer/commit.h"
 #include "consumer/consumer.h"
 #include "process/fork.h"
 #include "reader/reader_source.h"

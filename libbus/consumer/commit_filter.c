@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "client/reserved.h"
 #include "consumer/consumer.h"
+#include "consumer/reader_array.h"
 #include "reader/partition_reader.h"
 
 #include <stdlib.h>

@@ -4,6 +4,7 @@
 #ifndef CONSUMER_COMMIT_QUEUE_H
 #define CONSUMER_COMMIT_QUEUE_H
 
+#include <stdbool.h>
 #include <stdint.h>
 
 struct commit;
@@ -13,9 +14,10 @@ struct conn;
 struct commit_queue {
     struct commit *first; /* owned; in call order */
     int count;
-    uint64_t last_seq; /* number of commits sent, including synchronous ones */
-    struct conn *conn; /* in a cluster: to the coordinator; borrowed; NULL: must be looked up */
-    int64_t retry_ns;  /* when to try the unsent commits; 0: there are none */
+    uint64_t last_seq;   /* number of commits sent, including synchronous ones */
+    struct conn *conn;   /* in a cluster: to the coordinator; borrowed; NULL: must be looked up */
+    int64_t retry_ns;    /* when to try the unsent commits; 0: there are none */
+    bool logged_failure; /* since the last successful commit */
 };
 
 /** Lowers `until_ns` to when a poll must send the commits that wait for a coordinator. */

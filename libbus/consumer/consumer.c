@@ -7,12 +7,17 @@
 #include "base/err.h"
 #include "client/bus.h"
 #include "client/list_offsets.h"
+#include "consumer/assign.h"
 #include "consumer/autocommit.h"
 #include "consumer/commit.h"
 #include "consumer/commit_queue.h"
+#include "consumer/consumer_eventfd.h"
+#include "consumer/consumer_wait.h"
 #include "consumer/membership.h"
+#include "consumer/membership_patterns.h"
+#include "consumer/membership_poll.h"
+#include "consumer/reader_array.h"
 #include "process/fork.h"
-#include "reader/advance.h"
 #include "reader/decode.h"
 #include "reader/fetcher.h"
 #include "reader/partition_reader.h"
@@ -23,10 +28,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum {
-    POLLS_PER_RELEASE = 32, /* a consumer that is never idle reads the clock this rarely */
-    FETCHER_READERS_PER_POLL = 64,
-};
+enum { POLLS_PER_RELEASE = 32 }; /* a consumer that is never idle reads the clock this rarely */
 
 int
 bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_consumer **consumer)
@@ -48,23 +50,15 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
     /* On a single CPU, the producer cannot run while we spin. */
     if (sysconf(_SC_NPROCESSORS_ONLN) < 2)
         new_consumer->settings.spin_us = 0;
-    new_consumer->spin_ns = new_consumer->settings.spin_us * 1000;
-    new_consumer->auto_commit =
+    new_consumer->wait.spin_ns = new_consumer->settings.spin_us * 1000;
+    new_consumer->autocommit.is_enabled =
         new_consumer->settings.enable_auto_commit && *new_consumer->settings.group_id;
-    new_consumer->event_fd = -1;
-    pthread_mutex_init(&new_consumer->lock, NULL);
-    pthread_cond_init(&new_consumer->armed_cond, NULL);
+    new_consumer->watcher.event_fd = -1;
+    pthread_mutex_init(&new_consumer->watcher.lock, NULL);
+    pthread_cond_init(&new_consumer->watcher.changed, NULL);
     positions_start(&bus->positions);
     *consumer = new_consumer;
     return 0;
-}
-
-void
-consumer_unlock_changed(struct bus_consumer *consumer)
-{
-    if (consumer->context.fetcher.is_active)
-        fetcher_wake(&consumer->context.fetcher);
-    fd_watcher_unlock_and_wake(consumer);
 }
 
 void
@@ -83,12 +77,12 @@ bus_consumer_close(struct bus_consumer **consumer)
         membership_stop(&old->membership);
     commit_queue_drain(old, deadline_ns);
     *consumer = NULL;
-    fd_watcher_stop(old);
+    fd_watcher_stop(&old->watcher);
     fetcher_fini(&old->context.fetcher);
-    assignment_free(old->readers, old->count, old->whole_topics);
-    wait_pool_free(&old->pool);
-    pthread_cond_destroy(&old->armed_cond);
-    pthread_mutex_destroy(&old->lock);
+    assignment_free(old->readers, old->count, old->whole_topics.first);
+    wait_pool_free(&old->wait.pool);
+    pthread_cond_destroy(&old->watcher.changed);
+    pthread_mutex_destroy(&old->watcher.lock);
     free(old);
 }
 
@@ -103,7 +97,7 @@ bus_seek(struct bus_consumer *consumer, const char *topic, int32_t partition, in
         rc = reader_resolve(reader, &consumer->context, consumer_deadline_ns(consumer), &offset);
     if (rc < 0)
         return rc;
-    fd_watcher_lock(consumer);
+    fd_watcher_lock(&consumer->watcher);
     rc = reader_seek(reader, &consumer->context, offset);
     consumer_unpark(consumer, reader);
     consumer_unlock_changed(consumer);
@@ -161,7 +155,7 @@ set_paused(struct bus_consumer *consumer, const char *topic, int32_t partition, 
     int rc = consumer_find_reader(consumer, topic, partition, &reader);
     if (rc < 0)
         return rc;
-    fd_watcher_lock(consumer);
+    fd_watcher_lock(&consumer->watcher);
     reader->paused = paused;
     consumer_unpark(consumer, reader);
     consumer_unlock_changed(consumer);
@@ -203,46 +197,6 @@ bus_record_header(const struct bus_record *record, int32_t index, struct bus_rec
     return 0;
 }
 
-static int
-read_round(struct bus_consumer *consumer, struct bus_record *records, int max)
-{
-    if (__builtin_expect(consumer->awake_count < consumer->count, 0))
-        consumer_unpark_reported(consumer);
-    for (size_t left = consumer->awake_count; left > 0; left--) {
-        struct partition_reader *reader = consumer->awake;
-        consumer->awake = reader->next;
-        int rc = reader->paused ? reader_refresh(reader, &consumer->context)
-                                : reader_read(reader, &consumer->context, records, max);
-        if (rc > 0) {
-            consumer->last_read = reader;
-        } else if (rc < 0) {
-            consumer->last_failed = reader;
-            if (consumer->membership && rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
-                reader->deletion_reported = true;
-            reader_release_deleted(reader, false); /* the application may not poll again */
-        }
-        if (rc != 0)
-            return rc;
-    }
-    return 0;
-}
-
-int
-consumer_read_next(struct bus_consumer *consumer, struct bus_record *records, int max)
-{
-    /* The fetcher runs first, so that busy local partitions do not starve the others. It visits
-     * every reader, so with many of them it skips some polls. */
-    if (__builtin_expect(consumer->context.fetcher.is_active, 0) &&
-        consumer->polls % (consumer->count / FETCHER_READERS_PER_POLL + 1) == 0)
-        fetcher_run(&consumer->context, consumer->readers, consumer->count);
-    int rc = read_round(consumer, records, max);
-    /* Readers may have made room for a response, or asked for a request. */
-    if (rc == 0 && __builtin_expect(consumer->context.fetcher.is_active, 0) &&
-        fetcher_run(&consumer->context, consumer->readers, consumer->count))
-        rc = read_round(consumer, records, max);
-    return rc;
-}
-
 /* Avoids reading the clock for a non-blocking poll. */
 static int64_t
 poll_deadline_ns(int timeout_ms)
@@ -256,7 +210,7 @@ static int
 poll_readers(struct bus_consumer *consumer, struct bus_record *records, int max, bool wait,
     int64_t deadline_ns)
 {
-    fd_watcher_lock(consumer);
+    fd_watcher_lock(&consumer->watcher);
     consumer->last_read = NULL;
     if (__builtin_expect(++consumer->polls % POLLS_PER_RELEASE == 0, 0))
         consumer_check_readers(consumer);
@@ -265,18 +219,10 @@ poll_readers(struct bus_consumer *consumer, struct bus_record *records, int max,
         rc = consumer_wait(consumer, records, max, deadline_ns);
     else if (rc == 0)
         rc = consumer_read_parked(consumer, records, max);
-    if (rc == 0 && __builtin_expect(consumer->has_watcher, 0))
+    if (rc == 0 && __builtin_expect(consumer->watcher.is_started, 0))
         fd_watcher_arm(consumer);
-    fd_watcher_unlock(consumer);
+    fd_watcher_unlock(&consumer->watcher);
     return rc;
-}
-
-void
-consumer_ack_notification(struct bus_consumer *consumer)
-{
-    fd_watcher_lock(consumer);
-    consumer->group_seen = atomic_load_explicit(&consumer->group_word, memory_order_acquire);
-    fd_watcher_unlock(consumer);
 }
 
 /* The counterpart of membership_poll() for partitions assigned with bus_assign(). */
@@ -334,10 +280,10 @@ pause_briefly(void)
 static void
 arm_fd(struct bus_consumer *consumer)
 {
-    fd_watcher_lock(consumer);
-    if (consumer->has_watcher)
+    fd_watcher_lock(&consumer->watcher);
+    if (consumer->watcher.is_started)
         fd_watcher_arm(consumer);
-    fd_watcher_unlock(consumer);
+    fd_watcher_unlock(&consumer->watcher);
 }
 
 static int
@@ -377,8 +323,8 @@ consume_wakeup(struct bus_consumer *consumer, bool wait, int rc)
 static inline bool
 has_no_group_work(const struct bus_consumer *consumer)
 {
-    return !consumer->membership && !consumer->auto_commit && !consumer->commits.first &&
-           !consumer->whole_topics && !consumer_is_notified(consumer);
+    return !consumer->membership && !consumer->autocommit.is_enabled && !consumer->commits.first &&
+           !consumer->whole_topics.first && !consumer_is_notified(consumer);
 }
 
 static __attribute__((noinline)) int
@@ -415,7 +361,7 @@ bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max_reco
     if (!fork_is_inherited(consumer->fork_depth) && consumer->count == 1 &&
         (unsigned)max_records - 1 < CONSUMER_RECORDS_MAX &&
         max_records <= consumer->settings.max_poll_records && has_no_group_work(consumer) &&
-        !consumer->has_watcher && !consumer->context.fetcher.is_active &&
+        !consumer->watcher.is_started && !consumer->context.fetcher.is_active &&
         !consumer->readers[0]->paused && (consumer->polls + 1) % POLLS_PER_RELEASE != 0) {
         int count =
             reader_read_simple(consumer->readers[0], &consumer->context, records, max_records);

@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
- * bus_consumer_fd(): a watcher thread sleeps on the partitions and signals an eventfd.
- *
- * The watcher and the application access the readers only under consumer->lock, which the watcher
- * releases while it sleeps. The futex words may be unmapped meanwhile. That is safe: the kernel has
- * already resolved the addresses, or else the sleep fails and the watcher checks again.
+ * The watcher thread of bus_consumer_fd(); see consumer_eventfd.h.
  */
+#include "consumer/consumer_eventfd.h"
+
 #include "base/clock.h"
 #include "base/err.h"
+#include "consumer/assign.h"
 #include "consumer/commit_queue.h"
 #include "consumer/consumer.h"
+#include "consumer/consumer_wait.h"
 #include "process/fd.h"
 #include "process/fork.h"
 #include "process/thread.h"
@@ -20,49 +20,51 @@
 enum { SLEEP_MAX_MS = 1000 };
 
 void
-fd_watcher_unlock_and_wake(struct bus_consumer *consumer)
+fd_watcher_unlock_and_wake(struct fd_watcher *watcher)
 {
-    if (!consumer->has_watcher)
+    if (!watcher->is_started)
         return;
-    pthread_mutex_unlock(&consumer->lock);
-    wait_word_wake(&consumer->watch_word);
+    pthread_mutex_unlock(&watcher->lock);
+    wait_word_wake(&watcher->word);
 }
 
 /* Sets the timer for commits. The automatic ones of a member are left to its thread. */
 static void
 set_alarm(struct bus_consumer *consumer)
 {
-    consumer->alarm_ns = consumer->membership ? INT64_MAX : consumer_commit_ns(consumer);
-    commit_queue_lower_to_retry(&consumer->commits, &consumer->alarm_ns);
+    consumer->watcher.alarm_ns = consumer->membership ? INT64_MAX : consumer_commit_ns(consumer);
+    commit_queue_lower_to_retry(&consumer->commits, &consumer->watcher.alarm_ns);
 }
 
 void
 fd_watcher_arm(struct bus_consumer *consumer)
 {
+    struct fd_watcher *watcher = &consumer->watcher;
     set_alarm(consumer);
-    if (consumer->armed)
+    if (watcher->armed)
         return;
     eventfd_t count;
-    eventfd_read(consumer->event_fd, &count); /* EAGAIN is fine */
-    consumer->armed = true;
-    pthread_cond_signal(&consumer->armed_cond);
+    eventfd_read(watcher->event_fd, &count); /* EAGAIN is fine */
+    watcher->armed = true;
+    pthread_cond_signal(&watcher->changed);
 }
 
 static void
-raise_event(struct bus_consumer *consumer)
+raise_event(struct fd_watcher *watcher)
 {
-    consumer->armed = false;
-    eventfd_write(consumer->event_fd, 1); /* on overflow it is readable anyway */
+    watcher->armed = false;
+    eventfd_write(watcher->event_fd, 1); /* on overflow it is readable anyway */
 }
 
 static void *
 watcher_main(void *arg)
 {
     struct bus_consumer *consumer = arg;
-    pthread_mutex_lock(&consumer->lock);
-    while (!consumer->stopping) {
-        if (!consumer->armed) {
-            pthread_cond_wait(&consumer->armed_cond, &consumer->lock);
+    struct fd_watcher *watcher = &consumer->watcher;
+    pthread_mutex_lock(&watcher->lock);
+    while (!watcher->stopping) {
+        if (!watcher->armed) {
+            pthread_cond_wait(&watcher->changed, &watcher->lock);
             continue;
         }
         struct wait_set set;
@@ -70,37 +72,38 @@ watcher_main(void *arg)
         int64_t until_ns = now_ns + SLEEP_MAX_MS * NS_PER_MS;
         consumer_prefetch(consumer);
         consumer_check_readers(consumer);
-        consumer_wait_begin(consumer, &consumer->watch_word, &set);
-        if (now_ns >= consumer->alarm_ns || assignment_needs_check(consumer, now_ns) ||
+        consumer_wait_begin(consumer, &watcher->word, &set);
+        if (now_ns >= watcher->alarm_ns || assignment_needs_check(consumer, now_ns) ||
             consumer_ready(consumer, now_ns, &until_ns)) {
-            raise_event(consumer);
+            raise_event(watcher);
             continue;
         }
-        if (consumer->alarm_ns < until_ns)
-            until_ns = consumer->alarm_ns;
-        pthread_mutex_unlock(&consumer->lock);
+        if (watcher->alarm_ns < until_ns)
+            until_ns = watcher->alarm_ns;
+        pthread_mutex_unlock(&watcher->lock);
         wait_sleep(&set, until_ns);
-        pthread_mutex_lock(&consumer->lock);
+        pthread_mutex_lock(&watcher->lock);
     }
-    pthread_mutex_unlock(&consumer->lock);
+    pthread_mutex_unlock(&watcher->lock);
     return NULL;
 }
 
 static int
 fd_watcher_start(struct bus_consumer *consumer)
 {
-    consumer->event_fd = fd_eventfd();
-    if (consumer->event_fd < 0)
+    struct fd_watcher *watcher = &consumer->watcher;
+    watcher->event_fd = fd_eventfd();
+    if (watcher->event_fd < 0)
         return err_sys(errno, "create an eventfd");
-    consumer->armed = true;
+    watcher->armed = true;
     set_alarm(consumer);
-    int errnum = thread_start(&consumer->watcher, THREAD_STACK_SMALL, watcher_main, consumer);
+    int errnum = thread_start(&watcher->thread, THREAD_STACK_SMALL, watcher_main, consumer);
     if (errnum != 0) {
-        fd_close(consumer->event_fd);
-        consumer->event_fd = -1;
+        fd_close(watcher->event_fd);
+        watcher->event_fd = -1;
         return err_sys(errnum, "start the consumer's watcher thread");
     }
-    consumer->has_watcher = true;
+    watcher->is_started = true;
     return 0;
 }
 
@@ -109,25 +112,25 @@ bus_consumer_fd(struct bus_consumer *consumer)
 {
     if (fork_is_inherited(consumer->fork_depth))
         return fork_error();
-    if (!consumer->has_watcher) {
+    if (!consumer->watcher.is_started) {
         int rc = fd_watcher_start(consumer);
         if (rc < 0)
             return rc;
     }
-    return consumer->event_fd;
+    return consumer->watcher.event_fd;
 }
 
 void
-fd_watcher_stop(struct bus_consumer *consumer)
+fd_watcher_stop(struct fd_watcher *watcher)
 {
-    if (!consumer->has_watcher)
+    if (!watcher->is_started)
         return;
-    pthread_mutex_lock(&consumer->lock);
-    consumer->stopping = true;
-    pthread_cond_signal(&consumer->armed_cond);
-    pthread_mutex_unlock(&consumer->lock);
-    wait_word_wake(&consumer->watch_word);
-    pthread_join(consumer->watcher, NULL);
-    consumer->has_watcher = false;
-    fd_close(consumer->event_fd);
+    pthread_mutex_lock(&watcher->lock);
+    watcher->stopping = true;
+    pthread_cond_signal(&watcher->changed);
+    pthread_mutex_unlock(&watcher->lock);
+    wait_word_wake(&watcher->word);
+    pthread_join(watcher->thread, NULL);
+    watcher->is_started = false;
+    fd_close(watcher->event_fd);
 }

@@ -1,15 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Waiting for records: an adaptive spin, then a futex sleep.
- *
- * A consumer whose partitions do not fit in one wait set parks its idle readers. Polls skip a
- * parked reader until the wait pool reports its partition. What wakes no futex, such as a restart
- * of busd or the death of a writer just before its wake-up call, is found by a check once a second.
+ * Reading from the awake readers, parking the idle ones, and waiting; see consumer_wait.h.
  */
+#include "consumer/consumer_wait.h"
+
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/list.h"
 #include "consumer/consumer.h"
 #include "reader/advance.h"
+#include "reader/decode.h"
 #include "reader/fetcher.h"
 #include "reader/partition_reader.h"
 
@@ -22,6 +21,7 @@ enum {
     UNPARKED_MAX = 120,         /* a consumer with no more partitions than this parks none */
     AWAKE_MAX = 16,             /* any other parks its readers before it sleeps on more than this */
     ALL_PARKED_SLEEP_MS = 250,
+    FETCHER_READERS_PER_POLL = 64,
 };
 
 /* ---- parking --------------------------------------------------------------------------------- */
@@ -31,8 +31,8 @@ consumer_add_awake(struct bus_consumer *consumer, struct partition_reader *reade
 {
     reader->is_parked = false;
     reader->wait.context = reader;
-    CDL_APPEND(consumer->awake, reader);
-    consumer->awake_count++;
+    CDL_APPEND(consumer->wait.awake, reader);
+    consumer->wait.awake_count++;
 }
 
 void
@@ -46,8 +46,8 @@ static void
 park(struct bus_consumer *consumer, struct partition_reader *reader)
 {
     reader->is_parked = true;
-    CDL_DELETE(consumer->awake, reader);
-    consumer->awake_count--;
+    CDL_DELETE(consumer->wait.awake, reader);
+    consumer->wait.awake_count--;
 }
 
 /* Runs on a thread of the pool. */
@@ -55,14 +55,15 @@ static void
 on_pool_change(void *context)
 {
     struct bus_consumer *consumer = context;
-    wait_word_wake(&consumer->pool_word);
+    wait_word_wake(&consumer->wait.pool_word);
 }
 
 static bool
 pool_has_reports(const struct bus_consumer *consumer)
 {
     /* Relaxed: the pool's lock orders the reports themselves. */
-    return atomic_load_explicit(&consumer->pool_word, memory_order_relaxed) != consumer->pool_seen;
+    return atomic_load_explicit(&consumer->wait.pool_word, memory_order_relaxed) !=
+           consumer->wait.pool_seen;
 }
 
 void
@@ -71,8 +72,9 @@ consumer_unpark_reported(struct bus_consumer *consumer)
     if (!pool_has_reports(consumer))
         return;
     /* Acquire: pairs with on_pool_change(), so every report that this value counts is taken. */
-    consumer->pool_seen = atomic_load_explicit(&consumer->pool_word, memory_order_acquire);
-    for (struct wait_item *item; (item = wait_pool_take(consumer->pool));)
+    consumer->wait.pool_seen =
+        atomic_load_explicit(&consumer->wait.pool_word, memory_order_acquire);
+    for (struct wait_item *item; (item = wait_pool_take(consumer->wait.pool));)
         consumer_unpark(consumer, item->context);
 }
 
@@ -112,7 +114,7 @@ park_set(struct bus_consumer *consumer, struct wait_set *set, struct partition_r
         if (needs_visit(reader) || shm_partition_doorbell_lost(&reader->attachment.view))
             continue;
         if (wait_pool_arm(
-                consumer->pool, &reader->wait, set->entries[i].word, set->entries[i].seen) < 0)
+                consumer->wait.pool, &reader->wait, set->entries[i].word, set->entries[i].seen) < 0)
             break;
         park(consumer, reader);
     }
@@ -126,13 +128,13 @@ park_set(struct bus_consumer *consumer, struct wait_set *set, struct partition_r
 static void
 park_readers(struct bus_consumer *consumer, bool only_idle)
 {
-    if (!consumer->pool &&
-        wait_pool_new("bus-watcher", on_pool_change, consumer, &consumer->pool) < 0)
+    if (!consumer->wait.pool &&
+        wait_pool_new("bus-watcher", on_pool_change, consumer, &consumer->wait.pool) < 0)
         return;
-    struct partition_reader *readers[WAIT_WORDS_MAX], *next = consumer->awake;
+    struct partition_reader *readers[WAIT_WORDS_MAX], *next = consumer->wait.awake;
     struct wait_set set;
     wait_init(&set);
-    for (size_t left = consumer->awake_count; left > 0; left--) {
+    for (size_t left = consumer->wait.awake_count; left > 0; left--) {
         struct partition_reader *reader = next;
         next = reader->next;
         if (is_suspended(reader) && !needs_visit(reader)) {
@@ -146,7 +148,49 @@ park_readers(struct bus_consumer *consumer, bool only_idle)
             park_set(consumer, &set, readers);
     }
     park_set(consumer, &set, readers);
-    wait_pool_apply(consumer->pool);
+    wait_pool_apply(consumer->wait.pool);
+}
+
+/* ---- reading --------------------------------------------------------------------------------- */
+
+static int
+read_round(struct bus_consumer *consumer, struct bus_record *records, int max)
+{
+    if (__builtin_expect(consumer->wait.awake_count < consumer->count, 0))
+        consumer_unpark_reported(consumer);
+    for (size_t left = consumer->wait.awake_count; left > 0; left--) {
+        struct partition_reader *reader = consumer->wait.awake;
+        consumer->wait.awake = reader->next;
+        int rc = reader->paused ? reader_refresh(reader, &consumer->context)
+                                : reader_read(reader, &consumer->context, records, max);
+        if (rc > 0) {
+            consumer->last_read = reader;
+        } else if (rc < 0) {
+            consumer->last_failed = reader;
+            if (consumer->membership && rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
+                reader->deletion_reported = true;
+            reader_release_deleted(reader, false); /* the application may not poll again */
+        }
+        if (rc != 0)
+            return rc;
+    }
+    return 0;
+}
+
+int
+consumer_read_next(struct bus_consumer *consumer, struct bus_record *records, int max)
+{
+    /* The fetcher runs first, so that busy local partitions do not starve the others. It visits
+     * every reader, so with many of them it skips some polls. */
+    if (__builtin_expect(consumer->context.fetcher.is_active, 0) &&
+        consumer->polls % (consumer->count / FETCHER_READERS_PER_POLL + 1) == 0)
+        fetcher_run(&consumer->context, consumer->readers, consumer->count);
+    int rc = read_round(consumer, records, max);
+    /* Readers may have made room for a response, or asked for a request. */
+    if (rc == 0 && __builtin_expect(consumer->context.fetcher.is_active, 0) &&
+        fetcher_run(&consumer->context, consumer->readers, consumer->count))
+        rc = read_round(consumer, records, max);
+    return rc;
 }
 
 /* ---- idle time ------------------------------------------------------------------------------- */
@@ -163,9 +207,9 @@ void
 consumer_check_readers(struct bus_consumer *consumer)
 {
     int64_t second = clock_wall_coarse_ms() / 1000;
-    if (second == consumer->check_second)
+    if (second == consumer->wait.check_second)
         return;
-    consumer->check_second = second;
+    consumer->wait.check_second = second;
     if (consumer->count > UNPARKED_MAX)
         park_readers(consumer, true);
     for (size_t i = 0; i < consumer->count; i++) {
@@ -184,9 +228,9 @@ consumer_check_readers(struct bus_consumer *consumer)
 void
 consumer_prefetch(struct bus_consumer *consumer)
 {
-    bool any_skipped = consumer->awake_count < consumer->count;
+    bool any_skipped = consumer->wait.awake_count < consumer->count;
     struct partition_reader *reader;
-    CDL_FOREACH(consumer->awake, reader)
+    CDL_FOREACH(consumer->wait.awake, reader)
     {
         prefetch_reader(reader);
         any_skipped |= reader->paused;
@@ -203,12 +247,12 @@ consumer_prefetch(struct bus_consumer *consumer)
 int
 consumer_read_parked(struct bus_consumer *consumer, struct bus_record *records, int max)
 {
-    size_t awake_count = consumer->awake_count;
-    bool is_needed = awake_count < consumer->count && !consumer->has_watcher;
+    size_t awake_count = consumer->wait.awake_count;
+    bool is_needed = awake_count < consumer->count && !consumer->watcher.is_started;
     for (size_t i = 0; is_needed && i < consumer->count; i++)
         if (consumer->readers[i]->is_parked && reader_ready(consumer->readers[i], 0))
             consumer_unpark(consumer, consumer->readers[i]);
-    if (consumer->awake_count > awake_count)
+    if (consumer->wait.awake_count > awake_count)
         return consumer_read_next(consumer, records, max);
     consumer_prefetch(consumer);
     return 0;
@@ -242,7 +286,7 @@ consumer_ready(const struct bus_consumer *consumer, int64_t now_ns, int64_t *nex
         return true;
     lower_to_fetcher(fetcher, next_ns);
     const struct partition_reader *reader;
-    CDL_FOREACH(consumer->awake, reader)
+    CDL_FOREACH(consumer->wait.awake, reader)
     {
         if (reader_ready(reader, now_ns))
             return true;
@@ -256,7 +300,7 @@ static bool
 any_ready(const struct bus_consumer *consumer)
 {
     const struct partition_reader *reader;
-    CDL_FOREACH(consumer->awake, reader)
+    CDL_FOREACH(consumer->wait.awake, reader)
     {
         if (reader->retry_ns == 0 && reader_ready(reader, 0))
             return true;
@@ -284,14 +328,14 @@ consumer_wait_begin(
             set->max_sleep_ms = 0;
             return;
         }
-        if (consumer->awake_count > AWAKE_MAX)
+        if (consumer->wait.awake_count > AWAKE_MAX)
             park_readers(consumer, false);
-        if (consumer->awake_count == 0)
+        if (consumer->wait.awake_count == 0)
             set->max_sleep_ms = ALL_PARKED_SLEEP_MS;
-        wait_add_word(set, &consumer->pool_word);
+        wait_add_word(set, &consumer->wait.pool_word);
     }
     const struct partition_reader *reader;
-    CDL_FOREACH(consumer->awake, reader)
+    CDL_FOREACH(consumer->wait.awake, reader)
     {
         if (waits_for_page(reader) && !wait_add(set, &reader->attachment.view))
             set->max_sleep_ms = SHORT_SLEEP_MS;
@@ -315,7 +359,7 @@ read_if_ready(struct bus_consumer *consumer, struct bus_record *records, int max
     if (rc != 0)
         return rc;
     struct partition_reader *reader;
-    CDL_FOREACH(consumer->awake, reader)
+    CDL_FOREACH(consumer->wait.awake, reader)
     {
         if (reader_ready(reader, now_ns))
             reader->retry_ns = now_ns + FALSE_ALARM_MS * NS_PER_MS;
@@ -332,15 +376,15 @@ spin(struct bus_consumer *consumer, int64_t deadline_ns)
     int64_t max_ns = consumer->settings.spin_us * 1000;
     if (max_ns == 0)
         return 0;
-    int64_t budget_ns = ++consumer->waits % SPIN_PROBE == 0 ? max_ns : consumer->spin_ns;
+    int64_t budget_ns = ++consumer->wait.waits % SPIN_PROBE == 0 ? max_ns : consumer->wait.spin_ns;
     int64_t until_ns = clock_mono_ns() + budget_ns;
     if (until_ns > deadline_ns)
         until_ns = deadline_ns;
     do {
-        for (size_t i = 0; i < CHECKS_PER_CLOCK_READ; i += consumer->awake_count | 1) {
+        for (size_t i = 0; i < CHECKS_PER_CLOCK_READ; i += consumer->wait.awake_count | 1) {
             if (any_ready(consumer)) {
-                int64_t longer_ns = consumer->spin_ns * 2 + SPIN_MIN_NS;
-                consumer->spin_ns = longer_ns < max_ns ? longer_ns : max_ns;
+                int64_t longer_ns = consumer->wait.spin_ns * 2 + SPIN_MIN_NS;
+                consumer->wait.spin_ns = longer_ns < max_ns ? longer_ns : max_ns;
                 return 1;
             }
             cpu_relax();
@@ -348,7 +392,8 @@ spin(struct bus_consumer *consumer, int64_t deadline_ns)
         if (consumer_is_woken(consumer) || consumer_is_notified(consumer))
             return 0;
     } while (clock_mono_ns() < until_ns);
-    consumer->spin_ns = consumer->spin_ns / 2 > SPIN_MIN_NS ? consumer->spin_ns / 2 : SPIN_MIN_NS;
+    consumer->wait.spin_ns =
+        consumer->wait.spin_ns / 2 > SPIN_MIN_NS ? consumer->wait.spin_ns / 2 : SPIN_MIN_NS;
     return 0;
 }
 

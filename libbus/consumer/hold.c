@@ -6,6 +6,7 @@
  */
 #include "base/err.h"
 #include "consumer/consumer.h"
+#include "consumer/consumer_eventfd.h"
 #include "process/fork.h"
 #include "reader/held_buffer.h"
 
@@ -70,9 +71,9 @@ bus_record_hold(
     if (!*hold)
         return err_no_memory();
     **hold = (struct bus_hold){.fork_depth = fork_depth};
-    fd_watcher_lock(consumer);
+    fd_watcher_lock(&consumer->watcher);
     int rc = hold_memory(reader, record, *hold);
-    fd_watcher_unlock(consumer);
+    fd_watcher_unlock(&consumer->watcher);
     if (rc < 0)
         bus_hold_release(hold);
     return rc;

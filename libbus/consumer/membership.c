@@ -9,6 +9,8 @@
 #include "client/bus.h"
 #include "client/router.h"
 #include "consumer/consumer.h"
+#include "consumer/membership_leader.h"
+#include "consumer/membership_patterns.h"
 #include "process/thread.h"
 #include "reader/context.h"
 #include "reader/partition_reader.h"
@@ -565,6 +567,28 @@ membership_main(void *arg)
         run_once(membership);
     pthread_mutex_unlock(&membership->lock);
     return NULL;
+}
+
+void
+membership_poll_begin(struct membership *membership)
+{
+    atomic_store_explicit(&membership->polled_ms, INT64_MAX, memory_order_relaxed);
+}
+
+void
+membership_poll_end(struct membership *membership)
+{
+    atomic_store_explicit(&membership->polled_ms, clock_mono_ms(), memory_order_relaxed);
+}
+
+bool
+membership_poll_suspend(struct membership *membership)
+{
+    if (!membership ||
+        atomic_load_explicit(&membership->polled_ms, memory_order_relaxed) != INT64_MAX)
+        return false;
+    membership_poll_end(membership);
+    return true;
 }
 
 void

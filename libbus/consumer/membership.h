@@ -118,28 +118,6 @@ int16_t membership_on_commit_response(
 struct conn_response *membership_request(struct membership *membership, int16_t api_key,
     const void *request, int64_t timeout_ms, bool *was_sent);
 
-/* ---- membership_patterns.c ------------------------------------------------------------------- */
-
-/**
- * Expands the patterns of the subscription, unless the metadata is unchanged. Returns 1 if the
- * topics have changed, 0 if not, or an error. Thread: membership. Blocks: up to a second.
- */
-int membership_expand_patterns(struct membership *membership);
-
-/** Returns when membership_check_patterns() is due, or INT64_MAX. Thread: membership. Lock held. */
-int64_t membership_pattern_check_ms(const struct membership *membership);
-
-/**
- * Makes a stable member rejoin if its patterns now match other topics. Thread: membership. Lock
- * held, but released while it blocks for up to a second.
- */
-void membership_check_patterns(struct membership *membership);
-
-/** Returns true if an assigned topic is subscribed to only through a pattern. Thread: any. */
-bool membership_is_pattern_match(struct membership *membership, const char *topic);
-
-/* ---- membership_poll.c ----------------------------------------------------------------------- */
-
 /** Marks the start of bus_poll(), which stops the max.poll.interval.ms timer. Thread: owner. */
 void membership_poll_begin(struct membership *membership);
 
@@ -152,38 +130,5 @@ void membership_poll_end(struct membership *membership);
  * the callback. `membership` may be NULL. Thread: owner.
  */
 bool membership_poll_suspend(struct membership *membership);
-
-/**
- * Performs the application's part of a rebalance, and automatic commits. Returns 0, 1 if nothing
- * may be read now, or a negative error if the member is not in the group. Lowers `until_ns` to when
- * it must be called again. Thread: owner. Blocks: for busd, if there is work to do.
- */
-int membership_poll(struct membership *membership, int64_t *until_ns);
-
-/** Makes the group recheck its topics after a reader found one deleted. Thread: owner. */
-void membership_on_topic_deleted(struct membership *membership);
-
-/* ---- rebalance.c ----------------------------------------------------------------------------- */
-
-/**
- * Releases all partitions. `what` is BUS_REVOKED (with enable.auto.commit, positions are committed
- * first) or BUS_LOST. Returns 0, or NO_MEMORY without having changed anything. Thread: owner.
- */
-int membership_revoke_all(struct membership *membership, enum bus_rebalance what);
-
-/**
- * Opens and closes readers to match the assignment. Sets `revoked` if any partition was revoked.
- * Partitions that cannot be opened are skipped and `missing` is set; the error is returned unless
- * it is transient. Thread: owner. Blocks: for busd, up to 500 ms per partition.
- */
-int membership_apply_assignment(struct membership *membership, bool *revoked, bool *missing);
-
-/* ---- membership_leader.c --------------------------------------------------------------------- */
-
-/** Computes the group's assignment, between JoinGroup and SyncGroup. Blocks: for metadata. */
-int membership_compute_assignment(struct membership *membership);
-
-/** Returns true if busd reports that the topics have changed since the assignment was computed. */
-bool membership_topics_changed(struct membership *membership);
 
 #endif

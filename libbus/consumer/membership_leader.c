@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The group leader's work: fetch the subscribed topics' metadata and compute the assignment.
  */
+#include "consumer/membership_leader.h"
+
 #include "base/err.h"
 #include "client/metadata.h"
 #include "consumer/membership.h"

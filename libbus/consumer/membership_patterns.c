@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Keeps the topics that a member's patterns match up to date, on the membership thread.
  */
+#include "consumer/membership_patterns.h"
+
 #include "base/clock.h"
 #include "client/local_broker.h"
 #include "consumer/consumer.h"

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The group work done in bus_poll(): the application's part of a rebalance, and automatic commits.
  */
+#include "consumer/membership_poll.h"
+
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/programs.h"
@@ -8,33 +10,12 @@
 #include "consumer/autocommit.h"
 #include "consumer/consumer.h"
 #include "consumer/membership.h"
+#include "consumer/rebalance.h"
 #include "reader/context.h"
 
 #include <stdio.h>
 
 enum { RETRY_MS = 1000 }; /* between attempts to open a partition */
-
-void
-membership_poll_begin(struct membership *membership)
-{
-    atomic_store_explicit(&membership->polled_ms, INT64_MAX, memory_order_relaxed);
-}
-
-void
-membership_poll_end(struct membership *membership)
-{
-    atomic_store_explicit(&membership->polled_ms, clock_mono_ms(), memory_order_relaxed);
-}
-
-bool
-membership_poll_suspend(struct membership *membership)
-{
-    if (!membership ||
-        atomic_load_explicit(&membership->polled_ms, memory_order_relaxed) != INT64_MAX)
-        return false;
-    membership_poll_end(membership);
-    return true;
-}
 
 /* Formats the subscribed topics, truncating the list to `size` bytes. */
 static const char *

@@ -1,12 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Assigning and revoking partitions inside bus_poll(), with the bus_on_rebalance() callback.
  */
+#include "consumer/rebalance.h"
+
 #include "base/clock.h"
 #include "base/err.h"
 #include "consumer/autocommit.h"
 #include "consumer/commit.h"
+#include "consumer/commit_fetch.h"
 #include "consumer/consumer.h"
+#include "consumer/consumer_eventfd.h"
 #include "consumer/membership.h"
+#include "consumer/membership_patterns.h"
+#include "consumer/reader_array.h"
 #include "reader/context.h"
 #include "reader/partition_reader.h"
 #include "reader/reader_source.h"
@@ -99,7 +105,7 @@ install_readers(
     struct bus_consumer *consumer, struct reader_list *list, const struct reader_list *revoked)
 {
     struct partition_reader **before = consumer->readers;
-    fd_watcher_lock(consumer);
+    fd_watcher_lock(&consumer->watcher);
     consumer_set_readers(consumer, list->items, list->count);
     consumer_unlock_changed(consumer);
     list->items = NULL;

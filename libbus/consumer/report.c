@@ -2,6 +2,7 @@
  * What a consumer tells the application about itself: offset resets, paths and counters.
  */
 #include "consumer/consumer.h"
+#include "consumer/reader_array.h"
 #include "reader/reader_report.h"
 
 void

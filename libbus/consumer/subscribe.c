@@ -6,6 +6,7 @@
 #include "consumer/commit.h"
 #include "consumer/consumer.h"
 #include "consumer/membership.h"
+#include "consumer/rebalance.h"
 #include "process/fork.h"
 
 #include <stdio.h>

@@ -62,7 +62,7 @@ struct partition_reader {
     struct wait_item wait;          /* must be removed before the control page is unmapped */
 
     /* The consumer's state of the partition, which the reader only initializes. */
-    struct partition_reader *prev, *next; /* in consumer->awake, unless it is parked */
+    struct partition_reader *prev, *next; /* in consumer->wait.awake, unless it is parked */
     int64_t committed;                    /* the group's committed offset; -1: unknown */
     int64_t sent;                         /* offset in the latest commit while in flight, or -1 */
     uint64_t commit_seq;                  /* sequence number of that commit */

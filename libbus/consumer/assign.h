@@ -1,0 +1,33 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Partitions that the application has assigned with bus_assign().
+ */
+#ifndef CONSUMER_ASSIGN_H
+#define CONSUMER_ASSIGN_H
+
+#include "client/local_broker.h"
+
+struct bus_consumer;
+struct partition_reader;
+struct whole_topic;
+
+/** The topics that were assigned with BUS_PARTITION_ALL. Empty when zeroed. */
+struct whole_topics {
+    struct whole_topic *first;       /* owned */
+    struct metadata_version version; /* all their partitions in it are assigned */
+    int64_t next_check_ns;           /* they are not looked up before this time */
+};
+
+/** Frees the readers of an assignment, their array and its whole topics. */
+void assignment_free(struct partition_reader **readers, size_t count, struct whole_topic *topics);
+
+/** Returns true if a poll at `now_ns` would look for new partitions. Makes no system call. */
+bool assignment_needs_check(const struct bus_consumer *consumer, int64_t now_ns);
+
+/**
+ * Assigns the new partitions of whole topics, and lowers `until_ns` to when it must be called
+ * again. Returns 0, or the error of a partition that cannot be opened. Thread: owner. Blocks: for
+ * busd, if the metadata has changed.
+ */
+int assignment_poll(struct bus_consumer *consumer, int64_t *until_ns);
+
+#endif

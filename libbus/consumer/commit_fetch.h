@@ -1,0 +1,17 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Fetching a group's committed offsets.
+ */
+#ifndef CONSUMER_COMMIT_FETCH_H
+#define CONSUMER_COMMIT_FETCH_H
+
+#include "consumer/consumer.h"
+
+/**
+ * Fetches the committed offsets of `count` partitions into `offsets[].offset`, and their leader
+ * epochs into `epochs` (each -1 if there is none). Fails with the coordinator's error, or as
+ * router_call_coordinator() does. Thread: owner. Blocks: until `deadline_ns`.
+ */
+int commit_fetch(struct bus_consumer *consumer, struct bus_assignment *offsets, int32_t *epochs,
+    size_t count, int64_t deadline_ns);
+
+#endif

@@ -1,0 +1,54 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * bus_consumer_fd(): a watcher thread sleeps on the partitions and signals an eventfd.
+ *
+ * The watcher and the application access the readers only under the watcher lock, which the watcher
+ * releases while it sleeps. The futex words may be unmapped meanwhile. That is safe: the kernel has
+ * already resolved the addresses, or else the sleep fails and the watcher checks again.
+ */
+#ifndef CONSUMER_CONSUMER_EVENTFD_H
+#define CONSUMER_CONSUMER_EVENTFD_H
+
+#include <pthread.h>
+#include <stdbool.h>
+#include <stdint.h>
+
+struct bus_consumer;
+
+struct fd_watcher {
+    bool is_started; /* from then on, every call of the consumer takes `lock` */
+    pthread_mutex_t lock;
+    pthread_cond_t changed; /* wakes a watcher that is not armed */
+    pthread_t thread;
+    int event_fd;
+    bool armed;
+    bool stopping;
+    int64_t alarm_ns;      /* when to make the fd readable even without records */
+    _Atomic uint32_t word; /* wakes a watcher that is armed */
+};
+
+/** Locks out the watcher thread, if there is one. */
+static inline void
+fd_watcher_lock(struct fd_watcher *watcher)
+{
+    if (__builtin_expect(watcher->is_started, 0))
+        pthread_mutex_lock(&watcher->lock);
+}
+
+/** Releases the lock taken by fd_watcher_lock(). */
+static inline void
+fd_watcher_unlock(struct fd_watcher *watcher)
+{
+    if (__builtin_expect(watcher->is_started, 0))
+        pthread_mutex_unlock(&watcher->lock);
+}
+
+/** Releases the lock and wakes the watcher, because the readers or their positions changed. */
+void fd_watcher_unlock_and_wake(struct fd_watcher *watcher);
+
+/** Stops the watcher thread, if there is one. */
+void fd_watcher_stop(struct fd_watcher *watcher);
+
+/** Arms the watcher after an empty poll, so that it signals when records arrive. Lock held. */
+void fd_watcher_arm(struct bus_consumer *consumer);
+
+#endif

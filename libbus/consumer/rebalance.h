@@ -1,0 +1,22 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Opening and closing a member's readers when its assignment changes.
+ */
+#ifndef CONSUMER_REBALANCE_H
+#define CONSUMER_REBALANCE_H
+
+#include "consumer/membership.h"
+
+/**
+ * Releases all partitions. `what` is BUS_REVOKED (with enable.auto.commit, positions are committed
+ * first) or BUS_LOST. Returns 0, or NO_MEMORY without having changed anything. Thread: owner.
+ */
+int membership_revoke_all(struct membership *membership, enum bus_rebalance what);
+
+/**
+ * Opens and closes readers to match the assignment. Sets `revoked` if any partition was revoked.
+ * Partitions that cannot be opened are skipped and `missing` is set; the error is returned unless
+ * it is transient. Thread: owner. Blocks: for busd, up to 500 ms per partition.
+ */
+int membership_apply_assignment(struct membership *membership, bool *revoked, bool *missing);
+
+#endif
