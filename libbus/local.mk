@@ -233,7 +233,6 @@ libclient_la_SOURCES += \
 libclient_la_SOURCES += \
 	libbus/producer/append_outcome.c \
 	libbus/producer/append_outcome.h \
-	libbus/producer/commit.c \
 	libbus/producer/idempotence.c \
 	libbus/producer/loan.c \
 	libbus/producer/partition_writer.c \
@@ -242,11 +241,12 @@ libclient_la_SOURCES += \
 	libbus/producer/producer.h \
 	libbus/producer/producer_batch.c \
 	libbus/producer/producer_topic.c \
+	libbus/producer/replicated_ack.c \
 	libbus/producer/route.c \
 	libbus/producer/send.c \
-	libbus/producer/send.h \
+	libbus/producer/send_general.c \
+	libbus/producer/send_general.h \
 	libbus/producer/sender.c \
-	libbus/producer/short_send.c \
 	libbus/producer/writer_flush.c \
 	libbus/producer/writer_limits.c \
 	libbus/producer/writer_report.c

@@ -7,7 +7,7 @@
 #include "base/clock.h"
 #include "process/fork.h"
 #include "producer/producer.h"
-#include "producer/send.h"
+#include "producer/send_general.h"
 #include "record/batch_header.h"
 #include "record/single.h"
 

@@ -7,9 +7,10 @@
  * batch is queued if its result must be reported (to a callback or a waiting thread), if it is sent
  * via the broker, or if the append did not succeed at once. The sender, a per-producer thread that
  * starts on first use, then completes it. In a cluster, route.c finds the broker for a Produce
- * request, and commit.c keeps direct appends with acks=all queued until they are replicated.
+ * request, and replicated_ack.c keeps direct appends with acks=all queued until they are
+ * replicated.
  *
- * A record that forms a batch of its own usually bypasses the builder too; see short_send.c.
+ * A record that forms a batch of its own usually bypasses the builder too; see send.c.
  *
  * A topic and its writers live while the application has a reference, while a thread has pinned the
  * topic, or while a writer has records to deliver; see topic_unpin().
@@ -115,7 +116,7 @@ struct writer_route {
     char *error_text;         /* owned; of the latest of them; may be NULL */
 };
 
-/* A writer's batches in BATCH_UNCOMMITTED; see commit.c. */
+/* A writer's batches in BATCH_UNCOMMITTED; see replicated_ack.c. */
 struct writer_commit {
     int batches;
     struct uuid topic_id;
@@ -679,7 +680,8 @@ void route_clear_failure(struct partition_writer *writer);
  */
 void route_confirm(struct partition_writer *writer, const struct conn *conn);
 
-/* ---- commit.c: the writer lock is held ------------------------------------------------------- */
+/* ---- replicated_ack.c: the writer lock is held
+ * ------------------------------------------------------- */
 
 /**
  * Checks that the writer may append to its replicated log now. Returns 0, APPEND_FENCED,

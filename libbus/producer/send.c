@@ -1,315 +1,283 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The general send path: choose a partition, add the record to its writer's batch, and send the
- * batch.
+ * bus_send(), bus_send_async(), and their short path, which encodes a record that forms a batch of
+ * its own directly into the log.
+ *
+ * Whatever can change only under the writer lock, or may be noticed a few milliseconds late, is
+ * checked by open_window(). Its result holds for WINDOW_MS or until writer_lock() is called. A
+ * send tests all of it by comparing the coarse clock, which it needs anyway, with `tick`.
  */
-#include "producer/send.h"
 #include "base/clock.h"
-#include "client/reserved.h"
+#include "base/cpu.h"
 #include "process/fork.h"
 #include "producer/producer.h"
-#include "record/murmur2.h"
+#include "producer/send_general.h"
+#include "record/single.h"
 
-#include <time.h>
+#include <stdlib.h>
+
+#define UNLIKELY(condition) __builtin_expect(!!(condition), 0)
+
+/* With thousands of partitions, every send would have to open a shorter window. */
+enum { WINDOW_MS = 20 };
+
+/* Status: nothing was sent, and the caller must take the general path. */
+enum { NOT_SHORT = WRITER_QUEUED + 1 };
 
 enum {
-    USED_WRITERS_MAX = 64, /* writers whose batches one call keeps open until it returns */
-    LEADER_POLL_MS = 10,   /* with direct=require, while the partition has no leader */
+    CACHED_PARTITIONS_MAX = 16, /* the pages of a larger topic may have left the cache */
+    CACHE_LINE_BYTES = 64,
+    PREFETCH_LINES = 4, /* enough for a batch with one short record */
 };
 
-/* ---- partitions ----------------------------------------------------------------------------- */
-
-static int
-choose_by_callback(struct bus_topic *topic, const struct bus_message *message, int32_t count)
+/* Biases both locks to this thread. Without that, an exclusive producer is only slower. */
+static void
+request_bias(struct partition_writer *writer)
 {
-    struct bus_producer *producer = topic->producer;
-    int32_t chosen = producer->partitioner(
-        producer->partitioner_context, topic->name, count, message->key, message->key_size);
-    if (chosen < 0 || chosen >= count)
-        return err_set(BUS_ERR_INVALID_ARGUMENT,
-            "the partitioner returned %d, but topic %s has partitions 0 to %d", chosen, topic->name,
-            count - 1);
-    return chosen;
-}
-
-int
-send_choose_partition(struct bus_topic *topic, const struct bus_message *message)
-{
-    if (fork_is_inherited(topic->producer->fork_depth))
-        return fork_error();
-    int rc = CHECK_RESERVED(message);
-    if (rc < 0)
-        return rc;
-    int32_t count = bus_topic_partitions(topic);
-    if (message->has_partition && message->partition >= 0) {
-        if (__builtin_expect(message->partition < count, 1))
-            return message->partition;
-        rc = topic_find_partition(topic, message->partition);
-        return rc < 0 ? rc : message->partition;
+    struct shm_partition *view = &writer->attachment.view;
+    biased_mutex_favor(&writer->lock);
+    if (!(writer->window.flags & SHM_FLAG_BIAS)) {
+        shm_partition_unbias(view);
+        return;
     }
-    /* A loop over the partitions that lacks has_partition must fail, since 0 cannot. */
-    if (message->partition > 0)
-        return err_set(BUS_ERR_INVALID_ARGUMENT,
-            "the message has partition %d, but has_partition is false: set both, or neither",
-            message->partition);
-    if (message->partition < BUS_PARTITION_ANY)
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid partition %d", message->partition);
-    if (topic->producer->partitioner)
-        return choose_by_callback(topic, message, count);
-    if (message->key)
-        return murmur2_partition(message->key, message->key_size, count);
-    return atomic_load_explicit(&topic->sticky, memory_order_relaxed);
-}
-
-/* ---- writers --------------------------------------------------------------------------------- */
-
-/* Opens the writer within max.block.ms. If that is 0, does not wait for busd to come back. */
-static int
-open_writer(struct partition_writer *writer)
-{
-    const struct bus_producer *producer = writer->topic->producer;
-    int64_t deadline_ns = bus_request_deadline_ns(producer->bus);
-    int64_t block_ns = producer->settings.max_block_ms * NS_PER_MS;
-    if (block_ns == 0)
-        return writer_open(writer, 0, deadline_ns);
-    block_ns += clock_mono_ns();
-    if (block_ns < deadline_ns)
-        deadline_ns = block_ns;
-    for (;;) {
-        int rc = writer_open(writer, CONN_WAIT, deadline_ns);
-        if (rc != -BUS_ERR_LEADER_NOT_AVAILABLE ||
-            clock_mono_ns() + 2 * LEADER_POLL_MS * NS_PER_MS >= deadline_ns)
-            return rc;
-        struct timespec pause = {.tv_nsec = LEADER_POLL_MS * NS_PER_MS};
-        writer_unlock(writer); /* the sender may need it */
-        nanosleep(&pause, NULL);
-        writer_lock(writer);
-        if (writer->mode != WRITE_CLOSED && writer->has_builder)
-            return 0;
-    }
-}
-
-int
-send_lock_writer(struct bus_topic *topic, int32_t partition, struct partition_writer **writer)
-{
-    struct partition_writer *found = writer_get(topic, partition);
-    if (!found)
-        return -BUS_ERR_NO_MEMORY;
-    writer_lock(found);
-    if (__builtin_expect(found->mode == WRITE_CLOSED || !found->has_builder, 0)) {
-        int rc = open_writer(found);
-        if (rc < 0) {
-            writer_unlock(found);
-            return rc;
-        }
-    }
-    *writer = found;
-    return 0;
+    uint32_t other = shm_partition_bias(view);
+    if (other != 0 && !writer->logged_other_exclusive)
+        client_log(writer->topic->producer->bus, BUS_LOG_WARNING,
+            "%s-%d: process %u has an exclusive producer for this partition, so this producer "
+            "takes "
+            "the append lock until that one is closed",
+            writer->topic->name, writer->partition, other);
+    writer->logged_other_exclusive |= other != 0;
 }
 
 static bool
-memory_is_full(const struct bus_producer *producer)
+open_window(struct partition_writer *writer)
 {
-    return atomic_load_explicit(&producer->queued_bytes, memory_order_relaxed) >=
-           (size_t)producer->settings.buffer_memory;
+    if (writer->mode != WRITE_DIRECT || writer->queue || builder_count(&writer->builder) > 0 ||
+        writer->log_full_since_ns || writer->route.failing_since_ns ||
+        attachment_is_stale(&writer->attachment) || writer_must_flush(writer) ||
+        writer_must_commit(writer))
+        return false;
+    writer_look_ahead(writer, producer_coarse_ns());
+    if (!shm_window_open(&writer->attachment.view, &writer->window))
+        return false;
+    if (writer->topic->producer->settings.exclusive)
+        request_bias(writer);
+    return true;
 }
 
-int
-send_timestamp(const struct bus_message *message, int64_t *now_ms, int64_t *timestamp_ms)
+/* Returns true if the writer can use the short path during the clock tick `now`. */
+static __attribute__((noinline)) bool
+begin_tick(struct partition_writer *writer, const struct timespec *now)
 {
-    if (send_has_timestamp(message)) {
-        *timestamp_ms = message->timestamp_ms;
-        return 0;
+    int64_t now_ms = (int64_t)now->tv_sec * 1000 + now->tv_nsec / NS_PER_MS;
+    bool is_open = writer->tick.tv_nsec != WINDOW_CLOSED && now_ms > writer->tick_ms &&
+                   now_ms < writer->window_until_ms && !attachment_is_stale(&writer->attachment);
+    if (!is_open) {
+        writer->tick.tv_nsec = WINDOW_CLOSED;
+        if (!open_window(writer))
+            return false;
+        writer->window_until_ms = now_ms + WINDOW_MS;
     }
-    if (message->timestamp_ms < BUS_TIME_NOW)
-        return err_set(
-            BUS_ERR_INVALID_TIMESTAMP, "invalid timestamp %lld", (long long)message->timestamp_ms);
-    if (*now_ms == 0)
-        *now_ms = clock_wall_coarse_ms();
-    *timestamp_ms = *now_ms;
+    writer->tick = *now;
+    writer->tick_ms = now_ms;
+    batch_template_init(&writer->header, now_ms, writer->producer_id, writer->epoch);
+    return true;
+}
+
+static inline struct batch_plain
+measure(const struct bus_message *message)
+{
+    return batch_plain_measure(
+        message->key, (uint32_t)message->key_size, message->value, (uint32_t)message->value_size);
+}
+
+/* Hands a batch that may be in the log to the sender. Returns WRITER_QUEUED or an error. */
+static __attribute__((noinline, cold)) int
+queue_indeterminate(
+    struct partition_writer *writer, const struct bus_message *message, struct send_waiter *waiter)
+{
+    struct batch_plain plain = measure(message);
+    int32_t sequence = writer->sequence;
+    writer->tick.tv_nsec = WINDOW_CLOSED;
+    idempotence_advance(writer, 1); /* even on failure: log recovery may find the batch */
+    int rc = sender_start(writer->topic->producer);
+    if (rc < 0)
+        return rc;
+    uint8_t *bytes = malloc(plain.size);
+    struct producer_batch *batch = bytes ? producer_batch_new(writer, BATCH_WAITING) : NULL;
+    if (!batch) {
+        free(bytes);
+        return err_no_memory();
+    }
+    batch_plain_write(bytes, &writer->header, sequence, &plain);
+    batch_patch(bytes, 0, -1);
+    producer_batch_set_bytes(batch, bytes, plain.size);
+    batch->records = 1;
+    batch->has_null_key = !message->key;
+    batch->timestamp_ms = writer->header.ts;
+    batch->waiter = waiter;
+    idempotence_mark_indeterminate(batch);
+    sender_wake(writer, 0);
+    return WRITER_QUEUED;
+}
+
+/* Returns true if the kind of topic allows the record. The general path explains why not. */
+static __attribute__((noinline)) bool
+topic_accepts(struct partition_writer *writer, const struct bus_message *message)
+{
+    if (!message->key && (writer->window.flags & SHM_FLAG_COMPACTED))
+        return false;
+    return !writer->is_replicated || commit_check_append(writer, producer_coarse_ns()) == 0;
+}
+
+/*
+ * An append touches four pages, and its locked instructions make it miss the cache and the TLB for
+ * one after the other. Prefetching overlaps the misses. The addresses may be stale, which is
+ * harmless.
+ */
+static __attribute__((noinline)) void
+prefetch_pages(const struct partition_writer *writer)
+{
+    const struct shm_window *window = &writer->window;
+    const struct shm_doorbell *doorbell = writer->attachment.view.doorbell;
+    if (!writer->last_end || !doorbell)
+        return;
+    cpu_prefetch_write(&window->control->append_lock);
+    for (int i = 0; i < PREFETCH_LINES; i++)
+        cpu_prefetch_write(writer->last_end + i * CACHE_LINE_BYTES);
+    cpu_prefetch_write(window->slot);
+    __builtin_prefetch(&window->control->state);
+    __builtin_prefetch(window->ended_generation);
+    __builtin_prefetch(&doorbell->sleeping);
+    __builtin_prefetch(window->segment);
+    __builtin_prefetch(&window->control->active_seq); /* for open_window() */
+    __builtin_prefetch(window->slot + 1);
+}
+
+/* Works like send_short(), with the writer lock held or entered. */
+static inline __attribute__((always_inline)) int
+append_record(struct partition_writer *writer, const struct bus_message *message,
+    const struct timespec *now, struct send_waiter *waiter)
+{
+    struct shm_partition *view = &writer->attachment.view;
+    const struct shm_window *window = &writer->window;
+    /* Relaxed: only a hint. */
+    if (atomic_load_explicit(&writer->topic->partitions, memory_order_relaxed) >
+        CACHED_PARTITIONS_MAX)
+        prefetch_pages(writer);
+    if (UNLIKELY(now->tv_nsec != writer->tick.tv_nsec || now->tv_sec != writer->tick.tv_sec) &&
+        !begin_tick(writer, now))
+        return NOT_SHORT;
+    if (UNLIKELY(window->flags & (SHM_FLAG_COMPACTED | SHM_FLAG_REPLICATED)) &&
+        !topic_accepts(writer, message))
+        return NOT_SHORT;
+    int64_t timestamp_ms = send_has_timestamp(message) ? message->timestamp_ms : writer->tick_ms;
+    if (UNLIKELY(timestamp_ms != writer->header.ts))
+        batch_template_init(&writer->header, timestamp_ms, writer->producer_id, writer->epoch);
+    struct window_append append;
+    if (UNLIKELY(!shm_window_enter(view, window, &append)))
+        return NOT_SHORT;
+    struct batch_plain plain = measure(message);
+    if (UNLIKELY(!shm_window_begin(window, plain.size, &append)))
+        return NOT_SHORT;
+    batch_plain_write(append.bytes, &writer->header, writer->sequence, &plain);
+    if (UNLIKELY(window->flags & SHM_FLAG_LOG_APPEND_TIME)) {
+        timestamp_ms = clock_wall_ms();
+        batch_stamp_log_append(append.bytes, plain.size, timestamp_ms);
+    }
+    enum append_status status = shm_window_commit(view, window, plain.size, &append);
+    if (UNLIKELY(status != APPEND_DONE))
+        return status == APPEND_FENCED ? NOT_SHORT : queue_indeterminate(writer, message, waiter);
+    writer->last_end = append.bytes + plain.size;
+    idempotence_advance(writer, 1);
+    writer_count_batch(writer, true, 1, plain.size);
+    writer_move_sticky(writer);
+    if (waiter)
+        waiter->delivery = (struct bus_delivery){.partition = writer->partition,
+            .offset = shm_window_offset(window, &append),
+            .timestamp_ms = timestamp_ms};
     return 0;
 }
 
-/* ---- asynchronous sends ---------------------------------------------------------------------- */
-
-/* Sends the writer's batch, for linger.ms=0. The usual case, an empty queue, needs no checks. */
-static inline void
-send_at_end_of_call(struct partition_writer *writer)
+/*
+ * Appends a record as a batch of its own, if nothing else is due. `waiter` may be NULL. Returns 0
+ * if the record is in the log and needs no flush (waiter->delivery is filled in), NOT_SHORT,
+ * WRITER_QUEUED or a negative error.
+ */
+static inline __attribute__((always_inline)) int
+send_short(struct bus_topic *topic, int32_t partition, const struct bus_message *message,
+    struct send_waiter *waiter)
 {
-    if (__builtin_expect(!writer->queue, 1))
-        writer_send(writer);
+    struct partition_writer *writer = topic_writer(topic, partition);
+    if (UNLIKELY(!writer || !topic->producer->has_short_path || message->header_count != 0 ||
+                 message->timestamp_ms < BUS_TIME_NOW ||
+                 (message->key_size | message->value_size) > WINDOW_BATCH_BYTES_MAX ||
+                 (!message->key && message->key_size > 0) ||
+                 (!message->value && message->value_size > 0)))
+        return NOT_SHORT;
+    struct timespec now;
+    clock_gettime(CLOCK_REALTIME_COARSE, &now);
+    struct bias_thread *entered = biased_mutex_enter(&writer->lock);
+    if (UNLIKELY(!entered))
+        biased_mutex_lock(&writer->lock); /* writer_lock() would close the window */
+    int rc = append_record(writer, message, &now, waiter);
+    if (UNLIKELY(!entered))
+        biased_mutex_unlock(&writer->lock);
     else
-        writer_send_or_hold(writer);
-}
-
-/* The writers that one bus_send_many() call has added records to. */
-struct used_writers {
-    struct partition_writer *held; /* locked, or NULL */
-    struct partition_writer *open[USED_WRITERS_MAX];
-    int count;
-};
-
-static void
-unlock_writer(struct used_writers *used, bool linger)
-{
-    struct partition_writer *writer = used->held;
-    used->held = NULL;
-    if (!linger) {
-        bool known = false;
-        for (int i = 0; i < used->count && !known; i++)
-            known = used->open[i] == writer;
-        if (!known && used->count == USED_WRITERS_MAX)
-            send_at_end_of_call(writer);
-        else if (!known)
-            used->open[used->count++] = writer;
-    }
-    writer_unlock(writer);
-}
-
-/* Unlocks the last writer and, without linger, sends every batch that the call left open. */
-static void
-finish_call(struct used_writers *used, bool linger)
-{
-    if (used->held && !linger)
-        send_at_end_of_call(used->held);
-    struct partition_writer *last = used->held;
-    if (last)
-        writer_unlock(last);
-    for (int i = 0; i < used->count; i++) {
-        struct partition_writer *writer = used->open[i];
-        if (writer == last)
-            continue;
-        writer_lock(writer);
-        send_at_end_of_call(writer);
-        writer_unlock(writer);
-    }
-}
-
-static int
-put_one(struct bus_topic *topic, const struct bus_message *message, struct used_writers *used,
-    int64_t *now_ms)
-{
-    struct bus_producer *producer = topic->producer;
-    bool linger = producer->linger_ns != 0;
-    int64_t timestamp_ms;
-    int rc = send_timestamp(message, now_ms, &timestamp_ms);
-    int partition = rc < 0 ? rc : send_choose_partition(topic, message);
-    if (partition < 0)
-        return partition;
-    if (__builtin_expect(memory_is_full(producer), 0)) {
-        if (used->held)
-            unlock_writer(used, linger);
-        rc = producer_await_buffer(producer);
-        if (rc < 0)
-            return rc;
-    }
-    if (!used->held || used->held->partition != partition) {
-        if (used->held)
-            unlock_writer(used, linger);
-        rc = send_lock_writer(topic, partition, &used->held);
-        if (rc < 0)
-            return rc;
-    }
-    return writer_add_record(used->held, message, timestamp_ms);
-}
-
-int
-bus_send_many(struct bus_topic *topic, const struct bus_message *messages, int count)
-{
-    struct used_writers used;
-    used.held = NULL;
-    used.count = 0;
-    int64_t now_ms = 0;
-    int rc = 0, taken = 0;
-    while (taken < count) {
-        rc = put_one(topic, &messages[taken], &used, &now_ms);
-        if (__builtin_expect(rc < 0, 0))
-            break;
-        taken++;
-    }
-    finish_call(&used, topic->producer->linger_ns != 0);
-    if (topic->producer->delivered && !fork_is_inherited(topic->producer->fork_depth))
-        producer_deliver(topic->producer);
-    return taken > 0 || count <= 0 ? taken : rc;
-}
-
-int
-send_async_general(struct bus_topic *topic, int32_t partition, const struct bus_message *message)
-{
-    struct bus_producer *producer = topic->producer;
-    int64_t now_ms = 0, timestamp_ms;
-    struct partition_writer *writer;
-    int rc = send_timestamp(message, &now_ms, &timestamp_ms);
-    if (rc < 0)
-        return rc;
-    if (__builtin_expect(memory_is_full(producer), 0) && (rc = producer_await_buffer(producer)) < 0)
-        return rc;
-    rc = send_lock_writer(topic, partition, &writer);
-    if (rc < 0)
-        return rc;
-    rc = writer_add_record(writer, message, timestamp_ms);
-    if (producer->linger_ns == 0)
-        send_at_end_of_call(writer);
-    writer_unlock(writer);
-    if (producer->delivered)
-        producer_deliver(producer);
+        biased_mutex_leave(entered);
     return rc;
 }
 
-/* ---- synchronous sends ----------------------------------------------------------------------- */
-
-int
-send_await(struct bus_producer *producer, struct send_waiter *waiter, struct bus_delivery *delivery)
+/* Works like send_choose_partition(), but needs no call for a given or the sticky partition. */
+static inline int
+choose_partition(struct bus_topic *topic, const struct bus_message *message)
 {
-    producer_deliver(producer);
-    pthread_mutex_lock(&producer->lock);
-    while (!waiter->done)
-        pthread_cond_wait(&producer->progress, &producer->lock);
-    pthread_mutex_unlock(&producer->lock);
-    *delivery = waiter->delivery;
-    return waiter->rc < 0 ? err_set((enum bus_err) - waiter->rc, "%s", waiter->error_text) : 0;
+    const struct bus_producer *producer = topic->producer;
+    static_assert(sizeof message->reserved == 2 * sizeof(uint64_t), "all words are checked");
+    if (UNLIKELY(fork_is_inherited(producer->fork_depth) ||
+                 (message->reserved[0] | message->reserved[1]) != 0))
+        return send_choose_partition(topic, message);
+    /* Relaxed, both: they publish no other data. */
+    if (message->has_partition) {
+        if (message->partition >= 0 &&
+            message->partition < atomic_load_explicit(&topic->partitions, memory_order_relaxed))
+            return message->partition;
+    } else if (message->partition == 0 && !message->key && !producer->partitioner) {
+        return atomic_load_explicit(&topic->sticky, memory_order_relaxed);
+    }
+    return send_choose_partition(topic, message);
 }
 
 int
-send_flush(struct partition_writer *writer, int64_t end)
+bus_send_async(struct bus_topic *topic, const struct bus_message *message)
 {
-    int64_t wait_ns = writer->topic->producer->settings.delivery_timeout_ms * NS_PER_MS;
-    int rc = writer_flush(writer, end, clock_mono_ns() + wait_ns);
-    return rc == -BUS_ERR_TIMED_OUT ? -BUS_ERR_REQUEST_TIMED_OUT : rc;
+    int partition = choose_partition(topic, message);
+    if (UNLIKELY(partition < 0))
+        return partition;
+    int rc = send_short(topic, partition, message, NULL);
+    if (UNLIKELY(rc == NOT_SHORT))
+        return send_async_general(topic, partition, message);
+    return UNLIKELY(rc == WRITER_QUEUED) ? 0 : rc;
 }
 
 int
-send_general(struct bus_topic *topic, int32_t partition, const struct bus_message *message,
-    struct bus_delivery *delivery)
+bus_send(struct bus_topic *topic, const struct bus_message *message, struct bus_delivery *delivery)
 {
-    struct bus_producer *producer = topic->producer;
-    struct send_waiter *waiter = NULL, slow;
-    struct bus_delivery result = {.partition = -1, .offset = -1, .timestamp_ms = -1};
-    struct partition_writer *writer;
-    int64_t now_ms = 0, timestamp_ms;
-    int rc = send_timestamp(message, &now_ms, &timestamp_ms);
-    if (rc < 0)
-        return rc;
-    if (__builtin_expect(memory_is_full(producer), 0) && (rc = producer_await_buffer(producer)) < 0)
-        return rc;
-    rc = send_lock_writer(topic, partition, &writer);
-    if (rc < 0)
-        return rc;
-    writer_send(writer); /* preserve the order of earlier records */
-    slow.done = false;
-    waiter = &slow;
-    rc = writer_add_record(writer, message, timestamp_ms);
-    if (rc == 0)
-        rc = writer_send_with_waiter(writer, waiter, &result);
-    bool flush = rc == 0 && writer_must_flush(writer);
-    writer_unlock(writer);
+    int partition = choose_partition(topic, message);
+    if (partition < 0)
+        return partition;
+    struct send_waiter waiter;
+    waiter.done = false;
+    int rc = send_short(topic, partition, message, &waiter);
+    if (rc == NOT_SHORT)
+        return send_general(topic, partition, message, delivery);
+    struct bus_delivery result = {.partition = -1, .timestamp_ms = -1};
     if (rc == WRITER_QUEUED)
-        rc = send_await(producer, waiter, &result);
-    else if (flush)
-        rc = send_flush(writer, result.offset + 1);
+        rc = send_await(topic->producer, &waiter, &result);
+    else if (rc == 0)
+        result = waiter.delivery;
     if (rc < 0)
         result.offset = -1;
-    if (producer->delivered)
-        producer_deliver(producer);
     result.error = rc;
     if (delivery)
         *delivery = result;

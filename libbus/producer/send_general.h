@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Steps shared by the send calls and loans.
  */
-#ifndef PRODUCER_SEND_H
-#define PRODUCER_SEND_H
+#ifndef PRODUCER_SEND_GENERAL_H
+#define PRODUCER_SEND_GENERAL_H
 
 #include "producer/producer.h"
 

@@ -1,0 +1,317 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The general send path: choose a partition, add the record to its writer's batch, and send the
+ * batch.
+ */
+#include "producer/send_general.h"
+#include "base/clock.h"
+#include "client/reserved.h"
+#include "process/fork.h"
+#include "producer/producer.h"
+#include "record/murmur2.h"
+
+#include <time.h>
+
+enum {
+    USED_WRITERS_MAX = 64, /* writers whose batches one call keeps open until it returns */
+    LEADER_POLL_MS = 10,   /* with direct=require, while the partition has no leader */
+};
+
+/* ---- partitions ----------------------------------------------------------------------------- */
+
+static int
+choose_by_callback(struct bus_topic *topic, const struct bus_message *message, int32_t count)
+{
+    struct bus_producer *producer = topic->producer;
+    int32_t chosen = producer->partitioner(
+        producer->partitioner_context, topic->name, count, message->key, message->key_size);
+    if (chosen < 0 || chosen >= count)
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "the partitioner returned %d, but topic %s has partitions 0 to %d", chosen, topic->name,
+            count - 1);
+    return chosen;
+}
+
+int
+send_choose_partition(struct bus_topic *topic, const struct bus_message *message)
+{
+    if (fork_is_inherited(topic->producer->fork_depth))
+        return fork_error();
+    int rc = CHECK_RESERVED(message);
+    if (rc < 0)
+        return rc;
+    int32_t count = bus_topic_partitions(topic);
+    if (message->has_partition && message->partition >= 0) {
+        if (__builtin_expect(message->partition < count, 1))
+            return message->partition;
+        rc = topic_find_partition(topic, message->partition);
+        return rc < 0 ? rc : message->partition;
+    }
+    /* A loop over the partitions that lacks has_partition must fail, since 0 cannot. */
+    if (message->partition > 0)
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "the message has partition %d, but has_partition is false: set both, or neither",
+            message->partition);
+    if (message->partition < BUS_PARTITION_ANY)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid partition %d", message->partition);
+    if (topic->producer->partitioner)
+        return choose_by_callback(topic, message, count);
+    if (message->key)
+        return murmur2_partition(message->key, message->key_size, count);
+    return atomic_load_explicit(&topic->sticky, memory_order_relaxed);
+}
+
+/* ---- writers --------------------------------------------------------------------------------- */
+
+/* Opens the writer within max.block.ms. If that is 0, does not wait for busd to come back. */
+static int
+open_writer(struct partition_writer *writer)
+{
+    const struct bus_producer *producer = writer->topic->producer;
+    int64_t deadline_ns = bus_request_deadline_ns(producer->bus);
+    int64_t block_ns = producer->settings.max_block_ms * NS_PER_MS;
+    if (block_ns == 0)
+        return writer_open(writer, 0, deadline_ns);
+    block_ns += clock_mono_ns();
+    if (block_ns < deadline_ns)
+        deadline_ns = block_ns;
+    for (;;) {
+        int rc = writer_open(writer, CONN_WAIT, deadline_ns);
+        if (rc != -BUS_ERR_LEADER_NOT_AVAILABLE ||
+            clock_mono_ns() + 2 * LEADER_POLL_MS * NS_PER_MS >= deadline_ns)
+            return rc;
+        struct timespec pause = {.tv_nsec = LEADER_POLL_MS * NS_PER_MS};
+        writer_unlock(writer); /* the sender may need it */
+        nanosleep(&pause, NULL);
+        writer_lock(writer);
+        if (writer->mode != WRITE_CLOSED && writer->has_builder)
+            return 0;
+    }
+}
+
+int
+send_lock_writer(struct bus_topic *topic, int32_t partition, struct partition_writer **writer)
+{
+    struct partition_writer *found = writer_get(topic, partition);
+    if (!found)
+        return -BUS_ERR_NO_MEMORY;
+    writer_lock(found);
+    if (__builtin_expect(found->mode == WRITE_CLOSED || !found->has_builder, 0)) {
+        int rc = open_writer(found);
+        if (rc < 0) {
+            writer_unlock(found);
+            return rc;
+        }
+    }
+    *writer = found;
+    return 0;
+}
+
+static bool
+memory_is_full(const struct bus_producer *producer)
+{
+    return atomic_load_explicit(&producer->queued_bytes, memory_order_relaxed) >=
+           (size_t)producer->settings.buffer_memory;
+}
+
+int
+send_timestamp(const struct bus_message *message, int64_t *now_ms, int64_t *timestamp_ms)
+{
+    if (send_has_timestamp(message)) {
+        *timestamp_ms = message->timestamp_ms;
+        return 0;
+    }
+    if (message->timestamp_ms < BUS_TIME_NOW)
+        return err_set(
+            BUS_ERR_INVALID_TIMESTAMP, "invalid timestamp %lld", (long long)message->timestamp_ms);
+    if (*now_ms == 0)
+        *now_ms = clock_wall_coarse_ms();
+    *timestamp_ms = *now_ms;
+    return 0;
+}
+
+/* ---- asynchronous sends ---------------------------------------------------------------------- */
+
+/* Sends the writer's batch, for linger.ms=0. The usual case, an empty queue, needs no checks. */
+static inline void
+send_at_end_of_call(struct partition_writer *writer)
+{
+    if (__builtin_expect(!writer->queue, 1))
+        writer_send(writer);
+    else
+        writer_send_or_hold(writer);
+}
+
+/* The writers that one bus_send_many() call has added records to. */
+struct used_writers {
+    struct partition_writer *held; /* locked, or NULL */
+    struct partition_writer *open[USED_WRITERS_MAX];
+    int count;
+};
+
+static void
+unlock_writer(struct used_writers *used, bool linger)
+{
+    struct partition_writer *writer = used->held;
+    used->held = NULL;
+    if (!linger) {
+        bool known = false;
+        for (int i = 0; i < used->count && !known; i++)
+            known = used->open[i] == writer;
+        if (!known && used->count == USED_WRITERS_MAX)
+            send_at_end_of_call(writer);
+        else if (!known)
+            used->open[used->count++] = writer;
+    }
+    writer_unlock(writer);
+}
+
+/* Unlocks the last writer and, without linger, sends every batch that the call left open. */
+static void
+finish_call(struct used_writers *used, bool linger)
+{
+    if (used->held && !linger)
+        send_at_end_of_call(used->held);
+    struct partition_writer *last = used->held;
+    if (last)
+        writer_unlock(last);
+    for (int i = 0; i < used->count; i++) {
+        struct partition_writer *writer = used->open[i];
+        if (writer == last)
+            continue;
+        writer_lock(writer);
+        send_at_end_of_call(writer);
+        writer_unlock(writer);
+    }
+}
+
+static int
+put_one(struct bus_topic *topic, const struct bus_message *message, struct used_writers *used,
+    int64_t *now_ms)
+{
+    struct bus_producer *producer = topic->producer;
+    bool linger = producer->linger_ns != 0;
+    int64_t timestamp_ms;
+    int rc = send_timestamp(message, now_ms, &timestamp_ms);
+    int partition = rc < 0 ? rc : send_choose_partition(topic, message);
+    if (partition < 0)
+        return partition;
+    if (__builtin_expect(memory_is_full(producer), 0)) {
+        if (used->held)
+            unlock_writer(used, linger);
+        rc = producer_await_buffer(producer);
+        if (rc < 0)
+            return rc;
+    }
+    if (!used->held || used->held->partition != partition) {
+        if (used->held)
+            unlock_writer(used, linger);
+        rc = send_lock_writer(topic, partition, &used->held);
+        if (rc < 0)
+            return rc;
+    }
+    return writer_add_record(used->held, message, timestamp_ms);
+}
+
+int
+bus_send_many(struct bus_topic *topic, const struct bus_message *messages, int count)
+{
+    struct used_writers used;
+    used.held = NULL;
+    used.count = 0;
+    int64_t now_ms = 0;
+    int rc = 0, taken = 0;
+    while (taken < count) {
+        rc = put_one(topic, &messages[taken], &used, &now_ms);
+        if (__builtin_expect(rc < 0, 0))
+            break;
+        taken++;
+    }
+    finish_call(&used, topic->producer->linger_ns != 0);
+    if (topic->producer->delivered && !fork_is_inherited(topic->producer->fork_depth))
+        producer_deliver(topic->producer);
+    return taken > 0 || count <= 0 ? taken : rc;
+}
+
+int
+send_async_general(struct bus_topic *topic, int32_t partition, const struct bus_message *message)
+{
+    struct bus_producer *producer = topic->producer;
+    int64_t now_ms = 0, timestamp_ms;
+    struct partition_writer *writer;
+    int rc = send_timestamp(message, &now_ms, &timestamp_ms);
+    if (rc < 0)
+        return rc;
+    if (__builtin_expect(memory_is_full(producer), 0) && (rc = producer_await_buffer(producer)) < 0)
+        return rc;
+    rc = send_lock_writer(topic, partition, &writer);
+    if (rc < 0)
+        return rc;
+    rc = writer_add_record(writer, message, timestamp_ms);
+    if (producer->linger_ns == 0)
+        send_at_end_of_call(writer);
+    writer_unlock(writer);
+    if (producer->delivered)
+        producer_deliver(producer);
+    return rc;
+}
+
+/* ---- synchronous sends ----------------------------------------------------------------------- */
+
+int
+send_await(struct bus_producer *producer, struct send_waiter *waiter, struct bus_delivery *delivery)
+{
+    producer_deliver(producer);
+    pthread_mutex_lock(&producer->lock);
+    while (!waiter->done)
+        pthread_cond_wait(&producer->progress, &producer->lock);
+    pthread_mutex_unlock(&producer->lock);
+    *delivery = waiter->delivery;
+    return waiter->rc < 0 ? err_set((enum bus_err) - waiter->rc, "%s", waiter->error_text) : 0;
+}
+
+int
+send_flush(struct partition_writer *writer, int64_t end)
+{
+    int64_t wait_ns = writer->topic->producer->settings.delivery_timeout_ms * NS_PER_MS;
+    int rc = writer_flush(writer, end, clock_mono_ns() + wait_ns);
+    return rc == -BUS_ERR_TIMED_OUT ? -BUS_ERR_REQUEST_TIMED_OUT : rc;
+}
+
+int
+send_general(struct bus_topic *topic, int32_t partition, const struct bus_message *message,
+    struct bus_delivery *delivery)
+{
+    struct bus_producer *producer = topic->producer;
+    struct send_waiter *waiter = NULL, slow;
+    struct bus_delivery result = {.partition = -1, .offset = -1, .timestamp_ms = -1};
+    struct partition_writer *writer;
+    int64_t now_ms = 0, timestamp_ms;
+    int rc = send_timestamp(message, &now_ms, &timestamp_ms);
+    if (rc < 0)
+        return rc;
+    if (__builtin_expect(memory_is_full(producer), 0) && (rc = producer_await_buffer(producer)) < 0)
+        return rc;
+    rc = send_lock_writer(topic, partition, &writer);
+    if (rc < 0)
+        return rc;
+    writer_send(writer); /* preserve the order of earlier records */
+    slow.done = false;
+    waiter = &slow;
+    rc = writer_add_record(writer, message, timestamp_ms);
+    if (rc == 0)
+        rc = writer_send_with_waiter(writer, waiter, &result);
+    bool flush = rc == 0 && writer_must_flush(writer);
+    writer_unlock(writer);
+    if (rc == WRITER_QUEUED)
+        rc = send_await(producer, waiter, &result);
+    else if (flush)
+        rc = send_flush(writer, result.offset + 1);
+    if (rc < 0)
+        result.offset = -1;
+    if (producer->delivered)
+        producer_deliver(producer);
+    result.error = rc;
+    if (delivery)
+        *delivery = result;
+    return rc;
+}
