@@ -38,6 +38,7 @@ libbase_la_SOURCES = \
 	libbus/base/heap.h \
 	libbus/base/hex.h \
 	libbus/base/list.h \
+	libbus/base/math.h \
 	libbus/base/suggest.c \
 	libbus/base/suggest.h \
 	libbus/base/topic_id.h \
@@ -231,25 +232,48 @@ libclient_la_SOURCES += \
 	libbus/reader/reader_source.h
 
 libclient_la_SOURCES += \
+	libbus/producer/accumulator.c \
+	libbus/producer/accumulator.h \
 	libbus/producer/append_outcome.c \
 	libbus/producer/append_outcome.h \
+	libbus/producer/delivery.c \
+	libbus/producer/delivery.h \
 	libbus/producer/idempotence.c \
+	libbus/producer/idempotence.h \
 	libbus/producer/loan.c \
 	libbus/producer/partition_writer.c \
+	libbus/producer/partition_writer.h \
 	libbus/producer/produce_request.c \
+	libbus/producer/produce_request.h \
 	libbus/producer/producer.c \
 	libbus/producer/producer.h \
 	libbus/producer/producer_batch.c \
+	libbus/producer/producer_batch.h \
 	libbus/producer/producer_topic.c \
+	libbus/producer/producer_topic.h \
 	libbus/producer/replicated_ack.c \
+	libbus/producer/replicated_ack.h \
 	libbus/producer/route.c \
+	libbus/producer/route.h \
 	libbus/producer/send.c \
 	libbus/producer/send_general.c \
 	libbus/producer/send_general.h \
 	libbus/producer/sender.c \
+	libbus/producer/sender.h \
+	libbus/producer/sender_wake.c \
+	libbus/producer/sender_wake.h \
+	libbus/producer/topic_metadata.c \
+	libbus/producer/topic_metadata.h \
+	libbus/producer/writer_append.c \
+	libbus/producer/writer_append.h \
+	libbus/producer/writer_attach.c \
+	libbus/producer/writer_attach.h \
 	libbus/producer/writer_flush.c \
+	libbus/producer/writer_flush.h \
 	libbus/producer/writer_limits.c \
-	libbus/producer/writer_report.c
+	libbus/producer/writer_limits.h \
+	libbus/producer/writer_report.c \
+	libbus/producer/writer_report.h
 
 libclient_la_SOURCES += \
 	libbus/consumer/assign.c \

@@ -12,9 +12,14 @@
  * closes the gap left by a batch that failed permanently. If the failed batch was the last one
  * outstanding, the next epoch starts without waiting for such a response.
  */
+#include "producer/idempotence.h"
+
 #include "base/bytes.h"
 #include "base/clock.h"
+#include "base/err.h"
+#include "producer/partition_writer.h"
 #include "producer/producer.h"
+#include "producer/sender_wake.h"
 #include "record/batch_header.h"
 
 enum {
@@ -34,10 +39,10 @@ idempotence_init(struct bus_producer *producer)
 {
     const struct settings *settings = &producer->settings;
     bool possible = settings_allow_idempotence(settings);
-    producer->producer_id = -1;
+    producer->idempotence.producer_id = -1;
     bool off = settings->enable_idempotence == SETTING_IDEMPOTENCE_FALSE || !possible;
-    atomic_store_explicit(
-        &producer->idempotence, off ? IDEMPOTENCE_OFF : IDEMPOTENCE_NEEDS_ID, memory_order_relaxed);
+    atomic_store_explicit(&producer->idempotence.state,
+        off ? IDEMPOTENCE_OFF : IDEMPOTENCE_NEEDS_ID, memory_order_relaxed);
     if (settings->enable_idempotence != SETTING_IDEMPOTENCE_TRUE || possible)
         return 0;
     return err_set(BUS_ERR_INVALID_CONFIG,
@@ -51,12 +56,12 @@ static void
 publish_id(struct bus_producer *producer, int64_t id, enum idempotence_state state)
 {
     pthread_mutex_lock(&producer->lock);
-    if (atomic_load_explicit(&producer->idempotence, memory_order_relaxed) ==
+    if (atomic_load_explicit(&producer->idempotence.state, memory_order_relaxed) ==
         IDEMPOTENCE_NEEDS_ID) {
-        producer->producer_id = id;
-        producer->first_epoch = 0;
+        producer->idempotence.producer_id = id;
+        producer->idempotence.first_epoch = 0;
         /* Release: pairs with the load in fetch_id(); publishes producer_id. */
-        atomic_store_explicit(&producer->idempotence, state, memory_order_release);
+        atomic_store_explicit(&producer->idempotence.state, state, memory_order_release);
     }
     pthread_mutex_unlock(&producer->lock);
 }
@@ -66,7 +71,8 @@ static int
 fetch_id(struct bus_producer *producer, unsigned flags, int64_t deadline_ns)
 {
     /* Acquire: pairs with the store in publish_id(). */
-    if (atomic_load_explicit(&producer->idempotence, memory_order_acquire) != IDEMPOTENCE_NEEDS_ID)
+    if (atomic_load_explicit(&producer->idempotence.state, memory_order_acquire) !=
+        IDEMPOTENCE_NEEDS_ID)
         return 0;
     struct init_producer_id_request request = {.producer_id = -1, .producer_epoch = -1};
     struct conn_response *response;
@@ -93,7 +99,7 @@ fetch_id(struct bus_producer *producer, unsigned flags, int64_t deadline_ns)
 static bool
 is_idempotent(const struct partition_writer *writer)
 {
-    return writer->producer_id >= 0;
+    return writer->idempotence.producer_id >= 0;
 }
 
 int
@@ -106,8 +112,8 @@ idempotence_acquire_id(struct partition_writer *writer, unsigned flags, int64_t 
     if (rc < 0)
         return rc;
     pthread_mutex_lock(&producer->lock);
-    writer->producer_id = producer->producer_id;
-    writer->epoch = producer->first_epoch;
+    writer->idempotence.producer_id = producer->idempotence.producer_id;
+    writer->idempotence.epoch = producer->idempotence.first_epoch;
     pthread_mutex_unlock(&producer->lock);
     return 0;
 }
@@ -117,13 +123,15 @@ void
 idempotence_retire(const struct partition_writer *writer)
 {
     struct bus_producer *producer = writer->topic->producer;
-    if (!is_idempotent(writer) || writer->producer_id != producer->producer_id)
+    if (!is_idempotent(writer) ||
+        writer->idempotence.producer_id != producer->idempotence.producer_id)
         return;
-    if (writer->epoch == INT16_MAX)
+    if (writer->idempotence.epoch == INT16_MAX)
         /* Relaxed: the next writer for this partition is created under the lock. */
-        atomic_store_explicit(&producer->idempotence, IDEMPOTENCE_NEEDS_ID, memory_order_relaxed);
-    else if (writer->epoch >= producer->first_epoch)
-        producer->first_epoch = (int16_t)(writer->epoch + 1);
+        atomic_store_explicit(
+            &producer->idempotence.state, IDEMPOTENCE_NEEDS_ID, memory_order_relaxed);
+    else if (writer->idempotence.epoch >= producer->idempotence.first_epoch)
+        producer->idempotence.first_epoch = (int16_t)(writer->idempotence.epoch + 1);
 }
 
 /* ---- sequence numbers ------------------------------------------------------------------------ */
@@ -132,8 +140,8 @@ void
 idempotence_stamp(struct partition_writer *writer)
 {
     if (is_idempotent(writer))
-        builder_set_producer(
-            &writer->builder, writer->producer_id, writer->epoch, writer->sequence);
+        builder_set_producer(&writer->builder, writer->idempotence.producer_id,
+            writer->idempotence.epoch, writer->idempotence.sequence);
 }
 
 void
@@ -141,9 +149,9 @@ idempotence_stamp_bytes(const struct partition_writer *writer, uint8_t *bytes)
 {
     if (!is_idempotent(writer))
         return;
-    bytes_put_i64(bytes + BATCH_AT_PRODUCER_ID, writer->producer_id);
-    bytes_put_i16(bytes + BATCH_AT_PRODUCER_EPOCH, writer->epoch);
-    bytes_put_i32(bytes + BATCH_AT_BASE_SEQUENCE, writer->sequence);
+    bytes_put_i64(bytes + BATCH_AT_PRODUCER_ID, writer->idempotence.producer_id);
+    bytes_put_i16(bytes + BATCH_AT_PRODUCER_EPOCH, writer->idempotence.epoch);
+    bytes_put_i32(bytes + BATCH_AT_BASE_SEQUENCE, writer->idempotence.sequence);
 }
 
 /* ---- responses ------------------------------------------------------------------------------- */
@@ -156,7 +164,7 @@ idempotence_stamp_bytes(const struct partition_writer *writer, uint8_t *bytes)
 int64_t
 idempotence_in_flight_max(const struct partition_writer *writer)
 {
-    return is_idempotent(writer) && !writer->id_accepted
+    return is_idempotent(writer) && !writer->idempotence.id_accepted
                ? 1
                : writer->topic->producer->settings.max_in_flight;
 }
@@ -164,7 +172,7 @@ idempotence_in_flight_max(const struct partition_writer *writer)
 void
 idempotence_batch_accepted(struct partition_writer *writer)
 {
-    writer->id_accepted = is_idempotent(writer);
+    writer->idempotence.id_accepted = is_idempotent(writer);
 }
 
 /* Returns true if no earlier batch of the same writer is waiting or in flight. */
@@ -189,7 +197,7 @@ idempotence_may_retry(struct producer_batch *batch, int rc)
         return again;
     }
     if (is_oldest_unsent(batch))
-        batch->writer->needs_resequence = true;
+        batch->writer->idempotence.needs_resequence = true;
     return true;
 }
 
@@ -200,7 +208,8 @@ idempotence_mark_indeterminate(struct producer_batch *batch)
     batch->indeterminate = is_idempotent(writer);
     /* busd would not recognize the batch under a new sequence number. If resequencing is needed,
      * busd will report the batch as out of order. */
-    writer->needs_resequence = writer->needs_resequence && !batch->indeterminate;
+    writer->idempotence.needs_resequence =
+        writer->idempotence.needs_resequence && !batch->indeterminate;
 }
 
 void
@@ -209,7 +218,7 @@ idempotence_batch_failed(struct partition_writer *writer)
     /* If batches are outstanding, only busd knows whether they are in the log; see the top of this
      * file. */
     if (is_idempotent(writer) && writer->unsent == 0)
-        writer->needs_resequence = true;
+        writer->idempotence.needs_resequence = true;
 }
 
 /* Replaces a producer id whose epochs are exhausted. */
@@ -217,30 +226,31 @@ static int
 change_id(struct partition_writer *writer)
 {
     struct bus_producer *producer = writer->topic->producer;
-    int64_t old = writer->producer_id;
+    int64_t old = writer->idempotence.producer_id;
     pthread_mutex_lock(&producer->lock);
-    if (producer->producer_id == old)
-        atomic_store_explicit(&producer->idempotence, IDEMPOTENCE_NEEDS_ID, memory_order_relaxed);
+    if (producer->idempotence.producer_id == old)
+        atomic_store_explicit(
+            &producer->idempotence.state, IDEMPOTENCE_NEEDS_ID, memory_order_relaxed);
     pthread_mutex_unlock(&producer->lock);
-    writer->producer_id = -1;
-    writer->id_accepted = false;
+    writer->idempotence.producer_id = -1;
+    writer->idempotence.id_accepted = false;
     int rc = idempotence_acquire_id(writer, 0, clock_mono_ns() + ID_WAIT_MS * NS_PER_MS);
     if (rc < 0)
-        writer->producer_id = old;
+        writer->idempotence.producer_id = old;
     return rc;
 }
 
 static int
 next_epoch(struct partition_writer *writer)
 {
-    if (writer->epoch < INT16_MAX) {
-        writer->epoch++;
+    if (writer->idempotence.epoch < INT16_MAX) {
+        writer->idempotence.epoch++;
     } else {
         int rc = change_id(writer);
         if (rc < 0)
             return rc;
     }
-    writer->sequence = 0;
+    writer->idempotence.sequence = 0;
     return 0;
 }
 
@@ -251,13 +261,13 @@ assign_sequence(struct partition_writer *writer, struct producer_batch *batch)
     idempotence_stamp_bytes(writer, batch->bytes);
     batch_seal(batch->bytes, batch->size);
     batch->indeterminate = false;
-    idempotence_advance(writer, batch->records);
+    idempotence_advance(&writer->idempotence, batch->records);
 }
 
 bool
 idempotence_resequence(struct partition_writer *writer)
 {
-    if (!writer->needs_resequence)
+    if (!writer->idempotence.needs_resequence)
         return true;
     if (writer->in_flight > 0)
         return false;
@@ -265,7 +275,7 @@ idempotence_resequence(struct partition_writer *writer)
         sender_wake(writer, clock_mono_ns() + ID_WAIT_MS * NS_PER_MS);
         return false;
     }
-    writer->needs_resequence = false;
+    writer->idempotence.needs_resequence = false;
     for (struct producer_batch *batch = writer->queue; batch; batch = batch->next)
         if (batch->state == BATCH_WAITING)
             assign_sequence(writer, batch);

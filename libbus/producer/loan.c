@@ -5,14 +5,25 @@
  * log, and with acks=all the writer needs a copy anyway, to send it again after a fail-over.
  */
 #include "base/clock.h"
+#include "base/err.h"
 #include "process/fork.h"
+#include "producer/accumulator.h"
+#include "producer/delivery.h"
+#include "producer/idempotence.h"
+#include "producer/partition_writer.h"
 #include "producer/producer.h"
+#include "producer/producer_batch.h"
 #include "producer/send_general.h"
+#include "producer/sender.h"
+#include "producer/sender_wake.h"
+#include "producer/writer_append.h"
+#include "producer/writer_attach.h"
+#include "producer/writer_limits.h"
+#include "producer/writer_report.h"
 #include "record/batch_header.h"
 #include "record/single.h"
 
 #include <stdlib.h>
-#include <string.h>
 #include <time.h>
 
 enum {
@@ -159,7 +170,7 @@ allocate_loan(struct loan *loan)
     struct partition_writer *writer = loan->writer;
     writer_send(writer); /* preserve the order of earlier records */
     /* The topic may no longer be compacted. */
-    if (loan->has_null_key && writer->needs_key)
+    if (loan->has_null_key && writer->limits.needs_key)
         writer_invalidate_limits(writer);
     int rc = writer_update_limits(writer);
     if (rc == 0 && lends_in_place(writer))
@@ -242,13 +253,14 @@ commit_direct(struct loan *loan, struct bus_delivery *delivery)
     }
     loan->reservation.size_bytes = loan->size;
     int rc = shm_loan_commit(&writer->attachment.view, &loan->reservation, 1);
-    idempotence_advance(writer, 1); /* even on failure: log recovery may find the batch */
+    idempotence_advance(
+        &writer->idempotence, 1); /* even on failure: log recovery may find the batch */
     if (rc == APPEND_INDETERMINATE)
         rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
             "the control page was lost or corrupted during the loan; the record may be in the log, "
             "so check before retrying");
     if (rc == 0) {
-        writer_count_batch(writer, true, 1, loan->size);
+        writer_count_batch(&writer->counters, true, 1, loan->size);
         writer_appended(writer, offset + 1, producer_coarse_ns());
     } else {
         writer_report_failure(writer, 1, rc);
@@ -278,7 +290,7 @@ commit_private(struct loan *loan, struct bus_delivery *delivery)
     struct producer_batch *batch = producer_batch_new(writer, BATCH_WAITING);
     if (batch) {
         idempotence_stamp_bytes(writer, loan->bytes);
-        idempotence_advance(writer, 1);
+        idempotence_advance(&writer->idempotence, 1);
         batch_seal(loan->bytes, loan->size);
         producer_batch_set_bytes(batch, loan->bytes, loan->size);
         batch->records = 1;

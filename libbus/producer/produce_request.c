@@ -1,17 +1,28 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Sending batches via the broker, in Produce requests.
+ * Produce requests and their responses; see produce_request.h.
  */
+#include "producer/produce_request.h"
+
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/err.h"
 #include "base/list.h"
+#include "producer/idempotence.h"
+#include "producer/partition_writer.h"
 #include "producer/producer.h"
+#include "producer/producer_batch.h"
+#include "producer/route.h"
+#include "producer/sender_wake.h"
+#include "producer/topic_metadata.h"
+#include "producer/writer_limits.h"
+#include "producer/writer_report.h"
 #include "protocol/frame.h"
 
 #include <stdlib.h>
 #include <string.h>
 
 enum { REQUEST_LIMIT_MIN = 65536 }; /* minimum of socket.request.max.bytes */
-enum { RESOURCE_TOPIC = 2, RESOURCE_BROKER = 4, ACKS_ALL_ON_WIRE = -1, ACKS_LEADER_ON_WIRE = 1 };
+enum { ACKS_ALL_ON_WIRE = -1, ACKS_LEADER_ON_WIRE = 1 };
 
 /* Hands the response to the sender. Runs on the connection's thread. */
 static void
@@ -28,7 +39,7 @@ on_response(void *context, int rc, struct conn_response *response)
         batch->error_text = text;
     }
     batch->has_response = true;
-    LL_PREPEND2(producer->responded, batch, next_responded);
+    LL_PREPEND2(producer->sender.responded, batch, next_responded);
     sender_signal(producer);
     pthread_mutex_unlock(&producer->lock);
 }
@@ -47,13 +58,13 @@ check_size(const struct producer_batch *batch)
     struct partition_writer *writer = batch->writer;
     if (!is_large(batch))
         return 0;
-    int rc = writer->max_request_stale ? writer_fetch_max_request(writer) : 0;
+    int rc = writer->limits.is_max_request_stale ? writer_fetch_max_request(writer) : 0;
     if (rc < 0)
         return rc;
-    size_t max = writer->max_request ? writer->max_request : FRAME_BYTES_MAX;
+    size_t max = writer->limits.max_request ? writer->limits.max_request : FRAME_BYTES_MAX;
     if (batch->size + REQUEST_OVERHEAD_BYTES <= max)
         return 0;
-    writer->limits_stale = true;
+    writer->limits.is_stale = true;
     return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
         "%s-%d: a batch of %zu bytes exceeds busd's request limit of %zu "
         "(socket.request.max.bytes): make the record smaller, raise the limit, or use direct "
@@ -78,7 +89,7 @@ produce_request_send(struct producer_batch *batch)
         .timeout_ms = (int32_t)settings->request_timeout_ms,
         .topic_data = &topic,
         .topic_data_count = 1};
-    MUST(writer->commit.batches == 0); /* it would overtake those that a fail-over removes */
+    MUST(writer->ack.batches == 0); /* it would overtake those that a fail-over removes */
     int rc = check_size(batch);
     if (rc == 0)
         rc = route_find(writer, &batch->conn);
@@ -148,7 +159,8 @@ static bool
 is_redirect(const struct partition_writer *writer, int rc)
 {
     return rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER && route_is_cluster(writer) &&
-           (writer->producer_id >= 0 || writer->topic->producer->settings.acks != SETTING_ACKS_ALL);
+           (writer->idempotence.producer_id >= 0 ||
+               writer->topic->producer->settings.acks != SETTING_ACKS_ALL);
 }
 
 void
@@ -174,10 +186,10 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
         return;
     }
     if (rc == -BUS_ERR_MESSAGE_TOO_LARGE)
-        batch->writer->limits_stale = true;
+        batch->writer->limits.is_stale = true;
     /* busd may have disconnected because the request limit was lowered. */
     if (rc == -BUS_ERR_NETWORK_EXCEPTION && is_large(batch))
-        batch->writer->max_request_stale = batch->writer->limits_stale = true;
+        batch->writer->limits.is_max_request_stale = batch->writer->limits.is_stale = true;
     batch->attempts += !is_redirect(batch->writer, rc);
     bool again = idempotence_may_retry(batch, rc) && now_ns < batch->deadline_ns;
     if (!again && is_final(batch, rc, now_ns)) {
@@ -190,45 +202,4 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
     free(batch->error_text);
     batch->error_text = strdup(err_text());
     producer_batch_set_state(batch, BATCH_WAITING);
-}
-
-/** Returns the value of the only setting in `result`, or 0 if it is not a valid limit. */
-static uint32_t
-parse_limit(const struct describe_configs_response_result *result)
-{
-    if (result->configs_count != 1 || !result->configs[0].value)
-        return 0;
-    long found = strtol(result->configs[0].value, NULL, 10);
-    return found > 0 && found <= INT32_MAX ? (uint32_t)found : 0;
-}
-
-int
-broker_limits_fetch(struct bus *bus, const char *topic, unsigned flags, int64_t deadline_ns,
-    struct broker_limits *limits)
-{
-    const char *batch = "max.message.bytes", *request_size = "socket.request.max.bytes";
-    struct describe_configs_request_resource resources[] = {
-        {.resource_type = RESOURCE_TOPIC,
-            .resource_name = topic,
-            .configuration_keys = &batch,
-            .configuration_keys_count = 1},
-        {.resource_type = RESOURCE_BROKER,
-            .resource_name = "",
-            .configuration_keys = &request_size,
-            .configuration_keys_count = 1},
-    };
-    struct describe_configs_request request = {.resources = resources, .resources_count = 2};
-    struct conn_response *response;
-    *limits = (struct broker_limits){0};
-    int rc = conn_call(
-        bus->conn, API_DESCRIBE_CONFIGS, &request, flags | CONN_RETRY, deadline_ns, &response);
-    if (rc < 0)
-        return rc;
-    const struct describe_configs_response *body = response->message;
-    if (body->results_count > 0)
-        limits->max_batch = parse_limit(&body->results[0]);
-    if (body->results_count > 1)
-        limits->max_request = parse_limit(&body->results[1]);
-    conn_response_free(&response);
-    return 0;
 }

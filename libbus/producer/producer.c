@@ -4,7 +4,16 @@
 #include "producer/producer.h"
 
 #include "base/clock.h"
+#include "base/err.h"
 #include "process/fork.h"
+#include "producer/accumulator.h"
+#include "producer/delivery.h"
+#include "producer/idempotence.h"
+#include "producer/partition_writer.h"
+#include "producer/producer_batch.h"
+#include "producer/producer_topic.h"
+#include "producer/sender.h"
+#include "producer/writer_flush.h"
 #include "record/codec.h"
 
 #include <errno.h>
@@ -18,7 +27,7 @@ init_sync(struct bus_producer *producer)
     pthread_condattr_init(&monotonic);
     pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
     pthread_cond_init(&producer->progress, &monotonic);
-    pthread_cond_init(&producer->work, &monotonic);
+    pthread_cond_init(&producer->sender.changed, &monotonic);
     pthread_condattr_destroy(&monotonic);
     pthread_mutex_init(&producer->lock, NULL);
 }
@@ -67,9 +76,9 @@ release_writer_segments(struct partition_writer *writer, int64_t deadline_ns)
         return 0;
     attachment_release_deleted(&writer->attachment);
     /* Keep the writer lock: writer_flush_prepare() takes a busy flush_lock for a running flush. */
-    if (pthread_mutex_trylock(&writer->flush_lock) == 0) {
+    if (pthread_mutex_trylock(&writer->flush.lock) == 0) {
         writer_flush_release(writer);
-        pthread_mutex_unlock(&writer->flush_lock);
+        pthread_mutex_unlock(&writer->flush.lock);
     }
     writer_unlock(writer);
     return 0;
@@ -251,7 +260,7 @@ producer_free(struct bus_producer *producer)
         topic_free(producer->topics);
         producer->topics = next;
     }
-    pthread_cond_destroy(&producer->work);
+    pthread_cond_destroy(&producer->sender.changed);
     pthread_cond_destroy(&producer->progress);
     pthread_mutex_destroy(&producer->lock);
     free(producer);

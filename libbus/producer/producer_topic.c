@@ -1,21 +1,34 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A producer's topics: opening and closing them, and refreshing their partition counts.
+ * Opening and closing a producer's topics; see producer_topic.h.
  */
+#include "producer/producer_topic.h"
+
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/err.h"
 #include "base/list.h"
 #include "client/metadata.h"
 #include "process/fork.h"
+#include "producer/accumulator.h"
+#include "producer/delivery.h"
+#include "producer/idempotence.h"
+#include "producer/partition_writer.h"
 #include "producer/producer.h"
+#include "producer/producer_batch.h"
+#include "producer/route.h"
+#include "producer/sender.h"
+#include "producer/sender_wake.h"
+#include "producer/topic_metadata.h"
+#include "producer/writer_attach.h"
+#include "producer/writer_report.h"
 #include "shm/flush.h"
 
 #include <stdlib.h>
 #include <string.h>
 
 enum {
-    LOOKUP_INTERVAL_MS = 1000, /* between lookups of a missing partition */
-    RELEASE_POLL_MS = 50,      /* between checks whether a closed topic can be freed */
-    EAGER_ATTACH_MAX = 16      /* topics with at most this many partitions are attached up front */
+    RELEASE_POLL_MS = 50, /* between checks whether a closed topic can be freed */
+    EAGER_ATTACH_MAX = 16 /* topics with at most this many partitions are attached up front */
 };
 
 /* Returns the topic with a new reference, or NULL. It may be closed and still have records to
@@ -45,14 +58,6 @@ topic_free(struct bus_topic *topic)
     free(topic);
 }
 
-static int64_t
-next_refresh_ns(const struct bus_producer *producer, int64_t now_ns)
-{
-    int64_t own_ms = producer->settings.metadata_max_age_ms;
-    int64_t bus_ms = producer->bus->settings.metadata_max_age_ms;
-    return now_ns + (own_ms < bus_ms ? own_ms : bus_ms) * NS_PER_MS;
-}
-
 static struct bus_topic *
 topic_new(struct bus_producer *producer, const char *name, int32_t partitions)
 {
@@ -76,7 +81,7 @@ topic_new(struct bus_producer *producer, const char *name, int32_t partitions)
     atomic_store_explicit(
         &topic->sticky, (int32_t)(now_ns / 1000 % partitions), memory_order_relaxed);
     atomic_store_explicit(
-        &topic->refresh_ns, next_refresh_ns(producer, now_ns), memory_order_relaxed);
+        &topic->refresh_ns, topic_next_refresh_ns(producer, now_ns), memory_order_relaxed);
     return topic;
 }
 
@@ -104,13 +109,6 @@ add_topic(struct bus_producer *producer, struct bus_topic *new_topic, struct bus
     return 0;
 }
 
-/* Limits the partition count reported by busd to what the producer supports. */
-static int32_t
-clamp_partitions(int32_t partitions)
-{
-    return partitions < PRODUCER_PARTITIONS_MAX ? partitions : PRODUCER_PARTITIONS_MAX;
-}
-
 static int
 fetch_partition_count(
     struct bus_producer *producer, const char *name, int64_t deadline_ns, int32_t *partitions)
@@ -120,7 +118,7 @@ fetch_partition_count(
         producer->bus, name, producer->settings.allow_auto_create_topics, deadline_ns, &found);
     if (rc < 0)
         return rc;
-    *partitions = clamp_partitions(found.partitions);
+    *partitions = topic_clamp_partitions(found.partitions);
     return 0;
 }
 
@@ -178,12 +176,6 @@ bus_producer_topic(struct bus_producer *producer, const char *name, struct bus_t
     return rc;
 }
 
-int32_t
-bus_topic_partitions(const struct bus_topic *topic)
-{
-    return atomic_load_explicit(&topic->partitions, memory_order_relaxed);
-}
-
 /* ---- closing --------------------------------------------------------------------------------- */
 
 /* Returns a writer that has work left, or NULL. producer->lock held; no thread uses the topic. */
@@ -192,7 +184,7 @@ find_busy_writer(const struct bus_topic *topic)
 {
     for (int32_t i = 0; i < topic_writers_end(topic); i++) {
         struct partition_writer *writer = topic_writer(topic, i);
-        if (writer && (writer->batches_delivered < writer->batches_created || writer->commit.conn ||
+        if (writer && (writer->batches_delivered < writer->batches_created || writer->ack.conn ||
                           builder_count(&writer->builder) > 0))
             return writer;
     }
@@ -209,8 +201,8 @@ unlink_topic(struct bus_topic *topic)
         if (!writer)
             continue;
         MUST(!writer->queue);
-        if (writer->has_work)
-            DL_DELETE2(producer->work_head, writer, prev_work, next_work);
+        if (writer->work.is_listed)
+            DL_DELETE2(producer->sender.writers, writer, work.prev, work.next);
         idempotence_retire(writer);
         writer_sum_counters(writer, &producer->released);
     }
@@ -287,73 +279,4 @@ bus_topic_close(struct bus_topic **topic)
     producer_deliver(producer);
     topic_unpin(old);
     err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "%s", text);
-}
-
-/* ---- refreshing the partition count ---------------------------------------------------------- */
-
-static void
-set_partitions(struct bus_topic *topic, int32_t partitions)
-{
-    int32_t count = clamp_partitions(partitions);
-    if (count < 1)
-        return;
-    atomic_store_explicit(&topic->partitions, count, memory_order_relaxed);
-    if (atomic_load_explicit(&topic->sticky, memory_order_relaxed) >= count)
-        atomic_store_explicit(&topic->sticky, 0, memory_order_relaxed);
-}
-
-int
-topic_find_partition(struct bus_topic *topic, int32_t partition)
-{
-    struct bus_producer *producer = topic->producer;
-    int64_t now_ns = clock_mono_ns();
-    int64_t not_before_ns = atomic_load_explicit(&topic->next_lookup_ns, memory_order_relaxed);
-    if (partition < PRODUCER_PARTITIONS_MAX && now_ns >= not_before_ns) {
-        atomic_store_explicit(
-            &topic->next_lookup_ns, now_ns + LOOKUP_INTERVAL_MS * NS_PER_MS, memory_order_relaxed);
-        struct metadata_topic found;
-        int rc = metadata_find(
-            producer->bus, topic->name, false, bus_request_deadline_ns(producer->bus), &found);
-        if (rc < 0)
-            return rc;
-        set_partitions(topic, found.partitions);
-    }
-    int32_t count = bus_topic_partitions(topic);
-    if (partition < count)
-        return 0;
-    return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
-        "topic %s has no partition %d: it has %d partitions, numbered 0 to %d", topic->name,
-        partition, count, count - 1);
-}
-
-/* Runs on the connection's thread. */
-static void
-on_metadata(void *context, int rc, struct conn_response *response)
-{
-    struct bus_topic *topic = context;
-    if (rc == 0) {
-        const struct metadata_response *body = response->message;
-        if (body->topics_count == 1 && body->topics[0].error_code == 0)
-            set_partitions(topic, metadata_partition_count(&body->topics[0]));
-    }
-    conn_response_free(&response);
-    /* Release: pairs with the exchange in topic_refresh(). */
-    atomic_store_explicit(&topic->refreshing, false, memory_order_release);
-}
-
-void
-topic_refresh(struct bus_topic *topic, int64_t now_ns)
-{
-    struct bus_producer *producer = topic->producer;
-    struct metadata_request_topic requested = {.name = topic->name};
-    struct metadata_request request = {.topics = &requested, .topics_count = 1};
-    atomic_store_explicit(
-        &topic->refresh_ns, next_refresh_ns(producer, now_ns), memory_order_relaxed);
-    /* Acquire: pairs with the store in on_metadata(), which ends the previous call. */
-    if (atomic_exchange_explicit(&topic->refreshing, true, memory_order_acquire))
-        return;
-    int rc = conn_start(
-        producer->bus->conn, API_METADATA, &request, on_metadata, topic, &topic->refresh_call);
-    if (rc < 0)
-        atomic_store_explicit(&topic->refreshing, false, memory_order_release);
 }

@@ -9,12 +9,20 @@
  *
  * All uncommitted batches of a writer are from one epoch, and precede its unsent batches.
  */
+#include "producer/replicated_ack.h"
+
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/err.h"
 #include "base/programs.h"
 #include "client/local_broker.h"
 #include "producer/append_outcome.h"
+#include "producer/partition_writer.h"
 #include "producer/producer.h"
+#include "producer/producer_batch.h"
+#include "producer/route.h"
+#include "producer/sender_wake.h"
+#include "producer/writer_attach.h"
 #include "shm/flush.h"
 
 enum {
@@ -30,7 +38,7 @@ is_same_epoch(const struct partition_writer *writer)
     /* Relaxed: busd ends the shm generation of a direct writer instead of changing these. */
     return !(writer_control_flags(writer) & SHM_FLAG_FOLLOWER) &&
            atomic_load_explicit(&control->leader_epoch, memory_order_relaxed) ==
-               writer->commit.leader_epoch;
+               writer->ack.leader_epoch;
 }
 
 static int
@@ -41,12 +49,12 @@ too_few_replicas_error(enum bus_err code)
 }
 
 int
-commit_check_append(struct partition_writer *writer, int64_t now_ns)
+replicated_ack_check_append(struct partition_writer *writer, int64_t now_ns)
 {
     const struct bus_producer *producer = writer->topic->producer;
-    if (writer->commit.batches > 0 && !writer->commit.is_in_doubt && !is_same_epoch(writer))
-        commit_doubt(writer);
-    if (writer->commit.is_in_doubt)
+    if (writer->ack.batches > 0 && !writer->ack.is_in_doubt && !is_same_epoch(writer))
+        replicated_ack_doubt(writer);
+    if (writer->ack.is_in_doubt)
         return err_set(
             BUS_ERR_LEADER_NOT_AVAILABLE, "the leader has not confirmed earlier records yet");
     if (attachment_is_fenced(&writer->attachment))
@@ -62,47 +70,46 @@ commit_check_append(struct partition_writer *writer, int64_t now_ns)
 }
 
 void
-commit_add(struct producer_batch *batch, const struct append_result *result)
+replicated_ack_add(struct producer_batch *batch, const struct append_result *result)
 {
     struct partition_writer *writer = batch->writer;
-    struct writer_commit *commit = &writer->commit;
-    MUST(batch->bytes && !commit->is_in_doubt);
-    if (commit->batches == 0) {
-        commit->topic_id = writer->attachment.view_topic_id;
-        commit->leader_epoch = result->leader_epoch;
+    struct replicated_ack *ack = &writer->ack;
+    MUST(batch->bytes && !ack->is_in_doubt);
+    if (ack->batches == 0) {
+        ack->topic_id = writer->attachment.view_topic_id;
+        ack->leader_epoch = result->leader_epoch;
     }
-    commit->end_offset = result->base_offset + batch->records;
+    ack->end_offset = result->base_offset + batch->records;
     batch->base_offset = result->base_offset;
     batch->log_append_time_ms = result->log_append_time_ms;
     producer_batch_set_state(batch, BATCH_UNCOMMITTED);
 }
 
 void
-commit_doubt(struct partition_writer *writer)
+replicated_ack_doubt(struct partition_writer *writer)
 {
-    struct writer_commit *commit = &writer->commit;
-    if (commit->batches == 0 || commit->is_in_doubt)
+    struct replicated_ack *ack = &writer->ack;
+    if (ack->batches == 0 || ack->is_in_doubt)
         return;
-    commit_cancel(writer); /* a request about earlier batches, which have expired */
-    commit->is_in_doubt = true;
-    commit->retry_ns = 0;
+    replicated_ack_cancel(writer); /* a request about earlier batches, which have expired */
+    ack->is_in_doubt = true;
+    ack->retry_ns = 0;
     sender_wake(writer, 0);
 }
 
 int64_t
-commit_flush_target(const struct partition_writer *writer)
+replicated_ack_flush_target(const struct partition_writer *writer)
 {
-    const struct writer_commit *commit = &writer->commit;
-    if (commit->batches == 0 || commit->is_in_doubt || !writer_must_flush(writer))
+    const struct replicated_ack *ack = &writer->ack;
+    if (ack->batches == 0 || ack->is_in_doubt || !writer_must_flush(writer))
         return 0;
-    return shm_durable_offset(&writer->attachment.view) < commit->end_offset ? commit->end_offset
-                                                                             : 0;
+    return shm_durable_offset(&writer->attachment.view) < ack->end_offset ? ack->end_offset : 0;
 }
 
 int
-commit_timeout_error(const struct partition_writer *writer)
+replicated_ack_timeout_error(const struct partition_writer *writer)
 {
-    if (writer->commit.is_in_doubt)
+    if (writer->ack.is_in_doubt)
         err_set(BUS_ERR_REQUEST_TIMED_OUT, "%s",
             writer->route.error_text ? writer->route.error_text : "the leader did not respond");
     else if (writer->mode == WRITE_DIRECT &&
@@ -123,7 +130,7 @@ commit_timeout_error(const struct partition_writer *writer)
 static void
 read_control_page(struct partition_writer *writer)
 {
-    struct writer_commit *commit = &writer->commit;
+    struct replicated_ack *ack = &writer->ack;
     const struct shm_partition *view = &writer->attachment.view;
     const struct shm_control *control = view->control;
     /* Acquire, all three: they pair with busd's stores of the offset and the state, each of which
@@ -135,7 +142,7 @@ read_control_page(struct partition_writer *writer)
     if (durable < committed)
         committed = durable;
     bool is_valid = is_same_epoch(writer) && !view->corrupt;
-    for (struct producer_batch *batch = writer->queue; is_valid && commit->batches > 0;
+    for (struct producer_batch *batch = writer->queue; is_valid && ack->batches > 0;
          batch = batch->next) {
         if (batch->state != BATCH_UNCOMMITTED)
             continue;
@@ -144,8 +151,8 @@ read_control_page(struct partition_writer *writer)
         producer_batch_complete(batch, 0);
     }
     if (!is_valid || state != SHM_STATE_OPEN)
-        commit_doubt(writer);
-    else if (commit->batches > 0)
+        replicated_ack_doubt(writer);
+    else if (ack->batches > 0)
         sender_watch(writer, &control->replicated_seq, seen);
 }
 
@@ -158,8 +165,8 @@ on_response(void *context, int rc, struct conn_response *response)
     struct partition_writer *writer = context;
     struct bus_producer *producer = writer->topic->producer;
     pthread_mutex_lock(&producer->lock);
-    writer->resolve_rc = rc;
-    writer->resolve_response = response;
+    writer->ack.response_rc = rc;
+    writer->ack.response = response;
     sender_wake_locked(writer, 0);
     pthread_mutex_unlock(&producer->lock);
 }
@@ -170,37 +177,37 @@ take_response(struct partition_writer *writer, struct conn_response **response)
 {
     struct bus_producer *producer = writer->topic->producer;
     pthread_mutex_lock(&producer->lock);
-    int rc = writer->resolve_rc;
-    *response = writer->resolve_response;
-    writer->resolve_rc = 0;
-    writer->resolve_response = NULL;
+    int rc = writer->ack.response_rc;
+    *response = writer->ack.response;
+    writer->ack.response_rc = 0;
+    writer->ack.response = NULL;
     pthread_mutex_unlock(&producer->lock);
     if (rc < 0 || *response)
-        writer->commit.conn = NULL;
+        writer->ack.conn = NULL;
     return rc;
 }
 
 void
-commit_cancel(struct partition_writer *writer)
+replicated_ack_cancel(struct partition_writer *writer)
 {
     struct conn_response *response;
-    if (!writer->commit.conn)
+    if (!writer->ack.conn)
         return;
-    conn_cancel(writer->commit.conn, writer->commit.call);
+    conn_cancel(writer->ack.conn, writer->ack.call);
     (void)take_response(writer, &response);
     conn_response_free(&response);
-    writer->commit.conn = NULL;
+    writer->ack.conn = NULL;
 }
 
 /* Completes each batch in doubt, or makes it wait to be sent again. */
 static void
 apply_resolution(struct partition_writer *writer, const struct epoch_resolution *resolution)
 {
-    struct writer_commit *commit = &writer->commit;
-    for (struct producer_batch *batch = writer->queue; commit->batches > 0; batch = batch->next) {
+    struct replicated_ack *ack = &writer->ack;
+    for (struct producer_batch *batch = writer->queue; ack->batches > 0; batch = batch->next) {
         if (batch->state != BATCH_UNCOMMITTED)
             continue;
-        switch (append_outcome(resolution, commit->leader_epoch, batch->base_offset,
+        switch (append_outcome(resolution, ack->leader_epoch, batch->base_offset,
             batch->base_offset + batch->records)) {
         case OUTCOME_COMMITTED:
             producer_batch_complete(batch, 0);
@@ -244,21 +251,21 @@ handle_response(struct partition_writer *writer)
 static int
 ask_leader(struct partition_writer *writer, int64_t now_ns)
 {
-    struct writer_commit *commit = &writer->commit;
+    struct replicated_ack *ack = &writer->ack;
     struct conn *conn;
     int rc = route_find(writer, &conn);
-    if (now_ns < commit->retry_ns)
+    if (now_ns < ack->retry_ns)
         return 0;
-    if (rc < 0 || conn == commit->conn)
+    if (rc < 0 || conn == ack->conn)
         return rc;
-    commit_cancel(writer);
-    struct resolve_appends_request request = {.topic_id = commit->topic_id,
+    replicated_ack_cancel(writer);
+    struct resolve_appends_request request = {.topic_id = ack->topic_id,
         .partition = writer->partition,
-        .leader_epoch = commit->leader_epoch,
-        .end_offset = commit->end_offset};
-    rc = conn_start(conn, API_RESOLVE_APPENDS, &request, on_response, writer, &commit->call);
+        .leader_epoch = ack->leader_epoch,
+        .end_offset = ack->end_offset};
+    rc = conn_start(conn, API_RESOLVE_APPENDS, &request, on_response, writer, &ack->call);
     if (rc == 0)
-        commit->conn = conn;
+        ack->conn = conn;
     return rc;
 }
 
@@ -269,44 +276,44 @@ ask_leader(struct partition_writer *writer, int64_t now_ns)
 static void
 handle_error(struct partition_writer *writer, int rc, int64_t now_ns)
 {
-    struct writer_commit *commit = &writer->commit;
+    struct replicated_ack *ack = &writer->ack;
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_ID || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION) {
         rc = err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
     } else if (rc != -BUS_ERR_TOPIC_AUTHORIZATION_FAILED) {
-        commit->retry_ns = now_ns + route_failed(writer, rc, now_ns) * NS_PER_MS;
+        ack->retry_ns = now_ns + route_failed(writer, rc, now_ns) * NS_PER_MS;
         return;
     }
     err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
-    for (struct producer_batch *batch = writer->queue; commit->batches > 0; batch = batch->next)
+    for (struct producer_batch *batch = writer->queue; ack->batches > 0; batch = batch->next)
         if (batch->state == BATCH_UNCOMMITTED)
             producer_batch_complete(batch, rc);
 }
 
 int64_t
-commit_advance(struct partition_writer *writer, int64_t now_ns)
+replicated_ack_advance(struct partition_writer *writer, int64_t now_ns)
 {
-    struct writer_commit *commit = &writer->commit;
-    int before = commit->batches;
+    struct replicated_ack *ack = &writer->ack;
+    int before = ack->batches;
     if (before == 0) {
-        commit_cancel(writer); /* a request about batches that have expired */
+        replicated_ack_cancel(writer); /* a request about batches that have expired */
         return NEVER_NS;
     }
     if (writer->mode != WRITE_DIRECT)
-        commit_doubt(writer);
+        replicated_ack_doubt(writer);
     /* A restarted busd may have replaced the page without being able to fence it. */
-    if (!commit->is_in_doubt)
+    if (!ack->is_in_doubt)
         writer_refresh(writer, now_ns);
-    if (!commit->is_in_doubt)
+    if (!ack->is_in_doubt)
         read_control_page(writer);
-    int rc = commit->is_in_doubt ? handle_response(writer) : 0;
-    if (rc == 0 && commit->is_in_doubt)
+    int rc = ack->is_in_doubt ? handle_response(writer) : 0;
+    if (rc == 0 && ack->is_in_doubt)
         rc = ask_leader(writer, now_ns);
     if (rc < 0)
         handle_error(writer, rc, now_ns);
-    if (commit->batches < before && (writer->unsent > 0 || writer->linger_deadline_ns != 0))
+    if (ack->batches < before && (writer->unsent > 0 || writer->linger_deadline_ns != 0))
         return now_ns;
-    if (commit->batches == 0)
+    if (ack->batches == 0)
         return NEVER_NS;
-    int64_t poll_ns = now_ns + (commit->is_in_doubt ? DOUBT_POLL_MS : COMMIT_POLL_MS) * NS_PER_MS;
-    return commit->retry_ns > now_ns && commit->retry_ns < poll_ns ? commit->retry_ns : poll_ns;
+    int64_t poll_ns = now_ns + (ack->is_in_doubt ? DOUBT_POLL_MS : COMMIT_POLL_MS) * NS_PER_MS;
+    return ack->retry_ns > now_ns && ack->retry_ns < poll_ns ? ack->retry_ns : poll_ns;
 }

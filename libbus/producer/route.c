@@ -5,11 +5,17 @@
  * The local busd's metadata changes only with the index in the broker page, so a writer that waits
  * polls that word instead of sending requests. Nothing here waits for another broker.
  */
+#include "producer/route.h"
+
 #include "base/clock.h"
+#include "base/err.h"
 #include "base/programs.h"
 #include "client/local_broker.h"
 #include "client/router.h"
+#include "producer/partition_writer.h"
+#include "producer/produce_request.h"
 #include "producer/producer.h"
+#include "producer/writer_report.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -48,7 +54,7 @@ change_leader(struct partition_writer *writer, const struct partition_route *fou
     route->changed_ns = now_ns;
     route->failing_since_ns = 0;
     route->is_unconfirmed = true;
-    writer->commit.retry_ns = 0;
+    writer->ack.retry_ns = 0;
     for (struct producer_batch *batch = writer->queue; batch; batch = batch->next)
         batch->retry_ns = 0;
 }

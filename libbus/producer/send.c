@@ -8,9 +8,18 @@
  */
 #include "base/clock.h"
 #include "base/cpu.h"
+#include "base/err.h"
 #include "process/fork.h"
+#include "producer/idempotence.h"
+#include "producer/partition_writer.h"
 #include "producer/producer.h"
+#include "producer/producer_batch.h"
+#include "producer/replicated_ack.h"
 #include "producer/send_general.h"
+#include "producer/sender.h"
+#include "producer/sender_wake.h"
+#include "producer/writer_append.h"
+#include "producer/writer_report.h"
 #include "record/single.h"
 
 #include <stdlib.h>
@@ -40,13 +49,13 @@ request_bias(struct partition_writer *writer)
         return;
     }
     uint32_t other = shm_partition_bias(view);
-    if (other != 0 && !writer->logged_other_exclusive)
+    if (other != 0 && !writer->report.logged_other_exclusive)
         client_log(writer->topic->producer->bus, BUS_LOG_WARNING,
             "%s-%d: process %u has an exclusive producer for this partition, so this producer "
             "takes "
             "the append lock until that one is closed",
             writer->topic->name, writer->partition, other);
-    writer->logged_other_exclusive |= other != 0;
+    writer->report.logged_other_exclusive |= other != 0;
 }
 
 static bool
@@ -80,7 +89,8 @@ begin_tick(struct partition_writer *writer, const struct timespec *now)
     }
     writer->tick = *now;
     writer->tick_ms = now_ms;
-    batch_template_init(&writer->header, now_ms, writer->producer_id, writer->epoch);
+    batch_template_init(
+        &writer->header, now_ms, writer->idempotence.producer_id, writer->idempotence.epoch);
     return true;
 }
 
@@ -97,9 +107,10 @@ queue_indeterminate(
     struct partition_writer *writer, const struct bus_message *message, struct send_waiter *waiter)
 {
     struct batch_plain plain = measure(message);
-    int32_t sequence = writer->sequence;
+    int32_t sequence = writer->idempotence.sequence;
     writer->tick.tv_nsec = WINDOW_CLOSED;
-    idempotence_advance(writer, 1); /* even on failure: log recovery may find the batch */
+    idempotence_advance(
+        &writer->idempotence, 1); /* even on failure: log recovery may find the batch */
     int rc = sender_start(writer->topic->producer);
     if (rc < 0)
         return rc;
@@ -127,7 +138,7 @@ topic_accepts(struct partition_writer *writer, const struct bus_message *message
 {
     if (!message->key && (writer->window.flags & SHM_FLAG_COMPACTED))
         return false;
-    return !writer->is_replicated || commit_check_append(writer, producer_coarse_ns()) == 0;
+    return !writer->is_replicated || replicated_ack_check_append(writer, producer_coarse_ns()) == 0;
 }
 
 /*
@@ -173,14 +184,15 @@ append_record(struct partition_writer *writer, const struct bus_message *message
         return NOT_SHORT;
     int64_t timestamp_ms = send_has_timestamp(message) ? message->timestamp_ms : writer->tick_ms;
     if (UNLIKELY(timestamp_ms != writer->header.ts))
-        batch_template_init(&writer->header, timestamp_ms, writer->producer_id, writer->epoch);
+        batch_template_init(&writer->header, timestamp_ms, writer->idempotence.producer_id,
+            writer->idempotence.epoch);
     struct window_append append;
     if (UNLIKELY(!shm_window_enter(view, window, &append)))
         return NOT_SHORT;
     struct batch_plain plain = measure(message);
     if (UNLIKELY(!shm_window_begin(window, plain.size, &append)))
         return NOT_SHORT;
-    batch_plain_write(append.bytes, &writer->header, writer->sequence, &plain);
+    batch_plain_write(append.bytes, &writer->header, writer->idempotence.sequence, &plain);
     if (UNLIKELY(window->flags & SHM_FLAG_LOG_APPEND_TIME)) {
         timestamp_ms = clock_wall_ms();
         batch_stamp_log_append(append.bytes, plain.size, timestamp_ms);
@@ -189,8 +201,8 @@ append_record(struct partition_writer *writer, const struct bus_message *message
     if (UNLIKELY(status != APPEND_DONE))
         return status == APPEND_FENCED ? NOT_SHORT : queue_indeterminate(writer, message, waiter);
     writer->last_end = append.bytes + plain.size;
-    idempotence_advance(writer, 1);
-    writer_count_batch(writer, true, 1, plain.size);
+    idempotence_advance(&writer->idempotence, 1);
+    writer_count_batch(&writer->counters, true, 1, plain.size);
     writer_move_sticky(writer);
     if (waiter)
         waiter->delivery = (struct bus_delivery){.partition = writer->partition,

@@ -3,10 +3,18 @@
  * batch.
  */
 #include "producer/send_general.h"
+
 #include "base/clock.h"
+#include "base/err.h"
 #include "client/reserved.h"
 #include "process/fork.h"
+#include "producer/accumulator.h"
+#include "producer/delivery.h"
+#include "producer/partition_writer.h"
 #include "producer/producer.h"
+#include "producer/topic_metadata.h"
+#include "producer/writer_attach.h"
+#include "producer/writer_flush.h"
 #include "record/murmur2.h"
 
 #include <time.h>

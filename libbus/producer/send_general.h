@@ -4,7 +4,7 @@
 #ifndef PRODUCER_SEND_GENERAL_H
 #define PRODUCER_SEND_GENERAL_H
 
-#include "producer/producer.h"
+#include "producer/partition_writer.h"
 
 /**
  * Returns the partition for a message, or a negative error. Every send calls it before taking a

@@ -2,10 +2,29 @@
  * The sender thread completes queued batches: it retries appends, sends Produce requests, flushes
  * and awaits replication for acks=all, and sends batches whose linger.ms has expired.
  */
+#include "producer/sender.h"
+
 #include "base/clock.h"
+#include "base/err.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "process/thread.h"
+#include "producer/accumulator.h"
+#include "producer/delivery.h"
+#include "producer/idempotence.h"
+#include "producer/partition_writer.h"
+#include "producer/produce_request.h"
 #include "producer/producer.h"
+#include "producer/producer_batch.h"
+#include "producer/producer_topic.h"
+#include "producer/replicated_ack.h"
+#include "producer/route.h"
+#include "producer/sender_wake.h"
+#include "producer/writer_append.h"
+#include "producer/writer_attach.h"
+#include "producer/writer_flush.h"
+#include "producer/writer_limits.h"
+#include "producer/writer_report.h"
 #include "shm/wait.h"
 
 #include <stdlib.h>
@@ -21,12 +40,6 @@ enum {
 };
 
 static int64_t
-sooner(int64_t a, int64_t b)
-{
-    return a < b ? a : b;
-}
-
-static int64_t
 after_ms(int64_t now_ns, int64_t ms)
 {
     return now_ns + ms * NS_PER_MS;
@@ -34,17 +47,12 @@ after_ms(int64_t now_ns, int64_t ms)
 
 /* ---- processing one writer, with its lock held ----------------------------------------------- */
 
-static const struct settings *
-settings(const struct partition_writer *writer)
-{
-    return &writer->topic->producer->settings;
-}
-
 /* Without sequence numbers, any earlier attempt may have appended the batch. */
 static bool
 may_be_in_log(const struct producer_batch *batch)
 {
-    return batch->indeterminate || (batch->attempts > 0 && batch->writer->producer_id < 0);
+    return batch->indeterminate ||
+           (batch->attempts > 0 && batch->writer->idempotence.producer_id < 0);
 }
 
 /* Sets and returns the error for an expired batch, naming what held it up. */
@@ -53,7 +61,7 @@ timeout_error(const struct producer_batch *batch)
 {
     const struct partition_writer *writer = batch->writer;
     if (batch->state == BATCH_UNCOMMITTED)
-        return commit_timeout_error(writer);
+        return replicated_ack_timeout_error(writer);
     if (writer->log_full_since_ns && batch->state != BATCH_IN_FLIGHT && !may_be_in_log(batch))
         return err_set(BUS_ERR_DISK_FULL,
             "%s-%d: no preallocated log space left: free some disk space if busd's disk is full, "
@@ -95,10 +103,10 @@ handle_log_full(struct producer_batch *batch, int64_t now_ns)
     }
     int64_t since_ns = now_ns - writer->log_full_since_ns;
     /* busd knows whether the disk is full and responds at once. */
-    if (since_ns > LOG_FULL_FALLBACK_MS * NS_PER_MS && writer->commit.batches == 0 &&
+    if (since_ns > LOG_FULL_FALLBACK_MS * NS_PER_MS && writer->ack.batches == 0 &&
         idempotence_resequence(writer) && produce_request_send(batch) == 0)
         return NEVER_NS;
-    if (since_ns > settings(writer)->max_block_ms * NS_PER_MS) {
+    if (since_ns > writer_settings(writer)->max_block_ms * NS_PER_MS) {
         producer_batch_complete(batch, timeout_error(batch));
         return now_ns;
     }
@@ -156,8 +164,8 @@ send_via_broker(struct producer_batch *batch, int64_t now_ns)
 static int64_t
 resend_via_broker(struct producer_batch *batch, int64_t now_ns)
 {
-    if (batch->writer->commit.batches > 0)
-        return NEVER_NS; /* commit_advance() continues */
+    if (batch->writer->ack.batches > 0)
+        return NEVER_NS; /* replicated_ack_advance() continues */
     return idempotence_resequence(batch->writer) ? send_via_broker(batch, now_ns) : NEVER_NS;
 }
 
@@ -177,7 +185,7 @@ append_head(struct producer_batch *batch, int64_t now_ns)
     switch (rc) {
     case APPEND_DONE:
         if (writer_must_commit(writer)) {
-            commit_add(batch, &result);
+            replicated_ack_add(batch, &result);
             return now_ns;
         }
         producer_batch_appended(batch, &result);
@@ -200,12 +208,12 @@ append_head(struct producer_batch *batch, int64_t now_ns)
     case -BUS_ERR_UNKNOWN_TOPIC_ID:
     case -BUS_ERR_CORRUPT_MESSAGE:
         if (rc < 0)
-            schedule_retry(batch, now_ns, settings(writer)->retry_backoff_ms);
+            schedule_retry(batch, now_ns, writer_settings(writer)->retry_backoff_ms);
         return writer->mode == WRITE_DIRECT ? reattach_for_batch(batch, now_ns) : now_ns;
     default:
         err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
-        if (!writer_error_is_final(rc) &&
-            (rc != -BUS_ERR_NOT_ENOUGH_REPLICAS || batch->attempts++ < settings(writer)->retries))
+        if (!writer_error_is_final(rc) && (rc != -BUS_ERR_NOT_ENOUGH_REPLICAS ||
+                                              batch->attempts++ < writer_settings(writer)->retries))
             return back_off(batch, rc, now_ns);
         if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
             writer->mode = WRITE_CLOSED;
@@ -285,18 +293,18 @@ process_queue(struct partition_writer *writer, int64_t now_ns)
         if (!batch)
             return NEVER_NS;
         int64_t expires_ns = batch->deadline_ns;
-        if (writer->commit.is_in_doubt)
+        if (writer->ack.is_in_doubt)
             return expires_ns;
         if (writer->mode == WRITE_VIA_BROKER)
-            return sooner(send_queue_via_broker(batch, now_ns), expires_ns);
+            return min_i64(send_queue_via_broker(batch, now_ns), expires_ns);
         if (batch->state == BATCH_IN_FLIGHT)
             return expires_ns;
         if (batch->retry_ns > now_ns)
-            return sooner(batch->retry_ns, expires_ns);
+            return min_i64(batch->retry_ns, expires_ns);
         int64_t next_ns = writer->mode == WRITE_CLOSED ? reattach_for_batch(batch, now_ns)
                                                        : append_head(batch, now_ns);
         if (next_ns > now_ns)
-            return sooner(next_ns, expires_ns);
+            return min_i64(next_ns, expires_ns);
     }
 }
 
@@ -326,7 +334,7 @@ find_flush_target(const struct partition_writer *writer)
         if (batch->state != BATCH_APPENDED)
             continue;
         target.end = batch->base_offset + batch->records;
-        target.deadline_ns = sooner(target.deadline_ns, batch->deadline_ns);
+        target.deadline_ns = min_i64(target.deadline_ns, batch->deadline_ns);
     }
     return target;
 }
@@ -355,8 +363,8 @@ flush_uncommitted(struct partition_writer *writer, int64_t end)
     int rc = writer_flush_replicated(writer, end, after_ms(clock_mono_ns(), FLUSH_SLICE_MS));
     writer_lock(writer);
     if (rc < 0 && rc != -BUS_ERR_TIMED_OUT)
-        commit_doubt(writer);
-    int64_t next_ns = commit_advance(writer, clock_mono_ns());
+        replicated_ack_doubt(writer);
+    int64_t next_ns = replicated_ack_advance(writer, clock_mono_ns());
     writer_collect_batches(writer);
     writer_unlock(writer);
     return next_ns;
@@ -371,19 +379,19 @@ process_writer(struct partition_writer *writer)
     if (linger_due_ns(writer, now_ns) <= now_ns)
         writer_send(writer);
     int64_t next_ns = process_queue(writer, now_ns);
-    next_ns = sooner(next_ns, commit_advance(writer, now_ns));
-    next_ns = sooner(next_ns, route_next_poll_ns(writer, now_ns));
-    next_ns = sooner(next_ns, linger_due_ns(writer, now_ns));
+    next_ns = min_i64(next_ns, replicated_ack_advance(writer, now_ns));
+    next_ns = min_i64(next_ns, route_next_poll_ns(writer, now_ns));
+    next_ns = min_i64(next_ns, linger_due_ns(writer, now_ns));
     struct flush_target target = find_flush_target(writer);
-    int64_t uncommitted_end = commit_flush_target(writer);
+    int64_t uncommitted_end = replicated_ack_flush_target(writer);
     writer_collect_batches(writer);
     writer_unlock(writer);
     if (uncommitted_end > 0)
-        next_ns = sooner(next_ns, flush_uncommitted(writer, uncommitted_end));
+        next_ns = min_i64(next_ns, flush_uncommitted(writer, uncommitted_end));
     if (target.end == 0)
         return next_ns;
     int rc = writer_flush(
-        writer, target.end, sooner(target.deadline_ns, after_ms(now_ns, FLUSH_SLICE_MS)));
+        writer, target.end, min_i64(target.deadline_ns, after_ms(now_ns, FLUSH_SLICE_MS)));
     writer_lock(writer);
     now_ns = clock_mono_ns();
     complete_flushed(writer, target.end, rc, now_ns);
@@ -401,8 +409,8 @@ static void
 process_responses(struct bus_producer *producer)
 {
     pthread_mutex_lock(&producer->lock);
-    struct producer_batch *batch = producer->responded;
-    producer->responded = NULL;
+    struct producer_batch *batch = producer->sender.responded;
+    producer->sender.responded = NULL;
     for (struct producer_batch *p = batch; p; p = p->next_responded) {
         p->has_response = false;
         p->writer->topic->pins++;
@@ -425,9 +433,9 @@ process_responses(struct bus_producer *producer)
 static bool
 has_watched_change(const struct partition_writer *writer)
 {
-    /* Relaxed: commit_advance() loads it again. */
-    return writer->watched_word && atomic_load_explicit(writer->watched_word,
-                                       memory_order_relaxed) != writer->watched_value;
+    /* Relaxed: replicated_ack_advance() loads it again. */
+    return writer->work.watched_word && atomic_load_explicit(writer->work.watched_word,
+                                            memory_order_relaxed) != writer->work.watched_value;
 }
 
 /* Removes the writers that are due from the work list, and pins their topics. producer->lock held.
@@ -438,14 +446,14 @@ take_due_writers(struct bus_producer *producer, int64_t now_ns, struct partition
 {
     int count = 0;
     *next_ns = NEVER_NS;
-    for (struct partition_writer *writer = producer->work_head, *next; writer; writer = next) {
-        next = writer->next_work;
-        if (writer->work_ns > now_ns && !has_watched_change(writer)) {
-            *next_ns = sooner(*next_ns, writer->work_ns);
+    for (struct partition_writer *writer = producer->sender.writers, *next; writer; writer = next) {
+        next = writer->work.next;
+        if (writer->work.due_ns > now_ns && !has_watched_change(writer)) {
+            *next_ns = min_i64(*next_ns, writer->work.due_ns);
         } else if (count < WRITERS_PER_PASS) {
-            DL_DELETE2(producer->work_head, writer, prev_work, next_work);
-            writer->has_work = false;
-            writer->watched_word = NULL;
+            DL_DELETE2(producer->sender.writers, writer, work.prev, work.next);
+            writer->work.is_listed = false;
+            writer->work.watched_word = NULL;
             writer->topic->pins++;
             writers[count++] = writer;
         } else {
@@ -466,21 +474,21 @@ sleep_on_watched(struct bus_producer *producer, int64_t until_ns)
     struct wait_set set;
     struct partition_writer *writer;
     wait_init(&set);
-    wait_add_word(&set, &producer->wake_seq);
-    for (writer = producer->work_head; writer; writer = writer->next_work)
-        if (writer->watched_word)
-            wait_add_word(&set, writer->watched_word);
+    wait_add_word(&set, &producer->sender.wake_seq);
+    for (writer = producer->sender.writers; writer; writer = writer->work.next)
+        if (writer->work.watched_word)
+            wait_add_word(&set, writer->work.watched_word);
     if (set.count == 1)
         return false;
     wait_begin(&set);
-    for (writer = producer->work_head; writer; writer = writer->next_work)
+    for (writer = producer->sender.writers; writer; writer = writer->work.next)
         if (has_watched_change(writer))
             return true;
-    producer->sleeps_on_futex = true;
+    producer->sender.sleeps_on_futex = true;
     pthread_mutex_unlock(&producer->lock);
     wait_sleep(&set, until_ns);
     pthread_mutex_lock(&producer->lock);
-    producer->sleeps_on_futex = false;
+    producer->sender.sleeps_on_futex = false;
     return true;
 }
 
@@ -488,14 +496,14 @@ sleep_on_watched(struct bus_producer *producer, int64_t until_ns)
 static void
 sleep_until(struct bus_producer *producer, int64_t until_ns)
 {
-    producer->sleeps_until_ns = until_ns;
+    producer->sender.sleeps_until_ns = until_ns;
     if (until_ns == NEVER_NS) {
-        pthread_cond_wait(&producer->work, &producer->lock);
+        pthread_cond_wait(&producer->sender.changed, &producer->lock);
     } else if (!sleep_on_watched(producer, until_ns)) {
         struct timespec until = {.tv_sec = until_ns / 1000000000, .tv_nsec = until_ns % 1000000000};
-        pthread_cond_timedwait(&producer->work, &producer->lock, &until);
+        pthread_cond_timedwait(&producer->sender.changed, &producer->lock, &until);
     }
-    producer->sleeps_until_ns = 0;
+    producer->sender.sleeps_until_ns = 0;
 }
 
 static void *
@@ -507,9 +515,9 @@ sender_main(void *arg)
         process_responses(producer);
         int64_t next_ns;
         pthread_mutex_lock(&producer->lock);
-        bool stopping = producer->stopping;
+        bool stopping = producer->sender.stopping;
         int count = stopping ? 0 : take_due_writers(producer, clock_mono_ns(), writers, &next_ns);
-        if (!stopping && count == 0 && !producer->responded)
+        if (!stopping && count == 0 && !producer->sender.responded)
             sleep_until(producer, next_ns);
         pthread_mutex_unlock(&producer->lock);
         if (stopping)
@@ -530,10 +538,11 @@ sender_start(struct bus_producer *producer)
 {
     int rc = 0;
     pthread_mutex_lock(&producer->lock);
-    if (!producer->sender_started && !producer->stopping) {
-        int errnum = thread_start(&producer->sender, THREAD_STACK_DEFAULT, sender_main, producer);
+    if (!producer->sender.is_started && !producer->sender.stopping) {
+        int errnum =
+            thread_start(&producer->sender.thread, THREAD_STACK_DEFAULT, sender_main, producer);
         if (errnum == 0)
-            producer->sender_started = true;
+            producer->sender.is_started = true;
         else
             rc = err_sys(errnum, "start the producer's sender thread");
     }
@@ -542,61 +551,17 @@ sender_start(struct bus_producer *producer)
 }
 
 void
-sender_wake_locked(struct partition_writer *writer, int64_t at_ns)
-{
-    struct bus_producer *producer = writer->topic->producer;
-    if (!writer->has_work) {
-        writer->has_work = true;
-        writer->work_ns = at_ns;
-        DL_PREPEND2(producer->work_head, writer, prev_work, next_work);
-    } else {
-        writer->work_ns = sooner(writer->work_ns, at_ns);
-    }
-    if (at_ns < producer->sleeps_until_ns)
-        sender_signal(producer);
-}
-
-void
-sender_wake(struct partition_writer *writer, int64_t at_ns)
-{
-    struct bus_producer *producer = writer->topic->producer;
-    pthread_mutex_lock(&producer->lock);
-    sender_wake_locked(writer, at_ns);
-    pthread_mutex_unlock(&producer->lock);
-}
-
-void
-sender_watch(struct partition_writer *writer, const _Atomic uint32_t *word, uint32_t value)
-{
-    struct bus_producer *producer = writer->topic->producer;
-    pthread_mutex_lock(&producer->lock);
-    writer->watched_word = word;
-    writer->watched_value = value;
-    pthread_mutex_unlock(&producer->lock);
-}
-
-void
-sender_signal(struct bus_producer *producer)
-{
-    if (producer->sleeps_on_futex)
-        wait_word_wake(&producer->wake_seq);
-    else
-        pthread_cond_signal(&producer->work);
-    producer->sleeps_on_futex = false; /* one system call is enough */
-}
-
-void
 sender_stop(struct bus_producer *producer)
 {
     pthread_mutex_lock(&producer->lock);
-    bool started = producer->sender_started;
-    producer->stopping = true;
+    bool started = producer->sender.is_started;
+    producer->sender.stopping = true;
     sender_signal(producer);
     pthread_mutex_unlock(&producer->lock);
     if (started)
-        pthread_join(producer->sender, NULL);
+        pthread_join(producer->sender.thread, NULL);
     pthread_mutex_lock(&producer->lock); /* the connection's thread may call sender_start() */
-    producer->sender_started = false;
+    producer->sender.is_started = false;
     pthread_mutex_unlock(&producer->lock);
     process_responses(producer);
 }

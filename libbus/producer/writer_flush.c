@@ -1,15 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Flushing a writer's direct appends to stable storage. Flushes use a separate view of the
- * partition because they run concurrently with appends.
+ * Flushes through a writer's second mapping, or on a new leader; see writer_flush.h.
  */
+#include "producer/writer_flush.h"
+
 #include "base/clock.h"
 #include "base/err.h"
 #include "client/router.h"
+#include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "shm/append.h"
 #include "shm/flush.h"
 
-#include <stdio.h>
 #include <string.h>
 #include <time.h>
 
@@ -27,7 +28,7 @@ enum {
 static int
 attach_for_flush(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
-    struct attachment *flusher = &writer->flush_attachment;
+    struct attachment *flusher = &writer->flush.attachment;
     struct bus *bus = writer->topic->producer->bus;
     flusher->only_flushes = true;
     if (flusher->access == ATTACH_WRITE) {
@@ -48,7 +49,7 @@ attach_for_flush(struct partition_writer *writer, unsigned flags, int64_t deadli
 static void
 reset_to_write_access(struct partition_writer *writer)
 {
-    struct attachment *flusher = &writer->flush_attachment;
+    struct attachment *flusher = &writer->flush.attachment;
     if (flusher->access == ATTACH_WRITE)
         return;
     attachment_fini(flusher);
@@ -75,10 +76,10 @@ reattach_if_stale(struct attachment *flusher)
 static int
 sync_view(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
-    struct attachment *flusher = &writer->flush_attachment;
-    /* Acquire: pairs with the release in attach_view() in partition_writer.c. */
-    uint32_t version = atomic_load_explicit(&writer->view_version, memory_order_acquire);
-    bool outdated = !flusher->mapped || writer->flush_view_version != version;
+    struct attachment *flusher = &writer->flush.attachment;
+    /* Acquire: pairs with the release in attach_view() in writer_attach.c. */
+    uint32_t version = atomic_load_explicit(&writer->mapping_version, memory_order_acquire);
+    bool outdated = !flusher->mapped || writer->flush.mapping_version != version;
     if (!outdated) {
         reattach_if_stale(flusher);
         return 0;
@@ -86,7 +87,7 @@ sync_view(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
     reset_to_write_access(writer);
     int rc = attach_for_flush(writer, flags, deadline_ns);
     if (rc >= 0)
-        writer->flush_view_version = version;
+        writer->flush.mapping_version = version;
     return rc < 0 ? rc : 0;
 }
 
@@ -104,7 +105,7 @@ truncated_error(void)
 static int
 check_durable(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
 {
-    struct shm_partition *view = &writer->flush_attachment.view;
+    struct shm_partition *view = &writer->flush.attachment.view;
     struct shm_tail tail;
     /* Acquire: pairs with shm_fence(). */
     uint32_t state = atomic_load_explicit(&view->control->state, memory_order_acquire);
@@ -135,8 +136,8 @@ static void
 copy_segment_refs(struct partition_writer *writer)
 {
     const struct shm_partition *from = &writer->attachment.view;
-    struct shm_partition *to = &writer->flush_attachment.view;
-    if (!same_pages(&writer->attachment, &writer->flush_attachment))
+    struct shm_partition *to = &writer->flush.attachment.view;
+    if (!same_pages(&writer->attachment, &writer->flush.attachment))
         return;
     for (int i = 0; i < SHM_SLOTS; i++)
         if (from->segments[i] && from->segments[i] != to->segments[i] &&
@@ -155,7 +156,7 @@ mark_successor_offline(struct partition_writer *writer)
 {
     /* This must happen even if the caller's deadline has passed. */
     int64_t deadline_ns = clock_mono_ns() + SUCCESSOR_WAIT_MS * NS_PER_MS;
-    struct attachment *flusher = &writer->flush_attachment;
+    struct attachment *flusher = &writer->flush.attachment;
     const struct uuid topic = flusher->view_topic_id;
     char text[ERR_TEXT_BYTES_MAX];
     err_save(text, sizeof text);
@@ -169,7 +170,7 @@ mark_successor_offline(struct partition_writer *writer)
 static int
 flush_mapped(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
 {
-    struct shm_partition *view = &writer->flush_attachment.view;
+    struct shm_partition *view = &writer->flush.attachment.view;
     /* A loan may hold the lock for a long time; then use the segments that we already have. */
     if (writer_trylock(writer)) {
         copy_segment_refs(writer);
@@ -187,7 +188,7 @@ flush_mapped(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
 static int
 flush_once(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
 {
-    struct attachment *flusher = &writer->flush_attachment;
+    struct attachment *flusher = &writer->flush.attachment;
     int rc = sync_view(writer, CONN_WAIT, deadline_ns);
     if (rc < 0)
         return rc;
@@ -265,27 +266,27 @@ int
 writer_flush_prepare(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
     /* A thread that holds the lock is flushing, and so has already attached. */
-    if (pthread_mutex_trylock(&writer->flush_lock) != 0)
+    if (pthread_mutex_trylock(&writer->flush.lock) != 0)
         return 0;
     int rc = sync_view(writer, flags, deadline_ns);
-    pthread_mutex_unlock(&writer->flush_lock);
+    pthread_mutex_unlock(&writer->flush.lock);
     return rc;
 }
 
 void
 writer_flush_sync_segments(struct partition_writer *writer)
 {
-    if (pthread_mutex_trylock(&writer->flush_lock) != 0)
+    if (pthread_mutex_trylock(&writer->flush.lock) != 0)
         return;
     copy_segment_refs(writer);
-    writer->flush_view_added = writer->attachment.view.added;
-    pthread_mutex_unlock(&writer->flush_lock);
+    writer->flush.segments_added = writer->attachment.view.added;
+    pthread_mutex_unlock(&writer->flush.lock);
 }
 
 void
 writer_flush_release(struct partition_writer *writer)
 {
-    struct attachment *flusher = &writer->flush_attachment;
+    struct attachment *flusher = &writer->flush.attachment;
     attachment_release_deleted(flusher);
     if (!flusher->mapped || !attachment_is_fenced(flusher))
         return;
@@ -304,7 +305,7 @@ lock_flush_view(struct partition_writer *writer, int64_t deadline_ns)
 {
     struct timespec until = {
         .tv_sec = deadline_ns / 1000000000, .tv_nsec = deadline_ns % 1000000000};
-    if (pthread_mutex_clocklock(&writer->flush_lock, CLOCK_MONOTONIC, &until) != 0)
+    if (pthread_mutex_clocklock(&writer->flush.lock, CLOCK_MONOTONIC, &until) != 0)
         return err_set(BUS_ERR_TIMED_OUT, "%s-%d: the flush timed out", writer->topic->name,
             writer->partition);
     return 0;
@@ -317,7 +318,7 @@ writer_flush(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
     if (rc < 0)
         return rc;
     rc = flush_view(writer, end, deadline_ns);
-    pthread_mutex_unlock(&writer->flush_lock);
+    pthread_mutex_unlock(&writer->flush.lock);
     return rc;
 }
 
@@ -329,10 +330,10 @@ writer_flush_replicated(struct partition_writer *writer, int64_t end, int64_t de
         return rc;
     rc = sync_view(writer, 0, deadline_ns);
     if (rc == 0)
-        rc = writer->flush_attachment.access == ATTACH_WRITE
+        rc = writer->flush.attachment.access == ATTACH_WRITE
                  ? flush_mapped(writer, end, deadline_ns)
                  : FLUSH_FENCED;
-    pthread_mutex_unlock(&writer->flush_lock);
+    pthread_mutex_unlock(&writer->flush.lock);
     if (rc == FLUSH_FENCED)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the shm generation has ended");
     return rc;

@@ -1,15 +1,29 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A topic's requirements for batches: the maximum size, and whether records need a key. Both can
- * change while the producer runs.
+ * Fetching and applying a writer's limits; see writer_limits.h.
  */
+#include "producer/writer_limits.h"
+
 #include "base/clock.h"
+#include "base/err.h"
+#include "producer/partition_writer.h"
 #include "producer/producer.h"
+#include "producer/writer_attach.h"
 #include "record/batch_header.h"
 #include "record/codec.h"
+
+#include <stdlib.h>
 
 enum {
     MAX_MESSAGE_DEFAULT = 1048588, /* Kafka's default; used until busd reports a value */
     REQUEST_WAIT_MS = 500,         /* for a response, with the writer lock held */
+};
+
+enum { RESOURCE_TOPIC = 2, RESOURCE_BROKER = 4 };
+
+/** Size limits for batches; 0 if busd did not report one. */
+struct broker_limits {
+    uint32_t max_batch;   /* the topic's max.message.bytes */
+    uint32_t max_request; /* socket.request.max.bytes */
 };
 
 /* Creates a builder for batches of up to `max_batch` bytes, or more before compression. */
@@ -26,8 +40,9 @@ init_builder(struct partition_writer *writer, uint32_t max_batch)
         largest = (size_t)settings->buffer_memory;
     if (capacity > max_batch && max_batch > BATCH_HEADER_BYTES * 2)
         capacity = max_batch;
-    if (writer->max_request > 0 && capacity > writer->max_request - REQUEST_OVERHEAD_BYTES)
-        capacity = writer->max_request - REQUEST_OVERHEAD_BYTES;
+    if (writer->limits.max_request > 0 &&
+        capacity > writer->limits.max_request - REQUEST_OVERHEAD_BYTES)
+        capacity = writer->limits.max_request - REQUEST_OVERHEAD_BYTES;
     if (largest > INT32_MAX)
         largest = INT32_MAX;
     if (largest < capacity)
@@ -37,7 +52,49 @@ init_builder(struct partition_writer *writer, uint32_t max_batch)
         return rc;
     builder_reset(&writer->builder, &writer->topic->producer->builder_options);
     writer->has_builder = true;
-    writer->max_batch = max_batch;
+    writer->limits.max_batch = max_batch;
+    return 0;
+}
+
+/* Returns the value of the only setting in `result`, or 0 if it is not a valid limit. */
+static uint32_t
+parse_limit(const struct describe_configs_response_result *result)
+{
+    if (result->configs_count != 1 || !result->configs[0].value)
+        return 0;
+    long found = strtol(result->configs[0].value, NULL, 10);
+    return found > 0 && found <= INT32_MAX ? (uint32_t)found : 0;
+}
+
+/* Returns 0, or fails as conn_call() does. */
+static int
+request_limits(struct bus *bus, const char *topic, unsigned flags, int64_t deadline_ns,
+    struct broker_limits *limits)
+{
+    const char *batch = "max.message.bytes", *request_size = "socket.request.max.bytes";
+    struct describe_configs_request_resource resources[] = {
+        {.resource_type = RESOURCE_TOPIC,
+            .resource_name = topic,
+            .configuration_keys = &batch,
+            .configuration_keys_count = 1},
+        {.resource_type = RESOURCE_BROKER,
+            .resource_name = "",
+            .configuration_keys = &request_size,
+            .configuration_keys_count = 1},
+    };
+    struct describe_configs_request request = {.resources = resources, .resources_count = 2};
+    struct conn_response *response;
+    *limits = (struct broker_limits){0};
+    int rc = conn_call(
+        bus->conn, API_DESCRIBE_CONFIGS, &request, flags | CONN_RETRY, deadline_ns, &response);
+    if (rc < 0)
+        return rc;
+    const struct describe_configs_response *body = response->message;
+    if (body->results_count > 0)
+        limits->max_batch = parse_limit(&body->results[0]);
+    if (body->results_count > 1)
+        limits->max_request = parse_limit(&body->results[1]);
+    conn_response_free(&response);
     return 0;
 }
 
@@ -51,11 +108,11 @@ fetch_limits(struct partition_writer *writer, unsigned flags, int64_t deadline_n
     struct broker_limits *limits)
 {
     struct bus_topic *topic = writer->topic;
-    int rc = broker_limits_fetch(topic->producer->bus, topic->name, flags, deadline_ns, limits);
+    int rc = request_limits(topic->producer->bus, topic->name, flags, deadline_ns, limits);
     bool unavailable = rc == -BUS_ERR_DAEMON_UNAVAILABLE || rc == -BUS_ERR_NETWORK_EXCEPTION;
     if (limits->max_request > 0)
-        writer->max_request = limits->max_request;
-    writer->max_request_stale = unavailable;
+        writer->limits.max_request = limits->max_request;
+    writer->limits.is_max_request_stale = unavailable;
     return unavailable ? rc : 0;
 }
 
@@ -63,12 +120,12 @@ int
 writer_fetch_limits(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
     struct broker_limits limits;
-    writer->limits_stale = fetch_limits(writer, flags, deadline_ns, &limits) < 0;
-    if (writer->limits_stale && writer->has_builder)
+    writer->limits.is_stale = fetch_limits(writer, flags, deadline_ns, &limits) < 0;
+    if (writer->limits.is_stale && writer->has_builder)
         return 0;
     uint32_t max = limits.max_batch;
     if (max == 0)
-        max = writer->has_builder ? writer->max_batch : MAX_MESSAGE_DEFAULT;
+        max = writer->has_builder ? writer->limits.max_batch : MAX_MESSAGE_DEFAULT;
     return init_builder(writer, max);
 }
 
@@ -76,10 +133,10 @@ int
 writer_fetch_max_request(struct partition_writer *writer)
 {
     struct broker_limits limits;
-    uint32_t before = writer->max_request;
+    uint32_t before = writer->limits.max_request;
     int rc = fetch_limits(writer, 0, clock_mono_ns() + REQUEST_WAIT_MS * NS_PER_MS, &limits);
-    if (writer->max_request != before)
-        writer->limits_stale = true;
+    if (writer->limits.max_request != before)
+        writer->limits.is_stale = true;
     return rc;
 }
 
@@ -101,8 +158,8 @@ read_mapped_limits(struct partition_writer *writer)
 {
     const struct shm_control *control = writer->attachment.view.control;
     uint32_t max = atomic_load_explicit(&control->max_message_bytes, memory_order_relaxed);
-    writer->needs_key = writer_is_compacted(writer);
-    return writer->has_builder && max == writer->max_batch ? 0 : init_builder(writer, max);
+    writer->limits.needs_key = writer_is_compacted(writer);
+    return writer->has_builder && max == writer->limits.max_batch ? 0 : init_builder(writer, max);
 }
 
 /* The reason for denying direct access may no longer apply. */
@@ -125,7 +182,7 @@ writer_update_limits(struct partition_writer *writer)
         writer_try_direct(writer);
     if (writer->mode == WRITE_DIRECT)
         return read_mapped_limits(writer);
-    if (writer->mode != WRITE_VIA_BROKER || !writer->limits_stale)
+    if (writer->mode != WRITE_VIA_BROKER || !writer->limits.is_stale)
         return 0;
     return writer_fetch_limits(writer, 0, clock_mono_ns() + REQUEST_WAIT_MS * NS_PER_MS);
 }
@@ -133,7 +190,7 @@ writer_update_limits(struct partition_writer *writer)
 void
 writer_invalidate_limits(struct partition_writer *writer)
 {
-    writer->limits_stale = true;
+    writer->limits.is_stale = true;
     if (writer->mode != WRITE_DIRECT)
         return;
     /* The control page of an ended shm generation is no longer updated. */

@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * What a producer tells the application about its writers: paths, log messages and counters.
  */
+#include "producer/writer_report.h"
+
+#include "base/err.h"
 #include "process/fork.h"
+#include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "protocol/mediated.h"
 
@@ -41,8 +45,8 @@ path_reason_text(int reason)
 void
 writer_set_path(struct partition_writer *writer, int reason)
 {
-    int before = writer->path_reason;
-    writer->path_reason = reason;
+    int before = writer->report.path_reason;
+    writer->report.path_reason = reason;
     struct bus_producer *producer = writer->topic->producer;
     bool is_direct = reason == PATH_DIRECT;
     if (reason == before || (!is_direct && producer->settings.direct == SETTING_DIRECT_REQUIRE))
@@ -76,8 +80,8 @@ bus_topic_path(struct bus_topic *topic, int32_t partition, const char **reason)
     writer_lock(writer);
     enum write_mode mode = writer->mode;
     /* A closed writer keeps the reason for which direct=require failed. */
-    if (reason && (mode != WRITE_CLOSED || writer->path_reason != PATH_DIRECT))
-        *reason = path_reason_text(writer->path_reason);
+    if (reason && (mode != WRITE_CLOSED || writer->report.path_reason != PATH_DIRECT))
+        *reason = path_reason_text(writer->report.path_reason);
     writer_unlock(writer);
     return mode == WRITE_DIRECT       ? BUS_PATH_DIRECT
            : mode == WRITE_VIA_BROKER ? BUS_PATH_BROKER
@@ -110,14 +114,14 @@ log_problem(struct partition_writer *writer, struct logged_problem *last, int rc
 void
 writer_report_delay(struct partition_writer *writer, int rc)
 {
-    log_problem(writer, &writer->logged_delay, rc, BUS_LOG_WARNING, "records are waiting");
+    log_problem(writer, &writer->report.logged_delay, rc, BUS_LOG_WARNING, "records are waiting");
 }
 
 void
 writer_report_failure(struct partition_writer *writer, uint32_t records, int rc)
 {
     writer_count(&writer->counters.failed_records, records);
-    log_problem(writer, &writer->logged_failure, rc, BUS_LOG_ERROR, "records have failed");
+    log_problem(writer, &writer->report.logged_failure, rc, BUS_LOG_ERROR, "records have failed");
 }
 
 void

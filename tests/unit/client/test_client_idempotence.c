@@ -4,7 +4,7 @@
  */
 #include "lib/fake_busd.h"
 #include "partition/producer_state.h"
-#include "producer/producer.h"
+#include "producer/partition_writer.h"
 #include "record/batch_header.h"
 #include "unit/unit.h"
 
@@ -260,7 +260,7 @@ test_not_sent(void)
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
     struct partition_writer *writer = writer_get(topic, 0);
     writer_lock(writer);
-    writer->max_request = 65536;
+    writer->limits.max_request = 65536;
     writer_unlock(writer);
     message.value = large;
     message.value_size = sizeof large;
@@ -282,8 +282,8 @@ test_epochs_exhausted(void)
     int64_t first_id = producer_id;
     struct partition_writer *writer = writer_get(topic, 0);
     writer_lock(writer);
-    writer->epoch = INT16_MAX;
-    writer->sequence = 0;
+    writer->idempotence.epoch = INT16_MAX;
+    writer->idempotence.sequence = 0;
     writer_unlock(writer);
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
     CU_ASSERT_EQUAL(last_epoch, INT16_MAX);
@@ -299,7 +299,7 @@ test_epochs_exhausted(void)
 static void
 test_sequences_wrap(void)
 {
-    struct partition_writer writer = {.sequence = INT32_MAX - 1};
+    struct writer_idempotence writer = {.sequence = INT32_MAX - 1};
     idempotence_advance(&writer, 5);
     CU_ASSERT_EQUAL(writer.sequence, sequence_add(INT32_MAX - 1, 5));
     CU_ASSERT_EQUAL(writer.sequence, 3);

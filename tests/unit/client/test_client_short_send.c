@@ -3,7 +3,7 @@
  */
 #include "base/clock.h"
 #include "lib/fake_busd.h"
-#include "producer/producer.h"
+#include "producer/partition_writer.h"
 #include "shm/wait.h"
 #include "unit/unit.h"
 
@@ -117,7 +117,7 @@ test_fields(void)
     int64_t before_ms = clock_wall_coarse_ms();
     header = send_and_read(client, &small, &timestamp_ms);
     CU_ASSERT(header.max_timestamp == timestamp_ms && timestamp_ms >= before_ms);
-    CU_ASSERT_EQUAL(header.producer_id, topic_writer(client.topic, 0)->producer_id);
+    CU_ASSERT_EQUAL(header.producer_id, topic_writer(client.topic, 0)->idempotence.producer_id);
     CU_ASSERT_EQUAL(header.base_sequence, header.producer_id < 0 ? -1 : header.base_offset);
     fake.view.control->flags |= SHM_FLAG_LOG_APPEND_TIME;
     header = send_and_read(client, &dated, &timestamp_ms);

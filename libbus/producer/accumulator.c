@@ -1,0 +1,420 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The batch that a writer is filling: adding records, and sending it; see accumulator.h.
+ */
+#include "producer/accumulator.h"
+
+#include "base/array.h"
+#include "base/clock.h"
+#include "base/err.h"
+#include "producer/idempotence.h"
+#include "producer/partition_writer.h"
+#include "producer/producer.h"
+#include "producer/producer_batch.h"
+#include "producer/replicated_ack.h"
+#include "producer/route.h"
+#include "producer/sender.h"
+#include "producer/sender_wake.h"
+#include "producer/writer_append.h"
+#include "producer/writer_limits.h"
+#include "producer/writer_report.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    SPACE_WAIT_MS = 20,        /* for preallocation, which takes busd a few ms */
+    SPACE_POLL_US = 100,       /* between checks for preallocated space */
+    HOLD_MS_MAX = 100,         /* a held batch has no delivery.timeout.ms yet */
+    UNCOMMITTED_BACKLOG = 256, /* after a fail-over, each may need a request of its own */
+    CONTEXTS_MIN = 64,
+};
+
+/* ---- adding records to the batch ------------------------------------------------------------- */
+
+static int
+grow_contexts(struct partition_writer *writer)
+{
+    size_t count = writer->context_capacity ? writer->context_capacity + 1 : CONTEXTS_MIN;
+    return ARRAY_RESERVE(writer->contexts, writer->context_capacity, count) ? 0
+                                                                            : -BUS_ERR_NO_MEMORY;
+}
+
+int
+producer_convert_headers(const struct bus_message *message,
+    struct builder_header on_stack[HEADERS_ON_STACK], struct builder_header **converted)
+{
+    *converted = on_stack;
+    if (message->header_count > INT32_MAX)
+        return err_set(
+            BUS_ERR_INVALID_ARGUMENT, "too many record headers: %zu", message->header_count);
+    if (message->header_count > 0 && !message->headers)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "header_count is %zu, but headers is NULL",
+            message->header_count);
+    if (message->header_count > HEADERS_ON_STACK)
+        *converted = calloc(message->header_count, sizeof **converted);
+    if (!*converted)
+        return err_no_memory();
+    for (size_t i = 0; i < message->header_count; i++) {
+        const struct bus_header *from = &message->headers[i];
+        size_t key_size = from->key ? strlen(from->key) : 0;
+        if (!from->key || key_size > INT32_MAX || from->value_size > INT32_MAX)
+            return err_set(BUS_ERR_INVALID_ARGUMENT, "header %zu has no key or is too long", i);
+        (*converted)[i] = (struct builder_header){.key = from->key,
+            .key_bytes = (int32_t)key_size,
+            .value = from->value,
+            .value_bytes = from->value ? (int32_t)from->value_size : -1};
+    }
+    return 0;
+}
+
+static int
+append_with_headers(struct partition_writer *writer, const struct bus_message *message,
+    struct builder_record *record)
+{
+    struct builder_header on_stack[HEADERS_ON_STACK], *headers;
+    int rc = producer_convert_headers(message, on_stack, &headers);
+    record->headers = headers;
+    record->header_count = (int32_t)message->header_count;
+    if (rc == 0)
+        rc = builder_append(&writer->builder, record);
+    if (headers != on_stack)
+        free(headers);
+    return rc;
+}
+
+static int
+reject_record(const struct partition_writer *writer, const struct bus_message *message)
+{
+    if (!message->key && message->key_size > 0)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "the message has a key_size of %zu, but no key",
+            message->key_size);
+    if (!message->value && message->value_size > 0)
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "the message has a value_size of %zu, but no value: for a tombstone, set neither",
+            message->value_size);
+    if (!message->key && writer->limits.needs_key)
+        return writer_reject_null_key(writer);
+    return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "the record is larger than 2 GiB");
+}
+
+/* Starts the linger.ms timer when a batch gets its first record. */
+static void
+begin_linger(struct partition_writer *writer)
+{
+    int64_t linger_ns = writer->topic->producer->linger_ns;
+    if (linger_ns == 0)
+        return;
+    writer->linger_deadline_ns = producer_coarse_ns() + linger_ns;
+    if (sender_start(writer->topic->producer) == 0)
+        sender_wake(writer, writer->linger_deadline_ns);
+}
+
+/* Returns 0, BUILDER_FULL or a negative error. */
+static inline int
+try_add_record(
+    struct partition_writer *writer, const struct bus_message *message, int64_t timestamp_ms)
+{
+    int rc = builder_count(&writer->builder) == 0 ? writer_update_limits(writer) : 0;
+    if (rc < 0)
+        return rc;
+    if (__builtin_expect((!message->key && writer->limits.needs_key) ||
+                             message->key_size > (message->key ? INT32_MAX : 0) ||
+                             message->value_size > (message->value ? INT32_MAX : 0),
+            0))
+        return reject_record(writer, message);
+    struct builder_record record = {.ts = timestamp_ms,
+        .key = message->key,
+        .key_bytes = message->key ? (int32_t)message->key_size : -1,
+        .value = message->value,
+        .value_bytes = message->value ? (int32_t)message->value_size : -1};
+    bool has_callback = writer->topic->producer->delivered != NULL;
+    if (has_callback && (size_t)builder_count(&writer->builder) >= writer->context_capacity &&
+        grow_contexts(writer) < 0)
+        return -BUS_ERR_NO_MEMORY;
+    rc = __builtin_expect(message->header_count == 0, 1)
+             ? builder_append(&writer->builder, &record)
+             : append_with_headers(writer, message, &record);
+    if (__builtin_expect(rc != BUILDER_OK, 0))
+        return err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
+    writer->has_null_key |= !message->key;
+    if (has_callback)
+        writer->contexts[builder_count(&writer->builder) - 1] =
+            (struct record_context){.opaque = message->opaque, .timestamp_ms = timestamp_ms};
+    if (__builtin_expect(builder_count(&writer->builder) == 1, 0))
+        begin_linger(writer);
+    return 0;
+}
+
+int
+writer_add_record(
+    struct partition_writer *writer, const struct bus_message *message, int64_t timestamp_ms)
+{
+    int rc = try_add_record(writer, message, timestamp_ms);
+    if (__builtin_expect(rc == 0, 1))
+        return 0;
+    bool violates_limits = rc == -BUS_ERR_MESSAGE_TOO_LARGE || rc == -BUS_ERR_INVALID_RECORD;
+    if (rc != BUILDER_FULL && !violates_limits)
+        return rc;
+    writer_send(writer);
+    if (violates_limits) /* the limits may have changed since we read them */
+        writer_invalidate_limits(writer);
+    return try_add_record(writer, message, timestamp_ms);
+}
+
+/* ---- sending batches ------------------------------------------------------------------------- */
+
+/*
+ * Creates a queue entry for the records in the builder. If `with_contexts`, the entry takes over
+ * their contexts for the delivery callback.
+ */
+static struct producer_batch *
+batch_from_builder(struct partition_writer *writer, bool with_contexts)
+{
+    struct record_context *new_contexts =
+        with_contexts ? malloc(CONTEXTS_MIN * sizeof *new_contexts) : NULL;
+    if (with_contexts && !new_contexts) {
+        err_no_memory();
+        return NULL;
+    }
+    struct producer_batch *batch = producer_batch_new(writer, BATCH_WAITING);
+    if (!batch) {
+        free(new_contexts);
+        return NULL;
+    }
+    batch->records = (uint32_t)builder_count(&writer->builder);
+    batch->timestamp_ms = writer->builder.base_timestamp;
+    if (with_contexts) {
+        producer_batch_charge(
+            batch, sizeof *batch + writer->context_capacity * sizeof *new_contexts);
+        batch->contexts = writer->contexts;
+        writer->contexts = new_contexts;
+        writer->context_capacity = CONTEXTS_MIN;
+    }
+    return batch;
+}
+
+/* Fails the batch in the builder. Returns `rc`, which the caller reports if there is a waiter. */
+static int
+fail_batch(struct partition_writer *writer, int rc, struct send_waiter *waiter)
+{
+    struct bus_producer *producer = writer->topic->producer;
+    struct producer_batch *batch =
+        producer->delivered && !waiter ? batch_from_builder(writer, true) : NULL;
+    if (batch)
+        producer_batch_complete(batch, rc);
+    else
+        writer_report_failure(writer, (uint32_t)builder_count(&writer->builder), rc);
+    if (waiter)
+        return rc;
+    if (!batch)
+        producer_record_error(producer, rc);
+    writer_collect_batches(writer);
+    return rc;
+}
+
+/* Reports a successful direct append to the waiter or the delivery callback, if any. */
+static int
+report_appended(struct partition_writer *writer, size_t size, const struct append_result *result,
+    struct send_waiter *waiter, struct bus_delivery *delivery)
+{
+    struct bus_producer *producer = writer->topic->producer;
+    uint32_t records = (uint32_t)builder_count(&writer->builder);
+    idempotence_advance(&writer->idempotence, records);
+    if (waiter || !producer->delivered)
+        writer_count_batch(&writer->counters, true, records, size);
+    if (waiter) {
+        *delivery = (struct bus_delivery){.partition = writer->partition,
+            .offset = result->base_offset,
+            .timestamp_ms = result->log_append_time_ms >= 0 ? result->log_append_time_ms
+                                                            : writer->builder.base_timestamp};
+        return 0;
+    }
+    if (!producer->delivered)
+        return 0;
+    bool flush = writer_must_flush(writer);
+    int rc = flush ? sender_start(producer) : 0;
+    struct producer_batch *batch = rc == 0 ? batch_from_builder(writer, true) : NULL;
+    if (!batch)
+        return fail_batch(writer, rc < 0 ? rc : -BUS_ERR_NO_MEMORY, NULL);
+    batch->size = size;
+    producer_batch_appended(batch, result);
+    if (flush)
+        sender_wake(writer, 0);
+    else
+        producer_batch_complete(batch, 0);
+    writer_collect_batches(writer);
+    return 0;
+}
+
+/* Queues the batch for the sender. `append_rc` is the result of the direct attempt, or 0. */
+static int
+queue_batch(struct partition_writer *writer, const void *bytes, size_t size, int append_rc,
+    struct send_waiter *waiter)
+{
+    struct bus_producer *producer = writer->topic->producer;
+    int rc = sender_start(producer);
+    if (rc < 0)
+        return fail_batch(writer, rc, waiter);
+    uint8_t *copy = malloc(size);
+    struct producer_batch *batch =
+        copy ? batch_from_builder(writer, !waiter && producer->delivered) : NULL;
+    if (!batch) {
+        free(copy);
+        return fail_batch(writer, err_no_memory(), waiter);
+    }
+    memcpy(copy, bytes, size);
+    idempotence_advance(&writer->idempotence, (uint32_t)builder_count(&writer->builder));
+    producer_batch_set_bytes(batch, copy, size);
+    batch->has_null_key = writer->has_null_key;
+    batch->waiter = waiter;
+    if (append_rc == APPEND_INDETERMINATE)
+        idempotence_mark_indeterminate(batch);
+    sender_wake(writer, 0);
+    return WRITER_QUEUED;
+}
+
+/* Queues a batch that was appended to a replicated log, to await its commit. */
+static int
+queue_uncommitted(struct partition_writer *writer, const struct append_batch *batch,
+    const struct append_result *result, struct send_waiter *waiter)
+{
+    int rc = queue_batch(writer, batch->bytes, batch->size_bytes, 0, waiter);
+    if (rc == WRITER_QUEUED)
+        replicated_ack_add(writer->queue->prev, result);
+    else
+        idempotence_advance(
+            &writer->idempotence, batch->offset_count); /* the log has these numbers */
+    return rc;
+}
+
+/* Returns true if retrying an append that failed with `rc` would fail the same way. */
+static bool
+is_permanent_error(int rc)
+{
+    switch (-rc) {
+    case BUS_ERR_INVALID_RECORD:
+    case BUS_ERR_MESSAGE_TOO_LARGE:
+    case BUS_ERR_RECORD_LIST_TOO_LARGE:
+    case BUS_ERR_PARTITION_OFFLINE:
+    case BUS_ERR_WRONG_STATE:
+        return true;
+    default:
+        return false;
+    }
+}
+
+/*
+ * Appends, waiting briefly if the producer has outrun busd's preallocation. That is cheaper than a
+ * handover to the sender, and applies backpressure to the thread that causes the load.
+ */
+static int
+append_with_retry(
+    struct partition_writer *writer, const struct append_batch *batch, struct append_result *result)
+{
+    int rc = writer_append(writer, batch, writer->has_null_key, result);
+    if (__builtin_expect(rc != APPEND_NO_SPACE, 1) || writer->log_full_since_ns)
+        return rc;
+    int64_t wait_ms = writer_settings(writer)->max_block_ms;
+    int64_t until_ns =
+        clock_mono_ns() + (wait_ms < SPACE_WAIT_MS ? wait_ms : SPACE_WAIT_MS) * NS_PER_MS;
+    while (rc == APPEND_NO_SPACE && clock_mono_ns() < until_ns) {
+        struct timespec pause = {.tv_nsec = SPACE_POLL_US * 1000};
+        nanosleep(&pause, NULL);
+        rc = writer_append(writer, batch, writer->has_null_key, result);
+    }
+    return rc;
+}
+
+static int
+dispatch_batch(
+    struct partition_writer *writer, struct send_waiter *waiter, struct bus_delivery *delivery)
+{
+    const void *bytes;
+    size_t size;
+    idempotence_stamp(writer);
+    int rc = builder_finish(&writer->builder, &bytes, &size);
+    if (rc < 0)
+        return fail_batch(writer, rc, waiter);
+    if (writer->mode != WRITE_DIRECT || writer->unsent > 0)
+        return queue_batch(writer, bytes, size, 0, waiter);
+    struct append_batch batch = {.bytes = bytes,
+        .size_bytes = size,
+        .offset_count = (uint32_t)builder_count(&writer->builder),
+        .flush = writer_must_flush(writer)};
+    struct append_result result;
+    rc = append_with_retry(writer, &batch, &result);
+    if (__builtin_expect(rc == APPEND_DONE, 1))
+        return __builtin_expect(writer_must_commit(writer), 0)
+                   ? queue_uncommitted(writer, &batch, &result, waiter)
+                   : report_appended(writer, size, &result, waiter, delivery);
+    if (rc < 0 && is_permanent_error(rc))
+        return fail_batch(
+            writer, err_prefix(rc, "%s-%d", writer->topic->name, writer->partition), waiter);
+    return queue_batch(writer, bytes, size, rc, waiter);
+}
+
+int
+writer_send_with_waiter(
+    struct partition_writer *writer, struct send_waiter *waiter, struct bus_delivery *delivery)
+{
+    int rc = dispatch_batch(writer, waiter, delivery);
+    writer_move_sticky(writer);
+    writer->linger_deadline_ns = 0;
+    writer->has_null_key = false;
+    builder_reset(&writer->builder, &writer->topic->producer->builder_options);
+    return rc;
+}
+
+void
+writer_send(struct partition_writer *writer)
+{
+    if (writer->has_builder && builder_count(&writer->builder) > 0)
+        (void)writer_send_with_waiter(writer, NULL, NULL);
+}
+
+bool
+writer_has_backlog(const struct partition_writer *writer)
+{
+    if (writer->mode == WRITE_DIRECT && !writer->is_replicated)
+        return false;
+    return writer->ack.batches >= UNCOMMITTED_BACKLOG ||
+           (writer->unsent >= writer_settings(writer)->max_in_flight && route_is_cluster(writer));
+}
+
+void
+writer_send_or_hold(struct partition_writer *writer)
+{
+    if (!writer->has_builder || builder_count(&writer->builder) == 0)
+        return;
+    if (!writer_has_backlog(writer)) {
+        (void)writer_send_with_waiter(writer, NULL, NULL);
+    } else if (writer->linger_deadline_ns == 0) {
+        writer->linger_deadline_ns = producer_coarse_ns() + HOLD_MS_MAX * NS_PER_MS;
+        sender_wake(writer, writer->linger_deadline_ns);
+    }
+}
+
+int
+writer_abandon(struct partition_writer *writer)
+{
+    struct bus_producer *producer = writer->topic->producer;
+    int rc = 0;
+    writer->mode = WRITE_CLOSED;
+    replicated_ack_cancel(writer);
+    int timeout_rc =
+        err_set(BUS_ERR_TIMED_OUT, "%s-%d: the producer was closed before the record was delivered",
+            writer->topic->name, writer->partition);
+    for (struct producer_batch *batch = writer->queue; batch; batch = batch->next) {
+        if (batch->state == BATCH_IN_FLIGHT)
+            conn_cancel(batch->conn, batch->call);
+        if (batch->state != BATCH_DONE)
+            producer_batch_complete(batch, rc = timeout_rc);
+    }
+    /* A callback may have sent more records during the close. */
+    if (writer->has_builder && builder_count(&writer->builder) > 0) {
+        rc = fail_batch(writer, timeout_rc, NULL);
+        builder_reset(&writer->builder, &producer->builder_options);
+    }
+    writer_collect_batches(writer);
+    return rc;
+}

@@ -1,0 +1,51 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Collects records into a writer's batch, and then either appends the batch directly or queues it
+ * for the sender.
+ */
+#ifndef PRODUCER_ACCUMULATOR_H
+#define PRODUCER_ACCUMULATOR_H
+
+#include "producer/partition_writer.h"
+
+enum { HEADERS_ON_STACK = 16 };
+
+/**
+ * Converts a message's headers to the builder's format. Sets *converted to `on_stack` or, if that
+ * is too small, to an array that the caller frees even on failure. Returns 0, INVALID_ARGUMENT or
+ * NO_MEMORY.
+ */
+int producer_convert_headers(const struct bus_message *message,
+    struct builder_header on_stack[HEADERS_ON_STACK], struct builder_header **converted);
+
+/** Adds a record, first sending the batch if it is full. Writer lock held, writer open. */
+int writer_add_record(
+    struct partition_writer *writer, const struct bus_message *message, int64_t timestamp_ms);
+
+/** Finishes and sends the batch in the builder, if there is one. Writer lock held. */
+void writer_send(struct partition_writer *writer);
+
+/**
+ * Like writer_send(), at the end of a call with linger.ms=0. If the batch would only wait behind
+ * others for a replicated or remote partition, leaves it open for more records, as Kafka's producer
+ * does. The sender then sends it. Writer lock held.
+ */
+void writer_send_or_hold(struct partition_writer *writer);
+
+/** Returns true if writer_send_or_hold() would hold a batch back. Writer lock held. */
+bool writer_has_backlog(const struct partition_writer *writer);
+
+/**
+ * Like writer_send(), for a batch that `waiter` waits for. Returns 0 if the batch is in the log
+ * (`delivery` is filled in), WRITER_QUEUED if the sender will notify the waiter, or a negative
+ * error.
+ */
+int writer_send_with_waiter(
+    struct partition_writer *writer, struct send_waiter *waiter, struct bus_delivery *delivery);
+
+/**
+ * Closes the writer permanently and fails its incomplete batches with TIMED_OUT. Returns that error
+ * if there were any, else 0. Writer lock held.
+ */
+int writer_abandon(struct partition_writer *writer);
+
+#endif

@@ -1,0 +1,150 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A partition writer holds a producer's state for one partition: a builder for the batch being
+ * filled, and a queue of producer batches that have left the builder but are not complete.
+ */
+#ifndef PRODUCER_PARTITION_WRITER_H
+#define PRODUCER_PARTITION_WRITER_H
+
+#include "process/bias.h"
+#include "producer/producer.h"
+#include "producer/producer_batch.h"
+#include "producer/replicated_ack.h"
+#include "producer/route.h"
+#include "producer/sender_wake.h"
+#include "producer/writer_flush.h"
+#include "producer/writer_limits.h"
+#include "producer/writer_report.h"
+#include "record/single.h"
+#include "shm/window.h"
+
+#define WINDOW_CLOSED (-1)
+
+enum write_mode {
+    WRITE_CLOSED,     /* not attached */
+    WRITE_DIRECT,     /* appends to the mapped log */
+    WRITE_VIA_BROKER, /* sends Produce requests */
+};
+
+/** Protected by `lock`, except where noted. */
+struct partition_writer {
+    /* What the short path uses is adjacent, for producers of many partitions. */
+    struct timespec tick; /* the coarse wall clock while `window` is open; see writer_lock() */
+    int64_t tick_ms, window_until_ms;
+    struct batch_template header;
+    struct shm_window window;
+    const uint8_t *last_end; /* where the short path stopped writing; only for prefetching */
+    struct bus_topic *topic;
+    int32_t partition;
+    struct writer_idempotence idempotence;
+    struct writer_counters counters;
+    struct biased_mutex lock; /* see writer_lock() */
+
+    enum write_mode mode;
+    bool is_replicated;    /* `attachment` maps a replicated log */
+    int64_t try_direct_ns; /* via broker: when to try direct access again */
+    struct attachment attachment;
+    /* Incremented when `attachment` moves to another shm generation or topic. */
+    _Atomic uint32_t mapping_version;
+    int64_t log_full_since_ns; /* 0: the log has preallocated space */
+    int64_t flush_end; /* end offset of our records that acks requires to be flushed; 0: none */
+
+    /* The batch being filled; see accumulator.h. */
+    bool has_builder;  /* `builder` is initialized */
+    bool has_null_key; /* a record in `builder` has no key */
+    struct batch_builder builder;
+    struct record_context *contexts; /* for the records in `builder` */
+    size_t context_capacity;
+    int64_t linger_deadline_ns; /* when to send the batch in `builder`; 0: none */
+
+    /* The batches that have left the builder; see producer_batch.h. */
+    struct producer_batch *queue; /* in send order */
+    int unsent;                   /* WAITING or IN_FLIGHT; nothing may overtake these */
+    int in_flight;
+    int unflushed; /* in BATCH_APPENDED */
+    uint64_t batches_created;
+    uint64_t batches_delivered; /* under producer->lock */
+
+    struct writer_limits limits;
+    struct writer_route route;
+    struct replicated_ack ack;
+    struct writer_report report;
+    struct writer_flush flush; /* has its own lock */
+    struct writer_work work;   /* under producer->lock */
+};
+
+/** Returns the settings of the writer's producer. */
+static inline const struct settings *
+writer_settings(const struct partition_writer *writer)
+{
+    return &writer->topic->producer->settings;
+}
+
+/** Takes the writer lock. Since the caller may change anything, that closes the window. */
+static inline void
+writer_lock(struct partition_writer *writer)
+{
+    biased_mutex_lock(&writer->lock);
+    writer->tick.tv_nsec = WINDOW_CLOSED;
+}
+
+/** Like writer_lock(), but returns false instead of waiting. */
+static inline bool
+writer_trylock(struct partition_writer *writer)
+{
+    if (!biased_mutex_trylock(&writer->lock))
+        return false;
+    writer->tick.tv_nsec = WINDOW_CLOSED;
+    return true;
+}
+
+/** Releases the writer lock. */
+static inline void
+writer_unlock(struct partition_writer *writer)
+{
+    biased_mutex_unlock(&writer->lock);
+}
+
+/** Moves the sticky partition on after a batch, so that records without a key go elsewhere. */
+static inline void
+writer_move_sticky(const struct partition_writer *writer)
+{
+    struct bus_topic *topic = writer->topic;
+    /* Relaxed: if two threads race, either partition will do. */
+    int32_t count = atomic_load_explicit(&topic->partitions, memory_order_relaxed);
+    int32_t next = writer->partition + 1;
+    if (count > 1 &&
+        atomic_load_explicit(&topic->sticky, memory_order_relaxed) == writer->partition)
+        atomic_store_explicit(&topic->sticky, next < count ? next : 0, memory_order_relaxed);
+}
+
+/** Returns CLOCK_MONOTONIC as of the last tick: it costs a few ns and lags by a few ms. */
+int64_t producer_coarse_ns(void);
+
+/**
+ * Returns the writer for a partition below the topic's count, creating it on first use. Returns
+ * NULL if out of memory.
+ */
+struct partition_writer *writer_get(struct bus_topic *topic, int32_t partition);
+
+/** Frees a writer, whose queue must be empty. */
+void writer_free(struct partition_writer **writer);
+
+/** Returns the flags of the control page (enum shm_flag). Writer lock held, direct mode. */
+static inline uint32_t
+writer_control_flags(const struct partition_writer *writer)
+{
+    /* Relaxed: the flags publish no other data. */
+    return atomic_load_explicit(&writer->attachment.view.control->flags, memory_order_relaxed);
+}
+
+/** Returns true if a direct append must be passed to replicated_ack_add(). Writer lock held. */
+static inline bool
+writer_must_commit(const struct partition_writer *writer)
+{
+    return writer->is_replicated && writer->topic->producer->settings.acks == SETTING_ACKS_ALL;
+}
+
+/** Returns true if acks requires this writer to flush what it appends. */
+bool writer_must_flush(const struct partition_writer *writer);
+
+#endif

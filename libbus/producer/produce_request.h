@@ -1,0 +1,21 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Sending batches via the broker, in Produce requests.
+ */
+#ifndef PRODUCER_PRODUCE_REQUEST_H
+#define PRODUCER_PRODUCE_REQUEST_H
+
+#include "producer/producer_batch.h"
+
+/** Sends a waiting batch in a Produce request. Returns 0 or a negative error. Writer lock held. */
+int produce_request_send(struct producer_batch *batch);
+
+/**
+ * Cancels the request of a batch in flight. Returns false if its response has arrived, which the
+ * sender will then handle. Writer lock held.
+ */
+bool produce_request_cancel(struct producer_batch *batch);
+
+/** Completes, fails or reschedules the batch according to its response. Writer lock held. */
+void produce_handle_response(struct producer_batch *batch, int64_t now_ns);
+
+#endif

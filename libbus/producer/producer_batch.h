@@ -1,0 +1,112 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A batch that has left the builder, from its writer's queue to the delivery of its result.
+ */
+#ifndef PRODUCER_PRODUCER_BATCH_H
+#define PRODUCER_PRODUCER_BATCH_H
+
+#include "base/err.h"
+#include "client/conn.h"
+#include "shm/append.h"
+
+#include <bus/producer.h>
+
+struct partition_writer;
+
+/* Per-record data for the delivery callback. */
+struct record_context {
+    void *opaque;
+    int64_t timestamp_ms;
+};
+
+enum batch_state {
+    BATCH_WAITING,     /* to be appended or sent */
+    BATCH_IN_FLIGHT,   /* sent to busd, awaiting the response */
+    BATCH_APPENDED,    /* in the log, awaiting a flush */
+    BATCH_UNCOMMITTED, /* in a replicated log, from which a fail-over may still remove it */
+    BATCH_DONE,        /* succeeded or failed; dequeued on reaching the head */
+};
+
+/** Status of a send: the batch is queued, and the sender will notify the waiter. */
+enum { WRITER_QUEUED = 1 };
+
+/* A thread that waits for the delivery of its record. Protected by producer->lock. */
+struct send_waiter {
+    bool done;
+    int rc;
+    struct bus_delivery delivery;
+    char error_text[ERR_TEXT_BYTES_MAX];
+};
+
+/*
+ * A batch that has left the builder. Protected by the writer lock while it is in the writer's
+ * queue, and by producer->lock afterwards.
+ */
+struct producer_batch {
+    struct producer_batch *prev,
+        *next; /* in the writer's queue, then in producer->delivery.completed */
+    struct producer_batch *next_responded; /* in producer->sender.responded */
+    struct partition_writer *writer;
+    enum batch_state state;
+    uint8_t *bytes; /* owned; NULL once it cannot need to be sent again */
+    size_t size;
+    size_t charged; /* bytes counted against buffer.memory */
+    uint32_t records;
+    int32_t attempts;               /* failed attempts */
+    int64_t deadline_ns;            /* delivery.timeout.ms */
+    int64_t retry_ns;               /* earliest time of the next attempt */
+    struct conn *conn;              /* on which it is in flight */
+    uint64_t call;                  /* conn_start() handle, while in flight */
+    bool has_null_key;              /* at least one record has no key */
+    bool was_acked_by_broker;       /* in a Produce response; otherwise it was appended in place */
+    bool indeterminate;             /* may already be in the log; only busd knows */
+    bool has_response;              /* in producer->sender.responded; under producer->lock */
+    struct conn_response *response; /* owned: the response, until the sender handles it */
+    int rc;                         /* result of the request, then of the delivery */
+    char *error_text;               /* owned; may be NULL */
+    int64_t base_offset;
+    int64_t log_append_time_ms;      /* -1: the records keep their own timestamps */
+    int64_t timestamp_ms;            /* of the first record */
+    struct record_context *contexts; /* owned: one per record; NULL without a callback */
+    struct send_waiter *waiter;      /* or NULL */
+};
+
+/**
+ * Adds an empty batch to the writer's queue and starts its delivery timeout. Returns NULL if out of
+ * memory.
+ */
+struct producer_batch *producer_batch_new(struct partition_writer *writer, enum batch_state state);
+
+/** Gives the batch ownership of `bytes` and charges them to buffer.memory. Writer lock held. */
+void producer_batch_set_bytes(struct producer_batch *batch, uint8_t *bytes, size_t size);
+
+/** Charges `bytes` more to buffer.memory until the batch is freed. Writer lock held. */
+void producer_batch_charge(struct producer_batch *batch, size_t bytes);
+
+/** Changes the batch's state and updates the writer's counters. Writer lock held. */
+void producer_batch_set_state(struct producer_batch *batch, enum batch_state state);
+
+/** Records that the batch is in the log and frees its bytes. Writer lock held. */
+void producer_batch_appended(struct producer_batch *batch, const struct append_result *result);
+
+/**
+ * Completes the batch with `rc`: 0, or the error that this thread's error text describes. Writer
+ * lock held.
+ */
+void producer_batch_complete(struct producer_batch *batch, int rc);
+
+/** Returns the timestamp in the log of the batch's record that was sent with `own_ms`. */
+int64_t producer_batch_timestamp(const struct producer_batch *batch, int64_t own_ms);
+
+/** Returns the error text of a failed batch, which is valid until the batch is freed. */
+const char *producer_batch_error_text(const struct producer_batch *batch);
+
+/** Frees a completed batch that is in no list, and returns its share of buffer.memory. */
+void producer_batch_free(struct producer_batch *batch);
+
+/** Moves completed batches from the head of the queue to delivery. Writer lock held. */
+void writer_collect_batches(struct partition_writer *writer);
+
+/** Records an error that belongs to no queued batch, for the next bus_flush() to return. */
+void producer_record_error(struct bus_producer *producer, int rc);
+
+#endif

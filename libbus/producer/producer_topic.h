@@ -1,0 +1,20 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The lifetime of a producer's topics. A topic and its writers live while the application has a
+ * reference, while a thread has pinned the topic, or while a writer has records to deliver.
+ */
+#ifndef PRODUCER_PRODUCER_TOPIC_H
+#define PRODUCER_PRODUCER_TOPIC_H
+
+#include "producer/producer.h"
+
+/** Frees a topic and its writers, whose queues must be empty. */
+void topic_free(struct bus_topic *topic);
+
+/**
+ * Undoes a `topic->pins++`. If the topic is closed and this was the last pin, frees it or, while it
+ * has records to deliver, makes the sender try again. No lock held, except the connection's
+ * tasks_lock. Blocks: no.
+ */
+void topic_unpin(struct bus_topic *topic);
+
+#endif

@@ -1,0 +1,59 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The broker to which a writer sends its requests. The functions require the writer lock.
+ */
+#ifndef PRODUCER_ROUTE_H
+#define PRODUCER_ROUTE_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+struct conn;
+struct partition_writer;
+
+/** Used only in a cluster. */
+struct writer_route {
+    struct conn *conn; /* to the leader; borrowed; NULL if there is none */
+    int32_t leader_epoch;
+    int64_t metadata_index; /* at which they were looked up; -1: never */
+    int64_t changed_ns;     /* when they last changed */
+    /* The leader has changed or failed, so only one batch is sent until it accepts one. It could
+     * otherwise reject a batch, become ready, and append the next. */
+    bool is_unconfirmed;
+    int64_t failing_since_ns; /* the first of the current failures; 0: none */
+    char *error_text;         /* owned; of the latest of them; may be NULL */
+};
+
+/** Returns true if the writer's busd is part of a cluster. */
+bool route_is_cluster(const struct partition_writer *writer);
+
+/**
+ * Gets the connection to the partition's leader, which may be down. Returns 0, LEADER_NOT_AVAILABLE
+ * or an error of router_find_leader(). Blocks: for the local busd, if the metadata has changed.
+ */
+int route_find(struct partition_writer *writer, struct conn **conn);
+
+/**
+ * Notices a change of leader while batches are unsent: ends their backoff, and gives up the
+ * requests to which the former leader does not respond. Blocks: like route_find().
+ */
+void route_follow(struct partition_writer *writer, int64_t now_ns);
+
+/** Returns when route_follow() should run again, or NEVER_NS. */
+int64_t route_next_poll_ns(const struct partition_writer *writer, int64_t now_ns);
+
+/** Adds a remedy to the text of an error that is caused by the cluster's state. Returns `rc`. */
+int route_explain(int rc);
+
+/** Records and logs a failure that will be retried. Returns the pause in ms. */
+int64_t route_failed(struct partition_writer *writer, int rc, int64_t now_ns);
+
+/** Forgets the failures that route_failed() recorded. */
+void route_clear_failure(struct partition_writer *writer);
+
+/**
+ * Records that the broker behind `conn` has acknowledged a batch. If it is the local one and has
+ * just become the leader, makes an attempt at direct mode due.
+ */
+void route_confirm(struct partition_writer *writer, const struct conn *conn);
+
+#endif

@@ -1,0 +1,34 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The sender: a thread of each producer, which starts on first use and completes queued batches.
+ */
+#ifndef PRODUCER_SENDER_H
+#define PRODUCER_SENDER_H
+
+#include <pthread.h>
+#include <stdbool.h>
+#include <stdint.h>
+
+struct bus_producer;
+struct partition_writer;
+struct producer_batch;
+
+/** Protected by producer->lock. */
+struct producer_sender {
+    pthread_t thread;
+    bool is_started;
+    bool stopping;
+    pthread_cond_t changed; /* wakes the thread */
+    bool sleeps_on_futex;   /* the thread waits for `wake_seq` instead of `changed` */
+    _Atomic uint32_t wake_seq;
+    int64_t sleeps_until_ns;          /* the thread's wake-up time; 0 while awake */
+    struct partition_writer *writers; /* the work list; see sender_wake.h */
+    struct producer_batch *responded; /* batches with a response, newest first */
+};
+
+/** Starts the sender unless it has been started or stopped. Returns 0 or an error. Thread: any. */
+int sender_start(struct bus_producer *producer);
+
+/** Stops the sender thread, if any, and processes the responses that have arrived. */
+void sender_stop(struct bus_producer *producer);
+
+#endif

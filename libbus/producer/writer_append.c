@@ -1,0 +1,117 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Direct appends to a writer's mapped log; see writer_append.h.
+ */
+#include "producer/writer_append.h"
+
+#include "base/clock.h"
+#include "base/err.h"
+#include "producer/partition_writer.h"
+#include "producer/producer.h"
+#include "producer/replicated_ack.h"
+#include "producer/route.h"
+#include "producer/topic_metadata.h"
+#include "producer/writer_attach.h"
+#include "producer/writer_flush.h"
+#include "producer/writer_limits.h"
+
+enum { LOCK_WAIT_MS = 20 }; /* for the append lock, before the stall is reported */
+
+bool
+writer_error_is_final(int rc)
+{
+    switch (-rc) {
+    case BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION:
+    case BUS_ERR_PARTITION_OFFLINE:
+    case BUS_ERR_DISK_FULL:
+        return true;
+    case BUS_ERR_NOT_LEADER_OR_FOLLOWER:
+    case BUS_ERR_UNKNOWN_TOPIC_ID:
+    case BUS_ERR_CORRUPT_MESSAGE:
+        return false;
+    default:
+        return !bus_err_retriable(rc);
+    }
+}
+
+void
+writer_report_stall(struct partition_writer *writer)
+{
+    const struct attachment *attachment = &writer->attachment;
+    struct report_stall_request request = {.topic_id = attachment->topic_id,
+        .partition = writer->partition,
+        .generation = (int32_t)attachment->generation,
+        .owner = (int32_t)atomic_load_explicit(
+            &attachment->view.control->append_lock, memory_order_relaxed)};
+    (void)conn_start(
+        writer->topic->producer->bus->conn, API_REPORT_STALL, &request, NULL, NULL, NULL);
+}
+
+void
+writer_release_segments(struct partition_writer *writer)
+{
+    struct shm_partition *view = &writer->attachment.view;
+    bool released = shm_partition_release_segments(view, INT64_MAX);
+    if (__builtin_expect(released || view->added != writer->flush.segments_added, 0))
+        writer_flush_sync_segments(writer);
+}
+
+void
+writer_look_ahead(struct partition_writer *writer, int64_t now_ns)
+{
+    topic_refresh_when_due(writer->topic, now_ns);
+    /* Map the spare while busd is available, so that neither a roll nor a flush after the roll
+     * depends on busd. */
+    attachment_prefetch(&writer->attachment);
+    writer_release_segments(writer);
+}
+
+void
+writer_appended(struct partition_writer *writer, int64_t end, int64_t now_ns)
+{
+    writer->log_full_since_ns = 0;
+    if (writer_must_flush(writer) && !writer->is_replicated)
+        writer->flush_end = end;
+    writer_look_ahead(writer, now_ns);
+}
+
+/* Works like shm_append(), on a replicated log. */
+static int
+append_replicated(struct partition_writer *writer, const struct append_batch *batch, int64_t now_ns,
+    struct append_result *result)
+{
+    struct shm_partition *view = &writer->attachment.view;
+    int rc = replicated_ack_check_append(writer, now_ns);
+    if (rc == 0)
+        rc = shm_append(view, batch, now_ns + LOCK_WAIT_MS * NS_PER_MS, result);
+    if (rc == -BUS_ERR_PARTITION_OFFLINE)
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
+            "the leader's replica is offline because of a failed flush or corrupt data, and no "
+            "other has taken over yet: see the busd log");
+    if (rc != APPEND_DONE)
+        return rc;
+    if (result->must_kick)
+        view->source.kick(view->source.context);
+    route_clear_failure(writer);
+    return APPEND_DONE;
+}
+
+int
+writer_append(struct partition_writer *writer, const struct append_batch *batch, bool has_null_key,
+    struct append_result *result)
+{
+    int64_t now_ns = producer_coarse_ns();
+    writer_refresh(writer, now_ns);
+    if (writer->mode != WRITE_DIRECT)
+        return APPEND_FENCED;
+    if (has_null_key && writer_is_compacted(writer))
+        return writer_reject_null_key(writer);
+    int rc = __builtin_expect(writer->is_replicated, 0)
+                 ? append_replicated(writer, batch, now_ns, result)
+                 : shm_append(
+                       &writer->attachment.view, batch, now_ns + LOCK_WAIT_MS * NS_PER_MS, result);
+    if (__builtin_expect(rc == APPEND_DONE, 1))
+        writer_appended(writer, result->base_offset + batch->offset_count, now_ns);
+    else if (rc == APPEND_NO_SPACE)
+        writer_release_segments(writer);
+    return rc == APPEND_BUSY && attachment_is_fenced(&writer->attachment) ? APPEND_FENCED : rc;
+}

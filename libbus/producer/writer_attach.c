@@ -1,0 +1,182 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Attaching a writer, and its fallback to sending via the broker; see writer_attach.h.
+ */
+#include "producer/writer_attach.h"
+
+#include "base/clock.h"
+#include "base/err.h"
+#include "client/local_broker.h"
+#include "producer/idempotence.h"
+#include "producer/partition_writer.h"
+#include "producer/producer.h"
+#include "producer/replicated_ack.h"
+#include "producer/route.h"
+#include "producer/sender_wake.h"
+#include "producer/topic_metadata.h"
+#include "producer/writer_flush.h"
+#include "producer/writer_limits.h"
+#include "producer/writer_report.h"
+#include "shm/flush.h"
+
+#include <string.h>
+
+enum { REATTACH_WAIT_MS = 500 }; /* for a response, with the writer lock held */
+
+/* Closes a writer with direct=require that could not attach, and returns the error. */
+static int
+reject_broker_path(struct partition_writer *writer)
+{
+    writer->mode = WRITE_CLOSED;
+    if (writer->report.path_reason == PATH_NOT_LEADER) {
+        /* The local broker may be about to lead, as after the creation of the topic. */
+        struct conn *leader;
+        int rc = route_find(writer, &leader);
+        if (rc < 0)
+            return rc;
+        if (leader == writer->topic->producer->bus->conn)
+            return err_set(BUS_ERR_LEADER_NOT_AVAILABLE,
+                "%s-%d: the local broker is not ready to lead the partition", writer->topic->name,
+                writer->partition);
+    }
+    return err_set(BUS_ERR_DIRECT_UNAVAILABLE,
+        "%s-%d: cannot write in place, as direct=require demands: %s", writer->topic->name,
+        writer->partition, path_reason_text(writer->report.path_reason));
+}
+
+static int
+open_via_broker(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
+{
+    if (writer_settings(writer)->direct == SETTING_DIRECT_REQUIRE)
+        return reject_broker_path(writer);
+    /* The builder may hold a batch already, so the broker's limits apply from the next one. */
+    if (writer->mode != WRITE_VIA_BROKER)
+        writer->limits.is_max_request_stale = writer->limits.is_stale = true;
+    writer->mode = WRITE_VIA_BROKER;
+    writer->try_direct_ns =
+        producer_coarse_ns() + writer_settings(writer)->metadata_max_age_ms * NS_PER_MS;
+    int rc = writer->has_builder ? 0 : writer_fetch_limits(writer, flags, deadline_ns);
+    if (rc < 0)
+        writer->mode = WRITE_CLOSED;
+    writer->limits.needs_key = false; /* busd validates the keys itself */
+    return rc;
+}
+
+static int
+open_direct(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
+{
+    writer->mode = WRITE_DIRECT;
+    /* Attach now, while busd is running, so that a flush works when it is not. */
+    int rc = writer_must_flush(writer) ? writer_flush_prepare(writer, flags, deadline_ns) : 0;
+    if (writer->is_replicated)
+        rc = 0; /* the leader may just have changed; see writer_flush_replicated() */
+    if (rc >= 0 && !writer->has_builder)
+        rc = writer_update_limits(writer);
+    if (rc < 0)
+        writer->mode = WRITE_CLOSED;
+    return rc;
+}
+
+/*
+ * Completes an attach in a cluster, whose result was `rc`. Returns that, or ATTACH_VIA_BROKER if
+ * the local broker does not lead the partition or the writer cannot check its lease. Then it also
+ * sets *reason.
+ */
+static int
+attach_in_cluster(struct partition_writer *writer, int rc, int64_t deadline_ns, int *reason)
+{
+    struct bus *bus = writer->topic->producer->bus;
+    /* If the log is offline, the response to Produce tells whether another replica takes over. */
+    bool is_transient = rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER || rc == -BUS_ERR_PARTITION_OFFLINE;
+    if (rc == ATTACH_DONE || rc == ATTACH_CHANGED) {
+        writer->is_replicated = writer_control_flags(writer) & SHM_FLAG_REPLICATED;
+        is_transient = writer->is_replicated && local_broker_attach(bus, deadline_ns) < 0;
+        if (writer->is_replicated && local_broker_has_other_clock(bus)) {
+            rc = ATTACH_VIA_BROKER;
+            *reason = PATH_TIME_NAMESPACE;
+        }
+    }
+    if (is_transient) {
+        writer->route.is_unconfirmed = true; /* so that route_confirm() tries again */
+        rc = ATTACH_VIA_BROKER;
+        *reason = PATH_NOT_LEADER;
+    }
+    if (rc == ATTACH_CHANGED || rc == ATTACH_VIA_BROKER)
+        replicated_ack_doubt(writer);
+    return rc;
+}
+
+/* Attaches the writer. Bumps view_version if the view is new or changed, to notify flushes. */
+static int
+attach_view(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
+{
+    struct uuid before = writer->attachment.topic_id;
+    bool first = !writer->attachment.mapped, known = writer->attachment.registered;
+    if (writer->is_replicated)
+        sender_watch(writer, NULL, 0);
+    /* After this, only the leader may know that the records are flushed, and it can be down. */
+    if (!first && !writer->attachment.view.corrupt &&
+        shm_durable_offset(&writer->attachment.view) >= writer->flush_end)
+        writer->flush_end = 0;
+    int rc = attachment_attach(&writer->attachment, flags, deadline_ns);
+    if (rc == ATTACH_CHANGED || (rc == ATTACH_DONE && first))
+        /* Release: pairs with the load in sync_view() in writer_flush.c. */
+        atomic_fetch_add_explicit(&writer->mapping_version, 1, memory_order_release);
+    if (known && memcmp(&before, &writer->attachment.topic_id, sizeof before) != 0)
+        writer->flush_end = 0; /* unflushed records were deleted with the topic */
+    int reason = PATH_MEDIATED + (uint8_t)writer->attachment.mediated_reason;
+    if (writer->is_replicated || route_is_cluster(writer))
+        rc = attach_in_cluster(writer, rc, deadline_ns, &reason);
+    if (rc >= 0)
+        writer_set_path(writer, rc == ATTACH_VIA_BROKER ? reason : PATH_DIRECT);
+    if (rc != ATTACH_VIA_BROKER)
+        return rc;
+    writer->is_replicated = false;
+    attachment_fini(&writer->attachment);
+    attachment_init(&writer->attachment, writer->topic->producer->bus, writer->topic->name,
+        writer->partition, ATTACH_WRITE);
+    return rc;
+}
+
+int
+writer_open(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
+{
+    if (atomic_load_explicit(&writer->topic->producer->closing, memory_order_relaxed))
+        return err_set(BUS_ERR_WRONG_STATE, "the producer is being closed");
+    int rc = idempotence_acquire_id(writer, flags, deadline_ns);
+    if (rc < 0)
+        return rc;
+    if (writer_settings(writer)->direct == SETTING_DIRECT_NEVER) {
+        writer_set_path(writer, PATH_NEVER);
+        return open_via_broker(writer, flags, deadline_ns);
+    }
+    rc = attach_view(writer, flags, deadline_ns);
+    if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
+        /* It may have been recreated with fewer partitions. */
+        topic_refresh(writer->topic, clock_mono_ns());
+    if (rc < 0)
+        return rc;
+    return rc == ATTACH_VIA_BROKER ? open_via_broker(writer, flags, deadline_ns)
+                                   : open_direct(writer, flags, deadline_ns);
+}
+
+int
+writer_reattach(struct partition_writer *writer, int64_t deadline_ns)
+{
+    int rc = attach_view(writer, 0, deadline_ns);
+    if (rc < 0) {
+        writer->attachment.retry_ns = producer_coarse_ns() + REATTACH_WAIT_MS * NS_PER_MS;
+        return rc;
+    }
+    if (rc == ATTACH_CHANGED && writer_must_flush(writer))
+        /* On failure, the next flush attaches. */
+        (void)writer_flush_prepare(writer, 0, deadline_ns);
+    return rc == ATTACH_VIA_BROKER ? open_via_broker(writer, 0, deadline_ns) : 0;
+}
+
+void
+writer_refresh(struct partition_writer *writer, int64_t now_ns)
+{
+    struct attachment *attachment = &writer->attachment;
+    if (__builtin_expect(attachment_is_stale(attachment), 0) && now_ns >= attachment->retry_ns)
+        (void)writer_reattach(writer, clock_mono_ns() + REATTACH_WAIT_MS * NS_PER_MS);
+}

@@ -1,0 +1,47 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Flushing a writer's direct appends to stable storage. Flushes use a second mapping of the
+ * partition, because they run concurrently with appends.
+ */
+#ifndef PRODUCER_WRITER_FLUSH_H
+#define PRODUCER_WRITER_FLUSH_H
+
+#include "client/attachment.h"
+
+#include <pthread.h>
+
+struct partition_writer;
+
+struct writer_flush {
+    pthread_mutex_t lock; /* protects the fields below; block on it only with no other lock held */
+    struct attachment attachment;
+    uint32_t mapping_version; /* the writer's, when `attachment` was attached */
+    uint32_t segments_added;  /* `added` of the writer's mapping, at the last segment sync */
+};
+
+/**
+ * Attaches the flush view while busd is available. Writer lock held. Blocks: until `deadline_ns`.
+ */
+int writer_flush_prepare(struct partition_writer *writer, unsigned flags, int64_t deadline_ns);
+
+/**
+ * Copies the writer's current segments to the flush view, which may otherwise stay unused for a
+ * long time. If a flush is running, the next flush copies them. Writer lock held. Blocks: no.
+ */
+void writer_flush_sync_segments(struct partition_writer *writer);
+
+/**
+ * Waits until all records below `end` are flushed. Returns 0, -BUS_ERR_TIMED_OUT or another
+ * negative error. No lock held. Blocks: until `deadline_ns`.
+ */
+int writer_flush(struct partition_writer *writer, int64_t end, int64_t deadline_ns);
+
+/**
+ * Like writer_flush(), for a replicated log, but does not follow it into another shm generation.
+ * After any error but TIMED_OUT, the caller asks the leader instead.
+ */
+int writer_flush_replicated(struct partition_writer *writer, int64_t end, int64_t deadline_ns);
+
+/** Unmaps what the flush view no longer needs. Both locks held. Blocks: no. */
+void writer_flush_release(struct partition_writer *writer);
+
+#endif

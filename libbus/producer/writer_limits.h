@@ -1,0 +1,64 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A topic's requirements for batches: the maximum size, and whether records need a key. Both can
+ * change while the producer runs.
+ */
+#ifndef PRODUCER_WRITER_LIMITS_H
+#define PRODUCER_WRITER_LIMITS_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+struct partition_writer;
+
+enum { REQUEST_OVERHEAD_BYTES = 1024 }; /* allowance for the rest of a Produce request */
+
+/** Protected by the writer lock. */
+struct writer_limits {
+    uint32_t max_batch;        /* max.message.bytes when the builder was created */
+    uint32_t max_request;      /* busd's socket.request.max.bytes; 0: unknown */
+    bool needs_key;            /* the topic is compacted */
+    bool is_stale;             /* via broker: the limits may have changed */
+    bool is_max_request_stale; /* refetch max_request before a large batch */
+};
+
+/**
+ * Fetches the limits of a via-broker writer from busd, keeping the old ones if busd does not
+ * respond. Returns 0 or NO_MEMORY. Builder empty, writer lock held. Blocks: until `deadline_ns`.
+ */
+int writer_fetch_limits(struct partition_writer *writer, unsigned flags, int64_t deadline_ns);
+
+/**
+ * Fetches only `max_request`, so the builder need not be empty. Fails only if busd is unavailable.
+ * Writer lock held. Blocks: for the response.
+ */
+int writer_fetch_max_request(struct partition_writer *writer);
+
+/**
+ * Switches to direct mode if an attempt is due and busd permits it. Writer lock held, via-broker
+ * mode, nothing in flight. Blocks: for the attempt.
+ */
+void writer_try_direct(struct partition_writer *writer);
+
+/**
+ * Applies the current limits to the next batch, and may switch between direct and via-broker mode.
+ * Returns 0 or NO_MEMORY. Builder empty, writer lock held. Blocks: occasionally in via-broker mode,
+ * for a response.
+ */
+int writer_update_limits(struct partition_writer *writer);
+
+/**
+ * Makes the next writer_update_limits() see current limits. Call when the cached ones rejected a
+ * record. Writer lock held.
+ */
+void writer_invalidate_limits(struct partition_writer *writer);
+
+/**
+ * Returns true if the currently mapped log requires keys. It may not be the log that was mapped
+ * when the batch was started. Writer lock held, direct mode.
+ */
+bool writer_is_compacted(const struct partition_writer *writer);
+
+/** Sets and returns the INVALID_RECORD error for a record without a key. */
+int writer_reject_null_key(const struct partition_writer *writer);
+
+#endif

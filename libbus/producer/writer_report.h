@@ -1,0 +1,73 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A writer's path, log messages and counters. The functions require the writer lock.
+ */
+#ifndef PRODUCER_WRITER_REPORT_H
+#define PRODUCER_WRITER_REPORT_H
+
+#include <bus/producer.h>
+#include <stdatomic.h>
+
+struct partition_writer;
+
+/* Why a writer is in its mode. Each has a text in writer_report.c. */
+enum path_reason {
+    PATH_NOT_ATTACHED,
+    PATH_DIRECT,
+    PATH_NEVER,
+    PATH_NOT_LEADER,
+    PATH_TIME_NAMESPACE,
+    PATH_MEDIATED, /* plus the enum mediated_reason */
+};
+
+/* Changed with the writer lock held, and read by any thread. Relaxed: they publish no other data.
+ */
+struct writer_counters {
+    _Atomic uint64_t direct_records, broker_records, bytes, batches, failed_records, retries;
+};
+
+/* The last problem of one kind that a writer has logged. */
+struct logged_problem {
+    int rc;
+    uint64_t batches; /* counters.batches at that time */
+};
+
+/** What a writer has logged. */
+struct writer_report {
+    int path_reason; /* enum path_reason */
+    struct logged_problem logged_delay, logged_failure;
+    bool logged_other_exclusive;
+};
+
+/** Returns the static text of an enum path_reason. */
+const char *path_reason_text(int reason);
+
+/** Records an enum path_reason, and logs it if it has changed. */
+void writer_set_path(struct partition_writer *writer, int reason);
+
+/** Logs that records are delayed by the error `rc`, unless that continues an earlier message. */
+void writer_report_delay(struct partition_writer *writer, int rc);
+
+/** Counts records that have failed with the error `rc`, and logs that like a delay. */
+void writer_report_failure(struct partition_writer *writer, uint32_t records, int rc);
+
+/** Adds a writer's counters to `sum`. Thread: any; needs no lock. */
+void writer_sum_counters(const struct partition_writer *writer, struct bus_producer_counters *sum);
+
+/** Adds to one of a writer's counters. The lock makes a locked instruction unnecessary. */
+static inline void
+writer_count(_Atomic uint64_t *counter, uint64_t n)
+{
+    atomic_store_explicit(
+        counter, atomic_load_explicit(counter, memory_order_relaxed) + n, memory_order_relaxed);
+}
+
+/** Counts a batch that is in the log. */
+static inline void
+writer_count_batch(struct writer_counters *counters, bool is_direct, uint32_t records, size_t bytes)
+{
+    writer_count(is_direct ? &counters->direct_records : &counters->broker_records, records);
+    writer_count(&counters->bytes, bytes);
+    writer_count(&counters->batches, 1);
+}
+
+#endif
