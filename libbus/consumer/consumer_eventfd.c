@@ -41,18 +41,18 @@ fd_watcher_arm(struct bus_consumer *consumer)
 {
     struct fd_watcher *watcher = &consumer->watcher;
     set_alarm(consumer);
-    if (watcher->armed)
+    if (watcher->state == WATCHER_ARMED)
         return;
     eventfd_t count;
     eventfd_read(watcher->event_fd, &count); /* EAGAIN is fine */
-    watcher->armed = true;
+    watcher->state = WATCHER_ARMED;
     pthread_cond_signal(&watcher->changed);
 }
 
 static void
 raise_event(struct fd_watcher *watcher)
 {
-    watcher->armed = false;
+    watcher->state = WATCHER_SIGNALED;
     eventfd_write(watcher->event_fd, 1); /* on overflow it is readable anyway */
 }
 
@@ -62,8 +62,8 @@ watcher_main(void *arg)
     struct bus_consumer *consumer = arg;
     struct fd_watcher *watcher = &consumer->watcher;
     pthread_mutex_lock(&watcher->lock);
-    while (!watcher->stopping) {
-        if (!watcher->armed) {
+    while (watcher->state != WATCHER_STOPPING) {
+        if (watcher->state == WATCHER_SIGNALED) {
             pthread_cond_wait(&watcher->changed, &watcher->lock);
             continue;
         }
@@ -95,7 +95,7 @@ fd_watcher_start(struct bus_consumer *consumer)
     watcher->event_fd = fd_eventfd();
     if (watcher->event_fd < 0)
         return err_sys(errno, "create an eventfd");
-    watcher->armed = true;
+    watcher->state = WATCHER_ARMED;
     set_alarm(consumer);
     int errnum = thread_start(&watcher->thread, THREAD_STACK_SMALL, watcher_main, consumer);
     if (errnum != 0) {
@@ -126,7 +126,7 @@ fd_watcher_stop(struct fd_watcher *watcher)
     if (!watcher->is_started)
         return;
     pthread_mutex_lock(&watcher->lock);
-    watcher->stopping = true;
+    watcher->state = WATCHER_STOPPING;
     pthread_cond_signal(&watcher->changed);
     pthread_mutex_unlock(&watcher->lock);
     wait_word_wake(&watcher->word);

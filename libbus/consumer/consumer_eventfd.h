@@ -14,14 +14,19 @@
 
 struct bus_consumer;
 
+enum watcher_state {
+    WATCHER_SIGNALED, /* the fd is readable, until a poll finds nothing */
+    WATCHER_ARMED,    /* the watcher waits for records */
+    WATCHER_STOPPING,
+};
+
 struct fd_watcher {
     bool is_started; /* from then on, every call of the consumer takes `lock` */
     pthread_mutex_t lock;
     pthread_cond_t changed; /* wakes a watcher that is not armed */
     pthread_t thread;
     int event_fd;
-    bool armed;
-    bool stopping;
+    enum watcher_state state;
     int64_t alarm_ns;      /* when to make the fd readable even without records */
     _Atomic uint32_t word; /* wakes a watcher that is armed */
 };

@@ -89,7 +89,7 @@ is_suspended(const struct partition_reader *reader)
 static bool
 waits_for_page(const struct partition_reader *reader)
 {
-    return !is_suspended(reader) && !reader->is_fetching && reader->retry_ns == 0;
+    return !is_suspended(reader) && reader->source != SOURCE_LEADER && reader->retry_ns == 0;
 }
 
 /* Returns true if a poll has something to do for a reader that is suspended or waits for its page.

@@ -22,7 +22,7 @@ bus_consumer_path(
         return rc;
     if (reason)
         *reason = reader_path_reason(reader);
-    return reader->is_fetching ? BUS_PATH_BROKER : BUS_PATH_DIRECT;
+    return reader->source == SOURCE_LEADER ? BUS_PATH_BROKER : BUS_PATH_DIRECT;
 }
 
 static uint64_t

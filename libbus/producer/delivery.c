@@ -44,7 +44,7 @@ producer_deliver(struct bus_producer *producer)
     const struct producer_batch *last =
         producer->delivery.completed ? producer->delivery.completed->prev : NULL;
     /* The closing thread drains the whole list, since sends fail by then. */
-    bool all = producer->sender.stopping && !producer->sender.is_started;
+    bool all = producer->sender.state == SENDER_STOPPED;
     while (may_deliver && producer->delivery.completed && (last || all)) {
         struct producer_batch *batch = producer->delivery.completed;
         if (batch == last)

@@ -515,7 +515,7 @@ sender_main(void *arg)
         process_responses(producer);
         int64_t next_ns;
         pthread_mutex_lock(&producer->lock);
-        bool stopping = producer->sender.stopping;
+        bool stopping = producer->sender.state == SENDER_STOPPING;
         int count = stopping ? 0 : take_due_writers(producer, clock_mono_ns(), writers, &next_ns);
         if (!stopping && count == 0 && !producer->sender.responded)
             sleep_until(producer, next_ns);
@@ -538,11 +538,11 @@ sender_start(struct bus_producer *producer)
 {
     int rc = 0;
     pthread_mutex_lock(&producer->lock);
-    if (!producer->sender.is_started && !producer->sender.stopping) {
+    if (producer->sender.state == SENDER_NOT_STARTED) {
         int errnum =
             thread_start(&producer->sender.thread, THREAD_STACK_DEFAULT, sender_main, producer);
         if (errnum == 0)
-            producer->sender.is_started = true;
+            producer->sender.state = SENDER_RUNNING;
         else
             rc = err_sys(errnum, "start the producer's sender thread");
     }
@@ -554,14 +554,14 @@ void
 sender_stop(struct bus_producer *producer)
 {
     pthread_mutex_lock(&producer->lock);
-    bool started = producer->sender.is_started;
-    producer->sender.stopping = true;
+    bool started = producer->sender.state == SENDER_RUNNING;
+    producer->sender.state = started ? SENDER_STOPPING : SENDER_STOPPED;
     sender_signal(producer);
     pthread_mutex_unlock(&producer->lock);
     if (started)
         pthread_join(producer->sender.thread, NULL);
     pthread_mutex_lock(&producer->lock); /* the connection's thread may call sender_start() */
-    producer->sender.is_started = false;
+    producer->sender.state = SENDER_STOPPED;
     pthread_mutex_unlock(&producer->lock);
     process_responses(producer);
 }

@@ -12,11 +12,17 @@ struct bus_producer;
 struct partition_writer;
 struct producer_batch;
 
+enum sender_state {
+    SENDER_NOT_STARTED,
+    SENDER_RUNNING,
+    SENDER_STOPPING, /* the thread has yet to be joined */
+    SENDER_STOPPED,  /* there is no thread, and none may start */
+};
+
 /** Protected by producer->lock. */
 struct producer_sender {
     pthread_t thread;
-    bool is_started;
-    bool stopping;
+    enum sender_state state;
     pthread_cond_t changed; /* wakes the thread */
     bool sleeps_on_futex;   /* the thread waits for `wake_seq` instead of `changed` */
     _Atomic uint32_t wake_seq;

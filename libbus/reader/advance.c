@@ -44,7 +44,7 @@ reattach(struct partition_reader *reader, const struct reader_context *context, 
 static int
 reset_position(struct partition_reader *reader, const struct reader_context *context)
 {
-    if (reader->is_routed) {
+    if (reader->source != SOURCE_LOCAL) {
         reader_start_fetching(reader);
         return 1;
     }
@@ -94,7 +94,7 @@ begin_batch(struct partition_reader *reader, const struct reader_context *contex
         return 1;
     }
     held_buffer_reclaim(&reader->held_decompressed, &reader->decompressed);
-    if (batch_codec(header) != 0 && !reader->is_fetching) {
+    if (batch_codec(header) != 0 && reader->source != SOURCE_LEADER) {
         /* Copy the batch, so that a writer cannot modify it during decompression. */
         buf_clear(&reader->compressed);
         buf_put(&reader->compressed, bytes, size);
@@ -104,7 +104,8 @@ begin_batch(struct partition_reader *reader, const struct reader_context *contex
     }
     if (header->base_offset < reader_verify_below(reader, context) && !batch_crc_ok(bytes, size)) {
         /* A leader trusts a batch for up to a second. Then it notices this too, and repairs it. */
-        if (reader->is_fetching && reader->route.is_replicated && !reader_has_waited(reader)) {
+        if (reader->source == SOURCE_LEADER && reader->route.is_replicated &&
+            !reader_has_waited(reader)) {
             reader_set_position(reader, reader->position);
             return reader_back_off(reader);
         }
@@ -115,7 +116,7 @@ begin_batch(struct partition_reader *reader, const struct reader_context *contex
             (size_t)context->settings->max_unpacked_batch_bytes);
     if (rc < 0)
         return reader_reject_batch(reader, next, rc);
-    reader->in_batch = true;
+    reader->iter_state = ITER_IN_BATCH;
     return 1;
 }
 
@@ -163,8 +164,9 @@ advance_in_place(struct partition_reader *reader, const struct reader_context *c
     int rc = cursor_next(&reader->cursor, &bytes, &header);
     /* What is below the local high watermark is valid even if the replica has left the ISR. */
     if (rc == CURSOR_EMPTY)
-        return reader->is_routed && reader_route_is_stale(reader) ? reader_check_replica(reader)
-                                                                  : 0;
+        return reader->source != SOURCE_LOCAL && reader_route_is_stale(reader)
+                   ? reader_check_replica(reader)
+                   : 0;
     if (rc == CURSOR_BATCH)
         rc = begin_batch(reader, context, bytes, &header);
     else if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
@@ -174,7 +176,7 @@ advance_in_place(struct partition_reader *reader, const struct reader_context *c
         rc = reattach(reader, context, true);
     else if (rc != -BUS_ERR_CORRUPT_MESSAGE)
         return reader_fail(reader, rc);
-    if (rc == -BUS_ERR_CORRUPT_MESSAGE && reader->is_routed)
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE && reader->source != SOURCE_LOCAL)
         return leave_corrupt_replica(reader);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         rc = try_next_generation(reader, context) ? 1 : reader_return_error(reader, rc);
@@ -208,7 +210,7 @@ reader_advance(struct partition_reader *reader, struct reader_context *context)
 {
     if (__builtin_expect(reader->reset_from >= 0, 0))
         reader_report_reset(context, reader);
-    if (__builtin_expect(reader->is_fetching != reader->reported_fetching, 0))
+    if (__builtin_expect((reader->source == SOURCE_LEADER) != reader->reported_fetching, 0))
         reader_report_path(context, reader);
     if (__builtin_expect(reader->retry_ns != 0, 0)) {
         if (clock_mono_ns() < reader->retry_ns)
@@ -217,7 +219,7 @@ reader_advance(struct partition_reader *reader, struct reader_context *context)
     }
     if (__builtin_expect(needs_seek(reader), 0))
         return report_needs_seek(reader);
-    if (__builtin_expect(!reader->is_fetching, 1))
+    if (__builtin_expect(reader->source != SOURCE_LEADER, 1))
         return advance_in_place(reader, context);
     const uint8_t *bytes;
     struct batch_header header;
@@ -230,7 +232,7 @@ reader_advance(struct partition_reader *reader, struct reader_context *context)
 static bool
 is_stale(const struct partition_reader *reader)
 {
-    if (reader->is_fetching)
+    if (reader->source == SOURCE_LEADER)
         return reader_route_is_stale(reader);
     return reader_is_fenced(reader) || attachment_is_stale(&reader->attachment);
 }
@@ -247,9 +249,9 @@ reader_refresh(struct partition_reader *reader, const struct reader_context *con
     if (!is_stale(reader) || reader->deleted || reader->lacks_position ||
         clock_mono_ns() < reader->next_refresh_ns)
         return 0;
-    int rc = reader->is_fetching ? reader_update_route(reader, reader_deadline_ns())
-                                 : reattach(reader, context, reader_is_fenced(reader));
-    bool is_done = reader->is_fetching ? rc >= 0 : rc > 0;
+    int rc = reader->source == SOURCE_LEADER ? reader_update_route(reader, reader_deadline_ns())
+                                             : reattach(reader, context, reader_is_fenced(reader));
+    bool is_done = reader->source == SOURCE_LEADER ? rc >= 0 : rc > 0;
     reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
     reader->next_refresh_ns = is_done ? 0 : clock_mono_ns() + PAUSED_RETRY_MS * NS_PER_MS;
     return 0;
@@ -262,10 +264,10 @@ reader_ready(const struct partition_reader *reader, int64_t now_ns)
         return false;
     if (reader->retry_ns != 0)
         return reader->retry_ns <= now_ns;
-    if (reader->in_batch || needs_seek(reader))
+    if (reader->iter_state != ITER_BETWEEN_BATCHES || needs_seek(reader))
         return true;
-    if (reader->is_fetching)
+    if (reader->source == SOURCE_LEADER)
         return reader_fetch_ready(reader, now_ns);
     return cursor_ready(&reader->cursor) || attachment_is_stale(&reader->attachment) ||
-           (reader->is_routed && reader_route_is_stale(reader));
+           (reader->source != SOURCE_LOCAL && reader_route_is_stale(reader));
 }

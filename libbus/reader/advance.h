@@ -8,7 +8,7 @@
 #include "reader/partition_reader.h"
 
 /**
- * Takes one step towards the next batch, and sets `in_batch` once it is there. Returns 1 after
+ * Takes one step towards the next batch, and sets ITER_IN_BATCH once it is there. Returns 1 after
  * progress, 0 if the reader must wait, or a negative error.
  */
 int reader_advance(struct partition_reader *reader, struct reader_context *context);
@@ -29,8 +29,9 @@ reader_verify_below(const struct partition_reader *reader, const struct reader_c
     const struct shm_segment *segment = reader->cursor.segment;
     if (context->settings->check_crcs != SETTING_CRCS_AUTO)
         return context->settings->check_crcs == SETTING_CRCS_TRUE ? INT64_MAX : 0;
-    return reader->is_routed && segment && segment->next_offset >= 0 ? INT64_MAX
-                                                                     : reader->live_from;
+    return reader->source != SOURCE_LOCAL && segment && segment->next_offset >= 0
+               ? INT64_MAX
+               : reader->live_from;
 }
 
 /**

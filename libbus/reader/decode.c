@@ -60,14 +60,14 @@ take_records(struct partition_reader *reader, struct bus_record *records, int ma
     if (taken > 0)
         reader_move(reader, records[taken - 1].offset + 1);
     if (rc < 0 && taken > 0) {
-        reader->corrupt = true; /* return the valid records first */
+        reader->iter_state = ITER_CORRUPT; /* return the valid records first */
         return taken;
     }
     if (rc < 0)
         return reader_reject_batch(reader, reader->batch_next, rc);
     /* Finish an exhausted batch now, so that the position is correct without another poll. */
     if (rc == 0 || reader->iter.remaining == 0) {
-        reader->in_batch = false;
+        reader->iter_state = ITER_BETWEEN_BATCHES;
         if (reader->batch_next > reader->position)
             reader_move(reader, reader->batch_next);
     }
@@ -125,7 +125,8 @@ finish_read(struct partition_reader *reader, struct reader_context *context,
     for (int i = 0; i < count; i++)
         bytes += (uint64_t)records[i].key_size + records[i].value_size;
     counter_add(&counters->bytes, bytes);
-    counter_add(reader->is_fetching ? &counters->broker_records : &counters->direct_records,
+    counter_add(
+        reader->source == SOURCE_LEADER ? &counters->broker_records : &counters->direct_records,
         (uint64_t)count);
     return count;
 }
@@ -185,8 +186,8 @@ take_batches(const struct partition_reader *reader, struct batch_range *range, b
 static inline bool
 is_between_batches(const struct partition_reader *reader)
 {
-    return !(reader->in_batch | reader->corrupt | reader->deleted | reader->deletion_reported |
-               reader->lacks_position) &&
+    return reader->iter_state == ITER_BETWEEN_BATCHES &&
+           !(reader->deleted | reader->deletion_reported | reader->lacks_position) &&
            reader->retry_ns == 0 && (reader->reset_from & reader->truncated_at) < 0;
 }
 
@@ -194,8 +195,8 @@ is_between_batches(const struct partition_reader *reader)
 static inline bool
 can_peek(const struct partition_reader *reader)
 {
-    return !(reader->is_fetching | reader->reported_fetching) && is_between_batches(reader) &&
-           !attachment_is_stale(&reader->attachment);
+    return reader->source != SOURCE_LEADER && !reader->reported_fetching &&
+           is_between_batches(reader) && !attachment_is_stale(&reader->attachment);
 }
 
 /*
@@ -311,16 +312,16 @@ read_one_batch(struct partition_reader *reader, struct reader_context *context,
     if (__builtin_expect(reader->deletion_reported, 0))
         return 0;
     for (;;) {
-        if (reader->corrupt)
+        if (reader->iter_state == ITER_CORRUPT)
             return reader_reject_batch(reader, reader->batch_next,
                 err_set(BUS_ERR_CORRUPT_MESSAGE, "a record is malformed"));
-        if (!reader->in_batch) {
+        if (reader->iter_state == ITER_BETWEEN_BATCHES) {
             int rc = reader_advance(reader, context);
             if (rc != 0)
                 reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
             if (rc <= 0)
                 return rc;
-            if (!reader->in_batch)
+            if (reader->iter_state == ITER_BETWEEN_BATCHES)
                 continue;
         }
         int taken = take_records(reader, records, max);
@@ -336,7 +337,7 @@ reader_read(struct partition_reader *reader, struct reader_context *context,
     while (reader->pause_until_ns != 0 && clock_mono_ns() < reader->pause_until_ns)
         cpu_relax();
     reader->pause_until_ns = 0;
-    int rc = reader->is_fetching ? read_fetched(reader, context, records, max)
-                                 : read_mapped(reader, context, records, max);
+    int rc = reader->source == SOURCE_LEADER ? read_fetched(reader, context, records, max)
+                                             : read_mapped(reader, context, records, max);
     return rc != 0 ? rc : read_one_batch(reader, context, records, max);
 }

@@ -84,20 +84,20 @@ fetch_state_reset(struct fetch_state *fetch)
 static bool
 is_led_by(const struct partition_reader *reader, const struct leader_conn *leader)
 {
-    return reader->is_fetching && reader->route.leader == leader->node;
+    return reader->source == SOURCE_LEADER && reader->route.leader == leader->node;
 }
 
 /* Returns true if the next request to the leader will include the reader's partition. */
 static bool
 is_wanted(const struct partition_reader *reader, const struct leader_conn *leader)
 {
-    return is_led_by(reader, leader) && reader->fetch.is_wanted && !reader->paused;
+    return is_led_by(reader, leader) && reader->fetch.status == FETCH_ACTIVE && !reader->paused;
 }
 
 static void
 fail_partition(struct fetch_state *fetch, int rc)
 {
-    fetch->is_wanted = false;
+    fetch->status = FETCH_FAILED;
     fetch->error = rc;
 }
 
@@ -183,8 +183,7 @@ deliver(struct partition_reader *reader, const struct fetch_response *response)
     reader->known_end = entry->last_stable_offset; /* the end at our isolation level */
     if (!entry->diverging_epoch || entry->diverging_epoch->end_offset < 0)
         return store_batches(fetch, entry);
-    fetch->is_wanted = false;
-    fetch->has_diverged = true;
+    fetch->status = FETCH_DIVERGED;
     fetch->divergence =
         (struct epoch_end){entry->diverging_epoch->epoch, entry->diverging_epoch->end_offset};
     return 0;
@@ -209,7 +208,7 @@ distribute(const struct fetcher_run *run, struct leader_conn *leader)
         int rc = deliver(run->readers[i], leader->response->message);
         if (rc < 0)
             fail_partition(fetch, rc);
-        leader->is_quiet &= fetch->is_wanted && !fetch->batches;
+        leader->is_quiet &= fetch->status == FETCH_ACTIVE && !fetch->batches;
     }
     return true;
 }
@@ -327,7 +326,7 @@ start_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t
     for (size_t i = 0; i < run->count; i++) {
         const struct partition_reader *reader = run->readers[i];
         any_wanted |= is_wanted(reader, leader);
-        any_backing_off |= is_led_by(reader, leader) && !reader->fetch.is_wanted &&
+        any_backing_off |= is_led_by(reader, leader) && reader->fetch.status != FETCH_ACTIVE &&
                            !reader->paused && !reader->deletion_reported;
     }
     if (!any_wanted)
@@ -371,7 +370,7 @@ mark_leaders(const struct fetcher_run *run)
         leader->is_used = false;
     for (size_t i = 0; i < run->count; i++) {
         struct partition_reader *reader = run->readers[i];
-        if (!reader->is_fetching || reader->route.leader < 0)
+        if (reader->source != SOURCE_LEADER || reader->route.leader < 0)
             continue;
         LL_SEARCH_SCALAR(fetcher->leaders, leader, node, reader->route.leader);
         if (!leader && (leader = calloc(1, sizeof *leader))) {

@@ -26,9 +26,17 @@ struct epoch_end {
     int64_t offset;
 };
 
-/** The fetcher's state of one partition. When zeroed, nothing is buffered or wanted. */
+/** The reader moves a partition to FETCH_ACTIVE, and the fetcher moves it on from there. */
+enum fetch_status {
+    FETCH_IDLE,
+    FETCH_ACTIVE,   /* requests include the partition, unless it is paused */
+    FETCH_FAILED,   /* see `error` */
+    FETCH_DIVERGED, /* the leader's log does not continue the batch before `offset` */
+};
+
+/** The fetcher's state of one partition. When zeroed, nothing is buffered or requested. */
 struct fetch_state {
-    bool is_wanted; /* requests include the partition, unless it is paused */
+    enum fetch_status status;
     int64_t offset; /* where the next request starts: the end of `batches` */
     int32_t epoch;  /* of the batch before `offset`, or -1 */
 
@@ -39,10 +47,8 @@ struct fetch_state {
     size_t size, at;          /* bytes in `batches`, and bytes read */
     struct held_buffer *held; /* of `batches`; see held_buffer.h */
 
-    /* Each of these outcomes clears `is_wanted`. The reader handles them. */
-    int error;         /* a negative error, or 0 */
-    bool has_diverged; /* the leader's log does not continue the batch before `offset` */
-    struct epoch_end divergence;
+    int error;                   /* negative if FETCH_FAILED, and otherwise 0 */
+    struct epoch_end divergence; /* if FETCH_DIVERGED */
 };
 
 /** Idle when zeroed. */

@@ -81,7 +81,7 @@ reader_page_epoch(const struct partition_reader *reader)
 static bool
 uses_page_epoch(const struct partition_reader *reader)
 {
-    return !reader->is_routed && reader->truncated_at < 0 && !reader_is_fenced(reader);
+    return reader->source == SOURCE_LOCAL && reader->truncated_at < 0 && !reader_is_fenced(reader);
 }
 
 int32_t
@@ -137,8 +137,7 @@ reader_page_end(
 void
 reader_set_position(struct partition_reader *reader, int64_t offset)
 {
-    reader->in_batch = false;
-    reader->corrupt = false;
+    reader->iter_state = ITER_BETWEEN_BATCHES;
     reader_move(reader, offset);
     reader->retry_ns = 0;
     cursor_seek(&reader->cursor, offset);
@@ -158,7 +157,7 @@ reader_seek(struct partition_reader *reader, const struct reader_context *contex
 {
     int64_t end = 0;
     bool is_bound = offset == BUS_OFFSET_BEGINNING || offset == BUS_OFFSET_END;
-    if (offset < 0 && (!is_bound || reader->is_fetching || reader->is_mirrored))
+    if (offset < 0 && (!is_bound || !reader_maps_whole_log(reader)))
         return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid offset %lld", (long long)offset);
     /* An absolute offset does not depend on the control page, which busd may have replaced. */
     int rc = is_bound ? reader_page_end(reader, context, &end) : 0;
@@ -219,7 +218,6 @@ reader_release_deleted(struct partition_reader *reader, bool has_live_records)
         return;
     /* Not reader_set_position(): this may be the watcher thread, and the application's thread reads
      * the position without the lock. */
-    reader->in_batch = false;
-    reader->corrupt = false;
+    reader->iter_state = ITER_BETWEEN_BATCHES;
     cursor_seek(&reader->cursor, reader->position);
 }

@@ -16,20 +16,31 @@
 #include "record/batch.h"
 #include "shm/wait_pool.h"
 
+/** Where a reader gets its batches. `route` matters for all but SOURCE_LOCAL. */
+enum reader_source {
+    SOURCE_LOCAL,   /* the mapped log of an unreplicated partition */
+    SOURCE_REPLICA, /* the mapped log of the local replica */
+    SOURCE_MIRROR,  /* a mapped mirror, which has only the newest records */
+    SOURCE_LEADER,  /* Fetch requests; nothing is attached */
+};
+
+enum iter_state {
+    ITER_BETWEEN_BATCHES,
+    ITER_IN_BATCH, /* `iter` has more records */
+    ITER_CORRUPT,  /* `iter` found corruption after the records that were returned */
+};
+
 struct partition_reader {
     struct attachment attachment;
     struct cursor cursor;
     struct batch_iter iter;
-    bool in_batch; /* `iter` has more records */
+    enum reader_source source; /* set by reader_set_source() */
+    enum iter_state iter_state;
     bool paused;
-    bool corrupt;           /* `iter` hit corruption after the records returned */
     bool deleted;           /* reported by busd; cleared by the next read */
     bool deletion_reported; /* members only: a poll returned the deletion */
     bool lacks_position;    /* members only: no committed offset, and auto.offset.reset=none */
-    bool is_fetching;       /* batches come from the leader, and nothing is attached */
-    bool is_routed;         /* fetching, or attached to a replicated log: `route` matters */
-    bool is_mirrored;       /* attached to a mirror, which has only the newest records */
-    bool reported_fetching; /* `is_fetching`, as last logged */
+    bool reported_fetching; /* the source that was logged last is SOURCE_LEADER */
     char *topic;            /* owned */
     int32_t partition;
     int32_t epoch;        /* leader epoch of the last batch read, or of the commit; -1: unknown */
@@ -79,13 +90,21 @@ reader_move(struct partition_reader *reader, int64_t position)
     position_publish(&reader->reported, position);
 }
 
-/** Sets `is_fetching`, and nothing else of the reader's state. Thread: owner. */
+/** Sets the reader's source, and nothing else of its state. Thread: owner. */
 static inline void
-reader_set_fetching(struct partition_reader *reader, bool is_fetching)
+reader_set_source(struct partition_reader *reader, enum reader_source source)
 {
-    reader->is_fetching = is_fetching;
+    reader->source = source;
     /* Relaxed: like position_publish(). */
-    atomic_store_explicit(&reader->reported.is_fetching, is_fetching, memory_order_relaxed);
+    atomic_store_explicit(
+        &reader->reported.is_fetching, source == SOURCE_LEADER, memory_order_relaxed);
+}
+
+/** Returns true if the reader has a control page that shows where the log starts and ends. */
+static inline bool
+reader_maps_whole_log(const struct partition_reader *reader)
+{
+    return reader->source == SOURCE_LOCAL || reader->source == SOURCE_REPLICA;
 }
 
 /** Returns a new, unattached reader, or NULL if out of memory. */

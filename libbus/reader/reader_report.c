@@ -35,9 +35,9 @@ reader_report_reset(struct reader_context *context, struct partition_reader *rea
 const char *
 reader_path_reason(const struct partition_reader *reader)
 {
-    if (reader->is_mirrored)
+    if (reader->source == SOURCE_MIRROR)
         return "the local broker's mirror of the partition is mapped";
-    if (!reader->is_fetching)
+    if (reader->source != SOURCE_LEADER)
         return "the log of the local broker is mapped";
     if (reader->route.is_local_in_sync)
         return "the local replica cannot serve the position at present";
@@ -47,8 +47,8 @@ reader_path_reason(const struct partition_reader *reader)
 void
 reader_report_path(const struct reader_context *context, struct partition_reader *reader)
 {
-    reader->reported_fetching = reader->is_fetching;
+    reader->reported_fetching = reader->source == SOURCE_LEADER;
     client_log(context->bus, BUS_LOG_INFO, "%s-%d: %s: %s", reader->topic, reader->partition,
-        reader->is_fetching ? "fetching from the leader" : "reading in place",
+        reader->source == SOURCE_LEADER ? "fetching from the leader" : "reading in place",
         reader_path_reason(reader));
 }

@@ -84,7 +84,7 @@ reader_update_route(struct partition_reader *reader, int64_t deadline_ns)
         rc = check_topic_id(reader, &route.topic_id);
     if (rc < 0)
         return rc;
-    if (reader->is_fetching && route.leader != reader->route.leader)
+    if (reader->source == SOURCE_LEADER && route.leader != reader->route.leader)
         reader_set_position(reader, reader->position);
     reader->route = route;
     reader->route_index = index;
@@ -97,8 +97,9 @@ reader_detect_deletions(struct partition_reader *const *readers, size_t count, i
 {
     for (size_t i = 0; i < count; i++) {
         struct partition_reader *reader = readers[i];
-        bool has_page = !reader->is_fetching && !reader_is_fenced(reader);
-        if (!reader->is_routed || has_page || reader->deleted || !reader_route_is_stale(reader))
+        bool has_page = reader->source != SOURCE_LEADER && !reader_is_fenced(reader);
+        if (reader->source == SOURCE_LOCAL || has_page || reader->deleted ||
+            !reader_route_is_stale(reader))
             continue;
         struct partition_route route;
         int rc = router_find_leader(
@@ -122,12 +123,10 @@ detach(struct partition_reader *reader)
 void
 reader_start_fetching(struct partition_reader *reader)
 {
-    if (!reader->is_fetching)
+    if (reader->source != SOURCE_LEADER)
         reader_set_position(reader, reader->position);
     detach(reader);
-    reader_set_fetching(reader, true);
-    reader->is_routed = true;
-    reader->is_mirrored = false;
+    reader_set_source(reader, SOURCE_LEADER);
     reader->live_from = INT64_MAX;
 }
 
@@ -137,7 +136,8 @@ reader_check_replica(struct partition_reader *reader)
     int rc = reader_update_route(reader, reader_deadline_ns());
     if (rc < 0)
         return reader_fail(reader, rc);
-    if (reader->route.is_local_in_sync || reader->is_mirrored) /* busd ends a mirror itself */
+    /* busd ends a mirror itself. */
+    if (reader->route.is_local_in_sync || reader->source == SOURCE_MIRROR)
         return 0;
     reader_start_fetching(reader);
     return 1;
@@ -167,15 +167,16 @@ adopt_page(struct partition_reader *reader, bool may_rewind)
     const struct attachment *attachment = &reader->attachment;
     /* Relaxed: busd set it before it passed the page. */
     uint32_t flags = atomic_load_explicit(&attachment->view.control->flags, memory_order_relaxed);
-    reader->is_routed = (flags & SHM_FLAG_REPLICATED) && router_is_cluster(attachment->bus);
-    if (reader->is_routed && !holds_position(reader)) {
+    enum reader_source source = SOURCE_LOCAL;
+    if ((flags & SHM_FLAG_REPLICATED) && router_is_cluster(attachment->bus))
+        source = flags & SHM_FLAG_MIRROR ? SOURCE_MIRROR : SOURCE_REPLICA;
+    if (source != SOURCE_LOCAL && !holds_position(reader)) {
         reader_start_fetching(reader);
         return;
     }
-    reader_set_fetching(reader, false);
-    reader->is_mirrored = flags & SHM_FLAG_MIRROR;
+    reader_set_source(reader, source);
     reader_set_position(reader, reader->position);
-    if (reader->is_routed)
+    if (reader->source != SOURCE_LOCAL)
         return;
     /* Within the current epoch nothing is lost, so a position past the end is just out of range. */
     int32_t current = reader_page_epoch(reader);
@@ -192,7 +193,7 @@ should_fetch(const struct partition_reader *reader, int rc)
 {
     return router_is_routed(reader->attachment.bus, reader->topic) &&
            (rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER || rc == -BUS_ERR_LEADER_NOT_AVAILABLE ||
-               (rc == -BUS_ERR_PARTITION_OFFLINE && reader->is_routed));
+               (rc == -BUS_ERR_PARTITION_OFFLINE && reader->source != SOURCE_LOCAL));
 }
 
 /* Implements reader_attach(). `flags` are those of conn_call(). */
@@ -245,23 +246,24 @@ int
 reader_find_end(struct partition_reader *reader, const struct reader_context *context, int64_t *end)
 {
     *end = -1;
-    int rc = reader->is_fetching ? 0 : reader_page_end(reader, context, end);
+    int rc = reader->source == SOURCE_LEADER ? 0 : reader_page_end(reader, context, end);
     /* A fenced page may not show the end, but reattaching would invalidate the last records. */
-    if (!reader->is_routed && !reader_is_fenced(reader))
+    if (reader->source == SOURCE_LOCAL && !reader_is_fenced(reader))
         return rc;
-    if (reader->is_routed && reader->known_end > *end)
+    if (reader->source != SOURCE_LOCAL && reader->known_end > *end)
         *end = reader->known_end;
     bool is_known = rc == 0 && *end >= 0;
-    if (is_known && reader->is_routed && !conn_is_connected(context->bus->conn))
+    if (is_known && reader->source != SOURCE_LOCAL && !conn_is_connected(context->bus->conn))
         return 0;
-    int64_t deadline_ns =
-        is_known || !reader->is_fetching ? reader_deadline_ns() : reader_api_deadline_ns(context);
+    int64_t deadline_ns = is_known || reader->source != SOURCE_LEADER
+                              ? reader_deadline_ns()
+                              : reader_api_deadline_ns(context);
     struct offset_result found;
     rc = ask_leader(
         reader, BUS_OFFSET_END, context->isolation == CURSOR_DURABLE, deadline_ns, &found);
     if (rc < 0)
         return is_known ? 0 : rc;
-    if (reader->is_routed || !is_known || found.offset > *end)
+    if (reader->source != SOURCE_LOCAL || !is_known || found.offset > *end)
         *end = reader->known_end = found.offset;
     return 0;
 }
@@ -272,7 +274,7 @@ reader_resolve(struct partition_reader *reader, const struct reader_context *con
 {
     if (*offset != BUS_OFFSET_BEGINNING && *offset != BUS_OFFSET_END)
         return 0;
-    if (!reader->is_fetching && !reader->is_mirrored)
+    if (reader_maps_whole_log(reader))
         return *offset == BUS_OFFSET_END ? reader_find_end(reader, context, offset) : 0;
     struct offset_result found;
     int rc = ask_leader(reader, *offset, context->isolation == CURSOR_DURABLE, deadline_ns, &found);
@@ -353,7 +355,7 @@ connect_reader(struct partition_reader *reader, int64_t deadline_ns)
     for (;;) {
         /* A commit past the end of an unreplicated log is corrected even with reset=none. */
         int rc = attach(reader, true, CONN_WAIT, deadline_ns);
-        if (rc < 0 || !reader->is_fetching)
+        if (rc < 0 || reader->source != SOURCE_LEADER)
             return rc < 0 ? rc : 0;
         rc = reader_update_route(reader, deadline_ns);
         if (!reader_is_transient(rc) || !router_pause(deadline_ns))
@@ -367,7 +369,7 @@ check_range(const struct partition_reader *reader, int64_t deadline_ns)
     struct shm_tail tail = {0};
     int64_t start = 0;
     int rc;
-    if (reader->is_fetching) {
+    if (reader->source == SOURCE_LEADER) {
         rc = find_leader_bounds(reader, deadline_ns, &start, &tail.end_offset);
     } else {
         rc = shm_partition_tail(&reader->attachment.view, &tail);
@@ -391,7 +393,7 @@ reader_open(struct partition_reader *reader, const struct reader_context *contex
     reader_move(reader, offset);
     reader->epoch = is_bound ? -1 : epoch;
     int rc = connect_reader(reader, deadline_ns);
-    if (rc == 0 && !reader->is_fetching)
+    if (rc == 0 && reader->source != SOURCE_LEADER)
         rc = err_prefix(shm_partition_tail(&reader->attachment.view, &tail), "%s-%d", reader->topic,
             reader->partition);
     if (rc < 0)
@@ -495,10 +497,10 @@ reader_refill(struct partition_reader *reader, struct reader_context *context)
     int rc = reader_route_is_stale(reader) ? reader_update_route(reader, reader_deadline_ns()) : 0;
     if (rc < 0)
         return reader_fail(reader, rc);
-    if (fetch->error < 0)
+    if (fetch->status == FETCH_FAILED)
         return handle_fetch_error(reader, context, fetch->error);
-    if (fetch->has_diverged) {
-        fetch->has_diverged = false;
+    if (fetch->status == FETCH_DIVERGED) {
+        fetch->status = FETCH_IDLE;
         apply_epoch_end(reader, fetch->divergence, may_rewind(context));
         return 1;
     }
@@ -507,14 +509,14 @@ reader_refill(struct partition_reader *reader, struct reader_context *context)
         (void)reader_attach(reader, context);
         reader->next_attach_ns = clock_mono_ns() + ATTACH_RETRY_MS * NS_PER_MS;
     }
-    if (has_read && reader->is_fetching)
+    if (has_read && reader->source == SOURCE_LEADER)
         try_mirror(reader, context);
-    if (fetch->is_wanted)
+    if (fetch->status == FETCH_ACTIVE)
         return 0;
     fetcher_wake(&context->fetcher); /* also to close a connection that is no longer needed */
-    if (!reader->is_fetching)
+    if (reader->source != SOURCE_LEADER)
         return 1;
-    fetch->is_wanted = true;
+    fetch->status = FETCH_ACTIVE;
     fetch->offset = reader->position;
     fetch->epoch = reader->epoch;
     return 0;
@@ -523,6 +525,7 @@ reader_refill(struct partition_reader *reader, struct reader_context *context)
 bool
 reader_fetch_ready(const struct partition_reader *reader, int64_t now_ns)
 {
-    return reader->fetch.batches || !reader->fetch.is_wanted || reader_route_is_stale(reader) ||
+    return reader->fetch.batches || reader->fetch.status != FETCH_ACTIVE ||
+           reader_route_is_stale(reader) ||
            (reader->route.is_local_in_sync && now_ns >= reader->next_attach_ns);
 }
