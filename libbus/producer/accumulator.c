@@ -416,5 +416,6 @@ writer_abandon(struct partition_writer *writer)
         builder_reset(&writer->builder, &producer->builder_options);
     }
     writer_collect_batches(writer);
+    writer_check_invariants(writer);
     return rc;
 }

@@ -3,6 +3,7 @@
  */
 #include "producer/partition_writer.h"
 
+#include "base/check.h"
 #include "base/err.h"
 #include "producer/producer.h"
 
@@ -72,6 +73,25 @@ writer_get(struct bus_topic *topic, int32_t partition)
     }
     pthread_mutex_unlock(&topic->producer->lock);
     return writer;
+}
+
+/* It does not walk the queue, which may hold thousands of batches. */
+void
+writer_check_invariants(const struct partition_writer *writer)
+{
+    const struct replicated_ack *ack = &writer->ack;
+    const struct writer_idempotence *idempotence = &writer->idempotence;
+    int incomplete = writer->unsent + writer->unflushed + ack->batches;
+    MUST(writer->in_flight >= 0 && writer->in_flight <= writer->unsent);
+    MUST(writer->unflushed >= 0 && ack->batches >= 0);
+    MUST(writer->queue || incomplete == 0);
+    MUST((uint64_t)incomplete <= writer->batches_created);
+    MUST(!ack->is_in_doubt || ack->batches > 0);
+    MUST(writer->mode != WRITE_DIRECT || writer->attachment.mapped);
+    MUST(!writer->is_replicated || writer->attachment.mapped);
+    MUST(idempotence->sequence >= 0 && idempotence->epoch >= 0);
+    MUST(idempotence->producer_id >= 0 || !idempotence->id_accepted);
+    MUST(idempotence->producer_id >= 0 || !idempotence->needs_resequence);
 }
 
 bool

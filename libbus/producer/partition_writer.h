@@ -129,6 +129,12 @@ struct partition_writer *writer_get(struct bus_topic *topic, int32_t partition);
 /** Frees a writer, whose queue must be empty. */
 void writer_free(struct partition_writer **writer);
 
+/**
+ * Aborts unless the writer's invariants hold. Call it after a change of state, not for each record.
+ * Writer lock held.
+ */
+void writer_check_invariants(const struct partition_writer *writer);
+
 /** Returns the flags of the control page (enum shm_flag). Writer lock held, direct mode. */
 static inline uint32_t
 writer_control_flags(const struct partition_writer *writer)

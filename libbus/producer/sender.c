@@ -366,6 +366,7 @@ flush_uncommitted(struct partition_writer *writer, int64_t end)
         replicated_ack_doubt(writer);
     int64_t next_ns = replicated_ack_advance(writer, clock_mono_ns());
     writer_collect_batches(writer);
+    writer_check_invariants(writer);
     writer_unlock(writer);
     return next_ns;
 }
@@ -385,6 +386,7 @@ process_writer(struct partition_writer *writer)
     struct flush_target target = find_flush_target(writer);
     int64_t uncommitted_end = replicated_ack_flush_target(writer);
     writer_collect_batches(writer);
+    writer_check_invariants(writer);
     writer_unlock(writer);
     if (uncommitted_end > 0)
         next_ns = min_i64(next_ns, flush_uncommitted(writer, uncommitted_end));
@@ -396,6 +398,7 @@ process_writer(struct partition_writer *writer)
     now_ns = clock_mono_ns();
     complete_flushed(writer, target.end, rc, now_ns);
     writer_collect_batches(writer);
+    writer_check_invariants(writer);
     /* Other threads may have appended during the flush. */
     if (find_flush_target(writer).end != 0 || writer->unsent > 0)
         next_ns = now_ns;
@@ -422,6 +425,7 @@ process_responses(struct bus_producer *producer)
         writer_lock(writer);
         produce_handle_response(batch, clock_mono_ns());
         writer_collect_batches(writer);
+        writer_check_invariants(writer);
         writer_unlock(writer);
         sender_wake(writer, 0);
         topic_unpin(writer->topic);

@@ -155,8 +155,10 @@ writer_open(struct partition_writer *writer, unsigned flags, int64_t deadline_ns
         topic_refresh(writer->topic, clock_mono_ns());
     if (rc < 0)
         return rc;
-    return rc == ATTACH_VIA_BROKER ? open_via_broker(writer, flags, deadline_ns)
-                                   : open_direct(writer, flags, deadline_ns);
+    rc = rc == ATTACH_VIA_BROKER ? open_via_broker(writer, flags, deadline_ns)
+                                 : open_direct(writer, flags, deadline_ns);
+    writer_check_invariants(writer);
+    return rc;
 }
 
 int
@@ -170,7 +172,9 @@ writer_reattach(struct partition_writer *writer, int64_t deadline_ns)
     if (rc == ATTACH_CHANGED && writer_must_flush(writer))
         /* On failure, the next flush attaches. */
         (void)writer_flush_prepare(writer, 0, deadline_ns);
-    return rc == ATTACH_VIA_BROKER ? open_via_broker(writer, 0, deadline_ns) : 0;
+    rc = rc == ATTACH_VIA_BROKER ? open_via_broker(writer, 0, deadline_ns) : 0;
+    writer_check_invariants(writer);
+    return rc;
 }
 
 void

@@ -208,6 +208,7 @@ distribute(const struct fetcher_run *run, struct leader_conn *leader)
         int rc = deliver(run->readers[i], leader->response->message);
         if (rc < 0)
             fail_partition(fetch, rc);
+        reader_check_invariants(run->readers[i]);
         leader->is_quiet &= fetch->status == FETCH_ACTIVE && !fetch->batches;
     }
     return true;

@@ -3,6 +3,7 @@
  */
 #include "reader/partition_reader.h"
 
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "client/router.h"
@@ -58,6 +59,28 @@ reader_free(struct partition_reader **reader)
     buf_fini(&old->aligned);
     free(old->topic);
     free(old);
+}
+
+/* Offsets and epochs come from the log or from the leader, so nothing is asserted about them. */
+void
+reader_check_invariants(const struct partition_reader *reader)
+{
+    const struct fetch_state *fetch = &reader->fetch;
+    bool is_fetching = reader->source == SOURCE_LEADER;
+    MUST(reader->attachment.mapped == !is_fetching);
+    MUST(is_fetching || reader->has_topic_id);
+    MUST(is_fetching || (fetch->status == FETCH_IDLE && fetch->request_id == 0 && !fetch->batches));
+    MUST((fetch->status == FETCH_FAILED) == (fetch->error < 0));
+    MUST((fetch->batches != NULL) == (fetch->size > 0));
+    MUST(fetch->at <= fetch->size);
+    MUST(!fetch->held || fetch->batches);
+    MUST(!reader->held_decompressed || reader->decompressed.data);
+    MUST(!reader->held_aligned || reader->aligned.data);
+    MUST(!reader->deletion_reported || reader->deleted);
+    /* Relaxed, both: only this thread stores them. */
+    const struct position_entry *reported = &reader->reported;
+    MUST(atomic_load_explicit(&reported->position, memory_order_relaxed) == reader->position);
+    MUST(atomic_load_explicit(&reported->is_fetching, memory_order_relaxed) == is_fetching);
 }
 
 static const struct shm_control *
@@ -169,6 +192,7 @@ reader_seek(struct partition_reader *reader, const struct reader_context *contex
     reader->lacks_position = false;
     reader->truncated_at = -1;
     reader->epoch = uses_page_epoch(reader) ? reader_page_epoch(reader) : -1;
+    reader_check_invariants(reader);
     return 0;
 }
 

@@ -114,6 +114,12 @@ struct partition_reader *reader_new(struct bus *bus, const char *topic, int32_t 
 void reader_free(struct partition_reader **reader);
 
 /**
+ * Aborts unless the invariants of an attached or fetching reader hold. Call it after a change of
+ * state, not for each record. Thread: owner.
+ */
+void reader_check_invariants(const struct partition_reader *reader);
+
+/**
  * Seeks to an offset or, unless the reader is fetching, to BUS_OFFSET_BEGINNING or BUS_OFFSET_END
  * of the control page. Returns 0, INVALID_ARGUMENT, or CORRUPT_MESSAGE if that page is corrupt.
  */

@@ -128,6 +128,7 @@ reader_start_fetching(struct partition_reader *reader)
     detach(reader);
     reader_set_source(reader, SOURCE_LEADER);
     reader->live_from = INT64_MAX;
+    reader_check_invariants(reader);
 }
 
 int
@@ -220,6 +221,7 @@ attach(struct partition_reader *reader, bool may_rewind, unsigned flags, int64_t
     if (!was_mapped && shm_partition_tail(&attachment->view, &tail) == 0)
         reader->live_from = tail.end_offset;
     adopt_page(reader, may_rewind);
+    reader_check_invariants(reader);
     return ATTACH_CHANGED;
 }
 
@@ -519,6 +521,7 @@ reader_refill(struct partition_reader *reader, struct reader_context *context)
     fetch->status = FETCH_ACTIVE;
     fetch->offset = reader->position;
     fetch->epoch = reader->epoch;
+    reader_check_invariants(reader);
     return 0;
 }
 
