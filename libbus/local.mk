@@ -21,6 +21,7 @@ noinst_LTLIBRARIES += libbase.la
 libbase_la_SOURCES = \
 	libbus/base/array.c \
 	libbus/base/array.h \
+	libbus/base/backoff.h \
 	libbus/base/buf.c \
 	libbus/base/buf.h \
 	libbus/base/bytes.h \

@@ -248,7 +248,7 @@ follow_topic(struct bus_consumer *consumer, struct whole_topic *topic)
     int rc = metadata_find(consumer->bus, topic->name, false, reader_deadline_ns(), &found);
     /* The readers of the topic report its deletion. */
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION ||
-        (rc == 0 && memcmp(&found.id, &topic->id, sizeof found.id) != 0))
+        (rc == 0 && !uuid_equal(&found.id, &topic->id)))
         return 0;
     while (rc == 0 && topic->partitions < found.partitions) {
         rc = assign_new_partition(consumer, topic->name, topic->partitions);

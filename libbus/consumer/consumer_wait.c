@@ -6,6 +6,7 @@
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "consumer/consumer.h"
 #include "reader/advance.h"
 #include "reader/decode.h"
@@ -383,8 +384,7 @@ spin(struct bus_consumer *consumer, int64_t deadline_ns)
     do {
         for (size_t i = 0; i < CHECKS_PER_CLOCK_READ; i += consumer->wait.awake_count | 1) {
             if (any_ready(consumer)) {
-                int64_t longer_ns = consumer->wait.spin_ns * 2 + SPIN_MIN_NS;
-                consumer->wait.spin_ns = longer_ns < max_ns ? longer_ns : max_ns;
+                consumer->wait.spin_ns = min_i64(consumer->wait.spin_ns * 2 + SPIN_MIN_NS, max_ns);
                 return 1;
             }
             cpu_relax();
@@ -392,8 +392,7 @@ spin(struct bus_consumer *consumer, int64_t deadline_ns)
         if (consumer_is_woken(consumer) || consumer_is_notified(consumer))
             return 0;
     } while (clock_mono_ns() < until_ns);
-    consumer->wait.spin_ns =
-        consumer->wait.spin_ns / 2 > SPIN_MIN_NS ? consumer->wait.spin_ns / 2 : SPIN_MIN_NS;
+    consumer->wait.spin_ns = max_i64(consumer->wait.spin_ns / 2, SPIN_MIN_NS);
     return 0;
 }
 

@@ -6,6 +6,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "client/bus.h"
 #include "client/router.h"
 #include "consumer/consumer.h"
@@ -123,7 +124,7 @@ await_response(struct membership *membership, int64_t until_ns)
         }
         before_ms = now_ms;
         int64_t next_ns = clock_mono_ns() + pause_ms * NS_PER_MS;
-        wait_until_ns(membership, next_ns < until_ns ? next_ns : until_ns);
+        wait_until_ns(membership, min_i64(next_ns, until_ns));
     }
 }
 
@@ -240,7 +241,7 @@ heartbeat_timeout_ms(struct membership *membership)
     left_ms -= clock_mono_ms();
     if (left_ms > RESPONSE_TIMEOUT_MS)
         return RESPONSE_TIMEOUT_MS;
-    return left_ms > TIMEOUT_MS_MIN ? left_ms : TIMEOUT_MS_MIN;
+    return max_i64(left_ms, TIMEOUT_MS_MIN);
 }
 
 static const char *
@@ -522,7 +523,7 @@ remind_to_poll(struct membership *membership, int64_t polled_ms)
     int64_t now_ms = clock_mono_ms(), retry_ms = membership_retry_ms(membership);
     if (polled_ms == INT64_MAX) /* the poll retries by itself, but may return first */
         return retry_ms > now_ms && retry_ms < now_ms + wait_ms ? retry_ms : now_ms + wait_ms;
-    int64_t due_ms = retry_ms < polled_ms + wait_ms ? retry_ms : polled_ms + wait_ms;
+    int64_t due_ms = min_i64(retry_ms, polled_ms + wait_ms);
     if (now_ms < due_ms)
         return due_ms;
     membership->reminded_ms = polled_ms;
@@ -553,8 +554,8 @@ run_once(struct membership *membership)
     } else if (now_ms >= check_ms) {
         membership_check_patterns(membership);
     } else {
-        until_ms = check_ms < until_ms ? check_ms : until_ms;
-        wait_until_ms(membership, remind_ms < until_ms ? remind_ms : until_ms);
+        until_ms = min_i64(check_ms, until_ms);
+        wait_until_ms(membership, min_i64(remind_ms, until_ms));
     }
 }
 
@@ -671,8 +672,7 @@ membership_init(struct membership *membership, struct bus_consumer *consumer)
     /* The lease is extended only while we keep observing that busd is down, so retry often. */
     int64_t quarter_session_ms = membership->settings.session_timeout_ms / 4;
     membership->settings.reconnect_backoff_max_ms =
-        bus->reconnect_backoff_max_ms < quarter_session_ms ? bus->reconnect_backoff_max_ms
-                                                           : quarter_session_ms;
+        min_i64(bus->reconnect_backoff_max_ms, quarter_session_ms);
     membership->assignment_generation = -1;
     atomic_init(&membership->retry_ms, INT64_MAX);
     membership->applied_generation = -1;
@@ -699,10 +699,9 @@ membership_init(struct membership *membership, struct bus_consumer *consumer)
     struct member_config config = {.session_ms = membership->settings.session_timeout_ms,
         .heartbeat_ms = membership->settings.heartbeat_interval_ms,
         .poll_ms = membership->settings.max_poll_interval_ms,
-        .retry_ms = retry_ms > RETRY_MS_MIN ? retry_ms : RETRY_MS_MIN,
-        .topic_check_ms = membership->settings.metadata_max_age_ms < bus->metadata_max_age_ms
-                              ? membership->settings.metadata_max_age_ms
-                              : bus->metadata_max_age_ms,
+        .retry_ms = max_i64(retry_ms, RETRY_MS_MIN),
+        .topic_check_ms =
+            min_i64(membership->settings.metadata_max_age_ms, bus->metadata_max_age_ms),
         .is_static = instance_of(membership) != NULL,
         .is_cooperative =
             membership->strategy_count == 1 && membership->strategies[0] == ASSIGN_COOPERATIVE};

@@ -6,6 +6,7 @@
 #include "base/array.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "producer/idempotence.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
@@ -315,8 +316,7 @@ append_with_retry(
     if (__builtin_expect(rc != APPEND_NO_SPACE, 1) || writer->log_full_since_ns)
         return rc;
     int64_t wait_ms = writer_settings(writer)->max_block_ms;
-    int64_t until_ns =
-        clock_mono_ns() + (wait_ms < SPACE_WAIT_MS ? wait_ms : SPACE_WAIT_MS) * NS_PER_MS;
+    int64_t until_ns = clock_mono_ns() + min_i64(wait_ms, SPACE_WAIT_MS) * NS_PER_MS;
     while (rc == APPEND_NO_SPACE && clock_mono_ns() < until_ns) {
         struct timespec pause = {.tv_nsec = SPACE_POLL_US * 1000};
         nanosleep(&pause, NULL);

@@ -4,6 +4,7 @@
  * A loan for a replicated partition is private memory. A change of leader would revoke space in the
  * log, and with acks=all the writer needs a copy anyway, to send it again after a fail-over.
  */
+#include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "process/fork.h"
@@ -69,11 +70,11 @@ check_message(const struct bus_message *message)
 
 /* Sleeps for *pause_us, and doubles it for the next time. */
 static void
-sleep_before_retry(int *pause_us)
+sleep_before_retry(int64_t *pause_us)
 {
-    struct timespec pause = {.tv_nsec = *pause_us * 1000L};
+    struct timespec pause = {.tv_nsec = *pause_us * 1000};
     nanosleep(&pause, NULL);
-    *pause_us = *pause_us < PAUSE_US_MAX / 2 ? *pause_us * 2 : PAUSE_US_MAX;
+    *pause_us = backoff_next(*pause_us, PAUSE_US_MIN, PAUSE_US_MAX);
 }
 
 static bool
@@ -127,7 +128,7 @@ try_reserve(struct loan *loan)
 static int
 await_queue(struct partition_writer *writer, int64_t deadline_ns)
 {
-    for (int pause_us = PAUSE_US_MIN; writer->unsent > 0;) {
+    for (int64_t pause_us = PAUSE_US_MIN; writer->unsent > 0;) {
         if (clock_mono_ns() >= deadline_ns)
             return err_set(BUS_ERR_QUEUE_FULL, "earlier records are still waiting to be appended");
         writer_unlock(writer);
@@ -145,7 +146,7 @@ reserve_in_log(struct loan *loan)
     int64_t deadline_ns =
         clock_mono_ns() + writer->topic->producer->settings.max_block_ms * NS_PER_MS;
     int rc;
-    for (int pause_us = PAUSE_US_MIN;;) {
+    for (int64_t pause_us = PAUSE_US_MIN;;) {
         rc = await_queue(writer, deadline_ns);
         if (rc < 0)
             return rc;

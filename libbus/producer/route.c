@@ -9,6 +9,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "base/programs.h"
 #include "client/local_broker.h"
 #include "client/router.h"
@@ -162,7 +163,7 @@ route_failed(struct partition_writer *writer, int rc, int64_t now_ns)
         route->failing_since_ns = now_ns;
     /* A handover takes milliseconds, so the pause starts short and grows with the outage. */
     int64_t pause_ms = PAUSE_MIN_MS + (now_ns - route->failing_since_ns) / NS_PER_MS / 4;
-    return pause_ms < backoff_ms ? pause_ms : backoff_ms;
+    return min_i64(pause_ms, backoff_ms);
 }
 
 void

@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "client/metadata.h"
 #include "producer/producer.h"
 
@@ -15,7 +16,7 @@ topic_next_refresh_ns(const struct bus_producer *producer, int64_t now_ns)
 {
     int64_t own_ms = producer->settings.metadata_max_age_ms;
     int64_t bus_ms = producer->bus->settings.metadata_max_age_ms;
-    return now_ns + (own_ms < bus_ms ? own_ms : bus_ms) * NS_PER_MS;
+    return now_ns + min_i64(own_ms, bus_ms) * NS_PER_MS;
 }
 
 int32_t

@@ -18,8 +18,6 @@
 #include "producer/writer_report.h"
 #include "shm/flush.h"
 
-#include <string.h>
-
 enum { REATTACH_WAIT_MS = 500 }; /* for a response, with the writer lock held */
 
 /* Closes a writer with direct=require that could not attach, and returns the error. */
@@ -121,7 +119,7 @@ attach_view(struct partition_writer *writer, unsigned flags, int64_t deadline_ns
     if (rc == ATTACH_CHANGED || (rc == ATTACH_DONE && first))
         /* Release: pairs with the load in sync_view() in writer_flush.c. */
         atomic_fetch_add_explicit(&writer->mapping_version, 1, memory_order_release);
-    if (known && memcmp(&before, &writer->attachment.topic_id, sizeof before) != 0)
+    if (known && !uuid_equal(&before, &writer->attachment.topic_id))
         writer->flush_end = 0; /* unflushed records were deleted with the topic */
     int reason = PATH_MEDIATED + (uint8_t)writer->attachment.mediated_reason;
     if (writer->is_replicated || route_is_cluster(writer))

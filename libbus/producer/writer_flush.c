@@ -11,7 +11,6 @@
 #include "shm/append.h"
 #include "shm/flush.h"
 
-#include <string.h>
 #include <time.h>
 
 enum {
@@ -125,7 +124,7 @@ static bool
 same_pages(const struct attachment *a, const struct attachment *b)
 {
     return a->mapped && b->mapped && a->generation == b->generation &&
-           memcmp(&a->view_topic_id, &b->view_topic_id, sizeof a->view_topic_id) == 0;
+           uuid_equal(&a->view_topic_id, &b->view_topic_id);
 }
 
 /*
@@ -161,7 +160,7 @@ mark_successor_offline(struct partition_writer *writer)
     char text[ERR_TEXT_BYTES_MAX];
     err_save(text, sizeof text);
     if (attach_for_flush(writer, CONN_WAIT, deadline_ns) >= 0 && flusher->mapped &&
-        flusher->view.writable && memcmp(&flusher->view_topic_id, &topic, sizeof topic) == 0)
+        flusher->view.writable && uuid_equal(&flusher->view_topic_id, &topic))
         shm_go_offline(&flusher->view);
     err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "%s", text);
 }

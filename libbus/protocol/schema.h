@@ -8,11 +8,19 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <string.h>
 
 /** A UUID, such as a topic id. All zeros means none. */
 struct uuid {
     uint8_t b[16];
 };
+
+/** Returns true if two ids are the same. */
+static inline bool
+uuid_equal(const struct uuid *a, const struct uuid *b)
+{
+    return memcmp(a->b, b->b, sizeof a->b) == 0;
+}
 
 /** A byte string. `len` -1 is null; {NULL, 0} is empty. */
 struct bytes {

@@ -8,10 +8,12 @@
  */
 #include "reader/fetcher.h"
 
+#include "base/backoff.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "client/list_offsets.h"
 #include "reader/held_buffer.h"
 #include "reader/partition_reader.h"
@@ -104,15 +106,13 @@ fail_partition(struct fetch_state *fetch, int rc)
 static void
 lower_due(struct fetcher *fetcher, int64_t due_ns)
 {
-    if (due_ns < fetcher->due_ns)
-        fetcher->due_ns = due_ns;
+    fetcher->due_ns = min_i64(fetcher->due_ns, due_ns);
 }
 
 static void
 back_off(struct leader_conn *leader, int64_t now_ns)
 {
-    int64_t longer_ms = leader->backoff_ms > 0 ? leader->backoff_ms * 2 : 1;
-    leader->backoff_ms = longer_ms < BACKOFF_MS_MAX ? longer_ms : BACKOFF_MS_MAX;
+    leader->backoff_ms = backoff_next(leader->backoff_ms, 1, BACKOFF_MS_MAX);
     leader->retry_ns = now_ns + leader->backoff_ms * NS_PER_MS;
 }
 
@@ -271,7 +271,7 @@ fill_partitions(const struct fetcher_run *run, struct leader_conn *leader, uint6
             continue;
         if (!topic)
             leader->first_index = (i + 1) % count;
-        if (!topic || memcmp(&topic->topic_id, &reader->topic_id, sizeof topic->topic_id) != 0) {
+        if (!topic || !uuid_equal(&topic->topic_id, &reader->topic_id)) {
             topic = &request->topics[request->topics_count++];
             *topic = (struct fetch_request_topic){
                 .topic = reader->topic, .topic_id = reader->topic_id, .partitions = entry};

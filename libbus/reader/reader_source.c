@@ -3,6 +3,7 @@
  */
 #include "reader/reader_source.h"
 
+#include "base/backoff.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "client/list_offsets.h"
@@ -11,8 +12,6 @@
 #include "reader/context.h"
 #include "reader/fetcher.h"
 #include "reader/partition_reader.h"
-
-#include <string.h>
 
 enum {
     ATTACH_RETRY_MS = 200, /* for an in-sync replica that could not serve the position */
@@ -27,7 +26,7 @@ check_topic_id(struct partition_reader *reader, const struct uuid *topic_id)
     if (!reader->has_topic_id)
         reader->topic_id = *topic_id;
     reader->has_topic_id = true;
-    if (memcmp(&reader->topic_id, topic_id, sizeof *topic_id) == 0)
+    if (uuid_equal(&reader->topic_id, topic_id))
         return 0;
     return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
         "topic %s was deleted and recreated: assign it again to read the new topic", reader->topic);
@@ -476,10 +475,10 @@ try_mirror(struct partition_reader *reader, const struct reader_context *context
     if (reader->route.is_local_in_sync || context->isolation == CURSOR_DURABLE ||
         reader->position < reader->known_end || now_ns < reader->next_mirror_ns)
         return;
-    int64_t delay_ms = 2 * reader->mirror_retry_ms;
-    if (delay_ms == 0 || now_ns - reader->next_mirror_ns > MIRROR_RETRY_MS_MAX * NS_PER_MS)
-        delay_ms = MIRROR_RETRY_MS_MIN;
-    reader->mirror_retry_ms = delay_ms < MIRROR_RETRY_MS_MAX ? delay_ms : MIRROR_RETRY_MS_MAX;
+    if (now_ns - reader->next_mirror_ns > MIRROR_RETRY_MS_MAX * NS_PER_MS)
+        reader->mirror_retry_ms = 0;
+    reader->mirror_retry_ms =
+        backoff_next(reader->mirror_retry_ms, MIRROR_RETRY_MS_MIN, MIRROR_RETRY_MS_MAX);
     reader->next_mirror_ns = now_ns + reader->mirror_retry_ms * NS_PER_MS;
     reader->attachment.mirror_offset = reader->position;
     (void)reader_attach(reader, context); /* otherwise the reader goes on fetching */
