@@ -7,8 +7,8 @@
 #include "base/math.h"
 
 /**
- * Returns the delay that follows `delay`: twice as long, but between `min` and `max`. Pass 0 for the
- * first one. All values have the same unit, and `delay` must not exceed INT64_MAX / 2.
+ * Returns the delay that follows `delay`: twice as long, but between `min` and `max`. Pass 0 for
+ * the first one. All values have the same unit, and `delay` must not exceed INT64_MAX / 2.
  */
 static inline int64_t
 backoff_next(int64_t delay, int64_t min, int64_t max)

@@ -20,7 +20,7 @@ struct whole_topics {
 /** Frees the readers of an assignment, their array and its whole topics. */
 void assignment_free(struct partition_reader **readers, size_t count, struct whole_topic *topics);
 
-/** Returns true if a poll at `now_ns` would look for new partitions. Makes no system call. */
+/** Returns true if a poll at `now_ns` would check for new partitions. Makes no system call. */
 bool assignment_needs_check(const struct bus_consumer *consumer, int64_t now_ns);
 
 /**

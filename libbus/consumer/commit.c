@@ -57,7 +57,7 @@ struct commit {
     struct bus_assignment offsets[]; /* sorted; followed by the topic names */
 };
 
-static void settle_queue(struct bus_consumer *consumer, int64_t deadline_ns);
+static void await_queue(struct bus_consumer *consumer, int64_t deadline_ns);
 
 /* ---- the request ----------------------------------------------------------------------------- */
 
@@ -260,7 +260,7 @@ commit_list(struct bus_consumer *consumer, struct bus_assignment *list, size_t c
         return 0;
     /* An earlier commit that is sent again later would overwrite this one. */
     if (router_is_cluster(consumer->bus))
-        settle_queue(consumer, deadline_ns);
+        await_queue(consumer, deadline_ns);
     const char *group = consumer->settings.group_id;
     struct routed_call call = {
         API_OFFSET_COMMIT, &commit_req.request, flags | CONN_RETRY, response_error};
@@ -508,7 +508,7 @@ advance_queue(struct bus_consumer *consumer)
 
 /* Waits until all commits are final, without running callbacks. They fail at the deadline. */
 static void
-settle_queue(struct bus_consumer *consumer, int64_t deadline_ns)
+await_queue(struct bus_consumer *consumer, int64_t deadline_ns)
 {
     struct wait_set set;
     wait_init(&set);
@@ -683,7 +683,7 @@ void
 commit_queue_drain(struct bus_consumer *consumer, int64_t deadline_ns)
 {
     while (consumer->commits.first) {
-        settle_queue(consumer, deadline_ns);
+        await_queue(consumer, deadline_ns);
         commit_queue_dispatch(consumer);
     }
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Validation of the offsets that an application asks to commit.
+ * Validation of the offsets that an application passes to a commit.
  */
 #ifndef CONSUMER_COMMIT_FILTER_H
 #define CONSUMER_COMMIT_FILTER_H

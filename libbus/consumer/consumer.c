@@ -356,8 +356,8 @@ poll_in_full(
 int
 bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
 {
-    /* A consumer of one partition tries the shortest path first, except when periodic work is due.
-     * With more partitions, the cache misses cost more than the full path. */
+    /* A consumer of one partition tries the short path first, except when periodic work is due.
+     * With more partitions, the cache misses cost more than the general path. */
     if (!fork_is_inherited(consumer->fork_depth) && consumer->count == 1 &&
         (unsigned)max_records - 1 < CONSUMER_RECORDS_MAX &&
         max_records <= consumer->settings.max_poll_records && has_no_group_work(consumer) &&

@@ -18,7 +18,7 @@ enum {
     SPIN_PROBE = 64,            /* every Nth wait spins for the full spin.us */
     CHECKS_PER_CLOCK_READ = 16, /* of readers, during a spin */
     SHORT_SLEEP_MS = 2,         /* when not all partitions fit in the wait set */
-    FALSE_ALARM_MS = 5,         /* backoff for a reader that looks ready but is empty */
+    FALSE_ALARM_MS = 5,         /* backoff for a reader that seems ready but is empty */
     UNPARKED_MAX = 120,         /* a consumer with no more partitions than this parks none */
     AWAKE_MAX = 16,             /* any other parks its readers before it sleeps on more than this */
     ALL_PARKED_SLEEP_MS = 250,
@@ -187,7 +187,7 @@ consumer_read_next(struct bus_consumer *consumer, struct bus_record *records, in
         consumer->polls % (consumer->count / FETCHER_READERS_PER_POLL + 1) == 0)
         fetcher_run(&consumer->context, consumer->readers, consumer->count);
     int rc = read_round(consumer, records, max);
-    /* Readers may have made room for a response, or asked for a request. */
+    /* Readers may have made room for a response, or may need a request. */
     if (rc == 0 && __builtin_expect(consumer->context.fetcher.is_active, 0) &&
         fetcher_run(&consumer->context, consumer->readers, consumer->count))
         rc = read_round(consumer, records, max);
@@ -347,7 +347,7 @@ consumer_wait_begin(
 }
 
 /*
- * Reads if a reader is ready. One that looks ready but returns nothing backs off; otherwise we
+ * Reads if a reader is ready. One that seems ready but returns nothing backs off; otherwise we
  * would never sleep.
  */
 static int

@@ -179,7 +179,7 @@ connect_to_coordinator(struct membership *membership)
     int32_t node;
     int rc =
         router_find_coordinator(bus, membership->settings.group_id, reader_deadline_ns(), &node);
-    /* The lookup shares the application's connection, where it may wait behind a slow request. */
+    /* The lookup shares the application's connection, where it may wait for a slow request. */
     if (reader_is_transient(rc))
         return membership->conn ? 0 : rc;
     if (rc < 0) /* any broker rejects the request itself for the same reason, such as the ACLs */
@@ -191,7 +191,7 @@ connect_to_coordinator(struct membership *membership)
     return rc < 0 ? rc : conn_await_attempt(membership->conn, reader_deadline_ns());
 }
 
-/* Notes whether a response has come from the coordinator. Returns its error code. */
+/* Records whether a response has come from the coordinator. Returns its error code. */
 static int16_t
 check_coordinator(struct membership *membership, int16_t error)
 {

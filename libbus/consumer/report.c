@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What a consumer tells the application about itself: offset resets, paths and counters.
+ * The public calls for a consumer's offset resets, paths and counters.
  */
 #include "consumer/consumer.h"
 #include "consumer/reader_array.h"

@@ -269,7 +269,7 @@ queue_batch(struct partition_writer *writer, const void *bytes, size_t size, int
     batch->has_null_key = writer->has_null_key;
     batch->waiter = waiter;
     if (append_rc == APPEND_INDETERMINATE)
-        idempotence_mark_indeterminate(batch);
+        idempotence_mark_in_doubt(batch);
     sender_wake(writer, 0);
     return WRITER_QUEUED;
 }

@@ -25,7 +25,7 @@ int writer_add_record(
 void writer_send(struct partition_writer *writer);
 
 /**
- * Like writer_send(), at the end of a call with linger.ms=0. If the batch would only wait behind
+ * Like writer_send(), at the end of a call with linger.ms=0. If the batch would only wait for
  * others for a replicated or remote partition, leaves it open for more records, as Kafka's producer
  * does. The sender then sends it. Writer lock held.
  */

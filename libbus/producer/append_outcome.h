@@ -18,7 +18,7 @@ struct epoch_resolution {
 enum append_outcome {
     OUTCOME_COMMITTED, /* the batch is in the log, at the offset of its append */
     OUTCOME_LOST,      /* no clean election can bring it back: send it again */
-    OUTCOME_UNKNOWN,   /* the records that would tell have been removed */
+    OUTCOME_UNKNOWN,   /* the records that would show it have been removed */
 };
 
 /**

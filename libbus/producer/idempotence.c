@@ -4,7 +4,7 @@
  *
  * A direct append either happens or does not, and the writer knows which, unless the log was
  * corrupt and under repair at that moment. A batch sent in a Produce request may be in the log even
- * though no response arrived. In both indeterminate cases the batch keeps its sequence number and
+ * though no response arrived. In both cases the batch is in doubt. It keeps its sequence number and
  * is resent via the broker, which recognizes a duplicate by that number.
  *
  * If busd reports a batch as out of order and no earlier batch of the writer is outstanding, then
@@ -192,8 +192,8 @@ idempotence_may_retry(struct producer_batch *batch, int rc)
         return false;
     if (rc != -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER) {
         /* A log that is being repaired may contain the batch. */
-        bool again = batch->indeterminate && rc == -BUS_ERR_PARTITION_OFFLINE;
-        batch->indeterminate = true;
+        bool again = batch->is_in_doubt && rc == -BUS_ERR_PARTITION_OFFLINE;
+        batch->is_in_doubt = true;
         return again;
     }
     if (is_oldest_unsent(batch))
@@ -202,14 +202,14 @@ idempotence_may_retry(struct producer_batch *batch, int rc)
 }
 
 void
-idempotence_mark_indeterminate(struct producer_batch *batch)
+idempotence_mark_in_doubt(struct producer_batch *batch)
 {
     struct partition_writer *writer = batch->writer;
-    batch->indeterminate = is_idempotent(writer);
+    batch->is_in_doubt = is_idempotent(writer);
     /* busd would not recognize the batch under a new sequence number. If resequencing is needed,
      * busd will report the batch as out of order. */
     writer->idempotence.needs_resequence =
-        writer->idempotence.needs_resequence && !batch->indeterminate;
+        writer->idempotence.needs_resequence && !batch->is_in_doubt;
 }
 
 void
@@ -260,7 +260,7 @@ assign_sequence(struct partition_writer *writer, struct producer_batch *batch)
 {
     idempotence_stamp_bytes(writer, batch->bytes);
     batch_seal(batch->bytes, batch->size);
-    batch->indeterminate = false;
+    batch->is_in_doubt = false;
     idempotence_advance(&writer->idempotence, batch->records);
 }
 

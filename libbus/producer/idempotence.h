@@ -74,7 +74,7 @@ bool idempotence_may_retry(struct producer_batch *batch, int rc);
  * Marks a batch as possibly in the log. With sequence numbers, busd can resolve that. Writer lock
  * held.
  */
-void idempotence_mark_indeterminate(struct producer_batch *batch);
+void idempotence_mark_in_doubt(struct producer_batch *batch);
 
 /**
  * Records that a batch sent to busd failed permanently, leaving a sequence gap. Writer lock held.

@@ -58,7 +58,7 @@ struct producer_batch {
     uint64_t call;                  /* conn_start() handle, while in flight */
     bool has_null_key;              /* at least one record has no key */
     bool was_acked_by_broker;       /* in a Produce response; otherwise it was appended in place */
-    bool indeterminate;             /* may already be in the log; only busd knows */
+    bool is_in_doubt;               /* may already be in the log; only busd knows */
     bool has_response;              /* in producer->sender.responded; under producer->lock */
     struct conn_response *response; /* owned: the response, until the sender handles it */
     int rc;                         /* result of the request, then of the delivery */

@@ -5,7 +5,7 @@
  * here and on the followers. If the page can no longer show that, usually because its shm
  * generation ended with the leader epoch, the batches are in doubt. The writer then sends nothing
  * until the leader has said where their epoch ends (ResolveAppends), and sends the lost ones again.
- * Sequence numbers cannot settle this, since a broker remembers only five batches of a producer.
+ * Sequence numbers cannot decide this, since a broker remembers only five batches of a producer.
  *
  * All uncommitted batches of a writer are from one epoch, and precede its unsent batches.
  */
@@ -27,7 +27,7 @@
 
 enum {
     COMMIT_POLL_MS = 20, /* for deadlines, a restarted busd, and pages that do not fit the wait */
-    DOUBT_POLL_MS = 5,   /* between looks at the metadata index */
+    DOUBT_POLL_MS = 5,   /* between checks of the metadata index */
 };
 
 /* Returns true if the mapped page is still the leader's in the epoch of the uncommitted batches. */
@@ -131,17 +131,17 @@ static void
 read_control_page(struct partition_writer *writer)
 {
     struct replicated_ack *ack = &writer->ack;
-    const struct shm_partition *view = &writer->attachment.view;
-    const struct shm_control *control = view->control;
+    const struct shm_partition *mapping = &writer->attachment.view;
+    const struct shm_control *control = mapping->control;
     /* Acquire, all three: they pair with busd's stores of the offset and the state, each of which
      * precedes a change of the futex word. */
     uint32_t seen = atomic_load_explicit(&control->replicated_seq, memory_order_acquire);
     uint32_t state = atomic_load_explicit(&control->state, memory_order_acquire);
     int64_t committed = atomic_load_explicit(&control->replicated_offset, memory_order_acquire);
-    int64_t durable = writer_must_flush(writer) ? shm_durable_offset(view) : INT64_MAX;
+    int64_t durable = writer_must_flush(writer) ? shm_durable_offset(mapping) : INT64_MAX;
     if (durable < committed)
         committed = durable;
-    bool is_valid = is_same_epoch(writer) && !view->corrupt;
+    bool is_valid = is_same_epoch(writer) && !mapping->corrupt;
     for (struct producer_batch *batch = writer->queue; is_valid && ack->batches > 0;
          batch = batch->next) {
         if (batch->state != BATCH_UNCOMMITTED)
@@ -247,9 +247,9 @@ handle_response(struct partition_writer *writer)
     return rc;
 }
 
-/* Asks the current leader, unless it is being asked already. Returns 0 or a negative error. */
+/* Sends ResolveAppends to the current leader, unless one is in flight. Returns 0 or an error. */
 static int
-ask_leader(struct partition_writer *writer, int64_t now_ns)
+request_resolution(struct partition_writer *writer, int64_t now_ns)
 {
     struct replicated_ack *ack = &writer->ack;
     struct conn *conn;
@@ -307,7 +307,7 @@ replicated_ack_advance(struct partition_writer *writer, int64_t now_ns)
         read_control_page(writer);
     int rc = ack->is_in_doubt ? handle_response(writer) : 0;
     if (rc == 0 && ack->is_in_doubt)
-        rc = ask_leader(writer, now_ns);
+        rc = request_resolution(writer, now_ns);
     if (rc < 0)
         handle_error(writer, rc, now_ns);
     if (ack->batches < before && (writer->unsent > 0 || writer->linger_deadline_ns != 0))

@@ -23,7 +23,7 @@
 
 enum {
     LOOKUP_WAIT_MS = 500,   /* for the local busd, with the writer lock held */
-    WAITING_POLL_MS = 5,    /* between looks at the metadata index, while a batch awaits a retry */
+    WAITING_POLL_MS = 5,    /* between checks of the metadata index, while a batch awaits a retry */
     IN_FLIGHT_POLL_MS = 50, /* the same, while it awaits a response */
     DEPOSED_WAIT_MS = 100,  /* for the responses of a former leader */
     PAUSE_MIN_MS = 2,
@@ -114,7 +114,7 @@ route_follow(struct partition_writer *writer, int64_t now_ns)
     if (!follows_leader(writer) || look_up_leader(writer, now_ns) < 0 || !route->conn ||
         now_ns < route->changed_ns + DEPOSED_WAIT_MS * NS_PER_MS)
         return;
-    /* A leader that is cut off from the controller does not learn that it was replaced. */
+    /* A leader that cannot reach the controller does not learn that it was replaced. */
     int left = writer->in_flight;
     for (struct producer_batch *batch = writer->queue; left > 0; batch = batch->next) {
         if (batch->state != BATCH_IN_FLIGHT)

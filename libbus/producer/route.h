@@ -41,7 +41,7 @@ void route_follow(struct partition_writer *writer, int64_t now_ns);
 /** Returns when route_follow() should run again, or NEVER_NS. */
 int64_t route_next_poll_ns(const struct partition_writer *writer, int64_t now_ns);
 
-/** Adds a remedy to the text of an error that is caused by the cluster's state. Returns `rc`. */
+/** Adds a hint to the text of an error that is caused by the cluster's state. Returns `rc`. */
 int route_explain(int rc);
 
 /** Records and logs a failure that will be retried. Returns the pause in ms. */

@@ -42,13 +42,13 @@ enum {
 static void
 request_bias(struct partition_writer *writer)
 {
-    struct shm_partition *view = &writer->attachment.view;
+    struct shm_partition *mapping = &writer->attachment.view;
     biased_mutex_favor(&writer->lock);
     if (!(writer->window.flags & SHM_FLAG_BIAS)) {
-        shm_partition_unbias(view);
+        shm_partition_unbias(mapping);
         return;
     }
-    uint32_t other = shm_partition_bias(view);
+    uint32_t other = shm_partition_bias(mapping);
     if (other != 0 && !writer->report.logged_other_exclusive)
         client_log(writer->topic->producer->bus, BUS_LOG_WARNING,
             "%s-%d: process %u has an exclusive producer for this partition, so this producer "
@@ -66,7 +66,7 @@ open_window(struct partition_writer *writer)
         attachment_is_stale(&writer->attachment) || writer_must_flush(writer) ||
         writer_must_commit(writer))
         return false;
-    writer_look_ahead(writer, producer_coarse_ns());
+    writer_prefetch(writer, producer_coarse_ns());
     if (!shm_window_open(&writer->attachment.view, &writer->window))
         return false;
     if (writer->topic->producer->settings.exclusive)
@@ -103,7 +103,7 @@ measure(const struct bus_message *message)
 
 /* Hands a batch that may be in the log to the sender. Returns WRITER_QUEUED or an error. */
 static __attribute__((noinline, cold)) int
-queue_indeterminate(
+queue_in_doubt(
     struct partition_writer *writer, const struct bus_message *message, struct send_waiter *waiter)
 {
     struct batch_plain plain = measure(message);
@@ -127,7 +127,7 @@ queue_indeterminate(
     batch->has_null_key = !message->key;
     batch->timestamp_ms = writer->header.ts;
     batch->waiter = waiter;
-    idempotence_mark_indeterminate(batch);
+    idempotence_mark_in_doubt(batch);
     sender_wake(writer, 0);
     return WRITER_QUEUED;
 }
@@ -170,7 +170,7 @@ static inline __attribute__((always_inline)) int
 append_record(struct partition_writer *writer, const struct bus_message *message,
     const struct timespec *now, struct send_waiter *waiter)
 {
-    struct shm_partition *view = &writer->attachment.view;
+    struct shm_partition *mapping = &writer->attachment.view;
     const struct shm_window *window = &writer->window;
     /* Relaxed: only a hint. */
     if (atomic_load_explicit(&writer->topic->partitions, memory_order_relaxed) >
@@ -187,7 +187,7 @@ append_record(struct partition_writer *writer, const struct bus_message *message
         batch_template_init(&writer->header, timestamp_ms, writer->idempotence.producer_id,
             writer->idempotence.epoch);
     struct window_append append;
-    if (UNLIKELY(!shm_window_enter(view, window, &append)))
+    if (UNLIKELY(!shm_window_enter(mapping, window, &append)))
         return NOT_SHORT;
     struct batch_plain plain = measure(message);
     if (UNLIKELY(!shm_window_begin(window, plain.size, &append)))
@@ -197,9 +197,9 @@ append_record(struct partition_writer *writer, const struct bus_message *message
         timestamp_ms = clock_wall_ms();
         batch_stamp_log_append(append.bytes, plain.size, timestamp_ms);
     }
-    enum append_status status = shm_window_commit(view, window, plain.size, &append);
+    enum append_status status = shm_window_commit(mapping, window, plain.size, &append);
     if (UNLIKELY(status != APPEND_DONE))
-        return status == APPEND_FENCED ? NOT_SHORT : queue_indeterminate(writer, message, waiter);
+        return status == APPEND_FENCED ? NOT_SHORT : queue_in_doubt(writer, message, waiter);
     writer->last_end = append.bytes + plain.size;
     idempotence_advance(&writer->idempotence, 1);
     writer_count_batch(&writer->counters, true, 1, plain.size);

@@ -51,7 +51,7 @@ after_ms(int64_t now_ns, int64_t ms)
 static bool
 may_be_in_log(const struct producer_batch *batch)
 {
-    return batch->indeterminate ||
+    return batch->is_in_doubt ||
            (batch->attempts > 0 && batch->writer->idempotence.producer_id < 0);
 }
 
@@ -179,7 +179,7 @@ append_head(struct producer_batch *batch, int64_t now_ns)
         .offset_count = batch->records,
         .flush = writer_must_flush(writer)};
     struct append_result result;
-    if (batch->indeterminate)
+    if (batch->is_in_doubt)
         return resend_via_broker(batch, now_ns);
     int rc = writer_append(writer, &append, batch->has_null_key, &result);
     switch (rc) {
@@ -201,7 +201,7 @@ append_head(struct producer_batch *batch, int64_t now_ns)
         writer_report_delay(writer, rc);
         return schedule_retry(batch, now_ns, STALL_PAUSE_MS);
     case APPEND_INDETERMINATE:
-        idempotence_mark_indeterminate(batch);
+        idempotence_mark_in_doubt(batch);
         return now_ns;
     case APPEND_FENCED:
     case -BUS_ERR_NOT_LEADER_OR_FOLLOWER:

@@ -49,14 +49,14 @@ writer_report_stall(struct partition_writer *writer)
 void
 writer_release_segments(struct partition_writer *writer)
 {
-    struct shm_partition *view = &writer->attachment.view;
-    bool released = shm_partition_release_segments(view, INT64_MAX);
-    if (__builtin_expect(released || view->added != writer->flush.segments_added, 0))
+    struct shm_partition *mapping = &writer->attachment.view;
+    bool released = shm_partition_release_segments(mapping, INT64_MAX);
+    if (__builtin_expect(released || mapping->added != writer->flush.segments_added, 0))
         writer_flush_sync_segments(writer);
 }
 
 void
-writer_look_ahead(struct partition_writer *writer, int64_t now_ns)
+writer_prefetch(struct partition_writer *writer, int64_t now_ns)
 {
     topic_refresh_when_due(writer->topic, now_ns);
     /* Map the spare while busd is available, so that neither a roll nor a flush after the roll
@@ -71,7 +71,7 @@ writer_appended(struct partition_writer *writer, int64_t end, int64_t now_ns)
     writer->log_full_since_ns = 0;
     if (writer_must_flush(writer) && !writer->is_replicated)
         writer->flush_end = end;
-    writer_look_ahead(writer, now_ns);
+    writer_prefetch(writer, now_ns);
 }
 
 /* Works like shm_append(), on a replicated log. */
@@ -79,10 +79,10 @@ static int
 append_replicated(struct partition_writer *writer, const struct append_batch *batch, int64_t now_ns,
     struct append_result *result)
 {
-    struct shm_partition *view = &writer->attachment.view;
+    struct shm_partition *mapping = &writer->attachment.view;
     int rc = replicated_ack_check_append(writer, now_ns);
     if (rc == 0)
-        rc = shm_append(view, batch, now_ns + LOCK_WAIT_MS * NS_PER_MS, result);
+        rc = shm_append(mapping, batch, now_ns + LOCK_WAIT_MS * NS_PER_MS, result);
     if (rc == -BUS_ERR_PARTITION_OFFLINE)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
             "the leader's replica is offline because of a failed flush or corrupt data, and no "
@@ -90,7 +90,7 @@ append_replicated(struct partition_writer *writer, const struct append_batch *ba
     if (rc != APPEND_DONE)
         return rc;
     if (result->must_kick)
-        view->source.kick(view->source.context);
+        mapping->source.kick(mapping->source.context);
     route_clear_failure(writer);
     return APPEND_DONE;
 }

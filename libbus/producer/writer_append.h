@@ -17,7 +17,7 @@ int writer_append(struct partition_writer *writer, const struct append_batch *ba
  * Refreshes the topic's metadata if that is due, maps the spare segment, and releases closed ones.
  * Writer lock held, direct mode. Blocks: no.
  */
-void writer_look_ahead(struct partition_writer *writer, int64_t now_ns);
+void writer_prefetch(struct partition_writer *writer, int64_t now_ns);
 
 /** Updates the writer after a direct append that ended at offset `end`. Writer lock held. */
 void writer_appended(struct partition_writer *writer, int64_t end, int64_t now_ns);

@@ -83,7 +83,7 @@ static int
 attach_in_cluster(struct partition_writer *writer, int rc, int64_t deadline_ns, int *reason)
 {
     struct bus *bus = writer->topic->producer->bus;
-    /* If the log is offline, the response to Produce tells whether another replica takes over. */
+    /* If the log is offline, the response to Produce shows whether another replica takes over. */
     bool is_transient = rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER || rc == -BUS_ERR_PARTITION_OFFLINE;
     if (rc == ATTACH_DONE || rc == ATTACH_CHANGED) {
         writer->is_replicated = writer_control_flags(writer) & SHM_FLAG_REPLICATED;
@@ -103,9 +103,9 @@ attach_in_cluster(struct partition_writer *writer, int rc, int64_t deadline_ns, 
     return rc;
 }
 
-/* Attaches the writer. Bumps view_version if the view is new or changed, to notify flushes. */
+/* Attaches the writer. Bumps mapping_version for a new or changed mapping, to notify flushes. */
 static int
-attach_view(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
+attach_mapping(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
     struct uuid before = writer->attachment.topic_id;
     bool first = !writer->attachment.mapped, known = writer->attachment.registered;
@@ -117,11 +117,11 @@ attach_view(struct partition_writer *writer, unsigned flags, int64_t deadline_ns
         writer->flush_end = 0;
     int rc = attachment_attach(&writer->attachment, flags, deadline_ns);
     if (rc == ATTACH_CHANGED || (rc == ATTACH_DONE && first))
-        /* Release: pairs with the load in sync_view() in writer_flush.c. */
+        /* Release: pairs with the load in sync_mapping() in writer_flush.c. */
         atomic_fetch_add_explicit(&writer->mapping_version, 1, memory_order_release);
     if (known && !uuid_equal(&before, &writer->attachment.topic_id))
         writer->flush_end = 0; /* unflushed records were deleted with the topic */
-    int reason = PATH_MEDIATED + (uint8_t)writer->attachment.mediated_reason;
+    int reason = PATH_VIA_BROKER + (uint8_t)writer->attachment.mediated_reason;
     if (writer->is_replicated || route_is_cluster(writer))
         rc = attach_in_cluster(writer, rc, deadline_ns, &reason);
     if (rc >= 0)
@@ -147,7 +147,7 @@ writer_open(struct partition_writer *writer, unsigned flags, int64_t deadline_ns
         writer_set_path(writer, PATH_NEVER);
         return open_via_broker(writer, flags, deadline_ns);
     }
-    rc = attach_view(writer, flags, deadline_ns);
+    rc = attach_mapping(writer, flags, deadline_ns);
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         /* It may have been recreated with fewer partitions. */
         topic_refresh(writer->topic, clock_mono_ns());
@@ -162,7 +162,7 @@ writer_open(struct partition_writer *writer, unsigned flags, int64_t deadline_ns
 int
 writer_reattach(struct partition_writer *writer, int64_t deadline_ns)
 {
-    int rc = attach_view(writer, 0, deadline_ns);
+    int rc = attach_mapping(writer, 0, deadline_ns);
     if (rc < 0) {
         writer->attachment.retry_ns = producer_coarse_ns() + REATTACH_WAIT_MS * NS_PER_MS;
         return rc;

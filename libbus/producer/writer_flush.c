@@ -15,14 +15,14 @@
 
 enum {
     REATTACH_WAIT_MS =
-        500, /* for a reattach while the old view still works; also between attempts */
+        500, /* for a reattach while the old mapping still works; also between attempts */
     SUCCESSOR_WAIT_MS = 5000, /* for busd to replace the control page */
     PAUSE_MS = 5,             /* between attempts while busd is unavailable */
 };
 
 /*
- * Attaches the flush view. If direct writes are no longer allowed, attaches as a reader: busd then
- * flushes on its own, and the control page shows its progress.
+ * Attaches the flush mapping. If direct writes are no longer allowed, attaches as a reader: busd
+ * then flushes on its own, and the control page shows its progress.
  */
 static int
 attach_for_flush(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
@@ -56,7 +56,7 @@ reset_to_write_access(struct partition_writer *writer)
         ATTACH_WRITE);
 }
 
-/* Reattaches after a busd restart. The old view stays in use if that fails. */
+/* Reattaches after a busd restart. The old mapping stays in use if that fails. */
 static void
 reattach_if_stale(struct attachment *flusher)
 {
@@ -68,15 +68,15 @@ reattach_if_stale(struct attachment *flusher)
 }
 
 /*
- * Moves the flush view to the writer's shm generation, because offsets mean something else in a log
- * that was recreated or truncated after corruption. The current mapping stays in use as long as the
- * generation is the same.
+ * Moves the flush mapping to the writer's shm generation, because offsets mean something else in a
+ * log that was recreated or truncated after corruption. The current mapping stays in use as long as
+ * the generation is the same.
  */
 static int
-sync_view(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
+sync_mapping(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
     struct attachment *flusher = &writer->flush.attachment;
-    /* Acquire: pairs with the release in attach_view() in writer_attach.c. */
+    /* Acquire: pairs with the release in attach_mapping() in writer_attach.c. */
     uint32_t version = atomic_load_explicit(&writer->mapping_version, memory_order_acquire);
     bool outdated = !flusher->mapped || writer->flush.mapping_version != version;
     if (!outdated) {
@@ -104,13 +104,13 @@ truncated_error(void)
 static int
 check_durable(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
 {
-    struct shm_partition *view = &writer->flush.attachment.view;
+    struct shm_partition *mapping = &writer->flush.attachment.view;
     struct shm_tail tail;
     /* Acquire: pairs with shm_fence(). */
-    uint32_t state = atomic_load_explicit(&view->control->state, memory_order_acquire);
-    if (shm_durable_offset(view) >= end)
+    uint32_t state = atomic_load_explicit(&mapping->control->state, memory_order_acquire);
+    if (shm_durable_offset(mapping) >= end)
         return 0;
-    if (shm_partition_tail(view, &tail) == 0 && tail.end_offset < end)
+    if (shm_partition_tail(mapping, &tail) == 0 && tail.end_offset < end)
         return truncated_error();
     if (state == SHM_STATE_OFFLINE)
         return err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "the log could not be flushed");
@@ -128,8 +128,8 @@ same_pages(const struct attachment *a, const struct attachment *b)
 }
 
 /*
- * Gives the flush view the segments that the writer has mapped, so that a flush does not need busd.
- * They replace its own mappings of the same segments. Both locks held.
+ * Gives the flush mapping the segments that the writer has mapped, so that a flush does not need
+ * busd. They replace its own mappings of the same segments. Both locks held.
  */
 static void
 copy_segment_refs(struct partition_writer *writer)
@@ -165,20 +165,20 @@ mark_successor_offline(struct partition_writer *writer)
     err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "%s", text);
 }
 
-/* Flushes through the writable flush view. Returns like shm_flush(), or -BUS_ERR_TIMED_OUT. */
+/* Flushes through the writable flush mapping. Returns like shm_flush(), or -BUS_ERR_TIMED_OUT. */
 static int
 flush_mapped(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
 {
-    struct shm_partition *view = &writer->flush.attachment.view;
+    struct shm_partition *mapping = &writer->flush.attachment.view;
     /* A loan may hold the lock for a long time; then use the segments that we already have. */
     if (writer_trylock(writer)) {
         copy_segment_refs(writer);
         writer_unlock(writer);
     }
-    int rc = shm_flush(view, end, deadline_ns);
+    int rc = shm_flush(mapping, end, deadline_ns);
     if (rc == FLUSH_TIMED_OUT)
         return err_set(BUS_ERR_TIMED_OUT, "the flush timed out");
-    if (rc == -BUS_ERR_KAFKA_STORAGE_ERROR && view->late_flush_failure)
+    if (rc == -BUS_ERR_KAFKA_STORAGE_ERROR && mapping->late_flush_failure)
         mark_successor_offline(writer);
     return rc;
 }
@@ -188,7 +188,7 @@ static int
 flush_once(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
 {
     struct attachment *flusher = &writer->flush.attachment;
-    int rc = sync_view(writer, CONN_WAIT, deadline_ns);
+    int rc = sync_mapping(writer, CONN_WAIT, deadline_ns);
     if (rc < 0)
         return rc;
     if (flusher->access == ATTACH_READ)
@@ -246,7 +246,7 @@ should_retry_flush(int rc)
 }
 
 static int
-flush_view(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
+flush_with_retry(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
 {
     for (;;) {
         int rc = flush_once(writer, end, deadline_ns);
@@ -267,7 +267,7 @@ writer_flush_prepare(struct partition_writer *writer, unsigned flags, int64_t de
     /* A thread that holds the lock is flushing, and so has already attached. */
     if (pthread_mutex_trylock(&writer->flush.lock) != 0)
         return 0;
-    int rc = sync_view(writer, flags, deadline_ns);
+    int rc = sync_mapping(writer, flags, deadline_ns);
     pthread_mutex_unlock(&writer->flush.lock);
     return rc;
 }
@@ -300,7 +300,7 @@ writer_flush_release(struct partition_writer *writer)
 }
 
 static int
-lock_flush_view(struct partition_writer *writer, int64_t deadline_ns)
+lock_flush(struct partition_writer *writer, int64_t deadline_ns)
 {
     struct timespec until = {
         .tv_sec = deadline_ns / 1000000000, .tv_nsec = deadline_ns % 1000000000};
@@ -313,10 +313,10 @@ lock_flush_view(struct partition_writer *writer, int64_t deadline_ns)
 int
 writer_flush(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
 {
-    int rc = lock_flush_view(writer, deadline_ns);
+    int rc = lock_flush(writer, deadline_ns);
     if (rc < 0)
         return rc;
-    rc = flush_view(writer, end, deadline_ns);
+    rc = flush_with_retry(writer, end, deadline_ns);
     pthread_mutex_unlock(&writer->flush.lock);
     return rc;
 }
@@ -324,10 +324,10 @@ writer_flush(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
 int
 writer_flush_replicated(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
 {
-    int rc = lock_flush_view(writer, deadline_ns);
+    int rc = lock_flush(writer, deadline_ns);
     if (rc < 0)
         return rc;
-    rc = sync_view(writer, 0, deadline_ns);
+    rc = sync_mapping(writer, 0, deadline_ns);
     if (rc == 0)
         rc = writer->flush.attachment.access == ATTACH_WRITE
                  ? flush_mapped(writer, end, deadline_ns)

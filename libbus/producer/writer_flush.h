@@ -19,12 +19,13 @@ struct writer_flush {
 };
 
 /**
- * Attaches the flush view while busd is available. Writer lock held. Blocks: until `deadline_ns`.
+ * Attaches the flush mapping while busd is available. Writer lock held. Blocks: until
+ * `deadline_ns`.
  */
 int writer_flush_prepare(struct partition_writer *writer, unsigned flags, int64_t deadline_ns);
 
 /**
- * Copies the writer's current segments to the flush view, which may otherwise stay unused for a
+ * Copies the writer's current segments to the flush mapping, which may otherwise stay unused for a
  * long time. If a flush is running, the next flush copies them. Writer lock held. Blocks: no.
  */
 void writer_flush_sync_segments(struct partition_writer *writer);
@@ -37,11 +38,11 @@ int writer_flush(struct partition_writer *writer, int64_t end, int64_t deadline_
 
 /**
  * Like writer_flush(), for a replicated log, but does not follow it into another shm generation.
- * After any error but TIMED_OUT, the caller asks the leader instead.
+ * After any error but TIMED_OUT, the caller queries the leader instead.
  */
 int writer_flush_replicated(struct partition_writer *writer, int64_t end, int64_t deadline_ns);
 
-/** Unmaps what the flush view no longer needs. Both locks held. Blocks: no. */
+/** Unmaps what the flush mapping no longer needs. Both locks held. Blocks: no. */
 void writer_flush_release(struct partition_writer *writer);
 
 #endif

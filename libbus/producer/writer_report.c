@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What a producer tells the application about its writers: paths, log messages and counters.
+ * The paths, log messages and counters of a producer's writers; see writer_report.h.
  */
 #include "producer/writer_report.h"
 
@@ -19,19 +19,19 @@ static const char *const path_reasons[] = {
     [PATH_NOT_LEADER] = "the local broker does not lead the partition",
     [PATH_TIME_NAMESPACE] =
         "the partition is replicated, and the process is in another time namespace than busd",
-    [PATH_MEDIATED + MEDIATED_NONE] = "busd does not permit direct writes",
-    [PATH_MEDIATED + MEDIATED_ACCESS] =
+    [PATH_VIA_BROKER + MEDIATED_NONE] = "busd does not permit direct writes",
+    [PATH_VIA_BROKER + MEDIATED_ACCESS] =
         "the topic's access.direct setting or an ACL does not let this user write directly",
-    [PATH_MEDIATED + MEDIATED_PID_NAMESPACE] =
+    [PATH_VIA_BROKER + MEDIATED_PID_NAMESPACE] =
         "the process is in another PID namespace than busd, as in a container",
-    [PATH_MEDIATED + MEDIATED_TIMESTAMP_BOUNDS] =
+    [PATH_VIA_BROKER + MEDIATED_TIMESTAMP_BOUNDS] =
         "the topic limits the timestamps of records, which only busd can enforce",
-    [PATH_MEDIATED + MEDIATED_FLUSH_MESSAGES] =
+    [PATH_VIA_BROKER + MEDIATED_FLUSH_MESSAGES] =
         "the topic sets flush.messages, which only busd can enforce",
-    [PATH_MEDIATED + MEDIATED_MIN_INSYNC_REPLICAS] =
+    [PATH_VIA_BROKER + MEDIATED_MIN_INSYNC_REPLICAS] =
         "the partition has fewer replicas than min.insync.replicas",
-    [PATH_MEDIATED + MEDIATED_DISK_FULL] = "busd's disk is full",
-    [PATH_MEDIATED + MEDIATED_LAYOUT_VERSION] =
+    [PATH_VIA_BROKER + MEDIATED_DISK_FULL] = "busd's disk is full",
+    [PATH_VIA_BROKER + MEDIATED_LAYOUT_VERSION] =
         "this version of libbus cannot map a replicated partition",
 };
 
@@ -39,7 +39,7 @@ const char *
 path_reason_text(int reason)
 {
     bool is_known = (size_t)reason < sizeof path_reasons / sizeof path_reasons[0];
-    return path_reasons[is_known ? reason : PATH_MEDIATED];
+    return path_reasons[is_known ? reason : PATH_VIA_BROKER];
 }
 
 void

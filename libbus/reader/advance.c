@@ -63,7 +63,7 @@ reset_position(struct partition_reader *reader, const struct reader_context *con
     int rc = reader_seek(reader, context, earliest ? BUS_OFFSET_BEGINNING : BUS_OFFSET_END);
     if (rc < 0)
         return reader_return_error(reader, rc);
-    reader_note_reset(reader, from);
+    reader_record_reset(reader, from);
     return 1;
 }
 
@@ -142,7 +142,7 @@ leave_corrupt_replica(struct partition_reader *reader)
     const struct shm_source *source = &reader->attachment.view.source;
     struct shm_segment *segment;
     uint32_t position;
-    /* busd verifies the batch that it looks up, and so learns of the damage. */
+    /* busd verifies the batch that it looks up, and so learns of the corruption. */
     if (source->open(source->context, -1, reader->position, &segment, &position) == 0)
         shm_segment_unref(&segment);
     reader_start_fetching(reader);
@@ -228,7 +228,7 @@ reader_advance(struct partition_reader *reader, struct reader_context *context)
     return reader_refill(reader, context);
 }
 
-/* Returns true if the reader must ask busd before it knows that the topic is still the same. */
+/* Returns true if the reader must query busd before it knows that the topic is still the same. */
 static bool
 is_stale(const struct partition_reader *reader)
 {

@@ -200,7 +200,7 @@ can_peek(const struct partition_reader *reader)
 }
 
 /*
- * Each look at the end of the log takes cache lines from the writer, which slows it down several
+ * Each check of the end of the log takes cache lines from the writer, which slows it down several
  * times. So a reader that has just caught up with a dense stream lets a few records accumulate. It
  * never does so after a lone batch, which may be a request or a response.
  */

@@ -91,7 +91,7 @@ is_led_by(const struct partition_reader *reader, const struct leader_conn *leade
 
 /* Returns true if the next request to the leader will include the reader's partition. */
 static bool
-is_wanted(const struct partition_reader *reader, const struct leader_conn *leader)
+is_requested(const struct partition_reader *reader, const struct leader_conn *leader)
 {
     return is_led_by(reader, leader) && reader->fetch.status == FETCH_ACTIVE && !reader->paused;
 }
@@ -219,7 +219,7 @@ lacks_partition(const struct fetcher_run *run, const struct leader_conn *leader)
 {
     for (size_t i = 0; i < run->count; i++) {
         const struct partition_reader *reader = run->readers[i];
-        if (is_wanted(reader, leader) && reader->fetch.request_id != leader->request_id)
+        if (is_requested(reader, leader) && reader->fetch.request_id != leader->request_id)
             return true;
     }
     return false;
@@ -252,8 +252,8 @@ finish_request(const struct fetcher_run *run, struct leader_conn *leader, int64_
 /* ---- requests -------------------------------------------------------------------------------- */
 
 /*
- * Lists the wanted partitions. Each request starts with another one, since only the first is sure
- * to get a batch that exceeds the size limits (KIP-74).
+ * Lists the partitions to request. Each request starts with another one, since only the first is
+ * sure to get a batch that exceeds the size limits (KIP-74).
  */
 static int
 fill_partitions(const struct fetcher_run *run, struct leader_conn *leader, uint64_t request_id,
@@ -267,7 +267,7 @@ fill_partitions(const struct fetcher_run *run, struct leader_conn *leader, uint6
         return -BUS_ERR_NO_MEMORY;
     for (size_t i = start; i < start + count; i++) {
         struct partition_reader *reader = run->readers[i % count];
-        if (!is_wanted(reader, leader))
+        if (!is_requested(reader, leader))
             continue;
         if (!topic)
             leader->first_index = (i + 1) % count;
@@ -319,18 +319,18 @@ send_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t 
     return 0;
 }
 
-/* Sends a request if a partition wants one. Returns true if partitions have failed instead. */
+/* Sends a request if a partition needs one. Returns true if partitions have failed instead. */
 static bool
 start_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t now_ns)
 {
-    bool any_wanted = false, any_backing_off = false;
+    bool any_active = false, any_backing_off = false;
     for (size_t i = 0; i < run->count; i++) {
         const struct partition_reader *reader = run->readers[i];
-        any_wanted |= is_wanted(reader, leader);
+        any_active |= is_requested(reader, leader);
         any_backing_off |= is_led_by(reader, leader) && reader->fetch.status != FETCH_ACTIVE &&
                            !reader->paused && !reader->deletion_reported;
     }
-    if (!any_wanted)
+    if (!any_active)
         return false;
     leader->is_long_poll = leader->is_quiet && !any_backing_off;
     int rc = 0;
@@ -345,7 +345,7 @@ start_request(const struct fetcher_run *run, struct leader_conn *leader, int64_t
     if (rc == 0 || rc == -BUS_ERR_DAEMON_UNAVAILABLE)
         return false;
     for (size_t i = 0; i < run->count; i++)
-        if (is_wanted(run->readers[i], leader))
+        if (is_requested(run->readers[i], leader))
             fail_partition(&run->readers[i]->fetch, rc);
     return true;
 }
@@ -399,7 +399,7 @@ fetcher_run(struct reader_context *context, struct partition_reader *const *read
     fetcher->due_ns = INT64_MAX;
     const struct fetcher_run *run = &(struct fetcher_run){context, readers, count};
     mark_leaders(run);
-    bool has_news = false;
+    bool has_progress = false;
     for (struct leader_conn *leader = fetcher->leaders, *next; leader; leader = next) {
         next = leader->next;
         if (!leader->is_used) {
@@ -408,13 +408,13 @@ fetcher_run(struct reader_context *context, struct partition_reader *const *read
         }
         if (leader->request_id != 0) {
             finish_request(run, leader, now_ns);
-            has_news |= leader->request_id == 0 && !leader->is_quiet;
+            has_progress |= leader->request_id == 0 && !leader->is_quiet;
         }
         if (leader->request_id == 0)
-            has_news |= start_request(run, leader, now_ns);
+            has_progress |= start_request(run, leader, now_ns);
     }
     fetcher->is_active = fetcher->leaders != NULL;
-    return has_news;
+    return has_progress;
 }
 
 void

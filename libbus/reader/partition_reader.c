@@ -168,7 +168,7 @@ reader_set_position(struct partition_reader *reader, int64_t offset)
 }
 
 void
-reader_note_reset(struct partition_reader *reader, int64_t from)
+reader_record_reset(struct partition_reader *reader, int64_t from)
 {
     if (reader->reset_from < 0)
         reader->reset_from = from;

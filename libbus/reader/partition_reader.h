@@ -65,7 +65,7 @@ struct partition_reader {
     int64_t route_index;       /* the local broker's metadata index before `route` was looked up */
     uint32_t route_conn_epoch; /* the connection's epoch at that time; 0: never looked up */
     int64_t next_attach_ns;    /* while fetching: when to try the local replica again */
-    int64_t next_mirror_ns;    /* while fetching: when to ask for a mirror again */
+    int64_t next_mirror_ns;    /* while fetching: when to request a mirror again */
     int64_t mirror_retry_ms;   /* the last such delay */
     int64_t known_end;         /* the end that the leader reported last, or -1 */
     struct fetch_state fetch;
@@ -129,8 +129,8 @@ int reader_seek(
 /** Discards the current batch and all fetched ones, and continues at `offset`. Keeps the epoch. */
 void reader_set_position(struct partition_reader *reader, int64_t offset);
 
-/** Notes that the reader itself has moved its position from `from`. The next read reports it. */
-void reader_note_reset(struct partition_reader *reader, int64_t from);
+/** Records that the reader itself has moved its position from `from`. The next read reports it. */
+void reader_record_reset(struct partition_reader *reader, int64_t from);
 
 /** Returns the log start offset in the control page. The reader must not be fetching. */
 int64_t reader_page_start(const struct partition_reader *reader);

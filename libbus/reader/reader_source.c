@@ -48,7 +48,7 @@ apply_epoch_end(struct partition_reader *reader, struct epoch_end end, bool may_
     reader->epoch = end.epoch;
     reader_set_position(reader, is_truncated ? end.offset : from);
     if (is_truncated)
-        reader_note_reset(reader, from);
+        reader_record_reset(reader, from);
 }
 
 static bool
@@ -233,8 +233,8 @@ reader_attach(struct partition_reader *reader, const struct reader_context *cont
 /* ---- offsets --------------------------------------------------------------------------------- */
 
 static int
-ask_leader(const struct partition_reader *reader, int64_t which, bool durable, int64_t deadline_ns,
-    struct offset_result *found)
+list_leader_offset(const struct partition_reader *reader, int64_t which, bool durable,
+    int64_t deadline_ns, struct offset_result *found)
 {
     struct offset_query query = {.topic = reader->topic,
         .partition = reader->partition,
@@ -260,7 +260,7 @@ reader_find_end(struct partition_reader *reader, const struct reader_context *co
                               ? reader_deadline_ns()
                               : reader_api_deadline_ns(context);
     struct offset_result found;
-    rc = ask_leader(
+    rc = list_leader_offset(
         reader, BUS_OFFSET_END, context->isolation == CURSOR_DURABLE, deadline_ns, &found);
     if (rc < 0)
         return is_known ? 0 : rc;
@@ -278,7 +278,8 @@ reader_resolve(struct partition_reader *reader, const struct reader_context *con
     if (reader_maps_whole_log(reader))
         return *offset == BUS_OFFSET_END ? reader_find_end(reader, context, offset) : 0;
     struct offset_result found;
-    int rc = ask_leader(reader, *offset, context->isolation == CURSOR_DURABLE, deadline_ns, &found);
+    int rc = list_leader_offset(
+        reader, *offset, context->isolation == CURSOR_DURABLE, deadline_ns, &found);
     if (rc == 0)
         *offset = found.offset;
     return rc;
@@ -290,11 +291,11 @@ find_leader_bounds(
     const struct partition_reader *reader, int64_t deadline_ns, int64_t *start, int64_t *end)
 {
     struct offset_result found;
-    int rc = ask_leader(reader, BUS_OFFSET_BEGINNING, false, deadline_ns, &found);
+    int rc = list_leader_offset(reader, BUS_OFFSET_BEGINNING, false, deadline_ns, &found);
     if (rc < 0)
         return rc;
     *start = found.offset;
-    rc = ask_leader(reader, BUS_OFFSET_END, false, deadline_ns, &found);
+    rc = list_leader_offset(reader, BUS_OFFSET_END, false, deadline_ns, &found);
     if (rc < 0)
         return rc;
     *end = found.offset;
@@ -432,7 +433,7 @@ reset_position(struct partition_reader *reader, const struct reader_context *con
         rc = reader_seek(reader, context, offset);
     if (rc < 0)
         return reader_fail(reader, rc);
-    reader_note_reset(reader, from);
+    reader_record_reset(reader, from);
     return 1;
 }
 
@@ -463,7 +464,7 @@ handle_fetch_error(struct partition_reader *reader, const struct reader_context 
 }
 
 /*
- * Asks for a mirror if the batches just read have reached the leader's end. A reader of old records
+ * Requests a mirror if the batches just read have reached the leader's end. A reader of old records
  * thus starts no second transfer, and an idle partition costs no requests. The delay also grows
  * after a success, because a mirror may end at once, as it does at each batch that is too large.
  */

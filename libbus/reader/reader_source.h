@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Where a partition reader gets its batches: in place from the local replica, or from the leader.
  *
- * A reader reads in place while the local replica is in sync and holds its position. Whatever such
- * a replica cannot vouch for, the reader asks the leader with Fetch, so that only the leader
- * reports a position as out of range or truncated. An unreplicated log is its own leader.
+ * A reader reads in place while the local replica is in sync and holds its position. In any other
+ * case the reader sends Fetch requests to the leader, so that only the leader reports a position
+ * as out of range or truncated. An unreplicated log is its own leader.
  *
- * Without such a replica, a reader that has caught up asks for a mirror, and reads there in place
+ * Without such a replica, a reader that has caught up requests a mirror, and reads there in place
  * until the mirror ends or no longer holds the position.
  */
 #ifndef READER_READER_SOURCE_H
@@ -32,7 +32,7 @@ int reader_attach(struct partition_reader *reader, const struct reader_context *
 /** Detaches, so that the reader continues with Fetch. Invalidates its records. Blocks: no. */
 void reader_start_fetching(struct partition_reader *reader);
 
-/** Returns true if the route may have changed, and busd is there to ask. Makes no system call. */
+/** Returns true if the route may have changed, and busd is connected. Makes no system call. */
 bool reader_route_is_stale(const struct partition_reader *reader);
 
 /**
@@ -55,8 +55,8 @@ void reader_detect_deletions(
 int reader_check_replica(struct partition_reader *reader);
 
 /**
- * Continues a fetching reader that has no batch left: handles the outcome of the last request,
- * returns to the local replica, or asks the fetcher for more. Returns 1 to read again, 0 to wait,
+ * Continues a fetching reader that has no batch left: handles the result of the last request,
+ * returns to the local replica, or has the fetcher get more. Returns 1 to read again, 0 to wait,
  * or an error for the application. Blocks: for busd, as bus_poll() may.
  */
 int reader_refill(struct partition_reader *reader, struct reader_context *context);
@@ -76,8 +76,8 @@ int reader_resolve(struct partition_reader *reader, const struct reader_context 
     int64_t deadline_ns, int64_t *offset);
 
 /**
- * Asks the leader where a leader epoch ends. `end` is -1 if its response does not say. Fails as
- * router_call_leader() does. Blocks: until `deadline_ns`.
+ * Requests the end of a leader epoch from the leader. `end` is -1 if its response does not say.
+ * Fails as router_call_leader() does. Blocks: until `deadline_ns`.
  */
 int reader_find_epoch_end(struct bus *bus, const char *topic, int32_t partition, int32_t epoch,
     int64_t deadline_ns, int64_t *end);
