@@ -216,8 +216,6 @@ libclient_la_SOURCES += \
 	libbus/client/settings.h
 
 libclient_la_SOURCES += \
-	libbus/reader/advance.c \
-	libbus/reader/advance.h \
 	libbus/reader/context.h \
 	libbus/reader/decode.c \
 	libbus/reader/decode.h \
@@ -227,6 +225,8 @@ libclient_la_SOURCES += \
 	libbus/reader/held_buffer.h \
 	libbus/reader/partition_reader.c \
 	libbus/reader/partition_reader.h \
+	libbus/reader/reader_errors.c \
+	libbus/reader/reader_errors.h \
 	libbus/reader/reader_report.c \
 	libbus/reader/reader_report.h \
 	libbus/reader/reader_source.c \

@@ -14,9 +14,9 @@
 #include "consumer/membership.h"
 #include "consumer/reader_array.h"
 #include "process/fork.h"
-#include "reader/advance.h"
 #include "reader/context.h"
 #include "reader/partition_reader.h"
+#include "reader/reader_errors.h"
 #include "reader/reader_source.h"
 
 #include <stdlib.h>

@@ -8,10 +8,10 @@
 #include "base/list.h"
 #include "base/math.h"
 #include "consumer/consumer.h"
-#include "reader/advance.h"
 #include "reader/decode.h"
 #include "reader/fetcher.h"
 #include "reader/partition_reader.h"
+#include "reader/reader_errors.h"
 
 enum {
     SPIN_MIN_NS = 1000,         /* long enough that a spin can still succeed */

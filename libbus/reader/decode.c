@@ -6,10 +6,13 @@
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/err.h"
-#include "reader/advance.h"
 #include "reader/context.h"
+#include "reader/fetcher.h"
 #include "reader/held_buffer.h"
 #include "reader/partition_reader.h"
+#include "reader/reader_errors.h"
+#include "reader/reader_report.h"
+#include "reader/reader_source.h"
 
 #include <string.h>
 
@@ -18,6 +21,145 @@ enum {
     READ_BYTES_MAX = 256 * 1024, /* a read starts no batch after this much, to stay in the cache */
     TAIL_PAUSE_NS = 3000,        /* see plan_pause() */
 };
+
+/* ---- finding the next batch ------------------------------------------------------------------ */
+
+/*
+ * Returns the offset below which the CRCs of batches are verified. With check.crcs=auto, those are
+ * the batches that may have been read from the disk. Only a replica can be repaired.
+ */
+static inline int64_t
+verify_below(const struct partition_reader *reader, const struct reader_context *context)
+{
+    const struct shm_segment *segment = reader->cursor.segment;
+    if (context->settings->check_crcs != SETTING_CRCS_AUTO)
+        return context->settings->check_crcs == SETTING_CRCS_TRUE ? INT64_MAX : 0;
+    return reader->source != SOURCE_LOCAL && segment && segment->next_offset >= 0
+               ? INT64_MAX
+               : reader->live_from;
+}
+
+/* Starts reading a batch, or skips one without records. Returns like advance(). */
+static int
+begin_batch(struct partition_reader *reader, const struct reader_context *context,
+    const uint8_t *bytes, const struct batch_header *header)
+{
+    size_t size = batch_bytes(header);
+    int64_t next = batch_next_offset(header);
+    int rc = 0;
+    reader->batch_next = next;
+    if (header->leader_epoch > reader->epoch)
+        reader->epoch = header->leader_epoch;
+    if ((header->attributes & BATCH_ATTR_CONTROL) || header->count == 0) {
+        reader_move(reader, next);
+        return 1;
+    }
+    held_buffer_reclaim(&reader->held_decompressed, &reader->decompressed);
+    if (batch_codec(header) != 0 && reader->source != SOURCE_LEADER) {
+        /* Copy the batch, so that a writer cannot modify it during decompression. */
+        buf_clear(&reader->compressed);
+        buf_put(&reader->compressed, bytes, size);
+        if (buf_failed(&reader->compressed))
+            return reader_reject_batch(reader, next, err_no_memory());
+        bytes = reader->compressed.data;
+    }
+    if (header->base_offset < verify_below(reader, context) && !batch_crc_ok(bytes, size)) {
+        /* A leader trusts a batch for up to a second. Then it notices this too, and repairs it. */
+        if (reader->source == SOURCE_LEADER && reader->route.is_replicated &&
+            !reader_has_waited(reader)) {
+            reader_set_position(reader, reader->position);
+            return reader_back_off(reader);
+        }
+        rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "CRC mismatch");
+    }
+    if (rc == 0)
+        rc = batch_iter_init(&reader->iter, bytes, size, header, &reader->decompressed,
+            (size_t)context->settings->max_unpacked_batch_bytes);
+    if (rc < 0)
+        return reader_reject_batch(reader, next, rc);
+    reader->iter_state = ITER_IN_BATCH;
+    return 1;
+}
+
+/* Continues in the mapped log. Returns like advance(). */
+static int
+advance_in_place(struct partition_reader *reader, const struct reader_context *context)
+{
+    if (__builtin_expect(attachment_is_stale(&reader->attachment), 0)) {
+        int rc = reader_reattach(reader, context, false);
+        if (rc != 0)
+            return rc;
+    }
+    const uint8_t *bytes;
+    struct batch_header header;
+    int rc = cursor_next(&reader->cursor, &bytes, &header);
+    /* What is below the local high watermark is valid even if the replica has left the ISR. */
+    if (rc == CURSOR_EMPTY)
+        return reader->source != SOURCE_LOCAL && reader_route_is_stale(reader)
+                   ? reader_check_replica(reader)
+                   : 0;
+    if (rc == CURSOR_BATCH)
+        rc = begin_batch(reader, context, bytes, &header);
+    else if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
+        rc = reader_handle_out_of_range(reader, context);
+    else if (rc == CURSOR_FENCED || rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER ||
+             rc == -BUS_ERR_UNKNOWN_TOPIC_ID)
+        rc = reader_reattach(reader, context, true);
+    else if (rc != -BUS_ERR_CORRUPT_MESSAGE)
+        return reader_fail(reader, rc);
+    return rc == -BUS_ERR_CORRUPT_MESSAGE ? reader_handle_corruption(reader, context) : rc;
+}
+
+/* Returns true if the reader cannot continue until the application seeks. */
+static bool
+needs_seek(const struct partition_reader *reader)
+{
+    return reader->lacks_position || reader->truncated_at >= 0;
+}
+
+static int
+report_needs_seek(struct partition_reader *reader)
+{
+    if (reader->lacks_position)
+        err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
+            "the group has no committed offset and auto.offset.reset=none: seek to an offset");
+    else
+        err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
+            "the log was truncated at offset %lld, before the position %lld, and may have other "
+            "records there now: seek to %lld to read them",
+            (long long)reader->truncated_at, (long long)reader->position,
+            (long long)reader->truncated_at);
+    return reader_return_error(reader, -BUS_ERR_OFFSET_OUT_OF_RANGE);
+}
+
+/*
+ * Takes one step towards the next batch, and sets ITER_IN_BATCH once it is there. Returns 1 after
+ * progress, 0 if the reader must wait, or a negative error.
+ */
+static int
+advance(struct partition_reader *reader, struct reader_context *context)
+{
+    if (__builtin_expect(reader->reset_from >= 0, 0))
+        reader_report_reset(context, reader);
+    if (__builtin_expect((reader->source == SOURCE_LEADER) != reader->reported_fetching, 0))
+        reader_report_path(context, reader);
+    if (__builtin_expect(reader->retry_ns != 0, 0)) {
+        if (clock_mono_ns() < reader->retry_ns)
+            return 0;
+        reader->retry_ns = 0;
+    }
+    if (__builtin_expect(needs_seek(reader), 0))
+        return report_needs_seek(reader);
+    if (__builtin_expect(reader->source != SOURCE_LEADER, 1))
+        return advance_in_place(reader, context);
+    const uint8_t *bytes;
+    struct batch_header header;
+    if (fetch_state_next(&reader->fetch, &bytes, &header))
+        return begin_batch(reader, context, bytes, &header);
+    return reader_refill(reader, context);
+}
+
+/* ---- decoding -------------------------------------------------------------------------------- */
 
 static inline void
 export_record(
@@ -219,7 +361,7 @@ reader_read_simple(struct partition_reader *reader, struct reader_context *conte
     struct batch_range range;
     if (reader->pause_until_ns != 0 || context->settings->value_alignment == SETTING_ALIGNMENT_16 ||
         !can_peek(reader) || !cursor_peek(cursor, &range) ||
-        range.offset < reader_verify_below(reader, context) || range.offset >= range.end_offset)
+        range.offset < verify_below(reader, context) || range.offset >= range.end_offset)
         return 0;
     /* Pages that are not mapped yet are left to read_mapped(), which prefaults them. */
     if (cursor->end > cursor->segment->populated) {
@@ -271,8 +413,8 @@ read_mapped(struct partition_reader *reader, struct reader_context *context,
     int count = reader_read_simple(reader, context, records, max);
     if (count > 0)
         return count;
-    struct taken taken = take_batches(reader, &range, cursor_has_gaps(cursor),
-        reader_verify_below(reader, context), records, max);
+    struct taken taken = take_batches(
+        reader, &range, cursor_has_gaps(cursor), verify_below(reader, context), records, max);
     if (taken.records == 0 || !cursor_advance(cursor, &range, taken.last_bytes))
         return 0;
     reader_move(reader, range.offset);
@@ -295,7 +437,7 @@ read_fetched(struct partition_reader *reader, struct reader_context *context,
         .offset = reader->position,
         .end_offset = fetch->offset};
     struct taken taken =
-        take_batches(reader, &range, true, reader_verify_below(reader, context), records, max);
+        take_batches(reader, &range, true, verify_below(reader, context), records, max);
     if (taken.records == 0)
         return 0;
     fetch->at = (size_t)(range.at - fetch->batches);
@@ -316,7 +458,7 @@ read_one_batch(struct partition_reader *reader, struct reader_context *context,
             return reader_reject_batch(reader, reader->batch_next,
                 err_set(BUS_ERR_CORRUPT_MESSAGE, "a record is malformed"));
         if (reader->iter_state == ITER_BETWEEN_BATCHES) {
-            int rc = reader_advance(reader, context);
+            int rc = advance(reader, context);
             if (rc != 0)
                 reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
             if (rc <= 0)
@@ -340,4 +482,19 @@ reader_read(struct partition_reader *reader, struct reader_context *context,
     int rc = reader->source == SOURCE_LEADER ? read_fetched(reader, context, records, max)
                                              : read_mapped(reader, context, records, max);
     return rc != 0 ? rc : read_one_batch(reader, context, records, max);
+}
+
+bool
+reader_ready(const struct partition_reader *reader, int64_t now_ns)
+{
+    if (reader->paused || reader->deletion_reported)
+        return false;
+    if (reader->retry_ns != 0)
+        return reader->retry_ns <= now_ns;
+    if (reader->iter_state != ITER_BETWEEN_BATCHES || needs_seek(reader))
+        return true;
+    if (reader->source == SOURCE_LEADER)
+        return reader_fetch_ready(reader, now_ns);
+    return cursor_ready(&reader->cursor) || attachment_is_stale(&reader->attachment) ||
+           (reader->source != SOURCE_LOCAL && reader_route_is_stale(reader));
 }

@@ -23,4 +23,7 @@ int reader_read(struct partition_reader *reader, struct reader_context *context,
 int reader_read_simple(struct partition_reader *reader, struct reader_context *context,
     struct bus_record *records, int max);
 
+/** Returns true if reader_read() may make progress at `now_ns`. */
+bool reader_ready(const struct partition_reader *reader, int64_t now_ns);
+
 #endif

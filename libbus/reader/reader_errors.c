@@ -1,0 +1,137 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Reattaching, offset resets and corrupt batches; see reader_errors.h.
+ */
+#include "reader/reader_errors.h"
+
+#include "base/clock.h"
+#include "base/err.h"
+#include "reader/context.h"
+#include "reader/partition_reader.h"
+#include "reader/reader_source.h"
+
+#include <string.h>
+
+enum { PAUSED_RETRY_MS = 1000 }; /* backoff for a paused reader */
+
+int
+reader_reattach(struct partition_reader *reader, const struct reader_context *context, bool fenced)
+{
+    int rc = reader_attach(reader, context);
+    if (rc == -BUS_ERR_PARTITION_OFFLINE) {
+        /* busd is probably replacing the control page. Report it only if it lasts. */
+        reader_back_off(reader);
+        return reader_has_waited(reader) ? rc : 0;
+    }
+    reader->waiting_since_ns = 0;
+    if (rc == ATTACH_CHANGED || (rc == ATTACH_DONE && !fenced))
+        return 1;
+    reader_back_off(reader);
+    return rc < 0 && !reader_is_transient(rc) ? rc : 0;
+}
+
+int
+reader_handle_out_of_range(struct partition_reader *reader, const struct reader_context *context)
+{
+    if (reader->source != SOURCE_LOCAL) {
+        reader_start_fetching(reader);
+        return 1;
+    }
+    struct shm_tail tail = {0};
+    int64_t start = reader_page_start(reader);
+    bool known = shm_partition_tail(&reader->attachment.view, &tail) == 0;
+    bool past_fenced_end = reader->position > tail.end_offset && tail.state == SHM_STATE_FENCED;
+    if (known && (start > tail.end_offset || past_fenced_end))
+        return reader_reattach(reader, context, true);
+    if (known && reader->position >= start && reader->position <= tail.end_offset)
+        return 1;
+    if (context->settings->auto_offset_reset == SETTING_RESET_NONE)
+        return reader_return_error(reader, -BUS_ERR_OFFSET_OUT_OF_RANGE);
+    bool earliest = context->settings->auto_offset_reset == SETTING_RESET_EARLIEST;
+    int64_t from = reader->position;
+    int rc = reader_seek(reader, context, earliest ? BUS_OFFSET_BEGINNING : BUS_OFFSET_END);
+    if (rc < 0)
+        return reader_return_error(reader, rc);
+    reader_record_reset(reader, from);
+    return 1;
+}
+
+int
+reader_reject_batch(struct partition_reader *reader, int64_t next_offset, int rc)
+{
+    int64_t position = reader->position;
+    if (rc != -BUS_ERR_NO_MEMORY)
+        err_prefix(rc, "corrupt batch at offset %lld (seek to %lld to skip it)",
+            (long long)position, (long long)next_offset);
+    reader_set_position(reader, position);
+    return reader_return_error(reader, rc);
+}
+
+/*
+ * Corrupt data may belong to an ended shm generation that an evicted writer is still writing to.
+ * Returns true if there is a newer one to read from; otherwise preserves the error text.
+ */
+static bool
+try_next_generation(struct partition_reader *reader, const struct reader_context *context)
+{
+    char text[ERR_TEXT_BYTES_MAX];
+    memcpy(text, err_text(), sizeof text);
+    if (reader_attach(reader, context) == ATTACH_CHANGED)
+        return true;
+    err_set(BUS_ERR_CORRUPT_MESSAGE, "%s", text);
+    return false;
+}
+
+/* Continues at the leader, while busd repairs the local replica. Returns 1. */
+static int
+leave_corrupt_replica(struct partition_reader *reader)
+{
+    const struct shm_source *source = &reader->attachment.view.source;
+    struct shm_segment *segment;
+    uint32_t position;
+    /* busd verifies the batch that it looks up, and so learns of the corruption. */
+    if (source->open(source->context, -1, reader->position, &segment, &position) == 0)
+        shm_segment_unref(&segment);
+    reader_start_fetching(reader);
+    reader->next_attach_ns = clock_mono_ns() + REPLACE_WAIT_MS * NS_PER_MS;
+    return 1;
+}
+
+int
+reader_handle_corruption(struct partition_reader *reader, const struct reader_context *context)
+{
+    if (reader->source != SOURCE_LOCAL)
+        return leave_corrupt_replica(reader);
+    return try_next_generation(reader, context)
+               ? 1
+               : reader_return_error(reader, -BUS_ERR_CORRUPT_MESSAGE);
+}
+
+/* Returns true if the reader must query busd before it knows that the topic is still the same. */
+static bool
+is_stale(const struct partition_reader *reader)
+{
+    if (reader->source == SOURCE_LEADER)
+        return reader_route_is_stale(reader);
+    return reader_is_fenced(reader) || attachment_is_stale(&reader->attachment);
+}
+
+bool
+reader_is_current(const struct partition_reader *reader)
+{
+    return conn_is_connected(reader->attachment.bus->conn) && !is_stale(reader);
+}
+
+int
+reader_refresh(struct partition_reader *reader, const struct reader_context *context)
+{
+    if (!is_stale(reader) || reader->deleted || reader->lacks_position ||
+        clock_mono_ns() < reader->next_refresh_ns)
+        return 0;
+    int rc = reader->source == SOURCE_LEADER
+                 ? reader_update_route(reader, reader_deadline_ns())
+                 : reader_reattach(reader, context, reader_is_fenced(reader));
+    bool is_done = reader->source == SOURCE_LEADER ? rc >= 0 : rc > 0;
+    reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+    reader->next_refresh_ns = is_done ? 0 : clock_mono_ns() + PAUSED_RETRY_MS * NS_PER_MS;
+    return 0;
+}
