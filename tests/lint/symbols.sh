@@ -2,6 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # Checks the linker's symbols. No symbol may be defined in two of our libraries, because the linker
 # would silently choose one. libbus.so must export exactly the functions of the public headers.
+# Call cycles between files must be small.
 . "$(dirname "$0")/files.sh"
 : "${top_builddir:?run by make check}"
 
@@ -24,4 +25,33 @@ if [ -n "$differ" ]; then
     printf 'libbus.so and its headers differ (< declared, > exported):\n%s\n' "$differ"
     bad=1
 fi
+
+# No more than six files of a directory may call each other in a cycle. Not checked yet, because
+# their cycles are larger: busd/replication, busd/network, busd/coordinator/offsets, libbus/client.
+for directory in libbus/reader libbus/consumer libbus/producer; do
+    mapfile -t objects < <(files "$directory/*.c" | sed -E 's|([^/]*)\.c$|.libs/\1.o|')
+    symbols=$(cd "$top_builddir" && nm -A -g "${objects[@]}")
+    awk -v max=6 '
+        { sub(/:.*/, "", $1); objects[$1] }
+        $(NF - 1) == "U" { users[$NF] = users[$NF] " " $1; next }
+        { defined_in[$NF] = $1 }
+        END {
+            for (symbol in defined_in)
+                for (i = split(users[symbol], callers, " "); i > 0; i--)
+                    reaches[callers[i], defined_in[symbol]]
+            for (via in objects) for (from in objects) for (to in objects)
+                if ((from, via) in reaches && (via, to) in reaches)
+                    reaches[from, to]
+            for (from in objects) {
+                cycle = ""
+                for (to in objects)
+                    if ((from, to) in reaches && (to, from) in reaches)
+                        cycle = cycle " " to
+                if (split(cycle, members, " ") > max) {
+                    print "a call cycle of more than " max " files:" cycle
+                    exit 1
+                }
+            }
+        }' <<<"$symbols" || bad=1
+done
 exit "$bad"
