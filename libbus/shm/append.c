@@ -211,41 +211,6 @@ find_space(struct shm_partition *view, size_t bytes, bool roll_only, struct appe
     return 0;
 }
 
-/*
- * The fast path under the lock: the active segment is open, mapped and has space. Reads each word
- * once and leaves anything unusual to find_space().
- */
-static bool
-find_space_fast(struct shm_partition *view, size_t bytes, struct append_point *point)
-{
-    struct shm_control *control = view->control;
-    /* Relaxed: acquiring the lock ordered these loads after the previous owner's stores. */
-    int64_t seq = atomic_load_explicit(&control->active_seq, memory_order_relaxed);
-    struct shm_slot *slot = &control->slots[(uint64_t)seq % SHM_SLOTS];
-    struct shm_segment *segment = view->segments[(uint64_t)seq % SHM_SLOTS];
-    uint64_t published = atomic_load_explicit(&slot->published, memory_order_relaxed);
-    uint32_t position = SHM_PUBLISHED_POSITION(published);
-    uint32_t limit = atomic_load_explicit(&slot->limit, memory_order_relaxed);
-    int64_t base = atomic_load_explicit(&slot->base_offset, memory_order_relaxed);
-    uint32_t count = SHM_PUBLISHED_COUNT(published);
-    size_t end = position + bytes;
-    if (!segment || segment->seq != seq || segment->corrupt || view->corrupt ||
-        atomic_load_explicit(&slot->seq, memory_order_relaxed) != seq || (published & SHM_SEALED) ||
-        base < 0 || base > INT64_MAX - UINT32_MAX || count > INT32_MAX / 2 || end > limit ||
-        end > segment->capacity ||
-        end > atomic_load_explicit(&control->segment_bytes, memory_order_relaxed) ||
-        atomic_load_explicit(&control->state, memory_order_relaxed) != SHM_STATE_OPEN)
-        return false;
-    *point = (struct append_point){.slot = slot,
-        .segment = segment,
-        .published = published,
-        .seq = seq,
-        .base_offset = base + count,
-        .position = position,
-        .limit = limit};
-    return true;
-}
-
 /* Takes the append lock and finds space. The lock is held if and only if 0 is returned. */
 static int
 lock_and_find_space(struct shm_partition *view, size_t bytes, bool roll_only, int64_t deadline_ns,
@@ -263,8 +228,6 @@ lock_and_find_space(struct shm_partition *view, size_t bytes, bool roll_only, in
                 "this thread has an open loan: commit or abort it before the next append");
         /* A dead owner either published its batch or did not. Only a roll can be left half done,
          * and find_space() completes it. */
-        if (!roll_only && find_space_fast(view, bytes, point))
-            return 0;
         int rc = find_space(view, bytes, roll_only, point);
         if (rc == 0)
             return 0;
