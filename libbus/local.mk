@@ -28,6 +28,7 @@ libbase_la_SOURCES = \
 	libbus/base/check.c \
 	libbus/base/check.h \
 	libbus/base/clock.h \
+	libbus/base/counter.h \
 	libbus/base/cpu.h \
 	libbus/base/err.c \
 	libbus/base/err.h \

@@ -11,7 +11,6 @@
 #include "consumer/consumer.h"
 #include "consumer/membership.h"
 #include "consumer/rebalance.h"
-#include "reader/context.h"
 
 #include <stdio.h>
 

@@ -25,27 +25,20 @@ bus_consumer_path(
     return reader->source == SOURCE_LEADER ? BUS_PATH_BROKER : BUS_PATH_DIRECT;
 }
 
-static uint64_t
-load(const _Atomic uint64_t *counter)
-{
-    /* Relaxed: a counter publishes no other data. */
-    return atomic_load_explicit(counter, memory_order_relaxed);
-}
-
 void
 bus_consumer_get_counters(struct bus_consumer *consumer, struct bus_consumer_counters *counters)
 {
     const struct reader_counters *readers = &consumer->context.counters;
     const struct consumer_counters *group = &consumer->counters;
-    *counters = (struct bus_consumer_counters){.bytes = load(&readers->bytes),
-        .direct_records = load(&readers->direct_records),
-        .broker_records = load(&readers->broker_records),
-        .copied_values = load(&readers->copied_values),
-        .offset_resets = load(&readers->offset_resets),
-        .skipped_records = load(&readers->skipped_records),
-        .rebalances = load(&group->rebalances),
-        .lost_partitions = load(&group->lost_partitions),
-        .commits = load(&group->commits),
-        .failed_commits = load(&group->failed_commits)};
+    *counters = (struct bus_consumer_counters){.bytes = counter_get(&readers->bytes),
+        .direct_records = counter_get(&readers->direct_records),
+        .broker_records = counter_get(&readers->broker_records),
+        .copied_values = counter_get(&readers->copied_values),
+        .offset_resets = counter_get(&readers->offset_resets),
+        .skipped_records = counter_get(&readers->skipped_records),
+        .rebalances = counter_get(&group->rebalances),
+        .lost_partitions = counter_get(&group->lost_partitions),
+        .commits = counter_get(&group->commits),
+        .failed_commits = counter_get(&group->failed_commits)};
     counters->records = counters->direct_records + counters->broker_records;
 }

@@ -15,7 +15,6 @@
 #include "producer/sender_wake.h"
 #include "producer/topic_metadata.h"
 #include "producer/writer_limits.h"
-#include "producer/writer_report.h"
 #include "protocol/frame.h"
 
 #include <stdlib.h>
@@ -197,7 +196,7 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
         idempotence_batch_failed(batch->writer);
         return;
     }
-    writer_count(&batch->writer->counters.retries, 1);
+    counter_add(&batch->writer->counters.retries, 1);
     batch->retry_ns = now_ns + route_failed(batch->writer, rc, now_ns) * NS_PER_MS;
     free(batch->error_text);
     batch->error_text = strdup(err_text());

@@ -88,18 +88,12 @@ bus_topic_path(struct bus_topic *topic, int32_t partition, const char **reason)
                                       : BUS_PATH_UNKNOWN;
 }
 
-static uint64_t
-load(const _Atomic uint64_t *counter)
-{
-    return atomic_load_explicit(counter, memory_order_relaxed);
-}
-
 /* Logs this thread's error, unless it was logged last and no batch has been written since. */
 static void
 log_problem(struct partition_writer *writer, struct logged_problem *last, int rc,
     enum bus_log_level level, const char *what)
 {
-    uint64_t batches = load(&writer->counters.batches);
+    uint64_t batches = counter_get(&writer->counters.batches);
     if (last->rc == rc && last->batches == batches)
         return;
     *last = (struct logged_problem){.rc = rc, .batches = batches};
@@ -120,7 +114,7 @@ writer_report_delay(struct partition_writer *writer, int rc)
 void
 writer_report_failure(struct partition_writer *writer, uint32_t records, int rc)
 {
-    writer_count(&writer->counters.failed_records, records);
+    counter_add(&writer->counters.failed_records, records);
     log_problem(writer, &writer->report.logged_failure, rc, BUS_LOG_ERROR, "records have failed");
 }
 
@@ -128,13 +122,13 @@ void
 writer_sum_counters(const struct partition_writer *writer, struct bus_producer_counters *sum)
 {
     const struct writer_counters *counters = &writer->counters;
-    sum->direct_records += load(&counters->direct_records);
-    sum->broker_records += load(&counters->broker_records);
+    sum->direct_records += counter_get(&counters->direct_records);
+    sum->broker_records += counter_get(&counters->broker_records);
     sum->records = sum->direct_records + sum->broker_records;
-    sum->bytes += load(&counters->bytes);
-    sum->batches += load(&counters->batches);
-    sum->failed_records += load(&counters->failed_records);
-    sum->retries += load(&counters->retries);
+    sum->bytes += counter_get(&counters->bytes);
+    sum->batches += counter_get(&counters->batches);
+    sum->failed_records += counter_get(&counters->failed_records);
+    sum->retries += counter_get(&counters->retries);
 }
 
 void

@@ -4,8 +4,9 @@
 #ifndef PRODUCER_WRITER_REPORT_H
 #define PRODUCER_WRITER_REPORT_H
 
+#include "base/counter.h"
+
 #include <bus/producer.h>
-#include <stdatomic.h>
 
 struct partition_writer;
 
@@ -19,8 +20,7 @@ enum path_reason {
     PATH_VIA_BROKER, /* plus the enum mediated_reason */
 };
 
-/* Changed with the writer lock held, and read by any thread. Relaxed: they publish no other data.
- */
+/* Changed with the writer lock held, and read by any thread. */
 struct writer_counters {
     _Atomic uint64_t direct_records, broker_records, bytes, batches, failed_records, retries;
 };
@@ -53,21 +53,13 @@ void writer_report_failure(struct partition_writer *writer, uint32_t records, in
 /** Adds a writer's counters to `sum`. Thread: any; needs no lock. */
 void writer_sum_counters(const struct partition_writer *writer, struct bus_producer_counters *sum);
 
-/** Adds to one of a writer's counters. The lock makes a locked instruction unnecessary. */
-static inline void
-writer_count(_Atomic uint64_t *counter, uint64_t n)
-{
-    atomic_store_explicit(
-        counter, atomic_load_explicit(counter, memory_order_relaxed) + n, memory_order_relaxed);
-}
-
 /** Counts a batch that is in the log. */
 static inline void
 writer_count_batch(struct writer_counters *counters, bool is_direct, uint32_t records, size_t bytes)
 {
-    writer_count(is_direct ? &counters->direct_records : &counters->broker_records, records);
-    writer_count(&counters->bytes, bytes);
-    writer_count(&counters->batches, 1);
+    counter_add(is_direct ? &counters->direct_records : &counters->broker_records, records);
+    counter_add(&counters->bytes, bytes);
+    counter_add(&counters->batches, 1);
 }
 
 #endif

@@ -5,6 +5,7 @@
 #define READER_CONTEXT_H
 
 #include "base/clock.h"
+#include "base/counter.h"
 #include "client/bus.h"
 #include "reader/fetcher.h"
 #include "shm/cursor.h"
@@ -19,7 +20,7 @@ struct reader_counters {
     _Atomic uint64_t offset_resets, skipped_records;
 };
 
-/** The owner sets the first three fields and zeroes the others. It must outlive the readers. */
+/** Starts zeroed, except for the first three fields. It must outlive the readers. */
 struct reader_context {
     struct bus *bus;                 /* borrowed */
     const struct settings *settings; /* borrowed */
@@ -29,15 +30,6 @@ struct reader_context {
     bus_reset_callback *on_reset; /* may be NULL */
     void *on_reset_context;
 };
-
-/** Adds to a counter that only one thread writes. Thread: owner. */
-static inline void
-counter_add(_Atomic uint64_t *counter, uint64_t amount)
-{
-    /* Relaxed: it publishes no other data. With a single writer, no atomic addition is needed. */
-    uint64_t value = atomic_load_explicit(counter, memory_order_relaxed);
-    atomic_store_explicit(counter, value + amount, memory_order_relaxed);
-}
 
 /** Returns the deadline for a request to busd that starts now, inside a poll. */
 static inline int64_t

@@ -6,7 +6,6 @@
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/err.h"
-#include "reader/context.h"
 #include "reader/fetcher.h"
 #include "reader/held_buffer.h"
 #include "reader/partition_reader.h"

@@ -3,7 +3,6 @@
  */
 #include "reader/reader_report.h"
 
-#include "reader/context.h"
 #include "reader/partition_reader.h"
 
 #include <inttypes.h>

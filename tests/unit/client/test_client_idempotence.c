@@ -299,10 +299,10 @@ test_epochs_exhausted(void)
 static void
 test_sequences_wrap(void)
 {
-    struct writer_idempotence writer = {.sequence = INT32_MAX - 1};
-    idempotence_advance(&writer, 5);
-    CU_ASSERT_EQUAL(writer.sequence, sequence_add(INT32_MAX - 1, 5));
-    CU_ASSERT_EQUAL(writer.sequence, 3);
+    struct writer_idempotence idempotence = {.sequence = INT32_MAX - 1};
+    idempotence_advance(&idempotence, 5);
+    CU_ASSERT_EQUAL(idempotence.sequence, sequence_add(INT32_MAX - 1, 5));
+    CU_ASSERT_EQUAL(idempotence.sequence, 3);
 }
 
 /* Fails the first batch with DISK_FULL, and rejects later ones of that epoch as out of order. */
