@@ -22,7 +22,7 @@ CLEANFILES =
 MOSTLYCLEANFILES =
 TESTS =
 EXTRA_DIST = .ci/run .clang-format .rustfmt.toml ARCHITECTURE.md CONTRIBUTING.md LICENSE NEWS.md \
-	README.md docs libbus.map quickstart
+	README.md SECURITY.md docs libbus.map quickstart
 
 # The tool is built as busctl and installed as shmbusctl, because systemd owns /usr/bin/busctl. In
 # any other directory, busctl is a link to it, and is the name that messages and manuals use. Both
