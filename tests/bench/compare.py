@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Regenerates the comparison in README.md, and its chart, from docs/performance.json.
+"""Regenerates the comparison in docs/performance.md, and its chart, from performance.json.
 
     compare.py --measure BUILD   measure first, with the programs in BUILD; see README.md here
     compare.py                   use the figures that are in the JSON file
@@ -216,13 +216,13 @@ def render_text(results):
     line = shown(need(suite, "round trip of a cache line", "p50 ns"), "p50 ns")
     blocks = (
         "![Bars that compare shmbus with a bare ring buffer; the table has the figures]"
-        "(docs/performance.svg)",
+        "(performance.svg)",
         paragraph(
             f"Medians of `busctl bench suite`, measured on {results['date']} with "
             f"{results['cpus']} CPUs ({results['processor']}). One process sends one record at a "
             "time with `acks=1`, and another polls without sleeping and reads each value. A round "
             f"trip carries 32 bytes; that of a cache line took {line}. The bare ring buffer is "
-            "[`bench_terms`](tests/bench/peers/bench_terms.c), our own minimal program in the "
+            "[`bench_terms`](../tests/bench/peers/bench_terms.c), our own minimal program in the "
             "design of Aeron's log buffer. It keeps no log and computes no checksum. It is not "
             "Aeron, which may well be faster."
         ),
@@ -288,15 +288,15 @@ def main():
     mode.add_argument("--measure", metavar="BUILD", type=pathlib.Path)
     mode.add_argument("--check", action="store_true")
     arguments = parser.parse_args()
-    source, readme = TOP / "docs/performance.json", TOP / "README.md"
+    source, page = TOP / "docs/performance.json", TOP / "docs/performance.md"
     if arguments.measure:
         source.write_text(json.dumps(measure(arguments.measure.resolve()), indent=1) + "\n")
     if not source.exists():
         sys.exit(f"{source} is missing: use --measure")
     results = json.loads(source.read_text())
-    before, _, after = re.split(f"{re.escape(BEGIN)}|{re.escape(END)}", readme.read_text("utf-8"))
+    before, _, after = re.split(f"{re.escape(BEGIN)}|{re.escape(END)}", page.read_text("utf-8"))
     files = {
-        readme: before + BEGIN + render_text(results) + END + after,
+        page: before + BEGIN + render_text(results) + END + after,
         TOP / "docs/performance.svg": render_chart(results),
     }
     for path, content in files.items():

@@ -171,11 +171,11 @@ def c_program(text, name, printed):
     assert done.returncode == 0 and done.stdout == printed and not done.stderr, done
 
 
-def readme():
-    text = (harness.SOURCE / "README.md").read_text()
+def document(path, printed):
+    text = (harness.SOURCE / path).read_text()
     bus.busctl("topic", "delete", "users")
     bus.busctl("topic", "create", "users")
-    c_program(re.search(r"```c\n(.*?)```", text, re.S)[1], "readme", "0 hello\n1 world\n")
+    c_program(re.search(r"```c\n(.*?)```", text, re.S)[1], "document", printed)
 
 
 def manual():
@@ -246,7 +246,8 @@ with bus:
         tap.run(f"busctl {each}", run_examples, each, paths)
         if each == "produce":
             fill_orders()
-    tap.run("the C example in the README", readme)
+    tap.run("the C example in the README", document, "README.md", "hello\n")
+    tap.run("the C example in docs/c.md", document, "docs/c.md", "0 hello\n1 world\n")
     tap.run("the C example in libbus(3)", manual)
     tap.run("the demo", demo)
     tap.run("the demo accepts any file", any_file)

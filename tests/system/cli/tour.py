@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Types the README's tour line by line into an unprivileged user's shell."""
+"""Pastes the README's tour into an unprivileged user's shell as one block, and then types its
+continuation line by line."""
 
 import os
 import pty
@@ -53,12 +54,13 @@ class Shell:
             detail=lambda: self.shown.decode(errors="replace"),
         )
 
-    def type(self, line, seconds=harness.TIMEOUT_S):
-        """Types a line and returns the output up to the next prompt."""
+    def type(self, lines, seconds=harness.TIMEOUT_S):
+        """Types one or more lines at once. Returns the output up to the prompt after the last."""
         before = len(self.shown)
-        os.write(self.end, line.encode() + b"\n")
-        self.ready(seconds)
-        return self.shown[before:].decode()
+        os.write(self.end, lines.encode() + b"\n")
+        for _ in lines.split("\n"):
+            self.ready(seconds)
+        return self.shown[before:].decode().replace("\r\n", "\n")
 
     def close(self):
         """Kills the shell and its children."""
@@ -71,28 +73,45 @@ class Shell:
         os.close(self.end)
 
 
-def tour_commands():
-    """Returns the commands of the tour that follow the one that sets PATH."""
+def commands_in(text):
+    return [line.strip() for line in text.splitlines() if line.startswith("    ")]
+
+
+def user_names():
+    with open("/etc/passwd", encoding="utf-8") as passwd:
+        return [re.escape(line.split(":")[0]) for line in passwd]
+
+
+def expect_lines(output, patterns):
+    missing = [p for p in patterns if not re.search(f"^{p}$", output, re.M)]
+    assert not missing, (missing, output)
+
+
+def expect_no_error(output):
+    assert not re.search("busctl: |busd: |bash: ", re.sub(NOTES, "", output)), output
+
+
+def paste_readme(shell):
+    """All lines wait in the terminal, where a command that read its input would take them."""
     text = (harness.SOURCE / "README.md").read_text()
-    section = re.search(r"## A short tour\n(.*?)\n## ", text, re.S)[1]
-    commands = [line.strip() for line in section.splitlines() if line.startswith("    ")]
-    assert commands[0].startswith("export PATH=") and len(commands) > 10, commands
-    return commands[1:]
+    export, *commands = commands_in(re.search(r"## A short tour\n(.*?)\n## ", text, re.S)[1])
+    assert export.startswith("export PATH=") and len(commands) > 10, commands
+    output = shell.type("\n".join(commands)).replace(PROMPT.decode(), "")
+    expect_no_error(output)
+    users = user_names()
+    expect_lines(output, [rf"[0-3] \d+ {user}" for user in users])
+    expect_lines(output, [rf'{{.*"key":"{user}".*}}' for user in users])
+    expect_lines(output, [r"partition count: +4", r"x:0:0:.*", r"lag: +1"])
+    assert re.findall(r"^new: (.*)", output, re.M) == ["late"], output
 
 
 def promised_output(has_kcat):
     """Maps the start of a command to the patterns of the lines that it must print."""
-    with open("/etc/passwd", encoding="utf-8") as passwd:
-        users = [re.escape(line.split(":")[0]) for line in passwd]
+    records = len(user_names()) + 1
     from_kcat = ["from kcat"] if has_kcat else []
     return {
-        "busctl consume -e -f '%p %o %k": [rf"[0-3] \d+ {user}" for user in users],
-        "busctl consume -e -o @-1m -J": [rf'{{.*"key":"{user}".*}}' for user in users],
-        "busctl topic describe": [r"partition count: +4"],
-        "busctl replay": [rf"records: +{len(users)}"],
-        "busctl top ": [rf"{topic} +4 +{len(users)} .*" for topic in ("users", "u2")],
-        "busctl consume -G billing": ["here"],
-        "busctl group describe": [r"lag: +1"],
+        "busctl replay": [rf"records: +{records}"],
+        "busctl top ": [rf"{topic} +4 +{records} .*" for topic in ("users", "u2")],
         "busctl group reset": [r"busctl: group reset: dry run.*--execute.*"],
         "busctl consume -e -f '%k costs": ["cake costs 4\ntea costs 3"],
         "busctl bench latency": [r".*p50.*"],
@@ -111,8 +130,8 @@ def type_command(shell, line):
         # Shorten the benchmark: its two spinning processes need two CPUs, which may be busy.
         line = line.replace("latency", "latency --runs 1 --count 1000", 1)
         seconds = BENCH_TIMEOUT_S
-    output = shell.type(line, seconds).replace("\r\n", "\n")
-    assert not re.search("busctl: |busd: |bash: ", re.sub(NOTES, "", output)), output
+    output = shell.type(line, seconds)
+    expect_no_error(output)
     assert "status=0" in shell.type("echo status=$?"), output
     # Unlike a person, the test could outrun the background consumer, so wait for it.
     if line.startswith("busctl consume -o end"):
@@ -126,17 +145,16 @@ def type_command(shell, line):
 def type_tour(shell):
     has_kcat = shutil.which("kcat")
     promised = promised_output(has_kcat)
-    commands = tour_commands()
+    commands = commands_in((harness.SOURCE / "docs/tour.md").read_text())
     unused = [start for start in promised if not any(c.startswith(start) for c in commands)]
-    assert not unused, f"no longer in the README: {unused}"
+    assert not unused, f"no longer in the tour: {unused}"
     for line in commands:
         if "kcat -b" in line and not has_kcat:
             tap.missing_dependency(f"the tour: {line}", "kcat")
             continue
         output = type_command(shell, line)
         for start in filter(line.startswith, promised):
-            missing = [p for p in promised[start] if not re.search(f"^{p}$", output, re.M)]
-            assert not missing, (missing, output)
+            expect_lines(output, promised[start])
     assert not re.search(rb"tea (costs|is) 2", shell.shown), "compaction kept an old value"
 
 
@@ -159,6 +177,7 @@ def tour(bus):
     }
     shell = Shell(home, bus.environment(extra=extra))
     try:
+        paste_readme(shell)
         type_tour(shell)
         assert not list(bus.data.glob("topics/frames-*/*.log")), "the memory topic is on the disk"
         assert "status=0" in shell.type("kill %busd; wait $!; echo status=$?"), shell.shown
@@ -168,5 +187,5 @@ def tour(bus):
 
 
 with harness.Bus() as one_bus:
-    tap.run("the tour in the README", tour, one_bus)
+    tap.run("the tour", tour, one_bus)
 tap.done()
