@@ -122,6 +122,7 @@ open_listener(struct fixture *fixture)
         .clock = &clock_source_system,
         .checker = worker_inline(),
         .auth_worker = worker_inline(),
+        .own_uid = geteuid(),
         .version = "0",
         .data_dir = fixture->dir,
     };
