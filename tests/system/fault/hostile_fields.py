@@ -354,6 +354,9 @@ class Fixture:
         if name in ("OpenSegment", "DetachPartition", "ReportStall"):
             attached = self.call("AttachPartition", client=client, access=2)
             return {"generation": attached["generation"]}
+        if name == "RevokeToken":
+            self.try_call("InviteBroker")  # fails if earlier requests have left too many tokens
+            return {"id": self.call("ListTokens")["tokens"][0]["id"]}
         if name == "SaslHandshake":
             return {"mechanism": "SCRAM-SHA-256"}
         if name == "SaslAuthenticate":
