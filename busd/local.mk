@@ -287,21 +287,21 @@ libbusd_la_SOURCES += \
 	busd/replication/isr.c \
 	busd/replication/isr.h \
 	busd/replication/leader.c \
-	busd/replication/mirror.c \
-	busd/replication/mirror.h \
-	busd/replication/mirror_log.c \
-	busd/replication/mirror_log.h \
-	busd/replication/mirror_requests.c \
 	busd/replication/peers.c \
 	busd/replication/proposals.c \
-	busd/replication/repair.c \
 	busd/replication/replica.c \
 	busd/replication/replica.h \
 	busd/replication/replication.c \
 	busd/replication/replication.h \
 	busd/replication/roles.c \
-	busd/replication/scrub.c \
-	busd/replication/throttle.c
+	busd/replication/throttle.c \
+	busd/replication/mirror/mirror.c \
+	busd/replication/mirror/mirror.h \
+	busd/replication/mirror/mirror_log.c \
+	busd/replication/mirror/mirror_log.h \
+	busd/replication/mirror/mirror_requests.c \
+	busd/replication/scrub/repair.c \
+	busd/replication/scrub/scrub.c
 
 libbusd_la_SOURCES += \
 	busd/coordinator/offsets/cache.c \

@@ -7,7 +7,7 @@
 #include "api/request/request.h"
 #include "api/request/throttle.h"
 #include "base/err.h"
-#include "replication/mirror.h"
+#include "replication/mirror/mirror.h"
 #include "runtime/clock_source.h"
 #include "security/login_limiter.h"
 

@@ -16,7 +16,7 @@
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
 #include "protocol/wire.h"
-#include "replication/mirror.h"
+#include "replication/mirror/mirror.h"
 #include "runtime/clock_source.h"
 
 #include <stdlib.h>

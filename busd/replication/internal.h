@@ -18,7 +18,7 @@
 #include "quota/token_bucket.h"
 #include "replication/divergence.h"
 #include "replication/isr.h"
-#include "replication/mirror_log.h"
+#include "replication/mirror/mirror_log.h"
 #include "replication/replication.h"
 #include "storage/log/log.h"
 #include "storage/recovery/repair.h"

@@ -5,7 +5,7 @@
 #include "base/trace.h"
 #include "partition/producer_tracker.h"
 #include "replication/internal.h"
-#include "replication/mirror.h"
+#include "replication/mirror/mirror.h"
 #include "replication/replica.h"
 #include "runtime/clock_source.h"
 #include "runtime/worker.h"

@@ -30,7 +30,7 @@ awk '
         layer_of(9, "busd/metadata busd/storage/recovery")
         layer_of(10, "busd/storage/manager busd/controller")
         layer_of(11, "busd/partition")
-        layer_of(12, "busd/replication")
+        layer_of(12, "busd/replication busd/replication/mirror busd/replication/scrub")
         layer_of(13, "busd/coordinator/offsets")
         layer_of(14, "busd/coordinator/group busd/coordinator/txn")
         layer_of(15, "busd/api/request")
@@ -49,6 +49,9 @@ awk '
             "tools/busctl/bench")
         layer_of(26, "tools/busctl/top")
         layer_of(27, "tools/busctl tools/demo")
+
+        # A part and its component may include each other, but two parts may not.
+        part_of["busd/replication/mirror"] = part_of["busd/replication/scrub"] = "busd/replication"
 
         # The files that may include each header of a library.
         allowed["lmdb.h"] = "^busd/metastore/"
@@ -103,6 +106,8 @@ awk '
             report("the directory of " header " has no layer")
         else if (other == own || (own ~ /^tools/ && header ~ /\.def$/))
             next # busctl prints the tables of settings
+        else if (part_of[own] == other || part_of[other] == own)
+            next
         else if (layer[other] >= layer[own])
             report(own " (layer " layer[own] ") includes " header " (layer " layer[other] ")")
         else if (own ~ /^busd/ && other ~ /^libbus\/(group|client|reader|producer|consumer|admin)$/)

@@ -11,7 +11,7 @@
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "protocol/wire.h"
-#include "replication/mirror.h"
+#include "replication/mirror/mirror.h"
 #include "replication/replica.h"
 #include "security/topic_access.h"
 #include "shm/control.h"

@@ -16,7 +16,7 @@
 #include "coordinator/group/group.h"
 #include "partition/log_cache.h"
 #include "protocol/wire.h"
-#include "replication/mirror.h"
+#include "replication/mirror/mirror.h"
 #include "replication/replica.h"
 #include "runtime/clock_source.h"
 #include "storage/manager/manager.h"

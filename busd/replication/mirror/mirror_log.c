@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Writes the shared memory of a mirror, and opens it for readers.
  */
-#include "replication/mirror_log.h"
+#include "replication/mirror/mirror_log.h"
 
 #include "base/array.h"
 #include "base/err.h"

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The mirrors of this broker: their readers, their requests to the leaders, and their end.
  */
-#include "replication/mirror.h"
+#include "replication/mirror/mirror.h"
 
 #include "base/array.h"
 #include "base/err.h"

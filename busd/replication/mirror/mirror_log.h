@@ -7,8 +7,8 @@
  *
  * Thread: event loop. Nothing here blocks.
  */
-#ifndef REPLICATION_MIRROR_LOG_H
-#define REPLICATION_MIRROR_LOG_H
+#ifndef REPLICATION_MIRROR_MIRROR_LOG_H
+#define REPLICATION_MIRROR_MIRROR_LOG_H
 
 #include "shm/partition.h"
 #include "storage/log/log.h"

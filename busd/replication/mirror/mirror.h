@@ -8,10 +8,10 @@
  * A `reader` identifies a connection, and is never dereferenced. Thread: event loop. Nothing here
  * blocks.
  */
-#ifndef REPLICATION_MIRROR_H
-#define REPLICATION_MIRROR_H
+#ifndef REPLICATION_MIRROR_MIRROR_H
+#define REPLICATION_MIRROR_MIRROR_H
 
-#include "replication/mirror_log.h"
+#include "replication/mirror/mirror_log.h"
 
 struct limit_visitor;
 struct replication;
