@@ -280,28 +280,42 @@ libbusd_la_SOURCES += \
 	busd/partition/topic_stats.h
 
 libbusd_la_SOURCES += \
+	busd/replication/broker_page.c \
+	busd/replication/broker_page.h \
+	busd/replication/component.c \
+	busd/replication/component.h \
 	busd/replication/divergence.c \
 	busd/replication/divergence.h \
 	busd/replication/follower.c \
-	busd/replication/internal.h \
+	busd/replication/follower.h \
 	busd/replication/isr.c \
 	busd/replication/isr.h \
 	busd/replication/leader.c \
+	busd/replication/leader.h \
 	busd/replication/peers.c \
+	busd/replication/peers.h \
 	busd/replication/proposals.c \
+	busd/replication/proposals.h \
 	busd/replication/replica.c \
 	busd/replication/replica.h \
+	busd/replication/replica_state.h \
 	busd/replication/replication.c \
 	busd/replication/replication.h \
 	busd/replication/roles.c \
+	busd/replication/roles.h \
+	busd/replication/stream.h \
 	busd/replication/throttle.c \
+	busd/replication/throttle.h \
 	busd/replication/mirror/mirror.c \
 	busd/replication/mirror/mirror.h \
 	busd/replication/mirror/mirror_log.c \
 	busd/replication/mirror/mirror_log.h \
 	busd/replication/mirror/mirror_requests.c \
+	busd/replication/mirror/mirror_requests.h \
 	busd/replication/scrub/repair.c \
-	busd/replication/scrub/scrub.c
+	busd/replication/scrub/repair.h \
+	busd/replication/scrub/scrub.c \
+	busd/replication/scrub/scrub.h
 
 libbusd_la_SOURCES += \
 	busd/coordinator/offsets/cache.c \

@@ -2,9 +2,14 @@
  * A replica that follows: it makes its log a prefix of the leader's, appends what the leader sends,
  * flushes when producers wait, and reports its progress.
  */
+#include "replication/follower.h"
+
 #include "base/err.h"
 #include "base/list.h"
-#include "replication/internal.h"
+#include "replication/component.h"
+#include "replication/divergence.h"
+#include "replication/replica_state.h"
+#include "replication/roles.h"
 #include "runtime/clock_source.h"
 #include "storage/log/replica.h"
 #include "transport/transport.h"
@@ -163,7 +168,7 @@ void
 follower_run(struct replica *replica)
 {
     struct fetcher *fetcher = &replica->fetcher;
-    struct replication_peer *peer = peers_find(replica->owner, replica->leader);
+    struct replication_peer *peer = replication_find_peer(replica->owner, replica->leader);
     struct log_bounds bounds;
     if (!peer || !peer->outbound)
         return;

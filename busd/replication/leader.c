@@ -1,11 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0
  * A replica that leads: it runs the rules of isr.h, and streams its log to the followers.
  */
+#include "replication/leader.h"
+
 #include "base/err.h"
 #include "base/list.h"
 #include "base/trace.h"
 #include "record/batch_header.h"
-#include "replication/internal.h"
+#include "replication/component.h"
+#include "replication/divergence.h"
+#include "replication/proposals.h"
+#include "replication/replica_state.h"
+#include "replication/roles.h"
+#include "replication/scrub/scrub.h"
+#include "replication/stream.h"
+#include "replication/throttle.h"
 #include "runtime/clock_source.h"
 #include "storage/log/replica.h"
 #include "transport/transport.h"
@@ -18,16 +27,6 @@ enum { MESSAGE_BYTES_MAX = 512 << 10 };
 
 /* ---- streams --------------------------------------------------------------------------------- */
 
-void
-leader_move_stream(struct stream *stream, struct stream **queue)
-{
-    if (stream->queue)
-        DL_DELETE(*stream->queue, stream);
-    if (queue)
-        DL_APPEND(*queue, stream);
-    stream->queue = queue;
-}
-
 static void
 queue_stream(struct stream *stream)
 {
@@ -35,9 +34,9 @@ queue_stream(struct stream *stream)
     if (stream->queue)
         return;
     if (!throttle_applies(stream)) {
-        leader_move_stream(stream, &stream->peer->streams);
+        stream_move(stream, &stream->peer->streams);
     } else if (stream->throttled_offset == INT64_MAX) {
-        leader_move_stream(stream, &r->throttle.waiting);
+        stream_move(stream, &r->throttle.waiting);
     } else { /* its copying has begun, so it continues first */
         DL_PREPEND(r->throttle.waiting, stream);
         stream->queue = &r->throttle.waiting;
@@ -48,7 +47,7 @@ queue_stream(struct stream *stream)
 static void
 close_stream(struct replica *replica, int index)
 {
-    leader_move_stream(&replica->streams[index], NULL);
+    stream_move(&replica->streams[index], NULL);
     replica->streams[index].peer = NULL;
     isr_forget(&replica->isr, index);
     task_wake(&replica->task);
@@ -483,7 +482,7 @@ fill_entry(struct stream *stream, struct peer_replica_data_partition *entry)
     int rc = read_batches(stream, &bounds);
     if (rc == LOG_READ_TOO_SMALL)
         return false;
-    leader_move_stream(stream, NULL);
+    stream_move(stream, NULL);
     *entry = entry_of(stream);
     if (rc < 0) {
         /* The next fetch finds out what to do, also if the follower has fallen behind the start. */

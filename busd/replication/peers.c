@@ -1,22 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The connections over which replicas are fetched: their events, and the turns of their queues.
  */
-#include "replication/internal.h"
+#include "replication/peers.h"
+
+#include "replication/component.h"
+#include "replication/follower.h"
+#include "replication/leader.h"
+#include "replication/mirror/mirror.h"
+#include "replication/mirror/mirror_requests.h"
+#include "replication/replica_state.h"
+#include "replication/scrub/repair.h"
+#include "replication/throttle.h"
 #include "transport/transport.h"
 
 #include <stdlib.h>
 
 /* Nothing more is received while logs that maintenance holds have this much waiting. */
 enum { BACKLOG_BYTES_MAX = 16 << 20 };
-
-struct replication_peer *
-peers_find(struct replication *r, int32_t node)
-{
-    for (int i = 0; i < r->peer_count; i++)
-        if (r->peers[i].node == node)
-            return &r->peers[i];
-    return NULL;
-}
 
 static struct replication_peer *
 add_peer(struct replication *r, int32_t node)
@@ -86,7 +86,7 @@ on_message(struct replication *r, struct replication_peer *peer, const struct tr
 static void
 on_event(struct replication *r, const struct transport_event *event)
 {
-    struct replication_peer *peer = peers_find(r, event->node);
+    struct replication_peer *peer = replication_find_peer(r, event->node);
     if (!peer && event->type == TRANSPORT_CONNECTED && !(peer = add_peer(r, event->node)))
         transport_close(r->transport, event->connection, "out of memory");
     if (!peer)

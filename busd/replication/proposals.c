@@ -2,10 +2,13 @@
  * The metadata records that replicas propose: changes of leader and ISR, and losses. One record
  * serves many partitions, since the failure of a broker affects them all at once.
  */
+#include "replication/proposals.h"
+
 #include "base/array.h"
 #include "base/err.h"
 #include "base/trace.h"
-#include "replication/internal.h"
+#include "replication/component.h"
+#include "replication/replica_state.h"
 
 enum {
     LOSS_TIMEOUT_MS = 5000,

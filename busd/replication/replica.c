@@ -1,10 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Answers the questions of request handlers and coordinators about a local replica.
  */
+
 #include "replication/replica.h"
 
 #include "base/err.h"
-#include "replication/internal.h"
+#include "replication/component.h"
+#include "replication/replica_state.h"
+#include "replication/roles.h"
+#include "replication/scrub/repair.h"
+#include "replication/scrub/scrub.h"
 
 #include <string.h>
 

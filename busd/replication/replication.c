@@ -1,13 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The replication component: its life cycle, the table of replicas, the sweep and the broker page.
+ * The replication component: its life cycle, the table of replicas, and the sweep.
  */
+#include "replication/replication.h"
+
 #include "base/err.h"
 #include "base/trace.h"
 #include "partition/producer_tracker.h"
-#include "replication/internal.h"
+#include "replication/broker_page.h"
+#include "replication/component.h"
 #include "replication/mirror/mirror.h"
+#include "replication/mirror/mirror_requests.h"
+#include "replication/peers.h"
+#include "replication/proposals.h"
 #include "replication/replica.h"
-#include "runtime/clock_source.h"
+#include "replication/replica_state.h"
+#include "replication/roles.h"
+#include "replication/scrub/scrub.h"
+#include "replication/throttle.h"
 #include "runtime/worker.h"
 #include "shm/broker_page.h"
 #include "storage/log/replica.h"
@@ -16,29 +25,9 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-enum {
-    SWEEPS_PER_FULL_SWEEP = 10,
-    PAGE_LEASE_MS = 250, /* how long direct writers continue after busd has died */
-    FLUSH_JOBS_MAX = 65536,
-};
-
-int64_t
-replication_now_ms(const struct replication *r)
-{
-    return clock_source_mono_ms(r->options.clock);
-}
+enum { SWEEPS_PER_FULL_SWEEP = 10 };
 
 /* ---- the table of replicas ------------------------------------------------------------------- */
-
-struct replica *
-replication_find(const struct replication *r, const struct uuid *topic_id, int32_t partition)
-{
-    uint8_t key[PARTITION_KEY_BYTES];
-    struct replica *replica;
-    partition_key(topic_id->b, partition, key);
-    HASH_FIND(hh, r->replicas, key, sizeof key, replica);
-    return replica;
-}
 
 static struct replica *
 add_replica(struct replication *r, const struct topic_image *topic, int32_t index)
@@ -62,15 +51,6 @@ add_replica(struct replication *r, const struct topic_image *topic, int32_t inde
     task_fini(&replica->task);
     free(replica);
     return NULL;
-}
-
-void
-replication_remove(struct replica *replica)
-{
-    role_close(replica);
-    HASH_DEL(replica->owner->replicas, replica);
-    task_fini(&replica->task);
-    free(replica);
 }
 
 static void
@@ -109,7 +89,7 @@ scan_topic(struct replication *r, const struct topic_image *topic)
         struct replica *replica = r->replicas ? replication_find(r, &topic->id, i) : NULL;
         if (!image_has_local_replica(r->image, p)) {
             if (replica)
-                replication_remove(replica);
+                role_remove_replica(replica);
             if (replica || log_cache_find(r->options.cache, topic->id.b, i))
                 delete_replica(r, topic, i);
         } else if (replica || (p->replica_count > 1 && (replica = add_replica(r, topic, i)))) {
@@ -147,7 +127,7 @@ replication_on_metadata_change(struct replication *r, const struct metadata_delt
         for (int32_t i = 0; r->replicas && i < delta->topic->partition_count; i++) {
             struct replica *replica = replication_find(r, &delta->topic->id, i);
             if (replica)
-                replication_remove(replica);
+                role_remove_replica(replica);
         }
         break;
     case METADATA_TOPIC_CREATE:
@@ -175,23 +155,6 @@ replication_on_metadata_change(struct replication *r, const struct metadata_delt
 }
 
 /* ---- logs ------------------------------------------------------------------------------------ */
-
-/*
- * A follower flushes for its leaders' producers, who cannot share that work as direct writers do.
- * On the common flusher, each commit would wait for the flushes of all other partitions, and for
- * the background pass.
- */
-struct worker *
-replication_assign_flusher(struct replication *r)
-{
-    static const struct worker_options options = {
-        .name = "busd-replica", .jobs_max = FLUSH_JOBS_MAX};
-    struct worker **flusher = &r->flushers[r->opened_count++ % REPLICATION_FLUSHERS];
-    if (!*flusher && r->options.cache->flusher != worker_inline() &&
-        worker_start(&options, flusher) < 0)
-        trace(TRACE_WARNING, "cannot start a thread to flush replicas: %s", err_text());
-    return *flusher;
-}
 
 /* Starts a new leader epoch for an unreplicated log that is about to reuse lost offsets. */
 static void
@@ -228,37 +191,7 @@ replication_get_leader_log(struct replication *r, const struct topic_image *topi
     return rc < 0 ? rc : replica_check_leader(*log);
 }
 
-/* ---- the broker page and the sweep ----------------------------------------------------------- */
-
-void
-replication_publish(struct replication *r)
-{
-    const struct controller *controller = r->options.controller;
-    if (!r->page)
-        return;
-    /* Release: pairs with the loads of the clients. The lease thus follows the fencing of pages. */
-    atomic_store_explicit(
-        &r->page->broker_count, (uint32_t)r->image->node_count, memory_order_release);
-    atomic_store_explicit(
-        &r->page->metadata_index, controller->applied_index, memory_order_release);
-    if (!r->replicas || r->lease_blockers > 0 || r->may_have_strays ||
-        !controller_is_registered(controller))
-        return;
-    int64_t lease_ms = controller_lease_ms(controller);
-    int64_t limit_ms = replication_now_ms(r) + PAGE_LEASE_MS;
-    atomic_store_explicit(
-        &r->page->lease_ms, lease_ms < limit_ms ? lease_ms : limit_ms, memory_order_release);
-}
-
-int
-replication_broker_page_fd(struct replication *r)
-{
-    if (!r->page) {
-        r->page_fd = shm_broker_page_create(&r->page);
-        replication_publish(r);
-    }
-    return r->page_fd;
-}
+/* ---- the sweep ------------------------------------------------------------------------------- */
 
 /*
  * Finds what nothing announces: the append of a writer that died before its kick, the end of a
@@ -297,7 +230,7 @@ run_sweep_task(void *context)
         delete_strays(r);
     if (now_ms >= r->next_sweep_ms)
         sweep(r, now_ms);
-    replication_publish(r);
+    broker_page_publish(r);
     wait_list_add(&controller->apply_waiters, &r->apply_waiter, &r->sweep_task);
     wait_list_add(&controller->lease_waiters, &r->lease_waiter, &r->sweep_task);
     if (r->replicas || r->needs_scan)
@@ -385,7 +318,7 @@ replication_free(struct replication **replication)
     mirrors_end_all(r);
     mirror_requests_drop(r, -1);
     while (r->replicas)
-        replication_remove(r->replicas);
+        role_remove_replica(r->replicas);
     for (int i = 0; i < REPLICATION_FLUSHERS; i++)
         worker_stop(&r->flushers[i]);
     worker_stop(&r->scrubber.worker);

@@ -4,15 +4,27 @@
  * Opening a log, cutting it and changing its role take flushes. Such replicas wait in one queue, so
  * that a thousand of them do not hold up the replication of the others.
  */
+#include "replication/roles.h"
+
 #include "base/err.h"
 #include "base/list.h"
 #include "base/trace.h"
-#include "replication/internal.h"
+#include "replication/broker_page.h"
+#include "replication/component.h"
+#include "replication/follower.h"
+#include "replication/leader.h"
+#include "replication/replica_state.h"
+#include "replication/scrub/scrub.h"
+#include "runtime/worker.h"
 #include "storage/log/replica.h"
 
 #include <inttypes.h>
+#include <stdlib.h>
 
-enum { UNUSABLE_AFTER_MS = 1000 }; /* a log that fails for longer leaves the ISR */
+enum {
+    UNUSABLE_AFTER_MS = 1000, /* a log that fails for longer leaves the ISR */
+    FLUSH_JOBS_MAX = 65536,
+};
 
 static int32_t
 current_epoch(const struct replica *replica)
@@ -185,6 +197,25 @@ inspect_log(struct replica *replica, struct log_bounds *bounds)
 
 /* ---- reconciling ----------------------------------------------------------------------------- */
 
+/*
+ * Returns a thread for the flushes of a log that was just opened, or NULL for the common one.
+ *
+ * A follower flushes for its leaders' producers, who cannot share that work as direct writers do.
+ * On the common flusher, each commit would wait for the flushes of all other partitions, and for
+ * the background pass.
+ */
+static struct worker *
+assign_flusher(struct replication *r)
+{
+    static const struct worker_options options = {
+        .name = "busd-replica", .jobs_max = FLUSH_JOBS_MAX};
+    struct worker **flusher = &r->flushers[r->opened_count++ % REPLICATION_FLUSHERS];
+    if (!*flusher && r->options.cache->flusher != worker_inline() &&
+        worker_start(&options, flusher) < 0)
+        trace(TRACE_WARNING, "cannot start a thread to flush replicas: %s", err_text());
+    return *flusher;
+}
+
 static int
 open_log(struct replica *replica)
 {
@@ -194,7 +225,7 @@ open_log(struct replica *replica)
         return rc;
     log_cache_pin(log);
     log->replica = replica;
-    log->flusher = replication_assign_flusher(replica->owner);
+    log->flusher = assign_flusher(replica->owner);
     replica->log = log;
     return 0;
 }
@@ -295,7 +326,7 @@ role_reconcile(struct replica *replica)
         set_blocks_lease(replica, false);
     if (rc == 0) {
         if (wanted_log_role(replica) == LOG_ROLE_UNREPLICATED)
-            replication_remove(replica);
+            role_remove_replica(replica);
         else
             role_run(replica);
         return;
@@ -322,7 +353,7 @@ role_reconcile_queued(void *context)
         role_reconcile(r->unreconciled);
     if (r->unreconciled)
         task_wake(&r->reconcile_task);
-    replication_publish(r);
+    broker_page_publish(r);
 }
 
 void
@@ -374,8 +405,9 @@ role_on_metadata_change(struct replica *replica)
         enqueue(replica);
 }
 
-void
-role_close(struct replica *replica)
+/* Ends the role of a replica that is about to be freed, and releases its log. */
+static void
+close_replica(struct replica *replica)
 {
     dequeue(replica);
     set_blocks_lease(replica, false);
@@ -388,4 +420,13 @@ role_close(struct replica *replica)
     replica->log->replica = NULL;
     replica->log->flusher = NULL;
     log_cache_unpin(replica->log);
+}
+
+void
+role_remove_replica(struct replica *replica)
+{
+    close_replica(replica);
+    HASH_DEL(replica->owner->replicas, replica);
+    task_fini(&replica->task);
+    free(replica);
 }

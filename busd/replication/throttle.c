@@ -7,7 +7,11 @@
  * faster than the rate could never move. Nor could one whose retention deletes faster than that,
  * so a copy that has had to start again several times is not throttled.
  */
-#include "replication/internal.h"
+#include "replication/throttle.h"
+
+#include "replication/component.h"
+#include "replication/replica_state.h"
+#include "replication/stream.h"
 #include "transport/transport.h"
 
 enum { WINDOW_MS = 50, PAUSE_MS_MAX = 60000, OVERTAKEN_MAX = 3 };
@@ -111,6 +115,6 @@ throttle_release(struct replication *r)
         stream = stream->next;
     if (!stream)
         return;
-    leader_move_stream(stream, &stream->peer->streams);
+    stream_move(stream, &stream->peer->streams);
     task_wake(&r->send_task); /* for the next turn */
 }

@@ -27,9 +27,10 @@ if [ -n "$differ" ]; then
 fi
 
 # No more than six files of a directory may call each other in a cycle. Not checked yet, because
-# their cycles are larger: busd/replication, busd/network, busd/coordinator/offsets, libbus/client.
-for directory in libbus/reader libbus/consumer libbus/producer; do
-    mapfile -t objects < <(files "$directory/*.c" | sed -E 's|([^/]*)\.c$|.libs/\1.o|')
+# their cycles are larger: busd/network, busd/coordinator/offsets, libbus/client.
+for directory in libbus/reader libbus/consumer libbus/producer busd/replication; do
+    [[ $directory == busd/* ]] && prefix=libbusd_la- || prefix=
+    mapfile -t objects < <(files "$directory/*.c" | sed -E "s|([^/]*)\.c\$|.libs/$prefix\1.o|")
     symbols=$(cd "$top_builddir" && nm -A -g "${objects[@]}")
     awk -v max=6 '
         { sub(/:.*/, "", $1); objects[$1] }

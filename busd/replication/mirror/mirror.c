@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The mirrors of this broker: their readers, their requests to the leaders, and their end.
  */
+
 #include "replication/mirror/mirror.h"
 
 #include "base/array.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "quota/limit_usage.h"
-#include "replication/internal.h"
+#include "replication/component.h"
 #include "runtime/clock_source.h"
 #include "transport/transport.h"
 
@@ -202,7 +203,8 @@ start_mirror(struct replication *r, const struct topic_image *topic, int32_t par
     struct mirror_position position, struct mirror **started)
 {
     const struct settings *settings = &r->image->settings;
-    const struct replication_peer *leader = peers_find(r, source_of(r, topic, partition));
+    const struct replication_peer *leader =
+        replication_find_peer(r, source_of(r, topic, partition));
     /* An older broker closes the connection when it receives a message that it does not know. */
     if (r->image->version < METADATA_VERSION_OPERATIONS)
         return refusal(topic, partition, "mirrors need a higher metadata.version");

@@ -14,6 +14,8 @@
 #include "replication/mirror/mirror_log.h"
 
 struct limit_visitor;
+struct metadata_delta;
+struct peer_mirror_data;
 struct replication;
 struct topic_image;
 struct uuid;
@@ -44,6 +46,15 @@ void mirrors_detach_all(struct replication *replication, const void *reader);
  * shows any later record.
  */
 void mirrors_end_all(struct replication *replication);
+
+/** Handles a leader's response to a mirror. */
+void mirrors_on_data(struct replication *r, const struct peer_mirror_data *data);
+
+/** Ends the mirrors whose topic is gone, whose leader has changed, or that a replica replaces. */
+void mirrors_on_metadata_change(struct replication *r, const struct metadata_delta *delta);
+
+/** Ends the mirrors of a leader whose connection has closed. */
+void mirrors_on_disconnect(struct replication *r, int32_t node);
 
 /** Runs replication.held_task: frees the dropped segments that their readers have released. */
 void mirrors_check_held(void *replication);

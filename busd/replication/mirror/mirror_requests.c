@@ -2,8 +2,10 @@
  * The leader's side of mirrors. A request is a long poll for one partition, replicated or not, and
  * gets what a consumer's Fetch would get. The leader keeps no state between requests.
  */
+#include "replication/mirror/mirror_requests.h"
+
 #include "base/err.h"
-#include "replication/internal.h"
+#include "replication/component.h"
 #include "replication/replica.h"
 #include "transport/transport.h"
 

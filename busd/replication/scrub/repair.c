@@ -3,9 +3,14 @@
  * batches, and answers their requests. If a copy does not fit, as after compaction, the whole
  * replica is copied again, but only from a leader that has just verified its log.
  */
+#include "replication/scrub/repair.h"
+
 #include "base/err.h"
 #include "base/trace.h"
-#include "replication/internal.h"
+#include "replication/component.h"
+#include "replication/replica_state.h"
+#include "replication/roles.h"
+#include "replication/scrub/scrub.h"
 #include "transport/transport.h"
 
 #include <inttypes.h>
@@ -124,7 +129,7 @@ send_request(struct replication *r, int64_t start_offset)
     struct replica *replica = r->scrubber.replica;
     struct repair *repair = &r->scrubber.repair;
     struct replication_peer *peer =
-        peers_find(r, replica_partition(replica)->replicas[repair->source]);
+        replication_find_peer(r, replica_partition(replica)->replicas[repair->source]);
     if (!peer || !peer->outbound)
         return false;
     int64_t offset = repair->damage.start.offset;

@@ -2,8 +2,13 @@
  * The scrubber: decides which replica is verified next, and has a thread of its own read it. It
  * does one step or one repair at a time.
  */
+#include "replication/scrub/scrub.h"
+
 #include "base/err.h"
-#include "replication/internal.h"
+#include "replication/component.h"
+#include "replication/replica_state.h"
+#include "replication/roles.h"
+#include "replication/scrub/repair.h"
 #include "runtime/async_job.h"
 #include "runtime/worker.h"
 
@@ -48,6 +53,12 @@ scrub_reset(struct replica *replica)
 {
     scrub_abort(replica);
     replica->health = (struct replica_health){.since_ms = replication_now_ms(replica->owner)};
+}
+
+bool
+scrub_has_failed_at(const struct replica *replica, int64_t offset)
+{
+    return offset >= replica->health.failed_at.offset && offset < replica->health.failed_end_offset;
 }
 
 /* ---- passes that other replicas request ------------------------------------------------------ */

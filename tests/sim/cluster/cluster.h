@@ -57,7 +57,7 @@ struct sim_log {
     bool is_failed, is_damaged;
 };
 
-/** Mirrors struct replica of busd/replication/internal.h. */
+/** Mirrors struct replica of busd/replication/replica_state.h. */
 struct sim_replica {
     struct sim_broker *broker;
     int number; /* of the topic */

@@ -1,0 +1,39 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Creates the broker page, and renews its lease.
+ */
+#include "replication/broker_page.h"
+
+#include "replication/component.h"
+#include "shm/broker_page.h"
+
+enum { PAGE_LEASE_MS = 250 }; /* how long direct writers continue after busd has died */
+
+void
+broker_page_publish(struct replication *r)
+{
+    const struct controller *controller = r->options.controller;
+    if (!r->page)
+        return;
+    /* Release: pairs with the loads of the clients. The lease thus follows the fencing of pages. */
+    atomic_store_explicit(
+        &r->page->broker_count, (uint32_t)r->image->node_count, memory_order_release);
+    atomic_store_explicit(
+        &r->page->metadata_index, controller->applied_index, memory_order_release);
+    if (!r->replicas || r->lease_blockers > 0 || r->may_have_strays ||
+        !controller_is_registered(controller))
+        return;
+    int64_t lease_ms = controller_lease_ms(controller);
+    int64_t limit_ms = replication_now_ms(r) + PAGE_LEASE_MS;
+    atomic_store_explicit(
+        &r->page->lease_ms, lease_ms < limit_ms ? lease_ms : limit_ms, memory_order_release);
+}
+
+int
+replication_broker_page_fd(struct replication *r)
+{
+    if (!r->page) {
+        r->page_fd = shm_broker_page_create(&r->page);
+        broker_page_publish(r);
+    }
+    return r->page_fd;
+}

@@ -1,0 +1,82 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The state of one local replica, which only busd/replication uses.
+ *
+ * Thread: event loop.
+ */
+#ifndef REPLICATION_REPLICA_STATE_H
+#define REPLICATION_REPLICA_STATE_H
+
+#include "partition/log_cache.h"
+#include "replication/follower.h"
+#include "replication/isr.h"
+#include "replication/scrub/scrub.h"
+#include "replication/stream.h"
+
+enum replica_role {
+    REPLICA_IDLE, /* not open, not registered, failed, or without a leader */
+    REPLICA_LEADING,
+    REPLICA_FOLLOWING,
+};
+
+/** A change to the log that must be made before the replica does anything else. */
+enum replica_cut { CUT_NONE, CUT_TRUNCATE, CUT_RESTART };
+
+/** The progress of a METADATA_REPLICA_LOST. The replica is idle until it is LOSS_NONE again. */
+enum replica_loss { LOSS_NONE, LOSS_FOUND, LOSS_PROPOSED, LOSS_APPLIED };
+
+/** This broker's replica of a replicated partition. It also exists while its log is becoming
+ * unreplicated. */
+struct replica {
+    struct replication *owner;
+    const struct topic_image *topic;
+    int32_t index;
+    struct cached_log *log; /* pinned; NULL until it is opened */
+    struct task task;
+    struct waiter flush_waiter;
+    bool is_busy; /* it may change without notice, so every sweep runs it */
+
+    enum replica_role role;
+    int32_t leader, leader_epoch; /* for which it took that role */
+    int32_t led_epoch;            /* the last epoch that this or an earlier run may have led */
+    enum replica_cut cut;
+    int64_t cut_offset;
+    enum replica_loss loss;
+    int64_t failing_ms; /* since when the log has been unusable; -1 if it is usable */
+    int64_t retry_ms;   /* the next attempt to reconcile it */
+    bool logged_error;  /* since the last success */
+    bool blocks_lease;  /* direct writers may still append in a role that has ended */
+    bool is_queued;
+    struct replica *prev, *next; /* in owner->unreconciled */
+
+    struct replica_health health;
+    int64_t committed_offset;
+    int64_t in_sync_wall_ms; /* when the log last lacked nothing; -1 if not yet determined */
+
+    /* As the leader. `isr` stays valid afterwards, for the producers that are still waiting. */
+    struct isr_state isr;
+    struct stream streams[CLUSTER_REPLICAS_MAX]; /* indexed like isr.followers */
+    int64_t epoch_start_offset;
+    int64_t sole_offset; /* this was the only replica of the records below it */
+    /* All that it has skipped while it was the only one lies in this range, which may be empty. */
+    int64_t skipped_offset, skipped_end_offset;
+    int64_t flush_wanted; /* by requests that busd serves */
+    int overtaken_count;  /* throttled copies that retention has overtaken in this epoch */
+    bool is_below_min_isr;
+    bool is_epoch_committed;
+
+    /* As a follower. */
+    struct fetcher fetcher;
+    struct replica *report_prev, *report_next;
+
+    uint8_t key[PARTITION_KEY_BYTES];
+    UT_hash_handle hh; /* in owner->replicas */
+};
+
+/** Returns the current metadata of a replica's partition. */
+static inline const struct partition_info *
+replica_partition(const struct replica *replica)
+{
+    return &replica->topic->partitions[replica->index];
+}
+
+#endif

@@ -1,0 +1,39 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The stream of a leader's log to one follower, and the queues in which it waits.
+ *
+ * Thread: event loop.
+ */
+#ifndef REPLICATION_STREAM_H
+#define REPLICATION_STREAM_H
+
+#include "base/list.h"
+
+#include <stddef.h>
+#include <stdint.h>
+
+/** The leader's side of a fetch. */
+struct stream {
+    struct replica *replica;
+    struct replication_peer *peer; /* NULL if the follower is not fetching */
+    int64_t fetch_id;
+    int64_t next_offset;                                                  /* of the next batch */
+    int64_t high_watermark, committed_offset, start_offset, flush_wanted; /* as last sent */
+    unsigned sweep_count; /* of the component, at that time */
+    /* The records below this offset are throttled. It is INT64_MAX until the first is sent. */
+    int64_t throttled_offset;
+    struct stream **queue; /* peer->streams, throttle.waiting or NULL */
+    struct stream *prev, *next;
+};
+
+/** Moves a stream to the end of a queue, or with NULL, out of any. */
+static inline void
+stream_move(struct stream *stream, struct stream **queue)
+{
+    if (stream->queue)
+        DL_DELETE(*stream->queue, stream);
+    if (queue)
+        DL_APPEND(*queue, stream);
+    stream->queue = queue;
+}
+
+#endif
