@@ -17,6 +17,7 @@
 #include "protocol/messages.h"
 #include "replication/isr.h"
 #include "replication/mirror/mirror.h"
+#include "replication/mirror/mirror_requests.h"
 #include "replication/peers.h"
 #include "replication/replication.h"
 #include "replication/scrub/scrub.h"
@@ -69,11 +70,8 @@ struct replication {
     int peer_count;
     struct throttle throttle;
     struct scrubber scrubber;
-    struct mirror *mirrors;             /* owned; hash table by partition key */
-    struct held_segments held_segments; /* of the mirrors */
-    struct task held_task;
-    struct mirror_request *mirror_requests; /* owned; hash table; from other brokers */
-    struct wait_list writable_waiters;      /* woken when a connection can take more */
+    struct mirrors mirrors;
+    struct mirror_requests mirror_requests;
     int64_t last_fetch_id;
     size_t backlog_bytes; /* in all fetchers */
     struct buf records;   /* of the message that is being built */

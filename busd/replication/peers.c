@@ -103,7 +103,7 @@ on_event(struct replication *r, const struct transport_event *event)
         break;
     case TRANSPORT_WRITABLE:
         /* First, since a mirror takes one turn per round trip, but a follower can take all. */
-        wait_list_wake(&r->writable_waiters);
+        wait_list_wake(&r->mirror_requests.writable_waiters);
         task_wake(&r->send_task);
         break;
     case TRANSPORT_REFUSED:

@@ -283,7 +283,7 @@ replication_new(const struct replication_options *options, struct replication **
               task_init(&r->send_task, tasks, TASK_REQUEST, peers_send, r) == 0 &&
               task_init(&r->scrubber.task, tasks, TASK_REQUEST, scrub_run, r) == 0 &&
               task_init(&r->receive_task, tasks, TASK_SYSTEM, peers_receive, r) == 0 &&
-              task_init(&r->held_task, tasks, TASK_SYSTEM, mirrors_check_held, r) == 0 &&
+              task_init(&r->mirrors.held_task, tasks, TASK_SYSTEM, mirrors_check_held, r) == 0 &&
               task_init(&r->sweep_task, tasks, TASK_SYSTEM, run_sweep_task, r) == 0;
     if (ok)
         scan_all_topics(r);
@@ -330,8 +330,8 @@ replication_free(struct replication **replication)
     task_fini(&r->scrubber.task);
     task_fini(&r->receive_task);
     task_fini(&r->sweep_task);
-    task_fini(&r->held_task);
-    held_segments_release(&r->held_segments, true);
+    task_fini(&r->mirrors.held_task);
+    held_segments_release(&r->mirrors.held_segments, true);
     if (r->page) {
         /* Release: pairs with the loads of the writers. */
         atomic_store_explicit(&r->page->lease_ms, 0, memory_order_release);

@@ -34,7 +34,7 @@ struct mirror {
     const void **readers; /* owned; never empty */
     size_t reader_count, reader_capacity;
     uint8_t key[PARTITION_KEY_BYTES];
-    UT_hash_handle hh; /* in replication.mirrors */
+    UT_hash_handle hh; /* in mirrors.table */
 };
 
 static struct mirror *
@@ -43,7 +43,7 @@ find_mirror(const struct replication *r, const struct uuid *topic_id, int32_t pa
     uint8_t key[PARTITION_KEY_BYTES];
     struct mirror *mirror;
     partition_key(topic_id->b, partition, key);
-    HASH_FIND(hh, r->mirrors, key, sizeof key, mirror);
+    HASH_FIND(hh, r->mirrors.table, key, sizeof key, mirror);
     return mirror;
 }
 
@@ -60,23 +60,24 @@ held_segments_max(const struct replication *r)
 static bool
 holds_too_much(struct replication *r)
 {
-    if ((int64_t)r->held_segments.count >= held_segments_max(r))
-        held_segments_release(&r->held_segments, false);
-    return (int64_t)r->held_segments.count >= held_segments_max(r);
+    if ((int64_t)r->mirrors.held_segments.count >= held_segments_max(r))
+        held_segments_release(&r->mirrors.held_segments, false);
+    return (int64_t)r->mirrors.held_segments.count >= held_segments_max(r);
 }
 
 static void
 schedule_held_check(struct replication *r)
 {
-    task_set_deadline(&r->held_task,
-        r->held_segments.count > 0 ? clock_source_mono_ms(r->options.clock) + HELD_CHECK_MS : -1);
+    task_set_deadline(&r->mirrors.held_task,
+        r->mirrors.held_segments.count > 0 ? clock_source_mono_ms(r->options.clock) + HELD_CHECK_MS
+                                           : -1);
 }
 
 void
 mirrors_check_held(void *context)
 {
     struct replication *r = context;
-    held_segments_release(&r->held_segments, false);
+    held_segments_release(&r->mirrors.held_segments, false);
     schedule_held_check(r);
 }
 
@@ -85,7 +86,7 @@ mirrors_report_limits(const struct replication *r, const struct limit_visitor *v
 {
     visitor->visit(visitor->context,
         &(struct limit_usage){BROKER_MIRRORS_MAX, "dropped segments that readers keep", NULL,
-            (int64_t)r->held_segments.count, held_segments_max(r)});
+            (int64_t)r->mirrors.held_segments.count, held_segments_max(r)});
 }
 
 static void
@@ -93,7 +94,7 @@ end_mirror(struct replication *r, struct mirror *mirror, enum shm_state state, c
 {
     trace(TRACE_DEBUG, "topic %s partition %d: the mirror ends at offset %" PRId64 ": %s",
         mirror->name, mirror->partition, mirror->log.end.offset, why);
-    HASH_DEL(r->mirrors, mirror);
+    HASH_DEL(r->mirrors.table, mirror);
     mirror_log_close(&mirror->log, state);
     schedule_held_check(r);
     free(mirror->readers);
@@ -128,10 +129,10 @@ mirrors_on_data(struct replication *r, const struct peer_mirror_data *data)
     }
     size_t n = data->records.len > 0 ? (size_t)data->records.len : 0;
     mirror_log_raise_start(&mirror->log, data->start_offset);
-    size_t held = r->held_segments.count;
+    size_t held = r->mirrors.held_segments.count;
     if (mirror_log_append(&mirror->log, data->records.data, n) < 0)
         end_mirror(r, mirror, SHM_STATE_FENCED, err_text());
-    else if (r->held_segments.count > held && holds_too_much(r))
+    else if (r->mirrors.held_segments.count > held && holds_too_much(r))
         end_mirror(r, mirror, SHM_STATE_FENCED, "readers keep too many dropped segments");
     else
         send_request(r, mirror);
@@ -152,7 +153,7 @@ source_of(const struct replication *r, const struct topic_image *topic, int32_t 
 void
 mirrors_on_metadata_change(struct replication *r, const struct metadata_delta *delta)
 {
-    for (struct mirror *mirror = r->mirrors, *next; mirror; mirror = next) {
+    for (struct mirror *mirror = r->mirrors.table, *next; mirror; mirror = next) {
         const struct topic_image *topic = image_find_topic_by_id(r->image, &mirror->topic_id);
         next = mirror->hh.next;
         if (!topic || (delta->type == METADATA_TOPIC_DELETE && delta->topic == topic))
@@ -165,7 +166,7 @@ mirrors_on_metadata_change(struct replication *r, const struct metadata_delta *d
 void
 mirrors_on_disconnect(struct replication *r, int32_t node)
 {
-    for (struct mirror *mirror = r->mirrors, *next; mirror; mirror = next) {
+    for (struct mirror *mirror = r->mirrors.table, *next; mirror; mirror = next) {
         next = mirror->hh.next;
         if (mirror->leader == node)
             end_mirror(r, mirror, SHM_STATE_FENCED, "the connection to the leader has closed");
@@ -175,8 +176,8 @@ mirrors_on_disconnect(struct replication *r, int32_t node)
 void
 mirrors_end_all(struct replication *r)
 {
-    while (r->mirrors)
-        end_mirror(r, r->mirrors, SHM_STATE_FENCED, "rights or settings may have changed");
+    while (r->mirrors.table)
+        end_mirror(r, r->mirrors.table, SHM_STATE_FENCED, "rights or settings may have changed");
 }
 
 /* ---- readers --------------------------------------------------------------------------------- */
@@ -210,7 +211,7 @@ start_mirror(struct replication *r, const struct topic_image *topic, int32_t par
         return refusal(topic, partition, "mirrors need a higher metadata.version");
     if (!leader || !leader->outbound)
         return refusal(topic, partition, "it has a local replica, or no reachable leader");
-    if (HASH_COUNT(r->mirrors) >= settings_int(settings, BROKER_MIRRORS_MAX))
+    if (HASH_COUNT(r->mirrors.table) >= settings_int(settings, BROKER_MIRRORS_MAX))
         return refusal(topic, partition, "the broker has reached mirrors.max");
     if (holds_too_much(r))
         return refusal(topic, partition, "readers keep more old segments than mirrors.max allows");
@@ -226,9 +227,9 @@ start_mirror(struct replication *r, const struct topic_image *topic, int32_t par
     memcpy(mirror->name, topic->name, strlen(topic->name));
     partition_key(topic->id.b, partition, mirror->key);
     int rc = mirror_log_open(&mirror->log, topic->id.b, partition, position,
-        settings_int(settings, BROKER_MIRROR_BYTES), &r->held_segments);
+        settings_int(settings, BROKER_MIRROR_BYTES), &r->mirrors.held_segments);
     if (rc == 0)
-        HASH_ADD(hh, r->mirrors, key, sizeof mirror->key, mirror);
+        HASH_ADD(hh, r->mirrors.table, key, sizeof mirror->key, mirror);
     if (rc == 0 && !hash_added(&mirror->hh)) {
         mirror_log_close(&mirror->log, SHM_STATE_FENCED);
         rc = err_no_memory();
@@ -302,7 +303,7 @@ mirrors_detach(
 void
 mirrors_detach_all(struct replication *r, const void *reader)
 {
-    for (struct mirror *mirror = r->mirrors, *next; mirror; mirror = next) {
+    for (struct mirror *mirror = r->mirrors.table, *next; mirror; mirror = next) {
         next = mirror->hh.next;
         remove_reader(r, mirror, reader);
     }

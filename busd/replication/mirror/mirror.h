@@ -12,6 +12,7 @@
 #define REPLICATION_MIRROR_MIRROR_H
 
 #include "replication/mirror/mirror_log.h"
+#include "runtime/task.h"
 
 struct limit_visitor;
 struct metadata_delta;
@@ -19,6 +20,13 @@ struct peer_mirror_data;
 struct replication;
 struct topic_image;
 struct uuid;
+
+/** The mirrors of this broker. */
+struct mirrors {
+    struct mirror *table; /* owned; hash table by partition key */
+    struct held_segments held_segments;
+    struct task held_task;
+};
 
 /**
  * Adds an authorized reader to the mirror of a partition, which is created at `position` if there
@@ -56,7 +64,7 @@ void mirrors_on_metadata_change(struct replication *r, const struct metadata_del
 /** Ends the mirrors of a leader whose connection has closed. */
 void mirrors_on_disconnect(struct replication *r, int32_t node);
 
-/** Runs replication.held_task: frees the dropped segments that their readers have released. */
+/** Runs mirrors.held_task: frees the dropped segments that their readers have released. */
 void mirrors_check_held(void *replication);
 
 /** Reports how many dropped segments readers keep. At the limit, all consumers use Fetch. */

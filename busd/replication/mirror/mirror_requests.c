@@ -28,13 +28,13 @@ struct mirror_request {
     struct task task;
     struct waiter waiter;                               /* for records, or for the connection */
     uint8_t key[PARTITION_KEY_BYTES + sizeof(int32_t)]; /* the partition and the broker */
-    UT_hash_handle hh;                                  /* in owner->mirror_requests */
+    UT_hash_handle hh;                                  /* in owner->mirror_requests.table */
 };
 
 static void
 free_request(struct mirror_request *request)
 {
-    HASH_DEL(request->owner->mirror_requests, request);
+    HASH_DEL(request->owner->mirror_requests.table, request);
     wait_list_remove(&request->waiter);
     if (request->log)
         log_cache_wait_end(request->log);
@@ -108,7 +108,7 @@ run_request(void *context)
     struct mirror_request *request = context;
     struct replication *r = request->owner;
     if (!transport_is_writable(r->transport, request->connection)) {
-        wait_list_add(&r->writable_waiters, &request->waiter, &request->task);
+        wait_list_add(&r->mirror_requests.writable_waiters, &request->waiter, &request->task);
         return;
     }
     struct buf records;
@@ -143,7 +143,7 @@ get_request(struct replication *r, int32_t node, const struct peer_mirror_fetch 
     struct mirror_request initial = {.owner = r, .node = node}, *request;
     partition_key(fetch->topic_id.b, fetch->partition, initial.key);
     memcpy(initial.key + PARTITION_KEY_BYTES, &node, sizeof node);
-    HASH_FIND(hh, r->mirror_requests, initial.key, sizeof initial.key, request);
+    HASH_FIND(hh, r->mirror_requests.table, initial.key, sizeof initial.key, request);
     if (request) /* from a mirror that has ended, since a broker has one for each partition */
         return request;
     request = malloc(sizeof *request);
@@ -151,7 +151,7 @@ get_request(struct replication *r, int32_t node, const struct peer_mirror_fetch 
         return NULL;
     *request = initial;
     if (task_init(&request->task, r->options.tasks, TASK_REQUEST, run_request, request) == 0)
-        HASH_ADD(hh, r->mirror_requests, key, sizeof request->key, request);
+        HASH_ADD(hh, r->mirror_requests.table, key, sizeof request->key, request);
     if (hash_added(&request->hh))
         return request;
     task_fini(&request->task);
@@ -178,7 +178,8 @@ mirror_requests_add(
 void
 mirror_requests_drop(struct replication *r, int32_t node)
 {
-    for (struct mirror_request *request = r->mirror_requests, *next; request; request = next) {
+    for (struct mirror_request *request = r->mirror_requests.table, *next; request;
+         request = next) {
         next = request->hh.next;
         if (node < 0 || request->node == node)
             free_request(request);

@@ -6,11 +6,19 @@
 #ifndef REPLICATION_MIRROR_MIRROR_REQUESTS_H
 #define REPLICATION_MIRROR_MIRROR_REQUESTS_H
 
+#include "runtime/task.h"
+
 #include <stdint.h>
 
 struct peer_mirror_fetch;
 struct replication;
 struct replication_peer;
+
+/** The requests of the other brokers' mirrors. */
+struct mirror_requests {
+    struct mirror_request *table;      /* owned; hash table by partition and broker */
+    struct wait_list writable_waiters; /* woken when a connection can take more */
+};
 
 /** Takes the request of another broker's mirror, and responds when there are records. */
 void mirror_requests_add(
