@@ -7,7 +7,7 @@ enum divergence
 divergence_check(const struct follower_log *follower, const struct leader_log *leader)
 {
     if (follower->end_offset < leader->start_offset ||
-        (follower->is_damaged && !leader->is_electable))
+        (follower->is_corrupt && !leader->is_electable))
         return DIVERGENCE_RESTART;
     if (follower->last_epoch < 0) {
         /* An empty log has no epoch to compare. The end of an electable replica is valid and

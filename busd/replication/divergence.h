@@ -3,8 +3,8 @@
  *
  * The follower names the end of its log and the epoch of its last batch. The leader accepts that
  * log, or answers with the end of that epoch in its own. The follower then truncates and asks
- * again; each round removes at least one batch. The high watermark never decides what is cut: a
- * follower learns it late, so committed records may lie above it. No function does I/O.
+ * again; each round removes at least one batch. The high watermark never decides what is truncated:
+ * a follower learns it late, so committed records may lie above it. No function does I/O.
  */
 #ifndef REPLICATION_DIVERGENCE_H
 #define REPLICATION_DIVERGENCE_H
@@ -25,7 +25,7 @@ struct follower_log {
     /* The topic is compacted, and the follower has been out of sync for delete.retention.ms. It
      * may hold keys whose tombstones the leader no longer has. */
     bool is_stale;
-    bool is_damaged; /* it cannot be repaired in place, and the leader's log is intact */
+    bool is_corrupt; /* it cannot be repaired in place, and the leader's log is intact */
 };
 
 /** What the leader knows when it checks a follower. */

@@ -53,11 +53,11 @@ free_backlog(struct replica *replica)
 void
 follower_stop(struct replica *replica, bool forget)
 {
-    struct fetcher *fetcher = &replica->fetcher;
+    struct replica_fetcher *fetcher = &replica->fetcher;
     dequeue_report(replica);
     free_backlog(replica);
-    *fetcher = forget ? (struct fetcher){0}
-                      : (struct fetcher){.was_accepted = fetcher->was_accepted,
+    *fetcher = forget ? (struct replica_fetcher){0}
+                      : (struct replica_fetcher){.was_accepted = fetcher->was_accepted,
                             .backoff_ms = fetcher->backoff_ms};
 }
 
@@ -73,7 +73,7 @@ retry_fetch(struct replica *replica, int64_t delay_ms)
 static void
 back_off(struct replica *replica)
 {
-    struct fetcher *fetcher = &replica->fetcher;
+    struct replica_fetcher *fetcher = &replica->fetcher;
     fetcher->backoff_ms = min64(2 * fetcher->backoff_ms + BACKOFF_MIN_MS, BACKOFF_MAX_MS);
     retry_fetch(replica, fetcher->backoff_ms);
 }
@@ -92,7 +92,7 @@ append(struct replica *replica, const uint8_t *batches, size_t n)
     }
     if (rc >= 0)
         return rc;
-    role_log_error(replica, "append the leader's records");
+    role_trace_error(replica, "append the leader's records");
     if (rc != -BUS_ERR_DISK_FULL) {
         back_off(replica);
         return rc;
@@ -143,7 +143,7 @@ reports_differ(const struct follower_report *a, const struct follower_report *b)
 static void
 follow_watermarks(struct replica *replica, const struct log_bounds *bounds)
 {
-    const struct fetcher *fetcher = &replica->fetcher;
+    const struct replica_fetcher *fetcher = &replica->fetcher;
     struct cached_log *log = replica->log;
     int64_t high_watermark = min64(fetcher->high_watermark, bounds->end_offset);
     int64_t committed = min64(fetcher->committed_offset, high_watermark);
@@ -167,7 +167,7 @@ follow_watermarks(struct replica *replica, const struct log_bounds *bounds)
 void
 follower_run(struct replica *replica)
 {
-    struct fetcher *fetcher = &replica->fetcher;
+    struct replica_fetcher *fetcher = &replica->fetcher;
     struct replication_peer *peer = replication_find_peer(replica->owner, replica->leader);
     struct log_bounds bounds;
     if (!peer || !peer->outbound)
@@ -228,7 +228,7 @@ is_stale(struct replica *replica, int32_t last_epoch)
 static bool
 fill_entry(struct replica *replica, struct peer_replica_fetch_partition *entry)
 {
-    struct fetcher *fetcher = &replica->fetcher;
+    struct replica_fetcher *fetcher = &replica->fetcher;
     struct log_bounds bounds;
     *entry = (struct peer_replica_fetch_partition){.topic_id = replica->topic->id,
         .partition = replica->index,
@@ -241,7 +241,7 @@ fill_entry(struct replica *replica, struct peer_replica_fetch_partition *entry)
         fetcher->report = report_of(replica, &bounds);
         entry->last_epoch = log_last_epoch(replica->log->log);
         entry->is_stale = is_stale(replica, entry->last_epoch);
-        entry->is_damaged = replica->health.wants_copy;
+        entry->is_corrupt = replica->health.wants_copy;
     }
     if (rc < 0 || !role_is(replica, REPLICA_FOLLOWING)) {
         back_off(replica);
@@ -273,11 +273,11 @@ follower_send(struct replication *r, struct replication_peer *peer)
 /* ---- messages from the leader ---------------------------------------------------------------- */
 
 static void
-request_cut(struct replica *replica, enum replica_cut cut, int64_t offset)
+request_truncation(struct replica *replica, enum replica_truncation truncation, int64_t offset)
 {
     follower_stop(replica, true);
-    replica->cut = cut;
-    replica->cut_offset = offset;
+    replica->truncation = truncation;
+    replica->truncation_offset = offset;
 }
 
 static void
@@ -288,27 +288,27 @@ on_diverging(struct replica *replica, struct epoch_end leader)
     int64_t offset =
         divergence_offset(leader, (struct epoch_end){own.leader_epoch, own.end_offset});
     if (rc == 0 && offset >= 0 && offset < replica->fetcher.report.end_offset) {
-        request_cut(replica, CUT_TRUNCATE, offset);
+        request_truncation(replica, TRUNCATION_TO_OFFSET, offset);
         return;
     }
     if (rc == 0)
         err_set(BUS_ERR_CORRUPT_MESSAGE,
             "the leader's epoch %d ends at offset %" PRId64 ", which explains no divergence",
             leader.epoch, leader.end_offset);
-    role_log_error(replica, "truncate the replica");
+    role_trace_error(replica, "truncate the replica");
     back_off(replica);
 }
 
 static void
 on_entry(struct replica *replica, const struct peer_replica_data_partition *in)
 {
-    struct fetcher *fetcher = &replica->fetcher;
+    struct replica_fetcher *fetcher = &replica->fetcher;
     bool is_answer = fetcher->state == FETCH_REQUESTED;
     if (is_answer && in->is_diverging) {
         on_diverging(replica, (struct epoch_end){in->diverging_epoch, in->diverging_offset});
     } else if (is_answer && in->error_code == BUS_ERR_OFFSET_OUT_OF_RANGE &&
                in->start_offset >= 0) {
-        request_cut(replica, CUT_RESTART, in->start_offset);
+        request_truncation(replica, TRUNCATION_RESTART, in->start_offset);
     } else if (in->error_code != 0 || in->is_diverging) {
         back_off(replica);
     } else {

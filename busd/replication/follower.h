@@ -22,7 +22,7 @@ enum fetch_state {
 };
 
 /** The follower's side of a fetch. */
-struct fetcher {
+struct replica_fetcher {
     enum fetch_state state;
     int64_t fetch_id;
     int64_t retry_ms, backoff_ms;

@@ -28,7 +28,7 @@ enum { MESSAGE_BYTES_MAX = 512 << 10 };
 /* ---- streams --------------------------------------------------------------------------------- */
 
 static void
-queue_stream(struct stream *stream)
+queue_stream(struct replica_stream *stream)
 {
     struct replication *r = stream->replica->owner;
     if (stream->queue)
@@ -62,7 +62,7 @@ leader_on_disconnect(struct replica *replica, const struct replication_peer *pee
 }
 
 static struct peer_replica_data_partition
-entry_of(const struct stream *stream)
+entry_of(const struct replica_stream *stream)
 {
     return (struct peer_replica_data_partition){.topic_id = stream->replica->topic->id,
         .partition = stream->replica->index,
@@ -76,7 +76,7 @@ leader_stop(struct replica *replica)
     /* The followers learn of a new epoch from the metadata. Otherwise they must be told. */
     bool tells = transport && replica->leader_epoch == replica_partition(replica)->leader_epoch;
     for (int i = 0; i < replica->isr.follower_count; i++) {
-        struct stream *stream = &replica->streams[i];
+        struct replica_stream *stream = &replica->streams[i];
         if (stream->peer && tells) {
             struct peer_replica_data_partition entry = entry_of(stream);
             entry.error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
@@ -135,7 +135,7 @@ leader_start(struct replica *replica, const struct log_bounds *bounds)
 }
 
 static void
-log_proposal(const struct replica *replica)
+trace_proposal(const struct replica *replica)
 {
     const struct partition_change *change = &replica->isr.proposal;
     char nodes[CLUSTER_REPLICAS_MAX * sizeof "-2147483648,"] = "";
@@ -185,7 +185,7 @@ queue_streams(struct replica *replica, const struct log_bounds *bounds)
     const struct isr_state *isr = &replica->isr;
     bool is_streaming = false, is_awaited = replica_partition(replica)->isr_count == 1;
     for (int i = 0; i < isr->follower_count; i++) {
-        struct stream *stream = &replica->streams[i];
+        struct replica_stream *stream = &replica->streams[i];
         if (!stream->peer)
             continue;
         bool lacks_commit = stream->committed_offset < isr->committed_offset;
@@ -211,7 +211,7 @@ leader_run(struct replica *replica, const struct log_bounds *bounds)
     int32_t pending_epoch = isr->proposal.partition_epoch;
     if (isr_step(isr, &input)) {
         if (!was_pending || pending_epoch != isr->proposal.partition_epoch)
-            log_proposal(replica);
+            trace_proposal(replica);
         proposals_add(replica);
     }
     publish_state(replica, bounds);
@@ -247,13 +247,13 @@ start_stream(struct replica *replica, int index, struct replication_peer *peer,
         (epoch >= 0 && end.leader_epoch < 0))
         return false;
     struct follower_log follower = {
-        in->end_offset, in->last_epoch, in->is_stale, in->is_damaged && scrub_is_intact(replica)};
+        in->end_offset, in->last_epoch, in->is_stale, in->is_corrupt && scrub_is_intact(replica)};
     struct leader_log leader = {.start_offset = bounds.start_offset,
         .high_watermark = bounds.visible_offset,
         .end_offset = bounds.end_offset,
         .epoch_end = {end.leader_epoch, end.end_offset},
         .is_electable = isr_is_electable(&replica->isr, replica_partition(replica), peer->node)};
-    if (follower.is_damaged && leader.is_electable)
+    if (follower.is_corrupt && leader.is_electable)
         return false; /* it has left the ISR, which this broker is about to learn */
     switch (divergence_check(&follower, &leader)) {
     case DIVERGENCE_TRUNCATE:
@@ -269,7 +269,7 @@ start_stream(struct replica *replica, int index, struct replication_peer *peer,
     case DIVERGENCE_NONE:
         break;
     }
-    replica->streams[index] = (struct stream){
+    replica->streams[index] = (struct replica_stream){
         .replica = replica, .peer = peer, .fetch_id = in->fetch_id, .next_offset = in->end_offset};
     throttle_start(&replica->streams[index], bounds.end_offset);
     queue_stream(&replica->streams[index]);
@@ -289,7 +289,7 @@ on_entry(struct replication *r, struct replication_peer *peer,
                     : -1;
     if (in->is_first && (index < 0 || !start_stream(replica, index, peer, in, out)))
         return false;
-    struct stream *stream = index < 0 ? NULL : &replica->streams[index];
+    struct replica_stream *stream = index < 0 ? NULL : &replica->streams[index];
     if (!stream || !stream->peer || stream->fetch_id != in->fetch_id)
         return true; /* that fetch has ended, and the follower learns of it */
     if (in->end_offset > stream->next_offset || in->durable_offset > in->end_offset) {
@@ -376,7 +376,7 @@ put_end_of_gap(struct buf *records, int64_t end_offset)
 
 /*
  * Returns true if no replica has a range that the leader cannot read, and remembers that for the
- * other new replicas. Once a second one has been in sync, new damage is repaired from there.
+ * other new replicas. Once a second one has been in sync, new corruption is repaired from there.
  */
 static bool
 is_lost_everywhere(struct replica *replica, int64_t offset, int64_t end_offset)
@@ -398,7 +398,7 @@ is_lost_everywhere(struct replica *replica, int64_t offset, int64_t end_offset)
  * nowhere else, and must not keep it from being copied. Returns like log_read().
  */
 static int
-copy_batches(const struct stream *stream, const struct log_read_options *options)
+copy_batches(const struct replica_stream *stream, const struct log_read_options *options)
 {
     struct replica *replica = stream->replica;
     struct buf *records = &replica->owner->records;
@@ -427,7 +427,7 @@ copy_batches(const struct stream *stream, const struct log_read_options *options
  * enum log_read_status or an error. The bounds are read last, so that they cover those batches.
  */
 static int
-read_batches(struct stream *stream, struct log_bounds *bounds)
+read_batches(struct replica_stream *stream, struct log_bounds *bounds)
 {
     struct replica *replica = stream->replica;
     struct buf *records = &replica->owner->records;
@@ -455,24 +455,24 @@ read_batches(struct stream *stream, struct log_bounds *bounds)
 
 /*
  * A direct writer has appended something that is not a batch. No consumer has seen it and no
- * follower can get past it, so the epoch ends there. The scrubber repairs older damage.
+ * follower can get past it, so the epoch ends there. The scrubber repairs older corruption.
  */
 static void
 on_corrupt_batch(struct replica *replica, int64_t offset)
 {
     struct log_bounds bounds;
-    role_log_error(replica, "send records to a follower");
+    role_trace_error(replica, "send records to a follower");
     if (log_bounds(replica->log->log, &bounds) < 0 || offset < bounds.visible_offset ||
         offset < replica->epoch_start_offset)
         return;
     role_report_loss(replica);
-    replica->cut = CUT_TRUNCATE;
-    replica->cut_offset = offset;
+    replica->truncation = TRUNCATION_TO_OFFSET;
+    replica->truncation_offset = offset;
 }
 
 /* Fills in a stream's entry. Returns false if its next batch needs a message of its own. */
 static bool
-fill_entry(struct stream *stream, struct peer_replica_data_partition *entry)
+fill_entry(struct replica_stream *stream, struct peer_replica_data_partition *entry)
 {
     struct replica *replica = stream->replica;
     const struct isr_state *isr = &replica->isr;

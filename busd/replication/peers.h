@@ -11,12 +11,12 @@
 /** Another broker. */
 struct replication_peer {
     int32_t node;
-    uint64_t inbound;          /* it fetches from this broker on this connection; 0 if none */
-    uint64_t outbound;         /* this broker fetches from it; 0 if none */
-    struct stream *streams;    /* queue of the streams that have something to send to it */
-    struct replica *reports;   /* queue of the replicas that have something to tell it */
-    int64_t rights_epoch;      /* that it enforces, as of its last fetch */
-    int64_t sent_rights_epoch; /* in the last fetch from this broker */
+    uint64_t inbound;               /* it fetches from this broker on this connection; 0 if none */
+    uint64_t outbound;              /* this broker fetches from it; 0 if none */
+    struct replica_stream *streams; /* queue of the streams that have something to send to it */
+    struct replica *reports;        /* queue of the replicas that have something to tell it */
+    int64_t rights_epoch;           /* that it enforces, as of its last fetch */
+    int64_t sent_rights_epoch;      /* in the last fetch from this broker */
 };
 
 /** Handles the events of the transport for one time slice. This is receive_task. */

@@ -104,7 +104,7 @@ replica_expects_repair(const struct cached_log *log, int64_t offset)
 }
 
 bool
-replica_is_damaged(const struct cached_log *log)
+replica_is_corrupt(const struct cached_log *log)
 {
     return log->replica && log->replica->health.failed_end_offset > 0;
 }

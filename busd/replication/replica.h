@@ -35,11 +35,11 @@ int replica_check_append(const struct cached_log *log, bool acks_all);
  */
 bool replica_is_readable(const struct cached_log *log);
 
-/** Returns true if damage at `offset` is about to be repaired, as far as is known. */
+/** Returns true if corruption at `offset` is about to be repaired, as far as is known. */
 bool replica_expects_repair(const struct cached_log *log, int64_t offset);
 
-/** Returns true if the replica has damage that an attempt to repair has left behind. */
-bool replica_is_damaged(const struct cached_log *log);
+/** Returns true if the replica has corruption that an attempt to repair has left behind. */
+bool replica_is_corrupt(const struct cached_log *log);
 
 /** Reports an append by busd or a kick of a direct writer, so that the followers get the records.
  */

@@ -19,7 +19,7 @@ enum replica_role {
 };
 
 /** A change to the log that must be made before the replica does anything else. */
-enum replica_cut { CUT_NONE, CUT_TRUNCATE, CUT_RESTART };
+enum replica_truncation { TRUNCATION_NONE, TRUNCATION_TO_OFFSET, TRUNCATION_RESTART };
 
 /** The progress of a METADATA_REPLICA_LOST. The replica is idle until it is LOSS_NONE again. */
 enum replica_loss { LOSS_NONE, LOSS_FOUND, LOSS_PROPOSED, LOSS_APPLIED };
@@ -38,8 +38,8 @@ struct replica {
     enum replica_role role;
     int32_t leader, leader_epoch; /* for which it took that role */
     int32_t led_epoch;            /* the last epoch that this or an earlier run may have led */
-    enum replica_cut cut;
-    int64_t cut_offset;
+    enum replica_truncation truncation;
+    int64_t truncation_offset;
     enum replica_loss loss;
     int64_t failing_ms; /* since when the log has been unusable; -1 if it is usable */
     int64_t retry_ms;   /* the next attempt to reconcile it */
@@ -54,7 +54,7 @@ struct replica {
 
     /* As the leader. `isr` stays valid afterwards, for the producers that are still waiting. */
     struct isr_state isr;
-    struct stream streams[CLUSTER_REPLICAS_MAX]; /* indexed like isr.followers */
+    struct replica_stream streams[CLUSTER_REPLICAS_MAX]; /* indexed like isr.followers */
     int64_t epoch_start_offset;
     int64_t sole_offset; /* this was the only replica of the records below it */
     /* All that it has skipped while it was the only one lies in this range, which may be empty. */
@@ -65,7 +65,7 @@ struct replica {
     bool is_epoch_committed;
 
     /* As a follower. */
-    struct fetcher fetcher;
+    struct replica_fetcher fetcher;
     struct replica *report_prev, *report_next;
 
     uint8_t key[PARTITION_KEY_BYTES];

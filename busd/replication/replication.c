@@ -195,7 +195,7 @@ replication_get_leader_log(struct replication *r, const struct topic_image *topi
 
 /*
  * Finds what nothing announces: the append of a writer that died before its kick, the end of a
- * background flush, a timeout, and a damaged log. Idle replicas are visited less often.
+ * background flush, a timeout, and a corrupt log. Idle replicas are visited less often.
  */
 static void
 sweep(struct replication *r, int64_t now_ms)

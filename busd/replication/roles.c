@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Gives each replica the role that the metadata and the state of its log call for.
  *
- * Opening a log, cutting it and changing its role take flushes. Such replicas wait in one queue, so
- * that a thousand of them do not hold up the replication of the others.
+ * Opening a log, truncating it and changing its role take flushes. Such replicas wait in one queue,
+ * so that a thousand of them do not hold up the replication of the others.
  */
 #include "replication/roles.h"
 
@@ -97,7 +97,7 @@ stop_role(struct replica *replica)
         leader_stop(replica);
     } else {
         follower_stop(replica, true);
-        replica->cut = CUT_NONE; /* only the current leader may ask for one */
+        replica->truncation = TRUNCATION_NONE; /* only the current leader may ask for one */
     }
     replica->role = REPLICA_IDLE;
     wait_list_wake(&replica->log->append_waiters);
@@ -141,7 +141,7 @@ enqueue(struct replica *replica)
 /* ---- failures -------------------------------------------------------------------------------- */
 
 void
-role_log_error(struct replica *replica, const char *what)
+role_trace_error(struct replica *replica, const char *what)
 {
     if (!replica->logged_error)
         trace(TRACE_ERROR, "topic %s partition %d: cannot %s: %s", replica->topic->name,
@@ -232,10 +232,10 @@ open_log(struct replica *replica)
 
 /* Returns 0, LOG_REPLICA_BUSY or an error. */
 static int
-cut_log(struct replica *replica, const struct log_bounds *bounds)
+truncate_log(struct replica *replica, const struct log_bounds *bounds)
 {
-    int64_t offset = replica->cut_offset;
-    bool restarts = replica->cut == CUT_RESTART || offset < bounds->start_offset;
+    int64_t offset = replica->truncation_offset;
+    bool restarts = replica->truncation == TRUNCATION_RESTART || offset < bounds->start_offset;
     int rc = restarts ? log_cache_restart_at(replica->log, offset)
                       : log_cache_truncate(replica->log, offset);
     if (rc != 0)
@@ -251,7 +251,7 @@ cut_log(struct replica *replica, const struct log_bounds *bounds)
             "; its high watermark was %" PRId64,
             replica->topic->name, replica->index, bounds->end_offset, offset,
             bounds->visible_offset);
-    replica->cut = CUT_NONE;
+    replica->truncation = TRUNCATION_NONE;
     replica->sole_offset = 0;
     scrub_abort(replica);
     if (restarts)
@@ -262,11 +262,11 @@ cut_log(struct replica *replica, const struct log_bounds *bounds)
     return 0;
 }
 
-/* A leader may cut its log only after its epoch has ended, or it would reuse offsets in it. */
+/* A leader may truncate its log only after its epoch has ended, or it would reuse offsets in it. */
 static bool
-is_cut_due(const struct replica *replica)
+is_truncation_due(const struct replica *replica)
 {
-    return replica->cut != CUT_NONE &&
+    return replica->truncation != TRUNCATION_NONE &&
            (replica->loss == LOSS_NONE || replica->loss == LOSS_APPLIED);
 }
 
@@ -301,8 +301,8 @@ reconcile(struct replica *replica)
         return log_set_role(replica->log->log, LOG_ROLE_UNREPLICATED, current_epoch(replica));
     if (rc == 0 && !has_wanted_log_role(replica, &bounds))
         rc = log_set_role(replica->log->log, wanted_log_role(replica), current_epoch(replica));
-    if (rc == 0 && is_cut_due(replica))
-        rc = cut_log(replica, &bounds);
+    if (rc == 0 && is_truncation_due(replica))
+        rc = truncate_log(replica, &bounds);
     if (rc == 0 && replica->loss == LOSS_APPLIED) {
         rc = log_clear_loss(replica->log->log);
         if (rc == 0)
@@ -335,7 +335,7 @@ role_reconcile(struct replica *replica)
     bool is_waiting = rc > 0 || rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
     bool is_brief = is_waiting || rc == -BUS_ERR_PARTITION_OFFLINE;
     if (!is_brief)
-        role_log_error(replica, "use the replica");
+        role_trace_error(replica, "use the replica");
     if (!is_waiting)
         note_failure(replica);
     int64_t delay_ms = is_brief ? LOG_RETRY_MS : REPLICATION_ERROR_RETRY_MS;
@@ -374,7 +374,7 @@ role_run(void *context)
     }
     if (!replica->log || !has_wanted_role(replica) || !has_wanted_log_role(replica, &bounds) ||
         replica_partition(replica)->replica_count == 1 || replica->blocks_lease ||
-        is_cut_due(replica) || replica->loss == LOSS_APPLIED) {
+        is_truncation_due(replica) || replica->loss == LOSS_APPLIED) {
         enqueue(replica);
         return;
     }

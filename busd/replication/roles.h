@@ -12,7 +12,7 @@
 void role_run(void *context);
 
 /**
- * Opens the log, cuts it and changes its role, as needed. Frees the replica once its log is
+ * Opens the log, truncates it and changes its role, as needed. Frees the replica once its log is
  * unreplicated. Blocks: for the disk.
  */
 void role_reconcile(struct replica *replica);
@@ -33,6 +33,6 @@ bool role_is(const struct replica *replica, enum replica_role role);
 void role_report_loss(struct replica *replica);
 
 /** Logs err_text() as the reason why the replica cannot do `what`, once until it succeeds. */
-void role_log_error(struct replica *replica, const char *what);
+void role_trace_error(struct replica *replica, const char *what);
 
 #endif

@@ -12,7 +12,7 @@
 #include <stdint.h>
 
 /** The leader's side of a fetch. */
-struct stream {
+struct replica_stream {
     struct replica *replica;
     struct replication_peer *peer; /* NULL if the follower is not fetching */
     int64_t fetch_id;
@@ -21,13 +21,13 @@ struct stream {
     unsigned sweep_count; /* of the component, at that time */
     /* The records below this offset are throttled. It is INT64_MAX until the first is sent. */
     int64_t throttled_offset;
-    struct stream **queue; /* peer->streams, throttle.waiting or NULL */
-    struct stream *prev, *next;
+    struct replica_stream **queue; /* peer->streams, throttle.waiting or NULL */
+    struct replica_stream *prev, *next;
 };
 
 /** Moves a stream to the end of a queue, or with NULL, out of any. */
 static inline void
-stream_move(struct stream *stream, struct stream **queue)
+stream_move(struct replica_stream *stream, struct replica_stream **queue)
 {
     if (stream->queue)
         DL_DELETE(*stream->queue, stream);

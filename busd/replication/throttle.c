@@ -17,7 +17,7 @@
 enum { WINDOW_MS = 50, PAUSE_MS_MAX = 60000, OVERTAKEN_MAX = 3 };
 
 void
-throttle_start(struct stream *stream, int64_t end_offset)
+throttle_start(struct replica_stream *stream, int64_t end_offset)
 {
     const struct replica *replica = stream->replica;
     const struct partition_info *p = replica_partition(replica);
@@ -30,7 +30,7 @@ throttle_start(struct stream *stream, int64_t end_offset)
 }
 
 bool
-throttle_applies(const struct stream *stream)
+throttle_applies(const struct replica_stream *stream)
 {
     return stream->next_offset < stream->throttled_offset;
 }
@@ -79,7 +79,7 @@ throttle_turn_bytes(struct replication *r, size_t bytes_max)
 }
 
 void
-throttle_charge(struct stream *stream, size_t bytes, int64_t end_offset)
+throttle_charge(struct replica_stream *stream, size_t bytes, int64_t end_offset)
 {
     struct replication *r = stream->replica->owner;
     struct token_rate rate = {window_bytes(r), WINDOW_MS, PAUSE_MS_MAX};
@@ -105,7 +105,7 @@ throttle_on_configure(struct replication *r)
 void
 throttle_release(struct replication *r)
 {
-    struct stream *stream = r->throttle.waiting;
+    struct replica_stream *stream = r->throttle.waiting;
     if (stream && replication_now_ms(r) < r->throttle.resume_ms) {
         task_set_deadline(&r->send_task, r->throttle.resume_ms);
         return;

@@ -16,7 +16,7 @@ struct replication;
 
 /** The limit on what this broker copies to new replicas. */
 struct throttle {
-    struct stream *waiting; /* queue; the first is served until it is no longer throttled */
+    struct replica_stream *waiting; /* queue; the first is served until it is no longer throttled */
     struct token_bucket bucket;
     int64_t rate;          /* the setting, as last seen */
     int64_t resume_ms;     /* nothing is sent before this time */
@@ -25,16 +25,16 @@ struct throttle {
 };
 
 /** Decides whether a stream that starts with the leader's log at `end_offset` is throttled. */
-void throttle_start(struct stream *stream, int64_t end_offset);
+void throttle_start(struct replica_stream *stream, int64_t end_offset);
 
 /** Returns true if the next batches of a stream count against the rate. */
-bool throttle_applies(const struct stream *stream);
+bool throttle_applies(const struct replica_stream *stream);
 
 /** Returns how many bytes a throttled stream may send in one turn, at most `bytes_max`. */
 size_t throttle_turn_bytes(struct replication *r, size_t bytes_max);
 
 /** Counts the bytes that a throttled stream has sent while the log ended at `end_offset`. */
-void throttle_charge(struct stream *stream, size_t bytes, int64_t end_offset);
+void throttle_charge(struct replica_stream *stream, size_t bytes, int64_t end_offset);
 
 /** Forgives the debt if the rate has changed, so that a higher one takes effect at once. */
 void throttle_on_configure(struct replication *r);

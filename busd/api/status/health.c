@@ -205,7 +205,7 @@ survey_log(struct survey *s, const struct topic_image *topic, const struct cache
     bool in_memory = settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY;
     struct subjects *subjects = faults.is_offline          ? &s->failed
                                 : faults.lacks_space       ? &s->blocked[in_memory]
-                                : replica_is_damaged(log)  ? &s->damaged
+                                : replica_is_corrupt(log)  ? &s->damaged
                                 : faults.maintenance_fails ? &s->unmaintained
                                 : faults.compaction_fails  ? &s->uncompacted
                                                            : NULL;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The repair of damage that the scrubber has found: asks the other replicas in turn for the
+ * The repair of corruption that the scrubber has found: asks the other replicas in turn for the
  * batches, and answers their requests. If a copy does not fit, as after compaction, the whole
  * replica is copied again, but only from a leader that has just verified its log.
  */
@@ -24,7 +24,8 @@ bool
 repair_is_possible(const struct replica *replica)
 {
     /* An older broker would close the connection at a request. */
-    if (replica->owner->image->version < METADATA_VERSION_OPERATIONS || replica->cut != CUT_NONE)
+    if (replica->owner->image->version < METADATA_VERSION_OPERATIONS ||
+        replica->truncation != TRUNCATION_NONE)
         return false;
     return role_is(replica, REPLICA_LEADING) ||
            (role_is(replica, REPLICA_FOLLOWING) && replica->fetcher.was_accepted);
@@ -72,20 +73,20 @@ repair_on_request(
 /* ---- repairing the local replica ------------------------------------------------------------- */
 
 void
-repair_start(struct replication *r, const struct log_damage *damage)
+repair_start(struct replication *r, const struct log_damage *corruption)
 {
-    r->scrubber.repair = (struct repair){.damage = *damage,
-        .first_offset = damage->start.offset,
+    r->scrubber.repair = (struct repair){.corruption = *corruption,
+        .first_offset = corruption->start.offset,
         .reason = "no other replica has them"};
 }
 
 static void
-log_outcome(
-    const struct scrubber *s, enum trace_level level, const char *outcome, const char *detail)
+trace_repair(
+    const struct scrubber *s, enum trace_level level, const char *status, const char *detail)
 {
     trace(level, "topic %s partition %d: offsets %" PRId64 " to %" PRId64 " %s%s",
         s->replica->topic->name, s->replica->index, s->repair.first_offset,
-        s->repair.damage.end_offset - 1, outcome, detail);
+        s->repair.corruption.end_offset - 1, status, detail);
 }
 
 /*
@@ -109,10 +110,10 @@ give_up(struct replication *r)
     struct replica *replica = s->replica;
     bool leaves = may_leave_isr(replica, &s->repair);
     if (leaves)
-        log_outcome(s, TRACE_WARNING, "are damaged, and the other replicas store them differently",
+        trace_repair(s, TRACE_WARNING, "are damaged, and the other replicas store them differently",
             "; leaving the ISR in order to copy the replica again");
-    else if (!scrub_has_failed_at(replica, s->repair.damage.start.offset))
-        log_outcome(s, TRACE_ERROR, "are damaged, and cannot be repaired yet: ", s->repair.reason);
+    else if (!scrub_has_failed_at(replica, s->repair.corruption.start.offset))
+        trace_repair(s, TRACE_ERROR, "are damaged, and cannot be repaired yet: ", s->repair.reason);
     if (leaves)
         replica->health.backoff_ms = 0; /* before it is the preferred leader again */
     scrub_end_repair(r, true);
@@ -132,13 +133,13 @@ send_request(struct replication *r, int64_t start_offset)
         replication_find_peer(r, replica_partition(replica)->replicas[repair->source]);
     if (!peer || !peer->outbound)
         return false;
-    int64_t offset = repair->damage.start.offset;
+    int64_t offset = repair->corruption.start.offset;
     const struct peer_repair_request request = {.request_id = ++r->last_fetch_id,
         .topic_id = replica->topic->id,
         .partition = replica->index,
         .leader_epoch = replica->leader_epoch,
         .offset = offset > start_offset ? offset : start_offset,
-        .end_offset = repair->damage.end_offset,
+        .end_offset = repair->corruption.end_offset,
         .wants_scrub = replica->health.has_misfit &&
                        (replica->role == REPLICA_LEADING || peer->node == replica->leader)};
     repair->request_id = request.request_id;
@@ -161,9 +162,10 @@ repair_run(struct replication *r)
         scrub_abort(replica);
         return;
     }
-    if (repair->damage.end_offset <= bounds.start_offset) { /* those records have been deleted */
-        repair->damage.start.offset = repair->damage.end_offset;
-        repair->damage.start.position = repair->damage.end_position;
+    if (repair->corruption.end_offset <=
+        bounds.start_offset) { /* those records have been deleted */
+        repair->corruption.start.offset = repair->corruption.end_offset;
+        repair->corruption.start.position = repair->corruption.end_position;
         scrub_end_repair(r, false);
         return;
     }
@@ -197,12 +199,12 @@ repair_on_response(struct replication *r, struct replication_peer *peer,
         !repair_is_possible(s->replica))
         return;
     size_t n = response->records.len > 0 ? (size_t)response->records.len : 0;
-    int rc = log_repair(s->replica->log->log, &repair->damage, response->records.data, n);
+    int rc = log_repair(s->replica->log->log, &repair->corruption, response->records.data, n);
     repair->request_id = 0;
     repair->due_ms = rc == LOG_REPAIR_BUSY ? replication_now_ms(r) + LOG_RETRY_MS : 0;
     task_wake(&s->task);
     if (rc == LOG_REPAIRED)
-        log_outcome(s, TRACE_WARNING, "were damaged, and have been repaired from another replica",
+        trace_repair(s, TRACE_WARNING, "were damaged, and have been repaired from another replica",
             "; check the disk");
     if (rc == LOG_REPAIRED || rc == LOG_REPAIR_OBSOLETE) {
         scrub_end_repair(r, false);
@@ -214,7 +216,7 @@ repair_on_response(struct replication *r, struct replication_peer *peer,
     } else if (rc == -BUS_ERR_CORRUPT_MESSAGE) {
         repair->source++;
     } else if (rc < 0) {
-        role_log_error(s->replica, "repair the replica");
+        role_trace_error(s->replica, "repair the replica");
         repair->reason = "the segment cannot be written";
         give_up(r);
     }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The repair of a damaged range with batches from the other replicas.
+ * The repair of a corrupt range with batches from the other replicas.
  *
  * Thread: event loop.
  */
@@ -16,7 +16,7 @@ struct replication_peer;
 
 /** The attempt to repair one range. */
 struct repair {
-    struct log_damage damage; /* what is left */
+    struct log_damage corruption; /* what is left */
     int64_t first_offset;
     int source;             /* the index, among the replicas, of the one that is asked */
     int64_t request_id;     /* 0 if no request is pending */
@@ -29,7 +29,7 @@ struct repair {
 bool repair_is_possible(const struct replica *replica);
 
 /** Begins to repair the scrubber's replica. */
-void repair_start(struct replication *r, const struct log_damage *damage);
+void repair_start(struct replication *r, const struct log_damage *corruption);
 
 /** Sends the next request of the current repair if it is due, or ends the repair. */
 void repair_run(struct replication *r);
@@ -38,7 +38,7 @@ void repair_run(struct replication *r);
 void repair_on_request(struct replication *r, struct replication_peer *peer,
     const struct peer_repair_request *request);
 
-/** Writes the batches of a response to the damaged range. Blocks: for the disk. */
+/** Writes the batches of a response to the corrupt range. Blocks: for the disk. */
 void repair_on_response(struct replication *r, struct replication_peer *peer,
     const struct peer_repair_response *response);
 

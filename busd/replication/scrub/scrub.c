@@ -123,13 +123,13 @@ finish_scan(struct replica *replica, enum scan_kind kind)
 
 /* Extends the range that is retried. A retry that is under way may have passed the new part. */
 static void
-add_failure(struct replica *replica, const struct log_damage *damage)
+add_failure(struct replica *replica, const struct log_damage *corruption)
 {
     struct replica_health *health = &replica->health;
-    if (health->failed_end_offset == 0 || damage->start.offset < health->failed_at.offset)
-        health->failed_at = damage->start;
-    if (damage->end_offset > health->failed_end_offset)
-        health->failed_end_offset = damage->end_offset;
+    if (health->failed_end_offset == 0 || corruption->start.offset < health->failed_at.offset)
+        health->failed_at = corruption->start;
+    if (corruption->end_offset > health->failed_end_offset)
+        health->failed_end_offset = corruption->end_offset;
     health->intact_until_ms = 0;
     if (health->scans[SCAN_RETRY].is_active)
         health->scans[SCAN_RETRY].has_failed = true;
@@ -141,14 +141,14 @@ void
 scrub_end_repair(struct replication *r, bool has_failed)
 {
     struct scrubber *s = &r->scrubber;
-    const struct log_damage *damage = &s->repair.damage;
+    const struct log_damage *corruption = &s->repair.corruption;
     struct scan *scan = &s->replica->health.scans[s->kind];
-    scan->cursor = damage->start;
+    scan->cursor = corruption->start;
     if (has_failed) {
         scan->has_failed = true;
-        scan->cursor.offset = damage->end_offset;
-        scan->cursor.position = damage->end_position;
-        add_failure(s->replica, damage);
+        scan->cursor.offset = corruption->end_offset;
+        scan->cursor.position = corruption->end_position;
+        add_failure(s->replica, corruption);
     }
     scrub_abort(s->replica);
     task_wake(&s->task);
@@ -236,7 +236,7 @@ start_step(struct replica *replica, enum scan_kind kind)
         finish_scan(replica, kind);
     } else {
         if (rc != -BUS_ERR_PARTITION_OFFLINE)
-            role_log_error(replica, "scrub the replica");
+            role_trace_error(replica, "scrub the replica");
         scan->due_ms = replication_now_ms(r) + REPLICATION_ERROR_RETRY_MS;
     }
     task_wake(&r->scrubber.task);

@@ -20,7 +20,7 @@ enum scan_kind {
 /** The verification of a range of offsets. */
 struct scan {
     bool is_active;
-    bool has_failed; /* it has left damage behind */
+    bool has_failed; /* it has left corruption behind */
     int64_t due_ms;
     struct scrub_cursor cursor;
     int64_t end_offset; /* -1: the high watermark at the first step */
@@ -32,11 +32,12 @@ struct replica_health {
     int64_t since_ms; /* when the last pass was due or, before the first, the replica was created */
     bool has_passed;
     bool is_pass_requested;
-    int64_t intact_until_ms; /* a requested pass has left no damage, which counts until then */
-    struct scrub_cursor failed_at; /* all known damage lies between here and failed_end_offset */
-    int64_t failed_end_offset;     /* 0 if there is none */
+    int64_t intact_until_ms; /* a requested pass has left no corruption, which counts until then */
+    struct scrub_cursor
+        failed_at;             /* all known corruption lies between here and failed_end_offset */
+    int64_t failed_end_offset; /* 0 if there is none */
     int64_t backoff_ms;
-    bool has_misfit; /* another replica stores damaged offsets differently */
+    bool has_misfit; /* another replica stores corrupt offsets differently */
     bool wants_copy; /* the next fetch asks the leader to let it start again, empty */
 };
 
@@ -60,13 +61,13 @@ void scrub_abort(struct replica *replica);
 /** Forgets all about the integrity of a replica that is new or has been emptied. */
 void scrub_reset(struct replica *replica);
 
-/** Ends the current repair. With `has_failed`, the scan skips the damage, which is retried. */
+/** Ends the current repair. With `has_failed`, the scan skips the corruption, which is retried. */
 void scrub_end_repair(struct replication *r, bool has_failed);
 
 /** Verifies the whole replica for scrub_is_intact(), unless that is under way or true. */
 void scrub_request_pass(struct replica *replica);
 
-/** Returns true if a requested pass has recently ended, and has left no damage. */
+/** Returns true if a requested pass has recently ended, and has left no corruption. */
 bool scrub_is_intact(const struct replica *replica);
 
 /** Returns true if `offset` lies in the range in which repairs have failed. */
