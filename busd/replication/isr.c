@@ -139,8 +139,9 @@ static bool
 may_be_in_isr(const struct isr_state *state, const struct partition_info *partition, int32_t node)
 {
     const struct replica_assignment *proposed = &state->proposal.isr;
-    return is_in_isr(partition, node) || state->is_resuming ||
-           (state->is_pending && nodes_contain(proposed->nodes, proposed->count, node));
+    return is_in_isr(partition, node) || state->pending == ISR_PENDING_UNKNOWN ||
+           (state->pending != ISR_PENDING_NONE &&
+               nodes_contain(proposed->nodes, proposed->count, node));
 }
 
 bool
@@ -325,7 +326,7 @@ settle_proposal(struct isr_state *state, const struct isr_input *input)
     const struct partition_change *change = &state->proposal;
     bool was_applied = change->leader == input->partition->leader &&
                        change->isr.count == input->partition->isr_count;
-    state->is_pending = state->is_resuming = false;
+    state->pending = ISR_PENDING_NONE;
     state->propose_ms = input->now_ms + (was_applied ? 0 : ISR_REFUSED_BACKOFF_MS);
 }
 
@@ -349,7 +350,7 @@ isr_init(struct isr_state *state, const struct isr_input *input, int64_t high_wa
      * the partition epoch, which invalidates that one. */
     if (is_restart && input->partition->isr_count < input->partition->replica_count) {
         build_proposal(state, input, -1);
-        state->is_pending = state->is_resuming = true;
+        state->pending = ISR_PENDING_UNKNOWN;
     }
 }
 
@@ -359,7 +360,8 @@ isr_step(struct isr_state *state, const struct isr_input *input)
     MUST(input->partition->leader == input->image->local_node);
     MUST(input->partition->leader_epoch == state->leader_epoch);
     add_followers(state, input);
-    if (state->is_pending && input->partition->partition_epoch != state->proposal.partition_epoch)
+    if (state->pending != ISR_PENDING_NONE &&
+        input->partition->partition_epoch != state->proposal.partition_epoch)
         settle_proposal(state, input);
 
     bool needs_target[CLUSTER_REPLICAS_MAX];
@@ -374,11 +376,12 @@ isr_step(struct isr_state *state, const struct isr_input *input)
             set_target(state, &state->followers[i], input->now_ms);
 
     state->may_stop = false;
-    int32_t successor = state->is_pending ? -1 : step_handover(state, input);
+    int32_t successor = state->pending != ISR_PENDING_NONE ? -1 : step_handover(state, input);
     if (input->now_ms < state->propose_ms ||
-        (!state->is_pending && !build_proposal(state, input, successor)))
+        (state->pending == ISR_PENDING_NONE && !build_proposal(state, input, successor)))
         return false;
-    state->is_pending = true;
+    if (state->pending == ISR_PENDING_NONE)
+        state->pending = ISR_PENDING_PROPOSAL;
     state->propose_ms = input->now_ms + ISR_PROPOSAL_TIMEOUT_MS;
     return true;
 }

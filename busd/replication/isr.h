@@ -53,6 +53,13 @@ struct isr_input {
     bool is_stopping;     /* the broker is shutting down */
 };
 
+/** The proposals that may still be applied. */
+enum isr_pending {
+    ISR_PENDING_NONE,
+    ISR_PENDING_PROPOSAL, /* isr_state.proposal */
+    ISR_PENDING_UNKNOWN,  /* that one, or an unknown one from before a restart */
+};
+
 struct isr_state {
     /* Outputs. The first three offsets never fall. */
     int64_t high_watermark;
@@ -67,8 +74,7 @@ struct isr_state {
     int32_t leader_epoch;
     int64_t first_end_offset; /* nothing above it was committed before isr_init() */
     int64_t end_offset;       /* as of the last step */
-    bool is_pending;          /* `proposal` may still be applied */
-    bool is_resuming;         /* so may an unknown proposal from before a restart */
+    enum isr_pending pending;
     int64_t propose_ms;       /* no proposal is made or repeated before this time */
     int64_t handover_ms;      /* when the handover began */
     int64_t next_handover_ms; /* no reassignment is completed before this time */

@@ -207,7 +207,7 @@ leader_run(struct replica *replica, const struct log_bounds *bounds)
 {
     struct isr_state *isr = &replica->isr;
     struct isr_input input = input_of(replica, bounds);
-    bool was_pending = isr->is_pending;
+    bool was_pending = isr->pending != ISR_PENDING_NONE;
     int32_t pending_epoch = isr->proposal.partition_epoch;
     if (isr_step(isr, &input)) {
         if (!was_pending || pending_epoch != isr->proposal.partition_epoch)
@@ -216,8 +216,8 @@ leader_run(struct replica *replica, const struct log_bounds *bounds)
     }
     publish_state(replica, bounds);
     replica->in_sync_wall_ms = clock_source_wall_ms(replica->owner->options.clock);
-    replica->is_busy =
-        isr->committed_offset < bounds->end_offset || isr->is_pending || isr->is_handing_over;
+    replica->is_busy = isr->committed_offset < bounds->end_offset ||
+                       isr->pending != ISR_PENDING_NONE || isr->is_handing_over;
 
     /* Direct writers flush for themselves, unless the handover has ended their page. */
     int64_t needed = input.is_sealed ? input.flush_wanted : 0;

@@ -75,19 +75,19 @@ start_pass(struct replica *replica, int64_t due_ms)
     struct replica_health *health = &replica->health;
     start_scan(&health->scans[SCAN_PASS], (struct scrub_cursor){0}, -1, due_ms);
     health->since_ms = replication_now_ms(replica->owner);
-    health->has_passed = true;
+    health->pass = PASS_STARTED;
 }
 
 void
 scrub_request_pass(struct replica *replica)
 {
     struct scrubber *s = &replica->owner->scrubber;
-    if (replica->health.is_pass_requested || scrub_is_intact(replica))
+    if (replica->health.pass == PASS_REQUESTED || scrub_is_intact(replica))
         return;
     if (s->kind == SCAN_PASS)
         scrub_abort(replica);
     start_pass(replica, 0);
-    replica->health.is_pass_requested = true;
+    replica->health.pass = PASS_REQUESTED;
     task_wake(&s->task);
 }
 
@@ -115,10 +115,10 @@ finish_scan(struct replica *replica, enum scan_kind kind)
         health->failed_end_offset = health->backoff_ms = 0;
         health->has_misfit = false;
     }
-    if (kind == SCAN_PASS && health->is_pass_requested && !scan->has_failed)
+    if (kind == SCAN_PASS && health->pass == PASS_REQUESTED && !scan->has_failed)
         health->intact_until_ms = replication_now_ms(replica->owner) + INTACT_MS;
     if (kind == SCAN_PASS)
-        health->is_pass_requested = false;
+        health->pass = PASS_STARTED;
 }
 
 /* Extends the range that is retried. A retry that is under way may have passed the new part. */
@@ -251,7 +251,7 @@ plan_scans(struct replica *replica, int64_t interval_ms, int64_t now_ms)
     int64_t offset = check->is_active ? -1 : log_take_suspect_offset(replica->log->log);
     if (offset >= 0 && !scrub_has_failed_at(replica, offset))
         start_scan(check, (struct scrub_cursor){.offset = offset}, offset + 1, now_ms);
-    if (!health->has_passed && interval_ms > FIRST_PASS_MS)
+    if (health->pass == PASS_NONE && interval_ms > FIRST_PASS_MS)
         interval_ms = FIRST_PASS_MS;
     if (!health->scans[SCAN_PASS].is_active && interval_ms > 0 &&
         now_ms - health->since_ms >= interval_ms)

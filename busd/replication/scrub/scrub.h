@@ -26,12 +26,18 @@ struct scan {
     int64_t end_offset; /* -1: the high watermark at the first step */
 };
 
+/** The history of the SCAN_PASS of a replica. */
+enum pass_state {
+    PASS_NONE,      /* the first one has not started */
+    PASS_STARTED,   /* at least one has started, and may have ended */
+    PASS_REQUESTED, /* one is running because another replica has requested it */
+};
+
 /** What is known about the integrity of a replica. */
 struct replica_health {
     struct scan scans[SCAN_KINDS];
     int64_t since_ms; /* when the last pass was due or, before the first, the replica was created */
-    bool has_passed;
-    bool is_pass_requested;
+    enum pass_state pass;
     int64_t intact_until_ms; /* a requested pass has left no corruption, which counts until then */
     struct scrub_cursor
         failed_at;             /* all known corruption lies between here and failed_end_offset */
