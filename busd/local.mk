@@ -160,31 +160,44 @@ libbusd_la_SOURCES += \
 
 libbusd_la_SOURCES += \
 	busd/storage/log/append.c \
+	busd/storage/log/append.h \
 	busd/storage/log/attach.c \
 	busd/storage/log/checkpoint.c \
+	busd/storage/log/checkpoint.h \
 	busd/storage/log/data_dir.c \
 	busd/storage/log/data_dir.h \
 	busd/storage/log/flush.c \
+	busd/storage/log/flush.h \
 	busd/storage/log/generation.c \
+	busd/storage/log/generation.h \
 	busd/storage/log/generation_roll.c \
+	busd/storage/log/generation_roll.h \
 	busd/storage/log/leader_epochs.c \
+	busd/storage/log/leader_epochs.h \
 	busd/storage/log/log.c \
 	busd/storage/log/log.h \
 	busd/storage/log/log_internal.h \
 	busd/storage/log/offset_lookup.c \
+	busd/storage/log/offset_lookup.h \
 	busd/storage/log/preallocate.c \
+	busd/storage/log/preallocate.h \
 	busd/storage/log/producer_scan.c \
 	busd/storage/log/producer_scan.h \
+	busd/storage/log/producer_scan_internal.h \
 	busd/storage/log/read.c \
 	busd/storage/log/replica.c \
 	busd/storage/log/replica.h \
 	busd/storage/log/segment_swap.c \
+	busd/storage/log/segment_swap.h \
 	busd/storage/log/segments.c \
+	busd/storage/log/segments.h \
 	busd/storage/log/tail.c \
+	busd/storage/log/tail.h \
 	busd/storage/log/time_lookup.c \
 	busd/storage/log/trash.c \
 	busd/storage/log/trash.h \
-	busd/storage/log/truncate.c
+	busd/storage/log/truncate.c \
+	busd/storage/log/truncate.h
 
 libbusd_la_SOURCES += \
 	busd/metadata/apply.c \

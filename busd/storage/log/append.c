@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Appends on behalf of clients, and eviction of a writer that stalls while holding the append lock.
  */
+#include "storage/log/append.h"
+
 #include "shm/append.h"
 
 #include "base/bytes.h"
@@ -10,7 +12,11 @@
 #include "metrics/metrics.h"
 #include "record/batch_header.h"
 #include "shm/lock.h"
+#include "storage/log/generation_roll.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/preallocate.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
 
 #include <errno.h>
 #include <inttypes.h>

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The recovery checkpoint of a log: the position up to which it is known to be on stable storage.
  */
+#include "storage/log/checkpoint.h"
+
 #include "base/err.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/replica.h"

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Flushes a log to stable storage and computes its next checkpoint.
  */
+#include "storage/log/flush.h"
+
 #include "shm/flush.h"
 
 #include "base/check.h"
@@ -9,7 +11,12 @@
 #include "base/err.h"
 #include "metrics/metrics.h"
 #include "shm/append.h"
+#include "storage/log/checkpoint.h"
+#include "storage/log/generation.h"
+#include "storage/log/leader_epochs.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
 
 #include <fcntl.h>
 #include <inttypes.h>

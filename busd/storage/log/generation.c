@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Shm generations: creating, opening, fencing and unlinking the control and doorbell pages.
  */
+#include "storage/log/generation.h"
+
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hex.h"
@@ -8,6 +10,8 @@
 #include "shm/append.h"
 #include "shm/guard.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
 
 #include <errno.h>
 #include <fcntl.h>

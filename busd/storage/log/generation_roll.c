@@ -1,12 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Replaces a log's shm generation with a new one after an eviction or a recovery.
  */
+#include "storage/log/generation_roll.h"
+
 #include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "shm/append.h"
 #include "shm/flush.h"
+#include "storage/log/checkpoint.h"
+#include "storage/log/generation.h"
+#include "storage/log/leader_epochs.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
 #include "storage/log/trash.h"
 
 #include <errno.h>

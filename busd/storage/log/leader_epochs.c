@@ -8,12 +8,17 @@
  * Replicas find where they diverge by these epochs, so a replica keeps them exact. The file is
  * written in the background and trusted only below the checkpoint.
  */
+#include "storage/log/leader_epochs.h"
+
 #include "base/array.h"
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/file.h"
+#include "storage/log/checkpoint.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/replica.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
 #include "storage/segment/batch_reader.h"
 
 #include <errno.h>

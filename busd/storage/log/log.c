@@ -8,7 +8,12 @@
 #include "shm/flush.h"
 #include "shm/lock.h"
 #include "shm/wait.h"
+#include "storage/log/generation.h"
+#include "storage/log/leader_epochs.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/preallocate.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
 
 #include <fcntl.h>
 #include <inttypes.h>

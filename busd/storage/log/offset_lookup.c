@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Finds the batch that contains an offset, using cached positions and the offset index.
  */
+#include "storage/log/offset_lookup.h"
+
 #include "base/err.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/segments.h"
 #include "storage/segment/batch_reader.h"
 
 #include <inttypes.h>

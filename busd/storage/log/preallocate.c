@@ -1,12 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Preallocates disk space ahead of the tail, and creates the spare segment for the next roll.
  */
+#include "storage/log/preallocate.h"
+
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/file.h"
 #include "base/trace.h"
+#include "storage/log/checkpoint.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -10,6 +10,9 @@
 #include "base/trace.h"
 #include "record/batch_header.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/offset_lookup.h"
+#include "storage/log/producer_scan_internal.h"
+#include "storage/log/segments.h"
 #include "storage/segment/batch_reader.h"
 
 #include <inttypes.h>

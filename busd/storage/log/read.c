@@ -5,6 +5,9 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/offset_lookup.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
 #include "storage/segment/batch_reader.h"
 
 #include <errno.h>

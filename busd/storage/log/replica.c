@@ -9,7 +9,13 @@
 #include "record/batch_header.h"
 #include "shm/append.h"
 #include "shm/wait.h"
+#include "storage/log/generation_roll.h"
+#include "storage/log/leader_epochs.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/preallocate.h"
+#include "storage/log/segment_swap.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
 
 #include <errno.h>
 #include <inttypes.h>

@@ -11,13 +11,17 @@
  * A swap commits when a checkpoint with its "swap" line is in place. After a crash, recovery
  * deletes the new segment of an uncommitted swap and completes a committed one.
  */
+#include "storage/log/segment_swap.h"
+
 #include "base/check.h"
 #include "base/err.h"
 #include "base/file.h"
 #include "base/trace.h"
 #include "storage/cleaner/job.h"
 #include "storage/cleaner/reader.h"
+#include "storage/log/checkpoint.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/segments.h"
 #include "storage/log/trash.h"
 #include "storage/segment/batch_reader.h"
 

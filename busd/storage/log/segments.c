@@ -2,6 +2,8 @@
  * The segment table of a log, lazy loading of each segment's file, index and end position, and the
  * rules for recycling files.
  */
+#include "storage/log/segments.h"
+
 #include "base/array.h"
 #include "base/check.h"
 #include "base/err.h"
@@ -9,6 +11,7 @@
 #include "base/trace.h"
 #include "shm/pin.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/preallocate.h"
 #include "storage/segment/batch_reader.h"
 
 #include <errno.h>

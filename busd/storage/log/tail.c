@@ -2,12 +2,15 @@
  * Reads the tail of a log from its control page. Clients can write to that page, so every value is
  * validated against busd's own state.
  */
+#include "storage/log/tail.h"
+
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "shm/flush.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/segments.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -6,6 +6,9 @@
 #include "base/err.h"
 #include "record/batch_iter.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/offset_lookup.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
 #include "storage/segment/batch_reader.h"
 
 #include <stdlib.h>

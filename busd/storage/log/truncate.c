@@ -8,12 +8,24 @@
  * A truncation commits when the checkpoint names it. The files are changed after that, in steps
  * that recovery repeats. The checkpoint of the next shm generation completes it.
  */
+#include "storage/log/truncate.h"
+
 #include "storage/log/replica.h"
 
 #include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "storage/log/checkpoint.h"
+#include "storage/log/generation.h"
+#include "storage/log/generation_roll.h"
+#include "storage/log/leader_epochs.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/offset_lookup.h"
+#include "storage/log/preallocate.h"
+#include "storage/log/producer_scan_internal.h"
+#include "storage/log/segment_swap.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
 #include "storage/log/trash.h"
 #include "storage/segment/batch_reader.h"
 

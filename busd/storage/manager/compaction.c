@@ -9,6 +9,11 @@
 #include "storage/cleaner/compaction_policy.h"
 #include "storage/cleaner/filter.h"
 #include "storage/cleaner/job.h"
+#include "storage/log/checkpoint.h"
+#include "storage/log/producer_scan_internal.h"
+#include "storage/log/segment_swap.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
 #include "storage/manager/manager_internal.h"
 
 #include <errno.h>

@@ -4,6 +4,10 @@
 #include "base/err.h"
 #include "base/file.h"
 #include "shm/append.h"
+#include "storage/log/checkpoint.h"
+#include "storage/log/generation.h"
+#include "storage/log/producer_scan_internal.h"
+#include "storage/log/tail.h"
 #include "storage/manager/manager_internal.h"
 #include "storage/recovery/recovery.h"
 

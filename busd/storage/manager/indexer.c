@@ -7,6 +7,11 @@
 #include "base/cpu.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "storage/log/checkpoint.h"
+#include "storage/log/leader_epochs.h"
+#include "storage/log/producer_scan_internal.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
 #include "storage/manager/manager_internal.h"
 #include "storage/segment/batch_reader.h"
 

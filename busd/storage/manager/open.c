@@ -4,6 +4,13 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "storage/log/generation.h"
+#include "storage/log/generation_roll.h"
+#include "storage/log/leader_epochs.h"
+#include "storage/log/preallocate.h"
+#include "storage/log/segment_swap.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
 #include "storage/manager/manager_internal.h"
 #include "storage/recovery/recovery.h"
 

@@ -6,6 +6,9 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "shm/lock.h"
+#include "storage/log/preallocate.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
 #include "storage/manager/manager_internal.h"
 #include "storage/recovery/recovery.h"
 

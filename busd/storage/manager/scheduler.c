@@ -6,6 +6,9 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "storage/log/flush.h"
+#include "storage/log/generation.h"
+#include "storage/log/tail.h"
 #include "storage/manager/manager_internal.h"
 
 #include <stdlib.h>

@@ -13,6 +13,9 @@
 
 #include "base/check.h"
 #include "base/clock.h"
+#include "storage/log/flush.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
 #include "storage/manager/manager_internal.h"
 
 #include <fcntl.h>

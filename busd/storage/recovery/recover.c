@@ -9,6 +9,13 @@
 #include "process/bias.h"
 #include "shm/append.h"
 #include "shm/flush.h"
+#include "storage/log/checkpoint.h"
+#include "storage/log/generation.h"
+#include "storage/log/generation_roll.h"
+#include "storage/log/leader_epochs.h"
+#include "storage/log/preallocate.h"
+#include "storage/log/segment_swap.h"
+#include "storage/log/segments.h"
 #include "storage/recovery/recovery.h"
 #include "storage/segment/batch_reader.h"
 

@@ -8,6 +8,8 @@
 #include "base/file.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/replica.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
 #include "storage/segment/batch_reader.h"
 
 #include <errno.h>

@@ -7,6 +7,8 @@
  */
 #include "base/err.h"
 #include "base/file.h"
+#include "storage/log/generation.h"
+#include "storage/log/segments.h"
 #include "storage/recovery/recovery.h"
 
 #include <errno.h>

@@ -7,6 +7,12 @@
 #include "base/err.h"
 #include "base/file.h"
 #include "base/trace.h"
+#include "storage/log/checkpoint.h"
+#include "storage/log/leader_epochs.h"
+#include "storage/log/preallocate.h"
+#include "storage/log/segment_swap.h"
+#include "storage/log/segments.h"
+#include "storage/log/truncate.h"
 #include "storage/recovery/recovery.h"
 #include "storage/segment/batch_reader.h"
 

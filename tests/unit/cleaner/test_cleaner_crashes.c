@@ -2,6 +2,7 @@
  * Tests of compaction that crashes at any point, against a model.
  */
 #include "storage/log/log_internal.h"
+#include "storage/log/segments.h"
 #include "storage/manager/manager.h"
 #include "unit/fixture/cleaner.h"
 #include "unit/unit.h"

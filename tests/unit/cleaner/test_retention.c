@@ -5,6 +5,8 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/segments.h"
+#include "storage/log/tail.h"
 #include "storage/manager/manager.h"
 #include "storage/manager/manager_internal.h"
 #include "unit/fixture/cleaner.h"

@@ -3,6 +3,7 @@
  */
 #include "storage/cleaner/job.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/segment_swap.h"
 #include "storage/manager/manager.h"
 #include "storage/manager/manager_internal.h"
 #include "unit/fixture/cleaner.h"

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "shm/flush.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/preallocate.h"
 #include "storage/manager/manager.h"
 #include "unit/fixture/storage.h"
 #include "unit/unit.h"

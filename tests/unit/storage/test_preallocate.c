@@ -5,6 +5,8 @@
 #include "base/err.h"
 #include "shm/control.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/preallocate.h"
+#include "storage/log/segments.h"
 #include "storage/manager/manager.h"
 #include "unit/fixture/storage_client.h"
 #include "unit/unit.h"

@@ -3,6 +3,7 @@
  */
 #include "record/batch_header.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/producer_scan_internal.h"
 #include "storage/manager/manager.h"
 #include "unit/fixture/cleaner.h"
 #include "unit/unit.h"

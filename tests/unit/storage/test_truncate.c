@@ -3,7 +3,9 @@
  */
 #include "record/batch_header.h"
 #include "shm/cursor.h"
+#include "storage/log/generation.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/tail.h"
 #include "unit/fixture/cleaner.h"
 #include "unit/fixture/follower.h"
 #include "unit/fixture/storage_client.h"

@@ -4,6 +4,7 @@
 #include "base/clock.h"
 #include "shm/control.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/preallocate.h"
 #include "storage/manager/manager_internal.h"
 #include "unit/fixture/storage_client.h"
 #include "unit/unit.h"

@@ -1,0 +1,28 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The checkpoint of a log.
+ * Private to busd/storage; log_internal.h describes the locks.
+ */
+#ifndef STORAGE_LOG_CHECKPOINT_H
+#define STORAGE_LOG_CHECKPOINT_H
+
+#include "storage/log/log_internal.h"
+
+/** Sets the high watermark, the boot id and their flags in a checkpoint. Requires log->mutex. */
+void log_stamp_checkpoint(const struct log *log, struct log_checkpoint *checkpoint);
+
+/**
+ * Records that the log may have lost records, before recovery removes the evidence. Returns 0 or an
+ * error from saving the checkpoint. Requires log->mutex.
+ */
+int log_note_loss(struct log *log);
+
+/** Stamps and saves one checkpoint immediately. Returns 0 or an error. Requires log->mutex. */
+int log_save_checkpoint(struct log *log, const struct log_checkpoint *checkpoint);
+
+/** Returns the last saved checkpoint. Takes manager->checkpoint_lock. */
+struct log_checkpoint log_get_checkpoint(struct log *log);
+
+/** Loads log->checkpoint and initializes the fields derived from it. Returns 0 or an error. */
+int log_load_checkpoint(struct log *log);
+
+#endif

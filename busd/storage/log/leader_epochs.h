@@ -1,0 +1,48 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The table of the start offsets of leader epochs.
+ * Private to busd/storage; log_internal.h describes the locks.
+ */
+#ifndef STORAGE_LOG_LEADER_EPOCHS_H
+#define STORAGE_LOG_LEADER_EPOCHS_H
+
+#include "storage/log/log_internal.h"
+
+/**
+ * Loads the leader epochs, rebuilding them from the segments if the file is missing or corrupt, and
+ * calls epochs_note_role(). Returns 0 or an error. Requires both locks.
+ */
+int epochs_load(struct log *log);
+
+/**
+ * Notes a leader's epoch at the end of the log. On a follower, removes an epoch that has no
+ * records. Returns 0 or NO_MEMORY. Requires log->mutex.
+ */
+int epochs_note_role(struct log *log);
+
+/** Forgets all epochs and durably deletes their file. Returns 0 or an error. Requires both locks.
+ */
+int epochs_discard(struct log *log);
+
+/**
+ * Returns false if the checkpoint must not advance: a replica finds the epochs that its file lacks
+ * by reading the batches after the checkpoint. Requires log->mutex.
+ */
+static inline bool
+epochs_allow_checkpoint(const struct log *log)
+{
+    return !log_is_replicated(log) || !(log->epochs_dirty || log->epochs_saving);
+}
+
+/** Saves the leader epochs if they changed. Requires log->maintenance_lock, but not log->mutex. */
+int epochs_save(struct log *log);
+
+/**
+ * Records that `epoch` is in use at `offset`. An unreplicated log ignores an epoch above its own.
+ * Requires log->mutex.
+ */
+int epochs_assign(struct log *log, int32_t epoch, int64_t offset);
+
+/** Removes the epochs that start after `end_offset`. */
+void epochs_truncate(struct log *log, int64_t end_offset);
+
+#endif

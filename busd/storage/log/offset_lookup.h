@@ -1,0 +1,48 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Finds and verifies the batch that contains an offset.
+ * Private to busd/storage; log_internal.h describes the locks.
+ */
+#ifndef STORAGE_LOG_OFFSET_LOOKUP_H
+#define STORAGE_LOG_OFFSET_LOOKUP_H
+
+#include "storage/log/log_internal.h"
+
+/* ---- functions that require log->mutex ------------------------------------------------------- */
+
+struct batch_reader;
+
+/**
+ * Initializes *reader on the batch of `segment` that contains `offset`, or on the next batch if
+ * compaction removed it. Returns READER_BATCH, READER_END if `offset` is past the segment, or an
+ * error; CORRUPT_MESSAGE names the corrupt offsets. Call batch_reader_fini() even after an error.
+ */
+int log_locate(
+    struct log *log, struct segment *segment, int64_t offset, struct batch_reader *reader);
+
+/** Skips corrupt data or a batch that failed its CRC; see batch_reader_resync(). */
+int log_skip_corrupt(
+    struct log *log, const struct segment *segment, struct batch_reader *reader, int64_t *from);
+
+/**
+ * Verifies the CRC of the current batch. Returns 1 if it matches, 0 if not, or a read error.
+ * Batches are immutable, so verified ranges are remembered and not read again: while busd runs or,
+ * in a replica, until the next maintenance pass.
+ */
+int log_verify_batch(struct segment *segment, struct batch_reader *reader);
+
+/** Returns true if the current batch has already passed its CRC check. */
+bool log_batch_is_verified(const struct segment *segment, const struct batch_reader *reader);
+
+/**
+ * Works like log_locate(), but searches all segments. Sets *segment unless it returns READER_END.
+ */
+int log_locate_any(
+    struct log *log, int64_t offset, struct segment **segment, struct batch_reader *reader);
+
+/** Returns 0 if `offset` lies between the log start and end offsets, else OFFSET_OUT_OF_RANGE. */
+int log_check_range(struct log *log, const struct shm_tail *tail, int64_t offset);
+
+/** Caches the file position of the batch that starts at `offset`. */
+void log_add_hint(struct log *log, const struct segment *segment, int64_t offset, int64_t position);
+
+#endif

@@ -1,0 +1,102 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Preallocates the active segment, and creates the spare.
+ * Private to busd/storage; log_internal.h describes the locks.
+ */
+#ifndef STORAGE_LOG_PREALLOCATE_H
+#define STORAGE_LOG_PREALLOCATE_H
+
+#include "storage/log/log_internal.h"
+
+/**
+ * Returns true if a preallocation of any log has just failed for lack of space where this log is
+ * stored: on disk or in memory. Needs no lock.
+ */
+bool log_space_is_short(const struct log *log);
+
+/**
+ * Result of log_try_preallocate(): maintenance is busy with the log, or must free space first;
+ * retry after LOG_RETRY_MS.
+ */
+enum { LOG_PREALLOC_BUSY = 1 };
+
+/**
+ * Preallocates space for a batch of `bytes`. Works like log_preallocate(), but returns
+ * LOG_PREALLOC_BUSY if it could not run.
+ */
+int log_try_preallocate(struct log *log, int64_t bytes);
+
+/** The preallocation step shrinks if half of it lasts longer than this. */
+enum { PREALLOC_IDLE_MS = 60000 };
+
+/**
+ * Returns the next preallocation step, given that half of `step` lasted `lasted_ms`. It aims at ten
+ * seconds of writes, between `min` and `configured` (segment.preallocate.bytes). Only the fastest
+ * logs get more.
+ */
+int64_t prealloc_next_step(int64_t step, int64_t lasted_ms, int64_t min, int64_t configured);
+
+/** Returns the minimum preallocation step. */
+int64_t prealloc_min_step(const struct log_options *options);
+
+/** Returns the initial size of an active segment: 0 until the log has a writer. */
+int64_t prealloc_initial_bytes(const struct log *log);
+
+/**
+ * Records that the log has a writer and, for the first one, preallocates the active segment if it
+ * has no space at all. A failure is left for the append to report. Requires log->mutex, and a
+ * successful log_tail(). Blocks: on disk I/O, the first time.
+ */
+void prealloc_add_writer(struct log *log);
+
+/** Derives the preallocation step from the space that an adopted log already has. */
+void prealloc_resume(struct log *log);
+
+/** Preallocates at least `min` bytes ahead of the tail. Requires log->maintenance_lock. */
+int prealloc_extend(struct log *log, int64_t min);
+
+/** Adapts the preallocation step to the recent write rate. Requires log->mutex. */
+void prealloc_adjust_step(struct log *log);
+
+/**
+ * Sets and publishes the write limit of a segment. Requires log->mutex; lowering the limit also
+ * requires the append lock.
+ */
+void prealloc_set_limit(struct log *log, struct segment *segment, int64_t allocated);
+
+/** Publishes the position at which writers request more space. Requires log->mutex. */
+void prealloc_publish_threshold(struct log *log);
+
+/**
+ * Durably renames activated spares after their base offsets, and republishes the settings. Requires
+ * log->maintenance_lock.
+ */
+int prealloc_rename_spares(struct log *log);
+
+/** When prealloc_ensure_spare() creates a spare. */
+enum spare_urgency {
+    SPARE_IF_NEEDED, /* once the active segment is half full */
+    SPARE_NOW,       /* unless the disk is full */
+    SPARE_TO_DELETE, /* even without any space, because the roll will free some */
+};
+
+/**
+ * Returns true if the log gets no spare until retention has deleted a segment. Requires log->mutex.
+ */
+bool prealloc_awaits_retention(const struct log *log);
+
+/**
+ * Creates a spare segment, or recycles a retired file as one. Returns 0, also on a full disk or if
+ * prealloc_awaits_retention(). Requires log->maintenance_lock.
+ */
+int prealloc_ensure_spare(struct log *log, enum spare_urgency urgency);
+
+/** Returns the size at which the active segment is rolled. Requires log->mutex. */
+int64_t prealloc_roll_position(const struct log *log);
+
+/** Returns true if a batch of `bytes` fits in the preallocated space. Requires log->mutex. */
+bool prealloc_fits(const struct log *log, const struct shm_tail *tail, int64_t bytes);
+
+/** Returns true if prealloc_extend() or prealloc_ensure_spare() has work. Requires log->mutex. */
+bool prealloc_is_needed(struct log *log, const struct shm_tail *tail);
+
+#endif

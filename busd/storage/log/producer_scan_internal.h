@@ -1,0 +1,52 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Replays batch headers into the producer state.
+ * Private to busd/storage; log_internal.h describes the locks.
+ */
+#ifndef STORAGE_LOG_PRODUCER_SCAN_INTERNAL_H
+#define STORAGE_LOG_PRODUCER_SCAN_INTERNAL_H
+
+#include "storage/log/log_internal.h"
+
+/* ---- functions that require log->maintenance_lock, but not log->mutex ------------------------ */
+
+/** A scan that replays batch headers into the producer state. */
+struct producer_scan {
+    struct log *log;
+    int64_t from; /* replayed up to this offset; -1 if the scan is disabled */
+};
+
+/**
+ * Starts a scan at `offset` in `segment`. First replays a bounded chunk of any gap between the
+ * producer state and `offset`. If a gap remains, this scan is disabled.
+ */
+void producer_scan_begin(
+    struct producer_scan *scan, struct log *log, const struct segment *segment, int64_t offset);
+
+/** Replays the next batch. */
+void producer_scan_batch(struct producer_scan *scan, const struct batch_header *batch);
+
+/** Reports that there are no more batches below `next_offset`. */
+void producer_scan_end(struct producer_scan *scan, int64_t next_offset);
+
+/**
+ * Replays a chunk of the batches that the producer state is missing, when there is nothing left to
+ * index. Returns true if more remain.
+ */
+bool producer_scan_catch_up(struct log *log);
+
+/**
+ * Brings the producer state up to `offset` and persists it, before the records below are deleted or
+ * rewritten. Returns false if there was too much to replay at once; call it again.
+ */
+bool producer_scan_before_delete(struct log *log, int64_t offset);
+
+/**
+ * Works like producer_scan_before_delete(), for each roll of an unreplicated log that is recycling.
+ * It saves nothing, and reads nothing unless busd has appended for an idempotent producer.
+ */
+bool producer_scan_before_recycle(struct log *log, int64_t offset);
+
+/** Removes the batches from `offset` on from the producer state. Returns 0 or an error. */
+int producer_scan_truncate(struct log *log, int64_t offset);
+
+#endif

@@ -1,0 +1,41 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Replaces segments with their compacted copy.
+ * Private to busd/storage; log_internal.h describes the locks.
+ */
+#ifndef STORAGE_LOG_SEGMENT_SWAP_H
+#define STORAGE_LOG_SEGMENT_SWAP_H
+
+#include "storage/log/log_internal.h"
+
+/** Loads the cleaner-checkpoint file. Returns 0 or an error. Requires both locks. */
+int cleaner_state_load(struct log *log);
+
+/**
+ * Completes a swap that a crash interrupted and deletes temporary files. Returns 0 or an error.
+ * Requires both locks.
+ */
+int segment_swap_recover(struct log *log);
+
+/** Saves the cleaner-checkpoint file. Returns 0 or an error. Requires log->maintenance_lock. */
+int cleaner_state_save(struct log *log);
+
+/**
+ * Replaces the sources of the job's current group with the new segment. Returns 0 or an error.
+ * Requires log->maintenance_lock.
+ */
+int segment_swap_install(struct log *log, struct cleaner_job *job);
+
+/** Cancels a log's job and detaches it from the log, before a close or a cut. Thread: any. */
+void compaction_detach(struct log *log);
+
+/** Deletes a new segment that will not be installed. Requires log->maintenance_lock. */
+void segment_swap_discard(struct log *log);
+
+/**
+ * Finishes a swap whose new segment is in place by deleting the segments that it replaces. Returns
+ * 0, also if no swap is pending, or an error; the next call then retries. Requires
+ * log->maintenance_lock.
+ */
+int segment_swap_finish(struct log *log);
+
+#endif

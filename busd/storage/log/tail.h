@@ -1,0 +1,35 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The tail of a log, as read from its control page.
+ * Private to busd/storage; log_internal.h describes the locks.
+ */
+#ifndef STORAGE_LOG_TAIL_H
+#define STORAGE_LOG_TAIL_H
+
+#include "storage/log/log_internal.h"
+
+/**
+ * Reads the tail from the control page, validates it against the log's state, and applies a roll if
+ * one happened. Returns 0, or PARTITION_OFFLINE if the page is corrupt and will be replaced.
+ * Requires log->mutex.
+ */
+int log_tail(struct log *log, struct shm_tail *tail);
+
+/** Returns true if `rc` is an error other than a concurrent deletion of the topic. */
+bool log_is_maintenance_error(int rc);
+
+/** Marks the shm generation as corrupt and wakes maintenance. Returns PARTITION_OFFLINE. */
+int log_mark_corrupt(struct log *log, const char *what);
+
+/** Wakes the maintenance thread. */
+void log_wake_maintenance(struct log *log);
+
+/** Returns the offset at which reads with `isolation` must stop. Requires log->mutex. */
+int64_t log_read_limit(struct log *log, const struct shm_tail *tail, enum log_isolation isolation);
+
+/** Returns the segment source of the append view. Its callbacks require log->mutex. */
+struct shm_source log_source_locked(struct log *log);
+
+/** Returns the segment source of the flush view. Its callbacks take log->mutex themselves. */
+struct shm_source log_source_unlocked(struct log *log);
+
+#endif
