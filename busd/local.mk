@@ -332,14 +332,20 @@ libbusd_la_SOURCES += \
 
 libbusd_la_SOURCES += \
 	busd/coordinator/offsets/cache.c \
+	busd/coordinator/offsets/cache.h \
 	busd/coordinator/offsets/expiration.c \
+	busd/coordinator/offsets/expiration.h \
 	busd/coordinator/offsets/failover.c \
+	busd/coordinator/offsets/failover.h \
 	busd/coordinator/offsets/log_writer.c \
+	busd/coordinator/offsets/log_writer.h \
 	busd/coordinator/offsets/offsets.c \
 	busd/coordinator/offsets/offsets.h \
 	busd/coordinator/offsets/offsets_internal.h \
 	busd/coordinator/offsets/record.c \
-	busd/coordinator/offsets/snapshot.c
+	busd/coordinator/offsets/record.h \
+	busd/coordinator/offsets/snapshot.c \
+	busd/coordinator/offsets/snapshot.h
 
 libbusd_la_SOURCES += \
 	busd/coordinator/group/assignment_check.c \

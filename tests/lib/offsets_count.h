@@ -4,6 +4,7 @@
 #ifndef LIB_OFFSETS_COUNT_H
 #define LIB_OFFSETS_COUNT_H
 
+#include "coordinator/offsets/cache.h"
 #include "coordinator/offsets/offsets_internal.h"
 
 /** How many partitions the group has offsets for. */

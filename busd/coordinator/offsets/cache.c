@@ -1,10 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The in-memory cache of groups, topics and committed offsets.
  */
+#include "coordinator/offsets/cache.h"
+
 #include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
 #include "coordinator/offsets/offsets_internal.h"
+#include "coordinator/offsets/record.h"
+#include "coordinator/offsets/snapshot.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -1,10 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Automatic removal of committed offsets, when they expire or their topic is deleted.
  */
+#include "coordinator/offsets/expiration.h"
+
 #include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "coordinator/offsets/cache.h"
+#include "coordinator/offsets/log_writer.h"
 #include "coordinator/offsets/offsets_internal.h"
+#include "coordinator/offsets/record.h"
 #include "runtime/clock_source.h"
 
 #include <string.h>

@@ -5,9 +5,14 @@
  * the cache. A leader serves its groups once its whole log is committed and applied. It gives them
  * up when its epoch or its lease ends, since another broker may then serve them.
  */
+#include "coordinator/offsets/failover.h"
+
 #include "base/err.h"
 #include "base/trace.h"
+#include "coordinator/offsets/expiration.h"
+#include "coordinator/offsets/log_writer.h"
 #include "coordinator/offsets/offsets_internal.h"
+#include "coordinator/offsets/snapshot.h"
 #include "partition/log_cache.h"
 #include "replication/replica.h"
 #include "runtime/clock_source.h"

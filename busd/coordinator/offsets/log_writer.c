@@ -1,12 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The partitions of __consumer_offsets: appending, waiting for flushes, and replaying the log.
  */
+#include "coordinator/offsets/log_writer.h"
+
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
 #include "base/trace.h"
+#include "coordinator/offsets/expiration.h"
+#include "coordinator/offsets/failover.h"
 #include "coordinator/offsets/offsets_internal.h"
+#include "coordinator/offsets/record.h"
+#include "coordinator/offsets/snapshot.h"
 #include "partition/log_cache.h"
 #include "record/batch_header.h"
 #include "record/batch_iter.h"

@@ -7,7 +7,13 @@
 #include "base/err.h"
 #include "base/programs.h"
 #include "base/trace.h"
+#include "coordinator/offsets/cache.h"
+#include "coordinator/offsets/expiration.h"
+#include "coordinator/offsets/failover.h"
+#include "coordinator/offsets/log_writer.h"
 #include "coordinator/offsets/offsets_internal.h"
+#include "coordinator/offsets/record.h"
+#include "coordinator/offsets/snapshot.h"
 #include "protocol/wire.h"
 #include "runtime/clock_source.h"
 

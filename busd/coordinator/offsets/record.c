@@ -2,11 +2,15 @@
  * The records of __consumer_offsets, in Kafka's key and value formats: encoding, decoding, and
  * applying them to the cache.
  */
+#include "coordinator/offsets/record.h"
+
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "coordinator/offsets/cache.h"
 #include "coordinator/offsets/offsets_internal.h"
+#include "coordinator/offsets/snapshot.h"
 #include "protocol/wire.h"
 #include "record/builder.h"
 

@@ -8,12 +8,15 @@
  *
  * Keys begin with a digit, which determines the order in which they are loaded.
  */
+#include "coordinator/offsets/snapshot.h"
+
 #include "base/array.h"
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
 #include "base/trace.h"
+#include "coordinator/offsets/cache.h"
 #include "coordinator/offsets/offsets_internal.h"
 #include "metastore/metastore.h"
 #include "runtime/clock_source.h"

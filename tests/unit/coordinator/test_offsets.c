@@ -4,6 +4,7 @@
 #include "base/bytes.h"
 #include "base/err.h"
 #include "coordinator/offsets/offsets_internal.h"
+#include "coordinator/offsets/record.h"
 #include "lib/offsets_count.h"
 #include "protocol/wire.h"
 #include "record/batch_iter.h"
