@@ -92,10 +92,10 @@ node_event(const struct metadata_record *record)
     case METADATA_REPLICA_LOST:
         return "reported that replicas have lost records or cannot store more";
     case METADATA_NODE_DRAIN:
-        return record->count == DRAIN_CANCEL ? "takes replicas again: its drain was cancelled"
-                                             : "is draining on request";
+        return record->drain.mode == DRAIN_CANCEL ? "takes replicas again: its drain was cancelled"
+                                                  : "is draining on request";
     case METADATA_NODE_REMOVE:
-        return record->count == REMOVAL_FINISH ? "removed" : "is being removed on request";
+        return record->removal.step == REMOVAL_FINISH ? "removed" : "is being removed on request";
     case METADATA_NODE_LOST:
         return "given up with its records, by --force";
     case METADATA_NODE_BALANCED:
@@ -127,19 +127,19 @@ put_event(
             scram_name(record->credential->mechanism));
     } else if (record->type == METADATA_USER_REMOVE) {
         buf_printf(text, "user %s: %s password removed", record->name,
-            scram_name((enum scram_mechanism)record->count));
+            scram_name((enum scram_mechanism)record->user.mechanism));
     } else if (record->type == METADATA_BROKER_ALTER && record->setting_count > 0) {
         buf_printf(text, "broker settings altered");
         put_settings(text, record);
     } else if (record->type == METADATA_NODE_INVITE && record->replicas.count > 0) {
         buf_printf(text, "token issued to replace broker %d", record->replicas.nodes[0]);
     } else if (record->type == METADATA_NODE_INVITE) {
-        buf_printf(
-            text, "token issued for %d broker%s", record->count, record->count == 1 ? "" : "s");
-    } else if (record->type == METADATA_TOKEN_REVOKE && record->count == -1) {
+        buf_printf(text, "token issued for %d broker%s", record->invite.uses,
+            record->invite.uses == 1 ? "" : "s");
+    } else if (record->type == METADATA_TOKEN_REVOKE && record->revoke.invitation_id == -1) {
         buf_printf(text, "all unused tokens revoked");
     } else if (record->type == METADATA_TOKEN_REVOKE) {
-        buf_printf(text, "token %08x revoked", (unsigned)record->count);
+        buf_printf(text, "token %08x revoked", (unsigned)record->revoke.invitation_id);
     } else if (record->type == METADATA_UPGRADE && delta->version > 0) {
         buf_printf(text, "metadata.version raised to %d", delta->version);
     } else if (record->type == METADATA_SNAPSHOT) {

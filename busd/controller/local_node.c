@@ -120,8 +120,8 @@ local_node_register(struct controller *controller)
     adopt_registered_boots(controller);
     int32_t version = version_max(&controller->image);
     if (!controller_is_member(controller) && controller->image.version < version)
-        return propose(
-            controller, &(struct metadata_record){.type = METADATA_UPGRADE, .count = version});
+        return propose(controller,
+            &(struct metadata_record){.type = METADATA_UPGRADE, .upgrade.version = version});
     const struct node_addresses addresses = wanted_addresses(controller);
     if (is_current(controller, node, &addresses)) {
         if (!registration->is_done)
@@ -132,7 +132,7 @@ local_node_register(struct controller *controller)
     const struct metadata_record record = {.type = METADATA_NODE_REGISTER,
         .node = node->id,
         .id = controller->image.local_boot,
-        .count = controller->image.local_boots,
+        .registration.boots = controller->image.local_boots,
         .addresses = &addresses};
     return propose(controller, &record);
 }

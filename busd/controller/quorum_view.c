@@ -31,7 +31,7 @@ quorum_view_encode_decision(int32_t node, enum quorum_decision decision, struct 
     static const struct metadata_record records[] = {
         [DECISION_FENCE] = {.type = METADATA_NODE_FENCE},
         [DECISION_UNFENCE] = {.type = METADATA_NODE_UNFENCE},
-        [DECISION_REMOVE] = {.type = METADATA_NODE_REMOVE, .count = REMOVAL_FINISH},
+        [DECISION_REMOVE] = {.type = METADATA_NODE_REMOVE, .removal.step = REMOVAL_FINISH},
         [DECISION_LOST] = {.type = METADATA_NODE_LOST},
     };
     struct metadata_record record = records[decision];

@@ -241,9 +241,9 @@ prepare_create(struct metadata_image *image, const struct metadata_record *recor
     static const struct uuid zero_id;
     int rc = check_new_name(image, record->name);
     if (rc == 0)
-        rc = topic_check_partition_count(record->count);
+        rc = topic_check_partition_count(record->topic.partition_count);
     if (rc == 0)
-        rc = check_partition_limit(image, record, record->count);
+        rc = check_partition_limit(image, record, record->topic.partition_count);
     if (rc == 0)
         rc = image_reserve_topic(image);
     if (rc < 0)
@@ -252,7 +252,7 @@ prepare_create(struct metadata_image *image, const struct metadata_record *recor
         image_find_topic_by_id(image, &record->id))
         return err_set(
             BUS_ERR_INVALID_REQUEST, "the id of the new topic is zero or already in use");
-    delta->next = topic_image_new(image, record->name, record->count);
+    delta->next = topic_image_new(image, record->name, record->topic.partition_count);
     if (!delta->next)
         return err_no_memory();
     delta->next->id = record->id;
@@ -295,18 +295,18 @@ prepare_add_partitions(struct metadata_image *image, const struct metadata_recor
 {
     int rc = find_topic(image, record, delta);
     if (rc == 0)
-        rc = topic_check_partition_count(record->count);
+        rc = topic_check_partition_count(record->topic.partition_count);
     if (rc < 0)
         return rc;
     int32_t old = delta->topic->partition_count;
-    if (record->count <= old)
+    if (record->topic.partition_count <= old)
         return err_set(BUS_ERR_INVALID_PARTITIONS,
             "topic \"%s\" has %" PRId32
             " partitions; the count can only be increased, not set to %" PRId32,
-            delta->topic->name, old, record->count);
-    rc = check_partition_limit(image, record, record->count - old);
+            delta->topic->name, old, record->topic.partition_count);
+    rc = check_partition_limit(image, record, record->topic.partition_count - old);
     if (rc == 0)
-        rc = copy_topic(image, delta, record->count);
+        rc = copy_topic(image, delta, record->topic.partition_count);
     if (rc < 0)
         return rc;
     delta->first_partition = old;
@@ -415,9 +415,11 @@ static int
 prepare_upgrade(const struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
 {
-    if (record->count < METADATA_VERSION_FIRST || record->count > METADATA_VERSION_NEWEST)
-        return err_set(BUS_ERR_INVALID_REQUEST, "unknown metadata.version %" PRId32, record->count);
-    delta->version = record->count > image->version ? record->count : 0;
+    if (record->upgrade.version < METADATA_VERSION_FIRST ||
+        record->upgrade.version > METADATA_VERSION_NEWEST)
+        return err_set(
+            BUS_ERR_INVALID_REQUEST, "unknown metadata.version %" PRId32, record->upgrade.version);
+    delta->version = record->upgrade.version > image->version ? record->upgrade.version : 0;
     return 0;
 }
 

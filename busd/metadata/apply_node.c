@@ -267,9 +267,9 @@ prepare_departure(struct metadata_image *image, const struct metadata_record *re
     if (!old)
         return not_registered(record->node);
     if (record->type == METADATA_NODE_DRAIN)
-        return prepare_drain(image, old, record->count, delta);
+        return prepare_drain(image, old, record->drain.mode, delta);
     if (record->type == METADATA_NODE_REMOVE)
-        return prepare_remove(image, old, record->count, delta);
+        return prepare_remove(image, old, record->removal.step, delta);
     return prepare_lost(image, old, delta);
 }
 
@@ -339,7 +339,7 @@ prepare_register(struct metadata_image *image, const struct metadata_record *rec
         return unknown_node(record->node);
     if (record->addresses && is_revoked(image, record->addresses->key))
         return unknown_node(record->node); /* proposed before it was replaced */
-    if (record->count < 0 || record->count > CLUSTER_BOOTS_MAX)
+    if (record->registration.boots < 0 || record->registration.boots > CLUSTER_BOOTS_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "cannot register broker %" PRId32 ": its count of reboots is out of range",
             record->node);
@@ -352,10 +352,12 @@ prepare_register(struct metadata_image *image, const struct metadata_record *rec
     bool has_rebooted = memcmp(&node->boot, &unknown, sizeof unknown) != 0 &&
                         memcmp(&node->boot, &record->id, sizeof record->id) != 0;
     /* The count can fall if the broker's metadata was restored from a backup. */
-    int32_t epochs = record->count > node->boots ? record->count - node->boots : has_rebooted;
+    int32_t epochs = record->registration.boots > node->boots
+                         ? record->registration.boots - node->boots
+                         : has_rebooted;
     node->epoch += has_rebooted;
     node->boot = record->id;
-    node->boots = record->count;
+    node->boots = record->registration.boots;
     if (record->addresses)
         node->addresses = *record->addresses;
     return epochs > 0 ? election_register(image, delta, has_rebooted, epochs) : 0;
@@ -365,9 +367,9 @@ static int
 prepare_invite(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
 {
-    if (record->count < 1 || record->count >= CLUSTER_NODES_MAX)
+    if (record->invite.uses < 1 || record->invite.uses >= CLUSTER_NODES_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "a token cannot have %" PRId32 " uses: expected 1 to %d", record->count,
+            "a token cannot have %" PRId32 " uses: expected 1 to %d", record->invite.uses,
             CLUSTER_NODES_MAX - 1);
     if (image_find_invitation(image, record->invitation))
         return err_set(BUS_ERR_DUPLICATE_RESOURCE, "this token has been issued before");
@@ -385,7 +387,7 @@ prepare_invite(struct metadata_image *image, const struct metadata_record *recor
     if (*count == CLUSTER_INVITATIONS_MAX)
         memmove(all, all + 1, (size_t)(--*count) * sizeof *all);
     struct invitation *added = &all[(*count)++];
-    *added = (struct invitation){.uses_left = record->count,
+    *added = (struct invitation){.uses_left = record->invite.uses,
         .expires_ms = record->time_ms,
         .replaced_raft_id = replaced ? replaced->raft_id : 0,
         .issuer_node = record->node};
@@ -488,7 +490,7 @@ node_prepare(struct metadata_image *image, const struct metadata_record *record,
     if (record->type == METADATA_NODE_INVITE)
         return prepare_invite(image, record, delta);
     if (record->type == METADATA_TOKEN_REVOKE)
-        return prepare_revoke(image, record->count, delta);
+        return prepare_revoke(image, record->revoke.invitation_id, delta);
     if (record->type == METADATA_NODE_JOIN)
         return prepare_join(image, record, delta);
     if (record->type == METADATA_NODE_DRAIN || record->type == METADATA_NODE_REMOVE ||

@@ -81,7 +81,7 @@ int
 security_find_user(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
 {
-    enum scram_mechanism mechanism = (enum scram_mechanism)record->count;
+    enum scram_mechanism mechanism = (enum scram_mechanism)record->user.mechanism;
     delta->user = record->name ? user_set_find(&image->users, record->name, mechanism) : NULL;
     if (delta->user)
         return 0;

@@ -138,7 +138,7 @@ metadata_record_encode(const struct metadata_record *record, struct buf *out)
     pack_string(out, record->name);
     buf_put(out, record->id.b, sizeof record->id.b);
     pack_i32(out, record->node);
-    pack_i32(out, record->count);
+    pack_i32(out, record->argument);
     pack_i64(out, record->limit);
     pack_i32(out, record->factor);
     pack_nodes(out, record->replicas.nodes, record->replicas.count);
@@ -273,11 +273,11 @@ metadata_record_decode(
     record->name = unpack_string(&in, arena);
     unpack_copy(&in, record->id.b, sizeof record->id.b);
     record->node = unpack_i32(&in);
-    record->count = unpack_i32(&in);
-    if (type == METADATA_UPGRADE && record->count > METADATA_VERSION_NEWEST)
+    record->argument = unpack_i32(&in);
+    if (type == METADATA_UPGRADE && record->upgrade.version > METADATA_VERSION_NEWEST)
         return err_set(BUS_ERR_DATA_VERSION,
             "the cluster has been upgraded to metadata.version %" PRId32 "; start a newer busd",
-            record->count);
+            record->upgrade.version);
     record->limit = unpack_i64(&in);
     record->factor = unpack_i32(&in);
     record->replicas.count = unpack_nodes(&in, record->replicas.nodes);

@@ -71,14 +71,14 @@ enum {
     CLUSTER_REVOCATIONS_MAX = 64,        /* likewise */
 };
 
-/** The `count` of a NODE_DRAIN. */
+/** What a NODE_DRAIN does. */
 enum drain_mode {
     DRAIN_START = 0,
     DRAIN_START_REDUCING = 1, /* replicas that no other broker can take may be dropped */
     DRAIN_CANCEL = 2,
 };
 
-/** The `count` of a NODE_REMOVE. */
+/** What a NODE_REMOVE does. */
 enum removal_step {
     REMOVAL_BEGIN = 0,  /* from the operator; it cannot be undone */
     REMOVAL_FINISH = 1, /* from the controller, once the broker has no vote */
@@ -139,11 +139,33 @@ struct metadata_record {
     /* NODE_* other than NODE_JOIN, PARTITION_CHANGE, REPLICA_LOST: the broker.
      * BROKER_ALTER: -1 for all brokers. */
     int32_t node;
-    /* TOPIC_CREATE, TOPIC_ADD_PARTITIONS: the resulting partition count. NODE_REGISTER: the
-     * broker's count of reboots. NODE_INVITE: the number of uses. USER_REMOVE: the mechanism.
-     * NODE_DRAIN: an enum drain_mode. NODE_REMOVE: an enum removal_step. UPGRADE: the version.
-     * TOKEN_REVOKE: an invitation_id(), or -1 for all. */
-    int32_t count;
+    union {
+        struct {
+            int32_t partition_count; /* after the change */
+        } topic;                     /* TOPIC_CREATE, TOPIC_ADD_PARTITIONS */
+        struct {
+            int32_t boots; /* the broker's count of reboots */
+        } registration;    /* NODE_REGISTER */
+        struct {
+            int32_t uses;
+        } invite; /* NODE_INVITE */
+        struct {
+            int32_t invitation_id; /* -1 for all */
+        } revoke;                  /* TOKEN_REVOKE */
+        struct {
+            int32_t mode; /* an enum drain_mode */
+        } drain;          /* NODE_DRAIN */
+        struct {
+            int32_t step; /* an enum removal_step */
+        } removal;        /* NODE_REMOVE */
+        struct {
+            int32_t mechanism; /* an enum scram_mechanism */
+        } user;                /* USER_REMOVE */
+        struct {
+            int32_t version;
+        } upgrade;        /* UPGRADE */
+        int32_t argument; /* any of these, for the encoding; so each must be one int32_t */
+    };
     /* One more than the proposer's partitions.max, acls.max or users.max, since applying a record
      * must not depend on local settings. 0: no limit. */
     int64_t limit;

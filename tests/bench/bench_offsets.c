@@ -275,8 +275,10 @@ main(int argc, char **argv)
     settings_init(&b->settings, &setting_table_broker, SETTING_FROM_STATIC, NULL);
     start(b);
     struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = 1};
-    struct metadata_record topic = {
-        .type = METADATA_TOPIC_CREATE, .name = "events", .count = 1000, .replicas = {{1}, 1}};
+    struct metadata_record topic = {.type = METADATA_TOPIC_CREATE,
+        .name = "events",
+        .topic.partition_count = 1000,
+        .replicas = {{1}, 1}};
     must(controller_propose_and_wait(&b->controller, &node), "node");
     must(controller_new_id(&topic.id), "id");
     must(controller_propose_and_wait(&b->controller, &topic), "topic");

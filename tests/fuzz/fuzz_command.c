@@ -72,7 +72,7 @@ static void
 try_record(const uint8_t *data, size_t size)
 {
     static const struct metadata_record topic = {
-        .type = METADATA_TOPIC_CREATE, .name = "t", .id = {{1}}, .count = 2};
+        .type = METADATA_TOPIC_CREATE, .name = "t", .id = {{1}}, .topic.partition_count = 2};
     struct metadata_image image, copy;
     struct metadata_delta delta;
     struct metadata_record record;

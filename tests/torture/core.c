@@ -64,12 +64,12 @@ run_records(struct metadata_image *image, struct metadata_image *copy)
         {.type = METADATA_TOPIC_CREATE,
             .name = "a",
             .id = {{1}},
-            .count = 3,
+            .topic.partition_count = 3,
             .replicas = {{1}, 1},
             .settings = &setting,
             .setting_count = 1},
-        {.type = METADATA_TOPIC_CREATE, .name = "b", .id = {{2}}, .count = 1},
-        {.type = METADATA_NODE_INVITE, .count = 1},
+        {.type = METADATA_TOPIC_CREATE, .name = "b", .id = {{2}}, .topic.partition_count = 1},
+        {.type = METADATA_NODE_INVITE, .invite.uses = 1},
     };
     int rc = 0;
     for (size_t i = 0; rc == 0 && i < sizeof records / sizeof records[0]; i++) {
@@ -87,8 +87,10 @@ static int
 alter_topic(struct metadata_image *image)
 {
     struct metadata_delta delta;
-    struct metadata_record add_partitions = {
-        .type = METADATA_TOPIC_ADD_PARTITIONS, .id = {{1}}, .count = 5, .replicas = {{1}, 1}};
+    struct metadata_record add_partitions = {.type = METADATA_TOPIC_ADD_PARTITIONS,
+        .id = {{1}},
+        .topic.partition_count = 5,
+        .replicas = {{1}, 1}};
     struct metadata_record alter = {
         .type = METADATA_TOPIC_ALTER, .id = {{1}}, .settings = &setting, .setting_count = 1};
     int rc = image_apply(image, &add_partitions, &delta);

@@ -152,8 +152,9 @@ prepare_partitions(struct api_request *r, int32_t index, struct metadata_record 
         return err_set(BUS_ERR_INVALID_PARTITIONS,
             "topic %s already has %d partitions: the count can only increase, but %d was requested",
             topic->name, topic->partition_count, requested->count);
-    *record = (struct metadata_record){
-        .type = METADATA_TOPIC_ADD_PARTITIONS, .id = topic->id, .count = requested->count};
+    *record = (struct metadata_record){.type = METADATA_TOPIC_ADD_PARTITIONS,
+        .id = topic->id,
+        .topic.partition_count = requested->count};
     return place_partitions(r, requested, topic, record);
 }
 

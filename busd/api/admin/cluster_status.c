@@ -133,13 +133,13 @@ prepare_upgrade(struct api_request *r, int32_t index, struct metadata_record *re
 {
     (void)index;
     record->type = METADATA_UPGRADE;
-    record->count = version_max(request_cluster(r));
+    record->upgrade.version = version_max(request_cluster(r));
     int rc = check_cluster_admin(r, "upgrade the cluster");
     if (rc < 0)
         return rc;
-    if (record->count <= request_cluster(r)->version)
+    if (record->upgrade.version <= request_cluster(r)->version)
         return PROPOSAL_NONE;
-    return check_upgradable(r, record->count);
+    return check_upgradable(r, record->upgrade.version);
 }
 
 static int

@@ -57,7 +57,7 @@ take_assignments(struct api_request *r, const struct create_topics_request_topic
                 count, count - 1, partition);
         rc = placement_assign(r, one->broker_ids, one->broker_ids_count, &all[partition]);
     }
-    record->count = count;
+    record->topic.partition_count = count;
     record->assignments = all;
     record->assignment_count = (size_t)count;
     return rc;
@@ -68,7 +68,7 @@ take_counts(
     const struct api_request *r, int32_t partitions, int16_t factor, struct metadata_record *record)
 {
     const struct settings *settings = &request_cluster(r)->settings;
-    record->count =
+    record->topic.partition_count =
         partitions == -1 ? (int32_t)settings_int(settings, BROKER_NUM_PARTITIONS) : partitions;
     return placement_choose(r, factor, record);
 }

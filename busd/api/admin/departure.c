@@ -87,9 +87,9 @@ prepare_drain(struct api_request *r, int32_t step, struct metadata_record *recor
         return PROPOSAL_NONE;
     record->type = METADATA_NODE_DRAIN;
     record->node = request->node_id;
-    record->count = request->is_cancel          ? DRAIN_CANCEL
-                    : request->reduces_replicas ? DRAIN_START_REDUCING
-                                                : DRAIN_START;
+    record->drain.mode = request->is_cancel          ? DRAIN_CANCEL
+                         : request->reduces_replicas ? DRAIN_START_REDUCING
+                                                     : DRAIN_START;
     int rc = check_cluster_admin(r, "drain brokers");
     if (rc < 0 || step == DRAIN_COMMIT)
         return rc;
@@ -165,7 +165,7 @@ prepare_remove(struct api_request *r, int32_t step, struct metadata_record *reco
         return out->error_code != 0 ? PROPOSAL_NONE : await_removal(r, request->broker_id);
     record->type = METADATA_NODE_REMOVE;
     record->node = request->broker_id;
-    record->count = REMOVAL_BEGIN;
+    record->removal.step = REMOVAL_BEGIN;
     int rc = check_cluster_admin(r, "unregister brokers");
     return rc < 0 ? rc : check_voters(r, request->broker_id);
 }

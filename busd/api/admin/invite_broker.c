@@ -116,7 +116,7 @@ prepare_invite(struct api_request *r, int32_t index, struct metadata_record *rec
     const struct invite_broker_request *request = r->message;
     struct invite_broker_response *out = r->response;
     (void)index;
-    record->count = request->uses;
+    record->invite.uses = request->uses;
     return prepare_invitation(r, record, &out->token, &out->expires_ms);
 }
 
@@ -153,7 +153,7 @@ prepare_replace(struct api_request *r, int32_t step, struct metadata_record *rec
     struct replace_broker_response *out = r->response;
     if (out->error_code != 0 || (step == REPLACE_GIVE_UP && !request->is_forced))
         return PROPOSAL_NONE;
-    record->count = 1;
+    record->invite.uses = 1;
     record->replicas = (struct replica_assignment){{request->node_id}, 1};
     int rc = prepare_invitation(r, record, &out->token, &out->expires_ms);
     if (rc == 0)
@@ -228,7 +228,8 @@ prepare_revoke(struct api_request *r, int32_t index, struct metadata_record *rec
 {
     const struct revoke_token_request *request = r->message;
     (void)index;
-    *record = (struct metadata_record){.type = METADATA_TOKEN_REVOKE, .count = request->id};
+    *record = (struct metadata_record){
+        .type = METADATA_TOKEN_REVOKE, .revoke.invitation_id = request->id};
     return check_super_user(r, "revoke tokens");
 }
 

@@ -198,8 +198,9 @@ make_record(const struct api_request *r, int32_t index, struct metadata_record *
     struct credential_change change = change_at(r->message, index);
     struct scram_credential *credential = proposal_iter_context(r);
     if (!change.upsertion) {
-        *record = (struct metadata_record){
-            .type = METADATA_USER_REMOVE, .name = change.name, .count = (int32_t)change.mechanism};
+        *record = (struct metadata_record){.type = METADATA_USER_REMOVE,
+            .name = change.name,
+            .user.mechanism = (int32_t)change.mechanism};
         return 0;
     }
     *record = (struct metadata_record){

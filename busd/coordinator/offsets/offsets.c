@@ -295,7 +295,7 @@ create_offsets_topic(struct offsets *o)
     struct metadata_record record = {
         .type = METADATA_TOPIC_CREATE,
         .name = OFFSETS_TOPIC,
-        .count = (int32_t)strtol(count, NULL, 10),
+        .topic.partition_count = (int32_t)strtol(count, NULL, 10),
         .settings = settings,
         .setting_count = sizeof settings / sizeof settings[0],
     };

@@ -239,7 +239,7 @@ register_broker(struct sim_broker *b)
     struct metadata_record record = {.type = METADATA_NODE_REGISTER,
         .node = b->node,
         .id = {{1, (uint8_t)b->boots, (uint8_t)(b->boots >> 8)}},
-        .count = b->boots,
+        .registration.boots = b->boots,
         .addresses = &node->addresses};
     if (memcmp(&node->boot, &record.id, sizeof record.id) != 0) {
         p->register_sequence = sim_broker_propose(b, &record, INT64_MAX);

@@ -61,7 +61,7 @@ add_broker(struct sim_broker *b)
     struct metadata_record record = {
         .type = image->admission.invitation_count > 0 ? METADATA_NODE_JOIN : METADATA_NODE_INVITE,
         .invitation = {1},
-        .count = NODES,
+        .invite.uses = NODES,
         .addresses = &addresses};
     if (settings_is_set(&image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS))
         propose(b, record);
@@ -96,7 +96,8 @@ manage_topic(struct sim_broker *b, int t)
         {"unclean.leader.election.enable", topic->allows_unclean ? "true" : "false",
             SETTING_OP_SET},
         number_setting("min.insync.replicas", topic->min_isr, text)};
-    struct metadata_record record = {.name = topic->name, .id = {{(uint8_t)(t + 1)}}, .count = 1};
+    struct metadata_record record = {
+        .name = topic->name, .id = {{(uint8_t)(t + 1)}}, .topic.partition_count = 1};
     if (!p && image_replica_node_count(&c->image) >= possible_factor(c, topic->first_factor)) {
         record.type = METADATA_TOPIC_CREATE;
         record.factor = possible_factor(c, topic->first_factor);

@@ -149,7 +149,7 @@ replace(struct sim_broker *via, const struct node_info *node)
         .omitted_roles = node->addresses.omitted_roles};
     struct metadata_record record = {.type = METADATA_NODE_JOIN,
         .invitation = {2, low, high},
-        .count = 1,
+        .invite.uses = 1,
         .replicas = {{node->id}, 1},
         .addresses = &addresses};
     if (!image_find_invitation(&via->cluster->image, record.invitation))
@@ -164,7 +164,7 @@ retire(struct sim_broker *via, const struct node_info *node)
     /* A drain is repeated once the broker is lost, so that its partitions start elsewhere. */
     if (!node->is_draining || (node->is_lost && sim_chance(via->cluster->sim, 50))) {
         record.type = METADATA_NODE_DRAIN;
-        record.count = DRAIN_START_REDUCING;
+        record.drain.mode = DRAIN_START_REDUCING;
     }
     propose(via, record);
 }
@@ -212,8 +212,9 @@ sim_operate_members(struct sim_broker *via)
     else if (b->is_wiped)
         replace(via, node);
     else if (node->is_draining)
-        propose(via, (struct metadata_record){
-                         .type = METADATA_NODE_DRAIN, .node = node->id, .count = DRAIN_CANCEL});
+        propose(
+            via, (struct metadata_record){
+                     .type = METADATA_NODE_DRAIN, .node = node->id, .drain.mode = DRAIN_CANCEL});
     /* The last voter cannot be removed. */
     if (c->is_calm && b->is_retiring && (is_last_voter(c, node) || sim_pick(c->sim, 100) == 0))
         b->is_retiring = false;

@@ -186,7 +186,7 @@ test_catches_up(void)
     const struct metadata_record earlier = {.type = METADATA_TOPIC_CREATE,
         .name = name,
         .id = {{1}},
-        .count = 1,
+        .topic.partition_count = 1,
         .replicas = {{SECOND}, 1}};
     struct delete_topics_request request = {.topic_names = &name, .topic_names_count = 1};
     set_up();

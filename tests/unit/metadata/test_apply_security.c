@@ -160,7 +160,7 @@ test_users(void)
     CU_ASSERT_EQUAL(image.users.count, 2);
     CU_ASSERT_EQUAL(copy.users.count, 2);
     struct metadata_record remove = {
-        .type = METADATA_USER_REMOVE, .name = "anna", .count = SCRAM_SHA_512};
+        .type = METADATA_USER_REMOVE, .name = "anna", .user.mechanism = SCRAM_SHA_512};
     CU_ASSERT_EQUAL(run(&remove), 0);
     CU_ASSERT_EQUAL(run(&remove), -BUS_ERR_RESOURCE_NOT_FOUND);
     CU_ASSERT_EQUAL(image.users.count, 1);

@@ -88,8 +88,11 @@ static int
 create(struct fixture *fixture, const char *name, struct uuid *id)
 {
     CU_ASSERT_EQUAL(controller_new_id(id), 0);
-    struct metadata_record record = {
-        .type = METADATA_TOPIC_CREATE, .name = name, .id = *id, .count = 3, .replicas = {{1}, 1}};
+    struct metadata_record record = {.type = METADATA_TOPIC_CREATE,
+        .name = name,
+        .id = *id,
+        .topic.partition_count = 3,
+        .replicas = {{1}, 1}};
     return controller_propose_and_wait(&fixture->controller, &record);
 }
 
@@ -121,8 +124,10 @@ test_state_persists(void)
     CU_ASSERT_EQUAL(create(&fixture, "b", &b), 0);
     struct metadata_record record = {.type = METADATA_TOPIC_DELETE, .id = a};
     CU_ASSERT_EQUAL(controller_propose_and_wait(&fixture.controller, &record), 0);
-    record = (struct metadata_record){
-        .type = METADATA_TOPIC_ADD_PARTITIONS, .id = b, .count = 9, .replicas = {{1}, 1}};
+    record = (struct metadata_record){.type = METADATA_TOPIC_ADD_PARTITIONS,
+        .id = b,
+        .topic.partition_count = 9,
+        .replicas = {{1}, 1}};
     CU_ASSERT_EQUAL(controller_propose_and_wait(&fixture.controller, &record), 0);
     close_fixture(&fixture);
     open_fixture(&fixture);
@@ -166,8 +171,10 @@ test_full_map(void)
     close_fixture(&fixture);
     fixture.map_bytes = 60 * 4096;
     open_fixture(&fixture);
-    struct metadata_record record = {
-        .type = METADATA_TOPIC_CREATE, .name = "large", .id = {{9}}, .count = 10000};
+    struct metadata_record record = {.type = METADATA_TOPIC_CREATE,
+        .name = "large",
+        .id = {{9}},
+        .topic.partition_count = 10000};
     CU_ASSERT_EQUAL(controller_propose_and_wait(&fixture.controller, &record), 0);
     for (int i = 0; i < 2; i++) {
         CU_ASSERT_PTR_NOT_NULL(image_find_topic(&fixture.controller.image, "large"));
@@ -214,7 +221,8 @@ create_many(struct fixture *fixture, int count)
     for (int i = 0; i < count; i++) {
         char name[16];
         snprintf(name, sizeof name, "t%d", i);
-        struct metadata_record record = {.type = METADATA_TOPIC_CREATE, .name = name, .count = 1};
+        struct metadata_record record = {
+            .type = METADATA_TOPIC_CREATE, .name = name, .topic.partition_count = 1};
         CU_ASSERT_FATAL(
             controller_new_id(&record.id) == 0 &&
             controller_propose(&fixture->controller, &record, -1, count_outcome, &done, NULL) == 0);

@@ -38,7 +38,7 @@ start_cluster(uint8_t brokers)
     settings_init(&file, &setting_table_broker, SETTING_FROM_STATIC, NULL);
     image_init(&image, &file);
     MUST_APPLY(NODE_REGISTER, .node = 1, .id = {{1}});
-    MUST_APPLY(NODE_INVITE, .count = brokers, .invitation = {1}, .time_ms = 100);
+    MUST_APPLY(NODE_INVITE, .invite.uses = brokers, .invitation = {1}, .time_ms = 100);
     for (uint8_t node = 2; node <= brokers; node++) {
         CU_ASSERT_EQUAL_FATAL(join(node, 0), 0);
         MUST_APPLY(NODE_REGISTER, .node = node, .id = {{1}});
@@ -64,7 +64,8 @@ static void
 start_with_topic(void)
 {
     start_cluster(3);
-    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .count = 1, .replicas = {{1, 2, 3}, 3});
+    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .topic.partition_count = 1,
+        .replicas = {{1, 2, 3}, 3});
 }
 
 static const struct partition_info *
@@ -107,7 +108,8 @@ static void
 reboot(int32_t node)
 {
     int32_t boots = image_find_node(&image, node)->boots + 1;
-    MUST_APPLY(NODE_REGISTER, .node = node, .id = {{2, (uint8_t)boots}}, .count = boots);
+    MUST_APPLY(
+        NODE_REGISTER, .node = node, .id = {{2, (uint8_t)boots}}, .registration.boots = boots);
 }
 
 static void
@@ -135,14 +137,14 @@ test_shared_settings(void)
     CU_ASSERT_EQUAL(settings_set_named(&file, "num.partitions", "7"), 0);
     image_init(&image, &file);
     MUST_APPLY(NODE_REGISTER, .node = 1);
-    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .count = 1);
+    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .topic.partition_count = 1);
     const struct settings *topic = &image_find_topic(&image, "t")->settings;
     CU_ASSERT_EQUAL(settings_int(topic, TOPIC_SEGMENT_MS), 6);
     struct setting_change setting = {"log.retention.ms", "5", SETTING_OP_SET};
-    MUST_APPLY(NODE_INVITE, .count = 1, .settings = &setting, .setting_count = 1);
+    MUST_APPLY(NODE_INVITE, .invite.uses = 1, .settings = &setting, .setting_count = 1);
     setting.name = "log.roll.ms";
     MUST_APPLY(
-        NODE_INVITE, .count = 1, .invitation = {2}, .settings = &setting, .setting_count = 1);
+        NODE_INVITE, .invite.uses = 1, .invitation = {2}, .settings = &setting, .setting_count = 1);
     CU_ASSERT_EQUAL(settings_int(topic, TOPIC_RETENTION_MS), 5);
     CU_ASSERT_EQUAL(settings_source(topic, TOPIC_SEGMENT_MS), SETTING_FROM_DEFAULT);
     CU_ASSERT_EQUAL(settings_int(&image.settings, BROKER_NUM_PARTITIONS), 7);
@@ -177,18 +179,19 @@ test_placement(void)
         for (uint8_t i = 1; i <= 30; i++) {
             char name[8];
             snprintf(name, sizeof name, "t%d", i);
-            MUST_APPLY(TOPIC_CREATE, .name = name, .id = {{i}}, .count = 1 + i % 3 * 4);
+            MUST_APPLY(
+                TOPIC_CREATE, .name = name, .id = {{i}}, .topic.partition_count = 1 + i % 3 * 4);
             expect_even(1);
         }
         CU_ASSERT_EQUAL(image.by_name[0]->partitions->replica_count, 3);
         CU_ASSERT_EQUAL(settings_int(&image.by_name[0]->settings, TOPIC_MIN_INSYNC_REPLICAS), 2);
-        CU_ASSERT_EQUAL(
-            APPLY(TOPIC_CREATE, .name = "u", .id = {{99}}, .count = 1, .factor = brokers + 1),
+        CU_ASSERT_EQUAL(APPLY(TOPIC_CREATE, .name = "u", .id = {{99}}, .topic.partition_count = 1,
+                            .factor = brokers + 1),
             -BUS_ERR_INVALID_REPLICATION_FACTOR);
         stop_cluster();
     }
     start_cluster(3);
-    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .count = 12);
+    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .topic.partition_count = 12);
     MUST_APPLY(NODE_FENCE, .node = 1);
     expect_even(0);
     stop_cluster();
@@ -286,7 +289,7 @@ static void
 test_add_replicas(void)
 {
     start_cluster(3);
-    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .count = 1, .factor = 1);
+    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .topic.partition_count = 1, .factor = 1);
     MUST_APPLY(NODE_FENCE, .node = 1);
     EXPECT("1@0 1/");
     CU_ASSERT_EQUAL(image_leader(&image, partition()), -1);
@@ -320,7 +323,7 @@ test_snapshot(void)
     struct metadata_image snapshot;
     char deltas[8] = "";
     start_with_topic();
-    MUST_APPLY(TOPIC_CREATE, .name = "u", .id = {{3}}, .count = 2);
+    MUST_APPLY(TOPIC_CREATE, .name = "u", .id = {{3}}, .topic.partition_count = 2);
     MUST_APPLY(NODE_FENCE, .node = 1);
     MUST_APPLY(NODE_FENCE, .node = 3);
     image_init(&snapshot, &file);
@@ -328,7 +331,7 @@ test_snapshot(void)
     stop_cluster();
 
     start_with_topic();
-    MUST_APPLY(TOPIC_CREATE, .name = "u", .id = {{2}}, .count = 5);
+    MUST_APPLY(TOPIC_CREATE, .name = "u", .id = {{2}}, .topic.partition_count = 5);
     const struct topic_image *topic = image_find_topic(&image, "t");
     image.local_boots = 9;
     image_install(&image, &snapshot, describe_delta, deltas);
@@ -345,7 +348,7 @@ static int
 replace(int32_t node, uint8_t key)
 {
     struct node_addresses addresses = {.key = {key}, .host = "host", .port = node};
-    int rc = APPLY(NODE_INVITE, .count = 1, .invitation = {key}, .replicas = {{node}, 1});
+    int rc = APPLY(NODE_INVITE, .invite.uses = 1, .invitation = {key}, .replicas = {{node}, 1});
     return rc < 0 ? rc : APPLY(NODE_JOIN, .addresses = &addresses, .invitation = {key});
 }
 
@@ -383,19 +386,20 @@ static void
 test_remove(void)
 {
     start_cluster(3);
-    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .count = 1, .replicas = {{3}, 1});
+    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .topic.partition_count = 1,
+        .replicas = {{3}, 1});
     CU_ASSERT_EQUAL(APPLY(NODE_REMOVE, .node = 3), -BUS_ERR_INVALID_REQUEST);
     MUST_APPLY(NODE_FENCE, .node = 3);
     CU_ASSERT_EQUAL(APPLY(NODE_DRAIN, .node = 3), -BUS_ERR_ELIGIBLE_LEADERS_NOT_AVAILABLE);
     MUST_APPLY(NODE_LOST, .node = 3);
     MUST_APPLY(NODE_DRAIN, .node = 3);
     EXPECT("1@2 1/");
-    CU_ASSERT(APPLY(NODE_REMOVE, .node = 3, .count = REMOVAL_FINISH) < 0);
+    CU_ASSERT(APPLY(NODE_REMOVE, .node = 3, .removal.step = REMOVAL_FINISH) < 0);
     MUST_APPLY(NODE_REMOVE, .node = 3);
-    CU_ASSERT(APPLY(NODE_DRAIN, .node = 3, .count = DRAIN_CANCEL) < 0);
-    MUST_APPLY(NODE_REMOVE, .node = 3, .count = REMOVAL_FINISH);
+    CU_ASSERT(APPLY(NODE_DRAIN, .node = 3, .drain.mode = DRAIN_CANCEL) < 0);
+    MUST_APPLY(NODE_REMOVE, .node = 3, .removal.step = REMOVAL_FINISH);
     MUST_APPLY(NODE_REMOVE, .node = 2);
-    CU_ASSERT(APPLY(NODE_DRAIN, .node = 1, .count = DRAIN_START_REDUCING) < 0);
+    CU_ASSERT(APPLY(NODE_DRAIN, .node = 1, .drain.mode = DRAIN_START_REDUCING) < 0);
 
     struct metadata_image copy;
     image_init(&copy, &file);
@@ -433,14 +437,14 @@ test_revoked_tokens(void)
 {
     start_cluster(3);
     set_broker("super.users", "User:anna;User:bert");
-    MUST_APPLY(NODE_INVITE, .count = 1, .invitation = {2}, .name = "User:anna", .node = 1);
-    MUST_APPLY(NODE_INVITE, .count = 1, .invitation = {3}, .name = "User:bert", .node = 1);
-    MUST_APPLY(NODE_INVITE, .count = 1, .invitation = {4}, .name = "User:root", .node = 3);
-    MUST_APPLY(NODE_INVITE, .count = 1, .invitation = {5}, .name = "User:root", .node = 2);
+    MUST_APPLY(NODE_INVITE, .invite.uses = 1, .invitation = {2}, .name = "User:anna", .node = 1);
+    MUST_APPLY(NODE_INVITE, .invite.uses = 1, .invitation = {3}, .name = "User:bert", .node = 1);
+    MUST_APPLY(NODE_INVITE, .invite.uses = 1, .invitation = {4}, .name = "User:root", .node = 3);
+    MUST_APPLY(NODE_INVITE, .invite.uses = 1, .invitation = {5}, .name = "User:root", .node = 2);
     reload();
     const struct invitation *all = image.admission.invitations;
-    MUST_APPLY(TOKEN_REVOKE, .count = invitation_id(&all[0]));
-    CU_ASSERT_EQUAL(APPLY(TOKEN_REVOKE, .count = 7), -BUS_ERR_RESOURCE_NOT_FOUND);
+    MUST_APPLY(TOKEN_REVOKE, .revoke.invitation_id = invitation_id(&all[0]));
+    CU_ASSERT_EQUAL(APPLY(TOKEN_REVOKE, .revoke.invitation_id = 7), -BUS_ERR_RESOURCE_NOT_FOUND);
     reload();
     CU_ASSERT_EQUAL(join(9, 0), -BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "revoked"));
@@ -448,10 +452,10 @@ test_revoked_tokens(void)
     CU_ASSERT(all[1].uses_left == 0 && all[2].uses_left == 1 && all[3].uses_left == 1);
     MUST_APPLY(NODE_LOST, .node = 3);
     CU_ASSERT(all[3].uses_left == 0 && all[4].uses_left == 1);
-    MUST_APPLY(NODE_REMOVE, .node = 2, .count = REMOVAL_BEGIN);
-    MUST_APPLY(NODE_REMOVE, .node = 2, .count = REMOVAL_FINISH);
+    MUST_APPLY(NODE_REMOVE, .node = 2, .removal.step = REMOVAL_BEGIN);
+    MUST_APPLY(NODE_REMOVE, .node = 2, .removal.step = REMOVAL_FINISH);
     CU_ASSERT(all[4].uses_left == 0 && all[2].uses_left == 1);
-    MUST_APPLY(TOKEN_REVOKE, .count = -1);
+    MUST_APPLY(TOKEN_REVOKE, .revoke.invitation_id = -1);
     CU_ASSERT_EQUAL(all[2].uses_left, 0);
     stop_cluster();
 }
@@ -468,7 +472,7 @@ test_rights_epoch(void)
     MUST_APPLY(USER_SET, .name = "anna", .credential = &credential);
     CU_ASSERT_EQUAL(image.rights_epoch, 0);
     MUST_APPLY(USER_SET, .name = "anna", .credential = &credential);
-    MUST_APPLY(USER_REMOVE, .name = "anna", .count = SCRAM_SHA_256);
+    MUST_APPLY(USER_REMOVE, .name = "anna", .user.mechanism = SCRAM_SHA_256);
     MUST_APPLY(ACL_ADD, .id = {{1}}, .acl = &acl);
     MUST_APPLY(ACL_REMOVE, .id = {{1}});
     set("access.read", "self");

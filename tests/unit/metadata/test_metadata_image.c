@@ -38,7 +38,7 @@ create(struct metadata_image *image, const char *name, unsigned number, int32_t 
     struct metadata_record record = {.type = METADATA_TOPIC_CREATE,
         .name = name,
         .id = id_of(number),
-        .count = partitions,
+        .topic.partition_count = partitions,
         .limit = metadata_record_limit(METADATA_TOPIC_CREATE, &image->settings),
         .replicas = on_node_1};
     return apply(image, &record);
@@ -129,7 +129,7 @@ test_create_rejections(void)
     record = (struct metadata_record){.type = METADATA_TOPIC_CREATE,
         .name = "e",
         .id = id_of(4),
-        .count = 1,
+        .topic.partition_count = 1,
         .replicas = {{1, 2}, 2}};
     CU_ASSERT_EQUAL(apply(&image, &record), -BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
     record.replicas = (struct replica_assignment){{1, 1}, 2};
@@ -171,8 +171,10 @@ test_add_partitions(void)
     CU_ASSERT_EQUAL(create(&image, "a", 1, 3), 0);
     struct topic_image *topic = image_find_topic(&image, "a");
     topic->partitions[2].leader_epoch = 9;
-    struct metadata_record record = {
-        .type = METADATA_TOPIC_ADD_PARTITIONS, .id = id_of(1), .count = 5, .replicas = on_node_1};
+    struct metadata_record record = {.type = METADATA_TOPIC_ADD_PARTITIONS,
+        .id = id_of(1),
+        .topic.partition_count = 5,
+        .replicas = on_node_1};
     CU_ASSERT_EQUAL_FATAL(image_apply(&image, &record, &delta), 0);
     CU_ASSERT_EQUAL(delta.first_partition, 3);
     metadata_delta_fini(&delta);
@@ -182,9 +184,9 @@ test_add_partitions(void)
     CU_ASSERT_EQUAL(topic->partitions[4].leader, 1);
     CU_ASSERT_EQUAL(image.partition_total, 5);
     CU_ASSERT_EQUAL(apply(&image, &record), -BUS_ERR_INVALID_PARTITIONS);
-    record.count = 4;
+    record.topic.partition_count = 4;
     CU_ASSERT_EQUAL(apply(&image, &record), -BUS_ERR_INVALID_PARTITIONS);
-    record.count = 10001;
+    record.topic.partition_count = 10001;
     CU_ASSERT_EQUAL(apply(&image, &record), -BUS_ERR_INVALID_PARTITIONS);
     CU_ASSERT_EQUAL(topic->partition_count, 5);
     image_fini(&image);
@@ -199,7 +201,7 @@ test_alter(void)
     struct metadata_record record = {.type = METADATA_TOPIC_CREATE,
         .name = "a",
         .id = id_of(1),
-        .count = 1,
+        .topic.partition_count = 1,
         .replicas = on_node_1,
         .settings = settings,
         .setting_count = 1};
@@ -294,7 +296,7 @@ test_entries(void)
     struct metadata_record topic = {.type = METADATA_TOPIC_CREATE,
         .name = "orders",
         .id = id_of(5),
-        .count = 7,
+        .topic.partition_count = 7,
         .replicas = on_node_1,
         .settings = &setting,
         .setting_count = 1};
@@ -336,7 +338,7 @@ test_boots(void)
         struct metadata_record record = {.type = METADATA_NODE_REGISTER,
             .node = 1,
             .id = id_of((unsigned)boots),
-            .count = boots};
+            .registration.boots = boots};
         image.local_boots = boots;
         CU_ASSERT_EQUAL(image_leader_epoch(&image, topic->partitions), boots);
         for (int repetition = 0; repetition < 2; repetition++) {

@@ -36,7 +36,7 @@ full_record(void)
         .time_ms = 1234,
         .name = "orders",
         .node = -1,
-        .count = 12,
+        .argument = 12,
         .replicas = {{1, 2, 3, 4, 5, 6, 7}, 7},
         .settings = three_settings,
         .setting_count = 3,
@@ -52,7 +52,7 @@ check_same(const struct metadata_record *a, const struct metadata_record *b)
     CU_ASSERT_STRING_EQUAL(a->name, b->name);
     CU_ASSERT_EQUAL(memcmp(&a->id, &b->id, sizeof a->id), 0);
     CU_ASSERT_EQUAL(a->node, b->node);
-    CU_ASSERT_EQUAL(a->count, b->count);
+    CU_ASSERT_EQUAL(a->argument, b->argument);
     CU_ASSERT_EQUAL(a->replicas.count, b->replicas.count);
     CU_ASSERT_EQUAL(memcmp(a->replicas.nodes, b->replicas.nodes, sizeof a->replicas.nodes), 0);
     CU_ASSERT(a->limit == b->limit && a->factor == b->factor && a->time_ms == b->time_ms);

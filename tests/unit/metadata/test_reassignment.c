@@ -38,7 +38,7 @@ add_brokers(const char *racks)
             .key = {node}, .host = "host", .port = node, .rack = {*racks == ' ' ? '\0' : *racks}};
         if (node == 1) {
             MUST_APPLY(NODE_REGISTER, .node = 1, .addresses = &addresses);
-            MUST_APPLY(NODE_INVITE, .count = BROKERS_MAX, .invitation = {1});
+            MUST_APPLY(NODE_INVITE, .invite.uses = BROKERS_MAX, .invitation = {1});
         } else {
             MUST_APPLY(NODE_JOIN, .addresses = &addresses, .invitation = {1});
             MUST_APPLY(NODE_UNFENCE, .node = node);
@@ -57,7 +57,7 @@ static const struct topic_image *
 create(const char *name, int32_t partitions, int32_t factor)
 {
     MUST_APPLY(TOPIC_CREATE, .name = name, .id = {{(uint8_t)(image.topic_count + 1)}},
-        .count = partitions, .factor = factor);
+        .topic.partition_count = partitions, .factor = factor);
     return image_find_topic(&image, name);
 }
 
@@ -82,7 +82,8 @@ static void
 start_with(const char *replicas)
 {
     start("        ");
-    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = {{1}}, .count = 1, .replicas = nodes_of(replicas));
+    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = {{1}}, .topic.partition_count = 1,
+        .replicas = nodes_of(replicas));
 }
 
 static char *
@@ -365,7 +366,7 @@ test_automatic(void)
     add_brokers("  ");
     CU_ASSERT(run_plan(NULL) == 4 && offsets->partitions->target.count == 3);
     CU_ASSERT(run_plan(NULL) == 0 && count_loads().leaders[1] == 8);
-    MUST_APPLY(NODE_DRAIN, .node = 1, .count = DRAIN_START_REDUCING);
+    MUST_APPLY(NODE_DRAIN, .node = 1, .drain.mode = DRAIN_START_REDUCING);
     CU_ASSERT_EQUAL(run_plan(NULL), 6);
     struct loads loads = count_loads();
     CU_ASSERT(loads.replicas[1] == 0 && loads.replicas[2] == 5 && loads.leaders[2] == 4);
