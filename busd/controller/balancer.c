@@ -3,6 +3,7 @@
  * internal topics. They follow from the image alone, so a new controller continues where the last
  * one stopped. A move that was planned for an outdated partition is ignored and planned again.
  */
+#include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "controller/controller_internal.h"
@@ -29,6 +30,7 @@ on_outcome(void *context, int rc, const struct metadata_delta *delta)
 {
     struct controller *controller = context;
     (void)delta;
+    MUST(controller->balancer.pending > 0);
     controller->balancer.pending--;
     if (rc < 0)
         note_failure(controller, rc);

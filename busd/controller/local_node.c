@@ -2,6 +2,7 @@
  * This broker as a node of the cluster: its reboots, registration, producer ids, lease and
  * departure.
  */
+#include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "controller/controller_internal.h"
@@ -90,6 +91,7 @@ on_registered(void *context, int rc, const struct metadata_delta *delta)
     struct controller *controller = context;
     struct registration *registration = &controller->registration;
     (void)delta;
+    MUST(registration->is_pending);
     if (rc < 0 && rc != -BUS_ERR_REQUEST_TIMED_OUT && registration->retry_ms == 0)
         trace(TRACE_WARNING, "cannot register this broker, will retry: %s", err_text());
     registration->is_pending = false;
@@ -103,6 +105,7 @@ propose(struct controller *controller, const struct metadata_record *record)
     struct registration *registration = &controller->registration;
     if (controller_now_ms(controller) < registration->retry_ms)
         return registration->retry_ms;
+    MUST(registration->is_wanted && !registration->is_pending);
     registration->is_pending = true;
     int rc = controller_propose(controller, record, -1, on_registered, controller, NULL);
     if (rc < 0)

@@ -4,6 +4,7 @@
  */
 #include "replication/follower.h"
 
+#include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
 #include "replication/component.h"
@@ -28,6 +29,7 @@ min64(int64_t a, int64_t b)
 static void
 queue_report(struct replica *replica, struct replication_peer *peer)
 {
+    MUST(replica->fetcher.state != FETCH_NONE);
     if (replica->fetcher.queued)
         return;
     DL_APPEND2(peer->reports, replica, report_prev, report_next);

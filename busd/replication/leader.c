@@ -3,6 +3,7 @@
  */
 #include "replication/leader.h"
 
+#include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
 #include "base/trace.h"
@@ -31,6 +32,7 @@ static void
 queue_stream(struct replica_stream *stream)
 {
     struct replication *r = stream->replica->owner;
+    MUST(stream->peer);
     if (stream->queue)
         return;
     if (!throttle_applies(stream)) {
@@ -121,6 +123,7 @@ input_of(const struct replica *replica, const struct log_bounds *bounds)
 void
 leader_start(struct replica *replica, const struct log_bounds *bounds)
 {
+    MUST(replica->role == REPLICA_LEADING);
     const struct partition_info *p = replica_partition(replica);
     replica->epoch_start_offset = bounds->epoch_start_offset;
     replica->flush_wanted = 0;

@@ -5,6 +5,7 @@
 #include "replication/proposals.h"
 
 #include "base/array.h"
+#include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "replication/component.h"
@@ -19,6 +20,7 @@ static bool
 push_change(struct replica *replica, struct partition_change change)
 {
     struct replication *r = replica->owner;
+    MUST(r->change_count < REPLICATION_BATCH_MAX);
     if (!ARRAY_RESERVE(r->changes, r->change_capacity, r->change_count + 1))
         return false;
     change.topic_id = replica->topic->id;
@@ -77,6 +79,7 @@ on_losses_reported(void *context, int rc, const struct metadata_delta *delta)
 static void
 propose_losses(struct replication *r)
 {
+    MUST(!r->loss_report && r->change_count == 0);
     bool found = false;
     for (struct replica *replica = r->replicas; replica; replica = replica->hh.next) {
         found = found || replica->loss == LOSS_FOUND;

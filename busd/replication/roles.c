@@ -6,6 +6,7 @@
  */
 #include "replication/roles.h"
 
+#include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
 #include "base/trace.h"
@@ -87,6 +88,36 @@ role_is(const struct replica *replica, enum replica_role role)
     return replica->role == role && has_wanted_role(replica) && !log_has_loss(replica->log->log);
 }
 
+/* Checks the private state of a replica. Offsets that come from the log or a peer are left out. */
+static void
+check_invariants(const struct replica *replica)
+{
+    const struct replication *r = replica->owner;
+    const struct replica_fetcher *fetcher = &replica->fetcher;
+    const struct replica_health *health = &replica->health;
+    MUST(replica->role == REPLICA_IDLE || (replica->log && replica->loss == LOSS_NONE));
+    MUST(replica->loss != LOSS_FOUND || r->has_loss);
+    MUST(r->lease_blockers >= replica->blocks_lease);
+    MUST(!replica->is_queued || r->unreconciled);
+
+    MUST(replica->isr.replicated_offset <= replica->isr.high_watermark);
+    for (int i = 0; i < replica->isr.follower_count; i++) {
+        MUST(!replica->isr.followers[i].has_caught_up || replica->isr.followers[i].has_reported);
+        MUST(!replica->streams[i].peer || replica->role == REPLICA_LEADING);
+        MUST(!replica->streams[i].queue || replica->streams[i].peer);
+    }
+
+    MUST(fetcher->state == FETCH_NONE || replica->role == REPLICA_FOLLOWING);
+    MUST(fetcher->state != FETCH_NONE || !fetcher->queued);
+    MUST(fetcher->state != FETCH_ACCEPTED || fetcher->was_accepted);
+    MUST(fetcher->state == FETCH_ACCEPTED || fetcher->backlog.length == 0);
+    MUST(fetcher->backlog.length <= r->backlog_bytes);
+
+    MUST(r->scrubber.replica != replica || replica->role != REPLICA_IDLE);
+    MUST(health->pass != PASS_REQUESTED || health->scans[SCAN_PASS].is_active);
+    MUST(health->failed_end_offset == 0 || health->scans[SCAN_RETRY].is_active);
+}
+
 static void
 stop_role(struct replica *replica)
 {
@@ -100,6 +131,7 @@ stop_role(struct replica *replica)
         replica->truncation = TRUNCATION_NONE; /* only the current leader may ask for one */
     }
     replica->role = REPLICA_IDLE;
+    check_invariants(replica);
     wait_list_wake(&replica->log->append_waiters);
     wait_list_wake(&replica->log->commit_waiters);
 }
@@ -321,6 +353,7 @@ role_reconcile(struct replica *replica)
 {
     dequeue(replica);
     int rc = reconcile(replica);
+    check_invariants(replica);
     /* One broken log must not stop the writers of all the others. */
     if (rc != LOG_REPLICA_BUSY)
         set_blocks_lease(replica, false);
@@ -395,6 +428,7 @@ role_run(void *context)
 void
 role_on_metadata_change(struct replica *replica)
 {
+    check_invariants(replica);
     const struct log_options *log = replica->log ? log_options(replica->log->log) : NULL;
     if (log && log->role == LOG_ROLE_LEADER &&
         (!is_assigned_leader(replica) || log->leader_epoch != current_epoch(replica)))

@@ -4,6 +4,7 @@
  */
 #include "replication/scrub/scrub.h"
 
+#include "base/check.h"
 #include "base/err.h"
 #include "replication/component.h"
 #include "replication/replica_state.h"
@@ -222,6 +223,7 @@ start_step(struct replica *replica, enum scan_kind kind)
     struct scan *scan = &replica->health.scans[kind];
     struct scrub_step step;
     struct log_bounds bounds;
+    MUST(!r->scrubber.replica && scan->is_active);
     int rc = log_bounds(replica->log->log, &bounds);
     if (rc == 0 && scan->end_offset < 0)
         scan->end_offset = bounds.visible_offset;
@@ -291,6 +293,8 @@ scrub_run(void *context)
 {
     struct replication *r = context;
     struct scrubber *s = &r->scrubber;
+    MUST(!s->job || s->replica);
+    MUST(s->repair.request_id == 0 || (s->replica && !s->job));
     if (s->replica && !repair_is_possible(s->replica))
         scrub_abort(s->replica);
     if (s->job && async_job_is_done(&s->job->job))

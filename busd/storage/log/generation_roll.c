@@ -241,6 +241,7 @@ generation_roll(struct log *log, bool reuse, int64_t durable_offset)
         log->active_exposed = log->has_grants = false;
         segment_assign_file_id(log, segments_active(log));
     }
+    log_check_invariants(log);
     log->corrupt = rc < 0;
     log->stall_owner = 0;
     log->active_since_ms = -1;

@@ -2,6 +2,7 @@
  * An open log: life cycle, settings, bounds and usage.
  */
 #include "base/bytes.h"
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "record/murmur2.h"
@@ -39,6 +40,21 @@ log_dir(const struct log_manager *manager, const struct log_options *options)
     return n < 0 ? NULL : path;
 }
 
+void
+log_check_invariants(const struct log *log)
+{
+    uint32_t flags = log->options.flags;
+    MUST(log_is_replicated(log) == ((flags & SHM_FLAG_REPLICATED) != 0));
+    MUST((log->options.role == LOG_ROLE_FOLLOWER) == ((flags & SHM_FLAG_FOLLOWER) != 0));
+    MUST(log->in_memory == ((flags & SHM_FLAG_MEMORY) != 0));
+    MUST(log->count <= log->capacity);
+    MUST(!log->spare || log->spare != segments_active(log));
+    size_t n = log->epoch_count;
+    MUST(n <= log->epoch_capacity);
+    MUST(n == 0 || log->epochs[n - 1].epoch >= 0);
+    MUST(n < 2 || log->epochs[n - 2].epoch < log->epochs[n - 1].epoch);
+}
+
 /*
  * Only busd may set these fields, but a writer can overwrite them, so they are republished
  * regularly. segment.bytes must not exceed what clients have mapped, so an increase takes effect
@@ -48,6 +64,7 @@ void
 log_publish_settings(struct log *log)
 {
     const struct segment *active = segments_active(log);
+    log_check_invariants(log);
     /* There is no active segment while a rebuild is incomplete. */
     if (!log->generation || !active)
         return;

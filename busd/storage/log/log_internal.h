@@ -299,6 +299,12 @@ log_maintenance_should_yield(struct log *log)
 /** Moves the watermarks into the range of the log, after it was cut. Requires log->mutex. */
 void log_clamp_watermarks(struct log *log);
 
+/**
+ * Aborts if the private state of the log is inconsistent. It does not check offsets and positions,
+ * which come from files and shared memory. Requires log->mutex.
+ */
+void log_check_invariants(const struct log *log);
+
 /** Writes the settings to the control page. Requires log->mutex. */
 void log_publish_settings(struct log *log);
 

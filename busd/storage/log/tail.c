@@ -81,6 +81,7 @@ apply_roll(struct log *log, const struct shm_tail *tail)
     log->active_since_ms = -1;
     log->rolled_ms = clock_mono_ms();
     log_request_size_check(log);
+    log_check_invariants(log);
     return 0;
 }
 
