@@ -112,6 +112,24 @@ member_free(struct group_member *member)
     free(member);
 }
 
+/** Notes that the memory of a group's members has changed by `delta` bytes. */
+static void
+count_unsaved(struct groups *groups, struct group *group, int64_t delta)
+{
+    group->unsaved_bytes += delta;
+    int64_t released = group->unsaved_bytes < 0 ? -group->unsaved_bytes : 0;
+    fair_share_adjust(
+        &groups->memory, &group->released_memory, released - group->released_memory.amount);
+}
+
+void
+group_mark_saved(struct groups *groups, struct group *group)
+{
+    const char *user = group->leader ? fair_share_user(&group->leader->memory) : NULL;
+    fair_share_charge(&groups->memory, &group->released_memory, user, 0);
+    group->unsaved_bytes = 0;
+}
+
 bool
 member_update(struct groups *groups, struct group_member *member, const struct group_join *join)
 {
@@ -121,6 +139,7 @@ member_update(struct groups *groups, struct group_member *member, const struct g
     int64_t bytes = member->memory.amount -
                     (int64_t)group_protocols_bytes(member->protocols, member->protocol_count) +
                     (int64_t)group_protocols_bytes(join->protocols, join->protocol_count);
+    count_unsaved(groups, member->group, bytes - member->memory.amount);
     fair_share_charge(&groups->memory, &member->memory, join->user, bytes);
     free(member->protocols);
     member->protocols = protocols;
@@ -153,6 +172,7 @@ member_assign(struct groups *groups, struct group_member *member, struct bytes a
     if (copy)
         memcpy(copy, assignment.data, bytes);
     const char *user = fair_share_user(&member->group->leader->memory);
+    count_unsaved(groups, member->group, (int64_t)bytes - member->assignment_memory.amount);
     fair_share_charge(&groups->memory, &member->assignment_memory, user, (int64_t)bytes);
     free((void *)member->assignment.data);
     member->assignment = (struct bytes){copy, (int32_t)bytes};
@@ -180,6 +200,7 @@ member_add(struct groups *groups, struct group *group, struct group_member *memb
     if (!group->leader)
         group->leader = member;
     group->member_count++;
+    count_unsaved(groups, group, (int64_t)bytes);
     fair_share_charge(&groups->memory, &member->memory, user, (int64_t)bytes);
 }
 
@@ -196,6 +217,7 @@ member_remove(struct groups *groups, struct group_member *member)
     if (group->leader == member)
         group->leader = group->first;
     group->member_count--;
+    count_unsaved(groups, group, -member->memory.amount - member->assignment_memory.amount);
     fair_share_release(&groups->memory, &member->memory);
     fair_share_release(&groups->memory, &member->assignment_memory);
     member_free(member);

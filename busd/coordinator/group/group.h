@@ -115,6 +115,10 @@ struct group {
     struct group_member *by_id, *by_instance; /* hash tables of the members */
     struct group_pending_id *pending;
     struct share_charge memory, slot; /* charged to the user that created the group */
+    /* The saved state keeps the members as they were, so what they have released since then stays
+     * charged, to the user that was the leader. */
+    struct share_charge released_memory;
+    int64_t unsaved_bytes; /* growth of the members since the last save; may be negative */
     int32_t member_count;
     int32_t joined_count;     /* members with a parked join */
     int64_t rebalance_ms;     /* PREPARING: deadline for members to join */

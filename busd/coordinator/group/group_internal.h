@@ -66,6 +66,9 @@ bool member_matches(const struct group_member *member, const struct group_join *
  */
 bool member_assign(struct groups *groups, struct group_member *member, struct bytes assignment);
 
+/** Notes that the saved state has the current members, which ends the charge for former ones. */
+void group_mark_saved(struct groups *groups, struct group *group);
+
 /** Parks a join. A join that was already parked fails with REBALANCE_IN_PROGRESS. */
 void member_park_join(
     struct groups *groups, struct group_member *member, struct group_waiter *waiter);
@@ -152,7 +155,7 @@ int64_t group_deadline_ms(const struct group *group);
 void group_empty_saved(struct group *group, int64_t time_ms, int rc);
 
 /** Starts a save and returns its number, never 0. Stores the result of ops.save in `*status`. */
-uint64_t group_save(struct groups *groups, const struct group *group, int *status);
+uint64_t group_save(struct groups *groups, struct group *group, int *status);
 
 /* ---- sync.c ---------------------------------------------------------------------------------- */
 

@@ -94,6 +94,7 @@ groups_remove(struct groups *groups, struct group *group)
     groups_set_string(groups, group, &group->protocol, NULL);
     MUST(group->memory.amount == own_bytes(group));
     fair_share_release(&groups->memory, &group->memory);
+    fair_share_release(&groups->memory, &group->released_memory);
     fair_share_release(&groups->slots, &group->slot);
     free(group->id);
     free(group);

@@ -75,7 +75,8 @@ fits_memory(const struct join_context *j)
     int64_t growth;
     if (member)
         growth = (int64_t)group_protocols_bytes(join->protocols, join->protocol_count) -
-                 (int64_t)group_protocols_bytes(member->protocols, member->protocol_count);
+                 (int64_t)group_protocols_bytes(member->protocols, member->protocol_count) -
+                 group->released_memory.amount;
     else
         growth = (int64_t)member_bytes(join, join->new_id);
     if (!group)

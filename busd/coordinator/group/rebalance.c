@@ -107,10 +107,12 @@ elect_leader(struct group *group)
 }
 
 uint64_t
-group_save(struct groups *groups, const struct group *group, int *status)
+group_save(struct groups *groups, struct group *group, int *status)
 {
     uint64_t save = ++groups->last_save;
     *status = groups->ops.save(groups->ops.context, group, save);
+    if (*status >= 0)
+        group_mark_saved(groups, group);
     return save;
 }
 

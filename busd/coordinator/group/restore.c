@@ -94,6 +94,7 @@ groups_restore(struct groups *groups, int64_t now_ms, const struct group_image *
         return err_no_memory();
     }
     group->state = group->first ? GROUP_STABLE : GROUP_EMPTY;
+    group_mark_saved(groups, group);
     groups_arm(groups, group);
     return 0;
 }

@@ -67,7 +67,7 @@ apply_assignments(struct groups *groups, struct group *group, const struct group
 {
     for (struct group_member *m = group->first; m; m = m->next)
         member_assign(groups, m, (struct bytes){NULL, 0});
-    int64_t bytes = 0;
+    int64_t bytes = -group->released_memory.amount; /* which is charged already */
     for (int32_t i = 0; i < sync->assignment_count; i++)
         bytes += sync->assignments[i].assignment.len;
     const char *user = fair_share_user(&group->leader->memory);

@@ -74,6 +74,7 @@ check_group(const struct sim *s, const struct group *group)
     int64_t bytes = (int64_t)sizeof *group + text_bytes(group->id) +
                     text_bytes(group->protocol_type) + text_bytes(group->protocol);
     bool leads = false;
+    bytes += group->released_memory.amount;
     for (const struct group_member *m = group->first; m; m = m->next) {
         check_member(group, m);
         members++;

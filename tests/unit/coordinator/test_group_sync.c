@@ -136,6 +136,27 @@ test_assignment_too_large(void)
     group_fx_fini(&fx);
 }
 
+/** A user could otherwise save any amount, which a restart or a failover loads again. */
+static void
+test_saved_state_stays_charged(void)
+{
+    group_fx_init(&fx);
+    fx.clients[0].metadata = "a subscription that takes some memory";
+    group_fx_stable(&fx, 2);
+    int64_t saved = fx.groups.memory.total;
+    fx.clients[0].metadata = "";
+    group_fx_join(&fx, 0, "range");
+    CU_ASSERT_EQUAL(fx.groups.memory.total, saved);
+    struct group_member_ref other = group_fx_member_ref(&fx, 1);
+    CU_ASSERT_EQUAL(group_leave(&fx.groups, fx.now_ms, &other), BUS_ERR_NONE);
+    CU_ASSERT_EQUAL(fx.groups.memory.total, saved);
+    fx.groups.config.bytes_max = saved;
+    group_fx_sync(&fx, 0, "0=a0");
+    CU_ASSERT_EQUAL(fx.clients[0].error, BUS_ERR_NONE);
+    CU_ASSERT(fx.groups.memory.total < saved - (int64_t)sizeof(struct group_member));
+    group_fx_fini(&fx);
+}
+
 static void
 test_heartbeat(void)
 {
@@ -330,6 +351,7 @@ static const struct unit_case cases[] = {
     {"a leader's second sync does not change the assignment", test_leader_syncs_twice},
     {"unknown members and old generations receive no assignment", test_sync_rejected},
     {"assignments count toward the memory limit", test_assignment_too_large},
+    {"memory that members release is charged until the next save", test_saved_state_stays_charged},
     {"a heartbeat reports a rebalance", test_heartbeat},
     {"leaving triggers a rebalance", test_leave},
     {"the parked request of a leaving member is completed", test_leave_while_parked},
