@@ -31,10 +31,17 @@ offsets_stored_bytes(size_t text_bytes)
     return ENTRY_OVERHEAD_BYTES + pages * PAGE_BYTES;
 }
 
+size_t
+offsets_charged_bytes(const char *group, const char *metadata)
+{
+    size_t stored = offsets_stored_bytes(metadata ? strlen(metadata) : 0), name = strlen(group);
+    return stored > name ? stored : name;
+}
+
 static size_t
 entry_bytes(const struct offsets_entry *entry)
 {
-    return offsets_stored_bytes(entry->metadata ? strlen(entry->metadata) : 0);
+    return offsets_charged_bytes(entry->group->name, entry->metadata);
 }
 
 /* ---- groups --------------------------------------------------------------------------------- */

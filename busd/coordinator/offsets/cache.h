@@ -10,6 +10,12 @@
 /** Returns the estimated size in LMDB of an entry with `text_bytes` of variable-length data. */
 size_t offsets_stored_bytes(size_t text_bytes);
 
+/**
+ * Returns the space that an offset is charged, given its metadata, which may be NULL. That is at
+ * least the length of the group id, which each tombstone repeats: a deletion builds them at once.
+ */
+size_t offsets_charged_bytes(const char *group, const char *metadata);
+
 /** Frees all groups, topics and entries. */
 void offsets_cache_clear(struct offsets *offsets);
 

@@ -360,12 +360,6 @@ submit_job(struct offsets_job *new_job, int rc, struct offsets_job **job)
     return 0;
 }
 
-static size_t
-text_bytes(const char *text)
-{
-    return text ? strlen(text) : 0;
-}
-
 /**
  * Rejects a request that cannot fit in a batch, before any record is built. Every record repeats
  * the group name, so the records can be a thousand times larger than the request.
@@ -396,8 +390,8 @@ commit_growth_bytes(const struct offsets *o, const struct offsets_commit *commit
         const struct offsets_item *item = &commit->items[i];
         const struct offsets_entry *entry =
             offsets_entry_lookup(o, commit->group, item->topic, item->partition);
-        size_t old_bytes = entry ? offsets_stored_bytes(text_bytes(entry->metadata)) : 0;
-        size_t new_bytes = offsets_stored_bytes(text_bytes(item->metadata));
+        size_t old_bytes = entry ? offsets_charged_bytes(commit->group, entry->metadata) : 0;
+        size_t new_bytes = offsets_charged_bytes(commit->group, item->metadata);
         growth += new_bytes > old_bytes ? new_bytes - old_bytes : 0;
     }
     return growth;

@@ -326,6 +326,23 @@ commit_under_a_long_name(struct offsets_item items[LONG_NAME_OFFSETS])
     return name;
 }
 
+/** A deletion builds all tombstones in one step, so their total size must be limited. */
+static void
+test_long_name_takes_space(void)
+{
+    struct offsets_item items[LONG_NAME_OFFSETS];
+    offsets_fx_set_up();
+    const char *name = commit_under_a_long_name(items);
+    CU_ASSERT_EQUAL_FATAL(
+        settings_set_named(&offsets_fx.static_settings, "metadata.map.bytes", "2097152"), 0);
+    struct offsets_commit commit = {name, items, 1, -1, NULL};
+    CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &commit, NULL, NULL), 0);
+    commit.items = &(struct offsets_item){"t", 0, 5, 1, NULL};
+    CU_ASSERT(offsets_commit(offsets_fx_offsets(), &commit, NULL, NULL) < 0);
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "metadata.map.bytes"));
+    offsets_fx_tear_down();
+}
+
 static void
 test_long_name(void)
 {
@@ -636,6 +653,7 @@ static const struct unit_case cases[] = {
     {"offsets are deleted", test_delete},
     {"groups are deleted", test_delete_group},
     {"a group with a long name can be deleted and can expire", test_long_name},
+    {"a long group name is charged for each offset", test_long_name_takes_space},
     {"a group deletion fails if any of its batches fails", test_delete_group_fails_early},
     {"deleting a group deletes its pending commits", test_delete_group_with_commits},
     {"deleting a topic deletes its offsets", test_topic_deleted},
