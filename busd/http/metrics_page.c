@@ -23,9 +23,13 @@
 /* Samples end here, which leaves space for the longest one and for the remaining headers. */
 enum { SAMPLE_BYTES_MAX = HTTP_BODY_BYTES_MAX - (1 << 20) };
 
+/* The names of the groups count towards the memory of all responses, as the body does. */
+enum { GROUP_NAMES_BYTES_MAX = HTTP_BODY_BYTES_MAX / 2 };
+
 struct scrape {
     enum metric metric;
     bool is_truncated;
+    size_t omitted_groups; /* whose names did not fit into `groups` */
 
     /* Where the pass continues. */
     char topic[CLUSTER_TOPIC_NAME_MAX + 1];
@@ -208,8 +212,13 @@ put_groups(struct http_request *r)
 static int
 add_group_name(void *context, const char *name)
 {
-    buf_put(context, name, strlen(name) + 1);
-    return buf_failed(context) ? err_no_memory() : 0;
+    struct scrape *s = context;
+    size_t bytes = strlen(name) + 1;
+    if (s->groups.length + bytes > GROUP_NAMES_BYTES_MAX)
+        s->omitted_groups++;
+    else
+        buf_put(&s->groups, name, bytes);
+    return buf_failed(&s->groups) ? err_no_memory() : 0;
 }
 
 /* ---- the request ----------------------------------------------------------------------------- */
@@ -241,7 +250,7 @@ begin_scrape(struct http_request *r)
         return err_no_memory();
     r->end = end_scrape;
     r->content_type = "text/plain; version=0.0.4; charset=utf-8";
-    int rc = offsets_each_name(r->api->deps.offsets, add_group_name, &s->groups);
+    int rc = offsets_each_name(r->api->deps.offsets, add_group_name, s);
     r->state_bytes = s->groups.capacity;
     if (rc == 0)
         rc = metrics_put_broker(r);
@@ -263,6 +272,7 @@ handle_metrics(struct http_request *r)
     }
     if (rc < 0)
         return http_fail(r, HTTP_INTERNAL_ERROR, "%s", err_text());
-    buf_printf(&r->body, "%s %d\n", metric_defs[s->metric].name, s->is_truncated);
+    buf_printf(
+        &r->body, "%s %d\n", metric_defs[s->metric].name, s->is_truncated || s->omitted_groups > 0);
     return HTTP_OK;
 }

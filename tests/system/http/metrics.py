@@ -177,6 +177,19 @@ def follows_the_acls(bus):
     assert Scrape(bus)("group_lag_records", group="hidden") == 303
 
 
+def survives_long_group_names():
+    """The names of one user's groups can exceed the memory that all responses may take."""
+    with harness.Bus(settings=web.LISTENER) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        assert commit(bus, b"first", "t", 0)
+        for i in range(1100):
+            assert commit(bus, b"%32000d" % i, "t", 0)
+        response = web.get(bus, "/metrics")
+        assert response.status == 200 and b'{group="first",topic="t"' in response.body
+        assert response.body.endswith(b"shmbus_metrics_truncated 1\n")
+
+
 def hides_closed_topics():
     """Another user tries every route and every reading command. tests/unit/api/test_api_hidden.c
     does the same with the requests."""
@@ -386,6 +399,7 @@ def main():
         assert bus.stop() == 0, bus.busd.tail()
     tap.run("closed logs", closed_logs)
     tap.run("unread responses", unread_responses)
+    tap.run("long names of groups", survives_long_group_names)
     tap.run("a fail-over", fail_over)
 
 
