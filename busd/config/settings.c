@@ -129,8 +129,6 @@ nearest_name(const struct setting_table *table, const char *name)
 int
 settings_find(const struct setting_table *table, const char *name)
 {
-    if (strcmp(name, "data.folder") == 0) /* its previous name */
-        name = "data.dir";
     for (unsigned i = 0; i < table->count; i++)
         if (strcmp(table->defs[i].name, name) == 0)
             return (int)i;

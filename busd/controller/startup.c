@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Opening and closing the controller: matches the metadata log to the stored image, and creates a
- * log on the first start, after an upgrade from format 1, and when a broker joins a cluster. Each
+ * log on the first start, after a restore from a backup, and when a broker joins a cluster. Each
  * of these can be interrupted at any point and repeated.
  */
 #include "base/check.h"

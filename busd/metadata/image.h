@@ -299,7 +299,7 @@ int image_encode_local(
 
 /**
  * Loads one stored entry into an image that is being built. Entries must come in key order, or in
- * the order of image_encode(). Those of format 1 are converted. Returns 0, CORRUPT_MESSAGE,
+ * the order of image_encode(). Returns 0, CORRUPT_MESSAGE,
  * DATA_VERSION for a newer format, or NO_MEMORY.
  */
 int image_load_entry(struct metadata_image *image, const struct image_entry *entry);

@@ -22,7 +22,6 @@ enum entry_kind {
     ENTRY_LOCAL = 'l',     /* not replicated: the boot id and the count of reboots */
     ENTRY_NODE = 'n',      /* followed by the node id */
     ENTRY_PRODUCERS = 'p', /* not replicated: the next producer id */
-    ENTRY_BOOT = 'r',      /* format 1 only; followed by the node id */
     ENTRY_SETTINGS = 's',  /* dynamic broker settings */
     ENTRY_TOPIC = 't',     /* followed by the topic id */
     ENTRY_USER = 'u',      /* followed by the mechanism (one byte) and the name */
@@ -315,12 +314,6 @@ get_settings(struct unpack *in, struct settings *settings, struct arena *arena)
     return 0;
 }
 
-static bool
-is_format1(const struct image_entry *entry)
-{
-    return entry->value[0] == 1;
-}
-
 /** Returns true if `nodes` are replicas of the partition, in their order and without repetition. */
 static bool
 are_replicas(const struct partition_info *p, const int32_t *nodes, int32_t count)
@@ -347,22 +340,17 @@ is_valid_partition(const struct metadata_image *image, const struct partition_in
 }
 
 static void
-get_partition(const struct metadata_image *image, const struct image_entry *entry,
-    struct unpack *in, struct partition_info *p)
+get_partition(const struct metadata_image *image, struct unpack *in, struct partition_info *p)
 {
     p->leader = unpack_i32(in);
     p->leader_epoch = unpack_i32(in);
     p->partition_epoch = unpack_i32(in);
     p->replica_count = unpack_nodes(in, p->replicas);
     p->isr_count = unpack_nodes(in, p->isr);
-    if (!is_format1(entry)) {
-        p->eligible_count = unpack_nodes(in, p->eligible);
-        p->adding_count = unpack_nodes(in, p->adding);
-    }
+    p->eligible_count = unpack_nodes(in, p->eligible);
+    p->adding_count = unpack_nodes(in, p->adding);
     if (!is_valid_partition(image, p) || p->leader_epoch > INT32_MAX - CLUSTER_BOOTS_MAX)
         in->bad = true;
-    else if (is_format1(entry)) /* which left the reboots out of the stored epochs */
-        p->leader_epoch += image_find_node(image, p->replicas[0])->boots;
 }
 
 /** Reads the reassignments in progress, which fill the rest of the entry. */
@@ -405,7 +393,7 @@ load_topic(struct metadata_image *image, const struct image_entry *entry, struct
     }
     topic->id = id;
     for (int32_t i = 0; i < count; i++)
-        get_partition(image, entry, in, &topic->partitions[i]);
+        get_partition(image, in, &topic->partitions[i]);
     int rc = get_settings(in, &topic->settings, arena);
     get_reassignments(in, topic);
     if (rc == 0 && (in->bad || in->at != in->end))
@@ -421,25 +409,20 @@ static int
 load_node(struct metadata_image *image, const struct image_entry *entry, struct unpack *in,
     struct arena *arena)
 {
-    struct node_info node = {.raft_id = 1};
-    if (is_format1(entry)) { /* a host and a port, which were never set */
-        unpack_string(in, arena);
-        unpack_i32(in);
-    } else {
-        node.raft_id = unpack_i64(in);
-        node.epoch = unpack_i32(in);
-        node.is_fenced = unpack_u8(in) != 0;
-        unpack_copy(in, node.boot.b, sizeof node.boot.b);
-        node.boots = unpack_i32(in);
-        unpack_addresses(in, &node.addresses, arena);
-        unpack_node_tags(in, &node.addresses);
-        unsigned state = unpack_tag(in, NODE_TAG_STATE) ? unpack_u8(in) : 0;
-        node.is_draining = state & STATE_DRAINING;
-        node.is_removing = state & STATE_REMOVING;
-        node.is_lost = state & STATE_LOST;
-        node.is_new = state & STATE_NEW;
-        in->bad = in->bad || state > STATES_ALL;
-    }
+    struct node_info node = {0};
+    node.raft_id = unpack_i64(in);
+    node.epoch = unpack_i32(in);
+    node.is_fenced = unpack_u8(in) != 0;
+    unpack_copy(in, node.boot.b, sizeof node.boot.b);
+    node.boots = unpack_i32(in);
+    unpack_addresses(in, &node.addresses, arena);
+    unpack_node_tags(in, &node.addresses);
+    unsigned state = unpack_tag(in, NODE_TAG_STATE) ? unpack_u8(in) : 0;
+    node.is_draining = state & STATE_DRAINING;
+    node.is_removing = state & STATE_REMOVING;
+    node.is_lost = state & STATE_LOST;
+    node.is_new = state & STATE_NEW;
+    in->bad = in->bad || state > STATES_ALL;
     node.id = entry->key_bytes == 5 ? bytes_get_i32(entry->key + 1) : -1;
     if (in->bad || node.id < 0 || node.id > CLUSTER_NODE_ID_MAX || node.raft_id < 1 ||
         node.raft_id > INT32_MAX || node.boots < 0 || node.boots > CLUSTER_BOOTS_MAX ||
@@ -449,7 +432,7 @@ load_node(struct metadata_image *image, const struct image_entry *entry, struct 
     if (rc < 0)
         return rc;
     image_set_node(image, &node);
-    if (image->admission.last_raft_id < node.raft_id) /* format 1 had no admission entry */
+    if (image->admission.last_raft_id < node.raft_id) /* a single broker has no admission entry */
         image->admission.last_raft_id = node.raft_id;
     return 0;
 }
@@ -509,31 +492,17 @@ load_admission(struct metadata_image *image, struct unpack *in, struct arena *ar
     return 0;
 }
 
-/**
- * Loads a boot id and a count of reboots. In format 1, they are also the node's registered ones.
- * That entry is never deleted, so it yields to any that was written later.
- */
+/** Loads the local boot id and count of reboots. */
 static int
-load_boot(struct metadata_image *image, const struct image_entry *entry, struct unpack *in)
+load_boot(struct metadata_image *image, struct unpack *in)
 {
-    static const struct uuid unknown;
-    struct uuid boot = unknown;
+    struct uuid boot = {0};
     unpack_copy(in, boot.b, sizeof boot.b);
     int32_t boots = unpack_i32(in);
-    const struct node_info *old =
-        entry->key_bytes == 5 ? image_find_node(image, bytes_get_i32(entry->key + 1)) : NULL;
-    if (in->bad || (entry->key[0] == ENTRY_BOOT && !old) || boots < 0 || boots > CLUSTER_BOOTS_MAX)
+    if (in->bad || boots < 0 || boots > CLUSTER_BOOTS_MAX)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt node boot entry");
-    if (!old || memcmp(&image->local_boot, &unknown, sizeof unknown) == 0) {
-        image->local_boot = boot;
-        image->local_boots = boots;
-    }
-    if (old && memcmp(&old->boot, &unknown, sizeof unknown) == 0) {
-        struct node_info node = *old;
-        node.boot = boot;
-        node.boots = boots;
-        image_set_node(image, &node);
-    }
+    image->local_boot = boot;
+    image->local_boots = boots;
     return 0;
 }
 
@@ -620,8 +589,7 @@ load_entry(struct metadata_image *image, const struct image_entry *entry, struct
     case ENTRY_ADMISSION:
         return load_admission(image, in, arena);
     case ENTRY_LOCAL:
-    case ENTRY_BOOT:
-        return load_boot(image, entry, in);
+        return load_boot(image, in);
     case ENTRY_PRODUCERS:
         return load_producer_ids(image, in);
     case ENTRY_RIGHTS:
@@ -644,10 +612,10 @@ image_load_entry(struct metadata_image *image, const struct image_entry *entry)
     struct unpack in = {.at = entry->value, .end = entry->value + entry->value_bytes};
     if (entry->key_bytes == 0 || unpack_u8(&in) == 0 || in.bad)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "empty metadata entry");
-    if (entry->value[0] > PACK_FORMAT_VERSION)
+    if (entry->value[0] != PACK_FORMAT_VERSION)
         return err_set(BUS_ERR_DATA_VERSION,
-            "metadata of format version %u was written by a newer busd; start that version",
-            entry->value[0]);
+            "metadata of format version %u was written by %s busd; start that version",
+            entry->value[0], entry->value[0] > PACK_FORMAT_VERSION ? "a newer" : "an older");
     struct arena arena;
     arena_init(&arena, ENTRY_ARENA_BYTES_MAX);
     int rc = load_entry(image, entry, &in, &arena);

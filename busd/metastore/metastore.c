@@ -25,7 +25,6 @@ enum {
     IDENTITY_VERSION = 1,
     IDENTITY_BYTES = 1 + 4 + 16 + METASTORE_CLUSTER_ID_BYTES, /* version, node, instance, cluster */
     CHECKPOINT_KEY_BYTES = 16 + 4,
-    CHECKPOINT_FORMAT_1_BYTES = 56,
     PATH_BYTES_MAX = 300,
 };
 
@@ -181,18 +180,6 @@ initialize_env(struct metastore *metastore, MDB_txn *txn, int32_t node_id)
     return rc;
 }
 
-/** Deletes the table in which format 1 kept the latest records. */
-static int
-drop_old_log(struct metastore *metastore, MDB_txn *txn)
-{
-    MDB_dbi log;
-    int rc = mdb_dbi_open(txn, "log", 0, &log);
-    if (rc == 0)
-        rc = mdb_drop(txn, log, 1);
-    return rc == 0 || rc == MDB_NOTFOUND ? 0
-                                         : env_error(&metastore->env, rc, "cannot delete metadata");
-}
-
 static int
 open_all(struct metastore *metastore, int32_t node_id)
 {
@@ -203,8 +190,6 @@ open_all(struct metastore *metastore, int32_t node_id)
     rc = get_identity(metastore, txn, &metastore->identity);
     if (rc == ENV_NONE)
         rc = initialize_env(metastore, txn, node_id);
-    if (rc == 0)
-        rc = drop_old_log(metastore, txn);
     return env_end(&metastore->env, txn, rc);
 }
 
@@ -329,10 +314,7 @@ metastore_checkpoint_load(struct metastore *metastore, const uint8_t topic_id[16
     checkpoint_key(key, topic_id, partition);
     struct metastore_entry entry = {.key = key, .key_bytes = sizeof key};
     rc = env_get(&metastore->env, txn, TABLE_CHECKPOINTS, &entry);
-    if (rc == ENV_FOUND &&
-        (entry.value_bytes == byte_count ||
-            (entry.value_bytes == CHECKPOINT_FORMAT_1_BYTES && entry.value_bytes < byte_count))) {
-        memset(bytes, 0, byte_count);
+    if (rc == ENV_FOUND && entry.value_bytes == byte_count) {
         memcpy(bytes, entry.value, entry.value_bytes);
     } else if (rc == ENV_FOUND || rc == -BUS_ERR_CORRUPT_MESSAGE) {
         trace(TRACE_WARNING,

@@ -109,7 +109,6 @@ enum { METASTORE_CHECKPOINT_NONE = 1 };
 
 /**
  * Copies the checkpoint of a partition, which must be exactly `byte_count` long, into `bytes`.
- * A shorter one of data format 1 is padded with zeros.
  * Returns 0, METASTORE_CHECKPOINT_NONE if there is none, or an error. A checkpoint with a wrong CRC
  * or size is logged and treated as missing, so the log will be scanned. Thread: any.
  */

@@ -26,14 +26,14 @@ report "unfinished work: finish it, or file an issue" \
 report "the tool may be installed under another name: use BUSCTL from base/programs.h" \
     "$(grep -nE '"[^"]*\bbusctl [a-z]' "${code[@]}" | grep -E '^(busd|libbus)/' || true)"
 
-# Words of an earlier private vocabulary, also as parts of identifiers. The exceptions are the
-# previous name of the setting data.dir, and the corresponding JSON key of `busctl status`.
+# Words of an earlier private vocabulary, also as parts of identifiers. The exception is a JSON
+# key of `busctl status`.
 retired='doors?|halls?|part(y|ies)|errands?|parcels?|lanes?|keepers?|clerks?|producings|upkeep'
 retired+='|strangers?|folders?|anew|somebody|whoever'
 mapfile -t prose < <(files '*' | grep -vE '^(LICENSE|tests/lint/banned\.sh|tests/fuzz/corpus/.*)$')
 report "a retired word: use the standard term" \
     "$(grep -IniE "(^|[^a-z])($retired)([^a-z]|$)" "${prose[@]}" |
-        sed -E 's/[Tt]hird.party|"data[._]folder"//g' | grep -iE "[^a-z]($retired)([^a-z]|$)" || true)"
+        sed -E 's/[Tt]hird.party|"data_folder"//g' | grep -iE "[^a-z]($retired)([^a-z]|$)" || true)"
 
 # A test waits for an event, with a deadline. waiting.py and waiting.sh implement that by polling.
 # In faultshim.c, the delay is the injected fault. bench_cluster.py measures idle brokers.

@@ -70,7 +70,6 @@ SYSTEM_TESTS = \
 	tests/system/fault/shared_memory.py \
 	tests/system/fault/stopped_writer.py \
 	tests/system/fault/stuck_clients.py \
-	tests/system/fault/upgrade.py \
 	tests/system/group/groups.py \
 	tests/system/group/groups_wire.py \
 	tests/system/group/local_members.py \

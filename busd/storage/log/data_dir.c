@@ -55,7 +55,7 @@ corrupt_format_error(const struct log_manager *manager, const char *why)
         why, manager->data_dir);
 }
 
-/** Parses "shmbus-data <version>\ninstance <32 hex digits>\n". Returns the version or an error. */
+/** Parses "shmbus-data <version>\ninstance <32 hex digits>\n". Returns 0 or an error. */
 static int
 parse_format(struct log_manager *manager, const char *text)
 {
@@ -69,25 +69,24 @@ parse_format(struct log_manager *manager, const char *text)
             manager->data_dir, version, DATA_FORMAT_VERSION);
     if (version < 1 || at == 0 || !hex_parse(manager->instance, text + at, STORAGE_ID_BYTES))
         return corrupt_format_error(manager, "the instance id is missing or invalid");
-    return version;
-}
-
-static int
-write_format(struct log_manager *manager, const char *path)
-{
-    char text[FORMAT_TEXT_BYTES];
-    char hex[HEX_BYTES(STORAGE_ID_BYTES)];
-    snprintf(text, sizeof text, "shmbus-data %d\ninstance %s\n", DATA_FORMAT_VERSION,
-        hex_format(hex, manager->instance, STORAGE_ID_BYTES));
-    return file_replace(path, text, strlen(text), FILE_SYNC_ALL);
+    if (version < DATA_FORMAT_VERSION)
+        return err_set(BUS_ERR_DATA_VERSION,
+            "data directory %s has format version %d, which only a development version of busd "
+            "can read; copy its records with that version, or use a new data directory",
+            manager->data_dir, version);
+    return 0;
 }
 
 static int
 create_format(struct log_manager *manager, const char *path)
 {
+    char text[FORMAT_TEXT_BYTES];
+    char hex[HEX_BYTES(STORAGE_ID_BYTES)];
     if (getrandom(manager->instance, STORAGE_ID_BYTES, 0) != STORAGE_ID_BYTES)
         return err_sys(errno, "cannot generate an instance id");
-    return write_format(manager, path);
+    snprintf(text, sizeof text, "shmbus-data %d\ninstance %s\n", DATA_FORMAT_VERSION,
+        hex_format(hex, manager->instance, STORAGE_ID_BYTES));
+    return file_replace(path, text, strlen(text), FILE_SYNC_ALL);
 }
 
 static int
@@ -107,9 +106,6 @@ load_format(struct log_manager *manager)
         rc = parse_format(manager, text);
     if (fd >= 0)
         close(fd);
-    /* An upgrade starts here, so that an older busd refuses a directory that is half upgraded. */
-    if (rc > 0)
-        rc = rc < DATA_FORMAT_VERSION ? write_format(manager, path) : 0;
     free(path);
     return rc;
 }

@@ -25,10 +25,7 @@ enum checkpoint_flag {
     CHECKPOINT_RESTARTING = 8, /* and it also starts there */
 };
 
-/**
- * The recovery point of a partition. Recovery verifies only the data after it. Data format 1 ends
- * with `log_start_offset`; the other fields are then 0.
- */
+/** The recovery point of a partition. Recovery verifies only the data after it. */
 struct log_checkpoint {
     uint8_t topic_id[STORAGE_ID_BYTES];
     int32_t partition;

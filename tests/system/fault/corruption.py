@@ -512,6 +512,7 @@ def formats(template):
         (b"shmbus-data 3\ninstance 00\n", ("upgrade busd", "format version 3")),
         (b"shmbus-data 99\n", ("upgrade busd", "format version 99")),
         (b"shmbus-data 0\ninstance " + b"0" * 32 + b"\n", ("format",)),
+        (b"shmbus-data 1\ninstance " + b"0" * 32 + b"\n", ("format version 1", "new data")),
         (b"shmbus-data 1\ninstance xyz\n", ("format file is corrupt",)),
         (b"shmbus-data 1\n", ("format file is corrupt",)),
         (os.urandom(64), ("format file is corrupt",)),

@@ -286,7 +286,6 @@ test_long_values(void)
     settings_init(&layer, &setting_table_broker, SETTING_FROM_STATIC, NULL);
     memset(text, 'x', sizeof text);
     text[200] = '\0';
-    CU_ASSERT_EQUAL(settings_find(layer.table, "data.folder"), BROKER_DATA_DIR);
     CU_ASSERT_EQUAL(settings_set(&layer, BROKER_DATA_DIR, text), 0);
     text[200] = 'x';
     text[201] = '\0';

@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "lib/metadata_apply.h"
+#include "metadata/pack.h"
 #include "unit/unit.h"
 
 #include <stdio.h>
@@ -350,39 +351,6 @@ test_boots(void)
     image_fini(&image);
 }
 
-static void
-load_bytes(
-    struct metadata_image *image, const char *key, size_t key_bytes, const char *value, size_t n)
-{
-    struct image_entry entry = {
-        .key_bytes = key_bytes, .value = (const uint8_t *)value, .value_bytes = n};
-    memcpy(entry.key, key, key_bytes);
-    CU_ASSERT_EQUAL(image_load_entry(image, &entry), 0);
-}
-
-#define LOAD(image, key, value) load_bytes(image, key, sizeof key - 1, value, sizeof value - 1)
-
-/* Format 1 added the count of reboots to each stored epoch. */
-static void
-test_format1(void)
-{
-    struct metadata_image image;
-    image_init(&image, NULL);
-    image.local_node = 1;
-    LOAD(&image, "n\0\0\0\1", "\1\0\0\0\0\0\0");
-    LOAD(&image, "p", "\1\0\0\0\0\0\0\3\350");
-    LOAD(&image, "r\0\0\0\1", "\1boot id 16 bytes\0\0\0\5");
-    LOAD(&image, "ttopic id 16 long",
-        "\1\0\1x\0\0\0\1" /* one partition */ "\0\0\0\1\0\0\0\2\0\0\0\0" /* in epoch 2 */
-        "\1\0\0\0\1\1\0\0\0\1\0\0\0\0");
-    const struct topic_image *topic = image_find_topic(&image, "x");
-    CU_ASSERT_PTR_NOT_NULL_FATAL(topic);
-    CU_ASSERT_EQUAL(image_leader_epoch(&image, topic->partitions), 7);
-    CU_ASSERT(image.local_boots == 5 && image.next_producer_id == 1000);
-    CU_ASSERT(image.nodes[0].raft_id == 1 && image.admission.last_raft_id == 1);
-    image_fini(&image);
-}
-
 static int
 keep_entry(void *context, const struct image_entry *entry)
 {
@@ -408,7 +376,9 @@ test_deletion_entry(void)
     uint8_t newer[] = {9, 0};
     entry = (struct image_entry){.key = {'t'}, .key_bytes = 17, .value = newer, .value_bytes = 2};
     CU_ASSERT_EQUAL(image_load_entry(&image, &entry), -BUS_ERR_DATA_VERSION);
-    newer[0] = 1;
+    newer[0] = PACK_FORMAT_VERSION - 1;
+    CU_ASSERT_EQUAL(image_load_entry(&image, &entry), -BUS_ERR_DATA_VERSION);
+    newer[0] = PACK_FORMAT_VERSION;
     entry.key[0] = '?';
     CU_ASSERT_EQUAL(image_load_entry(&image, &entry), -BUS_ERR_DATA_VERSION);
     entry.key_bytes = 0;
@@ -426,7 +396,6 @@ static const struct unit_case cases[] = {
     {"broker settings and nodes are applied", test_broker_and_nodes},
     {"stored entries reproduce the image", test_entries},
     {"leader epochs increase with each reboot", test_boots},
-    {"entries of format 1 keep their leader epochs", test_format1},
     {"a deletion removes its entry, and newer formats are rejected", test_deletion_entry},
     {NULL, NULL},
 };

@@ -139,14 +139,6 @@ test_checkpoints(void)
     CU_ASSERT_EQUAL(
         metastore_checkpoint_load(metastore, id, 3, bytes, 8), METASTORE_CHECKPOINT_NONE);
     CU_ASSERT_EQUAL(metastore_checkpoint_load(metastore, id, 4, bytes, 8), 0);
-    static const char format_1[96] = "a checkpoint of data format 1";
-    char padded[sizeof format_1];
-    memset(padded, 1, sizeof padded);
-    two[0].bytes = format_1;
-    two[0].byte_count = 56;
-    CU_ASSERT_EQUAL(metastore_checkpoints_save(metastore, two, 1), 0);
-    CU_ASSERT_EQUAL(metastore_checkpoint_load(metastore, id, 3, padded, sizeof padded), 0);
-    CU_ASSERT_EQUAL(memcmp(padded, format_1, sizeof padded), 0);
     metastore_close(&metastore);
     remove_dir();
 }
