@@ -31,8 +31,6 @@ static const char *const path_reasons[] = {
     [PATH_VIA_BROKER + MEDIATED_MIN_INSYNC_REPLICAS] =
         "the partition has fewer replicas than min.insync.replicas",
     [PATH_VIA_BROKER + MEDIATED_DISK_FULL] = "busd's disk is full",
-    [PATH_VIA_BROKER + MEDIATED_LAYOUT_VERSION] =
-        "this version of libbus cannot map a replicated partition",
 };
 
 const char *

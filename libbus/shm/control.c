@@ -47,8 +47,7 @@ object_create(const char *name, int seals, void **page)
 static void
 control_init(struct shm_control *control, const struct shm_control_options *options)
 {
-    control->layout =
-        options->flags & SHM_FLAG_REPLICATED ? SHM_LAYOUT_VERSION : SHM_LAYOUT_UNREPLICATED;
+    control->layout = SHM_LAYOUT_VERSION;
     control->partition = options->partition;
     memcpy(control->topic_id, options->topic_id, SHM_ID_BYTES);
     memcpy(control->boot_id, options->boot_id, SHM_ID_BYTES);
@@ -138,7 +137,7 @@ shm_control_check(const struct shm_control *control, const uint8_t *topic_id, in
 {
     if (control->magic != SHM_CONTROL_MAGIC)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page has a bad magic number");
-    if (control->layout < SHM_LAYOUT_UNREPLICATED || control->layout > SHM_LAYOUT_VERSION)
+    if (control->layout != SHM_LAYOUT_VERSION)
         return err_set(BUS_ERR_LAYOUT_VERSION,
             "busd uses shared memory layout version %u, but this library uses version %d: upgrade "
             "the older of the two",

@@ -79,7 +79,10 @@ shm_partition_init(struct shm_partition *view, struct shm_partition_fds fds, boo
         rc = shm_control_check(control, topic_id, partition);
     view->control = control;
     view->doorbell = doorbell;
-    view->is_replicated = rc == 0 && view->control->layout != SHM_LAYOUT_UNREPLICATED;
+    /* Relaxed: busd sets this flag before it shares the page, and never changes it. */
+    view->is_replicated =
+        rc == 0 &&
+        (atomic_load_explicit(&view->control->flags, memory_order_relaxed) & SHM_FLAG_REPLICATED);
     if (rc < 0)
         shm_partition_fini(view);
     return rc;

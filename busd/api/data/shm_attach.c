@@ -33,7 +33,7 @@ enum {
 static int
 check_layout(int32_t version)
 {
-    if (version >= SHM_LAYOUT_UNREPLICATED && version <= SHM_LAYOUT_VERSION)
+    if (version == SHM_LAYOUT_VERSION)
         return 0;
     return err_set(BUS_ERR_LAYOUT_VERSION,
         "shared-memory layout mismatch: the client uses version %d and busd uses %d; run the same "
@@ -246,18 +246,6 @@ attach(struct api_request *r)
     rc = get_log(r, topic, request->partition, granted == ATTACH_READ, &log);
     if (rc < 0)
         return rc;
-    /* An older library cannot map a replicated page, but it can write through the broker. */
-    if (granted != ATTACH_NONE && request->layout_version < SHM_LAYOUT_VERSION &&
-        (log_options(log->log)->flags & SHM_FLAG_REPLICATED)) {
-        if (granted != ATTACH_WRITE || !request_access(r, topic).via_broker)
-            return err_set(BUS_ERR_LAYOUT_VERSION,
-                "topic %s is replicated, which the client's libbus does not support: upgrade "
-                "libbus",
-                topic->name);
-        granted = ATTACH_NONE;
-        out->mediated = true;
-        out->mediated_reason = MEDIATED_LAYOUT_VERSION;
-    }
     out->topic_id = topic->id;
     out->access = (int8_t)granted;
     if (granted == ATTACH_NONE)

@@ -72,8 +72,11 @@ log_publish_settings(struct log *log)
     int64_t bytes = log_roll_bytes(log);
     if (bytes > active->capacity)
         bytes = active->capacity;
+    /* Recovery needs the role for which the page was created, also while that role changes. */
+    uint32_t flags = (log_flags(log) & ~(uint32_t)SHM_FLAG_REPLICATED) |
+                     (log->generation->view.is_replicated ? SHM_FLAG_REPLICATED : 0);
     /* Relaxed: every append reloads these fields, and they are independent of each other. */
-    atomic_store_explicit(&control->flags, log_flags(log), memory_order_relaxed);
+    atomic_store_explicit(&control->flags, flags, memory_order_relaxed);
     atomic_store_explicit(
         &control->max_message_bytes, log->options.max_message_bytes, memory_order_relaxed);
     atomic_store_explicit(&control->segment_bytes, (uint32_t)bytes, memory_order_relaxed);

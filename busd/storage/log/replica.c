@@ -71,7 +71,7 @@ log_set_role(struct log *log, enum log_role role, int32_t leader_epoch)
     int rc = 0;
     pthread_mutex_lock(&log->mutex);
     bool changes = role != log->options.role || leader_epoch != log->options.leader_epoch;
-    /* The layout of a control page is fixed. */
+    /* SHM_FLAG_REPLICATED is fixed for a control page. */
     bool ends_generation =
         log->has_direct_writer || log_is_replicated(log) != (role != LOG_ROLE_UNREPLICATED);
     if (changes && !ends_generation)

@@ -301,7 +301,7 @@ adopt_role(struct log *log, bool *must_end)
     int32_t epoch = atomic_load_explicit(&control->leader_epoch, memory_order_relaxed);
     int64_t high_watermark = atomic_load_explicit(&control->high_watermark, memory_order_relaxed);
     int64_t replicated = atomic_load_explicit(&control->replicated_offset, memory_order_relaxed);
-    bool was_replicated = control->layout != SHM_LAYOUT_UNREPLICATED;
+    bool was_replicated = flags & SHM_FLAG_REPLICATED;
     *must_end = was_replicated != log_is_replicated(log);
     if (!log_is_replicated(log))
         return 0;

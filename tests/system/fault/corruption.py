@@ -413,7 +413,7 @@ def corrupt_page(path, how, rng):
     elif how == "a newer layout":
         data[8:12] = struct.pack("<I", 3)
     elif how == "an older layout":
-        data[8:12] = struct.pack("<I", 0)
+        data[8:12] = struct.pack("<I", 1)
     elif how == "truncated":
         del data[100:]
     elif how == "empty":

@@ -474,11 +474,11 @@ static void
 test_replicated_page(void)
 {
     set_up(0, 0);
-    CU_ASSERT_EQUAL(writer.control->layout, SHM_LAYOUT_UNREPLICATED);
+    CU_ASSERT_FALSE(writer.is_replicated);
     tear_down();
     set_up(SHM_FLAG_REPLICATED | SHM_FLAG_FLUSH_ON_ACK, 0);
     struct shm_control *control = writer.control;
-    CU_ASSERT_EQUAL(control->layout, SHM_LAYOUT_VERSION);
+    CU_ASSERT_TRUE(writer.is_replicated);
     struct batch_builder builder;
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, SEGMENT_BYTES, SEGMENT_BYTES), 0);
     struct append_batch batch = build(&builder, 2, 0, 10);

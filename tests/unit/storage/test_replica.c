@@ -330,7 +330,7 @@ test_first_replica_added(void)
             follower_fixture_set_role(&f, LOG_ROLE_LEADER, 1);
         else
             follower_fixture_reopen(&f, (enum follower_outage)outage);
-        CU_ASSERT_EQUAL(f.storage.log->generation->view.control->layout, SHM_LAYOUT_VERSION);
+        CU_ASSERT(f.storage.log->generation->view.control->flags & SHM_FLAG_REPLICATED);
         if (outage == FOLLOWER_PAGE_DELETED) { /* it may have lost records, so it must not append */
             struct log_attachment attachment;
             CU_ASSERT_EQUAL(log_attach(f.storage.log, LOG_ACCESS_WRITE, &attachment),
