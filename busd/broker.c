@@ -54,7 +54,6 @@ on_metadata_change(void *context, const struct metadata_delta *delta)
         trackers_delete(broker->trackers, delta->topic, 0, delta->topic->partition_count);
         return;
     case METADATA_TOPIC_ALTER:
-    case METADATA_TOPIC_ADD_REPLICAS:
     case METADATA_PARTITION_REASSIGN:
         log_cache_configure(&broker->cache, delta->topic);
         api_reauthorize(broker->api);

@@ -120,7 +120,7 @@ is_first_setting(const struct setting_change *change)
 static const char *
 find_later_feature(const struct metadata_record *record)
 {
-    if (record->type > METADATA_TOPIC_ADD_REPLICAS && record->type != METADATA_UPGRADE)
+    if (record->type >= METADATA_NODE_DRAIN && record->type != METADATA_UPGRADE)
         return "this operation";
     if (record->type == METADATA_NODE_INVITE && record->replicas.count > 0)
         return "replacing a broker";

@@ -313,39 +313,6 @@ prepare_add_partitions(struct metadata_image *image, const struct metadata_recor
     return assign_replicas(image, record, delta->next, old);
 }
 
-/** The new leader epoch makes the leader's clients attach again, now to a replicated log. */
-static int
-prepare_add_replicas(struct metadata_image *image, const struct metadata_record *record,
-    struct metadata_delta *delta)
-{
-    int rc = find_topic(image, record, delta);
-    if (rc == 0)
-        rc = image_check_factor(image, record->factor);
-    if (rc < 0)
-        return rc;
-    struct topic_image *topic = delta->topic;
-    if (record->factor <= topic->partitions[0].replica_count)
-        return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
-            "topic \"%s\" has %" PRId32
-            " replicas; the factor can only be increased, not set to %" PRId32,
-            topic->name, topic->partitions[0].replica_count, record->factor);
-    struct partition_info *partitions = election_edit(delta, topic);
-    rc = partitions ? copy_topic(image, delta, topic->partition_count) : err_no_memory();
-    if (rc == 0)
-        rc = placement_spread(image, partitions, 0, topic->partition_count, record->factor);
-    for (int32_t i = 0; rc == 0 && i < topic->partition_count; i++) {
-        struct partition_info *partition = &partitions[i];
-        for (int32_t j = topic->partitions[i].replica_count; j < partition->replica_count; j++)
-            partition->adding[partition->adding_count++] = partition->replicas[j];
-        const struct node_info *leader = image_find_node(image, partition->leader);
-        if (leader && leader->is_fenced) /* only an unreplicated partition keeps such a leader */
-            partition->leader = -1;
-        partition->leader_epoch++;
-        partition->partition_epoch++;
-    }
-    return rc < 0 ? rc : topic_set_default_min_isr(&delta->next->settings, record->factor);
-}
-
 static int
 prepare_reassign(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
@@ -438,8 +405,6 @@ prepare_record(struct metadata_image *image, const struct metadata_record *recor
         return prepare_alter(image, record, delta);
     case METADATA_BROKER_ALTER:
         return prepare_broker(image, record, delta);
-    case METADATA_TOPIC_ADD_REPLICAS:
-        return prepare_add_replicas(image, record, delta);
     case METADATA_PARTITION_REASSIGN:
         return prepare_reassign(image, record, delta);
     case METADATA_PARTITION_ELECT:
@@ -519,7 +484,6 @@ image_commit(struct metadata_image *image, struct metadata_delta *delta)
         commit_add_partitions(image, delta);
         break;
     case METADATA_TOPIC_ALTER:
-    case METADATA_TOPIC_ADD_REPLICAS:
     case METADATA_PARTITION_REASSIGN:
         settings_swap(&delta->topic->settings, &delta->next->settings);
         break;

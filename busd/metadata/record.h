@@ -12,7 +12,7 @@
 struct arena;
 struct buf;
 
-/** These values are stored on disk and must never be reused. 7 and 12 belonged to format 1. */
+/** These values are stored on disk and must never be reused. */
 enum metadata_record_type {
     METADATA_TOPIC_CREATE = 1,
     METADATA_TOPIC_DELETE = 2,
@@ -28,9 +28,8 @@ enum metadata_record_type {
     METADATA_NODE_JOIN = 14,
     METADATA_NODE_FENCE = 15,
     METADATA_NODE_UNFENCE = 16,
-    METADATA_PARTITION_CHANGE = 17,   /* a leader changes the ISR, or hands over */
-    METADATA_REPLICA_LOST = 18,       /* replicas lost records, or cannot store any more */
-    METADATA_TOPIC_ADD_REPLICAS = 19, /* only in older logs; see PARTITION_REASSIGN */
+    METADATA_PARTITION_CHANGE = 17, /* a leader changes the ISR, or hands over */
+    METADATA_REPLICA_LOST = 18,     /* replicas lost records, or cannot store any more */
     METADATA_NODE_DRAIN = 20,
     METADATA_NODE_REMOVE = 21,
     METADATA_NODE_LOST = 22,          /* the operator has given up a broker and its data */
@@ -172,7 +171,7 @@ struct metadata_record {
 
     /* TOPIC_CREATE, TOPIC_ADD_PARTITIONS: the first of these three that is set places the new
      * partitions. With none, a new topic gets min(3, brokers) replicas, and new partitions as many
-     * as the first one has. TOPIC_ADD_REPLICAS: `factor` is the new replication factor.
+     * as the first one has.
      * NODE_INVITE: `replicas` is empty, or names the broker that the new one replaces. */
     const struct replica_assignment *assignments; /* one for each new partition */
     size_t assignment_count;

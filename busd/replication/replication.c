@@ -133,7 +133,6 @@ replication_on_metadata_change(struct replication *r, const struct metadata_delt
     case METADATA_TOPIC_CREATE:
     case METADATA_TOPIC_ADD_PARTITIONS:
     case METADATA_TOPIC_ALTER:
-    case METADATA_TOPIC_ADD_REPLICAS:
     case METADATA_PARTITION_REASSIGN:
         scan_topic(r, delta->topic);
         break;

@@ -293,7 +293,8 @@ test_add_replicas(void)
     MUST_APPLY(NODE_FENCE, .node = 1);
     EXPECT("1@0 1/");
     CU_ASSERT_EQUAL(image_leader(&image, partition()), -1);
-    MUST_APPLY(TOPIC_ADD_REPLICAS, .id = topic_id, .factor = 3);
+    struct partition_change move = {.topic_id = topic_id, .isr = {{1, 2, 3}, 3}};
+    MUST_APPLY(PARTITION_REASSIGN, .id = topic_id, .partitions = &move, .partition_count = 1);
     set("unclean.leader.election.enable", "true");
     EXPECT("-1@1 1/");
     MUST_APPLY(NODE_UNFENCE, .node = 1);
