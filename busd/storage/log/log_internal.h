@@ -188,9 +188,6 @@ struct log {
         int64_t appended_bytes;   /* appended since the last count */
         bool frequent_flushes;    /* the last count found many small flushes */
     } zero_fill;
-    struct writeback_position { /* flush.c has started writeback up to here */
-        int64_t base_offset, position;
-    } writeback;
     bool disk_full;                    /* the last preallocation failed; has been logged */
     atomic_bool maintenance_failed;    /* the last pass failed; has been logged */
     int64_t pruned_ms;                 /* last quarantine pruning, monotonic; 0 if never */
