@@ -195,7 +195,7 @@ put_broker_settings(void (*put)(const struct option *))
 {
 #define RESTART "A change takes effect after a restart."
 #define DYNAMIC ""
-#define X(name, row, type, standard, min, max, unit, when, text)                                   \
+#define X(name, row, type, standard, min, max, unit, when, since, text)                            \
     put(&(const struct option){(name), (standard), (unit), (text), (when), (double)(min),          \
         (double)(max), (int64_t)(min), (int64_t)(max), (type)});
 #include "config/broker.def"
@@ -219,7 +219,7 @@ put_config_file(void)
 static void
 put_topic_file(void)
 {
-#define X(name, row, type, standard, min, max, unit, broker_name, text)                            \
+#define X(name, row, type, standard, min, max, unit, broker_name, since, text)                     \
     put_file_setting(&(const struct option){(broker_name), (standard), (unit), (text),             \
         "Topic setting: " name ".", (double)(min), (double)(max), (int64_t)(min), (int64_t)(max),  \
         (type)});
@@ -230,7 +230,7 @@ put_topic_file(void)
 static void
 put_topic(void)
 {
-#define X(name, row, type, standard, min, max, unit, broker_name, text)                            \
+#define X(name, row, type, standard, min, max, unit, broker_name, since, text)                     \
     put_option(&(const struct option){(name), (standard), (unit), (text),                          \
         "Server default property: " broker_name ".", (double)(min), (double)(max), (int64_t)(min), \
         (int64_t)(max), (type)});

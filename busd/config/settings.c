@@ -13,26 +13,26 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define SETTING_DEF(name, type, standard, min, max, unit, when, text)                              \
+#define SETTING_DEF(name, type, standard, min, max, unit, when, since, text)                       \
     {                                                                                              \
         (name), (standard), (unit), (text), (double)(min), (double)(max), (int64_t)(min),          \
-            (int64_t)(max), SETTING_##type, SETTING_##when                                         \
+            (int64_t)(max), SETTING_##type, SETTING_##when, (since)                                \
     }
 
 static const struct setting_def topic_defs[] = {
-#define X(name, row, type, standard, min, max, unit, broker_name, text)                            \
-    SETTING_DEF(name, type, standard, min, max, unit, DYNAMIC, text),
+#define X(name, row, type, standard, min, max, unit, broker_name, since, text)                     \
+    SETTING_DEF(name, type, standard, min, max, unit, DYNAMIC, since, text),
 #include "config/topic.def"
 #undef X
 };
 
 static const struct setting_def broker_defs[] = {
-#define X(name, row, type, standard, min, max, unit, when, text)                                   \
-    SETTING_DEF(name, type, standard, min, max, unit, when, text),
+#define X(name, row, type, standard, min, max, unit, when, since, text)                            \
+    SETTING_DEF(name, type, standard, min, max, unit, when, since, text),
 #include "config/broker.def"
 #undef X
-#define X(name, row, type, standard, min, max, unit, broker_name, text)                            \
-    SETTING_DEF(broker_name, type, standard, min, max, unit, DYNAMIC, text),
+#define X(name, row, type, standard, min, max, unit, broker_name, since, text)                     \
+    SETTING_DEF(broker_name, type, standard, min, max, unit, DYNAMIC, since, text),
 #include "config/topic.def"
 #undef X
 };

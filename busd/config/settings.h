@@ -6,7 +6,8 @@
  * - the minimum and maximum of a number, of the length of a STRING, or of the item count of a LIST;
  * - the unit: "bytes" (accepts 64k, 1m, 1g), "ms" (10ms, 5s, 2m, 1h, 7d), "octal", "access" (a list
  *   of users and groups), "replica" (a list of PARTITION:NODE), "listener" (see config/endpoint.h),
- *   or, for ENUM and LIST, the valid choices separated by '|'.
+ *   or, for ENUM and LIST, the valid choices separated by '|';
+ * - since: the first metadata.version in which the setting may be stored in the metadata.
  *
  * A layer holds the values that were set in one place and inherits all others from its parent:
  *
@@ -55,6 +56,7 @@ struct setting_def {
     int64_t min, max;
     enum setting_type type;
     enum setting_when when;
+    int32_t since; /* the first metadata.version that may store it */
 };
 
 struct setting_table {
@@ -66,7 +68,7 @@ struct setting_table {
 
 /** Ids of the topic settings: TOPIC_RETENTION_MS, … */
 enum topic_setting {
-#define X(name, row, type, standard, min, max, unit, broker_name, text) TOPIC_##row,
+#define X(name, row, type, standard, min, max, unit, broker_name, since, text) TOPIC_##row,
 #include "config/topic.def"
 #undef X
     TOPIC_SETTINGS
@@ -74,10 +76,10 @@ enum topic_setting {
 
 /** Ids of the broker settings: BROKER_NUM_PARTITIONS, …, then BROKER_TOPIC_RETENTION_MS, … */
 enum broker_setting {
-#define X(name, row, type, standard, min, max, unit, when, text) BROKER_##row,
+#define X(name, row, type, standard, min, max, unit, when, since, text) BROKER_##row,
 #include "config/broker.def"
 #undef X
-#define X(name, row, type, standard, min, max, unit, broker_name, text) BROKER_TOPIC_##row,
+#define X(name, row, type, standard, min, max, unit, broker_name, since, text) BROKER_TOPIC_##row,
 #include "config/topic.def"
 #undef X
     BROKER_SETTINGS

@@ -71,13 +71,6 @@ find_connection(const struct console *console, int32_t node)
 {
     const struct metadata_image *image = &console->api->deps.controller->image;
     const struct node_info *info = image_find_node(image, node);
-    /* An older busd would close the connection, and its tunnels, because of the unknown message. */
-    if (image->version < METADATA_VERSION_OPERATIONS) {
-        err_set(BUS_ERR_BROKER_NOT_AVAILABLE,
-            "asking broker %d needs metadata.version %d: run `" BUSCTL " cluster upgrade`", node,
-            METADATA_VERSION_OPERATIONS);
-        return 0;
-    }
     for (size_t i = 0; info && !info->is_fenced && i < TRANSPORT_PEERS_MAX; i++)
         if (console->links[i].connection && console->links[i].node == node)
             return console->links[i].connection;

@@ -54,8 +54,7 @@ is_due(const struct controller *controller)
 {
     const struct balancer *balancer = &controller->balancer;
     struct quorum_status status;
-    if (controller->image.version < METADATA_VERSION_OPERATIONS ||
-        controller->image.node_count < 2 || balancer->pending > 0 || controller->items ||
+    if (controller->image.node_count < 2 || balancer->pending > 0 || controller->items ||
         balancer->planned_index == controller->applied_index ||
         controller_now_ms(controller) < balancer->retry_ms)
         return false;

@@ -61,18 +61,6 @@ controller_set_boot(struct controller *controller, const struct uuid *boot)
         controller_count_restart(controller);
 }
 
-/** Returns the addresses to register, without what metadata.version does not allow yet. */
-static struct node_addresses
-wanted_addresses(const struct controller *controller)
-{
-    struct node_addresses addresses = controller->registration.addresses;
-    if (controller->image.version < METADATA_VERSION_OPERATIONS) {
-        addresses.omitted_roles = 0;
-        addresses.rack[0] = '\0';
-    }
-    return addresses;
-}
-
 static bool
 is_current(const struct controller *controller, const struct node_info *node,
     const struct node_addresses *b)
@@ -125,7 +113,7 @@ local_node_register(struct controller *controller)
     if (!controller_is_member(controller) && controller->image.version < version)
         return propose(controller,
             &(struct metadata_record){.type = METADATA_UPGRADE, .upgrade.version = version});
-    const struct node_addresses addresses = wanted_addresses(controller);
+    const struct node_addresses addresses = registration->addresses;
     if (is_current(controller, node, &addresses)) {
         if (!registration->is_done)
             wait_list_wake(&controller->lease_waiters);

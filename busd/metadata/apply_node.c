@@ -251,9 +251,6 @@ prepare_lost(
         return rc;
     /* A quorum that was lost may have given Raft ids, and so producer ids, to further brokers. */
     delta->admission->last_raft_id += old->is_lost ? 0 : CLUSTER_NODES_MAX;
-    /* A recovery cannot wait for an upgrade, which needs the quorum. */
-    if (image->version < METADATA_VERSION_OPERATIONS)
-        delta->version = METADATA_VERSION_OPERATIONS;
     delta->node->is_lost = delta->node->is_fenced = true;
     delta->node->epoch++;
     return election_discard(image, delta);
@@ -477,7 +474,7 @@ prepare_join(struct metadata_image *image, const struct metadata_record *record,
     delta->admission->invitations[invitation - image->admission.invitations].uses_left--;
     delta->node->addresses = *joiner;
     delta->node->is_fenced = true;
-    delta->node->is_new = !old && image->version >= METADATA_VERSION_OPERATIONS;
+    delta->node->is_new = !old;
     return 0;
 }
 

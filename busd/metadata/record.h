@@ -43,12 +43,11 @@ enum metadata_record_type {
     METADATA_SNAPSHOT = 255,
 };
 
-/** The values of metadata.version. controller/version.c says what each one allows. */
-enum {
-    METADATA_VERSION_FIRST = 1,
-    METADATA_VERSION_OPERATIONS = 2, /* reassignments, racks, roles, departures and repairs */
-    METADATA_VERSION_NEWEST = METADATA_VERSION_OPERATIONS,
-};
+/**
+ * The range of metadata.version. Each record type (controller/version.c) and each setting states
+ * since which version it exists.
+ */
+enum { METADATA_VERSION_FIRST = 1, METADATA_VERSION_NEWEST = 2 };
 
 enum {
     METADATA_RECORD_BYTES_MAX = 1 << 20, /* size of an encoded record */

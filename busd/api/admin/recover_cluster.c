@@ -17,11 +17,6 @@ enum { RECOVERY_TIMEOUT_MS = 10000 };
 static int
 check_member(const struct quorum_member *member)
 {
-    if (member->is_connected && member->max_metadata_version < METADATA_VERSION_OPERATIONS)
-        return err_set(BUS_ERR_INVALID_REQUEST,
-            "a recovery needs metadata.version %d: first restart broker %d with a newer busd, and "
-            "without metadata.version.max",
-            METADATA_VERSION_OPERATIONS, member->node);
     if (member->has_newer_log)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "broker %d has newer metadata than this one: run the command there", member->node);

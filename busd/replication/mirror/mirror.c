@@ -206,9 +206,6 @@ start_mirror(struct replication *r, const struct topic_image *topic, int32_t par
     const struct settings *settings = &r->image->settings;
     const struct replication_peer *leader =
         replication_find_peer(r, source_of(r, topic, partition));
-    /* An older broker closes the connection when it receives a message that it does not know. */
-    if (r->image->version < METADATA_VERSION_OPERATIONS)
-        return refusal(topic, partition, "mirrors need a higher metadata.version");
     if (!leader || !leader->outbound)
         return refusal(topic, partition, "it has a local replica, or no reachable leader");
     if (HASH_COUNT(r->mirrors.table) >= settings_int(settings, BROKER_MIRRORS_MAX))

@@ -23,9 +23,7 @@ enum {
 bool
 repair_is_possible(const struct replica *replica)
 {
-    /* An older broker would close the connection at a request. */
-    if (replica->owner->image->version < METADATA_VERSION_OPERATIONS ||
-        replica->truncation != TRUNCATION_NONE)
+    if (replica->truncation != TRUNCATION_NONE)
         return false;
     return role_is(replica, REPLICA_LEADING) ||
            (role_is(replica, REPLICA_FOLLOWING) && replica->fetcher.was_accepted);

@@ -32,14 +32,12 @@ def restart(load, broker, limit):
 def mixed(brokers, load):
     a, b, c = brokers
     assert versions(a) == (1, [1, 1, 1])
-    a.settings["broker.rack"] = "east"
     restart(load, a, None)
     assert versions(b) == (1, [2, 1, 1])
     fails(a, "broker 2 does not support metadata.version 2", "cluster", "upgrade")
     a.busctl("topic", "create", "old", "-r", 2, "-c", "retention.ms=1h")
     for arguments in (
-        ("topic", "alter", "old", "-r", 3),
-        ("cluster", "drain", "--reduce-replicas", 3),
+        ("cluster", "revoke", "all"),
         ("config", "set", "cluster.auto.rebalance=false"),
     ):
         fails(a, "needs metadata.version 2", *arguments)

@@ -25,7 +25,7 @@ struct setting_def {
 };
 
 static const struct setting_def topic_defs[] = {
-#define X(name, row, type, standard, min, max, unit, broker_name, text)                            \
+#define X(name, row, type, standard, min, max, unit, broker_name, since, text)                     \
     {name, type, standard, (double)(min), (double)(max), unit, broker_name, text},
 #include "config/topic.def"
 #undef X
@@ -33,7 +33,7 @@ static const struct setting_def topic_defs[] = {
 
 /* The busd settings that provide topic defaults: the topic definitions under their broker names. */
 static const struct setting_def topic_default_defs[] = {
-#define X(name, row, type, standard, min, max, unit, broker_name, text)                            \
+#define X(name, row, type, standard, min, max, unit, broker_name, since, text)                     \
     {broker_name, type, standard, (double)(min), (double)(max), unit, name, text},
 #include "config/topic.def"
 #undef X
@@ -43,7 +43,7 @@ static const struct setting_def topic_default_defs[] = {
 #define DYNAMIC "takes effect immediately"
 
 static const struct setting_def busd_defs[] = {
-#define X(name, row, type, standard, min, max, unit, when, text)                                   \
+#define X(name, row, type, standard, min, max, unit, when, since, text)                            \
     {name, type, standard, (double)(min), (double)(max), unit, when, text},
 #include "config/broker.def"
 #undef X
