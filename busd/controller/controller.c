@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "controller/controller_internal.h"
 #include "controller/quorum_view.h"
@@ -155,12 +156,6 @@ controller_process(struct controller *controller)
     return rc < 0 ? err_set((enum bus_err) - rc, "%s", reason) : rc;
 }
 
-static int64_t
-earlier(int64_t a, int64_t b)
-{
-    return a < b ? a : b;
-}
-
 /** An entry is never skipped: it is tried again, or busd stops. */
 static void
 run(void *context)
@@ -174,15 +169,15 @@ run(void *context)
         controller->on_failure(controller->failure_context, rc);
     balancer_run(controller);
     int64_t now_ms = controller_now_ms(controller);
-    int64_t deadline_ms = earlier(local_node_register(controller), proposal_expire_all(controller));
+    int64_t deadline_ms = min_i64(local_node_register(controller), proposal_expire_all(controller));
     if (rc < 0)
-        deadline_ms = earlier(deadline_ms, now_ms + RETRY_MS);
+        deadline_ms = min_i64(deadline_ms, now_ms + RETRY_MS);
     else
         send_view(controller);
     if (controller->store.failure < 0)
-        deadline_ms = earlier(deadline_ms, controller->save_retry_ms);
+        deadline_ms = min_i64(deadline_ms, controller->save_retry_ms);
     if (controller->transport && controller_is_member(controller))
-        deadline_ms = earlier(deadline_ms, now_ms + QUORUM_VIEW_INTERVAL_MS);
+        deadline_ms = min_i64(deadline_ms, now_ms + QUORUM_VIEW_INTERVAL_MS);
     task_set_deadline(&controller->task, deadline_ms == INT64_MAX ? -1 : deadline_ms);
     if (rc > 0 && controller->proposals) /* without a thread, nothing else runs the quorum */
         controller_wake(controller);

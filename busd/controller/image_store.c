@@ -267,7 +267,7 @@ visit_deletion(void *context, const struct metastore_entry *entry)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt pending deletion entry");
     memcpy(&id, entry->key, sizeof id);
     for (size_t i = 0; i < visit->store->deletion_count; i++)
-        if (memcmp(&visit->store->deletions[i].id, &id, sizeof id) == 0)
+        if (uuid_equal(&visit->store->deletions[i].id, &id))
             return 0;
     int rc = pending_deletion_decode(&id, entry->value, entry->value_bytes, &deletion);
     return rc < 0 ? rc : visit->each(visit->context, &deletion);

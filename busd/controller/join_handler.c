@@ -96,7 +96,7 @@ on_outcome(void *context, int rc, const struct metadata_delta *delta)
     struct pending_join *pending = context;
     const struct controller *controller = pending->handler->controller;
     /* A broker that has run may have voted, and its Raft id must not outlive that vote. */
-    if (rc == 0 && memcmp(&delta->node->boot, &never_registered, sizeof never_registered) != 0)
+    if (rc == 0 && !uuid_equal(&delta->node->boot, &never_registered))
         rc = err_set(BUS_ERR_INVALID_REQUEST,
             "this data directory has the key of broker %d, but not its metadata: empty it, and "
             "join with a token from `" BUSCTL " cluster invite --replace %d`",

@@ -55,9 +55,9 @@ controller_set_boot(struct controller *controller, const struct uuid *boot)
     static const struct uuid unknown;
     struct uuid last = controller->image.local_boot;
     controller->image.local_boot = *boot;
-    if (memcmp(&last, &unknown, sizeof last) == 0)
+    if (uuid_equal(&last, &unknown))
         controller_save(controller);
-    else if (memcmp(&last, boot, sizeof last) != 0)
+    else if (!uuid_equal(&last, boot))
         controller_count_restart(controller);
 }
 
@@ -66,7 +66,7 @@ is_current(const struct controller *controller, const struct node_info *node,
     const struct node_addresses *b)
 {
     const struct node_addresses *a = &node->addresses;
-    return memcmp(&node->boot, &controller->image.local_boot, sizeof node->boot) == 0 &&
+    return uuid_equal(&node->boot, &controller->image.local_boot) &&
            node->boots == controller->image.local_boots &&
            memcmp(a->key, b->key, sizeof a->key) == 0 && strcmp(a->host, b->host) == 0 &&
            a->port == b->port && strcmp(a->listeners, b->listeners) == 0 &&

@@ -248,8 +248,7 @@ prepare_create(struct metadata_image *image, const struct metadata_record *recor
         rc = image_reserve_topic(image);
     if (rc < 0)
         return rc;
-    if (memcmp(&record->id, &zero_id, sizeof zero_id) == 0 ||
-        image_find_topic_by_id(image, &record->id))
+    if (uuid_equal(&record->id, &zero_id) || image_find_topic_by_id(image, &record->id))
         return err_set(
             BUS_ERR_INVALID_REQUEST, "the id of the new topic is zero or already in use");
     delta->next = topic_image_new(image, record->name, record->topic.partition_count);

@@ -346,8 +346,7 @@ prepare_register(struct metadata_image *image, const struct metadata_record *rec
     if (image->node_count == 0) /* a new cluster; this record is not in any log */
         delta->version = METADATA_VERSION_NEWEST;
     struct node_info *node = delta->node;
-    bool has_rebooted = memcmp(&node->boot, &unknown, sizeof unknown) != 0 &&
-                        memcmp(&node->boot, &record->id, sizeof record->id) != 0;
+    bool has_rebooted = !uuid_equal(&node->boot, &unknown) && !uuid_equal(&node->boot, &record->id);
     /* The count can fall if the broker's metadata was restored from a backup. */
     int32_t epochs = record->registration.boots > node->boots
                          ? record->registration.boots - node->boots

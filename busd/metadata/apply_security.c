@@ -40,8 +40,7 @@ security_prepare_acl(struct metadata_image *image, const struct metadata_record 
         return rc;
     if (acl_set_find(&image->acls, binding))
         return err_set(BUS_ERR_DUPLICATE_RESOURCE, "this ACL already exists");
-    if (memcmp(&record->id, &zero_id, sizeof zero_id) == 0 ||
-        acl_set_find_by_id(&image->acls, &record->id))
+    if (uuid_equal(&record->id, &zero_id) || acl_set_find_by_id(&image->acls, &record->id))
         return err_set(BUS_ERR_INVALID_REQUEST, "the id of the new ACL is zero or already in use");
     rc = acl_set_reserve(&image->acls);
     if (rc < 0)

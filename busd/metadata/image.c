@@ -104,7 +104,7 @@ struct topic_image *
 image_find_topic_by_id(const struct metadata_image *image, const struct uuid *id)
 {
     size_t at = lower_bound_by_id(image, id);
-    if (at == image->topic_count || memcmp(&image->by_id[at]->id, id, sizeof *id) != 0)
+    if (at == image->topic_count || !uuid_equal(&image->by_id[at]->id, id))
         return NULL;
     return image->by_id[at];
 }

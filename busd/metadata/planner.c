@@ -10,6 +10,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "metadata/image_internal.h"
 #include "metadata/reassignment.h"
 
@@ -171,16 +172,10 @@ drop_replica(const struct planner *s, struct slot *slot)
 }
 
 static int32_t
-min32(int32_t a, int32_t b)
-{
-    return a < b ? a : b;
-}
-
-static int32_t
 wanted_factor(const struct planner *s, const struct slot *slot)
 {
     int32_t factor = s->goal->topic ? s->goal->factor : slot->replicas.count;
-    int32_t internal = min32(INTERNAL_FACTOR, __builtin_popcountll(s->available));
+    int32_t internal = min_i32(INTERNAL_FACTOR, __builtin_popcountll(s->available));
     if (!s->goal->topic && factor < internal && topic_name_is_internal(slot->topic->name))
         factor = internal;
     /* Only a drain, which the operator has confirmed, may lower the factor for lack of brokers. */
@@ -188,7 +183,7 @@ wanted_factor(const struct planner *s, const struct slot *slot)
     for (int i = 0; i < slot->replicas.count; i++)
         if (!s->image->nodes[slot->replicas.nodes[i]].is_draining)
             holders |= UINT64_C(1) << slot->replicas.nodes[i];
-    return min32(factor, __builtin_popcountll(holders));
+    return min_i32(factor, __builtin_popcountll(holders));
 }
 
 static void
@@ -343,7 +338,7 @@ level(struct planner *s, enum step step)
             if (is_in(sources, b) && (source < 0 || load[b] > load[source]))
                 source = b;
             if (is_in(s->available, b))
-                lowest = min32(lowest, load[b]);
+                lowest = min_i32(lowest, load[b]);
         }
         if (load[source] < lowest + 2)
             break;
@@ -500,7 +495,8 @@ needs_repair(const struct metadata_image *image)
         available += node_accepts_replicas(&image->nodes[i]) && !image->nodes[i].is_fenced;
     for (size_t t = 0; t < image->topic_count; t++) {
         const struct topic_image *topic = image->by_name[t];
-        int32_t least = topic_name_is_internal(topic->name) ? min32(INTERNAL_FACTOR, available) : 0;
+        int32_t least =
+            topic_name_is_internal(topic->name) ? min_i32(INTERNAL_FACTOR, available) : 0;
         for (int32_t i = 0; i < topic->partition_count && (least > 1 || !all_accept); i++) {
             struct replica_assignment replicas = reassignment_result(&topic->partitions[i]);
             if (replicas.count < least || !uses_only_accepting(image, &replicas))
@@ -536,7 +532,7 @@ plan_record(const struct plan *plan, size_t first, struct metadata_record *recor
     MUST(first < plan->count);
     const struct uuid *id = &plan->moves[first].topic_id;
     size_t end = first;
-    while (end < plan->count && memcmp(&plan->moves[end].topic_id, id, sizeof *id) == 0)
+    while (end < plan->count && uuid_equal(&plan->moves[end].topic_id, id))
         end++;
     *record = (struct metadata_record){.type = METADATA_PARTITION_REASSIGN,
         .id = *id,

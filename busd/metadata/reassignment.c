@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "base/programs.h"
 #include "metadata/image_internal.h"
 
@@ -40,12 +41,6 @@ assignments_equal(const struct replica_assignment *a, const struct replica_assig
 
 /* ---- completion ------------------------------------------------------------------------------ */
 
-static int32_t
-min32(int32_t a, int32_t b)
-{
-    return a < b ? a : b;
-}
-
 /*
  * An old replica of the target may be down, or a dead broker could never be drained while another
  * is down too. But the ISR must not get smaller than the old replicas alone would make it.
@@ -64,7 +59,7 @@ reassignment_next_leader(const struct partition_info *p, int32_t min_isr)
     }
     for (int32_t i = 0; i < p->original_count; i++)
         in_origin += nodes_contain(p->isr, p->isr_count, p->replicas[i]);
-    int32_t needed = min32(in_origin > min_isr ? in_origin : min_isr, p->target.count);
+    int32_t needed = min_i32(in_origin > min_isr ? in_origin : min_isr, p->target.count);
     return in_target >= needed ? leader : -1;
 }
 
@@ -211,7 +206,7 @@ lowest_factor(const struct partition_info *partitions, int32_t count)
 {
     int32_t factor = CLUSTER_REPLICAS_MAX;
     for (int32_t i = 0; i < count; i++)
-        factor = min32(factor, reassignment_result(&partitions[i]).count);
+        factor = min_i32(factor, reassignment_result(&partitions[i]).count);
     return factor;
 }
 

@@ -117,7 +117,7 @@ static struct topic_deletion *
 find_prepared(const struct topic_deletions *deletions, const struct pending_deletion *pending)
 {
     struct topic_deletion *deletion = deletions->prepared;
-    while (deletion && memcmp(&deletion->pending.id, &pending->id, sizeof pending->id) != 0)
+    while (deletion && !uuid_equal(&deletion->pending.id, &pending->id))
         deletion = deletion->next;
     return deletion;
 }

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "raft/quorum_internal.h"
 
@@ -21,12 +22,6 @@ enum {
     SNAPSHOT_REQUEST_MS = 250,   /* between requests for one snapshot */
     SNAPSHOT_FAILURE_MS = 10000, /* after it could not be stored */
 };
-
-static int64_t
-earlier(int64_t a, int64_t b)
-{
-    return a < b ? a : b;
-}
 
 /** The last broker of a cluster that has shrunk may still have to unfence itself. */
 static bool
@@ -66,7 +61,7 @@ set_timeouts(struct quorum *q)
             timeout_ms *= 2;
     }
     raft_node_set_timeouts(
-        &q->raft, earlier(timeout_ms, normal_ms), earlier(normal_ms / 5, RAFT_HEARTBEAT_MS));
+        &q->raft, min_i64(timeout_ms, normal_ms), min_i64(normal_ms / 5, RAFT_HEARTBEAT_MS));
 }
 
 /* ---- delivery -------------------------------------------------------------------------------- */
@@ -306,8 +301,8 @@ quorum_tick(struct quorum *q, int64_t now_ms)
     if (rc < 0 && q->proposals) /* those behind a batch that failed */
         deadline_ms = q->now_ms;
     if (!is_alone(q)) {
-        deadline_ms = earlier(deadline_ms, heartbeat_tick(q));
-        deadline_ms = earlier(deadline_ms, raft_node_deadline_ms(&q->raft));
+        deadline_ms = min_i64(deadline_ms, heartbeat_tick(q));
+        deadline_ms = min_i64(deadline_ms, raft_node_deadline_ms(&q->raft));
     }
     if (deadline_ms <= q->now_ms)
         deadline_ms = q->now_ms + 1;

@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "replication/component.h"
 #include "replication/divergence.h"
 #include "replication/replica_state.h"
@@ -19,12 +20,6 @@
 
 /* A leader usually refuses a fetch because it has not yet applied the same metadata. */
 enum { BACKOFF_MIN_MS = 2, BACKOFF_MAX_MS = 250 };
-
-static int64_t
-min64(int64_t a, int64_t b)
-{
-    return a < b ? a : b;
-}
 
 static void
 queue_report(struct replica *replica, struct replication_peer *peer)
@@ -76,7 +71,7 @@ static void
 back_off(struct replica *replica)
 {
     struct replica_fetcher *fetcher = &replica->fetcher;
-    fetcher->backoff_ms = min64(2 * fetcher->backoff_ms + BACKOFF_MIN_MS, BACKOFF_MAX_MS);
+    fetcher->backoff_ms = min_i64(2 * fetcher->backoff_ms + BACKOFF_MIN_MS, BACKOFF_MAX_MS);
     retry_fetch(replica, fetcher->backoff_ms);
 }
 
@@ -147,10 +142,10 @@ follow_watermarks(struct replica *replica, const struct log_bounds *bounds)
 {
     const struct replica_fetcher *fetcher = &replica->fetcher;
     struct cached_log *log = replica->log;
-    int64_t high_watermark = min64(fetcher->high_watermark, bounds->end_offset);
-    int64_t committed = min64(fetcher->committed_offset, high_watermark);
+    int64_t high_watermark = min_i64(fetcher->high_watermark, bounds->end_offset);
+    int64_t committed = min_i64(fetcher->committed_offset, high_watermark);
     if (log_cache_flushes_on_ack(log))
-        committed = min64(committed, bounds->durable_offset);
+        committed = min_i64(committed, bounds->durable_offset);
     if (high_watermark > bounds->visible_offset || committed > replica->committed_offset) {
         log_set_watermarks(log->log, high_watermark, committed);
         if (committed > replica->committed_offset)
@@ -158,7 +153,7 @@ follow_watermarks(struct replica *replica, const struct log_bounds *bounds)
         wait_list_wake(&log->append_waiters);
         wait_list_wake(&log->commit_waiters);
     }
-    if (min64(fetcher->start_offset, high_watermark) > bounds->start_offset) {
+    if (min_i64(fetcher->start_offset, high_watermark) > bounds->start_offset) {
         log_raise_start_offset(log->log, fetcher->start_offset);
         replica->is_busy = true; /* the next sweep reports it */
     }
@@ -193,8 +188,8 @@ follower_run(struct replica *replica)
         free_backlog(replica);
     if (rc < 0 || log_bounds(replica->log->log, &bounds) < 0)
         return;
-    if (min64(fetcher->flush_wanted, bounds.end_offset) > bounds.durable_offset)
-        log_cache_request_flush(replica->log, min64(fetcher->flush_wanted, bounds.end_offset));
+    if (min_i64(fetcher->flush_wanted, bounds.end_offset) > bounds.durable_offset)
+        log_cache_request_flush(replica->log, min_i64(fetcher->flush_wanted, bounds.end_offset));
     replica->is_busy = bounds.durable_offset < bounds.end_offset;
     follow_watermarks(replica, &bounds);
     struct follower_report report = report_of(replica, &bounds);
@@ -221,7 +216,7 @@ is_stale(struct replica *replica, int32_t last_epoch)
         return false;
     if (replica->in_sync_wall_ms < 0) {
         int64_t newest_ms = log_max_timestamp(replica->log->log);
-        replica->in_sync_wall_ms = newest_ms > 0 ? min64(newest_ms, now_ms) : 0;
+        replica->in_sync_wall_ms = newest_ms > 0 ? min_i64(newest_ms, now_ms) : 0;
     }
     return now_ms - replica->in_sync_wall_ms > cleanup->delete_retention_ms;
 }

@@ -9,19 +9,8 @@
 #include "replication/isr.h"
 
 #include "base/check.h"
+#include "base/math.h"
 #include "metadata/reassignment.h"
-
-static int64_t
-min64(int64_t a, int64_t b)
-{
-    return a < b ? a : b;
-}
-
-static int64_t
-max64(int64_t a, int64_t b)
-{
-    return a > b ? a : b;
-}
 
 int64_t
 running_clock_read(struct running_clock *clock, int64_t mono_ms)
@@ -130,7 +119,7 @@ static bool
 is_joining(const struct isr_input *input, const struct follower_state *follower)
 {
     return !is_in_isr(input->partition, follower->node) && follower->has_caught_up &&
-           input->now_ms - follower->caught_up_ms <= min64(ISR_JOIN_LAG_MS, input->lag_max_ms) &&
+           input->now_ms - follower->caught_up_ms <= min_i64(ISR_JOIN_LAG_MS, input->lag_max_ms) &&
            is_available(input, follower) &&
            image_find_node(input->image, follower->node)->epoch == follower->report.node_epoch;
 }
@@ -164,16 +153,17 @@ advance_watermarks(struct isr_state *state, const struct isr_input *input)
         if (!may_be_in_isr(state, input->partition, follower->node) && !is_joining(input, follower))
             continue;
         may_advance = may_advance && follower->has_reported;
-        end = min64(end, follower->report.end_offset);
-        durable = min64(durable, follower->report.durable_offset);
+        end = min_i64(end, follower->report.end_offset);
+        durable = min_i64(durable, follower->report.durable_offset);
     }
     if (may_advance) {
-        state->high_watermark = max64(state->high_watermark, end);
+        state->high_watermark = max_i64(state->high_watermark, end);
         state->replicated_offset =
-            max64(state->replicated_offset, input->flushes ? min64(durable, end) : end);
+            max_i64(state->replicated_offset, input->flushes ? min_i64(durable, end) : end);
     }
     int64_t own = input->flushes ? input->durable_offset : input->end_offset;
-    state->committed_offset = max64(state->committed_offset, min64(state->replicated_offset, own));
+    state->committed_offset =
+        max_i64(state->committed_offset, min_i64(state->replicated_offset, own));
 }
 
 /*
@@ -183,7 +173,7 @@ advance_watermarks(struct isr_state *state, const struct isr_input *input)
 static int64_t
 required_durable_offset(const struct isr_state *state, const struct isr_input *input)
 {
-    return input->flushes ? max64(state->replicated_offset, state->first_end_offset) : 0;
+    return input->flushes ? max_i64(state->replicated_offset, state->first_end_offset) : 0;
 }
 
 bool
@@ -290,7 +280,7 @@ belongs_in_isr(const struct isr_state *state, const struct isr_input *input,
     if (is_in_isr(input->partition, follower->node))
         return input->now_ms - follower->caught_up_ms <= input->lag_max_ms;
     return is_joining(input, follower) &&
-           has_reached(follower, max64(state->high_watermark, state->first_end_offset),
+           has_reached(follower, max_i64(state->high_watermark, state->first_end_offset),
                required_durable_offset(state, input));
 }
 
@@ -370,7 +360,7 @@ isr_step(struct isr_state *state, const struct isr_input *input)
     advance_watermarks(state, input);
     state->end_offset = input->end_offset;
     state->flush_wanted =
-        input->flushes ? max64(input->flush_wanted, required_durable_offset(state, input)) : 0;
+        input->flushes ? max_i64(input->flush_wanted, required_durable_offset(state, input)) : 0;
     for (int i = 0; i < state->follower_count; i++)
         if (needs_target[i])
             set_target(state, &state->followers[i], input->now_ms);

@@ -273,7 +273,7 @@ struct acl *
 acl_set_find_by_id(const struct acl_set *set, const struct uuid *id)
 {
     for (size_t i = 0; i < set->count; i++)
-        if (memcmp(&set->items[i]->id, id, sizeof *id) == 0)
+        if (uuid_equal(&set->items[i]->id, id))
             return set->items[i];
     return NULL;
 }

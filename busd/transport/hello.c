@@ -67,7 +67,7 @@ find_other_process(struct transport *transport, const struct peer_hello *hello)
 {
     for (struct peer_connection *at = transport->connections; at; at = at->hh.next) {
         if (!at->was_established || at->node != hello->node_id ||
-            memcmp(&at->incarnation, &hello->incarnation, sizeof at->incarnation) == 0)
+            uuid_equal(&at->incarnation, &hello->incarnation))
             continue;
         pthread_mutex_lock(&at->lock);
         bool is_live = at->state == CONNECTION_ESTABLISHED;

@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "protocol/messages.h"
 #include "runtime/worker.h"
@@ -35,12 +36,6 @@ enum {
     KEEP_ALIVES_PER_SILENCE = 4,
     RUNS_PER_SILENCE = 8,
 };
-
-static int64_t
-min_i64(int64_t a, int64_t b)
-{
-    return a < b ? a : b;
-}
 
 static void
 format_address(char address[PEER_ADDRESS_BYTES], const char *host, int32_t port)

@@ -2,15 +2,10 @@
  * Spelling suggestions by edit distance (optimal string alignment).
  */
 #include "base/suggest.h"
+#include "base/math.h"
 
 #include <stdint.h>
 #include <string.h>
-
-static size_t
-min_size(size_t a, size_t b)
-{
-    return a < b ? a : b;
-}
 
 size_t
 suggest_distance(const char *a, const char *b)

@@ -4,6 +4,7 @@
 #include "group/member.h"
 
 #include "base/err.h"
+#include "base/math.h"
 
 #include <string.h>
 
@@ -179,12 +180,6 @@ poll_timed_out(const struct member *member, int64_t now_ms)
            now_ms - member->polled_ms >= member->config.poll_ms;
 }
 
-static int64_t
-min_ms(int64_t a_ms, int64_t b_ms)
-{
-    return a_ms < b_ms ? a_ms : b_ms;
-}
-
 /* Returns when member_next() must run again if no event occurs. */
 static int64_t
 wake_ms(const struct member *member, int64_t now_ms)
@@ -197,13 +192,13 @@ wake_ms(const struct member *member, int64_t now_ms)
                            member->state == MEMBER_SYNC))
         send_ms = member->next_ms;
     if (checks_topics(member))
-        send_ms = min_ms(send_ms, member->next_topic_check_ms);
+        send_ms = min_i64(send_ms, member->next_topic_check_ms);
     if (send_ms < member->next_ms)
         send_ms = member->next_ms;
     int64_t idle_ms = INT64_MAX;
     if (must_poll(member))
-        idle_ms = min_ms(member->polled_ms, now_ms) + member->config.poll_ms;
-    return min_ms(send_ms, min_ms(idle_ms, member_lease_ms(member)));
+        idle_ms = min_i64(member->polled_ms, now_ms) + member->config.poll_ms;
+    return min_i64(send_ms, min_i64(idle_ms, member_lease_ms(member)));
 }
 
 enum member_request

@@ -6,6 +6,7 @@
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "process/bias.h"
 #include "record/batch.h"
 #include "shm/lock.h"
@@ -523,12 +524,6 @@ shm_roll(struct shm_partition *view, int64_t deadline_ns)
 }
 
 /* ---- windows --------------------------------------------------------------------------------- */
-
-static size_t
-min_size(size_t a, size_t b)
-{
-    return a < b ? a : b;
-}
 
 /* Returns the position up to which shm_append() would do nothing but copy and publish. */
 static size_t

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "process/fd.h"
 #include "process/mapping.h"
 #include "shm/guard.h"
@@ -181,12 +182,6 @@ populate(struct shm_segment *segment, size_t from, size_t until)
     madvise(segment->bytes + segment->populated, until - segment->populated,
         segment->writable ? MADV_POPULATE_WRITE : MADV_POPULATE_READ);
     segment->populated = until;
-}
-
-static size_t
-min_size(size_t a, size_t b)
-{
-    return a < b ? a : b;
 }
 
 bool

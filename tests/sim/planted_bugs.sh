@@ -37,7 +37,7 @@ plant() {
 }
 
 plant "acknowledge before the followers flush" busd/replication/isr.c \
-    'input->flushes ? min64(durable, end) : end' 'end' \
+    'input->flushes ? min_i64(durable, end) : end' 'end' \
     'R2: '
 plant "elect outside the ISR" busd/metadata/election.c \
     'first_of(eligible_of(p) & unfenced)))' 'first_of(unfenced)))' \

@@ -15,8 +15,6 @@
 #include "metastore/metastore.h"
 #include "protocol/wire.h"
 
-#include <string.h>
-
 enum {
     IDS_FROM_VERSION = 12, /* first version that accepts topic ids */
     /* Without a quorum, the client still needs the leaders of the other topics soon. */
@@ -117,7 +115,7 @@ static bool
 has_id(const struct metadata_request_topic *topic)
 {
     static const struct uuid none;
-    return memcmp(&topic->topic_id, &none, sizeof none) != 0;
+    return !uuid_equal(&topic->topic_id, &none);
 }
 
 /**

@@ -130,8 +130,7 @@ describe_topic(struct api_request *r, const struct topic_image *topic, bool is_l
     for (int32_t i = 0; rc == 0 && i < topic->partition_count; i++) {
         const struct partition_info *p = &topic->partitions[i];
         const struct partition_change *move = *next < plan->count ? &plan->moves[*next] : NULL;
-        bool is_planned = move && move->partition == i &&
-                          memcmp(&move->topic_id, &topic->id, sizeof topic->id) == 0;
+        bool is_planned = move && move->partition == i && uuid_equal(&move->topic_id, &topic->id);
         bool is_cancel = request->action == BUS_REBALANCE_CANCEL;
         bool moves = is_planned || (p->target.count > 0 && is_listed && !is_cancel);
         struct replica_assignment old = reassignment_origin(p);

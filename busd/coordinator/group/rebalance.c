@@ -1,16 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The join phase of a rebalance, up to the new generation, and the timers of a group.
  */
+#include "base/math.h"
 #include "coordinator/group/group_internal.h"
 
 #include <stdlib.h>
 #include <string.h>
-
-static int64_t
-min_ms(int64_t a, int64_t b)
-{
-    return a < b ? a : b;
-}
 
 /** Returns the largest rebalance timeout of any member. */
 static int64_t
@@ -53,7 +48,7 @@ group_start_initial_delay(const struct groups *groups, struct group *group, int6
     int64_t delay_ms = groups->config.initial_delay_ms;
     int64_t limit_ms = max_rebalance_timeout_ms(group);
     if (group->is_local)
-        limit_ms = delay_ms = min_ms(delay_ms, GROUP_LOCAL_DELAY_MS);
+        limit_ms = delay_ms = min_i64(delay_ms, GROUP_LOCAL_DELAY_MS);
     group->has_new_member = false;
     group->wait_left_ms = limit_ms > delay_ms ? limit_ms - delay_ms : 0;
     group->rebalance_ms = time_ms + delay_ms;
@@ -210,7 +205,7 @@ in_initial_delay(const struct group *group, int64_t time_ms)
 static bool
 extend_initial_delay(const struct groups *groups, struct group *group)
 {
-    int64_t more_ms = min_ms(groups->config.initial_delay_ms, group->wait_left_ms);
+    int64_t more_ms = min_i64(groups->config.initial_delay_ms, group->wait_left_ms);
     if (!group->is_initial || !group->has_new_member || more_ms == 0)
         return false;
     group->has_new_member = false;
@@ -254,13 +249,13 @@ group_on_member_left(struct groups *groups, struct group *group, int64_t time_ms
 int64_t
 group_deadline_ms(const struct group *group)
 {
-    int64_t ms = min_ms(group->sync_ms, group->save_retry_ms);
+    int64_t ms = min_i64(group->sync_ms, group->save_retry_ms);
     if (group->state == GROUP_PREPARING)
-        ms = min_ms(ms, group->rebalance_ms);
+        ms = min_i64(ms, group->rebalance_ms);
     for (const struct group_pending_id *p = group->pending; p; p = p->next)
-        ms = min_ms(ms, p->deadline_ms);
+        ms = min_i64(ms, p->deadline_ms);
     for (const struct group_member *m = group->first; m; m = m->next)
-        ms = min_ms(ms, member_deadline_ms(m));
+        ms = min_i64(ms, member_deadline_ms(m));
     return ms;
 }
 

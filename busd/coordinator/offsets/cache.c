@@ -178,7 +178,7 @@ offsets_topic_add(struct offsets *o, const char *name, const struct uuid *id, ui
     topic->node.kind = OFFSETS_TOPIC_NAME;
     topic->number = number;
     const struct topic_image *current = image_find_topic(&o->options.controller->image, name);
-    topic->dead = !current || memcmp(&current->id, id, sizeof *id) != 0;
+    topic->dead = !current || !uuid_equal(&current->id, id);
     o->has_dead_topics = o->has_dead_topics || topic->dead;
     return topic;
 }

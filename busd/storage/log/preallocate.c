@@ -7,6 +7,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/file.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/log_internal.h"
@@ -28,18 +29,6 @@ enum {
     GROW_MS = 10000,    /* this fast: grow up to the configured size */
     SHORTAGE_MS = 3000, /* a failed preallocation is remembered for a few maintenance passes */
 };
-
-static int64_t
-min_i64(int64_t a, int64_t b)
-{
-    return a < b ? a : b;
-}
-
-static int64_t
-max_i64(int64_t a, int64_t b)
-{
-    return a > b ? a : b;
-}
 
 static int64_t
 round_up_to_page(int64_t bytes)

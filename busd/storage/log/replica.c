@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "record/batch_header.h"
 #include "shm/append.h"
 #include "shm/wait.h"
@@ -20,12 +21,6 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <unistd.h>
-
-static int64_t
-min_i64(int64_t a, int64_t b)
-{
-    return a < b ? a : b;
-}
 
 /* ---- roles ----------------------------------------------------------------------------------- */
 

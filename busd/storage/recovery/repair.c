@@ -6,6 +6,7 @@
 
 #include "base/err.h"
 #include "base/file.h"
+#include "base/math.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/replica.h"
 #include "storage/log/segments.h"
@@ -19,18 +20,6 @@
 #include <unistd.h>
 
 enum { STEP_BYTES = 1 << 20 };
-
-static int64_t
-min_i64(int64_t a, int64_t b)
-{
-    return a < b ? a : b;
-}
-
-static int64_t
-max_i64(int64_t a, int64_t b)
-{
-    return a > b ? a : b;
-}
 
 int64_t
 log_take_suspect_offset(struct log *log)
