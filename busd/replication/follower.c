@@ -4,6 +4,7 @@
  */
 #include "replication/follower.h"
 
+#include "base/backoff.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
@@ -71,7 +72,7 @@ static void
 back_off(struct replica *replica)
 {
     struct replica_fetcher *fetcher = &replica->fetcher;
-    fetcher->backoff_ms = min_i64(2 * fetcher->backoff_ms + BACKOFF_MIN_MS, BACKOFF_MAX_MS);
+    fetcher->backoff_ms = backoff_next(fetcher->backoff_ms, BACKOFF_MIN_MS, BACKOFF_MAX_MS);
     retry_fetch(replica, fetcher->backoff_ms);
 }
 

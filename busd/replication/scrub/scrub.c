@@ -4,6 +4,7 @@
  */
 #include "replication/scrub/scrub.h"
 
+#include "base/backoff.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "replication/component.h"
@@ -98,8 +99,7 @@ static void
 schedule_retry(struct replica *replica)
 {
     struct replica_health *health = &replica->health;
-    int64_t delay_ms = 2 * health->backoff_ms + RETRY_MIN_MS;
-    health->backoff_ms = delay_ms < RETRY_MAX_MS ? delay_ms : RETRY_MAX_MS;
+    health->backoff_ms = backoff_next(health->backoff_ms, RETRY_MIN_MS, RETRY_MAX_MS);
     start_scan(&health->scans[SCAN_RETRY], health->failed_at, health->failed_end_offset,
         replication_now_ms(replica->owner) + health->backoff_ms);
 }

@@ -3,6 +3,7 @@
  */
 #include "busctl/cli/moves.h"
 
+#include "base/backoff.h"
 #include "busctl/cli/interrupt.h"
 #include "busctl/output/progress.h"
 
@@ -122,8 +123,7 @@ wait_for_end(struct ctl *ctl, struct bus *bus, struct progress *progress, const 
         bus_moves_free(&moves);
         if (has_ended)
             return rc;
-        if (pause_ms < POLL_MS_MAX)
-            pause_ms *= 2;
+        pause_ms = (int)backoff_next(pause_ms, FIRST_POLL_MS, POLL_MS_MAX);
     }
     return 0;
 }
