@@ -283,9 +283,8 @@ def topic_names():
 
 def topic_exists():
     expect_error(["topic", "create", "kept"], FAILURE, "kept", "already exists", "another name")
-    expect_error(
-        ["topic", "create", "kept", "-p", "9"], FAILURE, "kept", "already exists", "another name"
-    )
+    differs = "kept", "already exists with 1 partitions instead of 9", "alter or delete it"
+    expect_error(["topic", "create", "kept", "-p", "9"], FAILURE, *differs)
     assert topics()["kept"] == 1
     done = bus.busctl("topic", "create", "beside1", "kept", "beside2", check=False)
     expect_failure(done, FAILURE, "kept", "already exists")
