@@ -82,6 +82,11 @@ create_format(struct log_manager *manager, const char *path)
 {
     char text[FORMAT_TEXT_BYTES];
     char hex[HEX_BYTES(STORAGE_ID_BYTES)];
+    /* The start that created the data directory may have ended before it flushed the parent. A
+     * parent that is not readable, or on a read-only file system, cannot be flushed. */
+    int rc = file_sync_parent(manager->data_dir);
+    if (rc == -BUS_ERR_KAFKA_STORAGE_ERROR)
+        return rc;
     if (getrandom(manager->instance, STORAGE_ID_BYTES, 0) != STORAGE_ID_BYTES)
         return err_sys(errno, "cannot generate an instance id");
     snprintf(text, sizeof text, "shmbus-data %d\ninstance %s\n", DATA_FORMAT_VERSION,
@@ -167,7 +172,8 @@ open_shm_dir(struct log_manager *manager)
 static int
 open_data_dir(struct log_manager *manager)
 {
-    int rc = files_make_dir(manager->data_dir);
+    /* The parent of an existing one cannot always be flushed; see create_format(). */
+    int rc = access(manager->data_dir, X_OK) == 0 ? 0 : files_make_dir(manager->data_dir);
     if (rc == 0)
         rc = lock_data_dir(manager);
     if (rc == 0)

@@ -100,7 +100,7 @@ files_make_dir(const char *path)
         return err_sys(errno, "cannot stat %s", path);
     if (!S_ISDIR(status.st_mode))
         return err_sys(ENOTDIR, "cannot use %s as a directory", path);
-    return 0;
+    return file_sync_parent(path); /* an earlier call may have failed or crashed before that */
 }
 
 /* Parses a decimal number of exactly `digits` digits (any length if 0) followed by `suffix`. */

@@ -37,6 +37,21 @@ make_file(const char *dir, const char *name, size_t bytes)
 }
 
 static void
+test_make_dir_again(void)
+{
+    char dir[64];
+    make_dir(dir);
+    char *path = files_path(dir, "new");
+    fixture_disk.dir_sync_fails = true;
+    CU_ASSERT_EQUAL(files_make_dir(path), -BUS_ERR_KAFKA_STORAGE_ERROR);
+    CU_ASSERT_EQUAL(files_make_dir(path), -BUS_ERR_KAFKA_STORAGE_ERROR);
+    fixture_disk.dir_sync_fails = false;
+    CU_ASSERT_EQUAL(files_make_dir(path), 0);
+    CU_ASSERT(rmdir(path) == 0 && rmdir(dir) == 0);
+    free(path);
+}
+
+static void
 test_names(void)
 {
     char name[FILES_NAME_BYTES_MAX];
@@ -352,6 +367,7 @@ static const struct unit_case cases[] = {
     {"space is preallocated and released", test_preallocate},
     {"preallocation on a full disk retries with smaller sizes", test_preallocate_full_disk},
     {"preallocation falls back to the minimum size", test_preallocate_minimum},
+    {"a directory that exists is still made durable", test_make_dir_again},
     {"a file stays open until its last reference is dropped", test_shared_file},
     {"the batch reader returns every batch", test_reader},
     {"the batch reader resynchronizes after corruption", test_reader_resync},
