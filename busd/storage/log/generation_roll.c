@@ -175,7 +175,11 @@ save_generation_number(struct log *log, uint32_t number, int64_t durable_offset)
     checkpoint.log_start_offset = log->start_offset;
     checkpoint.flags &= ~(uint32_t)(CHECKPOINT_TRUNCATING | CHECKPOINT_RESTARTING);
     checkpoint.truncate_offset = 0;
-    if (durable_offset >= log->end_offset && !log->flush_failed && epochs_allow_checkpoint(log)) {
+    /* An unreplicated log cannot wait: it may continue after a gap, which no scan would pass. */
+    if (durable_offset >= log->end_offset && !log->flush_failed &&
+        (!log_is_replicated(log) || epochs_allow_checkpoint(log))) {
+        if (!log_is_replicated(log))
+            epochs_save_unreplicated(log);
         checkpoint.segment_base = segments_active(log)->base_offset;
         checkpoint.position = log->end_position;
         checkpoint.durable_offset = log->end_offset;

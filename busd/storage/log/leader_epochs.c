@@ -5,8 +5,9 @@
  *     N                     number of entries
  *     <epoch> <start offset>
  *
- * Replicas find where they diverge by these epochs, so a replica keeps them exact. The file is
- * written in the background and trusted only below the checkpoint.
+ * Replicas find where they diverge by these epochs, and any log can get replicas later, so every
+ * log keeps them exact. The file is written in the background and trusted only below the
+ * checkpoint.
  */
 #include "storage/log/leader_epochs.h"
 
@@ -14,6 +15,7 @@
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/file.h"
+#include "base/trace.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/replica.h"
@@ -140,6 +142,7 @@ load_file(struct log *log)
     if (rc == 0)
         log->epoch_count = 0;
     log->epochs_dirty = false;
+    log->has_epochs_file = rc > 0;
     return rc;
 }
 
@@ -223,6 +226,14 @@ scan_after_checkpoint(struct log *log)
     return rc;
 }
 
+/* Returns true if an epoch may have begun after the loaded file was written. */
+static bool
+may_lack_epochs(const struct log *log)
+{
+    return log->epoch_count == 0 ||
+           log->epochs[log->epoch_count - 1].epoch < log->options.leader_epoch;
+}
+
 int
 epochs_load(struct log *log)
 {
@@ -231,7 +242,7 @@ epochs_load(struct log *log)
         return rc;
     if (rc == 0 && log->end_offset > 0)
         rc = rebuild_from_segments(log);
-    else if (log_is_replicated(log))
+    else if (log_is_replicated(log) || (rc > 0 && may_lack_epochs(log)))
         rc = scan_after_checkpoint(log);
     epochs_truncate(log, log->end_offset);
     return rc < 0 ? rc : epochs_note_role(log);
@@ -254,6 +265,20 @@ replace_file(struct log *log, const struct epoch_entry *epochs, size_t count)
     return rc;
 }
 
+void
+epochs_save_unreplicated(struct log *log)
+{
+    int rc = log->epoch_count == 0 ? load_file(log) : 0;
+    if (rc > 0 && may_lack_epochs(log)) {
+        rc = scan_after_checkpoint(log);
+        log_file_unref(&segments_active(log)->file); /* a new one has yet to get its file id */
+    }
+    if (rc >= 0 && log->epochs_dirty && !log->epochs_saving && log->has_epochs_file)
+        rc = replace_file(log, log->epochs, log->epoch_count);
+    if (rc < 0)
+        trace(TRACE_WARNING, "%s: cannot save the leader epochs: %s", log->name, err_text());
+}
+
 int
 epochs_save(struct log *log)
 {
@@ -269,7 +294,7 @@ epochs_save(struct log *log)
     if (copy) {
         memcpy(copy, log->epochs, count * sizeof *copy);
         log->epochs_dirty = false;
-        log->epochs_saving = true;
+        log->epochs_saving = log->has_epochs_file = true;
     }
     pthread_mutex_unlock(&log->mutex);
     if (!dirty)

@@ -24,14 +24,21 @@ int epochs_note_role(struct log *log);
 int epochs_discard(struct log *log);
 
 /**
- * Returns false if the checkpoint must not advance: a replica finds the epochs that its file lacks
- * by reading the batches after the checkpoint. Requires log->mutex.
+ * Returns false if the checkpoint must not advance: a log finds the epochs that its file lacks by
+ * reading the batches after the checkpoint. Requires log->mutex.
  */
 static inline bool
 epochs_allow_checkpoint(const struct log *log)
 {
-    return !log_is_replicated(log) || !(log->epochs_dirty || log->epochs_saving);
+    return !(log->epochs_dirty || log->epochs_saving) ||
+           (!log_is_replicated(log) && !log->has_epochs_file);
 }
+
+/**
+ * Saves the epochs of an unreplicated log, even before epochs_load(), so that a new shm generation
+ * can advance the checkpoint. A failure is logged. Requires log->mutex.
+ */
+void epochs_save_unreplicated(struct log *log);
 
 /** Saves the leader epochs if they changed. Requires log->maintenance_lock, but not log->mutex. */
 int epochs_save(struct log *log);

@@ -167,7 +167,8 @@ struct log {
     struct epoch_entry *epochs;
     size_t epoch_count, epoch_capacity;
     bool epochs_dirty;
-    bool epochs_saving; /* epochs_save() is writing the file */
+    bool has_epochs_file; /* otherwise the epochs would be rebuilt from the whole log */
+    bool epochs_saving;   /* epochs_save() is writing the file */
 
     struct log_checkpoint checkpoint; /* as last saved; guarded by manager->checkpoint_lock */
 

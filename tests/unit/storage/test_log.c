@@ -289,6 +289,51 @@ test_max_time_ignores_deleted_records(void)
     fixture_fini(&fixture);
 }
 
+/* Otherwise the replicas that the log gets later would have these records in the earlier epoch. */
+static void
+test_unsaved_epoch(void)
+{
+    for (int reboots = 0; reboots <= 2; reboots++) {
+        struct storage_fixture fixture;
+        struct log_epoch_end end;
+        fixture_init(&fixture);
+        fixture.options.leader_epoch = 2;
+        CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+        fixture_append(&fixture, 5, 10, 1);
+        fixture_maintain(&fixture);
+        log_set_leader_epoch(fixture.log, 4);
+        fixture_append(&fixture, 5, 10, 1);
+        CU_ASSERT_EQUAL(log_manager_final_flush(fixture.manager, 10000), 0);
+        fixture.options.leader_epoch = 4;
+        for (int i = 0; i == 0 || i < reboots; i++) {
+            (reboots > 0 ? fixture_reboot : fixture_restart)(&fixture);
+            CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+        }
+        CU_ASSERT_EQUAL(log_find_epoch_end(fixture.log, 2, &end), 0);
+        CU_ASSERT_EQUAL(end.end_offset, 5);
+        fixture_fini(&fixture);
+    }
+}
+
+/* The saved epoch has lost its only records, so its successor starts at the same offset. */
+static void
+test_replaced_epoch(void)
+{
+    struct storage_fixture fixture;
+    struct log_epoch_end end;
+    fixture_init(&fixture);
+    fixture.options.leader_epoch = 3;
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    fixture_append(&fixture, 5, 10, 1);
+    FILE *file = fopen(fixture_path(&fixture, "leader-epoch-checkpoint"), "we");
+    CU_ASSERT_FATAL(file && fputs("0\n1\n2 0\n", file) >= 0 && fclose(file) == 0);
+    fixture_reboot(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    CU_ASSERT_EQUAL(log_find_epoch_end(fixture.log, 2, &end), 0);
+    CU_ASSERT_EQUAL(end.end_offset, 0);
+    fixture_fini(&fixture);
+}
+
 static void
 test_epochs(void)
 {
@@ -871,6 +916,8 @@ static const struct unit_case cases[] = {
     {"timestamp lookups handle out-of-order records", test_find_time_after_late_records},
     {"the max-timestamp lookup ignores deleted records", test_max_time_ignores_deleted_records},
     {"leader epochs are tracked and persisted", test_epochs},
+    {"an epoch that was not saved is found after a crash", test_unsaved_epoch},
+    {"so is one that replaces the only saved epoch", test_replaced_epoch},
     {"DeleteRecords advances the log start offset", test_delete_records},
     {"a durable read stops at the durable offset", test_durable_and_isolation},
     {"reads stop at the high watermark", test_high_watermark},
