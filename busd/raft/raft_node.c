@@ -387,6 +387,8 @@ start_library(struct raft_node *n, const struct log_snapshot *snapshot, struct r
     raft_seed(&n->raft, n->seed++);
     raft_set_pre_vote(&n->raft, true);
     raft_set_max_inflight_entries(&n->raft, RAFT_BATCH_ENTRIES_MAX);
+    /* The library would wait 30 s for the reply to a snapshot that was lost or was not sent. */
+    raft_set_install_snapshot_timeout(&n->raft, SNAPSHOT_RESEND_MS);
     raft_node_set_timeouts(n, n->election_timeout_ms, n->heartbeat_ms);
 
     struct raft_snapshot_metadata metadata;
