@@ -1,25 +1,53 @@
 # SPDX-License-Identifier: Apache-2.0
-# The simulator: state machines under a simulated clock, network and disk. See main.c.
+# The simulator: state machines and whole brokers under a simulated clock, network and disk.
 
 check_PROGRAMS += tests/sim/sim
 TESTS += tests/sim/sim
 tests_sim_sim_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
+tests_sim_sim_CFLAGS = $(AM_CFLAGS) $(LMDB_CFLAGS) $(RAFT_CFLAGS)
+tests_sim_sim_LDFLAGS = $(AM_LDFLAGS) \
+	-Wl,--wrap=clock_gettime,--wrap=nanosleep,--wrap=poll,--wrap=sched_yield,--wrap=getrandom \
+	-Wl,--wrap=stat,--wrap=fstat,--wrap=statx,--wrap=shm_boot_id,--wrap=shm_dir_open \
+	-Wl,--wrap=fdatasync,--wrap=fsync,--wrap=syncfs,--wrap=fallocate \
+	-Wl,--wrap=mdb_txn_commit,--wrap=quorum_new
 tests_sim_sim_LDADD = $(BUSD_LAYERS)
 tests_sim_sim_SOURCES = \
 	libbus/producer/append_outcome.c \
 	tests/sim/ages.c \
-	tests/sim/cluster/broker.c \
-	tests/sim/cluster/checks.c \
-	tests/sim/cluster/clients.c \
+	tests/sim/cluster/busd.c \
+	tests/sim/cluster/busd.h \
+	tests/sim/cluster/checks/history.c \
+	tests/sim/cluster/checks/history.h \
+	tests/sim/cluster/checks/metadata.c \
+	tests/sim/cluster/checks/metadata.h \
+	tests/sim/cluster/clients/client.h \
+	tests/sim/cluster/clients/connection.c \
+	tests/sim/cluster/clients/connection.h \
+	tests/sim/cluster/clients/consumer.c \
+	tests/sim/cluster/clients/direct_writer.c \
+	tests/sim/cluster/clients/group.c \
+	tests/sim/cluster/clients/producer.c \
 	tests/sim/cluster/cluster.c \
-	tests/sim/cluster/cluster.h \
-	tests/sim/cluster/follower.c \
-	tests/sim/cluster/leader.c \
-	tests/sim/cluster/log.c \
-	tests/sim/cluster/members.c \
-	tests/sim/cluster/moves.c \
-	tests/sim/cluster/network.c \
-	tests/sim/cluster/replica.c \
+	tests/sim/cluster/faults.c \
+	tests/sim/cluster/faults.h \
+	tests/sim/cluster/machine/disk.c \
+	tests/sim/cluster/machine/disk.h \
+	tests/sim/cluster/machine/host.c \
+	tests/sim/cluster/machine/host.h \
+	tests/sim/cluster/machine/network.c \
+	tests/sim/cluster/machine/network.h \
+	tests/sim/cluster/machine/threads.c \
+	tests/sim/cluster/machine/threads.h \
+	tests/sim/cluster/operator/members.c \
+	tests/sim/cluster/operator/members.h \
+	tests/sim/cluster/operator/operator.c \
+	tests/sim/cluster/operator/operator.h \
+	tests/sim/cluster/operator/proposal.c \
+	tests/sim/cluster/operator/proposal.h \
+	tests/sim/cluster/operator/topics.c \
+	tests/sim/cluster/operator/topics.h \
+	tests/sim/cluster/run.c \
+	tests/sim/cluster/run.h \
 	tests/sim/group_client.c \
 	tests/sim/group_sim.h \
 	tests/sim/group_watch.c \
@@ -33,7 +61,7 @@ EXTRA_DIST += tests/sim/planted_bugs.sh tests/sim/seeds tests/sim/short.sh
 planted-bugs: $(BUILT_SOURCES)
 	$(MAKE) $(AM_MAKEFLAGS) tests/sim/sim
 	COMPILE='$(CC) $(DEFS) $(DEFAULT_INCLUDES) $(AM_CPPFLAGS) $(CPPFLAGS) $(libbusd_la_CFLAGS) $(CFLAGS) -w' \
-	LINK='$(LIBTOOL) --silent --tag=CC --mode=link $(CC) $(AM_CFLAGS) $(CFLAGS) $(AM_LDFLAGS) $(LDFLAGS)' \
+	LINK='$(LIBTOOL) --silent --tag=CC --mode=link $(CC) $(AM_CFLAGS) $(CFLAGS) $(tests_sim_sim_LDFLAGS) $(LDFLAGS)' \
 	INPUTS='$(tests_sim_sim_OBJECTS) $(tests_sim_sim_LDADD) $(LIBS)' \
 	$(BASH) $(srcdir)/tests/sim/planted_bugs.sh $(srcdir)
 .PHONY: planted-bugs

@@ -25,6 +25,7 @@ struct options {
     uint64_t seed;     /* the first seed */
     uint64_t seeds;    /* 0 for the model's default */
     int64_t steps;     /* 0 for the model's default */
+    int32_t brokers;   /* 0 to let each seed choose */
     bool verbose;
 };
 
@@ -52,6 +53,13 @@ sim_chance(struct sim *sim, uint32_t percent)
 }
 
 void
+sim_digest(struct sim *sim, uint64_t event)
+{
+    sim->digest = (sim->digest ^ event ^ (uint64_t)sim->now_ms << 32) * UINT64_C(0x100000001b3);
+    sim->digest ^= sim->digest >> 29;
+}
+
+void
 sim_must(struct sim *sim, bool holds, const char *format, ...)
 {
     if (holds || sim->failed)
@@ -64,8 +72,11 @@ sim_must(struct sim *sim, bool holds, const char *format, ...)
     vprintf(format, args);
     va_end(args);
     printf("\n#   to reproduce: tests/sim/sim --model %s --seed %" PRIu64 " --steps %" PRId64
-           " --verbose\n",
+           " --verbose",
         sim->model, sim->seed, sim->steps);
+    if (sim->brokers > 0)
+        printf(" --brokers %d", sim->brokers);
+    putchar('\n');
 }
 
 void
@@ -94,20 +105,33 @@ on_abort(int signal_number)
         sim_must(running, false, "an assertion failed");
 }
 
-/** Runs one seed. Returns true if it passed. */
-static bool
-run_seed(const struct sim_model *model, const struct options *options, uint64_t seed, int64_t steps)
+static struct sim
+run_once(const struct sim_model *model, const struct options *options, uint64_t seed, int64_t steps)
 {
     struct sim sim = {.model = model->name,
         .seed = seed,
         .random = (seed + 1) * UINT64_C(0x9e3779b97f4a7c15),
         .steps = steps,
+        .brokers = options->brokers,
         .verbose = options->verbose};
     for (int i = 0; i < 8; i++)
         sim_pick(&sim, 2);
     running = &sim;
     model->run(&sim);
     running = NULL;
+    sim_digest(&sim, sim.random);
+    sim_trace(&sim, "the digest is %016" PRIx64, sim.digest);
+    return sim;
+}
+
+/** Runs one seed, and every tenth a second time. Returns true if it passed. */
+static bool
+run_seed(const struct sim_model *model, const struct options *options, uint64_t seed, int64_t steps)
+{
+    struct sim sim = run_once(model, options, seed, steps);
+    if (!sim.failed && !sim.verbose && seed % 10 == 0)
+        sim_must(&sim, run_once(model, options, seed, steps).digest == sim.digest,
+            "the seed has another history when it is repeated");
     return !sim.failed;
 }
 
@@ -125,22 +149,25 @@ run_model(const struct sim_model *model, const struct options *options)
     return passed;
 }
 
-/** Runs a line of the seeds file: "model seed steps", optionally followed by a # comment. */
+/** Runs a line of the seeds file: "model seed steps [brokers]", optionally followed by a # comment.
+ */
 static bool
 run_line(const char *line, const struct options *options)
 {
     char name[NAME_BYTES];
+    struct options own = *options;
     uint64_t seed;
     int64_t steps;
     if (line[0] == '#' || line[0] == '\n')
         return true;
-    if (sscanf(line, "%31s %" SCNu64 " %" SCNd64, name, &seed, &steps) != 3) {
+    if (sscanf(line, "%31s %" SCNu64 " %" SCNd64 " %" SCNd32, name, &seed, &steps, &own.brokers) <
+        3) {
         printf("not ok - tests/sim/seeds: invalid line: %s", line);
         return false;
     }
     for (size_t i = 0; i < MODELS; i++)
         if (strcmp(models[i]->name, name) == 0) {
-            bool passed = run_seed(models[i], options, seed, steps);
+            bool passed = run_seed(models[i], &own, seed, steps);
             if (passed)
                 printf("ok - regression: %s %" PRIu64 " %" PRId64 "\n", name, seed, steps);
             return passed;
@@ -161,6 +188,7 @@ run_regression_seeds(const struct options *options)
         printf("not ok - cannot read %s; set top_srcdir to the source directory\n", path);
         return false;
     }
+    setvbuf(file, NULL, _IONBF, 0); /* otherwise the exit of a child would move the position */
     while (fgets(line, sizeof line, file))
         passed &= run_line(line, options);
     fclose(file);
@@ -170,7 +198,8 @@ run_regression_seeds(const struct options *options)
 static int
 usage(void)
 {
-    printf("Usage: sim [--model NAME] [--seed N] [--seeds N] [--steps N] [--verbose]\n\n"
+    printf("Usage: sim [--model NAME] [--seed N] [--seeds N] [--steps N] [--brokers 3|5] "
+           "[--verbose]\n\n"
            "Without options, runs every model with its default seeds, then the regression\n"
            "seeds in tests/sim/seeds. Models:\n\n");
     for (size_t i = 0; i < MODELS; i++)
@@ -190,6 +219,7 @@ read_options(int argc, char **argv, struct options *options)
         {"seed", required_argument, NULL, 's'},
         {"seeds", required_argument, NULL, 'm'},
         {"steps", required_argument, NULL, 'n'},
+        {"brokers", required_argument, NULL, 'b'},
         {"verbose", no_argument, NULL, 'l'},
         {"help", no_argument, NULL, 'h'},
         {NULL, 0, NULL, 0},
@@ -209,6 +239,13 @@ read_options(int argc, char **argv, struct options *options)
             break;
         case 'n':
             options->steps = strtoll(optarg, NULL, 10);
+            break;
+        case 'b':
+            if (strcmp(optarg, "3") != 0 && strcmp(optarg, "5") != 0) {
+                fprintf(stderr, "sim: invalid --brokers %s: expected 3 or 5\n", optarg);
+                return 2 + 2;
+            }
+            options->brokers = optarg[0] - '0';
             break;
         case 'l':
             options->verbose = true;

@@ -1,8 +1,9 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# `make planted-bugs`: shows that the cluster model finds bugs. Each bug is a substitution in a copy
-# of one source file, whose object replaces the real one in a copy of the simulator. Runs in the
+# `make planted-bugs`: shows that the cluster simulator finds bugs. Each bug is a substitution in a
+# copy of one source file, whose object replaces the real one in a copy of the simulator. Runs in the
 # build directory, with the commands in COMPILE and LINK and the simulator's objects in INPUTS.
+# BUGS=PATTERN selects the bugs whose names or files match.
 set -eu
 srcdir=${1:?run make planted-bugs}
 seeds_max=500
@@ -14,6 +15,7 @@ bad=0
 # passes without the bug and fails with it, with a message that matches FAILURE.
 plant() {
     local name=$1 file=$2 old=$3 new=$4 failure=$5 text seed
+    [[ "$name $file" =~ ${BUGS:-.} ]] || return 0
     text=$(<"$srcdir/$file")
     if [[ $text != *"$old"* || $text == *"$old"*"$old"* ]]; then
         echo "not ok - $name: $file must contain this exactly once; update $0: $old"
@@ -81,4 +83,23 @@ plant "revoke the key of a voter" busd/raft/decisions.c \
 plant "append a repeated proposal" busd/raft/proposals.c \
     'proposal->sequence <= accepted->sequence ||' '' \
     'repeats or precedes'
+plant "show direct writers the high watermark as flushed" busd/replication/leader.c \
+    'log->log, isr->high_watermark, isr->replicated_offset' \
+    'log->log, isr->high_watermark, isr->high_watermark' \
+    'R2: '
+plant "report unflushed records as durable" busd/replication/follower.c \
+    '.durable_offset = bounds->durable_offset' '.durable_offset = bounds->end_offset' \
+    'R2: '
+plant "keep a loss from the controller" busd/replication/roles.c \
+    'replica->loss = LOSS_FOUND;' 'replica->loss = LOSS_APPLIED;' \
+    'R[123]: '
+plant "truncate one record too many" busd/storage/log/truncate.c \
+    'rc = find_cut(log, offset, &cut);' 'rc = find_cut(log, offset - (offset > 0), &cut);' \
+    'R2: '
+plant "serve a group before replaying its log" busd/coordinator/offsets/failover.c \
+    'if (replay_committed(partition, bounds.end_offset) == 0)' 'if (true)' \
+    'returns offset commit'
+plant "wait 30 s for the reply to a lost snapshot" busd/raft/raft_node.c \
+    'raft_set_install_snapshot_timeout(&n->raft, SNAPSHOT_RESEND_MS);' '' \
+    'no recovery'
 exit "$bad"

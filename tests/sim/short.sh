@@ -1,5 +1,4 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# Runs a few seeds of the cluster model, for AddressSanitizer: C-Raft's rules for the ownership of
-# memory differ from event to event.
-exec "${top_builddir:-.}/tests/sim/sim" --model cluster --seeds 10
+# Runs the seeds of the cluster simulator without the other models, for AddressSanitizer.
+exec "${top_builddir:-.}/tests/sim/sim" --model cluster

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The simulator runs busd's pure state machines against a fake clock, network and disk. Each such
- * simulation is a model. All randomness comes from one seed, so a seed reproduces its history.
+ * The simulator runs busd's state machines, or whole brokers, against a fake clock, network and
+ * disk. Each such simulation is a model. All randomness comes from one seed, so a seed reproduces
+ * its history.
  */
 #ifndef SIM_SIM_H
 #define SIM_SIM_H
@@ -12,11 +13,13 @@
 struct sim {
     const char *model;
     uint64_t seed, random;
-    int64_t steps;  /* steps with faults; recovery follows them */
-    int64_t step;   /* the current step */
-    int64_t now_ms; /* monotonic clock */
-    bool failed;    /* an invariant was violated; the run stops */
-    bool verbose;   /* sim_trace() prints */
+    int64_t steps;   /* steps with faults; recovery follows them */
+    int64_t step;    /* the current step */
+    int64_t now_ms;  /* monotonic clock */
+    int32_t brokers; /* of a cluster; 0 if the seed chooses */
+    uint64_t digest; /* see sim_digest() */
+    bool failed;     /* an invariant was violated; the run stops */
+    bool verbose;    /* sim_trace() prints */
 };
 
 struct sim_model {
@@ -40,6 +43,9 @@ int64_t sim_between(struct sim *sim, int64_t low, int64_t high);
 
 /** Returns true with a probability of `percent` in 100. */
 bool sim_chance(struct sim *sim, uint32_t percent);
+
+/** Adds an event and its time to the digest, by which two runs of a seed are compared. */
+void sim_digest(struct sim *sim, uint64_t event);
 
 /**
  * Asserts an invariant. The message describes the violation and is printed with the seed, step and

@@ -1,0 +1,549 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The history of each topic, and a copy of each replica's log to compare it with.
+ */
+#include "sim/cluster/checks/history.h"
+
+#include "base/array.h"
+#include "base/check.h"
+#include "base/err.h"
+#include "coordinator/offsets/offsets.h"
+#include "record/batch_header.h"
+#include "replication/replica.h"
+#include "sim/cluster/busd.h"
+#include "sim/cluster/checks/metadata.h"
+#include "storage/log/replica.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+
+/** What some log has had at one offset in one epoch. */
+struct record {
+    int32_t epoch;
+    uint32_t crc;
+    struct sim_value value;
+    int32_t losses;      /* of the topic, when it was first seen */
+    struct record *next; /* at the same offset */
+};
+
+/** What is known about one offset. */
+struct position {
+    struct record *records;
+    const struct record *on[NODES]; /* what each replica last had here; may be NULL */
+    const struct record *visible;   /* what consumers could last read here; may be NULL */
+    bool is_committed;
+    uint32_t committed_crc;
+    struct sim_value committed_value;
+};
+
+struct epoch {
+    int32_t leader;   /* the node that has led it, or 0 */
+    int64_t ended_ms; /* 0 while it lasts */
+};
+
+struct replica_copy {
+    bool is_open; /* busd has the log open, so that the next three fields are current */
+    struct log_bounds bounds;
+    bool has_loss;
+    int64_t committed_offset;
+    int64_t durable_offset; /* unlike that of the bounds, it does not fall to the checkpoint */
+    int32_t starts;         /* of busd, when the log was last read */
+    int64_t checked_offset; /* it has the committed records below this */
+    int32_t boots;
+    /* Until it is in sync again: it has reported a failure, or has lost records. */
+    bool has_failed, is_corrupt;
+};
+
+static struct topic {
+    const char *name;
+    struct position *positions;
+    size_t position_count, position_capacity;
+    struct epoch *epochs;
+    size_t epoch_count, epoch_capacity;
+    struct replica_copy replicas[NODES];
+    int64_t committed_end;
+    int32_t losses; /* counts the faults that can take records that are visible, but not flushed */
+    int32_t lowest_min_isr;
+    bool may_lose;
+} topics[TOPICS + 1];
+
+#define EACH_TOPIC(t) for (struct topic *t = topics; t <= &topics[TOPIC_OFFSETS]; t++)
+
+static struct position *
+position_at(struct topic *t, int64_t offset)
+{
+    if ((size_t)offset >= t->position_count)
+        MUST(ARRAY_RESERVE(t->positions, t->position_capacity, (size_t)offset + 1));
+    while (t->position_count <= (size_t)offset)
+        t->positions[t->position_count++] = (struct position){0};
+    return &t->positions[offset];
+}
+
+static struct epoch *
+epoch_at(struct topic *t, int32_t epoch)
+{
+    MUST(epoch >= 0 && ARRAY_RESERVE(t->epochs, t->epoch_capacity, (size_t)epoch + 1));
+    while (t->epoch_count <= (size_t)epoch)
+        t->epochs[t->epoch_count++] = (struct epoch){0};
+    return &t->epochs[epoch];
+}
+
+static bool
+flushes(const struct topic_image *image)
+{
+    return settings_bool(&image->settings, TOPIC_FLUSH_ON_ACK);
+}
+
+/* ---- records --------------------------------------------------------------------------------- */
+
+/** The value is followed by the count of headers. */
+static struct sim_value
+value_of(const uint8_t *batch, size_t n)
+{
+    struct sim_value value;
+    memcpy(&value, batch + n - 1 - sizeof value, sizeof value);
+    return value;
+}
+
+static const struct record *
+add_record(struct topic *t, int32_t node, int64_t offset, const struct batch_header *header,
+    const uint8_t *batch)
+{
+    struct position *position = position_at(t, offset);
+    struct record *record = position->records;
+    while (record && record->epoch != header->leader_epoch)
+        record = record->next;
+    if (!record) {
+        MUST((record = malloc(sizeof *record)));
+        *record = (struct record){header->leader_epoch, header->crc,
+            value_of(batch, batch_bytes(header)), t->losses, position->records};
+        position->records = record;
+    }
+    SIM_MUST(record->crc == header->crc,
+        "R1: %s: node %d has another record at offset %" PRId64 " of epoch %d", t->name, node,
+        offset, record->epoch);
+    return record;
+}
+
+static void
+add_visible(struct topic *t, int32_t node, int64_t offset, const struct record *record)
+{
+    struct position *position = position_at(t, offset);
+    const struct record *old = position->visible;
+    if (!record || record == old)
+        return;
+    SIM_MUST(!old || t->may_lose || old->losses < t->losses || record->losses < t->losses,
+        "R3: %s: consumers on node %d read another record at offset %" PRId64, t->name, node,
+        offset);
+    position->visible = record;
+}
+
+/** Returns false if another record is committed at the offset. */
+static bool
+add_committed(struct topic *t, int64_t offset, uint32_t crc, struct sim_value value)
+{
+    struct position *position = position_at(t, offset);
+    if (position->is_committed || t->may_lose)
+        return t->may_lose || position->committed_crc == crc;
+    position->is_committed = true;
+    position->committed_crc = crc;
+    position->committed_value = value;
+    if (offset >= t->committed_end)
+        t->committed_end = offset + 1;
+    for (struct replica_copy *r = t->replicas; r < t->replicas + NODES; r++)
+        if (r->checked_offset > offset)
+            r->checked_offset = offset;
+    return true;
+}
+
+void
+sim_history_add_ack(int topic, int64_t offset, const struct buf *batch)
+{
+    struct batch_header header;
+    MUST(batch_header_read(batch->data, batch->length, &header) == BATCH_OK);
+    sim_digest(cluster.sim, (uint64_t)offset);
+    SIM_MUST(
+        add_committed(&topics[topic], offset, header.crc, value_of(batch->data, batch->length)),
+        "R2: %s: a batch is acknowledged at offset %" PRId64 ", where another one is committed",
+        topics[topic].name, offset);
+}
+
+void
+sim_history_add_read(int topic, int32_t node, const uint8_t *batch, size_t n)
+{
+    struct topic *t = &topics[topic];
+    struct batch_header header;
+    MUST(batch_header_read(batch, n, &header) == BATCH_OK);
+    SIM_MUST(batch_crc_ok(batch, n), "%s: node %d serves a corrupt batch", t->name, node);
+    if (header.count > 0)
+        add_visible(
+            t, node, header.base_offset, add_record(t, node, header.base_offset, &header, batch));
+}
+
+/* ---- reading the logs ------------------------------------------------------------------------ */
+
+static void
+set_record(struct topic *t, int32_t node, int64_t offset, const struct record *record)
+{
+    struct position *position = position_at(t, offset);
+    if (position->on[node] != record && t->replicas[node].durable_offset > offset)
+        t->replicas[node].durable_offset = offset;
+    position->on[node] = record;
+}
+
+/** Reads the next batches of a log. Returns the offset after them. */
+static int64_t
+read_batches(struct topic *t, int32_t node, struct log *log, int64_t offset)
+{
+    static struct buf bytes;
+    struct log_read_options options = {
+        .offset = offset, .max_bytes = 1 << 20, .isolation = LOG_READ_END, .at_least_one = true};
+    struct log_slice slice = {0};
+    struct batch_header header;
+    int rc = log_read(log, &options, &slice);
+    int64_t next_offset = slice.next_offset > offset ? slice.next_offset : offset + 1;
+    SIM_MUST((rc == 0 && slice.bytes > 0) || t->may_lose || t->replicas[node].is_corrupt,
+        "%s: node %d cannot read offset %" PRId64 ": %s", t->name, node, offset, err_text());
+    buf_clear(&bytes);
+    MUST(rc != 0 || slice.bytes == 0 || log_slice_copy(&slice, &bytes) == 0);
+    log_slice_release(&slice);
+    int64_t gap = offset;
+    for (size_t at = 0; at < bytes.length; at += batch_bytes(&header)) {
+        MUST(batch_header_read(bytes.data + at, bytes.length - at, &header) == BATCH_OK);
+        int64_t epoch_end;
+        int32_t epoch = log_epoch_of(log, header.base_offset, &epoch_end);
+        SIM_MUST(epoch == header.leader_epoch || header.count == 0,
+            "R1: %s: node %d takes offset %" PRId64 " for one of epoch %d, but it is of epoch %d",
+            t->name, node, header.base_offset, epoch, header.leader_epoch);
+        for (int64_t i = header.base_offset; header.count > 0 && i < batch_next_offset(&header);
+             i++) {
+            while (gap < i)
+                set_record(t, node, gap++, NULL);
+            set_record(t, node, i, add_record(t, node, i, &header, bytes.data + at));
+            gap = i + 1;
+        }
+    }
+    while (gap < next_offset)
+        set_record(t, node, gap++, NULL);
+    return next_offset;
+}
+
+/*
+ * A controller grants leases for one session timeout after it last heard from a majority, and a
+ * lease lasts for two.
+ */
+static void
+check_leader(struct topic *t, int32_t node, const struct log_bounds *bounds, bool has_appended)
+{
+    struct epoch *epoch = epoch_at(t, bounds->leader_epoch);
+    SIM_MUST(epoch->leader == 0 || epoch->leader == node, "R1: %s: nodes %d and %d lead epoch %d",
+        t->name, epoch->leader, node, bounds->leader_epoch);
+    epoch->leader = node;
+    SIM_MUST(!has_appended || epoch->ended_ms == 0 ||
+                 sim_now() - epoch->ended_ms <= 3 * cluster.session_ms + cluster.step_ms,
+        "%s: node %d still has a lease, although epoch %d ended at %" PRId64 " ms", t->name, node,
+        bounds->leader_epoch, epoch->ended_ms);
+}
+
+static int64_t
+max64(int64_t a, int64_t b)
+{
+    return a > b ? a : b;
+}
+
+/** Within one shm generation and one run of busd, a log only grows. */
+static void
+read_replica(struct topic *t, int32_t node, struct cached_log *log, const struct log_bounds *now)
+{
+    struct replica_copy *r = &t->replicas[node];
+    struct log_bounds old = r->bounds;
+    bool continues =
+        r->is_open && r->starts == sim_broker_starts(node) && old.generation == now->generation;
+    if (!continues) {
+        old = (struct log_bounds){0};
+        r->checked_offset = r->committed_offset = 0;
+    }
+    SIM_MUST(now->visible_offset >= old.visible_offset && now->visible_offset <= now->end_offset,
+        "R3: %s: the high watermark of node %d goes from %" PRId64 " to %" PRId64, t->name, node,
+        old.visible_offset, now->visible_offset);
+    if (now->role == LOG_ROLE_LEADER)
+        check_leader(t, node, now, continues && now->end_offset > old.end_offset);
+    for (int64_t i = max64(old.end_offset, now->start_offset); i < now->end_offset;)
+        i = read_batches(t, node, log->log, i);
+    for (int64_t i = max64(old.visible_offset, now->start_offset); i < now->visible_offset; i++)
+        add_visible(t, node, i, position_at(t, i)->on[node]);
+    int64_t committed = replica_committed_offset(log);
+    for (int64_t i = max64(r->committed_offset, now->start_offset); i < committed; i++) {
+        const struct record *record = i < now->end_offset ? position_at(t, i)->on[node] : NULL;
+        SIM_MUST(!record || add_committed(t, i, record->crc, record->value),
+            "R2: %s: node %d commits another record at offset %" PRId64, t->name, node, i);
+    }
+    r->bounds = *now;
+    r->durable_offset = max64(r->durable_offset, now->durable_offset);
+    if (r->durable_offset > now->end_offset)
+        r->durable_offset = now->end_offset;
+    r->committed_offset = committed;
+    r->has_loss = log_has_loss(log->log);
+    r->starts = sim_broker_starts(node);
+}
+
+static void
+observe_replica(struct topic *t, const struct topic_image *image, int32_t node)
+{
+    struct broker *broker = sim_broker_enter(node);
+    struct cached_log *log = broker ? log_cache_find(&broker->cache, image->id.b, 0) : NULL;
+    struct log_bounds bounds;
+    bool is_open = log && log->log && log_bounds(log->log, &bounds) == 0;
+    if (is_open)
+        read_replica(t, node, log, &bounds);
+    t->replicas[node].is_open = is_open;
+    sim_broker_leave();
+}
+
+/* ---- what the faults may cost ---------------------------------------------------------------- */
+
+/** Returns true after a reboot that the controller will take for a loss, but does not know yet. */
+static bool
+has_unregistered_loss(const struct topic_image *image, int32_t node)
+{
+    const struct node_info *info = image_find_node(sim_metadata(), node);
+    static const struct uuid never_registered;
+    struct uuid boot;
+    sim_host_boot_id(sim_host(node), boot.b);
+    return !flushes(image) && memcmp(&info->boot, &boot, sizeof boot) != 0 &&
+           memcmp(&info->boot, &never_registered, sizeof boot) != 0;
+}
+
+void
+sim_history_add_loss(int topic, int32_t node)
+{
+    topics[topic].replicas[node].is_corrupt = true;
+    topics[topic].losses++;
+}
+
+static void
+count_failures(struct topic *t, const struct topic_image *image)
+{
+    const struct partition_info *p = image->partitions;
+    int32_t failed = 0, corrupt = 0, min_isr = image_min_isr(image, p);
+    for (int32_t node = 1; node <= cluster.size; node++) {
+        struct replica_copy *r = &t->replicas[node];
+        bool has_rebooted = r->boots != sim_host(node)->boots;
+        r->boots = sim_host(node)->boots;
+        t->losses += has_rebooted;
+        if (!nodes_contain(p->replicas, p->replica_count, node))
+            continue;
+        /* Recovery takes corruption after the checkpoint for a torn write of the last boot. */
+        t->may_lose |= has_rebooted && r->is_corrupt && flushes(image) &&
+                       sim_broker_identity(node)->raft_id != 0 &&
+                       (nodes_contain(p->isr, p->isr_count, node) ||
+                           nodes_contain(p->eligible, p->eligible_count, node));
+        r->is_corrupt |= has_unregistered_loss(image, node);
+        failed += r->has_failed || r->is_corrupt;
+        corrupt += r->is_corrupt;
+    }
+    /* A higher minimum protects the earlier records only once that many replicas have them. */
+    if (min_isr < t->lowest_min_isr || (failed == 0 && p->isr_count >= min_isr))
+        t->lowest_min_isr = min_isr;
+    t->may_lose |= (corrupt > 0 && failed >= t->lowest_min_isr) ||
+                   settings_bool(&image->settings, TOPIC_UNCLEAN_LEADER_ELECTION_ENABLE);
+    if (t->may_lose)
+        SIM_TRACE("%s: %d replicas have failed, and records may be lost", t->name, failed);
+    SIM_MUST(t->may_lose || t->committed_end == 0 ||
+                 p->isr_count + p->eligible_count + failed >= t->lowest_min_isr,
+        "R2: %s: only %d replicas are known to have the committed records, although %d had them",
+        t->name, p->isr_count + p->eligible_count, t->lowest_min_isr);
+}
+
+bool
+sim_history_may_lose(int topic)
+{
+    return topics[topic].may_lose;
+}
+
+static void
+on_metadata_record(const struct metadata_record *record)
+{
+    EACH_TOPIC(t)
+    {
+        const struct topic_image *image = image_find_topic(sim_metadata(), t->name);
+        for (int32_t epoch = image ? image->partitions->leader_epoch : 0;
+             epoch > 0 && epoch_at(t, epoch - 1)->ended_ms == 0; epoch--)
+            epoch_at(t, epoch - 1)->ended_ms = sim_now();
+        for (size_t i = 0; record->type == METADATA_REPLICA_LOST && i < record->partition_count;
+             i++)
+            if (image && memcmp(&record->partitions[i].topic_id, &image->id, sizeof image->id) == 0)
+                t->replicas[record->node].has_failed = true;
+    }
+}
+
+/* ---- R2 -------------------------------------------------------------------------------------- */
+
+static void
+check_has_committed(struct topic *t, const struct topic_image *image, int32_t node)
+{
+    struct replica_copy *r = &t->replicas[node];
+    const struct log_bounds *bounds = &r->bounds;
+    bool must_be_durable = flushes(image) && bounds->state == SHM_STATE_OPEN;
+    int64_t i = max64(r->checked_offset, cluster.has_retention ? bounds->start_offset : 0);
+    for (; i < t->committed_end; i++) {
+        const struct position *position = &t->positions[i];
+        const struct record *own = position->on[node];
+        SIM_MUST(!position->is_committed || (i >= bounds->start_offset && i < bounds->end_offset &&
+                                                own && own->crc == position->committed_crc &&
+                                                (!must_be_durable || i < r->durable_offset)),
+            "R2: %s: node %d can be elected, but lacks the committed offset %" PRId64
+            "; its log ends at %" PRId64 " and is durable below %" PRId64,
+            t->name, node, i, bounds->end_offset, r->durable_offset);
+    }
+    r->checked_offset = i;
+}
+
+static void
+check_electable(struct topic *t, const struct topic_image *image)
+{
+    const struct partition_info *p = image->partitions;
+    for (int32_t i = 0; i < p->replica_count; i++) {
+        int32_t node = p->replicas[i];
+        struct replica_copy *r = &t->replicas[node];
+        bool is_in_isr = nodes_contain(p->isr, p->isr_count, node);
+        if ((!is_in_isr && !nodes_contain(p->eligible, p->eligible_count, node)) || !r->is_open ||
+            r->has_loss || has_unregistered_loss(image, node))
+            continue;
+        check_has_committed(t, image, node);
+        if (is_in_isr && r->bounds.state == SHM_STATE_OPEN)
+            r->has_failed = r->is_corrupt = false;
+    }
+}
+
+void
+sim_history_init(void)
+{
+    EACH_TOPIC(t)
+    {
+        t->name = t < topics + TOPICS ? sim_topic_name((int)(t - topics)) : OFFSETS_TOPIC;
+        t->lowest_min_isr = INT32_MAX;
+    }
+    sim_metadata_listen(on_metadata_record);
+}
+
+void
+sim_history_step(void)
+{
+    EACH_TOPIC(t)
+    {
+        const struct topic_image *image = image_find_topic(sim_metadata(), t->name);
+        if (image && !t->may_lose)
+            count_failures(t, image);
+        for (int32_t node = 1; image && node <= cluster.size; node++)
+            observe_replica(t, image, node);
+        if (image && !t->may_lose)
+            check_electable(t, image);
+    }
+}
+
+/* ---- the end of a run ------------------------------------------------------------------------ */
+
+static const struct log_bounds *
+leader_bounds(int topic)
+{
+    const struct partition_info *p = sim_partition(topics[topic].name);
+    const struct replica_copy *r = p && p->leader > 0 ? &topics[topic].replicas[p->leader] : NULL;
+    return r && r->is_open ? &r->bounds : NULL;
+}
+
+int64_t
+sim_history_start_offset(int topic)
+{
+    return leader_bounds(topic) ? leader_bounds(topic)->start_offset : 0;
+}
+
+int64_t
+sim_history_end_offset(int topic)
+{
+    return leader_bounds(topic) ? leader_bounds(topic)->end_offset : -1;
+}
+
+static const char *
+topic_problem(struct topic *t)
+{
+    const struct topic_image *image = image_find_topic(sim_metadata(), t->name);
+    const struct partition_info *p = image ? image->partitions : NULL;
+    if (!p || p->leader < 0 || p->isr_count < p->replica_count)
+        return "a partition lacks its leader or an in-sync replica";
+    if (p->target.count > 0)
+        return "a reassignment has not ended";
+    for (int32_t node = 1; node <= cluster.size; node++) {
+        const struct replica_copy *r = &t->replicas[node];
+        struct broker *broker = sim_broker(node);
+        if (!nodes_contain(p->replicas, p->replica_count, node)) {
+            if (broker && log_cache_has_files(&broker->cache, image, 0))
+                return "a replica that has moved away is not deleted";
+        } else if (!r->is_open || r->has_loss ||
+                   r->bounds.visible_offset != sim_history_end_offset((int)(t - topics))) {
+            return r->has_loss ? "a loss has not been reported"
+                               : "a replica lags behind its leader";
+        }
+    }
+    return NULL;
+}
+
+const char *
+sim_history_problem(void)
+{
+    const char *problem = NULL;
+    EACH_TOPIC(t)
+    if (!problem)
+        problem = topic_problem(t);
+    return problem;
+}
+
+static void
+check_same_as_leader(struct topic *t, int32_t node, int32_t leader)
+{
+    const struct log_bounds *own = &t->replicas[node].bounds;
+    int64_t i = max64(own->start_offset, t->replicas[leader].bounds.start_offset);
+    for (; i < own->end_offset; i++) {
+        const struct position *position = position_at(t, i);
+        const struct record *record = position->on[node], *expected = position->on[leader];
+        SIM_MUST(record == expected || !expected,
+            "R3: %s: node %d has a record of epoch %d at offset %" PRId64
+            ", but its leader one of epoch %d",
+            t->name, node, record ? record->epoch : -1, i, expected ? expected->epoch : -1);
+    }
+}
+
+static void
+check_order(const struct topic *t)
+{
+    int32_t next_sequences[WRITERS] = {0};
+    for (int64_t i = 0; i < t->committed_end; i++) {
+        struct sim_value value = t->positions[i].committed_value;
+        if (!t->positions[i].is_committed)
+            continue;
+        MUST(value.writer >= 0 && value.writer < WRITERS);
+        SIM_MUST(value.sequence >= next_sequences[value.writer],
+            "%s: batch %d of writer %d, at offset %" PRId64 ", is a duplicate or out of order",
+            t->name, value.sequence, value.writer, i);
+        next_sequences[value.writer] = value.sequence + 1;
+    }
+}
+
+void
+sim_history_finish(void)
+{
+    EACH_TOPIC(t)
+    {
+        const struct topic_image *image = image_find_topic(sim_metadata(), t->name);
+        const struct partition_info *p = image->partitions;
+        SIM_TRACE("%s: %" PRId64 " records were committed; the leader epoch is %d", t->name,
+            t->committed_end, p->leader_epoch);
+        for (int32_t i = 0; i < p->replica_count; i++) {
+            check_same_as_leader(t, p->replicas[i], p->leader);
+            if (!t->may_lose)
+                check_has_committed(t, image, p->replicas[i]);
+        }
+        if (t < topics + TOPICS)
+            check_order(t);
+    }
+}

@@ -1,0 +1,59 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Reads the log of every replica after each step, takes the clients' word for what they were told,
+ * and checks these rules:
+ *
+ * R1  A leader epoch and an offset name one record, on every replica and for ever.
+ * R2  A committed record is on every replica that a clean election can choose.
+ * R3  Consumers see only what is below the high watermark, which does not fall.
+ *
+ * A partition survives the failure of fewer replicas at a time than min.insync.replicas. Once the
+ * faults have exceeded that, or if it allows unclean elections, its records may be lost.
+ */
+#ifndef SIM_CLUSTER_CHECKS_HISTORY_H
+#define SIM_CLUSTER_CHECKS_HISTORY_H
+
+#include "base/buf.h"
+#include "sim/cluster/run.h"
+
+/** The index of __consumer_offsets, which is checked like the other topics. */
+enum { TOPIC_OFFSETS = TOPICS };
+
+/** The producers of a topic. Each numbers its batches, and appends each of them at most once. */
+enum sim_writer { WRITER_IDEMPOTENT, WRITER_ACKS_ONE, WRITER_DIRECT, WRITERS };
+
+/** The end of the value of a record. Each batch has one record. */
+struct sim_value {
+    int32_t writer, sequence;
+};
+
+/** Starts to follow the metadata. */
+void sim_history_init(void);
+
+/** Reads what has changed in the logs of the running brokers, and checks it. */
+void sim_history_step(void);
+
+/** Checks and records that a batch was acknowledged at `offset` with acks=all. */
+void sim_history_add_ack(int topic, int64_t offset, const struct buf *batch);
+
+/** Checks and records a batch that a consumer has received from a node. */
+void sim_history_add_read(int topic, int32_t node, const uint8_t *batch, size_t n);
+
+/** Records that a fault has destroyed records of a replica. */
+void sim_history_add_loss(int topic, int32_t node);
+
+/** Returns true if the faults may have cost a topic committed records. */
+bool sim_history_may_lose(int topic);
+
+/** Returns the start offset of a topic on its leader, or 0 if that is unknown. */
+int64_t sim_history_start_offset(int topic);
+
+/** Returns the end offset of a topic on its leader, or -1 if that is unknown. */
+int64_t sim_history_end_offset(int topic);
+
+/** Returns what the partitions still lack for a full recovery, or NULL. */
+const char *sim_history_problem(void);
+
+/** Checks the order of the committed records, and that every replica has them, at the end. */
+void sim_history_finish(void);
+
+#endif

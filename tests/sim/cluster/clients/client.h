@@ -1,0 +1,30 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The clients. They choose brokers at random, so they also find those that only believe that they
+ * lead. A new kind of client defines a struct sim_client, and is listed in cluster.c.
+ */
+#ifndef SIM_CLUSTER_CLIENTS_CLIENT_H
+#define SIM_CLUSTER_CLIENTS_CLIENT_H
+
+#include "base/buf.h"
+#include "sim/cluster/checks/history.h"
+
+/** A kind of client. Each topic has one of each kind, which starts once the topic exists. */
+struct sim_client {
+    void (*step)(int topic);
+    /** Returns true once the client has completed work that it began after the faults had ended. */
+    bool (*has_recovered)(int topic);
+    const char *problem; /* if it never does */
+};
+
+extern const struct sim_client sim_idempotent_producer; /* Produce with acks=all, and retries */
+extern const struct sim_client sim_acks_one_producer;   /* Produce with acks=1, without retries */
+extern const struct sim_client sim_direct_writer;       /* appends in shared memory with acks=all */
+extern const struct sim_client sim_consumer;            /* Fetch */
+extern const struct sim_client sim_group_member;        /* joins a group and commits offsets */
+extern const struct sim_client sim_offset_reader;       /* OffsetFetch from any broker */
+
+/** Builds a batch of one record with a random size. A `producer_id` of -1 means none. */
+void sim_build_batch(
+    struct buf *batch, struct sim_value value, int64_t producer_id, int32_t base_sequence);
+
+#endif

@@ -1,0 +1,145 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Passes the frames of clients to api_dispatch(), and decodes the responses.
+ */
+#include "sim/cluster/clients/connection.h"
+
+#include "api/api.h"
+#include "base/check.h"
+#include "base/err.h"
+#include "protocol/frame.h"
+#include "protocol/wire.h"
+
+#include <sys/eventfd.h>
+#include <unistd.h>
+
+enum { TIMEOUT_SESSIONS = 6, ARENA_BYTES = 1 << 20 };
+
+static void
+on_response(struct session *session, struct encoded_response *response)
+{
+    struct sim_connection *c = (struct sim_connection *)session;
+    size_t at = FRAME_PREFIX_BYTES;
+    MUST(c->state == REQUEST_DISPATCHED && !response->close);
+    if (!sim_host_current()->is_dying) {
+        buf_clear(&c->frame);
+        for (size_t i = 0; i < response->region_count; at = response->regions[i++].at) {
+            buf_put(&c->frame, response->frame.data + at, response->regions[i].at - at);
+            MUST(log_slice_copy(&response->regions[i].slice, &c->frame) == 0);
+        }
+        buf_put(&c->frame, response->frame.data + at, response->frame.length - at);
+        for (c->fd_count = 0; c->fd_count < response->fd_count; c->fd_count++)
+            c->fds[c->fd_count] = response->fds[c->fd_count];
+        response->fd_count = 0;
+        c->state = REQUEST_ANSWERED;
+    }
+    encoded_response_fini(response);
+}
+
+/* Nothing reads it; see sim_kick(). */
+static int
+get_kick_fd(struct session *session)
+{
+    static int fd = -1;
+    (void)session;
+    if (fd < 0)
+        fd = eventfd(0, EFD_CLOEXEC);
+    return fd;
+}
+
+void
+sim_send(struct sim_connection *c, int16_t key, int16_t version, const void *request)
+{
+    static const struct session_ops ops = {.respond = on_response, .kick_fd = get_kick_fd};
+    const struct api_info *api = api_find(key);
+    MUST(c->state == REQUEST_NONE);
+    while (c->fd_count > 0)
+        if (c->fds[--c->fd_count] >= 0)
+            close(c->fds[c->fd_count]);
+    if (c->session.node == 0 && !sim_broker(c->node = random_node()))
+        return;
+    if (c->session.node == 0)
+        sim_session_open(&c->session, c->node, &ops);
+    buf_clear(&c->frame);
+    request_header_encode(&c->frame, api,
+        &(struct request_header){.api_key = key, .api_version = version, .client_id = "sim"});
+    MUST(wire_encode(api->request, version, request, &c->frame) == 0);
+    c->key = key;
+    c->version = version;
+    c->deadline_ms = sim_now() + TIMEOUT_SESSIONS * cluster.session_ms;
+    c->state = REQUEST_QUEUED;
+}
+
+static void
+dispatch(struct sim_connection *c)
+{
+    struct broker *broker = sim_broker_enter(c->node);
+    if (c->is_kicked)
+        api_kicked(broker->api, &c->session.session);
+    c->is_kicked = false;
+    if (c->state == REQUEST_QUEUED) {
+        struct buf request = c->frame;
+        c->frame = (struct buf){0};
+        c->state = REQUEST_DISPATCHED;
+        int rc = api_dispatch(broker->api, &c->session.session, request.data, request.length);
+        SIM_MUST(rc >= 0, "node %d rejects a request: %s", c->node, err_text());
+        buf_fini(&request);
+    }
+    sim_broker_leave();
+}
+
+static const void *
+decode_response(struct sim_connection *c)
+{
+    const struct api_info *api = api_find(c->key);
+    int32_t id;
+    int at = response_header_decode(api, c->version, c->frame.data, c->frame.length, &id);
+    arena_fini(&c->arena);
+    arena_init(&c->arena, ARENA_BYTES);
+    void *response = wire_array(api->response, &c->arena, 1);
+    MUST(at >= 0 && response);
+    MUST(wire_decode(api->response, c->version, c->frame.data + at, c->frame.length - (size_t)at,
+             response, &c->arena) == 0);
+    c->state = REQUEST_NONE;
+    return response;
+}
+
+const void *
+sim_receive(struct sim_connection *c)
+{
+    if ((c->state == REQUEST_QUEUED || c->is_kicked) && c->session.node != 0 &&
+        sim_broker_is_serving(c->node))
+        dispatch(c);
+    if (c->state == REQUEST_ANSWERED)
+        return decode_response(c);
+    if (c->state != REQUEST_NONE && (c->session.node == 0 || sim_now() >= c->deadline_ms))
+        sim_disconnect(c);
+    return NULL;
+}
+
+bool
+sim_is_idle(const struct sim_connection *c)
+{
+    return c->state == REQUEST_NONE;
+}
+
+int
+sim_take_fd(struct sim_connection *c, int index)
+{
+    MUST(index < c->fd_count && c->fds[index] >= 0);
+    int fd = c->fds[index];
+    c->fds[index] = -1;
+    return fd;
+}
+
+void
+sim_kick(struct sim_connection *c)
+{
+    c->is_kicked = true;
+}
+
+void
+sim_disconnect(struct sim_connection *c)
+{
+    sim_session_close(&c->session);
+    c->state = REQUEST_NONE;
+}

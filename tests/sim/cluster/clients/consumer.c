@@ -1,0 +1,82 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A consumer that sends Fetch requests, and checks that it skips no record.
+ */
+#include "base/check.h"
+#include "record/batch_header.h"
+#include "sim/cluster/clients/client.h"
+#include "sim/cluster/clients/connection.h"
+
+#include <inttypes.h>
+
+static struct consumer {
+    struct sim_connection connection;
+    int64_t position;
+} consumers[TOPICS];
+
+static void
+read_records(struct consumer *c, int topic, const struct fetch_response_topic_partition *result)
+{
+    struct batch_header header;
+    int32_t node = c->connection.node;
+    for (int32_t at = 0; at < result->records.len; at += (int32_t)batch_bytes(&header)) {
+        const uint8_t *batch = result->records.data + at;
+        MUST(batch_header_read(batch, (size_t)(result->records.len - at), &header) == BATCH_OK);
+        SIM_MUST(header.base_offset == c->position ||
+                     (header.base_offset > c->position && sim_history_may_lose(topic)),
+            "%s: node %d returns offset %" PRId64 " for offset %" PRId64, sim_topic_name(topic),
+            node, header.base_offset, c->position);
+        SIM_MUST(header.base_offset < result->high_watermark,
+            "R3: %s: node %d returns offset %" PRId64 ", but its high watermark is %" PRId64,
+            sim_topic_name(topic), node, header.base_offset, result->high_watermark);
+        sim_history_add_read(topic, node, batch, batch_bytes(&header));
+        c->position = batch_next_offset(&header);
+    }
+}
+
+static void
+on_response(struct consumer *c, int topic, const struct fetch_response_topic_partition *result)
+{
+    if (result->error_code == 0) {
+        read_records(c, topic, result);
+    } else if (result->error_code == BUS_ERR_OFFSET_OUT_OF_RANGE) {
+        SIM_TRACE("%s: offset %" PRId64 " is out of range on node %d", sim_topic_name(topic),
+            c->position, c->connection.node);
+        c->position = sim_history_start_offset(topic);
+    } else if (result->error_code == BUS_ERR_CORRUPT_MESSAGE && sim_history_may_lose(topic)) {
+        c->position++;
+    }
+    if (result->error_code != 0 || random_chance(5))
+        sim_disconnect(&c->connection);
+}
+
+static void
+step(int topic)
+{
+    struct consumer *c = &consumers[topic];
+    const struct fetch_response *response = sim_receive(&c->connection);
+    if (response)
+        on_response(c, topic, response->responses->partitions);
+    if (!sim_is_idle(&c->connection) || !random_chance(20))
+        return;
+    struct fetch_request_topic_partition partition = {.current_leader_epoch = -1,
+        .fetch_offset = c->position,
+        .partition_max_bytes = (int32_t)random_between(1, 20000)};
+    struct fetch_request_topic data = {
+        .topic = sim_topic_name(topic), .partitions = &partition, .partitions_count = 1};
+    struct fetch_request request = {.replica_id = -1,
+        .max_wait_ms = (int32_t)random_below(200),
+        .min_bytes = 1,
+        .max_bytes = INT32_MAX,
+        .session_epoch = -1,
+        .topics = &data,
+        .topics_count = 1};
+    sim_send(&c->connection, API_FETCH, 11, &request);
+}
+
+static bool
+has_recovered(int topic)
+{
+    return consumers[topic].position == sim_history_end_offset(topic);
+}
+
+const struct sim_client sim_consumer = {step, has_recovered, "a consumer is stuck"};

@@ -1,0 +1,173 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * One group, with a member for each topic that commits offsets for it, and a reader that fetches
+ * them from any broker. The commits are numbered in their metadata. No reader may get an older one
+ * than had been acknowledged when it sent its request.
+ */
+#include "sim/cluster/clients/client.h"
+#include "sim/cluster/clients/connection.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+enum { SESSION_TIMEOUT_MS = 3000, REBALANCE_TIMEOUT_MS = 500 };
+
+static const char group[] = "group";
+
+static struct member {
+    struct sim_connection connection;
+    enum { MEMBER_FINDING, MEMBER_JOINING, MEMBER_SYNCING, MEMBER_STABLE } state;
+    char id[128];
+    int32_t generation;
+    int64_t sent, acknowledged; /* numbers of commits, from 1 */
+    bool began_when_calm, has_recovered;
+} members[TOPICS];
+
+static struct reader {
+    struct sim_connection connection;
+    int64_t required; /* the commit that was acknowledged before the request */
+    bool has_recovered;
+} readers[TOPICS];
+
+/* ---- members --------------------------------------------------------------------------------- */
+
+static void
+send_commit(struct member *m, int topic)
+{
+    char number[24];
+    snprintf(number, sizeof number, "%" PRId64, ++m->sent);
+    struct offset_commit_request_topic_partition partition = {
+        .committed_leader_epoch = -1, .committed_metadata = number};
+    struct offset_commit_request_topic data = {sim_topic_name(topic), &partition, 1};
+    m->began_when_calm = cluster.is_calm;
+    sim_send(&m->connection, API_OFFSET_COMMIT, 8,
+        &(struct offset_commit_request){.group_id = group,
+            .generation_id_or_member_epoch = m->generation,
+            .member_id = m->id,
+            .topics = &data,
+            .topics_count = 1});
+}
+
+static void
+send_request(struct member *m, int topic)
+{
+    struct sim_connection *c = &m->connection;
+    struct join_group_request_protocol protocol = {.name = "protocol"};
+    if (m->state == MEMBER_FINDING) /* this creates __consumer_offsets */
+        sim_send(c, API_FIND_COORDINATOR, 3, &(struct find_coordinator_request){.key = group});
+    else if (m->state == MEMBER_JOINING)
+        sim_send(c, API_JOIN_GROUP, 6,
+            &(struct join_group_request){.group_id = group,
+                .session_timeout_ms = SESSION_TIMEOUT_MS,
+                .rebalance_timeout_ms = REBALANCE_TIMEOUT_MS,
+                .member_id = m->id,
+                .protocol_type = "sim",
+                .protocols = &protocol,
+                .protocols_count = 1});
+    else if (m->state == MEMBER_SYNCING)
+        sim_send(c, API_SYNC_GROUP, 4,
+            &(struct sync_group_request){
+                .group_id = group, .generation_id = m->generation, .member_id = m->id});
+    else if (cluster.is_calm ? !m->has_recovered : random_chance(2 * cluster.write_percent))
+        send_commit(m, topic);
+    else
+        sim_send(c, API_HEARTBEAT, 4,
+            &(struct heartbeat_request){
+                .group_id = group, .generation_id = m->generation, .member_id = m->id});
+}
+
+/** Returns the error code of the response. */
+static int16_t
+on_response(struct member *m, const void *response)
+{
+    const struct join_group_response *join = response;
+    switch (m->connection.key) {
+    case API_FIND_COORDINATOR:
+        return ((const struct find_coordinator_response *)response)->error_code;
+    case API_JOIN_GROUP:
+        if (join->error_code == 0 || join->error_code == BUS_ERR_MEMBER_ID_REQUIRED)
+            snprintf(m->id, sizeof m->id, "%s", join->member_id);
+        m->generation = join->generation_id;
+        return join->error_code;
+    case API_SYNC_GROUP:
+        return ((const struct sync_group_response *)response)->error_code;
+    case API_HEARTBEAT:
+        return ((const struct heartbeat_response *)response)->error_code;
+    default:
+        return ((const struct offset_commit_response *)response)->topics->partitions->error_code;
+    }
+}
+
+static void
+step_member(int topic)
+{
+    struct member *m = &members[topic];
+    const void *response = sim_receive(&m->connection);
+    int16_t error = response ? on_response(m, response) : 0;
+    if (error == BUS_ERR_UNKNOWN_MEMBER_ID)
+        m->id[0] = '\0';
+    if (error == BUS_ERR_UNKNOWN_MEMBER_ID || error == BUS_ERR_MEMBER_ID_REQUIRED ||
+        error == BUS_ERR_ILLEGAL_GENERATION || error == BUS_ERR_REBALANCE_IN_PROGRESS) {
+        m->state = MEMBER_JOINING;
+    } else if (error != 0) {
+        sim_disconnect(&m->connection);
+    } else if (response && m->state != MEMBER_STABLE) {
+        m->state++;
+    } else if (response && m->connection.key == API_OFFSET_COMMIT) {
+        m->acknowledged = m->sent;
+        m->has_recovered = m->began_when_calm;
+    }
+    if (sim_is_idle(&m->connection) && random_chance(30))
+        send_request(m, topic);
+}
+
+static bool
+has_member_recovered(int topic)
+{
+    return members[topic].has_recovered;
+}
+
+const struct sim_client sim_group_member = {
+    step_member, has_member_recovered, "a member of the group is stuck"};
+
+/* ---- readers --------------------------------------------------------------------------------- */
+
+static void
+check_offset(
+    struct reader *r, int topic, const struct offset_fetch_response_topic_partition *result)
+{
+    int64_t number = result->metadata ? strtoll(result->metadata, NULL, 10) : 0;
+    SIM_MUST(number <= members[topic].sent &&
+                 (number >= r->required || sim_history_may_lose(TOPIC_OFFSETS)),
+        "%s: node %d returns offset commit %" PRId64 ", although commit %" PRId64
+        " was acknowledged",
+        sim_topic_name(topic), r->connection.node, number, r->required);
+    r->has_recovered = members[topic].has_recovered && number == members[topic].acknowledged;
+}
+
+static void
+step_reader(int topic)
+{
+    struct reader *r = &readers[topic];
+    const struct offset_fetch_response *response = sim_receive(&r->connection);
+    int32_t partition = 0;
+    if (response && response->error_code == 0 && response->topics->partitions->error_code == 0)
+        check_offset(r, topic, response->topics->partitions);
+    if (response)
+        sim_disconnect(&r->connection);
+    if (!sim_is_idle(&r->connection) || !random_chance(15))
+        return;
+    struct offset_fetch_request_topic data = {sim_topic_name(topic), &partition, 1};
+    r->required = members[topic].acknowledged;
+    sim_send(&r->connection, API_OFFSET_FETCH, 7,
+        &(struct offset_fetch_request){.group_id = group, .topics = &data, .topics_count = 1});
+}
+
+static bool
+has_reader_recovered(int topic)
+{
+    return readers[topic].has_recovered;
+}
+
+const struct sim_client sim_offset_reader = {
+    step_reader, has_reader_recovered, "a committed offset cannot be fetched"};

@@ -1,0 +1,412 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Implements transport/transport.h without sockets. A connection is a pair of endpoints with the
+ * same id. Each end finds out by itself that the other has closed.
+ */
+#include "sim/cluster/machine/network.h"
+
+#include "base/buf.h"
+#include "base/check.h"
+#include "base/err.h"
+#include "base/list.h"
+#include "record/crc32c.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    CHANNELS = PEER_REPLICATION + 1,
+    ENDPOINTS = CHANNELS * NODES * 2,
+    WINDOW_BYTES = 2048, /* so small that it fills up */
+};
+
+struct peer_frame {
+    struct transport_event event;
+    struct buf bytes;
+    int64_t due_ms;
+    struct peer_frame *prev, *next;
+};
+
+struct endpoint {
+    enum peer_channel channel;
+    int32_t peer;
+    bool is_outbound;
+    uint64_t connection;          /* 0 if there is none */
+    uint8_t key[PEER_KEY_BYTES];  /* of the peer */
+    struct peer_frame *in_flight; /* to this end */
+    size_t in_flight_bytes;
+    int64_t heard_ms;
+    bool awaits_window;
+};
+
+struct members {
+    int64_t index;
+    struct {
+        bool is_member;
+        uint8_t key[PEER_KEY_BYTES];
+    } nodes[NODES];
+};
+
+struct transport {
+    struct sim_host *host;
+    struct transport_peer self;
+    struct members members;
+    struct transport_revocation revocations[TRANSPORT_REVOCATIONS_MAX];
+    size_t revocation_count;
+    const char *revoked_reason;
+    int64_t silence_ms;
+    struct endpoint endpoints[ENDPOINTS];
+    struct channel {
+        struct peer_frame *events;
+        void (*wake)(void *context);
+        void *context;
+    } channels[PEER_CHANNELS];
+};
+
+static struct transport *transports[NODES];
+static int64_t blocked_until_ms[NODES][NODES], delayed_until_ms[NODES][NODES]; /* from, to */
+static uint64_t last_connection;
+
+/* ---- endpoints ------------------------------------------------------------------------------- */
+
+static struct endpoint *
+endpoint_at(struct transport *t, enum peer_channel channel, int32_t peer, bool is_outbound)
+{
+    return &t->endpoints[((int)channel * NODES + peer) * 2 + is_outbound];
+}
+
+static struct endpoint *
+find_endpoint(struct transport *t, uint64_t connection)
+{
+    for (int i = 0; connection != 0 && i < ENDPOINTS; i++)
+        if (t->endpoints[i].connection == connection)
+            return &t->endpoints[i];
+    return NULL;
+}
+
+/** Returns the other end of a connection, or NULL if that has closed. */
+static struct endpoint *
+other_end(const struct transport *t, const struct endpoint *end)
+{
+    struct transport *peer = transports[end->peer];
+    struct endpoint *other =
+        peer ? endpoint_at(peer, end->channel, t->self.node, !end->is_outbound) : NULL;
+    return other && other->connection == end->connection ? other : NULL;
+}
+
+static struct peer_frame *
+new_frame(const struct endpoint *to, enum transport_event_type type)
+{
+    struct peer_frame *frame = calloc(1, sizeof *frame);
+    MUST(frame);
+    frame->event = (struct transport_event){.type = type,
+        .connection = to->connection,
+        .node = to->peer,
+        .outbound = to->is_outbound,
+        .key = to->key,
+        .reason = "the simulated connection has closed",
+        .frame = frame};
+    return frame;
+}
+
+static void
+discard_frame(struct peer_frame **list, struct peer_frame *frame)
+{
+    DL_DELETE(*list, frame);
+    buf_fini(&frame->bytes);
+    free(frame);
+}
+
+static void
+add_event(struct transport *t, const struct endpoint *end, struct peer_frame *frame)
+{
+    struct channel *channel = &t->channels[end->channel];
+    frame->event.received_ms = sim_now();
+    DL_APPEND(channel->events, frame);
+    if (channel->wake)
+        channel->wake(channel->context);
+}
+
+static void
+close_endpoint(struct transport *t, struct endpoint *end)
+{
+    if (!end || !end->connection)
+        return;
+    struct endpoint *other = other_end(t, end);
+    while (other && other->in_flight && random_chance(60)) /* they were not yet sent */
+        discard_frame(&other->in_flight, other->in_flight->prev);
+    while (end->in_flight)
+        discard_frame(&end->in_flight, end->in_flight);
+    add_event(t, end, new_frame(end, TRANSPORT_CLOSED));
+    end->connection = 0;
+}
+
+static void
+open_endpoint(struct transport *t, struct endpoint *end, const struct transport *peer)
+{
+    close_endpoint(t, end);
+    end->connection = last_connection;
+    end->in_flight_bytes = 0;
+    end->heard_ms = sim_now();
+    end->awaits_window = false;
+    memcpy(end->key, peer->self.key, sizeof end->key);
+    add_event(t, end, new_frame(end, TRANSPORT_CONNECTED));
+}
+
+/* ---- the network ----------------------------------------------------------------------------- */
+
+static bool
+is_blocked(int32_t from, int32_t to)
+{
+    return sim_fault_lasts(blocked_until_ms[from][to]);
+}
+
+static bool
+is_member(const struct transport *t, int32_t node, const uint8_t key[PEER_KEY_BYTES])
+{
+    return t->members.nodes[node].is_member &&
+           memcmp(t->members.nodes[node].key, key, PEER_KEY_BYTES) == 0;
+}
+
+static void
+adopt_members(struct transport *t, const struct members *members)
+{
+    if (members->index < t->members.index)
+        return;
+    t->members = *members;
+    for (struct endpoint *end = t->endpoints; end < t->endpoints + ENDPOINTS; end++)
+        if (end->connection && !is_member(t, end->peer, end->key))
+            close_endpoint(t, end);
+}
+
+/* The two brokers exchange their lists of members, as they do in Hello. */
+static void
+dial(struct transport *t, struct endpoint *end)
+{
+    struct transport *peer = transports[end->peer];
+    int32_t node = t->self.node;
+    if (!peer || peer == t || !is_member(t, end->peer, peer->self.key) ||
+        sim_fault_lasts(peer->host->paused_until_ms) || is_blocked(node, end->peer) ||
+        is_blocked(end->peer, node) || !random_chance(30))
+        return;
+    for (size_t i = 0; i < peer->revocation_count; i++)
+        if (memcmp(peer->revocations[i].key, t->self.key, PEER_KEY_BYTES) == 0 && random_chance(5))
+            t->revoked_reason = peer->revocations[i].reason;
+    if (!is_member(peer, node, t->self.key))
+        return;
+    last_connection++;
+    open_endpoint(t, end, peer);
+    open_endpoint(peer, endpoint_at(peer, end->channel, node, false), t);
+    adopt_members(t, &peer->members);
+    adopt_members(peer, &t->members);
+}
+
+static void
+receive(struct transport *t, struct endpoint *end)
+{
+    const struct endpoint *other = other_end(t, end);
+    const struct sim_host *peer = sim_host(end->peer);
+    bool is_open = !is_blocked(end->peer, t->self.node);
+    for (struct peer_frame *frame;
+         is_open && (frame = end->in_flight) && frame->due_ms <= sim_now();) {
+        DL_DELETE(end->in_flight, frame);
+        end->in_flight_bytes -= frame->bytes.length;
+        add_event(t, end, frame);
+    }
+    if (is_open && other && !sim_fault_lasts(peer->paused_until_ms))
+        end->heard_ms = sim_now();
+    if (end->awaits_window && other && other->in_flight_bytes < WINDOW_BYTES) {
+        end->awaits_window = false;
+        add_event(t, end, new_frame(end, TRANSPORT_WRITABLE));
+    }
+    if ((is_open && !other && !end->in_flight && peer->is_powered) ||
+        sim_now() - end->heard_ms > t->silence_ms)
+        close_endpoint(t, end);
+}
+
+void
+sim_network_step(void)
+{
+    struct transport *t = transports[sim_host_current()->node];
+    for (struct endpoint *end = t->endpoints; end < t->endpoints + ENDPOINTS; end++)
+        if (end->connection)
+            receive(t, end);
+        else if (end->is_outbound)
+            dial(t, end);
+}
+
+void
+sim_network_block(int32_t from, int32_t to, int64_t until_ms)
+{
+    blocked_until_ms[from][to] = until_ms;
+}
+
+void
+sim_network_delay(int32_t from, int32_t to, int64_t until_ms)
+{
+    delayed_until_ms[from][to] = until_ms;
+}
+
+void
+sim_network_reset(int32_t node, int32_t peer)
+{
+    struct transport *t = transports[node];
+    enum peer_channel channel = (enum peer_channel)random_below(CHANNELS);
+    if (t)
+        close_endpoint(t, endpoint_at(t, channel, peer, random_chance(50)));
+}
+
+/* ---- transport.h ----------------------------------------------------------------------------- */
+
+struct transport *
+sim_transport_new(const uint8_t key[PEER_KEY_BYTES])
+{
+    struct sim_host *host = sim_host_current();
+    struct transport *t = transports[host->node] = calloc(1, sizeof *t);
+    MUST(t);
+    t->host = host;
+    t->self = (struct transport_peer){.node = host->node, .host = "host", .port = host->node};
+    memcpy(t->self.key, key, PEER_KEY_BYTES);
+    t->silence_ms = cluster.session_ms;
+    for (int i = 0; i < ENDPOINTS; i++)
+        t->endpoints[i] = (struct endpoint){.channel = (enum peer_channel)(i / 2 / NODES),
+            .peer = i / 2 % NODES,
+            .is_outbound = i % 2};
+    return t;
+}
+
+void
+transport_free(struct transport **transport)
+{
+    struct transport *t = *transport;
+    if (!t)
+        return;
+    for (int i = 0; i < ENDPOINTS; i++)
+        close_endpoint(t, &t->endpoints[i]);
+    for (int i = 0; i < CHANNELS; i++)
+        while (t->channels[i].events)
+            discard_frame(&t->channels[i].events, t->channels[i].events);
+    transports[t->self.node] = *transport = NULL;
+    free(t);
+}
+
+const struct transport_peer *
+transport_self(const struct transport *t)
+{
+    return &t->self;
+}
+
+void
+transport_set_silence(struct transport *t, int64_t silence_ms)
+{
+    t->silence_ms = silence_ms;
+}
+
+int
+transport_set_peers(
+    struct transport *t, int64_t index, const struct transport_peer *peers, size_t count)
+{
+    struct members members = {.index = index};
+    for (const struct transport_peer *peer = peers; peer < peers + count; peer++) {
+        MUST(peer->node < NODES);
+        members.nodes[peer->node].is_member = true;
+        memcpy(members.nodes[peer->node].key, peer->key, PEER_KEY_BYTES);
+    }
+    adopt_members(t, &members);
+    return 0;
+}
+
+void
+transport_set_revocations(
+    struct transport *t, const struct transport_revocation *revocations, size_t count)
+{
+    memcpy(t->revocations, revocations, count * sizeof *revocations);
+    t->revocation_count = count;
+}
+
+int
+transport_check_revoked(struct transport *t)
+{
+    return t->revoked_reason
+               ? err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED, "%s", t->revoked_reason)
+               : 0;
+}
+
+void
+transport_subscribe(
+    struct transport *t, enum peer_channel channel, void (*wake)(void *context), void *context)
+{
+    t->channels[channel].wake = wake;
+    t->channels[channel].context = context;
+}
+
+bool
+transport_next(struct transport *t, enum peer_channel channel, struct transport_event *event)
+{
+    struct peer_frame *frame = t->channels[channel].events;
+    struct peer_header header;
+    if (!frame)
+        return false;
+    DL_DELETE(t->channels[channel].events, frame);
+    *event = frame->event;
+    if (event->type == TRANSPORT_MESSAGE) {
+        MUST(peer_header_decode(frame->bytes.data, channel, &header) == 0);
+        MUST(peer_message_decode(&header, frame->bytes.data + PEER_HEADER_BYTES, &event->arena,
+                 &event->message) == 0);
+        event->message_type = header.type;
+    }
+    return true;
+}
+
+void
+transport_event_fini(struct transport *t, struct transport_event *event)
+{
+    (void)t;
+    if (event->type == TRANSPORT_MESSAGE)
+        arena_fini(&event->arena);
+    buf_fini(&event->frame->bytes);
+    free(event->frame);
+}
+
+void
+transport_send(
+    struct transport *t, uint64_t connection, enum peer_message_type type, const void *message)
+{
+    const struct endpoint *end = find_endpoint(t, connection);
+    struct endpoint *other = end ? other_end(t, end) : NULL;
+    if (!other || t->host->is_dying)
+        return;
+    struct peer_frame *frame = new_frame(other, TRANSPORT_MESSAGE);
+    bool is_delayed = sim_fault_lasts(delayed_until_ms[t->self.node][end->peer]);
+    MUST(peer_message_encode(type, message, &frame->bytes) == 0);
+    frame->due_ms =
+        sim_now() + t->host->io_ms + random_between(0, is_delayed ? cluster.session_ms : 2);
+    DL_APPEND(other->in_flight, frame);
+    other->in_flight_bytes += frame->bytes.length;
+    sim_digest(cluster.sim, crc32c(frame->bytes.data, frame->bytes.length));
+}
+
+bool
+transport_is_writable(struct transport *t, uint64_t connection)
+{
+    struct endpoint *end = find_endpoint(t, connection);
+    const struct endpoint *other = end ? other_end(t, end) : NULL;
+    if (other && other->in_flight_bytes >= WINDOW_BYTES)
+        end->awaits_window = true;
+    return end && (!other || other->in_flight_bytes < WINDOW_BYTES);
+}
+
+void
+transport_close(struct transport *t, uint64_t connection, const char *reason)
+{
+    struct endpoint *end = find_endpoint(t, connection);
+    if (!end || t->host->is_dying)
+        return;
+    SIM_TRACE("node %d closes a connection to node %d: %s", t->self.node, end->peer, reason);
+    struct peer_frame **events = &t->channels[end->channel].events;
+    for (struct peer_frame *frame = *events, *next; frame; frame = next) {
+        next = frame->next;
+        if (frame->event.connection == connection && frame->event.type == TRANSPORT_MESSAGE)
+            discard_frame(events, frame);
+    }
+    close_endpoint(t, end);
+}

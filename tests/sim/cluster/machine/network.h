@@ -1,0 +1,29 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The network between the brokers. This module is linked in place of busd/transport/transport.c,
+ * and carries the real encoded messages of the control and replication channels.
+ *
+ * As with TCP, a connection delivers a prefix of what was sent on it: a partition holds messages
+ * back until it ends, or until one end closes the connection for silence.
+ */
+#ifndef SIM_CLUSTER_MACHINE_NETWORK_H
+#define SIM_CLUSTER_MACHINE_NETWORK_H
+
+#include "sim/cluster/machine/host.h"
+#include "transport/transport.h"
+
+/** Creates the transport of the current host, with the key by which the others know it. */
+struct transport *sim_transport_new(const uint8_t key[PEER_KEY_BYTES]);
+
+/** Opens and closes the connections of the current host, and receives the messages that are due. */
+void sim_network_step(void);
+
+/** Lets nothing pass in one direction until `until_ms`. */
+void sim_network_block(int32_t from, int32_t to, int64_t until_ms);
+
+/** Delays what is sent in one direction until `until_ms`. */
+void sim_network_delay(int32_t from, int32_t to, int64_t until_ms);
+
+/** Closes one of the connections between two hosts. */
+void sim_network_reset(int32_t node, int32_t peer);
+
+#endif

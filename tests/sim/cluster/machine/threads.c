@@ -1,0 +1,162 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Implements runtime/worker.h without threads.
+ */
+#include "sim/cluster/machine/threads.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/list.h"
+#include "runtime/worker.h"
+#include "sim/cluster/machine/host.h"
+
+#include <poll.h>
+#include <stdlib.h>
+
+__typeof__(poll) __real_poll, __wrap_poll;
+
+struct job {
+    void (*run)(void *context);
+    void *context;
+    int64_t due_ms;
+    struct job *prev, *next;
+};
+
+struct worker {
+    struct worker_options options;
+    int32_t node;
+    struct job *jobs;
+    size_t job_count;
+    int64_t tick_at_ms;    /* INT64_MAX: never */
+    int64_t busy_until_ms; /* it waits for the disk */
+    bool is_joined;
+    struct worker *prev, *next;
+};
+
+static struct worker *workers[NODES];
+
+static int64_t
+next_tick_ms(const struct worker *worker)
+{
+    return worker->options.tick_ms > 0 ? sim_now() + worker->options.tick_ms : INT64_MAX;
+}
+
+static void
+run_first_job(struct worker *worker)
+{
+    struct job *job = worker->jobs;
+    DL_DELETE(worker->jobs, job);
+    worker->job_count--;
+    job->run(job->context);
+    free(job);
+}
+
+void
+sim_threads_step(void)
+{
+    struct sim_host *host = sim_host_current();
+    for (struct worker *worker = workers[host->node]; worker; worker = worker->next) {
+        if (worker->is_joined || sim_fault_lasts(worker->busy_until_ms))
+            continue;
+        host->io_ms = 0;
+        while (worker->jobs && worker->jobs->due_ms <= sim_now() && host->io_ms == 0)
+            run_first_job(worker);
+        if (worker->options.tick && worker->tick_at_ms <= sim_now()) {
+            worker->tick_at_ms = next_tick_ms(worker);
+            worker->options.tick(worker->options.context);
+        }
+        worker->busy_until_ms = sim_now() + host->io_ms;
+    }
+    host->io_ms = 0;
+}
+
+/* The event loop of a single broker waits like this for its consensus thread. */
+int
+__wrap_poll(struct pollfd *fds, nfds_t count, int timeout_ms)
+{
+    if (!sim_host_current() || count > 0)
+        return __real_poll(fds, count, timeout_ms);
+    cluster.sim->now_ms += timeout_ms;
+    sim_threads_step();
+    return 0;
+}
+
+int
+worker_start(const struct worker_options *options, struct worker **worker)
+{
+    struct worker *w = *worker = malloc(sizeof *w);
+    MUST(w && sim_host_current());
+    *w = (struct worker){.options = *options, .node = sim_host_current()->node};
+    w->tick_at_ms = next_tick_ms(w);
+    DL_APPEND(workers[w->node], w);
+    return 0;
+}
+
+struct worker *
+worker_inline(void)
+{
+    static struct worker worker;
+    return &worker;
+}
+
+void
+worker_wake(struct worker *worker)
+{
+    worker->tick_at_ms = 0;
+}
+
+void
+worker_wake_in(struct worker *worker, int64_t after_ms)
+{
+    if (sim_now() + after_ms < worker->tick_at_ms)
+        worker->tick_at_ms = sim_now() + after_ms;
+}
+
+void
+worker_tick_every(struct worker *worker, int64_t tick_ms)
+{
+    worker->options.tick_ms = tick_ms;
+    worker->tick_at_ms = next_tick_ms(worker);
+}
+
+int
+worker_post(struct worker *worker, void (*run)(void *context), void *context)
+{
+    if (worker == worker_inline()) {
+        run(context);
+        return 0;
+    }
+    if (worker->job_count >= worker->options.jobs_max)
+        return err_set(BUS_ERR_QUEUE_FULL, "the job queue of %s is full", worker->options.name);
+    struct job *job = malloc(sizeof *job);
+    MUST(job && !worker->is_joined);
+    int64_t delay_ms = random_between(0, random_chance(90) ? 2 : 8 * cluster.step_ms);
+    *job = (struct job){.run = run, .context = context, .due_ms = sim_now() + delay_ms};
+    DL_APPEND(worker->jobs, job);
+    worker->job_count++;
+    return 0;
+}
+
+void
+worker_drain(struct worker *worker)
+{
+    while (worker->jobs)
+        run_first_job(worker);
+}
+
+void
+worker_join(struct worker *worker)
+{
+    worker->is_joined = true;
+    worker_drain(worker);
+}
+
+void
+worker_stop(struct worker **worker)
+{
+    if (!*worker)
+        return;
+    worker_join(*worker);
+    DL_DELETE(workers[(*worker)->node], *worker);
+    free(*worker);
+    *worker = NULL;
+}

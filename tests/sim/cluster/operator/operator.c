@@ -1,0 +1,64 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Configures the cluster, and gives the members and the topics their turns.
+ */
+#include "sim/cluster/operator/operator.h"
+
+#include "sim/cluster/busd.h"
+#include "sim/cluster/checks/metadata.h"
+#include "sim/cluster/operator/members.h"
+#include "sim/cluster/operator/proposal.h"
+#include "sim/cluster/operator/topics.h"
+
+static void
+configure(int32_t via)
+{
+    struct sim_settings s = {0};
+    sim_settings_add(&s, "broker.session.timeout.ms", cluster.session_ms);
+    sim_settings_add(&s, "replica.lag.time.max.ms", cluster.session_ms << random_below(4) >> 1);
+    sim_settings_add(
+        &s, "leader.imbalance.check.interval.ms", cluster.session_ms * random_below(4));
+    sim_settings_add(&s, "cluster.voters", random_chance(50) ? 3 : 5);
+    sim_settings_add(&s, "flush.interval.ms", 250 << random_below(5));
+    sim_settings_add(&s, "log.retention.check.interval.ms", 500);
+    sim_settings_add(&s, "log.initial.task.delay.ms", 0);
+    sim_settings_add(&s, "log.cleaner.threads", 0);
+    sim_settings_add(&s, "offsets.topic.num.partitions", 1);
+    sim_settings_add(&s, "offsets.topic.segment.bytes", 1 << 20);
+    sim_settings_add(&s, "message.max.bytes", 4096); /* keeps the preallocated files small */
+    sim_settings_add(&s, "group.initial.rebalance.delay.ms", 0);
+    sim_settings_add(&s, "group.min.session.timeout.ms", 1);
+    sim_propose(via, &(struct metadata_record){.type = METADATA_BROKER_ALTER,
+                         .node = -1,
+                         .settings = s.changes,
+                         .setting_count = s.count});
+}
+
+void
+sim_operator_init(void)
+{
+    sim_topics_init();
+    sim_members_init();
+}
+
+void
+sim_operator_step(void)
+{
+    int32_t via = random_node();
+    sim_members_step();
+    if (!random_chance(40) || !sim_broker_is_serving(via) ||
+        !controller_is_registered(sim_broker(via)->controller))
+        return;
+    if (!settings_is_set(&sim_metadata()->settings, BROKER_BROKER_SESSION_TIMEOUT_MS))
+        configure(via);
+    else if (random_chance(40))
+        sim_members_operate(via);
+    else
+        sim_topics_operate(via);
+}
+
+const char *
+sim_operator_problem(void)
+{
+    const char *problem = sim_members_problem();
+    return problem ? problem : sim_topics_problem();
+}

@@ -1,0 +1,90 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * One run of the cluster simulator: its parameters, its clock and its random numbers.
+ *
+ * Each run has a process of its own with one thread, so the modules keep their state in static
+ * variables. To keep a seed the same with every compiler, draw at most one random number in the
+ * arguments of a call or in an initializer.
+ */
+#ifndef SIM_CLUSTER_RUN_H
+#define SIM_CLUSTER_RUN_H
+
+#include "sim/sim.h"
+
+enum {
+    NODES = 6,  /* the size of arrays that are indexed by node id, from 1 */
+    TOPICS = 3, /* that clients write to; each has one partition */
+};
+
+struct sim_cluster {
+    struct sim *sim;        /* NULL outside a run */
+    const char *dir;        /* has all files of the run */
+    int32_t size;           /* the number of hosts */
+    int64_t step_ms;        /* the longest step */
+    int64_t session_ms;     /* broker.session.timeout.ms */
+    uint32_t write_percent; /* the chance that a producer has a new record in a step */
+    bool has_retention;     /* the topics delete old records */
+    bool is_calm;           /* the faults have ended */
+};
+
+extern struct sim_cluster cluster;
+
+#define SIM_MUST(...) sim_must(cluster.sim, __VA_ARGS__)
+#define SIM_TRACE(...) sim_trace(cluster.sim, __VA_ARGS__)
+
+/** Returns the monotonic time of all hosts, in milliseconds. */
+static inline int64_t
+sim_now(void)
+{
+    return cluster.sim->now_ms;
+}
+
+/** Returns a random number in [0, below). */
+static inline uint32_t
+random_below(uint32_t below)
+{
+    return sim_pick(cluster.sim, below);
+}
+
+/** Returns a random number in [low, high]. */
+static inline int64_t
+random_between(int64_t low, int64_t high)
+{
+    return sim_between(cluster.sim, low, high);
+}
+
+/** Returns true with a probability of `percent` in 100. */
+static inline bool
+random_chance(uint32_t percent)
+{
+    return sim_chance(cluster.sim, percent);
+}
+
+/** Returns the node id of a random host. */
+static inline int32_t
+random_node(void)
+{
+    return (int32_t)random_between(1, cluster.size);
+}
+
+/** Returns true if a fault that ends at `until_ms` is in effect. */
+static inline bool
+sim_fault_lasts(int64_t until_ms)
+{
+    return sim_now() < until_ms && !cluster.is_calm;
+}
+
+/** Returns the name of a topic below TOPICS. */
+static inline const char *
+sim_topic_name(int topic)
+{
+    static const char *const names[TOPICS] = {"a", "b", "c"};
+    return names[topic];
+}
+
+/**
+ * Calls `run` in a child process, with cluster.sim and cluster.dir set, and then deletes that
+ * directory. A child that crashes or never ends fails the seed.
+ */
+void sim_run_in_child(struct sim *sim, void (*run)(void));
+
+#endif
