@@ -10,6 +10,7 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "broker.h"
+#include "cluster_join.h"
 #include "config/config_file.h"
 #include "console/console.h"
 #include "controller/controller.h"
@@ -19,7 +20,6 @@
 #include "graceful_stop.h"
 #include "http/server.h"
 #include "http_routes.h"
-#include "membership.h"
 #include "metastore/metastore.h"
 #include "network/server.h"
 #include "network/tcp_listener.h"
@@ -82,7 +82,7 @@ struct daemon {
     struct loop_signal *on_term, *on_int, *on_hup;
     struct worker *flusher;
     struct worker *deleter;     /* deletes the files of deleted topics and segments */
-    struct worker *checker;     /* validates large produced batches */
+    struct worker *validator;   /* validates large produced batches */
     struct worker *auth_worker; /* verifies SASL/PLAIN passwords */
     /* NULL until the thread runs; any thread that uses storage may wake it. Stored with release and
      * loaded with acquire, so a thread that sees the pointer sees an initialized worker. */
@@ -322,7 +322,7 @@ static void
 compare_config(struct daemon *d)
 {
     if (!d->is_config_compared)
-        membership_warn_ignored(d->config, &d->controller.image);
+        cluster_join_warn_ignored(d->config, &d->controller.image);
     d->is_config_compared = d->controller.image.settings.ends_shared;
 }
 
@@ -389,7 +389,7 @@ stop_controller(struct daemon *d)
 
 /** Logs the error of a periodic task once, and again only after the task has succeeded. */
 static void
-log_error_once(bool *logged, int rc)
+trace_error_once(bool *logged, int rc)
 {
     if (rc < 0 && !*logged)
         trace(TRACE_ERROR, "%s", err_text());
@@ -400,7 +400,7 @@ static void
 run_flusher(void *context)
 {
     struct daemon *d = context;
-    log_error_once(&d->flush_failed, log_manager_flush(d->manager));
+    trace_error_once(&d->flush_failed, log_manager_flush(d->manager));
 }
 
 static void
@@ -418,7 +418,7 @@ run_maintenance(void *context)
         worker_wake_in(
             atomic_load_explicit(&d->maintenance, memory_order_acquire), MAINTENANCE_RETRY_MS);
     if (all)
-        log_error_once(&d->backup_failed, metastore_backup(d->metastore));
+        trace_error_once(&d->backup_failed, metastore_backup(d->metastore));
 }
 
 static int
@@ -443,7 +443,7 @@ empty_trash(void *context)
 {
     struct daemon *d = context;
     int64_t retry_ms;
-    log_error_once(&d->trash_failed, log_manager_empty_trash(d->manager, &retry_ms));
+    trace_error_once(&d->trash_failed, log_manager_empty_trash(d->manager, &retry_ms));
     if (retry_ms >= 0)
         worker_wake_in(d->deleter, retry_ms);
 }
@@ -482,13 +482,13 @@ static int
 start_validator(struct daemon *d)
 {
     struct worker_options options = {.name = "busd-validator", .jobs_max = VALIDATOR_QUEUE_MAX};
-    return worker_start(&options, &d->checker);
+    return worker_start(&options, &d->validator);
 }
 
 static void
 stop_validator(struct daemon *d)
 {
-    worker_stop(&d->checker);
+    worker_stop(&d->validator);
 }
 
 static int
@@ -629,7 +629,7 @@ start_api(struct daemon *d)
         .controller = &d->controller,
         .manager = d->manager,
         .clock = &clock_source_system,
-        .checker = d->checker,
+        .validator = d->validator,
         .auth_worker = d->auth_worker,
         .names = &d->user_cache.resolver,
         .own_uid = geteuid(),
@@ -751,7 +751,7 @@ open_transport(struct daemon *d)
     /* A join cannot be undone, so a second broker on a host must first get its own socket. */
     int rc = d->config->flags.join ? unix_listener_prepare(d->socket) : 0;
     if (rc == 0)
-        rc = membership_open(d->config, d->data_dir, &d->controller, &d->transport);
+        rc = cluster_join_open(d->config, d->data_dir, &d->controller, &d->transport);
     if (d->transport)
         controller_set_transport(&d->controller, d->transport);
     return rc;

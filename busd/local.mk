@@ -448,7 +448,7 @@ libbusd_la_SOURCES += \
 	busd/api/admin/partition_info.h \
 	busd/api/admin/quorum.c \
 	busd/api/admin/reassign.c \
-	busd/api/admin/rebalance.c \
+	busd/api/admin/balance.c \
 	busd/api/admin/recover_cluster.c
 
 libbusd_la_SOURCES += \
@@ -570,8 +570,8 @@ libbusd_la_SOURCES += \
 	busd/graceful_stop.h \
 	busd/http_routes.c \
 	busd/http_routes.h \
-	busd/membership.c \
-	busd/membership.h \
+	busd/cluster_join.c \
+	busd/cluster_join.h \
 	busd/sd_notify.c \
 	busd/sd_notify.h
 

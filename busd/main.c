@@ -8,9 +8,9 @@
 #include "base/err.h"
 #include "base/programs.h"
 #include "base/trace.h"
+#include "cluster_join.h"
 #include "config/config_file.h"
 #include "daemon.h"
-#include "membership.h"
 #include "process/fd.h"
 
 #include <malloc.h>
@@ -70,7 +70,7 @@ check_config(const struct config *config)
     if (rc == 0)
         rc = config_socket_path(&config->settings, socket);
     if (rc == 0)
-        rc = membership_check_config(config);
+        rc = cluster_join_check_config(config);
     if (rc < 0)
         return report_failure(CONFIG_CHECK, rc);
     printf("configuration: %s\ndata: %s\nsocket: %s\nall settings are valid\n",

@@ -123,7 +123,7 @@ libprotocol_la_SOURCES = \
 	libbus/protocol/frame.c \
 	libbus/protocol/frame.h \
 	libbus/protocol/frame_reader.c \
-	libbus/protocol/mediated.h \
+	libbus/protocol/via_broker.h \
 	libbus/protocol/schema.h \
 	libbus/protocol/uvarint.h \
 	libbus/protocol/wire.c \
@@ -332,7 +332,7 @@ libclient_la_SOURCES += \
 	libbus/admin/invite.c \
 	libbus/admin/list_offsets.c \
 	libbus/admin/log_dirs.c \
-	libbus/admin/rebalance.c \
+	libbus/admin/balance.c \
 	libbus/admin/restore.c \
 	libbus/admin/topics.c \
 	libbus/admin/users.c

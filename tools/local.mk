@@ -132,7 +132,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/cluster/health.h \
 	tools/busctl/cluster/history.c \
 	tools/busctl/cluster/invite.c \
-	tools/busctl/cluster/rebalance.c \
+	tools/busctl/cluster/balance.c \
 	tools/busctl/cluster/recover.c \
 	tools/busctl/cluster/status.c \
 	tools/busctl/cluster/upgrade.c

@@ -17,7 +17,7 @@ enum {
     SLICE_BYTES = 256 << 10,           /* read per request, unless the first batch is larger */
     DECOMPRESSED_BYTES_MAX = 64 << 20, /* of one batch; the page also ends after this much */
     PAGE_BYTES = 256 << 10,            /* the page ends after the record that exceeds this */
-    VALUE_BYTES_MAX = 16 << 10,        /* longer values are cut off */
+    VALUE_BYTES_MAX = 16 << 10,        /* longer values are truncated */
     KEY_BYTES_MAX = 1 << 10,           /* the same for keys and for both parts of a header */
     HEADERS_MAX = 64,
 };

@@ -30,7 +30,7 @@ prepare_deletion(struct controller *controller, const struct topic_image *topic)
 
 /** Logs the settings that an uncommitted delta changes. */
 static void
-log_settings(const struct metadata_delta *delta)
+trace_settings(const struct metadata_delta *delta)
 {
     if (delta->type == METADATA_BROKER_ALTER)
         settings_log_changes(NULL, &delta->image->settings, &delta->settings);
@@ -49,7 +49,7 @@ log_settings(const struct metadata_delta *delta)
 
 /** Logs the tokens that an uncommitted delta revokes. */
 static void
-log_revoked_tokens(const struct metadata_delta *delta)
+trace_revoked_tokens(const struct metadata_delta *delta)
 {
     const char *why = delta->type == METADATA_TOKEN_REVOKE ? "on request"
                       : delta->node                        ? "because that broker has left"
@@ -65,7 +65,7 @@ log_revoked_tokens(const struct metadata_delta *delta)
 
 /** Logs the brokers on which a change of rights has no effect yet. */
 static void
-log_stale_brokers(const struct metadata_image *image)
+trace_stale_brokers(const struct metadata_image *image)
 {
     for (const struct node_info *at = image->nodes; at < image->nodes + image->node_count; at++)
         if (at->is_fenced && !at->is_lost && at->id != image->local_node)
@@ -92,8 +92,8 @@ apply_record(struct controller *controller, const struct quorum_item *item,
     bool is_deletion = delta.type == METADATA_TOPIC_DELETE;
     rc = is_deletion ? prepare_deletion(controller, delta.topic) : 0;
     if (rc == 0) {
-        log_settings(&delta);
-        log_revoked_tokens(&delta);
+        trace_settings(&delta);
+        trace_revoked_tokens(&delta);
         image_store_add_delta(&controller->store, &delta);
         image_commit(&controller->image, &delta);
         history_append(&controller->history, item->index, record, &delta);
@@ -101,7 +101,7 @@ apply_record(struct controller *controller, const struct quorum_item *item,
         if (is_deletion) /* the deleter must find the pending deletion in order to drop it */
             controller_save(controller);
         if (delta.changes_rights && item->sequence > 0) /* proposed by this broker */
-            log_stale_brokers(&controller->image);
+            trace_stale_brokers(&controller->image);
         notify(controller, &delta);
         proposal_complete(controller, item->sequence, 0, &delta);
     }

@@ -210,7 +210,7 @@ int64_t controller_lease_ms(const struct controller *controller);
 int64_t controller_answered_ms(const struct controller *controller);
 
 /**
- * Counts a recovery that may have cut an unreplicated log, which raises image_leader_epoch().
+ * Counts a recovery that may have truncated an unreplicated log, which raises image_leader_epoch().
  * Returns 0 once the count is durable, or a negative error. Blocks on disk I/O.
  */
 int controller_count_restart(struct controller *controller);

@@ -352,7 +352,7 @@ http_connection_open(struct http_server *server, int fd)
         return err_no_memory();
     }
     c->server = server;
-    c->stream = (struct stream){.ops = &stream_plain, .fd = fd};
+    c->stream = (struct socket_stream){.ops = &stream_plain, .fd = fd};
     c->tls_events = (struct tls_events){on_tls_established, on_tls_failed, c, &c->timer};
     DL_APPEND(server->connections, c);
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);

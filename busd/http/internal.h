@@ -51,7 +51,7 @@ struct http_connection {
     bool is_queued;
     bool was_admitted; /* for one of its requests */
     struct http_client client;
-    struct stream stream;
+    struct socket_stream stream;
     struct tls_events tls_events;
     struct loop_fd *watch;
     enum http_phase phase;

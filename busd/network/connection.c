@@ -50,7 +50,7 @@ is_unauthenticated(const struct connection *c)
 }
 
 static void
-log_close_reason(struct connection *c, const char *why)
+trace_close_reason(struct connection *c, const char *why)
 {
     char line[ERR_TEXT_BYTES_MAX + 32];
     snprintf(line, sizeof line, "closing connection: %s", why);
@@ -62,7 +62,7 @@ void
 connection_fail(struct connection *c, const char *why)
 {
     if (!c->broken)
-        log_close_reason(c, why);
+        trace_close_reason(c, why);
     c->broken = true;
 }
 
@@ -71,7 +71,7 @@ static void
 reject_input(struct connection *c, const char *why)
 {
     if (!c->closing && !c->broken)
-        log_close_reason(c, why);
+        trace_close_reason(c, why);
     c->closing = true;
 }
 
@@ -121,7 +121,7 @@ connection_respond(struct session *session, struct encoded_response *response)
     if (response->mute_ms > 0)
         mute(c, response->mute_ms);
     if (response->close)
-        log_close_reason(c, err_text());
+        trace_close_reason(c, err_text());
     if (response->frame.length == 0) {
         c->closing = c->closing || response->close;
         encoded_response_fini(response);
@@ -475,7 +475,7 @@ is_finished(struct connection *c)
 
 /** Logs a request that ended before its declared length. */
 static void
-log_truncated_request(struct connection *c)
+trace_truncated_request(struct connection *c)
 {
     if (!c->logged_close && frame_reader_buffered(&c->reader) > 0 &&
         !frame_reader_ready(&c->reader))
@@ -497,7 +497,7 @@ connection_update(struct connection *c)
     if (is_tunneling(c) && !c->broken)
         return;
     if (is_finished(c)) {
-        log_truncated_request(c);
+        trace_truncated_request(c);
         c->session.is_closed_by_client = is_closed_by_client(c);
         connection_free(c);
         return;
@@ -737,7 +737,7 @@ connection_new(struct server *server, const struct connection_kind *kind, int fd
     c->server = server;
     c->kind = kind;
     c->routed_to = -1;
-    c->stream = (struct stream){.ops = &stream_plain, .fd = fd};
+    c->stream = (struct socket_stream){.ops = &stream_plain, .fd = fd};
     c->stalled_since_ms = c->full_since_ms = -1;
     c->fd_wait_since_ms = c->frame_since_ms = c->closing_since_ms = -1;
     c->opened_ms = c->active_ms = clock_mono_ms();

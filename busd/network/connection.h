@@ -90,7 +90,7 @@ struct connection {
     struct connection *blocked_prev, *blocked_next; /* link in quota_entity.blocked */
     struct loop_fd *watch;
     struct loop_timer *unmute; /* NULL until first muted */
-    struct stream stream;
+    struct socket_stream stream;
     struct tunnel *tunnel;    /* that leads to or from another broker; may be NULL */
     int32_t routed_to;        /* the broker that is to serve the client; -1: this one */
     struct send_entry *first; /* send queue, in request order */

@@ -65,9 +65,9 @@ struct tunnel {
     struct link *link; /* NULL once either end has closed the tunnel */
     /* Is charged for the chunks. On the serving broker it can close first, and is then NULL. */
     struct connection *connection;
-    struct stream *stream; /* the connection's at the origin, otherwise `pair` */
-    struct loop_fd *watch; /* likewise borrowed at the origin */
-    struct stream pair;    /* this end of the socket pair */
+    struct socket_stream *stream; /* the connection's at the origin, otherwise `pair` */
+    struct loop_fd *watch;        /* likewise borrowed at the origin */
+    struct socket_stream pair;    /* this end of the socket pair */
     struct task task;
     struct waiter waiter; /* in controller.apply_waiters */
     struct chunk *chunks;

@@ -14,8 +14,8 @@
 
 struct watch_item {
     struct watcher *watcher;
-    struct log_watch *ref; /* keeps `view` mapped */
-    const struct shm_partition *view;
+    struct log_watch *ref; /* keeps `mapping` valid */
+    const struct shm_partition *mapping;
     uint32_t generation;
     struct wait_list *waiters;
     struct wait_item wait;
@@ -52,7 +52,7 @@ arm_some(struct watcher *w)
     struct wait_set set;
     wait_init(&set);
     while (set.count < WAIT_WORDS_MAX && (items[set.count] = take_item(w)))
-        wait_add(&set, items[set.count]->view);
+        wait_add(&set, items[set.count]->mapping);
     wait_begin(&set);
     for (int i = 0; i < set.count; i++) {
         items[i]->has_failed =
@@ -125,7 +125,7 @@ watch_item_new(struct watcher *watcher, struct log *log, uint32_t generation,
         return rc;
     }
     item->watcher = watcher;
-    item->view = set.entries[0].view;
+    item->mapping = set.entries[0].mapping;
     item->generation = generation;
     item->waiters = waiters;
     item->wait.context = item;
@@ -145,7 +145,7 @@ watch_item_generation(const struct watch_item *item)
 bool
 watch_item_renew(struct watch_item *item)
 {
-    return !item->has_failed && wait_renew(item->view);
+    return !item->has_failed && wait_renew(item->mapping);
 }
 
 void

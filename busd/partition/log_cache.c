@@ -477,7 +477,7 @@ start_flush(struct cached_log *log)
 {
     log->flush.offset = log->flush.target;
     log->flush.target = 0;
-    log->flush.is_cut = false;
+    log->flush.is_truncated = false;
     if (worker_post(log->flusher ? log->flusher : log->cache->flusher, flush_job, log) < 0) {
         log->flush.target = log->flush.offset; /* the waiting request retries when woken */
         return;
@@ -529,7 +529,7 @@ log_cache_flushes_on_ack(const struct cached_log *log)
 void
 log_cache_request_flush(struct cached_log *log, int64_t offset)
 {
-    bool covered = log->flush.running && !log->flush.is_cut && offset <= log->flush.offset;
+    bool covered = log->flush.running && !log->flush.is_truncated && offset <= log->flush.offset;
     if (!covered && offset > log->flush.target)
         log->flush.target = offset;
     if (log->flush.target == 0 || log->flush.running)
@@ -547,7 +547,7 @@ end_truncation(struct cached_log *log, int64_t offset, int rc)
     if (rc != LOG_REPLICA_BUSY) {
         if (offset < log->truncated_to)
             log->truncated_to = offset;
-        log->flush.is_cut = true;
+        log->flush.is_truncated = true;
         wait_list_wake(&log->append_waiters);
     }
     return rc;

@@ -36,7 +36,7 @@ struct flush_state {
     int64_t target;           /* next flush must cover all offsets below this; 0: none */
     int64_t offset;           /* end offset of the running flush */
     bool running;             /* a flush job is pending; the log must stay open */
-    bool is_cut;              /* the log was truncated since, so it covers no new records */
+    bool is_truncated;        /* the log was truncated since, so it covers no new records */
     bool ended;               /* the job has added the log to `flushed` */
     struct cached_log *next;  /* link in log_cache.flushed */
     struct loop_timer *timer; /* for flush.ms; NULL if flush.interval.ms suffices */

@@ -100,7 +100,7 @@ bool
 replica_expects_repair(const struct cached_log *log, int64_t offset)
 {
     return log->replica && repair_is_possible(log->replica) &&
-           (!scrub_has_failed_at(log->replica, offset) || log->replica->health.has_misfit);
+           (!scrub_has_failed_at(log->replica, offset) || log->replica->health.has_mismatch);
 }
 
 bool

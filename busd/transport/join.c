@@ -184,7 +184,7 @@ use_members(const uint8_t *bytes, size_t n, struct transport *transport)
     struct peer_header header;
     if (n < PEER_HEADER_BYTES || peer_header_decode(bytes, PEER_JOINING, &header) < 0 ||
         header.type != PEER_JOIN_RESPONSE || header.body_bytes != n - PEER_HEADER_BYTES)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the file is damaged");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the file is corrupt");
     struct transport_peer peers[TRANSPORT_PEERS_MAX];
     struct arena arena;
     void *message;

@@ -72,7 +72,7 @@ err_text(void)
     return thread_message;
 }
 
-/* Sets the message to `text`. If that is too long, cuts it between two UTF-8 characters. */
+/* Sets the message to `text`. If that is too long, truncates it between two UTF-8 characters. */
 static void
 store(const char *text)
 {

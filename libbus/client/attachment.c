@@ -135,7 +135,7 @@ map_segment_from_response(
 static struct open_segment_request
 segment_request(const struct attachment *attachment, int64_t seq, int64_t offset)
 {
-    return (struct open_segment_request){.topic_id = attachment->view_topic_id,
+    return (struct open_segment_request){.topic_id = attachment->mapped_topic_id,
         .partition = attachment->partition,
         .generation = (int32_t)attachment->generation,
         .seq = seq,
@@ -254,11 +254,11 @@ is_unreachable(int rc)
 static bool
 find_mapped(struct attachment *attachment, int64_t offset, struct shm_segment **segment)
 {
-    struct shm_partition *view = &attachment->view;
+    struct shm_partition *mapping = &attachment->mapping;
     for (int i = 0; i < SHM_SLOTS; i++) {
-        struct shm_segment *mapped = view->segments[i];
+        struct shm_segment *mapped = mapping->segments[i];
         struct shm_tail tail;
-        if (!mapped || !shm_slot_read(view->control, mapped->seq, &tail) ||
+        if (!mapped || !shm_slot_read(mapping->control, mapped->seq, &tail) ||
             offset < tail.base_offset || offset >= tail.end_offset)
             continue;
         *segment = shm_segment_ref(mapped);
@@ -277,20 +277,20 @@ open_segment_at_offset(
 
 /* Keeps a prefetched segment that arrived after the log had already rolled to or past it. */
 static void
-keep_late_prefetch(struct shm_partition *view, struct shm_segment *segment)
+keep_late_prefetch(struct shm_partition *mapping, struct shm_segment *segment)
 {
-    const struct shm_segment *cached = view->segments[(uint64_t)segment->seq % SHM_SLOTS];
+    const struct shm_segment *cached = mapping->segments[(uint64_t)segment->seq % SHM_SLOTS];
     if (segment->seq >= 0 && (!cached || cached->seq < segment->seq))
-        shm_partition_add(view, segment);
+        shm_partition_add(mapping, segment);
     else
         shm_segment_unref(&segment);
 }
 
 static uint32_t
-view_state(const struct attachment *attachment)
+mapping_state(const struct attachment *attachment)
 {
     /* Acquire: pairs with shm_fence(). */
-    return atomic_load_explicit(&attachment->view.control->state, memory_order_acquire);
+    return atomic_load_explicit(&attachment->mapping.control->state, memory_order_acquire);
 }
 
 /*
@@ -303,17 +303,17 @@ source_open(
     struct attachment *attachment = context;
     if (position)
         *position = 0;
-    if (view_state(attachment) == SHM_STATE_DELETED)
+    if (mapping_state(attachment) == SHM_STATE_DELETED)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
     if (seq < 0)
         return open_segment_at_offset(attachment, offset, segment, position);
     if (take_prefetched(attachment, segment) == 0) {
         if ((*segment)->seq == seq)
             return 0;
-        keep_late_prefetch(&attachment->view, *segment);
+        keep_late_prefetch(&attachment->mapping, *segment);
     }
     int64_t active =
-        atomic_load_explicit(&attachment->view.control->active_seq, memory_order_relaxed);
+        atomic_load_explicit(&attachment->mapping.control->active_seq, memory_order_relaxed);
     /* A late response would take the cached mapping of a recycled file, and so its pages. */
     if (seq <= active && seq == attachment->prefetch_seq)
         cancel_prefetch(attachment);
@@ -398,7 +398,7 @@ release_kick_fd(struct attachment *attachment)
 
 static int
 add_segments(
-    struct attachment *attachment, struct conn_response *response, struct shm_partition *view)
+    struct attachment *attachment, struct conn_response *response, struct shm_partition *mapping)
 {
     const struct attach_partition_response *body = response->message;
     int fd_index = body->access == ATTACH_WRITE ? 4 : 2;
@@ -414,7 +414,7 @@ add_segments(
         if (rc < 0)
             return rc;
         if (segment->seq >= 0)
-            shm_partition_add(view, segment);
+            shm_partition_add(mapping, segment);
         else
             shm_segment_unref(&segment);
     }
@@ -428,7 +428,7 @@ unmap_lock_page(struct attachment *attachment)
         return;
     guard_remove(attachment->lock_page);
     munmap(attachment->lock_page, SHM_PAGE_BYTES);
-    attachment->view.ended_generation = attachment->lock_page = NULL;
+    attachment->mapping.ended_generation = attachment->lock_page = NULL;
 }
 
 /*
@@ -456,44 +456,44 @@ map_lock_page(struct attachment *attachment, int fd)
             close_fd(&attachment->lock_fd);
     }
     unmap_lock_page(attachment);
-    attachment->view.ended_generation = attachment->lock_page = page;
+    attachment->mapping.ended_generation = attachment->lock_page = page;
     return 0;
 }
 
 /*
- * Maps a new view, on the first attach or for a new shm generation. The old view is kept until the
- * new one is complete, because the new page may have been tampered with.
+ * Creates a new mapping, on the first attach or for a new shm generation. The old mapping is kept
+ * until the new one is complete, because the new page may have been tampered with.
  */
 static int
-map_view(struct attachment *attachment, struct conn_response *response)
+create_mapping(struct attachment *attachment, struct conn_response *response)
 {
     const struct attach_partition_response *body = response->message;
-    struct shm_partition new_view;
+    struct shm_partition new_mapping;
     struct shm_partition_fds fds = {.control = conn_response_take_fd(response, FD_CONTROL),
         .doorbell = conn_response_take_fd(response, FD_DOORBELL)};
     struct shm_source source = {.open = source_open,
         .open_fd = source_open_fd,
         .kick = attachment->access == ATTACH_WRITE ? source_kick : NULL,
         .context = attachment};
-    int rc = shm_partition_init(&new_view, fds, attachment->access == ATTACH_WRITE,
+    int rc = shm_partition_init(&new_mapping, fds, attachment->access == ATTACH_WRITE,
         body->topic_id.b, attachment->partition, source);
     if (rc == -BUS_ERR_LAYOUT_VERSION)
         /* busd uses the same version, or it would have rejected the request. */
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "the layout version in the control page is corrupt");
     if (rc == 0) {
-        rc = add_segments(attachment, response, &new_view);
+        rc = add_segments(attachment, response, &new_mapping);
         if (rc < 0)
-            shm_partition_fini(&new_view);
+            shm_partition_fini(&new_mapping);
     }
-    new_view.ended_generation = attachment->lock_page;
+    new_mapping.ended_generation = attachment->lock_page;
     if (rc == 0)
-        rc = shm_partition_move(&attachment->view, &new_view);
+        rc = shm_partition_move(&attachment->mapping, &new_mapping);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
-    guard_exclude_from_fork(attachment->view.control);
-    guard_exclude_from_fork(attachment->view.doorbell);
+    guard_exclude_from_fork(attachment->mapping.control);
+    guard_exclude_from_fork(attachment->mapping.doorbell);
     attachment->mapped = true;
-    attachment->view_topic_id = body->topic_id;
+    attachment->mapped_topic_id = body->topic_id;
     attachment->generation = (uint32_t)body->generation;
     return 0;
 }
@@ -536,20 +536,21 @@ register_topic(struct attachment *attachment, const struct uuid *topic_id)
  * topic starts at 1 again, and so does a memory topic that was lost before its first checkpoint.
  */
 static int
-update_view(struct attachment *attachment, struct conn_response *response)
+update_mapping(struct attachment *attachment, struct conn_response *response)
 {
     const struct attach_partition_response *body = response->message;
     struct stat status = {0};
     if (response->fd_count > FD_CONTROL)
-        fstat(response->fds[FD_CONTROL], &status); /* map_view() reports an invalid descriptor */
+        fstat(response->fds[FD_CONTROL],
+            &status); /* create_mapping() reports an invalid descriptor */
     if (attachment->mapped && attachment->generation == (uint32_t)body->generation &&
-        memcmp(&attachment->view_topic_id, &body->topic_id, sizeof body->topic_id) == 0 &&
+        memcmp(&attachment->mapped_topic_id, &body->topic_id, sizeof body->topic_id) == 0 &&
         attachment->control_device == status.st_dev && attachment->control_inode == status.st_ino) {
-        if (shm_partition_doorbell_lost(&attachment->view)) {
-            /* The view also works without it, and a later reattach tries again. */
+        if (shm_partition_doorbell_lost(&attachment->mapping)) {
+            /* The mapping also works without it, and a later reattach tries again. */
             (void)shm_partition_restore_doorbell(
-                &attachment->view, conn_response_take_fd(response, FD_DOORBELL));
-            guard_exclude_from_fork(attachment->view.doorbell);
+                &attachment->mapping, conn_response_take_fd(response, FD_DOORBELL));
+            guard_exclude_from_fork(attachment->mapping.doorbell);
         }
         /* Neither a restarted busd nor a new shm generation recycles the earlier files. */
         shm_segment_cache_clear(&attachment->recyclable);
@@ -558,7 +559,7 @@ update_view(struct attachment *attachment, struct conn_response *response)
     cancel_prefetch(attachment);
     shm_segment_cache_clear(&attachment->recyclable);
     bool first = !attachment->mapped;
-    int rc = map_view(attachment, response);
+    int rc = create_mapping(attachment, response);
     if (rc < 0)
         return rc;
     attachment->control_device = status.st_dev;
@@ -574,7 +575,7 @@ apply_attach_response(struct attachment *attachment, struct conn_response *respo
         body->error_code, body->error_message, attachment->topic, attachment->partition);
     if (rc < 0)
         return rc;
-    attachment->mediated_reason = body->mediated_reason;
+    attachment->via_broker_reason = body->via_broker_reason;
     if (attachment->access == ATTACH_WRITE && body->access != ATTACH_WRITE)
         return ATTACH_VIA_BROKER;
     if (body->access < (int8_t)attachment->access)
@@ -589,7 +590,7 @@ apply_attach_response(struct attachment *attachment, struct conn_response *respo
         share_kick_fd(attachment, conn_response_take_fd(response, FD_KICK), epoch);
     if (attachment->access == ATTACH_WRITE && !attachment->only_flushes)
         rc = map_lock_page(attachment, conn_response_take_fd(response, FD_LOCK));
-    return rc < 0 ? rc : update_view(attachment, response);
+    return rc < 0 ? rc : update_mapping(attachment, response);
 }
 
 static int
@@ -610,7 +611,7 @@ attach_once(struct attachment *attachment, unsigned flags, int64_t deadline_ns)
         flags |= CONN_RETRY;
     int rc = conn_call(
         attachment->bus->conn, API_ATTACH_PARTITION, &request, flags, deadline_ns, &response);
-    if (shm_partition_doorbell_lost(&attachment->view))
+    if (shm_partition_doorbell_lost(&attachment->mapping))
         attachment->doorbell_retry_ns = clock_mono_ns() + DOORBELL_RETRY_MS * NS_PER_MS;
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
@@ -641,16 +642,16 @@ attachment_prefetch(struct attachment *attachment)
 {
     if (!attachment->mapped)
         return;
-    struct shm_partition *view = &attachment->view;
-    int64_t active = atomic_load_explicit(&view->control->active_seq, memory_order_relaxed);
+    struct shm_partition *mapping = &attachment->mapping;
+    int64_t active = atomic_load_explicit(&mapping->control->active_seq, memory_order_relaxed);
     if (active < 0 || active == INT64_MAX)
         return; /* corrupt; the next read of the page reports it */
     int64_t next = active + 1;
-    const struct shm_segment *cached = view->segments[(uint64_t)next % SHM_SLOTS];
+    const struct shm_segment *cached = mapping->segments[(uint64_t)next % SHM_SLOTS];
     struct shm_tail spare;
     struct shm_segment *segment;
-    if ((!cached || cached->seq != next) && shm_slot_read(view->control, next, &spare))
-        (void)shm_partition_segment(view, next, &segment);
+    if ((!cached || cached->seq != next) && shm_slot_read(mapping->control, next, &spare))
+        (void)shm_partition_segment(mapping, next, &segment);
 }
 
 /*
@@ -682,12 +683,12 @@ bool
 attachment_segment_is_deleted(
     const struct attachment *attachment, const struct shm_segment *segment)
 {
-    uint32_t state = view_state(attachment);
+    uint32_t state = mapping_state(attachment);
     if (state == SHM_STATE_DELETED)
         return true;
     /* Relaxed: an old value only postpones the release. */
     int64_t active =
-        atomic_load_explicit(&attachment->view.control->active_seq, memory_order_relaxed);
+        atomic_load_explicit(&attachment->mapping.control->active_seq, memory_order_relaxed);
     bool is_tail =
         state == SHM_STATE_OPEN && segment->seq >= active && !attachment_is_stale(attachment);
     /* While busd is unreachable, the mapped segments are all that the client can use. */
@@ -699,12 +700,12 @@ attachment_release_deleted(struct attachment *attachment)
 {
     if (!attachment->mapped)
         return;
-    if (view_state(attachment) != SHM_STATE_OPEN || attachment_is_stale(attachment))
+    if (mapping_state(attachment) != SHM_STATE_OPEN || attachment_is_stale(attachment))
         shm_segment_cache_clear(&attachment->recyclable);
     for (int i = 0; i < SHM_SLOTS; i++) {
-        const struct shm_segment *segment = attachment->view.segments[i];
+        const struct shm_segment *segment = attachment->mapping.segments[i];
         if (segment && attachment_segment_is_deleted(attachment, segment))
-            shm_segment_unref(&attachment->view.segments[i]);
+            shm_segment_unref(&attachment->mapping.segments[i]);
     }
     /* Acquire: pairs with on_prefetch_response(). */
     const struct shm_segment *prefetched =
@@ -718,7 +719,7 @@ attachment_fini(struct attachment *attachment)
 {
     cancel_prefetch(attachment);
     if (attachment->mapped)
-        shm_partition_fini(&attachment->view);
+        shm_partition_fini(&attachment->mapping);
     attachment->mapped = false;
     shm_segment_cache_clear(&attachment->recyclable);
     unmap_lock_page(attachment);

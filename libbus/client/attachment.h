@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * An attachment: one partition that this process has mapped. It holds the view of the shared
+ * An attachment: one partition that this process has mapped. It holds the mapping of the shared
  * memory, obtains segments from busd, and reattaches when the shm generation ends or busd restarts.
  *
  * An attachment has one owner, either a partition writer or a partition reader, which uses it from
@@ -16,9 +16,9 @@ enum attach_access { ATTACH_READ = 1, ATTACH_WRITE = 2 };
 
 /** Statuses of attachment_attach(). */
 enum attach_status {
-    ATTACH_DONE = 0,       /* the view is mapped; on a reattach, the shm generation is the same */
-    ATTACH_VIA_BROKER = 1, /* there is no view: write with Produce requests */
-    ATTACH_CHANGED = 2,    /* the view now maps a new shm generation: cursors must seek */
+    ATTACH_DONE = 0,       /* the mapping is valid; on a reattach, the shm generation is the same */
+    ATTACH_VIA_BROKER = 1, /* there is no mapping: write with Produce requests */
+    ATTACH_CHANGED = 2,    /* the mapping is now of a new shm generation: cursors must seek */
 };
 
 /** How long a client waits for a new control page, which normally takes milliseconds. */
@@ -34,22 +34,22 @@ struct attachment {
     int32_t query_epoch, found_epoch;
     int64_t found_epoch_end;
     int64_t mirror_offset; /* a reader's position if it asks for a mirror; otherwise 0 */
-    int mediated_reason;   /* enum mediated_reason, after ATTACH_VIA_BROKER; not validated */
+    int via_broker_reason; /* enum via_broker_reason, after ATTACH_VIA_BROKER; not validated */
     struct uuid topic_id;
     uint32_t generation;
     uint32_t epoch;                        /* connection epoch at the last attach */
     const _Atomic uint32_t *current_epoch; /* the connection's current epoch */
-    bool mapped;                           /* `view` is valid */
-    struct uuid view_topic_id;             /* the topic that `view` and `generation` belong to */
+    bool mapped;                           /* `mapping` is valid */
+    struct uuid mapped_topic_id;           /* the topic that `mapping` and `generation` belong to */
     bool registered;                       /* topic_id is valid and an attachment_ref is held */
-    struct shm_partition view;
+    struct shm_partition mapping;
     struct shm_segment_cache recyclable;
     bool only_flushes; /* the owner never appends, so it needs no writers.lock */
     int kick_fd;       /* bus->kick_fd, for requesting preallocation; -1 if none */
     int lock_fd; /* its flock shows busd that a writer is alive; -1 if only lock_page holds it */
-    void *lock_page; /* the mapping of lock_fd, for view.ended_generation; NULL if none */
+    void *lock_page; /* the mapping of lock_fd, for mapping.ended_generation; NULL if none */
     _Atomic bool lock_page_lost;            /* set by the guard; the word then reads as zero */
-    uint64_t control_device, control_inode; /* the object that `view` maps */
+    uint64_t control_device, control_inode; /* the object behind `mapping` */
     int64_t retry_ns;                       /* after a failure, do not retry before this time */
     int64_t doorbell_retry_ns; /* do not reattach for a lost doorbell before this time */
     bool prefetching;          /* an OpenSegment request is in flight */
@@ -70,7 +70,7 @@ void attachment_init(struct attachment *attachment, struct bus *bus, const char 
  * Fails with UNKNOWN_TOPIC_OR_PARTITION (for a reader, also if the topic was deleted and
  * recreated), TOPIC_AUTHORIZATION_FAILED, LAYOUT_VERSION, LIMIT_REACHED, DAEMON_UNAVAILABLE, or
  * PARTITION_OFFLINE while busd replaces a corrupt control page; CONN_WAIT waits a few seconds for
- * that. On failure, the old view is kept. Blocks: until `deadline_ns`.
+ * that. On failure, the old mapping is kept. Blocks: until `deadline_ns`.
  */
 int attachment_attach(struct attachment *attachment, unsigned flags, int64_t deadline_ns);
 
@@ -83,7 +83,7 @@ attachment_is_stale(const struct attachment *attachment)
 {
     if (attachment->epoch != atomic_load_explicit(attachment->current_epoch, memory_order_relaxed))
         return true;
-    return shm_partition_doorbell_lost(&attachment->view) &&
+    return shm_partition_doorbell_lost(&attachment->mapping) &&
            clock_mono_ns() >= attachment->doorbell_retry_ns;
 }
 
@@ -94,7 +94,7 @@ attachment_is_stale(const struct attachment *attachment)
 static inline bool
 attachment_is_fenced(const struct attachment *attachment)
 {
-    return shm_control_is_fenced(attachment->view.control);
+    return shm_control_is_fenced(attachment->mapping.control);
 }
 
 /**
@@ -107,7 +107,7 @@ void attachment_prefetch(struct attachment *attachment);
 /**
  * Returns true if retention, compaction or the deletion of the topic has removed a segment.
  * Makes no system call for the active and the spare segment of a live log.
- * The view must be mapped. Blocks: no.
+ * The partition must be mapped. Blocks: no.
  */
 bool attachment_segment_is_deleted(
     const struct attachment *attachment, const struct shm_segment *segment);
@@ -118,7 +118,7 @@ bool attachment_segment_is_deleted(
  */
 void attachment_release_deleted(struct attachment *attachment);
 
-/** Detaches and unmaps the view. Safe if the partition was never attached. Blocks: no. */
+/** Detaches and unmaps the partition. Safe if the partition was never attached. Blocks: no. */
 void attachment_fini(struct attachment *attachment);
 
 #endif

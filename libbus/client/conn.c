@@ -448,7 +448,7 @@ call_once(struct conn *conn, int16_t api_key, const void *request, int64_t deadl
 
 /* Adds to the error message that the outcome is unknown. Only the caller can determine it. */
 static int
-indeterminate_error(int rc)
+in_doubt_error(int rc)
 {
     char text[ERR_TEXT_BYTES_MAX];
     memcpy(text, err_text(), sizeof text);
@@ -466,7 +466,7 @@ conn_call(struct conn *conn, int16_t api_key, const void *request, unsigned flag
             rc == -BUS_ERR_DAEMON_UNAVAILABLE && (flags & (CONN_WAIT | CONN_WAIT_RESTART)) != 0;
         bool broken = rc == -BUS_ERR_NETWORK_EXCEPTION;
         if ((flags & CONN_NOT_IDEMPOTENT) && (broken || rc == -BUS_ERR_REQUEST_TIMED_OUT))
-            return indeterminate_error(rc);
+            return in_doubt_error(rc);
         if (!wait && !(broken && (flags & CONN_RETRY)))
             return rc;
         int64_t until_ns = clock_mono_ns() + conn->settings.reconnect_backoff_max_ms *

@@ -352,7 +352,8 @@ drain_wake(struct conn *conn)
 }
 
 /*
- * Waits before the next attempt. The backoff doubles, but a waiting caller cuts it to the minimum.
+ * Waits before the next attempt. The backoff doubles, but a waiting caller resets it to the
+ * minimum.
  */
 static void
 wait_backoff(struct conn *conn)

@@ -89,16 +89,16 @@ bus_offset_find(struct bus *bus, const char *topic, int32_t partition, int64_t t
 static int
 state_from_page(struct attachment *attachment, struct bus_partition_state *state)
 {
-    const struct shm_control *control = attachment->view.control;
+    const struct shm_control *control = attachment->mapping.control;
     struct shm_tail tail;
-    int rc = shm_partition_tail(&attachment->view, &tail);
+    int rc = shm_partition_tail(&attachment->mapping, &tail);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
     bool in_memory = atomic_load_explicit(&control->flags, memory_order_relaxed) & SHM_FLAG_MEMORY;
     state->log_start_offset =
         atomic_load_explicit(&control->log_start_offset, memory_order_relaxed);
     state->end_offset = tail.end_offset;
-    state->durable_offset = in_memory ? tail.end_offset : shm_durable_offset(&attachment->view);
+    state->durable_offset = in_memory ? tail.end_offset : shm_durable_offset(&attachment->mapping);
     state->leader_epoch = atomic_load_explicit(&control->leader_epoch, memory_order_relaxed);
     return 0;
 }

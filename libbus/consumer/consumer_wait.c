@@ -112,7 +112,7 @@ park_set(struct bus_consumer *consumer, struct wait_set *set, struct partition_r
     wait_begin(set);
     for (int i = 0; i < set->count; i++) {
         struct partition_reader *reader = readers[i];
-        if (needs_visit(reader) || shm_partition_doorbell_lost(&reader->attachment.view))
+        if (needs_visit(reader) || shm_partition_doorbell_lost(&reader->attachment.mapping))
             continue;
         if (wait_pool_arm(
                 consumer->wait.pool, &reader->wait, set->entries[i].word, set->entries[i].seen) < 0)
@@ -143,7 +143,7 @@ park_readers(struct bus_consumer *consumer, bool only_idle)
         } else if (waits_for_page(reader) &&
                    (!only_idle || reader->position == reader->checked_position)) {
             readers[set.count] = reader;
-            wait_add(&set, &reader->attachment.view);
+            wait_add(&set, &reader->attachment.mapping);
         }
         if (set.count == WAIT_WORDS_MAX)
             park_set(consumer, &set, readers);
@@ -201,7 +201,7 @@ prefetch_reader(struct partition_reader *reader)
 {
     attachment_prefetch(&reader->attachment);
     if (reader->cursor.segment)
-        shm_partition_release_segments(&reader->attachment.view, reader->cursor.segment->seq);
+        shm_partition_release_segments(&reader->attachment.mapping, reader->cursor.segment->seq);
 }
 
 void
@@ -220,7 +220,7 @@ consumer_check_readers(struct bus_consumer *consumer)
         if (!reader->is_parked)
             continue;
         prefetch_reader(reader);
-        if ((waits_for_page(reader) && !wait_renew(&reader->attachment.view)) ||
+        if ((waits_for_page(reader) && !wait_renew(&reader->attachment.mapping)) ||
             needs_visit(reader))
             consumer_unpark(consumer, reader);
     }
@@ -338,7 +338,7 @@ consumer_wait_begin(
     const struct partition_reader *reader;
     CDL_FOREACH(consumer->wait.awake, reader)
     {
-        if (waits_for_page(reader) && !wait_add(set, &reader->attachment.view))
+        if (waits_for_page(reader) && !wait_add(set, &reader->attachment.mapping))
             set->max_sleep_ms = SHORT_SLEEP_MS;
     }
     wait_begin(set);

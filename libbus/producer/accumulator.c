@@ -268,7 +268,7 @@ queue_batch(struct partition_writer *writer, const void *bytes, size_t size, int
     producer_batch_set_bytes(batch, copy, size);
     batch->has_null_key = writer->has_null_key;
     batch->waiter = waiter;
-    if (append_rc == APPEND_INDETERMINATE)
+    if (append_rc == APPEND_IN_DOUBT)
         idempotence_mark_in_doubt(batch);
     sender_wake(writer, 0);
     return WRITER_QUEUED;

@@ -91,8 +91,8 @@ try_reserve(struct loan *loan)
     if (loan->has_null_key && writer_is_compacted(writer))
         return writer_reject_null_key(writer);
     int64_t now_ns = clock_mono_ns();
-    int rc = shm_loan_begin(&writer->attachment.view, loan->size, now_ns + LOCK_WAIT_MS * NS_PER_MS,
-        &loan->reservation);
+    int rc = shm_loan_begin(&writer->attachment.mapping, loan->size,
+        now_ns + LOCK_WAIT_MS * NS_PER_MS, &loan->reservation);
     if (rc == APPEND_BUSY && attachment_is_fenced(&writer->attachment))
         rc = APPEND_FENCED;
     switch (rc) {
@@ -253,10 +253,10 @@ commit_direct(struct loan *loan, struct bus_delivery *delivery)
         batch_stamp_log_append(loan->bytes, loan->size, loan->timestamp_ms);
     }
     loan->reservation.size_bytes = loan->size;
-    int rc = shm_loan_commit(&writer->attachment.view, &loan->reservation, 1);
+    int rc = shm_loan_commit(&writer->attachment.mapping, &loan->reservation, 1);
     idempotence_advance(
         &writer->idempotence, 1); /* even on failure: log recovery may find the batch */
-    if (rc == APPEND_INDETERMINATE)
+    if (rc == APPEND_IN_DOUBT)
         rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
             "the control page was lost or corrupted during the loan; the record may be in the log, "
             "so check before retrying");
@@ -345,7 +345,7 @@ bus_loan_abort(struct bus_loan *loan)
     if (!state || fork_is_inherited(state->writer->topic->producer->fork_depth))
         return;
     if (state->direct) {
-        shm_loan_abort(&state->writer->attachment.view, &state->reservation);
+        shm_loan_abort(&state->writer->attachment.mapping, &state->reservation);
         writer_unlock(state->writer);
     } else {
         free(state->bytes);

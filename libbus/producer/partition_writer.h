@@ -140,7 +140,7 @@ static inline uint32_t
 writer_control_flags(const struct partition_writer *writer)
 {
     /* Relaxed: the flags publish no other data. */
-    return atomic_load_explicit(&writer->attachment.view.control->flags, memory_order_relaxed);
+    return atomic_load_explicit(&writer->attachment.mapping.control->flags, memory_order_relaxed);
 }
 
 /** Returns true if a direct append must be passed to replicated_ack_add(). Writer lock held. */

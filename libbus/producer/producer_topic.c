@@ -241,7 +241,7 @@ finish_writer(struct partition_writer *writer)
     /* Do not clear it: a concurrent bus_flush() may have counted the batches before this one. */
     int64_t end = writer->flush_end;
     if (end == 0 ||
-        (writer->attachment.mapped && shm_durable_offset(&writer->attachment.view) >= end))
+        (writer->attachment.mapped && shm_durable_offset(&writer->attachment.mapping) >= end))
         return;
     struct producer_batch *batch = producer_batch_new(writer, BATCH_WAITING);
     if (!batch) {

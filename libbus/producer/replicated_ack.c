@@ -34,7 +34,7 @@ enum {
 static bool
 is_same_epoch(const struct partition_writer *writer)
 {
-    const struct shm_control *control = writer->attachment.view.control;
+    const struct shm_control *control = writer->attachment.mapping.control;
     /* Relaxed: busd ends the shm generation of a direct writer instead of changing these. */
     return !(writer_control_flags(writer) & SHM_FLAG_FOLLOWER) &&
            atomic_load_explicit(&control->leader_epoch, memory_order_relaxed) ==
@@ -76,7 +76,7 @@ replicated_ack_add(struct producer_batch *batch, const struct append_result *res
     struct replicated_ack *ack = &writer->ack;
     MUST(batch->bytes && !ack->is_in_doubt);
     if (ack->batches == 0) {
-        ack->topic_id = writer->attachment.view_topic_id;
+        ack->topic_id = writer->attachment.mapped_topic_id;
         ack->leader_epoch = result->leader_epoch;
     }
     ack->end_offset = result->base_offset + batch->records;
@@ -103,7 +103,7 @@ replicated_ack_flush_target(const struct partition_writer *writer)
     const struct replicated_ack *ack = &writer->ack;
     if (ack->batches == 0 || ack->is_in_doubt || !writer_must_flush(writer))
         return 0;
-    return shm_durable_offset(&writer->attachment.view) < ack->end_offset ? ack->end_offset : 0;
+    return shm_durable_offset(&writer->attachment.mapping) < ack->end_offset ? ack->end_offset : 0;
 }
 
 int
@@ -131,7 +131,7 @@ static void
 read_control_page(struct partition_writer *writer)
 {
     struct replicated_ack *ack = &writer->ack;
-    const struct shm_partition *mapping = &writer->attachment.view;
+    const struct shm_partition *mapping = &writer->attachment.mapping;
     const struct shm_control *control = mapping->control;
     /* Acquire, all three: they pair with busd's stores of the offset and the state, each of which
      * precedes a change of the futex word. */

@@ -42,7 +42,7 @@ enum {
 static void
 request_bias(struct partition_writer *writer)
 {
-    struct shm_partition *mapping = &writer->attachment.view;
+    struct shm_partition *mapping = &writer->attachment.mapping;
     biased_mutex_favor(&writer->lock);
     if (!(writer->window.flags & SHM_FLAG_BIAS)) {
         shm_partition_unbias(mapping);
@@ -67,7 +67,7 @@ open_window(struct partition_writer *writer)
         writer_must_commit(writer))
         return false;
     writer_prefetch(writer, producer_coarse_ns());
-    if (!shm_window_open(&writer->attachment.view, &writer->window))
+    if (!shm_window_open(&writer->attachment.mapping, &writer->window))
         return false;
     if (writer->topic->producer->settings.exclusive)
         request_bias(writer);
@@ -150,7 +150,7 @@ static __attribute__((noinline)) void
 prefetch_pages(const struct partition_writer *writer)
 {
     const struct shm_window *window = &writer->window;
-    const struct shm_doorbell *doorbell = writer->attachment.view.doorbell;
+    const struct shm_doorbell *doorbell = writer->attachment.mapping.doorbell;
     if (!writer->last_end || !doorbell)
         return;
     cpu_prefetch_write(&window->control->append_lock);
@@ -170,7 +170,7 @@ static inline __attribute__((always_inline)) int
 append_record(struct partition_writer *writer, const struct bus_message *message,
     const struct timespec *now, struct send_waiter *waiter)
 {
-    struct shm_partition *mapping = &writer->attachment.view;
+    struct shm_partition *mapping = &writer->attachment.mapping;
     const struct shm_window *window = &writer->window;
     /* Relaxed: only a hint. */
     if (atomic_load_explicit(&writer->topic->partitions, memory_order_relaxed) >

@@ -200,7 +200,7 @@ append_head(struct producer_batch *batch, int64_t now_ns)
             writer->topic->name, writer->partition);
         writer_report_delay(writer, rc);
         return schedule_retry(batch, now_ns, STALL_PAUSE_MS);
-    case APPEND_INDETERMINATE:
+    case APPEND_IN_DOUBT:
         idempotence_mark_in_doubt(batch);
         return now_ns;
     case APPEND_FENCED:

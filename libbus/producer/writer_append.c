@@ -41,7 +41,7 @@ writer_report_stall(struct partition_writer *writer)
         .partition = writer->partition,
         .generation = (int32_t)attachment->generation,
         .owner = (int32_t)atomic_load_explicit(
-            &attachment->view.control->append_lock, memory_order_relaxed)};
+            &attachment->mapping.control->append_lock, memory_order_relaxed)};
     (void)conn_start(
         writer->topic->producer->bus->conn, API_REPORT_STALL, &request, NULL, NULL, NULL);
 }
@@ -49,7 +49,7 @@ writer_report_stall(struct partition_writer *writer)
 void
 writer_release_segments(struct partition_writer *writer)
 {
-    struct shm_partition *mapping = &writer->attachment.view;
+    struct shm_partition *mapping = &writer->attachment.mapping;
     bool released = shm_partition_release_segments(mapping, INT64_MAX);
     if (__builtin_expect(released || mapping->added != writer->flush.segments_added, 0))
         writer_flush_sync_segments(writer);
@@ -79,7 +79,7 @@ static int
 append_replicated(struct partition_writer *writer, const struct append_batch *batch, int64_t now_ns,
     struct append_result *result)
 {
-    struct shm_partition *mapping = &writer->attachment.view;
+    struct shm_partition *mapping = &writer->attachment.mapping;
     int rc = replicated_ack_check_append(writer, now_ns);
     if (rc == 0)
         rc = shm_append(mapping, batch, now_ns + LOCK_WAIT_MS * NS_PER_MS, result);
@@ -107,8 +107,8 @@ writer_append(struct partition_writer *writer, const struct append_batch *batch,
         return writer_reject_null_key(writer);
     int rc = __builtin_expect(writer->is_replicated, 0)
                  ? append_replicated(writer, batch, now_ns, result)
-                 : shm_append(
-                       &writer->attachment.view, batch, now_ns + LOCK_WAIT_MS * NS_PER_MS, result);
+                 : shm_append(&writer->attachment.mapping, batch, now_ns + LOCK_WAIT_MS * NS_PER_MS,
+                       result);
     if (__builtin_expect(rc == APPEND_DONE, 1))
         writer_appended(writer, result->base_offset + batch->offset_count, now_ns);
     else if (rc == APPEND_NO_SPACE)

@@ -112,8 +112,8 @@ attach_mapping(struct partition_writer *writer, unsigned flags, int64_t deadline
     if (writer->is_replicated)
         sender_watch(writer, NULL, 0);
     /* After this, only the leader may know that the records are flushed, and it can be down. */
-    if (!first && !writer->attachment.view.corrupt &&
-        shm_durable_offset(&writer->attachment.view) >= writer->flush_end)
+    if (!first && !writer->attachment.mapping.corrupt &&
+        shm_durable_offset(&writer->attachment.mapping) >= writer->flush_end)
         writer->flush_end = 0;
     int rc = attachment_attach(&writer->attachment, flags, deadline_ns);
     if (rc == ATTACH_CHANGED || (rc == ATTACH_DONE && first))
@@ -121,7 +121,7 @@ attach_mapping(struct partition_writer *writer, unsigned flags, int64_t deadline
         atomic_fetch_add_explicit(&writer->mapping_version, 1, memory_order_release);
     if (known && !uuid_equal(&before, &writer->attachment.topic_id))
         writer->flush_end = 0; /* unflushed records were deleted with the topic */
-    int reason = PATH_VIA_BROKER + (uint8_t)writer->attachment.mediated_reason;
+    int reason = PATH_VIA_BROKER + (uint8_t)writer->attachment.via_broker_reason;
     if (writer->is_replicated || route_is_cluster(writer))
         rc = attach_in_cluster(writer, rc, deadline_ns, &reason);
     if (rc >= 0)

@@ -104,7 +104,7 @@ truncated_error(void)
 static int
 check_durable(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
 {
-    struct shm_partition *mapping = &writer->flush.attachment.view;
+    struct shm_partition *mapping = &writer->flush.attachment.mapping;
     struct shm_tail tail;
     /* Acquire: pairs with shm_fence(). */
     uint32_t state = atomic_load_explicit(&mapping->control->state, memory_order_acquire);
@@ -124,7 +124,7 @@ static bool
 same_pages(const struct attachment *a, const struct attachment *b)
 {
     return a->mapped && b->mapped && a->generation == b->generation &&
-           uuid_equal(&a->view_topic_id, &b->view_topic_id);
+           uuid_equal(&a->mapped_topic_id, &b->mapped_topic_id);
 }
 
 /*
@@ -134,8 +134,8 @@ same_pages(const struct attachment *a, const struct attachment *b)
 static void
 copy_segment_refs(struct partition_writer *writer)
 {
-    const struct shm_partition *from = &writer->attachment.view;
-    struct shm_partition *to = &writer->flush.attachment.view;
+    const struct shm_partition *from = &writer->attachment.mapping;
+    struct shm_partition *to = &writer->flush.attachment.mapping;
     if (!same_pages(&writer->attachment, &writer->flush.attachment))
         return;
     for (int i = 0; i < SHM_SLOTS; i++)
@@ -156,12 +156,12 @@ mark_successor_offline(struct partition_writer *writer)
     /* This must happen even if the caller's deadline has passed. */
     int64_t deadline_ns = clock_mono_ns() + SUCCESSOR_WAIT_MS * NS_PER_MS;
     struct attachment *flusher = &writer->flush.attachment;
-    const struct uuid topic = flusher->view_topic_id;
+    const struct uuid topic = flusher->mapped_topic_id;
     char text[ERR_TEXT_BYTES_MAX];
     err_save(text, sizeof text);
     if (attach_for_flush(writer, CONN_WAIT, deadline_ns) >= 0 && flusher->mapped &&
-        flusher->view.writable && uuid_equal(&flusher->view_topic_id, &topic))
-        shm_go_offline(&flusher->view);
+        flusher->mapping.writable && uuid_equal(&flusher->mapped_topic_id, &topic))
+        shm_go_offline(&flusher->mapping);
     err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "%s", text);
 }
 
@@ -169,7 +169,7 @@ mark_successor_offline(struct partition_writer *writer)
 static int
 flush_mapped(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
 {
-    struct shm_partition *mapping = &writer->flush.attachment.view;
+    struct shm_partition *mapping = &writer->flush.attachment.mapping;
     /* A loan may hold the lock for a long time; then use the segments that we already have. */
     if (writer_trylock(writer)) {
         copy_segment_refs(writer);
@@ -278,7 +278,7 @@ writer_flush_sync_segments(struct partition_writer *writer)
     if (pthread_mutex_trylock(&writer->flush.lock) != 0)
         return;
     copy_segment_refs(writer);
-    writer->flush.segments_added = writer->attachment.view.added;
+    writer->flush.segments_added = writer->attachment.mapping.added;
     pthread_mutex_unlock(&writer->flush.lock);
 }
 
@@ -291,7 +291,7 @@ writer_flush_release(struct partition_writer *writer)
         return;
     /* A former leader frees what it has truncated only when no client maps it. Relaxed: see
      * writer_control_flags(). */
-    if (atomic_load_explicit(&flusher->view.control->flags, memory_order_relaxed) &
+    if (atomic_load_explicit(&flusher->mapping.control->flags, memory_order_relaxed) &
         SHM_FLAG_REPLICATED) {
         attachment_fini(flusher);
         attachment_init(flusher, writer->topic->producer->bus, writer->topic->name,

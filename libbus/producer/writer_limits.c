@@ -156,7 +156,7 @@ writer_reject_null_key(const struct partition_writer *writer)
 static int
 read_mapped_limits(struct partition_writer *writer)
 {
-    const struct shm_control *control = writer->attachment.view.control;
+    const struct shm_control *control = writer->attachment.mapping.control;
     uint32_t max = atomic_load_explicit(&control->max_message_bytes, memory_order_relaxed);
     writer->limits.needs_key = writer_is_compacted(writer);
     return writer->has_builder && max == writer->limits.max_batch ? 0 : init_builder(writer, max);
@@ -194,7 +194,7 @@ writer_invalidate_limits(struct partition_writer *writer)
     if (writer->mode != WRITE_DIRECT)
         return;
     /* The control page of an ended shm generation is no longer updated. */
-    if (atomic_load_explicit(&writer->attachment.view.control->state, memory_order_relaxed) ==
+    if (atomic_load_explicit(&writer->attachment.mapping.control->state, memory_order_relaxed) ==
         SHM_STATE_OPEN)
         writer_refresh(writer, producer_coarse_ns());
     else

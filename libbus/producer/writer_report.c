@@ -7,7 +7,7 @@
 #include "process/fork.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
-#include "protocol/mediated.h"
+#include "protocol/via_broker.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -19,18 +19,18 @@ static const char *const path_reasons[] = {
     [PATH_NOT_LEADER] = "the local broker does not lead the partition",
     [PATH_TIME_NAMESPACE] =
         "the partition is replicated, and the process is in another time namespace than busd",
-    [PATH_VIA_BROKER + MEDIATED_NONE] = "busd does not permit direct writes",
-    [PATH_VIA_BROKER + MEDIATED_ACCESS] =
+    [PATH_VIA_BROKER + VIA_BROKER_NONE] = "busd does not permit direct writes",
+    [PATH_VIA_BROKER + VIA_BROKER_ACCESS] =
         "the topic's access.direct setting or an ACL does not let this user write directly",
-    [PATH_VIA_BROKER + MEDIATED_PID_NAMESPACE] =
+    [PATH_VIA_BROKER + VIA_BROKER_PID_NAMESPACE] =
         "the process is in another PID namespace than busd, as in a container",
-    [PATH_VIA_BROKER + MEDIATED_TIMESTAMP_BOUNDS] =
+    [PATH_VIA_BROKER + VIA_BROKER_TIMESTAMP_BOUNDS] =
         "the topic limits the timestamps of records, which only busd can enforce",
-    [PATH_VIA_BROKER + MEDIATED_FLUSH_MESSAGES] =
+    [PATH_VIA_BROKER + VIA_BROKER_FLUSH_MESSAGES] =
         "the topic sets flush.messages, which only busd can enforce",
-    [PATH_VIA_BROKER + MEDIATED_MIN_INSYNC_REPLICAS] =
+    [PATH_VIA_BROKER + VIA_BROKER_MIN_INSYNC_REPLICAS] =
         "the partition has fewer replicas than min.insync.replicas",
-    [PATH_VIA_BROKER + MEDIATED_DISK_FULL] = "busd's disk is full",
+    [PATH_VIA_BROKER + VIA_BROKER_DISK_FULL] = "busd's disk is full",
 };
 
 const char *

@@ -17,7 +17,7 @@ enum path_reason {
     PATH_NEVER,
     PATH_NOT_LEADER,
     PATH_TIME_NAMESPACE,
-    PATH_VIA_BROKER, /* plus the enum mediated_reason */
+    PATH_VIA_BROKER, /* plus the enum via_broker_reason */
 };
 
 /* Changed with the writer lock held, and read by any thread. */

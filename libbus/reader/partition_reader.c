@@ -86,7 +86,7 @@ reader_check_invariants(const struct partition_reader *reader)
 static const struct shm_control *
 control_of(const struct partition_reader *reader)
 {
-    return reader->attachment.view.control;
+    return reader->attachment.mapping.control;
 }
 
 int32_t
@@ -142,7 +142,7 @@ reader_page_end(
     const struct partition_reader *reader, const struct reader_context *context, int64_t *end)
 {
     struct shm_tail tail;
-    int rc = shm_partition_tail(&reader->attachment.view, &tail);
+    int rc = shm_partition_tail(&reader->attachment.mapping, &tail);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", reader->topic, reader->partition);
     uint32_t flags = atomic_load_explicit(&control_of(reader)->flags, memory_order_relaxed);
@@ -151,7 +151,7 @@ reader_page_end(
     int64_t high = atomic_load_explicit(&control_of(reader)->high_watermark, memory_order_acquire);
     if ((flags & SHM_FLAG_REPLICATED) && high < *end)
         *end = high;
-    int64_t durable = shm_durable_offset(&reader->attachment.view);
+    int64_t durable = shm_durable_offset(&reader->attachment.mapping);
     if (context->isolation == CURSOR_DURABLE && !(flags & SHM_FLAG_MEMORY) && durable < *end)
         *end = durable;
     return 0;

@@ -38,7 +38,7 @@ reader_handle_out_of_range(struct partition_reader *reader, const struct reader_
     }
     struct shm_tail tail = {0};
     int64_t start = reader_page_start(reader);
-    bool known = shm_partition_tail(&reader->attachment.view, &tail) == 0;
+    bool known = shm_partition_tail(&reader->attachment.mapping, &tail) == 0;
     bool past_fenced_end = reader->position > tail.end_offset && tail.state == SHM_STATE_FENCED;
     if (known && (start > tail.end_offset || past_fenced_end))
         return reader_reattach(reader, context, true);
@@ -85,7 +85,7 @@ try_next_generation(struct partition_reader *reader, const struct reader_context
 static int
 leave_corrupt_replica(struct partition_reader *reader)
 {
-    const struct shm_source *source = &reader->attachment.view.source;
+    const struct shm_source *source = &reader->attachment.mapping.source;
     struct shm_segment *segment;
     uint32_t position;
     /* busd verifies the batch that it looks up, and so learns of the corruption. */

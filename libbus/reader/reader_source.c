@@ -153,7 +153,7 @@ holds_position(const struct partition_reader *reader)
     struct shm_tail tail;
     if (reader->position < 0)
         return true; /* reader_open() has yet to find the beginning or the end */
-    if (shm_partition_tail(&attachment->view, &tail) < 0 ||
+    if (shm_partition_tail(&attachment->mapping, &tail) < 0 ||
         reader->position < reader_page_start(reader) || reader->position > tail.end_offset)
         return false;
     return reader->epoch < 0 || (attachment->found_epoch == reader->epoch &&
@@ -166,7 +166,8 @@ adopt_page(struct partition_reader *reader, bool may_rewind)
 {
     const struct attachment *attachment = &reader->attachment;
     /* Relaxed: busd set it before it passed the page. */
-    uint32_t flags = atomic_load_explicit(&attachment->view.control->flags, memory_order_relaxed);
+    uint32_t flags =
+        atomic_load_explicit(&attachment->mapping.control->flags, memory_order_relaxed);
     enum reader_source source = SOURCE_LOCAL;
     if ((flags & SHM_FLAG_REPLICATED) && router_is_cluster(attachment->bus))
         source = flags & SHM_FLAG_MIRROR ? SOURCE_MIRROR : SOURCE_REPLICA;
@@ -217,7 +218,7 @@ attach(struct partition_reader *reader, bool may_rewind, unsigned flags, int64_t
         return rc;
     }
     struct shm_tail tail;
-    if (!was_mapped && shm_partition_tail(&attachment->view, &tail) == 0)
+    if (!was_mapped && shm_partition_tail(&attachment->mapping, &tail) == 0)
         reader->live_from = tail.end_offset;
     adopt_page(reader, may_rewind);
     reader_check_invariants(reader);
@@ -374,7 +375,7 @@ check_range(const struct partition_reader *reader, int64_t deadline_ns)
     if (reader->source == SOURCE_LEADER) {
         rc = find_leader_bounds(reader, deadline_ns, &start, &tail.end_offset);
     } else {
-        rc = shm_partition_tail(&reader->attachment.view, &tail);
+        rc = shm_partition_tail(&reader->attachment.mapping, &tail);
         start = reader_page_start(reader);
     }
     if (rc < 0 || (reader->position >= start && reader->position <= tail.end_offset))
@@ -391,13 +392,13 @@ reader_open(struct partition_reader *reader, const struct reader_context *contex
 {
     struct shm_tail tail;
     bool is_bound = offset < 0;
-    cursor_init(&reader->cursor, &reader->attachment.view, 0, context->isolation);
+    cursor_init(&reader->cursor, &reader->attachment.mapping, 0, context->isolation);
     reader_move(reader, offset);
     reader->epoch = is_bound ? -1 : epoch;
     int rc = connect_reader(reader, deadline_ns);
     if (rc == 0 && reader->source != SOURCE_LEADER)
-        rc = err_prefix(shm_partition_tail(&reader->attachment.view, &tail), "%s-%d", reader->topic,
-            reader->partition);
+        rc = err_prefix(shm_partition_tail(&reader->attachment.mapping, &tail), "%s-%d",
+            reader->topic, reader->partition);
     if (rc < 0)
         return rc;
     if (!is_bound)

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Batches of one record that are built in place: around its value for a loan, and in one pass for
- * the short send path.
+ * the short path.
  *
  * A loan's value is aligned in memory, and its size may shrink after it has been written. Both are
  * possible because a varint may be encoded in more bytes than it needs: the varints before the

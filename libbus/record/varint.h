@@ -128,7 +128,7 @@ varint_get_u64(const uint8_t **p, const uint8_t *end, uint64_t *out)
         return true;
     }
     /* Do not pass on the addresses of the caller's variables. That would force them out of
-     * registers on the fast path too. */
+     * registers on the short path too. */
     struct varint_read read = varint_read_long(at, end);
     *out = read.value;
     *p = read.next;

@@ -98,20 +98,20 @@ check_batch(const struct shm_control *control, const struct append_batch *batch)
 }
 
 static void
-request_prealloc(struct shm_partition *view, size_t needed_bytes)
+request_prealloc(struct shm_partition *mapping, size_t needed_bytes)
 {
     /* Relaxed: busd reads it after the kick, and a writer that still finds no space repeats the
      * request. */
-    atomic_store_explicit(&view->control->prealloc_trigger,
+    atomic_store_explicit(&mapping->control->prealloc_trigger,
         SHM_PREALLOC_REQUESTED | (uint32_t)needed_bytes, memory_order_relaxed);
-    if (view->source.kick)
-        view->source.kick(view->source.context);
+    if (mapping->source.kick)
+        mapping->source.kick(mapping->source.context);
 }
 
 static int
-report_no_space(struct shm_partition *view, size_t bytes)
+report_no_space(struct shm_partition *mapping, size_t bytes)
 {
-    request_prealloc(view, bytes);
+    request_prealloc(mapping, bytes);
     return APPEND_NO_SPACE;
 }
 
@@ -120,27 +120,27 @@ report_no_space(struct shm_partition *view, size_t bytes)
  * step.
  */
 static int
-activate_spare(struct shm_partition *view, const struct shm_tail *sealed, size_t bytes)
+activate_spare(struct shm_partition *mapping, const struct shm_tail *sealed, size_t bytes)
 {
-    struct shm_control *control = view->control;
+    struct shm_control *control = mapping->control;
     struct shm_tail spare;
     if (!shm_slot_read(control, sealed->seq + 1, &spare))
-        return report_no_space(view, bytes);
+        return report_no_space(mapping, bytes);
     struct shm_slot *slot = &control->slots[(uint64_t)(sealed->seq + 1) % SHM_SLOTS];
     atomic_store_explicit(&slot->base_offset, sealed->end_offset, memory_order_relaxed);
     /* Release: pairs with the acquire loads of active_seq in partition.c and cursor.c. */
     atomic_store_explicit(&control->active_seq, sealed->seq + 1, memory_order_release);
-    request_prealloc(view, 0);
+    request_prealloc(mapping, 0);
     return 0;
 }
 
 /* Seals the active segment, provided that a spare is ready. */
 static int
-seal_active(struct shm_partition *view, const struct shm_tail *tail, size_t bytes)
+seal_active(struct shm_partition *mapping, const struct shm_tail *tail, size_t bytes)
 {
-    struct shm_slot *slot = &view->control->slots[(uint64_t)tail->seq % SHM_SLOTS];
+    struct shm_slot *slot = &mapping->control->slots[(uint64_t)tail->seq % SHM_SLOTS];
     if (!tail->has_spare)
-        return report_no_space(view, bytes);
+        return report_no_space(mapping, bytes);
     uint64_t seen = SHM_PUBLISHED(tail->position, (uint32_t)(tail->end_offset - tail->base_offset));
     /* Release: as in publish(). A failure means that shm_fence() won the race or the page is
      * corrupt. Acquire: pairs with seal_all(), so the next check sees the state set before the
@@ -165,23 +165,23 @@ must_roll(const struct shm_control *control, const struct shm_tail *tail, size_t
  * segment, activate the spare, or finish.
  */
 static int
-find_space(struct shm_partition *view, size_t bytes, bool roll_only, struct append_point *point)
+find_space(struct shm_partition *mapping, size_t bytes, bool roll_only, struct append_point *point)
 {
-    struct shm_control *control = view->control;
+    struct shm_control *control = mapping->control;
     struct shm_tail tail;
     for (int attempt = 0; attempt < 2 * SHM_SLOTS; attempt++) {
         int rc = check_state(control);
         if (rc == 0)
-            rc = shm_partition_tail(view, &tail);
+            rc = shm_partition_tail(mapping, &tail);
         if (rc != 0)
             return rc;
         bool roll =
             roll_only ? attempt == 0 && tail.position > 0 : must_roll(control, &tail, bytes);
         if (tail.sealed) {
-            if ((rc = activate_spare(view, &tail, bytes)) != 0)
+            if ((rc = activate_spare(mapping, &tail, bytes)) != 0)
                 return rc;
         } else if (roll) {
-            if ((rc = seal_active(view, &tail, bytes)) != 0)
+            if ((rc = seal_active(mapping, &tail, bytes)) != 0)
                 return rc;
         } else {
             break;
@@ -192,8 +192,8 @@ find_space(struct shm_partition *view, size_t bytes, bool roll_only, struct appe
     if (tail.sealed)
         return corrupt_page_error();
     if (tail.position + (uint64_t)bytes > tail.limit)
-        return report_no_space(view, bytes);
-    struct shm_segment *segment = view->segments[(uint64_t)tail.seq % SHM_SLOTS];
+        return report_no_space(mapping, bytes);
+    struct shm_segment *segment = mapping->segments[(uint64_t)tail.seq % SHM_SLOTS];
     if (!segment || segment->seq != tail.seq) {
         point->seq = tail.seq;
         return NEED_SEGMENT;
@@ -214,14 +214,14 @@ find_space(struct shm_partition *view, size_t bytes, bool roll_only, struct appe
 
 /* Takes the append lock and finds space. The lock is held if and only if 0 is returned. */
 static int
-lock_and_find_space(struct shm_partition *view, size_t bytes, bool roll_only, int64_t deadline_ns,
-    struct append_point *point)
+lock_and_find_space(struct shm_partition *mapping, size_t bytes, bool roll_only,
+    int64_t deadline_ns, struct append_point *point)
 {
-    shm_partition_unbias(view);
+    shm_partition_unbias(mapping);
     /* Needing more attempts than there are slots means that the control page is being tampered
      * with. */
     for (int attempt = 0; attempt < SHM_SLOTS; attempt++) {
-        enum shm_lock_status lock = shm_lock_append(view->control, deadline_ns);
+        enum shm_lock_status lock = shm_lock_append(mapping->control, deadline_ns);
         if (lock == SHM_LOCK_TIMED_OUT)
             return APPEND_BUSY;
         if (lock == SHM_LOCK_NESTED)
@@ -229,18 +229,18 @@ lock_and_find_space(struct shm_partition *view, size_t bytes, bool roll_only, in
                 "this thread has an open loan: commit or abort it before the next append");
         /* A dead owner either published its batch or did not. Only a roll can be left half done,
          * and find_space() completes it. */
-        int rc = find_space(view, bytes, roll_only, point);
+        int rc = find_space(mapping, bytes, roll_only, point);
         if (rc == 0)
             return 0;
-        shm_unlock(&view->control->append_lock);
+        shm_unlock(&mapping->control->append_lock);
         if (rc != NEED_SEGMENT)
             return rc;
         struct shm_segment *segment;
-        rc = shm_partition_segment(view, point->seq, &segment);
+        rc = shm_partition_segment(mapping, point->seq, &segment);
         /* Other writers may have moved on, and busd recycled the segment. Relaxed: the next attempt
          * reads the word again under the lock. */
         if (rc == -BUS_ERR_RESOURCE_NOT_FOUND &&
-            atomic_load_explicit(&view->control->active_seq, memory_order_relaxed) > point->seq)
+            atomic_load_explicit(&mapping->control->active_seq, memory_order_relaxed) > point->seq)
             continue;
         if (rc < 0)
             return rc;
@@ -250,12 +250,12 @@ lock_and_find_space(struct shm_partition *view, size_t bytes, bool roll_only, in
 
 /* Returns true if busd has ended this shm generation, but could not fence its control page. */
 static bool
-has_ended(const struct shm_partition *view)
+has_ended(const struct shm_partition *mapping)
 {
     /* Seq_cst: pairs with the fence in end_lost_generation() in busd's recover.c. After publishing,
      * either this load sees the word, or busd's recovery sees the batch. */
-    return view->ended_generation && atomic_load_explicit(view->ended_generation,
-                                         memory_order_seq_cst) >= view->control->generation;
+    return mapping->ended_generation && atomic_load_explicit(mapping->ended_generation,
+                                            memory_order_seq_cst) >= mapping->control->generation;
 }
 
 /*
@@ -266,20 +266,20 @@ has_ended(const struct shm_partition *view)
  * reader or the reader sees the batch.
  */
 static int
-publish(struct shm_partition *view, const struct append_point *point, size_t bytes,
+publish(struct shm_partition *mapping, const struct append_point *point, size_t bytes,
     uint32_t offset_count)
 {
     /* The guard replaced a missing page with a private one, so the batch is not in the file. */
     if (point->segment->corrupt)
         return missing_page_error();
-    if (has_ended(view))
-        shm_fence(view, SHM_STATE_FENCED);
+    if (has_ended(mapping))
+        shm_fence(mapping, SHM_STATE_FENCED);
     uint64_t seen = point->published;
     uint64_t next = SHM_PUBLISHED(
         point->position + (uint32_t)bytes, SHM_PUBLISHED_COUNT(point->published) + offset_count);
     if (atomic_compare_exchange_strong_explicit(
             &point->slot->published, &seen, next, memory_order_seq_cst, memory_order_relaxed))
-        return view->corrupt || has_ended(view) ? corrupt_page_error() : 0;
+        return mapping->corrupt || has_ended(mapping) ? corrupt_page_error() : 0;
     return seen & SHM_SEALED ? APPEND_FENCED : corrupt_page_error();
 }
 
@@ -296,11 +296,11 @@ request_follower_flush(struct shm_control *control, int64_t end_offset)
 
 /* Wakes the readers of a published batch. Returns true if busd must be kicked instead. */
 static bool
-announce(struct shm_partition *view)
+announce(struct shm_partition *mapping)
 {
-    struct shm_control *control = view->control;
+    struct shm_control *control = mapping->control;
     if (!(atomic_load_explicit(&control->flags, memory_order_relaxed) & SHM_FLAG_REPLICATED)) {
-        shm_wake(view);
+        shm_wake(mapping);
         return false;
     }
     /* Seq_cst: totally ordered with publish() and with busd's log_arm(), so either this thread sees
@@ -311,24 +311,24 @@ announce(struct shm_partition *view)
 
 /* Maps the spare while busd is available to provide it, so that a roll works without busd. */
 static void
-map_spare(struct shm_partition *view, int64_t seq)
+map_spare(struct shm_partition *mapping, int64_t seq)
 {
     struct shm_tail spare;
     struct shm_segment *segment;
-    if (shm_slot_read(view->control, seq, &spare))
-        (void)shm_partition_segment(view, seq, &segment);
+    if (shm_slot_read(mapping->control, seq, &spare))
+        (void)shm_partition_segment(mapping, seq, &segment);
 }
 
 /* Prefaults pages and requests preallocation before they are needed. Runs outside the lock. */
 static void
 prepare_ahead(
-    struct shm_partition *view, const struct append_point *point, size_t bytes, bool mapped)
+    struct shm_partition *mapping, const struct append_point *point, size_t bytes, bool mapped)
 {
     size_t end = point->position + bytes;
     if (mapped && shm_segment_prefault(point->segment, end, point->limit))
-        map_spare(view, point->seq + 1);
-    if (end > atomic_load_explicit(&view->control->prealloc_trigger, memory_order_relaxed))
-        request_prealloc(view, 0);
+        map_spare(mapping, point->seq + 1);
+    if (end > atomic_load_explicit(&mapping->control->prealloc_trigger, memory_order_relaxed))
+        request_prealloc(mapping, 0);
 }
 
 /*
@@ -403,13 +403,13 @@ copy_batch(const struct shm_control *control, const struct append_batch *batch,
 
 /* The space is preallocated, so a short write means a disk failure or a resource limit. */
 static int
-write_batch(struct shm_partition *view, const struct append_batch *batch,
+write_batch(struct shm_partition *mapping, const struct append_batch *batch,
     const struct append_point *point, struct append_result *result)
 {
     uint8_t head[BATCH_HEADER_BYTES];
     uint8_t *body = (uint8_t *)(uintptr_t)batch->bytes + sizeof head; /* iovec is not const */
     memcpy(head, batch->bytes, sizeof head);
-    stamp_header(view->control, batch, head, body, result);
+    stamp_header(mapping->control, batch, head, body, result);
     struct iovec parts[] = {{head, sizeof head}, {body, batch->size_bytes - sizeof head}};
     errno = ENOSPC;
     if (pwritev(point->segment->fd, parts, 2, point->position) == (ssize_t)batch->size_bytes)
@@ -418,50 +418,51 @@ write_batch(struct shm_partition *view, const struct append_batch *batch,
     /* A leader with a broken disk makes way for another replica. Relaxed: the flag never changes.
      */
     if ((errnum == EIO || errnum == EROFS) &&
-        (atomic_load_explicit(&view->control->flags, memory_order_relaxed) & SHM_FLAG_REPLICATED))
-        shm_go_offline(view);
+        (atomic_load_explicit(&mapping->control->flags, memory_order_relaxed) &
+            SHM_FLAG_REPLICATED))
+        shm_go_offline(mapping);
     return err_sys(errnum, "write %zu bytes to a segment", batch->size_bytes);
 }
 
 int
-shm_append(struct shm_partition *view, const struct append_batch *batch, int64_t deadline_ns,
+shm_append(struct shm_partition *mapping, const struct append_batch *batch, int64_t deadline_ns,
     struct append_result *result)
 {
-    struct shm_control *control = view->control;
+    struct shm_control *control = mapping->control;
     struct append_point point;
     int rc = check_batch(control, batch);
     if (rc == 0)
-        rc = lock_and_find_space(view, batch->size_bytes, false, deadline_ns, &point);
+        rc = lock_and_find_space(mapping, batch->size_bytes, false, deadline_ns, &point);
     if (rc != 0)
         return rc;
     *result = (struct append_result){.base_offset = point.base_offset, .log_append_time_ms = -1};
     bool write = should_use_pwrite(control, batch, &point);
-    rc = write ? write_batch(view, batch, &point, result)
+    rc = write ? write_batch(mapping, batch, &point, result)
                : copy_batch(control, batch, &point, result);
     if (rc == 0) {
         if (batch->flush)
             request_follower_flush(control, point.base_offset + batch->offset_count);
-        rc = publish(view, &point, batch->size_bytes, batch->offset_count);
+        rc = publish(mapping, &point, batch->size_bytes, batch->offset_count);
         if (rc != 0 && !point.segment->corrupt)
-            rc = APPEND_INDETERMINATE;
+            rc = APPEND_IN_DOUBT;
     }
     shm_unlock(&control->append_lock);
     if (rc != 0)
         return rc;
-    result->must_kick = announce(view);
-    prepare_ahead(view, &point, batch->size_bytes, !write);
+    result->must_kick = announce(mapping);
+    prepare_ahead(mapping, &point, batch->size_bytes, !write);
     return APPEND_DONE;
 }
 
 int
 shm_loan_begin(
-    struct shm_partition *view, size_t size_bytes, int64_t deadline_ns, struct append_loan *loan)
+    struct shm_partition *mapping, size_t size_bytes, int64_t deadline_ns, struct append_loan *loan)
 {
-    struct shm_control *control = view->control;
+    struct shm_control *control = mapping->control;
     struct append_point point;
     int rc = check_batch(control, &(struct append_batch){.size_bytes = size_bytes});
     if (rc == 0)
-        rc = lock_and_find_space(view, size_bytes, false, deadline_ns, &point);
+        rc = lock_and_find_space(mapping, size_bytes, false, deadline_ns, &point);
     if (rc != 0)
         return rc;
     *loan = (struct append_loan){
@@ -478,11 +479,11 @@ shm_loan_begin(
 }
 
 int
-shm_loan_commit(struct shm_partition *view, struct append_loan *loan, uint32_t offset_count)
+shm_loan_commit(struct shm_partition *mapping, struct append_loan *loan, uint32_t offset_count)
 {
     struct append_point point = {
-        .slot = &view->control->slots[(uint64_t)loan->seq % SHM_SLOTS],
-        .segment = view->segments[(uint64_t)loan->seq % SHM_SLOTS],
+        .slot = &mapping->control->slots[(uint64_t)loan->seq % SHM_SLOTS],
+        .segment = mapping->segments[(uint64_t)loan->seq % SHM_SLOTS],
         .published = loan->published,
         .seq = loan->seq,
         .base_offset = loan->base_offset,
@@ -490,36 +491,36 @@ shm_loan_commit(struct shm_partition *view, struct append_loan *loan, uint32_t o
     };
     point.limit = atomic_load_explicit(&point.slot->limit, memory_order_relaxed);
     if (loan->flush)
-        request_follower_flush(view->control, loan->base_offset + offset_count);
-    int rc = publish(view, &point, loan->size_bytes, offset_count);
-    shm_unlock(&view->control->append_lock);
+        request_follower_flush(mapping->control, loan->base_offset + offset_count);
+    int rc = publish(mapping, &point, loan->size_bytes, offset_count);
+    shm_unlock(&mapping->control->append_lock);
     /* Without a usable control page, busd finds the end of the log by scanning the segment. */
-    if (rc != 0 && !point.segment->corrupt && (rc != APPEND_FENCED || has_ended(view)))
-        return APPEND_INDETERMINATE;
+    if (rc != 0 && !point.segment->corrupt && (rc != APPEND_FENCED || has_ended(mapping)))
+        return APPEND_IN_DOUBT;
     if (rc == APPEND_FENCED)
         return err_set(BUS_ERR_EVICTED,
             "the loan was revoked because it was held longer than append.lock.timeout.ms");
     if (rc != 0)
         return rc;
-    loan->must_kick = announce(view);
-    prepare_ahead(view, &point, loan->size_bytes, true);
+    loan->must_kick = announce(mapping);
+    prepare_ahead(mapping, &point, loan->size_bytes, true);
     return 0;
 }
 
 void
-shm_loan_abort(struct shm_partition *view, struct append_loan *loan)
+shm_loan_abort(struct shm_partition *mapping, struct append_loan *loan)
 {
     loan->bytes = NULL;
-    shm_unlock(&view->control->append_lock);
+    shm_unlock(&mapping->control->append_lock);
 }
 
 int
-shm_roll(struct shm_partition *view, int64_t deadline_ns)
+shm_roll(struct shm_partition *mapping, int64_t deadline_ns)
 {
     struct append_point point;
-    int rc = lock_and_find_space(view, 0, true, deadline_ns, &point);
+    int rc = lock_and_find_space(mapping, 0, true, deadline_ns, &point);
     if (rc == 0)
-        shm_unlock(&view->control->append_lock);
+        shm_unlock(&mapping->control->append_lock);
     return rc;
 }
 
@@ -547,16 +548,16 @@ window_end(const struct shm_control *control, const struct append_point *point, 
 }
 
 bool
-shm_window_open(struct shm_partition *view, struct shm_window *window)
+shm_window_open(struct shm_partition *mapping, struct shm_window *window)
 {
     static const _Atomic uint32_t never_ended = 0;
-    struct shm_control *control = view->control;
+    struct shm_control *control = mapping->control;
     struct shm_tail tail;
     /* Acquire: pairs with activate_spare(), which has set the base offset. */
     int64_t seq = atomic_load_explicit(&control->active_seq, memory_order_acquire);
     /* Relaxed: each append compares them. */
     uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
-    struct shm_segment *segment = view->segments[(uint64_t)seq % SHM_SLOTS];
+    struct shm_segment *segment = mapping->segments[(uint64_t)seq % SHM_SLOTS];
     if (!segment || segment->seq != seq || (flags & SHM_FLAG_FOLLOWER) ||
         !shm_slot_read(control, seq, &tail) || tail.base_offset < 0 ||
         tail.base_offset > INT64_MAX - UINT32_MAX || must_roll(control, &tail, 0))
@@ -571,24 +572,24 @@ shm_window_open(struct shm_partition *view, struct shm_window *window)
         .end = (uint32_t)window_end(control, &point, flags),
         .batch_bytes_max = segment->can_pwrite ? WRITE_BYTES_MIN - 1 : WINDOW_BATCH_BYTES_MAX,
         .flags = flags,
-        .generation = view->ended_generation ? control->generation : UINT32_MAX,
-        .ended_generation = view->ended_generation ? view->ended_generation : &never_ended};
+        .generation = mapping->ended_generation ? control->generation : UINT32_MAX,
+        .ended_generation = mapping->ended_generation ? mapping->ended_generation : &never_ended};
     return tail.position < window->end;
 }
 
 bool
-shm_window_lock(struct shm_partition *view)
+shm_window_lock(struct shm_partition *mapping)
 {
-    shm_partition_unbias(view);
-    enum shm_lock_status lock = shm_lock_append(view->control, 0);
+    shm_partition_unbias(mapping);
+    enum shm_lock_status lock = shm_lock_append(mapping->control, 0);
     return lock == SHM_LOCK_TAKEN || lock == SHM_LOCK_OWNER_DIED;
 }
 
 void
-shm_window_announce(struct shm_partition *view)
+shm_window_announce(struct shm_partition *mapping)
 {
-    if (announce(view) && view->source.kick)
-        view->source.kick(view->source.context);
+    if (announce(mapping) && mapping->source.kick)
+        mapping->source.kick(mapping->source.context);
 }
 
 /* ---- fencing --------------------------------------------------------------------------------- */
@@ -619,22 +620,22 @@ seal_all(struct shm_control *control)
 }
 
 void
-shm_fence(struct shm_partition *view, enum shm_state state)
+shm_fence(struct shm_partition *mapping, enum shm_state state)
 {
     /* Set the state before sealing, so that a thread that sees a seal also sees the reason.
      * Seq_cst: pairs with the load in shm_slot_prepare(), and is the release for the acquire loads
      * of `state`. */
-    atomic_store_explicit(&view->control->state, (uint32_t)state, memory_order_seq_cst);
-    seal_all(view->control);
+    atomic_store_explicit(&mapping->control->state, (uint32_t)state, memory_order_seq_cst);
+    seal_all(mapping->control);
 }
 
 uint32_t
-shm_go_offline(struct shm_partition *view)
+shm_go_offline(struct shm_partition *mapping)
 {
     uint32_t found = SHM_STATE_OPEN;
     /* Seq_cst as in shm_fence(). */
-    if (atomic_compare_exchange_strong_explicit(&view->control->state, &found, SHM_STATE_OFFLINE,
+    if (atomic_compare_exchange_strong_explicit(&mapping->control->state, &found, SHM_STATE_OFFLINE,
             memory_order_seq_cst, memory_order_relaxed))
-        seal_all(view->control);
+        seal_all(mapping->control);
     return found;
 }

@@ -13,7 +13,7 @@ enum append_status {
     APPEND_FENCED = 1,   /* the shm generation ended, or is a follower's: reattach and retry */
     APPEND_NO_SPACE = 2, /* no preallocated space; busd was kicked: wait and retry */
     APPEND_BUSY = 3,     /* the lock timed out: report a stall and retry */
-    APPEND_INDETERMINATE =
+    APPEND_IN_DOUBT =
         4, /* Like APPEND_FENCED, but the batch was written, so log recovery may find it. */
 };
 
@@ -40,11 +40,11 @@ struct append_result {
  * Returns an enum append_status, or fails with MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE,
  * PARTITION_OFFLINE, UNKNOWN_TOPIC_OR_PARTITION (deleted), CORRUPT_MESSAGE (corrupt control page),
  * DISK_FULL or KAFKA_STORAGE_ERROR (pwrite() failed; nothing was published), or an error of the
- * view's source.
+ * mapping's source.
  *
- * Thread: one at a time per view. Blocks: for the lock, until `deadline_ns` (CLOCK_MONOTONIC).
+ * Thread: one at a time per mapping. Blocks: for the lock, until `deadline_ns` (CLOCK_MONOTONIC).
  */
-int shm_append(struct shm_partition *view, const struct append_batch *batch, int64_t deadline_ns,
+int shm_append(struct shm_partition *mapping, const struct append_batch *batch, int64_t deadline_ns,
     struct append_result *result);
 
 /** Space at the tail of the log, lent from shm_loan_begin() until the commit or abort. */
@@ -65,25 +65,25 @@ struct append_loan {
  * lock until shm_loan_commit() or shm_loan_abort(), and busd evicts it if that takes longer than
  * append.lock.timeout.ms. Returns the same statuses and errors as shm_append().
  */
-int shm_loan_begin(
-    struct shm_partition *view, size_t size_bytes, int64_t deadline_ns, struct append_loan *loan);
+int shm_loan_begin(struct shm_partition *mapping, size_t size_bytes, int64_t deadline_ns,
+    struct append_loan *loan);
 
 /**
  * Publishes the batch that the caller built in the loan, which must have the correct CRC, offset
- * and epoch. Returns 0, APPEND_INDETERMINATE if the control page was lost or is corrupt,
+ * and epoch. Returns 0, APPEND_IN_DOUBT if the control page was lost or is corrupt,
  * -BUS_ERR_EVICTED if the loan was revoked and nothing was published, or -BUS_ERR_CORRUPT_MESSAGE
  * if the batch did not reach the file.
  */
-int shm_loan_commit(struct shm_partition *view, struct append_loan *loan, uint32_t offset_count);
+int shm_loan_commit(struct shm_partition *mapping, struct append_loan *loan, uint32_t offset_count);
 
 /** Ends a loan without publishing anything, and releases the append lock. */
-void shm_loan_abort(struct shm_partition *view, struct append_loan *loan);
+void shm_loan_abort(struct shm_partition *mapping, struct append_loan *loan);
 
 /**
  * Seals the active segment and activates the spare, for segment.ms and retention. Does nothing if
  * the segment is empty. Returns the same statuses and errors as shm_append().
  */
-int shm_roll(struct shm_partition *view, int64_t deadline_ns);
+int shm_roll(struct shm_partition *mapping, int64_t deadline_ns);
 
 /**
  * Permanently ends this shm generation. Only busd calls it. Sets `state` (FENCED, OFFLINE or
@@ -91,7 +91,7 @@ int shm_roll(struct shm_partition *view, int64_t deadline_ns);
  * writer is stopped inside an append; that writer's publish will fail. On return, the published end
  * can no longer move.
  */
-void shm_fence(struct shm_partition *view, enum shm_state state);
+void shm_fence(struct shm_partition *mapping, enum shm_state state);
 
 /**
  * Takes the partition offline after a failed flush. No more appends are accepted, and busd keeps
@@ -99,6 +99,6 @@ void shm_fence(struct shm_partition *view, enum shm_state state);
  * and changes it only if it was OPEN. FENCED, or 0 for a truncated page, means that a successor
  * generation already exists.
  */
-uint32_t shm_go_offline(struct shm_partition *view);
+uint32_t shm_go_offline(struct shm_partition *mapping);
 
 #endif

@@ -14,10 +14,10 @@ enum {
 enum { AGAIN = 100 };
 
 void
-cursor_init(struct cursor *cursor, struct shm_partition *view, int64_t offset,
+cursor_init(struct cursor *cursor, struct shm_partition *mapping, int64_t offset,
     enum cursor_isolation isolation)
 {
-    *cursor = (struct cursor){.view = view, .offset = offset, .isolation = isolation};
+    *cursor = (struct cursor){.mapping = mapping, .offset = offset, .isolation = isolation};
 }
 
 void
@@ -43,7 +43,8 @@ out_of_range(const struct cursor *cursor, int64_t start, int64_t end)
         (long long)start, (long long)end);
 }
 
-/* Takes over a reference. The view must not pin earlier segments, even if the reader never waits.
+/* Takes over a reference. The mapping must not pin earlier segments, even if the reader never
+ * waits.
  */
 static int
 enter_segment(struct cursor *cursor, struct shm_segment *segment, uint32_t position)
@@ -51,7 +52,7 @@ enter_segment(struct cursor *cursor, struct shm_segment *segment, uint32_t posit
     cursor->segment = segment;
     cursor->position = cursor->end = position;
     if (segment->pin)
-        shm_partition_release_segments(cursor->view, segment->seq);
+        shm_partition_release_segments(cursor->mapping, segment->seq);
     return AGAIN;
 }
 
@@ -62,11 +63,11 @@ enter_segment(struct cursor *cursor, struct shm_segment *segment, uint32_t posit
 static int
 locate(struct cursor *cursor)
 {
-    struct shm_partition *view = cursor->view;
+    struct shm_partition *mapping = cursor->mapping;
     struct shm_tail tail;
-    if (shm_partition_tail(view, &tail) < 0)
+    if (shm_partition_tail(mapping, &tail) < 0)
         return CURSOR_FENCED;
-    int64_t start = atomic_load_explicit(&view->control->log_start_offset, memory_order_relaxed);
+    int64_t start = atomic_load_explicit(&mapping->control->log_start_offset, memory_order_relaxed);
     if (cursor->offset < start || cursor->offset > tail.end_offset)
         return out_of_range(cursor, start, tail.end_offset);
     struct shm_segment *segment;
@@ -74,12 +75,12 @@ locate(struct cursor *cursor)
     int rc = 0;
     bool at_end = cursor->offset == tail.end_offset;
     if (at_end || cursor->offset == tail.base_offset) {
-        rc = shm_partition_segment(view, tail.seq, &segment);
+        rc = shm_partition_segment(mapping, tail.seq, &segment);
         if (rc == 0)
             shm_segment_ref(segment);
         position = at_end ? tail.position : 0;
     } else {
-        rc = view->source.open(view->source.context, -1, cursor->offset, &segment, &position);
+        rc = mapping->source.open(mapping->source.context, -1, cursor->offset, &segment, &position);
     }
     return rc < 0 ? rc : enter_segment(cursor, segment, position);
 }
@@ -94,11 +95,11 @@ next_segment(struct cursor *cursor, int64_t next_offset)
         cursor->offset = next_offset;
     cursor->position = cursor->end = 0;
     struct shm_tail next;
-    if (seq < 0 || !shm_slot_read(cursor->view->control, seq + 1, &next) ||
+    if (seq < 0 || !shm_slot_read(cursor->mapping->control, seq + 1, &next) ||
         next.base_offset != next_offset)
         return AGAIN;
     struct shm_segment *segment;
-    int rc = shm_partition_segment(cursor->view, seq + 1, &segment);
+    int rc = shm_partition_segment(cursor->mapping, seq + 1, &segment);
     /* The writers have overtaken the reader, which locate() will report. */
     if (rc == -BUS_ERR_RESOURCE_NOT_FOUND)
         return AGAIN;
@@ -110,7 +111,7 @@ generation_ended(const struct cursor *cursor)
 {
     /* Acquire: pairs with the store in shm_fence(). A page that was overwritten, or truncated and
      * therefore zeroed, has an invalid state. */
-    uint32_t state = atomic_load_explicit(&cursor->view->control->state, memory_order_acquire);
+    uint32_t state = atomic_load_explicit(&cursor->mapping->control->state, memory_order_acquire);
     return state != SHM_STATE_OPEN && state != SHM_STATE_OFFLINE;
 }
 
@@ -123,7 +124,7 @@ end_of_generation(const struct cursor *cursor)
 {
     if (!generation_ended(cursor))
         return CURSOR_EMPTY;
-    if (atomic_load_explicit(&cursor->view->control->state, memory_order_relaxed) ==
+    if (atomic_load_explicit(&cursor->mapping->control->state, memory_order_relaxed) ==
         SHM_STATE_DELETED)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
     return CURSOR_FENCED;
@@ -153,7 +154,7 @@ static bool
 lacks_last_batches(const struct cursor *cursor)
 {
     /* Relaxed: busd sets the flags before it passes a segment to which they apply. */
-    uint32_t flags = atomic_load_explicit(&cursor->view->control->flags, memory_order_relaxed);
+    uint32_t flags = atomic_load_explicit(&cursor->mapping->control->flags, memory_order_relaxed);
     return cursor->offset < cursor->segment->next_offset && (flags & SHM_FLAG_REPLICATED) &&
            !(flags & (SHM_FLAG_COMPACTED | SHM_FLAG_OFFSET_GAPS));
 }
@@ -174,7 +175,7 @@ refresh(struct cursor *cursor)
         return AGAIN;
     }
     struct shm_tail tail;
-    if (!shm_slot_read(cursor->view->control, segment->seq, &tail)) {
+    if (!shm_slot_read(cursor->mapping->control, segment->seq, &tail)) {
         /* The slot was reused, so the segment is closed and busd knows where it ends. */
         shm_segment_unref(&cursor->segment);
         return AGAIN;
@@ -188,7 +189,7 @@ refresh(struct cursor *cursor)
         return end_of_generation(cursor);
     }
     /* Acquire: pairs with activate_spare() in append.c. */
-    if (atomic_load_explicit(&cursor->view->control->active_seq, memory_order_acquire) >
+    if (atomic_load_explicit(&cursor->mapping->control->active_seq, memory_order_acquire) >
         segment->seq)
         return next_segment(cursor, tail.end_offset);
     return end_of_generation(cursor);
@@ -204,7 +205,7 @@ read_batch(struct cursor *cursor, const uint8_t **bytes, struct batch_header *he
         return next_segment(cursor, segment->next_offset);
     /* After retention or DeleteRecords the segment is still mapped, so check explicitly. */
     int64_t log_start =
-        atomic_load_explicit(&cursor->view->control->log_start_offset, memory_order_relaxed);
+        atomic_load_explicit(&cursor->mapping->control->log_start_offset, memory_order_relaxed);
     if (cursor->offset < log_start)
         return out_of_range(cursor, log_start, cursor->end_offset);
     shm_segment_prefault(segment, cursor->position, cursor->end);
@@ -266,7 +267,7 @@ cursor_ready(const struct cursor *cursor)
         return true;
     if (segment->next_offset >= 0)
         return cursor->position >= segment->end || is_visible(cursor);
-    const struct shm_control *control = cursor->view->control;
+    const struct shm_control *control = cursor->mapping->control;
     struct shm_tail tail;
     if (!shm_slot_read(control, segment->seq, &tail))
         return true;

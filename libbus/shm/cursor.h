@@ -22,25 +22,25 @@ enum cursor_isolation {
 };
 
 struct cursor {
-    struct shm_partition *view;  /* borrowed */
-    struct shm_segment *segment; /* holds a reference; NULL before the first read */
-    int64_t offset;              /* next offset to deliver */
-    uint32_t position;           /* in the segment */
-    uint32_t end;                /* bytes of the segment known to be readable */
-    uint32_t last_bytes;         /* size of the previous batch */
-    int64_t end_offset;          /* the offset at `end` */
-    int64_t required_offset;     /* visible end needed to return the batch at `position` */
+    struct shm_partition *mapping; /* borrowed */
+    struct shm_segment *segment;   /* holds a reference; NULL before the first read */
+    int64_t offset;                /* next offset to deliver */
+    uint32_t position;             /* in the segment */
+    uint32_t end;                  /* bytes of the segment known to be readable */
+    uint32_t last_bytes;           /* size of the previous batch */
+    int64_t end_offset;            /* the offset at `end` */
+    int64_t required_offset;       /* visible end needed to return the batch at `position` */
     enum cursor_isolation isolation;
 };
 
 /** Initializes a cursor at `offset`. Nothing is opened until cursor_next(). */
-void cursor_init(struct cursor *cursor, struct shm_partition *view, int64_t offset,
+void cursor_init(struct cursor *cursor, struct shm_partition *mapping, int64_t offset,
     enum cursor_isolation isolation);
 
 /** Releases the cursor's segment. */
 void cursor_fini(struct cursor *cursor);
 
-/** Moves to `offset`. The next read locates it through the view's source. */
+/** Moves to `offset`. The next read locates it through the mapping's source. */
 void cursor_seek(struct cursor *cursor, int64_t offset);
 
 /**
@@ -50,8 +50,8 @@ void cursor_seek(struct cursor *cursor, int64_t offset);
  * must skip.
  *
  * Returns an enum cursor_status, or fails with OFFSET_OUT_OF_RANGE, CORRUPT_MESSAGE (the cursor
- * does not move; the caller may seek past the corruption), or an error of the view's source.
- * Thread: one at a time per view and cursor. Blocks: only if the source must open a segment.
+ * does not move; the caller may seek past the corruption), or an error of the mapping's source.
+ * Thread: one at a time per mapping and cursor. Blocks: only if the source must open a segment.
  */
 int cursor_next(struct cursor *cursor, const uint8_t **bytes, struct batch_header *header);
 
@@ -64,10 +64,10 @@ bool cursor_ready(const struct cursor *cursor);
 static inline int64_t
 cursor_visible_end(const struct cursor *cursor)
 {
-    const struct shm_control *control = cursor->view->control;
+    const struct shm_control *control = cursor->mapping->control;
     int64_t end = INT64_MAX;
     uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
-    if (cursor->view->is_replicated || (flags & SHM_FLAG_REPLICATED))
+    if (cursor->mapping->is_replicated || (flags & SHM_FLAG_REPLICATED))
         /* Acquire: pairs with the leader's release store once the followers have the batch. */
         end = atomic_load_explicit(&control->high_watermark, memory_order_acquire);
     if (cursor->isolation == CURSOR_DURABLE && !(flags & SHM_FLAG_MEMORY)) {
@@ -83,7 +83,7 @@ cursor_visible_end(const struct cursor *cursor)
 static inline bool
 cursor_has_gaps(const struct cursor *cursor)
 {
-    const struct shm_control *control = cursor->view->control;
+    const struct shm_control *control = cursor->mapping->control;
     uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
     return (flags & (SHM_FLAG_COMPACTED | SHM_FLAG_OFFSET_GAPS)) != 0;
 }
@@ -122,7 +122,7 @@ static inline __attribute__((always_inline)) bool
 cursor_peek(struct cursor *cursor, struct batch_range *range)
 {
     struct shm_segment *segment = cursor->segment;
-    const struct shm_control *control = cursor->view->control;
+    const struct shm_control *control = cursor->mapping->control;
     struct shm_tail tail;
     if (!segment)
         return false;

@@ -27,16 +27,16 @@ enum {
 };
 
 int64_t
-shm_durable_offset(const struct shm_partition *view)
+shm_durable_offset(const struct shm_partition *mapping)
 {
     /* Acquire: pairs with raise_durable(). */
-    return atomic_load_explicit(&view->control->durable_offset, memory_order_acquire);
+    return atomic_load_explicit(&mapping->control->durable_offset, memory_order_acquire);
 }
 
 static void
-raise_durable(struct shm_partition *view, int64_t offset)
+raise_durable(struct shm_partition *mapping, int64_t offset)
 {
-    _Atomic int64_t *durable = &view->control->durable_offset;
+    _Atomic int64_t *durable = &mapping->control->durable_offset;
     int64_t seen = atomic_load_explicit(durable, memory_order_relaxed);
     /* Seq_cst: the release pairs with shm_durable_offset(). The total order with the doorbell flag
      * in wait.c guarantees that shm_wake() sees a reader that is waiting for this offset. */
@@ -65,11 +65,11 @@ check_state(const struct shm_control *control)
 
 /* A failed flush is final: the kernel may have dropped the pages, and reports it only once. */
 static int
-sync_failed(struct shm_partition *view)
+sync_failed(struct shm_partition *mapping)
 {
     int rc = err_sys(errno, "flush a segment");
-    uint32_t state = shm_go_offline(view);
-    view->late_flush_failure |=
+    uint32_t state = shm_go_offline(mapping);
+    mapping->late_flush_failure |=
         state != SHM_STATE_OPEN && state != SHM_STATE_OFFLINE && state != SHM_STATE_DELETED;
     err_prefix(rc, "taking the partition offline, because a failed flush cannot be retried");
     return -BUS_ERR_KAFKA_STORAGE_ERROR;
@@ -80,13 +80,13 @@ sync_failed(struct shm_partition *view)
  * unflushed.
  */
 static int64_t
-first_dirty_segment(
-    const struct shm_partition *view, int64_t durable, const struct shm_tail *tail, bool *complete)
+first_dirty_segment(const struct shm_partition *mapping, int64_t durable,
+    const struct shm_tail *tail, bool *complete)
 {
     int64_t first = tail->seq, base_offset = tail->base_offset;
     struct shm_tail older;
     while (base_offset > durable && first > 0 && tail->seq - first < SHM_SLOTS - 1 &&
-           shm_slot_read(view->control, first - 1, &older)) {
+           shm_slot_read(mapping->control, first - 1, &older)) {
         base_offset = older.base_offset;
         first--;
     }
@@ -96,26 +96,27 @@ first_dirty_segment(
 
 /* Returns the number of the active segment. Acquire: pairs with activate_spare() in append.c. */
 static int64_t
-active_segment_seq(const struct shm_partition *view)
+active_segment_seq(const struct shm_partition *mapping)
 {
-    return atomic_load_explicit(&view->control->active_seq, memory_order_acquire);
+    return atomic_load_explicit(&mapping->control->active_seq, memory_order_acquire);
 }
 
 /* Syncs a segment, and before it the file system if `with_file_system` is set. */
 static int
-sync_segment(struct shm_partition *view, const struct shm_segment *segment, bool with_file_system)
+sync_segment(
+    struct shm_partition *mapping, const struct shm_segment *segment, bool with_file_system)
 {
     int fd = segment->fd;
     if (fd < 0 && !with_file_system) {
         /* This is fdatasync() on the mapped file, unless the guard has replaced the mapping. */
         if (msync(segment->bytes, segment->capacity, MS_SYNC) < 0)
-            return sync_failed(view);
+            return sync_failed(mapping);
         if (!segment->corrupt)
             return 0;
     }
-    if (fd < 0 && (fd = view->source.open_fd(view->source.context, segment->seq)) < 0)
+    if (fd < 0 && (fd = mapping->source.open_fd(mapping->source.context, segment->seq)) < 0)
         return fd;
-    int rc = (with_file_system && syncfs(fd) < 0) || fdatasync(fd) < 0 ? sync_failed(view) : 0;
+    int rc = (with_file_system && syncfs(fd) < 0) || fdatasync(fd) < 0 ? sync_failed(mapping) : 0;
     if (fd != segment->fd)
         fd_close(fd);
     return rc;
@@ -127,17 +128,17 @@ sync_segment(struct shm_partition *view, const struct shm_segment *segment, bool
  * file system first and then the remaining segments, which also flushes the disk's write cache.
  */
 static int
-sync_segments(struct shm_partition *view, int64_t durable, const struct shm_tail *tail)
+sync_segments(struct shm_partition *mapping, int64_t durable, const struct shm_tail *tail)
 {
     bool complete;
-    for (int64_t seq = first_dirty_segment(view, durable, tail, &complete); seq <= tail->seq;
+    for (int64_t seq = first_dirty_segment(mapping, durable, tail, &complete); seq <= tail->seq;
          seq++) {
         struct shm_segment *segment;
-        int rc = shm_partition_segment(view, seq, &segment);
+        int rc = shm_partition_segment(mapping, seq, &segment);
         if (rc == 0)
-            rc = sync_segment(view, segment, !complete);
+            rc = sync_segment(mapping, segment, !complete);
         /* Retention has already deleted the segment, so it needs no flush. */
-        if (rc == -BUS_ERR_RESOURCE_NOT_FOUND && seq < active_segment_seq(view))
+        if (rc == -BUS_ERR_RESOURCE_NOT_FOUND && seq < active_segment_seq(mapping))
             continue;
         if (rc < 0)
             return rc;
@@ -151,14 +152,15 @@ sync_segments(struct shm_partition *view, int64_t durable, const struct shm_tail
  * Including them doubles the group size; otherwise two groups would flush alternately.
  */
 static void
-gather_writers(const struct shm_partition *view)
+gather_writers(const struct shm_partition *mapping)
 {
     struct shm_tail tail;
     int64_t seen = -1, now_ns = clock_mono_ns();
     int64_t quiet_ns = now_ns, until_ns = now_ns + GATHER_NS;
-    int64_t expected = atomic_load_explicit(&view->control->flush_expected, memory_order_relaxed);
-    while (
-        now_ns < until_ns && shm_partition_tail(view, &tail) == 0 && tail.end_offset < expected) {
+    int64_t expected =
+        atomic_load_explicit(&mapping->control->flush_expected, memory_order_relaxed);
+    while (now_ns < until_ns && shm_partition_tail(mapping, &tail) == 0 &&
+           tail.end_offset < expected) {
         if (tail.end_offset != seen)
             quiet_ns = now_ns + QUIET_NS;
         else if (now_ns >= quiet_ns)
@@ -182,20 +184,20 @@ futex_bit(uint32_t flush_seq)
  * failed, this one may have succeeded only because the dirty pages were dropped.
  */
 static int
-flush_now(struct shm_partition *view, int64_t offset, struct shm_tail *tail)
+flush_now(struct shm_partition *mapping, int64_t offset, struct shm_tail *tail)
 {
-    int rc = shm_partition_tail(view, tail);
+    int rc = shm_partition_tail(mapping, tail);
     if (rc < 0)
         return rc;
     if (tail->end_offset < offset)
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
             "the log ends at offset %lld, so it cannot be flushed up to %lld",
             (long long)tail->end_offset, (long long)offset);
-    rc = sync_segments(view, shm_durable_offset(view), tail);
+    rc = sync_segments(mapping, shm_durable_offset(mapping), tail);
     if (rc == 0)
-        rc = check_state(view->control);
+        rc = check_state(mapping->control);
     if (rc == 0)
-        raise_durable(view, tail->end_offset);
+        raise_durable(mapping, tail->end_offset);
     return rc;
 }
 
@@ -243,40 +245,40 @@ adapt_timeout(struct shm_control *control, int64_t flush_ms)
 
 /* Performs one flush. The caller holds the flush lock, and this function releases it. */
 static int
-flush_locked(struct shm_partition *view, int64_t offset)
+flush_locked(struct shm_partition *mapping, int64_t offset)
 {
-    struct shm_control *control = view->control;
+    struct shm_control *control = mapping->control;
     struct shm_tail tail, later;
-    gather_writers(view);
-    int64_t before = shm_durable_offset(view);
+    gather_writers(mapping);
+    int64_t before = shm_durable_offset(mapping);
     /* Seq_cst: pairs with the load in shm_flush(). A waiter that read the old number had already
      * appended, so the following read of the tail includes its records. If a CPU reorders that
      * read, the waiter merely sleeps for WAIT_MAX_MS. */
     uint32_t flush_seq =
         atomic_fetch_add_explicit(&control->flush_seq, 1, memory_order_seq_cst) + 1;
     int64_t start_ns = clock_mono_ns();
-    int rc = flush_now(view, offset, &tail);
+    int rc = flush_now(mapping, offset, &tail);
     /* If another flush has started, this thread may have been stopped, so its time says nothing
      * about the disk. Relaxed: see timeout_ms(). */
     if (atomic_load_explicit(&control->flush_seq, memory_order_relaxed) == flush_seq)
         adapt_timeout(control, (clock_mono_ns() - start_ns) / NS_PER_MS);
     shm_unlock(&control->flush_lock);
     long woken = wake_flush_waiters(control, flush_seq);
-    bool expect_more = rc == 0 && woken > 0 && shm_partition_tail(view, &later) == 0;
+    bool expect_more = rc == 0 && woken > 0 && shm_partition_tail(mapping, &later) == 0;
     atomic_store_explicit(&control->flush_expected,
         expect_more ? later.end_offset + (tail.end_offset - before) : 0, memory_order_relaxed);
-    shm_wake(view);
+    shm_wake(mapping);
     return rc;
 }
 
 /* Performs one flush without the lock, for a thread that cannot take it. */
 static int
-flush_unlocked(struct shm_partition *view, int64_t offset)
+flush_unlocked(struct shm_partition *mapping, int64_t offset)
 {
     struct shm_tail tail;
-    int rc = flush_now(view, offset, &tail);
-    wait_word_wake(&view->control->durable_seq);
-    shm_wake(view);
+    int rc = flush_now(mapping, offset, &tail);
+    wait_word_wake(&mapping->control->durable_seq);
+    shm_wake(mapping);
     return rc;
 }
 
@@ -288,10 +290,10 @@ is_locked(enum shm_lock_status lock)
 
 /* Works like flush_locked() after a takeover, which also covers the previous holder's waiters. */
 static int
-flush_taken_over(struct shm_partition *view, int64_t offset)
+flush_taken_over(struct shm_partition *mapping, int64_t offset)
 {
-    int rc = flush_locked(view, offset);
-    wait_word_wake(&view->control->durable_seq);
+    int rc = flush_locked(mapping, offset);
+    wait_word_wake(&mapping->control->durable_seq);
     return rc;
 }
 
@@ -300,10 +302,10 @@ flush_taken_over(struct shm_partition *view, int64_t offset)
  * one waiter succeeds; the others see a new holder and wait for it.
  */
 static bool
-take_over_if_stalled(struct shm_partition *view, uint32_t flush_seq, int64_t now_ns)
+take_over_if_stalled(struct shm_partition *mapping, uint32_t flush_seq, int64_t now_ns)
 {
-    struct shm_control *control = view->control;
-    struct shm_flush_holder *holder = &view->flush_holder;
+    struct shm_control *control = mapping->control;
+    struct shm_flush_holder *holder = &mapping->flush_holder;
     uint32_t owner = shm_lock_owner(&control->flush_lock);
     if (owner != holder->owner || flush_seq != holder->flush_seq)
         *holder = (struct shm_flush_holder){owner, flush_seq, now_ns};
@@ -317,13 +319,13 @@ take_over_if_stalled(struct shm_partition *view, uint32_t flush_seq, int64_t now
 
 static void
 sleep_until_flushed(
-    struct shm_partition *view, uint32_t seen, uint32_t flush_seq, int64_t deadline_ns)
+    struct shm_partition *mapping, uint32_t seen, uint32_t flush_seq, int64_t deadline_ns)
 {
     int64_t until_ns = clock_mono_ns() + WAIT_MAX_MS * NS_PER_MS;
     if (deadline_ns < until_ns)
         until_ns = deadline_ns;
     struct timespec until = {.tv_sec = until_ns / 1000000000, .tv_nsec = until_ns % 1000000000};
-    syscall(SYS_futex, &view->control->durable_seq, FUTEX_WAIT_BITSET, seen, &until, NULL,
+    syscall(SYS_futex, &mapping->control->durable_seq, FUTEX_WAIT_BITSET, seen, &until, NULL,
         futex_bit(flush_seq));
 }
 
@@ -345,9 +347,9 @@ is_in_memory(const struct shm_control *control)
 }
 
 int
-shm_flush(struct shm_partition *view, int64_t offset, int64_t deadline_ns)
+shm_flush(struct shm_partition *mapping, int64_t offset, int64_t deadline_ns)
 {
-    struct shm_control *control = view->control;
+    struct shm_control *control = mapping->control;
     if (is_in_memory(control))
         return FLUSH_DONE;
     uint32_t awaited_seq = 0; /* the flush that this thread last slept for; 0 if none */
@@ -356,7 +358,7 @@ shm_flush(struct shm_partition *view, int64_t offset, int64_t deadline_ns)
         uint32_t seen = atomic_load_explicit(&control->durable_seq, memory_order_acquire);
         /* The next flush to start will cover our append. Seq_cst: see flush_locked(). */
         uint32_t flush_seq = atomic_load_explicit(&control->flush_seq, memory_order_seq_cst) + 1;
-        if (shm_durable_offset(view) >= offset)
+        if (shm_durable_offset(mapping) >= offset)
             return awaited_seq ? pass_wakeup(control, awaited_seq, FLUSH_DONE) : FLUSH_DONE;
         int rc = check_state(control);
         if (rc != 0)
@@ -364,11 +366,11 @@ shm_flush(struct shm_partition *view, int64_t offset, int64_t deadline_ns)
         enum shm_lock_status lock = shm_lock_try(&control->flush_lock);
         int64_t now_ns = clock_mono_ns();
         if (is_locked(lock))
-            rc = flush_locked(view, offset);
+            rc = flush_locked(mapping, offset);
         else if (lock == SHM_LOCK_NESTED)
-            rc = flush_unlocked(view, offset);
-        else if (take_over_if_stalled(view, flush_seq, now_ns))
-            rc = flush_taken_over(view, offset);
+            rc = flush_unlocked(mapping, offset);
+        else if (take_over_if_stalled(mapping, flush_seq, now_ns))
+            rc = flush_taken_over(mapping, offset);
         else
             rc = FLUSH_TIMED_OUT;
         if (rc != FLUSH_TIMED_OUT)
@@ -376,22 +378,22 @@ shm_flush(struct shm_partition *view, int64_t offset, int64_t deadline_ns)
         if (now_ns >= deadline_ns)
             return awaited_seq ? pass_wakeup(control, awaited_seq, FLUSH_TIMED_OUT)
                                : FLUSH_TIMED_OUT;
-        sleep_until_flushed(view, seen, flush_seq, deadline_ns);
+        sleep_until_flushed(mapping, seen, flush_seq, deadline_ns);
         awaited_seq = flush_seq;
     }
 }
 
 int
-shm_flush_nowait(struct shm_partition *view, int64_t offset)
+shm_flush_nowait(struct shm_partition *mapping, int64_t offset)
 {
-    struct shm_control *control = view->control;
-    if (is_in_memory(control) || shm_durable_offset(view) >= offset)
+    struct shm_control *control = mapping->control;
+    if (is_in_memory(control) || shm_durable_offset(mapping) >= offset)
         return FLUSH_DONE;
     int rc = check_state(control);
     if (rc != 0)
         return rc;
     uint32_t owner = shm_lock_owner(&control->flush_lock);
     if (!is_locked(shm_lock_take_over(&control->flush_lock, owner)))
-        return flush_unlocked(view, offset);
-    return owner == 0 ? flush_locked(view, offset) : flush_taken_over(view, offset);
+        return flush_unlocked(mapping, offset);
+    return owner == 0 ? flush_locked(mapping, offset) : flush_taken_over(mapping, offset);
 }

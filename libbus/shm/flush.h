@@ -27,19 +27,20 @@ enum flush_status {
  * Returns immediately for a memory topic.
  *
  * A failed flush cannot be retried, because the kernel may have dropped the dirty pages. The
- * partition goes OFFLINE, and all waiters get -BUS_ERR_KAFKA_STORAGE_ERROR. Errors of the view's
- * source are also returned. The view must be writable. Thread: one at a time per view. Blocks:
- * until `deadline_ns`.
+ * partition goes OFFLINE, and all waiters get -BUS_ERR_KAFKA_STORAGE_ERROR. Errors of the mapping's
+ * source are also returned. The mapping must be writable. Thread: one at a time per mapping.
+ * Blocks: until `deadline_ns`.
  */
-int shm_flush(struct shm_partition *view, int64_t offset, int64_t deadline_ns);
+int shm_flush(struct shm_partition *mapping, int64_t offset, int64_t deadline_ns);
 
 /**
  * Works like shm_flush(), but takes the flush lock over at once, for a thread that also serves
- * other partitions. Never returns FLUSH_TIMED_OUT. Blocks: only on disk I/O and the view's source.
+ * other partitions. Never returns FLUSH_TIMED_OUT. Blocks: only on disk I/O and the mapping's
+ * source.
  */
-int shm_flush_nowait(struct shm_partition *view, int64_t offset);
+int shm_flush_nowait(struct shm_partition *mapping, int64_t offset);
 
 /** Returns the current durable offset. */
-int64_t shm_durable_offset(const struct shm_partition *view);
+int64_t shm_durable_offset(const struct shm_partition *mapping);
 
 #endif

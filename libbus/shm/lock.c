@@ -254,7 +254,7 @@ shm_is_biased(const struct shm_control *control)
 uint32_t
 shm_lock_bias(struct shm_control *control, uint32_t bias)
 {
-    /* Relaxed: shm_bias_enter() loads the word again, and only this view changes the count. */
+    /* Relaxed: shm_bias_enter() loads the word again, and only this mapping changes the count. */
     uint32_t seen = atomic_load_explicit(&control->append_lock, memory_order_relaxed);
     if (!is_free(seen) || (seen & FUTEX_WAITERS))
         return (seen & FUTEX_TID_MASK) == bias ? bias : 0;

@@ -75,7 +75,7 @@ bool shm_is_biased(const struct shm_control *control);
 
 /**
  * Biases the append lock if it is free, or keeps `bias`, the caller's last one or 0, if that is
- * still in force. Returns the bias, or 0. Thread: the user of the view that `bias_owner` stands
+ * still in force. Returns the bias, or 0. Thread: the user of the mapping that `bias_owner` stands
  * for.
  */
 uint32_t shm_lock_bias(struct shm_control *control, uint32_t bias);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Mapping of a partition's shared pages, the view's segment slots, and consistent reads of the
+ * The mapping of a partition's shared pages, its segment slots, and consistent reads of the
  * tail.
  */
 #include "shm/partition.h"
@@ -61,42 +61,42 @@ page_unmap(void *page)
 }
 
 int
-shm_partition_init(struct shm_partition *view, struct shm_partition_fds fds, bool writable,
+shm_partition_init(struct shm_partition *mapping, struct shm_partition_fds fds, bool writable,
     const uint8_t *topic_id, int32_t partition, struct shm_source source)
 {
-    *view = (struct shm_partition){.writable = writable, .source = source};
+    *mapping = (struct shm_partition){.writable = writable, .source = source};
     void *control = NULL, *doorbell = NULL;
     int rc = page_check(fds.control, false, "control");
     if (rc == 0)
-        rc = page_map(fds.control, writable, "control", &view->corrupt, &control);
+        rc = page_map(fds.control, writable, "control", &mapping->corrupt, &control);
     if (rc == 0)
         rc = page_check(fds.doorbell, true, "bell");
     if (rc == 0)
-        rc = page_map(fds.doorbell, true, "bell", &view->doorbell_lost, &doorbell);
+        rc = page_map(fds.doorbell, true, "bell", &mapping->doorbell_lost, &doorbell);
     fd_close(fds.control);
     fd_close(fds.doorbell);
     if (rc == 0)
         rc = shm_control_check(control, topic_id, partition);
-    view->control = control;
-    view->doorbell = doorbell;
+    mapping->control = control;
+    mapping->doorbell = doorbell;
     /* Relaxed: busd sets this flag before it shares the page, and never changes it. */
-    view->is_replicated =
-        rc == 0 &&
-        (atomic_load_explicit(&view->control->flags, memory_order_relaxed) & SHM_FLAG_REPLICATED);
+    mapping->is_replicated =
+        rc == 0 && (atomic_load_explicit(&mapping->control->flags, memory_order_relaxed) &
+                       SHM_FLAG_REPLICATED);
     if (rc < 0)
-        shm_partition_fini(view);
+        shm_partition_fini(mapping);
     return rc;
 }
 
 /*
- * Only one view may set control->bias_holder, since it may do so once more after its bias has been
- * revoked. A reused process id only keeps the next producer from getting the bias.
+ * Only one mapping may set control->bias_holder, since it may do so once more after its bias has
+ * been revoked. A reused process id only keeps the next producer from getting the bias.
  */
 uint32_t
-shm_partition_bias(struct shm_partition *view)
+shm_partition_bias(struct shm_partition *mapping)
 {
-    _Atomic uint32_t *word = &view->control->bias_owner;
-    if (!view->owns_bias) {
+    _Atomic uint32_t *word = &mapping->control->bias_owner;
+    if (!mapping->owns_bias) {
         /* Relaxed: the exchange validates it. */
         uint32_t owner = atomic_load_explicit(word, memory_order_relaxed);
         if (owner > 0 && owner <= INT32_MAX && (kill((pid_t)owner, 0) == 0 || errno != ESRCH))
@@ -105,34 +105,34 @@ shm_partition_bias(struct shm_partition *view)
         if (!atomic_compare_exchange_strong_explicit(
                 word, &owner, (uint32_t)getpid(), memory_order_seq_cst, memory_order_relaxed))
             return owner;
-        view->owns_bias = true;
+        mapping->owns_bias = true;
     }
-    view->bias = shm_lock_bias(view->control, view->bias);
+    mapping->bias = shm_lock_bias(mapping->control, mapping->bias);
     return 0;
 }
 
 void
-shm_partition_unbias(struct shm_partition *view)
+shm_partition_unbias(struct shm_partition *mapping)
 {
-    if (view->bias)
-        shm_lock_unbias(view->control, view->bias);
-    view->bias = 0;
+    if (mapping->bias)
+        shm_lock_unbias(mapping->control, mapping->bias);
+    mapping->bias = 0;
 }
 
 void
-shm_partition_fini(struct shm_partition *view)
+shm_partition_fini(struct shm_partition *mapping)
 {
-    shm_partition_unbias(view);
-    if (view->owns_bias)
+    shm_partition_unbias(mapping);
+    if (mapping->owns_bias)
         /* Release: pairs with shm_partition_bias() in the next owner. */
-        atomic_store_explicit(&view->control->bias_owner, 0, memory_order_release);
-    view->owns_bias = false;
+        atomic_store_explicit(&mapping->control->bias_owner, 0, memory_order_release);
+    mapping->owns_bias = false;
     for (int i = 0; i < SHM_SLOTS; i++)
-        shm_segment_unref(&view->segments[i]);
-    page_unmap(view->control);
-    page_unmap(view->doorbell);
-    view->control = NULL;
-    view->doorbell = NULL;
+        shm_segment_unref(&mapping->segments[i]);
+    page_unmap(mapping->control);
+    page_unmap(mapping->doorbell);
+    mapping->control = NULL;
+    mapping->doorbell = NULL;
 }
 
 /* Registers a page again, because the guard holds the address of its `corrupt` flag. */
@@ -160,7 +160,7 @@ shm_partition_move(struct shm_partition *to, struct shm_partition *from)
 }
 
 static int
-remap_doorbell(struct shm_partition *view, int fd)
+remap_doorbell(struct shm_partition *mapping, int fd)
 {
     /* Map it elsewhere first, because a failed MAP_FIXED may leave the address unmapped. */
     void *page = mmap(NULL, SHM_PAGE_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
@@ -168,37 +168,37 @@ remap_doorbell(struct shm_partition *view, int fd)
         return err_sys(errno, "map the doorbell page");
     /* Clear the flag first, so that a fault on the new page leaves it set. Relaxed: the system call
      * orders the store. */
-    atomic_store_explicit(&view->doorbell_lost, false, memory_order_relaxed);
+    atomic_store_explicit(&mapping->doorbell_lost, false, memory_order_relaxed);
     if (mremap(page, SHM_PAGE_BYTES, SHM_PAGE_BYTES, MREMAP_MAYMOVE | MREMAP_FIXED,
-            view->doorbell) != MAP_FAILED)
+            mapping->doorbell) != MAP_FAILED)
         return 0;
     int rc = err_sys(errno, "move the doorbell page");
-    atomic_store_explicit(&view->doorbell_lost, true, memory_order_relaxed);
+    atomic_store_explicit(&mapping->doorbell_lost, true, memory_order_relaxed);
     munmap(page, SHM_PAGE_BYTES);
     return rc;
 }
 
 int
-shm_partition_restore_doorbell(struct shm_partition *view, int fd)
+shm_partition_restore_doorbell(struct shm_partition *mapping, int fd)
 {
     int rc = page_check(fd, true, "doorbell");
     if (rc == 0)
-        rc = remap_doorbell(view, fd);
+        rc = remap_doorbell(mapping, fd);
     fd_close(fd);
     return rc;
 }
 
 void
-shm_partition_add(struct shm_partition *view, struct shm_segment *segment)
+shm_partition_add(struct shm_partition *mapping, struct shm_segment *segment)
 {
     MUST(segment->seq >= 0);
-    struct shm_segment **slot = &view->segments[segment->seq % SHM_SLOTS];
+    struct shm_segment **slot = &mapping->segments[segment->seq % SHM_SLOTS];
     shm_segment_unref(slot);
     *slot = segment;
-    view->added++;
-    if (segment->seq < view->first_held) {
-        view->first_held = segment->seq;
-        view->held_until = 0;
+    mapping->added++;
+    if (segment->seq < mapping->first_held) {
+        mapping->first_held = segment->seq;
+        mapping->held_until = 0;
     }
 }
 
@@ -217,56 +217,56 @@ needed_until(const struct shm_control *control, int64_t seq)
 
 /* Returns the offset below which all records are durable or deleted. */
 static int64_t
-first_unflushed_offset(const struct shm_partition *view)
+first_unflushed_offset(const struct shm_partition *mapping)
 {
     /* Relaxed: no other read depends on these values, and older ones only cause more work. */
-    int64_t durable = atomic_load_explicit(&view->control->durable_offset, memory_order_relaxed);
-    int64_t start = atomic_load_explicit(&view->control->log_start_offset, memory_order_relaxed);
+    int64_t durable = atomic_load_explicit(&mapping->control->durable_offset, memory_order_relaxed);
+    int64_t start = atomic_load_explicit(&mapping->control->log_start_offset, memory_order_relaxed);
     return durable > start ? durable : start;
 }
 
 bool
-shm_partition_release_segments(struct shm_partition *view, int64_t below)
+shm_partition_release_segments(struct shm_partition *mapping, int64_t below)
 {
     /* Acquire: pairs with activate_spare() in append.c, so the slots show where segments end. */
-    int64_t active = atomic_load_explicit(&view->control->active_seq, memory_order_acquire);
-    int64_t durable = first_unflushed_offset(view);
+    int64_t active = atomic_load_explicit(&mapping->control->active_seq, memory_order_acquire);
+    int64_t durable = first_unflushed_offset(mapping);
     if (below > active)
         below = active;
-    if (__builtin_expect(view->first_held >= below || durable < view->held_until, 1))
+    if (__builtin_expect(mapping->first_held >= below || durable < mapping->held_until, 1))
         return false;
     bool released = false;
-    view->first_held = below;
-    view->held_until = 0;
+    mapping->first_held = below;
+    mapping->held_until = 0;
     for (int i = 0; i < SHM_SLOTS; i++) {
-        const struct shm_segment *segment = view->segments[i];
+        const struct shm_segment *segment = mapping->segments[i];
         if (!segment || segment->seq >= below)
             continue;
-        int64_t until = needed_until(view->control, segment->seq);
+        int64_t until = needed_until(mapping->control, segment->seq);
         if (until <= durable) {
-            shm_segment_unref(&view->segments[i]);
+            shm_segment_unref(&mapping->segments[i]);
             released = true;
             continue;
         }
-        if (segment->seq < view->first_held)
-            view->first_held = segment->seq;
-        if (view->held_until == 0 || until < view->held_until)
-            view->held_until = until;
+        if (segment->seq < mapping->first_held)
+            mapping->first_held = segment->seq;
+        if (mapping->held_until == 0 || until < mapping->held_until)
+            mapping->held_until = until;
     }
     return released;
 }
 
 int
-shm_partition_segment(struct shm_partition *view, int64_t seq, struct shm_segment **segment)
+shm_partition_segment(struct shm_partition *mapping, int64_t seq, struct shm_segment **segment)
 {
-    struct shm_segment *cached = view->segments[(uint64_t)seq % SHM_SLOTS];
+    struct shm_segment *cached = mapping->segments[(uint64_t)seq % SHM_SLOTS];
     if (cached && cached->seq == seq) {
         *segment = cached;
         return 0;
     }
     struct shm_segment *opened;
     uint32_t position = 0;
-    int rc = view->source.open(view->source.context, seq, -1, &opened, &position);
+    int rc = mapping->source.open(mapping->source.context, seq, -1, &opened, &position);
     if (rc < 0)
         return rc;
     if (opened->seq != seq) {
@@ -274,7 +274,7 @@ shm_partition_segment(struct shm_partition *view, int64_t seq, struct shm_segmen
         return err_set(
             BUS_ERR_CORRUPT_MESSAGE, "received a different segment than the one requested");
     }
-    shm_partition_add(view, opened);
+    shm_partition_add(mapping, opened);
     *segment = opened;
     return 0;
 }
@@ -288,9 +288,9 @@ is_sane(const struct shm_tail *tail)
 }
 
 int
-shm_partition_tail(const struct shm_partition *view, struct shm_tail *tail)
+shm_partition_tail(const struct shm_partition *mapping, struct shm_tail *tail)
 {
-    const struct shm_control *control = view->control;
+    const struct shm_control *control = mapping->control;
     *tail = (struct shm_tail){0};
     bool found = false;
     /* Retry if the log rolled between the two reads. */
@@ -304,7 +304,7 @@ shm_partition_tail(const struct shm_partition *view, struct shm_tail *tail)
      * both. */
     uint32_t state = atomic_load_explicit(&control->state, memory_order_acquire);
     if (!found || !is_sane(tail) || state < SHM_STATE_OPEN || state > SHM_STATE_DELETED ||
-        view->corrupt)
+        mapping->corrupt)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is corrupt");
     tail->state = (enum shm_state)state;
     struct shm_tail spare;

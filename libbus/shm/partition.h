@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A view: one process's mappings of the pages and segments of one shm generation of a partition. A
- * client builds it from the AttachPartition response, and busd from its own files.
+ * A mapping: the pages and segments of one shm generation of a partition, as one process maps them.
+ * A client builds it from the AttachPartition response, and busd from its own files.
  */
 #ifndef SHM_PARTITION_H
 #define SHM_PARTITION_H
@@ -9,7 +9,7 @@
 #include "shm/segment.h"
 
 /**
- * Provides the segments that a view has not mapped. A client requests them over its connection, and
+ * Provides the segments that a mapping lacks. A client requests them over its connection, and
  * busd opens them from storage.
  *
  * `open` returns a reference to segment `seq` of this shm generation. If `seq` is -1, it returns
@@ -44,8 +44,8 @@ struct shm_partition {
     _Atomic bool doorbell_lost; /* set by the guard; see shm_partition_restore_doorbell() */
     /* A flush failed after the shm generation had ended, so its successor must be notified. */
     bool late_flush_failure;
-    bool owns_bias; /* control->bias_owner stands for this view */
-    uint32_t bias;  /* the value of the append lock while it is biased to this view; or 0 */
+    bool owns_bias; /* control->bias_owner stands for this mapping */
+    uint32_t bias;  /* the value of the append lock while it is biased to this mapping; or 0 */
     struct shm_flush_holder flush_holder;    /* outlasts a call, whose deadline may be short */
     struct shm_segment *segments[SHM_SLOTS]; /* by slot, or NULL; each holds a reference */
     uint32_t added;                          /* total number of segments ever added */
@@ -57,7 +57,7 @@ struct shm_partition {
     const _Atomic uint32_t *ended_generation;
 };
 
-/** The file descriptors from which a view is mapped. */
+/** The file descriptors from which a mapping is created. */
 struct shm_partition_fds {
     int control;  /* ownership is transferred */
     int doorbell; /* ownership is transferred */
@@ -66,17 +66,17 @@ struct shm_partition_fds {
 /**
  * Maps the pages and validates the control page. Takes ownership of the fds, even on failure.
  * Nothing that a reader does to the doorbell can make it fail. See shm_control_check() for
- * `topic_id`. Returns 0 or an error. The view must stay at the same address until
+ * `topic_id`. Returns 0 or an error. The mapping must stay at the same address until
  * shm_partition_fini().
  */
-int shm_partition_init(struct shm_partition *view, struct shm_partition_fds fds, bool writable,
+int shm_partition_init(struct shm_partition *mapping, struct shm_partition_fds fds, bool writable,
     const uint8_t *topic_id, int32_t partition, struct shm_source source);
 
 /** Unmaps the pages and releases the segments. */
-void shm_partition_fini(struct shm_partition *view);
+void shm_partition_fini(struct shm_partition *mapping);
 
 /**
- * Moves the view `from` into `to`, which is finalized first and may be zeroed. `from` is left
+ * Moves the mapping `from` into `to`, which is finalized first and may be zeroed. `from` is left
  * empty. Returns 0, or fails with LIMIT_REACHED, in which case `from` is finalized and `to` is
  * unchanged.
  */
@@ -87,35 +87,36 @@ int shm_partition_move(struct shm_partition *to, struct shm_partition *from);
  * page. A writer then wakes readers after every append, and a reader polls. Thread: any.
  */
 static inline bool
-shm_partition_doorbell_lost(const struct shm_partition *view)
+shm_partition_doorbell_lost(const struct shm_partition *mapping)
 {
     /* Relaxed: a stale value delays one wakeup. */
-    return atomic_load_explicit(&view->doorbell_lost, memory_order_relaxed);
+    return atomic_load_explicit(&mapping->doorbell_lost, memory_order_relaxed);
 }
 
 /**
  * Maps a lost doorbell again at the same address, extending the object if needed. Takes ownership
  * of `fd`. Returns 0, or an error, in which case the doorbell stays lost. Thread: any, even while
- * other threads use the view.
+ * other threads use the mapping.
  */
-int shm_partition_restore_doorbell(struct shm_partition *view, int fd);
+int shm_partition_restore_doorbell(struct shm_partition *mapping, int fd);
 
 /**
- * Biases the append lock to this view, unless the lock is held. The control page must have
+ * Biases the append lock to this mapping, unless the lock is held. The control page must have
  * SHM_FLAG_BIAS, and bias_register() must have succeeded. Returns 0, or the process in which
- * another view has that right. A view keeps it until shm_partition_fini() or the death of its
- * process. Thread: the view's user. Blocks: no.
+ * another mapping has that right. A mapping keeps it until shm_partition_fini() or the death of its
+ * process. Thread: the mapping's user. Blocks: no.
  */
-uint32_t shm_partition_bias(struct shm_partition *view);
+uint32_t shm_partition_bias(struct shm_partition *mapping);
 
-/** Gives up the view's bias, if it has one, but not the right to it. Thread: the view's user. */
-void shm_partition_unbias(struct shm_partition *view);
+/** Gives up the mapping's bias, if it has one, but not the right to it. Thread: the mapping's user.
+ */
+void shm_partition_unbias(struct shm_partition *mapping);
 
-/** Adds a segment of this shm generation to the view, which takes over the reference. */
-void shm_partition_add(struct shm_partition *view, struct shm_segment *segment);
+/** Adds a segment of this shm generation to the mapping, which takes over the reference. */
+void shm_partition_add(struct shm_partition *mapping, struct shm_segment *segment);
 
 /** Gets segment `seq`, opening it through the source if needed. The result is borrowed. */
-int shm_partition_segment(struct shm_partition *view, int64_t seq, struct shm_segment **segment);
+int shm_partition_segment(struct shm_partition *mapping, int64_t seq, struct shm_segment **segment);
 
 /**
  * Releases closed segments numbered below `below` that need no flush because their records are
@@ -123,10 +124,10 @@ int shm_partition_segment(struct shm_partition *view, int64_t seq, struct shm_se
  * Returns true if any segment was released.
  *
  * The last process to close a deleted file pays for freeing its blocks and pages, which takes
- * milliseconds. Releasing early leaves that work to busd. Thread: the view's user, but not during
- * an append, a cursor read or a loan.
+ * milliseconds. Releasing early leaves that work to busd. Thread: the mapping's user, but not
+ * during an append, a cursor read or a loan.
  */
-bool shm_partition_release_segments(struct shm_partition *view, int64_t below);
+bool shm_partition_release_segments(struct shm_partition *mapping, int64_t below);
 
 /** A validated snapshot of the end of the log. Each shared word was read once. */
 struct shm_tail {
@@ -141,7 +142,7 @@ struct shm_tail {
 };
 
 /** Reads the tail. Returns 0, or -BUS_ERR_CORRUPT_MESSAGE if the values are inconsistent. */
-int shm_partition_tail(const struct shm_partition *view, struct shm_tail *tail);
+int shm_partition_tail(const struct shm_partition *mapping, struct shm_tail *tail);
 
 /**
  * Reads one slot into `tail` (seq, base_offset, position, limit, end_offset and sealed), loading

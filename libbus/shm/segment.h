@@ -24,7 +24,7 @@ struct shm_segment {
     uint32_t flush_seq;     /* the number of that flush */
     bool fast;              /* the segment grew quickly before that flush; see is_trickle() */
     int fd;                 /* owned; -1 after shm_segment_close_fd() */
-    _Atomic int references; /* held by views and cursors in any thread of this process */
+    _Atomic int references; /* held by mappings and cursors in any thread of this process */
     _Atomic int owners;     /* of the mapping: all references as one, and a cache */
     void *pin;              /* a page that is mapped from a pinned descriptor, or NULL */
     bool writable;

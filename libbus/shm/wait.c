@@ -33,20 +33,20 @@ wait_word_wake(_Atomic uint32_t *word)
 }
 
 void
-shm_wake(struct shm_partition *view)
+shm_wake(struct shm_partition *mapping)
 {
     /* Seq_cst: totally ordered with the preceding publish() or raise_durable(), and with a reader's
      * setting of the flag and its subsequent check. */
-    if (atomic_load_explicit(&view->doorbell->sleeping, memory_order_seq_cst) == 0 &&
-        !shm_partition_doorbell_lost(view))
+    if (atomic_load_explicit(&mapping->doorbell->sleeping, memory_order_seq_cst) == 0 &&
+        !shm_partition_doorbell_lost(mapping))
         return;
     /* The flag stays set until the wakeup is sent, so if this writer dies or is stopped first, the
      * next one sends it. Seq_cst: a reader's store in wait_begin() makes the exchange fail. */
     uint32_t waking = DOORBELL_WAKING;
-    atomic_store_explicit(&view->doorbell->sleeping, waking, memory_order_seq_cst);
-    wait_word_wake(&view->control->wake_seq);
+    atomic_store_explicit(&mapping->doorbell->sleeping, waking, memory_order_seq_cst);
+    wait_word_wake(&mapping->control->wake_seq);
     atomic_compare_exchange_strong_explicit(
-        &view->doorbell->sleeping, &waking, 0, memory_order_seq_cst, memory_order_seq_cst);
+        &mapping->doorbell->sleeping, &waking, 0, memory_order_seq_cst, memory_order_seq_cst);
 }
 
 void
@@ -58,12 +58,12 @@ wait_init(struct wait_set *set)
 }
 
 bool
-wait_add(struct wait_set *set, const struct shm_partition *view)
+wait_add(struct wait_set *set, const struct shm_partition *mapping)
 {
     if (set->count >= WAIT_WORDS_MAX)
         return false;
-    set->entries[set->count].word = &view->control->wake_seq;
-    set->entries[set->count].view = view;
+    set->entries[set->count].word = &mapping->control->wake_seq;
+    set->entries[set->count].mapping = mapping;
     set->count++;
     return true;
 }
@@ -74,7 +74,7 @@ wait_add_word(struct wait_set *set, const _Atomic uint32_t *word)
     if (set->count > WAIT_WORDS_MAX)
         return false;
     set->entries[set->count].word = word;
-    set->entries[set->count].view = NULL;
+    set->entries[set->count].mapping = NULL;
     set->count++;
     return true;
 }
@@ -88,12 +88,12 @@ wait_add_seen(struct wait_set *set, const _Atomic uint32_t *word, uint32_t seen)
 }
 
 bool
-wait_renew(const struct shm_partition *view)
+wait_renew(const struct shm_partition *mapping)
 {
     /* Relaxed: the caller checks the log periodically, so a late store only delays one wakeup. */
-    atomic_store_explicit(&view->doorbell->sleeping, 1, memory_order_relaxed);
+    atomic_store_explicit(&mapping->doorbell->sleeping, 1, memory_order_relaxed);
     atomic_signal_fence(memory_order_seq_cst); /* that store may have run the guard */
-    return !shm_partition_doorbell_lost(view);
+    return !shm_partition_doorbell_lost(mapping);
 }
 
 void
@@ -102,17 +102,17 @@ wait_begin(struct wait_set *set)
     bool is_biased = false;
     set->must_poll = false;
     for (int i = 0; i < set->count; i++) {
-        const struct shm_partition *view = set->entries[i].view;
+        const struct shm_partition *mapping = set->entries[i].mapping;
         /* Acquire: pairs with wait_word_wake(). Read before setting the flag, so that any wakeup
          * caused by the flag changes the value. */
         set->entries[i].seen = atomic_load_explicit(set->entries[i].word, memory_order_acquire);
-        if (!view)
+        if (!mapping)
             continue;
         /* Seq_cst: pairs with shm_wake(). The caller checks the log afterwards. */
-        atomic_store_explicit(&view->doorbell->sleeping, 1, memory_order_seq_cst);
+        atomic_store_explicit(&mapping->doorbell->sleeping, 1, memory_order_seq_cst);
         atomic_signal_fence(memory_order_seq_cst); /* that store may have run the guard */
-        set->must_poll |= shm_partition_doorbell_lost(view);
-        is_biased |= shm_is_biased(view->control);
+        set->must_poll |= shm_partition_doorbell_lost(mapping);
+        is_biased |= shm_is_biased(mapping->control);
     }
     /* The caller's loads are only acquire loads, so a fence must order them after the flag. */
     atomic_thread_fence(memory_order_seq_cst);

@@ -13,7 +13,7 @@ enum { WAIT_WORDS_MAX = 127 }; /* futex_waitv takes 128; one is reserved for a p
  * been stored with seq_cst; otherwise a reader may be missed and sleep for SHM_SLEEP_MAX_MS.
  * Thread: any. Blocks: no.
  */
-void shm_wake(struct shm_partition *view);
+void shm_wake(struct shm_partition *mapping);
 
 /**
  * The futex words that one thread waits on. Checking after wait_begin() prevents lost wakeups:
@@ -28,7 +28,7 @@ void shm_wake(struct shm_partition *view);
 struct wait_set {
     struct {
         const _Atomic uint32_t *word;
-        const struct shm_partition *view; /* NULL for a private word */
+        const struct shm_partition *mapping; /* NULL for a private word */
         uint32_t seen;
     } entries[WAIT_WORDS_MAX + 1];
     int count;
@@ -41,9 +41,9 @@ void wait_init(struct wait_set *set);
 
 /**
  * Adds a partition. Returns false if the set is full, in which case new records in that partition
- * may go unnoticed for up to SHM_SLEEP_MAX_MS. The view must be valid during wait_begin().
+ * may go unnoticed for up to SHM_SLEEP_MAX_MS. The mapping must be valid during wait_begin().
  */
-bool wait_add(struct wait_set *set, const struct shm_partition *view);
+bool wait_add(struct wait_set *set, const struct shm_partition *mapping);
 
 /** Adds a private word, through which another thread of this process can interrupt the wait. */
 bool wait_add_word(struct wait_set *set, const _Atomic uint32_t *word);
@@ -56,7 +56,7 @@ void wait_add_seen(struct wait_set *set, const _Atomic uint32_t *word, uint32_t 
  * Sets a partition's doorbell flag again during a long wait, since any client can clear it. Returns
  * false if the doorbell is lost, so that writers may not wake this process. Thread: any.
  */
-bool wait_renew(const struct shm_partition *view);
+bool wait_renew(const struct shm_partition *mapping);
 
 /** Sets the doorbell flag of every partition and records the current value of each word. */
 void wait_begin(struct wait_set *set);

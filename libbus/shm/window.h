@@ -15,8 +15,8 @@
 enum { WINDOW_BATCH_BYTES_MAX = 1024 * 1024 };
 
 /**
- * What shm_window_open() has validated or derived. It points into the view, so any other use of
- * the view closes the window.
+ * What shm_window_open() has validated or derived. It points into the mapping, so any other use of
+ * the mapping closes the window.
  */
 struct shm_window {
     struct shm_control *control;
@@ -41,15 +41,15 @@ struct window_append {
 /**
  * Opens a window at the tail of the log, for batches that need no flush. Returns false if there is
  * none. Open it again many times a second, since busd's flushes and preallocation move its end.
- * Thread: the view's user. Blocks: no.
+ * Thread: the mapping's user. Blocks: no.
  */
-bool shm_window_open(struct shm_partition *view, struct shm_window *window);
+bool shm_window_open(struct shm_partition *mapping, struct shm_window *window);
 
 /** Takes the append lock for shm_window_enter(), if that needs no sleep. Returns true if so. */
-bool shm_window_lock(struct shm_partition *view);
+bool shm_window_lock(struct shm_partition *mapping);
 
 /** Wakes the readers after an append, or kicks busd if it waits to replicate the log. */
-void shm_window_announce(struct shm_partition *view);
+void shm_window_announce(struct shm_partition *mapping);
 
 /** Returns true if busd has ended the shm generation through writers.lock. */
 static inline bool
@@ -78,16 +78,16 @@ shm_window_unlock(const struct shm_window *window, const struct window_append *a
 }
 
 /**
- * Enters the append lock if it is biased to the view, or else takes it. Returns true if the caller
- * must call shm_window_begin(), and false if it must use shm_append(). Thread: the view's user.
- * Blocks: for microseconds.
+ * Enters the append lock if it is biased to the mapping, or else takes it. Returns true if the
+ * caller must call shm_window_begin(), and false if it must use shm_append(). Thread: the mapping's
+ * user. Blocks: for microseconds.
  */
 static inline bool
 shm_window_enter(
-    struct shm_partition *view, const struct shm_window *window, struct window_append *append)
+    struct shm_partition *mapping, const struct shm_window *window, struct window_append *append)
 {
-    append->entered = view->bias ? shm_bias_enter(window->control, view->bias) : NULL;
-    return __builtin_expect(append->entered != NULL, 1) || shm_window_lock(view);
+    append->entered = mapping->bias ? shm_bias_enter(window->control, mapping->bias) : NULL;
+    return __builtin_expect(append->entered != NULL, 1) || shm_window_lock(mapping);
 }
 
 /**
@@ -151,10 +151,10 @@ shm_window_publish(struct shm_slot *slot, uint64_t seen, uint64_t next, bool is_
 
 /**
  * Publishes a batch of `bytes` with one record, releases the lock, and wakes the readers. Returns
- * APPEND_DONE, APPEND_INDETERMINATE, or APPEND_FENCED if the batch did not reach the file.
+ * APPEND_DONE, APPEND_IN_DOUBT, or APPEND_FENCED if the batch did not reach the file.
  */
 static inline __attribute__((always_inline)) enum append_status
-shm_window_commit(struct shm_partition *view, const struct shm_window *window, uint32_t bytes,
+shm_window_commit(struct shm_partition *mapping, const struct shm_window *window, uint32_t bytes,
     const struct window_append *append)
 {
     /* A recycled file may have an old batch here, and the CRC does not cover the offset. If that
@@ -170,12 +170,12 @@ shm_window_commit(struct shm_partition *view, const struct shm_window *window, u
     bool is_published = shm_window_publish(window->slot, append->published,
         append->published + SHM_PUBLISHED(bytes, 1), append->entered != NULL);
     shm_window_unlock(window, append);
-    if (__builtin_expect(!is_published || view->corrupt || shm_window_has_ended(window), 0))
-        return APPEND_INDETERMINATE;
+    if (__builtin_expect(!is_published || mapping->corrupt || shm_window_has_ended(window), 0))
+        return APPEND_IN_DOUBT;
     /* Seq_cst: as in shm_wake(). With the bias, the barrier in wait_begin() orders it. */
-    if (atomic_load_explicit(&view->doorbell->sleeping, memory_order_seq_cst) != 0 ||
-        shm_partition_doorbell_lost(view) || (window->flags & SHM_FLAG_REPLICATED))
-        shm_window_announce(view);
+    if (atomic_load_explicit(&mapping->doorbell->sleeping, memory_order_seq_cst) != 0 ||
+        shm_partition_doorbell_lost(mapping) || (window->flags & SHM_FLAG_REPLICATED))
+        shm_window_announce(mapping);
     return APPEND_DONE;
 }
 

@@ -27,13 +27,14 @@ write_zeros(int fd, size_t from, size_t until)
 }
 
 int
-shm_zero_fill(struct shm_partition *view, const struct zero_fill_range *range, int64_t deadline_ns)
+shm_zero_fill(
+    struct shm_partition *mapping, const struct zero_fill_range *range, int64_t deadline_ns)
 {
     struct shm_tail tail;
-    enum shm_lock_status lock = shm_lock_append(view->control, deadline_ns);
+    enum shm_lock_status lock = shm_lock_append(mapping->control, deadline_ns);
     if (lock == SHM_LOCK_TIMED_OUT || lock == SHM_LOCK_NESTED)
         return ZERO_FILL_SKIPPED;
-    int rc = shm_partition_tail(view, &tail);
+    int rc = shm_partition_tail(mapping, &tail);
     if (rc == 0 && (tail.seq != range->seq || tail.sealed || range->until > tail.limit))
         rc = ZERO_FILL_SKIPPED;
     if (rc == 0) {
@@ -42,6 +43,6 @@ shm_zero_fill(struct shm_partition *view, const struct zero_fill_range *range, i
         rc = write_zeros(
             range->fd, range->from > first_free_page ? range->from : first_free_page, range->until);
     }
-    shm_unlock(&view->control->append_lock);
+    shm_unlock(&mapping->control->append_lock);
     return rc;
 }

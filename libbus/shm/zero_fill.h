@@ -28,6 +28,6 @@ struct zero_fill_range {
  * cache.
  */
 int shm_zero_fill(
-    struct shm_partition *view, const struct zero_fill_range *range, int64_t deadline_ns);
+    struct shm_partition *mapping, const struct zero_fill_range *range, int64_t deadline_ns);
 
 #endif

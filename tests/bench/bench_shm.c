@@ -64,7 +64,8 @@ bench_baseline(void)
 }
 
 static void
-append_one(struct shm_partition *view, struct batch_builder *builder, const void *value, int bytes)
+append_one(
+    struct shm_partition *mapping, struct batch_builder *builder, const void *value, int bytes)
 {
     struct builder_record record = {.ts = 1, .key_bytes = -1, .value = value};
     record.value_bytes = bytes;
@@ -74,7 +75,7 @@ append_one(struct shm_partition *view, struct batch_builder *builder, const void
     struct append_batch batch = {.offset_count = 1};
     must(builder_finish(builder, &batch.bytes, &batch.size_bytes), "finish the batch");
     struct append_result result;
-    int rc = shm_append(view, &batch, INT64_MAX, &result);
+    int rc = shm_append(mapping, &batch, INT64_MAX, &result);
     must(rc > 0 ? -1 : rc, "append");
 }
 
@@ -110,8 +111,8 @@ bench_round_trip(const char *dir)
     must(builder_init(&builder, 4096, 4096), "create a builder");
     pid_t child = fork();
     pin_to_cpu(child == 0 ? 1 : 0);
-    must(shm_fixture_view(child == 0 ? &pong : &ping, true, &out), "attach");
-    must(shm_fixture_view(child == 0 ? &ping : &pong, false, &in), "attach");
+    must(shm_fixture_map(child == 0 ? &pong : &ping, true, &out), "attach");
+    must(shm_fixture_map(child == 0 ? &ping : &pong, false, &in), "attach");
     cursor_init(&cursor, &in, 0, CURSOR_UNCOMMITTED);
     for (int i = -WARM_UP; i < ROUNDS; i++) {
         int64_t start = clock_mono_ns();
@@ -140,29 +141,29 @@ bench_single(const char *dir, int size)
     struct shm_fixture_options options = {
         .dir = dir, .segment_bytes = SEGMENT_BYTES, .max_message_bytes = 1 << 20};
     must(shm_fixture_init(&fixture, &options), "create a partition");
-    struct shm_partition view;
+    struct shm_partition mapping;
     struct batch_builder builder;
     char value[1024] = {0};
     must(builder_init(&builder, 4096, 4096), "create a builder");
-    must(shm_fixture_view(&fixture, true, &view), "attach");
+    must(shm_fixture_map(&fixture, true, &mapping), "attach");
     int count = SEGMENT_BYTES / 2 / (size + 80);
     int64_t start = clock_mono_ns();
     for (int i = 0; i < count; i++)
-        append_one(&view, &builder, value, size);
+        append_one(&mapping, &builder, value, size);
     double seconds = (double)(clock_mono_ns() - start) / 1e9;
     printf("one-record appends, %4d B     %6.2f M/s\n", size, count / seconds / 1e6);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     shm_fixture_fini(&fixture);
 }
 
 static void
 produce_batches(struct shm_fixture *fixture, int size, int batches)
 {
-    struct shm_partition view;
+    struct shm_partition mapping;
     struct batch_builder builder;
     char value[65536] = {0};
     must(builder_init(&builder, 2 << 20, 2 << 20), "create a builder");
-    must(shm_fixture_view(fixture, true, &view), "attach");
+    must(shm_fixture_map(fixture, true, &mapping), "attach");
     struct builder_record record = {.ts = 1, .key_bytes = -1, .value = value};
     record.value_bytes = size;
     struct builder_options plain = {.producer_id = -1, .producer_epoch = -1, .base_sequence = -1};
@@ -173,10 +174,10 @@ produce_batches(struct shm_fixture *fixture, int size, int batches)
         struct append_batch batch = {.offset_count = 1000};
         must(builder_finish(&builder, &batch.bytes, &batch.size_bytes), "finish");
         struct append_result result;
-        int rc = shm_append(&view, &batch, INT64_MAX, &result);
+        int rc = shm_append(&mapping, &batch, INT64_MAX, &result);
         must(rc > 0 ? -1 : rc, "append");
     }
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
 }
 
 static void
@@ -194,10 +195,10 @@ bench_batches(const char *dir, int size)
         _exit(0);
     }
     pin_to_cpu(0);
-    struct shm_partition view;
+    struct shm_partition mapping;
     struct cursor cursor;
-    must(shm_fixture_view(&fixture, false, &view), "attach");
-    cursor_init(&cursor, &view, 0, CURSOR_UNCOMMITTED);
+    must(shm_fixture_map(&fixture, false, &mapping), "attach");
+    cursor_init(&cursor, &mapping, 0, CURSOR_UNCOMMITTED);
     int64_t start = clock_mono_ns();
     for (int i = 0; i < batches; i++)
         read_one(&cursor);
@@ -206,7 +207,7 @@ bench_batches(const char *dir, int size)
     printf("batches of 1000, %4d B        %6.2f M/s  %6.2f GB/s\n", size,
         batches * 1000.0 / seconds / 1e6, batches * 1000.0 * size / seconds / 1e9);
     cursor_fini(&cursor);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     shm_fixture_fini(&fixture);
 }
 

@@ -106,13 +106,13 @@ deadline(void)
 
 /* A cursor must stay within the mapping, return increasing offsets, and terminate. */
 static void
-read_all(struct shm_partition *view, int64_t offset, enum cursor_isolation isolation)
+read_all(struct shm_partition *mapping, int64_t offset, enum cursor_isolation isolation)
 {
     struct cursor cursor;
     struct batch_header header;
     const uint8_t *bytes;
     int64_t seen = offset;
-    cursor_init(&cursor, view, offset, isolation);
+    cursor_init(&cursor, mapping, offset, isolation);
     for (int n = 0; n < BATCHES_MAX; n++) {
         if (cursor_next(&cursor, &bytes, &header) != CURSOR_BATCH)
             break;
@@ -128,7 +128,7 @@ read_all(struct shm_partition *view, int64_t offset, enum cursor_isolation isola
 }
 
 static void
-append(struct shm_partition *view)
+append(struct shm_partition *mapping)
 {
     uint8_t bytes[256];
     struct batch_single single;
@@ -140,13 +140,13 @@ append(struct shm_partition *view)
     struct append_batch batch = {.bytes = bytes, .size_bytes = size, .offset_count = 1};
     struct append_result result;
     for (int i = 0; i < 3; i++)
-        (void)shm_append(view, &batch, deadline(), &result);
+        (void)shm_append(mapping, &batch, deadline(), &result);
     struct append_loan loan;
-    if (shm_loan_begin(view, size, deadline(), &loan) == APPEND_DONE) {
+    if (shm_loan_begin(mapping, size, deadline(), &loan) == APPEND_DONE) {
         memset(loan.bytes, 0, loan.size_bytes);
-        shm_loan_abort(view, &loan);
+        shm_loan_abort(mapping, &loan);
     }
-    (void)shm_roll(view, deadline());
+    (void)shm_roll(mapping, deadline());
 }
 
 int
@@ -158,20 +158,20 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (size > SEGMENT_BYTES)
         size = SEGMENT_BYTES;
     MUST(pwrite(segment_fd, data, size, 0) == (ssize_t)size);
-    struct shm_partition view;
+    struct shm_partition mapping;
     struct shm_tail tail;
     struct shm_source source = {.open = open_segment};
-    if (shm_partition_init(&view, fds, true, NULL, -1, source) == 0) {
-        if (shm_partition_tail(&view, &tail) == 0)
+    if (shm_partition_init(&mapping, fds, true, NULL, -1, source) == 0) {
+        if (shm_partition_tail(&mapping, &tail) == 0)
             MUST(tail.base_offset >= 0 && tail.end_offset >= tail.base_offset &&
                  tail.position <= tail.limit);
-        read_all(&view, 100, CURSOR_UNCOMMITTED);
-        read_all(&view, 0, CURSOR_DURABLE);
-        append(&view);
-        (void)shm_flush(&view, INT64_MAX, deadline());
-        shm_fence(&view, SHM_STATE_FENCED);
-        read_all(&view, 100, CURSOR_UNCOMMITTED);
-        shm_partition_fini(&view);
+        read_all(&mapping, 100, CURSOR_UNCOMMITTED);
+        read_all(&mapping, 0, CURSOR_DURABLE);
+        append(&mapping);
+        (void)shm_flush(&mapping, INT64_MAX, deadline());
+        shm_fence(&mapping, SHM_STATE_FENCED);
+        read_all(&mapping, 100, CURSOR_UNCOMMITTED);
+        shm_partition_fini(&mapping);
     }
     close(segment_fd);
     return 0;

@@ -210,7 +210,7 @@ start(struct fuzz_fixture *w)
         .context = w,
         .clock = &w->clock,
         .controller = &w->controller,
-        .checker = worker_inline(),
+        .validator = worker_inline(),
         .auth_worker = worker_inline(),
         .names = &w->names,
         .own_uid = FUZZ_UID,

@@ -149,9 +149,9 @@ fixture_of(struct fake_busd *fake, int32_t partition)
 }
 
 static struct shm_partition *
-view_of(struct fake_busd *fake, int32_t partition)
+mapping_of(struct fake_busd *fake, int32_t partition)
 {
-    return partition > 0 ? &fake->others[partition - 1].view : &fake->view;
+    return partition > 0 ? &fake->others[partition - 1].mapping : &fake->mapping;
 }
 
 static int
@@ -172,12 +172,12 @@ handle_attach(struct fake_busd *fake, const struct fake_request *request)
     struct attach_partition_response_segment segments[2];
     struct attach_partition_response response = {.segments = segments,
         .generation = (int32_t)fake->generation,
-        .mediated = body->access == 2 && fake->via_broker};
+        .via_broker = body->access == 2 && fake->via_broker};
     memcpy(response.topic_id.b, fake->topic_id, sizeof fake->topic_id);
     int fds[FAKE_FDS_MAX], count = 0;
     if (!known) {
         response.error_code = BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
-    } else if (!response.mediated) {
+    } else if (!response.via_broker) {
         response.access = body->access;
         fds[count++] = shm_object_open(fixture->control_name, write);
         fds[count++] = shm_object_open(fixture->doorbell_name, true);
@@ -186,7 +186,7 @@ handle_attach(struct fake_busd *fake, const struct fake_request *request)
             fds[count++] = open("/dev/null", O_RDWR | O_CLOEXEC);
         }
         struct shm_tail tail;
-        shm_partition_tail(view_of(fake, body->partition), &tail);
+        shm_partition_tail(mapping_of(fake, body->partition), &tail);
         response.leader_epoch = body->leader_epoch;
         response.epoch_end_offset = fake->epoch_end > 0 ? fake->epoch_end : tail.end_offset;
         for (int64_t seq = tail.seq; seq <= tail.seq + (tail.has_spare && write); seq++) {
@@ -258,7 +258,7 @@ handle_produce(struct fake_busd *fake, const struct fake_request *request)
             .offset_count = (uint32_t)header.last_offset_delta + 1};
         struct append_result result;
         rc = shm_append(
-            view_of(fake, from->index), &batch, clock_mono_ns() + INT64_C(10000000000), &result);
+            mapping_of(fake, from->index), &batch, clock_mono_ns() + INT64_C(10000000000), &result);
         partition.base_offset = rc == 0 ? result.base_offset : -1;
     }
     if (rc == APPEND_NO_SPACE) {
@@ -275,7 +275,7 @@ handle_list_offsets(struct fake_busd *fake, const struct fake_request *request)
 {
     const struct list_offsets_request *body = request->message;
     struct shm_tail tail;
-    shm_partition_tail(&fake->view, &tail);
+    shm_partition_tail(&fake->mapping, &tail);
     struct list_offsets_response_topic_partition partition = {.timestamp = -1, .leader_epoch = -1};
     partition.offset = body->topics[0].partitions[0].timestamp == -1 ? tail.end_offset : 0;
     struct list_offsets_response_topic topic = {
@@ -493,7 +493,7 @@ fake_busd_init_with(struct fake_busd *fake, const struct shm_fixture_options *op
     int rc = shm_fixture_init(&fake->fixture, options ? options : &defaults);
     if (rc < 0)
         return rc;
-    rc = shm_fixture_view(&fake->fixture, true, &fake->view);
+    rc = shm_fixture_map(&fake->fixture, true, &fake->mapping);
     if (rc == 0 && !mkdtemp(fake->dir))
         rc = err_sys(errno, "create directory %s", fake->dir);
     snprintf(fake->path, sizeof fake->path, "%s/bus.sock", fake->dir);
@@ -509,7 +509,7 @@ fake_busd_add_partition(struct fake_busd *fake)
     memcpy(options.topic_id, fake->topic_id, sizeof options.topic_id);
     int rc = shm_fixture_init(&fake->others[count].fixture, &options);
     if (rc == 0)
-        rc = shm_fixture_view(&fake->others[count].fixture, true, &fake->others[count].view);
+        rc = shm_fixture_map(&fake->others[count].fixture, true, &fake->others[count].mapping);
     fake->other_count += rc == 0;
     return rc;
 }
@@ -520,9 +520,9 @@ fake_busd_fini(struct fake_busd *fake)
     fake_busd_stop(fake);
     rmdir(fake->dir);
     for (int i = 0; i < fake->other_count; i++) {
-        shm_partition_fini(&fake->others[i].view);
+        shm_partition_fini(&fake->others[i].mapping);
         shm_fixture_fini(&fake->others[i].fixture);
     }
-    shm_partition_fini(&fake->view);
+    shm_partition_fini(&fake->mapping);
     shm_fixture_fini(&fake->fixture);
 }

@@ -33,12 +33,12 @@ typedef bool fake_hook(struct fake_busd *fake, const struct fake_request *reques
 
 struct fake_busd {
     struct shm_fixture fixture;
-    struct shm_partition view; /* the fake's own, writable */
+    struct shm_partition mapping; /* the fake's own, writable */
     uint8_t topic_id[16];
     uint32_t generation;
     struct {
         struct shm_fixture fixture;
-        struct shm_partition view;
+        struct shm_partition mapping;
     } others[FAKE_OTHERS_MAX]; /* partitions 1, 2, ... */
     _Atomic int other_count;
     bool via_broker; /* deny writable mappings */

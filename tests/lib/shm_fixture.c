@@ -119,15 +119,15 @@ shm_fixture_init(struct shm_fixture *fixture, const struct shm_fixture_options *
     int rc = objects_create(fixture, options);
     if (rc == 0)
         rc = segment_create(fixture, 0);
-    struct shm_partition view;
+    struct shm_partition mapping;
     if (rc == 0)
-        rc = shm_fixture_view(fixture, true, &view);
+        rc = shm_fixture_map(fixture, true, &mapping);
     if (rc < 0) {
         shm_fixture_fini(fixture);
         return rc;
     }
-    shm_slot_prepare(view.control, 0, 0, 0, 0, fixture->limit);
-    shm_partition_fini(&view);
+    shm_slot_prepare(mapping.control, 0, 0, 0, 0, fixture->limit);
+    shm_partition_fini(&mapping);
     return 0;
 }
 
@@ -145,12 +145,12 @@ shm_fixture_fini(struct shm_fixture *fixture)
 }
 
 int
-shm_fixture_spare(struct shm_fixture *fixture, struct shm_partition *view)
+shm_fixture_spare(struct shm_fixture *fixture, struct shm_partition *mapping)
 {
     int64_t seq = fixture->segment_count;
     int rc = segment_create(fixture, -1);
     if (rc == 0)
-        shm_slot_prepare(view->control, seq, -1, 0, 0, fixture->limit);
+        shm_slot_prepare(mapping->control, seq, -1, 0, 0, fixture->limit);
     return rc;
 }
 
@@ -163,7 +163,7 @@ shm_fixture_close(struct shm_fixture *fixture, int64_t seq, const struct shm_tai
 }
 
 int
-shm_fixture_view(struct shm_fixture *fixture, bool writable, struct shm_partition *view)
+shm_fixture_map(struct shm_fixture *fixture, bool writable, struct shm_partition *mapping)
 {
     struct shm_partition_fds fds = {.control = shm_object_open(fixture->control_name, writable),
         .doorbell = shm_object_open(fixture->doorbell_name, true)};
@@ -175,5 +175,5 @@ shm_fixture_view(struct shm_fixture *fixture, bool writable, struct shm_partitio
         return err_set(BUS_ERR_SYSTEM, "cannot open the fixture's shared-memory objects");
     }
     struct shm_source source = {.open = source_open, .kick = source_kick, .context = fixture};
-    return shm_partition_init(view, fds, writable, NULL, -1, source);
+    return shm_partition_init(mapping, fds, writable, NULL, -1, source);
 }

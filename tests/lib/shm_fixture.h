@@ -41,15 +41,15 @@ int shm_fixture_init(struct shm_fixture *fixture, const struct shm_fixture_optio
 void shm_fixture_fini(struct shm_fixture *fixture);
 
 /**
- * Creates the next segment and publishes it as the spare through `view`. Returns 0 or a negative
+ * Creates the next segment and publishes it as the spare through `mapping`. Returns 0 or a negative
  * error.
  */
-int shm_fixture_spare(struct shm_fixture *fixture, struct shm_partition *view);
+int shm_fixture_spare(struct shm_fixture *fixture, struct shm_partition *mapping);
 
 /** Records that segment `seq` is closed, so that a late reader gets its bounds as from busd. */
 void shm_fixture_close(struct shm_fixture *fixture, int64_t seq, const struct shm_tail *tail);
 
 /** Maps the partition. Returns 0 or a negative error. */
-int shm_fixture_view(struct shm_fixture *fixture, bool writable, struct shm_partition *view);
+int shm_fixture_map(struct shm_fixture *fixture, bool writable, struct shm_partition *mapping);
 
 #endif

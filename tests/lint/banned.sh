@@ -29,7 +29,7 @@ report "the tool may be installed under another name: use BUSCTL from base/progr
 # Words of an earlier private vocabulary, also as parts of identifiers. The exception is a JSON
 # key of `busctl status`.
 retired='doors?|halls?|part(y|ies)|errands?|parcels?|lanes?|keepers?|clerks?|producings|upkeep'
-retired+='|strangers?|folders?|anew|somebody|whoever'
+retired+='|strangers?|folders?|anew|somebody|whoever|mediated|misfits?|damaged?'
 mapfile -t prose < <(files '*' | grep -vE '^(LICENSE|tests/lint/banned\.sh|tests/fuzz/corpus/.*)$')
 report "a retired word: use the standard term" \
     "$(grep -IniE "(^|[^a-z])($retired)([^a-z]|$)" "${prose[@]}" |

@@ -94,7 +94,7 @@ plant "keep a loss from the controller" busd/replication/roles.c \
     'replica->loss = LOSS_FOUND;' 'replica->loss = LOSS_APPLIED;' \
     'R[123]: '
 plant "truncate one record too many" busd/storage/log/truncate.c \
-    'rc = find_cut(log, offset, &cut);' 'rc = find_cut(log, offset - (offset > 0), &cut);' \
+    'rc = find_truncation(log, offset, &truncation);' 'rc = find_truncation(log, offset - (offset > 0), &truncation);' \
     'R2: '
 plant "serve a group before replaying its log" busd/coordinator/offsets/failover.c \
     'if (replay_committed(partition, bounds.end_offset) == 0)' 'if (true)' \

@@ -120,7 +120,7 @@ open_listener(struct fixture *fixture)
         .context = fixture,
         .controller = &fixture->controller,
         .clock = &clock_source_system,
-        .checker = worker_inline(),
+        .validator = worker_inline(),
         .auth_worker = worker_inline(),
         .own_uid = geteuid(),
         .version = "0",

@@ -69,7 +69,7 @@ write_and_read(struct fixture *fixture)
     if (rc == 0)
         rc = shm_flush(&fixture->writer, fixture->appended, clock_mono_ns() + TIMEOUT_NS);
     if (rc == 0)
-        rc = shm_fixture_view(&fixture->shm, false, &fixture->reader);
+        rc = shm_fixture_map(&fixture->shm, false, &fixture->reader);
     if (rc != 0)
         return rc;
     rc = read_all(fixture);
@@ -90,7 +90,7 @@ scenario_shm(void *unused)
         return rc;
     rc = builder_init(&fixture.builder, VALUE_BYTES + 1000, SEGMENT_BYTES);
     if (rc == 0) {
-        rc = shm_fixture_view(&fixture.shm, true, &fixture.writer);
+        rc = shm_fixture_map(&fixture.shm, true, &fixture.writer);
         if (rc == 0) {
             rc = write_and_read(&fixture);
             shm_partition_fini(&fixture.writer);

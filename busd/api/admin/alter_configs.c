@@ -58,7 +58,7 @@ make_record(struct api_request *r, const struct resource *resource,
 
 /** Logs the client that has made a change. Every broker logs the values when it applies them. */
 static void
-log_client(const struct api_request *r, const struct metadata_delta *delta)
+trace_client(const struct api_request *r, const struct metadata_delta *delta)
 {
     if (delta && delta->committed)
         trace(TRACE_NOTICE, "%s%s: changed by %s (%s), client id \"%.100s\"",
@@ -221,7 +221,7 @@ finish_increments(struct api_request *r, int32_t index, int rc, const struct met
     struct incremental_alter_configs_response *response = r->response;
     struct incremental_alter_configs_response_response *out =
         &response->responses[response->responses_count++];
-    log_client(r, delta);
+    trace_client(r, delta);
     out->resource_type = request->resources[index].resource_type;
     out->resource_name = request->resources[index].resource_name;
     out->error_code = error_code_of(r, rc, out->resource_name);
@@ -326,7 +326,7 @@ finish_replacement(struct api_request *r, int32_t index, int rc, const struct me
     const struct alter_configs_request *request = r->message;
     struct alter_configs_response *response = r->response;
     struct alter_configs_response_response *out = &response->responses[response->responses_count++];
-    log_client(r, delta);
+    trace_client(r, delta);
     out->resource_type = request->resources[index].resource_type;
     out->resource_name = request->resources[index].resource_name;
     out->error_code = error_code_of(r, rc, out->resource_name);

@@ -82,12 +82,12 @@ grant_access(const struct api_request *r, const struct topic_image *topic)
     const struct attach_partition_request *request = r->message;
     struct attach_partition_response *out = r->response;
     struct topic_access access = request_access(r, topic);
-    enum mediated_reason reason =
-        attach_mediated_reason(r->api, r->session, topic, request->partition);
-    bool direct = reason == MEDIATED_NONE;
-    out->mediated = access.via_broker && !direct;
-    if (out->mediated && request->access == ATTACH_WRITE)
-        out->mediated_reason = (int8_t)reason;
+    enum via_broker_reason reason =
+        attach_via_broker_reason(r->api, r->session, topic, request->partition);
+    bool direct = reason == VIA_BROKER_NONE;
+    out->via_broker = access.via_broker && !direct;
+    if (out->via_broker && request->access == ATTACH_WRITE)
+        out->via_broker_reason = (int8_t)reason;
     if (request->access == ATTACH_WRITE && topic_name_is_internal(topic->name))
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
             "cannot write to topic %s: it is internal to busd", topic->name);
@@ -261,8 +261,8 @@ attach(struct api_request *r)
     if (rc == -BUS_ERR_DISK_FULL && granted == ATTACH_WRITE &&
         request_access(r, topic).via_broker) {
         out->access = ATTACH_NONE;
-        out->mediated = true;
-        out->mediated_reason = MEDIATED_DISK_FULL;
+        out->via_broker = true;
+        out->via_broker_reason = VIA_BROKER_DISK_FULL;
         return 0;
     }
     return rc;

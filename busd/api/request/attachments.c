@@ -149,26 +149,26 @@ bounds_flushes(const struct settings *topic)
     return settings_int(topic, TOPIC_FLUSH_MESSAGES) < INT64_MAX;
 }
 
-enum mediated_reason
-attach_mediated_reason(
+enum via_broker_reason
+attach_via_broker_reason(
     struct api *api, struct session *session, const struct topic_image *topic, int32_t partition)
 {
     if (!session->same_pid_namespace)
-        return MEDIATED_PID_NAMESPACE;
+        return VIA_BROKER_PID_NAMESPACE;
     if (bounds_timestamps(&topic->settings))
-        return MEDIATED_TIMESTAMP_BOUNDS;
+        return VIA_BROKER_TIMESTAMP_BOUNDS;
     if (bounds_flushes(&topic->settings))
-        return MEDIATED_FLUSH_MESSAGES;
+        return VIA_BROKER_FLUSH_MESSAGES;
     if (lacks_replicas(topic, partition))
-        return MEDIATED_MIN_INSYNC_REPLICAS;
-    return authorize_topic(api, session, topic).direct ? MEDIATED_NONE : MEDIATED_ACCESS;
+        return VIA_BROKER_MIN_INSYNC_REPLICAS;
+    return authorize_topic(api, session, topic).direct ? VIA_BROKER_NONE : VIA_BROKER_ACCESS;
 }
 
 bool
 attach_may_write(
     struct api *api, struct session *session, const struct topic_image *topic, int32_t partition)
 {
-    return attach_mediated_reason(api, session, topic, partition) == MEDIATED_NONE;
+    return attach_via_broker_reason(api, session, topic, partition) == VIA_BROKER_NONE;
 }
 
 /* ---- revocation ------------------------------------------------------------------------------ */

@@ -5,7 +5,7 @@
 #define API_REQUEST_ATTACHMENTS_H
 
 #include "base/hash.h"
-#include "protocol/mediated.h"
+#include "protocol/via_broker.h"
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -39,8 +39,8 @@ void attach_reauthorize(struct api *api);
 bool attach_may_write(
     struct api *api, struct session *session, const struct topic_image *topic, int32_t partition);
 
-/** Returns why attach_may_write() is false, or MEDIATED_NONE if it is true. */
-enum mediated_reason attach_mediated_reason(
+/** Returns why attach_may_write() is false, or VIA_BROKER_NONE if it is true. */
+enum via_broker_reason attach_via_broker_reason(
     struct api *api, struct session *session, const struct topic_image *topic, int32_t partition);
 
 /** Ends all attachments of a session. */

@@ -284,7 +284,7 @@ authorized_group_operations(const struct api_request *r, const char *group)
  * the problem anyway.
  */
 static void
-log_server_error(const struct api_request *r)
+trace_server_error(const struct api_request *r)
 {
     if (log_limit_allow(&r->api->server_error_limit, request_now_ms(r), 1))
         trace(TRACE_ERROR, "%s request from %s: %s", r->info->name, r->session->name, err_text());
@@ -314,7 +314,7 @@ request_error_code(const struct api_request *r, int rc)
         trace(TRACE_DEBUG, "%s request from %s: %s", r->info->name, r->session->name,
             bus_err_name(code));
     if (code == BUS_ERR_KAFKA_STORAGE_ERROR || code == BUS_ERR_SYSTEM)
-        log_server_error(r);
+        trace_server_error(r);
     if (r->session->listener_kind == API_LISTENER_UNIX)
         return err_to_wire(code);
     switch (code) {
@@ -326,7 +326,7 @@ request_error_code(const struct api_request *r, int rc)
         return BUS_ERR_UNSUPPORTED_COMPRESSION_TYPE;
     case BUS_ERR_LIMIT_REACHED:
     case BUS_ERR_NO_MEMORY:
-        log_server_error(r);
+        trace_server_error(r);
         return BUS_ERR_LEADER_NOT_AVAILABLE; /* a code that clients retry */
     default:
         return code >= 1000 ? err_to_wire(BUS_ERR_UNKNOWN_SERVER_ERROR) : err_to_wire(code);

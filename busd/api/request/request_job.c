@@ -29,7 +29,7 @@ start_job(struct api_request *r, struct request_job *job)
     struct resource_limit *limits = r->session->limits;
     if (limits && resource_limit_charge(limits, RESOURCE_VALIDATIONS, 1) < 0)
         return -BUS_ERR_QUEUE_FULL;
-    int rc = async_job_start(&job->job, &r->task, r->api->deps.checker);
+    int rc = async_job_start(&job->job, &r->task, r->api->deps.validator);
     if (rc == 0)
         job->request = r;
     else if (limits)

@@ -230,7 +230,7 @@ struct api_deps {
     struct producer_trackers *trackers; /* state of idempotent producers */
     struct offsets *offsets;            /* committed offsets and stored group metadata */
     struct coordinator *coordinator;
-    struct worker *checker;            /* see api/request/request_job.h */
+    struct worker *validator;          /* see api/request/request_job.h */
     struct worker *auth_worker;        /* compares passwords */
     const struct user_resolver *names; /* resolves users and groups in access lists */
     uid_t own_uid;                     /* busd's */

@@ -134,7 +134,7 @@ throttle_free_all(struct api *api)
 
 /** Logs that throttling of a user has begun. A suppressed line is logged at the next delay. */
 static void
-log_throttled(const struct api_request *r, struct client_quota *user, enum usage usage)
+trace_throttled(const struct api_request *r, struct client_quota *user, enum usage usage)
 {
     struct api *api = r->api;
     int64_t now_ms = request_now_ms(r);
@@ -160,7 +160,7 @@ record_usage(const struct api_request *r, enum usage usage, int64_t amount)
         limit, WINDOW_MS, usage == USAGE_BUSY ? BUSY_PAUSE_MS_MAX : PAUSE_MS_MAX};
     int64_t pause_ms = token_bucket_take(&user->buckets[usage], &size, amount, request_now_ms(r));
     if (pause_ms > 0)
-        log_throttled(r, user, usage);
+        trace_throttled(r, user, usage);
     return pause_ms;
 }
 

@@ -16,7 +16,7 @@
 enum { TEXT_BYTES = 300 };
 
 static void
-log_acl_change(const struct api_request *r, const char *what, const struct acl_binding *rule)
+trace_acl_change(const struct api_request *r, const char *what, const struct acl_binding *rule)
 {
     char text[TEXT_BYTES];
     acl_format(rule, text, sizeof text);
@@ -59,7 +59,7 @@ finish_creation(struct api_request *r, int32_t index, int rc, const struct metad
 {
     struct create_acls_response *out = r->response;
     if (delta)
-        log_acl_change(r, "added", &delta->acl->binding);
+        trace_acl_change(r, "added", &delta->acl->binding);
     if (rc == -BUS_ERR_DUPLICATE_RESOURCE) /* another request has created it first */
         rc = 0;
     out->results[index].error_code = request_error_code(r, rc);
@@ -176,7 +176,7 @@ finish_deletion(struct api_request *r, int32_t index, int rc, const struct metad
     if (rc == -BUS_ERR_NO_MEMORY)
         return rc;
     if (delta)
-        log_acl_change(r, "removed", &delta->acl->binding);
+        trace_acl_change(r, "removed", &delta->acl->binding);
     if (rc == -BUS_ERR_RESOURCE_NOT_FOUND) /* another request has deleted it first */
         rc = 0;
     int16_t code = request_error_code(r, rc);

@@ -271,7 +271,7 @@ prepare_change(struct api_request *r, int32_t index, struct metadata_record *rec
  * name may also be that of a Unix user or of a certificate.
  */
 static void
-log_remaining_rights(const struct metadata_image *image, const char *name)
+trace_remaining_rights(const struct metadata_image *image, const char *name)
 {
     char principal[API_PRINCIPAL_BYTES];
     size_t acls = 0, topics = 0;
@@ -306,7 +306,7 @@ finish_change(struct api_request *r, int32_t index, int rc, const struct metadat
             authorize_principal(r->api, r->session), change.upsertion ? "set" : "removed",
             scram_name(change.mechanism), change.name);
     if (delta && !change.upsertion)
-        log_remaining_rights(request_cluster(r), change.name);
+        trace_remaining_rights(request_cluster(r), change.name);
     if (delta && r->session->credential &&
         strcmp(r->session->principal + strlen("User:"), change.name) == 0)
         r->outlives_login = true;

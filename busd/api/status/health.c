@@ -56,7 +56,7 @@ struct survey {
 
     struct subjects offline, below_min_isr, under_replicated;
     struct subjects blocked[2]; /* for lack of space: on the disk, and in shared memory */
-    struct subjects failed, damaged, unmaintained, uncompacted;
+    struct subjects failed, corrupt, unmaintained, uncompacted;
 };
 
 static void __attribute__((format(printf, 2, 3)))
@@ -205,7 +205,7 @@ survey_log(struct survey *s, const struct topic_image *topic, const struct cache
     bool in_memory = settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY;
     struct subjects *subjects = faults.is_offline          ? &s->failed
                                 : faults.lacks_space       ? &s->blocked[in_memory]
-                                : replica_is_corrupt(log)  ? &s->damaged
+                                : replica_is_corrupt(log)  ? &s->corrupt
                                 : faults.maintenance_fails ? &s->unmaintained
                                 : faults.compaction_fails  ? &s->uncompacted
                                                            : NULL;
@@ -248,7 +248,7 @@ check_partitions(struct survey *s)
                                     "catch up, check its health and its log"));
     report_subjects(s, &s->failed, "partitions that are offline after a storage error",
         critical("storage_error", "see the log of busd, check the disk, and then restart busd"));
-    report_subjects(s, &s->damaged, "replicas with corrupt records that are not repaired yet",
+    report_subjects(s, &s->corrupt, "replicas with corrupt records that are not repaired yet",
         warning("corrupt_records",
             "start the brokers that have the other replicas, and check this broker's disk"));
     report_subjects(s, &s->unmaintained, "partitions whose rolls, indexing or retention fail",

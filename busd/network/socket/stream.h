@@ -11,18 +11,18 @@
 #include <sys/socket.h>
 #include <sys/types.h>
 
-struct stream;
+struct socket_stream;
 
 /** Each I/O operation returns a byte count, or -1 with errno set (EAGAIN: try again later). */
 struct stream_ops {
     /** Like recv(); returns 0 at end of file. */
-    ssize_t (*receive)(struct stream *stream, void *to, size_t bytes);
+    ssize_t (*receive)(struct socket_stream *stream, void *to, size_t bytes);
     /** Like sendmsg(). `more` means that more data follows at once, so a packet may be delayed. */
-    ssize_t (*send)(struct stream *stream, const struct msghdr *message, bool more);
+    ssize_t (*send)(struct socket_stream *stream, const struct msghdr *message, bool more);
     /** Like sendfile(); returns 0 at the end of the file. */
-    ssize_t (*send_file)(struct stream *stream, int fd, off_t position, size_t bytes);
+    ssize_t (*send_file)(struct socket_stream *stream, int fd, off_t position, size_t bytes);
     /** Returns true if receive can make progress without new input on the socket. */
-    bool (*pending)(const struct stream *stream);
+    bool (*pending)(const struct socket_stream *stream);
 };
 
 /** What the next receive waits for. */
@@ -32,7 +32,7 @@ enum stream_wait {
     STREAM_AWAITS_HANDSHAKE, /* the handshake thread has the socket; see tls_events.resume */
 };
 
-struct stream {
+struct socket_stream {
     const struct stream_ops *ops;
     void *state;      /* private to the ops */
     int fd;           /* non-blocking socket, owned by the connection */
@@ -42,7 +42,7 @@ struct stream {
 
 /** Returns the events (enum loop_ready) after which receive must be called; may be 0. */
 static inline unsigned
-stream_receive_events(const struct stream *stream)
+stream_receive_events(const struct socket_stream *stream)
 {
     if (stream->wait == STREAM_AWAITS_HANDSHAKE)
         return 0;

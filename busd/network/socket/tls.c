@@ -359,7 +359,7 @@ on_tls_message(
 
 /** Logs once whether kernel TLS is in use, which otherwise shows only in the CPU load. */
 static void
-log_encryption_mode(bool ktls)
+trace_encryption_mode(bool ktls)
 {
     static bool logged;
     if (!logged)
@@ -402,7 +402,7 @@ free_stream(struct async_job *job)
 }
 
 static void
-start_step(struct stream *stream)
+start_step(struct socket_stream *stream)
 {
     struct tls_stream *t = stream->state;
     /* Relaxed: the worker's lock publishes it to run_step(). */
@@ -415,7 +415,7 @@ start_step(struct stream *stream)
 }
 
 static void
-complete_handshake(struct stream *stream)
+complete_handshake(struct socket_stream *stream)
 {
     struct tls_stream *t = stream->state;
     char subject[SUBJECT_BYTES];
@@ -425,7 +425,7 @@ complete_handshake(struct stream *stream)
         SSL_set_msg_callback(t->ssl, on_tls_message);
         SSL_set_msg_callback_arg(t->ssl, t);
     }
-    log_encryption_mode(t->ktls);
+    trace_encryption_mode(t->ktls);
     t->events->established(t->events->context, subject_of(t->ssl, subject));
 }
 
@@ -434,7 +434,7 @@ complete_handshake(struct stream *stream)
  * otherwise sets errno.
  */
 static bool
-advance_handshake(struct stream *stream)
+advance_handshake(struct socket_stream *stream)
 {
     struct tls_stream *t = stream->state;
     bool was_started = stream->wait == STREAM_AWAITS_HANDSHAKE;
@@ -454,7 +454,7 @@ advance_handshake(struct stream *stream)
 }
 
 static ssize_t
-tls_receive(struct stream *stream, void *to, size_t bytes)
+tls_receive(struct socket_stream *stream, void *to, size_t bytes)
 {
     struct tls_stream *t = stream->state;
     if (t->failed) {
@@ -472,7 +472,7 @@ tls_receive(struct stream *stream, void *to, size_t bytes)
 }
 
 static ssize_t
-tls_write(struct stream *stream, const void *from, size_t bytes)
+tls_write(struct socket_stream *stream, const void *from, size_t bytes)
 {
     struct tls_stream *t = stream->state;
     if (t->failed || stream->handshaking) {
@@ -486,7 +486,7 @@ tls_write(struct stream *stream, const void *from, size_t bytes)
 
 /** Sends the message in chunks. Returns the bytes sent; the caller retries with the remainder. */
 static ssize_t
-tls_send(struct stream *stream, const struct msghdr *message, bool more)
+tls_send(struct socket_stream *stream, const struct msghdr *message, bool more)
 {
     ssize_t sent = 0;
     (void)more;
@@ -508,7 +508,7 @@ tls_send(struct stream *stream, const struct msghdr *message, bool more)
  * because OpenSSL adds no information and reports a disconnect as a usage error.
  */
 static ssize_t
-ktls_send_file(struct stream *stream, int fd, off_t position, size_t bytes)
+ktls_send_file(struct socket_stream *stream, int fd, off_t position, size_t bytes)
 {
     struct tls_stream *t = stream->state;
     ERR_clear_error();
@@ -525,7 +525,7 @@ ktls_send_file(struct stream *stream, int fd, off_t position, size_t bytes)
  * reads the same bytes again, as OpenSSL requires, because data below the log end is immutable.
  */
 static ssize_t
-tls_send_file(struct stream *stream, int fd, off_t position, size_t bytes)
+tls_send_file(struct socket_stream *stream, int fd, off_t position, size_t bytes)
 {
     struct tls_stream *t = stream->state;
     uint8_t buffer[RECORD_BYTES];
@@ -537,7 +537,7 @@ tls_send_file(struct stream *stream, int fd, off_t position, size_t bytes)
 
 /** A partial record does not count, since it still needs the socket. */
 static bool
-tls_pending(const struct stream *stream)
+tls_pending(const struct socket_stream *stream)
 {
     const struct tls_stream *t = stream->state;
     if (stream->handshaking)
@@ -568,7 +568,7 @@ count_reads(
 }
 
 int
-tls_begin(struct tls *tls, const struct tls_events *events, struct stream *stream)
+tls_begin(struct tls *tls, const struct tls_events *events, struct socket_stream *stream)
 {
     struct tls_stream *t = calloc(1, sizeof *t);
     if (!t)
@@ -593,7 +593,7 @@ tls_begin(struct tls *tls, const struct tls_events *events, struct stream *strea
 }
 
 void
-tls_finish(struct stream *stream)
+tls_finish(struct socket_stream *stream)
 {
     struct tls_stream *t = stream->state;
     if (!t)

@@ -11,7 +11,7 @@
 
 #include <stdbool.h>
 
-struct stream;
+struct socket_stream;
 struct settings;
 struct task;
 struct tls;
@@ -70,12 +70,12 @@ struct tls_events {
  * Starts server-side TLS on a connected stream. Borrows `events`. Returns 0 or a negative error.
  * Release with tls_finish().
  */
-int tls_begin(struct tls *tls, const struct tls_events *events, struct stream *stream);
+int tls_begin(struct tls *tls, const struct tls_events *events, struct socket_stream *stream);
 
 /**
  * Sends close_notify and frees the stream's TLS state. If the handshake thread is using the socket,
  * that thread closes it, and stream->fd becomes -1. Does nothing for a plaintext stream.
  */
-void tls_finish(struct stream *stream);
+void tls_finish(struct socket_stream *stream);
 
 #endif

@@ -84,14 +84,14 @@ mirror_log_raise_start(struct mirror_log *log, int64_t offset)
         return;
     log->start_offset = offset;
     /* Relaxed: a reader that misses it reads a valid record, or is refused the segment. */
-    atomic_store_explicit(&log->view.control->log_start_offset, offset, memory_order_relaxed);
+    atomic_store_explicit(&log->mapping.control->log_start_offset, offset, memory_order_relaxed);
 }
 
 /* Starts the next segment at the end of the log, in place of the oldest one. */
 static int
 roll(struct mirror_log *log)
 {
-    struct shm_control *control = log->view.control;
+    struct shm_control *control = log->mapping.control;
     int64_t seq = log->active_seq + 1;
     struct mirror_segment *segment = &log->segments[seq % MIRROR_SEGMENTS];
     if (segment->fd >= 0)
@@ -141,7 +141,7 @@ fill_segment(struct mirror_log *log, const uint8_t *batches, size_t n)
         return err_sys(errno, "cannot write to a mirror");
     active->bytes += (uint32_t)size;
     /* Release: pairs with the acquire in shm_slot_read(). */
-    atomic_store_explicit(&log->view.control->slots[log->active_seq % SHM_SLOTS].published,
+    atomic_store_explicit(&log->mapping.control->slots[log->active_seq % SHM_SLOTS].published,
         SHM_PUBLISHED(active->bytes, log->end.offset - active->base_offset), memory_order_release);
     return (ssize_t)size;
 }
@@ -152,8 +152,8 @@ publish_end(struct mirror_log *log)
     /* Seq_cst: the release pairs with visible_end() in cursor.c, and the total order with the flag
      * in wait.c ensures that shm_wake() sees a sleeping reader. */
     atomic_store_explicit(
-        &log->view.control->high_watermark, log->end.offset, memory_order_seq_cst);
-    shm_wake(&log->view);
+        &log->mapping.control->high_watermark, log->end.offset, memory_order_seq_cst);
+    shm_wake(&log->mapping);
 }
 
 int
@@ -187,7 +187,7 @@ map_pages(struct mirror_log *log, const struct shm_control_options *options)
     struct shm_partition_fds fds = {
         reopen(log->fds.control, O_RDWR), reopen(log->fds.doorbell, O_RDWR)};
     if (fds.control >= 0 && fds.doorbell >= 0)
-        return shm_partition_init(&log->view, fds, true, NULL, -1, (struct shm_source){0});
+        return shm_partition_init(&log->mapping, fds, true, NULL, -1, (struct shm_source){0});
     close_fd(fds.control);
     close_fd(fds.doorbell);
     return fds.doorbell < 0 ? fds.doorbell : fds.control;
@@ -232,9 +232,9 @@ mirror_log_open(struct mirror_log *log, const uint8_t *topic_id, int32_t partiti
 void
 mirror_log_close(struct mirror_log *log, enum shm_state state)
 {
-    if (log->view.control) {
-        shm_fence(&log->view, state);
-        shm_partition_fini(&log->view);
+    if (log->mapping.control) {
+        shm_fence(&log->mapping, state);
+        shm_partition_fini(&log->mapping);
     }
     close_fd(log->fds.control);
     close_fd(log->fds.doorbell);

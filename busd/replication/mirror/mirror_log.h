@@ -41,7 +41,7 @@ struct mirror_position {
 
 /** It must stay at the same address while it is open. */
 struct mirror_log {
-    struct shm_partition view;
+    struct shm_partition mapping;
     struct shm_partition_fds fds; /* owned; to open the pages for readers */
     struct held_segments *held;   /* borrowed; shared by all mirrors */
     uint32_t generation;

@@ -71,7 +71,7 @@ repair_on_request(
 /* ---- repairing the local replica ------------------------------------------------------------- */
 
 void
-repair_start(struct replication *r, const struct log_damage *corruption)
+repair_start(struct replication *r, const struct log_corruption *corruption)
 {
     r->scrubber.repair = (struct repair){.corruption = *corruption,
         .first_offset = corruption->start.offset,
@@ -108,10 +108,10 @@ give_up(struct replication *r)
     struct replica *replica = s->replica;
     bool leaves = may_leave_isr(replica, &s->repair);
     if (leaves)
-        trace_repair(s, TRACE_WARNING, "are damaged, and the other replicas store them differently",
+        trace_repair(s, TRACE_WARNING, "are corrupt, and the other replicas store them differently",
             "; leaving the ISR in order to copy the replica again");
     else if (!scrub_has_failed_at(replica, s->repair.corruption.start.offset))
-        trace_repair(s, TRACE_ERROR, "are damaged, and cannot be repaired yet: ", s->repair.reason);
+        trace_repair(s, TRACE_ERROR, "are corrupt, and cannot be repaired yet: ", s->repair.reason);
     if (leaves)
         replica->health.backoff_ms = 0; /* before it is the preferred leader again */
     scrub_end_repair(r, true);
@@ -138,7 +138,7 @@ send_request(struct replication *r, int64_t start_offset)
         .leader_epoch = replica->leader_epoch,
         .offset = offset > start_offset ? offset : start_offset,
         .end_offset = repair->corruption.end_offset,
-        .wants_scrub = replica->health.has_misfit &&
+        .wants_scrub = replica->health.has_mismatch &&
                        (replica->role == REPLICA_LEADING || peer->node == replica->leader)};
     repair->request_id = request.request_id;
     repair->due_ms = replication_now_ms(r) + RESPONSE_TIMEOUT_MS;
@@ -176,11 +176,11 @@ repair_run(struct replication *r)
 }
 
 static void
-note_misfit(struct scrubber *s, int32_t node, bool is_intact)
+record_mismatch(struct scrubber *s, int32_t node, bool is_intact)
 {
     struct replica *replica = s->replica;
     const struct partition_info *p = replica_partition(replica);
-    replica->health.has_misfit = true;
+    replica->health.has_mismatch = true;
     s->repair.reason = "the other replicas store them differently";
     s->repair.has_intact_source |=
         is_intact && (replica->role == REPLICA_LEADING ? nodes_contain(p->isr, p->isr_count, node)
@@ -202,14 +202,14 @@ repair_on_response(struct replication *r, struct replication_peer *peer,
     repair->due_ms = rc == LOG_REPAIR_BUSY ? replication_now_ms(r) + LOG_RETRY_MS : 0;
     task_wake(&s->task);
     if (rc == LOG_REPAIRED)
-        trace_repair(s, TRACE_WARNING, "were damaged, and have been repaired from another replica",
+        trace_repair(s, TRACE_WARNING, "were corrupt, and have been repaired from another replica",
             "; check the disk");
     if (rc == LOG_REPAIRED || rc == LOG_REPAIR_OBSOLETE) {
         scrub_end_repair(r, false);
     } else if (rc == LOG_REPAIR_PARTIAL) {
         repair->source = 0; /* a replica that lacked the first batch may have the next */
-    } else if (rc == LOG_REPAIR_MISFIT) {
-        note_misfit(s, peer->node, response->is_intact);
+    } else if (rc == LOG_REPAIR_MISMATCH) {
+        record_mismatch(s, peer->node, response->is_intact);
         repair->source++;
     } else if (rc == -BUS_ERR_CORRUPT_MESSAGE) {
         repair->source++;

@@ -16,7 +16,7 @@ struct replication_peer;
 
 /** The attempt to repair one range. */
 struct repair {
-    struct log_damage corruption; /* what is left */
+    struct log_corruption corruption; /* what is left */
     int64_t first_offset;
     int source;             /* the index, among the replicas, of the one that is asked */
     int64_t request_id;     /* 0 if no request is pending */
@@ -29,7 +29,7 @@ struct repair {
 bool repair_is_possible(const struct replica *replica);
 
 /** Begins to repair the scrubber's replica. */
-void repair_start(struct replication *r, const struct log_damage *corruption);
+void repair_start(struct replication *r, const struct log_corruption *corruption);
 
 /** Sends the next request of the current repair if it is due, or ends the repair. */
 void repair_run(struct replication *r);

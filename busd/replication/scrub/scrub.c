@@ -114,7 +114,7 @@ finish_scan(struct replica *replica, enum scan_kind kind)
         schedule_retry(replica);
     } else if (kind == SCAN_RETRY) {
         health->failed_end_offset = health->backoff_ms = 0;
-        health->has_misfit = false;
+        health->has_mismatch = false;
     }
     if (kind == SCAN_PASS && health->pass == PASS_REQUESTED && !scan->has_failed)
         health->intact_until_ms = replication_now_ms(replica->owner) + INTACT_MS;
@@ -124,7 +124,7 @@ finish_scan(struct replica *replica, enum scan_kind kind)
 
 /* Extends the range that is retried. A retry that is under way may have passed the new part. */
 static void
-add_failure(struct replica *replica, const struct log_damage *corruption)
+add_failure(struct replica *replica, const struct log_corruption *corruption)
 {
     struct replica_health *health = &replica->health;
     if (health->failed_end_offset == 0 || corruption->start.offset < health->failed_at.offset)
@@ -142,7 +142,7 @@ void
 scrub_end_repair(struct replication *r, bool has_failed)
 {
     struct scrubber *s = &r->scrubber;
-    const struct log_damage *corruption = &s->repair.corruption;
+    const struct log_corruption *corruption = &s->repair.corruption;
     struct scan *scan = &s->replica->health.scans[s->kind];
     scan->cursor = corruption->start;
     if (has_failed) {
@@ -170,9 +170,9 @@ finish_step(struct replication *r)
         s->resume_ms = now_ms + 1 + step.bytes * 1000 / rate;
     scan->cursor = step.cursor;
     scrub_abort(replica);
-    if (step.has_damage) {
+    if (step.has_corruption) {
         s->replica = replica;
-        repair_start(r, &step.damage);
+        repair_start(r, &step.corruption);
     }
 }
 

@@ -43,8 +43,8 @@ struct replica_health {
         failed_at;             /* all known corruption lies between here and failed_end_offset */
     int64_t failed_end_offset; /* 0 if there is none */
     int64_t backoff_ms;
-    bool has_misfit; /* another replica stores corrupt offsets differently */
-    bool wants_copy; /* the next fetch asks the leader to let it start again, empty */
+    bool has_mismatch; /* another replica stores corrupt offsets differently */
+    bool wants_copy;   /* the next fetch asks the leader to let it start again, empty */
 };
 
 /** The scrubber works on `replica`: it reads with `job` or, if that is NULL, repairs. */

@@ -48,7 +48,7 @@ append_lock_owner(struct shm_control *control)
 static enum log_stall_status
 sample_append_lock(struct log *log)
 {
-    uint32_t owner = append_lock_owner(log->generation->view.control);
+    uint32_t owner = append_lock_owner(log->generation->mapping.control);
     int64_t now_ns = clock_mono_ns();
     int64_t seq = segments_active(log)->seq;
     uint64_t published = SHM_PUBLISHED((uint64_t)log->end_position,
@@ -193,14 +193,14 @@ append_once(struct log *log, const struct append_batch *batch, int64_t deadline_
         rc = log_check_writable(log);
     if (rc == 0) {
         prealloc_add_writer(log);
-        rc = shm_append(&log->generation->view, batch, deadline_ns, result);
+        rc = shm_append(&log->generation->mapping, batch, deadline_ns, result);
     }
     if (rc == APPEND_DONE) {
         mark_verified(log, &tail, batch);
         log->has_idempotent_batches |=
             bytes_get_i64((const uint8_t *)batch->bytes + BATCH_AT_PRODUCER_ID) >= 0;
     }
-    if (rc == APPEND_FENCED || rc == APPEND_INDETERMINATE)
+    if (rc == APPEND_FENCED || rc == APPEND_IN_DOUBT)
         rc = log_mark_corrupt(log, "unexpected partition state");
     else if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         rc = log_mark_corrupt(log, err_text());

@@ -48,9 +48,9 @@ timespec_of(int64_t ns)
     return (struct timespec){.tv_sec = ns / 1000000000, .tv_nsec = ns % 1000000000};
 }
 
-/* Only one busd thread at a time may use the flush view. Returns false on timeout. */
+/* Only one busd thread at a time may use the flush mapping. Returns false on timeout. */
 static bool
-acquire_flush_view(struct generation *generation, int64_t deadline_ns)
+acquire_flush_mapping(struct generation *generation, int64_t deadline_ns)
 {
     struct timespec deadline = timespec_of(deadline_ns);
     int rc = 0;
@@ -64,7 +64,7 @@ acquire_flush_view(struct generation *generation, int64_t deadline_ns)
 }
 
 static void
-release_flush_view(struct generation *generation)
+release_flush_mapping(struct generation *generation)
 {
     pthread_mutex_lock(&generation->flush_mutex);
     MUST(generation->flushing);
@@ -77,7 +77,7 @@ release_flush_view(struct generation *generation)
 static void
 unmap_closed_segments(struct generation *generation)
 {
-    struct shm_segment **segments = generation->flush_view.segments;
+    struct shm_segment **segments = generation->flush_mapping.segments;
     int64_t newest = -1;
     for (int i = 0; i < SHM_SLOTS; i++)
         if (segments[i] && segments[i]->seq > newest)
@@ -92,16 +92,16 @@ static int
 flush_generation(
     const struct log *log, struct generation *generation, int64_t offset, int64_t deadline_ns)
 {
-    if (shm_durable_offset(&generation->view) >= offset)
+    if (shm_durable_offset(&generation->mapping) >= offset)
         return FLUSH_DONE;
-    if (!acquire_flush_view(generation, deadline_ns))
+    if (!acquire_flush_mapping(generation, deadline_ns))
         return FLUSH_TIMED_OUT;
     int64_t start_ns = clock_mono_ns();
-    int rc = shm_flush_nowait(&generation->flush_view, offset);
+    int rc = shm_flush_nowait(&generation->flush_mapping, offset);
     if (!log->in_memory)
         metrics_record_flush(clock_mono_ns() - start_ns);
     unmap_closed_segments(generation);
-    release_flush_view(generation);
+    release_flush_mapping(generation);
     return rc;
 }
 
@@ -109,12 +109,12 @@ void
 generation_unmap_segments(struct generation *generation)
 {
     for (int i = 0; i < SHM_SLOTS; i++)
-        shm_segment_unref(&generation->view.segments[i]);
-    if (!acquire_flush_view(generation, 0))
+        shm_segment_unref(&generation->mapping.segments[i]);
+    if (!acquire_flush_mapping(generation, 0))
         return;
     for (int i = 0; i < SHM_SLOTS; i++)
-        shm_segment_unref(&generation->flush_view.segments[i]);
-    release_flush_view(generation);
+        shm_segment_unref(&generation->flush_mapping.segments[i]);
+    release_flush_mapping(generation);
 }
 
 void
@@ -123,7 +123,7 @@ log_set_offline(struct log *log)
     pthread_mutex_lock(&log->mutex);
     log->flush_failed = true; /* also in the control page, which clients can overwrite */
     if (log->generation)
-        shm_go_offline(&log->generation->view);
+        shm_go_offline(&log->generation->mapping);
     pthread_mutex_unlock(&log->mutex);
 }
 

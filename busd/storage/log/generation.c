@@ -95,8 +95,8 @@ generation_unref(struct generation **generation)
     if (!old || atomic_fetch_sub_explicit(&old->references, 1, memory_order_acq_rel) > 1)
         return;
     for (int i = 0; i < SHM_SLOTS; i++)
-        shm_segment_unref(&old->flush_view.segments[i]);
-    shm_partition_fini(&old->view);
+        shm_segment_unref(&old->flush_mapping.segments[i]);
+    shm_partition_fini(&old->mapping);
     generation_free(old);
 }
 
@@ -111,14 +111,14 @@ generation_map(
         close(fds.doorbell);
         return err_no_memory();
     }
-    int rc = shm_partition_init(&mapped->view, fds, true, log->options.topic_id,
+    int rc = shm_partition_init(&mapped->mapping, fds, true, log->options.topic_id,
         log->options.partition, log_source_locked(log));
     if (rc < 0) {
         generation_free(mapped);
         return rc;
     }
-    mapped->flush_view = (struct shm_partition){.control = mapped->view.control,
-        .doorbell = mapped->view.doorbell,
+    mapped->flush_mapping = (struct shm_partition){.control = mapped->mapping.control,
+        .doorbell = mapped->mapping.doorbell,
         .writable = true,
         .source = log_source_unlocked(log)};
     *generation = mapped;
@@ -129,7 +129,7 @@ generation_map(
 static int
 check_identity(const struct log *log, const struct generation *generation)
 {
-    const struct shm_control *control = generation->view.control;
+    const struct shm_control *control = generation->mapping.control;
     if (control->generation != generation->number)
         return err_set(
             BUS_ERR_CORRUPT_MESSAGE, "the control page belongs to another shm generation");
@@ -280,8 +280,8 @@ generation_create(
     for (size_t i = 0; i < log->count; i++)
         log->segments[i]->seq = -1;
     for (size_t i = options->first; i < log->count; i++)
-        prepare_slot(log, (*generation)->view.control, i, (int64_t)(i - options->first));
-    struct shm_control *control = (*generation)->view.control;
+        prepare_slot(log, (*generation)->mapping.control, i, (int64_t)(i - options->first));
+    struct shm_control *control = (*generation)->mapping.control;
     /* Relaxed: the page is not shared yet. */
     atomic_store_explicit(&control->high_watermark, log->high_watermark, memory_order_relaxed);
     if (!log_is_replicated(log))
@@ -300,15 +300,15 @@ void
 generation_fence_current(struct log *log)
 {
     MUST(log->generation);
-    struct shm_partition *view = &log->generation->view;
+    struct shm_partition *mapping = &log->generation->mapping;
     uint32_t found = SHM_STATE_OPEN;
     /* A client whose flush fails stores OFFLINE in this word. Relaxed: shm_fence() orders the rest.
      */
-    atomic_compare_exchange_strong_explicit(&view->control->state, &found, SHM_STATE_FENCED,
+    atomic_compare_exchange_strong_explicit(&mapping->control->state, &found, SHM_STATE_FENCED,
         memory_order_relaxed, memory_order_relaxed);
     log->flush_failed |= found == SHM_STATE_OFFLINE;
     /* Keep OFFLINE in this page until its successor records it, in case busd is killed. */
-    shm_fence(view, found == SHM_STATE_OFFLINE ? SHM_STATE_OFFLINE : SHM_STATE_FENCED);
+    shm_fence(mapping, found == SHM_STATE_OFFLINE ? SHM_STATE_OFFLINE : SHM_STATE_FENCED);
 }
 
 static bool
@@ -345,10 +345,10 @@ generation_unlink(struct log *log, uint32_t number)
 static void
 fence_page(void *page, enum shm_state state)
 {
-    struct shm_partition view = {.control = page, .writable = true};
-    if (guard_add(page, SHM_PAGE_BYTES, &view.corrupt) < 0)
+    struct shm_partition mapping = {.control = page, .writable = true};
+    if (guard_add(page, SHM_PAGE_BYTES, &mapping.corrupt) < 0)
         return;
-    shm_fence(&view, state);
+    shm_fence(&mapping, state);
     guard_remove(page);
 }
 
@@ -418,12 +418,12 @@ generation_trim(struct log *log)
 void
 generation_restore_doorbell(struct log *log)
 {
-    if (!shm_partition_doorbell_lost(&log->generation->view))
+    if (!shm_partition_doorbell_lost(&log->generation->mapping))
         return;
     char name[GENERATION_NAME_BYTES];
     generation_name(log, log->generation_number, "bell", name);
     int fd = shm_object_open(name, true);
-    /* The view also works without the doorbell, and the next maintenance pass tries again. */
+    /* The mapping also works without the doorbell, and the next maintenance pass tries again. */
     if (fd >= 0)
-        (void)shm_partition_restore_doorbell(&log->generation->view, fd);
+        (void)shm_partition_restore_doorbell(&log->generation->mapping, fd);
 }

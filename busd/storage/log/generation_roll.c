@@ -205,7 +205,7 @@ start_generation(struct log *log, int64_t durable_offset)
     if (rc < 0)
         return rc;
     if (log->flush_failed && log->generation)
-        shm_fence(&log->generation->view, SHM_STATE_FENCED); /* see generation_fence_current() */
+        shm_fence(&log->generation->mapping, SHM_STATE_FENCED); /* see generation_fence_current() */
     generation_unref(&log->generation);
     log->generation = generation;
     for (uint32_t old = log->generation_number; old > 0 && old + 1 >= log->generation_number; old--)
@@ -266,7 +266,7 @@ log_end_generation(struct log *log, int64_t *durable_offset)
     log->fencing = false;
     if (rc < 0)
         return rc;
-    int64_t durable = shm_durable_offset(&log->generation->view);
+    int64_t durable = shm_durable_offset(&log->generation->mapping);
     int64_t saved = log_get_checkpoint(log).durable_offset;
     *durable_offset = durable > saved ? durable : saved;
     return 0;

@@ -68,13 +68,13 @@ log_publish_settings(struct log *log)
     /* There is no active segment while a rebuild is incomplete. */
     if (!log->generation || !active)
         return;
-    struct shm_control *control = log->generation->view.control;
+    struct shm_control *control = log->generation->mapping.control;
     int64_t bytes = log_roll_bytes(log);
     if (bytes > active->capacity)
         bytes = active->capacity;
     /* Recovery needs the role for which the page was created, also while that role changes. */
     uint32_t flags = (log_flags(log) & ~(uint32_t)SHM_FLAG_REPLICATED) |
-                     (log->generation->view.is_replicated ? SHM_FLAG_REPLICATED : 0);
+                     (log->generation->mapping.is_replicated ? SHM_FLAG_REPLICATED : 0);
     /* Relaxed: every append reloads these fields, and they are independent of each other. */
     atomic_store_explicit(&control->flags, flags, memory_order_relaxed);
     atomic_store_explicit(
@@ -109,7 +109,7 @@ log_clamp_watermarks(struct log *log)
 static void
 change_epoch(struct log *log, int32_t leader_epoch)
 {
-    struct shm_control *control = log->generation->view.control;
+    struct shm_control *control = log->generation->mapping.control;
     struct shm_tail tail;
     int64_t deadline_ns = clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * NS_PER_MS;
     enum shm_lock_status lock = shm_lock_append(control, deadline_ns);
@@ -125,7 +125,7 @@ void
 log_set_leader_epoch(struct log *log, int32_t leader_epoch)
 {
     pthread_mutex_lock(&log->mutex);
-    struct shm_control *control = log->generation ? log->generation->view.control : NULL;
+    struct shm_control *control = log->generation ? log->generation->mapping.control : NULL;
     if (!log_is_replicated(log) && leader_epoch >= log->options.leader_epoch) {
         log->options.leader_epoch = leader_epoch;
         if (control &&
@@ -141,7 +141,7 @@ flush_wanted(const struct log *log)
 {
     /* Relaxed: reading the tail has acquired the store. */
     int64_t offset =
-        atomic_load_explicit(&log->generation->view.control->flush_wanted, memory_order_relaxed);
+        atomic_load_explicit(&log->generation->mapping.control->flush_wanted, memory_order_relaxed);
     return offset < 0 ? 0 : offset < log->end_offset ? offset : log->end_offset;
 }
 
@@ -173,7 +173,7 @@ log_bounds(struct log *log, struct log_bounds *bounds)
             .leader_epoch = log->options.leader_epoch,
             .generation = log->generation_number,
             .state = tail.state};
-        int64_t durable = shm_durable_offset(&log->generation->view);
+        int64_t durable = shm_durable_offset(&log->generation->mapping);
         if (!log->in_memory && durable < bounds->durable_offset)
             bounds->durable_offset = durable;
     }
@@ -191,7 +191,7 @@ log_watch(struct log *log, struct wait_set *set, struct log_watch **handle)
     int rc = 0;
     if (!log->generation || log->corrupt)
         rc = log_mark_corrupt(log, "no usable control page to watch");
-    else if (!wait_add(set, &log->generation->view))
+    else if (!wait_add(set, &log->generation->mapping))
         rc = err_set(
             BUS_ERR_LIMIT_REACHED, "a thread can watch at most %d partitions", WAIT_WORDS_MAX);
     else

@@ -64,12 +64,12 @@ struct log_manager {
 struct generation {
     _Atomic int references;
     uint32_t number;
-    struct shm_partition_fds memfds; /* owned; used while /dev/shm is full, otherwise -1 */
-    struct shm_partition view;       /* for appends; guarded by log->mutex */
-    struct shm_partition flush_view; /* same pages, separate segment mappings; see `flushing` */
+    struct shm_partition_fds memfds;    /* owned; used while /dev/shm is full, otherwise -1 */
+    struct shm_partition mapping;       /* for appends; guarded by log->mutex */
+    struct shm_partition flush_mapping; /* same pages, separate segment mappings; see `flushing` */
     pthread_mutex_t flush_mutex;
     pthread_cond_t flush_done;
-    bool flushing; /* a thread owns flush_view; guarded by flush_mutex */
+    bool flushing; /* a thread owns flush_mapping; guarded by flush_mutex */
 };
 
 struct log_watch {
@@ -158,7 +158,7 @@ struct log {
     int64_t replicated_offset;
     int64_t leader_start_offset; /* maintenance advances start_offset to it */
     int64_t replica_batch_bytes; /* of the batch that a follower is making space for, or 0 */
-    int64_t end_offset;          /* last value read from the tail; only a cut lowers it */
+    int64_t end_offset;          /* last value read from the tail; only a truncation lowers it */
     int64_t end_position;        /* in the active segment */
     int64_t lost_end_offset;     /* the end of a memory topic when its active segment was deleted */
     int64_t idle_offset;         /* end offset at the last maintenance pass */
@@ -291,7 +291,7 @@ log_maintenance_should_yield(struct log *log)
            atomic_load_explicit(&log->manager->prealloc_urgent, memory_order_relaxed);
 }
 
-/** Moves the watermarks into the range of the log, after it was cut. Requires log->mutex. */
+/** Moves the watermarks into the range of the log, after it was truncated. Requires log->mutex. */
 void log_clamp_watermarks(struct log *log);
 
 /**

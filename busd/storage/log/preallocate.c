@@ -106,7 +106,7 @@ static uint32_t
 load_request_word(const struct log *log)
 {
     return atomic_load_explicit(
-        &log->generation->view.control->prealloc_trigger, memory_order_relaxed);
+        &log->generation->mapping.control->prealloc_trigger, memory_order_relaxed);
 }
 
 /* Returns the size of the batch that a writer has no space for, or 0. */
@@ -203,7 +203,7 @@ prealloc_publish_threshold(struct log *log)
         at = active->allocated - log->prealloc_step / 2;
     if (!log->spare && !log->disk_full)
         at = min_i64(at, spare_threshold(log));
-    atomic_store_explicit(&log->generation->view.control->prealloc_trigger,
+    atomic_store_explicit(&log->generation->mapping.control->prealloc_trigger,
         (uint32_t)max_i64(at, 0), memory_order_relaxed);
 }
 
@@ -242,7 +242,7 @@ prealloc_set_limit(struct log *log, struct segment *segment, int64_t allocated)
     segment->allocated = allocated;
     if (segment->seq < 0 || !log->generation)
         return;
-    struct shm_slot *slot = &log->generation->view.control->slots[segment->seq % SHM_SLOTS];
+    struct shm_slot *slot = &log->generation->mapping.control->slots[segment->seq % SHM_SLOTS];
     /* Relaxed: the limit refers to disk blocks, which need no memory ordering. */
     if (atomic_load_explicit(&slot->seq, memory_order_relaxed) == segment->seq)
         atomic_store_explicit(&slot->limit, (uint32_t)allocated, memory_order_relaxed);
@@ -376,7 +376,7 @@ install_spare(struct log *log, struct segment *spare)
     spare->seq = spare->spare_number;
     segment_assign_file_id(log, spare);
     shm_slot_prepare(
-        log->generation->view.control, spare->seq, -1, 0, 0, (uint32_t)spare->allocated);
+        log->generation->mapping.control, spare->seq, -1, 0, 0, (uint32_t)spare->allocated);
     log->spare = spare;
 }
 

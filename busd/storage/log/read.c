@@ -39,8 +39,9 @@ log_check_range(struct log *log, const struct shm_tail *tail, int64_t offset)
 }
 
 /*
- * Fails if a closed segment of a replica ends before `offset`, as when its file was cut between two
- * batches or the next file is missing. Another replica has those records, so they are not skipped.
+ * Fails if a closed segment of a replica ends before `offset`, as when its file was truncated
+ * between two batches or the next file is missing. Another replica has those records, so they are
+ * not skipped.
  */
 static int
 check_segment_end(

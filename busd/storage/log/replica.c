@@ -90,27 +90,28 @@ static void
 wake_writers(struct log *log)
 {
     if (log->has_direct_writer && log->generation)
-        wait_word_wake(&log->generation->view.control->replicated_seq);
+        wait_word_wake(&log->generation->mapping.control->replicated_seq);
 }
 
 static void
 raise_watermarks(struct log *log, int64_t high_watermark, int64_t replicated_offset)
 {
-    struct shm_partition *view = &log->generation->view;
+    struct shm_partition *mapping = &log->generation->mapping;
     high_watermark = min_i64(high_watermark, log->end_offset);
     if (high_watermark > log->high_watermark) {
         log->high_watermark = high_watermark;
         /* Seq_cst: the release pairs with visible_end() in cursor.c, and the total order with the
          * flag in wait.c ensures that shm_wake() sees a sleeping reader. */
-        atomic_store_explicit(&view->control->high_watermark, high_watermark, memory_order_seq_cst);
-        shm_wake(view);
+        atomic_store_explicit(
+            &mapping->control->high_watermark, high_watermark, memory_order_seq_cst);
+        shm_wake(mapping);
     }
     replicated_offset = min_i64(replicated_offset, log->high_watermark);
     if (replicated_offset > log->replicated_offset) {
         log->replicated_offset = replicated_offset;
         /* Release: pairs with the load by a writer that waits for its batch to be replicated. */
         atomic_store_explicit(
-            &view->control->replicated_offset, replicated_offset, memory_order_release);
+            &mapping->control->replicated_offset, replicated_offset, memory_order_release);
         wake_writers(log);
     }
 }
@@ -146,7 +147,7 @@ log_arm(struct log *log)
     if (log->generation) {
         /* Seq_cst: pairs with announce() in shm/append.c. The tail is read with acquire loads only,
          * so a fence must order them after the store. */
-        atomic_store_explicit(&log->generation->view.control->armed, 1, memory_order_seq_cst);
+        atomic_store_explicit(&log->generation->mapping.control->armed, 1, memory_order_seq_cst);
         atomic_thread_fence(memory_order_seq_cst);
     }
     (void)log_tail(log, &tail);
@@ -262,7 +263,7 @@ choose_step(struct log *log, const struct follower_append *append)
     if (tail.state != SHM_STATE_OPEN)
         return err_set(BUS_ERR_PARTITION_OFFLINE,
             "%s is offline after a failed flush; see the busd log", log->name);
-    /* A rebuild can cut the log at any time, and the batches would then follow a false gap. */
+    /* A rebuild can truncate the log at any time, and the batches would then follow a false gap. */
     if (log->has_loss)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "%s has lost records", log->name);
     log->writers_seen = true;
@@ -295,10 +296,10 @@ choose_step(struct log *log, const struct follower_append *append)
 static int
 write_and_publish(struct log *log, const uint8_t *batches, size_t bytes, int64_t next_offset)
 {
-    struct shm_partition *view = &log->generation->view;
+    struct shm_partition *mapping = &log->generation->mapping;
     const struct segment *active = segments_active(log);
     struct shm_segment *mapped;
-    int rc = shm_partition_segment(view, active->seq, &mapped);
+    int rc = shm_partition_segment(mapping, active->seq, &mapped);
     if (rc < 0)
         return rc;
     errno = ENOSPC; /* for a short write */
@@ -307,7 +308,7 @@ write_and_publish(struct log *log, const uint8_t *batches, size_t bytes, int64_t
         /* Whole batches may lie past the end now. The rebuild publishes or erases them; after a
          * failure of the disk, the next start does. */
         if (errnum == EIO || errnum == EROFS)
-            shm_go_offline(view);
+            shm_go_offline(mapping);
         else
             (void)log_mark_corrupt(log, "a write to the active segment failed");
         return err_sys(errnum, "%s: cannot write %zu bytes to a segment", log->name, bytes);
@@ -317,7 +318,7 @@ write_and_publish(struct log *log, const uint8_t *batches, size_t bytes, int64_t
         SHM_PUBLISHED(log->end_position + (int64_t)bytes, next_offset - active->base_offset);
     /* Release: pairs with the acquire in shm_slot_read(). It fails if a flush has just failed. */
     if (!atomic_compare_exchange_strong_explicit(
-            &view->control->slots[active->seq % SHM_SLOTS].published, &seen, next,
+            &mapping->control->slots[active->seq % SHM_SLOTS].published, &seen, next,
             memory_order_release, memory_order_relaxed))
         return log_mark_corrupt(log, "the tail of a follower has changed");
     return 0;
@@ -415,7 +416,7 @@ append_batches(struct log *log, struct follower_append *append)
         int step = choose_step(log, append);
         if (step == STEP_WRITE)
             rc = write_batches(log, append);
-        if (step == STEP_ROLL && (rc = shm_roll(&log->generation->view, clock_mono_ns())) > 0)
+        if (step == STEP_ROLL && (rc = shm_roll(&log->generation->mapping, clock_mono_ns())) > 0)
             rc = LOG_REPLICA_BUSY;
         pthread_mutex_unlock(&log->mutex);
         if (step < 0 || step == LOG_REPLICA_BUSY)

@@ -89,8 +89,8 @@ void log_raise_start_offset(struct log *log, int64_t offset);
 
 /**
  * Returns true if the log may have lost records that it had, other than unflushed records of a disk
- * topic in a reboot. A replicated log then ends at the damage; an unreplicated one may have a gap.
- * This lasts until log_clear_loss(), also across restarts of busd. Blocks: briefly.
+ * topic in a reboot. A replicated log then ends at the corruption; an unreplicated one may have a
+ * gap. This lasts until log_clear_loss(), also across restarts of busd. Blocks: briefly.
  */
 bool log_has_loss(struct log *log);
 

@@ -25,7 +25,8 @@ int cleaner_state_save(struct log *log);
  */
 int segment_swap_install(struct log *log, struct cleaner_job *job);
 
-/** Cancels a log's job and detaches it from the log, before a close or a cut. Thread: any. */
+/** Cancels a log's job and detaches it from the log, before a close or a truncation. Thread: any.
+ */
 void compaction_detach(struct log *log);
 
 /** Deletes a new segment that will not be installed. Requires log->maintenance_lock. */

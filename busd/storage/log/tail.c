@@ -63,7 +63,7 @@ apply_roll(struct log *log, const struct shm_tail *tail)
     struct segment *spare = log->spare;
     struct shm_tail old;
     if (!spare || spare->seq != tail->seq ||
-        !shm_slot_read(log->generation->view.control, active->seq, &old) || !old.sealed ||
+        !shm_slot_read(log->generation->mapping.control, active->seq, &old) || !old.sealed ||
         old.base_offset != active->base_offset || old.position > active->allocated ||
         old.position < log->end_position || old.end_offset < log->end_offset ||
         tail->base_offset != old.end_offset)
@@ -75,7 +75,7 @@ apply_roll(struct log *log, const struct shm_tail *tail)
         return log_mark_corrupt(log, "out of memory");
     active->end = old.position;
     active->next_offset = old.end_offset;
-    shm_segment_unref(&log->generation->view.segments[active->seq % SHM_SLOTS]);
+    shm_segment_unref(&log->generation->mapping.segments[active->seq % SHM_SLOTS]);
     advance_end(log, &old);
     log->end_position = 0;
     log->active_since_ms = -1;
@@ -120,8 +120,8 @@ log_tail(struct log *log, struct shm_tail *tail)
         return log_mark_corrupt(log, "no shm generation has been started");
     /* Load this before the tail: a concurrent flush could otherwise advance it past the tail we
      * read. */
-    int64_t durable = shm_durable_offset(&log->generation->view);
-    int rc = shm_partition_tail(&log->generation->view, tail);
+    int64_t durable = shm_durable_offset(&log->generation->mapping);
+    int rc = shm_partition_tail(&log->generation->mapping, tail);
     if (rc < 0)
         return log_mark_corrupt(log, err_text());
     if (durable < 0 || durable > tail->end_offset)
@@ -151,7 +151,7 @@ log_read_limit(struct log *log, const struct shm_tail *tail, enum log_isolation 
     if (isolation == LOG_READ_DURABLE && !log->in_memory) {
         /* Acquire: pairs with raise_durable() in shm/flush.c. */
         int64_t durable = atomic_load_explicit(
-            &log->generation->view.control->durable_offset, memory_order_acquire);
+            &log->generation->mapping.control->durable_offset, memory_order_acquire);
         if (durable < end)
             end = durable;
     }

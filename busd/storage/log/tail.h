@@ -26,10 +26,10 @@ void log_wake_maintenance(struct log *log);
 /** Returns the offset at which reads with `isolation` must stop. Requires log->mutex. */
 int64_t log_read_limit(struct log *log, const struct shm_tail *tail, enum log_isolation isolation);
 
-/** Returns the segment source of the append view. Its callbacks require log->mutex. */
+/** Returns the segment source of the append mapping. Its callbacks require log->mutex. */
 struct shm_source log_source_locked(struct log *log);
 
-/** Returns the segment source of the flush view. Its callbacks take log->mutex themselves. */
+/** Returns the segment source of the flush mapping. Its callbacks take log->mutex themselves. */
 struct shm_source log_source_unlocked(struct log *log);
 
 #endif

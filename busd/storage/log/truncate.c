@@ -2,8 +2,8 @@
  * Truncates a follower's log, or restarts it at another offset.
  *
  * No file gets shorter and no byte is overwritten, because readers have the files mapped. A segment
- * ends where the name of its successor begins, so creating the segment T cuts the log at offset T.
- * The removed batches stay behind the end of the previous segment until that is deleted.
+ * ends where the name of its successor begins, so creating the segment T truncates the log at
+ * offset T. The removed batches stay behind the end of the previous segment until that is deleted.
  *
  * A truncation commits when the checkpoint names it. The files are changed after that, in steps
  * that recovery repeats. The checkpoint of the next shm generation completes it.
@@ -31,18 +31,19 @@
 
 #include <inttypes.h>
 
-/* Where a log is cut. */
-struct cut {
+/* Where a log is truncated. */
+struct truncation {
     int64_t offset;   /* the new end offset */
     int64_t position; /* the new end of the segment that contains it; 0 if that is removed */
     bool restarts;    /* no segment remains */
 };
 
-/* ---- finding the cut ------------------------------------------------------------------------- */
+/* ---- finding the truncation point ------------------------------------------------------------ */
 
 /* Reads a segment from its start, to find the end of the last batch that ends by `offset`. */
 static int
-scan_for_cut(struct log *log, struct segment *segment, int64_t offset, struct cut *cut)
+scan_for_truncation(
+    struct log *log, struct segment *segment, int64_t offset, struct truncation *truncation)
 {
     struct log_file *file;
     struct batch_reader reader;
@@ -61,34 +62,35 @@ scan_for_cut(struct log *log, struct segment *segment, int64_t offset, struct cu
             rc = log_skip_corrupt(log, segment, &reader, &lost);
         if (rc != READER_BATCH || batch_next_offset(&reader.batch) > offset)
             break;
-        cut->offset = batch_next_offset(&reader.batch);
-        cut->position = reader.position;
+        truncation->offset = batch_next_offset(&reader.batch);
+        truncation->position = reader.position;
     }
     batch_reader_fini(&reader);
     return rc < 0 ? rc : 0;
 }
 
-/* Finds the cut for an offset below the end of the log. Requires log->mutex. */
+/* Finds the truncation point for an offset below the end of the log. Requires log->mutex. */
 static int
-find_cut(struct log *log, int64_t offset, struct cut *cut)
+find_truncation(struct log *log, int64_t offset, struct truncation *truncation)
 {
-    *cut = (struct cut){.offset = offset, .restarts = true};
+    *truncation = (struct truncation){.offset = offset, .restarts = true};
     if (offset < log->start_offset || offset <= log->segments[0]->base_offset)
         return 0;
     struct segment *segment = log->segments[segments_find(log, offset)];
     int rc = 0;
-    cut->offset = segment->base_offset;
+    truncation->offset = segment->base_offset;
     if (offset > segment->base_offset) {
         /* A batch normally ends at the offset, and the index finds it. */
         struct batch_reader reader;
         if (log_locate(log, segment, offset - 1, &reader) == READER_BATCH &&
             batch_next_offset(&reader.batch) == offset)
-            *cut = (struct cut){.offset = offset, .position = reader.position};
+            *truncation = (struct truncation){.offset = offset, .position = reader.position};
         else
-            rc = scan_for_cut(log, segment, offset, cut);
+            rc = scan_for_truncation(log, segment, offset, truncation);
         batch_reader_fini(&reader);
     }
-    cut->restarts = cut->offset < log->start_offset || cut->offset == log->segments[0]->base_offset;
+    truncation->restarts = truncation->offset < log->start_offset ||
+                           truncation->offset == log->segments[0]->base_offset;
     return rc;
 }
 
@@ -170,46 +172,47 @@ log_truncate_files(struct log *log, struct segment **active)
 
 /* ---- truncating an open log ------------------------------------------------------------------ */
 
-/* Recovery takes a log that ends before its checkpoint for damaged, so that is lowered too. */
+/* Recovery takes a log that ends before its checkpoint for corrupt, so that is lowered too. */
 static int
-commit_cut(struct log *log, const struct cut *cut)
+commit_truncation(struct log *log, const struct truncation *truncation)
 {
     struct log_checkpoint checkpoint = log_get_checkpoint(log);
     int64_t high_watermark = log->high_watermark;
     checkpoint.generation = log->generation_number;
-    checkpoint.flags |= CHECKPOINT_TRUNCATING | (cut->restarts ? CHECKPOINT_RESTARTING : 0);
-    checkpoint.truncate_offset = cut->offset;
-    if (cut->restarts || checkpoint.durable_offset > cut->offset) {
-        checkpoint.segment_base = checkpoint.durable_offset = cut->offset;
+    checkpoint.flags |= CHECKPOINT_TRUNCATING | (truncation->restarts ? CHECKPOINT_RESTARTING : 0);
+    checkpoint.truncate_offset = truncation->offset;
+    if (truncation->restarts || checkpoint.durable_offset > truncation->offset) {
+        checkpoint.segment_base = checkpoint.durable_offset = truncation->offset;
         checkpoint.position = 0;
     }
-    if (cut->restarts)
-        checkpoint.log_start_offset = cut->offset;
-    if (cut->restarts || high_watermark > cut->offset)
-        log->high_watermark = cut->offset;
+    if (truncation->restarts)
+        checkpoint.log_start_offset = truncation->offset;
+    if (truncation->restarts || high_watermark > truncation->offset)
+        log->high_watermark = truncation->offset;
     int rc = log_save_checkpoint(log, &checkpoint);
     if (rc < 0)
         log->high_watermark = high_watermark;
     return rc;
 }
 
-/* Brings the state in memory in line with a committed cut. */
+/* Brings the state in memory in line with a committed truncation. */
 static void
-truncate_table(struct log *log, const struct cut *cut)
+truncate_table(struct log *log, const struct truncation *truncation)
 {
-    while (log->count > 0 && (cut->restarts || segments_active(log)->base_offset >= cut->offset))
+    while (log->count > 0 &&
+           (truncation->restarts || segments_active(log)->base_offset >= truncation->offset))
         segment_free(&log->segments[--log->count]);
     struct segment *last = segments_active(log);
     if (last) {
-        if (cut->position > 0)
-            last->end = cut->position;
-        last->next_offset = cut->offset;
+        if (truncation->position > 0)
+            last->end = truncation->position;
+        last->next_offset = truncation->offset;
         last->index = (struct index){0};
         last->retry_ns = 0;
     }
-    if (cut->restarts)
-        log->start_offset = log->replicated_offset = cut->offset;
-    log->end_offset = cut->offset;
+    if (truncation->restarts)
+        log->start_offset = log->replicated_offset = truncation->offset;
+    log->end_offset = truncation->offset;
     log->end_position = 0;
     log->leader_start_offset = 0;
     log_hints_clear(log);
@@ -217,16 +220,16 @@ truncate_table(struct log *log, const struct cut *cut)
 
 /* Requires both locks. */
 static int
-apply_cut(struct log *log, const struct cut *cut)
+apply_truncation(struct log *log, const struct truncation *truncation)
 {
     int64_t durable_offset;
     int rc = log_end_generation(log, &durable_offset);
     if (rc < 0)
         return rc;
-    rc = commit_cut(log, cut);
+    rc = commit_truncation(log, truncation);
     if (rc == 0) {
         struct segment *active;
-        truncate_table(log, cut);
+        truncate_table(log, truncation);
         rc = log_truncate_files(log, &active);
         if (rc == 0 && !active)
             rc = err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "its segment files have been deleted");
@@ -234,7 +237,7 @@ apply_cut(struct log *log, const struct cut *cut)
             rc = segments_push(log, active);
     }
     if (rc == 0)
-        rc = generation_roll(log, true, cut->restarts ? cut->offset : durable_offset);
+        rc = generation_roll(log, true, truncation->restarts ? truncation->offset : durable_offset);
     /* After a failure, maintenance recovers the log as a restart of busd would. */
     log->corrupt = rc < 0;
     log_wake_maintenance(log);
@@ -243,7 +246,7 @@ apply_cut(struct log *log, const struct cut *cut)
 
 /* Settles the files and the producer state, while the log is still unchanged. */
 static int
-prepare_cut(struct log *log, const struct cut *cut)
+prepare_truncation(struct log *log, const struct truncation *truncation)
 {
     /* A running compaction may take a removed record for the latest one of its key. */
     compaction_detach(log);
@@ -253,32 +256,33 @@ prepare_cut(struct log *log, const struct cut *cut)
             "an earlier compaction could not be completed; restart busd to finish it");
     if (rc == 0)
         rc = prealloc_rename_spares(log);
-    return rc < 0 ? rc : producer_scan_truncate(log, cut->restarts ? 0 : cut->offset);
+    return rc < 0 ? rc : producer_scan_truncate(log, truncation->restarts ? 0 : truncation->offset);
 }
 
 /* Requires log->maintenance_lock. */
 static int
-cut_log(struct log *log, int64_t offset, bool restarts)
+truncate_log(struct log *log, int64_t offset, bool restarts)
 {
-    struct cut cut = {.offset = offset, .restarts = true};
+    struct truncation truncation = {.offset = offset, .restarts = true};
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     if (rc == 0 && !restarts && offset < tail.end_offset)
-        rc = find_cut(log, offset, &cut);
+        rc = find_truncation(log, offset, &truncation);
     pthread_mutex_unlock(&log->mutex);
     if (rc < 0 || (!restarts && offset >= tail.end_offset))
         return rc;
-    rc = prepare_cut(log, &cut);
+    rc = prepare_truncation(log, &truncation);
     if (rc < 0)
         return rc;
     pthread_mutex_lock(&log->mutex);
-    rc = apply_cut(log, &cut);
+    rc = apply_truncation(log, &truncation);
     pthread_mutex_unlock(&log->mutex);
     trash_wake_deleter(log);
     if (rc == 0)
         trace(TRACE_DEBUG, "%s: %s the log at offset %" PRId64 "; it ended at offset %" PRId64,
-            log->name, cut.restarts ? "restarted" : "truncated", cut.offset, tail.end_offset);
+            log->name, truncation.restarts ? "restarted" : "truncated", truncation.offset,
+            tail.end_offset);
     return rc;
 }
 
@@ -296,7 +300,7 @@ truncate_follower(struct log *log, int64_t offset, bool restarts)
     if (rc == 0) {
         if (!log_maintenance_trylock(log))
             return LOG_REPLICA_BUSY;
-        rc = cut_log(log, offset, restarts);
+        rc = truncate_log(log, offset, restarts);
         pthread_mutex_unlock(&log->maintenance_lock);
     }
     return err_prefix(rc, "cannot truncate %s at offset %" PRId64, log->name, offset);

@@ -131,7 +131,7 @@ log_mark_deleted(struct log *log, bool has_moved)
     log->deleted = true;
     log->has_moved = has_moved;
     if (log->generation)
-        shm_fence(&log->generation->view, has_moved ? SHM_STATE_FENCED : SHM_STATE_DELETED);
+        shm_fence(&log->generation->mapping, has_moved ? SHM_STATE_FENCED : SHM_STATE_DELETED);
     pthread_mutex_unlock(&log->mutex);
 }
 

@@ -110,7 +110,8 @@ roll_if_due(struct log *log, bool *more)
     rc = log_tail(log, &tail);
     /* Without a spare, as on a full disk, shm_roll() would only request one. */
     if (rc == 0 && log->spare && should_roll(log, &tail, cutoff_ms)) {
-        rc = shm_roll(&log->generation->view, clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * NS_PER_MS);
+        rc = shm_roll(
+            &log->generation->mapping, clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * NS_PER_MS);
         segments_active(log)->rolled_early |= rc == APPEND_DONE;
     }
     /* If no other writer waits for the lock, a stopped holder would block retention and compaction
@@ -242,9 +243,9 @@ run_maintenance(struct log *log, bool *more)
         report_offline(log, &tail);
         generation_restore_doorbell(log);
     }
-    bool may_be_cut = rebuilds && log_is_replicated(log);
+    bool may_be_truncated = rebuilds && log_is_replicated(log);
     pthread_mutex_unlock(&log->mutex);
-    if (rc == 0 && may_be_cut)
+    if (rc == 0 && may_be_truncated)
         rc = producer_scan_truncate(log, tail.end_offset);
     if (rc < 0) {
         compaction_detach(log); /* do not hold up the compaction of other partitions */

@@ -112,7 +112,7 @@ finish_open(struct log *log)
         rc = log_delete_old_segments(log);
     if (rc < 0)
         return rc;
-    struct shm_control *control = log->generation->view.control;
+    struct shm_control *control = log->generation->mapping.control;
     /* Relaxed: the page holds only a copy of log->start_offset. */
     atomic_store_explicit(&control->log_start_offset, log->start_offset, memory_order_relaxed);
     struct statvfs disk;

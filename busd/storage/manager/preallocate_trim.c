@@ -40,7 +40,7 @@ lower_limits(struct log *log, struct excess_range excess[2])
     struct shm_tail tail;
     if (log_tail(log, &tail) < 0)
         return;
-    struct shm_control *control = log->generation->view.control;
+    struct shm_control *control = log->generation->mapping.control;
     enum shm_lock_status taken = shm_lock_append(control, 0);
     /* A writer is appending, so the log is not idle. */
     if (taken != SHM_LOCK_TAKEN && taken != SHM_LOCK_OWNER_DIED)
@@ -84,7 +84,7 @@ release_unwritten(struct log *log)
     int rc = log_writers_alive(log, &alive);
     if (rc < 0 || alive)
         return rc;
-    struct shm_control *control = log->generation->view.control;
+    struct shm_control *control = log->generation->mapping.control;
     enum shm_lock_status taken = shm_lock_append(control, 0);
     if (taken != SHM_LOCK_TAKEN && taken != SHM_LOCK_OWNER_DIED)
         return 0;

@@ -38,7 +38,7 @@ count_flushes(struct log *log, int64_t now_ns, int64_t appended_bytes)
         return;
     /* Relaxed: the counter is used only as a statistic. */
     uint32_t flush_seq =
-        atomic_load_explicit(&log->generation->view.control->flush_seq, memory_order_relaxed);
+        atomic_load_explicit(&log->generation->mapping.control->flush_seq, memory_order_relaxed);
     int32_t count = (int32_t)(flush_seq - fill->flush_seq);
     fill->frequent_flushes = INT64_C(1000) * count >= ms * FLUSHES_PER_S &&
                              fill->appended_bytes <= count * (int64_t)FLUSH_BYTES_MAX;
@@ -104,8 +104,8 @@ fill_chunk(struct log *log, const struct zero_fill_range *all, size_t at)
     int rc = ZERO_FILL_SKIPPED;
     pthread_mutex_lock(&log->mutex);
     if (log->generation && log->zero_fill.seq == all->seq)
-        rc = shm_zero_fill(
-            &log->generation->view, &range, clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * NS_PER_MS);
+        rc = shm_zero_fill(&log->generation->mapping, &range,
+            clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * NS_PER_MS);
     if (rc == ZERO_FILL_DONE)
         log->zero_fill.until = (int64_t)range.until;
     pthread_mutex_unlock(&log->mutex);

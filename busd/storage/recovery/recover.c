@@ -170,11 +170,11 @@ adopt_spare(struct log *log, const struct files_list *list, const struct shm_con
 static int
 adopt_files(struct log *log, struct generation *generation, const struct files_list *list)
 {
-    const struct shm_control *control = generation->view.control;
+    const struct shm_control *control = generation->mapping.control;
     struct shm_tail tail;
     /* Load this before the tail, which may advance concurrently. */
-    int64_t durable = shm_durable_offset(&generation->view);
-    int rc = shm_partition_tail(&generation->view, &tail);
+    int64_t durable = shm_durable_offset(&generation->mapping);
+    int rc = shm_partition_tail(&generation->mapping, &tail);
     if (rc == 0 && (durable < 0 || durable > tail.end_offset))
         rc = inconsistent_error("the durable offset is out of range");
     if (rc == 0)
@@ -295,7 +295,7 @@ has_unpublished_batches(struct log *log)
 static int
 adopt_role(struct log *log, bool *must_end)
 {
-    const struct shm_control *control = log->generation->view.control;
+    const struct shm_control *control = log->generation->mapping.control;
     /* Relaxed: only busd has written these words. */
     uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
     int32_t epoch = atomic_load_explicit(&control->leader_epoch, memory_order_relaxed);
@@ -350,10 +350,10 @@ static int
 recover_with_control_page(struct log *log, struct generation *found)
 {
     /* Acquire: pairs with shm_fence(). */
-    uint32_t state = atomic_load_explicit(&found->view.control->state, memory_order_acquire);
+    uint32_t state = atomic_load_explicit(&found->mapping.control->state, memory_order_acquire);
     /* busd may have died before sealing the slots, so a writer could still publish. */
     if (state == SHM_STATE_FENCED)
-        shm_fence(&found->view, SHM_STATE_FENCED);
+        shm_fence(&found->mapping, SHM_STATE_FENCED);
     int rc = state == SHM_STATE_OPEN || state == SHM_STATE_FENCED
                  ? log_adopt(log, found)
                  : err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is in state %" PRIu32, state);
@@ -369,12 +369,12 @@ recover_with_control_page(struct log *log, struct generation *found)
     /* Data that failed to flush is rewritten. The page stays OFFLINE until then, so that the next
      * start repeats this if busd is killed. */
     bool failed = state == SHM_STATE_OFFLINE, alive;
-    shm_fence(&found->view, failed ? SHM_STATE_OFFLINE : SHM_STATE_FENCED);
+    shm_fence(&found->mapping, failed ? SHM_STATE_OFFLINE : SHM_STATE_FENCED);
     rc = log_writers_alive(log, &alive);
     if (rc == 0)
         rc = verify_and_roll(log, alive, failed);
     if (rc == 0)
-        shm_fence(&found->view, SHM_STATE_FENCED);
+        shm_fence(&found->mapping, SHM_STATE_FENCED);
     generation_unref(&found);
     return rc;
 }
@@ -416,7 +416,7 @@ static int
 check_was_ended(struct generation **previous)
 {
     /* Relaxed: no other read depends on this value. */
-    if (atomic_load_explicit(&(*previous)->view.control->state, memory_order_relaxed) !=
+    if (atomic_load_explicit(&(*previous)->mapping.control->state, memory_order_relaxed) !=
         SHM_STATE_OPEN)
         return 0;
     generation_unref(previous);
@@ -495,7 +495,7 @@ restore_memory_dir(struct log *log)
     bool all_deleted = list.count == 0 || list.entries[0].spare;
     if (all_deleted || (active && !find_file(&list, false, active->base_offset) &&
                            !find_file(&list, true, active->spare_number))) {
-        if (log->generation && shm_partition_tail(&log->generation->view, &tail) == 0 &&
+        if (log->generation && shm_partition_tail(&log->generation->mapping, &tail) == 0 &&
             tail.end_offset > log->end_offset)
             log->end_offset = tail.end_offset;
         log->lost_end_offset = log->end_offset;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The steps of a scrub, and the repair of a range in place. Replicas store the same bytes for a
- * batch, so a repair restores what was there. If it is interrupted, the range is still damaged.
+ * batch, so a repair restores what was there. If it is interrupted, the range is still corrupt.
  */
 #include "storage/recovery/repair.h"
 
@@ -106,7 +106,7 @@ scrub_step_fini(struct scrub_step *step)
 }
 
 /*
- * Advances the cursor past the valid batches. Returns false if it has stopped at damage. No CRC
+ * Advances the cursor past the valid batches. Returns false if it has stopped at corruption. No CRC
  * covers the epoch, which also exposes truncated batches once the next segment has been lost.
  */
 static bool
@@ -130,17 +130,17 @@ verify_batches(struct scrub_step *step, struct batch_reader *reader)
     return true;
 }
 
-/* After a read error, as for a bad sector, the damage includes the rest of the segment. */
+/* After a read error, as for a bad sector, the corruption includes the rest of the segment. */
 static void
-measure_damage(struct scrub_step *step, struct batch_reader *reader)
+measure_corruption(struct scrub_step *step, struct batch_reader *reader)
 {
     const struct offset_bounds range = {step->cursor.offset, step->end_offset};
     int64_t first_lost;
-    step->damage = (struct log_damage){step->cursor, step->end_offset, step->end_position};
+    step->corruption = (struct log_corruption){step->cursor, step->end_offset, step->end_position};
     batch_reader_seek(reader, step->cursor.position, step->cursor.offset + 1);
     if (batch_reader_resync(reader, &range, &first_lost) == READER_BATCH) {
-        step->damage.end_offset = reader->batch.base_offset;
-        step->damage.end_position = reader->batch_position;
+        step->corruption.end_offset = reader->batch.base_offset;
+        step->corruption.end_position = reader->batch_position;
     }
 }
 
@@ -155,9 +155,9 @@ scrub_step_run(struct scrub_step *step)
         return rc;
     reader.allow_gaps = step->allows_gaps;
     reader.expected_offset = step->cursor.offset;
-    step->has_damage = !verify_batches(step, &reader);
-    if (step->has_damage)
-        measure_damage(step, &reader);
+    step->has_corruption = !verify_batches(step, &reader);
+    if (step->has_corruption)
+        measure_corruption(step, &reader);
     batch_reader_fini(&reader);
     /* Old records must not displace new ones from the page cache. */
     if (step->is_closed && step->bytes > 0)
@@ -175,34 +175,36 @@ struct patch {
     bool has_gap;
 };
 
-/* Takes the valid batches that belong in the damage. Returns 0, LOG_REPAIR_MISFIT or an error. */
+/* Takes the valid batches that belong in the corrupt range. Returns 0, LOG_REPAIR_MISMATCH or an
+ * error. */
 static int
-check_batches(struct log *log, const struct log_damage *damage, size_t n, struct patch *patch)
+check_batches(
+    struct log *log, const struct log_corruption *corruption, size_t n, struct patch *patch)
 {
-    while ((size_t)patch->n < n && patch->next_offset < damage->end_offset) {
+    while ((size_t)patch->n < n && patch->next_offset < corruption->end_offset) {
         struct batch_header header;
         const uint8_t *batch = patch->bytes + patch->n;
         if (batch_header_read(batch, n - (size_t)patch->n, &header) != BATCH_OK ||
             !batch_crc_ok(batch, batch_bytes(&header)))
             break;
-        if (header.base_offset >= damage->end_offset) {
+        if (header.base_offset >= corruption->end_offset) {
             patch->has_gap = true;
-            patch->next_offset = damage->end_offset;
+            patch->next_offset = corruption->end_offset;
             break;
         }
         int64_t epoch_end;
         int32_t epoch = log_epoch_of(log, header.base_offset, &epoch_end);
         if (header.base_offset < patch->next_offset ||
-            batch_next_offset(&header) > damage->end_offset ||
+            batch_next_offset(&header) > corruption->end_offset ||
             (epoch >= 0 && header.leader_epoch != epoch))
-            return LOG_REPAIR_MISFIT;
+            return LOG_REPAIR_MISMATCH;
         patch->has_gap |= header.base_offset > patch->next_offset;
         patch->next_offset = batch_next_offset(&header);
         patch->n += (int64_t)batch_bytes(&header);
     }
     if (patch->n > 0)
         return 0;
-    return patch->has_gap ? LOG_REPAIR_MISFIT
+    return patch->has_gap ? LOG_REPAIR_MISMATCH
                           : err_set(BUS_ERR_CORRUPT_MESSAGE, "its copy is corrupt too");
 }
 
@@ -211,21 +213,21 @@ check_batches(struct log *log, const struct log_damage *damage, size_t n, struct
  * gaps, only the same number of bytes shows that the batches are the same. Requires log->mutex.
  */
 static bool
-patch_fits(const struct log *log, const struct segment *segment, const struct log_damage *damage,
-    const struct patch *patch)
+patch_fits(const struct log *log, const struct segment *segment,
+    const struct log_corruption *corruption, const struct patch *patch)
 {
-    int64_t end = damage->start.position + patch->n;
-    bool is_last = patch->next_offset == damage->end_offset;
+    int64_t end = corruption->start.position + patch->n;
+    bool is_last = patch->next_offset == corruption->end_offset;
     if (patch->next_offset - segment->base_offset > INT32_MAX)
         return false;
     if (log_has_gaps(log))
-        return is_last && end == damage->end_position;
+        return is_last && end == corruption->end_position;
     if (patch->has_gap)
         return false;
     /* Nothing records the size of a closed segment whose last batches are lost. */
-    if (damage->end_offset == segment->next_offset)
+    if (corruption->end_offset == segment->next_offset)
         return end <= SHM_SEGMENT_BYTES_MAX;
-    return is_last ? end == damage->end_position : end < damage->end_position;
+    return is_last ? end == corruption->end_position : end < corruption->end_position;
 }
 
 /* Keeps the modification time, which retention may depend on. */
@@ -254,9 +256,9 @@ write_patch(const struct log *log, const struct segment *segment, bool is_closed
     return rc;
 }
 
-/* Forgets what was derived from the damaged file. Requires both locks. */
+/* Forgets what was derived from the corrupt file. Requires both locks. */
 static void
-update_segment(struct log *log, struct segment *segment, const struct log_damage *rest)
+update_segment(struct log *log, struct segment *segment, const struct log_corruption *rest)
 {
     int64_t end = rest->start.position;
     bool is_last = rest->start.offset == rest->end_offset;
@@ -270,7 +272,7 @@ update_segment(struct log *log, struct segment *segment, const struct log_damage
     log_hints_clear(log);
     if (!is_last)
         return;
-    /* The indexer has skipped the damage, and so may lack its timestamps. */
+    /* The indexer has skipped the corruption, and so may lack its timestamps. */
     (void)files_remove_indexes(log->dir, segment->base_offset);
     index_reset(&segment->index);
     segment->retry_ns = 0;
@@ -280,42 +282,42 @@ update_segment(struct log *log, struct segment *segment, const struct log_damage
 
 /* Requires log->maintenance_lock, which keeps the segment in the table and its name unchanged. */
 static int
-apply_patch(struct log *log, struct log_damage *damage, const struct patch *patch)
+apply_patch(struct log *log, struct log_corruption *corruption, const struct patch *patch)
 {
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     struct segment *segment =
-        rc == 0 ? log->segments[segments_find(log, damage->start.offset)] : NULL;
-    if (rc == 0 && (segment->scrub_id != damage->start.segment_id ||
-                       damage->end_offset > segment_end_offset(log, segment)))
+        rc == 0 ? log->segments[segments_find(log, corruption->start.offset)] : NULL;
+    if (rc == 0 && (segment->scrub_id != corruption->start.segment_id ||
+                       corruption->end_offset > segment_end_offset(log, segment)))
         rc = LOG_REPAIR_OBSOLETE;
-    if (rc == 0 && !patch_fits(log, segment, damage, patch))
-        rc = LOG_REPAIR_MISFIT;
+    if (rc == 0 && !patch_fits(log, segment, corruption, patch))
+        rc = LOG_REPAIR_MISMATCH;
     bool is_closed = segment != segments_active(log);
     pthread_mutex_unlock(&log->mutex);
     if (rc == 0)
-        rc = write_patch(log, segment, is_closed, damage->start.position, patch);
+        rc = write_patch(log, segment, is_closed, corruption->start.position, patch);
     if (rc != 0)
         return rc;
-    damage->start.offset = patch->next_offset;
-    damage->start.position += patch->n;
+    corruption->start.offset = patch->next_offset;
+    corruption->start.position += patch->n;
     pthread_mutex_lock(&log->mutex);
-    update_segment(log, segment, damage);
+    update_segment(log, segment, corruption);
     pthread_mutex_unlock(&log->mutex);
-    return damage->start.offset == damage->end_offset ? LOG_REPAIRED : LOG_REPAIR_PARTIAL;
+    return corruption->start.offset == corruption->end_offset ? LOG_REPAIRED : LOG_REPAIR_PARTIAL;
 }
 
 int
-log_repair(struct log *log, struct log_damage *damage, const uint8_t *batches, size_t n)
+log_repair(struct log *log, struct log_corruption *corruption, const uint8_t *batches, size_t n)
 {
-    struct patch patch = {.bytes = batches, .next_offset = damage->start.offset};
-    int rc = check_batches(log, damage, n, &patch);
+    struct patch patch = {.bytes = batches, .next_offset = corruption->start.offset};
+    int rc = check_batches(log, corruption, n, &patch);
     if (rc != 0)
         return rc;
     if (!log_maintenance_trylock(log))
         return LOG_REPAIR_BUSY;
-    rc = apply_patch(log, damage, &patch);
+    rc = apply_patch(log, corruption, &patch);
     pthread_mutex_unlock(&log->maintenance_lock);
     return rc;
 }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Finds damage below the high watermark of a replica, and overwrites it with the batches of another
- * replica. A scrub proceeds in steps, which read through a descriptor of their own and hold no
- * lock.
+ * Finds corruption below the high watermark of a replica, and overwrites it with the batches of
+ * another replica. A scrub proceeds in steps, which read through a descriptor of their own and hold
+ * no lock.
  */
 #ifndef STORAGE_RECOVERY_REPAIR_H
 #define STORAGE_RECOVERY_REPAIR_H
@@ -16,7 +16,7 @@ struct scrub_cursor {
 };
 
 /** A range of one segment that is corrupt, unreadable or missing. */
-struct log_damage {
+struct log_corruption {
     struct scrub_cursor start;
     int64_t end_offset, end_position; /* of the next valid batch, or of the end of the segment */
 };
@@ -33,8 +33,8 @@ struct scrub_step {
     /* The results. */
     struct scrub_cursor cursor; /* after the valid batches */
     int64_t bytes;              /* of those batches */
-    bool has_damage;
-    struct log_damage damage; /* it starts at the cursor */
+    bool has_corruption;
+    struct log_corruption corruption; /* it starts at the cursor */
 };
 
 /** A result of log_scrub_begin(): nothing is left to verify. */
@@ -49,8 +49,8 @@ int log_scrub_begin(struct log *log, const struct scrub_cursor *cursor, int64_t 
     struct scrub_step *step);
 
 /**
- * Verifies the CRCs, offsets and epochs of about 1 MiB of batches, up to the first damage. Returns
- * 0 or NO_MEMORY. Thread: any; the log may have been closed. Blocks: on disk I/O.
+ * Verifies the CRCs, offsets and epochs of about 1 MiB of batches, up to the first corruption.
+ * Returns 0 or NO_MEMORY. Thread: any; the log may have been closed. Blocks: on disk I/O.
  */
 int scrub_step_run(struct scrub_step *step);
 
@@ -63,18 +63,20 @@ int64_t log_take_suspect_offset(struct log *log);
 /** Results of log_repair(). */
 enum log_repair_status {
     LOG_REPAIRED = 0,
-    LOG_REPAIR_PARTIAL,  /* the damage now starts later; supply the next batches */
+    LOG_REPAIR_PARTIAL,  /* the corruption now starts later; supply the next batches */
     LOG_REPAIR_BUSY,     /* maintenance holds the log; retry after LOG_RETRY_MS */
     LOG_REPAIR_OBSOLETE, /* the segment has been deleted or replaced */
-    LOG_REPAIR_MISFIT,   /* the batches are valid, but not those that were stored here */
+    LOG_REPAIR_MISMATCH, /* the batches are valid, but not those that were stored here */
 };
 
 /**
- * Durably overwrites the start of `damage` with the first of `n` bytes of committed batches from
- * another replica, and advances damage->start past them. Writes no byte outside the damage. In a
- * log with offset gaps, the batches must fill it exactly. Returns an enum log_repair_status,
- * CORRUPT_MESSAGE if the first batch is invalid, or a storage error. Blocks: on disk I/O.
+ * Durably overwrites the start of `corruption` with the first of `n` bytes of committed batches
+ * from another replica, and advances corruption->start past them. Writes no byte outside the
+ * corrupt range. In a log with offset gaps, the batches must fill it exactly. Returns an enum
+ * log_repair_status, CORRUPT_MESSAGE if the first batch is invalid, or a storage error. Blocks: on
+ * disk I/O.
  */
-int log_repair(struct log *log, struct log_damage *damage, const uint8_t *batches, size_t n);
+int log_repair(
+    struct log *log, struct log_corruption *corruption, const uint8_t *batches, size_t n);
 
 #endif

@@ -37,7 +37,7 @@ struct scan {
     struct log_checkpoint checkpoint;
     int64_t known_end; /* the log had at least the records below this offset */
     bool rebooted;     /* since the checkpoint was saved, which explains a torn tail */
-    bool is_cut;       /* the scan has stopped at something other than zeros */
+    bool is_truncated; /* the scan has stopped at something other than zeros */
 };
 
 int64_t
@@ -128,13 +128,13 @@ verify_segment(struct scan *scan, struct segment *segment)
     reader.allow_gaps = log_is_replicated(scan->log); /* batch_continues_log() decides */
     while (rc >= 0 && scan->offset != segment->next_offset) {
         rc = batch_reader_next(&reader);
-        scan->is_cut = rc != READER_END;
+        scan->is_truncated = rc != READER_END;
         if (rc != READER_BATCH || !batch_continues_log(scan, segment, &reader.batch))
             break;
         rc = batch_reader_crc_ok(&reader);
         if (rc != 1)
             break;
-        scan->is_cut = false;
+        scan->is_truncated = false;
         scan->verified += reader.position - scan->position;
         scan->position = reader.position;
         scan->offset = batch_next_offset(&reader.batch);
@@ -506,8 +506,8 @@ check_for_loss(struct scan *scan)
     int64_t offset = scan->offset > log->start_offset ? scan->offset : log->start_offset;
     bool is_short = offset < checkpoint->durable_offset;
     if (!log_is_replicated(log)) {
-        bool is_cut = scan->is_cut || is_short || offset < scan->known_end;
-        if (scan->rebooted ? is_short && !log->in_memory : is_cut)
+        bool is_truncated = scan->is_truncated || is_short || offset < scan->known_end;
+        if (scan->rebooted ? is_short && !log->in_memory : is_truncated)
             (void)log_note_loss(log); /* the next shm generation saves it in any case */
         return 0;
     }

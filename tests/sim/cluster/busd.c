@@ -291,7 +291,7 @@ open_process(struct service *service)
             .controller = &p->controller,
             .manager = p->manager,
             .clock = &clock_source_system,
-            .checker = worker_inline(),
+            .validator = worker_inline(),
             .auth_worker = worker_inline(),
             .names = &names,
             .version = "",

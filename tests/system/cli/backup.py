@@ -83,7 +83,7 @@ def round_trip(bus, backup):
         new.busctl("log", "verify", new.data / "topics")
 
 
-def damaged(bus, backup):
+def corrupt_backup(bus, backup):
     bus.busctl("restore", "--verify", backup)
     harness.expect_failure(bus.busctl("backup", backup, check=False), 1, "is not empty")
     harness.expect_failure(bus.busctl("restore", backup, bus.data, check=False), 1, "is not empty")
@@ -94,7 +94,7 @@ def damaged(bus, backup):
         data[7] ^= 1  # in a segment, this is the offset, which no batch's CRC covers
         path.write_bytes(data)
 
-    for name, damage, words in (
+    for name, spoil, words in (
         ("manifest", os.unlink, "incomplete"),
         ("manifest", flip, "manifest has a wrong checksum"),
         ("metadata", flip, "metadata has a wrong checksum"),
@@ -102,10 +102,10 @@ def damaged(bus, backup):
         (segment, lambda path: os.truncate(path, 0), "wrong size"),
         (segment, os.unlink, "is missing"),
     ):
-        copy = bus.directory / "damaged"
+        copy = bus.directory / "corrupt"
         shutil.rmtree(copy, ignore_errors=True)
         shutil.copytree(backup, copy)
-        damage(copy / name)
+        spoil(copy / name)
         harness.expect_failure(bus.busctl("restore", "--verify", copy, check=False), 1, words)
     with harness.Bus() as new:
         harness.expect_failure(new.busctl("restore", copy, new.data, check=False), 1, "is missing")
@@ -193,7 +193,7 @@ with harness.Bus(settings={"listeners": "127.0.0.1:0", "log.retention.ms": "90d"
     one.start()
     directory = one.directory / "backup"
     tap.run("a restored bus has the records, offsets and metadata", round_trip, one, directory)
-    tap.run("an incomplete or corrupt backup is recognized", damaged, one, directory)
+    tap.run("an incomplete or corrupt backup is recognized", corrupt_backup, one, directory)
     tap.run("cluster log shows the changes, also after a crash", history, one)
     tap.run(f"kcat reads {HISTORY}", history_with_kcat, one, needs=["kcat"])
     tap.run("other users get no backup, and the history only with an ACL", unauthorized, one)

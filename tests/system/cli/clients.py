@@ -116,7 +116,7 @@ def acls(bus):
 with harness.Bus(settings=SETTINGS) as shared:
     shared.start()
     tap.run("the lag of a direct reader, also after a restart", direct_reader, shared)
-    tap.run("direct and mediated writers, and a group member", writers_and_groups, shared)
+    tap.run("writers on both paths, and a group member", writers_and_groups, shared)
     tap.run("a Kafka client", kafka_client, shared)
     tap.run("the list follows the ACLs", acls, shared)
 tap.done()

@@ -179,7 +179,7 @@ loans_in(const char *name, const char *direct)
     CHECK(is_invalid(bus_loan(topic, &hello, &loan), "no value"));
     CHECK(counters_of(producer).records == sizeof(struct sample) + 1);
 
-    /* This leaves bytes after the end of the log, which must not look like damage. */
+    /* This leaves bytes after the end of the log, which must not look like corruption. */
     message.value_size = 100000;
     CHECK(bus_loan(topic, &message, &loan) == 0);
     memset(loan.value, 2, loan.value_size);
@@ -285,9 +285,10 @@ paths(void)
     struct bus_producer *strict = open_producer(SETTINGS("direct", "require"));
     struct bus_producer *never = open_producer(SETTINGS("direct", "never"));
     struct bus_topic *topic = open_topic(any, "path"), *required = open_topic(strict, "path");
-    struct bus_topic *mediated = open_topic(never, "path");
-    CHECK(has_path(mediated, BUS_PATH_UNKNOWN, "not attached"));
-    CHECK(bus_send(mediated, &hello, NULL) == 0 && has_path(mediated, BUS_PATH_BROKER, "never"));
+    struct bus_topic *via_broker = open_topic(never, "path");
+    CHECK(has_path(via_broker, BUS_PATH_UNKNOWN, "not attached"));
+    CHECK(
+        bus_send(via_broker, &hello, NULL) == 0 && has_path(via_broker, BUS_PATH_BROKER, "never"));
     CHECK(bus_send(topic, &hello, NULL) == 0 && has_path(topic, BUS_PATH_DIRECT, "mapped"));
     CHECK(bus_send(required, &hello, NULL) == 0);
     CHECK(bus_topic_path(topic, 1, NULL) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
@@ -312,7 +313,7 @@ paths(void)
 
     CHECK(bus_topic_delete(bus, "path") == 0);
     for (int i = 0; i < ROUNDS; i++)
-        CHECK(bus_send_async(mediated, &hello) == 0);
+        CHECK(bus_send_async(via_broker, &hello) == 0);
     CHECK(bus_producer_close(&any, WAIT_MS) == 0 && bus_producer_close(&strict, WAIT_MS) == 0);
     CHECK(bus_flush(never, WAIT_MS) < 0 && counters_of(never).failed_records == ROUNDS);
     bus_producer_close(&never, WAIT_MS);

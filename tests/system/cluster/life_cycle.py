@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """The life of a cluster, under the history checker: one broker grows to five, survives a lost disk,
-damaged segments and a rolling restart, and shrinks to one again.
+corrupt segments and a rolling restart, and shrinks to one again.
 
 Every host has libbus clients for as long as it is a member, also while its disk is replaced. The
 first one also has librdkafka's. cluster_load.py has the clients and the checks.
 
-    SHMBUS_SEED     chooses the victims and the damage (1)"""
+    SHMBUS_SEED     chooses the victims and the corruption (1)"""
 
 import collections
 import os
@@ -88,7 +88,7 @@ class LifeCycle:
         self.wait_even()
 
     def flip_bit(self, broker, partition, end):
-        """Damages a batch below `end`. Returns a function that tells whether it is repaired."""
+        """Corrupts a batch below `end`. Returns a function that tells whether it is repaired."""
         batches = cluster_load.stored_batches(broker, TOPIC, partition)
         raw = self.random.choice([raw for offset, raw in batches if offset < end])
         paths = cluster_load.segments(broker, TOPIC, partition)
@@ -114,8 +114,8 @@ class LifeCycle:
         self.load.wait_reads()
         return ends
 
-    def damage(self, victims, ends):
-        """Damages one replica of each partition that the victims have, below `ends`."""
+    def corrupt_replicas(self, victims, ends):
+        """Corrupts one replica of each partition that the victims have, below `ends`."""
         checks = []
         for (topic, partition), row in self.load.view(self.first).items():
             holders = [broker for broker in victims if broker.node in row["ReplicaNodes"]]
@@ -125,15 +125,15 @@ class LifeCycle:
         return checks
 
     def flip_bits(self):
-        """New consumers on the damaged hosts read everything. The scrub finds what they did not."""
+        """New consumers on those hosts read everything. The scrub finds what they did not."""
         victims, ends = self.random.sample(self.brokers.brokers, 2), self.consumed_ends()
-        checks = self.damage(victims, ends)
+        checks = self.corrupt_replicas(victims, ends)
         readers = [self.load.start_libbus(b, "consume", "auto.offset.reset=none") for b in victims]
         self.load.wait_reads()
         self.load.stop_clients(readers)
         self.first.busctl("config", "set", "log.scrub.interval.ms=200")
         self.load.until(lambda: all(check() for check in checks), "the repairs")
-        checks = self.damage(victims, ends)
+        checks = self.corrupt_replicas(victims, ends)
         self.load.until(lambda: all(check() for check in checks), "the repairs by the scrub")
         self.first.busctl("config", "unset", "log.scrub.interval.ms")
         self.load.wait_recovered()

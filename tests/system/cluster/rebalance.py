@@ -273,7 +273,7 @@ class Scenario:
             for reader in (a, self.brokers.node(2)):
                 assert values(reader, topic) == list(expected)
 
-    def damaged_leader(self):
+    def corrupt_leader(self):
         a = self.a
         a.busctl("topic", "create", "flipped", "-r", 1)
         for value in "abc":
@@ -319,7 +319,7 @@ def main():
             ("a producer flushes records whose partition has moved away", s.late_flush),
             ("a replica that moved while its broker was down is deleted", s.strays),
             ("a log with a trailing gap or a stale epoch can be moved", s.irregular_logs),
-            ("a new replica gets a batch that is intact only on a follower", s.damaged_leader),
+            ("a new replica gets a batch that is intact only on a follower", s.corrupt_leader),
             ("a move ends although records are deleted faster than the rate", s.fast_retention),
         ):
             tap.run(name, case)

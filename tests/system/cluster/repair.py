@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Damaged segments are repaired from other replicas, and no consumer sees the damage (F9)."""
+"""Corrupt segments are repaired from other replicas, and no consumer sees the corruption (F9)."""
 
 import os
 import signal
@@ -57,7 +57,7 @@ def set_interval(ms):
     leader.busctl("config", "set", f"log.scrub.interval.ms={ms}")
 
 
-def readers_find_damage():
+def found_by_readers():
     for broker, index in ((first, 5), (leader, 9)):
         flip(broker, index)
         # busd trusts a batch that it has just verified until its next maintenance pass.
@@ -69,7 +69,7 @@ def readers_find_damage():
         wait_repaired(broker)
 
 
-def fresh_damage():
+def fresh_corruption():
     """The leader has just verified the batch, and so sends it to a host without a replica."""
     leader.busctl("topic", "create", "fresh", "-r", 2)
     owner = brokers.leader("fresh")
@@ -82,7 +82,7 @@ def fresh_damage():
     history.expect_valid([writer], outside.read_all("fresh"), min_acked=3)
 
 
-def scrub_finds_damage():
+def scrub_finds_corruption():
     flip(leader, 1, at=7)  # the base offset
     flip(leader, 30, at=10)  # the length
     flip(first, 2, at=15)  # the leader epoch
@@ -120,15 +120,15 @@ def cut_between_batches():
     wait_repaired(second)
 
 
-def all_copies_are_damaged():
+def all_copies_are_corrupt():
     with first.paused(), second.paused(), leader.paused():
         for broker in brokers:
             flip(broker, 40)
-        damaged = stored(leader)
+        bad_copy = stored(leader)
     brokers.until(lambda: fetch(leader, 40) == 2, "CORRUPT_MESSAGE")
     assert "cannot be repaired yet" in leader.busd.err()
     assert fetch(leader, 39) == fetch(leader, 41) == 0
-    assert all(stored(broker) == damaged for broker in brokers)
+    assert all(stored(broker) == bad_copy for broker in brokers)
     leader.wait_problem("corrupt_records")
     flip(first, 40)
     wait_repaired(*brokers)
@@ -156,7 +156,7 @@ def repair_is_interrupted():
 
 
 def compacted_replica_is_copied():
-    """An exact fit must come in one response, which this damage exceeds."""
+    """An exact fit must come in one response, which this corruption exceeds."""
     set_interval(0)
     settings = ("-c", "cleanup.policy=compact", "-c", "segment.bytes=4194304")
     leader.busctl("topic", "create", "c", "-r", 3, *settings)
@@ -173,7 +173,7 @@ def compacted_replica_is_copied():
     assert all(stored(broker, "c") == originals["c"] for broker in brokers)
 
 
-def compaction_is_no_damage():
+def compacted_log():
     settings = ("cleanup.policy=compact", "min.cleanable.dirty.ratio=0.01")
     leader.busctl("topic", "create", "d", "-r", 3, *(w for s in settings for w in ("-c", s)))
     for n in range(8):
@@ -197,14 +197,14 @@ with cluster.Cluster(3, settings=SETTINGS) as brokers:
     assert producer.wait() == 0, producer.tail()
     originals, places = {"t": stored(leader)}, {}
     wait_repaired(*brokers)
-    tap.run("damage that a reader finds is repaired, and not passed on", readers_find_damage)
-    tap.run("so is damage to a batch that was intact a moment ago", fresh_damage)
-    tap.run("the scrub repairs different batches on all replicas", scrub_finds_damage)
+    tap.run("corruption that a reader finds is repaired, and not passed on", found_by_readers)
+    tap.run("so is corruption of a batch that was intact a moment ago", fresh_corruption)
+    tap.run("the scrub repairs different batches on all replicas", scrub_finds_corruption)
     tap.run("truncated and deleted segments are restored", files_are_lost)
     tap.run("a consumer does not skip the lost end of a segment", cut_between_batches)
-    tap.run("without a good copy, only that batch is withheld", all_copies_are_damaged)
+    tap.run("without a good copy, only that batch is withheld", all_copies_are_corrupt)
     tap.run("a repair resumes after a write error and a crash", repair_is_interrupted)
     tap.run("a compacted leader that cannot be repaired is copied", compacted_replica_is_copied)
-    tap.run("a compacted log has no damage, and takes an exact fit", compaction_is_no_damage)
+    tap.run("a compacted log has no corruption, and takes an exact fit", compacted_log)
     tap.case("the brokers shut down cleanly", all(b.stop() == 0 for b in brokers), brokers.logs())
 tap.done()

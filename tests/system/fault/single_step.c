@@ -54,7 +54,7 @@ enum {
 };
 
 static struct shm_fixture fixture;
-static struct shm_partition view;
+static struct shm_partition mapping;
 static struct shm_window window; /* the victim's */
 static struct cursor cursor;
 static struct batch_builder builder;
@@ -99,7 +99,7 @@ static void
 victim_append(const struct append_batch *batch)
 {
     struct append_result result;
-    victim_state->result = shm_append(&view, batch, INT64_MAX, &result);
+    victim_state->result = shm_append(&mapping, batch, INT64_MAX, &result);
 }
 
 /* Appends through the pwrite() path. */
@@ -115,7 +115,7 @@ static void
 victim_roll(const struct append_batch *batch)
 {
     (void)batch;
-    victim_state->result = shm_roll(&view, INT64_MAX);
+    victim_state->result = shm_roll(&mapping, INT64_MAX);
 }
 
 static void
@@ -129,12 +129,12 @@ static void
 victim_loan(const struct append_batch *batch)
 {
     struct append_loan loan;
-    victim_state->result = shm_loan_begin(&view, batch->size_bytes, INT64_MAX, &loan);
+    victim_state->result = shm_loan_begin(&mapping, batch->size_bytes, INT64_MAX, &loan);
     if (victim_state->result != APPEND_DONE)
         return;
     memcpy(loan.bytes, batch->bytes, batch->size_bytes);
     batch_patch(loan.bytes, loan.base_offset, loan.leader_epoch);
-    victim_state->result = shm_loan_commit(&view, &loan, 1);
+    victim_state->result = shm_loan_commit(&mapping, &loan, 1);
 }
 
 /* Appends through the window, or like a producer through the general path if that is closed. */
@@ -143,7 +143,7 @@ victim_short(const struct append_batch *batch)
 {
     struct window_append append;
     uint32_t bytes = (uint32_t)batch->size_bytes;
-    if (!window.control || !shm_window_enter(&view, &window, &append) ||
+    if (!window.control || !shm_window_enter(&mapping, &window, &append) ||
         !shm_window_begin(&window, bytes, &append)) {
         victim_append(batch);
         return;
@@ -152,14 +152,14 @@ victim_short(const struct append_batch *batch)
     victim_state->biased_appends += append.entered != NULL;
     memcpy(append.bytes, batch->bytes, bytes);
     batch_patch(append.bytes, shm_window_offset(&window, &append), 0);
-    victim_state->result = (int)shm_window_commit(&view, &window, bytes, &append);
+    victim_state->result = (int)shm_window_commit(&mapping, &window, bytes, &append);
 }
 
 /* Takes the bias over from the last victim, which is dead, and appends. */
 static void
 victim_exclusive(const struct append_batch *batch)
 {
-    if (shm_partition_bias(&view) != 0)
+    if (shm_partition_bias(&mapping) != 0)
         abort();
     victim_short(batch);
 }
@@ -172,7 +172,7 @@ prepare_window(void)
     bias_register();
     shm_lock(&word, 0); /* initializes the thread */
     shm_unlock(&word);
-    if (!shm_window_open(&view, &window))
+    if (!shm_window_open(&mapping, &window))
         window.control = NULL;
 }
 
@@ -180,7 +180,7 @@ static void
 victim_flush(const struct append_batch *batch)
 {
     (void)batch;
-    victim_state->result = shm_flush(&view, cursor.offset, INT64_MAX);
+    victim_state->result = shm_flush(&mapping, cursor.offset, INT64_MAX);
 }
 
 static void
@@ -188,7 +188,7 @@ victim_read_tail(const struct append_batch *batch)
 {
     struct shm_tail tail;
     (void)batch;
-    victim_state->result = shm_partition_tail(&view, &tail);
+    victim_state->result = shm_partition_tail(&mapping, &tail);
 }
 
 /* ---- single-stepping ------------------------------------------------------------------------- */
@@ -256,12 +256,12 @@ static void
 ensure_spare(int64_t at)
 {
     struct shm_tail tail;
-    if (shm_partition_tail(&view, &tail) < 0)
+    if (shm_partition_tail(&mapping, &tail) < 0)
         fail("reading the tail", at);
     shm_fixture_close(&fixture, tail.seq, &tail);
     fixture.segments[tail.seq].next_offset = -1;
     if (!tail.has_spare && fixture.segment_count < FIXTURE_SEGMENTS_MAX &&
-        shm_fixture_spare(&fixture, &view) < 0)
+        shm_fixture_spare(&fixture, &mapping) < 0)
         fail("creating the spare segment", at);
 }
 
@@ -271,10 +271,10 @@ append_and_check(int64_t at)
 {
     struct append_batch batch = build_batch('o');
     struct append_result result;
-    int rc = shm_append(&view, &batch, clock_mono_ns() + MARGIN_NS, &result);
+    int rc = shm_append(&mapping, &batch, clock_mono_ns() + MARGIN_NS, &result);
     if (rc == APPEND_NO_SPACE) {
         ensure_spare(at);
-        rc = shm_append(&view, &batch, clock_mono_ns() + MARGIN_NS, &result);
+        rc = shm_append(&mapping, &batch, clock_mono_ns() + MARGIN_NS, &result);
     }
     if (rc != APPEND_DONE)
         fail("the lock was not handed over", at);
@@ -292,7 +292,7 @@ append_and_check(int64_t at)
     }
     if (rc != CURSOR_EMPTY || seen_ours != 1 || cursor.offset != own_batches + victim_batches)
         fail("a batch is missing or duplicated", at);
-    if (shm_flush(&view, cursor.offset, clock_mono_ns() + MARGIN_NS) != FLUSH_DONE)
+    if (shm_flush(&mapping, cursor.offset, clock_mono_ns() + MARGIN_NS) != FLUSH_DONE)
         fail("the flush lock was not handed over", at);
     ensure_spare(at);
 }
@@ -303,10 +303,10 @@ set_up(void)
     struct shm_fixture_options options = {
         .flags = SHM_FLAG_FLUSH_ON_ACK, .segment_bytes = SEGMENT_BYTES, .max_message_bytes = 4096};
     own_batches = victim_batches = 0;
-    if (shm_fixture_init(&fixture, &options) < 0 || shm_fixture_view(&fixture, true, &view) < 0 ||
+    if (shm_fixture_init(&fixture, &options) < 0 || shm_fixture_map(&fixture, true, &mapping) < 0 ||
         builder_init(&builder, 4096, 4096) < 0)
         fail("set-up", 0);
-    cursor_init(&cursor, &view, 0, CURSOR_UNCOMMITTED);
+    cursor_init(&cursor, &mapping, 0, CURSOR_UNCOMMITTED);
     ensure_spare(0);
 }
 
@@ -315,7 +315,7 @@ tear_down(void)
 {
     cursor_fini(&cursor);
     builder_fini(&builder);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     shm_fixture_fini(&fixture);
 }
 
@@ -334,7 +334,7 @@ kill_at_every_instruction(const char *name, void (*operation)(const struct appen
             append_and_check(steps);
         }
         /* Make sure that there is something to flush. */
-        atomic_store(&view.control->durable_offset, cursor.offset - 1);
+        atomic_store(&mapping.control->durable_offset, cursor.offset - 1);
         pid_t victim = start_victim(operation, steps);
         finished = victim_state->finished;
         kill(victim, SIGKILL);
@@ -387,12 +387,12 @@ evict_at(void (*operation)(const struct append_batch *), int64_t at)
     victim_state->result = 1;
     pid_t victim = start_victim(operation, at);
     bool finished = victim_state->finished;
-    shm_fence(&view, SHM_STATE_FENCED);
+    shm_fence(&mapping, SHM_STATE_FENCED);
     for (int i = 0; i < SHM_SLOTS; i++)
-        published[i] = atomic_load(&view.control->slots[i].published);
+        published[i] = atomic_load(&mapping.control->slots[i].published);
     finish_victim(victim, at);
     for (int i = 0; i < SHM_SLOTS; i++)
-        if (atomic_load(&view.control->slots[i].published) != published[i])
+        if (atomic_load(&mapping.control->slots[i].published) != published[i])
             fail("the published position changed after the fence", at);
     bool found = read_until_fenced(at);
     if (operation != victim_roll && found != (victim_state->result == APPEND_DONE))
@@ -423,8 +423,8 @@ revoke_at(int64_t at)
     append_and_check(at);
     pid_t victim = start_victim(victim_exclusive, at);
     struct append_batch batch = build_batch('r');
-    int rc = shm_append(&view, &batch, 0, &result);
-    bool is_inside = view.control->bias_holder == (uint32_t)victim;
+    int rc = shm_append(&mapping, &batch, 0, &result);
+    bool is_inside = mapping.control->bias_holder == (uint32_t)victim;
     if (rc != (is_inside ? APPEND_BUSY : APPEND_DONE))
         fail("the lock must be available exactly while the victim is outside it", at);
     bool finished = victim_state->finished;
@@ -469,7 +469,7 @@ append_at_every_instruction(void)
     bool finished = false;
     int64_t steps = 0;
     set_up();
-    struct shm_slot *slot = &view.control->slots[0];
+    struct shm_slot *slot = &mapping.control->slots[0];
     while (!finished && steps < STEPS_MAX) {
         atomic_store(&slot->published, SHM_PUBLISHED(1000, 10));
         atomic_store(&slot->limit, 1000);

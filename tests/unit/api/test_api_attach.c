@@ -67,7 +67,7 @@ test_writes(void)
     const struct attach_partition_response *response = attach_to(0, "t", 1, WRITE);
     CU_ASSERT_EQUAL(response->error_code, 0);
     CU_ASSERT_EQUAL(response->access, WRITE);
-    CU_ASSERT_FALSE(response->mediated);
+    CU_ASSERT_FALSE(response->via_broker);
     struct uuid id = api_fixture_topic_id(&f, "t");
     CU_ASSERT_EQUAL(memcmp(&response->topic_id, &id, sizeof id), 0);
     CU_ASSERT_FATAL(response->segments_count >= 1);
@@ -89,7 +89,7 @@ test_reads(void)
     const struct attach_partition_response *response = attach_to(1, "t", 0, READ);
     CU_ASSERT_EQUAL(response->error_code, 0);
     CU_ASSERT_EQUAL(response->access, READ);
-    CU_ASSERT_TRUE(response->mediated);
+    CU_ASSERT_TRUE(response->via_broker);
     CU_ASSERT_EQUAL(f.clients[1].response.fd_count, 2 + response->segments_count);
     CU_ASSERT_FALSE(is_writable(fd_of(1, 0)));
     CU_ASSERT(is_writable(fd_of(1, 1)));
@@ -107,11 +107,11 @@ test_other_pids(void)
     const struct attach_partition_response *response = attach_to(0, "t", 0, WRITE);
     CU_ASSERT_EQUAL(response->error_code, 0);
     CU_ASSERT_EQUAL(response->access, NONE);
-    CU_ASSERT_TRUE(response->mediated);
+    CU_ASSERT_TRUE(response->via_broker);
     CU_ASSERT_EQUAL(f.clients[0].response.fd_count, 0);
     response = attach_to(0, "t", 0, READ);
     CU_ASSERT_EQUAL(response->access, READ);
-    CU_ASSERT_TRUE(response->mediated);
+    CU_ASSERT_TRUE(response->via_broker);
     tear_down();
 }
 
@@ -122,7 +122,7 @@ test_via_broker(void)
     const struct attach_partition_response *response = attach_to(1, "t", 0, WRITE);
     CU_ASSERT_EQUAL(response->error_code, 0);
     CU_ASSERT_EQUAL(response->access, NONE);
-    CU_ASSERT_TRUE(response->mediated);
+    CU_ASSERT_TRUE(response->via_broker);
     CU_ASSERT_EQUAL(f.clients[1].response.fd_count, 0);
     CU_ASSERT_EQUAL(f.clients[1].session.attachment_count, 0);
     f.clients[1].session.groups[1] = API_FIXTURE_GID_DIRECT;
@@ -210,7 +210,7 @@ no_source(
 /* Maps a partition, taking over the fds of the client's AttachPartition response. */
 static void
 map_response(
-    int client, const struct attach_partition_response *response, struct shm_partition *view)
+    int client, const struct attach_partition_response *response, struct shm_partition *mapping)
 {
     struct api_fixture_client *p = &f.clients[client];
     bool writable = response->access == WRITE;
@@ -218,7 +218,7 @@ map_response(
     struct shm_source source = {.open = no_source};
     p->response.fds[0] = p->response.fds[1] = -1;
     CU_ASSERT_EQUAL_FATAL(
-        shm_partition_init(view, fds, writable, response->topic_id.b, 0, source), 0);
+        shm_partition_init(mapping, fds, writable, response->topic_id.b, 0, source), 0);
     for (int i = 0; i < response->segments_count; i++) {
         struct shm_segment *segment;
         int index = (writable ? 4 : 2) + i;
@@ -229,35 +229,35 @@ map_response(
         segment->seq = response->segments[i].seq;
         segment->base_offset = response->segments[i].base_offset;
         segment->next_offset = -1;
-        shm_partition_add(view, segment);
+        shm_partition_add(mapping, segment);
     }
 }
 
 static int
-append_direct(struct shm_partition *view, struct append_result *result)
+append_direct(struct shm_partition *mapping, struct append_result *result)
 {
     struct bytes batch = api_fixture_batch(&builder, 3, f.wall_ms, 0);
     struct append_batch append = {
         .bytes = batch.data, .size_bytes = (size_t)batch.len, .offset_count = 3};
-    return shm_append(view, &append, clock_mono_ns() + INT64_C(10000000000), result);
+    return shm_append(mapping, &append, clock_mono_ns() + INT64_C(10000000000), result);
 }
 
 static void
 test_appends_directly(void)
 {
     set_up(NULL);
-    struct shm_partition view;
+    struct shm_partition mapping;
     struct append_result result;
     int64_t base;
-    map_response(0, attach_to(0, "t", 0, WRITE), &view);
-    CU_ASSERT_EQUAL(append_direct(&view, &result), APPEND_DONE);
+    map_response(0, attach_to(0, "t", 0, WRITE), &mapping);
+    CU_ASSERT_EQUAL(append_direct(&mapping, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(result.base_offset, 0);
     CU_ASSERT_EQUAL(
         api_fixture_produce(&f, 1, "t", api_fixture_batch(&builder, 2, 1, 0), &base), 0);
     CU_ASSERT_EQUAL(base, 3);
-    CU_ASSERT_EQUAL(append_direct(&view, &result), APPEND_DONE);
+    CU_ASSERT_EQUAL(append_direct(&mapping, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(result.base_offset, 5);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     tear_down();
 }
 
@@ -265,20 +265,20 @@ static void
 test_deletion_ends_writers(void)
 {
     set_up(NULL);
-    struct shm_partition view;
+    struct shm_partition mapping;
     struct append_result result;
-    map_response(0, attach_to(0, "t", 0, WRITE), &view);
-    CU_ASSERT_EQUAL(append_direct(&view, &result), APPEND_DONE);
+    map_response(0, attach_to(0, "t", 0, WRITE), &mapping);
+    CU_ASSERT_EQUAL(append_direct(&mapping, &result), APPEND_DONE);
     const char *name = "t";
     struct delete_topics_request request = {.topic_names = &name, .topic_names_count = 1};
     const struct delete_topics_response *response =
         api_fixture_call(&f, 0, API_DELETE_TOPICS, 5, &request);
     CU_ASSERT_EQUAL(response->responses[0].error_code, 0);
-    CU_ASSERT_EQUAL(append_direct(&view, &result), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CU_ASSERT_EQUAL(append_direct(&mapping, &result), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     api_kicked(f.api, &f.clients[0].session);
     api_session_closed(f.api, &f.clients[0].session);
     CU_ASSERT_EQUAL(f.clients[0].session.attachment_count, 0);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     tear_down();
 }
 
@@ -309,20 +309,20 @@ test_kick_preallocates(void)
     static const char *const small[] = {
         "segment.bytes=16777216", "segment.preallocate.bytes=65536", NULL};
     set_up(small);
-    struct shm_partition view;
+    struct shm_partition mapping;
     struct append_result result;
-    map_response(0, attach_to(0, "t", 0, WRITE), &view);
+    map_response(0, attach_to(0, "t", 0, WRITE), &mapping);
     int appended = 0;
     int rc = APPEND_DONE;
     while (rc == APPEND_DONE && appended < 100000) {
-        rc = append_direct(&view, &result);
+        rc = append_direct(&mapping, &result);
         appended += rc == APPEND_DONE;
     }
     CU_ASSERT_EQUAL(rc, APPEND_NO_SPACE);
     api_kicked(f.api, &f.clients[0].session);
-    CU_ASSERT_EQUAL(append_direct(&view, &result), APPEND_DONE);
+    CU_ASSERT_EQUAL(append_direct(&mapping, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(result.base_offset, 3 * appended);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     tear_down();
 }
 
@@ -410,12 +410,12 @@ static void
 test_evicts(void)
 {
     set_up(NULL);
-    struct shm_partition view;
+    struct shm_partition mapping;
     const struct attach_partition_response *response = attach_to(0, "t", 0, WRITE);
     int32_t generation = response->generation;
-    map_response(0, response, &view);
+    map_response(0, response, &mapping);
     struct lock_holder holder;
-    lock_holder_start(&holder, view.control);
+    lock_holder_start(&holder, mapping.control);
     CU_ASSERT_EQUAL(report(0, generation), API_PARKED);
     CU_ASSERT_TRUE(await_report(0)->evicted);
     CU_ASSERT_EQUAL(report(0, generation), API_RESPONDED);
@@ -423,7 +423,7 @@ test_evicts(void)
     CU_ASSERT(attach_to(0, "t", 0, WRITE)->generation != generation);
     CU_ASSERT_EQUAL(api_fixture_produce(&f, 1, "t", api_fixture_batch(&builder, 1, 1, 0), NULL), 0);
     lock_holder_release(&holder);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     tear_down();
 }
 

@@ -588,7 +588,7 @@ no_source(
 }
 
 static void
-map_writer(struct shm_partition *view)
+map_writer(struct shm_partition *mapping)
 {
     struct attach_partition_request request = {
         .topic_name = "t", .access = 2, .layout_version = SHM_LAYOUT_VERSION};
@@ -600,13 +600,13 @@ map_writer(struct shm_partition *view)
     struct shm_source source = {.open = no_source};
     struct shm_segment *segment;
     CU_ASSERT_EQUAL_FATAL(
-        shm_partition_init(view, pages, true, response->topic_id.b, 0, source), 0);
+        shm_partition_init(mapping, pages, true, response->topic_id.b, 0, source), 0);
     CU_ASSERT_EQUAL_FATAL(
         shm_segment_open(fds[4], (size_t)response->segments[0].reserved_bytes, true, &segment), 0);
     segment->seq = response->segments[0].seq;
     segment->base_offset = response->segments[0].base_offset;
     segment->next_offset = -1;
-    shm_partition_add(view, segment);
+    shm_partition_add(mapping, segment);
     fds[0] = fds[1] = fds[4] = -1;
 }
 
@@ -614,8 +614,8 @@ map_writer(struct shm_partition *view)
 static void
 append_directly_to_parked_fetches(void)
 {
-    struct shm_partition view;
-    map_writer(&view);
+    struct shm_partition mapping;
+    map_writer(&mapping);
     for (int i = 0; i < 50; i++) {
         struct append_result result;
         struct fetch_args a = from(i);
@@ -625,11 +625,11 @@ append_directly_to_parked_fetches(void)
         struct append_batch append = {
             .bytes = batch.data, .size_bytes = (size_t)batch.len, .offset_count = 1};
         CU_ASSERT_EQUAL(
-            shm_append(&view, &append, clock_mono_ns() + INT64_C(10000000000), &result), 0);
+            shm_append(&mapping, &append, clock_mono_ns() + INT64_C(10000000000), &result), 0);
         api_fixture_await(&f, 0);
         CU_ASSERT_EQUAL(partition_result(0)->high_watermark, i + 1);
     }
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
 }
 
 static void

@@ -553,7 +553,7 @@ find_original(struct cached_log *log, int64_t id, int32_t sequence)
                                           : rc;
 }
 
-/** The saved snapshot is missing (0), below the cut (1), or above it (2). */
+/** The saved snapshot is missing (0), below the truncation offset (1), or above it (2). */
 static void
 test_truncated_follower(void)
 {

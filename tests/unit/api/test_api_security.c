@@ -706,7 +706,7 @@ test_narrowed_settings(void)
     CU_ASSERT_EQUAL(attach(0, WRITE)->generation, generation + 1);
     const struct attach_partition_response *response = attach(1, WRITE);
     CU_ASSERT_EQUAL(response->access, 0);
-    CU_ASSERT(response->mediated);
+    CU_ASSERT(response->via_broker);
     /* The client can attach again as a reader, and is revoked again. */
     CU_ASSERT_EQUAL(attach(1, READ)->access, READ);
     alter_topic("access.read", "self");
@@ -728,7 +728,7 @@ test_broker_only_constraints(void)
         alter_topic(rules[i][0], rules[i][1]);
         const struct attach_partition_response *response = attach(0, WRITE);
         CU_ASSERT_EQUAL(response->access, 0);
-        CU_ASSERT(response->mediated);
+        CU_ASSERT(response->via_broker);
         alter_topic(rules[i][0], rules[i][2]);
         response = attach(0, WRITE);
         CU_ASSERT_EQUAL(response->access, WRITE);

@@ -157,7 +157,7 @@ test_retry(void)
 
 /* A non-idempotent request is not retried, and the error says that its result is unknown. */
 static void
-test_indeterminate(void)
+test_in_doubt(void)
 {
     set_up();
     fake.hook = half_response;
@@ -418,7 +418,7 @@ static const struct unit_case cases[] = {
     {"reconnects after busd restarts", test_reconnect},
     {"survives a disconnect in the middle of a response", test_closed_in_the_middle},
     {"retries an idempotent request", test_retry},
-    {"reports when a request's result is unknown", test_indeterminate},
+    {"reports when a request's result is unknown", test_in_doubt},
     {"waits for a restart, but not forever", test_restart},
     {"disconnects on a wrong correlation id", test_wrong_correlation},
     {"disconnects on a malformed response", test_garbage},

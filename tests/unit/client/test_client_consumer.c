@@ -85,7 +85,7 @@ append(int count, int number, int codec)
     struct append_result result;
     CU_ASSERT_EQUAL_FATAL(builder_finish(&builder, &batch.bytes, &batch.size_bytes), 0);
     CU_ASSERT_EQUAL_FATAL(
-        shm_append(&fake.view, &batch, clock_mono_ns() + INT64_C(10000000000), &result),
+        shm_append(&fake.mapping, &batch, clock_mono_ns() + INT64_C(10000000000), &result),
         APPEND_DONE);
     builder_fini(&builder);
 }
@@ -238,7 +238,7 @@ test_seek_after_rebuild(void)
     set_up(NULL);
     fake.hook = report_end_of_log;
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
-    atomic_store(&fake.view.control->state, 0);
+    atomic_store(&fake.mapping.control->state, 0);
     CU_ASSERT_EQUAL(bus_end_offset(consumer, "t", 0, &offset), 0);
     CU_ASSERT_EQUAL(offset, 7);
     CU_ASSERT_EQUAL(bus_seek(consumer, "t", 0, BUS_OFFSET_END), 0);
@@ -336,7 +336,7 @@ test_out_of_range(void)
 static void
 start_at(int64_t offset)
 {
-    struct shm_control *control = fake.view.control;
+    struct shm_control *control = fake.mapping.control;
     atomic_store_explicit(&control->log_start_offset, offset, memory_order_relaxed);
 }
 
@@ -382,7 +382,8 @@ test_durable(void)
     int64_t end;
     CU_ASSERT_EQUAL(bus_end_offset(consumer, "t", 0, &end), 0);
     CU_ASSERT_EQUAL(end, 0);
-    CU_ASSERT_EQUAL(shm_flush(&fake.view, 5, clock_mono_ns() + INT64_C(10000000000)), FLUSH_DONE);
+    CU_ASSERT_EQUAL(
+        shm_flush(&fake.mapping, 5, clock_mono_ns() + INT64_C(10000000000)), FLUSH_DONE);
     expect(0, 5, 10);
     tear_down();
 }
@@ -391,7 +392,7 @@ static void
 flip(uint32_t position)
 {
     struct shm_segment *segment;
-    CU_ASSERT_EQUAL_FATAL(shm_partition_segment(&fake.view, 0, &segment), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_partition_segment(&fake.mapping, 0, &segment), 0);
     segment->bytes[position] ^= 1;
 }
 
@@ -401,7 +402,7 @@ test_corruption(void)
     set_up(NULL);
     append(5, 0, CODEC_NONE);
     struct shm_tail tail;
-    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.view, &tail), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.mapping, &tail), 0);
     append(5, 5, CODEC_NONE);
     append(5, 10, CODEC_NONE);
     flip(tail.position + BATCH_HEADER_BYTES + 20);
@@ -449,13 +450,13 @@ test_paths_agree(void)
     set_up((const char *const[]){"check.crcs", "false", NULL});
     struct shm_tail before, after;
     append(2, 0, CODEC_NONE);
-    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.view, &before), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.mapping, &before), 0);
     append(2, 2, CODEC_NONE);
-    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.view, &after), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.mapping, &after), 0);
     append(2, 4, CODEC_NONE);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     struct shm_segment *segment;
-    CU_ASSERT_EQUAL_FATAL(shm_partition_segment(&fake.view, after.seq, &segment), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_partition_segment(&fake.mapping, after.seq, &segment), 0);
     uint64_t intact = hash_of_log(1);
     int differing = 0;
     for (uint32_t bit = before.position * 8; bit < after.position * 8; bit++) {
@@ -647,7 +648,7 @@ test_roll_while_busd_is_down(void)
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     expect(0, 5, 10);
     int before = fake.requests;
-    CU_ASSERT_EQUAL_FATAL(shm_fixture_spare(&fake.fixture, &fake.view), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_spare(&fake.fixture, &fake.mapping), 0);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 0);
     /* This response arrives after the spare's, so the next poll maps the spare. */
     struct bus_status status;
@@ -656,7 +657,7 @@ test_roll_while_busd_is_down(void)
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 0);
     fake_busd_stop(&fake);
     CU_ASSERT_EQUAL_FATAL(
-        shm_roll(&fake.view, clock_mono_ns() + INT64_C(10000000000)), APPEND_DONE);
+        shm_roll(&fake.mapping, clock_mono_ns() + INT64_C(10000000000)), APPEND_DONE);
     append(5, 5, CODEC_NONE);
     int got = 0;
     int64_t deadline_ns = clock_mono_ns() + INT64_C(10000000000);
@@ -706,9 +707,9 @@ test_roll(void)
     append(5, 0, CODEC_NONE);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     expect(0, 5, 10);
-    CU_ASSERT_EQUAL_FATAL(shm_fixture_spare(&fake.fixture, &fake.view), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_spare(&fake.fixture, &fake.mapping), 0);
     CU_ASSERT_EQUAL_FATAL(
-        shm_roll(&fake.view, clock_mono_ns() + INT64_C(10000000000)), APPEND_DONE);
+        shm_roll(&fake.mapping, clock_mono_ns() + INT64_C(10000000000)), APPEND_DONE);
     append(5, 5, CODEC_NONE);
     expect(5, 5, 10);
     tear_down();
@@ -724,10 +725,10 @@ test_invalid_active_seq(void)
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     expect(0, 5, 10);
     for (size_t i = 0; i < sizeof invalid / sizeof invalid[0]; i++) {
-        atomic_store(&fake.view.control->active_seq, invalid[i]);
+        atomic_store(&fake.mapping.control->active_seq, invalid[i]);
         int rc = bus_poll(consumer, records, 10, 1);
         CU_ASSERT(rc == 0 || rc == -BUS_ERR_CORRUPT_MESSAGE);
-        atomic_store(&fake.view.control->active_seq, 0);
+        atomic_store(&fake.mapping.control->active_seq, 0);
         append(5, 5 * (int)i + 5, CODEC_NONE);
         expect(5 * (int64_t)i + 5, 5, 10);
     }
@@ -760,7 +761,7 @@ test_page_replaced(void)
     CU_ASSERT_EQUAL(rejected, 2);
     /* A poll that has to attach again does not report the replacement either. */
     rejected = 0;
-    atomic_store(&fake.view.control->state, SHM_STATE_FENCED);
+    atomic_store(&fake.mapping.control->state, SHM_STATE_FENCED);
     struct bus_record record;
     int polled = 0;
     while (polled == 0 && rejected < 2)
@@ -797,7 +798,7 @@ test_deleted(void)
     set_up(NULL);
     append(5, 0, CODEC_NONE);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
-    shm_fence(&fake.view, SHM_STATE_DELETED);
+    shm_fence(&fake.mapping, SHM_STATE_DELETED);
     expect(0, 5, 10);
     int rc = 0;
     int64_t deadline_ns = clock_mono_ns() + INT64_C(10000000000);

@@ -145,7 +145,7 @@ start_cluster(int32_t leader, bool is_replicated)
     CU_ASSERT_FATAL(page_fd >= 0);
     page->lease_ms = INT64_MAX;
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &options), 0);
-    fake.view.control->leader_epoch = fake.leader_epoch = 3;
+    fake.mapping.control->leader_epoch = fake.leader_epoch = 3;
     fake.leader = leader;
     fake.is_cluster = true;
     fake.hook = play_cluster;
@@ -194,21 +194,21 @@ static void
 depose_local_leader(int32_t successor)
 {
     elect(successor);
-    shm_fence(&fake.view, SHM_STATE_FENCED);
+    shm_fence(&fake.mapping, SHM_STATE_FENCED);
 }
 
 static void
 replicate(int64_t offset)
 {
-    fake.view.control->replicated_offset = offset;
-    wait_word_wake(&fake.view.control->replicated_seq);
+    fake.mapping.control->replicated_offset = offset;
+    wait_word_wake(&fake.mapping.control->replicated_seq);
 }
 
 static int64_t
 local_end(void)
 {
     struct shm_tail tail;
-    return shm_partition_tail(&fake.view, &tail) == 0 ? tail.end_offset : -1;
+    return shm_partition_tail(&fake.mapping, &tail) == 0 ? tail.end_offset : -1;
 }
 
 static int
@@ -327,10 +327,10 @@ static void
 test_lease(void)
 {
     set_up(0, SETTINGS("acks", "1"));
-    fake.view.control->armed = 1;
+    fake.mapping.control->armed = 1;
     send_async(1);
     CU_ASSERT_EQUAL(local_end(), 1);
-    CU_ASSERT_EQUAL(fake.view.control->armed, 0);
+    CU_ASSERT_EQUAL(fake.mapping.control->armed, 0);
     page->lease_ms = 1;
     send_async(3);
     CU_ASSERT_EQUAL(bus_flush(producer, 20), -BUS_ERR_TIMED_OUT);
@@ -345,8 +345,8 @@ test_waits_for_replicas(void)
 {
     set_up(0, DEFAULTS);
     send_async(10);
-    CU_ASSERT_EQUAL(fake.view.control->flush_wanted, 10);
-    AWAIT(shm_durable_offset(&fake.view) == 10);
+    CU_ASSERT_EQUAL(fake.mapping.control->flush_wanted, 10);
+    AWAIT(shm_durable_offset(&fake.mapping) == 10);
     CU_ASSERT_EQUAL(bus_flush(producer, 20), -BUS_ERR_TIMED_OUT);
     CU_ASSERT_EQUAL(state.delivered, 0);
     replicate(4);
@@ -361,7 +361,7 @@ test_waits_for_replicas(void)
     memset(loan.value, 'x', 1);
     CU_ASSERT_EQUAL(bus_loan_commit(&loan, &delivery), 0);
     CU_ASSERT_EQUAL(delivery.offset, 10);
-    CU_ASSERT_EQUAL(shm_durable_offset(&fake.view), 11);
+    CU_ASSERT_EQUAL(shm_durable_offset(&fake.mapping), 11);
     CU_ASSERT_EQUAL(state.produces + state.resolves, 0);
     tear_down();
 }
@@ -375,13 +375,13 @@ test_direct_errors(void)
     page->lease_ms = 1;
     expect_timeout("lease has ended");
     page->lease_ms = INT64_MAX;
-    fake.view.control->flags |= SHM_FLAG_BELOW_MIN_ISR;
+    fake.mapping.control->flags |= SHM_FLAG_BELOW_MIN_ISR;
     expect_timeout("min.insync.replicas");
     CU_ASSERT_EQUAL(local_end(), end);
     tear_down();
 
     set_up(0, SETTINGS("retries", "0"));
-    fake.view.control->flags |= SHM_FLAG_BELOW_MIN_ISR;
+    fake.mapping.control->flags |= SHM_FLAG_BELOW_MIN_ISR;
     CU_ASSERT_EQUAL(send_one(NULL), -BUS_ERR_NOT_ENOUGH_REPLICAS);
     tear_down();
 }
@@ -393,14 +393,14 @@ start_generation(void)
     const struct shm_fixture_options options = page_options(true);
     int64_t end = local_end();
     fake_busd_stop(&fake);
-    shm_fence(&fake.view, SHM_STATE_FENCED);
-    shm_partition_fini(&fake.view);
+    shm_fence(&fake.mapping, SHM_STATE_FENCED);
+    shm_partition_fini(&fake.mapping);
     shm_fixture_fini(&fake.fixture);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_init(&fake.fixture, &options), 0);
-    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fake.fixture, true, &fake.view), 0);
-    shm_slot_prepare(fake.view.control, 0, end, 0, 0, fake.fixture.limit);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fake.fixture, true, &fake.mapping), 0);
+    shm_slot_prepare(fake.mapping.control, 0, end, 0, 0, fake.fixture.limit);
     fake.fixture.segments[0].base_offset = end;
-    fake.view.control->leader_epoch = fake.leader_epoch;
+    fake.mapping.control->leader_epoch = fake.leader_epoch;
     fake.generation++;
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
 }
@@ -416,7 +416,7 @@ test_becomes_replicated(void)
     page->lease_ms = INT64_MAX;
     start_generation();
     send_async(5);
-    AWAIT(shm_durable_offset(&fake.view) == 10);
+    AWAIT(shm_durable_offset(&fake.mapping) == 10);
     CU_ASSERT_EQUAL(bus_flush(producer, 20), -BUS_ERR_TIMED_OUT);
     CU_ASSERT_EQUAL(state.delivered, 5);
     replicate(10);
@@ -463,7 +463,7 @@ test_later_epoch(void)
     state.epoch_end = 6;
     state.last_epoch = 3;
     state.resolve_error = BUS_ERR_OFFSET_NOT_AVAILABLE;
-    fake.view.control->leader_epoch = 4;
+    fake.mapping.control->leader_epoch = 4;
     elect(0);
     replicate(INT64_MAX);
     AWAIT(state.resolves >= 1);

@@ -212,9 +212,9 @@ replicate(int index)
         .size_bytes = state.logs[0].batches[index].size,
         .offset_count = BATCH_RECORDS};
     struct append_result result;
-    fake.view.control->leader_epoch = state.logs[0].batches[index].epoch;
-    CU_ASSERT_EQUAL_FATAL(shm_append(&fake.view, &batch, INT64_MAX, &result), APPEND_DONE);
-    fake.view.control->high_watermark = (index + 1) * BATCH_RECORDS;
+    fake.mapping.control->leader_epoch = state.logs[0].batches[index].epoch;
+    CU_ASSERT_EQUAL_FATAL(shm_append(&fake.mapping, &batch, INT64_MAX, &result), APPEND_DONE);
+    fake.mapping.control->high_watermark = (index + 1) * BATCH_RECORDS;
 }
 
 /* Changes the metadata. A long poll in flight stays unanswered, as if its broker were stopped. */

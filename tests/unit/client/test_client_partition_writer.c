@@ -97,12 +97,12 @@ recreate_topic_with(uint32_t flags)
     options.flags |= flags;
     options.topic_id[0] = (uint8_t)(fake.topic_id[0] + 7);
     fake_busd_stop(&fake);
-    shm_fence(&fake.view, SHM_STATE_DELETED);
-    shm_partition_fini(&fake.view);
+    shm_fence(&fake.mapping, SHM_STATE_DELETED);
+    shm_partition_fini(&fake.mapping);
     shm_fixture_fini(&fake.fixture);
     memcpy(fake.topic_id, options.topic_id, sizeof fake.topic_id);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_init(&fake.fixture, &options), 0);
-    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fake.fixture, true, &fake.view), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fake.fixture, true, &fake.mapping), 0);
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
 }
 
@@ -126,7 +126,7 @@ test_recreated(void)
     CU_ASSERT_EQUAL_FATAL(send_to(0, &offset), 0);
     CU_ASSERT_EQUAL(offset, next);
     /* The old log's durable offset must not carry over to the new one. */
-    CU_ASSERT_EQUAL(shm_durable_offset(&fake.view), next + 1);
+    CU_ASSERT_EQUAL(shm_durable_offset(&fake.mapping), next + 1);
     CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
     CU_ASSERT_EQUAL(bus_producer_close(&producer, 10000), 0);
     tear_down();
@@ -185,7 +185,7 @@ check_key_policy(int (*without_key)(void))
     await_busd();
     CU_ASSERT_EQUAL(without_key(), -BUS_ERR_INVALID_RECORD);
     CU_ASSERT_EQUAL(without_key(), -BUS_ERR_INVALID_RECORD);
-    CU_ASSERT_EQUAL(fake.view.control->slots[0].published, 0);
+    CU_ASSERT_EQUAL(fake.mapping.control->slots[0].published, 0);
     recreate_topic();
     await_busd();
     CU_ASSERT_EQUAL(without_key(), 0);
@@ -302,7 +302,7 @@ lose_first(struct fake_busd *busd, const struct fake_request *request)
 {
     if (request->api->key == API_ATTACH_PARTITION) {
         const struct attach_partition_request *body = request->message;
-        struct attach_partition_response response = {.mediated = true};
+        struct attach_partition_response response = {.via_broker = true};
         if (body->partition != 1)
             return false;
         fake_respond(request, &response, NULL, 0);
@@ -329,7 +329,7 @@ test_flush_goes_on(void)
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
     message.partition = 1;
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
-    shm_fence(&fake.view, SHM_STATE_OFFLINE);
+    shm_fence(&fake.mapping, SHM_STATE_OFFLINE);
     CU_ASSERT_EQUAL(bus_producer_close(&producer, 10000), -BUS_ERR_PARTITION_OFFLINE);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "t-0"));
     CU_ASSERT_EQUAL(seen.callbacks, 2);
@@ -349,12 +349,12 @@ test_flush_of_one_fails(void)
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
     struct bus_message message = message_to(0);
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0); /* in the log, not flushed */
-    shm_fence(&fake.view, SHM_STATE_OFFLINE);
+    shm_fence(&fake.mapping, SHM_STATE_OFFLINE);
     message.partition = 1;
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
     CU_ASSERT_EQUAL(bus_producer_close(&producer, 10000), -BUS_ERR_KAFKA_STORAGE_ERROR);
     struct shm_tail tail;
-    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.others[0].view, &tail), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.others[0].mapping, &tail), 0);
     CU_ASSERT_EQUAL(tail.end_offset, 1);
     tear_down();
 }
@@ -405,13 +405,13 @@ static int held_pipe[2], release_pipe[2];
 static void *
 hold_flush_lock(void *arg)
 {
-    struct shm_partition *view = arg;
+    struct shm_partition *mapping = arg;
     char byte;
-    atomic_store(&view->control->flush_timeout_ms, FLUSH_TIMEOUT_MS_MAX);
-    shm_lock(&view->control->flush_lock, test_deadline());
+    atomic_store(&mapping->control->flush_timeout_ms, FLUSH_TIMEOUT_MS_MAX);
+    shm_lock(&mapping->control->flush_lock, test_deadline());
     ssize_t n = write(held_pipe[1], "", 1);
     n += read(release_pipe[0], &byte, 1);
-    shm_unlock(&view->control->flush_lock);
+    shm_unlock(&mapping->control->flush_lock);
     return n < 0 ? arg : NULL;
 }
 
@@ -428,7 +428,7 @@ test_unflushed_is_bounded(void)
     pthread_t holder;
     char byte;
     CU_ASSERT_EQUAL_FATAL(pipe(held_pipe) | pipe(release_pipe), 0);
-    CU_ASSERT_EQUAL_FATAL(pthread_create(&holder, NULL, hold_flush_lock, &fake.view), 0);
+    CU_ASSERT_EQUAL_FATAL(pthread_create(&holder, NULL, hold_flush_lock, &fake.mapping), 0);
     CU_ASSERT_EQUAL(read(held_pipe[0], &byte, 1), 1);
     struct bus_message message = message_to(0);
     int rc = 0, taken = 0;
@@ -456,7 +456,7 @@ preallocate(struct fake_busd *busd, const struct fake_request *request)
     snprintf(path, sizeof path, "%s/0.log", busd->fixture.dir);
     int fd = open(path, O_RDWR | O_CLOEXEC);
     if (fd >= 0 && fallocate(fd, 0, 0, busd->fixture.segment_bytes) == 0)
-        atomic_store(&busd->view.control->slots[0].limit, busd->fixture.segment_bytes);
+        atomic_store(&busd->mapping.control->slots[0].limit, busd->fixture.segment_bytes);
     close(fd);
     return false;
 }
@@ -478,7 +478,7 @@ test_log_full_without_acks(void)
         CU_ASSERT_EQUAL_FATAL(bus_send_async(topic, &message), 0);
     CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
     struct shm_tail tail;
-    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.view, &tail), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.mapping, &tail), 0);
     CU_ASSERT_EQUAL(tail.end_offset, 20);
     tear_down();
 }
@@ -490,7 +490,7 @@ test_loan_of_deleted(void)
 {
     struct bus_loan loan;
     set_up((const char *const[]){"max.block.ms", "900000", NULL});
-    shm_fence(&fake.view, SHM_STATE_DELETED);
+    shm_fence(&fake.mapping, SHM_STATE_DELETED);
     CU_ASSERT_EQUAL(
         bus_loan(topic, loan_message(NULL, 10), &loan), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "t-0"));
@@ -503,7 +503,7 @@ test_loan_of_fenced(void)
 {
     struct bus_loan loan;
     set_up((const char *const[]){"max.block.ms", "100", NULL});
-    shm_fence(&fake.view, SHM_STATE_FENCED);
+    shm_fence(&fake.mapping, SHM_STATE_FENCED);
     int before = fake.requests;
     CU_ASSERT_EQUAL(bus_loan(topic, loan_message(NULL, 10), &loan), -BUS_ERR_QUEUE_FULL);
     CU_ASSERT(fake.requests - before < 100);
@@ -590,7 +590,7 @@ static void
 test_limit_changes(void)
 {
     set_up((const char *const[]){"acks", "1", NULL});
-    struct shm_control *control = fake.view.control;
+    struct shm_control *control = fake.mapping.control;
     CU_ASSERT_EQUAL(send_sized(LARGE), -BUS_ERR_MESSAGE_TOO_LARGE);
     atomic_store_explicit(&control->max_message_bytes, 1 << 19, memory_order_relaxed);
     CU_ASSERT_EQUAL(send_sized(LARGE), 0);
@@ -761,7 +761,7 @@ deny_first_attach(struct fake_busd *busd, const struct fake_request *request)
     return false;
 }
 
-/* Grants the writer's second attach request, but rejects the one for the flush view. */
+/* Grants the writer's second attach request, but rejects the one for the flush mapping. */
 static bool
 reject_third(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -810,9 +810,9 @@ test_flushes_after_fallback(void)
     int64_t until_ns = test_deadline();
     while (attached < 3 && clock_mono_ns() < until_ns)
         CU_ASSERT_EQUAL_FATAL(send_sized(LARGE), -BUS_ERR_MESSAGE_TOO_LARGE);
-    CU_ASSERT_EQUAL(shm_durable_offset(&fake.view), 0);
+    CU_ASSERT_EQUAL(shm_durable_offset(&fake.mapping), 0);
     CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
-    CU_ASSERT_EQUAL(shm_durable_offset(&fake.view), 2);
+    CU_ASSERT_EQUAL(shm_durable_offset(&fake.mapping), 2);
     tear_down();
 }
 
@@ -837,7 +837,7 @@ static const struct unit_case cases[] = {
     {"applies changed topic limits via the broker", test_limit_changes_via_broker},
     {"fetches the request limit when it falls back to the broker", test_fetches_limit_on_fallback},
     {"learns a new request limit and keeps a known one", test_keeps_limit},
-    {"stays via the broker when it gets no flush view", test_stays_with_busd},
+    {"stays via the broker when it gets no flush mapping", test_stays_with_busd},
     {"flushes direct appends made before a fallback to the broker", test_flushes_after_fallback},
     {NULL, NULL},
 };

@@ -72,9 +72,9 @@ static int64_t
 end_offset_of(int32_t partition)
 {
     struct shm_tail tail;
-    const struct shm_partition *view =
-        partition > 0 ? &fake.others[partition - 1].view : &fake.view;
-    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(view, &tail), 0);
+    const struct shm_partition *mapping =
+        partition > 0 ? &fake.others[partition - 1].mapping : &fake.mapping;
+    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(mapping, &tail), 0);
     return tail.end_offset;
 }
 
@@ -635,12 +635,12 @@ next_generation(struct fake_busd *busd, const struct fake_request *request)
         return false;
     struct shm_fixture *next = busd->context;
     struct shm_tail tail;
-    shm_partition_tail(&busd->view, &tail);
-    shm_partition_fini(&busd->view);
+    shm_partition_tail(&busd->mapping, &tail);
+    shm_partition_fini(&busd->mapping);
     shm_fixture_fini(&busd->fixture);
     busd->fixture = *next;
-    shm_fixture_view(&busd->fixture, true, &busd->view);
-    shm_slot_prepare(busd->view.control, 0, tail.end_offset, 0, 0, next->limit);
+    shm_fixture_map(&busd->fixture, true, &busd->mapping);
+    shm_slot_prepare(busd->mapping.control, 0, tail.end_offset, 0, 0, next->limit);
     busd->fixture.segments[0].base_offset = tail.end_offset;
     busd->generation++;
     busd->context = NULL;
@@ -657,7 +657,7 @@ test_fenced(void)
     CU_ASSERT_EQUAL_FATAL(shm_fixture_init(&next, &options), 0);
     fake.context = &next;
     fake.hook = next_generation;
-    shm_fence(&fake.view, SHM_STATE_FENCED);
+    shm_fence(&fake.mapping, SHM_STATE_FENCED);
     send_one("b", 1);
     send_one("c", 2);
     CU_ASSERT_EQUAL(fake.generation, 2);
@@ -669,7 +669,7 @@ static bool
 evict_on_report(struct fake_busd *busd, const struct fake_request *request)
 {
     if (request->api->key == API_REPORT_STALL)
-        shm_fence(&busd->view, SHM_STATE_FENCED);
+        shm_fence(&busd->mapping, SHM_STATE_FENCED);
     return next_generation(busd, request);
 }
 
@@ -679,9 +679,9 @@ static int zombie_pipe[2];
 static void *
 hold_lock(void *arg)
 {
-    struct shm_partition *view = arg;
+    struct shm_partition *mapping = arg;
     char byte;
-    shm_lock(&view->control->append_lock, INT64_MAX);
+    shm_lock(&mapping->control->append_lock, INT64_MAX);
     ssize_t n = write(zombie_pipe[1], "", 1);
     n += read(zombie_pipe[0], &byte, 1);
     return (void *)n;
@@ -691,21 +691,21 @@ static void
 test_evicts(void)
 {
     struct shm_fixture next;
-    struct shm_partition zombie_view;
+    struct shm_partition zombie_mapping;
     struct shm_fixture_options options = {.segment_bytes = 1 << 20, .max_message_bytes = 1 << 18};
     pthread_t zombie;
     int locked_pipe[2];
     char byte;
     set_up(false, (const char *const[]){"acks", "all", NULL});
     send_one("a", 0);
-    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fake.fixture, true, &zombie_view), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fake.fixture, true, &zombie_mapping), 0);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_init(&next, &options), 0);
     CU_ASSERT_EQUAL_FATAL(pipe(locked_pipe), 0);
     int release_pipe[2];
     CU_ASSERT_EQUAL_FATAL(pipe(release_pipe), 0);
     zombie_pipe[0] = release_pipe[0];
     zombie_pipe[1] = locked_pipe[1];
-    CU_ASSERT_EQUAL_FATAL(pthread_create(&zombie, NULL, hold_lock, &zombie_view), 0);
+    CU_ASSERT_EQUAL_FATAL(pthread_create(&zombie, NULL, hold_lock, &zombie_mapping), 0);
     CU_ASSERT_EQUAL_FATAL(read(locked_pipe[0], &byte, 1), 1);
     fake.context = &next;
     fake.hook = evict_on_report;
@@ -718,7 +718,7 @@ test_evicts(void)
         close(locked_pipe[i]);
         close(release_pipe[i]);
     }
-    shm_partition_fini(&zombie_view);
+    shm_partition_fini(&zombie_mapping);
     tear_down();
 }
 
@@ -727,7 +727,7 @@ test_deleted(void)
 {
     set_up(false, (const char *const[]){"acks", "1", NULL});
     send_one("a", 0);
-    shm_fence(&fake.view, SHM_STATE_DELETED);
+    shm_fence(&fake.mapping, SHM_STATE_DELETED);
     struct bus_message message = message_of("b");
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     tear_down();

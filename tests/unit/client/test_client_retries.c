@@ -152,7 +152,7 @@ test_blocks(void)
     tear_down();
 }
 
-/* ---- an indeterminate append ----------------------------------------------------------------- */
+/* ---- an append in doubt ---------------------------------------------------------------------- */
 
 enum { FOUND_AT = 77 };
 
@@ -161,7 +161,7 @@ static struct batch_header resent;
 static void
 fence(void)
 {
-    shm_fence(&fake.view, SHM_STATE_FENCED);
+    shm_fence(&fake.mapping, SHM_STATE_FENCED);
 }
 
 /* Acts like a busd that has repaired the log and found the batch in it. */
@@ -178,7 +178,7 @@ report_duplicate(struct fake_busd *busd, const struct fake_request *request)
 }
 
 static void
-test_indeterminate_append(void)
+test_append_in_doubt(void)
 {
     struct bus_delivery delivery;
     set_up(false, report_duplicate, SETTINGS("acks", "all", "delivery.timeout.ms", "10000"));
@@ -202,8 +202,7 @@ static const struct unit_case cases[] = {
     {"waits retry.backoff.ms before a retry", test_backoff},
     {"limits the batches in flight", test_in_flight},
     {"waits for buffer space for at most max.block.ms", test_blocks},
-    {"resends with the same sequence number when fenced during an append",
-        test_indeterminate_append},
+    {"resends with the same sequence number when fenced during an append", test_append_in_doubt},
     {NULL, NULL},
 };
 

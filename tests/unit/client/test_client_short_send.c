@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Tests of the short send path and of the exclusive producer.
+ * Tests of the short path and of the exclusive producer.
  */
 #include "base/clock.h"
 #include "lib/fake_busd.h"
@@ -57,7 +57,7 @@ static struct shm_tail
 tail(void)
 {
     struct shm_tail found;
-    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.view, &found), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.mapping, &found), 0);
     return found;
 }
 
@@ -90,7 +90,7 @@ send_and_read(struct client client, const struct bus_message *message, int64_t *
     struct bus_delivery delivery = send_until_short(client, message);
     struct shm_segment *segment;
     struct batch_header header;
-    CU_ASSERT_EQUAL_FATAL(shm_partition_segment(&fake.view, 0, &segment), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_partition_segment(&fake.mapping, 0, &segment), 0);
     const uint8_t *at = segment->bytes;
     for (int64_t offset = 0; offset <= delivery.offset; offset++, at += batch_bytes(&header)) {
         CU_ASSERT_EQUAL_FATAL(batch_header_read(at, 4096, &header), BATCH_OK);
@@ -110,7 +110,7 @@ test_fields(void)
     int64_t timestamp_ms;
     set_up();
     struct client client = open_client(false);
-    fake.view.control->leader_epoch = 7;
+    fake.mapping.control->leader_epoch = 7;
     dated.has_timestamp = true;
     struct batch_header header = send_and_read(client, &dated, &timestamp_ms);
     CU_ASSERT(header.max_timestamp == 0 && timestamp_ms == 0 && header.leader_epoch == 7);
@@ -119,7 +119,7 @@ test_fields(void)
     CU_ASSERT(header.max_timestamp == timestamp_ms && timestamp_ms >= before_ms);
     CU_ASSERT_EQUAL(header.producer_id, topic_writer(client.topic, 0)->idempotence.producer_id);
     CU_ASSERT_EQUAL(header.base_sequence, header.producer_id < 0 ? -1 : header.base_offset);
-    fake.view.control->flags |= SHM_FLAG_LOG_APPEND_TIME;
+    fake.mapping.control->flags |= SHM_FLAG_LOG_APPEND_TIME;
     header = send_and_read(client, &dated, &timestamp_ms);
     CU_ASSERT(header.attributes & BATCH_ATTR_LOG_APPEND);
     CU_ASSERT(header.max_timestamp == timestamp_ms && timestamp_ms >= before_ms);
@@ -143,12 +143,12 @@ test_rules(void)
     CU_ASSERT_EQUAL(bus_send_async(client.topic, &(struct bus_message){.timestamp_ms = -2}),
         -BUS_ERR_INVALID_TIMESTAMP);
     send_until_short(client, &small);
-    fake.view.control->max_message_bytes = sizeof large;
+    fake.mapping.control->max_message_bytes = sizeof large;
     CU_ASSERT_EQUAL(
         bus_send_async(client.topic, &(struct bus_message){.value = large, .value_size = 200}),
         -BUS_ERR_MESSAGE_TOO_LARGE);
     send_until_short(client, &small);
-    fake.view.control->flags |= SHM_FLAG_COMPACTED;
+    fake.mapping.control->flags |= SHM_FLAG_COMPACTED;
     CU_ASSERT_EQUAL(bus_send_async(client.topic, &small), -BUS_ERR_INVALID_RECORD);
     send_until_short(client, &(struct bus_message){.key = "k", .key_size = 1});
     CU_ASSERT_EQUAL(bus_send_async(client.topic, &small), -BUS_ERR_INVALID_RECORD);
@@ -164,7 +164,7 @@ gets_bias(struct client client)
         CU_ASSERT_EQUAL(bus_topic_path(client.topic, 0, NULL), BUS_PATH_DIRECT); /* closes it */
         send_until_short(client, &small);
     }
-    return shm_is_biased(fake.view.control);
+    return shm_is_biased(fake.mapping.control);
 }
 
 static void
@@ -179,9 +179,9 @@ test_hand_over(void)
     CU_ASSERT_FALSE(gets_bias(second));
     CU_ASSERT_EQUAL(gets_bias(first), bias_is_supported());
     bus_producer_close(&first.producer, 0);
-    CU_ASSERT(fake.view.control->append_lock == 0 && fake.view.control->bias_owner == 0);
+    CU_ASSERT(fake.mapping.control->append_lock == 0 && fake.mapping.control->bias_owner == 0);
     CU_ASSERT_EQUAL(gets_bias(second), bias_is_supported());
-    fake.view.control->flags &= ~(uint32_t)SHM_FLAG_BIAS; /* as after a downgrade of busd */
+    fake.mapping.control->flags &= ~(uint32_t)SHM_FLAG_BIAS; /* as after a downgrade of busd */
     CU_ASSERT_FALSE(gets_bias(second));
     bus_producer_close(&second.producer, 0);
     bus_producer_close(&shared.producer, 0);
@@ -245,7 +245,7 @@ test_threads(void)
         CU_ASSERT_EQUAL(senders[i].failures, 0);
     }
     CU_ASSERT_EQUAL(tail().end_offset, (THREADS + 1) * RECORDS);
-    CU_ASSERT(fake.view.control->bias_count > 0 || !bias_is_supported());
+    CU_ASSERT(fake.mapping.control->bias_count > 0 || !bias_is_supported());
     bus_consumer_close(&consumer);
     bus_producer_close(&exclusive.producer, 0);
     bus_producer_close(&shared.producer, 0);
@@ -260,11 +260,11 @@ test_wakes(void)
     struct client client = open_client(true);
     CU_ASSERT_EQUAL(gets_bias(client), bias_is_supported());
     wait_init(&set);
-    wait_add(&set, &fake.view);
+    wait_add(&set, &fake.mapping);
     for (int i = 0; i < WARM_UP_MAX; i++) {
         wait_begin(&set);
         CU_ASSERT_EQUAL(bus_send_async(client.topic, &small), 0);
-        CU_ASSERT_NOT_EQUAL(fake.view.control->wake_seq, set.entries[0].seen);
+        CU_ASSERT_NOT_EQUAL(fake.mapping.control->wake_seq, set.entries[0].seen);
     }
     bus_producer_close(&client.producer, 0);
     tear_down();

@@ -33,7 +33,7 @@ static struct {
     struct task_queue *tasks;
     struct task resume;
     struct tls_events events;
-    struct stream stream;
+    struct socket_stream stream;
     int client; /* the client's socket */
     int established, failed;
     bool was_resumed;
@@ -98,7 +98,7 @@ open_stream(void)
     int ends[2];
     CU_ASSERT_EQUAL_FATAL(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, ends), 0);
     t.client = ends[1];
-    t.stream = (struct stream){.ops = &stream_plain, .fd = ends[0]};
+    t.stream = (struct socket_stream){.ops = &stream_plain, .fd = ends[0]};
     CU_ASSERT_EQUAL_FATAL(tls_begin(t.tls, &t.events, &t.stream), 0);
 }
 

@@ -50,7 +50,7 @@ struct packet {
 static struct world {
     struct broker brokers[NODES];
     struct packet *packets;
-    bool is_cut[NODES][NODES];
+    bool is_disconnected[NODES][NODES];
     unsigned random, loss_percent;
     int64_t now_ms, incarnations;
     uint64_t hashes[KEYS]; /* of the state at each index */
@@ -96,7 +96,7 @@ static void
 send_packet(void *context, int32_t node, enum peer_message_type type, const void *message)
 {
     const struct broker *b = context;
-    if (w.is_cut[b->node][node] || draw(100) < w.loss_percent)
+    if (w.is_disconnected[b->node][node] || draw(100) < w.loss_percent)
         return;
     struct packet *packet = calloc(1, sizeof *packet);
     MUST(packet && peer_message_encode(type, message, &packet->frame) == 0);
@@ -364,8 +364,8 @@ static void
 isolate(const struct broker *b, bool sending, bool receiving)
 {
     for (int32_t node = 0; node < NODES; node++) {
-        w.is_cut[b->node][node] = sending;
-        w.is_cut[node][b->node] = receiving;
+        w.is_disconnected[b->node][node] = sending;
+        w.is_disconnected[node][b->node] = receiving;
     }
 }
 
@@ -474,7 +474,8 @@ test_partial_partition(void)
 {
     begin(3, 1);
     struct broker *controller = controller_of(w.brokers), *victim = next_to(controller, 1);
-    w.is_cut[victim->node][controller->node] = w.is_cut[controller->node][victim->node] = true;
+    w.is_disconnected[victim->node][controller->node] =
+        w.is_disconnected[controller->node][victim->node] = true;
     run(10 * SESSION_MS);
     CU_ASSERT_PTR_EQUAL(controller_of(next_to(controller, 2)), controller);
     CU_ASSERT(controller->state.is_fenced[victim->node] && controller->state.fences == 1);
@@ -620,7 +621,7 @@ test_random_faults(void)
             run(draw(4) == 0 ? draw(300) : STEP_MS);
         }
         w.loss_percent = 0;
-        memset(w.is_cut, 0, sizeof w.is_cut);
+        memset(w.is_disconnected, 0, sizeof w.is_disconnected);
         for (struct broker *b = w.brokers; b < w.brokers + count; b++) {
             b->has_full_disk = b->is_paused = b->is_leaving = false;
             if (!b->quorum)

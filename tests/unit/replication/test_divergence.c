@@ -86,10 +86,10 @@ test_restarts(void)
     CU_ASSERT_EQUAL(divergence_check(&old, &leader), DIVERGENCE_RESTART);
     CU_ASSERT_EQUAL(divergence_check(&stale, &leader), DIVERGENCE_RESTART);
     CU_ASSERT_EQUAL(divergence_check(&empty, &leader), DIVERGENCE_RESTART);
-    const struct follower_log damaged = {60, 3, false, true};
-    CU_ASSERT_EQUAL(divergence_check(&damaged, &leader), DIVERGENCE_RESTART);
+    const struct follower_log corrupt = {60, 3, false, true};
+    CU_ASSERT_EQUAL(divergence_check(&corrupt, &leader), DIVERGENCE_RESTART);
     leader.is_electable = true;
-    CU_ASSERT_EQUAL(divergence_check(&damaged, &leader), DIVERGENCE_NONE);
+    CU_ASSERT_EQUAL(divergence_check(&corrupt, &leader), DIVERGENCE_NONE);
     CU_ASSERT_EQUAL(divergence_check(&old, &leader), DIVERGENCE_NONE);
     CU_ASSERT_EQUAL(divergence_check(&stale, &leader), DIVERGENCE_NONE);
     CU_ASSERT_EQUAL(divergence_check(&empty, &leader), DIVERGENCE_NONE);

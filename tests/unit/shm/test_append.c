@@ -36,8 +36,8 @@ set_up(uint32_t flags, uint32_t limit)
         .limit = limit,
         .max_message_bytes = MESSAGE_BYTES_MAX};
     CU_ASSERT_EQUAL_FATAL(shm_fixture_init(&fixture, &options), 0);
-    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &writer), 0);
-    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, false, &reader), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, true, &writer), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, false, &reader), 0);
     cursor_init(&cursor, &reader, 0, CURSOR_UNCOMMITTED);
 }
 
@@ -70,13 +70,13 @@ build(struct batch_builder *builder, int count, int number, int32_t size)
 }
 
 static int
-append_to(struct shm_partition *view, int count, int number, int32_t size, int64_t *base)
+append_to(struct shm_partition *mapping, int count, int number, int32_t size, int64_t *base)
 {
     struct batch_builder builder;
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 4 * SEGMENT_BYTES, 4 * SEGMENT_BYTES), 0);
     struct append_batch batch = build(&builder, count, number, size);
     struct append_result result = {.base_offset = -1};
-    int rc = shm_append(view, &batch, long_deadline(), &result);
+    int rc = shm_append(mapping, &batch, long_deadline(), &result);
     *base = result.base_offset;
     builder_fini(&builder);
     return rc;
@@ -252,7 +252,7 @@ test_overtaken_writer(void)
     set_up(SHM_FLAG_MEMORY, 0);
     CU_ASSERT_EQUAL(append(1, 0, 10), APPEND_DONE);
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
-    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &slow), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, true, &slow), 0);
     slow.source.open = open_too_late;
     CU_ASSERT_EQUAL(append_to(&slow, 1, 1, 10, &base), APPEND_DONE);
     CU_ASSERT_EQUAL(base, 1);
@@ -610,7 +610,7 @@ test_control_page_truncated_during_loan(void)
     struct append_loan loan;
     CU_ASSERT_EQUAL(shm_loan_begin(&writer, 200, long_deadline(), &loan), APPEND_DONE);
     truncate_object(fixture.control_name);
-    CU_ASSERT_EQUAL(shm_loan_commit(&writer, &loan, 1), APPEND_INDETERMINATE);
+    CU_ASSERT_EQUAL(shm_loan_commit(&writer, &loan, 1), APPEND_IN_DOUBT);
     tear_down();
 }
 
@@ -623,7 +623,7 @@ test_generation_ended_during_loan(void)
     _Atomic uint32_t ended = writer.control->generation;
     CU_ASSERT_EQUAL(shm_loan_begin(&writer, 200, long_deadline(), &loan), APPEND_DONE);
     writer.ended_generation = &ended;
-    CU_ASSERT_EQUAL(shm_loan_commit(&writer, &loan, 1), APPEND_INDETERMINATE);
+    CU_ASSERT_EQUAL(shm_loan_commit(&writer, &loan, 1), APPEND_IN_DOUBT);
     writer.ended_generation = NULL;
     tear_down();
 }
@@ -636,13 +636,13 @@ test_doorbell_tampering_is_harmless(void)
     struct shm_partition late;
     CU_ASSERT_EQUAL(append(1, 0, 10), APPEND_DONE);
     memset((void *)reader.doorbell, 0, SHM_PAGE_BYTES);
-    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &late), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, true, &late), 0);
     shm_partition_fini(&late);
     truncate_object(fixture.doorbell_name);
     CU_ASSERT_EQUAL(append(1, 1, 10), APPEND_DONE);
     CU_ASSERT(writer.doorbell_lost);
     CU_ASSERT_FALSE(writer.corrupt);
-    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &late), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, true, &late), 0);
     int64_t base;
     CU_ASSERT_EQUAL(append_to(&late, 1, 2, 10, &base), APPEND_DONE);
     CU_ASSERT_FALSE(late.doorbell_lost);
@@ -709,14 +709,14 @@ static void *
 append_many(void *unused)
 {
     (void)unused;
-    struct shm_partition view;
+    struct shm_partition mapping;
     int64_t base;
-    if (shm_fixture_view(&fixture, true, &view) < 0)
+    if (shm_fixture_map(&fixture, true, &mapping) < 0)
         return NULL;
     for (int i = 0; i < BATCHES; i++)
-        if (append_to(&view, 2, i, 10, &base) != APPEND_DONE)
+        if (append_to(&mapping, 2, i, 10, &base) != APPEND_DONE)
             break;
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     return NULL;
 }
 
@@ -778,7 +778,7 @@ static const struct unit_case cases[] = {
     {"a batch written to a missing page is not published", test_batch_into_a_missing_page},
     {"a loan on a missing page is not published", test_loan_of_a_missing_page},
     {"a loan fails if the control page is truncated", test_control_page_truncated_during_loan},
-    {"a loan in an ended generation is indeterminate", test_generation_ended_during_loan},
+    {"a loan in an ended generation is in doubt", test_generation_ended_during_loan},
     {"tampering with the doorbell is harmless", test_doorbell_tampering_is_harmless},
     {"a spare prepared after a fence is sealed", test_spare_after_fence},
     {"a cursor is not ready until the batch is visible", test_not_ready_before_it_is_visible},

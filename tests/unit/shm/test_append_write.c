@@ -37,8 +37,8 @@ set_up(uint32_t flags)
         .flags = flags, .segment_bytes = SEGMENT_BYTES, .max_message_bytes = SEGMENT_BYTES};
     write_spy = (struct write_spy){0};
     CU_ASSERT_EQUAL_FATAL(shm_fixture_init(&fixture, &options), 0);
-    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &writer), 0);
-    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, false, &reader), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, true, &writer), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, false, &reader), 0);
     cursor_init(&cursor, &reader, 0, CURSOR_UNCOMMITTED);
 }
 
@@ -178,7 +178,7 @@ test_limit_on_file_sizes(void)
     CU_ASSERT_EQUAL_FATAL(getrlimit(RLIMIT_FSIZE, &old), 0);
     small.rlim_max = old.rlim_max;
     CU_ASSERT_EQUAL_FATAL(setrlimit(RLIMIT_FSIZE, &small), 0);
-    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &writer), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, true, &writer), 0);
     CU_ASSERT_EQUAL(append('a', LARGE_BYTES, true, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(setrlimit(RLIMIT_FSIZE, &old), 0);
     CU_ASSERT_EQUAL(write_spy.count, 0);

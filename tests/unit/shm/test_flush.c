@@ -41,7 +41,7 @@ set_up(uint32_t flags)
     struct shm_fixture_options options = {
         .flags = flags, .segment_bytes = 1 << 16, .max_message_bytes = 4096};
     CU_ASSERT_EQUAL_FATAL(shm_fixture_init(&fixture, &options), 0);
-    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &writer), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, true, &writer), 0);
 }
 
 static void
@@ -52,7 +52,7 @@ tear_down(void)
 }
 
 static void
-append_one(struct shm_partition *view)
+append_one(struct shm_partition *mapping)
 {
     struct batch_builder builder;
     struct builder_options options = {.producer_id = -1, .producer_epoch = -1, .base_sequence = -1};
@@ -63,7 +63,7 @@ append_one(struct shm_partition *view)
     builder_reset(&builder, &options);
     CU_ASSERT_EQUAL(builder_append(&builder, &record), 0);
     CU_ASSERT_EQUAL(builder_finish(&builder, &batch.bytes, &batch.size_bytes), 0);
-    CU_ASSERT_EQUAL(shm_append(view, &batch, in_ms(10000), &result), APPEND_DONE);
+    CU_ASSERT_EQUAL(shm_append(mapping, &batch, in_ms(10000), &result), APPEND_DONE);
     builder_fini(&builder);
 }
 
@@ -96,7 +96,7 @@ test_flush_covers_rolled_segments(void)
 
 /* Holding a closed segment would keep its disk space allocated after retention deletes it. */
 static void
-test_view_releases_flushed_segments(void)
+test_mapping_releases_flushed_segments(void)
 {
     set_up(0);
     append_one(&writer);
@@ -180,7 +180,7 @@ flush_during_fence(enum shm_state state, int expected)
     set_up(0);
     append_one(&writer);
     struct shm_partition late;
-    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &late), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, true, &late), 0);
     real_source = late.source;
     fence_state = state;
     late.source.open = open_after_fence;
@@ -224,7 +224,7 @@ test_tail_deleted_during_flush(void)
     set_up(0);
     append_one(&writer);
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
-    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &late), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, true, &late), 0);
     real_source = late.source;
     late.source.open = open_deleted_segment;
     CU_ASSERT_EQUAL(shm_flush(&late, 1, in_ms(10000)), FLUSH_DONE);
@@ -348,7 +348,7 @@ test_repeated_takeover(void)
     struct shm_partition late;
     set_up(0);
     append_one(&writer);
-    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &late), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, true, &late), 0);
     real_source = late.source;
     late.source.open = open_during_takeover;
     atomic_store(&writer.control->flush_lock, 1);
@@ -397,17 +397,17 @@ static void *
 append_and_flush(void *unused)
 {
     (void)unused;
-    struct shm_partition view;
-    if (shm_fixture_view(&fixture, true, &view) < 0)
+    struct shm_partition mapping;
+    if (shm_fixture_map(&fixture, true, &mapping) < 0)
         return NULL;
     for (int i = 0; i < ROUNDS; i++) {
         struct shm_tail tail;
-        append_one(&view);
-        shm_partition_tail(&view, &tail);
-        CU_ASSERT_EQUAL(shm_flush(&view, tail.end_offset, in_ms(10000)), FLUSH_DONE);
-        CU_ASSERT(shm_durable_offset(&view) >= tail.end_offset);
+        append_one(&mapping);
+        shm_partition_tail(&mapping, &tail);
+        CU_ASSERT_EQUAL(shm_flush(&mapping, tail.end_offset, in_ms(10000)), FLUSH_DONE);
+        CU_ASSERT(shm_durable_offset(&mapping) >= tail.end_offset);
     }
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     return NULL;
 }
 
@@ -427,15 +427,15 @@ test_group_commit(void)
 static void *
 append_later(void *go)
 {
-    struct shm_partition view;
-    if (shm_fixture_view(&fixture, true, &view) < 0)
+    struct shm_partition mapping;
+    if (shm_fixture_map(&fixture, true, &mapping) < 0)
         return NULL;
     /* Wait until the reader has set the doorbell flag. */
-    while (atomic_load(&view.doorbell->sleeping) == 0) {
+    while (atomic_load(&mapping.doorbell->sleeping) == 0) {
     }
-    append_one(&view);
+    append_one(&mapping);
     atomic_store((_Atomic int *)go, 1);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     return NULL;
 }
 
@@ -505,7 +505,7 @@ test_lost_doorbell(void)
     struct shm_partition reader;
     struct wait_set set;
     set_up(0);
-    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, false, &reader), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_map(&fixture, false, &reader), 0);
     int fd = shm_object_open(fixture.doorbell_name, true);
     CU_ASSERT_EQUAL(ftruncate(fd, 0), 0);
     wait_init(&set);
@@ -532,7 +532,8 @@ static const struct unit_case cases[] = {
     {"a flush raises the durable offset to the tail", test_flush_raises_the_durable_offset},
     {"the tail segment may be deleted during a flush", test_tail_deleted_during_flush},
     {"a flush covers segments that were rolled", test_flush_covers_rolled_segments},
-    {"a view releases closed segments once they are flushed", test_view_releases_flushed_segments},
+    {"a mapping releases closed segments once they are flushed",
+        test_mapping_releases_flushed_segments},
     {"a flush covers segments without a slot", test_flush_covers_segments_without_a_slot},
     {"a flush beyond the end is rejected", test_flush_beyond_the_end},
     {"a flush does not wait for writers that never append", test_flush_ignores_bad_estimate},

@@ -109,11 +109,11 @@ test_corrupt_page_while_running(void)
 {
     for (size_t i = 0; i < sizeof corruptions / sizeof corruptions[0]; i++) {
         struct storage_fixture fixture;
-        struct shm_partition view;
+        struct shm_partition mapping;
         int writers;
-        storage_client_start(&fixture, &view, &writers);
+        storage_client_start(&fixture, &mapping, &writers);
         for (int n = 0; n < 10; n++)
-            CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
+            CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
         CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 10);
         struct shm_control *control = fixture_control(&fixture);
         corruptions[i].apply(control);
@@ -123,13 +123,13 @@ test_corrupt_page_while_running(void)
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 10);
         CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 10);
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 11);
-        CU_ASSERT_NOT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
+        CU_ASSERT_NOT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
         struct log_usage usage;
         log_usage(fixture.log, &usage);
         CU_ASSERT_EQUAL(usage.rebuilds, 1);
         CU_ASSERT_EQUAL(fixture_shm_objects(&fixture), 2);
         munmap(control, SHM_PAGE_BYTES);
-        shm_partition_fini(&view);
+        shm_partition_fini(&mapping);
         close(writers);
         fixture_fini(&fixture);
     }
@@ -142,11 +142,11 @@ test_corrupt_page_at_start(void)
         if (corruptions[i].apply == corrupt_published)
             continue; /* plausible, so detected only when the batches are read */
         struct storage_fixture fixture;
-        struct shm_partition view;
+        struct shm_partition mapping;
         int writers;
-        storage_client_start(&fixture, &view, &writers);
+        storage_client_start(&fixture, &mapping, &writers);
         for (int n = 0; n < 10; n++)
-            CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
+            CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
         CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 10);
         fixture_maintain(&fixture);
         CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
@@ -160,9 +160,9 @@ test_corrupt_page_at_start(void)
         CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 10);
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 11);
         /* Do not wait for a lock that will never be released. */
-        CU_ASSERT_NOT_EQUAL(storage_client_append_until(&view, 10, 0), APPEND_DONE);
+        CU_ASSERT_NOT_EQUAL(storage_client_append_until(&mapping, 10, 0), APPEND_DONE);
         munmap(control, SHM_PAGE_BYTES);
-        shm_partition_fini(&view);
+        shm_partition_fini(&mapping);
         close(writers);
         fixture_fini(&fixture);
     }
@@ -195,17 +195,17 @@ static void
 test_crash_during_eviction(void)
 {
     struct storage_fixture fixture;
-    struct shm_partition view;
+    struct shm_partition mapping;
     int writers;
-    storage_client_start(&fixture, &view, &writers);
+    storage_client_start(&fixture, &mapping, &writers);
     for (int n = 0; n < 3; n++)
-        CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
+        CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
     uint32_t generation = fixture_bounds(&fixture).generation;
     CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     log_close(&fixture.log);
     /* The new number is saved and the old page fenced, but no new page exists. */
     fixture.checkpoints[0].generation = generation + 1;
-    shm_fence(&view, SHM_STATE_FENCED);
+    shm_fence(&mapping, SHM_STATE_FENCED);
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT(fixture_bounds(&fixture).generation > generation);
@@ -213,8 +213,8 @@ test_crash_during_eviction(void)
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 3);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 4);
     CU_ASSERT_EQUAL(fixture_shm_objects(&fixture), 2);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_FENCED);
-    shm_partition_fini(&view);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_FENCED);
+    shm_partition_fini(&mapping);
     close(writers);
     fixture_fini(&fixture);
 }
@@ -242,13 +242,13 @@ static void
 test_extended_file(void)
 {
     struct storage_fixture fixture;
-    struct shm_partition view;
+    struct shm_partition mapping;
     struct log_usage usage;
     int writers;
-    storage_client_start(&fixture, &view, &writers);
+    storage_client_start(&fixture, &mapping, &writers);
     for (int n = 0; n < 3; n++)
-        CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
-    CU_ASSERT_EQUAL(ftruncate(view.segments[0]->fd, INT64_C(1) << 40), 0);
+        CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
+    CU_ASSERT_EQUAL(ftruncate(mapping.segments[0]->fd, INT64_C(1) << 40), 0);
     struct shm_control *control = fixture_control(&fixture);
     corrupt_all(control);
     munmap(control, SHM_PAGE_BYTES);
@@ -258,7 +258,7 @@ test_extended_file(void)
     log_usage(fixture.log, &usage);
     CU_ASSERT_EQUAL(usage.rebuilds, 1);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 3);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     close(writers);
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL(truncate(fixture_path(&fixture, second_log), INT64_C(1) << 40), 0);
@@ -303,23 +303,23 @@ test_failed_flush_and_corrupt_page(void)
 {
     for (int round = 0; round < 2; round++) {
         struct storage_fixture fixture;
-        struct shm_partition view;
+        struct shm_partition mapping;
         int writers;
-        storage_client_start(&fixture, &view, &writers);
-        CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
+        storage_client_start(&fixture, &mapping, &writers);
+        CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
         fixture_disk.flush_fails = true;
         int rc =
-            round == 0 ? log_flush(fixture.log, 1, deadline()) : shm_flush(&view, 1, deadline());
+            round == 0 ? log_flush(fixture.log, 1, deadline()) : shm_flush(&mapping, 1, deadline());
         CU_ASSERT_EQUAL(rc, -BUS_ERR_KAFKA_STORAGE_ERROR);
         fixture_disk.flush_fails = false;
         CU_ASSERT_EQUAL(fixture_bounds(&fixture).state, SHM_STATE_OFFLINE);
-        corrupt_all(view.control);
+        corrupt_all(mapping.control);
         fixture_maintain(&fixture);
         fixture_maintain(&fixture);
         CU_ASSERT_EQUAL(fixture_bounds(&fixture).state, SHM_STATE_OFFLINE);
         CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), -BUS_ERR_PARTITION_OFFLINE);
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 1);
-        shm_partition_fini(&view);
+        shm_partition_fini(&mapping);
         close(writers);
         fixture_restart(&fixture);
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
@@ -348,7 +348,7 @@ maintain_repeatedly(struct storage_fixture *fixture)
 static void
 force_rebuild(struct storage_fixture *fixture)
 {
-    atomic_store(&fixture->log->generation->view.control->durable_offset, -1);
+    atomic_store(&fixture->log->generation->mapping.control->durable_offset, -1);
     maintain_repeatedly(fixture);
 }
 

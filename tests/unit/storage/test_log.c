@@ -500,26 +500,26 @@ static void
 test_direct_writer(void)
 {
     struct storage_fixture fixture;
-    struct shm_partition view;
+    struct shm_partition mapping;
     fixture_init(&fixture);
     fixture.options.preallocate_bytes = fixture.options.segment_bytes;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(prealloc_ensure_spare(fixture.log, SPARE_NOW), 0);
-    storage_client_open(&fixture, &view, NULL);
+    storage_client_open(&fixture, &mapping, NULL);
     int appended = 0;
-    while (storage_client_append(&view, 9000) == APPEND_DONE)
+    while (storage_client_append(&mapping, 9000) == APPEND_DONE)
         appended++;
     CU_ASSERT(appended > 20);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, appended);
     CU_ASSERT_EQUAL(log_preallocate(fixture.log), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), appended);
     CU_ASSERT_EQUAL(log_flush(fixture.log, appended, deadline()), LOG_FLUSHED);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     fixture_maintain(&fixture);
-    storage_client_open(&fixture, &view, NULL);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 9000), APPEND_DONE);
+    storage_client_open(&fixture, &mapping, NULL);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 9000), APPEND_DONE);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), appended + 1);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     fixture_fini(&fixture);
 }
 
@@ -567,7 +567,7 @@ test_segment_by_offset_and_number(void)
 
 /* A writer thread that holds the append lock until the test releases it. */
 struct holder {
-    struct shm_partition *view;
+    struct shm_partition *mapping;
     pthread_barrier_t barrier;
     int status;
 };
@@ -577,12 +577,12 @@ hold_lock(void *context)
 {
     struct holder *holder = context;
     struct append_loan loan;
-    holder->status = shm_loan_begin(holder->view, 200, deadline(), &loan);
+    holder->status = shm_loan_begin(holder->mapping, 200, deadline(), &loan);
     pthread_barrier_wait(&holder->barrier);
     pthread_barrier_wait(&holder->barrier);
     if (holder->status == APPEND_DONE) {
         memset(loan.bytes, 0x5a, 200);
-        holder->status = shm_loan_commit(holder->view, &loan, 1);
+        holder->status = shm_loan_commit(holder->mapping, &loan, 1);
     }
     return NULL;
 }
@@ -592,21 +592,21 @@ static void
 test_stall_ends_a_bias(void)
 {
     struct storage_fixture fixture;
-    struct shm_partition view;
+    struct shm_partition mapping;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    storage_client_open(&fixture, &view, NULL);
+    storage_client_open(&fixture, &mapping, NULL);
     uint32_t generation = fixture_bounds(&fixture).generation;
-    CU_ASSERT_EQUAL(!!(view.control->flags & SHM_FLAG_BIAS), bias_is_supported());
+    CU_ASSERT_EQUAL(!!(mapping.control->flags & SHM_FLAG_BIAS), bias_is_supported());
     if (bias_register()) {
-        CU_ASSERT_EQUAL(shm_partition_bias(&view), 0);
-        CU_ASSERT_EQUAL(shm_lock(&view.control->append_lock, 0), SHM_LOCK_TIMED_OUT);
+        CU_ASSERT_EQUAL(shm_partition_bias(&mapping), 0);
+        CU_ASSERT_EQUAL(shm_lock(&mapping.control->append_lock, 0), SHM_LOCK_TIMED_OUT);
         CU_ASSERT_EQUAL(log_check_stall(fixture.log, generation), LOG_STALL_CLEARED);
-        CU_ASSERT_EQUAL(view.control->append_lock, 0);
-        CU_ASSERT_PTR_NULL(shm_bias_enter(view.control, view.bias));
+        CU_ASSERT_EQUAL(mapping.control->append_lock, 0);
+        CU_ASSERT_PTR_NULL(shm_bias_enter(mapping.control, mapping.bias));
         CU_ASSERT_EQUAL(fixture_bounds(&fixture).generation, generation);
     }
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     fixture_fini(&fixture);
 }
 
@@ -614,16 +614,16 @@ static void
 test_evicts_a_stuck_writer(void)
 {
     struct storage_fixture fixture;
-    struct shm_partition view;
+    struct shm_partition mapping;
     pthread_t thread;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    storage_client_open(&fixture, &view, NULL);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 100), APPEND_DONE);
+    storage_client_open(&fixture, &mapping, NULL);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 100), APPEND_DONE);
     uint32_t generation = fixture_bounds(&fixture).generation;
     CU_ASSERT_EQUAL(log_check_stall(fixture.log, generation), LOG_STALL_CLEARED);
     CU_ASSERT_EQUAL(log_check_stall(fixture.log, generation - 1), LOG_STALL_CLEARED);
-    struct holder holder = {.view = &view};
+    struct holder holder = {.mapping = &mapping};
     pthread_barrier_init(&holder.barrier, NULL, 2);
     pthread_create(&thread, NULL, hold_lock, &holder);
     pthread_barrier_wait(&holder.barrier);
@@ -639,12 +639,12 @@ test_evicts_a_stuck_writer(void)
     pthread_join(thread, NULL);
     pthread_barrier_destroy(&holder.barrier);
     CU_ASSERT_EQUAL(holder.status, -BUS_ERR_EVICTED);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_FENCED);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_FENCED);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 2);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 2);
     CU_ASSERT_EQUAL(fixture_shm_objects(&fixture), 2);
     CU_ASSERT_EQUAL(log_flush(fixture.log, 2, deadline()), LOG_FLUSHED);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 2);
@@ -659,17 +659,17 @@ static void
 test_flush_never_waits_for_a_client(void)
 {
     struct storage_fixture fixture;
-    struct shm_partition view;
+    struct shm_partition mapping;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    storage_client_open(&fixture, &view, NULL);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 100), APPEND_DONE);
-    atomic_store(&view.control->flush_lock, 1);
+    storage_client_open(&fixture, &mapping, NULL);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 100), APPEND_DONE);
+    atomic_store(&mapping.control->flush_lock, 1);
     CU_ASSERT_EQUAL(log_flush(fixture.log, 1, 0), LOG_FLUSHED);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).durable_offset, 1);
-    CU_ASSERT_EQUAL(atomic_load(&view.control->flush_lock), 0);
+    CU_ASSERT_EQUAL(atomic_load(&mapping.control->flush_lock), 0);
     CU_ASSERT_EQUAL(fixture.log->evictions, 0);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     fixture_fini(&fixture);
 }
 
@@ -677,12 +677,12 @@ static void
 test_broker_append_evicts(void)
 {
     struct storage_fixture fixture;
-    struct shm_partition view;
+    struct shm_partition mapping;
     pthread_t thread;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    storage_client_open(&fixture, &view, NULL);
-    struct holder holder = {.view = &view};
+    storage_client_open(&fixture, &mapping, NULL);
+    struct holder holder = {.mapping = &mapping};
     pthread_barrier_init(&holder.barrier, NULL, 2);
     pthread_create(&thread, NULL, hold_lock, &holder);
     pthread_barrier_wait(&holder.barrier);
@@ -703,7 +703,7 @@ test_broker_append_evicts(void)
     struct log_usage usage;
     log_usage(fixture.log, &usage);
     CU_ASSERT_EQUAL(usage.evictions, 1);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     fixture_fini(&fixture);
 }
 
@@ -711,20 +711,20 @@ static void
 test_delete(void)
 {
     struct storage_fixture fixture;
-    struct shm_partition view;
+    struct shm_partition mapping;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    storage_client_open(&fixture, &view, NULL);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
+    storage_client_open(&fixture, &mapping, NULL);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
     CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     CU_ASSERT_EQUAL(log_delete(&fixture.log), 0);
     CU_ASSERT_PTR_NULL(fixture.log);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 10), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_FALSE(log_exists(fixture.manager, &fixture.options));
     CU_ASSERT_EQUAL(fixture_shm_objects(&fixture), 0);
     CU_ASSERT_EQUAL(fixture.checkpoint_count, 0);
     CU_ASSERT_EQUAL(log_remove(fixture.manager, &fixture.options), 0);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 0);
     fixture_fini(&fixture);

@@ -105,18 +105,18 @@ test_step(void)
 static void
 test_small_log(void)
 {
-    struct shm_partition view;
+    struct shm_partition mapping;
     set_up();
     int wakeups = fixture.wakeups;
-    storage_client_open(&fixture, &view, NULL);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 3), APPEND_DONE);
+    storage_client_open(&fixture, &mapping, NULL);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 3), APPEND_DONE);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 3, 1), 1);
     CU_ASSERT_EQUAL(fixture.wakeups, wakeups);
     CU_ASSERT_FALSE(log_needs_maintenance(fixture.log));
     fixture_maintain(&fixture);
     CU_ASSERT(allocated_bytes(segment_name) <= MIB + 65536);
     CU_ASSERT_EQUAL(fixture_count(&fixture, ".log"), 1);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     fixture_fini(&fixture);
 }
 
@@ -158,7 +158,7 @@ static void
 test_early_request(void)
 {
     set_up();
-    _Atomic uint32_t *request_word = &fixture.log->generation->view.control->prealloc_trigger;
+    _Atomic uint32_t *request_word = &fixture.log->generation->mapping.control->prealloc_trigger;
     prealloc_add_writer(fixture.log);
     atomic_store(request_word, 0);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 3, 1), 0);
@@ -173,20 +173,20 @@ test_early_request(void)
 static void
 test_large_batch(void)
 {
-    struct shm_partition view;
+    struct shm_partition mapping;
     set_up();
-    storage_client_open(&fixture, &view, NULL);
+    storage_client_open(&fixture, &mapping, NULL);
     for (int i = 0; i < 3; i++)
-        CU_ASSERT_EQUAL(storage_client_append(&view, RECORD_BYTES), APPEND_DONE);
+        CU_ASSERT_EQUAL(storage_client_append(&mapping, RECORD_BYTES), APPEND_DONE);
     fixture_disk.full = true;
     fixture_maintain(&fixture);
     fixture_disk.full = false;
     CU_ASSERT_FALSE(log_needs_maintenance(fixture.log));
-    CU_ASSERT_EQUAL(storage_client_append(&view, MIB / 2 - 1000), APPEND_NO_SPACE);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, MIB / 2 - 1000), APPEND_NO_SPACE);
     CU_ASSERT(log_needs_maintenance(fixture.log));
     fixture_maintain(&fixture);
-    CU_ASSERT_EQUAL(storage_client_append(&view, MIB / 2 - 1000), APPEND_DONE);
-    shm_partition_fini(&view);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, MIB / 2 - 1000), APPEND_DONE);
+    shm_partition_fini(&mapping);
     fixture_fini(&fixture);
 }
 
@@ -208,18 +208,18 @@ test_largest_batch(void)
 static void
 test_restart(void)
 {
-    struct shm_partition view;
+    struct shm_partition mapping;
     int writers;
     set_up();
     write_fast(16 * MIB);
-    storage_client_open(&fixture, &view, &writers);
+    storage_client_open(&fixture, &mapping, &writers);
     int64_t before = bytes_ahead();
     log_close(&fixture.log);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_maintain(&fixture);
     CU_ASSERT(bytes_ahead() >= before);
     CU_ASSERT(fixture.log->prealloc_step > 16 * MIB);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     close(writers);
     fixture_fini(&fixture);
 }
@@ -249,27 +249,27 @@ test_idle_log_with_a_writer(void)
 {
     set_up();
     write_fast(16 * MIB);
-    atomic_store(&fixture.log->generation->view.control->append_lock, 1);
+    atomic_store(&fixture.log->generation->mapping.control->append_lock, 1);
     backdate_step(MINUTE_MS + 1000);
     fixture_maintain(&fixture);
     CU_ASSERT(allocated_bytes(segment_name) > 40 * MIB);
-    atomic_store(&fixture.log->generation->view.control->append_lock, 0);
+    atomic_store(&fixture.log->generation->mapping.control->append_lock, 0);
     fixture_fini(&fixture);
 }
 
 static void
 test_closed_log(void)
 {
-    struct shm_partition view;
+    struct shm_partition mapping;
     int writers;
     set_up();
     write_fast(16 * MIB);
-    storage_client_open(&fixture, &view, &writers);
+    storage_client_open(&fixture, &mapping, &writers);
     log_close(&fixture.log);
     CU_ASSERT(allocated_bytes(segment_name) > 40 * MIB);
-    CU_ASSERT_EQUAL(storage_client_append(&view, RECORD_BYTES), APPEND_DONE);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, RECORD_BYTES), APPEND_DONE);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     close(writers);
     log_close(&fixture.log);
     CU_ASSERT(allocated_bytes(segment_name) <= 18 * MIB);
@@ -285,7 +285,7 @@ test_after_a_reboot(void)
     set_up();
     write_fast(16 * MIB);
     int64_t records = fixture_bounds(&fixture).end_offset;
-    atomic_store(&fixture.log->generation->view.control->append_lock, 1); /* as in a crash */
+    atomic_store(&fixture.log->generation->mapping.control->append_lock, 1); /* as in a crash */
     fixture_reboot(&fixture);
     CU_ASSERT(allocated_bytes(segment_name) > 40 * MIB);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
@@ -322,19 +322,19 @@ test_spare(void)
 static void
 test_found_full(void)
 {
-    struct shm_partition view;
+    struct shm_partition mapping;
     int writers, appended = 0;
-    storage_client_start(&fixture, &view, &writers);
+    storage_client_start(&fixture, &mapping, &writers);
     log_close(&fixture.log);
-    while (storage_client_append(&view, 9000) == APPEND_DONE)
+    while (storage_client_append(&mapping, 9000) == APPEND_DONE)
         appended++;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 9000), APPEND_NO_SPACE);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 9000), APPEND_NO_SPACE);
     CU_ASSERT(log_needs_maintenance(fixture.log));
     fixture_maintain(&fixture);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 9000), -BUS_ERR_DAEMON_UNAVAILABLE);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 9000), -BUS_ERR_DAEMON_UNAVAILABLE);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 9000, 1), appended);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     close(writers);
     fixture_fini(&fixture);
 }

@@ -35,16 +35,16 @@ static void
 test_restart_adopts_generation(void)
 {
     struct storage_fixture fixture;
-    struct shm_partition view;
+    struct shm_partition mapping;
     int writers;
-    storage_client_start(&fixture, &view, &writers);
+    storage_client_start(&fixture, &mapping, &writers);
     uint32_t generation = fixture_bounds(&fixture).generation;
-    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
     log_close(&fixture.log);
     int appended = 1;
-    while (storage_client_append(&view, 9000) == APPEND_DONE)
+    while (storage_client_append(&mapping, 9000) == APPEND_DONE)
         appended++;
-    CU_ASSERT_EQUAL(shm_flush(&view, appended, deadline()), FLUSH_DONE);
+    CU_ASSERT_EQUAL(shm_flush(&mapping, appended, deadline()), FLUSH_DONE);
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).generation, generation);
@@ -52,11 +52,11 @@ test_restart_adopts_generation(void)
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).durable_offset, appended);
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), appended);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), appended + 1);
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_count(&fixture, ".log"), 3);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     close(writers);
     fixture_fini(&fixture);
 }
@@ -65,14 +65,14 @@ static void
 test_reboot_takes_the_activated_spare(void)
 {
     struct storage_fixture fixture;
-    struct shm_partition view;
+    struct shm_partition mapping;
     int writers;
-    storage_client_start(&fixture, &view, &writers);
+    storage_client_start(&fixture, &mapping, &writers);
     log_close(&fixture.log);
     int appended = 0;
-    while (storage_client_append(&view, 9000) == APPEND_DONE)
+    while (storage_client_append(&mapping, 9000) == APPEND_DONE)
         appended++;
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     close(writers);
     CU_ASSERT_EQUAL(fixture_size(&fixture, "spare-1.log") > 0, 1);
     fixture_reboot(&fixture);
@@ -321,22 +321,22 @@ static void
 test_writers_of_a_lost_page(void)
 {
     struct storage_fixture fixture;
-    struct shm_partition view;
+    struct shm_partition mapping;
     int writers;
-    storage_client_start(&fixture, &view, &writers);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
+    storage_client_start(&fixture, &mapping, &writers);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
     void *word = mmap(NULL, SHM_PAGE_BYTES, PROT_READ, MAP_SHARED, writers, 0);
     CU_ASSERT_FATAL(word != MAP_FAILED);
-    view.ended_generation = word;
+    mapping.ended_generation = word;
     fixture_reboot(&fixture);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 2);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_INDETERMINATE);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_FENCED);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_IN_DOUBT);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_FENCED);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 2);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 3);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     munmap(word, SHM_PAGE_BYTES);
     close(writers);
     fixture_fini(&fixture);
@@ -364,22 +364,22 @@ test_failed_flush_of_previous_generation(void)
 {
     for (int by_client = 0; by_client < 2; by_client++) {
         struct storage_fixture fixture;
-        struct shm_partition view;
+        struct shm_partition mapping;
         int writers;
-        storage_client_start(&fixture, &view, &writers);
-        CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
+        storage_client_start(&fixture, &mapping, &writers);
+        CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
         evicted = fixture.log;
         fixture_disk.on_flush = evict;
         fixture_disk.flush_fails = true;
         int rc =
-            by_client ? shm_flush(&view, 1, deadline()) : log_flush(fixture.log, 1, deadline());
+            by_client ? shm_flush(&mapping, 1, deadline()) : log_flush(fixture.log, 1, deadline());
         CU_ASSERT_EQUAL(rc, -BUS_ERR_KAFKA_STORAGE_ERROR);
         CU_ASSERT_EQUAL(
-            view.late_flush_failure, by_client); /* libbus reports it to the next generation */
+            mapping.late_flush_failure, by_client); /* libbus reports it to the next generation */
         if (!by_client)
             check_offline(&fixture);
         fixture_disk.flush_fails = false;
-        shm_partition_fini(&view);
+        shm_partition_fini(&mapping);
         close(writers);
         fixture_fini(&fixture);
     }
@@ -390,13 +390,13 @@ static void
 test_failed_flush_and_corruption(void)
 {
     struct storage_fixture fixture;
-    struct shm_partition view;
+    struct shm_partition mapping;
     int writers;
-    storage_client_start(&fixture, &view, &writers);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
+    storage_client_start(&fixture, &mapping, &writers);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
     fixture_disk.flush_fails = true;
-    CU_ASSERT_EQUAL(shm_flush(&view, 1, deadline()), -BUS_ERR_KAFKA_STORAGE_ERROR);
-    CU_ASSERT_FALSE(view.late_flush_failure);
+    CU_ASSERT_EQUAL(shm_flush(&mapping, 1, deadline()), -BUS_ERR_KAFKA_STORAGE_ERROR);
+    CU_ASSERT_FALSE(mapping.late_flush_failure);
     fixture_disk.flush_fails = false;
     fixture.log->corrupt = true;
     /* A flushing thread does not wait for the rebuild. */
@@ -405,7 +405,7 @@ test_failed_flush_and_corruption(void)
     CU_ASSERT_EQUAL(fixture.log->rebuilds, 1);
     CU_ASSERT(fixture.log->logged_offline);
     check_offline(&fixture);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     close(writers);
     fixture_fini(&fixture);
 }
@@ -415,17 +415,17 @@ static void
 test_interrupted_eviction(void)
 {
     struct storage_fixture fixture;
-    struct shm_partition view;
+    struct shm_partition mapping;
     int writers;
-    storage_client_start(&fixture, &view, &writers);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
-    atomic_store_explicit(&view.control->state, SHM_STATE_FENCED, memory_order_relaxed);
+    storage_client_start(&fixture, &mapping, &writers);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
+    atomic_store_explicit(&mapping.control->state, SHM_STATE_FENCED, memory_order_relaxed);
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 1);
     for (int i = 0; i < SHM_SLOTS; i++)
-        CU_ASSERT((atomic_load(&view.control->slots[i].published) & SHM_SEALED) != 0);
-    shm_partition_fini(&view);
+        CU_ASSERT((atomic_load(&mapping.control->slots[i].published) & SHM_SEALED) != 0);
+    shm_partition_fini(&mapping);
     close(writers);
     fixture_fini(&fixture);
 }
@@ -702,13 +702,13 @@ static void
 test_forged_epochs(void)
 {
     struct storage_fixture fixture;
-    struct shm_partition view;
+    struct shm_partition mapping;
     struct log_epoch_end end;
     int writers;
-    storage_client_start(&fixture, &view, &writers);
+    storage_client_start(&fixture, &mapping, &writers);
     for (int n = 0; n < 100; n++) {
-        atomic_store(&view.control->leader_epoch, 1000 + n);
-        CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
+        atomic_store(&mapping.control->leader_epoch, 1000 + n);
+        CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
     }
     fixture_maintain(&fixture);
     CU_ASSERT(fixture_size(&fixture, "leader-epoch-checkpoint") < 10);
@@ -719,7 +719,7 @@ test_forged_epochs(void)
     CU_ASSERT_EQUAL(end.end_offset, 100);
     log_close(&fixture.log);
     unlink(fixture_path(&fixture, "leader-epoch-checkpoint"));
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     close(writers);
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);

@@ -29,13 +29,13 @@ set_up(int64_t gap)
     follower_fixture_settle(&f);
 }
 
-/* Scrubs the log from its start. Returns true if that finds damage. */
+/* Scrubs the log from its start. Returns true if that finds corruption. */
 static bool
-find_damage(struct log_damage *damage)
+find_corruption(struct log_corruption *corruption)
 {
     struct scrub_step step = {0};
     int rc = 0;
-    while (rc == 0 && !step.has_damage) {
+    while (rc == 0 && !step.has_corruption) {
         struct scrub_cursor cursor = step.cursor;
         rc = log_scrub_begin(f.storage.log, &cursor, INT64_MAX, &step);
         CU_ASSERT_FATAL(rc >= 0);
@@ -43,29 +43,30 @@ find_damage(struct log_damage *damage)
             CU_ASSERT_EQUAL_FATAL(scrub_step_run(&step), 0);
         scrub_step_fini(&step);
     }
-    *damage = step.damage;
-    return step.has_damage;
+    *corruption = step.corruption;
+    return step.has_corruption;
 }
 
 static int
-repair_with(struct log_damage *damage, size_t first, size_t count)
+repair_with(struct log_corruption *corruption, size_t first, size_t count)
 {
-    return log_repair(f.storage.log, damage, f.model.data + first * batch_size, count * batch_size);
+    return log_repair(
+        f.storage.log, corruption, f.model.data + first * batch_size, count * batch_size);
 }
 
-/* Repairs one damaged range of a log without gaps, batch by batch, and checks the whole log. */
+/* Repairs one corrupt range of a log without gaps, batch by batch, and checks the whole log. */
 static void
 check_repair(int64_t offset)
 {
-    struct log_damage damage;
+    struct log_corruption corruption;
     int rc;
-    CU_ASSERT_FATAL(find_damage(&damage));
-    CU_ASSERT_EQUAL(damage.start.offset, offset);
+    CU_ASSERT_FATAL(find_corruption(&corruption));
+    CU_ASSERT_EQUAL(corruption.start.offset, offset);
     do
-        rc = repair_with(&damage, (size_t)damage.start.offset / 2, 1);
+        rc = repair_with(&corruption, (size_t)corruption.start.offset / 2, 1);
     while (rc == LOG_REPAIR_PARTIAL);
     CU_ASSERT_EQUAL(rc, LOG_REPAIRED);
-    CU_ASSERT_FALSE(find_damage(&damage));
+    CU_ASSERT_FALSE(find_corruption(&corruption));
     follower_fixture_check(&f);
 }
 
@@ -84,7 +85,7 @@ static void
 test_lost_files(void)
 {
     for (int variant = 0; variant < 4; variant++) {
-        struct log_damage damage;
+        struct log_corruption corruption;
         set_up(0);
         const char *path = fixture_path(&f.storage, FIRST_SEGMENT);
         bool is_deleted = variant == 3;
@@ -95,7 +96,7 @@ test_lost_files(void)
         follower_fixture_settle(&f);
         check_repair(is_deleted ? 0 : 2);
         follower_fixture_reopen(&f, FOLLOWER_REBOOT);
-        CU_ASSERT_FALSE(find_damage(&damage));
+        CU_ASSERT_FALSE(find_corruption(&corruption));
         follower_fixture_check(&f);
         follower_fixture_fini(&f);
     }
@@ -114,7 +115,7 @@ test_reader_reports(void)
 }
 
 static void
-test_cut_between_batches(void)
+test_truncated_between_batches(void)
 {
     set_up(0);
     CU_ASSERT_EQUAL(truncate(fixture_path(&f.storage, FIRST_SEGMENT), (off_t)batch_size), 0);
@@ -130,18 +131,18 @@ test_cut_between_batches(void)
 static void
 test_wrong_batches(void)
 {
-    struct log_damage damage;
+    struct log_corruption corruption;
     set_up(0);
     fixture_corrupt(&f.storage, FIRST_SEGMENT, (int64_t)batch_size + 100, 4);
-    CU_ASSERT_FATAL(find_damage(&damage));
-    CU_ASSERT_EQUAL(repair_with(&damage, 0, 2), LOG_REPAIR_MISFIT);
-    CU_ASSERT_EQUAL(repair_with(&damage, 2, 1), LOG_REPAIR_MISFIT);
-    CU_ASSERT_EQUAL(repair_with(&damage, 1, 0), -BUS_ERR_CORRUPT_MESSAGE);
+    CU_ASSERT_FATAL(find_corruption(&corruption));
+    CU_ASSERT_EQUAL(repair_with(&corruption, 0, 2), LOG_REPAIR_MISMATCH);
+    CU_ASSERT_EQUAL(repair_with(&corruption, 2, 1), LOG_REPAIR_MISMATCH);
+    CU_ASSERT_EQUAL(repair_with(&corruption, 1, 0), -BUS_ERR_CORRUPT_MESSAGE);
     f.model.data[batch_size + 200] ^= 1;
-    CU_ASSERT_EQUAL(repair_with(&damage, 1, 1), -BUS_ERR_CORRUPT_MESSAGE);
+    CU_ASSERT_EQUAL(repair_with(&corruption, 1, 1), -BUS_ERR_CORRUPT_MESSAGE);
     f.model.data[batch_size + 200] ^= 1;
     CU_ASSERT_EQUAL(log_restart_at(f.storage.log, 0), 0);
-    CU_ASSERT_NOT_EQUAL(repair_with(&damage, 1, 1), LOG_REPAIRED);
+    CU_ASSERT_NOT_EQUAL(repair_with(&corruption, 1, 1), LOG_REPAIRED);
     CU_ASSERT_EQUAL(fixture_first_nonzero(&f.storage, FIRST_SEGMENT, 0), -1);
     follower_fixture_fini(&f);
 }
@@ -149,28 +150,28 @@ test_wrong_batches(void)
 static void
 test_gaps(void)
 {
-    struct log_damage damage;
+    struct log_corruption corruption;
     set_up(7);
-    CU_ASSERT_FALSE(find_damage(&damage));
+    CU_ASSERT_FALSE(find_corruption(&corruption));
     for (int64_t i = 4; i <= 5; i++)
         fixture_corrupt(&f.storage, FIRST_SEGMENT, i * (int64_t)batch_size + 100, 4);
-    CU_ASSERT_FATAL(find_damage(&damage));
-    CU_ASSERT_EQUAL(damage.start.offset, 8);
-    CU_ASSERT_EQUAL(damage.end_offset, 19);
+    CU_ASSERT_FATAL(find_corruption(&corruption));
+    CU_ASSERT_EQUAL(corruption.start.offset, 8);
+    CU_ASSERT_EQUAL(corruption.end_offset, 19);
     /* A replica that has compacted the first batch away. */
-    CU_ASSERT_EQUAL(repair_with(&damage, 5, 3), LOG_REPAIR_MISFIT);
-    CU_ASSERT_EQUAL(repair_with(&damage, 4, 3), LOG_REPAIRED);
-    CU_ASSERT_FALSE(find_damage(&damage));
+    CU_ASSERT_EQUAL(repair_with(&corruption, 5, 3), LOG_REPAIR_MISMATCH);
+    CU_ASSERT_EQUAL(repair_with(&corruption, 4, 3), LOG_REPAIRED);
+    CU_ASSERT_FALSE(find_corruption(&corruption));
     follower_fixture_check(&f);
     follower_fixture_fini(&f);
 }
 
 static const struct unit_case cases[] = {
-    {"damage to any byte of a batch header is found and repaired", test_every_header_byte},
+    {"corruption of any byte of a batch header is found and repaired", test_every_header_byte},
     {"truncated and deleted segments are restored", test_lost_files},
     {"a failed read is reported once", test_reader_reports},
-    {"a read does not skip the lost end of a segment", test_cut_between_batches},
-    {"batches that do not belong in the damage are not written", test_wrong_batches},
+    {"a read does not skip the lost end of a segment", test_truncated_between_batches},
+    {"batches that do not belong in the corrupt range are not written", test_wrong_batches},
     {"in a log with gaps, only an exact fit is written", test_gaps},
     {NULL, NULL},
 };

@@ -142,7 +142,7 @@ test_killed_inside_an_append(void)
     int fd = open(fixture_path(&f.storage, first_segment), O_WRONLY);
     CU_ASSERT_EQUAL(pwrite(fd, f.model.data, f.model.length, 0), (ssize_t)f.model.length);
     close(fd);
-    follower_fixture_cut_model(&f, 2);
+    follower_fixture_truncate_model(&f, 2);
     follower_fixture_reopen(&f, FOLLOWER_RESTART);
     follower_fixture_set_role(&f, LOG_ROLE_FOLLOWER, 2);
     follower_fixture_fill(&f, 1);
@@ -166,7 +166,7 @@ test_power_loss(void)
     CU_ASSERT_EQUAL(fixture_count(&f.storage, ".log"), 2);
     fixture_corrupt(&f.storage, first_segment, position + 100, 100);
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);
-    follower_fixture_cut_model(&f, durable);
+    follower_fixture_truncate_model(&f, durable);
     follower_fixture_check(&f);
     CU_ASSERT_FALSE(log_has_loss(f.storage.log));
     follower_fixture_fini(&f);
@@ -240,26 +240,26 @@ depose_leader(void)
     write_spy.after_write = NULL;
     follower_fixture_set_role(&f, LOG_ROLE_FOLLOWER, 3);
     CU_ASSERT_EQUAL(log_truncate(f.storage.log, 2), 0);
-    follower_fixture_cut_model(&f, 2);
+    follower_fixture_truncate_model(&f, 2);
     follower_fixture_fill(&f, 3);
 }
 
 static void
 test_stopped_writer(void)
 {
-    struct shm_partition view;
+    struct shm_partition mapping;
     int writers;
     follower_fixture_init(&f);
     follower_fixture_fill(&f, 2);
     follower_fixture_set_role(&f, LOG_ROLE_LEADER, 2);
-    storage_client_open(&f.storage, &view, &writers);
+    storage_client_open(&f.storage, &mapping, &writers);
     write_spy.after_write = depose_leader;
-    CU_ASSERT_EQUAL(storage_client_append(&view, 40000), APPEND_INDETERMINATE);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_FENCED);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 40000), APPEND_IN_DOUBT);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_FENCED);
     log_set_watermarks(f.storage.log, f.end_offset, f.end_offset);
-    CU_ASSERT_EQUAL(atomic_load(&view.control->replicated_offset), 0);
+    CU_ASSERT_EQUAL(atomic_load(&mapping.control->replicated_offset), 0);
     follower_fixture_check(&f);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     close(writers);
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);
     follower_fixture_check(&f);
@@ -269,32 +269,32 @@ test_stopped_writer(void)
 static void
 test_writers_survive_a_restart_in_their_epoch(void)
 {
-    struct shm_partition view;
+    struct shm_partition mapping;
     int writers;
     follower_fixture_init(&f);
     follower_fixture_fill(&f, 1);
     follower_fixture_set_role(&f, LOG_ROLE_LEADER, 2);
-    storage_client_open(&f.storage, &view, &writers);
+    storage_client_open(&f.storage, &mapping, &writers);
     CU_ASSERT_EQUAL(log_arm(f.storage.log), 2);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
-    CU_ASSERT_EQUAL(atomic_load(&view.control->armed), 0);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
+    CU_ASSERT_EQUAL(atomic_load(&mapping.control->armed), 0);
     follower_fixture_reopen(&f, FOLLOWER_RESTART);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
     CU_ASSERT_EQUAL(bounds().epoch_start_offset, 2);
     log_set_watermarks(f.storage.log, 99, 3);
-    CU_ASSERT_EQUAL(atomic_load(&view.control->high_watermark), 4);
-    CU_ASSERT_EQUAL(atomic_load(&view.control->replicated_offset), 3);
-    CU_ASSERT_EQUAL(atomic_load(&view.control->replicated_seq), 1);
+    CU_ASSERT_EQUAL(atomic_load(&mapping.control->high_watermark), 4);
+    CU_ASSERT_EQUAL(atomic_load(&mapping.control->replicated_offset), 3);
+    CU_ASSERT_EQUAL(atomic_load(&mapping.control->replicated_seq), 1);
     log_set_below_min_isr(f.storage.log, true);
     f.storage.options.leader_epoch = 3;
     log_configure(f.storage.log, &f.storage.options);
-    CU_ASSERT(atomic_load(&view.control->flags) & SHM_FLAG_BELOW_MIN_ISR);
+    CU_ASSERT(atomic_load(&mapping.control->flags) & SHM_FLAG_BELOW_MIN_ISR);
     CU_ASSERT_EQUAL(bounds().leader_epoch, 2);
     follower_fixture_reopen(&f, FOLLOWER_RESTART);
-    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_FENCED);
+    CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_FENCED);
     CU_ASSERT_EQUAL(bounds().epoch_start_offset, 4);
     CU_ASSERT_FALSE(log_has_loss(f.storage.log));
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     close(writers);
     follower_fixture_fini(&f);
 }
@@ -330,7 +330,7 @@ test_first_replica_added(void)
             follower_fixture_set_role(&f, LOG_ROLE_LEADER, 1);
         else
             follower_fixture_reopen(&f, (enum follower_outage)outage);
-        CU_ASSERT(f.storage.log->generation->view.control->flags & SHM_FLAG_REPLICATED);
+        CU_ASSERT(f.storage.log->generation->mapping.control->flags & SHM_FLAG_REPLICATED);
         if (outage == FOLLOWER_PAGE_DELETED) { /* it may have lost records, so it must not append */
             struct log_attachment attachment;
             CU_ASSERT_EQUAL(log_attach(f.storage.log, LOG_ACCESS_WRITE, &attachment),
@@ -402,7 +402,7 @@ test_missing_records_are_a_loss(void)
     follower_fixture_settle(&f);
     log_close(&f.storage.log);
     CU_ASSERT_EQUAL(truncate(fixture_path(&f.storage, first_segment), (off_t)kept), 0);
-    follower_fixture_cut_model(&f, 6);
+    follower_fixture_truncate_model(&f, 6);
     for (int i = 0; i < 2; i++) {
         follower_fixture_reopen(&f, FOLLOWER_REBOOT);
         follower_fixture_check(&f);
@@ -429,7 +429,7 @@ test_reboot_of_a_memory_topic(void)
     CU_ASSERT_EQUAL_FATAL(fixture_open(&f.storage), 0);
     follower_fixture_fill(&f, 30);
     CU_ASSERT_EQUAL(log_truncate(f.storage.log, 50), 0);
-    follower_fixture_cut_model(&f, 50);
+    follower_fixture_truncate_model(&f, 50);
     follower_fixture_settle(&f);
     follower_fixture_reopen(&f, FOLLOWER_RESTART);
     follower_fixture_check(&f);
@@ -445,14 +445,14 @@ static void
 test_loss_of_an_unreplicated_log(void)
 {
     for (int i = 0; i < 4; i++) {
-        bool is_damaged = i & 1, reboots = i & 2;
+        bool is_corrupt = i & 1, reboots = i & 2;
         follower_fixture_init(&f);
         follower_fixture_set_role(&f, LOG_ROLE_UNREPLICATED, 1);
         CU_ASSERT_EQUAL(fixture_append(&f.storage, 1, 1000, 1), 0);
-        if (is_damaged)
+        if (is_corrupt)
             fixture_corrupt(&f.storage, first_segment, 500, 10);
         follower_fixture_reopen(&f, reboots ? FOLLOWER_REBOOT : FOLLOWER_PAGE_DELETED);
-        CU_ASSERT_EQUAL(log_has_loss(f.storage.log), is_damaged && !reboots);
+        CU_ASSERT_EQUAL(log_has_loss(f.storage.log), is_corrupt && !reboots);
         follower_fixture_fini(&f);
     }
 }
@@ -477,7 +477,8 @@ static const struct unit_case cases[] = {
         test_cleanup_stays_below_the_high_watermark},
     {"a replica ends where flushed records are missing", test_missing_records_are_a_loss},
     {"a reboot is a loss for a memory topic", test_reboot_of_a_memory_topic},
-    {"a cut without a reboot is a loss for an unreplicated log", test_loss_of_an_unreplicated_log},
+    {"a truncation without a reboot is a loss for an unreplicated log",
+        test_loss_of_an_unreplicated_log},
     {NULL, NULL},
 };
 

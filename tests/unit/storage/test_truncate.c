@@ -59,7 +59,7 @@ check_log_continues(void)
 }
 
 static void
-test_cut_offsets(void)
+test_truncation_offsets(void)
 {
     static const int64_t offsets[][2] = {
         {100, 100}, {99, 98}, {76, 76}, {77, 76}, {50, 50}, {38, 38}, {11, 10}, {1, 0}, {0, 0}};
@@ -68,7 +68,7 @@ test_cut_offsets(void)
         set_up();
         fill();
         CU_ASSERT_EQUAL(log_truncate(f->storage.log, offsets[i][0]), 0);
-        follower_fixture_cut_model(f, end);
+        follower_fixture_truncate_model(f, end);
         struct log_bounds bounds = fixture_bounds(&f->storage);
         CU_ASSERT_EQUAL(bounds.visible_offset, end < 30 ? end : 30);
         CU_ASSERT_EQUAL(bounds.replicated_offset, bounds.visible_offset);
@@ -109,7 +109,8 @@ run_operation(const struct operation *operation)
                                : log_truncate(f->storage.log, operation->offset);
 }
 
-/* Asserts that the log is unchanged or, if `must_be_done` is set or it is not, completely cut. */
+/* Asserts that the log is unchanged or, if `must_be_done` is set or it is not, completely
+ * truncated. */
 static void
 check_outcome(const struct operation *operation, bool must_be_done)
 {
@@ -118,7 +119,7 @@ check_outcome(const struct operation *operation, bool must_be_done)
     if (is_done && operation->restarts)
         follower_fixture_restart_model(f, operation->offset);
     else if (is_done)
-        follower_fixture_cut_model(f, operation->offset);
+        follower_fixture_truncate_model(f, operation->offset);
     CU_ASSERT_EQUAL(bounds.start_offset, is_done && operation->restarts ? operation->offset : 0);
     check_log_continues();
 }
@@ -197,7 +198,7 @@ test_crash_while_the_empty_segment_is_replaced(void)
         set_up();
         fill();
         CU_ASSERT_EQUAL(log_truncate(f->storage.log, 60), 0);
-        follower_fixture_cut_model(f, 60);
+        follower_fixture_truncate_model(f, 60);
         generation_fence_current(f->storage.log);
         crashed = crash_in_child(NULL, after);
         follower_fixture_reopen(f, FOLLOWER_REBOOT);
@@ -210,7 +211,7 @@ static void
 truncate_and_refill(void)
 {
     CU_ASSERT_EQUAL(log_truncate(f->storage.log, 60), 0);
-    follower_fixture_cut_model(f, 60);
+    follower_fixture_truncate_model(f, 60);
     follower_fixture_set_role(f, LOG_ROLE_FOLLOWER, 3);
     for (int i = 0; i < 60; i++)
         follower_fixture_add(f, 0, 1, 10);
@@ -234,7 +235,7 @@ test_truncation_during_a_flush(void)
 static void
 test_reader_keeps_its_pointers(void)
 {
-    struct shm_partition view;
+    struct shm_partition mapping;
     struct cursor cursor;
     struct batch_header header;
     const uint8_t *batches[10];
@@ -242,9 +243,9 @@ test_reader_keeps_its_pointers(void)
     follower_fixture_fill(f, 10);
     follower_fixture_set_role(f, LOG_ROLE_LEADER, 2);
     log_set_watermarks(f->storage.log, 20, 20);
-    storage_client_open(&f->storage, &view, NULL);
-    f->storage.log->has_direct_writer = false; /* the view only reads */
-    cursor_init(&cursor, &view, 0, CURSOR_UNCOMMITTED);
+    storage_client_open(&f->storage, &mapping, NULL);
+    f->storage.log->has_direct_writer = false; /* the mapping only reads */
+    cursor_init(&cursor, &mapping, 0, CURSOR_UNCOMMITTED);
     for (int i = 0; i < 10; i++)
         CU_ASSERT_EQUAL_FATAL(cursor_next(&cursor, &batches[i], &header), CURSOR_BATCH);
     follower_fixture_set_role(f, LOG_ROLE_FOLLOWER, 3);
@@ -254,7 +255,7 @@ test_reader_keeps_its_pointers(void)
     uint8_t *before = malloc(bytes);
     memcpy(before, f->model.data, bytes);
     CU_ASSERT_EQUAL(log_truncate(f->storage.log, 4), 0);
-    follower_fixture_cut_model(f, 4);
+    follower_fixture_truncate_model(f, 4);
     follower_fixture_fill(f, 10);
     follower_fixture_settle(f);
     follower_fixture_reopen(f, FOLLOWER_RESTART);
@@ -266,7 +267,7 @@ test_reader_keeps_its_pointers(void)
     CU_ASSERT_EQUAL(cursor_next(&cursor, &none, &header), CURSOR_FENCED);
     free(before);
     cursor_fini(&cursor);
-    shm_partition_fini(&view);
+    shm_partition_fini(&mapping);
     tear_down();
 }
 
@@ -284,7 +285,7 @@ take_random_step(unsigned *seed)
     } else if (what < 8) {
         CU_ASSERT_EQUAL_FATAL(log_truncate(f->storage.log, offset), 0);
         struct log_bounds after = fixture_bounds(&f->storage);
-        follower_fixture_cut_model(f, offset);
+        follower_fixture_truncate_model(f, offset);
         /* A log that keeps no batch continues at the offset or below it. */
         if (after.start_offset == after.end_offset && log_last_epoch(f->storage.log) < 0)
             follower_fixture_restart_model(f, after.end_offset);
@@ -329,13 +330,14 @@ test_random_histories(void)
 }
 
 static const struct unit_case cases[] = {
-    {"a log is cut at the end of a batch", test_cut_offsets},
-    {"a cut below the start restarts the log", test_below_the_start},
-    {"a crash leaves the old log or the cut one", test_crash_at_every_call},
-    {"a failed call leaves the old log or the cut one", test_failure_of_every_call},
+    {"a log is truncated at the end of a batch", test_truncation_offsets},
+    {"a truncation below the start restarts the log", test_below_the_start},
+    {"a crash leaves the old log or the truncated one", test_crash_at_every_call},
+    {"a failed call leaves the old log or the truncated one", test_failure_of_every_call},
     {"a crash in a later eviction brings no batch back",
         test_crash_while_the_empty_segment_is_replaced},
-    {"a running flush saves no checkpoint past the cut", test_truncation_during_a_flush},
+    {"a running flush saves no checkpoint past the truncation offset",
+        test_truncation_during_a_flush},
     {"a reader keeps valid pointers and is fenced", test_reader_keeps_its_pointers},
     {"random histories match the model", test_random_histories},
     {NULL, NULL},

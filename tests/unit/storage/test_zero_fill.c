@@ -50,7 +50,7 @@ maintain_once(void)
 static void
 append_and_flush(uint32_t times)
 {
-    struct shm_control *control = &fixture.log->generation->view.control[0];
+    struct shm_control *control = &fixture.log->generation->mapping.control[0];
     CU_ASSERT(fixture_append(&fixture, 1, 10, 1) >= 0);
     fixture.log->zero_fill.flush_seq = atomic_fetch_add(&control->flush_seq, times);
     fixture.log->zero_fill.flush_seq_ns = clock_mono_ns() - INT64_C(1000000000);

@@ -35,7 +35,7 @@ static struct writer {
 
     /* While it is not attached, the appended batches are in doubt. */
     bool is_attached;
-    struct shm_partition view;
+    struct shm_partition mapping;
     int lock_fd;
     int32_t node, client_epoch, generation;
     int64_t missing_seq; /* a segment to request, or -1 */
@@ -90,16 +90,16 @@ add_segment(struct writer *w, int fd_index, int64_t seq, int64_t base_offset, in
     MUST(shm_segment_open(fd, (size_t)capacity, true, &segment) == 0);
     segment->seq = seq;
     segment->base_offset = base_offset;
-    shm_partition_add(&w->view, segment);
+    shm_partition_add(&w->mapping, segment);
 }
 
 static void
 detach(struct writer *w)
 {
     if (w->is_attached) {
-        if (!w->view.is_replicated) /* ResolveAppends is only for replicated logs */
+        if (!w->mapping.is_replicated) /* ResolveAppends is only for replicated logs */
             w->done = w->sent;
-        shm_partition_fini(&w->view);
+        shm_partition_fini(&w->mapping);
         close(w->lock_fd);
     }
     shm_broker_page_unmap(w->page);
@@ -134,7 +134,7 @@ on_attach_partition(struct writer *w, const struct attach_partition_response *re
     }
     struct shm_partition_fds fds = {sim_take_fd(c, FD_CONTROL), sim_take_fd(c, FD_DOORBELL)};
     struct shm_source source = {.open = request_segment, .kick = kick, .context = w};
-    MUST(shm_partition_init(&w->view, fds, true, response->topic_id.b, 0, source) == 0);
+    MUST(shm_partition_init(&w->mapping, fds, true, response->topic_id.b, 0, source) == 0);
     for (int i = 0; i < response->segments_count; i++)
         add_segment(w, FD_SEGMENTS + i, response->segments[i].seq,
             response->segments[i].base_offset, response->segments[i].reserved_bytes);
@@ -187,13 +187,13 @@ on_resolution(struct writer *w, int topic, const struct resolve_appends_response
 static uint32_t
 page_flags(const struct writer *w)
 {
-    return atomic_load(&w->view.control->flags);
+    return atomic_load(&w->mapping.control->flags);
 }
 
 static bool
 may_append(const struct writer *w)
 {
-    return !w->view.is_replicated ||
+    return !w->mapping.is_replicated ||
            (sim_now() < w->lease_ms && !(page_flags(w) & SHM_FLAG_BELOW_MIN_ISR));
 }
 
@@ -206,8 +206,8 @@ append(struct writer *w)
         .offset_count = 1,
         .flush = page_flags(w) & SHM_FLAG_FLUSH_ON_ACK};
     struct append_result result;
-    int rc = shm_append(&w->view, &request, 0, &result);
-    MUST(rc != APPEND_BUSY && rc != APPEND_INDETERMINATE); /* no other thread runs meanwhile */
+    int rc = shm_append(&w->mapping, &request, 0, &result);
+    MUST(rc != APPEND_BUSY && rc != APPEND_IN_DOUBT); /* no other thread runs meanwhile */
     if (rc != APPEND_DONE)
         return;
     if (result.must_kick)
@@ -221,18 +221,18 @@ append(struct writer *w)
 static bool
 read_control_page(struct writer *w, int topic)
 {
-    const struct shm_control *control = w->view.control;
-    if (w->view.is_replicated &&
+    const struct shm_control *control = w->mapping.control;
+    if (w->mapping.is_replicated &&
         ((page_flags(w) & SHM_FLAG_FOLLOWER) ||
             (w->done < w->sent && atomic_load(&control->leader_epoch) != w->epoch)))
         return false;
     int64_t committed =
-        w->view.is_replicated ? atomic_load(&control->replicated_offset) : INT64_MAX;
+        w->mapping.is_replicated ? atomic_load(&control->replicated_offset) : INT64_MAX;
     if (page_flags(w) & SHM_FLAG_FLUSH_ON_ACK) {
         if (w->done < w->sent && random_chance(50))
-            (void)shm_flush(&w->view, batch_at(w, w->sent - 1)->offset + 1, 0);
-        if (shm_durable_offset(&w->view) < committed)
-            committed = shm_durable_offset(&w->view);
+            (void)shm_flush(&w->mapping, batch_at(w, w->sent - 1)->offset + 1, 0);
+        if (shm_durable_offset(&w->mapping) < committed)
+            committed = shm_durable_offset(&w->mapping);
     }
     while (w->done < w->sent && batch_at(w, w->done)->offset < committed)
         acknowledge_oldest(w, topic);

@@ -6,7 +6,7 @@
  */
 #include "config.h"
 
-#include "membership.h"
+#include "cluster_join.h"
 
 #include "base/err.h"
 #include "base/programs.h"
@@ -46,7 +46,7 @@ parse_listener(const char *text, struct endpoint *listener)
 }
 
 int
-membership_check_config(const struct config *config)
+cluster_join_check_config(const struct config *config)
 {
     struct endpoint listener;
     const char *text = settings_text(&config->settings, BROKER_CLUSTER_LISTENER);
@@ -182,7 +182,7 @@ check_roles(const struct controller *controller, bool is_joining)
 }
 
 int
-membership_open(const struct config *config, const char *data_dir, struct controller *controller,
+cluster_join_open(const struct config *config, const char *data_dir, struct controller *controller,
     struct transport **transport)
 {
     struct local_member m = {.controller = controller, .data_dir = data_dir};
@@ -217,7 +217,7 @@ membership_open(const struct config *config, const char *data_dir, struct contro
 }
 
 void
-membership_warn_ignored(const struct config *config, const struct metadata_image *image)
+cluster_join_warn_ignored(const struct config *config, const struct metadata_image *image)
 {
     for (unsigned id = 0; image->settings.ends_shared && id < BROKER_SETTINGS; id++) {
         if (!setting_is_shared(id) || !settings_is_set(&config->settings, id))

@@ -2,8 +2,8 @@
  * What busd does at start-up to take part in a cluster: it loads its key, joins if it was given a
  * token, and creates the transport.
  */
-#ifndef MEMBERSHIP_H
-#define MEMBERSHIP_H
+#ifndef CLUSTER_JOIN_H
+#define CLUSTER_JOIN_H
 
 struct config;
 struct controller;
@@ -11,17 +11,17 @@ struct metadata_image;
 struct transport;
 
 /** Validates cluster.listener, without using it. Returns 0 or INVALID_CONFIG. */
-int membership_check_config(const struct config *config);
+int cluster_join_check_config(const struct config *config);
 
 /**
  * Joins a cluster if --join asks for it and the data directory is not a member yet. Then creates
  * `*transport`, which the caller starts and frees; it stays NULL without a cluster.listener. Call
  * it after controller_open(). Returns 0 or a negative error. Blocks: for the disk and the network.
  */
-int membership_open(const struct config *config, const char *data_dir,
+int cluster_join_open(const struct config *config, const char *data_dir,
     struct controller *controller, struct transport **transport);
 
 /** Logs a warning for each shared setting in `config` that differs from the cluster's value. */
-void membership_warn_ignored(const struct config *config, const struct metadata_image *image);
+void cluster_join_warn_ignored(const struct config *config, const struct metadata_image *image);
 
 #endif
