@@ -24,7 +24,7 @@ static const char *const group_type = "classic";
 static enum bus_err
 check_describe(const struct api_request *r, const char *id)
 {
-    enum bus_err error = coordinator_ready(r->api->deps.coordinator, id);
+    enum bus_err error = coordinator_check_group(r, id);
     return error ? error : coordinator_check_access(r, id, ACL_DESCRIBE);
 }
 
@@ -290,7 +290,7 @@ struct group_delete_state {
 static enum bus_err
 check_delete(const struct api_request *r, const char *id)
 {
-    enum bus_err error = coordinator_ready(r->api->deps.coordinator, id);
+    enum bus_err error = coordinator_check_group(r, id);
     if (!error)
         error = coordinator_check_offsets(r, id, ACL_DELETE);
     if (error)

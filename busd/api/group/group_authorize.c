@@ -23,6 +23,21 @@
 /* Limits a joining member's subscription, because all its topics are checked without yielding. */
 enum { JOINING_BYTES_MAX = 1 << 20 };
 
+/* A request hashes the id again for each member or partition, and each record repeats it. */
+enum { GROUP_ID_BYTES_MAX = 1024 };
+
+enum bus_err
+coordinator_check_group(const struct api_request *r, const char *group)
+{
+    size_t bytes = strlen(group);
+    if (bytes <= GROUP_ID_BYTES_MAX)
+        return coordinator_ready(r->api->deps.coordinator, group);
+    err_set(BUS_ERR_INVALID_GROUP_ID, "a group id of %zu bytes exceeds the limit of %d bytes",
+        bytes, GROUP_ID_BYTES_MAX);
+    request_log_bad_data(r);
+    return BUS_ERR_INVALID_GROUP_ID;
+}
+
 struct group *
 coordinator_find(const struct api_request *r, const char *group)
 {

@@ -14,6 +14,12 @@ struct group_member_ref;
 struct group *coordinator_find(const struct api_request *r, const char *group);
 
 /**
+ * The first check of every request for a group. Returns NONE if the group can be served,
+ * INVALID_GROUP_ID, which it logs, if the id is too long, or else the error of coordinator_ready().
+ */
+enum bus_err coordinator_check_group(const struct api_request *r, const char *group);
+
+/**
  * Sets the error text for an unknown group, logs it (see api/request/missing_log.h), and returns
  * GROUP_ID_NOT_FOUND.
  */

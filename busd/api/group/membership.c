@@ -324,7 +324,7 @@ check_join(const struct api_request *r, const struct group_join *join)
     const struct join_group_request *request = r->message;
     if (request->group_id[0] == '\0')
         return BUS_ERR_INVALID_GROUP_ID;
-    enum bus_err error = coordinator_ready(r->api->deps.coordinator, request->group_id);
+    enum bus_err error = coordinator_check_group(r, request->group_id);
     if (error)
         return error;
     bool reads = request->protocols_count > 0 && request->protocol_type &&
@@ -421,7 +421,7 @@ handle_sync_group(struct api_request *r)
         .assignments = assignments,
         .assignment_count = request->assignments_count,
     };
-    enum bus_err error = coordinator_ready(r->api->deps.coordinator, request->group_id);
+    enum bus_err error = coordinator_check_group(r, request->group_id);
     if (error == BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
         error = BUS_ERR_REBALANCE_IN_PROGRESS; /* the code clients expect here; they rejoin */
     if (!error)
@@ -449,7 +449,7 @@ handle_heartbeat(struct api_request *r)
     struct heartbeat_response *out = r->response;
     const struct group_member_ref ref = {
         request->group_id, request->member_id, request->group_instance_id, request->generation_id};
-    enum bus_err error = coordinator_ready(r->api->deps.coordinator, request->group_id);
+    enum bus_err error = coordinator_check_group(r, request->group_id);
     if (!error)
         error = check_member(r, &ref);
     if (!error)
@@ -516,7 +516,7 @@ handle_leave_group(struct api_request *r)
     struct leave_group_response *out = r->response;
     enum bus_err error = request->group_id[0] == '\0'
                              ? BUS_ERR_INVALID_GROUP_ID
-                             : coordinator_ready(r->api->deps.coordinator, request->group_id);
+                             : coordinator_check_group(r, request->group_id);
     if (!error)
         error = coordinator_check_acls(r, request->group_id, ACL_READ);
     if (!error && r->header.api_version > ONE_MEMBER_UNTIL_VERSION)

@@ -138,7 +138,7 @@ check_commit(const struct api_request *r)
     const struct offset_commit_request *request = r->message;
     const struct group_member_ref claim = {request->group_id, request->member_id,
         request->group_instance_id, request->generation_id_or_member_epoch};
-    enum bus_err error = coordinator_ready(r->api->deps.coordinator, request->group_id);
+    enum bus_err error = coordinator_check_group(r, request->group_id);
     if (!error)
         error = coordinator_check_member(r, &claim);
     if (!error && !coordinator_keeps_access(r, request->group_id, request->member_id))
@@ -321,7 +321,7 @@ static enum bus_err
 check_delete(const struct api_request *r)
 {
     const struct offset_delete_request *request = r->message;
-    enum bus_err error = coordinator_ready(r->api->deps.coordinator, request->group_id);
+    enum bus_err error = coordinator_check_group(r, request->group_id);
     if (!error)
         error = coordinator_check_access(r, request->group_id, ACL_DELETE);
     if (error)

@@ -166,7 +166,7 @@ static int
 fill_group(struct api_request *r, const struct offset_fetch_request_group *requested,
     struct offset_fetch_response_group *out)
 {
-    enum bus_err error = coordinator_ready(r->api->deps.coordinator, requested->group_id);
+    enum bus_err error = coordinator_check_group(r, requested->group_id);
     if (!error)
         error = coordinator_check_acls(r, requested->group_id, ACL_DESCRIBE);
     if (out->error_code == 0)

@@ -71,13 +71,17 @@ def produce(bus, topic, count, *options, line="x"):
     bus.busctl("produce", topic, *options, stdin=f"{line}\n" * count)
 
 
-def commit(bus, group, topic, offset):
+def commit_on(client, group, topic, offset):
     """Commits an offset of partition 0. The name of the group is bytes."""
     body = struct.pack(">h", len(group)) + group + struct.pack(">i", -1) + wire.text("")
     body += struct.pack(">qi", -1, 1) + wire.text(topic)
     body += struct.pack(">iiq", 1, 0, offset) + wire.text("")
+    return client.request(OFFSET_COMMIT, 2, body).raw[-2:] == bytes(2)
+
+
+def commit(bus, group, topic, offset):
     with wire.Client(bus.socket) as client:
-        return client.request(OFFSET_COMMIT, 2, body).raw[-2:] == bytes(2)
+        return commit_on(client, group, topic, offset)
 
 
 # ---- one broker ---------------------------------------------------------------------------------
@@ -179,12 +183,13 @@ def follows_the_acls(bus):
 
 def survives_long_group_names():
     """The names of one user's groups can exceed the memory that all responses may take."""
-    with harness.Bus(settings=web.LISTENER) as bus:
+    with harness.Bus(settings={**web.LISTENER, "log.flush.on.ack": "false"}) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
         assert commit(bus, b"first", "t", 0)
-        for i in range(1100):
-            assert commit(bus, b"%32000d" % i, "t", 0)
+        with wire.Client(bus.socket) as client:
+            for i in range(16400):
+                assert commit_on(client, b"%1024d" % i, "t", 0)
         response = web.get(bus, "/metrics")
         assert response.status == 200 and b'{group="first",topic="t"' in response.body
         assert response.body.endswith(b"shmbus_metrics_truncated 1\n")

@@ -261,7 +261,7 @@ def with_metadata(client, name, size):
 
 
 def with_long_name(client, name, size):
-    return join(client, name + "x" * size)[1]
+    return join(client, name + "x" * min(size, 1000))[1]
 
 
 def with_assignment(client, name, size):

@@ -357,6 +357,36 @@ test_long_name(void)
     api_fixture_fini(&f);
 }
 
+static void
+test_group_id_limit(void)
+{
+    char id[1026] = {0};
+    set_up();
+    memset(id, 'g', 1025);
+    CU_ASSERT_NOT_EQUAL_FATAL(send_join_to(0, id, "t"), API_PARKED);
+    CU_ASSERT_EQUAL(take_join(0)->error_code, BUS_ERR_INVALID_GROUP_ID);
+    struct leave_group_request_member leaver = {"m", NULL, NULL};
+    struct leave_group_request leave = {.group_id = id, .members = &leaver, .members_count = 1};
+    const struct leave_group_response *left = api_fixture_call(&f, 1, API_LEAVE_GROUP, 5, &leave);
+    CU_ASSERT_EQUAL(left->error_code, BUS_ERR_INVALID_GROUP_ID);
+    CU_ASSERT_EQUAL(left->members_count, 0);
+    struct offset_commit_request_topic_partition partition = {.committed_offset = 1};
+    struct offset_commit_request_topic topic = {
+        .name = "t", .partitions = &partition, .partitions_count = 1};
+    struct offset_commit_request commit = {.group_id = id,
+        .generation_id_or_member_epoch = -1,
+        .member_id = "",
+        .topics = &topic,
+        .topics_count = 1};
+    const struct offset_commit_response *committed =
+        api_fixture_call(&f, 1, API_OFFSET_COMMIT, 8, &commit);
+    CU_ASSERT_EQUAL(committed->topics[0].partitions[0].error_code, BUS_ERR_INVALID_GROUP_ID);
+    id[1024] = '\0';
+    CU_ASSERT_NOT_EQUAL_FATAL(send_join_to(0, id, "t"), API_PARKED);
+    CU_ASSERT_EQUAL(take_join(0)->error_code, BUS_ERR_MEMBER_ID_REQUIRED);
+    api_fixture_fini(&f);
+}
+
 /** An assignment that does not fit into a batch never will, so the error is not retriable. */
 static void
 test_too_large(void)
@@ -689,6 +719,7 @@ static const struct unit_case cases[] = {
     {"members keep their generation across a restart", test_restart},
     {"rejects an assignment that is too large", test_too_large},
     {"a long name is truncated at a character boundary", test_long_name},
+    {"a group id has at most 1024 bytes", test_group_id_limit},
     {"a static member rejoins under a new id, also across a restart", test_static},
     {"several members leave at once", test_leave},
     {"changed settings take effect immediately", test_settings},
