@@ -266,8 +266,10 @@ read_replica(struct topic *t, int32_t node, struct cached_log *log, const struct
     SIM_MUST(now->visible_offset >= old.visible_offset && now->visible_offset <= now->end_offset,
         "R3: %s: the high watermark of node %d goes from %" PRId64 " to %" PRId64, t->name, node,
         old.visible_offset, now->visible_offset);
-    if (now->role == LOG_ROLE_LEADER)
-        check_leader(t, node, now, continues && now->end_offset > old.end_offset);
+    /* Until a broker has registered, its log may have a role from outdated metadata. */
+    bool has_appended = continues && now->end_offset > old.end_offset;
+    if (now->role == LOG_ROLE_LEADER && (has_appended || replica_check_leader(log) == 0))
+        check_leader(t, node, now, has_appended);
     for (int64_t i = max64(old.end_offset, now->start_offset); i < now->end_offset;)
         i = read_batches(t, node, log->log, i);
     for (int64_t i = max64(old.visible_offset, now->start_offset); i < now->visible_offset; i++)
