@@ -146,7 +146,7 @@ def verify_during_compaction():
         stops = 0
         for n in itertools.count(1):
             send(bus, workload, 15000)
-            env = bus.environment(fault=f"before:open@t-0/0:{n}:stop")
+            env = bus.environment(fault=f"before:open@0000000000:{n}:stop")
             verifier = bus.spawn(command, "verify", env=env)
             harness.until(lambda c=verifier: c.state() in "TZ", "the process to stop or exit")
             if not verifier.alive():
