@@ -4,5 +4,5 @@
 . "$(dirname "$0")/files.sh"
 
 require_version mypy 1.0.1
-cd bindings/python
+cd bindings/python || exit
 mypy --strict --python-version 3.9 --cache-dir /dev/null shmbus
