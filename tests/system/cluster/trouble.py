@@ -4,6 +4,8 @@ without a quorum, and hostile clients on the cluster port (F15)."""
 
 import base64
 import contextlib
+import hashlib
+import itertools
 import os
 import pathlib
 import random
@@ -46,6 +48,22 @@ def tls_context(directory, seed):
     return context
 
 
+def invite(broker):
+    """Returns the cluster's id, the hash of the broker's key, and the seed of a new token."""
+    *_, cluster_id, secrets = broker.busctl("cluster", "invite").stdout.strip().split("/")
+    return cluster_id, bytes.fromhex(secrets)[:32], bytes.fromhex(secrets)[32:64]
+
+
+def preface(broker, seed):
+    """Returns the preface of busd/transport/preface.h that names the key with this seed."""
+    command = ["openssl", "pkey", "-inform", "DER", "-pubout", "-outform", "DER"]
+    private = ED25519_PKCS8_PREFIX + seed
+    public = subprocess.run(command, input=private, check=True, capture_output=True).stdout[-32:]
+    secret = hashlib.sha512(invite(broker)[1]).digest()
+    masked = bytes(a ^ b for a, b in zip(hashlib.sha256(public).digest(), secret[16:]))
+    return b"shmbus\r\n" + secret[:16] + masked
+
+
 def compact(data):
     return bytes([len(data) + 1]) + data
 
@@ -77,11 +95,13 @@ def connect(broker):
     return socket.create_connection((broker.address, cluster.PORT), harness.TIMEOUT_S)
 
 
-def exchange(broker, context, data, until=None):
-    """Sends the data. Returns the response up to `until`; by default, it half-closes the
-    connection and reads until busd closes it too."""
+def exchange(broker, first_bytes, context, data, until=None):
+    """Sends `first_bytes`, and then the data, through TLS if there is a context. Returns the
+    response up to `until`; by default, it half-closes the connection and reads until busd closes
+    it too."""
     response = b""
     with contextlib.suppress(ssl.SSLError, ConnectionError), connect(broker) as plain:
+        plain.sendall(first_bytes)
         with context.wrap_socket(plain) if context else plain as link:
             link.sendall(data)
             if not until:
@@ -99,9 +119,9 @@ def hostile_clients(brokers):
     for broker in brokers:
         load.start_clients(broker)
     load.wait_recovered()
-    token = a.busctl("cluster", "invite").stdout.strip()
-    *_, cluster_id, secrets = token.split("/")
-    invited = tls_context(a.directory, bytes.fromhex(secrets)[32:64])
+    cluster_id, _, token_seed = invite(a)
+    prefaces = {broker: preface(broker, token_seed) for broker in brokers}
+    invited = tls_context(a.directory, token_seed)
     outsiders = [tls_context(a.directory, seed) for seed in (None, generator.randbytes(32))]
     greeting = hello(cluster_id, 0, JOINING)
 
@@ -109,16 +129,17 @@ def hostile_clients(brokers):
         (hello(cluster_id, 2, CONTROL), b"has not that broker's key"),
         (greeting + join_request(generator), b"wrong signature"),
     ):
-        assert text in exchange(a, invited, data, until=text), text
-    for context in outsiders:
-        assert exchange(a, context, greeting, until=cluster_id.encode()) == b""
+        assert text in exchange(a, prefaces[a], invited, data, until=text), text
+    for first_bytes, context in itertools.product((b"", prefaces[a]), outsiders):
+        assert exchange(a, first_bytes, context, greeting, until=cluster_id.encode()) == b""
 
     with contextlib.ExitStack() as idle:
         for number in range(60):
             target = generator.choice(brokers.brokers)
             noise = generator.randbytes(generator.choice((1, 5, 100, 70000)))
             idle.enter_context(connect(target))
-            exchange(target, generator.choice((None, *outsiders)), noise)
+            first_bytes = generator.choice((b"", prefaces[target]))
+            exchange(target, first_bytes, generator.choice((None, *outsiders)), noise)
             kind = generator.choice((HELLO, KEEP_ALIVE, JOIN_REQUEST, JOIN_RESPONSE, *MEMBERS_ONLY))
             garbage = (
                 noise,
@@ -128,7 +149,7 @@ def hostile_clients(brokers):
                 greeting + mutated(generator, join_request(generator)),
                 greeting + join_request(generator) * 20,
             )
-            exchange(target, invited, garbage[number % len(garbage)])
+            exchange(target, prefaces[target], invited, garbage[number % len(garbage)])
         load.wait_recovered()
         # Idle connections do not keep a member out.
         c = brokers.node(3)
