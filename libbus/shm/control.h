@@ -21,7 +21,7 @@
 #define SHM_DOORBELL_MAGIC UINT64_C(0x6c65622d73756273) /* "sbus-bel" */
 
 enum {
-    SHM_LAYOUT_VERSION = 2,
+    SHM_LAYOUT_VERSION = 1,
     SHM_PAGE_BYTES = 4096,
     SHM_SLOTS = 8,         /* segments tracked per page: slot = seq % SHM_SLOTS */
     SHM_ID_BYTES = 16,     /* topic id, boot id */

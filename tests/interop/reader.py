@@ -288,7 +288,7 @@ class ControlPage:
     def __init__(self, data):
         expect(len(data) == 4096, "wrong page size")
         magic, layout, self.partition = struct.unpack_from("=QIi", data, 0)
-        expect(magic == 0x6C74632D73756273 and layout == 2, f"magic {magic:x}, layout {layout}")
+        expect(magic == 0x6C74632D73756273 and layout == 1, f"magic {magic:x}, layout {layout}")
         (self.state,) = struct.unpack_from("=I", data, 64)
         (self.active,) = struct.unpack_from("=q", data, 192)
         (self.durable_offset,) = struct.unpack_from("=q", data, 320)

@@ -186,12 +186,12 @@ def attach(topic, layout):
 
 
 def layout_mismatch():
-    code, text = attach("kept", 2)
+    code, text = attach("kept", 1)
     assert (code, text) == (0, ""), (code, text)
-    for version in (99, 1, 0, -1, 2**31 - 1):
+    for version in (99, 2, 0, -1, 2**31 - 1):
         code, text = attach("kept", version)
         assert code != 0, version
-        for word in (f"client uses version {version} ", "busd uses 2", "same shmbus version"):
+        for word in (f"client uses version {version} ", "busd uses 1", "same shmbus version"):
             assert word in text, (word, text)
 
 

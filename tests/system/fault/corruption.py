@@ -411,9 +411,9 @@ def corrupt_page(path, how, rng):
     elif how == "garbage":
         data[:] = rng.randbytes(len(data))
     elif how == "a newer layout":
-        data[8:12] = struct.pack("<I", 3)
+        data[8:12] = struct.pack("<I", 2)
     elif how == "an older layout":
-        data[8:12] = struct.pack("<I", 1)
+        data[8:12] = struct.pack("<I", 0)
     elif how == "truncated":
         del data[100:]
     elif how == "empty":

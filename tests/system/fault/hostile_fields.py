@@ -309,7 +309,7 @@ class Fixture:
             "ops.key": "consumer_byte_rate",
             "ops.value": 1e15,
             "feature": "metadata.version",
-            "layout_version": 2,
+            "layout_version": 1,
             "copied.partitions": 1,
             "is_cancel": 1,
             **self.state,
