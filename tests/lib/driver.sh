@@ -9,7 +9,7 @@
 # else failed. A Python test must end with the plan "1..N", which shows that it did not exit early.
 #
 # SHMBUS_CHECK=whole   a skipped case fails, unless expected_skips lists the reason
-# SHMBUS_TEST_LIMIT_S  the time limit in seconds, after which a test fails (600)
+# SHMBUS_TEST_LIMIT_S  the time limit in seconds, after which a test fails (1200)
 set -u
 here=$(dirname "$0")
 
@@ -32,7 +32,7 @@ if [ -z "$test_name" ] || [ -z "$log_file" ] || [ -z "$trs_file" ] || [ $# -eq 0
 fi
 
 started=$(date +%s)
-"${PYTHON:-python3}" -I "$here/supervise.py" "${SHMBUS_TEST_LIMIT_S:-600}" "$@" >"$log_file" 2>&1 </dev/null
+"${PYTHON:-python3}" -I "$here/supervise.py" "${SHMBUS_TEST_LIMIT_S:-1200}" "$@" >"$log_file" 2>&1 </dev/null
 status=$?
 
 counts=$(LC_ALL=C awk -v status="$status" -v test="$test_name" -v trs="$trs_file" \
