@@ -563,9 +563,9 @@ log_cache_truncate(struct cached_log *log, int64_t offset)
 }
 
 int
-log_cache_restart_at(struct cached_log *log, int64_t offset)
+log_cache_restart_at(struct cached_log *log, int64_t offset, const struct buf *producer_state)
 {
-    return end_truncation(log, -1, log_restart_at(log->log, offset));
+    return end_truncation(log, -1, log_restart_at(log->log, offset, producer_state));
 }
 
 /* ---- waiting readers ------------------------------------------------------------------------ */

@@ -17,6 +17,7 @@
 
 #include <pthread.h>
 
+struct buf;
 struct metadata_image;
 struct topic_image;
 struct log;
@@ -165,7 +166,7 @@ void log_cache_request_flush(struct cached_log *log, int64_t offset);
 int log_cache_truncate(struct cached_log *log, int64_t offset);
 
 /** Works like log_cache_truncate() for log_restart_at(). */
-int log_cache_restart_at(struct cached_log *log, int64_t offset);
+int log_cache_restart_at(struct cached_log *log, int64_t offset, const struct buf *producer_state);
 
 /** Registers a request that waits for records, and pins the log until log_cache_wait_end(). */
 void log_cache_wait_begin(struct cached_log *log);

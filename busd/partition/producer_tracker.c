@@ -379,6 +379,37 @@ trackers_record_append(struct producer_trackers *trackers, const struct cached_l
     pthread_mutex_unlock(&trackers->lock);
 }
 
+/** Looks up a log's tracker without applying new batches. The caller holds `lock`. */
+static int
+get_reconciled_tracker(
+    struct producer_trackers *trackers, struct log *log, struct producer_tracker **tracker)
+{
+    struct log_bounds bounds;
+    /* This fails for a deleted topic, because log_end() precedes trackers_delete(), so no
+     * tracker is created for it. Holding the lock also keeps the tracker from advancing past these
+     * bounds. */
+    int rc = log_bounds(log, &bounds);
+    if (rc == 0)
+        rc = get_tracker(trackers, log, tracker);
+    if (rc == 0)
+        rc = reconcile_with_log(trackers, *tracker, log, &bounds);
+    if (rc == 0)
+        (*tracker)->used_ms = trackers_now_ms(trackers);
+    return rc;
+}
+
+int
+trackers_pack(struct producer_trackers *trackers, struct cached_log *log, struct buf *out)
+{
+    struct producer_tracker *tracker = NULL;
+    pthread_mutex_lock(&trackers->lock);
+    int rc = get_reconciled_tracker(trackers, log->log, &tracker);
+    if (rc == 0)
+        rc = producer_state_pack(&tracker->state, trackers_now_ms(trackers), out);
+    pthread_mutex_unlock(&trackers->lock);
+    return rc;
+}
+
 /* ---- callbacks from log maintenance ---------------------------------------------------------- */
 
 static int64_t
@@ -386,19 +417,9 @@ on_scan_start(void *context, struct log *log)
 {
     struct producer_trackers *trackers = context;
     struct producer_tracker *tracker = NULL;
-    struct log_bounds bounds;
     pthread_mutex_lock(&trackers->lock);
-    /* This fails for a deleted topic, because log_end() precedes trackers_delete(), so no
-     * tracker is created for it. Holding the lock also keeps the tracker from advancing past these
-     * bounds. */
-    int rc = log_bounds(log, &bounds);
-    if (rc == 0)
-        rc = get_tracker(trackers, log, &tracker);
-    if (rc == 0)
-        rc = reconcile_with_log(trackers, tracker, log, &bounds);
+    int rc = get_reconciled_tracker(trackers, log, &tracker);
     int64_t offset = rc == 0 ? tracker->next_offset : -1;
-    if (rc == 0)
-        tracker->used_ms = trackers_now_ms(trackers);
     pthread_mutex_unlock(&trackers->lock);
     return offset;
 }
@@ -432,9 +453,8 @@ on_save_requested(void *context, struct log *log)
  * state in memory may have dropped earlier batches of a producer for those that are now removed.
  */
 static int
-on_truncate(void *context, struct log *log, int64_t offset)
+forget_batches(struct producer_trackers *trackers, struct log *log, int64_t offset)
 {
-    struct producer_trackers *trackers = context;
     struct log_bounds bounds;
     pthread_mutex_lock(&trackers->save_lock);
     pthread_mutex_lock(&trackers->lock);
@@ -455,6 +475,44 @@ on_truncate(void *context, struct log *log, int64_t offset)
     pthread_mutex_unlock(&trackers->lock);
     pthread_mutex_unlock(&trackers->save_lock);
     return is_ahead ? tracker_save(trackers, log) : rc;
+}
+
+/** Durably takes over what the leader knows of the batches below `offset`. */
+static int
+adopt_state(
+    struct producer_trackers *trackers, struct log *log, int64_t offset, const struct buf *packed)
+{
+    struct producer_tracker *tracker = NULL;
+    pthread_mutex_lock(&trackers->lock);
+    int rc = get_tracker(trackers, log, &tracker);
+    if (rc == 0) {
+        reset_tracker(tracker, offset);
+        tracker->loaded = false;
+        rc = producer_state_unpack(
+            &tracker->state, packed->data, packed->length, trackers_now_ms(trackers));
+        producer_state_truncate(&tracker->state, offset);
+        tracker_mark_dirty(trackers, tracker);
+    }
+    pthread_mutex_unlock(&trackers->lock);
+    if (rc == 0)
+        rc = tracker_save(trackers, log);
+    if (rc != -BUS_ERR_CORRUPT_MESSAGE && rc != -BUS_ERR_LIMIT_REACHED)
+        return rc;
+    /* Another attempt would fail too, and the partition needs its replica. */
+    trace(TRACE_WARNING,
+        "cannot store the producer state of a leader; retries of deleted batches may not be "
+        "recognized as duplicates: %s",
+        err_text());
+    return 0;
+}
+
+static int
+on_truncate(void *context, struct log *log, int64_t offset, const struct buf *replacement)
+{
+    int rc = forget_batches(context, log, replacement ? 0 : offset);
+    if (rc == 0 && replacement && replacement->length > 0)
+        rc = adopt_state(context, log, offset, replacement);
+    return rc;
 }
 
 /* ---- periodic work --------------------------------------------------------------------------- */

@@ -16,6 +16,7 @@
 
 struct producer_state;
 struct batch_metadata;
+struct buf;
 struct clock_source;
 struct topic_image;
 struct controller;
@@ -69,6 +70,12 @@ void trackers_record_append(struct producer_trackers *trackers, const struct cac
  */
 int trackers_inspect(struct producer_trackers *trackers, struct cached_log *log,
     int (*inspect)(void *context, const struct producer_state *state), void *context);
+
+/**
+ * Appends a log's producer state to `out`, for log_restart_at() on a follower. It covers at least
+ * the batches that the log has deleted. Returns 0 or a negative error.
+ */
+int trackers_pack(struct producer_trackers *trackers, struct cached_log *log, struct buf *out);
 
 /** Applies changed settings. */
 void trackers_configure(struct producer_trackers *trackers);

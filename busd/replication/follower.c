@@ -279,6 +279,20 @@ request_truncation(struct replica *replica, enum replica_truncation truncation, 
 }
 
 static void
+on_out_of_range(struct replica *replica, const struct peer_replica_data_partition *in)
+{
+    buf_clear(&replica->producer_state);
+    if (in->producer_state.len > 0)
+        buf_put(&replica->producer_state, in->producer_state.data, (size_t)in->producer_state.len);
+    if (buf_failed(&replica->producer_state)) {
+        buf_fini(&replica->producer_state);
+        back_off(replica);
+        return;
+    }
+    request_truncation(replica, TRUNCATION_RESTART, in->start_offset);
+}
+
+static void
 on_diverging(struct replica *replica, struct epoch_end leader)
 {
     struct log_epoch_end own = {-1, -1};
@@ -306,7 +320,7 @@ on_entry(struct replica *replica, const struct peer_replica_data_partition *in)
         on_diverging(replica, (struct epoch_end){in->diverging_epoch, in->diverging_offset});
     } else if (is_answer && in->error_code == BUS_ERR_OFFSET_OUT_OF_RANGE &&
                in->start_offset >= 0) {
-        request_truncation(replica, TRUNCATION_RESTART, in->start_offset);
+        on_out_of_range(replica, in);
     } else if (in->error_code != 0 || in->is_diverging) {
         back_off(replica);
     } else {

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/list.h"
 #include "base/trace.h"
+#include "partition/producer_tracker.h"
 #include "record/batch_header.h"
 #include "replication/component.h"
 #include "replication/divergence.h"
@@ -236,6 +237,28 @@ leader_run(struct replica *replica, const struct log_bounds *bounds)
 
 /* ---- messages from followers ----------------------------------------------------------------- */
 
+/*
+ * Tells a follower to start again at `offset`. It will never see the earlier batches, but must
+ * recognize their retries if it becomes the leader, so the producer state goes to r->records. If
+ * the message is full, the follower is refused and asks again.
+ */
+static void
+restart_follower(struct replica *replica, int64_t offset, struct peer_replica_data_partition *out)
+{
+    struct replication *r = replica->owner;
+    size_t before = r->records.length;
+    if (before >= MESSAGE_BYTES_MAX)
+        return;
+    if (trackers_pack(r->options.trackers, replica->log, &r->records) < 0) {
+        role_trace_error(replica, "send the producer state to a follower");
+        r->records.length = before;
+        return;
+    }
+    out->error_code = BUS_ERR_OFFSET_OUT_OF_RANGE;
+    out->start_offset = offset;
+    out->producer_state.len = (int32_t)(r->records.length - before);
+}
+
 /* Checks the follower's log and opens its stream. Returns false after describing why not. */
 static bool
 start_stream(struct replica *replica, int index, struct replication_peer *peer,
@@ -266,8 +289,7 @@ start_stream(struct replica *replica, int index, struct replication_peer *peer,
         out->diverging_offset = end.end_offset;
         return false;
     case DIVERGENCE_RESTART:
-        out->error_code = BUS_ERR_OFFSET_OUT_OF_RANGE;
-        out->start_offset = bounds.start_offset;
+        restart_follower(replica, bounds.start_offset, out);
         return false;
     case DIVERGENCE_NONE:
         break;
@@ -319,6 +341,7 @@ leader_on_fetch(
     if (peer->rights_epoch != fetch->rights_epoch)
         task_wake(&r->send_task);
     peer->rights_epoch = fetch->rights_epoch;
+    buf_clear(&r->records);
     for (int32_t i = 0; i < fetch->partitions_count; i++) {
         const struct peer_replica_fetch_partition *in = &fetch->partitions[i];
         struct peer_replica_data_partition *out = &refusals.partitions[refusals.partitions_count];
@@ -327,6 +350,12 @@ leader_on_fetch(
             .fetch_id = in->fetch_id,
             .error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER};
         refusals.partitions_count += !on_entry(r, peer, fetch, in, out);
+    }
+    size_t at = 0;
+    for (int32_t i = 0; i < refusals.partitions_count; i++) {
+        struct bytes *state = &refusals.partitions[i].producer_state;
+        state->data = state->len > 0 ? r->records.data + at : NULL;
+        at += (size_t)state->len;
     }
     if (refusals.partitions_count > 0)
         transport_send(r->transport, peer->inbound, PEER_REPLICA_DATA, &refusals);

@@ -40,6 +40,7 @@ struct replica {
     int32_t led_epoch;            /* the last epoch that this or an earlier run may have led */
     enum replica_truncation truncation;
     int64_t truncation_offset;
+    struct buf producer_state; /* the leader's, for TRUNCATION_RESTART; else empty */
     enum replica_loss loss;
     int64_t failing_ms; /* since when the log has been unusable; -1 if it is usable */
     int64_t retry_ms;   /* the next attempt to reconcile it */

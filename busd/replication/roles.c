@@ -129,6 +129,7 @@ stop_role(struct replica *replica)
     } else {
         follower_stop(replica, true);
         replica->truncation = TRUNCATION_NONE; /* only the current leader may ask for one */
+        buf_fini(&replica->producer_state);
     }
     replica->role = REPLICA_IDLE;
     check_invariants(replica);
@@ -268,7 +269,7 @@ truncate_log(struct replica *replica, const struct log_bounds *bounds)
 {
     int64_t offset = replica->truncation_offset;
     bool restarts = replica->truncation == TRUNCATION_RESTART || offset < bounds->start_offset;
-    int rc = restarts ? log_cache_restart_at(replica->log, offset)
+    int rc = restarts ? log_cache_restart_at(replica->log, offset, &replica->producer_state)
                       : log_cache_truncate(replica->log, offset);
     if (rc != 0)
         return rc;
@@ -284,6 +285,7 @@ truncate_log(struct replica *replica, const struct log_bounds *bounds)
             replica->topic->name, replica->index, bounds->end_offset, offset,
             bounds->visible_offset);
     replica->truncation = TRUNCATION_NONE;
+    buf_fini(&replica->producer_state);
     replica->sole_offset = 0;
     scrub_abort(replica);
     if (restarts)

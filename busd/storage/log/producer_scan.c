@@ -252,9 +252,9 @@ producer_scan_before_recycle(struct log *log, int64_t offset)
 }
 
 int
-producer_scan_truncate(struct log *log, int64_t offset)
+producer_scan_truncate(struct log *log, int64_t offset, const struct buf *replacement)
 {
     const struct producer_state_ops *ops = &log->manager->producer_ops;
     log->producer_scan = (struct producer_scan_state){0};
-    return ops->truncate ? ops->truncate(ops->context, log, offset) : 0;
+    return ops->truncate ? ops->truncate(ops->context, log, offset, replacement) : 0;
 }

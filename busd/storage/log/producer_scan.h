@@ -9,6 +9,7 @@
 #include <stdint.h>
 
 struct batch_header;
+struct buf;
 struct log;
 struct log_manager;
 
@@ -29,8 +30,12 @@ struct producer_state_ops {
     void (*apply)(void *context, struct log *log, const struct scanned_range *range);
     /** Makes the state durable before records are deleted. Returns 0 or an error. */
     int (*persist)(void *context, struct log *log);
-    /** Durably forgets the batches from `offset` on, before a truncation. Returns 0 or an error. */
-    int (*truncate)(void *context, struct log *log, int64_t offset);
+    /**
+     * Durably forgets the batches from `offset` on, before a truncation. Unless it is NULL,
+     * `replacement` gives the state of the earlier ones, as the leader has serialized it; an empty
+     * buffer stands for no producers. Returns 0 or an error.
+     */
+    int (*truncate)(void *context, struct log *log, int64_t offset, const struct buf *replacement);
     void *context;
 };
 

@@ -46,7 +46,7 @@ bool producer_scan_before_delete(struct log *log, int64_t offset);
  */
 bool producer_scan_before_recycle(struct log *log, int64_t offset);
 
-/** Removes the batches from `offset` on from the producer state. Returns 0 or an error. */
-int producer_scan_truncate(struct log *log, int64_t offset);
+/** Calls `truncate` of the producer_state_ops. Returns 0 or an error. */
+int producer_scan_truncate(struct log *log, int64_t offset, const struct buf *replacement);
 
 #endif

@@ -449,6 +449,6 @@ log_append_replica(struct log *log, const uint8_t *batches, size_t n)
     /* After DeleteRecords, the leader's log may start inside a batch. */
     int64_t base_offset = header_at(&append, 0).base_offset;
     if (base_offset < bounds.end_offset)
-        rc = log_restart_at(log, base_offset);
+        rc = log_restart_at(log, base_offset, NULL);
     return rc != 0 ? rc : append_batches(log, &append);
 }

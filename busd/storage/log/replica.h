@@ -77,9 +77,10 @@ int log_truncate(struct log *log, int64_t offset);
 
 /**
  * Removes all batches from a follower, which continues at `offset`, above or below its old end.
- * Otherwise works like log_truncate().
+ * `producer_state` (borrowed) replaces the log's own; see producer_state_ops. With NULL, the log
+ * keeps its state for the batches below `offset`. Otherwise works like log_truncate().
  */
-int log_restart_at(struct log *log, int64_t offset);
+int log_restart_at(struct log *log, int64_t offset, const struct buf *producer_state);
 
 /**
  * Has maintenance advance the log start offset to the leader's, at most to the high watermark.

@@ -246,7 +246,7 @@ apply_truncation(struct log *log, const struct truncation *truncation)
 
 /* Settles the files and the producer state, while the log is still unchanged. */
 static int
-prepare_truncation(struct log *log, const struct truncation *truncation)
+prepare_truncation(struct log *log, int64_t offset, const struct buf *producer_state)
 {
     /* A running compaction may take a removed record for the latest one of its key. */
     compaction_detach(log);
@@ -256,12 +256,12 @@ prepare_truncation(struct log *log, const struct truncation *truncation)
             "an earlier compaction could not be completed; restart busd to finish it");
     if (rc == 0)
         rc = prealloc_rename_spares(log);
-    return rc < 0 ? rc : producer_scan_truncate(log, truncation->restarts ? 0 : truncation->offset);
+    return rc < 0 ? rc : producer_scan_truncate(log, offset, producer_state);
 }
 
 /* Requires log->maintenance_lock. */
 static int
-truncate_log(struct log *log, int64_t offset, bool restarts)
+truncate_log(struct log *log, int64_t offset, bool restarts, const struct buf *producer_state)
 {
     struct truncation truncation = {.offset = offset, .restarts = true};
     struct shm_tail tail;
@@ -272,7 +272,7 @@ truncate_log(struct log *log, int64_t offset, bool restarts)
     pthread_mutex_unlock(&log->mutex);
     if (rc < 0 || (!restarts && offset >= tail.end_offset))
         return rc;
-    rc = prepare_truncation(log, &truncation);
+    rc = prepare_truncation(log, truncation.offset, producer_state);
     if (rc < 0)
         return rc;
     pthread_mutex_lock(&log->mutex);
@@ -287,7 +287,7 @@ truncate_log(struct log *log, int64_t offset, bool restarts)
 }
 
 static int
-truncate_follower(struct log *log, int64_t offset, bool restarts)
+truncate_follower(struct log *log, int64_t offset, bool restarts, const struct buf *producer_state)
 {
     struct log_bounds bounds;
     int rc = log_bounds(log, &bounds);
@@ -300,7 +300,7 @@ truncate_follower(struct log *log, int64_t offset, bool restarts)
     if (rc == 0) {
         if (!log_maintenance_trylock(log))
             return LOG_REPLICA_BUSY;
-        rc = truncate_log(log, offset, restarts);
+        rc = truncate_log(log, offset, restarts, producer_state);
         pthread_mutex_unlock(&log->maintenance_lock);
     }
     return err_prefix(rc, "cannot truncate %s at offset %" PRId64, log->name, offset);
@@ -309,11 +309,11 @@ truncate_follower(struct log *log, int64_t offset, bool restarts)
 int
 log_truncate(struct log *log, int64_t offset)
 {
-    return truncate_follower(log, offset, false);
+    return truncate_follower(log, offset, false, NULL);
 }
 
 int
-log_restart_at(struct log *log, int64_t offset)
+log_restart_at(struct log *log, int64_t offset, const struct buf *producer_state)
 {
-    return truncate_follower(log, offset, true);
+    return truncate_follower(log, offset, true, producer_state);
 }

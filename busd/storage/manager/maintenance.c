@@ -246,7 +246,7 @@ run_maintenance(struct log *log, bool *more)
     bool may_be_truncated = rebuilds && log_is_replicated(log);
     pthread_mutex_unlock(&log->mutex);
     if (rc == 0 && may_be_truncated)
-        rc = producer_scan_truncate(log, tail.end_offset);
+        rc = producer_scan_truncate(log, tail.end_offset, NULL);
     if (rc < 0) {
         compaction_detach(log); /* do not hold up the compaction of other partitions */
         return rc;

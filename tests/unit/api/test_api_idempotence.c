@@ -553,16 +553,24 @@ find_original(struct cached_log *log, int64_t id, int32_t sequence)
                                           : rc;
 }
 
+/** Returns the log of topic t as a follower. */
+static struct cached_log *
+open_follower(void)
+{
+    struct cached_log *log;
+    const struct topic_image *topic = image_find_topic(&f.controller.image, "t");
+    CU_ASSERT_EQUAL_FATAL(log_cache_get(&f.broker.cache, topic, 0, &log), 0);
+    CU_ASSERT_EQUAL_FATAL(log_set_role(log->log, LOG_ROLE_FOLLOWER, 50), 0);
+    return log;
+}
+
 /** The saved snapshot is missing (0), below the truncation offset (1), or above it (2). */
 static void
 test_truncated_follower(void)
 {
     for (int snapshot = 0; snapshot < 3; snapshot++) {
-        struct cached_log *log;
         set_up(NULL);
-        const struct topic_image *topic = image_find_topic(&f.controller.image, "t");
-        CU_ASSERT_EQUAL_FATAL(log_cache_get(&f.broker.cache, topic, 0, &log), 0);
-        CU_ASSERT_EQUAL_FATAL(log_set_role(log->log, LOG_ROLE_FOLLOWER, 50), 0);
+        struct cached_log *log = open_follower();
         for (int i = 0; i < 10; i++) {
             replicate(log, 5, i, i);
             CU_ASSERT_EQUAL(find_original(log, 5, i), i);
@@ -582,10 +590,54 @@ test_truncated_follower(void)
         CU_ASSERT_EQUAL(find_original(log, 5, 6), -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
         CU_ASSERT_EQUAL(find_original(log, 6, 11), 11);
         trackers_checkpoint(f.broker.trackers);
-        CU_ASSERT_EQUAL(log_cache_restart_at(log, 12), 0);
+        CU_ASSERT_EQUAL(log_cache_restart_at(log, 12, &(struct buf){0}), 0);
         CU_ASSERT_EQUAL(find_original(log, 6, 11), -1);
         tear_down();
     }
+}
+
+static void
+test_restarted_follower(void)
+{
+    struct buf state = {0};
+    set_up(NULL);
+    struct cached_log *log = open_follower();
+    for (int i = 0; i < 4; i++)
+        replicate(log, 5, i, i);
+    CU_ASSERT_EQUAL(find_original(log, 5, 3), 3);
+    CU_ASSERT_EQUAL(trackers_pack(f.broker.trackers, log, &state), 0);
+    tear_down();
+
+    set_up(NULL);
+    log = open_follower();
+    replicate(log, 6, 0, 0);
+    CU_ASSERT_EQUAL(find_original(log, 6, 0), 0);
+    CU_ASSERT_EQUAL(log_cache_restart_at(log, 3, &state), 0);
+    CU_ASSERT_EQUAL(find_original(log, 5, 2), 2);
+    CU_ASSERT_EQUAL(find_original(log, 5, 3), -1);
+    CU_ASSERT_EQUAL(find_original(log, 6, 0), -1);
+
+    /* This removes every segment, and reloads the state from its snapshot. */
+    replicate(log, 5, 3, 3);
+    CU_ASSERT_EQUAL(log_cache_truncate(log, 3), 0);
+    CU_ASSERT_EQUAL(find_original(log, 5, 2), 2);
+    CU_ASSERT_EQUAL(find_original(log, 5, 3), -1);
+
+    /* The leader's log starts inside a batch. */
+    CU_ASSERT_EQUAL(log_cache_restart_at(log, 4, &state), 0);
+    struct bytes batch = make_batch(7, 0, 0, 2);
+    struct buf copy = {0};
+    buf_put(&copy, batch.data, (size_t)batch.len);
+    batch_patch(copy.data, 3, 50);
+    CU_ASSERT_EQUAL(log_append_replica(log->log, copy.data, copy.length), 0);
+    CU_ASSERT_EQUAL(find_original(log, 5, 2), 2);
+    buf_fini(&copy);
+
+    state.length--; /* a corrupt state does not keep the log from being copied */
+    CU_ASSERT_EQUAL(log_cache_restart_at(log, 9, &state), 0);
+    CU_ASSERT_EQUAL(find_original(log, 5, 2), -1);
+    buf_fini(&state);
+    tear_down();
 }
 
 static const struct unit_case cases[] = {
@@ -593,6 +645,7 @@ static const struct unit_case cases[] = {
     {"a duplicate gets the offset of the original", test_duplicates},
     {"batches of direct producers are tracked", test_direct},
     {"a follower's producer state follows a truncation", test_truncated_follower},
+    {"a follower knows the batches that its leader has deleted", test_restarted_follower},
     {"producer state survives a restart", test_restart},
     {"producer state survives the deletion of records", test_records_deleted},
     {"a snapshot that diverges from the log is discarded", test_diverged_snapshot},

@@ -141,7 +141,7 @@ test_wrong_batches(void)
     f.model.data[batch_size + 200] ^= 1;
     CU_ASSERT_EQUAL(repair_with(&corruption, 1, 1), -BUS_ERR_CORRUPT_MESSAGE);
     f.model.data[batch_size + 200] ^= 1;
-    CU_ASSERT_EQUAL(log_restart_at(f.storage.log, 0), 0);
+    CU_ASSERT_EQUAL(log_restart_at(f.storage.log, 0, NULL), 0);
     CU_ASSERT_NOT_EQUAL(repair_with(&corruption, 1, 1), LOG_REPAIRED);
     CU_ASSERT_EQUAL(fixture_first_nonzero(&f.storage, FIRST_SEGMENT, 0), -1);
     follower_fixture_fini(&f);

@@ -122,7 +122,7 @@ static void
 test_start_inside_a_batch(void)
 {
     follower_fixture_init(&f);
-    CU_ASSERT_EQUAL(log_restart_at(f.storage.log, 101), 0);
+    CU_ASSERT_EQUAL(log_restart_at(f.storage.log, 101, NULL), 0);
     follower_fixture_restart_model(&f, 100);
     follower_fixture_fill(&f, 2);
     follower_fixture_check(&f);

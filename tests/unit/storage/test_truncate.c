@@ -105,7 +105,7 @@ static const struct operation operations[] = {
 static int
 run_operation(const struct operation *operation)
 {
-    return operation->restarts ? log_restart_at(f->storage.log, operation->offset)
+    return operation->restarts ? log_restart_at(f->storage.log, operation->offset, NULL)
                                : log_truncate(f->storage.log, operation->offset);
 }
 
@@ -260,7 +260,7 @@ test_reader_keeps_its_pointers(void)
     follower_fixture_settle(f);
     follower_fixture_reopen(f, FOLLOWER_RESTART);
     follower_fixture_settle(f);
-    CU_ASSERT_EQUAL(log_restart_at(f->storage.log, 0), 0);
+    CU_ASSERT_EQUAL(log_restart_at(f->storage.log, 0, NULL), 0);
     int64_t retry_ms;
     CU_ASSERT_EQUAL(log_manager_empty_trash(f->storage.manager, &retry_ms), 0);
     CU_ASSERT_EQUAL(memcmp(batches[0], before, bytes), 0);
@@ -305,7 +305,7 @@ take_random_step(unsigned *seed)
         (void)log_mark_corrupt(f->storage.log, "test");
         fixture_maintain(&f->storage);
     } else {
-        CU_ASSERT_EQUAL_FATAL(log_restart_at(f->storage.log, 2 * offset), 0);
+        CU_ASSERT_EQUAL_FATAL(log_restart_at(f->storage.log, 2 * offset, NULL), 0);
         follower_fixture_restart_model(f, 2 * offset);
     }
 }
