@@ -241,9 +241,15 @@ prepare_remove(struct metadata_image *image, const struct node_info *old, int32_
 }
 
 static int
-prepare_lost(
-    struct metadata_image *image, const struct node_info *old, struct metadata_delta *delta)
+prepare_lost(struct metadata_image *image, const struct node_info *old, int32_t raft_id,
+    struct metadata_delta *delta)
 {
+    /* A proposal can be committed long after its request has timed out and been repeated. */
+    if (raft_id != 0 && raft_id != (int32_t)old->raft_id)
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "cannot give up broker %" PRId32
+            ": it has been replaced since this was requested; see `" BUSCTL " cluster status`",
+            old->id);
     int rc = edit_node(delta, old);
     if (rc == 0)
         rc = revoke_key(image, delta, old, REVOKED_AS_LOST);
@@ -267,7 +273,7 @@ prepare_departure(struct metadata_image *image, const struct metadata_record *re
         return prepare_drain(image, old, record->drain.mode, delta);
     if (record->type == METADATA_NODE_REMOVE)
         return prepare_remove(image, old, record->removal.step, delta);
-    return prepare_lost(image, old, delta);
+    return prepare_lost(image, old, record->loss.raft_id, delta);
 }
 
 /* ---- replacing ------------------------------------------------------------------------------- */

@@ -148,6 +148,9 @@ struct metadata_record {
             int32_t uses;
         } invite; /* NODE_INVITE */
         struct {
+            int32_t raft_id; /* the low 32 bits of the broker's; 0 matches any */
+        } loss;              /* NODE_LOST */
+        struct {
             int32_t invitation_id; /* -1 for all */
         } revoke;                  /* TOKEN_REVOKE */
         struct {

@@ -39,10 +39,13 @@ departure_check_down(const struct api_request *r, int32_t node)
 int
 departure_give_up(const struct api_request *r, int32_t node, struct metadata_record *record)
 {
+    const struct node_info *info = image_find_node(request_cluster(r), node);
     int rc = departure_check_down(r, node);
     if (rc == 0)
         rc = controller_check(r->api->deps.controller, record);
-    *record = (struct metadata_record){.type = METADATA_NODE_LOST, .node = node};
+    *record = (struct metadata_record){.type = METADATA_NODE_LOST,
+        .node = node,
+        .loss.raft_id = info ? (int32_t)info->raft_id : 0};
     return rc == -BUS_ERR_ELIGIBLE_LEADERS_NOT_AVAILABLE ? 0 : rc;
 }
 

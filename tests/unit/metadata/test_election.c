@@ -367,11 +367,14 @@ test_replace(void)
     CU_ASSERT_EQUAL(replace(2, 11), -BUS_ERR_ELIGIBLE_LEADERS_NOT_AVAILABLE);
     /* A replica that is behind is better than an empty one. */
     MUST_APPLY(NODE_UNFENCE, .node = 3);
-    MUST_APPLY(NODE_LOST, .node = 2);
+    MUST_APPLY(NODE_LOST, .node = 2, .loss.raft_id = 2);
     EXPECT("3@2 3/");
     MUST_APPLY(NODE_UNFENCE, .node = 2);
     CU_ASSERT(image_find_node(&image, 2)->is_fenced);
     CU_ASSERT_EQUAL(replace(2, 11), 0);
+    /* Records that were proposed before the replacement do not apply to the new broker. */
+    CU_ASSERT_EQUAL(APPLY(NODE_LOST, .node = 2, .loss.raft_id = 2), -BUS_ERR_INVALID_REQUEST);
+    CU_ASSERT_FALSE(image_find_node(&image, 2)->is_lost);
     struct node_addresses old = {.key = {2}, .host = "host", .port = 2};
     CU_ASSERT_EQUAL(APPLY(NODE_REGISTER, .node = 2, .addresses = &old), -BUS_ERR_INVALID_REQUEST);
     stop_cluster();

@@ -219,7 +219,9 @@ sim_members_operate(int32_t via)
     else if (!cluster.is_calm && random_below(1000) < retire_permille * (has_no_disk ? 20 : 1))
         m->is_retiring = !m->is_retiring && sim_members_have_joined();
     if (has_no_disk && needs_force(node))
-        sim_propose(via, &(struct metadata_record){.type = METADATA_NODE_LOST, .node = node->id});
+        sim_propose(via, &(struct metadata_record){.type = METADATA_NODE_LOST,
+                             .node = node->id,
+                             .loss.raft_id = (int32_t)node->raft_id});
     else if (m->is_retiring && !(cluster.is_calm && has_no_disk && random_chance(10)))
         retire(via, node);
     else if (has_no_disk)
