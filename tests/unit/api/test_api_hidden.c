@@ -187,8 +187,8 @@ static void
 fill(const struct schema *schema, int16_t version, const struct probe *probe, void *out)
 {
     wire_init(schema, out);
-    for (const struct field *field = schema->fields; field < schema->fields + schema->field_count;
-         field++) {
+    for (size_t i = 0; i < (size_t)schema->field_count; i++) {
+        const struct field *field = &schema->fields[i];
         char *member = (char *)out + field->offset;
         if (version < field->first || version > field->last)
             continue;
