@@ -23,12 +23,10 @@ enum subscription_status
 subscription_each_topic_in(
     struct bytes metadata, bool (*each)(void *context, const char *topic, size_t n), void *context)
 {
-    const uint8_t *at = metadata.data, *end = at + (metadata.len > 0 ? metadata.len : 0);
-    if (end - at < HEAD_BYTES)
+    if (metadata.len < HEAD_BYTES || subscription_is_too_long(metadata))
         return SUBSCRIPTION_UNREADABLE;
+    const uint8_t *at = metadata.data, *end = at + metadata.len;
     int32_t topics = bytes_get_i32(at + 2);
-    if (subscription_is_too_long(metadata))
-        return SUBSCRIPTION_UNREADABLE;
     for (at += HEAD_BYTES; topics > 0; topics--) {
         int n = end - at >= 2 ? bytes_get_i16(at) : -1;
         if (n < 0 || end - at - 2 < n)
