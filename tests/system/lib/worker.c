@@ -21,7 +21,8 @@
  *   worker.partition=N     the partition; -1 produces by key, or consumes all partitions
  *   worker.size=BYTES      the maximum value size
  *   worker.pause_us=US     produce: the pause between records, which keeps the history short
- *   worker.stop_in=SEQ     produce: stop (SIGSTOP) while libbus copies the value of this record
+ *   worker.stop_in=SEQ     produce: stop (SIGSTOP) while libbus copies a value into the log, once,
+ *                          for the first record from SEQ on that takes the short path
  *   worker.from=OFFSET     consume: the start offset
  *   worker.give_up_ms=MS   consume: exit after this long without a record
  *   worker.commit_ms=MS    group: commit after a record this often; prints
@@ -39,6 +40,7 @@
  * TEXT", and on exit its position as "end PARTITION OFFSET".
  */
 #include "record/crc32c.h"
+#include "shm/lock.h"
 
 #include <bus/bus.h>
 #include <errno.h>
@@ -209,17 +211,22 @@ should_send(long seq)
 }
 
 static void *trapped; /* VALUE_BYTES_MAX bytes */
+static volatile sig_atomic_t has_stopped;
 
 static void
 on_trap(int number)
 {
     (void)number;
     signal(SIGSEGV, SIG_DFL);
-    raise(SIGSTOP);
+    /* The general path reads the value before it takes the append lock. */
+    if (shm_lock_self.head && shm_lock_has_pending(shm_lock_self.head)) {
+        has_stopped = 1;
+        raise(SIGSTOP);
+    }
     mprotect(trapped, VALUE_BYTES_MAX, PROT_READ);
 }
 
-/* Moves the value to memory whose first access stops the process. */
+/* Moves the value to memory whose first access calls on_trap(). */
 static void
 trap_value(struct bus_message *message)
 {
@@ -240,7 +247,7 @@ produce(struct bus *bus)
     for (long seq = 0; should_send(seq); seq++) {
         struct bus_delivery delivery;
         struct bus_message message = next_message(seq);
-        if (seq == options.stop_in)
+        if (options.stop_in >= 0 && seq >= options.stop_in && !has_stopped)
             trap_value(&message);
         int rc = bus_send(topic, &message, &delivery);
         if (rc < 0)
