@@ -156,7 +156,7 @@ def rejected_position(leader, other):
     send(leader, "position", 2)
 
     def attach(client, offset, epoch):
-        body = b"\0\x09position" + struct.pack(">ibi", 0, 1, 2)
+        body = b"\0\x09position" + struct.pack(">ibi", 0, 1, 1)
         body += struct.pack(">BBBiBBq", 2, 0, 4, epoch, 1, 8, offset)
         return struct.unpack_from(">h", client.request(ATTACH_PARTITION, 0, body).raw, 5)[0]
 
