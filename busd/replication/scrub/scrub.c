@@ -196,7 +196,8 @@ free_job(struct async_job *job)
 static int
 start_job(struct replication *r, struct scrub_step *step)
 {
-    static const struct worker_options options = {.name = "busd-scrubber", .jobs_max = JOBS_MAX};
+    static const struct worker_options options = {
+        .name = "busd-scrubber", .jobs_max = JOBS_MAX, .priority = PRIORITY_BACKGROUND};
     struct scrubber *s = &r->scrubber;
     struct scrub_job *job = malloc(sizeof *job);
     if (!job) {
