@@ -464,6 +464,11 @@ libbusd_la_SOURCES += \
 	busd/api/status/clients.h \
 	busd/api/status/health.c \
 	busd/api/status/health.h \
+	busd/api/status/health_cluster.c \
+	busd/api/status/health_partitions.c \
+	busd/api/status/health_resources.c \
+	busd/api/status/health_survey.c \
+	busd/api/status/health_survey.h \
 	busd/api/status/viewer.h \
 	busd/api/security/scram_credentials.c
 

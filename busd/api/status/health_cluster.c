@@ -1,0 +1,110 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The health checks of the quorum and the brokers, and the readiness of this broker.
+ */
+#include "api/status/health_survey.h"
+#include "base/programs.h"
+#include "controller/controller.h"
+#include "runtime/clock_source.h"
+
+static bool
+is_reachable(const struct metadata_image *image, const struct quorum_member *member)
+{
+    int64_t timeout_ms = settings_int(&image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS);
+    return member->node == image->local_node ||
+           (member->is_connected && member->silent_ms < timeout_ms);
+}
+
+static void
+count_voters(const struct metadata_image *image, const struct quorum_status *quorum, int *voters,
+    int *reachable)
+{
+    *voters = *reachable = 0;
+    for (size_t i = 0; i < quorum->member_count; i++) {
+        *voters += quorum->members[i].is_voter;
+        *reachable += quorum->members[i].is_voter && is_reachable(image, &quorum->members[i]);
+    }
+}
+
+static void
+check_quorum(struct survey *s, const struct quorum_status *quorum)
+{
+    int voters, reachable;
+    count_voters(s->image, quorum, &voters, &reachable);
+    if (voters > 0 && reachable <= voters / 2)
+        survey_add_problem(s,
+            health_critical("quorum",
+                "start the other brokers, or repair the network; if they are gone "
+                "for good, see '" BUSCTL " cluster recover'"),
+            "no quorum: this broker reaches %d of %d voters, so the metadata cannot change and "
+            "replicated partitions accept no writes",
+            reachable, voters);
+    else if (quorum->controller < 0)
+        survey_add_problem(s,
+            health_critical("quorum",
+                "if this lasts, see the logs of the brokers, and check that each "
+                "reaches all others"),
+            "no controller: the voters are electing one");
+}
+
+static void
+check_brokers(struct survey *s, const struct quorum_status *quorum)
+{
+    struct subjects down = {0}, fenced = {0}, lost = {0};
+    bool is_self_fenced = false;
+    for (size_t i = 0; i < quorum->member_count; i++) {
+        const struct node_info *node = image_find_node(s->image, quorum->members[i].node);
+        if (!node)
+            continue;
+        struct subjects *subjects = node->is_lost                                  ? &lost
+                                    : !is_reachable(s->image, &quorum->members[i]) ? &down
+                                    : node->is_fenced                              ? &fenced
+                                                                                   : NULL;
+        if (subjects)
+            subjects_add(subjects, "%d (%s)", node->id, node->addresses.host);
+        is_self_fenced |= node->is_fenced && node->id == s->image->local_node;
+    }
+    /* What the absence of another broker breaks is a critical problem of its own. */
+    survey_add_subjects(s, &down, "brokers that do not respond",
+        health_warning("broker_down", "start busd there, or check that its cluster.listener is "
+                                      "reachable"));
+    survey_add_subjects(s, &fenced, "brokers that are running, but fenced",
+        (is_self_fenced ? health_critical : health_warning)("broker_fenced",
+            "a broker is fenced until it reaches the controller and has caught up with the "
+            "metadata; if this lasts, see its log"));
+    survey_add_subjects(s, &lost, "brokers that were given up",
+        health_warning("broker_lost",
+            "replace each with '" BUSCTL " cluster invite --replace ID', or drain and remove it"));
+}
+
+void
+health_check_cluster(struct survey *s)
+{
+    check_quorum(s, s->quorum);
+    check_brokers(s, s->quorum);
+}
+
+const char *
+health_why_not_ready(struct api *api)
+{
+    const struct controller *controller = api->deps.controller;
+    if (!controller_is_member(controller))
+        return NULL;
+    const struct node_info *self =
+        image_find_node(&controller->image, controller->image.local_node);
+    struct quorum_status quorum;
+    int voters, reachable;
+    controller_status(controller, &quorum);
+    count_voters(&controller->image, &quorum, &voters, &reachable);
+    if (controller->is_leaving)
+        return "this broker is stopping";
+    if (voters > 0 && reachable <= voters / 2)
+        return "this broker does not reach a quorum";
+    if (!self || !controller_is_registered(controller))
+        return "this broker has not registered with the controller yet";
+    if (self->is_fenced)
+        return "this broker is fenced";
+    /* The lease outlasts a quick election, in which the broker goes on serving. */
+    if (controller_lease_ms(controller) <= clock_source_mono_ms(api->deps.clock))
+        return "this broker has no contact with a controller";
+    return NULL;
+}

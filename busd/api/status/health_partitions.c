@@ -1,0 +1,82 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The health checks of the partitions: their metadata, and their logs on this broker.
+ */
+#include "api/status/health_survey.h"
+#include "base/programs.h"
+#include "partition/log_cache.h"
+#include "replication/replica.h"
+#include "storage/manager/manager.h"
+
+/** Each partition is in at most one of the first three lists, and in one of the others. */
+struct findings {
+    struct subjects offline, below_min_isr, under_replicated;
+    struct subjects failed, corrupt, unmaintained, uncompacted;
+};
+
+static void
+survey_log(struct survey *s, struct findings *found, const struct topic_image *topic,
+    const struct cached_log *log)
+{
+    struct log_faults faults;
+    log_faults(log->log, &faults);
+    bool in_memory = settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY;
+    struct subjects *subjects = faults.is_offline          ? &found->failed
+                                : faults.lacks_space       ? &s->blocked[in_memory]
+                                : replica_is_corrupt(log)  ? &found->corrupt
+                                : faults.maintenance_fails ? &found->unmaintained
+                                : faults.compaction_fails  ? &found->uncompacted
+                                                           : NULL;
+    if (subjects)
+        subjects_add(subjects, "%s-%d", topic->name, log->partition);
+}
+
+static void
+survey_topic(struct survey *s, struct findings *found, const struct topic_image *topic)
+{
+    for (int32_t i = 0; i < topic->partition_count; i++) {
+        const struct partition_info *partition = &topic->partitions[i];
+        int32_t expected = partition->replica_count - partition->adding_count;
+        struct subjects *subjects = image_leader(s->image, partition) < 0  ? &found->offline
+                                    : !image_has_min_isr(topic, partition) ? &found->below_min_isr
+                                    : partition->isr_count < expected ? &found->under_replicated
+                                                                      : NULL;
+        if (subjects)
+            subjects_add(subjects, "%s-%d", topic->name, i);
+        const struct cached_log *log = log_cache_find(s->api->deps.cache, topic->id.b, i);
+        if (log)
+            survey_log(s, found, topic, log);
+    }
+}
+
+void
+health_check_partitions(struct survey *s)
+{
+    struct findings found = {0};
+    for (size_t i = 0; i < s->image->topic_count; i++)
+        if (viewer_sees_topic(&s->viewer, image_topic_at(s->image, i)))
+            survey_topic(s, &found, image_topic_at(s->image, i));
+    survey_add_subjects(s, &found.offline, "offline partitions, which have no leader",
+        health_critical("offline_partitions", "start a broker that has all their records; '" BUSCTL
+                                              " topic describe TOPIC' lists the replicas"));
+    survey_add_subjects(s, &found.below_min_isr,
+        "partitions that reject acks=all, with fewer in-sync replicas than min.insync.replicas",
+        health_critical("under_min_isr", "start the missing brokers, or lower that setting"));
+    survey_add_subjects(s, &found.under_replicated, "under-replicated partitions",
+        health_warning("under_replicated",
+            "start the missing brokers; if a broker runs and does not "
+            "catch up, check its health and its log"));
+    survey_add_subjects(s, &found.failed, "partitions that are offline after a storage error",
+        health_critical(
+            "storage_error", "see the log of busd, check the disk, and then restart busd"));
+    survey_add_subjects(s, &found.corrupt,
+        "replicas with corrupt records that are not repaired yet",
+        health_warning("corrupt_records",
+            "start the brokers that have the other replicas, and check this broker's disk"));
+    survey_add_subjects(s, &found.unmaintained,
+        "partitions whose rolls, indexing or retention fail",
+        health_warning("log_maintenance", "see the log of busd for the cause"));
+    survey_add_subjects(s, &found.uncompacted, "partitions whose last compaction failed",
+        health_warning("compaction",
+            "see the log of busd for the cause, and try again with '" BUSCTL
+            " topic compact TOPIC'"));
+}

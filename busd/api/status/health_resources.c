@@ -1,0 +1,162 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The health checks of this broker's space, files and limits.
+ */
+#include "api/request/authorize.h"
+#include "api/request/handlers.h"
+#include "api/status/health_survey.h"
+#include "base/clock.h"
+#include "base/programs.h"
+#include "controller/controller.h"
+#include "coordinator/group/coordinator.h"
+#include "coordinator/group/group.h"
+#include "partition/log_cache.h"
+#include "replication/mirror/mirror.h"
+#include "storage/manager/manager.h"
+#include "storage/shm/shm_dir.h"
+
+#include <stdio.h>
+#include <string.h>
+#include <sys/statvfs.h>
+
+enum {
+    MIB = 1 << 20,
+    LOW_SPACE_PERCENT = 10,    /* less free space is a warning, */
+    LOW_SPACE_MIB_MAX = 10240, /* unless it is still this much */
+    NO_SPACE_MIB = 2,          /* less is not enough for the first write to a partition */
+    LOW_LIMIT_DIVISOR = 10,    /* a limit of which at most a tenth remains is a warning */
+    OPEN_FAILURE_MS = 60000,   /* a log that no client has asked for since then may work again */
+};
+
+static void
+check_open_failure(struct survey *s)
+{
+    const struct open_failure *failure = &s->api->deps.cache->open_failure;
+    struct uuid id;
+    memcpy(id.b, failure->key, sizeof id.b);
+    const struct topic_image *topic = image_find_topic_by_id(s->image, &id);
+    if (failure->reason[0] && topic && viewer_sees_topic(&s->viewer, topic) &&
+        clock_mono_ms() - failure->time_ms < OPEN_FAILURE_MS)
+        survey_add_problem(s,
+            health_critical("log_open",
+                "remove the cause; busd tries again when a client needs the "
+                "partition"),
+            "cannot open %s", failure->reason);
+}
+
+static void
+check_space(struct survey *s, bool in_memory)
+{
+    const char *path = in_memory ? SHM_DIR_PARENT : s->api->deps.data_dir;
+    const char *what = in_memory ? "shared memory" : "disk space";
+    struct subjects *blocked = &s->blocked[in_memory];
+    struct health_problem kind = health_warning("disk_space",
+        "lower retention.bytes or retention.ms, delete records or topics, or enlarge the file "
+        "system; '" BUSCTL " top' shows the size of each topic");
+    if (in_memory)
+        kind = health_warning("shared_memory",
+            "lower retention.bytes of the topics with storage.type=memory, delete their records, "
+            "or enlarge " SHM_DIR_PARENT " (mount -o remount,size=SIZE, or --shm-size for a "
+            "container)");
+
+    char figures[HEALTH_MESSAGE_BYTES / 4] = "";
+    bool is_low = false, is_full = blocked->count > 0;
+    struct statvfs fs;
+    /* A tmpfs without a limit has no blocks. */
+    if (!s->report->is_partial && statvfs(path, &fs) == 0 && fs.f_blocks > 0) {
+        uint64_t free_mib = (uint64_t)fs.f_bavail * fs.f_frsize / MIB;
+        bool lacks_inodes = fs.f_files > 0 && fs.f_favail == 0;
+        is_low =
+            fs.f_bavail * 100 < fs.f_blocks * LOW_SPACE_PERCENT && free_mib < LOW_SPACE_MIB_MAX;
+        is_full |= free_mib < NO_SPACE_MIB || lacks_inodes;
+        snprintf(figures, sizeof figures, " in %.400s (%llu of %llu MiB free%s)", path,
+            (unsigned long long)free_mib, (unsigned long long)fs.f_blocks * fs.f_frsize / MIB,
+            lacks_inodes ? ", but no inodes" : "");
+    }
+    if (is_full)
+        kind.severity = HEALTH_CRITICAL;
+    if (is_full || is_low)
+        survey_add_problem(s, kind, "%s %s is left%s%s%s", is_full ? "no" : "little", what, figures,
+            blocked->count > 0 ? "; partitions that cannot grow: " : "", subjects_text(blocked));
+}
+
+static void
+check_daemon(struct survey *s)
+{
+    const struct api_deps *deps = &s->api->deps;
+    if (deps->controller->store.failure < 0 || log_manager_checkpoints_fail(deps->manager))
+        survey_add_problem(s,
+            health_critical("metadata_store",
+                "see the log of busd; free disk space, or raise metadata.map.bytes"),
+            "the metadata or the recovery checkpoints cannot be saved");
+    if (s->api->revocation_failed)
+        survey_add_problem(s,
+            health_warning("revocation", "see the log of busd, which keeps trying"),
+            "a client may still have direct access to a partition, although its right was revoked");
+}
+
+/* ---- limits ---------------------------------------------------------------------------------- */
+
+/** The limits that are nearly used up. Names the first one that each setting determines. */
+struct exhausted_limits {
+    bool names_owners; /* the names of users and groups are for administrators */
+    bool is_named[BROKER_SETTINGS];
+    char text[HEALTH_MESSAGE_BYTES];
+};
+
+static void
+visit_limit(void *context, const struct limit_usage *usage)
+{
+    struct exhausted_limits *limits = context;
+    int64_t high = usage->max - usage->max / LOW_LIMIT_DIVISOR;
+    if (usage->used == 0 || usage->used < high || limits->is_named[usage->setting])
+        return;
+    limits->is_named[usage->setting] = true;
+    const char *owner = usage->owner && !limits->names_owners ? "a client" : usage->owner;
+    size_t n = strlen(limits->text);
+    snprintf(limits->text + n, sizeof limits->text - n, "%s%s (%.100s%s%lld of %lld %s)",
+        n > 0 ? ", " : "", setting_table_broker.defs[usage->setting].name, owner ? owner : "",
+        owner ? ": " : "", (long long)usage->used, (long long)(usage->max > 0 ? usage->max : 0),
+        usage->unit);
+}
+
+/* Never critical: any user could otherwise make /healthz fail by using up its own share. */
+static void
+check_limits(struct survey *s)
+{
+    const struct api_deps *deps = &s->api->deps;
+    struct session *session = s->viewer.request.session;
+    struct exhausted_limits limits = {
+        .names_owners = session && authorize_is_super(s->api, session)};
+    const struct limit_visitor visitor = {visit_limit, &limits};
+    if (deps->ops->report_limits)
+        deps->ops->report_limits(deps->context, &visitor);
+    partition_limits_report(s->api, &visitor);
+    groups_report_limits(coordinator_groups(deps->coordinator), &visitor);
+    offsets_report_limits(deps->offsets, &visitor);
+    mirrors_report_limits(deps->replication, &visitor);
+    visit_limit(
+        &limits, &(struct limit_usage){BROKER_ACLS_MAX, "ACLs", NULL, (int64_t)s->image->acls.count,
+                     settings_int(&s->image->settings, BROKER_ACLS_MAX)});
+    visit_limit(&limits,
+        &(struct limit_usage){BROKER_USERS_MAX, "credentials", NULL, (int64_t)s->image->users.count,
+            settings_int(&s->image->settings, BROKER_USERS_MAX)});
+    if (limits.text[0])
+        survey_add_problem(s,
+            health_warning("limits",
+                "find the clients with '" BUSCTL " client list', or raise the "
+                "setting; the limit on open files also caps max.connections and "
+                "client.max.fds"),
+            "limits that are exhausted, or nearly: %s", limits.text);
+}
+
+void
+health_check_resources(struct survey *s)
+{
+    check_space(s, false);
+    check_space(s, true);
+    check_open_failure(s);
+    if (!s->report->is_partial) {
+        check_daemon(s);
+        check_limits(s);
+    }
+}

@@ -1,0 +1,74 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Internal to the health checks: one run of them, and the checks of each subject. A new subject is
+ * a file health_SUBJECT.c, a prototype here, and a call in health_check().
+ *
+ * Thread: event loop.
+ */
+#ifndef API_STATUS_HEALTH_SURVEY_H
+#define API_STATUS_HEALTH_SURVEY_H
+
+#include "api/status/health.h"
+#include "api/status/viewer.h"
+#include "metadata/image.h"
+
+struct quorum_status;
+
+enum {
+    HEALTH_PROBLEMS_MAX = 48,    /* more than there are checks */
+    HEALTH_MESSAGE_BYTES = 2048, /* enough for the names of the subjects and an error text */
+    SUBJECTS_NAMED_MAX = 3,      /* partitions or brokers that a message names */
+    SUBJECT_BYTES = 320,         /* of each */
+};
+
+/** The partitions or brokers that have one kind of problem. Empty when zeroed. */
+struct subjects {
+    int count;
+    char names[SUBJECTS_NAMED_MAX * (SUBJECT_BYTES + 2) + 32];
+};
+
+/** One run of the checks. */
+struct survey {
+    const struct api *api;
+    const struct metadata_image *image;
+    /* NULL for a single broker, and if the viewer may not describe the cluster. */
+    const struct quorum_status *quorum;
+    struct viewer viewer;
+    struct arena *arena;
+    struct health_report *report;
+    bool is_out_of_memory;
+    struct subjects blocked[2]; /* partitions that lack space: on the disk, and in shared memory */
+};
+
+/** Counts a partition or a broker, and names it if it is among the first. */
+void subjects_add(struct subjects *subjects, const char *format, ...)
+    __attribute__((format(printf, 2, 3)));
+
+/** Returns "a, b, c and 4 more". Call it once, after the last subjects_add(). */
+const char *subjects_text(struct subjects *subjects);
+
+/** Returns a warning without its message. Both strings must outlive the report. */
+struct health_problem health_warning(const char *check, const char *remedy);
+
+/** Returns a critical problem without its message. Both strings must outlive the report. */
+struct health_problem health_critical(const char *check, const char *remedy);
+
+/** Inserts a problem after those that are at least as severe. `kind` lacks only the message. */
+void survey_add_problem(struct survey *s, struct health_problem kind, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
+
+/** Adds the problem "WHAT: SUBJECTS", unless there are no subjects. */
+void survey_add_subjects(
+    struct survey *s, struct subjects *subjects, const char *what, struct health_problem kind);
+
+/* ---- the checks ------------------------------------------------------------------------------ */
+
+/** Checks the quorum and the other brokers. Requires s->quorum. */
+void health_check_cluster(struct survey *s);
+
+/** Checks the partitions that the viewer may see, and their logs. Fills s->blocked. */
+void health_check_partitions(struct survey *s);
+
+/** Checks this broker's space, files and limits. Requires s->blocked. */
+void health_check_resources(struct survey *s);
+
+#endif
