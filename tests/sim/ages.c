@@ -431,6 +431,10 @@ run(struct sim *sim)
     free(a);
 }
 
-const struct sim_model sim_ages = {"ages",
-    "despite clock jumps, nothing is removed early and all expired data is removed", 1000, 300,
-    run};
+const struct sim_model sim_ages = {
+    .name = "ages",
+    .invariant = "despite clock jumps, nothing is removed early and all expired data is removed",
+    .steps = 1000,
+    .seeds = 300,
+    .run = run,
+};

@@ -729,6 +729,11 @@ run(struct sim *sim)
     free(gs);
 }
 
-const struct sim_model sim_groups = {"groups",
-    "partitions have one owner, nothing regresses, sessions expire on time, groups stabilize", 4000,
-    200, run};
+const struct sim_model sim_groups = {
+    .name = "groups",
+    .invariant =
+        "partitions have one owner, nothing regresses, sessions expire on time, groups stabilize",
+    .steps = 4000,
+    .seeds = 200,
+    .run = run,
+};

@@ -8,12 +8,17 @@ tests_sim_sim_CFLAGS = $(AM_CFLAGS) $(LMDB_CFLAGS) $(RAFT_CFLAGS)
 tests_sim_sim_LDFLAGS = $(AM_LDFLAGS) \
 	-Wl,--wrap=clock_gettime,--wrap=nanosleep,--wrap=poll,--wrap=sched_yield,--wrap=getrandom \
 	-Wl,--wrap=stat,--wrap=fstat,--wrap=statx,--wrap=shm_boot_id,--wrap=shm_dir_open \
-	-Wl,--wrap=fdatasync,--wrap=fsync,--wrap=syncfs,--wrap=fallocate \
+	-Wl,--wrap=fdatasync,--wrap=fsync,--wrap=syncfs,--wrap=fallocate,--wrap=statvfs \
 	-Wl,--wrap=mdb_txn_commit,--wrap=quorum_new
 tests_sim_sim_LDADD = $(BUSD_LAYERS)
 tests_sim_sim_SOURCES = \
 	libbus/producer/append_outcome.c \
 	tests/sim/ages.c \
+	tests/sim/cluster/bad_host/bad_host.c \
+	tests/sim/cluster/bad_host/crashes.c \
+	tests/sim/cluster/bad_host/fault.h \
+	tests/sim/cluster/bad_host/promise.c \
+	tests/sim/cluster/bad_host/promise.h \
 	tests/sim/cluster/busd.c \
 	tests/sim/cluster/busd.h \
 	tests/sim/cluster/checks/history.c \
@@ -28,6 +33,7 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/clients/group.c \
 	tests/sim/cluster/clients/producer.c \
 	tests/sim/cluster/cluster.c \
+	tests/sim/cluster/cluster.h \
 	tests/sim/cluster/faults.c \
 	tests/sim/cluster/faults.h \
 	tests/sim/cluster/machine/disk.c \

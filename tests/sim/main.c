@@ -12,7 +12,7 @@
 #include <string.h>
 
 static const struct sim_model *const models[] = {
-    &sim_groups, &sim_producers, &sim_ages, &sim_cluster};
+    &sim_groups, &sim_producers, &sim_ages, &sim_cluster, &sim_bad_host};
 
 enum {
     MODELS = sizeof models / sizeof models[0],
@@ -26,6 +26,7 @@ struct options {
     uint64_t seeds;    /* 0 for the model's default */
     int64_t steps;     /* 0 for the model's default */
     int32_t brokers;   /* 0 to let each seed choose */
+    const char *fault; /* NULL to let each seed choose */
     bool verbose;
 };
 
@@ -76,6 +77,8 @@ sim_must(struct sim *sim, bool holds, const char *format, ...)
         sim->model, sim->seed, sim->steps);
     if (sim->brokers > 0)
         printf(" --brokers %d", sim->brokers);
+    if (sim->fault)
+        printf(" --fault %s", sim->fault);
     putchar('\n');
 }
 
@@ -113,6 +116,7 @@ run_once(const struct sim_model *model, const struct options *options, uint64_t 
         .random = (seed + 1) * UINT64_C(0x9e3779b97f4a7c15),
         .steps = steps,
         .brokers = options->brokers,
+        .fault = options->fault,
         .verbose = options->verbose};
     for (int i = 0; i < 8; i++)
         sim_pick(&sim, 2);
@@ -122,6 +126,16 @@ run_once(const struct sim_model *model, const struct options *options, uint64_t 
     sim_digest(&sim, sim.random);
     sim_trace(&sim, "the digest is %016" PRIx64, sim.digest);
     return sim;
+}
+
+static bool
+has_fault(const struct sim_model *model, const char *name)
+{
+    for (size_t i = 0; model->fault_name && model->fault_name(i); i++)
+        if (strcmp(model->fault_name(i), name) == 0)
+            return true;
+    printf("not ok - %s: unknown fault %s; see sim --help\n", model->name, name);
+    return false;
 }
 
 /** Runs one seed, and every tenth a second time. Returns true if it passed. */
@@ -141,6 +155,8 @@ run_model(const struct sim_model *model, const struct options *options)
     uint64_t seeds = options->seeds ? options->seeds : model->seeds;
     int64_t steps = options->steps ? options->steps : model->steps;
     bool passed = true;
+    if (options->fault && !has_fault(model, options->fault))
+        return false;
     for (uint64_t i = 0; i < seeds; i++)
         passed &= run_seed(model, options, options->seed + i, steps);
     if (passed)
@@ -149,25 +165,26 @@ run_model(const struct sim_model *model, const struct options *options)
     return passed;
 }
 
-/** Runs a line of the seeds file: "model seed steps [brokers]", optionally followed by a # comment.
- */
+/** Runs a line of the seeds file: "model seed steps [brokers [fault]] [# comment]". */
 static bool
 run_line(const char *line, const struct options *options)
 {
-    char name[NAME_BYTES];
+    char name[NAME_BYTES], fault[NAME_BYTES] = "#";
     struct options own = *options;
     uint64_t seed;
     int64_t steps;
     if (line[0] == '#' || line[0] == '\n')
         return true;
-    if (sscanf(line, "%31s %" SCNu64 " %" SCNd64 " %" SCNd32, name, &seed, &steps, &own.brokers) <
-        3) {
+    if (sscanf(line, "%31s %" SCNu64 " %" SCNd64 " %" SCNd32 " %31s", name, &seed, &steps,
+            &own.brokers, fault) < 3) {
         printf("not ok - tests/sim/seeds: invalid line: %s", line);
         return false;
     }
+    own.fault = fault[0] == '#' ? NULL : fault;
     for (size_t i = 0; i < MODELS; i++)
         if (strcmp(models[i]->name, name) == 0) {
-            bool passed = run_seed(models[i], &own, seed, steps);
+            bool passed = (!own.fault || has_fault(models[i], fault)) &&
+                          run_seed(models[i], &own, seed, steps);
             if (passed)
                 printf("ok - regression: %s %" PRIu64 " %" PRId64 "\n", name, seed, steps);
             return passed;
@@ -198,12 +215,15 @@ run_regression_seeds(const struct options *options)
 static int
 usage(void)
 {
-    printf("Usage: sim [--model NAME] [--seed N] [--seeds N] [--steps N] [--brokers 3|5] "
-           "[--verbose]\n\n"
+    printf("Usage: sim [--model NAME] [--seed N] [--seeds N] [--steps N] [--brokers 3|5]\n"
+           "           [--fault NAME] [--verbose]\n\n"
            "Without options, runs every model with its default seeds, then the regression\n"
            "seeds in tests/sim/seeds. Models:\n\n");
     for (size_t i = 0; i < MODELS; i++)
         printf("  %-10s %s\n", models[i]->name, models[i]->invariant);
+    printf("\nThe faults of %s:\n\n", sim_bad_host.name);
+    for (size_t i = 0; sim_bad_host.fault_name(i); i++)
+        printf("  %s\n", sim_bad_host.fault_name(i));
     printf("\nExamples:\n"
            "  sim --model groups --seed 42 --steps 3000 --verbose   trace one history\n"
            "  sim --model producers --seed 1000 --seeds 100000      search for failures\n");
@@ -220,6 +240,7 @@ read_options(int argc, char **argv, struct options *options)
         {"seeds", required_argument, NULL, 'm'},
         {"steps", required_argument, NULL, 'n'},
         {"brokers", required_argument, NULL, 'b'},
+        {"fault", required_argument, NULL, 'f'},
         {"verbose", no_argument, NULL, 'l'},
         {"help", no_argument, NULL, 'h'},
         {NULL, 0, NULL, 0},
@@ -246,6 +267,9 @@ read_options(int argc, char **argv, struct options *options)
                 return 2 + 2;
             }
             options->brokers = optarg[0] - '0';
+            break;
+        case 'f':
+            options->fault = optarg;
             break;
         case 'l':
             options->verbose = true;

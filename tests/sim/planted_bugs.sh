@@ -11,10 +11,12 @@ work=$(mktemp -d planted.XXXXXX)
 trap 'rm -rf "$work"' EXIT
 bad=0
 
-# plant NAME FILE OLD NEW FAILURE: replaces OLD, which must occur once, and requires a seed that
-# passes without the bug and fails with it, with a message that matches FAILURE.
+# plant NAME FILE OLD NEW FAILURE [FAULT]: replaces OLD, which must occur once, and requires a seed
+# that passes without the bug and fails with it, with a message that matches FAILURE. With a FAULT,
+# the seeds are those of the model bad-host with that fault, and otherwise of the model cluster.
 plant() {
-    local name=$1 file=$2 old=$3 new=$4 failure=$5 text seed
+    local name=$1 file=$2 old=$3 new=$4 failure=$5 text seed model=(--model cluster)
+    [ $# -lt 6 ] || model=(--model bad-host --fault "$6")
     [[ "$name $file" =~ ${BUGS:-.} ]] || return 0
     text=$(<"$srcdir/$file")
     if [[ $text != *"$old"* || $text == *"$old"*"$old"* ]]; then
@@ -26,9 +28,9 @@ plant() {
     eval "$COMPILE -c -o $work/bug.o $work/bug.c"
     eval "$LINK -o $work/sim $work/bug.o $INPUTS"
     for ((seed = 1; seed <= seeds_max; seed++)); do
-        if ! "$work/sim" --model cluster --seed "$seed" >"$work/out" 2>&1 &&
+        if ! "$work/sim" "${model[@]}" --seed "$seed" >"$work/out" 2>&1 &&
             grep -qE "$failure" "$work/out" &&
-            tests/sim/sim --model cluster --seed "$seed" >/dev/null; then
+            tests/sim/sim "${model[@]}" --seed "$seed" >/dev/null; then
             echo "ok - $name: found by seed $seed"
             grep -E "$failure" "$work/out"
             return
@@ -41,6 +43,9 @@ plant() {
 plant "acknowledge before the followers flush" busd/replication/isr.c \
     'input->flushes ? min_i64(durable, end) : end' 'end' \
     'R2: '
+plant "never fence a silent broker" busd/raft/decisions.c \
+    'if (heartbeat_has_expired(q, peer->node))' 'if (false)' \
+    'more than 15 s' pause
 plant "elect outside the ISR" busd/metadata/election.c \
     'first_of(eligible_of(p) & unfenced)))' 'first_of(unfenced)))' \
     'R2: '

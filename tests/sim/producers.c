@@ -548,5 +548,10 @@ run(struct sim *sim)
     free(w);
 }
 
-const struct sim_model sim_producers = {"producers",
-    "every batch is stored once, in order, at its acknowledged offset", 3000, 200, run};
+const struct sim_model sim_producers = {
+    .name = "producers",
+    .invariant = "every batch is stored once, in order, at its acknowledged offset",
+    .steps = 3000,
+    .seeds = 200,
+    .run = run,
+};

@@ -1,4 +1,6 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 # Runs the seeds of the cluster simulator without the other models, for AddressSanitizer.
-exec "${top_builddir:-.}/tests/sim/sim" --model cluster
+set -e
+"${top_builddir:-.}/tests/sim/sim" --model cluster
+"${top_builddir:-.}/tests/sim/sim" --model bad-host

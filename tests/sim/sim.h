@@ -13,13 +13,14 @@
 struct sim {
     const char *model;
     uint64_t seed, random;
-    int64_t steps;   /* steps with faults; recovery follows them */
-    int64_t step;    /* the current step */
-    int64_t now_ms;  /* monotonic clock */
-    int32_t brokers; /* of a cluster; 0 if the seed chooses */
-    uint64_t digest; /* see sim_digest() */
-    bool failed;     /* an invariant was violated; the run stops */
-    bool verbose;    /* sim_trace() prints */
+    int64_t steps;     /* steps with faults; recovery follows them */
+    int64_t step;      /* the current step */
+    int64_t now_ms;    /* monotonic clock */
+    int32_t brokers;   /* of a cluster; 0 if the seed chooses */
+    const char *fault; /* of a model that has named faults; NULL if the seed chooses */
+    uint64_t digest;   /* see sim_digest() */
+    bool failed;       /* an invariant was violated; the run stops */
+    bool verbose;      /* sim_trace() prints */
 };
 
 struct sim_model {
@@ -28,12 +29,15 @@ struct sim_model {
     int64_t steps;         /* per seed in make check */
     uint64_t seeds;        /* in make check */
     void (*run)(struct sim *sim);
+    /* Returns the name of a fault, or NULL after the last. NULL if the model names no faults. */
+    const char *(*fault_name)(size_t index);
 };
 
 extern const struct sim_model sim_groups;
 extern const struct sim_model sim_producers;
 extern const struct sim_model sim_ages;
 extern const struct sim_model sim_cluster;
+extern const struct sim_model sim_bad_host;
 
 /** Returns a random number in [0, below). */
 uint32_t sim_pick(struct sim *sim, uint32_t below);

@@ -34,6 +34,7 @@ enum {
     HANDOVER_TIMEOUT_MS = 5000,
     LEAVE_TIMEOUT_MS = 2000,
     START_RETRY_MS = 100,
+    RESTART_MS = 1000, /* on the bad host, where busd may fail again and again */
 };
 
 enum phase {
@@ -70,6 +71,7 @@ static struct service {
     int64_t down_ms;      /* after this one */
     enum sim_crash crash; /* what it means if the host is dying */
     bool is_revoked;      /* busd has exited for that reason */
+    char exit_message[1024];
 } services[NODES];
 
 static char cluster_id[METASTORE_CLUSTER_ID_BYTES + 1];
@@ -261,9 +263,12 @@ on_consensus_failure(void *context, int rc)
 {
     struct service *service = context;
     SIM_TRACE("node %d exits: %s", sim_host_current()->node, err_text());
-    SIM_MUST(rc == -BUS_ERR_INVALID_CONFIG || sim_host_current()->is_dying,
+    bool is_bad_host = sim_host_current()->node == cluster.bad_host;
+    SIM_MUST(rc == -BUS_ERR_INVALID_CONFIG || sim_host_current()->is_dying || is_bad_host,
         "node %d cannot continue: %s", sim_host_current()->node, err_text());
-    service->is_revoked = true;
+    snprintf(service->exit_message, sizeof service->exit_message, "%s", err_text());
+    service->is_revoked = rc == -BUS_ERR_INVALID_CONFIG || !is_bad_host;
+    service->down_ms = RESTART_MS;
     service->process->phase = PHASE_EXITING;
 }
 
@@ -272,6 +277,7 @@ open_process(struct service *service)
 {
     static const char *const roles[] = {"replica,voter", "voter", "replica", ""};
     static const struct user_resolver names;
+    static const struct api_daemon_ops ops;
     struct process *p = service->process;
     const struct node_addresses *addresses = &service->identity.addresses;
     settings_init(&p->settings, &setting_table_broker, SETTING_FROM_STATIC, NULL);
@@ -286,7 +292,8 @@ open_process(struct service *service)
     const struct broker_options options = {.arm = ignore_deadline,
         .flusher = p->flusher,
         .deleter = p->deleter,
-        .api = {.context = p,
+        .api = {.ops = &ops,
+            .context = p,
             .wake_maintenance = wake_maintenance,
             .controller = &p->controller,
             .manager = p->manager,
@@ -364,14 +371,16 @@ sim_broker_leave(void)
     if (!host->is_dying)
         return;
     sim_disk_set_fault(host, DISK_CRASHES, 0);
-    if (service->crash == CRASH_KILL) {
+    if (service->crash == CRASH_POWER_LOSS) {
+        sim_disk_restore_after_power_loss(host);
+        host->is_powered = false;
+        host->boots++;
+    } else {
         sim_disk_restore(host);
-        return;
     }
-    sim_disk_restore_after_power_loss(host);
-    host->is_powered = false;
-    host->boots++;
-    host->client_epoch++;
+    if (service->crash == CRASH_NEW_SHM)
+        sim_disk_remove_shm(host);
+    host->client_epoch += service->crash != CRASH_KILL;
 }
 
 static void
@@ -386,10 +395,11 @@ start(int32_t node)
     sim_broker_enter(node);
     if (open_process(service) < 0) {
         SIM_TRACE("node %d cannot start: %s", node, err_text());
-        SIM_MUST(sim_disk_is_failing(host) || host->is_dying, "node %d cannot start: %s", node,
-            err_text());
+        SIM_MUST(sim_disk_is_failing(host) || host->is_dying || node == cluster.bad_host,
+            "node %d cannot start: %s", node, err_text());
+        snprintf(service->exit_message, sizeof service->exit_message, "%s", err_text());
         service->process->phase = PHASE_EXITING;
-        service->down_ms = START_RETRY_MS;
+        service->down_ms = node == cluster.bad_host ? RESTART_MS : START_RETRY_MS;
     }
     sim_broker_leave();
 }
@@ -463,6 +473,12 @@ int32_t
 sim_broker_starts(int32_t node)
 {
     return services[node].starts;
+}
+
+const char *
+sim_broker_exit_message(int32_t node)
+{
+    return services[node].exit_message;
 }
 
 bool

@@ -17,7 +17,12 @@ struct sim_identity {
 };
 
 /** The ways in which busd ends without notice. */
-enum sim_crash { CRASH_KILL, CRASH_POWER_LOSS };
+enum sim_crash {
+    CRASH_KILL,
+    CRASH_NEW_SHM, /* as in a container: the clients and /dev/shm go too, but not the page cache */
+    CRASH_POWER_LOSS,
+    CRASH_KINDS
+};
 
 /** A connection of a client. */
 struct sim_session {
@@ -44,6 +49,9 @@ struct broker *sim_broker(int32_t node);
 
 /** Returns a number that rises with each start of busd on a host. */
 int32_t sim_broker_starts(int32_t node);
+
+/** Returns the error with which busd last exited on a host, or failed to start there, or "". */
+const char *sim_broker_exit_message(int32_t node);
 
 /** Returns true if busd is running and its event loop is not held up. */
 bool sim_broker_is_serving(int32_t node);

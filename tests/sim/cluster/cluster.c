@@ -9,7 +9,10 @@
  *     operator/  changes the members and the topics
  *     faults.c   chooses the faults
  *     checks/    Raft, R1 to R4 and the history of the clients
+ *     bad_host/  a second model, with one faulty host in a calm cluster
  */
+#include "sim/cluster/cluster.h"
+
 #include "base/trace.h"
 #include "sim/cluster/busd.h"
 #include "sim/cluster/checks/history.h"
@@ -28,31 +31,32 @@ static const struct sim_client *const clients[] = {&sim_idempotent_producer, &si
 enum { CLIENTS = sizeof clients / sizeof clients[0] };
 
 static void
-set_up(void)
+choose_parameters(void)
+{
+    cluster.step_ms = 5 << random_below(4);
+    cluster.session_ms = 300 + cluster.step_ms * random_between(10, 40);
+    cluster.write_percent = 2U << random_below(3);
+    cluster.has_retention = random_chance(30);
+}
+
+void
+sim_cluster_init(void)
 {
     cluster.sim->now_ms = START_MS;
     cluster.size = random_chance(60) ? 3 : 5;
     if (cluster.sim->brokers > 0)
         cluster.size = cluster.sim->brokers;
-    cluster.step_ms = 5 << random_below(4);
-    cluster.session_ms = 300 + cluster.step_ms * random_between(10, 40);
-    cluster.write_percent = 2U << random_below(3);
-    cluster.has_retention = random_chance(30);
     SIM_TRACE("%d brokers, steps of up to %" PRId64 " ms, sessions of %" PRId64 " ms, retention %d",
         cluster.size, cluster.step_ms, cluster.session_ms, cluster.has_retention);
     sim_hosts_init();
     sim_history_init();
-    sim_faults_init();
     sim_operator_init();
     sim_broker_step(1);
 }
 
-static void
-step(void)
+void
+sim_cluster_step(void)
 {
-    cluster.sim->now_ms += random_between(1, cluster.step_ms);
-    sim_faults_step();
-    sim_operator_step();
     for (int32_t i = 0, first = random_node(); i < cluster.size; i++) {
         int32_t node = 1 + (first + i) % cluster.size;
         sim_broker_step(node);
@@ -66,9 +70,8 @@ step(void)
     cluster.sim->step++;
 }
 
-/** Returns what the cluster still lacks for a full recovery, or NULL. */
-static const char *
-find_problem(void)
+const char *
+sim_cluster_problem(void)
 {
     const char *problem = sim_operator_problem();
     if (!problem)
@@ -80,13 +83,33 @@ find_problem(void)
     return problem;
 }
 
+void
+sim_cluster_finish(void)
+{
+    if (!cluster.sim->failed)
+        sim_history_finish();
+    if (!cluster.sim->failed)
+        sim_brokers_close();
+}
+
+static void
+step(void)
+{
+    cluster.sim->now_ms += random_between(1, cluster.step_ms);
+    sim_faults_step();
+    sim_operator_step();
+    sim_cluster_step();
+}
+
 static void
 run_cluster(void)
 {
     struct sim *sim = cluster.sim;
     if (sim->verbose)
         trace_open(TRACE_INFO);
-    set_up();
+    choose_parameters();
+    sim_faults_init();
+    sim_cluster_init();
     while (sim->step < sim->steps && !sim->failed)
         step();
     SIM_TRACE("the faults end");
@@ -95,13 +118,10 @@ run_cluster(void)
     for (int64_t end_ms = sim_now() + RECOVERY_MS; !sim->failed && problem && sim_now() < end_ms;) {
         step();
         sim_history_step(); /* the clients may have appended */
-        problem = find_problem();
+        problem = sim_cluster_problem();
     }
     SIM_MUST(!problem, "no recovery: %s", problem ? problem : "");
-    if (!sim->failed)
-        sim_history_finish();
-    if (!sim->failed)
-        sim_brokers_close();
+    sim_cluster_finish();
 }
 
 static void

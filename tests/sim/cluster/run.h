@@ -24,6 +24,10 @@ struct sim_cluster {
     uint32_t write_percent; /* the chance that a producer has a new record in a step */
     bool has_retention;     /* the topics delete old records */
     bool is_calm;           /* the faults have ended */
+    /* The model "bad-host". */
+    bool has_one_bad_host;
+    int32_t bad_host;   /* its node id, once it is chosen; otherwise 0 */
+    bool keeps_writing; /* the clients whose waits are timed write also when it is calm */
 };
 
 extern struct sim_cluster cluster;

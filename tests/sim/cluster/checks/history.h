@@ -7,7 +7,8 @@
  * R3  Consumers see only what is below the high watermark, which does not fall.
  *
  * A partition survives the failure of fewer replicas at a time than min.insync.replicas. Once the
- * faults have exceeded that, or if it allows unclean elections, its records may be lost.
+ * faults have exceeded that, or if it allows unclean elections, its records may be lost. One bad
+ * host never excuses a loss.
  */
 #ifndef SIM_CLUSTER_CHECKS_HISTORY_H
 #define SIM_CLUSTER_CHECKS_HISTORY_H

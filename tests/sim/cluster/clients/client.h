@@ -23,6 +23,18 @@ extern const struct sim_client sim_consumer;            /* Fetch */
 extern const struct sim_client sim_group_member;        /* joins a group and commits offsets */
 extern const struct sim_client sim_offset_reader;       /* OffsetFetch from any broker */
 
+/** The wait of a client for an acknowledgement, over all its attempts. */
+struct sim_wait {
+    int64_t since_ms; /* 0 if it does not wait */
+    int32_t node;     /* of the last attempt; not positive if it has found no leader */
+};
+
+/** Returns the wait of the idempotent producer of a topic. */
+struct sim_wait sim_producer_wait(int topic);
+
+/** Returns the wait for the offset commit of a topic. Only a run with one bad host measures it. */
+struct sim_wait sim_commit_wait(int topic);
+
 /** Builds a batch of one record with a random size. A `producer_id` of -1 means none. */
 void sim_build_batch(
     struct buf *batch, struct sim_value value, int64_t producer_id, int32_t base_sequence);

@@ -46,6 +46,28 @@ get_kick_fd(struct session *session)
     return fd;
 }
 
+/** Returns the leader of the client's topic in the metadata of its host, or -1. */
+static int32_t
+find_leader(const struct sim_connection *c)
+{
+    const struct metadata_image *image =
+        sim_broker(c->home) ? &sim_broker(c->home)->controller->image : NULL;
+    const struct topic_image *topic = image ? image_find_topic(image, c->topic) : NULL;
+    return topic ? image_leader(image, topic->partitions) : -1;
+}
+
+/** Sets c->node. Returns false if that broker is not running. */
+static bool
+choose_broker(struct sim_connection *c)
+{
+    c->node = random_node();
+    if (cluster.has_one_bad_host && c->topic) {
+        c->home = c->node == cluster.bad_host ? c->node % cluster.size + 1 : c->node;
+        c->node = find_leader(c);
+    }
+    return c->node > 0 && sim_broker(c->node);
+}
+
 void
 sim_send(struct sim_connection *c, int16_t key, int16_t version, const void *request)
 {
@@ -55,7 +77,7 @@ sim_send(struct sim_connection *c, int16_t key, int16_t version, const void *req
     while (c->fd_count > 0)
         if (c->fds[--c->fd_count] >= 0)
             close(c->fds[c->fd_count]);
-    if (c->session.node == 0 && !sim_broker(c->node = random_node()))
+    if (c->session.node == 0 && !choose_broker(c))
         return;
     if (c->session.node == 0)
         sim_session_open(&c->session, c->node, &ops);
@@ -111,7 +133,8 @@ sim_receive(struct sim_connection *c)
         dispatch(c);
     if (c->state == REQUEST_ANSWERED)
         return decode_response(c);
-    if (c->state != REQUEST_NONE && (c->session.node == 0 || sim_now() >= c->deadline_ms))
+    if (c->state != REQUEST_NONE && (c->session.node == 0 || sim_now() >= c->deadline_ms ||
+                                        (c->home != 0 && find_leader(c) != c->node)))
         sim_disconnect(c);
     return NULL;
 }

@@ -17,7 +17,11 @@ struct sim_connection {
     struct sim_session session;
     int32_t node; /* to which the last request was sent */
     int16_t key;  /* the API of that request */
+    /* With one bad host, a client that sets this runs on a healthy host. Like libbus, it uses the
+     * leader that the broker there names for this topic, and leaves it when that changes. */
+    const char *topic;
     /* Private. */
+    int32_t home; /* that healthy host, or 0 */
     enum { REQUEST_NONE, REQUEST_QUEUED, REQUEST_DISPATCHED, REQUEST_ANSWERED } state;
     int16_t version;
     int64_t deadline_ms;

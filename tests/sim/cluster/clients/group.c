@@ -3,6 +3,8 @@
  * them from any broker. The commits are numbered in their metadata. No reader may get an older one
  * than had been acknowledged when it sent its request.
  */
+#include "coordinator/offsets/offsets.h"
+#include "sim/cluster/checks/metadata.h"
 #include "sim/cluster/clients/client.h"
 #include "sim/cluster/clients/connection.h"
 
@@ -20,6 +22,7 @@ static struct member {
     char id[128];
     int32_t generation;
     int64_t sent, acknowledged; /* numbers of commits, from 1 */
+    int64_t waiting_since_ms;
     bool began_when_calm, has_recovered;
 } members[TOPICS];
 
@@ -98,10 +101,41 @@ on_response(struct member *m, const void *response)
     }
 }
 
+/** Commits without joining the group, so that no rebalance counts as the time of a fail-over. */
+static void
+step_committer(struct member *m, int topic)
+{
+    const void *response = sim_receive(&m->connection);
+    if (response && on_response(m, response) == 0) {
+        m->acknowledged = m->sent;
+        m->has_recovered = m->began_when_calm;
+        m->waiting_since_ms = 0;
+    } else if (response) {
+        sim_disconnect(&m->connection);
+    }
+    if (m->waiting_since_ms == 0 &&
+        (cluster.keeps_writing ? random_chance(cluster.write_percent) : !m->has_recovered))
+        m->waiting_since_ms = sim_now();
+    m->connection.topic = OFFSETS_TOPIC;
+    m->generation = -1;
+    if (m->waiting_since_ms != 0 && sim_is_idle(&m->connection))
+        send_commit(m, topic);
+}
+
+struct sim_wait
+sim_commit_wait(int topic)
+{
+    return (struct sim_wait){members[topic].waiting_since_ms, members[topic].connection.node};
+}
+
 static void
 step_member(int topic)
 {
     struct member *m = &members[topic];
+    if (cluster.has_one_bad_host) {
+        step_committer(m, topic);
+        return;
+    }
     const void *response = sim_receive(&m->connection);
     int16_t error = response ? on_response(m, response) : 0;
     if (error == BUS_ERR_UNKNOWN_MEMBER_ID)
@@ -137,8 +171,12 @@ check_offset(
     struct reader *r, int topic, const struct offset_fetch_response_topic_partition *result)
 {
     int64_t number = result->metadata ? strtoll(result->metadata, NULL, 10) : 0;
+    /* As in Kafka, a coordinator that is cut off answers until it notices: here, while its lease
+     * lasts. */
+    bool is_deposed = r->connection.node == cluster.bad_host &&
+                      sim_partition(OFFSETS_TOPIC)->leader != cluster.bad_host;
     SIM_MUST(number <= members[topic].sent &&
-                 (number >= r->required || sim_history_may_lose(TOPIC_OFFSETS)),
+                 (number >= r->required || is_deposed || sim_history_may_lose(TOPIC_OFFSETS)),
         "%s: node %d returns offset commit %" PRId64 ", although commit %" PRId64
         " was acknowledged",
         sim_topic_name(topic), r->connection.node, number, r->required);

@@ -18,6 +18,7 @@ struct producer {
     bool has_id;
     int64_t id;
     int32_t sequence;
+    int64_t waiting_since_ms;
     bool began_when_calm, has_recovered;
 };
 
@@ -49,11 +50,13 @@ static void
 send_batch(struct producer *p, int topic, enum sim_writer writer)
 {
     if (p->batch.length == 0) {
-        if (cluster.is_calm ? p->has_recovered : !random_chance(cluster.write_percent))
+        if (cluster.is_calm && !cluster.keeps_writing ? p->has_recovered
+                                                      : !random_chance(cluster.write_percent))
             return;
         sim_build_batch(&p->batch, (struct sim_value){(int32_t)writer, p->next_value++},
             p->has_id ? p->id : -1, p->sequence);
         p->began_when_calm = cluster.is_calm;
+        p->waiting_since_ms = sim_now();
     }
     struct produce_request_topic_partition partition = {
         .records = {p->batch.data, (int32_t)p->batch.length}};
@@ -75,6 +78,7 @@ on_idempotent_response(struct producer *p, int topic, const struct produce_respo
         sim_history_add_ack(topic, result->base_offset, &p->batch);
         p->has_recovered = p->began_when_calm;
         p->sequence++;
+        p->waiting_since_ms = 0;
         buf_clear(&p->batch);
     } else if (result->error_code == BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER ||
                result->error_code == BUS_ERR_UNKNOWN_PRODUCER_ID) {
@@ -92,6 +96,7 @@ static void
 step_idempotent(int topic)
 {
     struct producer *p = &idempotent[topic];
+    p->connection.topic = sim_topic_name(topic);
     const void *response = sim_receive(&p->connection);
     if (response && p->has_id) {
         on_idempotent_response(p, topic, response);
@@ -120,6 +125,12 @@ step_acks_one(int topic)
     buf_clear(&p->batch);
     if (sim_is_idle(&p->connection))
         send_batch(p, topic, WRITER_ACKS_ONE);
+}
+
+struct sim_wait
+sim_producer_wait(int topic)
+{
+    return (struct sim_wait){idempotent[topic].waiting_since_ms, idempotent[topic].connection.node};
 }
 
 static bool

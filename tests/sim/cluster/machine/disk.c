@@ -23,6 +23,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 enum { SECTOR_BYTES = 512, NAME_BYTES = 96, PATH_BYTES = 256 };
@@ -32,6 +33,7 @@ WRAP(fallocate);
 WRAP(fdatasync);
 WRAP(fsync);
 WRAP(mdb_txn_commit);
+WRAP(statvfs);
 WRAP(syncfs);
 __typeof__(statx) __real_statx;
 
@@ -300,8 +302,8 @@ lose_unflushed(const struct power_loss *loss, const char *name, struct inode *in
         lose_unflushed(loss, entry->name, entry->inode, strstr(entry->name, ".mdb") != NULL);
 }
 
-static void
-remove_shm(const struct sim_host *host)
+void
+sim_disk_remove_shm(const struct sim_host *host)
 {
     char path[PATH_BYTES];
     snprintf(path, sizeof path, "%s/shm", host->dir);
@@ -317,7 +319,7 @@ sim_disk_restore_after_power_loss(struct sim_host *host)
     lose_unflushed(&loss, "", disk->root, true);
     remove_links(disk); /* the clients of the last boot must not reach the new files */
     sim_disk_restore(host);
-    remove_shm(host);
+    sim_disk_remove_shm(host);
 }
 
 void
@@ -365,7 +367,7 @@ sim_disk_lose_tail(struct sim_host *host, const char *topic)
     bool is_lost = found.gl_pathc > 0 && truncate_segment(found.gl_pathv[found.gl_pathc - 1]);
     globfree(&found);
     if (is_lost)
-        remove_shm(host);
+        sim_disk_remove_shm(host);
     return is_lost;
 }
 
@@ -459,6 +461,20 @@ __wrap_fallocate(int fd, int mode, off_t offset, off_t n)
         return __real_fallocate(fd, mode, offset, n);
     MUST(fstat(fd, &status) == 0);
     return mode == 0 && status.st_size < offset + n ? ftruncate(fd, offset + n) : 0;
+}
+
+/* The health checks must not see the free space of the real machine. */
+int
+__wrap_statvfs(const char *path, struct statvfs *status)
+{
+    if (!sim_host_current())
+        return __real_statvfs(path, status);
+    *status = (struct statvfs){.f_bsize = 4096,
+        .f_frsize = 4096,
+        .f_blocks = 1 << 24,
+        .f_bfree = 1 << 23,
+        .f_bavail = 1 << 23};
+    return 0;
 }
 
 int

@@ -37,6 +37,9 @@ void sim_disk_restore(struct sim_host *host);
  */
 void sim_disk_restore_after_power_loss(struct sim_host *host);
 
+/** Deletes the shared memory of a host on which busd is not running. */
+void sim_disk_remove_shm(const struct sim_host *host);
+
 /** Empties a disk that busd is not using. */
 void sim_disk_wipe(struct sim_host *host);
 

@@ -10,15 +10,21 @@
 #include "sim/cluster/operator/topics.h"
 
 static void
+choose_timeouts(struct sim_settings *s)
+{
+    sim_settings_add(s, "broker.session.timeout.ms", cluster.session_ms);
+    sim_settings_add(s, "replica.lag.time.max.ms", cluster.session_ms << random_below(4) >> 1);
+    sim_settings_add(s, "leader.imbalance.check.interval.ms", cluster.session_ms * random_below(4));
+    sim_settings_add(s, "flush.interval.ms", 250 << random_below(5));
+}
+
+static void
 configure(int32_t via)
 {
     struct sim_settings s = {0};
-    sim_settings_add(&s, "broker.session.timeout.ms", cluster.session_ms);
-    sim_settings_add(&s, "replica.lag.time.max.ms", cluster.session_ms << random_below(4) >> 1);
-    sim_settings_add(
-        &s, "leader.imbalance.check.interval.ms", cluster.session_ms * random_below(4));
+    if (!cluster.has_one_bad_host)
+        choose_timeouts(&s);
     sim_settings_add(&s, "cluster.voters", random_chance(50) ? 3 : 5);
-    sim_settings_add(&s, "flush.interval.ms", 250 << random_below(5));
     sim_settings_add(&s, "log.retention.check.interval.ms", 500);
     sim_settings_add(&s, "log.initial.task.delay.ms", 0);
     sim_settings_add(&s, "log.cleaner.threads", 0);
@@ -48,9 +54,9 @@ sim_operator_step(void)
     if (!random_chance(40) || !sim_broker_is_serving(via) ||
         !controller_is_registered(sim_broker(via)->controller))
         return;
-    if (!settings_is_set(&sim_metadata()->settings, BROKER_BROKER_SESSION_TIMEOUT_MS))
+    if (!settings_is_set(&sim_metadata()->settings, BROKER_CLUSTER_VOTERS))
         configure(via);
-    else if (random_chance(40))
+    else if (random_chance(40) || (cluster.has_one_bad_host && !sim_members_have_joined()))
         sim_members_operate(via);
     else
         sim_topics_operate(via);

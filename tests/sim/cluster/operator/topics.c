@@ -25,7 +25,7 @@ void
 sim_topics_init(void)
 {
     move_percent = random_chance(40) ? 0 : 1U << random_below(5);
-    creates_offsets_topic = random_chance(90);
+    creates_offsets_topic = random_chance(90) || cluster.has_one_bad_host;
     for (int t = 0; t < TOPICS; t++) {
         struct topic_plan *plan = &plans[t];
         plan->factor = random_chance(20) ? 2 : random_chance(60) ? 3 : cluster.size;
@@ -35,6 +35,11 @@ sim_topics_init(void)
         plan->segment_ms = cluster.has_retention || random_chance(30) ? 1500 : INT32_MAX;
         plan->flushes = random_chance(70);
         plan->allows_unclean = random_chance(10);
+        if (cluster.has_one_bad_host)
+            *plan = (struct topic_plan){.first_factor = 3,
+                .factor = 3,
+                .segment_ms = random_chance(20) ? 5000 : INT32_MAX,
+                .flushes = true};
         SIM_TRACE("%s: %d replicas, later %d; min.insync.replicas %d, flush.on.ack %d, unclean %d",
             sim_topic_name(t), plan->first_factor, plan->factor, plan->min_isr, plan->flushes,
             plan->allows_unclean);

@@ -1,0 +1,113 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The time limit and the health reports.
+ */
+#include "sim/cluster/bad_host/promise.h"
+
+#include "api/status/health.h"
+#include "base/check.h"
+#include "protocol/arena.h"
+#include "sim/cluster/busd.h"
+#include "sim/cluster/clients/client.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+
+enum {
+    WAIT_MS_MAX = 15000,
+    UNREPORTED_MS_MAX = 11000, /* 10 s, and the time in which a request reaches the leader */
+    ARENA_BYTES = 1 << 20,
+};
+
+static int64_t start_ms;
+
+/** Returns the report of a broker, which is valid until the next call, or NULL if it is silent. */
+static const struct health_report *
+query_health(int32_t node)
+{
+    static struct arena arena;
+    static struct health_report report;
+    if (!sim_broker_is_serving(node))
+        return NULL;
+    arena_fini(&arena);
+    arena_init(&arena, ARENA_BYTES);
+    MUST(health_check(sim_broker_enter(node)->api, NULL, &arena, &report) == 0);
+    sim_broker_leave();
+    return &report;
+}
+
+void
+promise_restart_clock(void)
+{
+    start_ms = sim_now();
+}
+
+int64_t
+promise_elapsed_ms(void)
+{
+    return sim_now() - start_ms;
+}
+
+static void
+check_wait(const char *what, int topic, struct sim_wait wait)
+{
+    if (wait.since_ms == 0)
+        return;
+    int64_t waited_ms = sim_now() - (wait.since_ms > start_ms ? wait.since_ms : start_ms);
+    SIM_MUST(waited_ms <= WAIT_MS_MAX, "%s: %s on a healthy host has waited for more than 15 s",
+        sim_topic_name(topic), what);
+    const struct health_report *report =
+        waited_ms > UNREPORTED_MS_MAX && wait.node > 0 ? query_health(wait.node) : NULL;
+    SIM_MUST(!report || report->severity != HEALTH_OK,
+        "%s: the health of node %d is OK, although %s has waited for %" PRId64 " ms",
+        sim_topic_name(topic), wait.node, what, waited_ms);
+}
+
+void
+promise_step(void)
+{
+    for (int32_t node = 1; node <= cluster.size; node++)
+        if (node != cluster.bad_host && !sim_broker(node))
+            promise_restart_clock();
+    for (int topic = 0; topic < TOPICS; topic++) {
+        check_wait("a producer", topic, sim_producer_wait(topic));
+        check_wait("an offset commit", topic, sim_commit_wait(topic));
+    }
+}
+
+static bool
+names_bad_host(const char *message)
+{
+    char with_host[32], with_title[32];
+    snprintf(with_host, sizeof with_host, "%d (host", cluster.bad_host);
+    snprintf(with_title, sizeof with_title, "broker %d", cluster.bad_host);
+    return strstr(message, with_host) || strstr(message, with_title);
+}
+
+void
+promise_check_report(const char *words)
+{
+    bool is_reported = false;
+    for (int32_t node = 1; node <= cluster.size; node++) {
+        const struct health_report *report = query_health(node);
+        for (size_t i = 0; report && i < report->count; i++) {
+            const char *message = report->problems[i].message;
+            SIM_TRACE("the health of node %d: %s", node, message);
+            is_reported |=
+                node != cluster.bad_host && strstr(message, words) && names_bad_host(message);
+        }
+    }
+    SIM_MUST(is_reported, "the health of no other broker names node %d and says \"%s\"",
+        cluster.bad_host, words);
+}
+
+const char *
+promise_health_problem(void)
+{
+    for (int32_t node = 1; node <= cluster.size; node++) {
+        const struct health_report *report = query_health(node);
+        if (report && report->count > 0)
+            return report->problems[0].message;
+    }
+    return NULL;
+}
