@@ -163,6 +163,13 @@ prealloc_fits(const struct log *log, const struct shm_tail *tail, int64_t bytes)
     return end <= segments_active(log)->allocated;
 }
 
+bool
+prealloc_prefers_spare(const struct log *log)
+{
+    return log->disk_full && log->spare && log->end_position > 0 &&
+           log->spare->allocated > segments_active(log)->allocated - log->end_position;
+}
+
 /* Returns the position after which a log with writers needs a spare. */
 static int64_t
 spare_threshold(const struct log *log)
@@ -521,6 +528,10 @@ check_prealloc_result(struct log *log, int64_t bytes, int prealloc_rc)
             "%s is offline after a failed flush; see the busd log", log->name);
     if (prealloc_fits(log, &tail, bytes))
         return 0;
+    if (prealloc_prefers_spare(log)) {
+        log_wake_maintenance(log);
+        return LOG_PREALLOC_BUSY;
+    }
     /* The records appended since the last check may have made the oldest segment deletable. */
     if (log->disk_full && log->size_checked_offset != log->end_offset)
         log_request_size_check(log);

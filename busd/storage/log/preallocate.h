@@ -90,6 +90,12 @@ bool prealloc_awaits_retention(const struct log *log);
  */
 int prealloc_ensure_spare(struct log *log, enum spare_urgency urgency);
 
+/**
+ * Returns true if the active segment should be rolled early, because it cannot grow on a full disk
+ * and the spare has more space. Requires log->mutex.
+ */
+bool prealloc_prefers_spare(const struct log *log);
+
 /** Returns the size at which the active segment is rolled. Requires log->mutex. */
 int64_t prealloc_roll_position(const struct log *log);
 

@@ -75,8 +75,8 @@ active_is_deleted(const struct log *log, const struct shm_tail *tail)
 }
 
 /*
- * Returns true if the active segment has had records since before `cutoff_ms`, or if compaction or
- * retention needs it closed.
+ * Returns true if the active segment has had records since before `cutoff_ms`, or if compaction,
+ * retention or a full disk needs it closed.
  */
 static bool
 should_roll(struct log *log, const struct shm_tail *tail, int64_t cutoff_ms)
@@ -88,7 +88,8 @@ should_roll(struct log *log, const struct shm_tail *tail, int64_t cutoff_ms)
         log->active_since_ms = now_ms;
     if (log->cleaner.requested && segments_active(log)->base_offset < log->cleaner.requested_offset)
         return true;
-    return active_is_deleted(log, tail) || log->active_since_ms < cutoff_ms;
+    return active_is_deleted(log, tail) || prealloc_prefers_spare(log) ||
+           log->active_since_ms < cutoff_ms;
 }
 
 static int

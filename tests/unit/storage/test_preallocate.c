@@ -318,6 +318,32 @@ test_spare(void)
     fixture_fini(&fixture);
 }
 
+static void
+test_full_disk_uses_spare(void)
+{
+    fixture_init(&fixture);
+    fixture.options.segment_bytes = 8 * MIB;
+    fixture.options.preallocate_bytes = MIB;
+    fixture.options.max_message_bytes = MIB / 2;
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    while (!fixture.log->spare) {
+        CU_ASSERT_FATAL(fixture_append(&fixture, 1, RECORD_BYTES, 1) >= 0);
+        backdate_step(20000);
+        fixture_maintain(&fixture);
+    }
+    fixture_disk.full = true;
+    int64_t rc = 0;
+    for (int i = 0; i < 100 && rc != -BUS_ERR_DISK_FULL; i++) {
+        rc = fixture_append(&fixture, 1, RECORD_BYTES, 1);
+        fixture_maintain(&fixture);
+    }
+    CU_ASSERT_EQUAL(rc, -BUS_ERR_DISK_FULL);
+    CU_ASSERT_EQUAL(fixture.log->count, 2);
+    CU_ASSERT(fixture.log->end_position > 0 && bytes_ahead() < RECORD_BYTES);
+    fixture_disk.full = false;
+    fixture_fini(&fixture);
+}
+
 /* busd has seen no write since it started, but a writer is waiting for space. */
 static void
 test_found_full(void)
@@ -388,6 +414,7 @@ static const struct unit_case cases[] = {
     {"closing a log releases the excess unless it has writers", test_closed_log},
     {"recovery releases the excess left by a crash", test_after_a_reboot},
     {"a spare is created when half of the segment is used", test_spare},
+    {"the disk is full only after the spare has been used", test_full_disk_uses_spare},
     {"a log that is full at startup gets a spare", test_found_full},
     {"a nearly full disk is preallocated in smaller steps", test_nearly_full_disk},
     {"a lack of space is reported only while it lasts", test_shortage_ends_without_writers},
