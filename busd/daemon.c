@@ -451,11 +451,8 @@ empty_trash(void *context)
 static int
 start_deleter(struct daemon *d)
 {
-    struct worker_options options = {.name = "busd-deleter",
-        .priority = PRIORITY_BACKGROUND,
-        .tick = empty_trash,
-        .context = d,
-        .jobs_max = WORKER_JOBS_MAX};
+    struct worker_options options = {
+        .name = "busd-deleter", .tick = empty_trash, .context = d, .jobs_max = WORKER_JOBS_MAX};
     int rc = worker_start(&options, &d->deleter);
     if (rc == 0)
         wake_deleter(d); /* finish the deletions of the previous run */
@@ -498,7 +495,6 @@ static int
 start_maintenance(struct daemon *d)
 {
     struct worker_options options = {.name = "busd-log-maint",
-        .priority = PRIORITY_BACKGROUND,
         .tick_ms = MAINTENANCE_TICK_MS,
         .tick = run_maintenance,
         .context = d,

@@ -40,8 +40,7 @@ int
 console_run_view(struct console *console, struct view_run *run, struct session *session,
     const struct peer_console_request *query, struct task *task, struct buf *out)
 {
-    struct worker_options options = {
-        .name = "busd-console", .priority = PRIORITY_BACKGROUND, .jobs_max = WORKER_JOBS_MAX};
+    struct worker_options options = {.name = "busd-console", .jobs_max = WORKER_JOBS_MAX};
     const char *principal = authorize_principal(console->api, session);
     bool starts_job = !run->job && view_find(query->view) == view_records;
     int rc = starts_job ? check_user_jobs(console, principal) : 0;

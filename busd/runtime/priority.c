@@ -12,7 +12,7 @@
 #include <unistd.h>
 
 enum { IOPRIO_WHO_PROCESS = 1, IOPRIO_IDLE = 3 << 13 }; /* ioprio_set(2) */
-enum { BACKGROUND_SLICE_FACTOR = 3, NICE_MAX = 19 };
+enum { NICE_MAX = 19 };
 
 /* struct sched_attr of sched_setattr(2); glibc declares it only since 2.41. */
 struct scheduling {
@@ -22,17 +22,6 @@ struct scheduling {
     uint32_t priority;
     uint64_t runtime_ns, deadline_ns, period_ns;
 };
-
-/*
- * A thread with a shorter time slice may preempt one with a longer slice. Older kernels report a
- * slice of 0.
- */
-static void
-lengthen_time_slice(struct scheduling *attr)
-{
-    if (attr->policy == SCHED_OTHER)
-        attr->runtime_ns *= BACKGROUND_SLICE_FACTOR;
-}
 
 /*
  * Avoid SCHED_IDLE: the kernel treats a CPU that runs such a thread as idle and places waking
@@ -56,14 +45,9 @@ priority_lower(enum priority priority)
         return 0;
     if (syscall(SYS_sched_getattr, 0, &attr, sizeof attr, 0) < 0)
         return err_sys(errno, "cannot read the thread priority");
-    if (priority == PRIORITY_BACKGROUND && (attr.policy != SCHED_OTHER || attr.runtime_ns == 0))
-        return 0;
-    lengthen_time_slice(&attr);
-    if (priority == PRIORITY_LOW)
-        set_lowest_priority(&attr);
+    set_lowest_priority(&attr);
     if (syscall(SYS_sched_setattr, 0, &attr, 0) < 0 ||
-        (priority == PRIORITY_LOW &&
-            syscall(SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, IOPRIO_IDLE) < 0))
+        syscall(SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, IOPRIO_IDLE) < 0)
         return err_sys(errno, "cannot lower the thread priority");
     return 0;
 }

@@ -7,17 +7,10 @@
 
 enum priority {
     PRIORITY_NORMAL,
-    /* Keeps its full CPU share, so other threads may depend on it, but is preempted by any thread
-     * that wakes up. Equivalent to PRIORITY_NORMAL before Linux 6.12. */
-    PRIORITY_BACKGROUND,
-    /* Like PRIORITY_BACKGROUND, but gets only 1.5% of a contended CPU and only idle disk time. */
-    PRIORITY_LOW,
+    PRIORITY_LOW, /* gets only 1.5% of a contended CPU, and only idle disk time */
 };
 
-/**
- * Lowers the calling thread's priority, relative to the one busd was started with. Returns 0 or a
- * negative error. Blocks: no.
- */
+/** Sets the calling thread's priority. Returns 0 or a negative error. Blocks: no. */
 int priority_lower(enum priority priority);
 
 #endif

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Zero-filling ahead of the tail. It saves writers from allocating pages, and saves each flush from
- * converting unwritten extents.
+ * Zero-filling ahead of the tail. It saves each flush from converting unwritten extents.
  */
 #ifndef SHM_ZERO_FILL_H
 #define SHM_ZERO_FILL_H

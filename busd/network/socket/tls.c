@@ -215,8 +215,7 @@ int
 tls_open(const struct settings *settings, struct tls **tls)
 {
     /* The listener's limit on connections, and tls_is_overloaded(), bound the queue. */
-    static const struct worker_options options = {
-        .name = "busd-handshake", .jobs_max = SIZE_MAX, .priority = PRIORITY_BACKGROUND};
+    static const struct worker_options options = {.name = "busd-handshake", .jobs_max = SIZE_MAX};
     *tls = NULL;
     struct tls *t = calloc(1, sizeof *t);
     if (!t)

@@ -196,8 +196,7 @@ free_job(struct async_job *job)
 static int
 start_job(struct replication *r, struct scrub_step *step)
 {
-    static const struct worker_options options = {
-        .name = "busd-scrubber", .jobs_max = JOBS_MAX, .priority = PRIORITY_BACKGROUND};
+    static const struct worker_options options = {.name = "busd-scrubber", .jobs_max = JOBS_MAX};
     struct scrubber *s = &r->scrubber;
     struct scrub_job *job = malloc(sizeof *job);
     if (!job) {

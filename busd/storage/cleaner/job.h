@@ -85,7 +85,6 @@ struct cleaner_job {
     int result;             /* 0, or the error that ended the job */
     char error_text[CLEANER_TEXT_BYTES];
     int64_t start_ns;
-    int yield_state; /* for cpu_yield_adaptive() */
     int64_t bytes_before, bytes_after;
     _Atomic int64_t io_bytes;                /* read and written so far, for rate limiting */
     _Atomic int64_t bytes_total, bytes_done; /* progress, in bytes to read */

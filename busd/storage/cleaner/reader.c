@@ -5,7 +5,6 @@
 
 #include "base/check.h"
 #include "base/clock.h"
-#include "base/cpu.h"
 #include "base/err.h"
 #include "storage/cleaner/filter.h"
 #include "storage/cleaner/job.h"
@@ -89,9 +88,6 @@ enforce_max_rate(struct cleaner_job *job, size_t bytes)
 void
 cleaner_throttle(struct cleaner_job *job, size_t bytes)
 {
-    /* A low priority still gets a small share of the CPU. The kernel sometimes prefers the cleaner
-     * to a runnable thread, and would let it run until the next tick. */
-    cpu_yield_adaptive(&job->yield_state);
     enforce_busy_rate(job, bytes);
     enforce_max_rate(job, bytes);
 }

@@ -199,7 +199,6 @@ append_once(struct log *log, const struct append_batch *batch, int64_t deadline_
         mark_verified(log, &tail, batch);
         log->has_idempotent_batches |=
             bytes_get_i64((const uint8_t *)batch->bytes + BATCH_AT_PRODUCER_ID) >= 0;
-        log->zero_fill.broker_bytes += (int64_t)batch->size_bytes;
     }
     if (rc == APPEND_FENCED || rc == APPEND_IN_DOUBT)
         rc = log_mark_corrupt(log, "unexpected partition state");

@@ -7,7 +7,6 @@
 
 #include "base/check.h"
 #include "base/clock.h"
-#include "base/cpu.h"
 #include "base/err.h"
 #include "metrics/metrics.h"
 #include "shm/append.h"
@@ -18,23 +17,13 @@
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
 
-#include <fcntl.h>
 #include <inttypes.h>
 #include <time.h>
 
 enum {
-    WRITEBACK_STEP_BYTES = 512 * 1024,   /* between yields; about 50 us */
-    YIELD_WINDOW_MS = 20,                /* stop yielding after this long */
-    WRITEBACK_RANGES_MAX = 16,           /* per pass, since a writer may outrun the disk */
     BACKGROUND_FLUSH_TIMEOUT_MS = 30000, /* the next pass continues a slower flush */
     RETRY_MS = 1,                        /* poll interval while waiting for a new shm generation */
     OFFLINE_TIMEOUT_MS = 20,             /* limit for that wait; other logs need this thread too */
-};
-
-/* A byte range of one file. */
-struct file_range {
-    struct log_file *file; /* holds a reference */
-    int64_t from, to;
 };
 
 /* Takes a reference to the current shm generation and clamps *offset to the end of the log. */
@@ -231,55 +220,6 @@ checkpoints_differ(const struct log_checkpoint *a, const struct log_checkpoint *
            a->flags != b->flags;
 }
 
-/* Finds the next range of a segment written since the last pass. Returns false if there is none. */
-static bool
-next_dirty_range(struct log *log, struct file_range *range)
-{
-    struct writeback_position *writeback = &log->writeback;
-    struct log_file *file;
-    struct shm_tail tail;
-    bool found = false;
-    pthread_mutex_lock(&log->mutex);
-    int rc = log_tail(log, &tail);
-    int64_t durable = rc < 0 ? 0 : shm_durable_offset(&log->generation->mapping);
-    int64_t since = durable > writeback->base_offset ? durable : writeback->base_offset;
-    size_t at = rc < 0 || durable >= tail.end_offset ? log->count : segments_find(log, since);
-    for (; !found && at < log->count; at++) {
-        struct segment *segment = log->segments[at];
-        int64_t from = segment->base_offset == writeback->base_offset ? writeback->position : 0;
-        int64_t to = at + 1 == log->count ? log->end_position : segment->allocated;
-        found = from < to && segment_file(log, segment, &file) == 0;
-        if (found) {
-            *range = (struct file_range){log_file_ref(file), from, to};
-            *writeback = (struct writeback_position){segment->base_offset, to};
-        }
-    }
-    pthread_mutex_unlock(&log->mutex);
-    return found;
-}
-
-/*
- * Starts writeback in small steps before the flush. The flush would submit everything in one system
- * call, during which a non-preemptible kernel runs nothing else on that CPU.
- */
-static void
-start_writeback(struct log *log)
-{
-    struct file_range range;
-    int64_t until_ns = clock_mono_ns() + YIELD_WINDOW_MS * NS_PER_MS;
-    for (int i = 0; i < WRITEBACK_RANGES_MAX && next_dirty_range(log, &range); i++) {
-        for (int64_t at = range.from; at < range.to; at += WRITEBACK_STEP_BYTES) {
-            int64_t bytes =
-                range.to - at < WRITEBACK_STEP_BYTES ? range.to - at : WRITEBACK_STEP_BYTES;
-            /* Only a hint; the flush that follows reports errors. */
-            (void)sync_file_range(range.file->fd, at, bytes, SYNC_FILE_RANGE_WRITE);
-            if (at + WRITEBACK_STEP_BYTES < range.to)
-                cpu_yield_until(until_ns);
-        }
-        log_file_unref(&range.file);
-    }
-}
-
 int
 log_background_flush(struct log *log, struct log_checkpoint *checkpoint, bool *advanced)
 {
@@ -294,8 +234,6 @@ log_background_flush(struct log *log, struct log_checkpoint *checkpoint, bool *a
     pthread_mutex_unlock(&log->mutex);
     if (rc < 0 || tail.state != SHM_STATE_OPEN)
         return 0;
-    if (!log->in_memory)
-        start_writeback(log);
     rc = log_flush(log, tail.end_offset, clock_mono_ns() + BACKGROUND_FLUSH_TIMEOUT_MS * NS_PER_MS);
     *advanced = rc == LOG_FLUSHED && checkpoints_differ(checkpoint, &saved);
     return rc < 0 ? rc : 0;

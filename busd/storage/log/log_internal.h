@@ -179,19 +179,13 @@ struct log {
     int64_t prealloc_step_ns;  /* when prealloc_step was last adjusted */
     struct zero_fill_state {   /* the last sample taken by zero_fill.c */
         int64_t seq;
-        int64_t position; /* of the tail */
-        int64_t until;    /* the file holds zeros or records up to here */
-        int64_t sampled_ns;
-        int64_t backoff_until_ns; /* do not fill for throughput before this time */
-        int64_t broker_bytes;     /* appended by busd since the sample */
-        uint32_t flush_seq;       /* flush sequence at the last count */
-        int64_t flush_seq_ns;     /* time of the last count */
-        int64_t appended_bytes;   /* appended since the last count */
-        bool frequent_flushes;    /* the last count found many small flushes */
+        int64_t position;       /* of the tail */
+        int64_t until;          /* the file holds zeros or records up to here */
+        uint32_t flush_seq;     /* flush sequence at the last count */
+        int64_t flush_seq_ns;   /* time of the last count */
+        int64_t appended_bytes; /* appended since the last count */
+        bool frequent_flushes;  /* the last count found many small flushes */
     } zero_fill;
-    struct writeback_position { /* flush.c has started writeback up to here */
-        int64_t base_offset, position;
-    } writeback;
     bool disk_full;                    /* the last preallocation failed; has been logged */
     atomic_bool maintenance_failed;    /* the last pass failed; has been logged */
     int64_t pruned_ms;                 /* last quarantine pruning, monotonic; 0 if never */

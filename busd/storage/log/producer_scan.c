@@ -5,7 +5,6 @@
 
 #include "base/check.h"
 #include "base/clock.h"
-#include "base/cpu.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "record/batch_header.h"
@@ -20,8 +19,6 @@
 enum {
     CHUNK_BYTES = 64 * 1024 * 1024,       /* catch-up limit per call */
     DELETE_CHUNK_BYTES = 8 * 1024 * 1024, /* smaller, since the event loop may be waiting */
-    YIELD_INTERVAL_BATCHES = 16,          /* batches between yields */
-    YIELD_WINDOW_MS = 20,                 /* stop yielding after this long */
     RETRY_S = 60,                         /* delay before a failed read is retried */
 };
 
@@ -115,16 +112,13 @@ scan_segment(struct producer_scan *scan, int64_t offset, int64_t *bytes, int64_t
 {
     MUST(*bytes > 0 && scan->from < offset);
     struct segment_cursor cursor = {0};
-    int64_t until_ns = clock_mono_ns() + YIELD_WINDOW_MS * NS_PER_MS;
     int rc = open_cursor(scan->log, scan->from, &cursor);
     int64_t at = scan->from, start_position = cursor.reader.batch_position;
-    for (int n = 1; rc == READER_BATCH; n++) {
+    while (rc == READER_BATCH) {
         producer_scan_batch(scan, &cursor.reader.batch);
         at = batch_next_offset(&cursor.reader.batch);
         if (at >= offset || cursor.reader.position - start_position >= *bytes)
             break;
-        if (n % YIELD_INTERVAL_BATCHES == 0 && !log_maintenance_should_yield(scan->log))
-            cpu_yield_until(until_ns);
         rc = next_batch(&cursor, at);
     }
     *bytes -= cursor.reader.position - start_position;

@@ -350,7 +350,6 @@ write_batches(struct log *log, struct follower_append *append)
         return rc;
     }
     range_set_add(&active->verified, position, position + (int64_t)bytes);
-    log->zero_fill.broker_bytes += (int64_t)bytes;
     log->replica_batch_bytes = 0;
     append->bytes += bytes;
     append->n -= bytes;

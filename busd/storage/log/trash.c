@@ -4,7 +4,6 @@
 #include "storage/log/trash.h"
 
 #include "base/clock.h"
-#include "base/cpu.h"
 #include "base/err.h"
 #include "storage/log/log_internal.h"
 
@@ -61,8 +60,8 @@ void
 trash_add_file(const struct log *log, const char *name)
 {
     char *path = log->in_memory ? NULL : files_path(log->dir, name);
-    if (path && !try_add(log->manager, path))
-        files_drop_cache(path);
+    if (path)
+        (void)try_add(log->manager, path);
     free(path);
 }
 
@@ -117,7 +116,7 @@ chunk_bytes(void)
 }
 
 /*
- * Truncates a file in chunks, yielding the CPU and the disk in between. Returns false on shutdown;
+ * Truncates a file in chunks, so that the disk serves others in between. Returns false on shutdown;
  * the next run continues. Uses the block count rather than the size, since any writer can extend a
  * segment into a sparse file of a terabyte.
  */
@@ -125,24 +124,13 @@ static bool
 truncate_in_chunks(const struct log_manager *manager, int fd, const struct stat *status)
 {
     off_t chunk = chunk_bytes();
-    int yield_state = 0;
     for (off_t chunks = (status->st_blocks * 512 - 1) / chunk; chunks > 0; chunks--) {
         if (is_stopping(manager))
             return false;
         if (ftruncate(fd, chunks * chunk) < 0)
             break;
-        cpu_yield_adaptive(&yield_state);
     }
     return true;
-}
-
-static void
-drop_cache(const struct log_manager *manager, const char *name)
-{
-    char *path = is_stopping(manager) ? NULL : files_path(manager->trash_dir, name);
-    if (path)
-        files_drop_cache(path);
-    free(path);
 }
 
 /* Frees as much of a file as is safe. Returns true if it should be unlinked now. */
@@ -155,8 +143,6 @@ release_file(const struct log_manager *manager, int trash, const char *name)
         return true;
     enum files_use use = fstat(fd, &status) == 0 ? check_file_use(fd, &status) : FILES_USE_UNKNOWN;
     bool unlink_now = use != FILES_USE_OPEN || !is_recent(manager, &status);
-    if (unlink_now)
-        drop_cache(manager, name);
     if (use == FILES_USE_NONE)
         unlink_now = truncate_in_chunks(manager, fd, &status);
     close(fd);

@@ -215,7 +215,6 @@ truncate_table(struct log *log, const struct truncation *truncation)
     log->end_offset = truncation->offset;
     log->end_position = 0;
     log->leader_start_offset = 0;
-    log->writeback = (struct writeback_position){0};
     log_hints_clear(log);
 }
 

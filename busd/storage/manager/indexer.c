@@ -4,7 +4,6 @@
  */
 #include "base/check.h"
 #include "base/clock.h"
-#include "base/cpu.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "storage/log/checkpoint.h"
@@ -26,9 +25,7 @@
 enum { INDEX_CHUNK_BYTES = 64 * 1024 * 1024 };
 
 enum {
-    YIELD_INTERVAL_BATCHES = 16, /* between yields; about 50 us */
-    YIELD_WINDOW_MS = 20,        /* stop yielding after this long */
-    LAG_SEGMENTS = 4,            /* with more unindexed closed segments, do not yield the lock */
+    LAG_SEGMENTS = 4, /* with more unindexed closed segments, do not yield the lock */
 };
 
 enum { RETRY_S = 60 }; /* delay before an unreadable closed segment is retried */
@@ -205,19 +202,13 @@ first_offset(const struct indexer *indexer)
     return index->offset >= 0 ? index->offset : index->last.offset;
 }
 
-/*
- * Runs without log->mutex, since published bytes are immutable and the file is referenced. Yields
- * often, because the kernel does not preempt a thread early in its time slice when a consumer wakes
- * up. Does not yield the CPU while another thread waits for log->maintenance_lock.
- */
+/* Runs without log->mutex, since published bytes are immutable and the file is referenced. */
 static int
 index_batches(struct indexer *indexer)
 {
     struct batch_reader reader;
     int64_t stop = indexer->index.position + INDEX_CHUNK_BYTES;
     int32_t epoch = -1;
-    int count = 0;
-    int64_t until_ns = clock_mono_ns() + YIELD_WINDOW_MS * NS_PER_MS;
     int rc = batch_reader_init(&reader, indexer->file->fd, 0, indexer->end);
     reader.allow_gaps = indexer->allow_gaps;
     batch_reader_seek(&reader, indexer->index.position,
@@ -234,8 +225,6 @@ index_batches(struct indexer *indexer)
         index_add_batch(&indexer->index, indexer->batch, &reader.batch, reader.batch_position,
             fits ? indexer->interval : INT64_MAX);
         producer_scan_batch(&indexer->producer_scan, &reader.batch);
-        if (++count % YIELD_INTERVAL_BATCHES == 0 && !log_maintenance_should_yield(indexer->log))
-            cpu_yield_until(until_ns);
     }
     batch_reader_fini(&reader);
     return rc < 0 ? rc : 0;

@@ -1,13 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Zero-fills ahead of the tail of a log that grows fast or is flushed often.
+ * Zero-fills ahead of the tail of a log that has many small flushes.
  *
- * A writer's first access to a page costs several times as much as zero-filling it. Flushing space
- * that was only preallocated takes 50% longer, because the file system must also mark the extents
- * as written.
- *
- * Zeros cost memory and disk writes, so three kinds of log get none: slow logs, logs that busd
- * itself appends to, and logs whose writers would wait longer for the zeros than they save (when
- * the host must first find memory, or no CPU is free).
+ * Flushing space that was only preallocated takes 50% longer, because the file system must also
+ * mark the extents as written. Zeros cost memory and disk writes, so other logs get none.
  */
 #include "shm/zero_fill.h"
 
@@ -29,12 +24,7 @@ enum {
     FLUSH_SAMPLE_MS = 100,               /* minimum window for counting flushes */
     FLUSH_BYTES_MAX = 256 * 1024,        /* larger flushes gain little and double the writes */
     FLUSH_CHUNK_BYTES = 64 * 1024,       /* a flush writes whole folios of a mapped file */
-    FAST_BYTES_PER_MS = 64 * 1024,       /* slower logs are not filled */
-    FAST_AHEAD_MS = 50,                  /* fill distance for a fast log, in time */
-    FAST_BYTES_MAX = 128 * 1024 * 1024,
-    FAST_CHUNK_BYTES = 256 * 1024,
-    MIN_FILL_BYTES_PER_MS = 2 * 1024 * 1024, /* slower filling does not pay off */
-    BACKOFF_MS = 10000,                      /* pause after filling was too slow */
+    FILL_ALIGN_BYTES = 256 * 1024,       /* a fill ends at a multiple of this */
 };
 
 /* Detects many small flushes, which means that producers are waiting for them. */
@@ -57,31 +47,19 @@ count_flushes(struct log *log, int64_t now_ns, int64_t appended_bytes)
     fill->flush_seq_ns = now_ns;
 }
 
-/* Takes a new sample and returns how many bytes to keep zero-filled ahead of the tail. */
-static int64_t
-target_bytes(struct log *log, const struct shm_tail *tail, bool *frequent_flushes)
+/* Takes a new sample. Returns true if the log should be zero-filled ahead of its tail. */
+static bool
+needs_fill(struct log *log, const struct shm_tail *tail)
 {
     struct zero_fill_state *fill = &log->zero_fill;
-    int64_t now_ns = clock_mono_ns();
-    int64_t ms = now_ns > fill->sampled_ns ? (now_ns - fill->sampled_ns) / NS_PER_MS + 1 : 1;
     int64_t appended_bytes = fill->seq == tail->seq ? tail->position - fill->position : 0;
     if (fill->seq != tail->seq)
         fill->until = 0;
-    count_flushes(log, now_ns, appended_bytes);
-    *frequent_flushes = appended_bytes > 0 && fill->frequent_flushes &&
-                        (log->options.flags & SHM_FLAG_FLUSH_ON_ACK);
+    count_flushes(log, clock_mono_ns(), appended_bytes);
     fill->seq = tail->seq;
     fill->position = tail->position;
-    fill->sampled_ns = now_ns;
-    /* busd appends large batches with pwrite(), which allocates pages almost as cheaply as a fill.
-     */
-    int64_t rate = (appended_bytes - fill->broker_bytes) / ms;
-    fill->broker_bytes = 0;
-    bool worthwhile = rate >= FAST_BYTES_PER_MS && now_ns >= fill->backoff_until_ns;
-    int64_t bytes = worthwhile ? rate * FAST_AHEAD_MS : 0;
-    if (bytes > FAST_BYTES_MAX)
-        bytes = FAST_BYTES_MAX;
-    return *frequent_flushes && bytes < FLUSH_AHEAD_BYTES ? FLUSH_AHEAD_BYTES : bytes;
+    return appended_bytes > 0 && fill->frequent_flushes &&
+           (log->options.flags & SHM_FLAG_FLUSH_ON_ACK);
 }
 
 /*
@@ -89,21 +67,22 @@ target_bytes(struct log *log, const struct shm_tail *tail, bool *frequent_flushe
  * true if the log needs zero-filling and should be checked again soon. Requires log->mutex.
  */
 static bool
-plan_fill(struct log *log, struct zero_fill_range *range, bool *frequent_flushes, char **path)
+plan_fill(struct log *log, struct zero_fill_range *range, char **path)
 {
     struct shm_tail tail;
     if (log_tail(log, &tail) < 0 || tail.state != SHM_STATE_OPEN || tail.sealed || log->in_memory)
         return false;
+    if (!needs_fill(log, &tail))
+        return false;
     struct segment *active = segments_active(log);
-    int64_t bytes = target_bytes(log, &tail, frequent_flushes);
     int64_t from = log->zero_fill.until > tail.position ? log->zero_fill.until : tail.position;
-    int64_t until = tail.position + bytes;
+    int64_t until = tail.position + FLUSH_AHEAD_BYTES;
     if (until > active->allocated)
         until = active->allocated;
-    until &= -(int64_t)FAST_CHUNK_BYTES;
+    until &= -(int64_t)FILL_ALIGN_BYTES;
     /* Refill only when half is used up, because each fill ends with a flush. */
-    if (log->zero_fill.until - tail.position >= bytes / 2 || from >= until)
-        return bytes > 0;
+    if (log->zero_fill.until - tail.position >= FLUSH_AHEAD_BYTES / 2 || from >= until)
+        return true;
     *range = (struct zero_fill_range){
         .seq = tail.seq, .from = (size_t)from, .until = (size_t)until, .fd = -1};
     *path = segment_path(log, active);
@@ -115,11 +94,11 @@ plan_fill(struct log *log, struct zero_fill_range *range, bool *frequent_flushes
  * bytes filled, 0 if it cannot fill now, or an error.
  */
 static int
-fill_chunk(struct log *log, const struct zero_fill_range *all, size_t at, size_t chunk)
+fill_chunk(struct log *log, const struct zero_fill_range *all, size_t at)
 {
     MUST(at >= all->from && at < all->until);
     struct zero_fill_range range = *all;
-    size_t end = (at / chunk + 1) * chunk;
+    size_t end = (at / FLUSH_CHUNK_BYTES + 1) * FLUSH_CHUNK_BYTES;
     range.from = at;
     range.until = end < all->until ? end : all->until;
     int rc = ZERO_FILL_SKIPPED;
@@ -137,20 +116,13 @@ fill_chunk(struct log *log, const struct zero_fill_range *all, size_t at, size_t
 
 /* A write error just ends the fill; a writer that appends there will get the error itself. */
 static void
-fill_range(struct log *log, const struct zero_fill_range *range, bool frequent_flushes)
+fill_range(struct log *log, const struct zero_fill_range *range)
 {
-    size_t chunk = frequent_flushes ? FLUSH_CHUNK_BYTES : FAST_CHUNK_BYTES;
     size_t at = range->from;
     int filled;
-    int64_t start_ns = clock_mono_ns();
-    while (at < range->until && (filled = fill_chunk(log, range, at, chunk)) > 0)
+    while (at < range->until && (filled = fill_chunk(log, range, at)) > 0)
         at += (size_t)filled;
-    int64_t now_ns = clock_mono_ns();
-    /* A fill that ended early measures lock contention rather than fill speed. */
-    if (at >= range->until &&
-        (int64_t)(at - range->from) < (now_ns - start_ns) / NS_PER_MS * MIN_FILL_BYTES_PER_MS)
-        log->zero_fill.backoff_until_ns = now_ns + BACKOFF_MS * NS_PER_MS;
-    if (frequent_flushes && fdatasync(range->fd) < 0)
+    if (fdatasync(range->fd) < 0)
         log_set_offline(log);
 }
 
@@ -158,10 +130,9 @@ bool
 log_zero_fill(struct log *log)
 {
     struct zero_fill_range range;
-    bool frequent_flushes = false;
     char *path = NULL;
     pthread_mutex_lock(&log->mutex);
-    bool again = plan_fill(log, &range, &frequent_flushes, &path);
+    bool again = plan_fill(log, &range, &path);
     pthread_mutex_unlock(&log->mutex);
     if (!path)
         return again;
@@ -169,7 +140,7 @@ log_zero_fill(struct log *log)
     free(path);
     if (range.fd < 0)
         return again;
-    fill_range(log, &range, frequent_flushes);
+    fill_range(log, &range);
     close(range.fd);
     return again;
 }

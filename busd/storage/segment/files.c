@@ -6,7 +6,6 @@
 #include "base/array.h"
 #include "base/check.h"
 #include "base/clock.h"
-#include "base/cpu.h"
 #include "base/err.h"
 #include "base/file.h"
 
@@ -26,7 +25,6 @@
 
 enum {
     BASE_DIGITS = 20,
-    DROP_CACHE_STEP_BYTES = 128 << 10, /* about 25 us per step */
 };
 
 int
@@ -327,26 +325,6 @@ files_remove(const char *dir, const char *name)
         rc = err_sys(errno, "cannot delete %s", path);
     free(path);
     return rc;
-}
-
-void
-files_drop_cache(const char *path)
-{
-    struct stat status;
-    int yield_state = 0;
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
-    if (fd < 0)
-        return;
-    off_t end = fstat(fd, &status) == 0 && S_ISREG(status.st_mode) ? status.st_size : 0;
-    /* Skip holes: any writer can extend a segment into a sparse file of a terabyte. */
-    for (off_t at = 0; at < end && (at = lseek(fd, at, SEEK_DATA)) >= 0;
-         at += DROP_CACHE_STEP_BYTES) {
-        (void)posix_fadvise(fd, at, DROP_CACHE_STEP_BYTES, POSIX_FADV_DONTNEED);
-        cpu_yield_adaptive(&yield_state);
-    }
-    /* The loop misses large folios that cross a step boundary. They are few and quick to drop. */
-    (void)posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED);
-    close(fd);
 }
 
 int

@@ -100,13 +100,6 @@ int files_preallocate(
 /** Deallocates bytes [from, to), which then read as zeros. The file size does not change. */
 int files_punch_hole(int fd, int64_t from, int64_t to);
 
-/**
- * Drops the clean pages of a file from the page cache in small steps, before the file is deleted.
- * unlink() would free them all at once (1 ms per 10 MiB), and a non-preemptible kernel runs nothing
- * else on that CPU in the meantime. Mapped pages stay cached. Errors are ignored.
- */
-void files_drop_cache(const char *path);
-
 /** Deletes a file. Returns 0, also if it does not exist, or an error. */
 int files_remove(const char *dir, const char *name);
 

@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Maintenance does not block clients: segments are deleted in the background, and background
-threads run at low priority."""
+"""Maintenance does not block clients: segments are deleted in the background, and the cleaner
+runs at low priority."""
 
 import os
 import pathlib
-import re
 import shutil
 
 import harness
@@ -69,16 +68,6 @@ def after_a_kill():
         harness.until(lambda: not trash(bus), "the restarted busd to empty the trash")
 
 
-def slice_ns(thread):
-    sched_path = thread / "sched"
-    found = sched_path.exists() and re.search(
-        r"^se\.slice\s*:\s*(\d+)", sched_path.read_text(), re.M
-    )
-    if not found or [int(n) for n in re.findall(r"\d+", os.uname().release)[:2]] < [6, 12]:
-        raise tap.Skip("this kernel has no per-thread time slices")
-    return int(found[1])
-
-
 def priorities():
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
@@ -88,12 +77,6 @@ def priorities():
         cleaner = int(threads["busd-cleaner"].name)
         assert os.sched_getscheduler(cleaner) == os.SCHED_BATCH
         assert os.getpriority(os.PRIO_PROCESS, cleaner) == 19
-        default_slice = slice_ns(tasks / str(bus.busd.pid))
-        for name in ("busd-log-maint", "busd-deleter", "busd-cleaner"):
-            harness.until(
-                lambda name=name: slice_ns(threads[name]) > default_slice,
-                f"{name} to get a longer time slice",
-            )
 
 
 tap.run(
@@ -101,5 +84,5 @@ tap.run(
     deletion_does_not_block,
 )
 tap.run("a restarted busd completes pending deletions", after_a_kill)
-tap.run("the cleaner, maintenance and deleter threads run at low priority", priorities)
+tap.run("the cleaner runs at low priority", priorities)
 tap.done()

@@ -228,59 +228,6 @@ test_shared_file(void)
     CU_ASSERT_EQUAL(files_remove_dir(dir), 0);
 }
 
-/* Returns the number of the file's pages that are in the page cache. */
-static int
-pages_in_memory(int fd, size_t bytes)
-{
-    size_t page = (size_t)sysconf(_SC_PAGESIZE);
-    unsigned char *resident = calloc(bytes / page, 1);
-    void *map = mmap(NULL, bytes, PROT_READ, MAP_SHARED, fd, 0);
-    int count = 0;
-    CU_ASSERT_FATAL(resident != NULL && map != MAP_FAILED);
-    CU_ASSERT_EQUAL(mincore(map, bytes, resident), 0);
-    for (size_t i = 0; i < bytes / page; i++)
-        count += resident[i] & 1;
-    munmap(map, bytes);
-    free(resident);
-    return count;
-}
-
-static void
-test_drop_cache(void)
-{
-    enum { BYTES = 1 << 20 };
-    static char written[BYTES];
-    char dir[64];
-    struct statfs kind;
-    make_dir(dir);
-    int fd = make_file(dir, "x", 0);
-    char *path = files_path(dir, "x");
-    CU_ASSERT_EQUAL(pwrite(fd, written, BYTES, 0), BYTES);
-    CU_ASSERT_EQUAL(fdatasync(fd), 0);
-    CU_ASSERT(pages_in_memory(fd, BYTES) > 0);
-    files_drop_cache(path);
-    CU_ASSERT_EQUAL(statfs(path, &kind), 0);
-    if (kind.f_type != TMPFS_MAGIC) /* tmpfs cannot drop its pages */
-        CU_ASSERT_EQUAL(pages_in_memory(fd, BYTES), 0);
-    CU_ASSERT_EQUAL(pread(fd, written, BYTES, 0), BYTES);
-    free(path);
-    close(fd);
-    CU_ASSERT_EQUAL(files_remove_dir(dir), 0);
-}
-
-/* A writer can extend a segment to a size that could never be scanned. */
-static void
-test_drop_cache_sparse_file(void)
-{
-    char path[64];
-    int fd = memfd_create("endless", MFD_CLOEXEC);
-    CU_ASSERT_EQUAL_FATAL(ftruncate(fd, (off_t)1 << 60), 0);
-    CU_ASSERT_EQUAL(pwrite(fd, "x", 1, (off_t)1 << 59), 1);
-    snprintf(path, sizeof path, "/proc/self/fd/%d", fd);
-    files_drop_cache(path);
-    close(fd);
-}
-
 /* Writes batches of several sizes, one larger than the read window, followed by zeros. */
 static int
 make_log(const char *dir, int64_t positions[6])
@@ -422,8 +369,6 @@ static const struct unit_case cases[] = {
     {"preallocation falls back to the minimum size", test_preallocate_minimum},
     {"a directory that exists is still made durable", test_make_dir_again},
     {"a file stays open until its last reference is dropped", test_shared_file},
-    {"a file's pages are dropped from the page cache", test_drop_cache},
-    {"dropping the cache skips holes of any size", test_drop_cache_sparse_file},
     {"the batch reader returns every batch", test_reader},
     {"the batch reader resynchronizes after corruption", test_reader_resync},
     {"the batch reader detects corrupt but plausible headers", test_reader_plausible_corruption},

@@ -335,26 +335,6 @@ test_waiter_never_retries(void)
     fixture_fini(&fixture);
 }
 
-/* A single writeback call for all the data would occupy a CPU until it finished. */
-static void
-test_background_flush_in_steps(void)
-{
-    struct storage_fixture fixture;
-    fixture_init(&fixture);
-    fixture.options.segment_bytes = 4000000;
-    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    fixture_disk.writeback_bytes = fixture_disk.writeback_max = 0;
-    for (int i = 0; i < 30; i++)
-        CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 90000, 1), i);
-    CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
-    CU_ASSERT_EQUAL(fixture_disk.writeback_bytes, fixture.log->end_position);
-    CU_ASSERT(fixture_disk.writeback_max <= 1024 * 1024);
-    CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 90000, 1), 30);
-    CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
-    CU_ASSERT_EQUAL(fixture_disk.writeback_bytes, fixture.log->end_position);
-    fixture_fini(&fixture);
-}
-
 /* A failure to create the spare does not affect writers that fit in the active segment. */
 static void
 test_spare_creation_fails(void)
@@ -389,7 +369,6 @@ static const struct unit_case cases[] = {
     {"requests do not block on maintenance", test_maintenance_busy},
     {"a waiter that never retries does not stall maintenance", test_waiter_never_retries},
     {"appends continue if the spare cannot be created", test_spare_creation_fails},
-    {"a background flush starts writeback in small steps", test_background_flush_in_steps},
     {NULL, NULL},
 };
 

@@ -16,8 +16,7 @@
 enum {
     SEGMENT_BYTES = 16 * 1024 * 1024,
     MARK = 1024 * 1024, /* position of a garbage byte past the tail */
-    FAST_BYTES = 100000,
-    FREQUENT = 100, /* flushes per second */
+    FREQUENT = 100,     /* flushes per second */
 };
 
 static const char segment_name[] = "00000000000000000000.log";
@@ -111,54 +110,6 @@ test_log_that_does_not_flush(void)
     fixture_fini(&fixture);
 }
 
-/* Puts the last sample in the future, so that all new data counts as appended within 1 ms. */
-static bool
-fill_as_fast(void)
-{
-    fixture.log->zero_fill.sampled_ns = clock_mono_ns() + INT64_C(60000000000);
-    return log_zero_fill(fixture.log);
-}
-
-static void
-test_fast_log(void)
-{
-    set_up(0);
-    CU_ASSERT_EQUAL(
-        storage_client_append(&fixture.log->generation->mapping, FAST_BYTES), APPEND_DONE);
-    CU_ASSERT_TRUE(fill_as_fast());
-    CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), -1);
-    CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 2);
-    fixture_fini(&fixture);
-}
-
-/* Memory that the host has reclaimed is slow to fault in, and writers would wait for the fill. */
-static void
-test_slow_zeros(void)
-{
-    set_up(0);
-    struct shm_partition *mapping = &fixture.log->generation->mapping;
-    fixture_disk.slow_writes = true;
-    CU_ASSERT_EQUAL(storage_client_append(mapping, FAST_BYTES), APPEND_DONE);
-    CU_ASSERT_TRUE(fill_as_fast());
-    fixture_disk.slow_writes = false;
-    CU_ASSERT_EQUAL(storage_client_append(mapping, FAST_BYTES), APPEND_DONE);
-    CU_ASSERT_FALSE(fill_as_fast());
-    fixture.log->zero_fill.backoff_until_ns = 0;
-    CU_ASSERT_EQUAL(storage_client_append(mapping, FAST_BYTES), APPEND_DONE);
-    CU_ASSERT_TRUE(fill_as_fast());
-    fixture_fini(&fixture);
-}
-
-static void
-test_busd_appends_fast(void)
-{
-    set_up(0);
-    CU_ASSERT(fixture_append(&fixture, 1, FAST_BYTES, 1) >= 0);
-    CU_ASSERT_FALSE(fill_as_fast());
-    CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), MARK);
-    fixture_fini(&fixture);
-}
-
 /* The rest of the maintenance pass continues. */
 static void
 test_failure_is_harmless(void)
@@ -197,9 +148,6 @@ static const struct unit_case cases[] = {
     {"a log with large flushes is not filled", test_large_flushes},
     {"a rarely flushed log is not filled", test_rarely_flushed_log},
     {"a log without flush on acknowledgement is not filled", test_log_that_does_not_flush},
-    {"a fast-growing log is filled", test_fast_log},
-    {"filling backs off if it is too slow", test_slow_zeros},
-    {"a log that busd appends to is not filled", test_busd_appends_fast},
     {"a failed fill is harmless", test_failure_is_harmless},
     {"a failed flush of the zeros takes the log offline", test_failed_flush_of_zeros},
     {NULL, NULL},
