@@ -28,6 +28,12 @@ pause_busd(int32_t node)
 }
 
 static void
+stall_loop(int32_t node)
+{
+    sim_broker_stall(node, sim_now() + WHOLE_FAULT_MS);
+}
+
+static void
 isolate(int32_t node)
 {
     for (int32_t other = 1; other <= cluster.size; other++) {
@@ -37,8 +43,9 @@ isolate(int32_t node)
 }
 
 HOST_FAULT(none, .name = "none", .is_harmless = true)
-/* A restart of all hosts would end the next three, so they strike in every step. */
+/* A restart of all hosts would end the next four, so they strike in every step. */
 HOST_FAULT(kill, .name = "kill", .step = kill_busd, .health_words = silent)
 HOST_FAULT(power_loss, .name = "power-loss", .step = lose_power, .health_words = silent)
 HOST_FAULT(pause, .name = "pause", .step = pause_busd, .health_words = silent)
+HOST_FAULT(stalled_loop, .name = "stalled-loop", .step = stall_loop, .health_words = "")
 HOST_FAULT(isolation, .name = "isolation", .begin = isolate, .health_words = silent)

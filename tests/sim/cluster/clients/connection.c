@@ -133,8 +133,10 @@ sim_receive(struct sim_connection *c)
         dispatch(c);
     if (c->state == REQUEST_ANSWERED)
         return decode_response(c);
-    if (c->state != REQUEST_NONE && (c->session.node == 0 || sim_now() >= c->deadline_ms ||
-                                        (c->home != 0 && find_leader(c) != c->node)))
+    /* The client may have connected before the bad host was chosen. */
+    bool must_move = c->home != 0 && (c->home == cluster.bad_host || find_leader(c) != c->node);
+    if (c->state != REQUEST_NONE &&
+        (c->session.node == 0 || sim_now() >= c->deadline_ms || must_move))
         sim_disconnect(c);
     return NULL;
 }
