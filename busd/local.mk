@@ -92,9 +92,13 @@ libbusd_la_SOURCES += \
 	busd/storage/shm/shm_dir.h
 
 libbusd_la_SOURCES += \
+	busd/raft/broker_fault.c \
+	busd/raft/broker_fault.def \
+	busd/raft/broker_fault.h \
 	busd/raft/consensus.c \
 	busd/raft/consensus.h \
 	busd/raft/decisions.c \
+	busd/raft/diagnosis.c \
 	busd/raft/heartbeat.c \
 	busd/raft/metadata_log.c \
 	busd/raft/metadata_log.h \
@@ -316,6 +320,8 @@ libbusd_la_SOURCES += \
 	busd/replication/replication.h \
 	busd/replication/roles.c \
 	busd/replication/roles.h \
+	busd/replication/self_check.c \
+	busd/replication/self_check.h \
 	busd/replication/stream.h \
 	busd/replication/throttle.c \
 	busd/replication/throttle.h \
@@ -511,7 +517,9 @@ libbusd_la_SOURCES += \
 	busd/network/tunnel.c \
 	busd/network/tunnel.h \
 	busd/network/unix_listener.c \
-	busd/network/unix_listener.h
+	busd/network/unix_listener.h \
+	busd/network/watchdog.c \
+	busd/network/watchdog.h
 
 libbusd_la_SOURCES += \
 	busd/http/connection.c \

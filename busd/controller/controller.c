@@ -61,6 +61,7 @@ controller_get_view(const struct controller *controller, struct quorum_view *vie
     view->applied_index = controller->applied_index;
     view->is_registered = controller->registration.is_done;
     view->is_leaving = controller->is_leaving;
+    view->report = controller->report;
     view->max_metadata_version = (int16_t)version_max(&controller->image);
 }
 
@@ -104,6 +105,13 @@ send_view(struct controller *controller)
     struct quorum_view view;
     controller_get_view(controller, &view);
     consensus_set_view(controller->consensus, &view);
+}
+
+void
+controller_report_faults(struct controller *controller, const struct fault_report *report)
+{
+    controller->report = *report;
+    send_view(controller);
 }
 
 /* ---- applying -------------------------------------------------------------------------------- */

@@ -65,7 +65,8 @@ struct controller {
         bool logged_error;
     } balancer;
     bool is_leaving;
-    int64_t producer_ids_left; /* of those that are reserved */
+    struct fault_report report; /* see controller_report_faults() */
+    int64_t producer_ids_left;  /* of those that are reserved */
 };
 
 /**
@@ -223,6 +224,9 @@ enum { PRODUCER_ID_BITS = 49 }; /* the Raft id and a counter; see request_produc
  */
 int64_t controller_next_producer_id(struct controller *controller);
 
+/** Sets what the heartbeats say about this broker's faults. Copies `report`. */
+void controller_report_faults(struct controller *controller, const struct fault_report *report);
+
 /**
  * Begins a graceful stop, after the handover of partitions: has this broker fenced, and gives up
  * the Raft leadership, and also the vote if there are two voters.
@@ -232,7 +236,10 @@ void controller_leave(struct controller *controller);
 /** Returns true once controller_leave() has taken effect, or cannot for lack of a quorum. */
 bool controller_has_left(const struct controller *controller);
 
-/** Fills in the status, with one member for each node of the image. */
+/**
+ * Fills in the status, with one member for each node of the image. The fault of a member is the one
+ * in the image, unless this broker has confirmed another.
+ */
 void controller_status(const struct controller *controller, struct quorum_status *status);
 
 /**

@@ -26,6 +26,8 @@ static const char *const type_names[METADATA_TYPE_LAST + 1] = {
     NAME(NODE_JOIN),
     NAME(NODE_FENCE),
     NAME(NODE_UNFENCE),
+    NAME(NODE_FAULT),
+    NAME(NODE_DEPOSE),
     NAME(PARTITION_CHANGE),
     NAME(REPLICA_LOST),
     NAME(NODE_DRAIN),
@@ -88,6 +90,12 @@ node_event(const struct metadata_record *record)
         return "fenced: it is stopping, or the controller has lost contact with it";
     case METADATA_NODE_UNFENCE:
         return "unfenced: it is running and has caught up with the metadata";
+    case METADATA_NODE_FAULT:
+        return record->fault.cause == FAULT_NONE
+                   ? "no longer reports a fault"
+                   : fault_info((enum broker_fault)record->fault.cause)->cause;
+    case METADATA_NODE_DEPOSE:
+        return "gives up partitions because of its fault";
     case METADATA_REPLICA_LOST:
         return "reported that replicas have lost records or cannot store more";
     case METADATA_NODE_DRAIN:

@@ -14,6 +14,7 @@
 #include <stdio.h>
 #include <string.h>
 
+enum { BLOCKED_MS = 5000 }; /* a consensus thread that has not run for this long awaits the disk */
 enum { REGISTER_RETRY_MS = 500, PRODUCER_IDS_PER_WRITE = 1000 };
 
 int32_t
@@ -269,5 +270,10 @@ controller_status(const struct controller *controller, struct quorum_status *sta
             member->applied_index = controller->applied_index;
             member->max_metadata_version = (int16_t)version_max(&controller->image);
         }
+        if (member->node == controller_node_id(controller) && !is_alone(controller) &&
+            known.time_ms > 0 && controller_now_ms(controller) - known.time_ms >= BLOCKED_MS)
+            member->fault = FAULT_DISK_STALLED;
+        if (member->fault == FAULT_NONE)
+            member->fault = controller->image.nodes[i].fault;
     }
 }

@@ -20,7 +20,10 @@ quorum_view_init(struct quorum_view *view, const struct metadata_image *image, b
                 .raft_id = node->raft_id,
                 .is_fenced = node->is_fenced,
                 .is_standby_only = !node_may_vote(node),
-                .is_removing = node->is_removing};
+                .is_removing = node->is_removing,
+                .fault = node->fault,
+                .has_fault_history = node->fault_count > 0,
+                .can_be_deposed = node_can_be_deposed(image, node)};
     }
     view->is_partial = view->node_count < image->node_count;
 }
@@ -33,8 +36,12 @@ quorum_view_encode_decision(int32_t node, enum quorum_decision decision, struct 
         [DECISION_UNFENCE] = {.type = METADATA_NODE_UNFENCE},
         [DECISION_REMOVE] = {.type = METADATA_NODE_REMOVE, .removal.step = REMOVAL_FINISH},
         [DECISION_LOST] = {.type = METADATA_NODE_LOST},
+        [DECISION_DEPOSE] = {.type = METADATA_NODE_DEPOSE},
     };
-    struct metadata_record record = records[decision];
+    struct metadata_record record = {
+        .type = METADATA_NODE_FAULT, .fault.cause = (int32_t)decision - DECISION_FAULT};
+    if (decision < DECISION_FAULT)
+        record = records[decision];
     record.node = node;
     return metadata_record_encode(&record, out);
 }

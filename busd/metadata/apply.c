@@ -415,6 +415,8 @@ prepare_record(struct metadata_image *image, const struct metadata_record *recor
     case METADATA_NODE_JOIN:
     case METADATA_NODE_FENCE:
     case METADATA_NODE_UNFENCE:
+    case METADATA_NODE_FAULT:
+    case METADATA_NODE_DEPOSE:
     case METADATA_NODE_DRAIN:
     case METADATA_NODE_REMOVE:
     case METADATA_NODE_LOST:

@@ -483,6 +483,19 @@ prepare_join(struct metadata_image *image, const struct metadata_record *record,
     return 0;
 }
 
+static int
+set_fault(struct node_info *node, int32_t cause)
+{
+    if (!fault_is_valid(cause))
+        return err_set(BUS_ERR_INVALID_REQUEST, "%" PRId32 " is not the number of a fault", cause);
+    if (node->fault == FAULT_NONE && cause == FAULT_NONE)
+        node->fault_count = 0;
+    else if (node->fault == FAULT_NONE && node->fault_count < UINT8_MAX)
+        node->fault_count++;
+    node->fault = (enum broker_fault)cause;
+    return 0;
+}
+
 int
 node_prepare(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
@@ -506,6 +519,10 @@ node_prepare(struct metadata_image *image, const struct metadata_record *record,
     int rc = edit_node(delta, old);
     if (rc < 0)
         return rc;
+    if (record->type == METADATA_NODE_FAULT)
+        return set_fault(delta->node, record->fault.cause);
+    if (record->type == METADATA_NODE_DEPOSE)
+        return election_depose(image, delta);
     if (record->type == METADATA_NODE_BALANCED) {
         delta->node->is_new = false;
         return 0;

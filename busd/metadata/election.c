@@ -131,6 +131,36 @@ fence(const struct election *e, struct partition_info *p)
     elect(e, p);
 }
 
+/** Returns the replicas whose brokers are neither fenced nor faulty. */
+static replica_set
+healthy_of(const struct election *e, const struct partition_info *p)
+{
+    replica_set set = unfenced_of(e, p);
+    for (int32_t i = 0; i < p->replica_count; i++)
+        if ((set & 1U << i) && image_find_node(e->image, p->replicas[i])->fault != FAULT_NONE)
+            set &= ~(1U << i);
+    return set;
+}
+
+/** A faulty broker is better than none: it stays wherever the healthy ones do not suffice. */
+static void
+depose(const struct election *e, struct partition_info *p)
+{
+    replica_set node = set_of(p, &e->node->id, 1) & isr_of(p);
+    replica_set healthy = node ? isr_of(p) & healthy_of(e, p) : 0;
+    if (!healthy || e->node->fault == FAULT_NONE)
+        return;
+    enum fault_isr_rule rule = fault_info(e->node->fault)->isr_rule;
+    bool leads = p->leader == e->node->id;
+    if ((rule == FAULT_LEAVES_ALL || (rule == FAULT_LEAVES_LED && leads)) &&
+        __builtin_popcount(healthy) >= partition_min_isr(&e->settings, p))
+        set_isr(e, p, isr_of(p) & ~node, 0);
+    if (leads) {
+        p->leader = p->replicas[__builtin_ctz(healthy)];
+        p->leader_epoch++;
+    }
+}
+
 /**
  * Handles the loss of the end of e->node's log. The replica stays in the ISR only if no other one
  * is known to have more, and then leads in a new epoch, because it will reuse the lost offsets.
@@ -300,6 +330,30 @@ election_fence(struct metadata_image *image, struct metadata_delta *delta)
     MUST(delta->node && delta->node->is_fenced);
     struct election e = {.image = image, .node = delta->node};
     return decide_all(image, delta, &e, fence);
+}
+
+int
+election_depose(struct metadata_image *image, struct metadata_delta *delta)
+{
+    struct election e = {.image = image, .node = delta->node};
+    return decide_all(image, delta, &e, depose);
+}
+
+bool
+node_can_be_deposed(const struct metadata_image *image, const struct node_info *node)
+{
+    struct election e = {.image = image, .node = node};
+    for (size_t t = 0; node->fault != FAULT_NONE && t < image->topic_count; t++) {
+        const struct topic_image *topic = image->by_name[t];
+        e.settings = topic->settings;
+        for (int32_t i = 0; i < topic->partition_count; i++) {
+            struct partition_info p = topic->partitions[i];
+            depose(&e, &p);
+            if (memcmp(&p, &topic->partitions[i], sizeof p) != 0)
+                return true;
+        }
+    }
+    return false;
 }
 
 int

@@ -15,6 +15,12 @@
 /** Removes the node that the delta fences from all ISRs, and elects other leaders. */
 int election_fence(struct metadata_image *image, struct metadata_delta *delta);
 
+/**
+ * Gives the leaderships of delta->node to healthy members of the ISRs, and removes it from ISRs as
+ * its fault requires. Does nothing if it has no fault.
+ */
+int election_depose(struct metadata_image *image, struct metadata_delta *delta);
+
 /** Elects the leaders that have become possible, after an unfencing or a change of settings. */
 int election_settle(struct metadata_image *image, struct metadata_delta *delta);
 

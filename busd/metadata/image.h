@@ -16,6 +16,7 @@
 #define METADATA_IMAGE_H
 
 #include "metadata/record.h"
+#include "raft/broker_fault.h"
 #include "security/acl.h"
 #include "security/credentials.h"
 
@@ -61,8 +62,15 @@ struct node_info {
     bool is_removing; /* it is drained, and leaves the cluster once it has no vote */
     bool is_lost;     /* its key is revoked: it stays fenced until it is replaced or removed */
     bool is_new;      /* it has joined, and the controller has yet to move replicas to it */
+    enum broker_fault fault; /* it should lead no partition that a healthy broker can take */
+    uint8_t fault_count;     /* recent faults; each doubles its wait as the preferred leader */
     struct node_addresses addresses;
 };
+
+struct metadata_image;
+
+/** Returns true if a NODE_DEPOSE of a broker would change a partition. */
+bool node_can_be_deposed(const struct metadata_image *image, const struct node_info *node);
 
 /** Returns true if two brokers have the same broker.rack, or neither has one. */
 bool nodes_share_rack(const struct node_info *a, const struct node_info *b);

@@ -149,6 +149,11 @@ emit_node(struct encoder *e, const struct node_info *node)
         pack_u8(out, NODE_TAG_STATE);
         pack_u8(out, state);
     }
+    if (node->fault_count > 0) {
+        pack_u8(out, NODE_TAG_FAULT);
+        pack_u8(out, node->fault);
+        pack_u8(out, node->fault_count);
+    }
     emit_node_key(e, node);
 }
 
@@ -423,6 +428,12 @@ load_node(struct metadata_image *image, const struct image_entry *entry, struct 
     node.is_lost = state & STATE_LOST;
     node.is_new = state & STATE_NEW;
     in->bad = in->bad || state > STATES_ALL;
+    if (unpack_tag(in, NODE_TAG_FAULT)) {
+        unsigned fault = unpack_u8(in);
+        node.fault = (enum broker_fault)fault;
+        node.fault_count = (uint8_t)unpack_u8(in);
+        in->bad = in->bad || !fault_is_valid(fault) || node.fault_count == 0;
+    }
     node.id = entry->key_bytes == 5 ? bytes_get_i32(entry->key + 1) : -1;
     if (in->bad || node.id < 0 || node.id > CLUSTER_NODE_ID_MAX || node.raft_id < 1 ||
         node.raft_id > INT32_MAX || node.boots < 0 || node.boots > CLUSTER_BOOTS_MAX ||

@@ -71,7 +71,7 @@ void unpack_addresses(struct unpack *in, struct node_addresses *addresses, struc
  * The optional fields at the end of a record or an entry about a node. Each is its tag and a value,
  * they come in this order, and one with its default value is left out. These are stored on disk.
  */
-enum node_tag { NODE_TAG_ROLES = 1, NODE_TAG_RACK = 2, NODE_TAG_STATE = 128 };
+enum node_tag { NODE_TAG_ROLES = 1, NODE_TAG_RACK = 2, NODE_TAG_STATE = 128, NODE_TAG_FAULT = 129 };
 
 /** Reads the next byte and returns true if that is `tag`. Otherwise reads nothing. */
 bool unpack_tag(struct unpack *in, unsigned tag);

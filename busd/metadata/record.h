@@ -38,7 +38,9 @@ enum metadata_record_type {
     METADATA_NODE_BALANCED = 25,      /* a new broker has been assigned its share of the replicas */
     METADATA_UPGRADE = 26,            /* raises metadata.version */
     METADATA_TOKEN_REVOKE = 27,
-    METADATA_TYPE_LAST = METADATA_TOKEN_REVOKE,
+    METADATA_NODE_FAULT = 31,  /* a running broker cannot do its work, or can again */
+    METADATA_NODE_DEPOSE = 32, /* healthy brokers take over from a faulty one */
+    METADATA_TYPE_LAST = METADATA_NODE_DEPOSE,
     /* Not a record. Listeners get it after a snapshot was installed: anything may have changed. */
     METADATA_SNAPSHOT = 255,
 };
@@ -159,6 +161,9 @@ struct metadata_record {
         struct {
             int32_t step; /* an enum removal_step */
         } removal;        /* NODE_REMOVE */
+        struct {
+            int32_t cause; /* an enum broker_fault; a repeated FAULT_NONE clears fault_count */
+        } fault;           /* NODE_FAULT */
         struct {
             int32_t mechanism; /* an enum scram_mechanism */
         } user;                /* USER_REMOVE */

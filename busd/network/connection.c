@@ -633,7 +633,9 @@ connection_configure(struct connection *c)
 static void
 link_connection(struct connection *c)
 {
+    pthread_mutex_lock(&c->server->connections_lock);
     DL_PREPEND2(c->server->connections, c, previous, next);
+    pthread_mutex_unlock(&c->server->connections_lock);
     if (c->server->connection_count++ == 0)
         loop_timer_start(c->server->timeout_timer, TIMEOUT_CHECK_MS, TIMEOUT_CHECK_MS);
 }
@@ -643,7 +645,9 @@ unlink_connection(struct connection *c)
 {
     struct server *server = c->server;
     MUST(server->connection_count > 0);
+    pthread_mutex_lock(&server->connections_lock);
     DL_DELETE2(server->connections, c, previous, next);
+    pthread_mutex_unlock(&server->connections_lock);
     if (--server->connection_count == 0)
         loop_timer_stop(server->timeout_timer);
     if (c->resuming)

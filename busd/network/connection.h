@@ -13,6 +13,8 @@
 #include "quota/fair_share.h"
 #include "quota/resource_limit.h"
 
+#include <pthread.h>
+
 enum {
     OUTPUT_BYTES_HIGH = 1 << 20, /* stop handling requests while more is unsent */
     TIMEOUT_CHECK_MS = 1000,     /* interval between timeout checks */
@@ -137,13 +139,15 @@ struct server {
     struct resource_limit admin_limits;  /* separate, so that no other client can exhaust them */
     struct fair_share connection_share;  /* authenticated connections, by session.account */
     struct connection *connections;
-    struct connection *resume;       /* FIFO of connections to resume */
-    struct connection *unread;       /* closed, but with fds in flight; see fd_passing.h */
-    struct loop_timer *unread_timer; /* checks those */
-    int64_t pipelined_fds_max;       /* see fd_passing_has_capacity() */
-    struct quota_entity *entities;   /* hash table */
-    struct tunnels *tunnels;         /* NULL on a single broker */
-    struct loop_async *resume_async; /* processes the resume queue */
+    pthread_mutex_t connections_lock; /* held to change that list, which the watchdog reads */
+    struct connection *resume;        /* FIFO of connections to resume */
+    struct connection *unread;        /* closed, but with fds in flight; see fd_passing.h */
+    struct loop_timer *unread_timer;  /* checks those */
+    int64_t pipelined_fds_max;        /* see fd_passing_has_capacity() */
+    struct quota_entity *entities;    /* hash table */
+    struct tunnels *tunnels;          /* NULL on a single broker */
+    struct watchdog *watchdog;        /* likewise */
+    struct loop_async *resume_async;  /* processes the resume queue */
     struct loop_timer *timeout_timer;
     struct loop_timer *fd_poll_timer; /* polls connections blocked on unreceived fds */
     int connection_count;

@@ -13,6 +13,7 @@
 #include "network/in_flight.h"
 #include "network/time_slice.h"
 #include "network/tunnel.h"
+#include "network/watchdog.h"
 #include "runtime/loop.h"
 
 #include <assert.h>
@@ -274,6 +275,7 @@ server_open(const struct server_options *options, struct server **server)
     if (!s)
         return err_no_memory();
     s->options = *options;
+    pthread_mutex_init(&s->connections_lock, NULL);
     s->spare_fd = open("/dev/null", O_RDONLY | O_CLOEXEC);
     resource_limit_init(&s->limits, "busd", NULL);
     resource_limit_init(&s->remote_limits, "all TCP connections", &s->limits);
@@ -288,6 +290,8 @@ server_open(const struct server_options *options, struct server **server)
     int rc = create_handles(s);
     if (rc == 0 && options->controller && options->controller->transport)
         rc = tunnels_open(s, &s->tunnels);
+    if (rc == 0 && s->tunnels)
+        rc = watchdog_start(s, &s->watchdog);
     if (rc < 0)
         server_close(&s);
     *server = s;
@@ -319,6 +323,7 @@ server_close(struct server **server)
     struct server *s = *server;
     if (!s)
         return;
+    watchdog_stop(&s->watchdog);
     tunnels_close(&s->tunnels);
     while (s->connections)
         connection_free(s->connections);
@@ -329,6 +334,7 @@ server_close(struct server **server)
     loop_timer_free(&s->fd_poll_timer);
     if (s->spare_fd >= 0)
         close(s->spare_fd);
+    pthread_mutex_destroy(&s->connections_lock);
     free(s);
     *server = NULL;
 }

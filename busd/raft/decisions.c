@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What the controller decides by itself: which brokers are fenced, which vote, and when one that is
- * being removed may go. It makes each decision on a state that includes its previous one.
+ * What the controller decides by itself: which brokers are fenced or faulty, which vote, and when
+ * one that is being removed may go. It makes each decision on a state that includes its previous
+ * one.
  */
 #include "base/err.h"
 #include "base/trace.h"
@@ -9,7 +10,11 @@
 #include <inttypes.h>
 #include <string.h>
 
-enum { REPLACE_VOTER_MS = 60000 }; /* how long a voter may be fenced before a standby replaces it */
+enum {
+    REPLACE_VOTER_MS = 60000, /* how long a voter may be fenced before a standby replaces it */
+    FAULT_HISTORY_MS =
+        2 * 3600000, /* a broker's faults count until it has had none for this long */
+};
 
 static int
 submit(struct quorum *q, enum log_entry_type type, const struct buf *data)
@@ -74,6 +79,68 @@ fence_and_unfence(struct quorum *q)
             trace(TRACE_NOTICE, "unfencing broker %" PRId32 ": it has caught up", node->node);
         peer->catch_up_index = 0;
         rc = submit_decision(q, node->node, reason ? DECISION_FENCE : DECISION_UNFENCE);
+    }
+    return rc;
+}
+
+/* ---- faults ---------------------------------------------------------------------------------- */
+
+static bool
+is_healthy(const struct quorum *q, int32_t node)
+{
+    return heartbeat_is_present(q, node) && diagnosis_recent_fault(q, node) == FAULT_NONE;
+}
+
+/**
+ * Returns true if one broker has a confirmed fault and another is healthy. If all disks are slow or
+ * full, no record would help, and writing one would hold up the heartbeats.
+ */
+static bool
+can_act_on_faults(const struct quorum *q)
+{
+    bool has_faulty = false, has_healthy = false;
+    for (size_t i = 0; i < q->view.node_count; i++) {
+        const struct quorum_node *node = &q->view.nodes[i];
+        has_faulty = has_faulty || diagnosis_confirmed_fault(q, node->node) != FAULT_NONE;
+        has_healthy = has_healthy || (!node->is_fenced && is_healthy(q, node->node));
+    }
+    return has_faulty && has_healthy;
+}
+
+/** Also records the faults that are not confirmed, so that no partition moves to such a broker. */
+static int
+record_fault(struct quorum *q, const struct quorum_node *node, bool can_act)
+{
+    struct quorum_peer *peer = quorum_get_peer(q, node->node);
+    enum broker_fault fault = diagnosis_recent_fault(q, node->node);
+    bool is_due = fault != node->fault;
+    if (fault != FAULT_NONE)
+        is_due = is_due && can_act &&
+                 (!node->is_fenced || diagnosis_confirmed_fault(q, node->node) != FAULT_NONE);
+    else if (node->has_fault_history && peer)
+        is_due = is_due || q->now_ms - peer->suspicion.last_ms >= FAULT_HISTORY_MS;
+    if (!is_due)
+        return 0;
+    if (fault != FAULT_NONE)
+        trace(TRACE_WARNING, "broker %" PRId32 " %s: %s", node->node, fault_info(fault)->cause,
+            fault_info(fault)->hint);
+    else if (node->fault != FAULT_NONE)
+        trace(TRACE_NOTICE, "broker %" PRId32 " no longer reports a fault", node->node);
+    return submit_decision(q, node->node, (enum quorum_decision)(DECISION_FAULT + (int)fault));
+}
+
+/** A faulty broker is deposed again whenever an election or a new topic has made it a leader. */
+static int
+handle_faults(struct quorum *q)
+{
+    bool can_act = can_act_on_faults(q);
+    int rc = 0;
+    for (size_t i = 0; rc == 0 && i < q->view.node_count; i++)
+        rc = record_fault(q, &q->view.nodes[i], can_act);
+    for (size_t i = 0; rc == 0 && can_act && i < q->view.node_count; i++) {
+        const struct quorum_node *node = &q->view.nodes[i];
+        if (node->can_be_deposed && diagnosis_confirmed_fault(q, node->node) != FAULT_NONE)
+            rc = submit_decision(q, node->node, DECISION_DEPOSE);
     }
     return rc;
 }
@@ -255,17 +322,36 @@ change_membership(struct quorum *q)
 
 /* ---- leaving --------------------------------------------------------------------------------- */
 
+/** Returns true if a member could take over from this leader, and has `index`. */
+static bool
+can_succeed(const struct quorum *q, const struct raft_member *member, int64_t index)
+{
+    return member->is_voter && member->node != q->options.node &&
+           heartbeat_is_member_present(q, member) &&
+           (may_vote(q, member) || heartbeat_state(q, q->options.node) == BROKER_UNAVAILABLE) &&
+           heartbeat_state(q, member->node) != BROKER_UNAVAILABLE &&
+           raft_node_match_index(&q->raft, member) >= index;
+}
+
 /** Returns a voter that could take over from this leader and has `index`, or NULL. */
 static const struct raft_member *
 find_successor(const struct quorum *q, int64_t index)
 {
     for (size_t i = 0; i < q->raft.membership.count; i++) {
         const struct raft_member *member = &q->raft.membership.members[i];
-        if (member->is_voter && member->node != q->options.node &&
-            heartbeat_is_member_present(q, member) &&
-            (may_vote(q, member) || heartbeat_state(q, q->options.node) == BROKER_UNAVAILABLE) &&
-            heartbeat_state(q, member->node) != BROKER_UNAVAILABLE &&
-            raft_node_match_index(&q->raft, member) >= index)
+        if (can_succeed(q, member, index))
+            return member;
+    }
+    return NULL;
+}
+
+/** Returns a healthy voter that has the whole log, or NULL. */
+static const struct raft_member *
+find_healthy_successor(const struct quorum *q)
+{
+    for (size_t i = 0; i < q->raft.membership.count; i++) {
+        const struct raft_member *member = &q->raft.membership.members[i];
+        if (can_succeed(q, member, q->raft.log.state.last_index) && is_healthy(q, member->node))
             return member;
     }
     return NULL;
@@ -298,10 +384,15 @@ decisions_make(struct quorum *q)
         if (successor)
             return raft_node_transfer(&q->raft, successor);
     }
+    /* A faulty controller may block in its next write, or fence a broker that the others hear. */
+    if (diagnosis_confirmed_fault(q, q->options.node) != FAULT_NONE && find_healthy_successor(q))
+        return raft_node_transfer(&q->raft, find_healthy_successor(q));
     if (q->view.applied_index < q->raft.term_start_index ||
         q->view.applied_index < q->decided_index)
         return 0;
     int rc = fence_and_unfence(q);
+    if (rc == 0)
+        rc = handle_faults(q);
     if (rc < 0 || q->view.is_partial || q->raft.membership_index > q->raft.commit_index)
         return rc;
     rc = finish_removals(q);

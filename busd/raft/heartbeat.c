@@ -27,8 +27,12 @@ quorum_get_peer(struct quorum *q, int32_t node)
         return &q->peers[known - q->peers];
     if (q->peer_count == QUORUM_NODES_MAX)
         return NULL;
-    q->peers[q->peer_count] = (struct quorum_peer){
-        .node = node, .echo_ms = -1, .heard_ms = q->now_ms, .closed_ms = -1, .fenced_ms = -1};
+    q->peers[q->peer_count] = (struct quorum_peer){.node = node,
+        .echo_ms = -1,
+        .heard_ms = q->now_ms,
+        .closed_ms = -1,
+        .fenced_ms = -1,
+        .suspicion.last_ms = q->now_ms};
     return &q->peers[q->peer_count++];
 }
 
@@ -86,15 +90,35 @@ heartbeat_has_newer_log(const struct quorum *q, int32_t node)
                                                 : last->last_index > q->raft.log.state.last_index;
 }
 
+static bool
+keeps_failing(const struct quorum *q)
+{
+    return q->last_failure_ms - q->first_failure_ms >= STALL_MS &&
+           q->now_ms - q->last_failure_ms < STALL_MS;
+}
+
+static bool
+is_loop_blocked(const struct quorum *q)
+{
+    return q->now_ms - q->view_ms >= STALL_MS;
+}
+
+enum broker_fault
+heartbeat_own_fault(const struct quorum *q)
+{
+    if (is_loop_blocked(q))
+        return FAULT_DISK_STALLED;
+    return q->view.report.fault == FAULT_NONE && keeps_failing(q) ? FAULT_DISK_FAILS
+                                                                  : q->view.report.fault;
+}
+
 enum broker_state
 heartbeat_state(const struct quorum *q, int32_t node)
 {
     const struct quorum_peer *peer = quorum_find_peer(q, node);
     if (node != q->options.node)
         return peer ? (enum broker_state)peer->last.state : BROKER_STARTING;
-    bool keeps_failing = q->last_failure_ms - q->first_failure_ms >= STALL_MS &&
-                         q->now_ms - q->last_failure_ms < STALL_MS;
-    if (q->view.is_leaving || keeps_failing || q->now_ms - q->view_ms >= STALL_MS)
+    if (q->view.is_leaving || keeps_failing(q) || is_loop_blocked(q))
         return BROKER_UNAVAILABLE;
     return q->view.is_registered ? BROKER_READY : BROKER_STARTING;
 }
@@ -243,6 +267,7 @@ own_heartbeat(const struct quorum *q)
         .term = q->raft.log.state.term,
         .role = (int8_t)own_role(q),
         .state = (int8_t)heartbeat_state(q, q->options.node),
+        .fault = (int8_t)heartbeat_own_fault(q),
         .commit_index = q->raft.commit_index,
         .applied_index = q->view.applied_index,
         .raft_id = q->options.raft_id,
@@ -257,6 +282,8 @@ send_to(struct quorum *q, const struct quorum_peer *peer, struct peer_heartbeat 
 {
     heartbeat.echo_incarnation = peer->last.incarnation;
     heartbeat.echo_ms = peer->last.sent_ms;
+    heartbeat.broken_links = q->view.report.links;
+    heartbeat.broken_links_count = q->view.report.link_count;
     if (peer->is_connected)
         q->options.send(q->options.context, peer->node, PEER_HEARTBEAT, &heartbeat);
 }
@@ -265,6 +292,15 @@ void
 heartbeat_send(struct quorum *q, const struct quorum_peer *peer)
 {
     send_to(q, peer, own_heartbeat(q));
+}
+
+static void
+copy_report(struct fault_report *report, const struct peer_heartbeat *in)
+{
+    report->fault = fault_is_valid(in->fault) ? (enum broker_fault)in->fault : FAULT_NONE;
+    report->link_count = 0;
+    for (int32_t i = 0; i < in->broken_links_count && i < QUORUM_NODES_MAX; i++)
+        report->links[report->link_count++] = in->broken_links[i];
 }
 
 void
@@ -276,6 +312,10 @@ heartbeat_receive(struct quorum *q, struct quorum_peer *peer, const struct peer_
     if (!is_new_run && in->sent_ms < peer->last.sent_ms)
         return;
     peer->last = *in;
+    peer->last.broken_links = NULL;
+    copy_report(&peer->report, in);
+    if (is_new_run)
+        peer->suspicion = (struct suspicion){.last_ms = q->now_ms};
     peer->closed_ms = -1;
     if (has_echo && in->echo_ms > peer->echo_ms) {
         peer->echo_ms = in->echo_ms;
@@ -300,6 +340,7 @@ heartbeat_tick(struct quorum *q)
         for (size_t i = 0; i < q->peer_count; i++)
             send_to(q, &q->peers[i], heartbeat);
         q->announced = heartbeat;
+        diagnosis_update(q);
         q->next_heartbeat_ms = q->now_ms + QUORUM_HEARTBEAT_MS;
     }
     int64_t deadline_ms = q->next_heartbeat_ms;

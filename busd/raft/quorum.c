@@ -240,6 +240,7 @@ quorum_on_connected(struct quorum *q, int64_t now_ms, int32_t node)
     if (!peer)
         return;
     peer->is_connected = true;
+    peer->connected_ms = q->now_ms;
     q->has_new_connection = true;
     q->resend_ms = 0;
     heartbeat_send(q, peer);
@@ -315,6 +316,7 @@ quorum_get_status(const struct quorum *q, struct quorum_status *status)
 {
     status->controller = heartbeat_controller(q);
     status->term = q->raft.log.state.term;
+    status->time_ms = q->real_ms;
     status->commit_index = q->raft.commit_index;
     status->last_index = q->raft.log.state.last_index;
     status->lease_ms = q->lease_ms;
@@ -331,6 +333,7 @@ quorum_get_status(const struct quorum *q, struct quorum_status *status)
             .is_connected = heartbeat_is_present(q, node),
             .has_expired = heartbeat_has_expired(q, node),
             .has_newer_log = heartbeat_has_newer_log(q, node),
+            .fault = diagnosis_confirmed_fault(q, node),
             .max_metadata_version = peer ? peer->last.max_metadata_version : 0,
             .silent_ms = peer && node != q->options.node ? q->now_ms - peer->heard_ms : 0,
             .applied_index = heartbeat_applied_index(q, node),

@@ -11,6 +11,8 @@
 #ifndef RAFT_QUORUM_H
 #define RAFT_QUORUM_H
 
+#include "protocol/messages.h"
+#include "raft/broker_fault.h"
 #include "raft/metadata_log.h"
 #include "transport/message.h"
 
@@ -50,6 +52,8 @@ enum quorum_decision {
     DECISION_UNFENCE,
     DECISION_REMOVE, /* it is being removed, and has no vote any more */
     DECISION_LOST,   /* see quorum_recover() */
+    DECISION_DEPOSE, /* healthy brokers take over from it */
+    DECISION_FAULT,  /* plus an enum broker_fault: the one that it has now, or FAULT_NONE */
 };
 
 struct quorum_options {
@@ -71,6 +75,22 @@ struct quorum_options {
     void *context;
 };
 
+/** What a broker has found out about itself. Its heartbeats carry this to the others. */
+struct fault_report {
+    enum broker_fault fault;
+    /* The brokers to which it has no outbound connection, or an unstable one: the last one closed
+     * within quorum_link_stable_ms(), and the current one has not lasted that long either. */
+    int32_t link_count;
+    struct peer_heartbeat_broken_link links[QUORUM_NODES_MAX];
+};
+
+/** Returns a time that no silent connection outlasts. */
+static inline int64_t
+quorum_link_stable_ms(int64_t session_timeout_ms)
+{
+    return session_timeout_ms * 3 / 2;
+}
+
 /** What the quorum needs to know about the state machine and this broker. */
 struct quorum_view {
     int64_t applied_index;
@@ -84,14 +104,19 @@ struct quorum_view {
         bool is_fenced;
         bool is_standby_only; /* it must give up its vote, and gets none */
         bool is_removing;
+        enum broker_fault fault; /* as the last DECISION_FAULT has set it */
+        bool has_fault_history;  /* a further DECISION_FAULT without a fault would clear it */
+        bool can_be_deposed;     /* a DECISION_DEPOSE would change a partition */
     } nodes[QUORUM_NODES_MAX];
     bool is_partial; /* `nodes` leaves out the other brokers, because they cannot be heard yet */
+    struct fault_report report;
 };
 
 /** What this broker knows about the quorum, for ClusterStatus, DescribeQuorum and Metadata. */
 struct quorum_status {
     int32_t controller; /* node id, or -1 if none is known and alive */
     int64_t term, commit_index, last_index;
+    int64_t time_ms;     /* of the last call */
     int64_t lease_ms;    /* 0 before the first lease, and without heartbeats */
     int64_t answered_ms; /* when the last heartbeat that renewed the lease was sent, or 0 */
     bool has_left;       /* is_leaving has taken effect, or cannot for lack of a quorum */
@@ -105,6 +130,7 @@ struct quorum_status {
         int64_t silent_ms;            /* since its last heartbeat; 0 for this broker */
         int64_t applied_index;        /* as of that heartbeat */
         int64_t last_index;           /* likewise */
+        enum broker_fault fault;      /* that the heartbeats have shown for some seconds */
     } members[QUORUM_NODES_MAX];
 };
 

@@ -22,16 +22,27 @@ enum broker_state {
     BROKER_UNAVAILABLE = 2, /* it is stopping, or cannot apply entries: it asks to be fenced */
 };
 
-/** A broker of the cluster. The entry for this broker has only the last two members. */
+/** What the heartbeats have shown to be wrong with the current run of a broker. */
+struct suspicion {
+    bool is_active;          /* they show a fault now, */
+    int64_t since_ms;        /* and have without interruption since then */
+    enum broker_fault fault; /* the last one, or FAULT_NONE */
+    int64_t last_ms;         /* when they last showed it */
+};
+
+/** A broker of the cluster. The entry for this broker has only the members from `fenced_ms` on. */
 struct quorum_peer {
     int32_t node;
     bool is_connected;
-    struct peer_heartbeat last; /* zero until the first one arrives */
+    int64_t connected_ms;       /* when its connections last changed */
+    struct peer_heartbeat last; /* zero until the first one arrives; without its lists */
+    struct fault_report report; /* from that heartbeat */
     int64_t echo_ms;   /* the real time at which we sent the last heartbeat that it got, or -1 */
     int64_t heard_ms;  /* when echo_ms last rose, which takes contact in both directions */
     int64_t closed_ms; /* when its connections closed, or -1 if it has been heard since */
     int64_t fenced_ms; /* when it was fenced, or -1 */
     int64_t catch_up_index; /* what it must apply to be unfenced, or 0 if not yet chosen */
+    struct suspicion suspicion;
 };
 
 /** The last proposal that a leader has appended for a run of a broker. */
@@ -103,6 +114,9 @@ bool heartbeat_has_newer_log(const struct quorum *q, int32_t node);
 /** Returns the state that a node reported last, or that of this broker. */
 enum broker_state heartbeat_state(const struct quorum *q, int32_t node);
 
+/** Returns the fault that this broker reports about itself. */
+enum broker_fault heartbeat_own_fault(const struct quorum *q);
+
 /** Returns the index that a node reported last as applied, or that of this broker. */
 int64_t heartbeat_applied_index(const struct quorum *q, int32_t node);
 
@@ -124,6 +138,17 @@ void heartbeat_on_view(struct quorum *q);
 
 /** Sends the heartbeats that are due. Returns the next deadline. */
 int64_t heartbeat_tick(struct quorum *q);
+
+/* ---- diagnosis.c ----------------------------------------------------------------------------- */
+
+/** Updates the suspicions from the latest heartbeats. */
+void diagnosis_update(struct quorum *q);
+
+/** Returns the fault that a node has had for some seconds and still has, or FAULT_NONE. */
+enum broker_fault diagnosis_confirmed_fault(const struct quorum *q, int32_t node);
+
+/** Returns the last fault that a node has had within some seconds, however briefly, or none. */
+enum broker_fault diagnosis_recent_fault(const struct quorum *q, int32_t node);
 
 /* ---- proposals.c ----------------------------------------------------------------------------- */
 

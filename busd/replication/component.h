@@ -21,6 +21,7 @@
 #include "replication/peers.h"
 #include "replication/replication.h"
 #include "replication/scrub/scrub.h"
+#include "replication/self_check.h"
 #include "replication/throttle.h"
 
 enum {
@@ -70,6 +71,7 @@ struct replication {
     int peer_count;
     struct throttle throttle;
     struct scrubber scrubber;
+    struct self_check self_check;
     struct mirrors mirrors;
     struct mirror_requests mirror_requests;
     int64_t last_fetch_id;

@@ -47,8 +47,8 @@ add_followers(struct isr_state *state, const struct isr_input *input)
         if (node == input->image->local_node || isr_find_follower(state, node) >= 0)
             continue;
         MUST(state->follower_count < CLUSTER_REPLICAS_MAX);
-        state->followers[state->follower_count++] =
-            (struct follower_state){.node = node, .caught_up_ms = input->now_ms};
+        state->followers[state->follower_count++] = (struct follower_state){
+            .node = node, .caught_up_ms = input->now_ms, .progress_ms = input->now_ms};
     }
 }
 
@@ -67,6 +67,8 @@ isr_report(struct isr_state *state, int index, const struct follower_report *rep
     struct follower_state *follower = &state->followers[index];
     if (!follower->has_reported)
         set_target(state, follower, now_ms);
+    if (report->end_offset > follower->report.end_offset)
+        follower->progress_ms = now_ms;
     follower->has_reported = true;
     follower->report = *report;
 }
@@ -94,6 +96,8 @@ has_reached(const struct follower_state *follower, int64_t end_offset, int64_t d
 static bool
 track_lag(const struct isr_state *state, struct follower_state *follower, int64_t now_ms)
 {
+    if (has_reached(follower, state->end_offset, 0))
+        follower->progress_ms = now_ms;
     if (has_reached(follower, state->end_offset, state->flush_wanted))
         follower->caught_up_ms = now_ms; /* however long the partition has been idle */
     else if (has_reached(follower, follower->target_end, follower->target_durable))
@@ -111,6 +115,40 @@ is_available(const struct isr_input *input, const struct follower_state *followe
     return node && !node->is_fenced && !follower->report.is_stopping;
 }
 
+static bool
+is_healthy(const struct isr_input *input, const struct follower_state *follower)
+{
+    return is_available(input, follower) &&
+           image_find_node(input->image, follower->node)->fault == FAULT_NONE;
+}
+
+/* On an idle partition, a follower catches up even if its disk hangs. */
+static bool
+is_barred(const struct isr_input *input, const struct node_info *node)
+{
+    return fault_info(node->fault)->isr_rule == FAULT_LEAVES_ALL &&
+           input->partition->isr_count >= input->min_isr;
+}
+
+/*
+ * Returns true if the leader is more likely to be at fault than its followers. Followers that only
+ * lag do not count, since producers with acks=1 can outrun any network.
+ */
+static bool
+is_isolated(const struct isr_state *state, const struct isr_input *input)
+{
+    int healthy = 0;
+    for (int i = 0; i < state->follower_count; i++) {
+        const struct follower_state *follower = &state->followers[i];
+        if (!is_in_isr(input->partition, follower->node))
+            continue;
+        if (input->now_ms - follower->progress_ms <= input->lag_max_ms / 2)
+            return false;
+        healthy += is_healthy(input, follower);
+    }
+    return healthy >= 2;
+}
+
 /*
  * Returns true for a follower outside the ISR that is close behind. The watermarks wait for it,
  * because the slowest follower could otherwise chase them for as long as producers keep writing.
@@ -121,6 +159,7 @@ is_joining(const struct isr_input *input, const struct follower_state *follower)
     return !is_in_isr(input->partition, follower->node) && follower->has_caught_up &&
            input->now_ms - follower->caught_up_ms <= min_i64(ISR_JOIN_LAG_MS, input->lag_max_ms) &&
            is_available(input, follower) &&
+           !is_barred(input, image_find_node(input->image, follower->node)) &&
            image_find_node(input->image, follower->node)->epoch == follower->report.node_epoch;
 }
 
@@ -187,17 +226,27 @@ isr_is_epoch_committed(const struct isr_state *state, const struct partition_inf
 
 /* ---- the handover ---------------------------------------------------------------------------- */
 
+/* A fault may show only in a leader, so each one doubles the time until the next attempt. */
+static int64_t
+preferred_wait_ms(const struct isr_input *input, int32_t node)
+{
+    int64_t wait_ms = input->imbalance_ms;
+    for (int i = 0; i < image_find_node(input->image, node)->fault_count; i++)
+        wait_ms = min_i64(2 * wait_ms, ISR_PREFERRED_MS_MAX);
+    return max_i64(wait_ms, input->imbalance_ms);
+}
+
 static bool
 is_preferred_leader_due(struct isr_state *state, const struct isr_input *input)
 {
     int index = isr_find_follower(state, input->partition->replicas[0]);
     const struct follower_state *preferred = index < 0 ? NULL : &state->followers[index];
     if (!preferred || input->imbalance_ms == 0 || !preferred->has_caught_up ||
-        !is_in_isr(input->partition, preferred->node) || !is_available(input, preferred)) {
+        !is_in_isr(input->partition, preferred->node) || !is_healthy(input, preferred)) {
         state->preferred_ms = input->now_ms;
         return false;
     }
-    return input->now_ms - state->preferred_ms >= input->imbalance_ms &&
+    return input->now_ms - state->preferred_ms >= preferred_wait_ms(input, preferred->node) &&
            input->now_ms - preferred->caught_up_ms <= ISR_JOIN_LAG_MS;
 }
 
@@ -277,8 +326,10 @@ static bool
 belongs_in_isr(const struct isr_state *state, const struct isr_input *input,
     const struct follower_state *follower)
 {
+    /* Only a member of the ISR can take over from an isolated leader. */
+    int64_t lag_max_ms = input->lag_max_ms + (state->is_isolated ? ISR_ISOLATED_MS : 0);
     if (is_in_isr(input->partition, follower->node))
-        return input->now_ms - follower->caught_up_ms <= input->lag_max_ms;
+        return input->now_ms - follower->caught_up_ms <= lag_max_ms;
     return is_joining(input, follower) &&
            has_reached(follower, max_i64(state->high_watermark, state->first_end_offset),
                required_durable_offset(state, input));
@@ -357,6 +408,7 @@ isr_step(struct isr_state *state, const struct isr_input *input)
     bool needs_target[CLUSTER_REPLICAS_MAX];
     for (int i = 0; i < state->follower_count; i++)
         needs_target[i] = track_lag(state, &state->followers[i], input->now_ms);
+    state->is_isolated = is_isolated(state, input);
     advance_watermarks(state, input);
     state->end_offset = input->end_offset;
     state->flush_wanted =

@@ -19,6 +19,9 @@ enum {
     ISR_HANDOVER_TIMEOUT_MS = 1000, /* how long appends pause for the preferred leader */
     ISR_HANDOVER_RETRY_MS = 5000,   /* pause after a handover that has timed out */
     ISR_TICK_MS = 50,               /* see struct running_clock */
+    ISR_ISOLATED_MS = 10000,        /* how long an isolated leader waits to be deposed */
+    ISR_PREFERRED_MS_MAX =
+        3600000, /* the limit to which faults lengthen a preferred leader's wait */
 };
 
 /** What a follower reports about a log that is known to be a prefix of the leader's. */
@@ -35,6 +38,7 @@ struct follower_state {
     struct follower_report report;
     bool has_caught_up;   /* since its first report */
     int64_t caught_up_ms; /* it has everything that the leader had, and wanted flushed, then */
+    int64_t progress_ms;  /* when its log last grew, or had everything */
     int64_t target_ms, target_end, target_durable; /* the leader's state that it must reach next */
 };
 
@@ -68,6 +72,7 @@ struct isr_state {
     int64_t flush_wanted;      /* every follower should flush up to here */
     bool is_handing_over;      /* the caller must seal the log, and unseal it when this ends */
     bool may_stop;             /* it is stopping, and has nothing more to give to any follower */
+    bool is_isolated;          /* several healthy followers get no records, and none gets any */
     /* Valid when isr_step() returns true; the caller fills in topic_id and partition. */
     struct partition_change proposal;
 

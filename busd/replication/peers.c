@@ -39,12 +39,33 @@ add_peer(struct replication *r, int32_t node)
     return &r->peers[r->peer_count++];
 }
 
+bool
+peer_is_unstable(const struct replication *r, const struct replication_peer *peer)
+{
+    return replication_now_ms(r) < peer->unstable_until_ms;
+}
+
+/* After a short-lived connection, the link is unstable until the next one has lasted. */
+static void
+track_stability(const struct replication *r, struct replication_peer *peer, bool is_open)
+{
+    int64_t now_ms = replication_now_ms(r);
+    int64_t stable_ms =
+        quorum_link_stable_ms(settings_int(&r->image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS));
+    if (is_open ? peer_is_unstable(r, peer) : now_ms - peer->opened_ms < stable_ms)
+        peer->unstable_until_ms = now_ms + stable_ms;
+    if (is_open)
+        peer->opened_ms = now_ms;
+}
+
 /* Ends all fetches of the old connection, in one direction. `connection` is the new one, or 0. */
 static void
 set_connection(
     struct replication *r, struct replication_peer *peer, bool outbound, uint64_t connection)
 {
     *(outbound ? &peer->outbound : &peer->inbound) = connection;
+    if (outbound)
+        track_stability(r, peer, connection != 0);
     if (outbound)
         mirrors_on_disconnect(r, peer->node);
     else

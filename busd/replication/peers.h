@@ -6,7 +6,10 @@
 #ifndef REPLICATION_PEERS_H
 #define REPLICATION_PEERS_H
 
+#include <stdbool.h>
 #include <stdint.h>
+
+struct replication;
 
 /** Another broker. */
 struct replication_peer {
@@ -17,7 +20,12 @@ struct replication_peer {
     struct replica *reports;        /* queue of the replicas that have something to tell it */
     int64_t rights_epoch;           /* that it enforces, as of its last fetch */
     int64_t sent_rights_epoch;      /* in the last fetch from this broker */
+    int64_t opened_ms;              /* when `outbound` was last opened */
+    int64_t unstable_until_ms;      /* see peer_is_unstable() */
 };
+
+/** Returns true if the outbound connections to a broker open, but have recently not lasted. */
+bool peer_is_unstable(const struct replication *r, const struct replication_peer *peer);
 
 /** Handles the events of the transport for one time slice. This is receive_task. */
 void peers_receive(void *context);

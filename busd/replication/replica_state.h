@@ -24,6 +24,12 @@ enum replica_truncation { TRUNCATION_NONE, TRUNCATION_TO_OFFSET, TRUNCATION_REST
 /** The progress of a METADATA_REPLICA_LOST. The replica is idle until it is LOSS_NONE again. */
 enum replica_loss { LOSS_NONE, LOSS_FOUND, LOSS_PROPOSED, LOSS_APPLIED };
 
+/** When the self-check last found that a replica was not waiting for the disk. */
+struct disk_progress {
+    int64_t durable_offset; /* at the last check */
+    int64_t flush_ms, maintenance_ms;
+};
+
 /** This broker's replica of a replicated partition. It also exists while its log is becoming
  * unreplicated. */
 struct replica {
@@ -50,6 +56,7 @@ struct replica {
     struct replica *prev, *next; /* in owner->unreconciled */
 
     struct replica_health health;
+    struct disk_progress disk_progress;
     int64_t committed_offset;
     int64_t in_sync_wall_ms; /* when the log last lacked nothing; -1 if not yet determined */
 

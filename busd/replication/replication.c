@@ -41,6 +41,7 @@ add_replica(struct replication *r, const struct topic_image *topic, int32_t inde
         .led_epoch = -1,
         .failing_ms = -1,
         .in_sync_wall_ms = -1,
+        .disk_progress.durable_offset = -1,
         .isr.leader_epoch = -1};
     scrub_reset(replica);
     partition_key(topic->id.b, index, replica->key);
@@ -148,6 +149,8 @@ replication_on_metadata_change(struct replication *r, const struct metadata_delt
     default: /* settings and the state of nodes concern all replicas */
         r->may_have_strays = r->may_have_strays || delta->type == METADATA_SNAPSHOT;
         throttle_on_configure(r);
+        if (r->transport)
+            task_wake(&r->self_check.task);
         scan_all_topics(r);
         break;
     }
@@ -192,6 +195,14 @@ replication_get_leader_log(struct replication *r, const struct topic_image *topi
 
 /* ---- the sweep ------------------------------------------------------------------------------- */
 
+static void
+wake_commit_waiters(struct replication *r)
+{
+    for (struct replica *replica = r->replicas; replica; replica = replica->hh.next)
+        if (replica->role == REPLICA_LEADING)
+            wait_list_wake(&replica->log->commit_waiters);
+}
+
 /*
  * Finds what nothing announces: the append of a writer that died before its kick, the end of a
  * background flush, a timeout, and a corrupt log. Idle replicas are visited less often.
@@ -207,6 +218,8 @@ sweep(struct replication *r, int64_t now_ms)
             role_run(replica);
         else if (replica->role == REPLICA_LEADING)
             replica_on_append(replica->log);
+    if (is_full && r->replicas && now_ms >= controller_lease_ms(r->options.controller))
+        wake_commit_waiters(r);
     if (is_full && r->replicas)
         task_wake(&r->scrubber.task);
     if (is_full && r->records.capacity > 0)
@@ -282,6 +295,7 @@ replication_new(const struct replication_options *options, struct replication **
               task_init(&r->send_task, tasks, TASK_REQUEST, peers_send, r) == 0 &&
               task_init(&r->scrubber.task, tasks, TASK_REQUEST, scrub_run, r) == 0 &&
               task_init(&r->receive_task, tasks, TASK_SYSTEM, peers_receive, r) == 0 &&
+              task_init(&r->self_check.task, tasks, TASK_SYSTEM, self_check_run, r) == 0 &&
               task_init(&r->mirrors.held_task, tasks, TASK_SYSTEM, mirrors_check_held, r) == 0 &&
               task_init(&r->sweep_task, tasks, TASK_SYSTEM, run_sweep_task, r) == 0;
     if (ok)
@@ -300,6 +314,7 @@ replication_new(const struct replication_options *options, struct replication **
     if (r->transport) {
         transport_subscribe(r->transport, PEER_REPLICATION, wake_receiver, r);
         wake_receiver(r);
+        task_wake(&r->self_check.task);
     }
     return 0;
 }
@@ -327,6 +342,7 @@ replication_free(struct replication **replication)
     task_fini(&r->propose_task);
     task_fini(&r->send_task);
     task_fini(&r->scrubber.task);
+    task_fini(&r->self_check.task);
     task_fini(&r->receive_task);
     task_fini(&r->sweep_task);
     task_fini(&r->mirrors.held_task);

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The replication component of a broker. It keeps the log of every replicated partition open in the
  * role that the metadata assigns, exchanges records with the other brokers, proposes changes to the
- * ISRs that it leads, deletes the replicas that have moved away, and owns the broker page. Without
- * such partitions it has no timer or thread.
+ * ISRs that it leads, deletes the replicas that have moved away, and owns the broker page. On a
+ * single broker it has no timer or thread.
  *
  * Thread: event loop.
  */

@@ -34,6 +34,7 @@ enum {
     CONNECTIONS_PER_KEY_MAX = 8,   /* with one, but not known to be of a member */
     QUEUED_EVENTS_MAX = 1024,      /* beyond this, TRANSPORT_REFUSED is not queued */
     KEEP_ALIVES_PER_SILENCE = 4,
+    PADDING_BYTES = 1600, /* more than a packet on Ethernet; see send_keep_alive() */
     RUNS_PER_SILENCE = 8,
 };
 
@@ -412,6 +413,20 @@ report_closed(struct peer_connection *connection, int64_t now_ms)
         schedule_redial(connection, now_ms);
 }
 
+/**
+ * A path that drops large packets passes heartbeats, but no records. With the padding, replication
+ * connections on such a path fall silent even while they are idle, and so show which host it is.
+ */
+static void
+send_keep_alive(struct peer_connection *connection)
+{
+    static const uint8_t zeros[PADDING_BYTES];
+    struct peer_keep_alive message = {0};
+    if (connection->channel == PEER_REPLICATION)
+        message.padding = (struct bytes){zeros, sizeof zeros};
+    peer_connection_send(connection, PEER_KEEP_ALIVE, &message);
+}
+
 /** Applies the timeouts and sends keep-alives. The caller holds the connection's lock. */
 static void
 check_alive(
@@ -435,7 +450,7 @@ check_alive(
         peer_connection_close(connection, "it was silent for %d ms", (int)connection->silent_ms);
     } else if (!connection->outgoing &&
                now_ms - connection->last_sent_ms >= silence_ms / KEEP_ALIVES_PER_SILENCE) {
-        peer_connection_send(connection, PEER_KEEP_ALIVE, &(struct peer_keep_alive){0});
+        send_keep_alive(connection);
     }
 }
 

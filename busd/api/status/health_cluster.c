@@ -55,10 +55,13 @@ check_brokers(struct survey *s, const struct quorum_status *quorum)
         const struct node_info *node = image_find_node(s->image, quorum->members[i].node);
         if (!node)
             continue;
-        struct subjects *subjects = node->is_lost                                  ? &lost
-                                    : !is_reachable(s->image, &quorum->members[i]) ? &down
-                                    : node->is_fenced                              ? &fenced
-                                                                                   : NULL;
+        /* The fault explains why the broker is silent or fenced. */
+        struct subjects *subjects =
+            node->is_lost                                                                ? &lost
+            : quorum->members[i].fault != FAULT_NONE && node->id != s->image->local_node ? NULL
+            : !is_reachable(s->image, &quorum->members[i])                               ? &down
+            : node->is_fenced                                                            ? &fenced
+                                                                                         : NULL;
         if (subjects)
             subjects_add(subjects, "%d (%s)", node->id, node->addresses.host);
         is_self_fenced |= node->is_fenced && node->id == s->image->local_node;
@@ -76,10 +79,32 @@ check_brokers(struct survey *s, const struct quorum_status *quorum)
             "replace each with '" BUSCTL " cluster invite --replace ID', or drain and remove it"));
 }
 
+static void
+check_fault(struct survey *s, const struct quorum_status *quorum, enum broker_fault fault)
+{
+    const struct fault_info *info = fault_info(fault);
+    struct subjects faulty = {0};
+    bool is_critical = false;
+    for (size_t i = 0; i < quorum->member_count; i++) {
+        const struct node_info *node = image_find_node(s->image, quorum->members[i].node);
+        if (!node || node->is_lost || quorum->members[i].fault != fault)
+            continue;
+        subjects_add(&faulty, "%d (%s)", node->id, node->addresses.host);
+        is_critical |= node->id == s->image->local_node && info->isr_rule == FAULT_LEAVES_ALL;
+    }
+    if (faulty.count > 0)
+        survey_add_problem(s,
+            (is_critical ? health_critical : health_warning)(info->name, info->hint), "%s %s %s",
+            faulty.count == 1 ? "broker" : "each of the brokers", subjects_text(&faulty),
+            info->cause);
+}
+
 void
 health_check_cluster(struct survey *s)
 {
     check_quorum(s, s->quorum);
+    for (int fault = FAULT_NONE + 1; fault < FAULT_COUNT; fault++)
+        check_fault(s, s->quorum, (enum broker_fault)fault);
     check_brokers(s, s->quorum);
 }
 

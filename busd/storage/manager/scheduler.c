@@ -12,6 +12,7 @@
 #include "storage/manager/manager_internal.h"
 
 #include <stdlib.h>
+#include <sys/statvfs.h>
 
 /* Pins and returns the log after `previous` (the first log if NULL), and unpins `previous`. */
 static struct log *
@@ -226,4 +227,27 @@ log_manager_checkpoints_fail(const struct log_manager *manager)
 {
     /* Relaxed: pairs with the exchange after each save. */
     return atomic_load_explicit(&manager->save_failed, memory_order_relaxed);
+}
+
+bool
+log_manager_is_full(const struct log_manager *manager, bool in_memory)
+{
+    enum { FREE_BYTES_MIN = 2 << 20 };
+    struct statvfs fs;
+    /* This also finds a quota. Relaxed: pairs with the store in set_disk_full(). */
+    if (clock_mono_ms() <
+        atomic_load_explicit(&manager->full_until_ms[in_memory], memory_order_relaxed))
+        return true;
+    /* A tmpfs without a limit has no blocks. */
+    if (statvfs(in_memory ? SHM_DIR_PARENT : manager->data_dir, &fs) < 0 || fs.f_blocks == 0)
+        return false;
+    return (uint64_t)fs.f_bavail * fs.f_frsize < FREE_BYTES_MIN ||
+           (fs.f_files > 0 && fs.f_favail == 0);
+}
+
+bool
+log_is_waiting_for_maintenance(const struct log *log)
+{
+    /* Relaxed: pairs with the stores in log_maintenance_trylock() and log_maintain(). */
+    return atomic_load_explicit(&log->maintenance_contended, memory_order_relaxed);
 }

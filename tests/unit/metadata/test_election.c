@@ -217,6 +217,41 @@ test_fencing(void)
 }
 
 static void
+depose(int32_t node, enum broker_fault fault, bool changes)
+{
+    MUST_APPLY(NODE_FAULT, .node = node, .fault.cause = (int32_t)fault);
+    CU_ASSERT_EQUAL(node_can_be_deposed(&image, image_find_node(&image, node)), changes);
+    MUST_APPLY(NODE_DEPOSE, .node = node);
+    CU_ASSERT(!node_can_be_deposed(&image, image_find_node(&image, node)));
+}
+
+static void
+test_faults(void)
+{
+    start_with_topic();
+    depose(1, FAULT_NONE, false);
+    depose(2, FAULT_DISK_FULL, false);
+    depose(1, FAULT_BROKEN_LINK, true);
+    EXPECT("3@1 123/");
+    depose(3, FAULT_DISK_FULL, false);
+    depose(2, FAULT_NONE, false);
+    depose(3, FAULT_DISK_STALLED, true); /* one healthy replica is less than min.insync.replicas */
+    EXPECT("2@2 123/");
+    depose(1, FAULT_NONE, false);
+    depose(3, FAULT_DISK_STALLED, true);
+    EXPECT("2@2 12/");
+
+    depose(1, FAULT_UNREACHABLE, false);
+    CU_ASSERT_EQUAL(image_find_node(&image, 1)->fault_count, 2);
+    CU_ASSERT_EQUAL(image_find_node(&image, 3)->fault_count, 1);
+    depose(2, FAULT_NONE, false);
+    CU_ASSERT_EQUAL(image_find_node(&image, 2)->fault_count, 0);
+    CU_ASSERT_EQUAL(
+        APPLY(NODE_FAULT, .node = 1, .fault.cause = FAULT_COUNT), -BUS_ERR_INVALID_REQUEST);
+    stop_cluster();
+}
+
+static void
 test_unclean_election(void)
 {
     start_with_topic();
@@ -493,6 +528,7 @@ static const struct unit_case cases[] = {
     {"a cluster takes shared settings from the metadata only", test_shared_settings},
     {"leaders and replicas are spread evenly, also after a failure", test_placement},
     {"leaders are elected from the ISR, then from the eligible replicas", test_fencing},
+    {"a faulty broker gives up only what healthy ones can take", test_faults},
     {"other replicas are elected only if the topic allows it", test_unclean_election},
     {"a stale or unsafe change of the ISR is refused", test_isr_changes},
     {"a replica that lost records yields to one that did not", test_losses},

@@ -24,6 +24,7 @@ struct record {
 struct state {
     int32_t node_count;
     bool is_fenced[NODES];
+    enum broker_fault faults[NODES];
     int64_t last_number[NODES];
     int64_t proposals, fences;
     uint64_t hash;
@@ -120,7 +121,9 @@ request_snapshot(void *context)
 static int
 encode_decision(int32_t node, enum quorum_decision decision, struct buf *out)
 {
-    buf_put(out, &(struct record){"furl"[decision], node, 0}, sizeof(struct record));
+    char type = decision < DECISION_FAULT ? "furld"[decision] : 'x';
+    buf_put(
+        out, &(struct record){type, node, (int)decision - DECISION_FAULT}, sizeof(struct record));
     return 0;
 }
 
@@ -129,11 +132,17 @@ encode_decision(int32_t node, enum quorum_decision decision, struct buf *out)
 static struct quorum_view
 view_of(const struct broker *b)
 {
-    struct quorum_view view = {
-        b->applied_index, SESSION_MS, GRACE_MS, 3, true, b->is_leaving, 0, 0, {{0}}, false};
+    struct quorum_view view = {.applied_index = b->applied_index,
+        .session_timeout_ms = SESSION_MS,
+        .restart_grace_ms = GRACE_MS,
+        .voters = 3,
+        .is_registered = true,
+        .is_leaving = b->is_leaving};
     for (int32_t i = 0; i < b->state.node_count; i++)
-        view.nodes[view.node_count++] =
-            (struct quorum_node){i, i + 1, b->state.is_fenced[i], false, false};
+        view.nodes[view.node_count++] = (struct quorum_node){.node = i,
+            .raft_id = i + 1,
+            .is_fenced = b->state.is_fenced[i],
+            .fault = b->state.faults[i]};
     return view;
 }
 
@@ -148,6 +157,8 @@ apply(struct broker *b, const struct quorum_item *item)
         state->is_fenced[state->node_count++] = true;
     if (record.type == 'f' || record.type == 'u')
         state->is_fenced[record.node] = record.type == 'f';
+    if (record.type == 'x')
+        state->faults[record.node] = (enum broker_fault)record.number;
     if (record.type == 'p') {
         CU_ASSERT_FATAL(record.number > state->last_number[record.node]);
         state->last_number[record.node] = record.number;

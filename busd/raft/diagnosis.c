@@ -1,0 +1,193 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Finds the brokers that are running but cannot work, from the faults and the broken links that the
+ * heartbeats report. Every broker does this, so that a new controller need not start again, and so
+ * that the health checks need no controller.
+ */
+#include "base/math.h"
+#include "raft/quorum_internal.h"
+
+enum { CONFIRM_MS_MIN = 4000 }; /* longer than an attempt to connect */
+
+/** A set of brokers: bit i stands for view.nodes[i]. */
+typedef uint64_t node_set;
+
+/** The connections that the running brokers cannot keep, indexed by the broker that dials. */
+struct link_graph {
+    node_set broken[QUORUM_NODES_MAX];
+    node_set unstable[QUORUM_NODES_MAX]; /* those of `broken` that open, and then fall silent */
+};
+
+static node_set
+bit(size_t index)
+{
+    return UINT64_C(1) << index;
+}
+
+/** Returns how long a fault must last. A broker that has died stops being suspected before then. */
+static int64_t
+confirm_ms(const struct quorum *q)
+{
+    return max_i64(2 * q->view.session_timeout_ms, CONFIRM_MS_MIN);
+}
+
+/** Returns true if a time is so recent that a connection may have been silent since then. */
+static bool
+is_recent(const struct quorum *q, int64_t time_ms)
+{
+    return q->now_ms - time_ms < quorum_link_stable_ms(q->view.session_timeout_ms);
+}
+
+/** Returns what a node has recently reported about itself, or NULL. */
+static const struct fault_report *
+report_of(const struct quorum *q, int32_t node)
+{
+    const struct quorum_peer *peer = quorum_find_peer(q, node);
+    if (node == q->options.node)
+        return &q->view.report;
+    return peer && peer->echo_ms >= 0 && is_recent(q, peer->heard_ms) ? &peer->report : NULL;
+}
+
+static enum broker_fault
+own_fault_of(const struct quorum *q, const struct quorum_peer *peer)
+{
+    if (peer->node == q->options.node)
+        return heartbeat_own_fault(q);
+    if (report_of(q, peer->node))
+        return peer->report.fault;
+    /* Other threads keep its connections open, so its consensus thread waits for the disk. */
+    return peer->is_connected && !is_recent(q, peer->connected_ms) ? FAULT_DISK_STALLED
+                                                                   : FAULT_NONE;
+}
+
+/* ---- broken links ---------------------------------------------------------------------------- */
+
+static void
+add_links(const struct quorum *q, const struct fault_report *report, size_t from,
+    struct link_graph *graph)
+{
+    for (int32_t k = 0; k < report->link_count; k++)
+        for (size_t to = 0; to < q->view.node_count; to++)
+            if (to != from && q->view.nodes[to].node == report->links[k].node_id) {
+                graph->broken[from] |= bit(to);
+                graph->unstable[from] |= report->links[k].is_unstable ? bit(to) : 0;
+            }
+}
+
+/** A broker that this one does not hear is running if another reaches it. */
+static void
+build_graph(const struct quorum *q, struct link_graph *graph)
+{
+    size_t count = q->view.node_count;
+    node_set heard = 0, running = 0;
+    for (size_t i = 0; i < count; i++) {
+        const struct fault_report *report = report_of(q, q->view.nodes[i].node);
+        if (!report)
+            continue;
+        add_links(q, report, i, graph);
+        heard |= bit(i);
+        if (heartbeat_state(q, q->view.nodes[i].node) == BROKER_READY)
+            running |= ~graph->broken[i];
+    }
+    running |= heard;
+    for (size_t i = 0; i < count; i++)
+        graph->broken[i] &= running;
+    /* Without a broker's report, assume that its links are the same in both directions. */
+    for (size_t from = 0; from < count; from++)
+        for (size_t to = 0; (heard & bit(from)) && graph->broken[from] && to < count; to++)
+            if (graph->broken[from] & ~heard & bit(to))
+                graph->broken[to] |= bit(from);
+}
+
+static void
+blame(enum broker_fault *found, enum broker_fault fault)
+{
+    if (*found == FAULT_NONE || fault < *found) /* the table begins with the most severe */
+        *found = fault;
+}
+
+/**
+ * Blames each broken link on the end that has more of them. Between equals, a link that fails in
+ * one direction is blamed on the listener if it cannot be opened, since another leader then solves
+ * the problem. If it opens and stalls, the dialer may fail with the next leader too.
+ */
+static void
+blame_links(
+    const struct link_graph *graph, size_t count, enum broker_fault *faults, node_set *neighbors)
+{
+    for (size_t from = 0; from < count; from++) {
+        neighbors[from] |= graph->broken[from];
+        for (size_t to = 0; graph->broken[from] && to < count; to++)
+            neighbors[to] |= graph->broken[from] & bit(to) ? bit(from) : 0;
+    }
+    for (size_t from = 0; from < count; from++)
+        for (size_t to = 0; graph->broken[from] && to < count; to++) {
+            if (!(graph->broken[from] & bit(to)))
+                continue;
+            int excess =
+                __builtin_popcountll(neighbors[from]) - __builtin_popcountll(neighbors[to]);
+            if (excess == 0 && (graph->broken[to] & bit(from)))
+                blame(&faults[from], FAULT_BROKEN_LINK);
+            else if (excess > 0 || (excess == 0 && (graph->unstable[from] & bit(to))))
+                blame(&faults[from], FAULT_CANNOT_DIAL);
+            else
+                blame(&faults[to], FAULT_UNREACHABLE);
+        }
+}
+
+/* ---- suspicions ------------------------------------------------------------------------------ */
+
+static void
+update_suspicion(const struct quorum *q, struct suspicion *suspicion, enum broker_fault own,
+    enum broker_fault network)
+{
+    /* A broken link explains why the followers get no records. */
+    bool is_network = network != FAULT_NONE && (own == FAULT_NONE || own == FAULT_NOT_REPLICATING);
+    enum broker_fault fault = is_network ? network : own;
+    if (fault == FAULT_NONE) {
+        suspicion->is_active = false;
+        return;
+    }
+    if (!suspicion->is_active)
+        suspicion->since_ms = q->now_ms;
+    suspicion->is_active = true;
+    /* While a broker starts or stops, the reports briefly disagree and may blame another. */
+    if (is_network && q->now_ms - suspicion->since_ms < confirm_ms(q) / 2)
+        return;
+    suspicion->fault = fault;
+    suspicion->last_ms = q->now_ms;
+}
+
+void
+diagnosis_update(struct quorum *q)
+{
+    struct link_graph graph = {{0}, {0}};
+    enum broker_fault network[QUORUM_NODES_MAX] = {FAULT_NONE};
+    node_set neighbors[QUORUM_NODES_MAX] = {0};
+    build_graph(q, &graph);
+    blame_links(&graph, q->view.node_count, network, neighbors);
+    for (size_t i = 0; i < q->view.node_count; i++) {
+        struct quorum_peer *peer = quorum_get_peer(q, q->view.nodes[i].node);
+        if (peer)
+            update_suspicion(q, &peer->suspicion, own_fault_of(q, peer), network[i]);
+    }
+}
+
+enum broker_fault
+diagnosis_confirmed_fault(const struct quorum *q, int32_t node)
+{
+    const struct quorum_peer *peer = quorum_find_peer(q, node);
+    return peer && peer->suspicion.is_active &&
+                   q->now_ms - peer->suspicion.since_ms >= confirm_ms(q)
+               ? peer->suspicion.fault
+               : FAULT_NONE;
+}
+
+enum broker_fault
+diagnosis_recent_fault(const struct quorum *q, int32_t node)
+{
+    /* Longer than the time for which a disk that is always slow seems healthy between flushes. */
+    int64_t recent_ms = confirm_ms(q) * 3 / 2;
+    const struct quorum_peer *peer = quorum_find_peer(q, node);
+    return peer && q->now_ms - peer->suspicion.last_ms < recent_ms ? peer->suspicion.fault
+                                                                   : FAULT_NONE;
+}

@@ -1,0 +1,88 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Finds the faults of this broker's storage, and the connections that it cannot keep.
+ */
+#include "replication/self_check.h"
+
+#include "replication/component.h"
+#include "replication/replica_state.h"
+#include "storage/log/log.h"
+#include "storage/manager/manager.h"
+
+enum {
+    CHECK_INTERVAL_MS = 500,
+    STALL_MS = 3000, /* the controller acts only if the stall continues for some seconds more */
+};
+
+/** Returns true if a replica has waited for the same flush or for maintenance for too long. */
+static bool
+is_stalled(struct replica *replica, const struct log_bounds *bounds, int64_t now_ms)
+{
+    struct cached_log *log = replica->log;
+    struct disk_progress *progress = &replica->disk_progress;
+    bool has_flushed = bounds->durable_offset != progress->durable_offset;
+    bool awaits_flush = bounds->flush_wanted > bounds->durable_offset;
+    /* A direct writer flushes for itself. Only busd's own flush shows that the disk is the cause,
+     * and not a writer that has stopped. */
+    if (awaits_flush && !has_flushed)
+        log_cache_request_flush(log, bounds->flush_wanted);
+    progress->durable_offset = bounds->durable_offset;
+    if (has_flushed || !log->flush.running)
+        progress->flush_ms = now_ms;
+    if (!log_is_waiting_for_maintenance(log->log))
+        progress->maintenance_ms = now_ms;
+    return now_ms - progress->flush_ms >= STALL_MS || now_ms - progress->maintenance_ms >= STALL_MS;
+}
+
+static enum broker_fault
+find_fault(struct replication *r, int64_t now_ms)
+{
+    bool has_stall = false, has_failure = false, is_isolated = false;
+    for (struct replica *replica = r->replicas; replica; replica = replica->hh.next) {
+        struct log_bounds bounds;
+        if (!replica->log || log_bounds(replica->log->log, &bounds) < 0)
+            continue;
+        if (bounds.state == SHM_STATE_OFFLINE)
+            has_failure = true;
+        else if (is_stalled(replica, &bounds, now_ms))
+            has_stall = true;
+        if (replica->role == REPLICA_LEADING && replica->isr.is_isolated &&
+            replica->isr.high_watermark < bounds.end_offset)
+            is_isolated = true;
+    }
+    struct log_manager *manager = r->options.cache->manager;
+    return has_stall                             ? FAULT_DISK_STALLED
+           : log_manager_is_full(manager, false) ? FAULT_DISK_FULL
+           : log_manager_is_full(manager, true)  ? FAULT_SHM_FULL
+           : has_failure                         ? FAULT_DISK_FAILS
+           : is_isolated                         ? FAULT_NOT_REPLICATING
+                                                 : FAULT_NONE;
+}
+
+/** The replication channel stands for the tunnels too, which use the same address. */
+static void
+find_broken_links(struct replication *r, struct fault_report *report)
+{
+    for (size_t i = 0; i < r->image->node_count; i++) {
+        int32_t node = r->image->nodes[i].id;
+        const struct replication_peer *peer = replication_find_peer(r, node);
+        bool is_unstable = peer && peer_is_unstable(r, peer);
+        if (node != r->image->local_node && (!peer || !peer->outbound || is_unstable))
+            report->links[report->link_count++] =
+                (struct peer_heartbeat_broken_link){.node_id = node, .is_unstable = is_unstable};
+    }
+}
+
+void
+self_check_run(void *context)
+{
+    struct replication *r = context;
+    int64_t now_ms = replication_now_ms(r);
+    if (now_ms >= r->self_check.next_ms) {
+        struct fault_report report = {.fault = find_fault(r, now_ms)};
+        find_broken_links(r, &report);
+        controller_report_faults(r->options.controller, &report);
+        r->self_check.next_ms = now_ms + CHECK_INTERVAL_MS;
+    }
+    if (r->image->node_count > 1)
+        task_set_deadline(&r->self_check.task, r->self_check.next_ms);
+}
