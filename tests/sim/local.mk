@@ -16,7 +16,9 @@ tests_sim_sim_SOURCES = \
 	tests/sim/ages.c \
 	tests/sim/cluster/bad_host/bad_host.c \
 	tests/sim/cluster/bad_host/crashes.c \
+	tests/sim/cluster/bad_host/disks.c \
 	tests/sim/cluster/bad_host/fault.h \
+	tests/sim/cluster/bad_host/links.c \
 	tests/sim/cluster/bad_host/promise.c \
 	tests/sim/cluster/bad_host/promise.h \
 	tests/sim/cluster/busd.c \

@@ -107,4 +107,31 @@ plant "serve a group before replaying its log" busd/coordinator/offsets/failover
 plant "wait 30 s for the reply to a lost snapshot" busd/raft/raft_node.c \
     'raft_set_install_snapshot_timeout(&n->raft, SNAPSHOT_RESEND_MS);' '' \
     'no recovery'
+plant "overlook a flush that hangs" busd/replication/self_check.c \
+    'has_stall = true;' ';' \
+    'more than 15 s' flushes-hang
+plant "overlook a full disk" busd/replication/self_check.c \
+    'log_manager_is_full(manager, false)' 'false' \
+    'more than 15 s|full disk' disk-full
+plant "never depose a faulty leader" busd/raft/decisions.c \
+    'node->can_be_deposed &&' 'false &&' \
+    'more than 15 s' flushes-hang
+plant "move partitions to a broker with the same fault" busd/raft/diagnosis.c \
+    'q->now_ms - peer->suspicion.last_ms < recent_ms' 'diagnosis_confirmed_fault(q, node)' \
+    'in a healthy cluster' all-disks-full
+plant "blame the broker that reports a broken link" busd/raft/diagnosis.c \
+    'excess > 0 ||' 'true ||' \
+    'more than 15 s|cannot be reached' firewall-inbound
+plant "overlook connections that open and stall" busd/replication/peers.c \
+    'peer->unstable_until_ms = now_ms + stable_ms;' ';' \
+    'cannot keep a connection' small-mtu
+plant "keep a controller that has a broken link" busd/raft/decisions.c \
+    'diagnosis_confirmed_fault(q, q->options.node) != FAULT_NONE &&' 'false &&' \
+    'more than 15 s' broken-link
+plant "return to a preferred leader as soon after a fault" busd/replication/isr.c \
+    'min_i64(2 * wait_ms, ISR_PREFERRED_MS_MAX)' 'wait_ms' \
+    'leads again too soon' firewall-then-wait
+plant "return to a preferred leader that cannot be reached" busd/replication/isr.c \
+    '!is_healthy(input, preferred)' '!is_available(input, preferred)' \
+    'leads again too soon' firewall-then-wait
 exit "$bad"

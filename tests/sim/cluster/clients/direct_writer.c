@@ -12,6 +12,7 @@
 #include "sim/cluster/checks/metadata.h"
 #include "sim/cluster/clients/client.h"
 #include "sim/cluster/clients/connection.h"
+#include "sim/cluster/machine/disk.h"
 
 #include <inttypes.h>
 #include <unistd.h>
@@ -229,7 +230,7 @@ read_control_page(struct writer *w, int topic)
     int64_t committed =
         w->mapping.is_replicated ? atomic_load(&control->replicated_offset) : INT64_MAX;
     if (page_flags(w) & SHM_FLAG_FLUSH_ON_ACK) {
-        if (w->done < w->sent && random_chance(50))
+        if (w->done < w->sent && random_chance(50) && !sim_disk_hangs(sim_host(w->node)))
             (void)shm_flush(&w->mapping, batch_at(w, w->sent - 1)->offset + 1, 0);
         if (shm_durable_offset(&w->mapping) < committed)
             committed = shm_durable_offset(&w->mapping);

@@ -388,7 +388,27 @@ has_fault(const struct sim_host *host, enum sim_disk_fault fault)
 bool
 sim_disk_is_failing(const struct sim_host *host)
 {
-    return has_fault(host, DISK_FAILS_COMMITS) || has_fault(host, DISK_FAILS_FLUSHES);
+    return has_fault(host, DISK_FAILS_COMMITS) || has_fault(host, DISK_FAILS_FLUSHES) ||
+           has_fault(host, DISK_FULL_COMMITS);
+}
+
+bool
+sim_disk_hangs(const struct sim_host *host)
+{
+    return has_fault(host, DISK_HANGS_SEGMENTS);
+}
+
+static void
+maybe_hang(struct sim_host *host, enum sim_disk_fault fault)
+{
+    if (has_fault(host, fault))
+        host->io_ms = disks[host->node].fault_until_ms[fault] - sim_now();
+}
+
+static bool
+is_full(const char *path)
+{
+    return has_fault(sim_host_current(), strstr(path, "/data") ? DISK_FULL : DISK_FULL_SHM);
 }
 
 static void
@@ -405,6 +425,9 @@ begin_write(struct sim_host *host, enum sim_disk_fault failure)
     maybe_crash(host);
     if (has_fault(host, DISK_SLOW))
         host->io_ms += random_between(0, cluster.session_ms / 4);
+    if (has_fault(host, DISK_TAKES_300_MS))
+        host->io_ms += 300;
+    maybe_hang(host, DISK_HANGS);
     return has_fault(host, failure) && random_chance(50);
 }
 
@@ -427,6 +450,7 @@ flush(int fd)
 int
 __wrap_fdatasync(int fd)
 {
+    maybe_hang(sim_host_current(), DISK_HANGS_SEGMENTS);
     return cluster.sim ? flush(fd) : __real_fdatasync(fd);
 }
 
@@ -436,14 +460,24 @@ __wrap_fsync(int fd)
     return cluster.sim ? flush(fd) : __real_fsync(fd);
 }
 
+static const char *
+path_of(int fd, char path[PATH_BYTES])
+{
+    char name[32];
+    snprintf(name, sizeof name, "/proc/self/fd/%d", fd);
+    ssize_t n = readlink(name, path, PATH_BYTES - 1);
+    MUST(n > 0);
+    path[n] = '\0';
+    return path;
+}
+
 int
 __wrap_syncfs(int fd)
 {
-    char name[32], path[PATH_BYTES] = "";
+    char path[PATH_BYTES];
     if (!cluster.sim)
         return __real_syncfs(fd);
-    snprintf(name, sizeof name, "/proc/self/fd/%d", fd);
-    MUST(readlink(name, path, sizeof path - 1) > 0);
+    path_of(fd, path);
     for (int32_t node = 1; node <= cluster.size; node++) {
         const struct sim_host *host = sim_host(node);
         if (!host->is_dying && strncmp(path, host->dir, strlen(host->dir)) == 0)
@@ -456,10 +490,15 @@ __wrap_syncfs(int fd)
 int
 __wrap_fallocate(int fd, int mode, off_t offset, off_t n)
 {
+    char path[PATH_BYTES];
     struct stat status;
     if (!cluster.sim || (mode & ~FALLOC_FL_KEEP_SIZE))
         return __real_fallocate(fd, mode, offset, n);
     MUST(fstat(fd, &status) == 0);
+    if (mode == 0 && status.st_size < offset + n && is_full(path_of(fd, path))) {
+        errno = ENOSPC;
+        return -1;
+    }
     return mode == 0 && status.st_size < offset + n ? ftruncate(fd, offset + n) : 0;
 }
 
@@ -472,8 +511,8 @@ __wrap_statvfs(const char *path, struct statvfs *status)
     *status = (struct statvfs){.f_bsize = 4096,
         .f_frsize = 4096,
         .f_blocks = 1 << 24,
-        .f_bfree = 1 << 23,
-        .f_bavail = 1 << 23};
+        .f_bfree = is_full(path) ? 0 : 1 << 23};
+    status->f_bavail = status->f_bfree;
     return 0;
 }
 
@@ -481,6 +520,10 @@ int
 __wrap_mdb_txn_commit(MDB_txn *txn)
 {
     struct sim_host *host = sim_host_current();
+    if (has_fault(host, DISK_FULL_COMMITS)) {
+        mdb_txn_abort(txn);
+        return ENOSPC;
+    }
     bool fails = begin_write(host, DISK_FAILS_COMMITS);
     int rc = 0;
     if (fails && random_chance(50))

@@ -13,6 +13,14 @@ enum sim_disk_fault {
     DISK_FAILS_COMMITS, /* LMDB reports an error, whether or not the transaction took effect */
     DISK_FAILS_FLUSHES,
     DISK_CRASHES, /* sim_disk_capture() is called just before or after one of them */
+    DISK_TAKES_300_MS,
+    /* The thread waits until the fault ends. The flush has its effect at once, since a thread
+     * cannot be suspended, but the later work of that thread has none. */
+    DISK_HANGS_SEGMENTS, /* only fdatasync() */
+    DISK_HANGS,
+    DISK_FULL,         /* segments cannot grow */
+    DISK_FULL_COMMITS, /* LMDB has no room either */
+    DISK_FULL_SHM,
     DISK_FAULTS
 };
 
@@ -21,6 +29,9 @@ void sim_disk_set_fault(struct sim_host *host, enum sim_disk_fault fault, int64_
 
 /** Returns true if a disk reports errors. */
 bool sim_disk_is_failing(const struct sim_host *host);
+
+/** Returns true if a flush of a segment would hang. */
+bool sim_disk_hangs(const struct sim_host *host);
 
 /** Records the state of a host's files and sets host->is_dying, unless that is set already. */
 void sim_disk_capture(struct sim_host *host);

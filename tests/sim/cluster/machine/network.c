@@ -8,6 +8,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "protocol/messages.h"
 #include "record/crc32c.h"
 
 #include <stdlib.h>
@@ -23,6 +24,8 @@ struct peer_frame {
     struct transport_event event;
     struct buf bytes;
     int64_t due_ms;
+    int64_t written_ms; /* its sender waits for the disk until then */
+    unsigned large;     /* the STALL_* bit that holds it up, or 0 */
     struct peer_frame *prev, *next;
 };
 
@@ -34,7 +37,7 @@ struct endpoint {
     uint8_t key[PEER_KEY_BYTES];  /* of the peer */
     struct peer_frame *in_flight; /* to this end */
     size_t in_flight_bytes;
-    int64_t heard_ms;
+    int64_t opened_ms, heard_ms;
     bool awaits_window;
 };
 
@@ -64,6 +67,8 @@ struct transport {
 
 static struct transport *transports[NODES];
 static int64_t blocked_until_ms[NODES][NODES], delayed_until_ms[NODES][NODES]; /* from, to */
+static int64_t dials_blocked_until_ms[NODES][NODES];
+static unsigned stall_bits[NODES][NODES];
 static uint64_t last_connection;
 
 /* ---- endpoints ------------------------------------------------------------------------------- */
@@ -146,7 +151,7 @@ open_endpoint(struct transport *t, struct endpoint *end, const struct transport 
     close_endpoint(t, end);
     end->connection = last_connection;
     end->in_flight_bytes = 0;
-    end->heard_ms = sim_now();
+    end->opened_ms = end->heard_ms = sim_now();
     end->awaits_window = false;
     memcpy(end->key, peer->self.key, sizeof end->key);
     add_event(t, end, new_frame(end, TRANSPORT_CONNECTED));
@@ -158,6 +163,41 @@ static bool
 is_blocked(int32_t from, int32_t to)
 {
     return sim_fault_lasts(blocked_until_ms[from][to]);
+}
+
+static bool
+is_dial_blocked(const struct transport *t, const struct endpoint *end)
+{
+    return sim_fault_lasts(end->is_outbound ? dials_blocked_until_ms[t->self.node][end->peer]
+                                            : dials_blocked_until_ms[end->peer][t->self.node]);
+}
+
+static unsigned
+stalls_at(const struct transport *t, const struct endpoint *end)
+{
+    return cluster.is_calm ? 0 : stall_bits[end->peer][t->self.node];
+}
+
+/** Returns true if the next bytes for this end are those of a message that cannot pass. */
+static bool
+is_stalled(const struct transport *t, const struct endpoint *end)
+{
+    return (end->in_flight && (end->in_flight->large & stalls_at(t, end))) ||
+           ((stalls_at(t, end) & STALL_PADDING) && end->channel == PEER_REPLICATION &&
+               sim_now() - end->opened_ms >= t->silence_ms / 4);
+}
+
+static unsigned
+classify(enum peer_message_type type, const void *message)
+{
+    const struct peer_raft *raft = message;
+    const struct peer_replica_data *data = message;
+    if (type == PEER_RAFT && (raft->entries_count > 0 || raft->snapshot.len > 0))
+        return STALL_ENTRIES;
+    for (int32_t i = 0; type == PEER_REPLICA_DATA && i < data->partitions_count; i++)
+        if (data->partitions[i].records.len > 0)
+            return STALL_RECORDS;
+    return 0;
 }
 
 static bool
@@ -186,7 +226,7 @@ dial(struct transport *t, struct endpoint *end)
     int32_t node = t->self.node;
     if (!peer || peer == t || !is_member(t, end->peer, peer->self.key) ||
         sim_fault_lasts(peer->host->paused_until_ms) || is_blocked(node, end->peer) ||
-        is_blocked(end->peer, node) || !random_chance(30))
+        is_blocked(end->peer, node) || is_dial_blocked(t, end) || !random_chance(30))
         return;
     for (size_t i = 0; i < peer->revocation_count; i++)
         if (memcmp(peer->revocations[i].key, t->self.key, PEER_KEY_BYTES) == 0 && random_chance(5))
@@ -205,20 +245,22 @@ receive(struct transport *t, struct endpoint *end)
 {
     const struct endpoint *other = other_end(t, end);
     const struct sim_host *peer = sim_host(end->peer);
-    bool is_open = !is_blocked(end->peer, t->self.node);
-    for (struct peer_frame *frame;
-         is_open && (frame = end->in_flight) && frame->due_ms <= sim_now();) {
+    bool is_open = !is_blocked(end->peer, t->self.node) && !is_dial_blocked(t, end);
+    for (struct peer_frame *frame; is_open && !is_stalled(t, end) && (frame = end->in_flight) &&
+                                   frame->due_ms <= sim_now() &&
+                                   !sim_fault_lasts(frame->written_ms);) {
         DL_DELETE(end->in_flight, frame);
         end->in_flight_bytes -= frame->bytes.length;
         add_event(t, end, frame);
     }
-    if (is_open && other && !sim_fault_lasts(peer->paused_until_ms))
+    if (is_open && other && !sim_fault_lasts(peer->paused_until_ms) &&
+        (!is_stalled(t, end) || (stalls_at(t, end) & STALL_TRICKLES)))
         end->heard_ms = sim_now();
     if (end->awaits_window && other && other->in_flight_bytes < WINDOW_BYTES) {
         end->awaits_window = false;
         add_event(t, end, new_frame(end, TRANSPORT_WRITABLE));
     }
-    if ((is_open && !other && !end->in_flight && peer->is_powered) ||
+    if ((is_open && !other && (!end->in_flight || is_stalled(t, end)) && peer->is_powered) ||
         sim_now() - end->heard_ms > t->silence_ms)
         close_endpoint(t, end);
 }
@@ -238,6 +280,18 @@ void
 sim_network_block(int32_t from, int32_t to, int64_t until_ms)
 {
     blocked_until_ms[from][to] = until_ms;
+}
+
+void
+sim_network_block_dials(int32_t from, int32_t to, int64_t until_ms)
+{
+    dials_blocked_until_ms[from][to] = until_ms;
+}
+
+void
+sim_network_stall(int32_t from, int32_t to, unsigned stalls)
+{
+    stall_bits[from][to] = stalls;
 }
 
 void
@@ -378,8 +432,9 @@ transport_send(
     struct peer_frame *frame = new_frame(other, TRANSPORT_MESSAGE);
     bool is_delayed = sim_fault_lasts(delayed_until_ms[t->self.node][end->peer]);
     MUST(peer_message_encode(type, message, &frame->bytes) == 0);
-    frame->due_ms =
-        sim_now() + t->host->io_ms + random_between(0, is_delayed ? cluster.session_ms : 2);
+    frame->written_ms = sim_now() + t->host->io_ms;
+    frame->due_ms = sim_now() + random_between(0, is_delayed ? cluster.session_ms : 2);
+    frame->large = classify(type, message);
     DL_APPEND(other->in_flight, frame);
     other->in_flight_bytes += frame->bytes.length;
     sim_digest(cluster.sim, crc32c(frame->bytes.data, frame->bytes.length));

@@ -20,6 +20,20 @@ void sim_network_step(void);
 /** Lets nothing pass in one direction until `until_ms`. */
 void sim_network_block(int32_t from, int32_t to, int64_t until_ms);
 
+/** Lets nothing pass on the connections that `from` dials to `to`, until `until_ms`. */
+void sim_network_block_dials(int32_t from, int32_t to, int64_t until_ms);
+
+/** The messages that are too large to pass. Each holds up the later ones of its connection. */
+enum {
+    STALL_RECORDS = 1,
+    STALL_ENTRIES = 2,  /* of Raft */
+    STALL_PADDING = 4,  /* the keep-alives of replication connections */
+    STALL_TRICKLES = 8, /* a few bytes still arrive, so the connection is not closed for silence */
+};
+
+/** Sets those bits for one direction, until the faults end. */
+void sim_network_stall(int32_t from, int32_t to, unsigned stalls);
+
 /** Delays what is sent in one direction until `until_ms`. */
 void sim_network_delay(int32_t from, int32_t to, int64_t until_ms);
 
