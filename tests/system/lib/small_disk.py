@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Small file systems that a test can fill."""
+"""Small file systems that a test can fill or freeze."""
 
+import contextlib
 import os
 import pathlib
 import shutil
@@ -43,6 +44,20 @@ class Disk:
 
     def empty(self):
         self.ballast.unlink()
+
+    @contextlib.contextmanager
+    def frozen(self):
+        """Makes all writes block. Not even SIGKILL ends a process that waits for such a write, so
+        a process of its own thaws the file system, also if the test is killed."""
+        script = 'fsfreeze --freeze "$0" && echo frozen && { read -r _; fsfreeze --unfreeze "$0"; }'
+        with subprocess.Popen(
+            ["sh", "-c", script, self.path],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            start_new_session=True,
+        ) as thawer:
+            assert thawer.stdout and thawer.stdout.readline(), "fsfreeze has failed"
+            yield
 
     def close(self):
         subprocess.run(["umount", "-l", str(self.path)], check=False, capture_output=True)
