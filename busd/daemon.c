@@ -611,6 +611,13 @@ report_limits(void *context, const struct limit_visitor *visitor)
         server_report_limits(d->server, visitor);
 }
 
+static bool
+can_tunnel(void *context, int32_t node)
+{
+    struct daemon *d = context;
+    return d->server && server_can_tunnel(d->server, node);
+}
+
 static void
 on_api_timer(void *context)
 {
@@ -621,7 +628,8 @@ on_api_timer(void *context)
 static int
 start_api(struct daemon *d)
 {
-    static const struct api_daemon_ops ops = {connection_count, listeners_text, report_limits};
+    static const struct api_daemon_ops ops = {
+        connection_count, listeners_text, report_limits, can_tunnel};
     struct api_deps deps = {
         .ops = &ops,
         .context = d,

@@ -322,6 +322,8 @@ libbusd_la_SOURCES += \
 	busd/replication/roles.h \
 	busd/replication/self_check.c \
 	busd/replication/self_check.h \
+	busd/replication/stall.c \
+	busd/replication/stall.h \
 	busd/replication/stream.h \
 	busd/replication/throttle.c \
 	busd/replication/throttle.h \
@@ -472,6 +474,7 @@ libbusd_la_SOURCES += \
 	busd/api/status/health.h \
 	busd/api/status/health_cluster.c \
 	busd/api/status/health_partitions.c \
+	busd/api/status/health_progress.c \
 	busd/api/status/health_resources.c \
 	busd/api/status/health_survey.c \
 	busd/api/status/health_survey.h \

@@ -6,18 +6,7 @@
 #include "api/status/health.h"
 #include "protocol/arena.h"
 
-#include <string.h>
-
 enum { ARENA_BYTES = 1 << 20 };
-
-static const struct health_problem *
-find_problem(const struct health_report *report, const char *check)
-{
-    for (size_t i = 0; i < report->count; i++)
-        if (strcmp(report->problems[i].check, check) == 0)
-            return &report->problems[i];
-    return NULL;
-}
 
 int
 http_healthz(struct http_request *r)
@@ -33,7 +22,7 @@ http_healthz(struct http_request *r)
         buf_printf(&r->body, "%s\n", health_severity_name(all.severity));
     for (size_t i = 0; rc == 0 && i < all.count; i++) {
         const struct health_problem *problem = &all.problems[i];
-        const struct health_problem *details = find_problem(&visible, problem->check);
+        const struct health_problem *details = health_find_problem(&visible, problem->check);
         buf_printf(&r->body, "%s %s", health_severity_name(problem->severity), problem->check);
         if (details)
             buf_printf(&r->body, ": %s\n  remedy: %s", details->message, details->remedy);

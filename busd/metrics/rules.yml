@@ -52,7 +52,8 @@ groups:
           summary: "{{ $value }} partitions are under-replicated."
           description: "Start the missing brokers, or see the log of one that does not catch up."
 
-      # This includes little space on the disk or in /dev/shm. The broker supplies the severity.
+      # This includes a partition that cannot commit, an unreachable leader, and little space on the
+      # disk or in /dev/shm. The broker supplies the severity.
       - alert: ShmbusHealthProblem
         expr: >
           shmbus_health_problem{

@@ -345,6 +345,12 @@ server_connection_count(const struct server *server)
     return server->connection_count;
 }
 
+bool
+server_can_tunnel(const struct server *server, int32_t node)
+{
+    return tunnels_check_broker(server->tunnels, node) == 0;
+}
+
 void
 server_report_limits(struct server *server, const struct limit_visitor *visitor)
 {

@@ -56,4 +56,7 @@ void server_configure(struct server *server);
 /** Reports the use of the limits on connections and on what they hold. */
 void server_report_limits(struct server *server, const struct limit_visitor *visitor);
 
+/** Returns true if a client can open a tunnel to a broker now. */
+bool server_can_tunnel(const struct server *server, int32_t node);
+
 #endif

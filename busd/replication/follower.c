@@ -333,6 +333,7 @@ on_entry(struct replica *replica, const struct peer_replica_data_partition *in)
         fetcher->committed_offset = in->committed_offset;
         fetcher->start_offset = in->start_offset;
         fetcher->flush_wanted = in->flush_wanted;
+        fetcher->blocker = in->blocker;
         if (in->records.len > 0)
             add_batches(replica, in->records.data, (size_t)in->records.len);
         else if (in->high_watermark <= fetcher->report.end_offset)

@@ -28,7 +28,8 @@ struct replica_fetcher {
     int64_t retry_ms, backoff_ms;
     bool was_accepted;                                                    /* in this leader epoch */
     int64_t high_watermark, committed_offset, start_offset, flush_wanted; /* the leader's */
-    struct follower_report report;                                        /* as last queued */
+    int32_t blocker;                 /* likewise; see struct stall */
+    struct follower_report report;   /* as last queued */
     struct buf backlog;              /* batches that wait for maintenance to release the log */
     struct replication_peer *queued; /* has the replica in its `reports`; may be NULL */
 };

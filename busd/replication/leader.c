@@ -197,6 +197,7 @@ queue_streams(struct replica *replica, const struct log_bounds *bounds)
             stream->high_watermark < isr->high_watermark ||
             stream->flush_wanted < isr->flush_wanted ||
             stream->start_offset < bounds->start_offset ||
+            stream->blocker != replica->stall.blocker ||
             (lacks_commit && stream->sweep_count != replica->owner->sweep_count))
             queue_stream(stream);
         replica->is_busy = replica->is_busy || lacks_commit;
@@ -535,6 +536,7 @@ fill_entry(struct replica_stream *stream, struct peer_replica_data_partition *en
     entry->start_offset = stream->start_offset = bounds.start_offset;
     entry->flush_wanted = stream->flush_wanted =
         bounds.flush_wanted > isr->flush_wanted ? bounds.flush_wanted : isr->flush_wanted;
+    entry->blocker = stream->blocker = replica->stall.blocker;
     stream->sweep_count = replica->owner->sweep_count;
     if (entry->records.len > 0 && stream->next_offset < bounds.end_offset)
         queue_stream(stream);

@@ -10,6 +10,7 @@
 #include "replication/follower.h"
 #include "replication/isr.h"
 #include "replication/scrub/scrub.h"
+#include "replication/stall.h"
 #include "replication/stream.h"
 
 enum replica_role {
@@ -57,6 +58,7 @@ struct replica {
 
     struct replica_health health;
     struct disk_progress disk_progress;
+    struct stall stall;
     int64_t committed_offset;
     int64_t in_sync_wall_ms; /* when the log last lacked nothing; -1 if not yet determined */
 

@@ -16,6 +16,7 @@
 #include "replication/replica_state.h"
 #include "replication/roles.h"
 #include "replication/scrub/scrub.h"
+#include "replication/stall.h"
 #include "replication/throttle.h"
 #include "runtime/worker.h"
 #include "shm/broker_page.h"
@@ -40,6 +41,7 @@ add_replica(struct replication *r, const struct topic_image *topic, int32_t inde
         .index = index,
         .led_epoch = -1,
         .failing_ms = -1,
+        .stall.blocker = -1,
         .in_sync_wall_ms = -1,
         .disk_progress.durable_offset = -1,
         .isr.leader_epoch = -1};
@@ -193,6 +195,13 @@ replication_get_leader_log(struct replication *r, const struct topic_image *topi
     return rc < 0 ? rc : replica_check_leader(*log);
 }
 
+bool
+replication_reaches(struct replication *r, int32_t node)
+{
+    const struct replication_peer *peer = replication_find_peer(r, node);
+    return peer && peer->outbound;
+}
+
 /* ---- the sweep ------------------------------------------------------------------------------- */
 
 static void
@@ -213,11 +222,14 @@ sweep(struct replication *r, int64_t now_ms)
     bool is_full = ++r->sweep_count % SWEEPS_PER_FULL_SWEEP == 0;
     r->next_sweep_ms = now_ms + ISR_TICK_MS;
     running_clock_read(&r->clock, now_ms);
-    for (struct replica *replica = r->replicas; replica; replica = replica->hh.next)
+    for (struct replica *replica = r->replicas; replica; replica = replica->hh.next) {
+        if (is_full)
+            stall_update(replica, now_ms);
         if (is_full || replica->is_busy)
             role_run(replica);
         else if (replica->role == REPLICA_LEADING)
             replica_on_append(replica->log);
+    }
     if (is_full && r->replicas && now_ms >= controller_lease_ms(r->options.controller))
         wake_commit_waiters(r);
     if (is_full && r->replicas)

@@ -58,6 +58,9 @@ void replication_set_revoking(struct replication *replication, bool is_revoking)
 int replication_get_leader_log(struct replication *replication, const struct topic_image *topic,
     int32_t partition, struct cached_log **log);
 
+/** Returns true if this broker has the connection on which it fetches from `node`. */
+bool replication_reaches(struct replication *replication, int32_t node);
+
 /** Returns the descriptor of the broker page (borrowed), creating it on first use, or an error. */
 int replication_broker_page_fd(struct replication *replication);
 

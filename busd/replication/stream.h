@@ -18,6 +18,7 @@ struct replica_stream {
     int64_t fetch_id;
     int64_t next_offset;                                                  /* of the next batch */
     int64_t high_watermark, committed_offset, start_offset, flush_wanted; /* as last sent */
+    int32_t blocker;      /* likewise; see struct stall */
     unsigned sweep_count; /* of the component, at that time */
     /* The records below this offset are throttled. It is INT64_MAX until the first is sent. */
     int64_t throttled_offset;

@@ -46,6 +46,18 @@ plant "acknowledge before the followers flush" busd/replication/isr.c \
 plant "never fence a silent broker" busd/raft/decisions.c \
     'if (heartbeat_has_expired(q, peer->node))' 'if (false)' \
     'more than 15 s' pause
+plant "health: overlook a partition that cannot commit" busd/replication/stall.c \
+    'offset > stall->offset' 'offset >= stall->offset' \
+    'does not name the broker' stuck-follower
+plant "health: blame the leader for a slow follower" busd/replication/stall.c \
+    'count == 1 ? node : p->leader' 'p->leader' \
+    'does not name the broker' stuck-follower
+plant "health: keep a stall from the followers" busd/replication/leader.c \
+    'stream->blocker = replica->stall.blocker;' '-1;' \
+    'does not name the broker' stuck-follower
+plant "health: report a stall after its end" busd/replication/stall.c \
+    '*stall = (struct stall){.blocker = -1};' 'return;' \
+    'no recovery: partitions that could not commit' stuck-follower
 plant "elect outside the ISR" busd/metadata/election.c \
     'first_of(eligible_of(p) & unfenced)))' 'first_of(unfenced)))' \
     'R2: '

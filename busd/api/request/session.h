@@ -212,6 +212,8 @@ struct api_daemon_ops {
     const char *(*listeners)(void *context);
     /** Reports the use of the limits of the network layer. May be NULL. */
     void (*report_limits)(void *context, const struct limit_visitor *visitor);
+    /** Returns true if a client can open a tunnel to a broker now. May be NULL. */
+    bool (*can_tunnel)(void *context, int32_t node);
 };
 
 /** The dependencies of the API; all are borrowed and must outlive it. */

@@ -10,6 +10,8 @@
 #include "controller/controller.h"
 #include "protocol/wire.h"
 
+#include <string.h>
+
 int
 health_check(
     struct api *api, struct session *session, struct arena *arena, struct health_report *report)
@@ -31,8 +33,18 @@ health_check(
         health_check_cluster(&s);
     }
     health_check_partitions(&s);
+    health_check_progress(&s);
     health_check_resources(&s);
     return s.is_out_of_memory ? -BUS_ERR_NO_MEMORY : 0;
+}
+
+const struct health_problem *
+health_find_problem(const struct health_report *report, const char *check)
+{
+    for (size_t i = 0; i < report->count; i++)
+        if (strcmp(report->problems[i].check, check) == 0)
+            return &report->problems[i];
+    return NULL;
 }
 
 const char *

@@ -43,6 +43,10 @@ struct health_report {
 int health_check(
     struct api *api, struct session *session, struct arena *arena, struct health_report *report);
 
+/** Returns the problem that a check has found, or NULL. */
+const struct health_problem *health_find_problem(
+    const struct health_report *report, const char *check);
+
 /** Returns "ok", "warning" or "critical". */
 const char *health_severity_name(enum health_severity severity);
 

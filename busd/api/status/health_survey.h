@@ -68,6 +68,9 @@ void health_check_cluster(struct survey *s);
 /** Checks the partitions that the viewer may see, and their logs. Fills s->blocked. */
 void health_check_partitions(struct survey *s);
 
+/** Checks that those partitions commit, and that their leaders can be reached from this host. */
+void health_check_progress(struct survey *s);
+
 /** Checks this broker's space, files and limits. Requires s->blocked. */
 void health_check_resources(struct survey *s);
 

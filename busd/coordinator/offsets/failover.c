@@ -76,7 +76,7 @@ find_log(struct offsets_partition *partition)
 static int
 replay_committed(struct offsets_partition *partition, int64_t end_offset)
 {
-    int rc = offsets_partition_replay(partition, end_offset);
+    int rc = partition->load_error = offsets_partition_replay(partition, end_offset);
     if (rc < 0)
         trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 " cannot be read: %s", partition->index,
             err_text());

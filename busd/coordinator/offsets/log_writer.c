@@ -288,7 +288,7 @@ load_partition(struct offsets_partition *partition, const struct topic_image *to
     }
     if (rc == 0)
         rc = replay_log(partition);
-    if (rc < 0) {
+    if ((partition->load_error = rc) < 0) {
         trace(TRACE_ERROR,
             OFFSETS_TOPIC "-%" PRId32
                           " cannot be read; its groups are unavailable until it can: %s",

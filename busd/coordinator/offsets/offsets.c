@@ -122,6 +122,13 @@ offsets_ready(const struct offsets *o, const char *group)
 }
 
 bool
+offsets_is_unreadable(const struct offsets *o, int32_t index)
+{
+    return index < o->partition_count && !o->partitions[index].ready &&
+           o->partitions[index].load_error < 0;
+}
+
+bool
 offsets_is_loading(const struct offsets *o)
 {
     for (int32_t i = 0; i < o->partition_count; i++) {

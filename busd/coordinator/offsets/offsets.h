@@ -120,6 +120,9 @@ int32_t offsets_find_coordinator(struct offsets *offsets, const char *group);
  */
 bool offsets_is_loading(const struct offsets *offsets);
 
+/** Returns true if the last attempt to load a partition of __consumer_offsets has failed. */
+bool offsets_is_unreadable(const struct offsets *offsets, int32_t partition);
+
 /* ---- reading -------------------------------------------------------------------------------- */
 
 /** A committed offset. */

@@ -112,6 +112,7 @@ struct offsets_partition {
     bool ready;      /* this broker leads, and has replayed the log to its end */
     int32_t epoch;   /* the leader epoch in which it became ready; -1 if it was unreplicated */
     bool failed;     /* a flush failed: offline until the next start */
+    int load_error;  /* of the last attempt to open and replay the log, or 0 */
     struct log *log; /* NULL if not open */
     struct cached_log *handle;  /* pins `log` in the log cache */
     struct waiter flush_waiter; /* in a wait list of `handle` while records are not durable */

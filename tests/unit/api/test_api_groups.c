@@ -4,6 +4,7 @@
  * its own tests.
  */
 #include "api/request/request.h"
+#include "api/status/health.h"
 #include "base/bytes.h"
 #include "base/err.h"
 #include "coordinator/offsets/offsets_internal.h"
@@ -683,6 +684,18 @@ hide_offsets(const char *group)
     fixture_disk.bad_inode = status.st_ino;
 }
 
+static bool
+has_problem(const char *check)
+{
+    struct health_report report;
+    struct arena arena;
+    arena_init(&arena, 1 << 20);
+    CU_ASSERT_EQUAL(health_check(f.broker.api, NULL, &arena, &report), 0);
+    bool is_found = health_find_problem(&report, check) != NULL;
+    arena_fini(&arena);
+    return is_found;
+}
+
 /** A group that could not be read at startup recovers, whichever request comes first. */
 static void
 test_read_later(void)
@@ -694,12 +707,14 @@ test_read_later(void)
         hide_offsets("g");
         api_fixture_restart(&f);
         CU_ASSERT_EQUAL(delete_group(0, "g"), BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS);
+        CU_ASSERT_TRUE(has_problem("offsets_unreadable"));
         /* Kafka's Java consumer fails if SyncGroup returns that error. */
         CU_ASSERT_EQUAL(send_sync(0, 0), API_RESPONDED);
         const struct sync_group_response *synced = api_fixture_response(&f, 0);
         CU_ASSERT_EQUAL(synced->error_code, BUS_ERR_REBALANCE_IN_PROGRESS);
         fixture_disk.bad_inode = 0;
         advance(1000);
+        CU_ASSERT_FALSE(has_problem("offsets_unreadable"));
         if (first == 0)
             CU_ASSERT_EQUAL(heartbeat(0), 0);
         CU_ASSERT_EQUAL(delete_group(0, "g"), BUS_ERR_NON_EMPTY_GROUP);

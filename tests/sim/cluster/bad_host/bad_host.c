@@ -95,6 +95,8 @@ step(void)
     if (cluster.is_calm)
         sim_operator_step();
     sim_cluster_step();
+    if (is_fault_active && fault->exceeds_promise)
+        promise_restart_clock();
     promise_step();
 }
 
@@ -209,10 +211,11 @@ run_fault(enum restart_time restart)
         run_for(random_between(1, random_chance(50) ? DOWN_MS_MAX : FAULT_MS));
         restart_all_hosts(crash);
     }
-    if (is_short)
-        run_for(random_between(1, FAULT_MS));
+    if (is_short || fault->exceeds_promise)
+        run_for(is_short ? random_between(1, FAULT_MS) : duration_ms);
     for (int64_t end_ms = sim_now() + duration_ms + RECOVERY_MS;
-         !is_short && promise_elapsed_ms() < duration_ms && !cluster.sim->failed;) {
+         !is_short && !fault->exceeds_promise && promise_elapsed_ms() < duration_ms &&
+         !cluster.sim->failed;) {
         SIM_MUST(sim_now() < end_ms, "busd does not keep running on a healthy host");
         step();
     }
@@ -262,13 +265,17 @@ recover(void)
     SIM_MUST(!problem, "no recovery: %s", problem ? problem : "");
 }
 
+/** Also counts a return to the preferred leader that is still due after the growth of the cluster.
+ */
 static int64_t
-sum_leader_epochs(void)
+count_leader_changes(void)
 {
     const struct topic_image *topic;
     int64_t sum = 0;
-    for (size_t t = 0; (topic = image_topic_at(sim_metadata(), t)); t++)
-        sum += topic->partitions->leader_epoch;
+    for (size_t t = 0; (topic = image_topic_at(sim_metadata(), t)); t++) {
+        const struct partition_info *p = topic->partitions;
+        sum += p->leader_epoch + (p->leader != p->replicas[0]);
+    }
     return sum;
 }
 
@@ -281,9 +288,10 @@ run_cluster(void)
     set_up();
     if (sim->failed)
         return;
-    int64_t epochs = sum_leader_epochs();
-    enum restart_time restart =
-        random_chance(50) ? RESTART_NEVER : (enum restart_time)random_between(1, RESTART_DURING);
+    int64_t changes = count_leader_changes();
+    enum restart_time restart = random_chance(50) || fault->exceeds_promise
+                                    ? RESTART_NEVER
+                                    : (enum restart_time)random_between(1, RESTART_DURING);
     choose_host();
     cluster.is_calm = false;
     cluster.keeps_writing = true;
@@ -295,7 +303,7 @@ run_cluster(void)
         run_fault(restart);
     if (!sim->failed)
         recover();
-    SIM_MUST(!fault->is_harmless || restart != RESTART_NEVER || sum_leader_epochs() == epochs,
+    SIM_MUST(!fault->is_harmless || restart != RESTART_NEVER || count_leader_changes() == changes,
         "a leader has changed in a healthy cluster");
     sim_cluster_finish();
 }

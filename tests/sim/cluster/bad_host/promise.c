@@ -84,18 +84,27 @@ names_bad_host(const char *message)
     return strstr(message, with_host) || strstr(message, with_title);
 }
 
+bool
+promise_is_reported_by(int32_t node, const char *words)
+{
+    const struct health_report *report = query_health(node);
+    for (size_t i = 0; report && i < report->count; i++) {
+        const char *message = report->problems[i].message;
+        if (strstr(message, words) && names_bad_host(message))
+            return true;
+    }
+    return false;
+}
+
 void
 promise_check_report(const char *words)
 {
     bool is_reported = false;
     for (int32_t node = 1; node <= cluster.size; node++) {
         const struct health_report *report = query_health(node);
-        for (size_t i = 0; report && i < report->count; i++) {
-            const char *message = report->problems[i].message;
-            SIM_TRACE("the health of node %d: %s", node, message);
-            is_reported |=
-                node != cluster.bad_host && strstr(message, words) && names_bad_host(message);
-        }
+        for (size_t i = 0; report && i < report->count; i++)
+            SIM_TRACE("the health of node %d: %s", node, report->problems[i].message);
+        is_reported |= node != cluster.bad_host && promise_is_reported_by(node, words);
     }
     SIM_MUST(is_reported, "the health of no other broker names node %d and says \"%s\"",
         cluster.bad_host, words);

@@ -19,6 +19,9 @@ void promise_step(void);
 /** Checks that some healthy broker reports a problem that has `words` and names the bad host. */
 void promise_check_report(const char *words);
 
+/** Returns true if the health of `node` has a problem with `words` that names the bad host. */
+bool promise_is_reported_by(int32_t node, const char *words);
+
 /** Returns a problem that some broker reports, or NULL. The text is valid until the next call. */
 const char *promise_health_problem(void);
 

@@ -1,0 +1,84 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The health checks of results: whether the partitions that look sound in the metadata can commit,
+ * and whether this host can reach their leaders. They also find the causes that have no check.
+ */
+#include "api/status/health_survey.h"
+#include "base/programs.h"
+#include "coordinator/offsets/offsets.h"
+#include "replication/replication.h"
+#include "replication/stall.h"
+
+#include <assert.h>
+#include <string.h>
+
+static_assert(COMMIT_STALL_MS == 10000, "the message names this time");
+
+struct findings {
+    bool lacks_quorum; /* which is reported, and stops every replicated partition */
+    struct subjects stalled, unreachable, unreadable;
+};
+
+/** Adds "TOPIC-PARTITION RELATION broker ID (HOST)". The host is part of the cluster's status. */
+static void
+add_with_broker(const struct survey *s, struct subjects *subjects, const struct topic_image *topic,
+    int32_t index, const char *relation, int32_t id)
+{
+    const struct node_info *node = s->report->is_partial ? NULL : image_find_node(s->image, id);
+    if (node)
+        subjects_add(subjects, "%.200s-%d %s broker %d (%s)", topic->name, index, relation, id,
+            node->addresses.host);
+    else
+        subjects_add(subjects, "%s-%d %s broker %d", topic->name, index, relation, id);
+}
+
+/** Producers need a tunnel to another broker, and consumers a mirror or a replica. */
+static bool
+is_reachable(const struct survey *s, int32_t node)
+{
+    const struct api_deps *deps = &s->api->deps;
+    return node == s->image->local_node ||
+           (replication_reaches(deps->replication, node) &&
+               (!deps->ops->can_tunnel || deps->ops->can_tunnel(deps->context, node)));
+}
+
+static void
+survey_topic(const struct survey *s, struct findings *found, const struct topic_image *topic)
+{
+    bool has_offsets = strcmp(topic->name, OFFSETS_TOPIC) == 0;
+    for (int32_t i = 0; i < topic->partition_count; i++) {
+        int32_t leader = image_leader(s->image, &topic->partitions[i]);
+        if (has_offsets && leader == s->image->local_node &&
+            offsets_is_unreadable(s->api->deps.offsets, i))
+            subjects_add(&found->unreadable, "%s-%d", topic->name, i);
+        if (leader < 0 || found->lacks_quorum)
+            continue;
+        int32_t blocker = stall_find_blocker(s->api->deps.replication, &topic->id, i);
+        if (blocker >= 0)
+            add_with_broker(s, &found->stalled, topic, i,
+                blocker == leader ? "waits for its leader" : "waits for its follower", blocker);
+        if (!is_reachable(s, leader))
+            add_with_broker(s, &found->unreachable, topic, i, "is led by", leader);
+    }
+}
+
+void
+health_check_progress(struct survey *s)
+{
+    struct findings found = {.lacks_quorum = health_find_problem(s->report, "quorum") != NULL};
+    for (size_t i = 0; i < s->image->topic_count; i++)
+        if (viewer_sees_topic(&s->viewer, image_topic_at(s->image, i)))
+            survey_topic(s, &found, image_topic_at(s->image, i));
+    survey_add_subjects(s, &found.stalled, "partitions that could not commit for 10 s or more",
+        health_critical("stalled_partitions",
+            "check the disk, the network and the busd log of that broker; if you stop busd there, "
+            "the other replicas continue without it"));
+    survey_add_subjects(s, &found.unreachable,
+        "partitions whose leader the programs on this host cannot reach",
+        health_critical("leader_unreachable",
+            "check that this host can connect to that broker's cluster.listener: the name, the "
+            "route and the firewalls"));
+    survey_add_subjects(s, &found.unreadable,
+        "partitions that cannot be read, so that their groups cannot commit offsets",
+        health_critical("offsets_unreadable",
+            "see the log of busd for the cause, and check the files with '" BUSCTL " log verify'"));
+}

@@ -1,0 +1,73 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The faults from which the cluster cannot escape, because the operator has turned off the timeout
+ * that would end them. Health must then report the result, on every broker that can know it.
+ */
+#include "coordinator/offsets/offsets.h"
+#include "sim/cluster/bad_host/fault.h"
+#include "sim/cluster/bad_host/promise.h"
+#include "sim/cluster/busd.h"
+#include "sim/cluster/checks/metadata.h"
+#include "sim/cluster/clients/client.h"
+#include "sim/cluster/operator/proposal.h"
+#include "transport/transport.h"
+
+#include <stdio.h>
+
+/* 10 s, two checks by the leader at the pace of long steps, and its message to the followers. */
+enum { REPORTED_AFTER_MS = 13000 };
+
+static void
+keep_slow_followers(int32_t node)
+{
+    struct sim_settings s = {0};
+    sim_settings_add(&s, "replica.lag.time.max.ms", WHOLE_FAULT_MS);
+    sim_propose(node, &(struct metadata_record){.type = METADATA_BROKER_ALTER,
+                          .node = -1,
+                          .settings = s.changes,
+                          .setting_count = s.count});
+}
+
+/** Stands for any cause that no check knows: until it restarts, busd reads no replication message.
+ */
+static void
+stop_reading(int32_t node)
+{
+    transport_subscribe(sim_broker(node)->controller->transport, PEER_REPLICATION, NULL, NULL);
+}
+
+static void
+restart_busd(int32_t node)
+{
+    sim_broker_crash(node, CRASH_KILL, 0);
+}
+
+static void
+check_wait(const char *topic, struct sim_wait wait)
+{
+    const struct partition_info *p = sim_partition(topic);
+    bool is_leader = p->leader == cluster.bad_host;
+    char words[64];
+    if (wait.since_ms == 0 || sim_now() - wait.since_ms < REPORTED_AFTER_MS)
+        return;
+    snprintf(
+        words, sizeof words, "%s-0 waits for its %s", topic, is_leader ? "leader" : "follower");
+    for (int32_t i = 0; i < p->isr_count; i++)
+        SIM_MUST((p->isr[i] == cluster.bad_host && !is_leader) ||
+                     promise_is_reported_by(p->isr[i], words),
+            "%s: the health of node %d does not name the broker that holds it up", topic,
+            p->isr[i]);
+}
+
+static void
+check_reports(int32_t node)
+{
+    (void)node;
+    /* A message names only the first three partitions, and that of the offsets is the first. */
+    for (int topic = 0; topic < 2; topic++) {
+        check_wait(sim_topic_name(topic), sim_producer_wait(topic));
+        check_wait(OFFSETS_TOPIC, sim_commit_wait(topic));
+    }
+}
+
+HOST_FAULT(stuck_follower, .name = "stuck-follower", .prepare = keep_slow_followers,
+    .begin = stop_reading, .step = check_reports, .end = restart_busd, .exceeds_promise = true)
