@@ -130,6 +130,8 @@ libbusctl_la_SOURCES += \
 	tools/busctl/cluster/departure.c \
 	tools/busctl/cluster/health.c \
 	tools/busctl/cluster/health.h \
+	tools/busctl/cluster/health_queries.c \
+	tools/busctl/cluster/health_queries.h \
 	tools/busctl/cluster/history.c \
 	tools/busctl/cluster/invite.c \
 	tools/busctl/cluster/balance.c \

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Admin API: the problems that the local broker knows of (DescribeHealth).
+ * Admin API: the problems that a broker knows of (DescribeHealth).
  */
 #include "base/err.h"
-#include "client/bus.h"
+#include "client/router.h"
 
 #include <bus/admin.h>
 #include <stdlib.h>
@@ -17,23 +17,44 @@ body_of(const struct bus_health *health)
     return health->response->message;
 }
 
-int
-bus_health_fetch(struct bus *bus, struct bus_health **health)
+/** Queries broker `node`, or with -1 the local one, which may be restarting. */
+static int
+fetch_health(struct bus *bus, int32_t node, struct bus_health **health)
 {
-    struct describe_health_request request = {0};
+    const struct routed_call call = {.api_key = API_DESCRIBE_HEALTH,
+        .request = &(struct describe_health_request){0},
+        .flags = CONN_WAIT_RESTART | CONN_RETRY};
+    int64_t deadline_ns = bus_request_deadline_ns(bus);
     *health = NULL;
     struct bus_health *snapshot = calloc(1, sizeof *snapshot);
     if (!snapshot)
         return err_no_memory();
-    int rc = conn_call(bus->conn, API_DESCRIBE_HEALTH, &request, CONN_WAIT_RESTART | CONN_RETRY,
-        bus_request_deadline_ns(bus), &snapshot->response);
+    int rc = node < 0 ? conn_call(bus->conn, call.api_key, call.request, call.flags, deadline_ns,
+                            &snapshot->response)
+                      : router_call_node(bus, node, &call, deadline_ns, &snapshot->response);
     if (rc == 0)
         rc = conn_server_error(body_of(snapshot)->error_code, body_of(snapshot)->error_message);
     if (rc == 0)
         *health = snapshot;
     else
         bus_health_free(&snapshot);
-    return err_prefix(rc, "cannot get the health of busd");
+    return rc;
+}
+
+int
+bus_health_fetch(struct bus *bus, struct bus_health **health)
+{
+    return err_prefix(fetch_health(bus, -1, health), "cannot get the health of busd");
+}
+
+int
+bus_health_fetch_broker(struct bus *bus, int32_t node, struct bus_health **health)
+{
+    *health = NULL;
+    int rc = node < 0 || (!router_is_cluster(bus) && node != router_local_node(bus))
+                 ? err_set(BUS_ERR_INVALID_ARGUMENT, "the cluster has no such broker")
+                 : fetch_health(bus, node, health);
+    return err_prefix(rc, "cannot get the health of broker %d", node);
 }
 
 void

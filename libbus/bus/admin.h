@@ -287,7 +287,7 @@ struct bus_status {
 /** Fetches the status of busd. In C++, write the type as `struct bus_status`. */
 int bus_status(struct bus *bus, struct bus_status *status);
 
-/** A snapshot of the problems that the local broker knows of. Thread: any. */
+/** A snapshot of the problems that one broker knows of. Thread: any. */
 struct bus_health;
 
 /**
@@ -295,6 +295,12 @@ struct bus_health;
  * describe. Also works without a quorum. The caller frees the result.
  */
 int bus_health_fetch(struct bus *bus, struct bus_health **health);
+
+/**
+ * Works like bus_health_fetch() for broker `node`, which checks the caller's rights. Also fails if
+ * that broker is fenced or unreachable. Blocks: up to request.timeout.ms.
+ */
+int bus_health_fetch_broker(struct bus *bus, int32_t node, struct bus_health **health);
 
 /** Frees a snapshot and its strings. Thread: owner. */
 void bus_health_free(struct bus_health **health);

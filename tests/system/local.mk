@@ -42,6 +42,7 @@ SYSTEM_TESTS = \
 	tests/system/cluster/routing.py \
 	tests/system/cluster/shrink.py \
 	tests/system/cluster/stale_rights.py \
+	tests/system/cluster/status.py \
 	tests/system/cluster/trouble.py \
 	tests/system/cluster/upgrade.py \
 	tests/system/daemon/admin.py \

@@ -69,7 +69,7 @@ def round_trip(bus, backup):
         )
         settings = {row["Name"]: row["Value"] for row in described["Results"][0]["Configs"]}
         assert settings["retention.ms"] == "7776000000"  # from the original's command line
-        ids = {b.json("cluster", "status")[0]["cluster_id"] for b in (bus, new)}
+        ids = {b.json("cluster", "status", check=False)[0]["cluster_id"] for b in (bus, new)}
         assert len(ids) == 2, ids
 
         before = bounds(bus, "trimmed")

@@ -32,7 +32,7 @@ def fails(broker, *arguments):
 
 def healthy(brokers):
     for broker in brokers:
-        (status,) = broker.json("cluster", "status")
+        status = broker.status()
         assert status["node"] == broker.node and status["problems"] == [], status
         rows = [(row["id"], row["address"], row["state"]) for row in status["brokers"]]
         assert rows == [(b.node, f"{b.address}:{cluster.PORT}", "up") for b in brokers], rows

@@ -54,7 +54,7 @@ def rolling(brokers, load):
     c.start()
     load.down.remove(c)
     load.wait_recovered()
-    assert "cluster upgrade" in a.busctl("cluster", "status").stdout
+    assert "cluster upgrade" in a.busctl("cluster", "status", check=False).stdout
     assert b.json("cluster", "upgrade") == c.json("cluster", "upgrade") == [{"metadata_version": 2}]
     a.busctl("config", "set", "cluster.auto.rebalance=false")
     assert versions(a) == (2, [2, 2, 2])
@@ -83,7 +83,7 @@ def backup(brokers, load):
             read = ("consume", "-p", partition, "-c", end, "-e", TOPIC)
             assert new.json(*read) == b.json(*read), partition
         new.busctl("produce", "-p", 0, TOPIC, stdin="acks=all needs no second replica\n")
-        assert len(new.json("cluster", "status")[0]["brokers"]) == 1
+        assert len(new.json("cluster", "status", check=False)[0]["brokers"]) == 1
 
 
 def too_old(brokers):
@@ -121,7 +121,7 @@ def forced():
 def single():
     with harness.Bus(settings={LIMIT: 1}) as bus:
         bus.start()
-        assert bus.json("cluster", "status")[0]["metadata_version"] == 1
+        assert bus.json("cluster", "status", check=False)[0]["metadata_version"] == 1
         bus.stop()
         bus.settings.clear()
         bus.start()

@@ -110,10 +110,13 @@ class Broker(harness.Bus):
         return self.busd is not None and self.busd.alive() and self.busd.state() != "T"
 
     def status(self):
-        """Returns what `busctl cluster status` prints, also if the cluster has problems."""
-        done = self.busctl("--json", "cluster", "status", check=False)
+        """Returns what `busctl cluster status` prints, also if the cluster has problems. Waits for
+        no other broker, and leaves out the health checks, which depend on the machine."""
+        done = self.busctl("--json", "cluster", "status", "--local", "-t", 30, check=False)
         assert done.stdout, f"{self}: {done.stderr}{self.busd.tail()}"
-        return json.loads(done.stdout)
+        status = json.loads(done.stdout)
+        status["problems"] = [p for p in status["problems"] if "check" not in p]
+        return status
 
 
 class Cluster:

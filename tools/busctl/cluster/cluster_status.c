@@ -1,13 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0
  * `cluster status`: shows the brokers, the controller and the health of the partitions, and
- * explains what is wrong.
+ * explains what is wrong, including all that the health checks of any broker report.
  */
 #include "busctl/cli/command.h"
+#include "busctl/cluster/health.h"
+#include "busctl/cluster/health_queries.h"
+#include "busctl/output/text.h"
 
 #include <stdarg.h>
+#include <stdlib.h>
 #include <string.h>
 
-enum { TEXT_BYTES = 512 };
+enum { TEXT_BYTES = 4096, BROKERS_MAX = 64 };
+
+static const struct opt_def options[] = {
+    {'l', "local", NULL, "do not query the health of the other brokers", 0},
+    {'t', "timeout", "SECONDS", "wait this long for each response (default 4)", 0},
+    {0},
+};
 
 static const char *const examples[] = {
     "$0 cluster status",
@@ -67,7 +77,35 @@ struct report {
     bool has_error;
 };
 
+/** The health check that has found a problem, and the brokers on which it has. */
+struct source {
+    const char *check;
+    int32_t nodes[BROKERS_MAX];
+    size_t count;
+};
+
 /** Adds a problem to the JSON list, or prints it as a line of its own, since it is a sentence. */
+static void
+put_problem(struct report *report, bool is_error, const char *text, const struct source *source)
+{
+    const char *severity = is_error ? "error" : "warning";
+    report->has_error |= is_error;
+    if (!report->ctl->json) {
+        char *visible = text_visible(text, strlen(text));
+        printf("\n%s: %s\n", severity, visible ? visible : "out of memory");
+        free(visible);
+        return;
+    }
+    out_object(report->ctl->out, NULL);
+    out_text(report->ctl->out, "severity", severity);
+    out_text(report->ctl->out, "text", text);
+    if (source) {
+        out_text(report->ctl->out, "check", source->check);
+        out_integers(report->ctl->out, "brokers", source->nodes, source->count);
+    }
+    out_end(report->ctl->out);
+}
+
 static void __attribute__((format(printf, 3, 4)))
 add_problem(struct report *report, bool is_error, const char *format, ...)
 {
@@ -76,16 +114,7 @@ add_problem(struct report *report, bool is_error, const char *format, ...)
     va_start(args, format);
     vsnprintf(text, sizeof text, format, args);
     va_end(args);
-    const char *severity = is_error ? "error" : "warning";
-    report->has_error |= is_error;
-    if (!report->ctl->json) {
-        printf("\n%s: %s\n", severity, text);
-        return;
-    }
-    out_object(report->ctl->out, NULL);
-    out_text(report->ctl->out, "severity", severity);
-    out_text(report->ctl->out, "text", text);
-    out_end(report->ctl->out);
+    put_problem(report, is_error, text, NULL);
 }
 
 static void
@@ -143,8 +172,8 @@ check_brokers(struct report *report, const struct bus_cluster *cluster)
         else if (broker.is_fenced)
             add_problem(report, true,
                 "broker %d is running, but fenced until it reaches the controller and has caught "
-                "up with the metadata. If this lasts, see its log.",
-                broker.id);
+                "up with the metadata. If this lasts, run '%s health' on %.255s, and see its log.",
+                broker.id, report->ctl->program, broker.host);
         if (broker.is_draining && !broker.is_removing && broker.has_replica_role)
             add_problem(report, false,
                 "broker %d takes no new replicas, and has %d left. Finish with '%s cluster remove "
@@ -188,11 +217,67 @@ check_partitions(struct report *report, const struct bus_cluster_state *state)
             state->under_replicated_partitions, report->ctl->program);
 }
 
+/* ---- the health of each broker --------------------------------------------------------------- */
+
+static bool
+has_problem(const struct health_query *query, const struct bus_problem *problem)
+{
+    struct bus_problem own;
+    for (size_t i = 0; query->health && bus_health_get(query->health, i, &own) == 0; i++)
+        if (strcmp(own.message, problem->message) == 0)
+            return true;
+    return false;
+}
+
+/** Adds a problem of one query with all brokers that have it, unless an earlier query has it. */
+static void
+add_health_problem(struct report *report, const struct health_queries *queries,
+    const struct health_query *query, const struct bus_problem *problem)
+{
+    struct source source = {.check = problem->check};
+    char ids[BROKERS_MAX * sizeof ", -2147483648"] = "", text[TEXT_BYTES];
+    for (size_t i = 0; i < queries->count && source.count < BROKERS_MAX; i++) {
+        const struct health_query *other = &queries->items[i];
+        if (!has_problem(other, problem))
+            continue;
+        if (other < query)
+            return;
+        snprintf(ids + strlen(ids), sizeof ids - strlen(ids), "%s%d", ids[0] ? ", " : "",
+            other->broker.id);
+        source.nodes[source.count++] = other->broker.id;
+    }
+    if (source.count > 1)
+        snprintf(text, sizeof text, "brokers %s report: %s. Remedy: %s.", ids, problem->message,
+            problem->remedy);
+    else if (query->broker.port > 0)
+        snprintf(text, sizeof text, "broker %s (%s) reports: %s. Remedy: %s.", ids,
+            query->broker.host, problem->message, problem->remedy);
+    else
+        snprintf(text, sizeof text, "broker %s reports: %s. Remedy: %s.", ids, problem->message,
+            problem->remedy);
+    put_problem(report, true, text, &source);
+}
+
+static void
+check_health(struct report *report, const struct health_queries *queries)
+{
+    struct bus_problem problem;
+    for (size_t q = 0; q < queries->count; q++) {
+        const struct health_query *query = &queries->items[q];
+        if (!query->health)
+            add_problem(report, true, "%s. Run '%s health' on %.255s, and see the busd log there.",
+                query->error, report->ctl->program,
+                query->broker.port > 0 ? query->broker.host : "its host");
+        for (size_t i = 0; query->health && bus_health_get(query->health, i, &problem) == 0; i++)
+            add_health_problem(report, queries, query, &problem);
+    }
+}
+
 /* ---- the command ----------------------------------------------------------------------------- */
 
 /** Prints the status. Returns CTL_FAILED if it includes an error. */
 static int
-print(struct ctl *ctl, const struct bus_cluster *cluster)
+print(struct ctl *ctl, const struct bus_cluster *cluster, const struct health_queries *queries)
 {
     struct out *out = ctl->out;
     struct report report = {.ctl = ctl};
@@ -214,6 +299,7 @@ print(struct ctl *ctl, const struct bus_cluster *cluster)
     check_brokers(&report, cluster);
     check_version(&report, cluster, &state);
     check_partitions(&report, &state);
+    check_health(&report, queries);
     if (ctl->json)
         out_end(out);
     out_end(out);
@@ -221,25 +307,46 @@ print(struct ctl *ctl, const struct bus_cluster *cluster)
 }
 
 static int
-run(struct ctl *ctl, struct opts *opts)
+show_status(struct ctl *ctl, int64_t timeout_s, bool is_local)
 {
-    struct bus *bus;
-    struct bus_cluster *cluster;
-    if (opts_next(opts) == OPTS_EXIT)
-        return opts->exit_code;
-    int code = opts_expect(opts, 0, 0, "");
-    if (code == CTL_OK)
-        code = ctl_connect(ctl, &bus);
-    if (code != CTL_OK)
-        return code;
-    int rc = bus_cluster_fetch(bus, &cluster);
-    if (rc < 0)
-        code = ctl_fail_bus(ctl, rc, NULL);
+    struct bus *bus = NULL;
+    struct bus_cluster *cluster = NULL;
+    struct health_queries queries = {0};
+    int code, rc = health_connect(ctl, timeout_s, &bus);
+    if (rc == 0)
+        rc = bus_cluster_fetch(bus, &cluster);
+    if (rc < 0 && health_hint(rc)[0])
+        code = ctl_fail(ctl, "%s%s; run the command on another host to see the other brokers",
+            bus_error(), health_hint(rc));
+    else if (rc < 0)
+        code = ctl_fail_bus(ctl, rc, bus ? NULL : ctl->socket);
+    else if (!health_queries_run(&queries, bus, cluster, is_local))
+        code = ctl_no_memory(ctl);
     else if ((code = ctl_out(ctl)) == CTL_OK)
-        code = print(ctl, cluster);
+        code = print(ctl, cluster, &queries);
+    health_queries_fini(&queries);
     bus_cluster_free(&cluster);
     bus_close(&bus);
     return code;
+}
+
+static int
+run(struct ctl *ctl, struct opts *opts)
+{
+    int64_t timeout_s = HEALTH_TIMEOUT_S;
+    bool is_local = false;
+    int key, code = CTL_OK;
+    while (code == CTL_OK && (key = opts_next(opts)) != OPTS_END) {
+        if (key == OPTS_EXIT)
+            return opts->exit_code;
+        if (key == 'l')
+            is_local = true;
+        else
+            code = opts_quantity(opts, "timeout", "s", 1, HEALTH_TIMEOUT_S_MAX, &timeout_s);
+    }
+    if (code == CTL_OK)
+        code = opts_expect(opts, 0, 0, "");
+    return code == CTL_OK ? show_status(ctl, timeout_s, is_local) : code;
 }
 
 const struct command command_cluster_status = {
@@ -247,6 +354,7 @@ const struct command command_cluster_status = {
     .name = "status",
     .arguments = "",
     .text = "Show the brokers and the controller, and what is wrong with the cluster.",
+    .options = options,
     .examples = examples,
     .run = run,
 };

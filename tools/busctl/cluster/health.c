@@ -13,11 +13,7 @@
 /** The exit codes of the Monitoring Plugins Development Guidelines. */
 enum state { STATE_OK, STATE_WARNING, STATE_CRITICAL, STATE_UNKNOWN };
 
-enum {
-    TIMEOUT_S = 4, /* twice this is below the 10 s after which monitors usually give up */
-    TIMEOUT_S_MAX = 900,
-    SUMMARY_BYTES = 4096,
-};
+enum { SUMMARY_BYTES = 4096 };
 
 static const char *const names[] = {"ok", "warning", "critical", "unknown"};
 static const char *const titles[] = {"OK", "WARNING", "CRITICAL", "UNKNOWN"};
@@ -116,16 +112,43 @@ conclude_from_health(struct ctl *ctl, const struct bus_health *health)
     return conclude(ctl, state_of(&worst), count > 1 ? summary : worst.message, health);
 }
 
+static bool
+is_timeout(int rc)
+{
+    return rc == -BUS_ERR_TIMED_OUT || rc == -BUS_ERR_REQUEST_TIMED_OUT;
+}
+
+const char *
+health_hint(int rc)
+{
+    return is_timeout(rc) ? ": check whether busd is stopped, or waits for its disk" : "";
+}
+
 /** A busd that is down or hangs is critical. Other errors say nothing about its health. */
 static int
 conclude_from_error(struct ctl *ctl, int rc)
 {
     char summary[SUMMARY_BYTES];
-    bool hangs = rc == -BUS_ERR_TIMED_OUT || rc == -BUS_ERR_REQUEST_TIMED_OUT;
     bool is_down = rc == -BUS_ERR_DAEMON_UNAVAILABLE || rc == -BUS_ERR_NETWORK_EXCEPTION;
-    snprintf(summary, sizeof summary, "%s%s", bus_error(),
-        hangs ? ": check whether busd is stopped, or waits for its disk" : "");
-    return conclude(ctl, hangs || is_down ? STATE_CRITICAL : STATE_UNKNOWN, summary, NULL);
+    snprintf(summary, sizeof summary, "%s%s", bus_error(), health_hint(rc));
+    return conclude(ctl, is_timeout(rc) || is_down ? STATE_CRITICAL : STATE_UNKNOWN, summary, NULL);
+}
+
+int
+health_connect(const struct ctl *ctl, int64_t timeout_s, struct bus **bus)
+{
+    struct bus_config *config = bus_config_new();
+    if (!config)
+        return -BUS_ERR_NO_MEMORY;
+    char timeout_ms[24];
+    snprintf(timeout_ms, sizeof timeout_ms, "%lld", (long long)timeout_s * 1000);
+    int rc = bus_config_set(config, "request.timeout.ms", timeout_ms);
+    if (rc == 0)
+        rc = bus_config_set(config, "socket.connection.setup.timeout.ms", timeout_ms);
+    if (rc == 0)
+        rc = ctl_open_bus(ctl, config, bus);
+    bus_config_free(&config);
+    return rc;
 }
 
 static int
@@ -133,35 +156,26 @@ check(struct ctl *ctl, int64_t timeout_s)
 {
     struct bus *bus = NULL;
     struct bus_health *health = NULL;
-    struct bus_config *config = bus_config_new();
-    if (!config)
-        return conclude(ctl, STATE_UNKNOWN, "out of memory", NULL);
-    char timeout_ms[24];
-    snprintf(timeout_ms, sizeof timeout_ms, "%lld", (long long)timeout_s * 1000);
-    int rc = bus_config_set(config, "request.timeout.ms", timeout_ms);
-    if (rc == 0)
-        rc = bus_config_set(config, "socket.connection.setup.timeout.ms", timeout_ms);
-    if (rc == 0)
-        rc = ctl_open_bus(ctl, config, &bus);
+    int rc = health_connect(ctl, timeout_s, &bus);
     if (rc == 0)
         rc = bus_health_fetch(bus, &health);
     int code = rc < 0 ? conclude_from_error(ctl, rc) : conclude_from_health(ctl, health);
     bus_health_free(&health);
     bus_close(&bus);
-    bus_config_free(&config);
     return code;
 }
 
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    int64_t timeout_s = TIMEOUT_S;
+    int64_t timeout_s = HEALTH_TIMEOUT_S;
     int key, code = CTL_OK;
     while (code == CTL_OK && (key = opts_next(opts)) != OPTS_END) {
         if (key == OPTS_EXIT && opts->exit_code == CTL_OK)
             return CTL_OK;
-        code = key == OPTS_EXIT ? opts->exit_code
-                                : opts_quantity(opts, "timeout", "s", 1, TIMEOUT_S_MAX, &timeout_s);
+        code = key == OPTS_EXIT
+                   ? opts->exit_code
+                   : opts_quantity(opts, "timeout", "s", 1, HEALTH_TIMEOUT_S_MAX, &timeout_s);
     }
     if (code == CTL_OK)
         code = opts_expect(opts, 0, 0, "");

@@ -1,10 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The output of problems, which `health` and `status` share.
+ * What the commands share that show the problems of busd.
  */
 #ifndef BUSCTL_CLUSTER_HEALTH_H
 #define BUSCTL_CLUSTER_HEALTH_H
 
 #include "busctl/cli/context.h"
+
+enum {
+    HEALTH_TIMEOUT_S = 4, /* twice this is below the 10 s after which monitors usually give up */
+    HEALTH_TIMEOUT_S_MAX = 900,
+};
+
+/** Connects to busd, with a timeout for that and for each response. Returns a libbus error. */
+int health_connect(const struct ctl *ctl, int64_t timeout_s, struct bus **bus);
+
+/** Returns what to append to the message of error `rc`: a hint if busd hangs, and otherwise "". */
+const char *health_hint(int rc);
 
 /** Adds the list "problems" to the open JSON object. `health` may be NULL. */
 void health_put_problems(struct out *out, const struct bus_health *health);

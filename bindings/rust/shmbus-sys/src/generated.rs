@@ -752,6 +752,7 @@ extern "C" {
     pub fn bus_sizes_disk(sizes: *const bus_sizes, total_bytes: *mut i64, usable_bytes: *mut i64);
     pub fn bus_status(bus: *mut bus, status: *mut bus_status) -> c_int;
     pub fn bus_health_fetch(bus: *mut bus, health: *mut *mut bus_health) -> c_int;
+    pub fn bus_health_fetch_broker(bus: *mut bus, node: i32, health: *mut *mut bus_health) -> c_int;
     pub fn bus_health_free(health: *mut *mut bus_health);
     pub fn bus_health_count(health: *const bus_health) -> usize;
     pub fn bus_health_is_partial(health: *const bus_health) -> bool;

@@ -1,0 +1,99 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests that `busctl cluster status` shows what the health checks of any broker report."""
+
+import json
+import os
+
+import cluster
+import harness
+import tap
+import web
+
+# No timeout ends the faults.
+SETTINGS = {
+    **web.LISTENER,
+    "broker.session.timeout.ms": 120000,
+    "replica.lag.time.max.ms": 600000,
+    "cluster.auto.rebalance": "false",
+    "socket.mode": "0666",
+}
+OF_THE_MACHINE = ("disk_space", "shared_memory")
+
+
+def status(broker, *options):
+    return broker.busctl("cluster", "status", *options, check=False)
+
+
+def problems(broker, *options):
+    done = status(broker, "--json", *options)
+    found = json.loads(done.stdout)["problems"] if done.stdout else [{"text": done.stderr}]
+    assert done.returncode == bool(found), done
+    return [problem for problem in found if problem.get("check") not in OF_THE_MACHINE]
+
+
+def expect(broker, check, reporters, *options):
+    """Waits until exactly these brokers report a problem, and returns its text."""
+
+    def matching():
+        found = problems(broker, *options)
+        return [p for p in found if (p.get("check"), p.get("brokers")) == (check, reporters)]
+
+    return harness.until(matching, check, detail=lambda: str(status(broker)))[0]["text"]
+
+
+def expect_none(brokers):
+    for broker in brokers:
+        harness.until(lambda: not problems(broker), "no problem", detail=lambda: str(status(broker)))
+
+
+def busd_hangs(brokers, leader, follower, stopped):
+    leader.busctl("topic", "create", "orders", "-r", 3)
+    assert brokers.leader("orders") is leader
+    expect_none(brokers)
+    with stopped.paused():
+        producer = follower.worker("produce", "orders", 1, 1, "acks=all")
+        done = status(stopped, "-t", 1)
+        assert done.returncode == 1 and "whether busd is stopped" in done.stderr, done
+        text = expect(follower, "stalled_partitions", [1, 2], "-t", 1)
+        assert f"orders-0 waits for its follower broker 3 ({stopped.address})" in text, text
+        done = status(follower, "-t", 2)
+        assert done.returncode == 1 and "error: cannot get the health of broker 3" in done.stdout
+        assert "orders-0 waits for its follower" in done.stdout, done
+        for broker in (leader, follower):
+            assert broker.busctl("health", "-t", 30, check=False).returncode == 2
+            assert web.get(broker, "/healthz").status == 503
+            assert 'check="stalled_partitions"' in web.get(broker, "/metrics").text
+    assert producer.wait() == 0, producer.tail()
+    expect_none(brokers)
+
+
+def link_fails(brokers, controller, leader, distant):
+    leader.busctl("topic", "create", "secret", "-r", 1)  # on that broker
+    distant.stop()
+    brokers.cut(distant, leader)
+    distant.start()
+    text = expect(controller, "leader_unreachable", [3])
+    assert text.startswith(f"broker 3 ({distant.address}) reports: "), text
+    assert f"secret-0 is led by broker 2 ({leader.address})" in text, text
+    assert not any(p.get("brokers") == [3] for p in problems(controller, "--local"))
+
+    def status_as_nobody():
+        program = controller.program("busctl"), "--socket", controller.socket
+        env = harness.without_leak_check(controller.environment())
+        arguments = "cluster", "status", "-t", 30
+        return controller.run(*program, *arguments, env=env, preexec=harness.drop_root).stdout
+
+    assert "secret-0 is led by" in status_as_nobody()
+    controller.busctl("acl", "add", "nobody", "-d", "-t", "secret", "-o", "describe")
+    text = status_as_nobody()
+    assert "broker 3 (" in text and "secret" not in text, text
+
+
+with cluster.Cluster(3, settings=SETTINGS) as shared:
+    tap.run("a follower hangs, and no timeout removes it", busd_hangs, shared, *shared)
+if os.geteuid() == 0 and harness.has_mount_namespaces():
+    with cluster.Cluster(3, hosts=True, settings=SETTINGS) as shared:
+        tap.run("one host cannot reach a leader", link_fails, shared, *shared)
+else:
+    tap.skip("one host cannot reach a leader", "namespaces and other users require root")
+tap.done()
