@@ -10,6 +10,7 @@
 #include "record/batch_header.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/offset_lookup.h"
+#include "storage/log/preallocate.h"
 #include "storage/log/producer_scan_internal.h"
 #include "storage/log/segments.h"
 #include "storage/segment/batch_reader.h"
@@ -219,25 +220,27 @@ producer_scan_catch_up(struct log *log)
     return rc == 0 && scan.from > before && scan.from < end_offset;
 }
 
-bool
+int
 producer_scan_before_delete(struct log *log, int64_t offset)
 {
     const struct producer_state_ops *ops = &log->manager->producer_ops;
     struct producer_scan scan;
     if (!ops->apply)
-        return true;
+        return 0;
     int rc = init_scan(&scan, log) ? catch_up(&scan, offset, DELETE_CHUNK_BYTES, true) : -1;
     if (rc == 0 && scan.from < offset)
-        return false;
-    if (rc == 0)
-        rc = ops->persist(ops->context, log);
-    /* Delete anyway: freeing space on a full disk matters more than duplicate detection. */
-    if (rc < 0)
-        trace(TRACE_WARNING,
-            "%s: cannot save producer state before deleting segments; retries of old "
-            "batches may not be recognized as duplicates: %s",
-            log->name, err_text());
-    return true;
+        return PRODUCER_SCAN_MORE;
+    bool has_state = rc == 0;
+    if (has_state && (rc = ops->persist(ops->context, log)) >= 0)
+        return 0;
+    if (has_state && rc != -BUS_ERR_DISK_FULL && !log_space_is_short(log))
+        return err_prefix(rc, "%s: cannot save producer state before deleting records", log->name);
+    /* Waiting would never end: only the deletion frees space, or removes an unreadable segment. */
+    trace(TRACE_WARNING,
+        "%s: cannot save producer state before deleting segments; retries of old "
+        "batches may not be recognized as duplicates: %s",
+        log->name, err_text());
+    return 0;
 }
 
 bool

@@ -34,15 +34,19 @@ void producer_scan_end(struct producer_scan *scan, int64_t next_offset);
  */
 bool producer_scan_catch_up(struct log *log);
 
+enum { PRODUCER_SCAN_MORE = 1 };
+
 /**
  * Brings the producer state up to `offset` and persists it, before the records below are deleted or
- * rewritten. Returns false if there was too much to replay at once; call it again.
+ * rewritten. Returns 0 if that may proceed, as it also may if the disk is full or unreadable;
+ * PRODUCER_SCAN_MORE if there was too much to replay at once, so call it again; or an error.
  */
-bool producer_scan_before_delete(struct log *log, int64_t offset);
+int producer_scan_before_delete(struct log *log, int64_t offset);
 
 /**
  * Works like producer_scan_before_delete(), for each roll of an unreplicated log that is recycling.
- * It saves nothing, and reads nothing unless busd has appended for an idempotent producer.
+ * Returns false if it must be called again. It saves nothing, and reads nothing unless busd has
+ * appended for an idempotent producer.
  */
 bool producer_scan_before_recycle(struct log *log, int64_t offset);
 

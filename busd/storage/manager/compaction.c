@@ -264,9 +264,10 @@ evaluate_log(struct selection *selection, struct log *log)
         record_evaluation(log, &snapshot, &cleanable);
         if (cleanable.due && is_better(selection, &cleanable, is_in_backoff(log, &snapshot))) {
             /* Compaction keeps only a producer's last batch, so save the producer state first. */
-            if (producer_scan_before_delete(log, cleanable.end_offset))
+            int rc = producer_scan_before_delete(log, cleanable.end_offset);
+            if (rc == 0)
                 select_log(selection, log, &snapshot, &cleanable);
-            else
+            else if (rc == PRODUCER_SCAN_MORE)
                 retry_selection(log, indexed);
         }
     } else {

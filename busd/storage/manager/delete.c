@@ -169,9 +169,8 @@ log_delete_records(struct log *log, int64_t offset, int64_t *start)
             offset, log->start_offset, tail.end_offset);
     bool advances = rc == 0 && offset > log->start_offset;
     pthread_mutex_unlock(&log->mutex);
-    if (advances)
-        rc = producer_scan_before_delete(log, offset) ? log_advance_start(log, offset)
-                                                      : LOG_DELETE_RECORDS_BUSY;
+    if (advances && (rc = producer_scan_before_delete(log, offset)) >= 0)
+        rc = rc == 0 ? log_advance_start(log, offset) : LOG_DELETE_RECORDS_BUSY;
     pthread_mutex_lock(&log->mutex);
     *start = log->start_offset;
     pthread_mutex_unlock(&log->mutex);

@@ -386,9 +386,10 @@ enforce_retention(struct log *log, bool by_age, bool *unfinished)
     free(snapshot.segments);
     if (offset <= policy.log_start_offset)
         return 0;
-    if (!producer_scan_before_delete(log, offset)) {
-        *unfinished = true;
-        return 0;
+    rc = producer_scan_before_delete(log, offset);
+    if (rc != 0) {
+        *unfinished = rc == PRODUCER_SCAN_MORE;
+        return rc < 0 ? rc : 0;
     }
     rc = log_advance_start(log, offset);
     if (rc == 0)
@@ -396,6 +397,15 @@ enforce_retention(struct log *log, bool by_age, bool *unfinished)
             "%s: retention deleted %zu segment%s; the log now starts at offset %" PRId64, log->name,
             count, count == 1 ? "" : "s", offset);
     return rc;
+}
+
+/* Advances the start offset, or sets *more if the producer state must catch up first. */
+static int
+save_producers_and_advance(struct log *log, int64_t offset, bool *more)
+{
+    int rc = producer_scan_before_delete(log, offset);
+    *more |= rc == PRODUCER_SCAN_MORE;
+    return rc == 0 ? log_advance_start(log, offset) : rc < 0 ? rc : 0;
 }
 
 /*
@@ -417,14 +427,12 @@ enforce_memory_bound(struct log *log, bool *more)
     pthread_mutex_unlock(&log->mutex);
     if (!advances)
         return 0;
-    if (is_replicated ? !producer_scan_before_delete(log, offset)
-                      : !producer_scan_before_recycle(log, offset)) {
-        *more = true;
-        return 0;
-    }
     if (is_replicated)
-        return log_advance_start(log, offset);
-    publish_start(log, offset);
+        return save_producers_and_advance(log, offset, more);
+    if (producer_scan_before_recycle(log, offset))
+        publish_start(log, offset);
+    else
+        *more = true;
     return 0;
 }
 
@@ -438,12 +446,7 @@ follow_leader_start(struct log *log, bool *more)
     bool advances = offset > log->start_offset;
     log->leader_start_offset = offset;
     pthread_mutex_unlock(&log->mutex);
-    if (!advances)
-        return 0;
-    if (producer_scan_before_delete(log, offset))
-        return log_advance_start(log, offset);
-    *more = true;
-    return 0;
+    return advances ? save_producers_and_advance(log, offset, more) : 0;
 }
 
 int

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Tests that the producer state receives every batch header before the batch is deleted.
  */
+#include "base/err.h"
 #include "record/batch_header.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/producer_scan_internal.h"
@@ -19,6 +20,7 @@ struct state_spy {
     int64_t reported[MODEL_RECORDS_MAX]; /* producer id + 1, indexed by the batch's base offset */
     int64_t expected[MODEL_RECORDS_MAX]; /* the same, as appended */
     int persist_calls;
+    enum bus_err persist_error;
 };
 
 static struct cleaner_fixture fixture;
@@ -50,6 +52,8 @@ persist(void *context, struct log *log)
 {
     struct state_spy *state = context;
     CU_ASSERT_PTR_EQUAL(log, fixture.storage.log);
+    if (state->persist_error)
+        return err_set(state->persist_error, "planted");
     state->persisted = state->scanned;
     state->persist_calls++;
     return 0;
@@ -161,6 +165,29 @@ test_retention(void)
     cleaner_fixture_fini(&fixture);
 }
 
+static void
+test_failed_save(void)
+{
+    int64_t start;
+    set_up(1, false);
+    for (int i = 0; i < 100; i++)
+        append(i % 3);
+    cleaner_fixture_maintain(&fixture);
+    spy.persist_error = BUS_ERR_KAFKA_STORAGE_ERROR;
+    fixture.cleanup.retention_bytes = 0;
+    fixture.storage.options.cleanup = fixture.cleanup;
+    log_configure(fixture.storage.log, &fixture.storage.options);
+    fixture.storage.log->retention_checked_ms = -1;
+    (void)log_manager_maintain(fixture.storage.manager, true);
+    CU_ASSERT_EQUAL(
+        log_delete_records(fixture.storage.log, -1, &start), -BUS_ERR_KAFKA_STORAGE_ERROR);
+    CU_ASSERT_EQUAL(start, 0);
+    spy.persist_error = BUS_ERR_DISK_FULL;
+    CU_ASSERT_EQUAL(log_delete_records(fixture.storage.log, -1, &start), 0);
+    CU_ASSERT_EQUAL(start, fixture.count);
+    cleaner_fixture_fini(&fixture);
+}
+
 /** Batches after a corrupt range are still reported. */
 static void
 test_corruption(void)
@@ -219,6 +246,7 @@ test_gaps(void)
 static const struct unit_case cases[] = {
     {"every batch is reported once, in order, before it is deleted", test_histories},
     {"retention persists the producer state first", test_retention},
+    {"only a full disk loses records whose producer state is unsaved", test_failed_save},
     {"corrupt batches are skipped", test_corruption},
     {"unreadable segments are skipped", test_unreadable},
     {"offset gaps are skipped", test_gaps},
