@@ -198,7 +198,7 @@ compute_checkpoint(struct log *log, struct log_checkpoint *checkpoint)
     if (indexed) {
         checkpoint->segment_base = indexed->base_offset;
         checkpoint->position = indexed->index.position;
-        /* The two offsets differ if the indexer skipped corruption at the end of the segment. */
+        /* The two offsets differ if the segment ends before a gap. */
         checkpoint->durable_offset =
             indexed->index.complete ? indexed->next_offset : indexed->index.offset;
     }

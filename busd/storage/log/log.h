@@ -141,7 +141,7 @@ enum log_read_status {
  *
  * Returns an enum log_read_status, OFFSET_OUT_OF_RANGE, PARTITION_OFFLINE or CORRUPT_MESSAGE (this
  * batch is corrupt, but others remain readable; the message names the topic, partition and
- * offsets). Blocks: briefly, plus the time to read.
+ * offsets, and slice->next_offset is their end). Blocks: briefly, plus the time to read.
  */
 int log_read(struct log *log, const struct log_read_options *options, struct log_slice *slice);
 

@@ -97,6 +97,7 @@ struct segment {
     int64_t first_timestamp;    /* of the first batch, once closed; -1 if none */
     int64_t closed_ms;          /* modification time, once closed; 0 if not known yet */
     uint64_t scrub_id;          /* see struct scrub_cursor; 0 until the first scrub */
+    int64_t suspect_end_offset; /* see log_report_corruption(); 0 if there is no report */
     struct range_set verified;  /* byte ranges that passed their CRC check */
     unsigned codecs;            /* codecs seen in those ranges, as 1 << enum codec */
     struct log_file *file;      /* holds a reference, or NULL */
@@ -210,8 +211,7 @@ struct log {
     int64_t retention_checked_ms; /* last retention check, monotonic; -1 if one is due */
 
     uint64_t last_scrub_id;
-    int64_t suspect_offset; /* see log_take_suspect_offset() */
-    bool has_suspect;
+    bool has_suspect; /* a segment may have a suspect_end_offset */
 
     int64_t evictions, rebuilds;
     int64_t appended_records, appended_bytes; /* since the last log_take_stats() */

@@ -68,13 +68,26 @@ corrupt_range_error(struct log *log, const struct segment *segment, int64_t from
         log->name, from, to - 1, segment->base_offset, to);
 }
 
+void
+log_report_corruption(struct log *log, struct segment *segment, int64_t offset)
+{
+    int64_t end_offset = segment_end_offset(log, segment);
+    if (offset < end_offset)
+        end_offset = offset + 1;
+    if (segment->suspect_end_offset < end_offset)
+        segment->suspect_end_offset = end_offset;
+    log->has_suspect = true;
+}
+
 int
 log_skip_corrupt(
-    struct log *log, const struct segment *segment, struct batch_reader *reader, int64_t *from)
+    struct log *log, struct segment *segment, struct batch_reader *reader, int64_t *from)
 {
     struct offset_bounds range = {
         .min_offset = segment->base_offset, .end_offset = segment_end_offset(log, segment)};
-    return batch_reader_resync(reader, &range, from);
+    int rc = batch_reader_resync(reader, &range, from);
+    log_report_corruption(log, segment, *from);
+    return rc;
 }
 
 bool
@@ -173,9 +186,7 @@ int
 log_locate(struct log *log, struct segment *segment, int64_t offset, struct batch_reader *reader)
 {
     int rc = locate(log, segment, offset, reader);
-    if (rc < 0) {
-        log->suspect_offset = offset;
-        log->has_suspect = true;
-    }
+    if (rc < 0)
+        log_report_corruption(log, segment, offset);
     return rc;
 }

@@ -19,9 +19,15 @@ struct batch_reader;
 int log_locate(
     struct log *log, struct segment *segment, int64_t offset, struct batch_reader *reader);
 
-/** Skips corrupt data or a batch that failed its CRC; see batch_reader_resync(). */
+/**
+ * Reports that `segment` seems corrupt at or before `offset`, so that a replica verifies and
+ * repairs it; see log_take_suspect_offset().
+ */
+void log_report_corruption(struct log *log, struct segment *segment, int64_t offset);
+
+/** Skips and reports corrupt data or a batch that failed its CRC; see batch_reader_resync(). */
 int log_skip_corrupt(
-    struct log *log, const struct segment *segment, struct batch_reader *reader, int64_t *from);
+    struct log *log, struct segment *segment, struct batch_reader *reader, int64_t *from);
 
 /**
  * Verifies the CRC of the current batch. Returns 1 if it matches, 0 if not, or a read error.

@@ -45,13 +45,12 @@ log_check_range(struct log *log, const struct shm_tail *tail, int64_t offset)
  */
 static int
 check_segment_end(
-    struct log *log, const struct segment *segment, int64_t offset, struct batch_reader *reader)
+    struct log *log, struct segment *segment, int64_t offset, struct batch_reader *reader)
 {
     if (!log_is_replicated(log) || log_has_gaps(log) || offset < segment->base_offset ||
         offset >= segment->next_offset)
         return READER_END;
-    log->suspect_offset = offset;
-    log->has_suspect = true;
+    log_report_corruption(log, segment, offset);
     reader->batch.base_offset = segment->next_offset; /* as for any corrupt range */
     return err_set(BUS_ERR_CORRUPT_MESSAGE,
         "%s: offsets %" PRId64 " to %" PRId64

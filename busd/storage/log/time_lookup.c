@@ -33,6 +33,7 @@ struct time_lookup {
     int64_t start_offset, limit_offset; /* only records in this range match */
     int64_t next_offset; /* where the next segment begins; -1 before the first step */
     struct timestamp_offset found;
+    int64_t corrupt_offset; /* was skipped, and is not reported yet; otherwise -1 */
 
     /* The segment that is being searched. */
     struct log_file *file; /* holds a reference; NULL if there is none */
@@ -95,6 +96,8 @@ read_batch(struct time_lookup *lookup, struct budget *budget)
         return TIME_LOOKUP_NEEDS_SCAN;
     struct buf bytes = {0}, scratch = {0};
     int rc = batch_reader_crc_ok(reader);
+    if (rc == 0)
+        lookup->corrupt_offset = reader->batch.base_offset;
     if (rc == 1) {
         uint8_t *to = buf_extend(&bytes, (size_t)size);
         rc = to ? pread_exact(reader->fd, to, (size_t)size, reader->batch_position)
@@ -132,7 +135,7 @@ static int
 next_batch(struct time_lookup *lookup, struct budget *budget)
 {
     struct batch_reader *reader = &lookup->reader;
-    int64_t from = reader->position, first_lost;
+    int64_t from = reader->position;
     int rc = batch_reader_next(reader);
     if (rc != -BUS_ERR_CORRUPT_MESSAGE && !(rc == READER_END && reader->position < reader->end)) {
         int64_t size = reader->position - from;
@@ -142,7 +145,7 @@ next_batch(struct time_lookup *lookup, struct budget *budget)
     if (!budget->may_overdraw)
         return TIME_LOOKUP_NEEDS_SCAN;
     budget->bytes = 0;
-    rc = batch_reader_resync(reader, &lookup->range, &first_lost);
+    rc = batch_reader_resync(reader, &lookup->range, &lookup->corrupt_offset);
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? READER_END : rc;
 }
 
@@ -294,6 +297,19 @@ prepare_step(struct time_lookup *lookup, struct log *log)
     return needs_segment ? open_segment(lookup, log) : 0;
 }
 
+static void
+report_corruption(struct time_lookup *lookup, struct log *log)
+{
+    int64_t offset = lookup->corrupt_offset;
+    if (offset < 0)
+        return;
+    lookup->corrupt_offset = -1;
+    pthread_mutex_lock(&log->mutex);
+    if (log->count > 0)
+        log_report_corruption(log, log->segments[segments_find(log, offset)], offset);
+    pthread_mutex_unlock(&log->mutex);
+}
+
 int
 time_lookup_step(struct time_lookup *lookup, struct log *log, struct timestamp_offset *found)
 {
@@ -304,6 +320,7 @@ time_lookup_step(struct time_lookup *lookup, struct log *log, struct timestamp_o
     pthread_mutex_unlock(&log->mutex);
     if (rc == 0 && lookup->file)
         rc = search_segment(lookup, (struct budget){STEP_BYTES, false});
+    report_corruption(lookup, log);
     if (rc != 0)
         return rc;
     if (lookup->found.offset < 0 && lookup->next_offset < lookup->limit_offset)
@@ -328,6 +345,7 @@ time_lookup_new(int64_t timestamp_ms)
             .timestamp = timestamp_ms,
             .limit_offset = INT64_MAX,
             .next_offset = -1,
+            .corrupt_offset = -1,
             .found = {.offset = -1, .timestamp = -1, .leader_epoch = -1}};
     return lookup;
 }

@@ -10,6 +10,7 @@
 #include "storage/cleaner/filter.h"
 #include "storage/cleaner/job.h"
 #include "storage/log/checkpoint.h"
+#include "storage/log/offset_lookup.h"
 #include "storage/log/producer_scan_internal.h"
 #include "storage/log/segment_swap.h"
 #include "storage/log/segments.h"
@@ -448,9 +449,9 @@ bytes_up_to(struct log *log, int64_t offset)
     return bytes;
 }
 
-/* Makes readers verify the CRCs again in segments that the cleaner found corrupt. */
+/* Has readers and the scrubber verify the segments that the cleaner found corrupt. */
 static void
-invalidate_verified_ranges(struct log *log, const struct cleaner_job *job)
+report_skipped_segments(struct log *log, const struct cleaner_job *job)
 {
     for (size_t i = 0; i < job->source_count; i++) {
         int64_t base_offset = job->sources[i].base_offset;
@@ -459,6 +460,7 @@ invalidate_verified_ranges(struct log *log, const struct cleaner_job *job)
             continue;
         struct segment *segment = log->segments[segments_find(log, base_offset)];
         segment->verified = (struct range_set){0};
+        log_report_corruption(log, segment, INT64_MAX);
     }
 }
 
@@ -514,7 +516,7 @@ record_result(struct log *log, struct cleaner_job *job)
         job->result < 0 || (!job->map_full && state->requested_offset <= job->requested_offset);
     state->requested = state->requested && !(job->requested && is_done);
     job->bytes_after = bytes_up_to(log, job->dirty_offset);
-    invalidate_verified_ranges(log, job);
+    report_skipped_segments(log, job);
     if (job->result == 0) {
         state->clean_offset = job->map_end_offset;
         state->runs++;

@@ -8,6 +8,7 @@
 #include "base/trace.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/leader_epochs.h"
+#include "storage/log/offset_lookup.h"
 #include "storage/log/producer_scan_internal.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
@@ -40,8 +41,8 @@ struct indexer {
     bool closed;
     bool allow_gaps;    /* accept offset gaps */
     int64_t interval;   /* index.interval.bytes */
-    int64_t flushed;    /* corruption below this position is on disk, not from a client */
-    bool corrupt;       /* found an invalid batch: replace the shm generation */
+    int64_t flushed;    /* recovery would not remove corruption below this position */
+    bool corrupt;       /* the log ends with garbage: replace the shm generation */
     struct index index; /* working copy of the segment's index */
     struct index_batch *batch;
     struct producer_scan producer_scan;
@@ -115,7 +116,7 @@ prepare_indexer(struct indexer *indexer)
     indexer->allow_gaps = log_has_gaps(log);
     indexer->interval = (int64_t)log->options.index_interval_bytes;
     struct log_checkpoint checkpoint = log_get_checkpoint(log);
-    if (indexer->closed)
+    if (indexer->closed || log_is_replicated(log))
         indexer->flushed = INT64_MAX;
     else if (checkpoint.generation > 0 && checkpoint.segment_base == segment->base_offset)
         indexer->flushed = checkpoint.position;
@@ -154,27 +155,37 @@ record_epoch(struct indexer *indexer, const struct batch_header *batch)
     return rc;
 }
 
+static void
+report_corruption(struct indexer *indexer, int64_t offset)
+{
+    pthread_mutex_lock(&indexer->log->mutex);
+    log_report_corruption(indexer->log, indexer->segment, offset);
+    pthread_mutex_unlock(&indexer->log->mutex);
+}
+
 /*
- * Handles an invalid batch. After the checkpoint in the active segment, a client has overwritten
- * the data. Anywhere else it is corruption on disk, which is logged and skipped.
+ * Skips an invalid batch, so that it costs no other. If none follows it in an unreplicated log, a
+ * client has probably overwritten the published end, and recovery must find the real one.
  */
 static int
 handle_corruption(struct indexer *indexer, struct batch_reader *reader)
 {
-    const struct log *log = indexer->log;
     struct index *index = &indexer->index;
-    if (index->position >= indexer->flushed) {
-        indexer->corrupt = true;
-        return READER_END;
-    }
-    trace(TRACE_ERROR, "%s: segment %020" PRId64 ".log is corrupt on disk at position %" PRId64,
-        log->name, indexer->segment->base_offset, index->position);
     struct offset_bounds range = {
         .min_offset = indexer->segment->base_offset, .end_offset = indexer->end_offset};
     int64_t from;
     int rc = batch_reader_resync(reader, &range, &from);
-    if (rc == READER_END)
+    if (rc == READER_END && index->position >= indexer->flushed) {
+        indexer->corrupt = true;
+        return rc;
+    }
+    trace(TRACE_ERROR, "%s: segment %020" PRId64 ".log is corrupt on disk at position %" PRId64,
+        indexer->log->name, indexer->segment->base_offset, index->position);
+    report_corruption(indexer, from);
+    if (rc == READER_END) {
         index->position = indexer->end;
+        index->offset = indexer->end_offset;
+    }
     return rc;
 }
 
@@ -257,8 +268,10 @@ index_chunk(struct indexer *indexer)
     struct log *log = indexer->log;
     producer_scan_begin(&indexer->producer_scan, log, indexer->segment, first_offset(indexer));
     int rc = index_batches(indexer);
-    if (rc < 0)
+    if (rc < 0) {
+        report_corruption(indexer, INT64_MAX);
         return rc;
+    }
     if (indexer->closed && !indexer->corrupt && indexer->index.position >= indexer->end) {
         index_add_time_entry(&indexer->index, indexer->batch);
         indexer->index.complete = true;

@@ -25,10 +25,12 @@ int64_t
 log_take_suspect_offset(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
-    int64_t offset = log->has_suspect ? log->suspect_offset : -1;
-    log->has_suspect = false;
-    if (offset >= log->high_watermark)
-        offset = -1;
+    int64_t offset = -1;
+    for (size_t i = 0; log->has_suspect && offset < 0 && i < log->count; i++) {
+        offset = log->segments[i]->suspect_end_offset - 1;
+        log->segments[i]->suspect_end_offset = 0;
+    }
+    log->has_suspect = offset >= 0;
     pthread_mutex_unlock(&log->mutex);
     return offset;
 }
@@ -67,7 +69,7 @@ begin_locked(struct log *log, int64_t end_offset, struct scrub_step *step)
     if (rc < 0)
         return rc;
     int64_t offset = max_i64(step->cursor.offset, log->start_offset);
-    end_offset = min_i64(end_offset, log->high_watermark);
+    end_offset = min_i64(end_offset, log->end_offset);
     if (offset >= end_offset)
         return SCRUB_FINISHED;
     struct segment *segment = log->segments[segments_find(log, offset)];

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Finds corruption below the high watermark of a replica, and overwrites it with the batches of
- * another replica. A scrub proceeds in steps, which read through a descriptor of their own and hold
- * no lock.
+ * Finds corruption in a replica, and overwrites it with the batches of another replica. A scrub
+ * proceeds in steps, which read through a descriptor of their own and hold no lock.
  */
 #ifndef STORAGE_RECOVERY_REPAIR_H
 #define STORAGE_RECOVERY_REPAIR_H
@@ -42,7 +41,7 @@ enum { SCRUB_FINISHED = 1 };
 
 /**
  * Prepares the step that continues at `cursor`, or at the start of its segment if the position is
- * not known. The scrub ends at `end_offset` or at the high watermark. Returns 0, after which the
+ * not known. The scrub ends at `end_offset` or at the end of the log. Returns 0, after which the
  * caller must call scrub_step_fini(); SCRUB_FINISHED; or an error. Blocks: briefly.
  */
 int log_scrub_begin(struct log *log, const struct scrub_cursor *cursor, int64_t end_offset,
@@ -57,7 +56,10 @@ int scrub_step_run(struct scrub_step *step);
 /** Closes the descriptor of a step. */
 void scrub_step_fini(struct scrub_step *step);
 
-/** Returns an offset that a reader has failed to read since the last call, or -1. */
+/**
+ * Returns an offset up to which its segment must be verified, because a read, the indexer or the
+ * cleaner has met corruption there, or -1. Returns each report once. Blocks: briefly.
+ */
 int64_t log_take_suspect_offset(struct log *log);
 
 /** Results of log_repair(). */
@@ -70,7 +72,7 @@ enum log_repair_status {
 };
 
 /**
- * Durably overwrites the start of `corruption` with the first of `n` bytes of committed batches
+ * Durably overwrites the start of `corruption` with the first of `n` bytes of batches
  * from another replica, and advances corruption->start past them. Writes no byte outside the
  * corrupt range. In a log with offset gaps, the batches must fill it exactly. Returns an enum
  * log_repair_status, CORRUPT_MESSAGE if the first batch is invalid, or a storage error. Blocks: on

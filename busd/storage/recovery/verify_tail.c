@@ -115,7 +115,46 @@ batch_continues_log(
     return batch->base_offset == scan->offset || (gaps && batch->base_offset > scan->offset);
 }
 
-/* Verifies a segment from scan->position up to its end or the first invalid batch. */
+/*
+ * Moves the scan past an invalid batch if later ones were published. While a log is open, no write
+ * is torn: a direct writer has corrupted that batch, which must not cost the records of the others.
+ * A replica needs no such rule, since it fetches what it lacks. Returns READER_BATCH if the scan
+ * continues, READER_END or an error.
+ */
+static int
+skip_invalid_batch(struct scan *scan, const struct segment *segment, struct batch_reader *reader)
+{
+    if (!scan->log->generation || scan->log->flush_failed || log_is_replicated(scan->log))
+        return READER_END;
+    /* The value of an unpublished record may look like a batch, so the offset must be expected. */
+    int64_t max_offset = segment->next_offset >= 0 ? segment->next_offset : scan->known_end;
+    batch_reader_seek(reader, scan->position, scan->offset);
+    if (batch_reader_next(reader) == READER_BATCH && batch_next_offset(&reader->batch) > max_offset)
+        max_offset = batch_next_offset(&reader->batch);
+    if (max_offset <= scan->offset)
+        return READER_END;
+    struct offset_bounds range = {
+        .end_offset = segment->next_offset >= 0 ? segment->next_offset : INT64_MAX};
+    int64_t from;
+    batch_reader_seek(reader, scan->position, scan->offset + 1);
+    int rc = batch_reader_resync(reader, &range, &from);
+    if (rc == READER_END && segment->next_offset >= 0)
+        reader->batch.base_offset = segment->next_offset;
+    else if (rc != READER_BATCH || reader->batch.base_offset > max_offset)
+        return rc < 0 ? rc : READER_END;
+    else
+        scan->position = reader->batch_position;
+    trace(TRACE_ERROR,
+        "%s: offsets %" PRId64 " to %" PRId64 " are corrupt (segment %020" PRId64
+        ".log); keeping the records after them",
+        scan->log->name, scan->offset, reader->batch.base_offset - 1, segment->base_offset);
+    scan->offset = reader->batch.base_offset;
+    scan->is_truncated = false;
+    batch_reader_seek(reader, scan->position, scan->offset);
+    return READER_BATCH;
+}
+
+/* Verifies a segment from scan->position up to its end or an invalid batch that ends the log. */
 static int
 verify_segment(struct scan *scan, struct segment *segment)
 {
@@ -129,11 +168,16 @@ verify_segment(struct scan *scan, struct segment *segment)
     while (rc >= 0 && scan->offset != segment->next_offset) {
         rc = batch_reader_next(&reader);
         scan->is_truncated = rc != READER_END;
-        if (rc != READER_BATCH || !batch_continues_log(scan, segment, &reader.batch))
+        if (rc == READER_BATCH)
+            rc = batch_continues_log(scan, segment, &reader.batch) ? batch_reader_crc_ok(&reader)
+                                                                   : 0;
+        if (rc != 1) {
+            if (rc == 0 || rc == -BUS_ERR_CORRUPT_MESSAGE)
+                rc = skip_invalid_batch(scan, segment, &reader);
+            if (rc == READER_BATCH)
+                continue;
             break;
-        rc = batch_reader_crc_ok(&reader);
-        if (rc != 1)
-            break;
+        }
         scan->is_truncated = false;
         scan->verified += reader.position - scan->position;
         scan->position = reader.position;

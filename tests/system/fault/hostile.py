@@ -27,7 +27,7 @@ SETTINGS = {
     "topic.access.direct": f"self,user:{harness.NOBODY}",
 }
 
-# busd may find the corruption only after further appends, and then truncates the log there.
+# busd may find the corruption only after further appends, and may then truncate the log there.
 # A consumer that is beyond the new end must not go back to the corrupt records.
 ON_VICTIM = ("worker.on_corruption=1", "auto.offset.reset=latest")
 

@@ -191,6 +191,36 @@ test_published_garbage(void)
     fixture_fini(&fixture);
 }
 
+/* The indexer finds an invalid header, and only recovery an invalid CRC. */
+static void
+test_invalid_batch_costs_no_other(void)
+{
+    static const int fields[] = {BATCH_AT_BASE_OFFSET + 7, BATCH_AT_LENGTH + 3, BATCH_AT_MAGIC,
+        BATCH_AT_CRC, BATCH_AT_LAST_OFFSET_DELTA + 3};
+    for (size_t i = 0; i < 2 * sizeof fields / sizeof fields[0]; i++) {
+        struct storage_fixture fixture;
+        size_t bytes;
+        free(fixture_batch(1, 100, 1, &bytes));
+        fixture_init(&fixture);
+        CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+        for (int n = 0; n < 10; n++)
+            fixture_append(&fixture, 1, 100, 1);
+        CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 10);
+        fixture_corrupt(&fixture, first_log, 4 * (int64_t)bytes + fields[i / 2], 1);
+        fixture.log->segments[0]->verified = (struct range_set){0}; /* as for a direct append */
+        if (i % 2)
+            atomic_store(&fixture.log->generation->mapping.control->durable_offset, -1);
+        fixture_maintain(&fixture);
+        fixture_maintain(&fixture);
+        CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 10);
+        CU_ASSERT_EQUAL(fixture_read(&fixture, 0), 4);
+        CU_ASSERT_EQUAL(fixture_read(&fixture, 4), -BUS_ERR_CORRUPT_MESSAGE);
+        CU_ASSERT_EQUAL(fixture_read_all(&fixture, 6), 11);
+        CU_ASSERT(fixture_read(&fixture, 5) > 5);
+        fixture_fini(&fixture);
+    }
+}
+
 static void
 test_crash_during_eviction(void)
 {
@@ -459,6 +489,7 @@ static const struct unit_case cases[] = {
     {"a corrupt control page is replaced at run time", test_corrupt_page_while_running},
     {"a corrupt control page is replaced at startup", test_corrupt_page_at_start},
     {"published garbage is truncated", test_published_garbage},
+    {"an invalid batch costs no later one", test_invalid_batch_costs_no_other},
     {"recovery completes after a crash during an eviction", test_crash_during_eviction},
     {"recovery completes if only the generation number was saved", test_number_saved_only},
     {"a file extended by a writer does not enlarge the preallocation", test_extended_file},

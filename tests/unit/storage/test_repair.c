@@ -114,6 +114,24 @@ test_reader_reports(void)
     follower_fixture_fini(&f);
 }
 
+/* The batch is above the high watermark and the checkpoint. */
+static void
+test_indexer_reports(void)
+{
+    struct log_corruption corruption;
+    follower_fixture_init(&f);
+    follower_fixture_fill(&f, 5);
+    batch_size = f.model.length / 5;
+    fixture_corrupt(&f.storage, FIRST_SEGMENT, (int64_t)batch_size + BATCH_AT_MAGIC, 1);
+    follower_fixture_settle(&f);
+    CU_ASSERT_EQUAL(fixture_bounds(&f.storage).end_offset, f.end_offset);
+    CU_ASSERT_EQUAL(log_take_suspect_offset(f.storage.log), 2);
+    CU_ASSERT_FATAL(find_corruption(&corruption));
+    CU_ASSERT_EQUAL(repair_with(&corruption, 1, 1), LOG_REPAIRED);
+    follower_fixture_check(&f);
+    follower_fixture_fini(&f);
+}
+
 static void
 test_truncated_between_batches(void)
 {
@@ -170,6 +188,7 @@ static const struct unit_case cases[] = {
     {"corruption of any byte of a batch header is found and repaired", test_every_header_byte},
     {"truncated and deleted segments are restored", test_lost_files},
     {"a failed read is reported once", test_reader_reports},
+    {"the indexer reports corruption, and truncates nothing", test_indexer_reports},
     {"a read does not skip the lost end of a segment", test_truncated_between_batches},
     {"batches that do not belong in the corrupt range are not written", test_wrong_batches},
     {"in a log with gaps, only an exact fit is written", test_gaps},
