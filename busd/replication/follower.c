@@ -126,7 +126,8 @@ report_of(const struct replica *replica, const struct log_bounds *bounds)
         .end_offset = bounds->end_offset,
         .durable_offset = bounds->durable_offset,
         .node_epoch = self ? self->epoch : -1,
-        .is_stopping = r->is_stopping};
+        .is_stopping = r->is_stopping,
+        .is_corrupt = replica->health.has_mismatch};
 }
 
 static bool
@@ -134,7 +135,7 @@ reports_differ(const struct follower_report *a, const struct follower_report *b)
 {
     return a->start_offset != b->start_offset || a->end_offset != b->end_offset ||
            a->durable_offset != b->durable_offset || a->node_epoch != b->node_epoch ||
-           a->is_stopping != b->is_stopping;
+           a->is_stopping != b->is_stopping || a->is_corrupt != b->is_corrupt;
 }
 
 /* Applies the leader's watermarks, as far as the local log reaches. */
@@ -239,7 +240,7 @@ fill_entry(struct replica *replica, struct peer_replica_fetch_partition *entry)
         fetcher->report = report_of(replica, &bounds);
         entry->last_epoch = log_last_epoch(replica->log->log);
         entry->is_stale = is_stale(replica, entry->last_epoch);
-        entry->is_corrupt = replica->health.wants_copy;
+        entry->wants_copy = replica->health.wants_copy;
     }
     if (rc < 0 || !role_is(replica, REPLICA_FOLLOWING)) {
         back_off(replica);
@@ -250,6 +251,7 @@ fill_entry(struct replica *replica, struct peer_replica_fetch_partition *entry)
     entry->start_offset = fetcher->report.start_offset;
     entry->end_offset = fetcher->report.end_offset;
     entry->durable_offset = fetcher->report.durable_offset;
+    entry->is_corrupt = fetcher->report.is_corrupt;
     return true;
 }
 

@@ -242,12 +242,27 @@ is_preferred_leader_due(struct isr_state *state, const struct isr_input *input)
     int index = isr_find_follower(state, input->partition->replicas[0]);
     const struct follower_state *preferred = index < 0 ? NULL : &state->followers[index];
     if (!preferred || input->imbalance_ms == 0 || !preferred->has_caught_up ||
-        !is_in_isr(input->partition, preferred->node) || !is_healthy(input, preferred)) {
+        preferred->report.is_corrupt || !is_in_isr(input->partition, preferred->node) ||
+        !is_healthy(input, preferred)) {
         state->preferred_ms = input->now_ms;
         return false;
     }
     return input->now_ms - state->preferred_ms >= preferred_wait_ms(input, preferred->node) &&
            input->now_ms - preferred->caught_up_ms <= ISR_JOIN_LAG_MS;
+}
+
+void
+isr_request_handover(struct isr_state *state, int32_t node)
+{
+    state->requested_leader = node;
+}
+
+static bool
+is_requested_leader_due(struct isr_state *state, const struct isr_input *input)
+{
+    if (!is_in_isr(input->partition, state->requested_leader))
+        state->requested_leader = -1;
+    return state->requested_leader >= 0 && input->now_ms >= state->next_handover_ms;
 }
 
 /* Returns true if a reassignment can be completed with a short pause. */
@@ -270,7 +285,9 @@ is_reassignment_due(const struct isr_state *state, const struct isr_input *input
 static int32_t
 find_successor(struct isr_state *state, const struct isr_input *input)
 {
-    int32_t wanted = reassignment_next_leader(input->partition, input->min_isr);
+    int32_t wanted = state->requested_leader >= 0
+                         ? state->requested_leader
+                         : reassignment_next_leader(input->partition, input->min_isr);
     int32_t successor = wanted == input->image->local_node && !input->is_stopping ? wanted : -1;
     if (wanted < 0)
         wanted = input->partition->replicas[0];
@@ -298,7 +315,8 @@ static int32_t
 step_handover(struct isr_state *state, const struct isr_input *input)
 {
     if (!state->is_handing_over) {
-        state->is_handing_over = input->is_stopping || is_preferred_leader_due(state, input) ||
+        state->is_handing_over = input->is_stopping || is_requested_leader_due(state, input) ||
+                                 is_preferred_leader_due(state, input) ||
                                  is_reassignment_due(state, input);
         state->handover_ms = input->now_ms;
         return -1;
@@ -314,6 +332,7 @@ step_handover(struct isr_state *state, const struct isr_input *input)
         return successor;
     if (!input->is_stopping && elapsed_ms >= ISR_HANDOVER_TIMEOUT_MS) {
         state->is_handing_over = false;
+        state->requested_leader = -1;
         state->preferred_ms = input->now_ms;
         state->next_handover_ms = input->now_ms + ISR_HANDOVER_RETRY_MS;
     }
@@ -385,6 +404,7 @@ isr_init(struct isr_state *state, const struct isr_input *input, int64_t high_wa
         .end_offset = input->end_offset,
         .propose_ms = input->now_ms,
         .preferred_ms = input->now_ms,
+        .requested_leader = -1,
     };
     add_followers(state, input);
     /* The earlier run may have proposed to add any replica. A proposal that changes nothing raises

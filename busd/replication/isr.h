@@ -29,6 +29,7 @@ struct follower_report {
     int64_t start_offset, end_offset, durable_offset;
     int32_t node_epoch; /* the follower's node_info.epoch at that time (KIP-903) */
     bool is_stopping;   /* it should neither join the ISR nor become the leader */
+    bool is_corrupt;    /* it waits to be copied again, and should not become the leader */
 };
 
 /** What the leader knows about a follower. */
@@ -84,6 +85,7 @@ struct isr_state {
     int64_t handover_ms;      /* when the handover began */
     int64_t next_handover_ms; /* no reassignment is completed before this time */
     int64_t preferred_ms;     /* since when the preferred leader has been in sync */
+    int32_t requested_leader; /* see isr_request_handover(); -1 if there is none */
     int32_t follower_count;
     struct follower_state followers[CLUSTER_REPLICAS_MAX];
 };
@@ -107,6 +109,9 @@ void isr_report(
 
 /** Forgets the progress of follower `index`, which has disconnected or starts a new fetch. */
 void isr_forget(struct isr_state *state, int index);
+
+/** Makes one attempt to hand the partition over to `node`, if that follower is in sync. */
+void isr_request_handover(struct isr_state *state, int32_t node);
 
 /** Updates the outputs. Returns true if the caller must propose state->proposal. */
 bool isr_step(struct isr_state *state, const struct isr_input *input);

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "partition/producer_tracker.h"
 #include "record/batch_header.h"
@@ -27,6 +28,8 @@
 /* Records per message, unless one batch is larger. This is also one turn of a partition. */
 enum { MESSAGE_BYTES_MAX = 512 << 10 };
 
+enum { UNREADABLE_RETRY_MS = 250 };
+
 /* ---- streams --------------------------------------------------------------------------------- */
 
 static void
@@ -45,6 +48,12 @@ queue_stream(struct replica_stream *stream)
         stream->queue = &r->throttle.waiting;
     }
     task_wake(&r->send_task);
+}
+
+static bool
+awaits_retry(const struct replica_stream *stream)
+{
+    return stream->retry_ms > 0 && replication_now_ms(stream->replica->owner) < stream->retry_ms;
 }
 
 static void
@@ -125,12 +134,10 @@ void
 leader_start(struct replica *replica, const struct log_bounds *bounds)
 {
     MUST(replica->role == REPLICA_LEADING);
-    const struct partition_info *p = replica_partition(replica);
     replica->epoch_start_offset = bounds->epoch_start_offset;
     replica->flush_wanted = 0;
     replica->overtaken_count = 0;
-    if (p->replica_count - p->adding_count == 1)
-        replica->sole_offset = bounds->epoch_start_offset;
+    replica->sent_offset = bounds->end_offset;
     struct isr_input input = input_of(replica, bounds);
     isr_init(&replica->isr, &input, bounds->visible_offset, bounds->replicated_offset,
         replica->led_epoch == replica->leader_epoch);
@@ -193,7 +200,7 @@ queue_streams(struct replica *replica, const struct log_bounds *bounds)
         if (!stream->peer)
             continue;
         bool lacks_commit = stream->committed_offset < isr->committed_offset;
-        if (stream->next_offset < bounds->end_offset ||
+        if ((stream->next_offset < bounds->end_offset && !awaits_retry(stream)) ||
             stream->high_watermark < isr->high_watermark ||
             stream->flush_wanted < isr->flush_wanted ||
             stream->start_offset < bounds->start_offset ||
@@ -274,7 +281,7 @@ start_stream(struct replica *replica, int index, struct replication_peer *peer,
         (epoch >= 0 && end.leader_epoch < 0))
         return false;
     struct follower_log follower = {
-        in->end_offset, in->last_epoch, in->is_stale, in->is_corrupt && scrub_is_intact(replica)};
+        in->end_offset, in->last_epoch, in->is_stale, in->wants_copy && scrub_is_intact(replica)};
     struct leader_log leader = {.start_offset = bounds.start_offset,
         .high_watermark = bounds.visible_offset,
         .end_offset = bounds.end_offset,
@@ -327,7 +334,8 @@ on_entry(struct replication *r, struct replication_peer *peer,
             .end_offset = in->end_offset,
             .durable_offset = in->durable_offset,
             .node_epoch = in->node_epoch,
-            .is_stopping = fetch->is_stopping};
+            .is_stopping = fetch->is_stopping,
+            .is_corrupt = in->is_corrupt};
         isr_report(&replica->isr, index, &report, running_ms(r));
         task_wake(&replica->task);
     }
@@ -362,102 +370,151 @@ leader_on_fetch(
         transport_send(r->transport, peer->inbound, PEER_REPLICA_DATA, &refusals);
 }
 
+/* ---- unreadable batches ---------------------------------------------------------------------- */
+
+bool
+leader_is_blocked(const struct replica *replica)
+{
+    for (int i = 0; i < replica->isr.follower_count; i++)
+        if (replica->streams[i].peer && replica->streams[i].retry_ms > 0)
+            return true;
+    return false;
+}
+
+void
+leader_unblock(struct replica *replica)
+{
+    for (int i = 0; i < replica->isr.follower_count; i++)
+        replica->streams[i].retry_ms = 0;
+    task_wake(&replica->task);
+}
+
+/* The stream stays open, so that the follower can say which records it has. */
+static void
+block_stream(struct replica_stream *stream)
+{
+    struct replica *replica = stream->replica;
+    role_trace_error(replica, "send records to a follower");
+    stream->retry_ms = replication_now_ms(replica->owner) + UNREADABLE_RETRY_MS;
+    scrub_request_check(replica, stream->next_offset);
+}
+
+/*
+ * Keeps the producers of a lost range from being acknowledged when the followers pass it. Direct
+ * writers find out from ResolveAppends. Returns false if that is not possible at the moment.
+ */
+static bool
+fail_producers(struct replica *replica, int64_t offset, int64_t end_offset)
+{
+    if (end_offset <= replica->isr.committed_offset)
+        return true;
+    if (log_fence_writers(replica->log->log) != 0)
+        return false;
+    if (replica->lost_end_offset <= replica->lost_offset || offset < replica->lost_offset)
+        replica->lost_offset = offset;
+    replica->lost_end_offset = max_i64(replica->lost_end_offset, end_offset);
+    wait_list_wake(&replica->log->append_waiters);
+    wait_list_wake(&replica->log->commit_waiters);
+    return true;
+}
+
+void
+leader_skip_range(struct replica *replica, int64_t offset, int64_t end_offset)
+{
+    for (int i = 0; i < replica->isr.follower_count; i++) {
+        struct replica_stream *stream = &replica->streams[i];
+        if (!stream->peer || stream->next_offset < offset || stream->next_offset >= end_offset ||
+            stream->lost_end_offset >= end_offset || !fail_producers(replica, offset, end_offset))
+            continue;
+        trace(TRACE_ERROR,
+            "topic %s partition %d: the replica on broker %d will lack offsets %" PRId64
+            " to %" PRId64 ", which are corrupt or missing, and which no other replica has",
+            replica->topic->name, replica->index, stream->peer->node, stream->next_offset,
+            end_offset - 1);
+        stream->lost_end_offset = end_offset;
+        stream->retry_ms = 0;
+        task_wake(&replica->task);
+    }
+}
+
 /* ---- messages to followers ------------------------------------------------------------------- */
 
 /*
- * Returns the size of the leading batches that are not from this epoch or carry its number. A
- * direct writer stamps the epoch itself, and no CRC covers it.
- *
- * While the log was unreplicated nothing checked that, and a stalled writer may have published a
- * batch after its epoch had ended. The followers derive their epochs from the batches, so those
- * from earlier epochs get the number that the leader's table gives them.
+ * Gives batches the epochs of the leader's table, because the followers derive theirs from the
+ * batches. No CRC covers the epoch, and a direct writer stamps it itself: a stalled one may have
+ * published a batch in an unreplicated log after its epoch had ended. Advances the stream, and
+ * returns the size of the leading batches that have valid headers.
  */
 static size_t
-stamp_epochs(const struct replica *replica, uint8_t *batches, size_t n, int64_t *next_offset)
+stamp_epochs(struct replica_stream *stream, uint8_t *batches, size_t n)
 {
+    struct replica *replica = stream->replica;
     struct batch_header header;
     int64_t epoch_end = 0;
     int32_t epoch = -1;
     size_t at = 0;
     while (at < n && batch_header_read(batches + at, n - at, &header) == BATCH_OK) {
-        bool is_earlier = header.base_offset < replica->epoch_start_offset;
-        if (!is_earlier && header.leader_epoch != replica->leader_epoch)
-            break;
-        if (is_earlier && header.base_offset >= epoch_end)
+        bool is_current = header.base_offset >= replica->epoch_start_offset;
+        if (is_current)
+            epoch = replica->leader_epoch;
+        else if (header.base_offset >= epoch_end)
             epoch = log_epoch_of(replica->log->log, header.base_offset, &epoch_end);
-        if (is_earlier && epoch >= 0)
+        if (is_current && header.leader_epoch != epoch)
+            scrub_request_check(replica, header.base_offset);
+        if (epoch >= 0)
             batch_patch(batches + at, header.base_offset, epoch);
         at += batch_bytes(&header);
-        *next_offset = batch_next_offset(&header);
+        stream->next_offset = batch_next_offset(&header);
     }
+    replica->sent_offset = max_i64(replica->sent_offset, stream->next_offset);
     return at;
 }
 
 /*
- * Appends an empty batch for the last offset of a gap that ends at `end_offset`, because the log of
- * a follower can only end with a batch. Returns LOG_READ_OK or NO_MEMORY.
+ * Appends a placeholder for the offsets from `offset` to `end_offset`, or for as many as one batch
+ * can have. Returns LOG_READ_OK or NO_MEMORY.
  */
 static int
-put_end_of_gap(struct buf *records, int64_t end_offset)
+put_placeholder(struct replica *replica, int64_t offset, int64_t end_offset)
 {
-    uint8_t *batch = buf_extend(records, BATCH_HEADER_BYTES);
+    int64_t epoch_end;
+    int32_t epoch = log_epoch_of(replica->log->log, offset, &epoch_end);
+    int64_t count = min_i64(min_i64(end_offset, epoch_end) - offset, INT32_MAX);
+    uint8_t *batch = buf_extend(&replica->owner->records, BATCH_HEADER_BYTES);
     if (!batch)
         return err_no_memory();
-    batch_write_empty(batch, end_offset - 1, 0);
+    MUST(count > 0);
+    batch_write_placeholder(batch, offset, (int32_t)count, epoch < 0 ? 0 : epoch);
     return LOG_READ_OK;
 }
 
-/*
- * Returns true if no replica has a range that the leader cannot read, and remembers that for the
- * other new replicas. Once a second one has been in sync, new corruption is repaired from there.
- */
-static bool
-is_lost_everywhere(struct replica *replica, int64_t offset, int64_t end_offset)
-{
-    const struct partition_info *p = replica_partition(replica);
-    if (end_offset <= offset || end_offset > replica->sole_offset)
-        return false;
-    if (p->replica_count - p->adding_count > 1)
-        return offset >= replica->skipped_offset && end_offset <= replica->skipped_end_offset;
-    if (replica->skipped_end_offset == 0 || offset < replica->skipped_offset)
-        replica->skipped_offset = offset;
-    if (end_offset > replica->skipped_end_offset)
-        replica->skipped_end_offset = end_offset;
-    return true;
-}
-
-/*
- * Appends the batches of a read to r->records. What a log lost while it was unreplicated exists
- * nowhere else, and must not keep it from being copied. Returns like log_read().
- */
+/* Appends the batches of a read to r->records. Returns like log_read(). */
 static int
-copy_batches(const struct replica_stream *stream, const struct log_read_options *options)
+copy_batches(struct replica_stream *stream, const struct log_read_options *options)
 {
     struct replica *replica = stream->replica;
-    struct buf *records = &replica->owner->records;
     struct log_slice slice;
+    int64_t offset = options->offset;
     int rc = log_read(replica->log->log, options, &slice);
-    if (rc == -BUS_ERR_CORRUPT_MESSAGE &&
-        is_lost_everywhere(replica, options->offset, slice.next_offset)) {
-        trace(TRACE_WARNING,
-            "topic %s partition %d: the new replica on broker %d will lack offsets %" PRId64
-            " to %" PRId64 ", which the only existing replica has lost",
-            replica->topic->name, replica->index, stream->peer->node, options->offset,
-            slice.next_offset - 1);
-        rc = put_end_of_gap(records, slice.next_offset);
-    } else if (rc == LOG_READ_OK && slice.bytes == 0 &&
-               options->offset < replica->epoch_start_offset) {
-        rc = put_end_of_gap(records, replica->epoch_start_offset);
-    } else if (rc == LOG_READ_OK) {
-        rc = log_slice_copy(&slice, records);
-    }
+    bool is_corrupt = rc == -BUS_ERR_CORRUPT_MESSAGE && slice.next_offset > offset;
+    /* A direct writer's invalid batch has never left this broker, so no replica need be asked. */
+    if (is_corrupt && offset >= replica->sent_offset)
+        leader_skip_range(replica, offset, slice.next_offset);
+    if (is_corrupt && offset < stream->lost_end_offset)
+        rc = put_placeholder(replica, offset, min_i64(slice.next_offset, stream->lost_end_offset));
+    /* The log of a follower cannot end with a gap. */
+    else if (rc == LOG_READ_OK && slice.bytes == 0 && offset < replica->epoch_start_offset)
+        rc = put_placeholder(replica, replica->epoch_start_offset - 1, replica->epoch_start_offset);
+    else if (rc == LOG_READ_OK)
+        rc = log_slice_copy(&slice, &replica->owner->records);
     log_slice_release(&slice);
     return rc;
 }
 
 /*
- * Appends the next batches of a stream to r->records; log_read() has checked their CRCs. Returns an
- * enum log_read_status or an error. The bounds are read last, so that they cover those batches.
+ * Appends the next batches of a stream to r->records, unless they are unreadable; log_read() has
+ * checked their CRCs. Returns an enum log_read_status or an error. The bounds are read last, so
+ * that they cover those batches.
  */
 static int
 read_batches(struct replica_stream *stream, struct log_bounds *bounds)
@@ -471,7 +528,14 @@ read_batches(struct replica_stream *stream, struct log_bounds *bounds)
         .at_least_one = before == 0};
     if (throttle_applies(stream))
         options.max_bytes = throttle_turn_bytes(replica->owner, options.max_bytes);
-    int status = copy_batches(stream, &options);
+    if (!role_is(replica, REPLICA_LEADING))
+        return -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+    int status = awaits_retry(stream) ? LOG_READ_OK : copy_batches(stream, &options);
+    if (status == -BUS_ERR_CORRUPT_MESSAGE || status == -BUS_ERR_SYSTEM ||
+        status == -BUS_ERR_KAFKA_STORAGE_ERROR) {
+        block_stream(stream);
+        status = LOG_READ_OK;
+    }
     int rc = status < 0 ? status : log_bounds(replica->log->log, bounds);
     if (!role_is(replica, REPLICA_LEADING))
         rc = -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
@@ -479,28 +543,9 @@ read_batches(struct replica_stream *stream, struct log_bounds *bounds)
     records->length = before;
     if (rc < 0 || n == 0)
         return rc < 0 ? rc : status;
-    records->length += stamp_epochs(replica, records->data + before, n, &stream->next_offset);
-    if (records->length == before)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the batch at offset %" PRId64 " has a wrong epoch",
-            stream->next_offset);
-    return LOG_READ_OK;
-}
-
-/*
- * A direct writer has appended something that is not a batch. No consumer has seen it and no
- * follower can get past it, so the epoch ends there. The scrubber repairs older corruption.
- */
-static void
-on_corrupt_batch(struct replica *replica, int64_t offset)
-{
-    struct log_bounds bounds;
-    role_trace_error(replica, "send records to a follower");
-    if (log_bounds(replica->log->log, &bounds) < 0 || offset < bounds.visible_offset ||
-        offset < replica->epoch_start_offset)
-        return;
-    role_report_loss(replica);
-    replica->truncation = TRUNCATION_TO_OFFSET;
-    replica->truncation_offset = offset;
+    stream->retry_ms = 0;
+    records->length += stamp_epochs(stream, records->data + before, n);
+    return records->length > before ? LOG_READ_OK : -BUS_ERR_CORRUPT_MESSAGE;
 }
 
 /* Fills in a stream's entry. Returns false if its next batch needs a message of its own. */
@@ -524,8 +569,6 @@ fill_entry(struct replica_stream *stream, struct peer_replica_data_partition *en
             stream->throttled_offset != INT64_MAX)
             replica->overtaken_count++;
         close_stream(replica, (int)(stream - replica->streams));
-        if (rc == -BUS_ERR_CORRUPT_MESSAGE)
-            on_corrupt_batch(replica, stream->next_offset);
         return true;
     }
     entry->records.len = (int32_t)(replica->owner->records.length - before);

@@ -6,6 +6,9 @@
 #ifndef REPLICATION_LEADER_H
 #define REPLICATION_LEADER_H
 
+#include <stdbool.h>
+#include <stdint.h>
+
 struct log_bounds;
 struct peer_replica_fetch;
 struct replica;
@@ -27,6 +30,19 @@ void leader_on_fetch(
 
 /** Ends the stream to a follower whose connection has closed, if there is one. */
 void leader_on_disconnect(struct replica *replica, const struct replication_peer *peer);
+
+/** Returns true if a follower waits for a batch that the leader cannot read. */
+bool leader_is_blocked(const struct replica *replica);
+
+/** Has the streams that wait for an unreadable batch try again at once. */
+void leader_unblock(struct replica *replica);
+
+/**
+ * Lets the followers that need the corrupt offsets from `offset` to `end_offset` continue without
+ * them. The caller must know that no replica has them. May do nothing, and is then called again.
+ * Blocks: for the disk.
+ */
+void leader_skip_range(struct replica *replica, int64_t offset, int64_t end_offset);
 
 /** Sends one message from the peer's queue of streams. */
 void leader_send(struct replication *r, struct replication_peer *peer);

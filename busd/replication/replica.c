@@ -8,7 +8,6 @@
 #include "replication/component.h"
 #include "replication/replica_state.h"
 #include "replication/roles.h"
-#include "replication/scrub/repair.h"
 #include "replication/scrub/scrub.h"
 
 #include <string.h>
@@ -105,14 +104,33 @@ replica_is_readable(const struct cached_log *log)
 bool
 replica_expects_repair(const struct cached_log *log, int64_t offset)
 {
-    return log->replica && repair_is_possible(log->replica) &&
-           (!scrub_has_failed_at(log->replica, offset) || log->replica->health.has_mismatch);
+    const struct replica *replica = log->replica;
+    return replica && (!scrub_has_failed_at(replica, offset) || replica->health.has_mismatch ||
+                          replica->health.source_node >= 0);
 }
 
 bool
-replica_is_corrupt(const struct cached_log *log)
+replica_get_corruption(const struct cached_log *log, struct replica_corruption *corruption)
 {
-    return log->replica && log->replica->health.failed_end_offset > 0;
+    const struct replica_health *health = log->replica ? &log->replica->health : NULL;
+    if (!health || health->failed_end_offset == 0)
+        return false;
+    *corruption = (struct replica_corruption){.offset = health->failure.start.offset,
+        .end_offset = health->failure.end_offset,
+        .source_node = health->source_node};
+    return true;
+}
+
+int
+replica_check_not_lost(const struct cached_log *log, int64_t end_offset)
+{
+    const struct replica *replica = log->replica;
+    if (!replica || end_offset <= replica->lost_offset || end_offset > replica->lost_end_offset)
+        return 0;
+    return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
+        "topic %s partition %d: the batch may have been corrupted before it was replicated: see "
+        "the busd log",
+        replica->topic->name, replica->index);
 }
 
 void

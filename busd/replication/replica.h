@@ -35,11 +35,23 @@ int replica_check_append(const struct cached_log *log, bool acks_all);
  */
 bool replica_is_readable(const struct cached_log *log);
 
-/** Returns true if corruption at `offset` is about to be repaired, as far as is known. */
+/** Returns true if corruption at `offset` may yet be repaired from another replica. */
 bool replica_expects_repair(const struct cached_log *log, int64_t offset);
 
-/** Returns true if the replica has corruption that an attempt to repair has left behind. */
-bool replica_is_corrupt(const struct cached_log *log);
+/** The range that the last failed repair has left corrupt. */
+struct replica_corruption {
+    int64_t offset, end_offset;
+    int32_t source_node; /* a broker that has those records, or may have them; -1 if none does */
+};
+
+/** Returns true, and fills in `corruption`, if an attempt to repair the replica has failed. */
+bool replica_get_corruption(const struct cached_log *log, struct replica_corruption *corruption);
+
+/**
+ * Returns 0, or KAFKA_STORAGE_ERROR if the followers may have received a placeholder instead of the
+ * uncommitted batch that ends at `end_offset`. That batch must not be acknowledged.
+ */
+int replica_check_not_lost(const struct cached_log *log, int64_t end_offset);
 
 /** Reports an append by busd or a kick of a direct writer, so that the followers get the records.
  */

@@ -66,9 +66,9 @@ struct replica {
     struct isr_state isr;
     struct replica_stream streams[CLUSTER_REPLICAS_MAX]; /* indexed like isr.followers */
     int64_t epoch_start_offset;
-    int64_t sole_offset; /* this was the only replica of the records below it */
-    /* All that it has skipped while it was the only one lies in this range, which may be empty. */
-    int64_t skipped_offset, skipped_end_offset;
+    int64_t sent_offset; /* no other replica can have records from here on */
+    /* All that it has given up before it was committed lies in this range, which may be empty. */
+    int64_t lost_offset, lost_end_offset;
     int64_t flush_wanted; /* by requests that busd serves */
     int overtaken_count;  /* throttled copies that retention has overtaken in this epoch */
     bool is_below_min_isr;

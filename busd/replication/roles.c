@@ -286,7 +286,8 @@ truncate_log(struct replica *replica, const struct log_bounds *bounds)
             bounds->visible_offset);
     replica->truncation = TRUNCATION_NONE;
     buf_fini(&replica->producer_state);
-    replica->sole_offset = 0;
+    if (replica->lost_end_offset > offset)
+        replica->lost_end_offset = offset;
     scrub_abort(replica);
     if (restarts)
         scrub_reset(replica);

@@ -22,6 +22,8 @@ struct replica_stream {
     unsigned sweep_count; /* of the component, at that time */
     /* The records below this offset are throttled. It is INT64_MAX until the first is sent. */
     int64_t throttled_offset;
+    int64_t retry_ms; /* the next batch is unreadable, and is tried again then; otherwise 0 */
+    int64_t lost_end_offset;       /* no replica has the records from next_offset to here */
     struct replica_stream **queue; /* peer->streams, throttle.waiting or NULL */
     struct replica_stream *prev, *next;
 };

@@ -106,7 +106,7 @@ fill_gap(struct copy *copy, int64_t end)
     if (copy->segment.fd < 0 || end <= copy->offset || end - 1 - copy->base_offset > INT32_MAX)
         return 0;
     uint8_t batch[BATCH_HEADER_BYTES];
-    batch_write_empty(batch, end - 1, copy->leader_epoch);
+    batch_write_placeholder(batch, end - 1, 1, copy->leader_epoch);
     return backup_file_write(&copy->segment, batch, sizeof batch);
 }
 

@@ -13,12 +13,17 @@ struct epoch_resolution {
      * compaction has removed the records around it. */
     int64_t end_offset;
     int32_t last_epoch; /* of the record just below `end_offset`; -1 if the log has none there */
+    /* If positive, the leader has read its log only up to this offset, and the last `lost_count`
+     * offsets before it were corrupt. */
+    int64_t checked_offset, lost_count;
 };
 
 enum append_outcome {
     OUTCOME_COMMITTED, /* the batch is in the log, at the offset of its append */
     OUTCOME_LOST,      /* no clean election can bring it back: send it again */
     OUTCOME_UNKNOWN,   /* the records that would show it have been removed */
+    OUTCOME_CORRUPT,   /* no replica had an intact copy, so the log continues without it */
+    OUTCOME_UNCHECKED, /* request another resolution, from this batch on */
 };
 
 /**

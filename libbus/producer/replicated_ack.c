@@ -204,6 +204,7 @@ static void
 apply_resolution(struct partition_writer *writer, const struct epoch_resolution *resolution)
 {
     struct replicated_ack *ack = &writer->ack;
+    route_clear_failure(writer);
     for (struct producer_batch *batch = writer->queue; ack->batches > 0; batch = batch->next) {
         if (batch->state != BATCH_UNCOMMITTED)
             continue;
@@ -223,9 +224,17 @@ apply_resolution(struct partition_writer *writer, const struct epoch_resolution 
                     "or compaction has already passed its offset",
                     writer->topic->name, writer->partition));
             break;
+        case OUTCOME_CORRUPT:
+            producer_batch_complete(batch,
+                err_set(BUS_ERR_CORRUPT_MESSAGE,
+                    "%s-%d: the record was corrupted in the leader's log before it was replicated, "
+                    "and is lost: see the busd log",
+                    writer->topic->name, writer->partition));
+            break;
+        case OUTCOME_UNCHECKED:
+            return;
         }
     }
-    route_clear_failure(writer);
 }
 
 /* Handles the response if it has arrived. Returns 0 or a negative error. */
@@ -242,7 +251,9 @@ handle_response(struct partition_writer *writer)
     rc = conn_server_error(body->error_code, body->error_message);
     if (rc == 0)
         apply_resolution(writer, &(struct epoch_resolution){.end_offset = body->end_offset,
-                                     .last_epoch = body->last_epoch});
+                                     .last_epoch = body->last_epoch,
+                                     .checked_offset = body->checked_offset,
+                                     .lost_count = body->lost_count});
     conn_response_free(&response);
     return rc;
 }
@@ -256,13 +267,17 @@ request_resolution(struct partition_writer *writer, int64_t now_ns)
     int rc = route_find(writer, &conn);
     if (now_ns < ack->retry_ns)
         return 0;
-    if (rc < 0 || conn == ack->conn)
+    if (rc < 0 || conn == ack->conn || ack->batches == 0)
         return rc;
     replicated_ack_cancel(writer);
+    const struct producer_batch *first = writer->queue;
+    while (first->state != BATCH_UNCOMMITTED)
+        first = first->next;
     struct resolve_appends_request request = {.topic_id = ack->topic_id,
         .partition = writer->partition,
         .leader_epoch = ack->leader_epoch,
-        .end_offset = ack->end_offset};
+        .end_offset = ack->end_offset,
+        .base_offset = first->base_offset};
     rc = conn_start(conn, API_RESOLVE_APPENDS, &request, on_response, writer, &ack->call);
     if (rc == 0)
         ack->conn = conn;

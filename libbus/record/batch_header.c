@@ -111,12 +111,13 @@ batch_seal(void *p, size_t bytes)
 }
 
 void
-batch_write_empty(void *p, int64_t offset, int32_t leader_epoch)
+batch_write_placeholder(void *p, int64_t offset, int32_t count, int32_t leader_epoch)
 {
     const struct batch_header header = {.base_offset = offset,
         .length = BATCH_HEADER_BYTES - BATCH_OVERHEAD_BYTES,
         .leader_epoch = leader_epoch,
         .magic = BATCH_MAGIC,
+        .last_offset_delta = count - 1,
         .base_timestamp = -1,
         .max_timestamp = -1,
         .producer_id = -1,

@@ -111,8 +111,18 @@ bool batch_crc_ok(const void *p, size_t bytes);
 /** Computes the CRC of a batch that is otherwise complete and stores it. */
 void batch_seal(void *p, size_t bytes);
 
-/** Writes a complete batch without records at `p` (BATCH_HEADER_BYTES). It occupies one offset. */
-void batch_write_empty(void *p, int64_t offset, int32_t leader_epoch);
+/**
+ * Writes a placeholder at `p` (BATCH_HEADER_BYTES): a complete batch without records, which
+ * occupies `count` offsets from `offset` on. `count` is positive.
+ */
+void batch_write_placeholder(void *p, int64_t offset, int32_t count, int32_t leader_epoch);
+
+/** Returns true for a placeholder. A batch that compaction has emptied keeps its timestamp. */
+static inline bool
+batch_is_placeholder(const struct batch_header *h)
+{
+    return h->count == 0 && h->producer_id < 0 && h->max_timestamp < 0;
+}
 
 /** Sets the fields that the log assigns and the CRC does not cover. `p` need not be aligned. */
 void batch_patch(void *p, int64_t base_offset, int32_t leader_epoch);

@@ -369,6 +369,8 @@ commit_partition(struct api_request *r, struct produce_partition *partition)
     const struct produce_request *request = r->message;
     struct cached_log *log;
     int rc = find_log(r, partition, &log);
+    if (rc == 0)
+        rc = replica_check_not_lost(log, partition->end_offset);
     if (rc == 0 && request->acks == ACKS_ALL)
         rc = replica_check_commit(log, partition->leader_epoch, partition->end_offset);
     else if (rc == 0)

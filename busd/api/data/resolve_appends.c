@@ -8,11 +8,16 @@
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "base/buf.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
+#include "record/batch_header.h"
 #include "replication/replica.h"
 #include "storage/log/log.h"
+
+enum { CHECK_BYTES_MAX = 1 << 20 }; /* of the log, read for one request */
 
 static int
 not_committed_error(void)
@@ -50,6 +55,10 @@ find_epoch_at(struct log *log, int64_t offset, int32_t *leader_epoch)
     if (rc == 0)
         rc = log_read(log, &options, &slice);
     *leader_epoch = -1;
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE) { /* the table of epochs still knows it */
+        *leader_epoch = found;
+        return 0;
+    }
     if (rc < 0)
         return rc == -BUS_ERR_OFFSET_OUT_OF_RANGE ? 0 : rc;
     if (slice.bytes > 0 && slice.first_offset <= offset)
@@ -81,6 +90,58 @@ resolve_ended_epoch(struct api_request *r, struct cached_log *log)
     return end.end_offset > 0 ? find_epoch_at(log->log, end.end_offset - 1, &out->last_epoch) : 0;
 }
 
+/** Ends the checked offsets with the first placeholder among `batches`, if there is one. */
+static void
+find_placeholder(const struct buf *batches, struct resolve_appends_response *out)
+{
+    struct batch_header header;
+    for (size_t at = 0; at < batches->length && batch_header_read(batches->data + at,
+                                                    batches->length - at, &header) == BATCH_OK;
+         at += batch_bytes(&header)) {
+        if (!batch_is_placeholder(&header))
+            continue;
+        out->checked_offset = batch_next_offset(&header);
+        out->lost_count = out->checked_offset - header.base_offset;
+        return;
+    }
+}
+
+/**
+ * Reads the first of the batches in doubt. Their offsets are committed, but the followers may have
+ * received a placeholder for one that was corrupt.
+ */
+static int
+check_batches(struct api_request *r, const struct cached_log *log)
+{
+    const struct resolve_appends_request *request = r->message;
+    struct resolve_appends_response *out = r->response;
+    struct log_bounds bounds;
+    struct log_slice slice;
+    struct buf batches = {0};
+    int rc = log_bounds(log->log, &bounds);
+    if (rc < 0)
+        return rc;
+    struct log_read_options options = {.offset = max_i64(request->base_offset, bounds.start_offset),
+        .max_bytes = CHECK_BYTES_MAX,
+        .isolation = LOG_READ_END,
+        .at_least_one = true};
+    if (options.offset >= out->end_offset)
+        return 0;
+    rc = log_read(log->log, &options, &slice);
+    if (slice.next_offset > options.offset)
+        out->checked_offset = slice.next_offset;
+    if (rc == 0 && (rc = log_slice_copy(&slice, &batches)) == 0)
+        find_placeholder(&batches, out);
+    buf_fini(&batches);
+    log_slice_release(&slice);
+    if (rc != -BUS_ERR_CORRUPT_MESSAGE)
+        return rc;
+    if (out->checked_offset < 0 || replica_expects_repair(log, options.offset))
+        return err_set(BUS_ERR_OFFSET_NOT_AVAILABLE, "the batch is being repaired");
+    out->lost_count = out->checked_offset - options.offset;
+    return 0;
+}
+
 static int
 resolve(struct api_request *r)
 {
@@ -103,15 +164,17 @@ resolve(struct api_request *r)
     if (request->leader_epoch > bounds.leader_epoch)
         return err_set(BUS_ERR_UNKNOWN_LEADER_EPOCH, "leader epoch %d is newer than this broker's",
             request->leader_epoch);
-    return request->leader_epoch == bounds.leader_epoch
-               ? resolve_current_epoch(r, log, bounds.end_offset)
-               : resolve_ended_epoch(r, log);
+    rc = request->leader_epoch == bounds.leader_epoch
+             ? resolve_current_epoch(r, log, bounds.end_offset)
+             : resolve_ended_epoch(r, log);
+    return rc < 0 ? rc : check_batches(r, log);
 }
 
 int
 handle_resolve_appends(struct api_request *r)
 {
     struct resolve_appends_response *out = r->response;
+    out->checked_offset = -1;
     int rc = resolve(r);
     if (rc < 0) {
         out->error_code = request_error_code(r, rc);

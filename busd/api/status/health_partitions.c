@@ -7,11 +7,29 @@
 #include "replication/replica.h"
 #include "storage/manager/manager.h"
 
+#include <inttypes.h>
+#include <stdio.h>
+
 /** Each partition is in at most one of the first three lists, and in one of the others. */
 struct findings {
     struct subjects offline, below_min_isr, under_replicated;
     struct subjects failed, corrupt, unmaintained, uncompacted;
 };
+
+static void
+survey_corruption(struct survey *s, struct findings *found, const struct topic_image *topic,
+    const struct cached_log *log)
+{
+    struct replica_corruption corruption;
+    char source[48] = "no replica has them";
+    if (!replica_get_corruption(log, &corruption))
+        return;
+    if (corruption.source_node >= 0)
+        snprintf(source, sizeof source, "waiting for broker %d", corruption.source_node);
+    subjects_add(&found->corrupt, "%s-%d on broker %d (offsets %" PRId64 " to %" PRId64 "; %s)",
+        topic->name, log->partition, s->image->local_node, corruption.offset,
+        corruption.end_offset - 1, source);
+}
 
 static void
 survey_log(struct survey *s, struct findings *found, const struct topic_image *topic,
@@ -22,12 +40,12 @@ survey_log(struct survey *s, struct findings *found, const struct topic_image *t
     bool in_memory = settings_int(&topic->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY;
     struct subjects *subjects = faults.is_offline          ? &found->failed
                                 : faults.lacks_space       ? &s->blocked[in_memory]
-                                : replica_is_corrupt(log)  ? &found->corrupt
                                 : faults.maintenance_fails ? &found->unmaintained
                                 : faults.compaction_fails  ? &found->uncompacted
                                                            : NULL;
     if (subjects)
         subjects_add(subjects, "%s-%d", topic->name, log->partition);
+    survey_corruption(s, found, topic, log);
 }
 
 static void
@@ -71,7 +89,9 @@ health_check_partitions(struct survey *s)
     survey_add_subjects(s, &found.corrupt,
         "replicas with corrupt records that are not repaired yet",
         health_warning("corrupt_records",
-            "start the brokers that have the other replicas, and check this broker's disk"));
+            "check this broker's disk. If it waits for a broker that is down, start that, or give "
+            "up its records with '" BUSCTL
+            " cluster drain ID --force'. If no replica has them, consumers must seek past them"));
     survey_add_subjects(s, &found.unmaintained,
         "partitions whose rolls, indexing or retention fail",
         health_warning("log_maintenance", "see the log of busd for the cause"));

@@ -95,13 +95,14 @@ take_over(struct offsets_partition *partition, int32_t epoch)
     if (replica_committed_offset(partition->handle) < bounds.end_offset &&
         replica_check_commit(partition->handle, epoch, bounds.end_offset) != 0)
         return TAKEOVER_INTERVAL_MS;
-    if (replay_committed(partition, bounds.end_offset) == 0) {
+    int rc = replay_committed(partition, bounds.end_offset);
+    if (rc == 0) {
         partition->ready = true;
         partition->epoch = epoch;
         offsets_purge_dead_topics(o);
         offsets_groups_moved(o);
     }
-    return FOLLOW_INTERVAL_MS;
+    return rc == OFFSETS_AWAITS_REPAIR ? TAKEOVER_INTERVAL_MS : FOLLOW_INTERVAL_MS;
 }
 
 void

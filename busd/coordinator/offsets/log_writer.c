@@ -232,6 +232,9 @@ offsets_partition_replay(struct offsets_partition *partition, int64_t end_offset
         end_offset = bounds.end_offset;
     while (rc == 0 && partition->applied < end_offset) {
         rc = replay_chunk(partition, end_offset);
+        if (rc == -BUS_ERR_CORRUPT_MESSAGE &&
+            replica_expects_repair(partition->handle, partition->applied))
+            return OFFSETS_AWAITS_REPAIR;
         if (rc == -BUS_ERR_CORRUPT_MESSAGE)
             rc = skip_corrupt_batch(partition, end_offset);
     }
@@ -246,6 +249,8 @@ replay_log(struct offsets_partition *partition)
     int rc = log_bounds(partition->log, &bounds);
     if (rc == 0)
         rc = offsets_partition_replay(partition, bounds.end_offset);
+    if (rc == OFFSETS_AWAITS_REPAIR) /* the log is about to become unreplicated */
+        rc = -BUS_ERR_CORRUPT_MESSAGE;
     /* A crash may have left unflushed records. They must not be visible before they are durable. */
     if (rc == 0 && bounds.durable_offset < bounds.end_offset)
         rc = log_flush(

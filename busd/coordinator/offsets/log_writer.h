@@ -49,9 +49,12 @@ void offsets_job_queue(struct offsets_job *job);
 /** Fails the jobs of a partition, whether they are queued or appended, with `rc`. */
 void offsets_partition_fail_jobs(struct offsets_partition *partition, int rc);
 
+enum { OFFSETS_AWAITS_REPAIR = 1 };
+
 /**
  * Applies the records from `applied` up to `end_offset` to the cache. The log must be open. Returns
- * 0 or a negative error. Blocks on disk I/O.
+ * 0, OFFSETS_AWAITS_REPAIR if it has stopped at a corrupt batch that another replica may have, or a
+ * negative error. Blocks on disk I/O.
  */
 int offsets_partition_replay(struct offsets_partition *partition, int64_t end_offset);
 

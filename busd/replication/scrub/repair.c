@@ -1,13 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The repair of corruption that the scrubber has found: asks the other replicas in turn for the
- * batches, and answers their requests. If a copy does not fit, as after compaction, the whole
- * replica is copied again, but only from a leader that has just verified its log.
+ * batches, and answers their requests.
+ *
+ * If a copy cannot be written in place, as after compaction, a leader hands over to the replica
+ * that has it. A follower is copied again, but only from a leader that has just verified its log.
+ * If every replica answers that it lacks a range, the leader lets its followers pass that range.
  */
 #include "replication/scrub/repair.h"
 
 #include "base/err.h"
+#include "base/math.h"
 #include "base/trace.h"
+#include "record/batch_header.h"
 #include "replication/component.h"
+#include "replication/leader.h"
 #include "replication/replica_state.h"
 #include "replication/roles.h"
 #include "replication/scrub/scrub.h"
@@ -31,23 +37,51 @@ repair_is_possible(const struct replica *replica)
 
 /* ---- serving other replicas ------------------------------------------------------------------ */
 
-/* Appends visible batches to r->records, up to the first that reaches the end of the request. */
-static void
+/* Returns the NextOffset of a response for `offset`, at which a read has found no batch. */
+static int64_t
+find_next_offset(struct log *log, int64_t offset, int read_rc, const struct log_slice *slice)
+{
+    struct log_bounds bounds;
+    if (read_rc == -BUS_ERR_CORRUPT_MESSAGE && slice->next_offset > offset)
+        return slice->next_offset;
+    if (log_bounds(log, &bounds) < 0)
+        return -1;
+    return offset >= bounds.end_offset    ? INT64_MAX
+           : offset < bounds.start_offset ? bounds.start_offset
+                                          : -1;
+}
+
+/*
+ * Appends batches to r->records, up to the first that reaches the end of the request. They need not
+ * be below the high watermark, which may be waiting for this repair. Returns the NextOffset of the
+ * response.
+ */
+static int64_t
 read_range(struct replica *replica, const struct peer_repair_request *request)
 {
     struct buf *records = &replica->owner->records;
-    struct log_read_options options = {.offset = request->offset, .at_least_one = true};
+    struct log_read_options options = {
+        .offset = request->offset, .isolation = LOG_READ_END, .at_least_one = true};
+    struct batch_header first;
     while (options.offset < request->end_offset && records->length < RESPONSE_BYTES_MAX) {
         struct log_slice slice;
         options.max_bytes = RESPONSE_BYTES_MAX - records->length;
-        bool is_copied = log_read(replica->log->log, &options, &slice) == LOG_READ_OK &&
-                         slice.bytes > 0 && log_slice_copy(&slice, records) == 0;
+        int rc = log_read(replica->log->log, &options, &slice);
+        bool is_copied =
+            rc == LOG_READ_OK && slice.bytes > 0 && log_slice_copy(&slice, records) == 0;
         options.offset = slice.next_offset;
         options.at_least_one = false;
         log_slice_release(&slice);
+        if (records->length == 0)
+            return find_next_offset(replica->log->log, request->offset, rc, &slice);
         if (!is_copied)
-            return;
+            break;
     }
+    if (batch_header_read(records->data, records->length, &first) != BATCH_OK)
+        return -1;
+    return batch_is_placeholder(&first) && first.base_offset <= request->offset
+               ? batch_next_offset(&first)
+               : request->offset;
 }
 
 void
@@ -55,11 +89,11 @@ repair_on_request(
     struct replication *r, struct replication_peer *peer, const struct peer_repair_request *request)
 {
     struct replica *replica = replication_find(r, &request->topic_id, request->partition);
-    struct peer_repair_response response = {.request_id = request->request_id};
+    struct peer_repair_response response = {.request_id = request->request_id, .next_offset = -1};
     buf_clear(&r->records);
     /* In one epoch, both logs are prefixes of the same leader's. */
     if (replica && repair_is_possible(replica) && replica->leader_epoch == request->leader_epoch) {
-        read_range(replica, request);
+        response.next_offset = read_range(replica, request);
         if (request->wants_scrub)
             scrub_request_pass(replica);
         response.is_intact = scrub_is_intact(replica);
@@ -70,12 +104,24 @@ repair_on_request(
 
 /* ---- repairing the local replica ------------------------------------------------------------- */
 
+/* Begins to ask all replicas for the batches from `offset` on. */
+static void
+start_round(struct repair *repair, int64_t offset)
+{
+    repair->offset = offset;
+    repair->lost_end_offset = repair->corruption.end_offset;
+    repair->source = 0;
+}
+
 void
 repair_start(struct replication *r, const struct log_corruption *corruption)
 {
     r->scrubber.repair = (struct repair){.corruption = *corruption,
         .first_offset = corruption->start.offset,
+        .source_node = -1,
+        .successor = -1,
         .reason = "no other replica has them"};
+    start_round(&r->scrubber.repair, corruption->start.offset);
 }
 
 static void
@@ -87,10 +133,7 @@ trace_repair(
         s->repair.corruption.end_offset - 1, status, detail);
 }
 
-/*
- * Returns true if the replica may leave the ISR in order to be copied again. A leader first makes
- * way for another one, and then asks again as a follower.
- */
+/* Returns true if a follower may leave the ISR in order to be copied again. */
 static bool
 may_leave_isr(const struct replica *replica, const struct repair *repair)
 {
@@ -101,6 +144,10 @@ may_leave_isr(const struct replica *replica, const struct repair *repair)
            (others >= image_min_isr(replica->topic, p) || others == p->replica_count - 1);
 }
 
+/*
+ * A leader does not wait until it may leave the ISR, because the replica that would allow it may be
+ * waiting for this range. It stays in sync, so the handover needs no other replica.
+ */
 static void
 give_up(struct replication *r)
 {
@@ -112,38 +159,84 @@ give_up(struct replication *r)
             "; leaving the ISR in order to copy the replica again");
     else if (!scrub_has_failed_at(replica, s->repair.corruption.start.offset))
         trace_repair(s, TRACE_ERROR, "are corrupt, and cannot be repaired yet: ", s->repair.reason);
-    if (leaves)
-        replica->health.backoff_ms = 0; /* before it is the preferred leader again */
+    if (s->repair.successor >= 0 && s->repair.successor != replica->isr.requested_leader) {
+        trace_repair(s, TRACE_WARNING, "cannot be repaired in place",
+            "; handing the leadership over to a replica that has them");
+        isr_request_handover(&replica->isr, s->repair.successor);
+        task_wake(&replica->task);
+    }
     scrub_end_repair(r, true);
     if (leaves) {
-        replica->health.wants_copy = replica->role == REPLICA_FOLLOWING;
+        replica->health.backoff_ms = 0;
+        replica->health.wants_copy = true;
         role_report_loss(replica);
     }
 }
 
-/* Sends the request to the replica at repair.source. Returns false if that cannot be asked. */
-static bool
-send_request(struct replication *r, int64_t start_offset)
+static int32_t
+current_source(const struct scrubber *s)
+{
+    const struct partition_info *p = replica_partition(s->replica);
+    return s->repair.source < p->replica_count ? p->replicas[s->repair.source] : -1;
+}
+
+/* Returns the peer of a broker that is expected to answer, or NULL. */
+static struct replication_peer *
+find_live_peer(struct replication *r, int32_t node)
+{
+    const struct node_info *info = image_find_node(r->image, node);
+    struct replication_peer *peer = replication_find_peer(r, node);
+    return info && !info->is_fenced && peer && peer->outbound ? peer : NULL;
+}
+
+static void
+send_request(struct replication *r, const struct replication_peer *peer)
 {
     struct replica *replica = r->scrubber.replica;
     struct repair *repair = &r->scrubber.repair;
-    struct replication_peer *peer =
-        replication_find_peer(r, replica_partition(replica)->replicas[repair->source]);
-    if (!peer || !peer->outbound)
-        return false;
-    int64_t offset = repair->corruption.start.offset;
     const struct peer_repair_request request = {.request_id = ++r->last_fetch_id,
         .topic_id = replica->topic->id,
         .partition = replica->index,
         .leader_epoch = replica->leader_epoch,
-        .offset = offset > start_offset ? offset : start_offset,
+        .offset = repair->offset,
         .end_offset = repair->corruption.end_offset,
-        .wants_scrub = replica->health.has_mismatch &&
-                       (replica->role == REPLICA_LEADING || peer->node == replica->leader)};
+        .wants_scrub = replica->health.has_mismatch && peer->node == replica->leader};
     repair->request_id = request.request_id;
     repair->due_ms = replication_now_ms(r) + RESPONSE_TIMEOUT_MS;
     transport_send(r->transport, peer->outbound, PEER_REPAIR_REQUEST, &request);
-    return true;
+}
+
+/* Moves on from the current source, which has no record below `next_offset`; -1 if unknown. */
+static void
+pass_source(struct scrubber *s, int64_t next_offset)
+{
+    struct repair *repair = &s->repair;
+    if (next_offset <= repair->offset && repair->source_node < 0) {
+        repair->source_node = current_source(s);
+        if (next_offset < 0)
+            repair->reason = "a replica that may have them is not available";
+    }
+    repair->lost_end_offset = min_i64(repair->lost_end_offset, next_offset);
+    repair->request_id = 0;
+    repair->source++;
+}
+
+/* Sends a request to the next replica that can answer. Returns false if none is left. */
+static bool
+request_from_next_source(struct replication *r)
+{
+    struct scrubber *s = &r->scrubber;
+    for (int32_t node; (node = current_source(s)) >= 0;) {
+        const struct replication_peer *peer = find_live_peer(r, node);
+        if (peer) {
+            send_request(r, peer);
+            return true;
+        }
+        /* A broker that is down may have the records, unless the operator has given it up. */
+        bool has_none = node == r->image->local_node || image_find_node(r->image, node)->is_lost;
+        pass_source(s, has_none ? INT64_MAX : -1);
+    }
+    return false;
 }
 
 void
@@ -152,7 +245,7 @@ repair_run(struct replication *r)
     struct replica *replica = r->scrubber.replica;
     struct repair *repair = &r->scrubber.repair;
     struct log_bounds bounds;
-    if (replication_now_ms(r) < repair->due_ms) {
+    if (replication_now_ms(r) < repair->due_ms && find_live_peer(r, current_source(&r->scrubber))) {
         task_set_deadline(&r->scrubber.task, repair->due_ms);
         return;
     }
@@ -160,31 +253,58 @@ repair_run(struct replication *r)
         scrub_abort(replica);
         return;
     }
-    if (repair->corruption.end_offset <=
-        bounds.start_offset) { /* those records have been deleted */
+    if (repair->corruption.end_offset <= bounds.start_offset) {
+        /* Those records have been deleted. */
         repair->corruption.start.offset = repair->corruption.end_offset;
         repair->corruption.start.position = repair->corruption.end_position;
         scrub_end_repair(r, false);
         return;
     }
-    if (repair->request_id != 0) /* it has timed out */
-        repair->source++;
-    for (; repair->source < replica_partition(replica)->replica_count; repair->source++)
-        if (send_request(r, bounds.start_offset))
+    if (repair->request_id != 0) /* no response will come */
+        pass_source(&r->scrubber, -1);
+    if (repair->offset < bounds.start_offset)
+        start_round(repair, bounds.start_offset);
+    while (!request_from_next_source(r)) {
+        bool is_lost = repair->lost_end_offset > repair->offset;
+        if (is_lost && replica->role == REPLICA_LEADING)
+            leader_skip_range(replica, repair->offset, repair->lost_end_offset);
+        if (!is_lost || repair->lost_end_offset == repair->corruption.end_offset) {
+            give_up(r);
             return;
-    give_up(r);
+        }
+        start_round(repair, repair->lost_end_offset); /* a replica has the next batch */
+    }
 }
 
+/*
+ * Records that `node` has batches which cannot be written here. A follower that is corrupt too
+ * would hand the partition back, which is worthwhile only while another follower waits for the
+ * batches.
+ */
 static void
-record_mismatch(struct scrubber *s, int32_t node, bool is_intact)
+record_source(struct scrubber *s, int32_t node)
 {
-    struct replica *replica = s->replica;
+    const struct replica *replica = s->replica;
     const struct partition_info *p = replica_partition(replica);
-    replica->health.has_mismatch = true;
-    s->repair.reason = "the other replicas store them differently";
-    s->repair.has_intact_source |=
-        is_intact && (replica->role == REPLICA_LEADING ? nodes_contain(p->isr, p->isr_count, node)
-                                                       : node == replica->leader);
+    int index = replica->role == REPLICA_LEADING ? isr_find_follower(&replica->isr, node) : -1;
+    s->repair.source_node = node;
+    if (index >= 0 && nodes_contain(p->isr, p->isr_count, node) &&
+        (!replica->isr.followers[index].report.is_corrupt ||
+            (s->repair.successor < 0 && leader_is_blocked(replica))))
+        s->repair.successor = node;
+}
+
+/* Returns the NextOffset of a response without usable batches, or -1 if that proves nothing. */
+static int64_t
+check_next_offset(const struct scrubber *s, int32_t node, int64_t next_offset)
+{
+    const struct replica *replica = s->replica;
+    if (next_offset != INT64_MAX || replica->role != REPLICA_LEADING)
+        return next_offset;
+    /* Batches that were sent before they became corrupt may still be on their way. */
+    int index = isr_find_follower(&replica->isr, node);
+    const struct replica_stream *stream = index < 0 ? NULL : &replica->streams[index];
+    return stream && stream->peer && stream->next_offset <= s->repair.offset ? next_offset : -1;
 }
 
 void
@@ -193,29 +313,39 @@ repair_on_response(struct replication *r, struct replication_peer *peer,
 {
     struct scrubber *s = &r->scrubber;
     struct repair *repair = &s->repair;
+    struct replica *replica = s->replica;
     if (repair->request_id == 0 || repair->request_id != response->request_id ||
-        !repair_is_possible(s->replica))
+        !repair_is_possible(replica))
         return;
     size_t n = response->records.len > 0 ? (size_t)response->records.len : 0;
-    int rc = log_repair(s->replica->log->log, &repair->corruption, response->records.data, n);
+    int rc = log_repair(replica->log->log, &repair->corruption, response->records.data, n);
     repair->request_id = 0;
     repair->due_ms = rc == LOG_REPAIR_BUSY ? replication_now_ms(r) + LOG_RETRY_MS : 0;
     task_wake(&s->task);
-    if (rc == LOG_REPAIRED)
+    if (rc == LOG_REPAIRED && response->next_offset > repair->offset)
+        trace_repair(s, TRACE_WARNING, "were corrupt on all replicas", "; consumers now skip them");
+    else if (rc == LOG_REPAIRED)
         trace_repair(s, TRACE_WARNING, "were corrupt, and have been repaired from another replica",
             "; check the disk");
     if (rc == LOG_REPAIRED || rc == LOG_REPAIR_OBSOLETE) {
+        leader_unblock(replica);
         scrub_end_repair(r, false);
     } else if (rc == LOG_REPAIR_PARTIAL) {
-        repair->source = 0; /* a replica that lacked the first batch may have the next */
+        /* A replica that lacked the first batch may have the next. */
+        repair->source_node = repair->successor = -1;
+        start_round(repair, repair->corruption.start.offset);
     } else if (rc == LOG_REPAIR_MISMATCH) {
-        record_mismatch(s, peer->node, response->is_intact);
-        repair->source++;
+        record_source(s, peer->node);
+        replica->health.has_mismatch = true;
+        repair->reason = "the other replicas store them differently";
+        repair->has_intact_source |= response->is_intact && peer->node == replica->leader;
+        pass_source(s, response->next_offset);
     } else if (rc == -BUS_ERR_CORRUPT_MESSAGE) {
-        repair->source++;
+        pass_source(s, check_next_offset(s, peer->node, response->next_offset));
     } else if (rc < 0) {
-        role_trace_error(s->replica, "repair the replica");
+        role_trace_error(replica, "repair the replica");
+        record_source(s, peer->node);
         repair->reason = "the segment cannot be written";
-        give_up(r);
+        pass_source(s, response->next_offset);
     }
 }

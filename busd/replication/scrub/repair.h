@@ -18,11 +18,15 @@ struct replication_peer;
 struct repair {
     struct log_corruption corruption; /* what is left */
     int64_t first_offset;
-    int source;             /* the index, among the replicas, of the one that is asked */
-    int64_t request_id;     /* 0 if no request is pending */
-    int64_t due_ms;         /* the timeout of that request, or the time of the next */
-    const char *reason;     /* why it has not succeeded; static */
-    bool has_intact_source; /* the whole replica could be copied again */
+    int64_t offset;          /* requested; past the start of the corruption if that is lost */
+    int64_t lost_end_offset; /* the replicas asked so far have no record from `offset` to here */
+    int32_t source_node;     /* one of them has the records, or may have them; else -1 */
+    int32_t successor;       /* one of them has the records, and can lead; else -1 */
+    int source;              /* the index, among the replicas, of the one that is asked */
+    int64_t request_id;      /* 0 if no request is pending */
+    int64_t due_ms;          /* the timeout of that request, or the time of the next */
+    const char *reason;      /* why it has not succeeded; static */
+    bool has_intact_source;  /* the whole replica could be copied again */
 };
 
 /** Returns true if the replica may exchange batches: its log is a prefix of the leader's. */

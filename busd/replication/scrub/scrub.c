@@ -63,6 +63,20 @@ scrub_has_failed_at(const struct replica *replica, int64_t offset)
     return offset >= replica->health.failed_at.offset && offset < replica->health.failed_end_offset;
 }
 
+void
+scrub_request_check(struct replica *replica, int64_t offset)
+{
+    struct replica_health *health = &replica->health;
+    if (health->scans[SCAN_CHECK].is_active)
+        return;
+    /* Without a position, the scan would read the segment from its start each time. */
+    bool is_known = health->failed_end_offset > 0 && offset >= health->failure.start.offset &&
+                    offset < health->failure.end_offset;
+    start_scan(&health->scans[SCAN_CHECK],
+        is_known ? health->failure.start : (struct scrub_cursor){.offset = offset}, offset + 1, 0);
+    task_wake(&replica->owner->scrubber.task);
+}
+
 /* ---- passes that other replicas request ------------------------------------------------------ */
 
 bool
@@ -127,6 +141,7 @@ static void
 add_failure(struct replica *replica, const struct log_corruption *corruption)
 {
     struct replica_health *health = &replica->health;
+    health->failure = *corruption;
     if (health->failed_end_offset == 0 || corruption->start.offset < health->failed_at.offset)
         health->failed_at = corruption->start;
     if (corruption->end_offset > health->failed_end_offset)
@@ -143,13 +158,23 @@ scrub_end_repair(struct replication *r, bool has_failed)
 {
     struct scrubber *s = &r->scrubber;
     const struct log_corruption *corruption = &s->repair.corruption;
-    struct scan *scan = &s->replica->health.scans[s->kind];
+    struct replica_health *health = &s->replica->health;
+    struct scan *scan = &health->scans[s->kind];
+    /* If a check gets further than the last retry, the next one should not wait for its backoff. */
+    bool restarts_retry = s->kind != SCAN_RETRY &&
+                          scrub_has_failed_at(s->replica, s->repair.first_offset) &&
+                          (!has_failed || health->source_node != s->repair.source_node);
     scan->cursor = corruption->start;
     if (has_failed) {
         scan->has_failed = true;
         scan->cursor.offset = corruption->end_offset;
         scan->cursor.position = corruption->end_position;
+        health->source_node = s->repair.source_node;
         add_failure(s->replica, corruption);
+    }
+    if (restarts_retry) {
+        health->backoff_ms = 0;
+        schedule_retry(s->replica);
     }
     scrub_abort(s->replica);
     task_wake(&s->task);
@@ -249,9 +274,10 @@ plan_scans(struct replica *replica, int64_t interval_ms, int64_t now_ms)
 {
     struct replica_health *health = &replica->health;
     struct scan *check = &health->scans[SCAN_CHECK];
-    int64_t offset = check->is_active ? -1 : log_take_suspect_offset(replica->log->log);
-    if (offset >= 0 && !scrub_has_failed_at(replica, offset))
-        start_scan(check, (struct scrub_cursor){.offset = offset}, offset + 1, now_ms);
+    int64_t offset;
+    while (!check->is_active && (offset = log_take_suspect_offset(replica->log->log)) >= 0)
+        if (!scrub_has_failed_at(replica, offset))
+            scrub_request_check(replica, offset);
     if (health->pass == PASS_NONE && interval_ms > FIRST_PASS_MS)
         interval_ms = FIRST_PASS_MS;
     if (!health->scans[SCAN_PASS].is_active && interval_ms > 0 &&

@@ -11,7 +11,7 @@
 
 /** The reasons to verify a replica, in order of urgency. */
 enum scan_kind {
-    SCAN_CHECK, /* a reader has failed; its segment is read up to that offset, at full speed */
+    SCAN_CHECK, /* a read has failed; its segment is read up to that offset, at full speed */
     SCAN_RETRY, /* a repair has failed */
     SCAN_PASS,  /* log.scrub.interval.ms has passed, or another replica has requested it */
     SCAN_KINDS
@@ -42,6 +42,8 @@ struct replica_health {
     struct scrub_cursor
         failed_at;             /* all known corruption lies between here and failed_end_offset */
     int64_t failed_end_offset; /* 0 if there is none */
+    struct log_corruption failure; /* the part of that range which was attempted last */
+    int32_t source_node;           /* has that part, or may have it; -1 if no replica does */
     int64_t backoff_ms;
     bool has_mismatch; /* another replica stores corrupt offsets differently */
     bool wants_copy;   /* the next fetch asks the leader to let it start again, empty */
@@ -69,6 +71,9 @@ void scrub_reset(struct replica *replica);
 
 /** Ends the current repair. With `has_failed`, the scan skips the corruption, which is retried. */
 void scrub_end_repair(struct replication *r, bool has_failed);
+
+/** Has the batch at `offset` verified and repaired at once, unless another check is under way. */
+void scrub_request_check(struct replica *replica, int64_t offset);
 
 /** Verifies the whole replica for scrub_is_intact(), unless that is under way or true. */
 void scrub_request_pass(struct replica *replica);

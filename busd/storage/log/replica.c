@@ -83,6 +83,18 @@ log_set_role(struct log *log, enum log_role role, int32_t leader_epoch)
     return rc;
 }
 
+int
+log_fence_writers(struct log *log)
+{
+    if (!log_maintenance_trylock(log))
+        return LOG_REPLICA_BUSY;
+    pthread_mutex_lock(&log->mutex);
+    int rc = log->has_direct_writer ? log_evict(log) : 0;
+    pthread_mutex_unlock(&log->mutex);
+    pthread_mutex_unlock(&log->maintenance_lock);
+    return rc;
+}
+
 /* ---- watermarks ------------------------------------------------------------------------------ */
 
 /* Saves the system call if no writer can be waiting. Requires log->mutex. */

@@ -24,6 +24,12 @@ enum { LOG_REPLICA_BUSY = 1 };
 int log_set_role(struct log *log, enum log_role role, int32_t leader_epoch);
 
 /**
+ * Ends the shm generation if it has had a direct writer, which puts the uncommitted batches of all
+ * such writers in doubt. Returns 0, LOG_REPLICA_BUSY or an error. Blocks: on disk I/O.
+ */
+int log_fence_writers(struct log *log);
+
+/**
  * Raises the high watermark, at most to the end of the log, and the replicated offset, at most to
  * the high watermark. Lower values are ignored. Wakes readers and writers. Blocks: briefly.
  */

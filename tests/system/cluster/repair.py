@@ -189,6 +189,74 @@ def compacted_log():
     assert stored(victim, "d") == originals["d"]
 
 
+def move(topic, *replicas):
+    partitions = [{"PartitionIndex": 0, "Replicas": [broker.node for broker in replicas]}]
+    topics = [{"Name": topic, "Partitions": partitions}]
+    response = cluster_load.call(replicas[0], "AlterPartitionReassignments", 0, Topics=topics)
+    assert response["Responses"][0]["Partitions"][0]["ErrorCode"] == 0, response
+
+
+def wait_moved(topic, *replicas):
+    nodes = sorted(broker.node for broker in replicas)
+    brokers.until(lambda: sorted(brokers.partition(topic)["replicas"]) == nodes, "the move")
+    brokers.wait_isr(topic, replicas)
+
+
+def cleaner_finds_corruption():
+    set_interval(0)
+    leader.busctl("topic", "create", "e", "-r", 3, "-c", "cleanup.policy=compact")
+    for n in range(3):
+        leader.busctl("produce", "e", "-k", ":", stdin=f"key{n}:" + "v" * 100 + "\n")
+    victim = brokers.others(brokers.leader("e"))[0]
+    originals["e"] = stored(victim, "e")
+    flip(victim, 1, topic="e")
+
+    def is_repaired():
+        victim.busctl("topic", "compact", "e", check=False)
+        return "topic e partition 0: offsets 1 to 1 were corrupt" in victim.busd.err()
+
+    brokers.until(is_repaired, "the repair")
+    assert stored(victim, "e") == originals["e"]
+
+
+def move_waits_for_repair():
+    """With two replicas in sync, the leader may not leave the ISR until the move has ended."""
+    settings = ("cleanup.policy=compact", "segment.bytes=4194304", "min.insync.replicas=2")
+    leader.busctl("topic", "create", "m", "-r", 2, *(w for s in settings for w in ("-c", s)))
+    for n in range(5):
+        leader.busctl("produce", "m", "-k", ":", stdin=f"key{n}:" + "v" * 400000 + "\n")
+    victim = brokers.leader("m")
+    originals["m"] = stored(victim, "m")
+    for index in range(4):
+        flip(victim, index, topic="m")
+    move("m", victim, *brokers.others(victim))
+    brokers.until(lambda: all(stored(b, "m") == originals["m"] for b in brokers), "three copies")
+    wait_moved("m", *brokers)
+    brokers.wait_healthy()
+
+
+def operator_gives_up():
+    leader.busctl("topic", "create", "g", "-r", 2)
+    move("g", leader, second)
+    wait_moved("g", leader, second)
+    for value in "abc":
+        leader.busctl("produce", "g", stdin=value * 100 + "\n")
+    originals["g"] = stored(leader, "g")
+    assert second.stop() == 0, second.busd.tail()
+    brokers.wait_fenced(second)
+    flip(leader, 1, topic="g")
+    move("g", leader, first)
+    report = f"g-0 on broker {leader.node} (offsets 1 to 1; waiting for broker {second.node})"
+    brokers.until(lambda: report in leader.busctl("health", check=False).stdout, "the report")
+    assert stored(first, "g") == originals["g"][:1]
+    leader.busctl("cluster", "drain", second.node, "--force", "--reduce-replicas", "--no-wait")
+    wait_moved("g", leader, first)
+    brokers.until(lambda: stored(leader, "g") == stored(first, "g"), "equal replicas")
+    for broker in (leader, first):
+        assert broker.busctl("consume", "-e", "g").stdout.split() == ["a" * 100, "c" * 100]
+    leader.wait_problem("corrupt_records", False)
+
+
 with cluster.Cluster(3, settings=SETTINGS) as brokers:
     brokers.observer().busctl("topic", "create", "t", "-r", 3)
     leader = brokers.leader("t")
@@ -206,5 +274,9 @@ with cluster.Cluster(3, settings=SETTINGS) as brokers:
     tap.run("a repair resumes after a write error and a crash", repair_is_interrupted)
     tap.run("a compacted leader that cannot be repaired is copied", compacted_replica_is_copied)
     tap.run("a compacted log has no corruption, and takes an exact fit", compacted_log)
-    tap.case("the brokers shut down cleanly", all(b.stop() == 0 for b in brokers), brokers.logs())
+    tap.run("corruption that the cleaner finds is repaired", cleaner_finds_corruption)
+    tap.run("a leader that cannot be repaired blocks no new replica", move_waits_for_repair)
+    tap.run("only the operator gives up a copy on a broker that is down", operator_gives_up)
+    is_clean = all(broker.stop() == 0 for broker in brokers if broker.is_running())
+    tap.case("the brokers shut down cleanly", is_clean, brokers.logs())
 tap.done()

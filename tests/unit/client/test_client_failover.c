@@ -43,6 +43,8 @@ static struct {
     _Atomic int64_t clock_offset_ms;
     _Atomic int64_t epoch_end;
     _Atomic int32_t last_epoch;
+    _Atomic int64_t
+        lost_offset; /* if positive, has a placeholder; each response checks one batch */
 
     _Atomic int produces, resolves, attaches;
     _Atomic int32_t asked_epoch;
@@ -77,11 +79,14 @@ respond_to_produce(const struct fake_request *request)
 static void
 respond_to_resolve(const struct fake_request *request)
 {
-    state.asked_epoch = ((const struct resolve_appends_request *)request->message)->leader_epoch;
+    const struct resolve_appends_request *body = request->message;
+    state.asked_epoch = body->leader_epoch;
     int error = request->node == fake.leader ? state.resolve_error : BUS_ERR_NOT_LEADER_OR_FOLLOWER;
     struct resolve_appends_response response = {.error_code = (int16_t)error,
         .end_offset = state.epoch_end,
-        .last_epoch = state.last_epoch};
+        .last_epoch = state.last_epoch,
+        .checked_offset = state.lost_offset > 0 ? body->base_offset + 1 : -1,
+        .lost_count = state.lost_offset > 0 && body->base_offset == state.lost_offset};
     fake_respond(request, &response, NULL, 0);
 }
 
@@ -506,6 +511,22 @@ test_unknown_outcome(void)
 }
 
 static void
+test_corrupt_batch(void)
+{
+    set_up(0, DEFAULTS);
+    send_async(4);
+    state.epoch_end = 3;
+    state.last_epoch = 3;
+    state.lost_offset = 1;
+    depose_local_leader(1);
+    expect_offsets(3, 4, REMOTE_OFFSET);
+    expect_offsets(0, 1, 0);
+    expect_offsets(2, 3, 2);
+    CU_ASSERT_EQUAL(state.deliveries[1].error, -BUS_ERR_CORRUPT_MESSAGE);
+    tear_down();
+}
+
+static void
 test_close_in_doubt(void)
 {
     set_up(0, DEFAULTS);
@@ -526,9 +547,12 @@ test_outcomes(void)
     static const struct {
         struct epoch_resolution resolution;
         enum append_outcome outcome;
-    } rows[] = {{{20, 5}, OUTCOME_COMMITTED}, {{99, 5}, OUTCOME_COMMITTED}, {{10, 5}, OUTCOME_LOST},
-        {{0, -1}, OUTCOME_LOST}, {{10, -1}, OUTCOME_LOST}, {{99, 4}, OUTCOME_LOST},
-        {{99, -1}, OUTCOME_UNKNOWN}, {{99, 6}, OUTCOME_UNKNOWN}, {{15, 5}, OUTCOME_UNKNOWN}};
+    } rows[] = {{{20, 5, -1, 0}, OUTCOME_COMMITTED}, {{99, 5, 20, 0}, OUTCOME_COMMITTED},
+        {{10, 5, 10, 0}, OUTCOME_LOST}, {{0, -1, -1, 0}, OUTCOME_LOST},
+        {{10, -1, -1, 0}, OUTCOME_LOST}, {{99, 4, 20, 10}, OUTCOME_LOST},
+        {{99, -1, -1, 0}, OUTCOME_UNKNOWN}, {{99, 6, -1, 0}, OUTCOME_UNKNOWN},
+        {{15, 5, -1, 0}, OUTCOME_UNKNOWN}, {{99, 5, 20, 10}, OUTCOME_CORRUPT},
+        {{99, 5, 30, 10}, OUTCOME_COMMITTED}, {{99, 5, 10, 5}, OUTCOME_UNCHECKED}};
     for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++)
         CU_ASSERT_EQUAL(append_outcome(&rows[i].resolution, 5, 10, 20), rows[i].outcome);
 }
@@ -547,6 +571,7 @@ static const struct unit_case cases[] = {
     {"ignores the replicated offset of a later epoch", test_later_epoch},
     {"resends nothing after a new shm generation in the same epoch", test_same_epoch},
     {"does not resend a batch whose outcome is unknown", test_unknown_outcome},
+    {"fails only the batch that the followers never received", test_corrupt_batch},
     {"reports batches in doubt on close", test_close_in_doubt},
     {"decides the outcome of a batch", test_outcomes},
     {NULL, NULL},

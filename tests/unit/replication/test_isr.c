@@ -308,6 +308,25 @@ test_preferred_leader(void)
 }
 
 static void
+test_corrupt_replicas(void)
+{
+    begin("12", 10, 10, false);
+    partition.replicas[0] = 2;
+    partition.replicas[1] = 1;
+    struct follower_report corrupt = {
+        .end_offset = 10, .durable_offset = 10, .node_epoch = NODE_EPOCH, .is_corrupt = true};
+    isr_report(&state, isr_find_follower(&state, 2), &corrupt, input.now_ms);
+    isr_request_handover(&state, 3); /* which is not in sync */
+    step(IMBALANCE_MS);
+    CU_ASSERT_FALSE(state.is_handing_over);
+
+    isr_request_handover(&state, 2);
+    ASSERT_STEP(1, "");
+    input.is_sealed = true;
+    ASSERT_STEP(ISR_HANDOVER_TIMEOUT_MS / 2, "2:21");
+}
+
+static void
 test_running_clock(void)
 {
     struct running_clock clock = {0};
@@ -328,6 +347,7 @@ static const struct unit_case cases[] = {
     {"an epoch is committed when all members have reported and flushed", test_epoch_committed},
     {"a stopping leader hands over to a follower with the whole log", test_graceful_stop},
     {"the preferred leader takes over after the interval", test_preferred_leader},
+    {"a corrupt leader hands over, and is not preferred as a follower", test_corrupt_replicas},
     {"time in which busd did not run is not counted", test_running_clock},
     {NULL, NULL},
 };

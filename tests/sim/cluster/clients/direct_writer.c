@@ -166,7 +166,8 @@ on_resolution(struct writer *w, int topic, const struct resolve_appends_response
             sim_disconnect(&w->connection);
         return;
     }
-    struct epoch_resolution resolution = {response->end_offset, response->last_epoch};
+    struct epoch_resolution resolution = {
+        response->end_offset, response->last_epoch, response->checked_offset, response->lost_count};
     SIM_TRACE("%s: node %d says that epoch %d ends at %" PRId64, sim_topic_name(topic),
         w->connection.node, w->epoch, resolution.end_offset);
     while (w->done < w->sent) {
@@ -174,6 +175,8 @@ on_resolution(struct writer *w, int topic, const struct resolve_appends_response
         enum append_outcome outcome = append_outcome(&resolution, w->epoch, offset, offset + 1);
         SIM_MUST(outcome != OUTCOME_UNKNOWN || cluster.has_retention || sim_history_may_lose(topic),
             "%s: the outcome of a batch is unknown without retention", sim_topic_name(topic));
+        if (outcome == OUTCOME_UNCHECKED)
+            break;
         if (outcome == OUTCOME_COMMITTED)
             acknowledge_oldest(w, topic);
         else if (outcome == OUTCOME_LOST)
@@ -297,7 +300,8 @@ step(int topic)
         sim_send(c, API_RESOLVE_APPENDS, 0,
             &(struct resolve_appends_request){.topic_id = topic_id(topic),
                 .leader_epoch = w->epoch,
-                .end_offset = batch_at(w, w->sent - 1)->offset + 1});
+                .end_offset = batch_at(w, w->sent - 1)->offset + 1,
+                .base_offset = batch_at(w, w->done)->offset});
     else if (sim_is_idle(c) && w->done < w->created)
         sim_send(c, API_ATTACH_BROKER, 0, &(struct attach_broker_request){0});
 }
