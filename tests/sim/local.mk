@@ -15,6 +15,7 @@ tests_sim_sim_SOURCES = \
 	libbus/producer/append_outcome.c \
 	tests/sim/ages.c \
 	tests/sim/cluster/bad_host/bad_host.c \
+	tests/sim/cluster/bad_host/corruption.c \
 	tests/sim/cluster/bad_host/crashes.c \
 	tests/sim/cluster/bad_host/disks.c \
 	tests/sim/cluster/bad_host/fault.h \

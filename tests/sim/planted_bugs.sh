@@ -146,4 +146,31 @@ plant "return to a preferred leader as soon after a fault" busd/replication/isr.
 plant "return to a preferred leader that cannot be reached" busd/replication/isr.c \
     '!is_healthy(input, preferred)' '!is_available(input, preferred)' \
     'leads again too soon' firewall-then-wait
+plant "scrub nothing unless a read fails" busd/replication/scrub/scrub.c \
+    'now_ms - health->since_ms >= interval_ms' 'false' \
+    'not repaired in time' bit-flip
+plant "send a placeholder without asking the other replicas" busd/replication/leader.c \
+    'offset >= replica->sent_offset' 'true' \
+    'R2: ' bit-flip-move
+plant "give up a range that a broker which is down may have" busd/replication/scrub/repair.c \
+    'has_none ? INT64_MAX : -1' 'has_none || true ? INT64_MAX : -1' \
+    'R2: |tells a consumer to skip' last-copy
+plant "never pass a range that all replicas have lost" busd/replication/scrub/repair.c \
+    'is_lost && replica->role == REPLICA_LEADING' 'false' \
+    'not built in time' lost-batch
+plant "keep a leader that cannot be repaired in place" busd/replication/scrub/repair.c \
+    'isr_request_handover(&replica->isr, s->repair.successor);' '' \
+    'no recovery' lost-batch
+plant "let a direct writer see its lost batch as committed" busd/replication/leader.c \
+    'log_fence_writers(replica->log->log) != 0' 'false' \
+    'corrupt batch .* is acknowledged' invalid-batch
+plant "resolve a lost batch as committed" busd/api/data/resolve_appends.c \
+    '!batch_is_placeholder(&header)' 'true' \
+    'corrupt batch .* is acknowledged' invalid-batch
+plant "truncate a replica at an invalid header" busd/storage/manager/indexer.c \
+    'rc == READER_END && index->position >= indexer->flushed' 'index->position > 0' \
+    'has cost other records' invalid-batch
+plant "replay committed offsets past corruption" busd/coordinator/offsets/log_writer.c \
+    'replica_expects_repair(partition->handle, partition->applied)' 'false' \
+    'returns offset commit' bit-flip
 exit "$bad"

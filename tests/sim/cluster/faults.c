@@ -106,13 +106,7 @@ lose_tail(int32_t node, int64_t ms)
         node = p->leader;
         ms = 1;
     }
-    /* An unreplicated log continues after a gap. Once it has had a second replica, busd expects a
-     * repair of that gap, and can never copy the log to another one. */
-    const struct topic_image *own =
-        sim_broker(node)
-            ? image_find_topic(&sim_broker(node)->controller->image, sim_topic_name(topic))
-            : NULL;
-    if (!own || own->partitions->replica_count == 1 || p->replica_count == 1)
+    if (!p || !sim_broker(node))
         return;
     kill_busd(node, ms);
     if (!sim_disk_lose_tail(sim_host(node), sim_topic_name(topic)))

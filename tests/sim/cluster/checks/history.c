@@ -31,7 +31,7 @@ struct position {
     struct record *records;
     const struct record *on[NODES]; /* what each replica last had here; may be NULL */
     const struct record *visible;   /* what consumers could last read here; may be NULL */
-    bool is_committed;
+    bool is_committed, is_excused;
     uint32_t committed_crc;
     struct sim_value committed_value;
 };
@@ -52,6 +52,7 @@ struct replica_copy {
     int32_t boots;
     /* Until it is in sync again: it has reported a failure, or has lost records. */
     bool has_failed, is_corrupt;
+    bool needs_repair; /* what it cannot read counts as present meanwhile */
 };
 
 static struct topic {
@@ -143,6 +144,8 @@ static bool
 add_committed(struct topic *t, int64_t offset, uint32_t crc, struct sim_value value)
 {
     struct position *position = position_at(t, offset);
+    if (position->is_excused)
+        return true;
     if (position->is_committed || t->may_lose)
         return t->may_lose || position->committed_crc == crc;
     position->is_committed = true;
@@ -202,6 +205,8 @@ read_batches(struct topic *t, int32_t node, struct log *log, int64_t offset)
     struct batch_header header;
     int rc = log_read(log, &options, &slice);
     int64_t next_offset = slice.next_offset > offset ? slice.next_offset : offset + 1;
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE && t->replicas[node].needs_repair)
+        return next_offset;
     SIM_MUST((rc == 0 && slice.bytes > 0) || t->may_lose || t->replicas[node].is_corrupt,
         "%s: node %d cannot read offset %" PRId64 ": %s", t->name, node, offset, err_text());
     buf_clear(&bytes);
@@ -380,6 +385,76 @@ on_metadata_record(const struct metadata_record *record)
     }
 }
 
+/* ---- corruption ------------------------------------------------------------------------------ */
+
+void
+sim_history_add_corruption(int topic, int32_t node)
+{
+    topics[topic].replicas[node].needs_repair = true;
+}
+
+static bool
+is_readable(const struct topic_image *image, int32_t node)
+{
+    struct broker *broker = sim_broker_enter(node);
+    struct cached_log *log = broker ? log_cache_find(&broker->cache, image->id.b, 0) : NULL;
+    struct log_bounds bounds = {0};
+    bool ok = log && log->log && log_bounds(log->log, &bounds) == 0;
+    struct log_read_options options = {
+        .offset = bounds.start_offset, .max_bytes = 1 << 20, .isolation = LOG_READ_END};
+    while (ok && options.offset < bounds.end_offset) {
+        struct log_slice slice;
+        ok = log_read(log->log, &options, &slice) == 0 && slice.bytes > 0;
+        options.offset = slice.next_offset;
+        log_slice_release(&slice);
+    }
+    sim_broker_leave();
+    return ok;
+}
+
+bool
+sim_history_is_repaired(int topic)
+{
+    struct topic *t = &topics[topic];
+    const struct topic_image *image = image_find_topic(sim_metadata(), t->name);
+    for (int32_t i = 0; image && i < image->partitions->replica_count; i++) {
+        int32_t node = image->partitions->replicas[i];
+        struct replica_copy *r = &t->replicas[node];
+        if (r->needs_repair && !is_readable(image, node))
+            return false;
+        if (r->needs_repair)
+            r->starts = -1; /* the next step compares the whole log with the history */
+        r->needs_repair = false;
+    }
+    return true;
+}
+
+void
+sim_history_excuse(int topic, int64_t offset)
+{
+    struct position *position = position_at(&topics[topic], offset);
+    position->is_excused = true;
+    position->is_committed = false;
+}
+
+bool
+sim_history_is_excused(int topic, int64_t offset, int64_t end_offset)
+{
+    while (offset < end_offset && position_at(&topics[topic], offset)->is_excused)
+        offset++;
+    return offset == end_offset;
+}
+
+bool
+sim_history_has_replaced(int topic, int64_t offset)
+{
+    const struct topic *t = &topics[topic];
+    for (size_t i = (size_t)offset; i < t->position_count; i++)
+        if (t->positions[i].records && t->positions[i].records->next)
+            return true;
+    return false;
+}
+
 /* ---- R2 -------------------------------------------------------------------------------------- */
 
 static void
@@ -488,7 +563,7 @@ topic_problem(struct topic *t)
                                : "a replica lags behind its leader";
         }
     }
-    return NULL;
+    return sim_history_is_repaired((int)(t - topics)) ? NULL : "a replica is not repaired";
 }
 
 const char *
@@ -509,7 +584,7 @@ check_same_as_leader(struct topic *t, int32_t node, int32_t leader)
     for (; i < own->end_offset; i++) {
         const struct position *position = position_at(t, i);
         const struct record *record = position->on[node], *expected = position->on[leader];
-        SIM_MUST(record == expected || !expected,
+        SIM_MUST(record == expected || !expected || position->is_excused,
             "R3: %s: node %d has a record of epoch %d at offset %" PRId64
             ", but its leader one of epoch %d",
             t->name, node, record ? record->epoch : -1, i, expected ? expected->epoch : -1);

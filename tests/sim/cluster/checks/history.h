@@ -42,6 +42,21 @@ void sim_history_add_read(int topic, int32_t node, const uint8_t *batch, size_t 
 /** Records that a fault has destroyed records of a replica. */
 void sim_history_add_loss(int topic, int32_t node);
 
+/** Records that a running replica has a corrupt batch, which busd must repair or replace. */
+void sim_history_add_corruption(int topic, int32_t node);
+
+/** Returns true if all those replicas of a topic are readable again. The reads start repairs. */
+bool sim_history_is_repaired(int topic);
+
+/** Records that no replica has an intact copy of the batch at `offset`. No rule applies to it. */
+void sim_history_excuse(int topic, int64_t offset);
+
+/** Returns true if sim_history_excuse() was called for all offsets in [offset, end_offset). */
+bool sim_history_is_excused(int topic, int64_t offset, int64_t end_offset);
+
+/** Returns true if a record has been truncated at or after `offset`, and replaced by another. */
+bool sim_history_has_replaced(int topic, int64_t offset);
+
 /** Returns true if the faults may have cost a topic committed records. */
 bool sim_history_may_lose(int topic);
 

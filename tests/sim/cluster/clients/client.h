@@ -39,4 +39,10 @@ struct sim_wait sim_commit_wait(int topic);
 void sim_build_batch(
     struct buf *batch, struct sim_value value, int64_t producer_id, int32_t base_sequence);
 
+/** Makes the consumer of a topic read it again from offset 0. */
+void sim_consumer_rewind(int topic);
+
+/** Makes the direct writer of a topic corrupt the next batch that it appends, and not kick busd. */
+void sim_direct_writer_corrupt_next(int topic);
+
 #endif

@@ -21,7 +21,7 @@ read_records(struct consumer *c, int topic, const struct fetch_response_topic_pa
     for (int32_t at = 0; at < result->records.len; at += (int32_t)batch_bytes(&header)) {
         const uint8_t *batch = result->records.data + at;
         MUST(batch_header_read(batch, (size_t)(result->records.len - at), &header) == BATCH_OK);
-        SIM_MUST(header.base_offset == c->position ||
+        SIM_MUST(sim_history_is_excused(topic, c->position, header.base_offset) ||
                      (header.base_offset > c->position && sim_history_may_lose(topic)),
             "%s: node %d returns offset %" PRId64 " for offset %" PRId64, sim_topic_name(topic),
             node, header.base_offset, c->position);
@@ -42,7 +42,11 @@ on_response(struct consumer *c, int topic, const struct fetch_response_topic_par
         SIM_TRACE("%s: offset %" PRId64 " is out of range on node %d", sim_topic_name(topic),
             c->position, c->connection.node);
         c->position = sim_history_start_offset(topic);
-    } else if (result->error_code == BUS_ERR_CORRUPT_MESSAGE && sim_history_may_lose(topic)) {
+    } else if (result->error_code == BUS_ERR_CORRUPT_MESSAGE) {
+        SIM_MUST(sim_history_may_lose(topic) ||
+                     sim_history_is_excused(topic, c->position, c->position + 1),
+            "%s: node %d tells a consumer to skip offset %" PRId64 ", which a replica has",
+            sim_topic_name(topic), c->connection.node, c->position);
         c->position++;
     }
     if (result->error_code != 0 || random_chance(5))
@@ -71,6 +75,13 @@ step(int topic)
         .topics = &data,
         .topics_count = 1};
     sim_send(&c->connection, API_FETCH, 11, &request);
+}
+
+void
+sim_consumer_rewind(int topic)
+{
+    sim_disconnect(&consumers[topic].connection);
+    consumers[topic].position = 0;
 }
 
 static bool

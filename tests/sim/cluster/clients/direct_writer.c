@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "producer/append_outcome.h"
+#include "record/batch_header.h"
 #include "shm/append.h"
 #include "shm/broker_page.h"
 #include "shm/flush.h"
@@ -31,8 +32,10 @@ static struct writer {
         struct buf bytes;
         int64_t offset;
         bool began_when_calm;
+        bool is_corrupt; /* in the log */
     } batches[WINDOW];
     bool has_recovered;
+    bool corrupts_next;
 
     /* While it is not attached, the appended batches are in doubt. */
     bool is_attached;
@@ -61,6 +64,8 @@ static void
 acknowledge_oldest(struct writer *w, int topic)
 {
     struct batch *batch = batch_at(w, w->done++);
+    SIM_MUST(!batch->is_corrupt, "%s: the corrupt batch at offset %" PRId64 " is acknowledged",
+        sim_topic_name(topic), batch->offset);
     sim_history_add_ack(topic, batch->offset, &batch->bytes);
     w->has_recovered = batch->began_when_calm;
     w->progress_ms = sim_now();
@@ -175,6 +180,9 @@ on_resolution(struct writer *w, int topic, const struct resolve_appends_response
         enum append_outcome outcome = append_outcome(&resolution, w->epoch, offset, offset + 1);
         SIM_MUST(outcome != OUTCOME_UNKNOWN || cluster.has_retention || sim_history_may_lose(topic),
             "%s: the outcome of a batch is unknown without retention", sim_topic_name(topic));
+        SIM_MUST(outcome != OUTCOME_CORRUPT || sim_history_may_lose(topic) ||
+                     sim_history_is_excused(topic, offset, offset + 1),
+            "%s: an intact batch is reported as corrupt", sim_topic_name(topic));
         if (outcome == OUTCOME_UNCHECKED)
             break;
         if (outcome == OUTCOME_COMMITTED)
@@ -201,8 +209,14 @@ may_append(const struct writer *w)
            (sim_now() < w->lease_ms && !(page_flags(w) & SHM_FLAG_BELOW_MIN_ISR));
 }
 
+void
+sim_direct_writer_corrupt_next(int topic)
+{
+    writers[topic].corrupts_next = true;
+}
+
 static void
-append(struct writer *w)
+append(struct writer *w, int topic)
 {
     struct batch *batch = batch_at(w, w->sent);
     struct append_batch request = {.bytes = batch->bytes.data,
@@ -210,12 +224,25 @@ append(struct writer *w)
         .offset_count = 1,
         .flush = page_flags(w) & SHM_FLAG_FLUSH_ON_ACK};
     struct append_result result;
+    batch->is_corrupt = w->corrupts_next && !cluster.is_calm;
+    size_t at = !batch->is_corrupt  ? 0
+                : random_chance(50) ? BATCH_AT_MAGIC
+                                    : request.size_bytes - 1;
+    batch->bytes.data[at] ^= batch->is_corrupt;
     int rc = shm_append(&w->mapping, &request, 0, &result);
+    batch->bytes.data[at] ^= batch->is_corrupt;
     MUST(rc != APPEND_BUSY && rc != APPEND_IN_DOUBT); /* no other thread runs meanwhile */
     if (rc != APPEND_DONE)
         return;
-    if (result.must_kick)
+    if (batch->is_corrupt) {
+        SIM_TRACE("%s: a corrupt batch is appended on node %d at offset %" PRId64,
+            sim_topic_name(topic), w->node, result.base_offset);
+        sim_history_add_corruption(topic, w->node);
+        sim_history_excuse(topic, result.base_offset);
+        w->corrupts_next = false;
+    } else if (result.must_kick) {
         kick(w);
+    }
     w->epoch = result.leader_epoch;
     batch->offset = result.base_offset;
     w->sent++;
@@ -263,7 +290,7 @@ step_attached(struct writer *w, int topic)
         return;
     }
     if (w->sent < w->created && may_append(w))
-        append(w);
+        append(w, topic);
     if (w->missing_seq >= 0 && is_connected && sim_is_idle(&w->connection))
         sim_send(&w->connection, API_OPEN_SEGMENT, 0,
             &(struct open_segment_request){.topic_id = topic_id(topic),

@@ -371,6 +371,21 @@ sim_disk_lose_tail(struct sim_host *host, const char *topic)
     return is_lost;
 }
 
+void
+sim_disk_flip_bit(int fd, int64_t position, int bit)
+{
+    char path[32];
+    uint8_t byte;
+    snprintf(path, sizeof path, "/proc/self/fd/%d", fd); /* it may be open only for reading */
+    MUST((fd = open(path, O_RDWR | O_CLOEXEC)) >= 0 && pread(fd, &byte, 1, position) == 1);
+    byte ^= (uint8_t)(1U << bit);
+    MUST(pwrite(fd, &byte, 1, position) == 1);
+    struct buf *flushed = &get_inode(fd, "")->flushed;
+    if ((size_t)position < flushed->length)
+        flushed->data[position] = byte;
+    close(fd);
+}
+
 /* ---- flushes --------------------------------------------------------------------------------- */
 
 void

@@ -60,6 +60,9 @@ void sim_disk_wipe(struct sim_host *host);
  */
 bool sim_disk_lose_tail(struct sim_host *host, const char *topic);
 
+/** Flips a bit of an open file, both in the page cache and on the disk. */
+void sim_disk_flip_bit(int fd, int64_t position, int bit);
+
 /** Deletes a directory with all its contents, if it exists. */
 void sim_remove_tree(const char *path);
 

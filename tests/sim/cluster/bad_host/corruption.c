@@ -1,0 +1,279 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The faults that corrupt batches while busd runs, and that recovery does not see.
+ */
+#include "base/check.h"
+#include "base/math.h"
+#include "coordinator/offsets/offsets.h"
+#include "record/batch_header.h"
+#include "replication/replica.h"
+#include "sim/cluster/bad_host/fault.h"
+#include "sim/cluster/bad_host/promise.h"
+#include "sim/cluster/busd.h"
+#include "sim/cluster/checks/history.h"
+#include "sim/cluster/checks/metadata.h"
+#include "sim/cluster/clients/client.h"
+#include "sim/cluster/machine/disk.h"
+#include "sim/cluster/operator/proposal.h"
+#include "storage/log/checkpoint.h"
+#include "storage/log/log_internal.h"
+
+#include <inttypes.h>
+
+enum { REPAIR_MS_MAX = 15000, PROPOSAL_INTERVAL_MS = 500, SCRUB_INTERVAL_MS = 4000 };
+
+static int topic; /* that is corrupted */
+
+static const struct topic_image *
+topic_image(void)
+{
+    return image_find_topic(
+        sim_metadata(), topic == TOPIC_OFFSETS ? OFFSETS_TOPIC : sim_topic_name(topic));
+}
+
+/* ---- flipping bits --------------------------------------------------------------------------- */
+
+/** Returns the log of a running broker, or NULL. Call sim_broker_leave() afterwards. */
+static struct cached_log *
+enter_log(int32_t node)
+{
+    struct broker *broker = sim_broker_enter(node);
+    struct cached_log *log = broker ? log_cache_find(&broker->cache, topic_image()->id.b, 0) : NULL;
+    return log && log->log ? log : NULL;
+}
+
+/** Returns the offset below which a replica's records are committed, and not read by recovery. */
+static int64_t
+stable_offset(int32_t node)
+{
+    struct cached_log *log = enter_log(node);
+    int64_t offset =
+        log ? min_i64(replica_committed_offset(log), log_get_checkpoint(log->log).durable_offset)
+            : 0;
+    sim_broker_leave();
+    return offset;
+}
+
+/** Avoids the fields in which only a scrub finds corruption, if at all; see CAVEATS in busd(8). */
+static int64_t
+choose_byte(size_t bytes)
+{
+    int64_t at = random_between(0, random_chance(50) ? BATCH_HEADER_BYTES - 1 : (int64_t)bytes - 1);
+    bool is_epoch = at >= BATCH_AT_LEADER_EPOCH && at < BATCH_AT_MAGIC;
+    return is_epoch || (topic == TOPIC_OFFSETS && at < BATCH_AT_LENGTH) ? BATCH_AT_CRC : at;
+}
+
+static void
+flip_bit(int32_t node, int64_t offset)
+{
+    struct log_read_options options = {
+        .offset = offset, .max_bytes = 1, .isolation = LOG_READ_END, .at_least_one = true};
+    struct log_slice slice;
+    struct log *log = enter_log(node)->log;
+    if (log_read(log, &options, &slice) == 0 && slice.bytes > 0) {
+        int64_t at = choose_byte(slice.bytes);
+        SIM_TRACE("%s: node %d flips a bit in byte %" PRId64 " of the batch at offset %" PRId64,
+            topic_image()->name, node, at, offset);
+        sim_disk_flip_bit(slice.fd, slice.position + at, (int)random_below(8));
+        sim_history_add_corruption(topic, node);
+    }
+    log_slice_release(&slice);
+    for (size_t i = 0; i < log->count; i++) /* busd trusts a batch for a second after a check */
+        log->segments[i]->verified = (struct range_set){0};
+    sim_broker_leave();
+}
+
+/** Flips bits in one to three batches. Returns false if the replica has none that is stable. */
+static bool
+flip_bits(int32_t node)
+{
+    int64_t end_offset = stable_offset(node);
+    for (int64_t i = random_between(1, 3); end_offset > 0 && i > 0; i--)
+        flip_bit(node, random_between(0, end_offset - 1));
+    return end_offset > 0;
+}
+
+/** Flips a bit in the same batch on all replicas but `intact`. Returns its offset, or -1. */
+static int64_t
+flip_everywhere(int32_t intact)
+{
+    const struct partition_info *p = topic_image()->partitions;
+    int64_t end_offset = INT64_MAX;
+    for (int32_t i = 0; i < p->replica_count; i++)
+        if (p->replicas[i] != intact)
+            end_offset = min_i64(end_offset, stable_offset(p->replicas[i]));
+    int64_t offset = end_offset > 0 ? random_between(0, end_offset - 1) : -1;
+    for (int32_t i = 0; offset >= 0 && i < p->replica_count; i++)
+        if (p->replicas[i] != intact)
+            flip_bit(p->replicas[i], offset);
+    return offset;
+}
+
+/* ---- the operator ---------------------------------------------------------------------------- */
+
+static void
+propose(const struct metadata_record *record)
+{
+    static int64_t next_ms;
+    int32_t via = random_node();
+    if (sim_now() < next_ms || !sim_broker_is_serving(via))
+        return;
+    next_ms = sim_now() + PROPOSAL_INTERVAL_MS;
+    sim_propose(via, record);
+}
+
+/** Adds a replica, or removes one other than `kept`. Returns true once there are `count`. */
+static bool
+resize(int32_t count, int32_t kept)
+{
+    const struct partition_info *p = topic_image()->partitions;
+    struct partition_change change = {.partition_epoch = p->partition_epoch, .isr = {{kept}, 1}};
+    struct replica_assignment *target = &change.isr;
+    if (p->target.count > 0 || p->replica_count == count)
+        return p->target.count == 0;
+    for (int32_t i = 0; target->count < count; i++) {
+        int32_t node = i < p->replica_count ? p->replicas[i] : random_node();
+        if (!nodes_contain(target->nodes, target->count, node))
+            target->nodes[target->count++] = node;
+    }
+    propose(&(struct metadata_record){.type = METADATA_PARTITION_REASSIGN,
+        .id = topic_image()->id,
+        .partitions = &change,
+        .partition_count = 1});
+    return false;
+}
+
+/* ---- the faults ------------------------------------------------------------------------------ */
+
+static enum { BEFORE_FLIP, AFTER_FLIP, DONE } stage;
+static int64_t flipped_ms;
+
+static void
+choose_topic(int32_t node)
+{
+    (void)node;
+    topic = bad_host_topic();
+}
+
+static void
+choose_any_topic(int32_t node)
+{
+    const struct partition_info *p = sim_partition(OFFSETS_TOPIC);
+    bool has_offsets = nodes_contain(p->replicas, p->replica_count, node);
+    topic = has_offsets && random_chance(30) ? TOPIC_OFFSETS : bad_host_topic();
+}
+
+static void
+end_flipping(void)
+{
+    stage = AFTER_FLIP;
+    flipped_ms = sim_now();
+}
+
+static bool
+is_overdue(void)
+{
+    return stage != BEFORE_FLIP && sim_now() - flipped_ms > REPAIR_MS_MAX &&
+           promise_elapsed_ms() > REPAIR_MS_MAX;
+}
+
+/** A consumer or the scrubber finds the corruption. */
+static void
+step_scrub(int32_t node)
+{
+    struct sim_settings s = {0};
+    sim_settings_add(&s, "log.scrub.interval.ms", SCRUB_INTERVAL_MS);
+    if (!settings_is_set(&sim_metadata()->settings, BROKER_LOG_SCRUB_INTERVAL_MS))
+        propose(&(struct metadata_record){.type = METADATA_BROKER_ALTER,
+            .node = -1,
+            .settings = s.changes,
+            .setting_count = s.count});
+    if (stage == BEFORE_FLIP && flip_bits(node)) {
+        end_flipping();
+        if (topic < TOPICS)
+            sim_consumer_rewind(topic);
+    }
+    SIM_MUST(!is_overdue() || sim_history_is_repaired(topic), "a replica is not repaired in time");
+}
+
+static void
+add_replica(int32_t node)
+{
+    if (stage == AFTER_FLIP && resize(3, node))
+        stage = DONE;
+    SIM_MUST(stage == DONE || !is_overdue(), "a new replica is not built in time");
+}
+
+/** Only a new replica reads the corrupt batches. */
+static void
+step_move(int32_t node)
+{
+    if (stage == BEFORE_FLIP && resize(2, node) && flip_bits(node))
+        end_flipping();
+    add_replica(node);
+}
+
+/** The new replica gets a placeholder, and the two others must then be copied again. */
+static void
+step_lost_batch(int32_t node)
+{
+    int64_t offset = stage == BEFORE_FLIP && resize(2, node) ? flip_everywhere(-1) : -1;
+    if (offset >= 0) {
+        sim_history_excuse(topic, offset);
+        end_flipping();
+        sim_consumer_rewind(topic);
+    }
+    add_replica(node);
+}
+
+/** The bad host is down, and has the only intact copy of a batch. Its readers must wait. */
+static void
+step_last_copy(int32_t node)
+{
+    sim_broker_crash(node, CRASH_KILL, WHOLE_FAULT_MS);
+    if (stage == BEFORE_FLIP && flip_everywhere(node) >= 0) {
+        end_flipping();
+        sim_consumer_rewind(topic);
+    }
+    if (stage == AFTER_FLIP && cluster.size > 3)
+        (void)resize(4, node);
+}
+
+static int64_t first_offset;
+static int32_t first_starts;
+
+static int32_t
+count_starts(void)
+{
+    int32_t starts = 0;
+    for (int32_t node = 1; node <= cluster.size; node++)
+        starts += sim_broker(node) ? sim_broker_starts(node) : 0;
+    return starts;
+}
+
+static void
+begin_invalid_batch(int32_t node)
+{
+    (void)node;
+    first_offset = sim_history_end_offset(topic);
+    first_starts = count_starts();
+    sim_direct_writer_corrupt_next(topic);
+}
+
+/** Without a restart, not even a record with acks=1 may be lost. */
+static void
+end_invalid_batch(int32_t node)
+{
+    (void)node;
+    SIM_MUST(first_offset < 0 || count_starts() != first_starts ||
+                 !sim_history_has_replaced(topic, first_offset),
+        "a corrupt batch has cost other records");
+}
+
+HOST_FAULT(bit_flip, .name = "bit-flip", .prepare = choose_any_topic, .step = step_scrub)
+HOST_FAULT(bit_flip_move, .name = "bit-flip-move", .prepare = choose_topic, .step = step_move,
+    .strikes_leader = true)
+HOST_FAULT(lost_batch, .name = "lost-batch", .prepare = choose_topic, .step = step_lost_batch)
+HOST_FAULT(last_copy, .name = "last-copy", .prepare = choose_topic, .step = step_last_copy,
+    .health_words = "waiting for")
+HOST_FAULT(invalid_batch, .name = "invalid-batch", .prepare = choose_topic,
+    .begin = begin_invalid_batch, .end = end_invalid_batch, .strikes_leader = true)
