@@ -187,7 +187,7 @@ cluster_join_open(const struct config *config, const char *data_dir, struct cont
 {
     struct local_member m = {.controller = controller, .data_dir = data_dir};
     const char *listener = settings_text(&config->settings, BROKER_CLUSTER_LISTENER);
-    const char *token_path = config->flags.join;
+    const char *token_path = config->token[0] ? config->token : NULL;
     int rc = controller_check_revoked(controller);
     if (rc == 0)
         rc = version_check_local(&controller->image);

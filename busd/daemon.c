@@ -757,7 +757,7 @@ static int
 open_transport(struct daemon *d)
 {
     /* A join cannot be undone, so a second broker on a host must first get its own socket. */
-    int rc = d->config->flags.join ? unix_listener_prepare(d->socket) : 0;
+    int rc = d->config->token[0] ? unix_listener_prepare(d->socket) : 0;
     if (rc == 0)
         rc = cluster_join_open(d->config, d->data_dir, &d->controller, &d->transport);
     if (d->transport)

@@ -16,6 +16,8 @@
 #include <string.h>
 #include <unistd.h>
 
+#define SYSTEM_FILE "/etc/shmbus/busd.conf"
+
 /* ---- command line ---------------------------------------------------------------------------- */
 
 static bool
@@ -308,7 +310,7 @@ find_default_file(char path[CONFIG_PATH_BYTES_MAX])
         fits = format_path(path, getenv_dir("HOME"), "/.config/shmbus/busd.conf");
     if (fits && access(path, F_OK) == 0)
         return;
-    if (!format_path(path, "/etc/shmbus/busd.conf", "") || access(path, F_OK) < 0)
+    if (!format_path(path, SYSTEM_FILE, "") || access(path, F_OK) < 0)
         path[0] = '\0';
 }
 
@@ -357,6 +359,21 @@ apply_system_defaults(struct settings *settings)
     return rc;
 }
 
+/** The system service has a fixed command line, so it finds its token beside its configuration. */
+static int
+find_token(struct config *config)
+{
+    const char *file = config->file[0] ? config->file : SYSTEM_FILE, *slash = strrchr(file, '/');
+    if (config->flags.join)
+        return format_path(config->token, config->flags.join, "") ? 0
+                                                                  : fail_path_too_long("--join");
+    int n = snprintf(config->token, sizeof config->token, "%.*stoken",
+        slash ? (int)(slash - file) + 1 : 0, file);
+    if (!config->flags.system || n >= CONFIG_PATH_BYTES_MAX || access(config->token, F_OK) < 0)
+        config->token[0] = '\0';
+    return 0;
+}
+
 int
 config_load(const struct config_flags *flags, struct config *config)
 {
@@ -373,6 +390,8 @@ config_load(const struct config_flags *flags, struct config *config)
         rc = apply_flags(flags, &config->settings);
     if (rc == 0 && flags->system)
         rc = apply_system_defaults(&config->settings);
+    if (rc == 0)
+        rc = find_token(config);
     if (rc == 0)
         rc = settings_check_broker(&config->settings);
     if (rc < 0)

@@ -23,8 +23,9 @@ struct config_flags {
 
 struct config {
     struct config_flags flags;
-    struct settings settings;         /* values from the file and the flags */
-    char file[CONFIG_PATH_BYTES_MAX]; /* the file that was read, or "" */
+    struct settings settings;          /* values from the file and the flags */
+    char file[CONFIG_PATH_BYTES_MAX];  /* the file that was read, or "" */
+    char token[CONFIG_PATH_BYTES_MAX]; /* --join, the token that --system has found, or "" */
 };
 
 /** The action that the command line selects. */

@@ -24,6 +24,11 @@ systemd_is_intact() {
     [ -z "$(dpkg --verify systemd)" ]
 }
 
+# has_replaced PID: the service runs again, in another process.
+has_replaced() {
+    [ "$(systemctl show -P MainPID shmbus)" != "$1" ] && systemctl is-active --quiet shmbus
+}
+
 as_anna() {
     runuser -u anna -- "$@"
 }
@@ -46,6 +51,32 @@ tests/packages/check.sh
 echo "== install"
 install_from ./build/deb
 systemctl is-active shmbus
+
+echo "== the service is restarted more often than systemd's default limit allows"
+systemd-analyze verify --man=no shmbus.service
+for _ in {1..8}; do
+    old_daemon=$(systemctl show -P MainPID shmbus)
+    kill -KILL "$old_daemon"
+    wait_until has_replaced "$old_daemon"
+done
+
+echo "== join a cluster without a change to the unit, and become a single broker again"
+busd --data /root/inviter --socket /root/inviter.sock --config /dev/null --set listeners= \
+    --set cluster.listener=localhost:9193 &
+inviter=$!
+wait_until shmbusctl --socket /root/inviter.sock topic list
+shmbusctl --socket /root/inviter.sock cluster invite |
+    install -m 600 -o shmbus /dev/stdin /etc/shmbus/token
+echo 'cluster.listener = localhost:9192' >>/etc/shmbus/busd.conf
+systemctl restart shmbus
+wait_until shmbusctl topic create replicated -r 2
+systemctl stop shmbus
+kill "$inviter"
+wait "$inviter"
+sed -i '/^cluster.listener/d' /etc/shmbus/busd.conf
+rm /etc/shmbus/token
+find /var/lib/shmbus -mindepth 1 -delete
+systemctl start shmbus
 
 echo "== use"
 # The null runner cannot know that this is a container.

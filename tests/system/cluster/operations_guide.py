@@ -2,8 +2,8 @@
 """Runs the commands of docs/operations.md, in their order, against real brokers.
 
 Each host is a directory and a loopback address, which replace the paths and names in the commands.
-This test stands in for systemctl, with the command lines of the unit file and of the guide's
-drop-in, and causes the failures that a section presumes. All other commands run in bash."""
+This test stands in for systemctl, with the command line of the unit file, and causes the failures
+that a section presumes. All other commands run in bash."""
 
 import os
 import re
@@ -56,8 +56,7 @@ class Host:
         return text
 
     def command(self):
-        has_drop_in = (self.etc / "token").exists() or self.name == "host-a" and len(hosts) > 1
-        arguments = shlex.split(self.localize(arguments_of(GUIDE if has_drop_in else UNIT)))
+        arguments = shlex.split(self.localize(arguments_of(UNIT)))
         return [harness.BUILD / "busd/busd", "--config", self.etc / "busd.conf", *arguments]
 
     def systemctl(self, action):
@@ -173,7 +172,6 @@ def is_complete():
     assert commands == len(re.findall(r"^    \S", GUIDE, re.M)), "a command has no prompt"
     anchors = {title.lower().replace(" ", "-") for title in sections()}
     assert set(re.findall(r"\]\(#(.+?)\)", GUIDE)) <= anchors
-    assert arguments_of(GUIDE).startswith(arguments_of(UNIT) + " --join ")
 
 
 def run():
@@ -184,6 +182,6 @@ def run():
 
 os.umask(0o022)  # busd refuses a configuration file that others may write
 hosts = {}
-tap.run("the guide's links and prompts are valid, and its drop-in fits the unit", is_complete)
+tap.run("the guide's links and prompts are valid", is_complete)
 tap.run("the commands of the guide work", run)
 tap.done()

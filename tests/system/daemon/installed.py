@@ -135,6 +135,8 @@ def unit_and_completion():
     for when in "Wants", "After":  # a service without capabilities cannot autoload the module
         assert re.search(rf"^{when}=.*\bmodprobe@tls\.service", unit, re.M), unit
     assert re.search(r"^ExecStart=.* --system\b", unit, re.M), unit
+    for line in "Restart=on-failure", "StartLimitIntervalSec=0", "RestartPreventExitStatus=2 78":
+        assert line in unit.splitlines(), line
     created = re.findall(r"^[ug] (\S+)", installed_file("shmbus.conf").read_text(), re.M)
     assert created == ["shmbus", "shmbus-direct", "shmbus-admin"], created
     # Without netlink, all local Kafka clients would have one share of the connections.
