@@ -8,6 +8,7 @@
 
 #include "cluster_join.h"
 
+#include "base/check.h"
 #include "base/err.h"
 #include "base/programs.h"
 #include "base/trace.h"
@@ -19,38 +20,80 @@
 #include "transport/join.h"
 #include "transport/key.h"
 
+#include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
+/** The addresses in the settings. */
+struct cluster_addresses {
+    struct endpoint listener, advertised;
+    size_t bootstrap_count;
+    struct endpoint bootstrap_endpoints[LISTENERS_MAX];
+    struct transport_address bootstrap[LISTENERS_MAX]; /* borrows from `bootstrap_endpoints` */
+};
+
+_Static_assert((int)LISTENERS_MAX <= (int)TRANSPORT_BOOTSTRAP_MAX, "all servers are tried");
+
 struct local_member {
     struct controller *controller;
     const char *data_dir;
-    struct endpoint listener;
+    struct cluster_addresses addresses;
     uint8_t seed[PEER_SEED_BYTES];
     char key_path[CONFIG_PATH_BYTES_MAX + 16];
     char members_path[CONFIG_PATH_BYTES_MAX + 16];
 };
 
 static int
-parse_listener(const char *text, struct endpoint *listener)
+parse_bootstrap_servers(const struct settings *settings, struct cluster_addresses *addresses)
 {
-    const char *problem = NULL;
-    if (strstr(text, "://") || endpoint_parse(text, strlen(text), listener) < 0)
-        problem = "expected HOST:PORT, as in host-a:9192 or [2001:db8::1]:9192";
-    else if (listener->host[strspn(listener->host, "0.:")] == '\0')
-        problem = "the other brokers dial this address, so name this host instead of a wildcard";
-    else if (listener->port == 0)
-        problem = "the other brokers dial this address, so choose a fixed port";
-    return problem ? err_set(BUS_ERR_INVALID_CONFIG, "cluster.listener=%s: %s", text, problem) : 0;
+    static const char name[] = "cluster.bootstrap.servers";
+    const char *list = settings_text(settings, BROKER_CLUSTER_BOOTSTRAP_SERVERS);
+    int rc = 0;
+    for (addresses->bootstrap_count = 0; rc == 0 && *list; addresses->bootstrap_count++) {
+        MUST(addresses->bootstrap_count < LISTENERS_MAX);
+        struct endpoint *server = &addresses->bootstrap_endpoints[addresses->bootstrap_count];
+        char text[ENDPOINT_TEXT_BYTES];
+        size_t n = strcspn(list, ",");
+        snprintf(text, sizeof text, "%.*s", (int)n, list);
+        list += n + (list[n] == ',');
+        rc = endpoint_parse_cluster(name, text, server);
+        if (rc == 0)
+            rc = endpoint_check_advertised(name, server);
+        if (rc == 0)
+            addresses->bootstrap[addresses->bootstrap_count] =
+                (struct transport_address){server->host, server->port};
+    }
+    return rc;
+}
+
+/** Without a cluster.listener, it only validates the other settings. */
+static int
+parse_addresses(const struct settings *settings, struct cluster_addresses *addresses)
+{
+    const char *listener = settings_text(settings, BROKER_CLUSTER_LISTENER);
+    const char *advertised = settings_text(settings, BROKER_CLUSTER_ADVERTISED_LISTENER);
+    const char *name = advertised[0] ? "cluster.advertised.listener" : "cluster.listener";
+    if (!listener[0] && advertised[0])
+        return err_set(BUS_ERR_INVALID_CONFIG, "%s needs a cluster.listener: set that too", name);
+    int rc = parse_bootstrap_servers(settings, addresses);
+    if (rc < 0 || !listener[0])
+        return rc;
+    rc = endpoint_parse_cluster("cluster.listener", listener, &addresses->listener);
+    if (rc == 0)
+        rc = endpoint_parse_cluster(
+            name, advertised[0] ? advertised : listener, &addresses->advertised);
+    if (rc < 0)
+        return rc;
+    rc = endpoint_check_advertised(name, &addresses->advertised);
+    return advertised[0] ? rc : err_hint(rc, "or also set cluster.advertised.listener");
 }
 
 int
 cluster_join_check_config(const struct config *config)
 {
-    struct endpoint listener;
-    const char *text = settings_text(&config->settings, BROKER_CLUSTER_LISTENER);
-    return text[0] == '\0' ? 0 : parse_listener(text, &listener);
+    struct cluster_addresses addresses;
+    return parse_addresses(&config->settings, &addresses);
 }
 
 static const char *
@@ -65,8 +108,11 @@ own_options(const struct local_member *m)
     return (struct transport_options){.seed = m->seed,
         .cluster_id = cluster_id(m),
         .node = controller_node_id(m->controller),
-        .host = m->listener.host,
-        .port = m->listener.port,
+        .host = m->addresses.advertised.host,
+        .port = m->addresses.advertised.port,
+        .listener = {m->addresses.listener.host, m->addresses.listener.port},
+        .bootstrap = m->addresses.bootstrap,
+        .bootstrap_count = m->addresses.bootstrap_count,
         .silence_ms =
             settings_int(&m->controller->image.settings, BROKER_BROKER_SESSION_TIMEOUT_MS)};
 }
@@ -86,7 +132,7 @@ load_key(struct local_member *m)
         rc = key_derive(m->seed, &key);
     if (rc == 0 &&
         (!exists || (node && memcmp(node->addresses.key, key.hash, PEER_KEY_BYTES) != 0)))
-        rc = err_set(BUS_ERR_CORRUPT_MESSAGE,
+        rc = err_set(BUS_ERR_INVALID_CONFIG,
             "%s is %s: restore it from a backup of this data directory, or empty the directory "
             "and join with a token from `" BUSCTL " cluster invite --replace %d`",
             m->key_path, exists ? "not the key of this broker" : "missing",
@@ -111,8 +157,8 @@ join(struct local_member *m, const char *token_path)
     if (m->controller->image.topic_count > 0)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "cannot join: %s already has topics, such as %s; use an empty data directory, or "
-            "start busd without --join and delete them",
-            m->data_dir, image_topic_at(&m->controller->image, 0)->name);
+            "start busd without the token in %s and delete them",
+            m->data_dir, image_topic_at(&m->controller->image, 0)->name, token_path);
     rc = join_cluster(&token, &self, controller_omitted_roles(m->controller),
         version_max(&m->controller->image), m->members_path, &result);
     if (rc == 0)
@@ -141,8 +187,9 @@ check_old_token(const struct local_member *m, const char *token_path)
         return 0;
     return err_set(BUS_ERR_INVALID_CONFIG,
         "cannot join cluster %s: %s belongs to broker %d of another cluster, %s; use an empty data "
-        "directory, or omit --join",
-        token.cluster_id, m->data_dir, controller_node_id(m->controller), cluster_id(m));
+        "directory, or remove the token in %s",
+        token.cluster_id, m->data_dir, controller_node_id(m->controller), cluster_id(m),
+        token_path);
 }
 
 static int
@@ -155,8 +202,9 @@ check_no_listener(const struct local_member *m, const char *token_path)
             m->data_dir, controller_node_id(m->controller));
     if (token_path && !has_been_member(m->controller))
         return err_set(BUS_ERR_INVALID_CONFIG,
-            "--join needs the address at which the other brokers reach this one: add --set "
-            "cluster.listener=HOST:PORT");
+            "joining with the token in %s needs the address at which the other brokers reach this "
+            "one: set cluster.listener=HOST:PORT",
+            token_path);
     return 0;
 }
 
@@ -167,8 +215,8 @@ check_roles(const struct controller *controller, bool is_joining)
     uint8_t omitted = controller_omitted_roles(controller);
     int32_t node = controller_node_id(controller);
     if (omitted != 0 && !is_joining && !controller_is_member(controller))
-        return err_set(BUS_ERR_INVALID_CONFIG,
-            "a single broker needs node.roles=replica,voter: remove the setting, or add --join");
+        return err_set(BUS_ERR_INVALID_CONFIG, "a single broker needs node.roles=replica,voter: "
+                                               "remove the setting, or join a cluster");
     const struct node_info *self = image_find_node(&controller->image, node);
     if ((omitted & NODE_ROLE_REPLICA) && controller_is_member(controller) && self &&
         node_has_role(self, NODE_ROLE_REPLICA) &&
@@ -188,7 +236,9 @@ cluster_join_open(const struct config *config, const char *data_dir, struct cont
     struct local_member m = {.controller = controller, .data_dir = data_dir};
     const char *listener = settings_text(&config->settings, BROKER_CLUSTER_LISTENER);
     const char *token_path = config->token[0] ? config->token : NULL;
-    int rc = controller_check_revoked(controller);
+    int rc = parse_addresses(&config->settings, &m.addresses);
+    if (rc == 0)
+        rc = controller_check_revoked(controller);
     if (rc == 0)
         rc = version_check_local(&controller->image);
     if (rc == 0)
@@ -199,9 +249,7 @@ cluster_join_open(const struct config *config, const char *data_dir, struct cont
         return check_no_listener(&m, token_path);
     snprintf(m.key_path, sizeof m.key_path, "%s/cluster.key", data_dir);
     snprintf(m.members_path, sizeof m.members_path, "%s/cluster.members", data_dir);
-    rc = parse_listener(listener, &m.listener);
-    if (rc == 0)
-        rc = load_key(&m);
+    rc = load_key(&m);
     if (rc == 0 && token_path)
         rc = has_been_member(controller) ? check_old_token(&m, token_path) : join(&m, token_path);
     if (rc < 0)

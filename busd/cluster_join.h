@@ -10,11 +10,12 @@ struct controller;
 struct metadata_image;
 struct transport;
 
-/** Validates cluster.listener, without using it. Returns 0 or INVALID_CONFIG. */
+/** Validates the addresses in the cluster.* settings, without using them. Returns 0 or
+ * INVALID_CONFIG. */
 int cluster_join_check_config(const struct config *config);
 
 /**
- * Joins a cluster if --join asks for it and the data directory is not a member yet. Then creates
+ * Joins a cluster if there is a token and the data directory is not a member yet. Then creates
  * `*transport`, which the caller starts and frees; it stays NULL without a cluster.listener. Call
  * it after controller_open(). Returns 0 or a negative error. Blocks: for the disk and the network.
  */

@@ -618,6 +618,23 @@ can_tunnel(void *context, int32_t node)
     return d->server && server_can_tunnel(d->server, node);
 }
 
+static int
+check_listeners(void *context)
+{
+    struct daemon *d = context;
+    int rc = d->transport ? transport_check_listener(d->transport) : 0;
+    if (rc == 0 && d->tcp_listener)
+        rc = tcp_listener_check(d->tcp_listener);
+    return rc < 0 ? rc : http_server_check(d->http);
+}
+
+static int
+check_address(void *context, int32_t node)
+{
+    struct daemon *d = context;
+    return d->transport ? transport_check_address(d->transport, node) : 0;
+}
+
 static void
 on_api_timer(void *context)
 {
@@ -628,8 +645,8 @@ on_api_timer(void *context)
 static int
 start_api(struct daemon *d)
 {
-    static const struct api_daemon_ops ops = {
-        connection_count, listeners_text, report_limits, can_tunnel};
+    static const struct api_daemon_ops ops = {connection_count, listeners_text, report_limits,
+        can_tunnel, check_listeners, check_address};
     struct api_deps deps = {
         .ops = &ops,
         .context = d,
@@ -784,6 +801,8 @@ start_peers(struct daemon *d)
         join_handler_stop(&d->join_handler);
         return rc;
     }
+    if (transport_check_listener(d->transport) < 0)
+        trace(TRACE_WARNING, "%s; busd keeps trying", err_text());
     const struct transport_peer *self = transport_self(d->transport);
     struct node_addresses addresses = {.port = self->port};
     memcpy(addresses.key, self->key, sizeof addresses.key);

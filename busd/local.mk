@@ -12,6 +12,8 @@ libbusd_la_SOURCES += \
 	busd/runtime/async_job.h \
 	busd/runtime/clock_source.c \
 	busd/runtime/clock_source.h \
+	busd/runtime/host.c \
+	busd/runtime/host.h \
 	busd/runtime/loop.c \
 	busd/runtime/loop.h \
 	busd/runtime/priority.c \
@@ -56,18 +58,24 @@ libbusd_la_SOURCES += \
 
 libbusd_la_SOURCES += \
 	busd/transport/connection.c \
+	busd/transport/dialer.c \
+	busd/transport/dialer.h \
 	busd/transport/hello.c \
 	busd/transport/internal.h \
 	busd/transport/join.c \
 	busd/transport/join.h \
 	busd/transport/key.c \
 	busd/transport/key.h \
+	busd/transport/listener.c \
+	busd/transport/listener.h \
 	busd/transport/message.c \
 	busd/transport/message.h \
 	busd/transport/peer_messages.def \
 	busd/transport/peer_thread.c \
 	busd/transport/preface.c \
 	busd/transport/preface.h \
+	busd/transport/resolver.c \
+	busd/transport/resolver.h \
 	busd/transport/tls.c \
 	busd/transport/token.c \
 	busd/transport/token.h \
@@ -472,6 +480,7 @@ libbusd_la_SOURCES += \
 	busd/api/status/clients.h \
 	busd/api/status/health.c \
 	busd/api/status/health.h \
+	busd/api/status/health_addresses.c \
 	busd/api/status/health_cluster.c \
 	busd/api/status/health_partitions.c \
 	busd/api/status/health_progress.c \

@@ -4,6 +4,7 @@
 #include "config/endpoint.h"
 
 #include "base/err.h"
+#include "runtime/host.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -104,6 +105,9 @@ endpoint_parse(const char *text, size_t n, struct endpoint *endpoint)
         return reject_endpoint(
             text, n, "invalid host name or address (an IPv6 address needs brackets)");
     memcpy(endpoint->host, address, (size_t)host_bytes);
+    if (host_classify(endpoint->host) == HOST_INVALID)
+        return reject_endpoint(text, n,
+            "the address is malformed, multicast or broadcast, or link-local without a zone");
     return 0;
 }
 
@@ -137,12 +141,31 @@ endpoint_parse_http(const char *text, struct endpoint *endpoint)
     return 0;
 }
 
+int
+endpoint_parse_cluster(const char *setting, const char *text, struct endpoint *endpoint)
+{
+    const char *problem = NULL;
+    if (strstr(text, "://") || endpoint_parse(text, strlen(text), endpoint) < 0)
+        problem = "expected HOST:PORT, as in host-a:9192 or [2001:db8::1]:9192";
+    else if (endpoint->port == 0)
+        problem = "the brokers dial each other, so choose a fixed port";
+    return problem ? err_set(BUS_ERR_INVALID_CONFIG, "%s=%s: %s", setting, text, problem) : 0;
+}
+
+int
+endpoint_check_advertised(const char *setting, const struct endpoint *endpoint)
+{
+    if (host_classify(endpoint->host) != HOST_WILDCARD)
+        return 0;
+    return err_set(BUS_ERR_INVALID_CONFIG,
+        "%s: other hosts cannot connect to \"%s\": give a name or an address instead of a wildcard",
+        setting, endpoint->host);
+}
+
 bool
 endpoint_is_loopback(const char *host)
 {
-    if (strncmp(host, "127.", 4) == 0)
-        return host[strspn(host, "0123456789.")] == '\0';
-    return strcmp(host, "::1") == 0 || strcmp(host, "localhost") == 0;
+    return host_classify(host) == HOST_LOOPBACK;
 }
 
 static const char *

@@ -42,6 +42,16 @@ int endpoint_parse_list(const char *list, struct endpoint endpoints[LISTENERS_MA
  */
 int endpoint_parse_http(const char *text, struct endpoint *endpoint);
 
+/**
+ * Parses the value of a setting that is an address between brokers: HOST:PORT, with a fixed port.
+ * Returns 0, or INVALID_CONFIG with a message that names the setting.
+ */
+int endpoint_parse_cluster(const char *setting, const char *text, struct endpoint *endpoint);
+
+/** Returns 0 if others can connect to the host of an endpoint, and INVALID_CONFIG for a wildcard.
+ */
+int endpoint_check_advertised(const char *setting, const struct endpoint *endpoint);
+
 /** Returns true if a host is "localhost" or a numeric loopback address. Resolves no name. */
 bool endpoint_is_loopback(const char *host);
 

@@ -43,6 +43,18 @@ check_replicas(const struct settings *settings, unsigned id)
         settings->table->defs[id].name, settings_int(settings, id));
 }
 
+static int
+check_advertised_listeners(const struct settings *settings)
+{
+    struct endpoint endpoints[LISTENERS_MAX];
+    int count =
+        endpoint_parse_list(settings_text(settings, BROKER_ADVERTISED_LISTENERS), endpoints);
+    int rc = count < 0 ? count : 0;
+    for (int i = 0; rc == 0 && i < count; i++)
+        rc = endpoint_check_advertised("advertised.listeners", &endpoints[i]);
+    return rc;
+}
+
 int
 settings_check_broker(const struct settings *settings)
 {
@@ -61,6 +73,8 @@ settings_check_broker(const struct settings *settings)
             settings, BROKER_TOPIC_MIN_INSYNC_REPLICAS, BROKER_DEFAULT_REPLICATION_FACTOR);
     for (size_t i = 0; rc == 0 && i < sizeof ordered / sizeof ordered[0]; i++)
         rc = check_order(settings, ordered[i][0], ordered[i][1]);
+    if (rc == 0)
+        rc = check_advertised_listeners(settings);
     if (rc < 0)
         return rc;
     if (settings_int(settings, BROKER_TOPIC_MAX_MESSAGE_BYTES) < OFFSETS_BATCH_BYTES_MIN)

@@ -79,7 +79,8 @@ struct http_server {
     const struct settings *settings;
     struct endpoint endpoint;
     bool is_loopback;
-    struct tls *tls; /* NULL without TLS */
+    int listen_errno; /* why there is no socket, or 0 */
+    struct tls *tls;  /* NULL without TLS */
     int fd;
     struct loop_fd *watch;
     bool may_accept;                     /* the socket was readable, and is not polled */

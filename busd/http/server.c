@@ -181,7 +181,7 @@ run_server(void *context)
 
 /* ---- opening and closing --------------------------------------------------------------------- */
 
-/** Resolves the address, checks that it is safe to serve, and loads the certificate. */
+/** Determines the address, checks that it is safe to serve, and loads the certificate. */
 static int
 configure(struct http_server *server, const char *text, struct address *address)
 {
@@ -235,16 +235,29 @@ http_server_open(const struct http_server_options *options, struct http_server *
     *s = (struct http_server){.options = *options, .settings = settings, .fd = -1};
     int rc = configure(s, text, &address);
     /* As for Kafka listeners, a user that takes the port must not keep busd from starting. */
-    if (rc == 0 && (s->fd = address_listen(&address, s->endpoint.host[0] == '\0')) < 0)
+    if (rc == 0 && (s->fd = address_listen(&address, address_is_all(&s->endpoint))) < 0) {
+        s->listen_errno = errno;
         trace(TRACE_WARNING,
             "cannot listen for HTTP on %s: %s; set http.listener to a free port of this machine",
             text, strerror(errno));
+    }
     if (s->fd >= 0)
         rc = start_accepting(s, &address);
-    if (rc < 0 || s->fd < 0)
+    if (rc < 0)
         http_server_close(&s);
+    else if (s->fd >= 0 && http_server_check(s) < 0)
+        trace(TRACE_WARNING, "%s", err_text());
     *server = s;
     return rc;
+}
+
+int
+http_server_check(const struct http_server *server)
+{
+    if (!server)
+        return 0;
+    return err_prefix(address_check_listener(&server->endpoint, server->listen_errno),
+        "cannot accept HTTP clients on %s", settings_text(server->settings, BROKER_HTTP_LISTENER));
 }
 
 void

@@ -24,11 +24,14 @@ struct http_server_options {
 };
 
 /**
- * Starts listening. Sets `*server` to NULL if http.listener is empty, or, with a warning, if the
- * address cannot be bound. Returns 0, INVALID_CONFIG or a system error. Blocks: to resolve the host
- * and to read certificates.
+ * Starts listening, or logs a warning if the address cannot be bound. Sets `*server` to NULL if
+ * http.listener is empty. Returns 0, INVALID_CONFIG or a system error. Blocks: to read
+ * certificates.
  */
 int http_server_open(const struct http_server_options *options, struct http_server **server);
+
+/** Returns 0, or SYSTEM with the cause if the listener cannot accept. `server` may be NULL. */
+int http_server_check(const struct http_server *server);
 
 /** Closes all connections and frees the server. `*server` may be NULL. */
 void http_server_close(struct http_server **server);

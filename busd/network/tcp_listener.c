@@ -14,6 +14,7 @@
 #include "network/socket/address.h"
 #include "network/socket/tcp_peer_uid.h"
 #include "network/socket/tls.h"
+#include "runtime/host.h"
 #include "runtime/loop.h"
 #include "runtime/task.h"
 
@@ -52,6 +53,7 @@ struct tcp_endpoint {
     struct tunnel_port *tunnel_ports;
     char name[ENDPOINT_TEXT_BYTES];
     int fd;
+    int listen_errno; /* why `fd` is -1, or 0 */
 };
 
 struct tcp_listener {
@@ -372,9 +374,16 @@ check_endpoint_security(const struct settings *settings, const struct tcp_endpoi
 {
     bool certified =
         endpoint->spec.tls && settings_int(settings, BROKER_SSL_CLIENT_AUTH) == TLS_CLIENT_REQUIRED;
-    if (endpoint->spec.sasl || certified || address_is_loopback(&endpoint->address) ||
-        settings_bool(settings, BROKER_ALLOW_ANONYMOUS_REMOTE))
+    if (endpoint->spec.sasl || certified || address_is_loopback(&endpoint->address))
         return 0;
+    if (settings_bool(settings, BROKER_ALLOW_ANONYMOUS_REMOTE)) {
+        if (endpoint->spec.host[0] && address_is_all(&endpoint->spec))
+            trace(TRACE_WARNING,
+                "listener %s accepts unauthenticated clients on all addresses of this host; to "
+                "restrict it, give a numeric address instead of the name",
+                endpoint->name);
+        return 0;
+    }
     return err_set(BUS_ERR_INVALID_CONFIG,
         "listener %s would accept unauthenticated clients from the network: use SASL_PLAINTEXT://, "
         "SASL_SSL:// or a loopback address, or set allow.anonymous.remote=true if this is intended",
@@ -513,14 +522,18 @@ static int
 listen_at(struct tcp_endpoint *endpoint)
 {
     struct tcp_listener *listener = endpoint->listener;
-    bool all = endpoint->spec.host[0] == '\0';
+    bool all = address_is_all(&endpoint->spec);
     bool may_move = listener->is_default && listener->server->tunnels;
     endpoint->fd =
         may_move ? open_default_socket(endpoint) : address_listen(&endpoint->address, all);
     if (endpoint->fd < 0) {
+        endpoint->listen_errno = errno;
         warn_bind_failed(endpoint, errno);
         return 0;
     }
+    if (address_check_listener(&endpoint->spec, 0) < 0)
+        trace(
+            TRACE_WARNING, "cannot accept Kafka clients on %s yet: %s", endpoint->name, err_text());
     int rc = address_local(endpoint->fd, &endpoint->address);
     if (rc == 0)
         rc = loop_fd_new(
@@ -633,6 +646,18 @@ tcp_listener_close(struct tcp_listener **listener)
     *listener = NULL;
 }
 
+int
+tcp_listener_check(const struct tcp_listener *listener)
+{
+    int rc = 0;
+    for (int i = 0; i < listener->count && rc == 0 && !listener->is_default; i++) {
+        const struct tcp_endpoint *endpoint = &listener->endpoints[i];
+        rc = err_prefix(address_check_listener(&endpoint->spec, endpoint->listen_errno),
+            "cannot accept Kafka clients on %s", endpoint->name);
+    }
+    return rc;
+}
+
 void
 tcp_listener_reload(struct tcp_listener *listener)
 {
@@ -656,6 +681,8 @@ void
 tcp_listener_advertise(const struct tcp_listener *listener, struct node_addresses *addresses)
 {
     size_t used = 0;
+    const struct settings *settings = listener->server->options.settings;
+    bool is_behind_nat = *settings_text(settings, BROKER_CLUSTER_ADVERTISED_LISTENER) != '\0';
     addresses->listeners[0] = '\0';
     for (int i = 0; i < listener->count && addresses->host[0]; i++) {
         const struct tcp_endpoint *endpoint = &listener->endpoints[i];
@@ -663,9 +690,9 @@ tcp_listener_advertise(const struct tcp_listener *listener, struct node_addresse
         entry.port = advertised_port(endpoint);
         if (endpoint->advertised)
             memcpy(entry.host, endpoint->advertised->host, sizeof entry.host);
-        else if (address_is_loopback(&endpoint->address) && !endpoint_is_loopback(entry.host))
-            address_host(&endpoint->address, entry.host);
-        if (!entry.host[0] || strcmp(entry.host, "0.0.0.0") == 0 || strcmp(entry.host, "::") == 0)
+        else if (is_behind_nat && address_is_loopback(&endpoint->address))
+            continue; /* not the loopback interface of the advertised host */
+        if (host_classify(entry.host) == HOST_WILDCARD)
             snprintf(entry.host, sizeof entry.host, "%s", addresses->host);
         char text[ENDPOINT_TEXT_BYTES];
         endpoint_format(&entry, text);

@@ -14,9 +14,13 @@ struct tcp_listener;
 /**
  * Opens the configured endpoints and stores the listener in `*listener`. `server` must outlive it.
  * An address that cannot be bound is logged and skipped. Returns 0, INVALID_CONFIG if an endpoint
- * must not be opened as configured, or another negative error. Blocks: to resolve host names.
+ * must not be opened as configured, or another negative error.
  */
 int tcp_listener_open(struct server *server, struct tcp_listener **listener);
+
+/** Returns 0, or SYSTEM with the first endpoint of `listeners` that cannot accept, and the cause.
+ */
+int tcp_listener_check(const struct tcp_listener *listener);
 
 /** Reloads the TLS certificates for future connections. Logs failures. */
 void tcp_listener_reload(struct tcp_listener *listener);

@@ -72,12 +72,14 @@ static void
 close_for_error(struct peer_connection *connection, int nng_error)
 {
     if (nng_error == NNG_ECONNREFUSED) {
-        connection->was_refused = true;
+        connection->failure = DIAL_REFUSED;
         peer_connection_close(connection, "nothing listens there; check that busd is running");
     } else if (nng_error == NNG_ECONNSHUT || nng_error == NNG_ECLOSED) {
         peer_connection_close(connection, "the other end closed the connection");
-    } else if (nng_error == NNG_EADDRINVAL) {
-        peer_connection_close(connection, "the host name cannot be resolved");
+    } else if (connection->outbound && connection->state == CONNECTION_DIALING &&
+               !host_has_route(connection->remote.host)) {
+        connection->failure = DIAL_NO_ROUTE;
+        peer_connection_close(connection, "this host has no route to it; check its network");
     } else {
         peer_connection_close(connection, "%s", nng_strerror(nng_error));
     }
@@ -415,6 +417,7 @@ peer_connection_new(struct transport *transport, bool outbound)
         .outbound = outbound,
         .node = -1,
         .channel = PEER_CHANNELS,
+        .failure = DIAL_NO_ANSWER,
         .closed_event = peer_frame_new(TRANSPORT_CLOSED, sizeof connection->reason)};
     pthread_mutex_init(&connection->lock, NULL);
     if (connection->closed_event &&

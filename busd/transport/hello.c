@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Hello, the first message in each direction. TLS has shown which key the peer holds; Hello decides
  * what that key may do. It also spreads the list of members, so that a broker that was down learns
- * the keys and addresses that it needs in order to catch up with the metadata.
+ * the keys and addresses that it needs in order to catch up with the metadata, and the addresses
+ * that brokers have announced, which the metadata lacks until they have a quorum.
  */
 #include "config.h"
 
 #include "protocol/messages.h"
+#include "transport/dialer.h"
 #include "transport/internal.h"
 
 #include <stdio.h>
@@ -21,8 +23,12 @@ hello_send(struct peer_connection *connection, const char *refusal)
     struct transport *transport = connection->transport;
     struct member_list list;
     struct peer_hello_member members[TRANSPORT_PEERS_MAX];
+    struct peer_hello_announcement announcements[TRANSPORT_PEERS_MAX];
+    char listen_error[sizeof transport->listen_error];
+    bool is_for_member = !refusal && connection->channel != PEER_JOINING;
     pthread_mutex_lock(&transport->lock);
     list = transport->members;
+    memcpy(listen_error, transport->listen_error, sizeof listen_error);
     pthread_mutex_unlock(&transport->lock);
     for (size_t i = 0; i < list.count; i++) {
         const struct member *member = &list.members[i];
@@ -42,7 +48,11 @@ hello_send(struct peer_connection *connection, const char *refusal)
         .port = transport->self.port,
         .members_index = list.index,
         .members = members,
-        .members_count = refusal || connection->channel == PEER_JOINING ? 0 : (int32_t)list.count};
+        .members_count = is_for_member ? (int32_t)list.count : 0,
+        .listen_error = is_for_member ? listen_error : "",
+        .announcements = announcements,
+        .announcements_count =
+            is_for_member ? dialer_get_announcements(transport->dialer, announcements) : 0};
     peer_connection_send(connection, PEER_HELLO, &hello);
 }
 
@@ -122,13 +132,17 @@ check_hello(const struct peer_connection *connection, const struct peer_hello *h
     return 0;
 }
 
-/** Adopts the sender's list of members if it is newer, and notes the sender's own address. */
+/** Adopts the sender's list of members if it is newer, and records the announced addresses. */
 static int
-learn_members(struct transport *transport, const struct peer_hello *hello)
+learn_members(const struct peer_connection *connection, const struct peer_hello *hello)
 {
+    struct transport *transport = connection->transport;
     struct transport_peer peers[TRANSPORT_PEERS_MAX];
     if (hello->members_count > TRANSPORT_PEERS_MAX || strlen(hello->host) > PEER_HOST_BYTES_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST, "Hello exceeds a limit");
+    for (int32_t i = 0; i < hello->announcements_count; i++)
+        if (strlen(hello->announcements[i].host) > PEER_HOST_BYTES_MAX)
+            return err_set(BUS_ERR_INVALID_REQUEST, "Hello exceeds a limit");
     for (int32_t i = 0; i < hello->members_count; i++) {
         const struct peer_hello_member *member = &hello->members[i];
         if (member->key.len != PEER_KEY_BYTES)
@@ -140,7 +154,7 @@ learn_members(struct transport *transport, const struct peer_hello *hello)
     int rc =
         transport_set_peers(transport, hello->members_index, peers, (size_t)hello->members_count);
     if (rc == 0)
-        peer_thread_heard_from(transport, hello->node_id, hello->host, hello->port);
+        dialer_on_hello(transport->dialer, connection, hello);
     return rc;
 }
 
@@ -189,7 +203,7 @@ hello_receive(struct peer_connection *connection)
     if (rc == 0)
         rc = check_hello(connection, hello);
     if (rc == 0 && hello->channel != PEER_JOINING) {
-        rc = learn_members(connection->transport, hello);
+        rc = learn_members(connection, hello);
         if (rc == 0 && !connection->outbound)
             close_predecessor(connection->transport, hello);
     }
@@ -200,6 +214,7 @@ hello_receive(struct peer_connection *connection)
         establish(connection, hello);
     } else if (connection->state == CONNECTION_GREETED) {
         err_save(connection->reason, sizeof connection->reason);
+        connection->failure = DIAL_REJECTED;
         if (!connection->outbound)
             hello_send(connection, connection->reason);
         peer_connection_refuse(connection);

@@ -13,6 +13,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "protocol/schema.h"
+#include "runtime/host.h"
 #include "transport/preface.h"
 #include "transport/transport.h"
 
@@ -20,7 +21,9 @@
 #include <openssl/types.h>
 #include <pthread.h>
 
+struct dialer;
 struct outgoing_frame;
+struct peer_listener;
 struct worker;
 
 enum {
@@ -54,12 +57,30 @@ enum peer_connection_state {
     CONNECTION_CLOSED,
 };
 
+/** Why an outbound connection was not established. A later value says more about the cause. */
+enum dial_failure {
+    DIAL_NOT_FAILED,
+    DIAL_NO_ADDRESS,   /* the name does not resolve */
+    DIAL_NO_ROUTE,     /* this machine has none to the address */
+    DIAL_NO_ANSWER,    /* or any cause that is not listed */
+    DIAL_REFUSED,      /* nothing listens */
+    DIAL_OTHER_SERVER, /* another broker, or another program */
+    DIAL_REJECTED,     /* the right broker has answered, but one end does not admit the other */
+};
+
+/** A numeric address. Zeros stand for none. */
+struct tcp_address {
+    char host[HOST_NUMERIC_BYTES];
+    int32_t port;
+};
+
 struct peer_connection {
     UT_hash_handle hh;
     uint64_t id;
     struct transport *transport;
     bool outbound;
-    char address[PEER_ADDRESS_BYTES]; /* of the other end */
+    struct tcp_address remote;        /* the other end */
+    char address[PEER_ADDRESS_BYTES]; /* `remote`, as text */
 
     /* Changed only by the peer thread, with `lock` held. An inbound connection has them once it is
      * established; until then they are -1 and PEER_CHANNELS. */
@@ -74,7 +95,7 @@ struct peer_connection {
     pthread_mutex_t lock; /* protects everything below */
     enum peer_connection_state state;
     char reason[ERR_TEXT_BYTES_MAX]; /* why it was closed */
-    bool was_refused;                /* nothing listened */
+    enum dial_failure failure; /* outbound: the cause, if it closes before it is established */
     struct peer_frame *closed_event; /* allocated early, since it must not be lost */
 
     nng_stream_dialer *dialer;
@@ -114,20 +135,6 @@ struct member_list {
     struct member members[TRANSPORT_PEERS_MAX];
 };
 
-/** A broker that this one dials. */
-struct remote_broker {
-    struct remote_broker *next;
-    struct member listed;
-    /* Where it is dialed: the listed address, or a newer one from its own Hello. */
-    char address[PEER_ADDRESS_BYTES];
-    struct redial {
-        uint64_t connection; /* 0 while waiting to dial */
-        int64_t due_ms;
-        int failures; /* in a row */
-    } channels[PEER_CHANNELS];
-    uint64_t logged_failure; /* hash of the reason that was last logged */
-};
-
 struct event_queue {
     struct peer_frame *first;
     size_t count;
@@ -144,15 +151,12 @@ struct transport {
     struct uuid incarnation;
     uint8_t preface[PREFACE_BYTES]; /* for preface_decode() */
     SSL_CTX *tls;
-    nng_stream_listener *listener;
-    nng_aio *accept_aio;
+    struct peer_listener *listener; /* NULL for a broker that is joining */
+    struct dialer *dialer;
 
     /* Peer thread only. */
-    struct remote_broker *brokers;
     uint64_t last_connection_id;
-    uint64_t accept_count;
     int64_t last_run_ms;
-    int64_t accept_due_ms;  /* INT64_MAX while `accept_aio` is in use */
     int64_t quiet_until_ms; /* refused inbound connections are not logged until then */
 
     /* Other threads hold it for reading while they use a connection that they have looked up. */
@@ -162,7 +166,7 @@ struct transport {
     pthread_mutex_t lock;  /* protects everything below */
     struct worker *thread; /* the peer thread; NULL before the start */
     int64_t silence_ms;
-    bool has_accepted; /* `accept_aio` has completed */
+    char listen_error[ERR_TEXT_BYTES_MAX]; /* see transport_check_listener(); or "" */
     bool members_changed;
     struct member_list members;
     size_t invitation_count;
@@ -174,6 +178,9 @@ struct transport {
 };
 
 /* ---- transport.c. Thread: any. --------------------------------------------------------------- */
+
+/** Formats HOST:PORT, with brackets around an IPv6 address. */
+void peer_format_address(char address[PEER_ADDRESS_BYTES], const char *host, int32_t port);
 
 /** Allocates a zeroed event, followed by an uninitialized body. Returns NULL without memory. */
 struct peer_frame *peer_frame_new(enum transport_event_type type, size_t body_bytes);
@@ -220,7 +227,7 @@ struct peer_connection *peer_connection_new(struct transport *transport, bool ou
 /** Removes a closed connection from the table and frees it. Thread: peer. Blocks: for nng. */
 void peer_connection_free(struct peer_connection *connection);
 
-/** Starts to connect to connection->address. */
+/** Starts to connect to connection->remote. */
 void peer_connection_dial(struct peer_connection *connection);
 
 /** Starts to read the preface, or more of it, from connection->stream. */
@@ -260,17 +267,10 @@ void hello_receive(struct peer_connection *connection);
 
 /* ---- peer_thread.c --------------------------------------------------------------------------- */
 
-/** Opens the listener and sets transport->self.port. Returns 0 or a negative error. */
-int peer_thread_listen(struct transport *transport);
-
 /** Accepts, dials, admits, probes and frees connections: the tick of the peer thread. */
 void peer_thread_run(void *context);
 
 /** Closes the listener and all connections. The peer thread must have ended. */
 void peer_thread_fini(struct transport *transport);
-
-/** Notes that a member runs and listens at this address, and dials it at once. Thread: peer. */
-void peer_thread_heard_from(
-    struct transport *transport, int32_t node, const char *host, int32_t port);
 
 #endif

@@ -146,6 +146,8 @@ check_address(const struct transport_options *self)
     int rc = transport_new(self, &transport);
     if (rc == 0)
         rc = transport_start(transport);
+    if (rc == 0)
+        rc = transport_check_listener(transport);
     transport_free(&transport);
     return rc;
 }

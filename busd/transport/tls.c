@@ -159,11 +159,13 @@ peer_tls_explain(struct peer_connection *connection)
 {
     char *reason = connection->reason;
     size_t size = sizeof connection->reason;
+    bool is_rejected = ERR_GET_REASON(ERR_peek_error()) == SSL_R_SSLV3_ALERT_BAD_CERTIFICATE;
+    connection->failure = is_rejected ? DIAL_REJECTED : DIAL_OTHER_SERVER;
     if (reason[0] != '\0') {
         /* verify_certificate() knows better. */
     } else if (ERR_GET_REASON(ERR_peek_error()) == SSL_R_TLSV1_UNRECOGNIZED_NAME) {
         snprintf(reason, size, "%s", other_listener);
-    } else if (ERR_GET_REASON(ERR_peek_error()) != SSL_R_SSLV3_ALERT_BAD_CERTIFICATE) {
+    } else if (!is_rejected) {
         snprintf(reason, size, "TLS failed (%s)%s", last_error_text(),
             connection->was_established ? "" : "; cluster.listener is a port for brokers only");
     } else if (!connection->outbound) {

@@ -9,8 +9,10 @@
 #include "base/list.h"
 #include "base/trace.h"
 #include "runtime/worker.h"
+#include "transport/dialer.h"
 #include "transport/internal.h"
 #include "transport/key.h"
+#include "transport/listener.h"
 
 #include <errno.h>
 #include <openssl/ssl.h>
@@ -43,13 +45,17 @@ transport_new(const struct transport_options *options, struct transport **result
         .node = options->node, .host = transport->host, .port = options->port};
     memcpy(transport->self.key, key.hash, PEER_KEY_BYTES);
     transport->incarnation = incarnation;
-    transport->accept_due_ms = INT64_MAX;
     transport->silence_ms = options->silence_ms;
     transport->members.index = -1;
     pthread_rwlock_init(&transport->table_lock, NULL);
     pthread_mutex_init(&transport->lock, NULL);
+    rc = dialer_new(transport, options);
+    if (rc == 0 && options->node >= 0)
+        rc = peer_listener_new(transport, &options->listener);
+    if (rc < 0)
+        transport_free(&transport);
     *result = transport;
-    return 0;
+    return rc;
 }
 
 /** Keeps nng's pools of threads small, in versions that allow it. They grow with the CPUs. */
@@ -71,8 +77,8 @@ transport_start(struct transport *transport)
     struct worker *thread;
     limit_nng_threads();
     int rc = peer_tls_init(transport);
-    if (rc == 0 && transport->self.node >= 0)
-        rc = peer_thread_listen(transport);
+    if (rc == 0 && transport->listener)
+        peer_listener_open(transport->listener);
     if (rc == 0)
         rc = worker_start(&options, &thread);
     if (rc < 0)
@@ -116,6 +122,22 @@ transport_wake_thread(struct transport *transport)
     if (transport->thread)
         worker_wake(transport->thread);
     pthread_mutex_unlock(&transport->lock);
+}
+
+void
+peer_format_address(char address[PEER_ADDRESS_BYTES], const char *host, int32_t port)
+{
+    snprintf(address, PEER_ADDRESS_BYTES, strchr(host, ':') ? "[%s]:%d" : "%s:%d", host, port);
+}
+
+int
+transport_check_listener(struct transport *transport)
+{
+    pthread_mutex_lock(&transport->lock);
+    const char *error = transport->listen_error;
+    int rc = error[0] ? err_set(BUS_ERR_SYSTEM, "%s", error) : 0;
+    pthread_mutex_unlock(&transport->lock);
+    return rc;
 }
 
 /* ---- members --------------------------------------------------------------------------------- */

@@ -24,6 +24,7 @@ enum {
     TRANSPORT_PEERS_MAX = 64,
     TRANSPORT_INVITATIONS_MAX = 64,
     TRANSPORT_REVOCATIONS_MAX = 64,
+    TRANSPORT_BOOTSTRAP_MAX = 16,
     /* Per connection: the limit of unsent messages, and that of events that are not yet freed. */
     TRANSPORT_WINDOW_BYTES = 4 << 20,
 };
@@ -39,14 +40,24 @@ struct transport_peer {
     int32_t port;
 };
 
+struct transport_address {
+    const char *host; /* a name or a numeric address */
+    int32_t port;
+};
+
 /** All members are copied. */
 struct transport_options {
     const uint8_t *seed; /* PEER_SEED_BYTES */
     const char *cluster_id;
     /* -1 for a broker that is joining: it does not listen, and dials only on PEER_JOINING. */
     int32_t node;
-    const char *host;   /* the address to listen on, at which the other brokers reach this one */
-    int32_t port;       /* 0: any free port */
+    const char *host; /* the address at which the other brokers reach this one */
+    int32_t port;     /* 0: that of the listener */
+    /* A name other than "localhost" stands for all addresses, and port 0 for any free port. */
+    struct transport_address listener;
+    /* Further addresses at which any member may be; at most TRANSPORT_BOOTSTRAP_MAX. */
+    const struct transport_address *bootstrap;
+    size_t bootstrap_count;
     int64_t silence_ms; /* a connection on which nothing arrives for this long is closed */
 };
 
@@ -54,10 +65,21 @@ struct transport_options {
 int transport_new(const struct transport_options *options, struct transport **transport);
 
 /**
- * Opens the port and starts to dial. Returns 0, or an error if the address cannot be used. Blocks:
- * to resolve the host name.
+ * Opens the port and starts to dial. If the port cannot be opened, the transport keeps trying.
+ * Returns 0, NO_MEMORY or SYSTEM. Blocks: not for the network or the name service.
  */
 int transport_start(struct transport *transport);
+
+/** Returns 0, or SYSTEM with the cause and a hint while this broker cannot listen. Thread: any. */
+int transport_check_listener(struct transport *transport);
+
+/**
+ * Returns NETWORK_EXCEPTION, with the address and the cause, while the address of another broker is
+ * at fault: its name does not resolve, there is no route to it, another server answers there, or
+ * the broker reports that it cannot listen. Otherwise returns 0, also if the broker is down.
+ * Thread: any.
+ */
+int transport_check_address(struct transport *transport, int32_t node);
 
 /** Closes all connections and frees `*transport`, which may be NULL. Blocks: for its threads. */
 void transport_free(struct transport **transport);
@@ -115,7 +137,7 @@ enum transport_event_type {
     TRANSPORT_WRITABLE, /* transport_is_writable() returned false, and would now return true */
     TRANSPORT_CLOSED,   /* the last event of a connection */
     /* Has no connection. On PEER_CONTROL: nothing listens at the peer's address. For a broker that
-     * is joining: an attempt to connect has failed, for any reason. */
+     * is joining: the attempts at all addresses have failed, for any reason. */
     TRANSPORT_REFUSED,
 };
 

@@ -22,6 +22,7 @@ SYSTEM_TESTS = \
 	tests/system/client/embedding.py \
 	tests/system/client/many_partitions.py \
 	tests/system/client/producer_api.py \
+	tests/system/cluster/addresses.py \
 	tests/system/cluster/admin.py \
 	tests/system/cluster/consumer.py \
 	tests/system/cluster/controller.py \

@@ -88,14 +88,18 @@ set_address(struct broker_address *address, const char *host, int32_t port)
 
 /** Selects one of another node's listeners. Returns false if the client can reach none of them. */
 static bool
-select_listener(const struct listener_info *used, const struct node_info *own,
+select_listener(const struct controller *controller, const struct listener_info *used,
     const struct node_info *node, struct broker_address *address)
 {
+    const struct metadata_image *image = &controller->image;
+    const struct node_info *own = image_find_node(image, controller_node_id(controller));
     struct endpoint listeners[LISTENERS_MAX];
     int count = endpoint_parse_list(node->addresses.listeners, listeners);
     const char *host = node->addresses.host;
+    /* Brokers behind one NAT share their advertised host, but not their loopback interface. */
     bool is_same_host =
-        endpoint_is_loopback(host) || (own && strcmp(own->addresses.host, host) == 0);
+        !*settings_text(&image->settings, BROKER_CLUSTER_ADVERTISED_LISTENER) &&
+        (endpoint_is_loopback(host) || (own && strcmp(own->addresses.host, host) == 0));
     /* Brokers in containers advertise loopback ports of their host for listeners that are public.
      */
     bool is_forwarded = used->is_advertised && !used->loopback;
@@ -123,10 +127,9 @@ placement_needs_tunnel(
     const struct api *api, const struct listener_info *used, const struct node_info *node)
 {
     const struct controller *controller = api->deps.controller;
-    const struct node_info *own =
-        image_find_node(&controller->image, controller_node_id(controller));
     struct broker_address address;
-    return node != own && !select_listener(used, own, node, &address);
+    return node->id != controller_node_id(controller) &&
+           !select_listener(controller, used, node, &address);
 }
 
 void
@@ -145,8 +148,7 @@ placement_locate(const struct api *api, struct session *session, const struct no
                 *address = session->remote->brokers[i];
     } else if (node->id == own) {
         set_address(address, used->host, used->port);
-    } else if (!select_listener(used, image_find_node(&controller->image, own), node, address) &&
-               session->ops->tunnel_port) {
+    } else if (!select_listener(controller, used, node, address) && session->ops->tunnel_port) {
         int port = session->ops->tunnel_port(session, node->id);
         if (port > 0)
             set_address(address, used->host, port);

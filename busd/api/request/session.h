@@ -214,6 +214,12 @@ struct api_daemon_ops {
     void (*report_limits)(void *context, const struct limit_visitor *visitor);
     /** Returns true if a client can open a tunnel to a broker now. May be NULL. */
     bool (*can_tunnel)(void *context, int32_t node);
+    /**
+     * For health: return 0, or an error whose text says why a listener of this broker cannot
+     * accept, or what is wrong with the address of another broker. May be NULL.
+     */
+    int (*check_listeners)(void *context);
+    int (*check_address)(void *context, int32_t node);
 };
 
 /** The dependencies of the API; all are borrowed and must outlive it. */

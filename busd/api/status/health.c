@@ -32,6 +32,7 @@ health_check(
         s.quorum = &quorum;
         health_check_cluster(&s);
     }
+    health_check_addresses(&s);
     health_check_partitions(&s);
     health_check_progress(&s);
     health_check_resources(&s);

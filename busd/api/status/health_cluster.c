@@ -68,8 +68,9 @@ check_brokers(struct survey *s, const struct quorum_status *quorum)
     }
     /* What the absence of another broker breaks is a critical problem of its own. */
     survey_add_subjects(s, &down, "brokers that do not respond",
-        health_warning("broker_down", "start busd there, or check that its cluster.listener is "
-                                      "reachable"));
+        health_warning("broker_down",
+            "start busd there, or check that its cluster.listener is "
+            "reachable; if all addresses have changed, set cluster.bootstrap.servers"));
     survey_add_subjects(s, &fenced, "brokers that are running, but fenced",
         (is_self_fenced ? health_critical : health_warning)("broker_fenced",
             "a broker is fenced until it reaches the controller and has caught up with the "

@@ -5,12 +5,14 @@
 
 #include "base/err.h"
 #include "config/endpoint.h"
+#include "runtime/host.h"
 
 #include <arpa/inet.h>
 #include <errno.h>
 #include <netdb.h>
 #include <stdio.h>
 #include <string.h>
+#include <strings.h>
 #include <unistd.h>
 
 enum { BACKLOG = 128 };
@@ -24,22 +26,28 @@ set_port(struct address *address, uint16_t port)
         address->v4.sin_port = htons(port);
 }
 
+bool
+address_is_all(const struct endpoint *spec)
+{
+    return spec->host[0] == '\0' || host_classify(spec->host) == HOST_NAME;
+}
+
 int
 address_resolve(const struct endpoint *spec, struct address *address)
 {
-    struct addrinfo hints = {.ai_flags = AI_PASSIVE, .ai_socktype = SOCK_STREAM};
+    struct addrinfo hints = {.ai_flags = AI_NUMERICHOST, .ai_socktype = SOCK_STREAM};
     struct addrinfo *found;
     *address = (struct address){0};
-    if (spec->host[0] == '\0') {
+    if (address_is_all(spec)) {
         address->v6 = (struct sockaddr_in6){.sin6_family = AF_INET6};
         address->bytes = sizeof address->v6;
         set_port(address, spec->port);
         return 0;
     }
-    int rc = getaddrinfo(spec->host, NULL, &hints, &found);
-    if (rc != 0)
-        return err_set(BUS_ERR_INVALID_CONFIG, "cannot resolve listener host %s: %s", spec->host,
-            gai_strerror(rc));
+    const char *host = strcasecmp(spec->host, "localhost") == 0 ? "127.0.0.1" : spec->host;
+    if (getaddrinfo(host, NULL, &hints, &found) != 0)
+        return err_set(
+            BUS_ERR_SYSTEM, "cannot listen on %s: this host has no such interface", spec->host);
     if (found->ai_addrlen <= sizeof address->v6) {
         memcpy(&address->any, found->ai_addr, found->ai_addrlen);
         address->bytes = found->ai_addrlen;
@@ -154,6 +162,8 @@ open_socket(const struct address *address, bool all)
     setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
     if (address->any.sa_family == AF_INET6)
         setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &v6only, sizeof v6only);
+    if (!address_is_loopback(address))
+        setsockopt(fd, IPPROTO_IP, IP_FREEBIND, &on, sizeof on); /* applies to IPv6 too */
     if (bind(fd, &address->any, address->bytes) == 0 && listen(fd, BACKLOG) == 0)
         return fd;
     int why = errno;
@@ -172,4 +182,14 @@ address_listen(struct address *address, bool all)
     *address = (struct address){.v4 = {.sin_family = AF_INET, .sin_port = port}};
     address->bytes = sizeof address->v4;
     return open_socket(address, all);
+}
+
+int
+address_check_listener(const struct endpoint *spec, int errnum)
+{
+    if (errnum != 0)
+        return err_set(BUS_ERR_SYSTEM, "%s, when busd started", strerror(errnum));
+    return host_is_local(spec->host)
+               ? 0
+               : err_set(BUS_ERR_SYSTEM, "this host does not have that address at present");
 }

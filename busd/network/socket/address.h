@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Socket addresses: resolving, classifying and formatting.
+ * Socket addresses: binding, classifying and formatting.
  */
 #ifndef NETWORK_SOCKET_ADDRESS_H
 #define NETWORK_SOCKET_ADDRESS_H
@@ -22,10 +22,14 @@ struct address {
 };
 
 /**
- * Resolves a listener's address. Returns 0, or INVALID_CONFIG for an unknown host. Blocks: to
- * resolve a host name.
+ * Determines the address to which a listener binds, without the name service: "localhost" is
+ * 127.0.0.1, and any other name is the IPv6 wildcard. Returns 0, or SYSTEM if the zone of the
+ * address is not an interface of this machine.
  */
 int address_resolve(const struct endpoint *spec, struct address *address);
+
+/** Returns true if a listener serves all addresses of both families: its host is "" or a name. */
+bool address_is_all(const struct endpoint *spec);
 
 /** Returns true for a loopback address. */
 bool address_is_loopback(const struct address *address);
@@ -54,8 +58,15 @@ int address_peer(int fd, struct address *address);
 /**
  * Returns a non-blocking socket that listens on the address, or -1 with errno set. With `all`, the
  * address is the IPv6 wildcard and also serves IPv4; on a machine without IPv6 it is changed to the
- * IPv4 wildcard.
+ * IPv4 wildcard. An address that the machine does not have yet, other than loopback, is bound too,
+ * and works once the machine has it.
  */
 int address_listen(struct address *address, bool all);
+
+/**
+ * Returns 0 if a listener can accept connections, and otherwise SYSTEM with the cause. `errnum` is
+ * that of address_listen(), or 0 if it has succeeded.
+ */
+int address_check_listener(const struct endpoint *spec, int errnum);
 
 #endif

@@ -46,7 +46,7 @@ def bad_listeners():
     with outsider() as broker:
         give(broker, invite())
         for listener, text in (
-            ("", "--join needs the address"),
+            ("", "needs the address at which"),
             ("0.0.0.0:9192", "instead of a wildcard"),
             (broker.address, "expected HOST:PORT"),
             ("192.0.2.77:9192", "an address of this host"),

@@ -4,6 +4,7 @@
 #include "config/endpoint.h"
 
 #include "base/err.h"
+#include "runtime/host.h"
 #include "unit/unit.h"
 
 #include <string.h>
@@ -42,7 +43,9 @@ static void
 test_rejects(void)
 {
     static const char *const args[] = {"", "localhost", "h:", ":", "h:65536", "h:123456", "h:-1",
-        "h:1x", "HTTP://h:1", "://h:1", "PLAINTEXT:/h:1", "a b:1", "::1:9092", "a/b:1", "[h:1"};
+        "h:1x", "HTTP://h:1", "://h:1", "PLAINTEXT:/h:1", "a b:1", "::1:9092", "a/b:1", "[h:1",
+        "192.0.2.300:1", "0:1", "0x0:1", "127.1:1", "[::g]:1", "224.0.0.1:1", "255.255.255.255:1",
+        "[ff02::1]:1", "[fe80::1]:1", "[fe80::1%]:1"};
     struct endpoint spec;
     for (size_t i = 0; i < sizeof args / sizeof args[0]; i++) {
         CU_ASSERT_EQUAL(endpoint_parse(args[i], strlen(args[i]), &spec), -BUS_ERR_INVALID_CONFIG);
@@ -74,10 +77,45 @@ test_lists(void)
     CU_ASSERT_EQUAL(endpoint_parse_list(many, specs), -BUS_ERR_INVALID_CONFIG);
 }
 
+static void
+test_kinds(void)
+{
+    static const struct {
+        const char *text;
+        enum host_kind kind;
+    } examples[] = {{":1", HOST_WILDCARD}, {"0.0.0.0:1", HOST_WILDCARD}, {"[::]:1", HOST_WILDCARD},
+        {"[0:0::0]:1", HOST_WILDCARD}, {"[::ffff:0.0.0.0]:1", HOST_WILDCARD},
+        {"LocalHost:1", HOST_LOOPBACK}, {"127.0.1.1:1", HOST_LOOPBACK}, {"[0::1]:1", HOST_LOOPBACK},
+        {"192.0.2.1:1", HOST_UNICAST}, {"[2001:db8::1]:1", HOST_UNICAST},
+        {"[fe80::1%eth0]:1", HOST_UNICAST}, {"127.example:1", HOST_NAME}, {"0a:1", HOST_NAME}};
+    for (size_t i = 0; i < sizeof examples / sizeof examples[0]; i++) {
+        struct endpoint spec;
+        enum host_kind kind = examples[i].kind;
+        CU_ASSERT_EQUAL_FATAL(endpoint_parse_cluster("setting", examples[i].text, &spec), 0);
+        CU_ASSERT_EQUAL(host_classify(spec.host), kind);
+        CU_ASSERT_EQUAL(endpoint_is_loopback(spec.host), kind == HOST_LOOPBACK);
+        CU_ASSERT_EQUAL(endpoint_check_advertised("setting", &spec),
+            kind == HOST_WILDCARD ? -BUS_ERR_INVALID_CONFIG : 0);
+    }
+}
+
+static void
+test_cluster(void)
+{
+    static const char *const texts[] = {"h", "h:0", "SSL://h:1", "224.0.0.1:1"};
+    struct endpoint spec;
+    for (size_t i = 0; i < sizeof texts / sizeof texts[0]; i++) {
+        CU_ASSERT_EQUAL(endpoint_parse_cluster("name", texts[i], &spec), -BUS_ERR_INVALID_CONFIG);
+        CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "name="));
+    }
+}
+
 static const struct unit_case cases[] = {
     {"protocol, host and port are parsed", test_accepts},
     {"invalid endpoints are rejected", test_rejects},
     {"lists of endpoints are parsed", test_lists},
+    {"hosts are classified, and no wildcard is advertised", test_kinds},
+    {"an address between brokers has a fixed port and no protocol", test_cluster},
     {NULL, NULL},
 };
 

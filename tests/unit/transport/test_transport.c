@@ -45,7 +45,12 @@ static void
 start_in(struct test_broker *broker, const char *cluster_id, int32_t node, uint8_t key_number)
 {
     uint8_t seed[PEER_SEED_BYTES] = {key_number};
-    struct transport_options options = {seed, cluster_id, node, "127.0.0.1", 0, NEVER_SILENT_MS};
+    struct transport_options options = {.seed = seed,
+        .cluster_id = cluster_id,
+        .node = node,
+        .host = "127.0.0.1",
+        .listener = {"127.0.0.1", 0},
+        .silence_ms = NEVER_SILENT_MS};
     MUST(transport_new(&options, &broker->transport) == 0);
     MUST(transport_start(broker->transport) == 0);
     broker->self = *transport_self(broker->transport);

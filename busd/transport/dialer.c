@@ -1,0 +1,527 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Dialing the other brokers, and explaining why that fails.
+ */
+#include "config.h"
+
+#include "transport/dialer.h"
+
+#include "base/check.h"
+#include "base/list.h"
+#include "base/math.h"
+#include "base/trace.h"
+#include "protocol/messages.h"
+#include "transport/internal.h"
+#include "transport/resolver.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    REDIAL_MS_MIN = 20, /* doubles with each failure */
+    REDIAL_MS_MAX = 250,
+    FAILURES_BEFORE_LOGGING = 4, /* restarts and joins cause a few */
+    SLOW_LOOKUP_MS = 2000,       /* a look-up that holds up a dial for this long is a fault */
+    TARGETS_MAX = (1 + TRANSPORT_BOOTSTRAP_MAX) * RESOLVER_ADDRESSES_MAX + 1,
+};
+
+/** A broker that this one dials. */
+struct remote_broker {
+    struct remote_broker *next;
+    struct member listed;
+    struct resolver address;    /* the listed one, or a newer one that the broker has announced */
+    struct tcp_address source;  /* if that is a name: where it has last connected from, or zeros */
+    struct tcp_address working; /* the target to use until it fails, or zeros */
+    size_t dial_count;          /* selects the next target */
+    struct redial {
+        uint64_t connection; /* 0 while waiting to dial */
+        int64_t due_ms;
+        int64_t failures; /* in a row */
+    } channels[PEER_CHANNELS];
+    /* The most informative of the last failures at each of its own addresses. */
+    struct {
+        struct tcp_address target;
+        enum dial_failure kind;
+        char reason[ERR_TEXT_BYTES_MAX];
+    } failure;
+    uint64_t logged_failure;               /* hash of the reason that was last logged */
+    char listen_error[ERR_TEXT_BYTES_MAX]; /* from its last Hello */
+    char fault[ERR_TEXT_BYTES_MAX];        /* see transport_check_address() */
+};
+
+/** The peer thread changes the list of brokers and their `fault` with transport.lock held. */
+struct dialer {
+    struct transport *transport;
+    struct remote_broker *brokers;
+    size_t bootstrap_count;
+    struct resolver bootstrap[];
+};
+
+struct targets {
+    size_t count;
+    struct tcp_address all[TARGETS_MAX];
+};
+
+static bool
+is_same_address(const struct tcp_address *a, const struct tcp_address *b)
+{
+    return a->port == b->port && strcmp(a->host, b->host) == 0;
+}
+
+/** Returns true if a connection with the broker is established; with `outbound`, one to it. */
+static bool
+is_connected(const struct dialer *dialer, const struct remote_broker *broker, bool outbound)
+{
+    for (const struct peer_connection *at = dialer->transport->connections; at; at = at->hh.next)
+        if (at->node == broker->listed.node && at->was_established && (at->outbound || !outbound))
+            return true;
+    return false;
+}
+
+/* ---- the brokers ----------------------------------------------------------------------------- */
+
+int
+dialer_new(struct transport *transport, const struct transport_options *options)
+{
+    MUST(options->bootstrap_count <= TRANSPORT_BOOTSTRAP_MAX);
+    struct dialer *dialer =
+        calloc(1, sizeof *dialer + options->bootstrap_count * sizeof *dialer->bootstrap);
+    if (!dialer)
+        return err_no_memory();
+    dialer->transport = transport;
+    for (size_t i = 0; i < options->bootstrap_count; i++) {
+        const struct transport_address *server = &options->bootstrap[i];
+        if (server->port != options->port || strcmp(server->host, options->host) != 0)
+            resolver_set(&dialer->bootstrap[dialer->bootstrap_count++], server->host, server->port);
+    }
+    transport->dialer = dialer;
+    return 0;
+}
+
+static struct remote_broker *
+find_broker(const struct dialer *dialer, int32_t node)
+{
+    struct remote_broker *broker;
+    LL_SEARCH_SCALAR(dialer->brokers, broker, listed.node, node);
+    return broker;
+}
+
+static void
+remove_broker(struct dialer *dialer, struct remote_broker *broker)
+{
+    struct transport *transport = dialer->transport;
+    for (struct peer_connection *at = transport->connections; at; at = at->hh.next) {
+        pthread_mutex_lock(&at->lock);
+        if (at->node == broker->listed.node)
+            peer_connection_close(at, "its key is no longer that of a member");
+        pthread_mutex_unlock(&at->lock);
+    }
+    pthread_mutex_lock(&transport->lock);
+    LL_DELETE(dialer->brokers, broker);
+    pthread_mutex_unlock(&transport->lock);
+    resolver_fini(&broker->address);
+    free(broker);
+}
+
+void
+dialer_free(struct dialer *dialer)
+{
+    while (dialer && dialer->brokers)
+        remove_broker(dialer, dialer->brokers);
+    for (size_t i = 0; dialer && i < dialer->bootstrap_count; i++)
+        resolver_fini(&dialer->bootstrap[i]);
+    free(dialer);
+}
+
+/** Returns NULL without memory, and makes the next run try again. */
+static struct remote_broker *
+add_broker(struct dialer *dialer, const struct member *member)
+{
+    struct remote_broker *broker = calloc(1, sizeof *broker);
+    pthread_mutex_lock(&dialer->transport->lock);
+    if (broker) {
+        broker->listed.node = member->node;
+        LL_PREPEND(dialer->brokers, broker);
+    } else {
+        dialer->transport->members_changed = true;
+    }
+    pthread_mutex_unlock(&dialer->transport->lock);
+    return broker;
+}
+
+static void
+set_address(struct remote_broker *broker, const char *host, int32_t port)
+{
+    if (!resolver_set(&broker->address, host, port))
+        return;
+    broker->source = broker->working = (struct tcp_address){0};
+    broker->failure.kind = DIAL_NOT_FAILED;
+}
+
+static bool
+is_listed(const struct member_list *list, const struct member *member)
+{
+    for (size_t i = 0; i < list->count; i++)
+        if (list->members[i].node == member->node)
+            return memcmp(list->members[i].key, member->key, PEER_KEY_BYTES) == 0;
+    return false;
+}
+
+/** Makes dialer->brokers follow the list of members. */
+static void
+update_brokers(struct dialer *dialer)
+{
+    struct transport *transport = dialer->transport;
+    struct member_list list;
+    pthread_mutex_lock(&transport->lock);
+    bool changed = transport->members_changed;
+    if (changed)
+        list = transport->members;
+    transport->members_changed = false;
+    pthread_mutex_unlock(&transport->lock);
+    if (!changed)
+        return;
+
+    struct remote_broker *broker, *next;
+    LL_FOREACH_SAFE(dialer->brokers, broker, next)
+    if (!is_listed(&list, &broker->listed))
+        remove_broker(dialer, broker);
+    for (const struct member *member = list.members; member < list.members + list.count; member++) {
+        if (member->node == transport->self.node)
+            continue;
+        if (!(broker = find_broker(dialer, member->node)) && !(broker = add_broker(dialer, member)))
+            return;
+        if (broker->listed.port != member->port || strcmp(broker->listed.host, member->host) != 0)
+            set_address(broker, member->host, member->port);
+        memcpy(broker->listed.key, member->key, PEER_KEY_BYTES);
+        memcpy(broker->listed.host, member->host, sizeof member->host);
+        broker->listed.port = member->port;
+    }
+}
+
+/* ---- targets --------------------------------------------------------------------------------- */
+
+static bool
+has_target(const struct targets *targets, const struct tcp_address *target)
+{
+    for (size_t i = 0; i < targets->count; i++)
+        if (is_same_address(&targets->all[i], target))
+            return true;
+    return false;
+}
+
+static void
+add_target(struct targets *targets, const struct tcp_address *target)
+{
+    MUST(targets->count < TARGETS_MAX);
+    if (target->port != 0 && !has_target(targets, target))
+        targets->all[targets->count++] = *target;
+}
+
+static struct tcp_address
+get_resolved(const struct resolver *resolver, size_t index)
+{
+    struct tcp_address target = {.port = resolver->port};
+    memcpy(target.host, resolver->addresses.hosts[index], sizeof target.host);
+    return target;
+}
+
+static bool
+is_resolved_to(const struct resolver *resolver, const struct tcp_address *target)
+{
+    for (size_t i = 0; i < resolver->addresses.count && resolver->port == target->port; i++)
+        if (strcmp(resolver->addresses.hosts[i], target->host) == 0)
+            return true;
+    return false;
+}
+
+static bool
+is_working(const struct dialer *dialer, const struct tcp_address *target)
+{
+    for (const struct remote_broker *broker = dialer->brokers; broker; broker = broker->next)
+        if (is_same_address(&broker->working, target))
+            return true;
+    return false;
+}
+
+static void
+list_targets(
+    const struct dialer *dialer, const struct remote_broker *broker, struct targets *targets)
+{
+    targets->count = 0;
+    for (size_t i = 0; i < broker->address.addresses.count; i++) {
+        struct tcp_address target = get_resolved(&broker->address, i);
+        add_target(targets, &target);
+    }
+    add_target(targets, &broker->source);
+    for (size_t server = 0; server < dialer->bootstrap_count; server++) {
+        for (size_t i = 0; i < dialer->bootstrap[server].addresses.count; i++) {
+            struct tcp_address target = get_resolved(&dialer->bootstrap[server], i);
+            if (!is_working(dialer, &target))
+                add_target(targets, &target);
+        }
+    }
+}
+
+/* ---- dialing --------------------------------------------------------------------------------- */
+
+/** Dials without the usual pause, and gives up the dials to other targets than the working one. */
+static void
+dial_soon(struct dialer *dialer, struct remote_broker *broker)
+{
+    struct transport *transport = dialer->transport;
+    /* Not after an immediate failure: two brokers must not make each other dial without pause. */
+    for (int channel = 0; channel < PEER_CHANNELS; channel++)
+        broker->channels[channel].due_ms =
+            min_i64(broker->channels[channel].due_ms, transport->last_run_ms + REDIAL_MS_MIN);
+    for (struct peer_connection *at = transport->connections; at; at = at->hh.next) {
+        if (!at->outbound || at->node != broker->listed.node || broker->working.port == 0 ||
+            is_same_address(&at->remote, &broker->working))
+            continue;
+        pthread_mutex_lock(&at->lock);
+        if (at->state == CONNECTION_DIALING) {
+            broker->channels[at->channel] = (struct redial){0};
+            peer_connection_close(at, "the broker is at another address");
+        }
+        pthread_mutex_unlock(&at->lock);
+    }
+}
+
+/** Records that the broker has connected from `source`. */
+static void
+set_source(struct remote_broker *broker, const struct tcp_address *source)
+{
+    struct tcp_address target = *source;
+    target.port = broker->address.port;
+    if (host_classify(broker->address.host) != HOST_NAME) {
+        if (broker->address.addresses.count == 1)
+            broker->working = get_resolved(&broker->address, 0);
+    } else if (source->port != 0) {
+        if (broker->working.port == 0 || !is_same_address(&broker->source, &target))
+            broker->working = target;
+        broker->source = target;
+    }
+}
+
+void
+dialer_on_hello(
+    struct dialer *dialer, const struct peer_connection *connection, const struct peer_hello *hello)
+{
+    update_brokers(dialer);
+    struct remote_broker *broker = find_broker(dialer, hello->node_id);
+    if (broker) {
+        set_address(broker, hello->host, hello->port);
+        snprintf(broker->listen_error, sizeof broker->listen_error, "%s", hello->listen_error);
+        if (connection->outbound) {
+            broker->working = connection->remote;
+            broker->failure.kind = DIAL_NOT_FAILED;
+        } else {
+            set_source(broker, &connection->remote);
+        }
+        dial_soon(dialer, broker);
+    }
+    for (int32_t i = 0; i < hello->announcements_count; i++) {
+        const struct peer_hello_announcement *other = &hello->announcements[i];
+        if (other->node_id != hello->node_id && (broker = find_broker(dialer, other->node_id)) &&
+            !is_connected(dialer, broker, false))
+            set_address(broker, other->host, other->port);
+    }
+}
+
+int32_t
+dialer_get_announcements(const struct dialer *dialer, struct peer_hello_announcement *announcements)
+{
+    int32_t count = 0;
+    for (const struct remote_broker *broker = dialer->brokers; broker; broker = broker->next)
+        if (is_connected(dialer, broker, false))
+            announcements[count++] = (struct peer_hello_announcement){
+                broker->listed.node, broker->address.host, broker->address.port};
+    return count;
+}
+
+/**
+ * Selects the target of a dial, and starts the look-ups for later ones. Returns zeros if there is
+ * none.
+ */
+static struct tcp_address
+select_target(struct dialer *dialer, struct remote_broker *broker, int64_t now_ms)
+{
+    struct targets targets;
+    resolver_refresh(&broker->address, now_ms);
+    if (broker->working.port != 0)
+        return broker->working;
+    for (size_t i = 0; i < dialer->bootstrap_count; i++)
+        resolver_refresh(&dialer->bootstrap[i], now_ms);
+    list_targets(dialer, broker, &targets);
+    return targets.count > 0 ? targets.all[broker->dial_count++ % targets.count]
+                             : (struct tcp_address){0};
+}
+
+static void
+dial(struct dialer *dialer, struct remote_broker *broker, enum peer_channel channel, int64_t now_ms)
+{
+    struct redial *redial = &broker->channels[channel];
+    const struct resolver *address = &broker->address;
+    struct tcp_address target = select_target(dialer, broker, now_ms);
+    if (target.port == 0 && address->lookup && !address->error) {
+        /* Poll for the first result, often at first. */
+        redial->due_ms = now_ms + min_i64(1 + (now_ms - address->started_ms) / 2, REDIAL_MS_MAX);
+        return;
+    }
+    struct peer_connection *connection = peer_connection_new(dialer->transport, true);
+    if (!connection) {
+        redial->due_ms = now_ms + REDIAL_MS_MAX;
+        return;
+    }
+    redial->connection = connection->id;
+    pthread_mutex_lock(&connection->lock);
+    connection->node = broker->listed.node;
+    connection->channel = channel;
+    connection->remote = target;
+    memcpy(connection->key, broker->listed.key, PEER_KEY_BYTES);
+    if (target.port != 0) {
+        peer_format_address(connection->address, target.host, target.port);
+        hello_send(connection, NULL);
+        peer_connection_dial(connection);
+    } else {
+        connection->failure = DIAL_NO_ADDRESS;
+        peer_connection_close(connection, "the name does not resolve (%s)",
+            address->error ? address->error : "it is invalid");
+    }
+    pthread_mutex_unlock(&connection->lock);
+}
+
+/* ---- failures -------------------------------------------------------------------------------- */
+
+/** Keeps one of the failures, so that the report does not alternate between the targets. */
+static void
+record_failure(struct remote_broker *broker, const struct peer_connection *connection)
+{
+    const struct resolver *address = &broker->address;
+    /* At the other targets, only the broker's own answer says anything about it. */
+    if (!is_resolved_to(address, &connection->remote) && connection->failure != DIAL_NO_ADDRESS &&
+        connection->failure != DIAL_REJECTED)
+        return;
+    if (connection->failure <= broker->failure.kind &&
+        !is_same_address(&connection->remote, &broker->failure.target) &&
+        (is_resolved_to(address, &broker->failure.target) || broker->failure.kind == DIAL_REJECTED))
+        return;
+    broker->failure.target = connection->remote;
+    broker->failure.kind = connection->failure;
+    memcpy(broker->failure.reason, connection->reason, sizeof connection->reason);
+}
+
+static void
+log_failure(struct remote_broker *broker)
+{
+    char address[PEER_ADDRESS_BYTES];
+    uint64_t hash = hash_bytes(broker->failure.reason, strlen(broker->failure.reason));
+    if (broker->logged_failure == hash)
+        return;
+    broker->logged_failure = hash;
+    peer_format_address(address, broker->address.host, broker->address.port);
+    trace(TRACE_WARNING, "cannot connect to broker %d at %s: %s", broker->listed.node, address,
+        broker->failure.reason);
+}
+
+const char *
+dialer_on_closed(struct dialer *dialer, const struct peer_connection *connection, int64_t now_ms)
+{
+    struct remote_broker *broker = find_broker(dialer, connection->node);
+    struct redial *redial = broker ? &broker->channels[connection->channel] : NULL;
+    if (!redial || redial->connection != connection->id)
+        return NULL;
+    int64_t failures = connection->was_established ? 0 : redial->failures + 1;
+    int64_t pause_ms = REDIAL_MS_MIN << min_i64(failures, FAILURES_BEFORE_LOGGING);
+    *redial =
+        (struct redial){.due_ms = now_ms + min_i64(pause_ms, REDIAL_MS_MAX), .failures = failures};
+    if (connection->was_established) {
+        broker->logged_failure = 0;
+        return NULL;
+    }
+    if (is_same_address(&connection->remote, &broker->working))
+        broker->working = (struct tcp_address){0};
+    record_failure(broker, connection);
+    if (broker->failure.kind == DIAL_NOT_FAILED)
+        return NULL;
+    if (connection->channel == PEER_CONTROL && failures >= FAILURES_BEFORE_LOGGING)
+        log_failure(broker);
+    struct targets targets;
+    list_targets(dialer, broker, &targets);
+    return targets.count == 0 || (size_t)failures % targets.count == 0 ? broker->failure.reason
+                                                                       : NULL;
+}
+
+/** Returns an error if the address of the broker is at fault, rather than its process or a link. */
+static int
+find_fault(const struct dialer *dialer, const struct remote_broker *broker, int64_t now_ms)
+{
+    const struct resolver *address = &broker->address;
+    enum dial_failure failure = broker->failure.kind;
+    if (address->error)
+        return err_set(
+            BUS_ERR_NETWORK_EXCEPTION, "the name does not resolve here (%s)", address->error);
+    if (is_connected(dialer, broker, true))
+        return 0;
+    if (broker->listen_error[0] && is_connected(dialer, broker, false))
+        return err_set(BUS_ERR_NETWORK_EXCEPTION, "%s", broker->listen_error);
+    if (address->lookup && address->addresses.count == 0 &&
+        now_ms - address->started_ms >= SLOW_LOOKUP_MS)
+        return err_set(BUS_ERR_NETWORK_EXCEPTION, "the name service does not answer here");
+    if (failure == DIAL_NO_ROUTE || failure == DIAL_OTHER_SERVER)
+        return err_set(BUS_ERR_NETWORK_EXCEPTION, "%s", broker->failure.reason);
+    return 0;
+}
+
+static void
+update_fault(const struct dialer *dialer, struct remote_broker *broker, int64_t now_ms)
+{
+    char address[PEER_ADDRESS_BYTES];
+    int rc = find_fault(dialer, broker, now_ms);
+    if (rc == 0 && !broker->fault[0])
+        return;
+    peer_format_address(address, broker->address.host, broker->address.port);
+    pthread_mutex_lock(&dialer->transport->lock);
+    snprintf(broker->fault, sizeof broker->fault, "%.100s: %.400s", address, err_text());
+    if (rc == 0)
+        broker->fault[0] = '\0';
+    pthread_mutex_unlock(&dialer->transport->lock);
+}
+
+int
+transport_check_address(struct transport *transport, int32_t node)
+{
+    pthread_mutex_lock(&transport->lock);
+    const struct remote_broker *broker = find_broker(transport->dialer, node);
+    int rc =
+        broker && broker->fault[0] ? err_set(BUS_ERR_NETWORK_EXCEPTION, "%s", broker->fault) : 0;
+    pthread_mutex_unlock(&transport->lock);
+    return rc;
+}
+
+int64_t
+dialer_run(struct dialer *dialer, int64_t now_ms)
+{
+    int64_t next_ms = INT64_MAX;
+    bool is_joining = dialer->transport->self.node < 0;
+    update_brokers(dialer);
+    for (size_t i = 0; i < dialer->bootstrap_count; i++)
+        resolver_poll(&dialer->bootstrap[i]);
+    for (struct remote_broker *broker = dialer->brokers; broker; broker = broker->next) {
+        resolver_poll(&broker->address);
+        /* Also while another target works, so that the fault ends with its cause. */
+        if (broker->address.error)
+            resolver_refresh(&broker->address, now_ms);
+        for (enum peer_channel channel = 0; channel < PEER_CHANNELS; channel++) {
+            struct redial *redial = &broker->channels[channel];
+            if (redial->connection || is_joining != (channel == PEER_JOINING))
+                continue;
+            if (redial->due_ms <= now_ms)
+                dial(dialer, broker, channel, now_ms);
+            if (!redial->connection)
+                next_ms = min_i64(next_ms, redial->due_ms);
+        }
+        update_fault(dialer, broker, now_ms);
+    }
+    return next_ms;
+}
