@@ -88,7 +88,7 @@ struct daemon {
      * loaded with acquire, so a thread that sees the pointer sees an initialized worker. */
     struct worker *_Atomic maintenance;
     struct worker *_Atomic cleaner; /* published like `maintenance` */
-    struct clock_monitor policies;
+    struct clock_monitor clock_monitor;
     struct loop_timer *idle_scan_timer;
     struct idle_scan idle_scan;
     int64_t last_full_pass_ms; /* maintenance thread: time of the last pass over all logs */
@@ -243,14 +243,14 @@ start_storage(struct daemon *d)
         .wake_flusher = wake_flusher,
         .wake_deleter = wake_deleter,
         .context = d,
-        .clock = clock_monitor_age_clock(&d->policies),
+        .clock = clock_monitor_age_clock(&d->clock_monitor),
         .append_lock_timeout_ms = settings_int(&d->config->settings, BROKER_APPEND_LOCK_TIMEOUT_MS),
     };
-    int rc = clock_monitor_init(&d->policies, d->data_dir);
+    int rc = clock_monitor_init(&d->clock_monitor, d->data_dir);
     if (rc == 0)
         rc = log_manager_open(&options, &d->manager);
     if (rc < 0)
-        clock_monitor_fini(&d->policies);
+        clock_monitor_fini(&d->clock_monitor);
     return rc;
 }
 
@@ -272,7 +272,7 @@ stop_storage(struct daemon *d)
     free_worker(&d->maintenance);
     free_worker(&d->cleaner);
     log_manager_close(&d->manager);
-    clock_monitor_fini(&d->policies);
+    clock_monitor_fini(&d->clock_monitor);
 }
 
 static int
@@ -411,7 +411,9 @@ run_maintenance(void *context)
     bool all = now - d->last_full_pass_ms >= MAINTENANCE_TICK_MS;
     if (all) {
         d->last_full_pass_ms = now;
-        clock_monitor_poll(&d->policies);
+        struct wall_range wall;
+        bool is_known = controller_wall_time(&d->controller, &clock_source_system, &wall);
+        clock_monitor_poll(&d->clock_monitor, is_known ? &wall : NULL);
     }
     size_t remaining = log_manager_maintain(d->manager, all);
     if (remaining > 0)

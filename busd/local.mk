@@ -115,7 +115,8 @@ libbusd_la_SOURCES += \
 	busd/raft/quorum.h \
 	busd/raft/quorum_internal.h \
 	busd/raft/raft_node.c \
-	busd/raft/raft_node.h
+	busd/raft/raft_node.h \
+	busd/raft/wall_clocks.c
 
 libbusd_la_SOURCES += \
 	busd/quota/fair_share.c \
@@ -127,8 +128,8 @@ libbusd_la_SOURCES += \
 	busd/quota/token_bucket.h
 
 libbusd_la_SOURCES += \
-	busd/storage/cleaner/clock_jump.c \
-	busd/storage/cleaner/clock_jump.h \
+	busd/storage/cleaner/arrivals.c \
+	busd/storage/cleaner/arrivals.h \
 	busd/storage/cleaner/compact.c \
 	busd/storage/cleaner/compaction_policy.c \
 	busd/storage/cleaner/compaction_policy.h \
@@ -171,6 +172,8 @@ libbusd_la_SOURCES += \
 	busd/security/user_cache.h
 
 libbusd_la_SOURCES += \
+	busd/storage/log/age.c \
+	busd/storage/log/age.h \
 	busd/storage/log/append.c \
 	busd/storage/log/append.h \
 	busd/storage/log/attach.c \
@@ -481,6 +484,7 @@ libbusd_la_SOURCES += \
 	busd/api/status/health.c \
 	busd/api/status/health.h \
 	busd/api/status/health_addresses.c \
+	busd/api/status/health_clocks.c \
 	busd/api/status/health_cluster.c \
 	busd/api/status/health_partitions.c \
 	busd/api/status/health_progress.c \

@@ -59,6 +59,8 @@ controller_get_view(const struct controller *controller, struct quorum_view *vie
 {
     quorum_view_init(view, &controller->image, controller->transport != NULL);
     view->applied_index = controller->applied_index;
+    const struct clock_source *clock = controller->clock ? controller->clock : &clock_source_system;
+    view->wall_offset_ms = clock_source_wall_ms(clock) - clock_source_mono_ms(clock);
     view->is_registered = controller->registration.is_done;
     view->is_leaving = controller->is_leaving;
     view->report = controller->report;

@@ -18,6 +18,7 @@ struct consensus;
 struct proposal;
 struct raft_store;
 struct transport;
+struct wall_range;
 
 /** A subscriber to committed changes. */
 struct controller_listener {
@@ -209,6 +210,14 @@ int64_t controller_lease_ms(const struct controller *controller);
  * that were committed before then. It is INT64_MAX in a cluster of one.
  */
 int64_t controller_answered_ms(const struct controller *controller);
+
+/**
+ * Sets *wall to the wall-clock time of the cluster, which one wrong clock cannot falsify; see enum
+ * wall_source. Returns false, and uses the local wall clock, while no other broker of a cluster is
+ * heard. Thread: any that may read `clock`, which must be the clock of the controller.
+ */
+bool controller_wall_time(
+    const struct controller *controller, const struct clock_source *clock, struct wall_range *wall);
 
 /**
  * Counts a recovery that may have truncated an unreplicated log, which raises image_leader_epoch().

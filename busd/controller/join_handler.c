@@ -12,6 +12,7 @@
 #include "base/trace.h"
 #include "metastore/metastore.h"
 #include "protocol/messages.h"
+#include "runtime/clock_source.h"
 #include "transport/key.h"
 
 #include <stdio.h>
@@ -147,8 +148,10 @@ static int
 propose_join(struct join_handler *handler, const struct transport_event *event)
 {
     struct node_addresses addresses;
+    struct wall_range now;
+    (void)controller_wall_time(handler->controller, &clock_source_system, &now);
     struct metadata_record record = {
-        .type = METADATA_NODE_JOIN, .addresses = &addresses, .time_ms = clock_wall_ms()};
+        .type = METADATA_NODE_JOIN, .addresses = &addresses, .time_ms = now.earliest_ms};
     memcpy(record.invitation, event->key, sizeof record.invitation);
     int rc = check_request(event->message, event->key, &addresses);
     if (rc == 0)

@@ -9,6 +9,7 @@
 #include "controller/version.h"
 #include "metastore/metastore.h"
 #include "raft/consensus.h"
+#include "runtime/clock_source.h"
 #include "transport/transport.h"
 
 #include <stdio.h>
@@ -227,6 +228,21 @@ controller_answered_ms(const struct controller *controller)
         return INT64_MAX;
     consensus_get_status(controller->consensus, &status);
     return status.answered_ms;
+}
+
+bool
+controller_wall_time(
+    const struct controller *controller, const struct clock_source *clock, struct wall_range *wall)
+{
+    struct quorum_status status;
+    consensus_get_status(controller->consensus, &status);
+    if (status.wall_source == WALL_MEDIAN) {
+        int64_t now_ms = clock_source_mono_ms(clock);
+        *wall = (struct wall_range){now_ms + status.wall.min_ms, now_ms + status.wall.max_ms};
+    } else {
+        wall->earliest_ms = wall->latest_ms = clock_source_wall_ms(clock);
+    }
+    return status.wall_source != WALL_UNKNOWN;
 }
 
 void

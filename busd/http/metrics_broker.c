@@ -6,6 +6,7 @@
 #include "api/request/request.h"
 #include "api/status/health.h"
 #include "base/clock.h"
+#include "base/math.h"
 #include "controller/controller.h"
 #include "metastore/metastore.h"
 #include "partition/log_cache.h"
@@ -14,6 +15,7 @@
 #include <inttypes.h>
 #include <math.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
 
@@ -57,6 +59,18 @@ read_space(const char *path, double *size, double *available)
     *available = is_known ? (double)fs.f_bavail * (double)fs.f_frsize : NAN;
 }
 
+static int64_t
+clock_skew_ms(const struct quorum_status *quorum, int32_t local_node)
+{
+    const struct quorum_member *members = quorum->members, *end = members + quorum->member_count;
+    int64_t skew_ms = 0;
+    for (const struct quorum_member *own = members; own < end; own++)
+        for (const struct quorum_member *at = members; own->node == local_node && at < end; at++)
+            if (own->has_wall && at->has_wall)
+                skew_ms = max_i64(skew_ms, llabs(wall_offset_distance_ms(own->wall, at->wall)));
+    return skew_ms;
+}
+
 static void
 read_cluster(const struct controller *controller, double *values)
 {
@@ -66,6 +80,7 @@ read_cluster(const struct controller *controller, double *values)
     values[METRIC_HAS_CONTROLLER] = quorum.controller >= 0;
     values[METRIC_IS_CONTROLLER] = quorum.controller == image->local_node;
     values[METRIC_CONTROLLER_ELECTIONS] = (double)quorum.term;
+    values[METRIC_CLOCK_SKEW] = (double)clock_skew_ms(&quorum, image->local_node) / 1e3;
     values[METRIC_BROKERS] = (double)image->node_count;
     for (size_t i = 0; i < image->node_count; i++)
         values[METRIC_FENCED_BROKERS] += image->nodes[i].is_fenced;

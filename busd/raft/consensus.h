@@ -69,7 +69,7 @@ enum { CONSENSUS_WANTS_SNAPSHOT = 1, CONSENSUS_LEASE_RENEWED = 2 };
 /** Returns what has happened since the last call. */
 unsigned consensus_take_notices(struct consensus *c);
 
-/** Copies the latest status. */
+/** Copies the latest status. Thread: any. */
 void consensus_get_status(struct consensus *c, struct quorum_status *status);
 
 /** Returns the lease of the latest status. */

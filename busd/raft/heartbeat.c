@@ -264,6 +264,7 @@ own_heartbeat(const struct quorum *q)
     return (struct peer_heartbeat){
         .incarnation = q->options.incarnation,
         .sent_ms = q->real_ms,
+        .wall_ms = q->real_ms + q->view.wall_offset_ms,
         .term = q->raft.log.state.term,
         .role = (int8_t)own_role(q),
         .state = (int8_t)heartbeat_state(q, q->options.node),
@@ -317,6 +318,8 @@ heartbeat_receive(struct quorum *q, struct quorum_peer *peer, const struct peer_
     if (is_new_run)
         peer->suspicion = (struct suspicion){.last_ms = q->now_ms};
     peer->closed_ms = -1;
+    if (has_echo)
+        wall_clocks_receive(q, peer, in);
     if (has_echo && in->echo_ms > peer->echo_ms) {
         peer->echo_ms = in->echo_ms;
         peer->heard_ms = q->now_ms;

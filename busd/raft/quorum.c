@@ -342,6 +342,7 @@ quorum_get_status(const struct quorum *q, struct quorum_status *status)
                                                   : 0,
         };
     }
+    wall_clocks_get_status(q, status);
 }
 
 /* ---- creation -------------------------------------------------------------------------------- */

@@ -95,6 +95,7 @@ quorum_link_stable_ms(int64_t session_timeout_ms)
 struct quorum_view {
     int64_t applied_index;
     int64_t session_timeout_ms, restart_grace_ms, voters; /* the settings */
+    int64_t wall_offset_ms; /* the wall clock minus the monotonic clock */
     bool is_registered, is_leaving;
     int16_t max_metadata_version; /* that this broker supports */
     size_t node_count;
@@ -112,6 +113,23 @@ struct quorum_view {
     struct fault_report report;
 };
 
+/** The bounds of a wall clock minus the monotonic clock of this broker. */
+struct wall_offset {
+    int64_t min_ms, max_ms;
+};
+
+/** Returns how far `a` is certainly ahead of `b`, or if negative, behind it. */
+int64_t wall_offset_distance_ms(struct wall_offset a, struct wall_offset b);
+
+/** Where the wall-clock time of the cluster comes from. */
+enum wall_source {
+    WALL_UNKNOWN, /* this broker hears none of the others */
+    WALL_SINGLE,  /* there is no other broker */
+    /* The median of the brokers that are heard, and of this one; of an even number, the range
+     * between the middle two. It includes the true time if at most half of the clocks are wrong. */
+    WALL_MEDIAN,
+};
+
 /** What this broker knows about the quorum, for ClusterStatus, DescribeQuorum and Metadata. */
 struct quorum_status {
     int32_t controller; /* node id, or -1 if none is known and alive */
@@ -120,6 +138,8 @@ struct quorum_status {
     int64_t lease_ms;    /* 0 before the first lease, and without heartbeats */
     int64_t answered_ms; /* when the last heartbeat that renewed the lease was sent, or 0 */
     bool has_left;       /* is_leaving has taken effect, or cannot for lack of a quorum */
+    enum wall_source wall_source;
+    struct wall_offset wall; /* valid with WALL_MEDIAN */
     size_t member_count;
     struct quorum_member {
         int32_t node;
@@ -131,6 +151,8 @@ struct quorum_status {
         int64_t applied_index;        /* as of that heartbeat */
         int64_t last_index;           /* likewise */
         enum broker_fault fault;      /* that the heartbeats have shown for some seconds */
+        bool has_wall;                /* it is this broker or is heard, so `wall` is valid */
+        struct wall_offset wall;
     } members[QUORUM_NODES_MAX];
 };
 

@@ -37,6 +37,8 @@ struct quorum_peer {
     int64_t connected_ms;       /* when its connections last changed */
     struct peer_heartbeat last; /* zero until the first one arrives; without its lists */
     struct fault_report report; /* from that heartbeat */
+    bool has_wall;
+    struct wall_offset wall; /* from the last heartbeat with an echo */
     int64_t echo_ms;   /* the real time at which we sent the last heartbeat that it got, or -1 */
     int64_t heard_ms;  /* when echo_ms last rose, which takes contact in both directions */
     int64_t closed_ms; /* when its connections closed, or -1 if it has been heard since */
@@ -149,6 +151,15 @@ enum broker_fault diagnosis_confirmed_fault(const struct quorum *q, int32_t node
 
 /** Returns the last fault that a node has had within some seconds, however briefly, or none. */
 enum broker_fault diagnosis_recent_fault(const struct quorum *q, int32_t node);
+
+/* ---- wall_clocks.c --------------------------------------------------------------------------- */
+
+/** Records the wall clock of a heartbeat that has a valid echo. */
+void wall_clocks_receive(
+    const struct quorum *q, struct quorum_peer *peer, const struct peer_heartbeat *in);
+
+/** Adds the wall clocks to a status that has its members. */
+void wall_clocks_get_status(const struct quorum *q, struct quorum_status *status);
 
 /* ---- proposals.c ----------------------------------------------------------------------------- */
 

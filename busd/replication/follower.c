@@ -88,6 +88,8 @@ append(struct replica *replica, const uint8_t *batches, size_t n)
         replica->logged_error = false;
         replica->fetcher.backoff_ms = 0;
     }
+    if (rc == 0 && replica->fetcher.age_ms > 0)
+        log_set_min_age(replica->log->log, replica->fetcher.age_ms);
     if (rc >= 0)
         return rc;
     role_trace_error(replica, "append the leader's records");
@@ -160,7 +162,7 @@ follow_watermarks(struct replica *replica, const struct log_bounds *bounds)
         replica->is_busy = true; /* the next sweep reports it */
     }
     if (bounds->end_offset >= fetcher->high_watermark)
-        replica->in_sync_wall_ms = clock_source_wall_ms(replica->owner->options.clock);
+        replica->in_sync_ms = replication_now_ms(replica->owner);
 }
 
 void
@@ -206,21 +208,24 @@ follower_run(struct replica *replica)
 /*
  * Returns true if the leader may have dropped tombstones that this log has never seen. After a
  * restart, the newest record gives the last time at which the log is known to have been in sync.
+ * Its timestamp may be wrong, so the leader then also checks the age of what this log lacks.
  */
 static bool
 is_stale(struct replica *replica, int32_t last_epoch)
 {
     const struct cleanup_config *cleanup = &log_options(replica->log->log)->cleanup;
-    int64_t now_ms = clock_source_wall_ms(replica->owner->options.clock);
+    const struct replication_options *options = &replica->owner->options;
+    int64_t now_ms = replication_now_ms(replica->owner);
     if (last_epoch < 0)
-        replica->in_sync_wall_ms = now_ms;
+        replica->in_sync_ms = now_ms;
     if (!cleanup->compact)
         return false;
-    if (replica->in_sync_wall_ms < 0) {
-        int64_t newest_ms = log_max_timestamp(replica->log->log);
-        replica->in_sync_wall_ms = newest_ms > 0 ? min_i64(newest_ms, now_ms) : 0;
-    }
-    return now_ms - replica->in_sync_wall_ms > cleanup->delete_retention_ms;
+    if (replica->in_sync_ms != INT64_MIN)
+        return now_ms - replica->in_sync_ms > cleanup->delete_retention_ms;
+    struct wall_range wall;
+    (void)controller_wall_time(options->controller, options->clock, &wall);
+    int64_t newest_ms = max_i64(log_max_timestamp(replica->log->log), 0);
+    return max_i64(wall.latest_ms, 0) - newest_ms > cleanup->delete_retention_ms;
 }
 
 /* Returns false if the replica has nothing to send after all. */
@@ -241,6 +246,7 @@ fill_entry(struct replica *replica, struct peer_replica_fetch_partition *entry)
         entry->last_epoch = log_last_epoch(replica->log->log);
         entry->is_stale = is_stale(replica, entry->last_epoch);
         entry->wants_copy = replica->health.wants_copy;
+        entry->may_be_stale = replica->in_sync_ms == INT64_MIN;
     }
     if (rc < 0 || !role_is(replica, REPLICA_FOLLOWING)) {
         back_off(replica);
@@ -336,10 +342,12 @@ on_entry(struct replica *replica, const struct peer_replica_data_partition *in)
         fetcher->start_offset = in->start_offset;
         fetcher->flush_wanted = in->flush_wanted;
         fetcher->blocker = in->blocker;
-        if (in->records.len > 0)
+        if (in->records.len > 0) {
+            fetcher->age_ms = in->age_ms;
             add_batches(replica, in->records.data, (size_t)in->records.len);
-        else if (in->high_watermark <= fetcher->report.end_offset)
+        } else if (in->high_watermark <= fetcher->report.end_offset) {
             fetcher->backoff_ms = 0;
+        }
     }
     role_run(replica); /* start the flush before the next partition is written */
 }

@@ -227,7 +227,7 @@ leader_run(struct replica *replica, const struct log_bounds *bounds)
         proposals_add(replica);
     }
     publish_state(replica, bounds);
-    replica->in_sync_wall_ms = clock_source_wall_ms(replica->owner->options.clock);
+    replica->in_sync_ms = replication_now_ms(replica->owner);
     replica->is_busy = isr->committed_offset < bounds->end_offset ||
                        isr->pending != ISR_PENDING_NONE || isr->is_handing_over;
 
@@ -280,8 +280,12 @@ start_stream(struct replica *replica, int index, struct replication_peer *peer,
     if (log_bounds(log, &bounds) < 0 || log_find_epoch_end(log, epoch, &end) < 0 ||
         (epoch >= 0 && end.leader_epoch < 0))
         return false;
+    const struct cleanup_config *cleanup = &log_options(log)->cleanup;
+    bool is_stale =
+        in->is_stale || (in->may_be_stale && cleanup->compact &&
+                            log_min_age_ms(log, in->end_offset) > cleanup->delete_retention_ms);
     struct follower_log follower = {
-        in->end_offset, in->last_epoch, in->is_stale, in->wants_copy && scrub_is_intact(replica)};
+        in->end_offset, in->last_epoch, is_stale, in->wants_copy && scrub_is_intact(replica)};
     struct leader_log leader = {.start_offset = bounds.start_offset,
         .high_watermark = bounds.visible_offset,
         .end_offset = bounds.end_offset,
@@ -572,6 +576,9 @@ fill_entry(struct replica_stream *stream, struct peer_replica_data_partition *en
         return true;
     }
     entry->records.len = (int32_t)(replica->owner->records.length - before);
+    /* A follower that catches up must not take the records for new ones. */
+    if (entry->records.len > 0 && stream->next_offset <= bounds.visible_offset)
+        entry->age_ms = log_min_age_ms(replica->log->log, stream->next_offset - 1);
     if (is_throttled)
         throttle_charge(stream, (size_t)entry->records.len, bounds.end_offset);
     entry->high_watermark = stream->high_watermark = isr->high_watermark;

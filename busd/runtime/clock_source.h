@@ -12,6 +12,14 @@ struct clock_source {
     void *context;
 };
 
+/** Wall clocks that differ by more than this disagree. */
+enum { WALL_CLOCK_TOLERANCE_MS = 60000 };
+
+/** The true time is in this range, in milliseconds since the Unix epoch. */
+struct wall_range {
+    int64_t earliest_ms, latest_ms;
+};
+
 /** The clocks of the operating system. */
 extern const struct clock_source clock_source_system;
 
@@ -22,7 +30,7 @@ clock_source_mono_ms(const struct clock_source *clock)
     return clock->mono_ms(clock->context);
 }
 
-/** Returns the wall-clock time in milliseconds since the Unix epoch. Thread: event loop. */
+/** Returns the wall-clock time in milliseconds since the Unix epoch. Thread: any. */
 static inline int64_t
 clock_source_wall_ms(const struct clock_source *clock)
 {

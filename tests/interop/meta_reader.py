@@ -219,8 +219,11 @@ def state_entry(key, f):
 def checkpoint(data):
     names = ("topic", "partition", "generation", "base", "position", "durable", "start")
     names += ("high_watermark", "truncate", "boot", "flags", "sequence")
-    expect(len(data) in (56, 96), "wrong checkpoint size")
-    return dict(zip(names, struct.unpack("=16siIqqqqqq16sII", data.ljust(96, b"\0"))))
+    names += ("clock", "arrival_count")
+    expect(len(data) == 488, "wrong checkpoint size")
+    row = dict(zip(names, struct.unpack_from("=16siIqqqqqq16sIIII", data)))
+    row["arrivals"] = list(struct.iter_unpack("=qq", data[104:]))[: row["arrival_count"]]
+    return row
 
 
 def pending_deletion(f):

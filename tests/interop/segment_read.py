@@ -106,8 +106,7 @@ def consume(bus, topic):
     return found
 
 
-# The records have old timestamps, so retention would delete them.
-SETTINGS = {**harness.SMALL_SEGMENTS, "log.retention.ms": -1}
+SETTINGS = harness.SMALL_SEGMENTS
 
 
 class Fixture:

@@ -72,7 +72,7 @@ awk '
             "busd/(metadata|quota)/|busd/partition/producer_state|" \
             "busd/replication/(isr|divergence)|busd/controller/quorum_view|" \
             "busd/raft/(decisions|diagnosis|heartbeat|metadata_log|proposals|quorum|raft_node)|" \
-            "busd/storage/cleaner/(compaction_policy|retention_policy|clock_jump)|" \
+            "busd/storage/cleaner/(compaction_policy|retention_policy|arrivals)|busd/raft/wall_clocks|" \
             "busd/coordinator/group/(group|restore|member_index|join|rebalance|sync|protocol_vote))"
         io = "^(unistd\\.h|fcntl\\.h|pthread\\.h|sys/socket\\.h|base/clock\\.h|runtime/|" \
             "metastore/|shm/|storage/(segment|log|recovery|manager)/)"

@@ -13,8 +13,8 @@ tests_sim_sim_LDFLAGS = $(AM_LDFLAGS) \
 tests_sim_sim_LDADD = $(BUSD_LAYERS)
 tests_sim_sim_SOURCES = \
 	libbus/producer/append_outcome.c \
-	tests/sim/ages.c \
 	tests/sim/cluster/bad_host/bad_host.c \
+	tests/sim/cluster/bad_host/clocks.c \
 	tests/sim/cluster/bad_host/corruption.c \
 	tests/sim/cluster/bad_host/crashes.c \
 	tests/sim/cluster/bad_host/disks.c \

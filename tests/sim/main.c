@@ -12,7 +12,7 @@
 #include <string.h>
 
 static const struct sim_model *const models[] = {
-    &sim_groups, &sim_producers, &sim_ages, &sim_cluster, &sim_bad_host};
+    &sim_groups, &sim_producers, &sim_cluster, &sim_bad_host};
 
 enum {
     MODELS = sizeof models / sizeof models[0],

@@ -58,6 +58,34 @@ plant "health: keep a stall from the followers" busd/replication/leader.c \
 plant "health: report a stall after its end" busd/replication/stall.c \
     '*stall = (struct stall){.blocker = -1};' 'return;' \
     'no recovery: partitions that could not commit' stuck-follower
+plant "age records by the wall clock" busd/storage/manager/clock_monitor.c \
+    '.now_ms = boot_ms() + monitor->offset_ms' '.now_ms = clock_wall_ms()' \
+    'deletes offset .* early' clock-jumps
+plant "take the downtime from the local clock" busd/controller/local_node.c \
+    'if (status.wall_source == WALL_MEDIAN) {' 'if (false) {' \
+    'deletes offset .* early' clock-from-boot
+plant "trust the local clock until another broker is heard" busd/controller/local_node.c \
+    'return status.wall_source != WALL_UNKNOWN;' 'return true;' \
+    'deletes offset .* early' clock-boots-first
+plant "date records before the downtime is added" busd/storage/log/age.c \
+    'now.may_leap || ' '' \
+    'deletes offset .* early'
+plant "date no records after a reboot" busd/storage/manager/clock_monitor.c \
+    'set_phase(monitor, CLOCK_RUNNING, 0);' ';' \
+    'has not deleted its old records' clock-from-boot
+plant "keep the age of truncated records" busd/storage/cleaner/arrivals.c \
+    'struct arrival *entries = arrivals->entries;
+    while (arrivals->count >= 2' \
+    'struct arrival *entries = arrivals->entries;
+    end_offset = INT64_MAX;
+    while (arrivals->count >= 2' \
+    'deletes offset .* early'
+plant "give a follower the age of the oldest record" busd/replication/leader.c \
+    'log_min_age_ms(replica->log->log, stream->next_offset - 1)' 'log_min_age_ms(replica->log->log, 0)' \
+    'deletes offset .* early'
+plant "send no wall clock in heartbeats" busd/raft/heartbeat.c \
+    '.wall_ms = q->real_ms + q->view.wall_offset_ms,' '' \
+    'says "clock"' clock-jumps
 plant "elect outside the ISR" busd/metadata/election.c \
     'first_of(eligible_of(p) & unfenced)))' 'first_of(unfenced)))' \
     'R2: '

@@ -35,7 +35,6 @@ struct sim_model {
 
 extern const struct sim_model sim_groups;
 extern const struct sim_model sim_producers;
-extern const struct sim_model sim_ages;
 extern const struct sim_model sim_cluster;
 extern const struct sim_model sim_bad_host;
 

@@ -65,7 +65,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/cleaner/test_cleaner_crashes.c \
 	tests/unit/cleaner/test_cleaner_threads.c \
 	tests/unit/cleaner/test_cleaner_under_load.c \
-	tests/unit/cleaner/test_clock_jump.c \
+	tests/unit/cleaner/test_arrivals.c \
 	tests/unit/cleaner/test_clock_monitor.c \
 	tests/unit/cleaner/test_compaction_policy.c \
 	tests/unit/cleaner/test_offset_map.c \

@@ -101,7 +101,7 @@ prepare_invitation(
     record->type = METADATA_NODE_INVITE;
     record->name = authorize_principal(r->api, r->session);
     record->node = request_cluster(r)->local_node;
-    record->time_ms = *expires_ms = request_wall_ms(r) + INVITATION_LIFETIME_MS;
+    record->time_ms = *expires_ms = request_cluster_time(r).earliest_ms + INVITATION_LIFETIME_MS;
     int rc = check_request(r);
     if (rc == 0)
         rc = add_shared_settings(r, record);
@@ -211,7 +211,7 @@ handle_list_tokens(struct api_request *r)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < image->admission.invitation_count; i++) {
         const struct invitation *at = &image->admission.invitations[i];
-        if (at->uses_left > 0 && at->expires_ms >= request_wall_ms(r))
+        if (at->uses_left > 0 && at->expires_ms >= request_cluster_time(r).earliest_ms)
             out->tokens[out->tokens_count++] =
                 (struct list_tokens_response_token){.id = invitation_id(at),
                     .uses_left = at->uses_left,

@@ -8,6 +8,7 @@
 #include "api/request/request_job.h"
 #include "base/bytes.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "metadata/image.h"
 #include "protocol/wire.h"
 #include "record/batch_header.h"
@@ -127,13 +128,15 @@ policy_of(const struct api_request *r, const struct topic_image *topic)
         .require_keys = settings_list_has(s, TOPIC_CLEANUP_POLICY, "compact"),
         .decompressed_max = decompressed_max(topic),
     };
-    if (settings_int(s, TOPIC_MESSAGE_TIMESTAMP_TYPE) == TOPIC_LOG_APPEND_TIME)
-        return policy;
-    int64_t now_ms = request_wall_ms(r);
     int64_t before_ms = settings_int(s, TOPIC_MESSAGE_TIMESTAMP_BEFORE_MAX_MS);
+    int64_t after_ms = settings_int(s, TOPIC_MESSAGE_TIMESTAMP_AFTER_MAX_MS);
+    if (settings_int(s, TOPIC_MESSAGE_TIMESTAMP_TYPE) == TOPIC_LOG_APPEND_TIME ||
+        (before_ms == INT64_MAX && after_ms == INT64_MAX))
+        return policy;
+    struct wall_range now = request_cluster_time(r);
     if (before_ms < INT64_MAX)
-        policy.oldest_ms = now_ms - before_ms;
-    policy.newest_ms = add_capped(now_ms, settings_int(s, TOPIC_MESSAGE_TIMESTAMP_AFTER_MAX_MS));
+        policy.oldest_ms = max_i64(now.earliest_ms, 0) - before_ms;
+    policy.newest_ms = add_capped(max_i64(now.latest_ms, 0), after_ms);
     return policy;
 }
 

@@ -65,6 +65,14 @@ request_wall_ms(const struct api_request *r)
     return clock_source_wall_ms(r->api->deps.clock);
 }
 
+struct wall_range
+request_cluster_time(const struct api_request *r)
+{
+    struct wall_range wall;
+    (void)controller_wall_time(r->api->deps.controller, r->api->deps.clock, &wall);
+    return wall;
+}
+
 const struct metadata_image *
 request_cluster(const struct api_request *r)
 {

@@ -8,6 +8,7 @@
 #include "api/request/session.h"
 #include "protocol/arena.h"
 #include "protocol/frame.h"
+#include "runtime/clock_source.h"
 #include "runtime/task.h"
 
 struct metadata_image;
@@ -123,6 +124,9 @@ bool request_yields(struct api_request *r, int64_t since_ms);
 
 /** Returns the wall-clock time in milliseconds. */
 int64_t request_wall_ms(const struct api_request *r);
+
+/** Returns the time by which to reject something for its age; see controller_wall_time(). */
+struct wall_range request_cluster_time(const struct api_request *r);
 
 /** Returns the current cluster metadata. Borrowed. */
 const struct metadata_image *request_cluster(const struct api_request *r);

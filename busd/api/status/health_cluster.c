@@ -107,6 +107,7 @@ health_check_cluster(struct survey *s)
     for (int fault = FAULT_NONE + 1; fault < FAULT_COUNT; fault++)
         check_fault(s, s->quorum, (enum broker_fault)fault);
     check_brokers(s, s->quorum);
+    health_check_clocks(s);
 }
 
 const char *

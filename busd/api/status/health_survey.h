@@ -68,6 +68,9 @@ void health_check_cluster(struct survey *s);
 /** Checks this broker's listeners, and the addresses of the others. */
 void health_check_addresses(struct survey *s);
 
+/** Checks that the wall clocks of the brokers agree. Requires s->quorum. */
+void health_check_clocks(struct survey *s);
+
 /** Checks the partitions that the viewer may see, and their logs. Fills s->blocked. */
 void health_check_partitions(struct survey *s);
 

@@ -165,8 +165,6 @@ prepare_filter(struct cleaner_job *job)
     struct cleaner_filter *filter = &job->filter;
     filter->map = &job->map;
     filter->end_offset = job->map_end_offset;
-    filter->horizon_ms = job->cleanable.horizon_ms;
-    filter->horizon_cutoff_ms = job->cleanable.horizon_cutoff_ms;
     int64_t total = atomic_load_explicit(&job->bytes_done, memory_order_relaxed);
     for (size_t i = 0; i < job->source_count && job->sources[i].base_offset < job->map_end_offset;
          i++)
@@ -203,7 +201,6 @@ open_source_for_filter(
     /* A segment skipped by the last run still holds records that later tombstones must delete. */
     if (job->skipped_offset >= 0 && source->next_offset > job->skipped_offset)
         job->filter.keep_tombstones = true;
-    job->filter.closed_ms = source->closed_ms;
     return open_source(reader, job, source);
 }
 

@@ -4,7 +4,6 @@
 #include "storage/cleaner/compaction_policy.h"
 
 #include "storage/cleaner/policy.h"
-#include "storage/cleaner/retention_policy.h"
 
 enum { PRIORITY_REQUESTED = 3, PRIORITY_OVERDUE = 2 }; /* both exceed any dirty ratio */
 
@@ -12,16 +11,15 @@ static bool
 is_cleanable(const struct compaction_policy *policy, const struct segment_stats *segment)
 {
     return segment->next_offset <= policy->limit_offset &&
-           retention_timestamp_ms(segment->max_timestamp, segment->closed_ms) <
-               policy->min_lag_cutoff_ms;
+           (policy->min_lag_cutoff_ms == INT64_MAX ||
+               segment->last_arrival_ms < policy->min_lag_cutoff_ms);
 }
 
 /* Returns true if the oldest dirty segment has exceeded max.compaction.lag.ms. */
 static bool
 is_overdue(const struct compaction_policy *policy, const struct segment_stats *first)
 {
-    return first && retention_timestamp_ms(first->first_timestamp, first->closed_ms) <
-                        policy->max_lag_cutoff_ms;
+    return first && first->first_arrival_ms < policy->max_lag_cutoff_ms;
 }
 
 static void

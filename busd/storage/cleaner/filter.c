@@ -224,9 +224,7 @@ is_last_of_active_producer(const struct batch_filter *state)
 {
     const struct cleaner_filter *filter = state->filter;
     const struct batch_header *header = &state->batch->header;
-    bool expired = header->max_timestamp < filter->producer_cutoff_ms &&
-                   filter->closed_ms < filter->producer_cutoff_ms;
-    if (header->producer_id < 0 || expired)
+    if (header->producer_id < 0 || batch_next_offset(header) <= filter->producer_offset)
         return false;
     return offset_map_get(filter->map,
                offset_map_hash_producer(filter->map, header->producer_id)) <= header->base_offset;
@@ -238,7 +236,8 @@ finish_batch(struct batch_filter *state)
     struct cleaner_filter *filter = state->filter;
     const struct batch_header *header = &state->batch->header;
     state->set_horizon = state->has_tombstones && state->may_set_horizon &&
-                         !(header->attributes & BATCH_ATTR_DELETE_HORIZON);
+                         (!(header->attributes & BATCH_ATTR_DELETE_HORIZON) ||
+                             header->base_timestamp > filter->horizon_ms);
     filter->kept += state->kept;
     filter->dropped += header->count - state->kept;
     if (state->kept == 0) {
@@ -260,7 +259,8 @@ cleaner_filter_batch(struct cleaner_filter *filter, const struct cleaner_batch *
     bool has_horizon = header->attributes & BATCH_ATTR_DELETE_HORIZON;
     struct batch_filter state = {.filter = filter,
         .batch = batch,
-        .horizon_passed = has_horizon && header->base_timestamp <= filter->horizon_cutoff_ms,
+        .horizon_passed = has_horizon && header->base_timestamp <= filter->now_ms &&
+                          batch_next_offset(header) <= filter->tombstone_offset,
         .may_set_horizon = batch_next_offset(header) <= filter->end_offset,
         .old_base_timestamp = header->base_timestamp,
         .new_base_timestamp = header->base_timestamp};

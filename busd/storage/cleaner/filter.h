@@ -4,6 +4,9 @@
  * the same key, or if it is a tombstone whose delete horizon has passed. The first run that sees a
  * tombstone stores the horizon in the batch header; a run after that time removes it.
  *
+ * A batch that was copied from another replica may have a horizon from that broker's age clock. So
+ * the tombstone must also be old enough here, and a horizon that is too far ahead is set again.
+ *
  * Pure: does no I/O. Thread: one at a time per filter.
  */
 #ifndef STORAGE_CLEANER_FILTER_H
@@ -31,10 +34,10 @@ struct cleaner_filter {
     const struct offset_map *map; /* borrowed; latest offset per key, below `end_offset` */
     int64_t end_offset;           /* records at or after this offset are kept */
     int64_t horizon_ms;           /* delete horizon for tombstones seen for the first time */
-    int64_t horizon_cutoff_ms;    /* delete horizons up to this time have passed */
-    int64_t producer_cutoff_ms;   /* producers inactive since this time have expired */
-    int64_t closed_ms;            /* modification time of the source segment */
-    bool keep_tombstones;         /* an earlier segment could not be compacted */
+    int64_t now_ms; /* on the age clock, like horizon_ms; delete horizons up to it have passed */
+    int64_t tombstone_offset; /* records below it are older than delete.retention.ms */
+    int64_t producer_offset;  /* records below it are older than producer.id.expiration.ms */
+    bool keep_tombstones;     /* an earlier segment could not be compacted */
 
     struct buf out;        /* the rewritten batch */
     struct buf records;    /* the kept records, before compression */

@@ -39,8 +39,7 @@ enum cleaner_phase {
 struct cleaner_source {
     int64_t base_offset, next_offset;
     int64_t bytes;
-    int64_t closed_ms; /* modification time of the file */
-    bool skipped;      /* corrupt or unreadable, so kept as it is */
+    bool skipped; /* corrupt or unreadable, so kept as it is */
 };
 
 /** The new segment that is being written from sources [first, end). */
@@ -74,7 +73,6 @@ struct cleaner_job {
     int64_t clean_offset;     /* at the start of the job */
     int64_t dirty_offset;     /* end of the dirty range */
     int64_t skipped_offset;   /* segment that the previous run skipped; -1 if none */
-    struct cleanable_range cleanable;
 
     struct offset_map map;
     struct cleaner_filter filter;

@@ -26,9 +26,8 @@ struct segment_stats {
     int64_t base_offset;
     int64_t next_offset; /* base offset of the next segment */
     int64_t bytes;
-    int64_t max_timestamp;   /* -1 if none */
-    int64_t first_timestamp; /* of the first batch; -1 if not read */
-    int64_t closed_ms;       /* modification time of the file */
+    /* On the age clock, when its first and its last record had arrived; INT64_MAX if unknown. */
+    int64_t first_arrival_ms, last_arrival_ms;
 };
 
 /** Statistics of a partition. */
@@ -48,8 +47,6 @@ struct cleanable_range {
     double priority; /* the highest is compacted first */
     int64_t end_offset;
     int64_t clean_bytes, dirty_bytes;
-    int64_t horizon_ms;        /* delete horizon for tombstones seen for the first time */
-    int64_t horizon_cutoff_ms; /* delete horizons up to this time have passed */
 };
 
 /** The broker settings for retention and compaction. */

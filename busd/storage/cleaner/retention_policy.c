@@ -5,14 +5,6 @@
 
 #include "storage/cleaner/policy.h"
 
-int64_t
-retention_timestamp_ms(int64_t max_timestamp, int64_t closed_ms)
-{
-    bool future = closed_ms < INT64_MAX - RETENTION_CLOCK_SKEW_MS &&
-                  max_timestamp > closed_ms + RETENTION_CLOCK_SKEW_MS;
-    return max_timestamp < 0 || future ? closed_ms : max_timestamp;
-}
-
 static bool
 is_deletable(
     const struct retention_policy *policy, const struct segment_stats *segment, int64_t total_bytes)
@@ -23,7 +15,7 @@ is_deletable(
         return true;
     if (!policy->delete_enabled)
         return false;
-    if (retention_timestamp_ms(segment->max_timestamp, segment->closed_ms) < policy->cutoff_ms)
+    if (segment->last_arrival_ms < policy->cutoff_ms)
         return true;
     return policy->retention_bytes >= 0 && total_bytes - segment->bytes >= policy->retention_bytes;
 }

@@ -2,8 +2,7 @@
  * Retention policy: decides which closed segments to delete, by two independent limits on age and
  * size. Segments are deleted whole and oldest first, stopping at the first one that must be kept.
  *
- * The age of a segment is that of its newest record. A record cannot be newer than its file, so a
- * timestamp in the future is replaced by the file's modification time.
+ * The age of a segment is the time since its last record arrived; see arrivals.h.
  *
  * Pure: reads no clock and does no I/O. Thread: any.
  */
@@ -16,11 +15,6 @@
 
 struct segment_stats;
 
-/**
- * How far a timestamp may exceed the file's modification time, to allow for producer clock skew.
- */
-#define RETENTION_CLOCK_SKEW_MS INT64_C(3600000)
-
 struct retention_policy {
     bool delete_enabled; /* cleanup.policy includes delete; else only log_start_offset applies */
     int64_t cutoff_ms;   /* segments older than this have expired; INT64_MIN: no limit */
@@ -28,12 +22,6 @@ struct retention_policy {
     int64_t log_start_offset; /* segments entirely below this are deleted */
     int64_t limit_offset;     /* segments that end after this are always kept */
 };
-
-/**
- * Returns the timestamp that determines a segment's age: `max_timestamp`, or `closed_ms` if that is
- * missing or in the future.
- */
-int64_t retention_timestamp_ms(int64_t max_timestamp, int64_t closed_ms);
 
 /**
  * Returns how many of the `count` closed segments to delete, oldest first. `total_bytes` is the

@@ -156,18 +156,6 @@ cleaner_writer_put(struct cleaner_writer *writer, const struct batch_header *hea
     return rc;
 }
 
-/* Retention uses the modification time if the record timestamps are unusable. */
-static int
-set_mtime(const struct cleaner_writer *writer, int64_t closed_ms)
-{
-    const struct timespec written = {
-        .tv_sec = closed_ms / 1000, .tv_nsec = closed_ms % 1000 * NS_PER_MS};
-    const struct timespec times[2] = {written, written};
-    if (closed_ms == INT64_MAX || futimens(writer->fd, times) == 0)
-        return 0;
-    return err_sys(errno, "cannot set the modification time of the compacted segment");
-}
-
 int
 cleaner_writer_finish(struct cleaner_writer *writer, const struct cleaner_source *last)
 {
@@ -180,8 +168,6 @@ cleaner_writer_finish(struct cleaner_writer *writer, const struct cleaner_source
     if (rc == 0)
         rc = write_entries(writer);
     writer->index.complete = true;
-    if (rc == 0)
-        rc = set_mtime(writer, last->closed_ms);
     if (rc == 0 && writer->job->sync && fdatasync(writer->fd) < 0)
         rc = err_sys(errno, "cannot sync the compacted segment");
     if (rc == 0 && writer->job->sync)

@@ -39,8 +39,8 @@ int cleaner_writer_put(struct cleaner_writer *writer, const struct batch_header 
     const uint8_t *bytes, size_t size);
 
 /**
- * Completes and syncs the segment and its indexes. The segment takes its end offset and
- * modification time from the source `last`. Returns 0 or an error. Blocks: on disk I/O.
+ * Completes and syncs the segment and its indexes. The segment takes its end offset from the
+ * source `last`. Returns 0 or an error. Blocks: on disk I/O.
  */
 int cleaner_writer_finish(struct cleaner_writer *writer, const struct cleaner_source *last);
 

@@ -4,6 +4,7 @@
 #include "storage/log/checkpoint.h"
 
 #include "base/err.h"
+#include "storage/log/age.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/replica.h"
 
@@ -25,6 +26,7 @@ log_load_checkpoint(struct log *log)
     log->start_offset = log->checkpoint.log_start_offset;
     log->high_watermark = log->replicated_offset = log->start_offset;
     log->generation_number = log->checkpoint.generation;
+    log->arrivals = log_saved_arrivals(log->manager, &log->checkpoint);
     log->has_loss = log->checkpoint.flags & CHECKPOINT_LOSS;
     /* All records of a log that was unreplicated are visible. Recovery clamps the value. */
     if (log->checkpoint.flags & CHECKPOINT_REPLICATED)
@@ -46,6 +48,7 @@ log_stamp_checkpoint(const struct log *log, struct log_checkpoint *checkpoint)
     if (log->has_loss)
         checkpoint->flags |= CHECKPOINT_LOSS;
     checkpoint->high_watermark = log_is_replicated(log) ? log->high_watermark : 0;
+    checkpoint->arrivals = log->arrivals;
     memcpy(checkpoint->boot_id, log->manager->boot_id, STORAGE_ID_BYTES);
 }
 

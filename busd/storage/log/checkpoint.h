@@ -7,7 +7,7 @@
 
 #include "storage/log/log_internal.h"
 
-/** Sets the high watermark, the boot id and their flags in a checkpoint. Requires log->mutex. */
+/** Sets the high watermark, boot id, flags and arrivals of a checkpoint. Requires log->mutex. */
 void log_stamp_checkpoint(const struct log *log, struct log_checkpoint *checkpoint);
 
 /**

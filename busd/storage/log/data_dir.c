@@ -11,6 +11,7 @@
 #include "process/bias.h"
 #include "storage/cleaner/job.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/trash.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -153,6 +154,7 @@ build_paths(struct log_manager *manager)
     manager->topics_dir = files_path(manager->data_dir, "topics");
     manager->deleted_dir = files_path(manager->data_dir, "deleted");
     manager->trash_dir = files_path(manager->data_dir, "trash");
+    manager->trash_timeout_ms = TRASH_TIMEOUT_MS;
     manager->stray_dir = files_path(manager->data_dir, "stray");
     bool all =
         manager->topics_dir && manager->deleted_dir && manager->trash_dir && manager->stray_dir;
@@ -250,10 +252,17 @@ log_manager_close(struct log_manager **manager)
     free(old);
 }
 
+struct age_time
+age_now(const struct age_clock *clock)
+{
+    return clock->read ? clock->read(clock->context) : (struct age_time){.now_ms = clock_wall_ms()};
+}
+
 int64_t
 age_cutoff(const struct age_clock *clock, int64_t age_ms)
 {
-    if (age_ms < 0)
-        return INT64_MIN;
-    return clock->cutoff ? clock->cutoff(clock->context, age_ms) : clock_wall_ms() - age_ms;
+    int64_t cutoff_ms;
+    return age_ms < 0 || __builtin_sub_overflow(age_now(clock).now_ms, age_ms, &cutoff_ms)
+               ? INT64_MIN
+               : cutoff_ms;
 }

@@ -5,6 +5,8 @@
 #ifndef STORAGE_LOG_DATA_DIR_H
 #define STORAGE_LOG_DATA_DIR_H
 
+#include "storage/cleaner/arrivals.h"
+
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -39,6 +41,7 @@ struct log_checkpoint {
     uint8_t boot_id[STORAGE_ID_BYTES]; /* of the kernel when it was saved */
     uint32_t flags;                    /* enum checkpoint_flag */
     uint32_t sequence; /* counts the saves that supersede a running background flush */
+    struct arrivals arrivals;
 };
 
 /** Result of checkpoint_ops.load(). */
@@ -56,19 +59,28 @@ struct checkpoint_ops {
     void *context;
 };
 
-/** The clock by which records and files age. Tests replace it. */
-struct age_clock {
-    /** Implements age_cutoff(). If NULL, the wall clock is used and assumed never to jump. */
-    int64_t (*cutoff)(void *context, int64_t age_ms);
-    /** Returns the time to write into files. If NULL, the wall clock is used. */
-    int64_t (*now_ms)(void *context);
-    void *context;
+/** A reading of the age clock. */
+struct age_time {
+    int64_t now_ms;
+    uint32_t clock_id; /* only times with the same id can be compared */
+    bool may_leap;     /* the time since the last boot may still be added, so nothing is dated */
 };
 
 /**
- * Returns a timestamp such that anything with a lower timestamp is at least `age_ms` old, even if
- * the wall clock has jumped. Returns INT64_MIN if nothing can be that old or `age_ms` is negative.
- * Thread: any. Blocks: for the disk, when a jump must be recorded.
+ * The clock by which records age. It never advances by more than the time that has really passed,
+ * whatever happens to the wall clock; see storage/manager/clock_monitor.h. Tests replace it.
+ */
+struct age_clock {
+    struct age_time (*read)(void *context); /* if NULL, the wall clock is used */
+    void *context;
+};
+
+/** Reads the age clock. Thread: any, also with locks held. Blocks: no. */
+struct age_time age_now(const struct age_clock *clock);
+
+/**
+ * Returns the time of the age clock `age_ms` ago, or INT64_MIN if nothing can be that old or
+ * `age_ms` is negative. Thread: any, also with locks held. Blocks: no.
  */
 int64_t age_cutoff(const struct age_clock *clock, int64_t age_ms);
 

@@ -10,6 +10,7 @@
 #include "base/err.h"
 #include "metrics/metrics.h"
 #include "shm/append.h"
+#include "storage/log/age.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/generation.h"
 #include "storage/log/leader_epochs.h"
@@ -18,6 +19,7 @@
 #include "storage/log/tail.h"
 
 #include <inttypes.h>
+#include <string.h>
 #include <time.h>
 
 enum {
@@ -191,6 +193,7 @@ compute_checkpoint(struct log *log, struct log_checkpoint *checkpoint)
     const struct segment *active = segments_active(log);
     checkpoint->generation = log->generation_number;
     checkpoint->log_start_offset = log->start_offset;
+    log_record_arrivals(log);
     log_stamp_checkpoint(log, checkpoint);
     if (!epochs_allow_checkpoint(log))
         return;
@@ -217,7 +220,7 @@ checkpoints_differ(const struct log_checkpoint *a, const struct log_checkpoint *
     return a->generation != b->generation || a->segment_base != b->segment_base ||
            a->position != b->position || a->durable_offset != b->durable_offset ||
            a->log_start_offset != b->log_start_offset || a->high_watermark != b->high_watermark ||
-           a->flags != b->flags;
+           a->flags != b->flags || memcmp(&a->arrivals, &b->arrivals, sizeof a->arrivals) != 0;
 }
 
 int

@@ -8,6 +8,7 @@
 #include "base/trace.h"
 #include "shm/append.h"
 #include "shm/flush.h"
+#include "storage/log/age.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/generation.h"
 #include "storage/log/leader_epochs.h"
@@ -238,6 +239,7 @@ generation_roll(struct log *log, bool reuse, int64_t durable_offset)
     if (durable_offset > log->end_offset)
         durable_offset = log->end_offset;
     log_clamp_watermarks(log);
+    log_trim_arrivals(log); /* the new generation saves them before an offset can be used again */
     if (rc == 0)
         rc = start_generation(log, durable_offset);
     if (rc == 0 && !reuse) {
@@ -248,7 +250,6 @@ generation_roll(struct log *log, bool reuse, int64_t durable_offset)
     log_check_invariants(log);
     log->corrupt = rc < 0;
     log->stall_owner = 0;
-    log->active_since_ms = -1;
     return rc;
 }
 

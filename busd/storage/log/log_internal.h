@@ -35,6 +35,7 @@ struct log_manager {
     char *memory_deleted_dir; /* memory topics being deleted */
     char *deleted_dir;        /* <data>/deleted: partitions being deleted */
     char *trash_dir;          /* <data>/trash: segments being freed */
+    int64_t trash_timeout_ms; /* then a file in the trash is unlinked even if it is open */
     int lock_fd;              /* holds the lock on <data>/lock */
     struct shm_dir shm;       /* holds the shared-memory objects and the memory topics */
     uint8_t instance[STORAGE_ID_BYTES];
@@ -93,9 +94,6 @@ struct segment {
     bool recently_used;         /* the file was used since the last maintenance pass */
     int64_t retry_ns;           /* indexing failed; do not retry before this time */
     bool has_gaps;              /* there may be offset gaps between batches */
-    bool first_timestamp_known; /* first_timestamp is valid */
-    int64_t first_timestamp;    /* of the first batch, once closed; -1 if none */
-    int64_t closed_ms;          /* modification time, once closed; 0 if not known yet */
     uint64_t scrub_id;          /* see struct scrub_cursor; 0 until the first scrub */
     int64_t suspect_end_offset; /* see log_report_corruption(); 0 if there is no report */
     struct range_set verified;  /* byte ranges that passed their CRC check */
@@ -163,7 +161,7 @@ struct log {
     int64_t end_position;        /* in the active segment */
     int64_t lost_end_offset;     /* the end of a memory topic when its active segment was deleted */
     int64_t idle_offset;         /* end offset at the last maintenance pass */
-    int64_t active_since_ms;     /* wall-clock time of the segment's first append; -1 if none */
+    struct arrivals arrivals;    /* see storage/log/age.h */
 
     struct epoch_entry *epochs;
     size_t epoch_count, epoch_capacity;

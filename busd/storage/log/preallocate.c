@@ -255,22 +255,14 @@ prealloc_set_limit(struct log *log, struct segment *segment, int64_t allocated)
         atomic_store_explicit(&slot->limit, (uint32_t)allocated, memory_order_relaxed);
 }
 
-/*
- * Extends the file at `path`. A failed attempt does not change the modification time, or a segment
- * whose age is that time would never expire on a full disk.
- */
 static int
 extend_file(
     const char *path, const struct prealloc_request *request, int64_t *allocated, bool *full)
 {
-    struct stat before;
     int fd = open(path, O_RDWR | O_CLOEXEC);
     if (fd < 0)
         return err_sys(errno, "cannot open %s", path);
-    bool has_time = fstat(fd, &before) == 0;
     int rc = err_prefix(files_preallocate(fd, request, allocated, full), "%s", path);
-    if (has_time && *allocated == request->current)
-        (void)futimens(fd, (const struct timespec[]){{.tv_nsec = UTIME_OMIT}, before.st_mtim});
     close(fd);
     return rc;
 }

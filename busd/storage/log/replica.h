@@ -104,4 +104,10 @@ bool log_has_loss(struct log *log);
 /** Records that the loss has been dealt with. Returns 0 or an error. Blocks: on disk I/O. */
 int log_clear_loss(struct log *log);
 
+/** Returns how old the record at `offset` is at least, in milliseconds; 0 if that is unknown. */
+int64_t log_min_age_ms(struct log *log, int64_t offset);
+
+/** Records that all records of a follower are at least `age_ms` old, as its leader has found. */
+void log_set_min_age(struct log *log, int64_t age_ms);
+
 #endif

@@ -379,7 +379,6 @@ replace_segments_locked(struct log *log, const struct cleaner_job *job, struct s
         return rc;
     if (install_indexes(log, cleaned->base_offset) < 0)
         index_reset(&cleaned->index);
-    cleaned->closed_ms = log->segments[at + n - 1]->closed_ms;
     for (size_t i = 0; i < n; i++)
         segment_free(&log->segments[at + i]);
     log->segments[at] = cleaned;

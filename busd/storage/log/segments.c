@@ -297,14 +297,9 @@ segment_punch_hole(const struct log *log, const struct segment *segment, int64_t
     char *path = segment_path(log, segment);
     if (!path)
         return err_no_memory();
-    struct stat before = {0};
     int fd = open(path, O_RDWR | O_CLOEXEC);
-    int rc = fd < 0 || fstat(fd, &before) < 0 ? err_sys(errno, "cannot open %s", path) : 0;
-    if (rc == 0)
-        rc = err_prefix(files_punch_hole(fd, from, to), "%s", path);
-    const struct timespec times[2] = {before.st_atim, before.st_mtim};
-    if (rc == 0 && segment->preexisting && futimens(fd, times) < 0)
-        rc = err_sys(errno, "cannot set the modification time of %s", path);
+    int rc = fd < 0 ? err_sys(errno, "cannot open %s", path)
+                    : err_prefix(files_punch_hole(fd, from, to), "%s", path);
     if (fd >= 0)
         close(fd);
     free(path);

@@ -78,7 +78,6 @@ apply_roll(struct log *log, const struct shm_tail *tail)
     shm_segment_unref(&log->generation->mapping.segments[active->seq % SHM_SLOTS]);
     advance_end(log, &old);
     log->end_position = 0;
-    log->active_since_ms = -1;
     log->rolled_ms = clock_mono_ms();
     log_request_size_check(log);
     log_check_invariants(log);

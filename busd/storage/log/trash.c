@@ -16,11 +16,10 @@
 #include <unistd.h>
 
 enum {
-    FREE_GIB_MIN = 3,          /* more than the cleaner needs for the largest segment */
-    PASS_MS = 100,             /* start no new file after this; topic deletions may be waiting */
-    IN_USE_RETRY_MS = 250,     /* recheck interval for a file that is still open */
-    RETRY_MS = 5000,           /* retry interval after an error */
-    IN_USE_TIMEOUT_MS = 60000, /* then unlink a file even if it is open */
+    FREE_GIB_MIN = 3,      /* more than the cleaner needs for the largest segment */
+    PASS_MS = 100,         /* start no new file after this; topic deletions may be waiting */
+    IN_USE_RETRY_MS = 250, /* recheck interval for a file that is still open */
+    RETRY_MS = 5000,       /* retry interval after an error */
 };
 
 /* ---- adding files ---------------------------------------------------------------------------- */
@@ -89,12 +88,12 @@ check_file_use(int fd, const struct stat *status)
     return status->st_nlink > 1 ? FILES_USE_OPEN : files_check_use(fd);
 }
 
-/* Unlinking the original name updated the inode's ctime. */
+/* Unlinking the original name updated the inode's ctime. A wrong clock harms no reader. */
 static bool
 is_recent(const struct log_manager *manager, const struct stat *status)
 {
     int64_t changed_ms = (int64_t)status->st_ctime * 1000;
-    return changed_ms >= age_cutoff(&manager->options.clock, IN_USE_TIMEOUT_MS);
+    return llabs(clock_wall_ms() - changed_ms) < manager->trash_timeout_ms;
 }
 
 static bool

@@ -14,6 +14,8 @@
 
 struct log;
 
+enum { TRASH_TIMEOUT_MS = 60000 }; /* see log_manager.trash_timeout_ms */
+
 /**
  * Links a segment into the trash; call it before unlinking the segment. Errors are ignored, since
  * the file is then freed when its last reference is dropped. The trash is bypassed if the space is

@@ -1,15 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Samples the clocks, persists wall-clock jumps, and computes cutoff timestamps from them.
+ * Keeps the age clock across restarts and reboots.
  */
 #include "storage/manager/clock_monitor.h"
 
-#include "base/buf.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/file.h"
 #include "base/hex.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "config/settings.h"
+#include "record/crc32c.h"
+#include "runtime/clock_source.h"
 #include "shm/control.h"
 #include "storage/cleaner/policy.h"
 
@@ -19,12 +21,20 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/random.h>
 #include <time.h>
 #include <unistd.h>
 
 enum {
-    LINE_BYTES = 128,
+    FILE_BYTES = 160,
+    WAIT_MS_MAX = 60000,          /* for the other brokers, after a reboot */
+    SAVE_INTERVAL_MS_MIN = 60000, /* in between, the interval is the time since the start */
+    SAVE_INTERVAL_MS_MAX = 3600000,
+    LAG_TOLERANCE_MS = 1000, /* a smaller rise waits for the next save */
 };
+
+/* 2020-01-01. Hosts without a battery agree with each other that it is 1970. */
+#define WALL_MS_MIN INT64_C(1577836800000)
 
 static int64_t
 boot_ms(void)
@@ -36,157 +46,192 @@ boot_ms(void)
 
 /* ---- <data>/clock --------------------------------------------------------------------------- */
 
-/* Parses one line; returns false if it is malformed. A sample from an earlier boot is ignored. */
-static bool
-parse_line(struct clock_monitor *monitor, const char *line)
+struct saved_clock {
+    uint32_t id;
+    char boot_id[HEX_BYTES(BOOT_ID_BYTES)];
+    int64_t boot_ms, age_ms, lag_ms;
+};
+
+/* Returns the length. The CRC matters: one wrong digit could expire every record. */
+static size_t
+format_file(const struct saved_clock *saved, char text[FILE_BYTES])
 {
-    struct clock_history *history = &monitor->history;
-    char hex[HEX_BYTES(BOOT_ID_BYTES)], own[HEX_BYTES(BOOT_ID_BYTES)];
-    int64_t a, b;
-    hex_format(own, monitor->boot_id, BOOT_ID_BYTES);
-    if (sscanf(line, "boot %32s %" SCNd64 " %" SCNd64, hex, &a, &b) == 3) {
-        if (strcmp(hex, own) == 0) {
-            history->boot_ms = a;
-            history->wall_ms = b;
-        }
-        return a >= 0;
-    }
-    if (sscanf(line, "jump %" SCNd64 " %" SCNd64, &a, &b) != 2 || a < 0 || b <= a ||
-        history->count == CLOCK_JUMPS_MAX)
-        return false;
-    history->jumps[history->count++] = (struct clock_jump){.before_ms = a, .after_ms = b};
-    return true;
+    size_t n = (size_t)snprintf(text, FILE_BYTES,
+        "1\n%08" PRIx32 " %s %" PRId64 " %" PRId64 " %" PRId64 "\n", saved->id, saved->boot_id,
+        saved->boot_ms, saved->age_ms, saved->lag_ms);
+    uint32_t crc = crc32c_extend(0, text, n);
+    return n + (size_t)snprintf(text + n, FILE_BYTES - n, "%08" PRIx32 "\n", crc);
 }
 
+/* Returns 1, 0 if the file is missing or corrupt, or an error. */
 static int
-load_history(struct clock_monitor *monitor)
+load_file(const char *path, struct saved_clock *saved)
 {
-    char line[LINE_BYTES];
-    FILE *file = fopen(monitor->path, "re");
-    if (!file)
-        return errno == ENOENT ? 0 : err_sys(errno, "cannot open %s", monitor->path);
-    bool ok = fgets(line, sizeof line, file) && strcmp(line, "0\n") == 0;
-    while (ok && fgets(line, sizeof line, file))
-        ok = parse_line(monitor, line);
-    fclose(file);
-    if (!ok) {
-        trace(TRACE_WARNING, "%s is corrupt; ignoring previously recorded clock jumps",
-            monitor->path);
-        clock_history_init(&monitor->history);
-    }
+    char text[FILE_BYTES] = "", expected[FILE_BYTES];
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (fd < 0)
+        return errno == ENOENT ? 0 : err_sys(errno, "cannot open %s", path);
+    ssize_t n = read(fd, text, sizeof text - 1);
+    close(fd);
+    if (sscanf(text, "1 %" SCNx32 " %32s %" SCNd64 " %" SCNd64 " %" SCNd64, &saved->id,
+            saved->boot_id, &saved->boot_ms, &saved->age_ms, &saved->lag_ms) == 5 &&
+        (ssize_t)format_file(saved, expected) == n && strcmp(text, expected) == 0)
+        return 1;
+    trace(TRACE_WARNING, "%s is corrupt; the age of all records counts from now", path);
     return 0;
 }
 
-static int
-save_history(const struct clock_monitor *monitor)
+/* Returns true if the file was saved. */
+static bool
+save_file(struct clock_monitor *monitor)
 {
-    const struct clock_history *history = &monitor->history;
-    char hex[HEX_BYTES(BOOT_ID_BYTES)];
-    struct buf text;
-    buf_init(&text);
-    buf_printf(&text, "0\nboot %s %" PRId64 " %" PRId64 "\n",
-        hex_format(hex, monitor->boot_id, BOOT_ID_BYTES), history->boot_ms, history->wall_ms);
-    for (size_t i = 0; i < history->count; i++)
-        buf_printf(&text, "jump %" PRId64 " %" PRId64 "\n", history->jumps[i].before_ms,
-            history->jumps[i].after_ms);
-    int rc = buf_failed(&text) ? err_no_memory()
-                               : file_replace(monitor->path, text.data, text.length, FILE_SYNC_ALL);
-    buf_fini(&text);
-    return rc;
+    char text[FILE_BYTES];
+    int64_t now_ms = boot_ms();
+    struct saved_clock saved = {.id = monitor->id,
+        .boot_ms = now_ms,
+        .age_ms = now_ms + monitor->offset_ms,
+        .lag_ms = monitor->lag_ms};
+    hex_format(saved.boot_id, monitor->boot_id, BOOT_ID_BYTES);
+    bool is_saved =
+        file_replace(monitor->path, text, format_file(&saved, text), FILE_SYNC_ALL) == 0;
+    if (!is_saved && !monitor->logged_error)
+        trace(TRACE_WARNING, "cannot save the age clock; a restart may delay retention: %s",
+            err_text());
+    monitor->logged_error = !is_saved;
+    monitor->has_saved |= is_saved;
+    monitor->saved_lag_ms = monitor->lag_ms;
+    int64_t interval_ms =
+        is_saved ? min_i64(now_ms - monitor->started_ms, SAVE_INTERVAL_MS_MAX) : 0;
+    monitor->next_save_ms = now_ms + max_i64(interval_ms, SAVE_INTERVAL_MS_MIN);
+    return is_saved;
 }
 
-/* ---- monitoring ------------------------------------------------------------------------------ */
+/* ---- starting and stopping ------------------------------------------------------------------- */
 
+static void
+resume_clock(struct clock_monitor *monitor, const struct saved_clock *saved)
+{
+    char boot_id[HEX_BYTES(BOOT_ID_BYTES)];
+    hex_format(boot_id, monitor->boot_id, BOOT_ID_BYTES);
+    monitor->id = saved->id;
+    monitor->lag_ms = monitor->saved_lag_ms = saved->lag_ms;
+    if (strcmp(boot_id, saved->boot_id) == 0 && saved->boot_ms <= monitor->started_ms) {
+        monitor->offset_ms = saved->age_ms - saved->boot_ms;
+        monitor->next_save_ms = monitor->started_ms + SAVE_INTERVAL_MS_MIN;
+        return;
+    }
+    monitor->offset_ms = saved->age_ms - monitor->started_ms;
+    if (saved->lag_ms == INT64_MIN)
+        return;
+    /* New records do not age during the wait, so it should not exceed what it can gain. */
+    int64_t downtime_ms = clock_wall_ms() - saved->lag_ms - saved->age_ms;
+    monitor->phase = CLOCK_AWAITS_WALL;
+    monitor->wait_until_ms = monitor->started_ms + min_i64(llabs(downtime_ms), WAIT_MS_MAX);
+}
+
+/* The first poll saves the clock, because a flush here would delay the start. */
 int
 clock_monitor_init(struct clock_monitor *monitor, const char *data_dir)
 {
-    *monitor = (struct clock_monitor){0};
+    struct saved_clock saved;
+    *monitor = (struct clock_monitor){.phase = CLOCK_RUNNING,
+        .lag_ms = INT64_MIN,
+        .saved_lag_ms = INT64_MIN,
+        .started_ms = boot_ms()};
     pthread_mutex_init(&monitor->mutex, NULL);
-    clock_history_init(&monitor->history);
     if (asprintf(&monitor->path, "%s/clock", data_dir) < 0) {
         monitor->path = NULL;
         return err_no_memory();
     }
     int rc = shm_boot_id(monitor->boot_id);
     if (rc == 0)
-        rc = load_history(monitor);
-    /* A clock is most likely to be set just after a boot. The first poll saves this sample, because
-     * a flush here would delay the start. */
-    int64_t jump_ms;
-    monitor->is_unsaved = rc == 0 && monitor->history.boot_ms < 0;
-    if (monitor->is_unsaved)
-        clock_history_update(&monitor->history, clock_wall_ms(), boot_ms(), &jump_ms);
-    return rc;
+        rc = load_file(monitor->path, &saved);
+    if (rc < 0)
+        return rc;
+    if (rc == 1) {
+        resume_clock(monitor, &saved);
+        return 0;
+    }
+    monitor->offset_ms = clock_wall_ms() - monitor->started_ms;
+    if (getrandom(&monitor->id, sizeof monitor->id, 0) != (ssize_t)sizeof monitor->id)
+        return err_sys(errno, "getrandom");
+    return 0;
 }
 
 void
 clock_monitor_fini(struct clock_monitor *monitor)
 {
+    if (monitor->has_saved)
+        (void)save_file(monitor);
+    monitor->has_saved = false;
     if (monitor->path)
         pthread_mutex_destroy(&monitor->mutex);
     free(monitor->path);
     monitor->path = NULL;
 }
 
+/* ---- running --------------------------------------------------------------------------------- */
+
 static void
-report_jump(enum clock_change change, int64_t jump_ms)
+set_phase(struct clock_monitor *monitor, enum clock_phase phase, int64_t added_ms)
 {
-    if (change == CLOCK_JUMP_FORWARD)
-        trace(TRACE_WARNING,
-            "the wall clock jumped forward by %" PRId64
-            " s; the jump does not count toward the age of existing records, so none are deleted "
-            "early",
-            jump_ms / 1000);
-    else
-        trace(TRACE_WARNING, "the wall clock jumped backward by %" PRId64 " s", -jump_ms / 1000);
+    pthread_mutex_lock(&monitor->mutex);
+    monitor->phase = phase;
+    monitor->offset_ms += added_ms;
+    pthread_mutex_unlock(&monitor->mutex);
 }
 
-/* Samples both clocks, records any jump, and returns the wall-clock time. Requires the mutex. */
-static int64_t
-poll_locked(struct clock_monitor *monitor)
+/* Ends CLOCK_AWAITS_WALL if the brokers agree on the time, or have taken too long. */
+static void
+add_downtime(struct clock_monitor *monitor, const struct wall_range *wall, int64_t now_ms)
 {
-    int64_t jump_ms, wall_ms = clock_wall_ms();
-    bool first = monitor->is_unsaved;
-    monitor->is_unsaved = false;
-    enum clock_change change =
-        clock_history_update(&monitor->history, wall_ms, boot_ms(), &jump_ms);
-    if (change != CLOCK_JUMP_NONE)
-        report_jump(change, jump_ms);
-    if ((first || change != CLOCK_JUMP_NONE) && save_history(monitor) < 0)
-        trace(TRACE_WARNING,
-            "cannot save the clock history; a restart may not compensate for clock jumps: %s",
-            err_text());
-    return wall_ms;
+    bool is_agreed = wall && wall->latest_ms - wall->earliest_ms <= WALL_CLOCK_TOLERANCE_MS;
+    if (!is_agreed && now_ms < monitor->wait_until_ms)
+        return;
+    int64_t downtime_ms =
+        wall ? wall->earliest_ms - monitor->lag_ms - (now_ms + monitor->offset_ms) : 0;
+    set_phase(monitor, CLOCK_AWAITS_SAVE, max_i64(downtime_ms, 0));
+    monitor->lag_ms = INT64_MIN;
 }
 
 void
-clock_monitor_poll(struct clock_monitor *monitor)
+clock_monitor_poll(struct clock_monitor *monitor, const struct wall_range *wall)
 {
-    pthread_mutex_lock(&monitor->mutex);
-    (void)poll_locked(monitor);
-    pthread_mutex_unlock(&monitor->mutex);
+    int64_t now_ms = boot_ms();
+    if (wall && wall->latest_ms < WALL_MS_MIN)
+        wall = NULL;
+    if (monitor->phase == CLOCK_AWAITS_WALL)
+        add_downtime(monitor, wall, now_ms);
+    if (monitor->phase == CLOCK_AWAITS_WALL)
+        return;
+    /* It never falls within a boot: if the clocks were set back, they may be wrong now. */
+    if (wall)
+        monitor->lag_ms = max_i64(monitor->lag_ms, wall->latest_ms - (now_ms + monitor->offset_ms));
+    if (now_ms < monitor->next_save_ms && monitor->phase == CLOCK_RUNNING &&
+        monitor->lag_ms <= monitor->saved_lag_ms + LAG_TOLERANCE_MS)
+        return;
+    bool is_saved = save_file(monitor);
+    /* Deleting the old file takes no space, and retention must run on a full disk. */
+    if (monitor->phase == CLOCK_AWAITS_SAVE && (is_saved || unlink(monitor->path) == 0))
+        set_phase(monitor, CLOCK_RUNNING, 0);
 }
 
-/* ---- policies -------------------------------------------------------------------------------- */
-
-/*
- * Returns the timestamp below which data is older than `age_ms`. It always takes a new sample,
- * because a jump since the last one would otherwise count as age.
- */
-static int64_t
-cutoff_ms(void *context, int64_t age_ms)
+static struct age_time
+read_clock(void *context)
 {
     struct clock_monitor *monitor = context;
     pthread_mutex_lock(&monitor->mutex);
-    int64_t cutoff = clock_history_cutoff(&monitor->history, poll_locked(monitor), age_ms);
+    const struct age_time time = {.now_ms = boot_ms() + monitor->offset_ms,
+        .clock_id = monitor->id,
+        .may_leap = monitor->phase != CLOCK_RUNNING};
     pthread_mutex_unlock(&monitor->mutex);
-    return cutoff;
+    return time;
 }
 
 struct age_clock
 clock_monitor_age_clock(struct clock_monitor *monitor)
 {
-    return (struct age_clock){.cutoff = cutoff_ms, .context = monitor};
+    return (struct age_clock){.read = read_clock, .context = monitor};
 }
 
 struct maintenance_config

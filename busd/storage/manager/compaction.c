@@ -41,8 +41,7 @@ copy_sources(struct cleaner_job *job, const struct cleanup_snapshot *snapshot)
     for (size_t i = 0; i < count; i++) {
         job->sources[i] = (struct cleaner_source){.base_offset = segments[i].base_offset,
             .next_offset = segments[i].next_offset,
-            .bytes = segments[i].bytes,
-            .closed_ms = segments[i].closed_ms};
+            .bytes = segments[i].bytes};
         job->bytes_before += segments[i].bytes;
         if (segments[i].next_offset > job->clean_offset)
             job->bytes_total += segments[i].bytes;
@@ -72,13 +71,24 @@ fill_settings(
     job->segment_bytes = log_roll_bytes(log);
     job->reserve_bytes = memory ? 0 : log->options.preallocate_bytes;
     job->map_bytes = config->dedupe_bytes;
-    job->filter.producer_cutoff_ms =
-        age_cutoff(&log->manager->options.clock, config->producer_expiration_ms);
     job->max_rate = config->bytes_per_second_max > 0 ? config->bytes_per_second_max : INT64_MAX;
     job->busy_rate = config->busy_bytes_per_second;
     job->throttler = &log->manager->throttler;
     job->stop = &log->manager->stopping;
     job->signals = &log->manager->cleaner_signals;
+}
+
+static void
+fill_ages(struct cleaner_filter *filter, const struct age_clock *clock,
+    const struct cleanup_snapshot *snapshot, const struct maintenance_config *config)
+{
+    int64_t retention_ms = snapshot->cleanup.delete_retention_ms;
+    filter->now_ms = age_now(clock).now_ms;
+    filter->horizon_ms = compaction_delete_horizon_ms(filter->now_ms, retention_ms);
+    filter->tombstone_offset =
+        arrivals_offset(&snapshot->arrivals, age_cutoff(clock, retention_ms));
+    filter->producer_offset =
+        arrivals_offset(&snapshot->arrivals, age_cutoff(clock, config->producer_expiration_ms));
 }
 
 static int
@@ -96,7 +106,6 @@ job_new(struct log *log, const struct cleanup_snapshot *snapshot,
     new_job->requested_offset = snapshot->requested_offset;
     new_job->skipped_offset = snapshot->left_offset;
     new_job->dirty_offset = cleanable->end_offset;
-    new_job->cleanable = *cleanable;
     cleaner_filter_init(&new_job->filter);
     int rc = copy_sources(new_job, snapshot);
     if (rc == 0)
@@ -162,6 +171,7 @@ select_log(struct selection *selection, struct log *log, const struct cleanup_sn
         return;
     }
     fill_settings(job, log, &selection->config);
+    fill_ages(&job->filter, &manager->options.clock, snapshot, &selection->config);
     selection->in_backoff = is_in_backoff(log, snapshot);
     selection->priority = cleanable->priority;
     pthread_mutex_lock(&manager->job_lock);
@@ -226,8 +236,8 @@ is_better(
                                                : selection->in_backoff;
 }
 
-struct cleanable_range
-compaction_find_range(
+static struct cleanable_range
+find_range(
     const struct age_clock *clock, const struct cleanup_config *rules, const struct log_stats *log)
 {
     struct compaction_policy limits = {.compact = rules->compact,
@@ -240,13 +250,6 @@ compaction_find_range(
         .limit_offset = log->limit_offset};
     struct cleanable_range range;
     compaction_evaluate(&limits, log->segments, log->count, &range);
-    int64_t now_ms = clock->now_ms ? clock->now_ms(clock->context) : clock_wall_ms();
-    range.horizon_ms = compaction_delete_horizon_ms(now_ms, rules->delete_retention_ms);
-    /* A delete horizon was set delete.retention.ms in advance, by the wall clock of that time. */
-    int64_t cutoff_ms = age_cutoff(clock, rules->delete_retention_ms);
-    range.horizon_cutoff_ms = cutoff_ms == INT64_MIN ? INT64_MIN
-                                                     : compaction_delete_horizon_ms(
-                                                           cutoff_ms, rules->delete_retention_ms);
     return range;
 }
 
@@ -260,8 +263,7 @@ evaluate_log(struct selection *selection, struct log *log)
     snapshot.log.limit_offset = cleanable_limit(log);
     bool indexed = covers_request(&snapshot, indexed_offset(&snapshot));
     if (indexed && covers_request(&snapshot, snapshot.log.limit_offset)) {
-        cleanable =
-            compaction_find_range(&log->manager->options.clock, &snapshot.cleanup, &snapshot.log);
+        cleanable = find_range(&log->manager->options.clock, &snapshot.cleanup, &snapshot.log);
         record_evaluation(log, &snapshot, &cleanable);
         if (cleanable.due && is_better(selection, &cleanable, is_in_backoff(log, &snapshot))) {
             /* Compaction keeps only a producer's last batch, so save the producer state first. */

@@ -311,9 +311,8 @@ trim_segment(struct log *log, struct segment *segment, int fd)
     pthread_mutex_lock(&log->mutex);
     bool is_replicated = log_is_replicated(log), is_kept = segment_is_kept_whole(segment);
     pthread_mutex_unlock(&log->mutex);
-    /* Retention may use the modification time, which stores into mapped pages do not update. */
     if (is_kept)
-        return futimens(fd, NULL) < 0 ? err_sys(errno, "cannot set the time of a segment") : 0;
+        return 0;
     int rc = is_replicated ? skip_truncated_batches(segment, fd, &end) : 0;
     int64_t from = (end + 4095) & ~INT64_C(4095);
     return rc < 0 ? rc : segment_punch_hole(log, segment, from, segment->capacity);

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "shm/append.h"
+#include "storage/log/age.h"
 #include "storage/log/append.h"
 #include "storage/log/flush.h"
 #include "storage/log/generation.h"
@@ -54,19 +55,6 @@ rebuild_generation(struct log *log, struct shm_tail *tail)
     return rc;
 }
 
-/*
- * Returns the cutoff for rolling the active segment by age. Sampling the clocks may block, so it is
- * done without log->mutex.
- */
-static int64_t
-roll_cutoff_ms(struct log *log)
-{
-    pthread_mutex_lock(&log->mutex);
-    int64_t segment_ms = log_segment_ms(&log->options, segments_active(log)->base_offset);
-    pthread_mutex_unlock(&log->mutex);
-    return segment_ms > 0 ? age_cutoff(&log->manager->options.clock, segment_ms) : INT64_MIN;
-}
-
 /* Returns true if retention or DeleteRecords has deleted all records of the active segment. */
 static bool
 active_is_deleted(const struct log *log, const struct shm_tail *tail)
@@ -75,31 +63,30 @@ active_is_deleted(const struct log *log, const struct shm_tail *tail)
 }
 
 /*
- * Returns true if the active segment has had records since before `cutoff_ms`, or if compaction,
- * retention or a full disk needs it closed.
+ * Returns true if the active segment has had records for segment.ms, or if compaction, retention or
+ * a full disk needs it closed.
  */
 static bool
-should_roll(struct log *log, const struct shm_tail *tail, int64_t cutoff_ms)
+should_roll(struct log *log, const struct shm_tail *tail)
 {
-    int64_t now_ms = clock_wall_ms();
+    int64_t base_offset = segments_active(log)->base_offset;
+    int64_t segment_ms = log_segment_ms(&log->options, base_offset);
     if (tail->position == 0 || tail->state != SHM_STATE_OPEN)
         return false;
-    if (log->active_since_ms < 0 || log->active_since_ms > now_ms)
-        log->active_since_ms = now_ms;
-    if (log->cleaner.requested && segments_active(log)->base_offset < log->cleaner.requested_offset)
+    if (log->cleaner.requested && base_offset < log->cleaner.requested_offset)
         return true;
     return active_is_deleted(log, tail) || prealloc_prefers_spare(log) ||
-           log->active_since_ms < cutoff_ms;
+           (segment_ms > 0 && arrivals_time_ms(&log->arrivals, base_offset) <
+                                  age_cutoff(&log->manager->options.clock, segment_ms));
 }
 
 static int
 roll_if_due(struct log *log, bool *more)
 {
     struct shm_tail tail;
-    int64_t cutoff_ms = roll_cutoff_ms(log);
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
-    bool due = rc == 0 && should_roll(log, &tail, cutoff_ms);
+    bool due = rc == 0 && should_roll(log, &tail);
     bool deleted = due && active_is_deleted(log, &tail);
     pthread_mutex_unlock(&log->mutex);
     if (!due)
@@ -110,7 +97,7 @@ roll_if_due(struct log *log, bool *more)
     pthread_mutex_lock(&log->mutex);
     rc = log_tail(log, &tail);
     /* Without a spare, as on a full disk, shm_roll() would only request one. */
-    if (rc == 0 && log->spare && should_roll(log, &tail, cutoff_ms)) {
+    if (rc == 0 && log->spare && should_roll(log, &tail)) {
         rc = shm_roll(
             &log->generation->mapping, clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * NS_PER_MS);
         segments_active(log)->rolled_early |= rc == APPEND_DONE;
@@ -241,6 +228,7 @@ run_maintenance(struct log *log, bool *more)
     else if (rc == 0 && tail.state == SHM_STATE_OPEN && capacity_is_too_small(log))
         rc = log_evict(log);
     if (rc == 0) {
+        log_record_arrivals(log);
         report_offline(log, &tail);
         generation_restore_doorbell(log);
     }

@@ -48,14 +48,14 @@ bool log_indexing_lags(struct log *log);
 
 /** The input of the retention and compaction policies. The caller frees `segments`. */
 struct cleanup_snapshot {
+    struct arrivals arrivals;
     struct segment_stats *segments;
     struct log_stats log;
     struct cleanup_config cleanup;
     bool requested; /* compaction was requested up to requested_offset */
     int64_t requested_offset;
     int64_t left_offset; /* see struct cleaner_state */
-    bool partial;        /* some segments have not been indexed yet */
-    bool unindexed;      /* a closed segment is among them */
+    bool unindexed;      /* a closed segment has not been indexed yet */
 };
 
 /**
@@ -97,9 +97,5 @@ bool compaction_needs_maintenance(struct log *log);
  * an error.
  */
 int compaction_maintain(struct log *log);
-
-/** Applies the compaction policy to a log at the current time of `clock`. Needs no lock. */
-struct cleanable_range compaction_find_range(
-    const struct age_clock *clock, const struct cleanup_config *rules, const struct log_stats *log);
 
 #endif

@@ -65,7 +65,7 @@ log_new(struct log_manager *manager, const struct log_options *options)
     log_assign_role(log, options->role, options->leader_epoch);
     log->prealloc_step = prealloc_min_step(&log->options);
     log->prealloc_step_ns = clock_mono_ns();
-    log->active_since_ms = log->retention_checked_ms = -1;
+    log->retention_checked_ms = -1;
     log->cleaner.swap.base_offset = log->cleaner.skipped_offset = -1;
     pthread_mutex_init(&log->maintenance_lock, NULL);
     pthread_mutex_init(&log->mutex, NULL);
@@ -81,20 +81,6 @@ log_new(struct log_manager *manager, const struct log_options *options)
         return NULL;
     }
     return log;
-}
-
-/*
- * Estimates when the active segment received its first record from the file's creation time. A file
- * that started as a spare is older than its first record, so it is rolled slightly early.
- */
-static int64_t
-active_since_from_file(struct log *log)
-{
-    int64_t now_ms = clock_wall_ms();
-    char *path = segment_path(log, segments_active(log));
-    int64_t birth_ms = path ? files_birth_time_ms(path) : now_ms;
-    free(path);
-    return birth_ms < now_ms ? birth_ms : now_ms;
 }
 
 /* Loads derived state after recovery and finishes segment deletions that a crash interrupted. */
@@ -118,8 +104,6 @@ finish_open(struct log *log)
     struct statvfs disk;
     if (statvfs(log->dir, &disk) == 0)
         log->file_system_bytes = (int64_t)disk.f_blocks * (int64_t)disk.f_frsize;
-    if (log->end_position > 0)
-        log->active_since_ms = active_since_from_file(log);
     return 0;
 }
 
@@ -147,7 +131,7 @@ log_open(struct log_manager *manager, const struct log_options *options, struct 
         rc = log_recover(new_log);
     if (rc == 0)
         rc = finish_open(new_log);
-    /* Keep new records for at least one retention interval, however old their timestamps are. */
+    /* An empty log needs no retention check before the next interval. */
     if (rc == 0 && new_log->end_offset == new_log->start_offset)
         new_log->retention_checked_ms = clock_mono_ms();
     pthread_mutex_unlock(&new_log->mutex);

@@ -8,6 +8,7 @@
 #include "base/trace.h"
 #include "record/batch_header.h"
 #include "storage/cleaner/retention_policy.h"
+#include "storage/log/age.h"
 #include "storage/log/flush.h"
 #include "storage/log/generation.h"
 #include "storage/log/preallocate.h"
@@ -16,49 +17,15 @@
 #include "storage/log/tail.h"
 #include "storage/log/trash.h"
 #include "storage/manager/manager_internal.h"
-#include "storage/segment/batch_reader.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 /* ---- segment statistics ---------------------------------------------------------------------- */
-
-/* Returns the modification time of a closed segment, which is cached. */
-static int64_t
-closed_ms(struct log *log, struct segment *segment)
-{
-    struct stat status;
-    char *path = segment->closed_ms == 0 ? segment_path(log, segment) : NULL;
-    if (path && stat(path, &status) == 0)
-        segment->closed_ms =
-            (int64_t)status.st_mtim.tv_sec * 1000 + status.st_mtim.tv_nsec / NS_PER_MS;
-    free(path);
-    return segment->closed_ms != 0 ? segment->closed_ms : INT64_MAX;
-}
-
-/* Returns the timestamp of a segment's first batch, which is cached, or -1. */
-static int64_t
-first_timestamp(struct log *log, struct segment *segment)
-{
-    struct log_file *file;
-    struct batch_reader reader = {0};
-    int64_t end;
-    if (segment->first_timestamp_known)
-        return segment->first_timestamp;
-    segment->first_timestamp = -1;
-    segment->first_timestamp_known = true;
-    if (segment_end(log, segment, &end) == 0 && segment_file(log, segment, &file) == 0 &&
-        batch_reader_init(&reader, file->fd, 0, end) == 0 &&
-        batch_reader_next(&reader) == READER_BATCH)
-        segment->first_timestamp = reader.batch.max_timestamp;
-    batch_reader_fini(&reader);
-    return segment->first_timestamp;
-}
 
 /* Returns true if a closed segment's statistics are final: it is fully indexed, or unreadable. */
 static bool
@@ -77,18 +44,14 @@ known_bytes(const struct segment *segment)
     return segment->end > 0 ? segment->end : 0;
 }
 
-static void
-collect_segment_stats(struct log *log, struct segment *segment, struct segment_stats *stats)
+static struct segment_stats
+segment_stats_of(const struct log *log, const struct segment *segment)
 {
-    *stats = (struct segment_stats){.base_offset = segment->base_offset,
+    return (struct segment_stats){.base_offset = segment->base_offset,
         .next_offset = segment->next_offset,
         .bytes = known_bytes(segment),
-        .max_timestamp = segment->index.complete ? segment->index.max_timestamp : -1,
-        .first_timestamp = -1,
-        .closed_ms = closed_ms(log, segment)};
-    bool dirty = segment->next_offset > log->cleaner.clean_offset;
-    if (dirty && log->options.cleanup.compact)
-        stats->first_timestamp = first_timestamp(log, segment);
+        .first_arrival_ms = arrivals_time_ms(&log->arrivals, segment->base_offset),
+        .last_arrival_ms = arrivals_time_ms(&log->arrivals, segment->next_offset - 1)};
 }
 
 static int
@@ -98,6 +61,8 @@ collect_snapshot(struct log *log, struct cleanup_snapshot *snapshot)
     snapshot->segments = calloc(closed > 0 ? closed : 1, sizeof *snapshot->segments);
     if (!snapshot->segments)
         return err_no_memory();
+    log_record_arrivals(log);
+    snapshot->arrivals = log->arrivals;
     snapshot->cleanup = log->options.cleanup;
     snapshot->requested = log->cleaner.requested;
     snapshot->requested_offset = log->cleaner.requested_offset;
@@ -105,11 +70,10 @@ collect_snapshot(struct log *log, struct cleanup_snapshot *snapshot)
     size_t known = 0;
     int64_t total = log->end_position;
     for (; known < closed && stats_are_final(log->segments[known]); known++)
-        collect_segment_stats(log, log->segments[known], &snapshot->segments[known]);
+        snapshot->segments[known] = segment_stats_of(log, log->segments[known]);
     for (size_t i = 0; i < closed; i++)
         total += known_bytes(log->segments[i]);
     snapshot->unindexed = known < closed;
-    snapshot->partial = known < closed || !segments_active(log)->index.loaded;
     snapshot->log = (struct log_stats){.segments = snapshot->segments,
         .count = known,
         .total_bytes = total,
@@ -274,55 +238,6 @@ retention_check_is_due(struct log *log)
 }
 
 /*
- * Raises *newest_ms to the timestamps of the batches in [from, to), until one reaches `cutoff_ms`.
- * Returns false if they cannot be read.
- */
-static bool
-scan_timestamps(const char *path, int64_t from, int64_t to, int64_t cutoff_ms, int64_t *newest_ms)
-{
-    struct batch_reader reader = {0};
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
-    if (fd < 0)
-        return false;
-    int rc = batch_reader_init(&reader, fd, from, to);
-    while (rc >= 0 && *newest_ms < cutoff_ms && (rc = batch_reader_next(&reader)) == READER_BATCH)
-        if (reader.batch.max_timestamp > *newest_ms)
-            *newest_ms = reader.batch.max_timestamp;
-    batch_reader_fini(&reader);
-    close(fd);
-    return rc >= 0;
-}
-
-/* The state of the active segment, copied under log->mutex. */
-struct active_stats {
-    char *path; /* owned */
-    struct index index;
-    int64_t bytes;
-    int64_t end_offset;
-};
-
-/*
- * Returns true if all records of the active segment have expired. If timestamps are missing or in
- * the future, the file's modification time is used.
- */
-static bool
-active_is_expired(const struct log *log, const struct active_stats *active, int64_t cutoff_ms)
-{
-    const struct index *index = &active->index;
-    int64_t newest_ms = index->max_timestamp;
-    if (!index->loaded)
-        return false;
-    /* Unindexed batches are recent, unless the index cannot be written, as on a full disk. */
-    if (index->position < active->bytes &&
-        !(log->active_index_failed &&
-            scan_timestamps(active->path, index->position, active->bytes, cutoff_ms, &newest_ms)))
-        return false;
-    if (newest_ms < 0 || newest_ms > clock_wall_ms())
-        newest_ms = files_mtime_ms(active->path);
-    return newest_ms < cutoff_ms;
-}
-
-/*
  * Returns the end offset of the log if the active segment is due for deletion after the first
  * `closed` segments, and otherwise -1. Only its age counts, since it holds the newest records,
  * which retention.bytes keeps.
@@ -330,18 +245,13 @@ active_is_expired(const struct log *log, const struct active_stats *active, int6
 static int64_t
 deletable_active_end(struct log *log, const struct retention_policy *policy, size_t closed)
 {
-    struct active_stats active = {0};
     pthread_mutex_lock(&log->mutex);
-    if (policy->delete_enabled && log->count == closed + 1 && log->end_position > 0 &&
-        log->end_offset <= policy->limit_offset)
-        active = (struct active_stats){.path = segment_path(log, segments_active(log)),
-            .index = segments_active(log)->index,
-            .bytes = log->end_position,
-            .end_offset = log->end_offset};
+    int64_t end_offset = log->end_offset;
+    bool deletable = policy->delete_enabled && log->count == closed + 1 && log->end_position > 0 &&
+                     end_offset <= policy->limit_offset &&
+                     arrivals_time_ms(&log->arrivals, end_offset - 1) < policy->cutoff_ms;
     pthread_mutex_unlock(&log->mutex);
-    bool deletable = active.path && active_is_expired(log, &active, policy->cutoff_ms);
-    free(active.path);
-    return deletable ? active.end_offset : -1;
+    return deletable ? end_offset : -1;
 }
 
 static struct retention_policy
@@ -377,7 +287,7 @@ enforce_retention(struct log *log, bool by_age, bool *unfinished)
     struct retention_policy policy = current_policy(log, &snapshot, by_age);
     size_t count = retention_count_deletable(
         &policy, snapshot.segments, snapshot.log.count, snapshot.log.total_bytes);
-    *unfinished = count == snapshot.log.count && (by_age ? snapshot.partial : snapshot.unindexed);
+    *unfinished = count == snapshot.log.count && snapshot.unindexed;
     int64_t offset = deletable_active_end(log, &policy, count);
     if (offset >= 0)
         count++;
@@ -481,19 +391,25 @@ log_apply_retention(struct log *log, bool *more)
 }
 
 /*
- * Returns true if a segment is old enough to roll, or was last written before the retention cutoff.
+ * Returns true if the only segment of a closed log is old enough to be rolled or deleted, or if its
+ * records have not been dated yet.
  */
 static bool
-file_is_due(const struct log_manager *manager, const struct log_options *options,
-    int64_t base_offset, const char *path)
+is_due_by_age(
+    const struct log_manager *manager, const struct log_options *options, int64_t base_offset)
 {
-    const struct cleanup_config *rules = &options->cleanup;
-    int64_t segment_ms = log_segment_ms(options, base_offset);
-    if (segment_ms > 0 &&
-        files_birth_time_ms(path) < age_cutoff(&manager->options.clock, segment_ms))
+    const struct checkpoint_ops *checkpoints = &manager->options.checkpoints;
+    const struct age_clock *clock = &manager->options.clock;
+    struct log_checkpoint saved;
+    if (checkpoints->load(checkpoints->context, options->topic_id, options->partition, &saved) != 0)
         return true;
-    return rules->delete_enabled && rules->retention_ms >= 0 &&
-           files_mtime_ms(path) < age_cutoff(&manager->options.clock, rules->retention_ms);
+    const struct arrivals arrivals = log_saved_arrivals(manager, &saved);
+    int64_t first_ms = arrivals_time_ms(&arrivals, base_offset);
+    int64_t segment_ms = log_segment_ms(options, base_offset);
+    return first_ms == INT64_MAX || (segment_ms > 0 && first_ms < age_cutoff(clock, segment_ms)) ||
+           (options->cleanup.delete_enabled &&
+               arrivals.entries[arrivals.count - 1].time_ms <
+                   age_cutoff(clock, options->cleanup.retention_ms));
 }
 
 /* Returns true if a partition's only segment has records and is due to be rolled. */
@@ -505,7 +421,7 @@ only_segment_is_due(const struct log_manager *manager, const struct log_options 
     uint8_t head[BATCH_OVERHEAD_BYTES];
     files_name(name, base_offset, ".log");
     char *path = files_path(dir, name);
-    if (!path || !file_is_due(manager, options, base_offset, path)) {
+    if (!path || !is_due_by_age(manager, options, base_offset)) {
         free(path);
         return false;
     }

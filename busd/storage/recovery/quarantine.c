@@ -74,8 +74,18 @@ is_empty(const char *path)
 }
 
 int
-quarantine_segment(const char *dir, int64_t base_offset)
+quarantine_set_time(const struct log *log, const char *path)
 {
+    const struct timespec now = {.tv_sec = age_now(&log->manager->options.clock).now_ms / 1000};
+    return utimensat(AT_FDCWD, path, (const struct timespec[2]){now, now}, 0) < 0
+               ? err_sys(errno, "cannot set the modification time of %s", path)
+               : 0;
+}
+
+int
+quarantine_segment(const struct log *log, int64_t base_offset)
+{
+    const char *dir = log->dir;
     char name[FILES_NAME_BYTES_MAX];
     files_name(name, base_offset, ".log");
     char *to = NULL, *from = files_path(dir, name);
@@ -84,9 +94,8 @@ quarantine_segment(const char *dir, int64_t base_offset)
         rc = quarantine_path(dir, base_offset, &to);
         if (rc == 0 && rename(from, to) < 0)
             rc = err_sys(errno, "cannot quarantine %s", from);
-        /* From now on, the modification time is the time of quarantine. */
-        if (rc == 0 && utimensat(AT_FDCWD, to, NULL, 0) < 0)
-            rc = err_sys(errno, "cannot set the modification time of %s", to);
+        if (rc == 0)
+            rc = quarantine_set_time(log, to);
     }
     free(from);
     free(to);

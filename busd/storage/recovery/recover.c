@@ -52,7 +52,7 @@ quarantine_segments_after(struct log *log, int64_t base_offset)
 {
     while (log->count > 0 && segments_active(log)->base_offset > base_offset) {
         struct segment *last = log->segments[--log->count];
-        int rc = quarantine_segment(log->dir, last->base_offset);
+        int rc = quarantine_segment(log, last->base_offset);
         segment_free(&last);
         if (rc < 0)
             return rc;

@@ -101,7 +101,10 @@ int quarantine_path(const char *dir, int64_t base_offset, char **path);
  * Renames a segment to a quarantine name and deletes its indexes, which removes it from the log. A
  * segment that was never written to is deleted instead. Returns 0 or an error.
  */
-int quarantine_segment(const char *dir, int64_t base_offset);
+int quarantine_segment(const struct log *log, int64_t base_offset);
+
+/** Sets the modification time of a quarantined file to the age clock. Returns 0 or an error. */
+int quarantine_set_time(const struct log *log, const char *path);
 
 /**
  * Deletes quarantined files that are too old by `clock`, and the oldest ones if they take too much

@@ -232,7 +232,6 @@ patch_fits(const struct log *log, const struct segment *segment,
     return is_last ? end == corruption->end_position : end < corruption->end_position;
 }
 
-/* Keeps the modification time, which retention may depend on. */
 static int
 write_patch(const struct log *log, const struct segment *segment, bool is_closed, int64_t position,
     const struct patch *patch)
@@ -246,8 +245,6 @@ write_patch(const struct log *log, const struct segment *segment, bool is_closed
     errno = ENOSPC; /* for a short write */
     if (rc == 0 && pwrite(fd, patch->bytes, (size_t)patch->n, position) != patch->n)
         rc = err_sys(errno, "cannot write %s", path);
-    if (rc == 0 && is_closed)
-        (void)futimens(fd, (const struct timespec[2]){before.st_atim, before.st_mtim});
     if (rc == 0 && !log->in_memory && fdatasync(fd) < 0)
         rc = err_sys(errno, "cannot sync %s", path);
     if (rc == 0 && !log->in_memory && before.st_size == 0)
@@ -278,7 +275,6 @@ update_segment(struct log *log, struct segment *segment, const struct log_corrup
     (void)files_remove_indexes(log->dir, segment->base_offset);
     index_reset(&segment->index);
     segment->retry_ns = 0;
-    segment->first_timestamp_known = false;
     log_wake_maintenance(log);
 }
 

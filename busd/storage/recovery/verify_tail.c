@@ -205,7 +205,7 @@ quarantine_later_segments(struct scan *scan)
             ".log does not continue the log, which ends at offset %" PRId64
             "; quarantining it as a .cut file",
             log->name, last->base_offset, scan->offset);
-        int rc = quarantine_segment(log->dir, last->base_offset);
+        int rc = quarantine_segment(log, last->base_offset);
         segment_free(&last);
         if (rc < 0)
             return rc;
@@ -412,6 +412,8 @@ quarantine_remainder(struct scan *scan, const struct segment *segment, int fd)
     rc = quarantine_path(log->dir, segment->base_offset, &path);
     if (rc == 0)
         rc = copy_out(fd, scan->position, to, path);
+    if (rc == 0)
+        rc = quarantine_set_time(log, path);
     if (rc < 0 && path)
         unlink(path);
     /* The copy must be durable before the original is zeroed. */

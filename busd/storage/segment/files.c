@@ -121,28 +121,6 @@ parse_number(const char *text, int digits, const char *suffix, int64_t *number)
     return true;
 }
 
-static int64_t
-file_time_ms(const char *path, unsigned which)
-{
-    struct statx status;
-    if (statx(AT_FDCWD, path, 0, which, &status) < 0 || !(status.stx_mask & which))
-        return INT64_MAX;
-    const struct statx_timestamp *at = which == STATX_BTIME ? &status.stx_btime : &status.stx_mtime;
-    return (int64_t)at->tv_sec * 1000 + at->tv_nsec / NS_PER_MS;
-}
-
-int64_t
-files_birth_time_ms(const char *path)
-{
-    return file_time_ms(path, STATX_BTIME);
-}
-
-int64_t
-files_mtime_ms(const char *path)
-{
-    return file_time_ms(path, STATX_MTIME);
-}
-
 enum files_kind
 files_parse_name(const char *name, int64_t *number)
 {

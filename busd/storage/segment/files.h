@@ -42,14 +42,6 @@ char *files_path(const char *dir, const char *name);
 /** Durably creates a directory with mode 0700, unless it exists. Returns 0 or an error. */
 int files_make_dir(const char *path);
 
-/** Returns the creation time of a file in wall-clock ms, or INT64_MAX if it is not available. */
-int64_t files_birth_time_ms(const char *path);
-
-/**
- * Returns the modification time of a file in wall-clock ms, or INT64_MAX if it is not available.
- */
-int64_t files_mtime_ms(const char *path);
-
 /** The kinds of file in a partition directory. */
 enum files_kind {
     FILES_OTHER,

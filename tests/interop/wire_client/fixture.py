@@ -11,7 +11,7 @@ import tap
 from . import codec, connection
 
 NODE = 1
-# the timestamp of test records: recent enough to survive retention
+# the timestamp of test records
 NOW = (int(time.time()) - 3600) * 1000
 NO_OPERATIONS = -2147483648
 

@@ -153,7 +153,9 @@ run_maintenance(void *context)
     bool all = sim_now() - p->last_full_pass_ms >= MAINTENANCE_TICK_MS;
     if (all) {
         p->last_full_pass_ms = sim_now();
-        clock_monitor_poll(&p->clock_monitor);
+        struct wall_range wall;
+        bool is_known = controller_wall_time(&p->controller, &clock_source_system, &wall);
+        clock_monitor_poll(&p->clock_monitor, is_known ? &wall : NULL);
     }
     if (log_manager_maintain(p->manager, all) > 0)
         worker_wake_in(p->maintenance, MAINTENANCE_RETRY_MS);
@@ -391,6 +393,8 @@ start(int32_t node)
     SIM_TRACE("node %d starts", node);
     MUST((service->process = calloc(1, sizeof *service->process)));
     service->starts++;
+    if (!host->is_powered)
+        host->booted_ms = sim_now();
     host->is_powered = true;
     sim_broker_enter(node);
     if (open_process(service) < 0) {

@@ -63,6 +63,14 @@ stall_loop(int32_t node, int64_t ms)
     sim_broker_stall(node, sim_now() + ms);
 }
 
+/** Always strikes the same host, because two wrong clocks can outvote the right one. */
+static void
+set_wrong_clock(int32_t node, int64_t ms)
+{
+    (void)node, (void)ms;
+    sim_host_set_wrong_clock(sim_host(cluster.size));
+}
+
 /* ---- disks ----------------------------------------------------------------------------------- */
 
 static void
@@ -191,6 +199,7 @@ static const struct fault {
     {"graceful stop", sim_broker_terminate},
     {"pause", pause_busd},
     {"stalled event loop", stall_loop},
+    {"wrong clock", set_wrong_clock},
     {"slow disk", slow_disk},
     {"failing commits", fail_commits},
     {"failing flushes", fail_flushes},

@@ -11,8 +11,9 @@
 #include "sim/sim.h"
 
 enum {
-    NODES = 6,  /* the size of arrays that are indexed by node id, from 1 */
-    TOPICS = 3, /* that clients write to; each has one partition */
+    NODES = 6,           /* the size of arrays that are indexed by node id, from 1 */
+    TOPICS = 3,          /* that clients write to; each has one partition */
+    RETENTION_MS = 2000, /* of those topics, if they have a limit */
 };
 
 struct sim_cluster {

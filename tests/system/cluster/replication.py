@@ -400,7 +400,8 @@ def cleanup(brokers):
             (topic,) = call(c, "DeleteRecords", 2, Topics=topics, TimeoutMs=60000)["Topics"]
             assert topic["Partitions"][0]["ErrorCode"] == 0, topic
 
-        t.produce(c, batch(b"1", key=b"deleted"))
+        # By this timestamp, a would seem to have missed nothing.
+        t.produce(c, batches.build([(int(time.time() + 86400) * 1000, b"deleted", b"1", [])]))
         a.stop()
         for key, value in (b"deleted", None), (b"kept", b"1"), (b"kept", b"2"):
             t.produce(c, batch(value, key=key))

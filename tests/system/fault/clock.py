@@ -1,12 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F11: the wall clock jumps forward and back by a day. Nothing expires early, and no group
-rebalances."""
+"""Fault F11: the wall clock jumps by days, or is wrong from the start. Nothing expires early, and no
+group rebalances."""
 
-import re
+import json
 import struct
+import time
+from concurrent.futures import ThreadPoolExecutor
 
+import cluster
 import harness
 import tap
+from cluster_load import call
 from workload import Workload, send
 
 SETTINGS = {
@@ -30,6 +34,14 @@ def set_clock(path, days):
         file.write(struct.pack("=q", days * DAY_S))
 
 
+def wait_for_retention(bus):
+    """Returns after a pass of retention over the open logs of a broker that leads the topic u."""
+    for _ in range(2):
+        bus.busctl("produce", "u", stdin="x\n")
+        end = bus.partitions("u")[0]["end_offset"]
+        harness.until(lambda: bus.partitions("u")[0]["start_offset"] == end, "a retention check")
+
+
 def nothing_expires():
     workload = Workload()
     with harness.Bus(settings=SETTINGS) as bus:
@@ -42,27 +54,19 @@ def nothing_expires():
         send(bus, workload, 15000)
         bus.busctl("topic", "create", "open", "-c", f"segment.ms={DAY_S * 500}")
         bus.busctl("produce", "open", stdin="young\n")
-        for days in JUMPS:
-            seen = len(re.findall("wall clock jumped", bus.busd.err()))
+        bus.busctl("topic", "create", "u", "-c", "retention.ms=1")
+        for days in (-1, 1):
             set_clock(clock, days)
-            bus.busd.until(
-                lambda p: len(re.findall("wall clock jumped", p.err())) > seen,
-                "the jump to be detected",
-            )
-        # Wait for a complete retention check at the new time.
-        bus.busctl("topic", "create", "u", "-c", "retention.bytes=0")
-        bus.busctl("produce", "u", stdin="x" * 900000 + "\n" + "y" * 900000 + "\n")
-        harness.until(lambda: bus.partitions("u")[0]["start_offset"] > 0, "a retention check")
+            wait_for_retention(bus)
         assert start_offset(bus) == 0, bus.busd.tail()
         segments = sorted(path.name for path in bus.partition_dir("open").glob("0*.log"))
         assert segments == [f"{0:020d}.log"], "a segment was rolled early"
-        # The jump is remembered across a restart.
+        # The jump does not count after a restart either.
         assert bus.stop() == 0
         bus.start(
             env=bus.environment(extra={"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)})
         )
-        bus.busctl("produce", "u", stdin="x" * 900000 + "\n" + "y" * 900000 + "\n")
-        harness.until(lambda: bus.partitions("u")[0]["start_offset"] > 1, "a retention check")
+        wait_for_retention(bus)
         assert start_offset(bus) == 0, bus.busd.tail()
         # Records that really are too old are still deleted.
         bus.busctl("topic", "alter", "t", "-c", "retention.ms=1")
@@ -111,12 +115,7 @@ def nothing_rebalances():
         harness.until(lambda: all(m.count("read") > 10 for m in members), "records")
         before = events(members, "assigned", "revoked", "lost")
         for days in JUMPS:
-            seen = len(re.findall("wall clock jumped", bus.busd.err()))
             set_clock(clock, days)
-            bus.busd.until(
-                lambda p: len(re.findall("wall clock jumped", p.err())) > seen,
-                "the jump to be detected",
-            )
             counts = [m.count("read") for m in members]
             # After several heartbeats and commits, the assignment is unchanged.
             harness.until(
@@ -131,6 +130,96 @@ def nothing_rebalances():
             assert member.stop() == 0, member.tail()
 
 
+def boot(broker, days):
+    """Starts a broker in a new boot, with a wall clock that is `days` days ahead."""
+    clock = broker.directory / "clock"
+    set_clock(clock, days)
+    env = broker.environment(extra={"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)})
+    broker.start(env=env, preexec=harness.fake_reboot(broker.directory))
+
+
+def segment_bases(broker, topic):
+    return sorted(int(path.stem) for path in broker.partition_dir(topic).glob("0*.log"))
+
+
+def clock_warning(broker):
+    problems = json.loads(broker.busctl("health", "-J", check=False).stdout)["problems"]
+    return next((p["message"] for p in problems if p["check"] == "clock_skew"), "")
+
+
+def reboot_all(brokers, *days):
+    def knows_the_time(broker):
+        path = broker.data / "clock"
+        return path.exists() and int(path.read_text().split()[5]) != -(2**63)
+
+    brokers.until(lambda: all(map(knows_the_time, brokers)), "the clocks to be saved")
+    brokers.wait_healthy()
+    with ThreadPoolExecutor() as pool:  # the last brokers wait in vain for a handover
+        assert list(pool.map(lambda broker: broker.stop(), brokers)) == [0, 0, 0]
+    for broker, ahead in zip(brokers, days):
+        boot(broker, ahead)
+    brokers.wait_healthy()
+
+
+def wait_deleted(brokers, topic, end):
+    brokers.until(lambda: all(segment_bases(b, topic) == [end] for b in brokers), "retention")
+
+
+def downtime_counts(brokers):
+    first = brokers.node(1)
+    first.busctl("topic", "create", "old", "-r", 3)
+    first.busctl("topic", "create", "copied", "-r", 1, "-c", "retention.ms=-1")
+    for topic in ("old", "copied"):
+        first.busctl("produce", topic, stdin="a\nb\n")
+    reboot_all(brokers, 8, 8, 8)  # longer than the default retention
+    wait_deleted(brokers, "old", 2)
+    # The new replicas must delete the records without the one that has always had them.
+    origin = brokers.leader("copied")
+    first.busctl("topic", "alter", "copied", "-r", 3)
+    brokers.wait_isr("copied", list(brokers))
+    assert origin.stop() == 0
+    others = brokers.others(origin)
+    others[0].busctl("topic", "alter", "copied", "-c", "retention.ms=1w")
+    brokers.until(lambda: all(segment_bases(b, "copied") == [2] for b in others), "retention")
+    boot(origin, 8)
+
+
+def one_wrong_clock(brokers):
+    wrong, right, _ = brokers
+    right.busctl("topic", "create", "t", "-p", 3, "-r", 3)
+    right.busctl("topic", "create", "u", "-r", 3, "-c", "retention.ms=1")
+    for partition in range(3):
+        right.busctl("produce", "t", "-p", partition, stdin="a\n")
+    reboot_all(brokers, 38, 8, 8)
+    expected = f"{wrong.node} ({wrong.address}) is 30 days ahead"
+    brokers.until(lambda: all(clock_warning(b).endswith(expected) for b in brokers), expected)
+    for end in (1, 2):
+        right.busctl("produce", "u", stdin="x\n")
+        wait_deleted(brokers, "u", end)
+    assert [segment_bases(b, "t")[0] for b in brokers] == [0, 0, 0]
+    assert right.busctl("consume", "-e", "t").stdout == "a\n" * 3
+
+    # This producer is 8 days behind the cluster, and 38 behind the leader.
+    topic = {
+        "Name": "limited",
+        "NumPartitions": -1,
+        "ReplicationFactor": -1,
+        "Assignments": [{"PartitionIndex": 0, "BrokerIds": [wrong.node]}],
+        "Configs": [{"Name": "message.timestamp.before.max.ms", "Value": str(9 * DAY_S * 1000)}],
+    }
+    assert call(wrong, "CreateTopics", 7, Topics=[topic])["Topics"][0]["ErrorCode"] == 0
+    wrong.busctl("produce", "limited", stdin="x\n")
+    wrong.busctl("cluster", "invite")
+    (token,) = wrong.json("cluster", "tokens")
+    assert (token["expires"] / 1000 - time.time()) // DAY_S == 8, token
+
+    set_clock(wrong.directory / "clock", 8)
+    brokers.until(lambda: not any(map(clock_warning, brokers)), "the warning to end")
+
+
+with cluster.Cluster(3, settings=SETTINGS) as shared:
+    tap.run("downtime counts if the clocks agree, also for a later copy", downtime_counts, shared)
+    tap.run("one host boots a month ahead", one_wrong_clock, shared)
 tap.run("nothing expires when the wall clock jumps", nothing_expires)
 tap.run("no group rebalances when the wall clock jumps", nothing_rebalances)
 tap.done()

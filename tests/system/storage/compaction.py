@@ -273,26 +273,23 @@ def ends_with_empty_batch(bus):
 
 def young_records(bus):
     bus.busctl("topic", "create", "young", *COMPACT, "-c", "min.compaction.lag.ms=1h")
-    send_aged(bus, "young", 7300, 7200)
-    bus.busctl("topic", "compact", "young")
-    assert count_left(bus, "young") == 1
-    send_aged(bus, "young", 10, 0)
+    send_aged(bus, "young", 7300, 7200, 0)
     bus.busctl("topic", "compact", "young")
     assert count_left(bus, "young") == 3
-    bus.busctl("topic", "alter", "young", "-c", "min.compaction.lag.ms=0")
-    bus.busctl("topic", "compact", "young")
-    assert count_left(bus, "young") == 1
+    bus.busctl("topic", "alter", "young", "-c", "min.compaction.lag.ms=100")
+    harness.until(
+        lambda: bus.busctl("topic", "compact", "young") and count_left(bus, "young") == 1,
+        "the records to be old enough",
+    )
 
 
 def overdue_records(bus):
     """No compaction is requested, and the dirty ratio alone would never trigger one."""
     settings = ("-c", "min.cleanable.dirty.ratio=1", "-c", "segment.ms=1")
-    # the cleaner would pick the last one first
-    for name, lag in (("overdue", "1h"), ("not-due", "3h")):
-        bus.busctl(
-            "topic", "create", name, *COMPACT, *settings, "-c", f"max.compaction.lag.ms={lag}"
-        )
+    for name in ("overdue", "not-due"):  # the cleaner would pick the last one first
+        bus.busctl("topic", "create", name, *COMPACT, *settings, "-c", "max.compaction.lag.ms=1h")
         send_aged(bus, name, 7300, 7200)
+    bus.busctl("topic", "alter", "overdue", "-c", "max.compaction.lag.ms=100")
     harness.until(lambda: count_left(bus, "overdue") == 1, "an overdue compaction")
     assert count_left(bus, "not-due") == 2
 
@@ -389,21 +386,19 @@ def both_policies():
         harness.until(lambda: start_offset(bus) == 15000, "all records to be deleted")
 
 
-def by_timestamp(bus):
-    """A segment's age is that of its newest record at any position, not that of the file. Age is
-    ignored if the policy is only compact."""
-    topics = {"kept": (7300, 7200), "mixed": (7300, 0, 7200), "aged": (7300, 7200)}
-    for name, ages_s in topics.items():
+def by_arrival(bus):
+    """Old timestamps do not make records old. Age is ignored if the policy is only compact."""
+    for name, retention in {"kept": "1", "backdated": "1h", "aged": "1"}.items():
         bus.busctl("topic", "create", name, *(COMPACT if name == "kept" else ()))
-        send_aged(bus, name, *ages_s)
-        bus.busctl("topic", "alter", name, "-c", "retention.ms=1h", "-c", "segment.ms=1")
+        send_aged(bus, name, 7300, 7200)
+        bus.busctl("topic", "alter", name, "-c", f"retention.ms={retention}", "-c", "segment.ms=1")
     for end in (2, 3):  # twice, so that maintenance has visited every log
         harness.until(
             lambda end=end: bus.partitions("aged")[0]["start_offset"] == end,
             "the old records to be deleted",
         )
         send_aged(bus, "aged", 7200)
-    assert [bus.partitions(name)[0]["start_offset"] for name in ("kept", "mixed")] == [0, 0]
+    assert [bus.partitions(name)[0]["start_offset"] for name in ("kept", "backdated")] == [0, 0]
 
 
 def space_is_released():
@@ -509,10 +504,8 @@ with harness.Bus(settings=SETTINGS) as shared:
     tap.run("a partition that ends with a removed tombstone", ends_with_empty_batch, shared)
     tap.run("min.compaction.lag.ms", young_records, shared)
     tap.run("max.compaction.lag.ms", overdue_records, shared)
-    tap.run(
-        "retention.ms uses the largest timestamp and respects cleanup.policy", by_timestamp, shared
-    )
-    tap.run("records with future timestamps expire by the file's age", future_timestamps, shared)
+    tap.run("retention.ms counts from arrival and respects cleanup.policy", by_arrival, shared)
+    tap.run("records with future timestamps expire", future_timestamps, shared)
 tap.run("producer.id.expiration.ms", idle_producers)
 tap.run("retention by size, and consumers below the log start", by_size)
 tap.run("cleanup.policy=compact,delete does both", both_policies)

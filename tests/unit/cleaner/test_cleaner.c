@@ -124,9 +124,7 @@ test_last_producer_batch_is_kept(void)
         CU_ASSERT_EQUAL(slice.has_records, options.skip_empty);
         log_slice_release(&slice);
     }
-    /* Producer expiration goes by the time of writing, not by the record timestamps. */
-    fixture.storage.manager->options.clock.cutoff =
-        NULL; /* the wall clock, which dates the files */
+    /* Producer expiration goes by the time of arrival. */
     fixture.config.producer_expiration_ms = 86400000;
     cleaner_fixture_roll(&fixture);
     cleaner_fixture_run(&fixture);

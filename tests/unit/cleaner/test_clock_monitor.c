@@ -1,95 +1,179 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Tests of the compaction policy when the wall clock jumps (fault F11).
+ * Tests of the age clock across restarts and reboots.
  */
 #include "storage/manager/clock_monitor.h"
 
 #include "base/clock.h"
-#include "storage/manager/manager_internal.h"
+#include "runtime/clock_source.h"
 #include "unit/unit.h"
 
+#include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <unistd.h>
 
-enum { MINUTE = 60000, HOUR = 60 * MINUTE, DAY = 24 * HOUR };
+#define DAY_MS INT64_C(86400000)
 
-/** Evaluates one segment with the given largest timestamp and modification time. */
-static struct cleanable_range
-assess_file(struct clock_monitor *monitor, const struct cleanup_config *limits, int64_t newest_ms,
-    int64_t closed_ms)
+static char dir[32], path[64];
+static struct clock_monitor monitor;
+static int64_t first_ms;
+
+static struct age_time
+now(void)
 {
-    const struct age_clock clock = clock_monitor_age_clock(monitor);
-    const struct segment_stats segment = {.next_offset = 10,
-        .bytes = 1000,
-        .max_timestamp = newest_ms,
-        .first_timestamp = newest_ms,
-        .closed_ms = closed_ms};
-    const struct log_stats log = {
-        .segments = &segment, .count = 1, .total_bytes = 1000, .limit_offset = INT64_MAX};
-    return compaction_find_range(&clock, limits, &log);
+    const struct age_clock clock = clock_monitor_age_clock(&monitor);
+    return age_now(&clock);
 }
 
-static struct cleanable_range
-assess(struct clock_monitor *monitor, const struct cleanup_config *limits, int64_t newest_ms)
+/** Returns how far the age clock has advanced since set_up(), rounded. */
+static int64_t
+days(void)
 {
-    return assess_file(monitor, limits, newest_ms, newest_ms);
+    return (now().now_ms - first_ms + DAY_MS / 2) / DAY_MS;
 }
 
-/* A record written ten minutes ago must not look older after the clock jumps forward by a day. */
+/** The time of the cluster is that many days after the start of the test. */
 static void
-test_compaction(void)
+poll_days(int64_t earliest, int64_t latest)
 {
-    char dir[] = "/tmp/shmbus-clock-XXXXXX";
-    struct clock_monitor monitor;
-    const struct cleanup_config lazy = {.compact = true,
-        .retention_ms = -1,
-        .retention_bytes = -1,
-        .delete_retention_ms = HOUR,
-        .min_lag_ms = HOUR,
-        .max_lag_ms = INT64_MAX,
-        .dirty_ratio = 0.5};
-    struct cleanup_config urgent = lazy;
-    urgent.min_lag_ms = 0;
-    urgent.max_lag_ms = HOUR;
-    urgent.dirty_ratio = 2; /* never due by ratio */
-    CU_ASSERT_PTR_NOT_NULL_FATAL(mkdtemp(dir));
-    CU_ASSERT_EQUAL_FATAL(clock_monitor_init(&monitor, dir), 0);
-    int64_t now_ms = clock_wall_ms();
-    clock_monitor_poll(&monitor);
-    CU_ASSERT_FALSE(assess(&monitor, &lazy, now_ms - 10 * MINUTE).due);
-    CU_ASSERT_TRUE(assess(&monitor, &lazy, now_ms - 2 * HOUR).due);
-    CU_ASSERT_TRUE(assess(&monitor, &urgent, now_ms - 2 * HOUR).due);
-    CU_ASSERT_TRUE(assess(&monitor, &lazy, now_ms).horizon_cutoff_ms > now_ms - HOUR);
-    /* A future timestamp is replaced by the file's time, or it would block all later segments. */
-    CU_ASSERT_TRUE(assess_file(&monitor, &lazy, now_ms + DAY, now_ms - 2 * HOUR).due);
-    CU_ASSERT_FALSE(assess_file(&monitor, &lazy, now_ms + DAY, now_ms - 10 * MINUTE).due);
-    CU_ASSERT_TRUE(assess_file(&monitor, &urgent, now_ms + DAY, now_ms - 2 * HOUR).due);
-    CU_ASSERT_FALSE(assess_file(&monitor, &urgent, now_ms + DAY, now_ms - 10 * MINUTE).due);
-    /* The same applies to a record without a timestamp. */
-    CU_ASSERT_TRUE(assess_file(&monitor, &urgent, -1, now_ms - 2 * HOUR).due);
-    CU_ASSERT_FALSE(assess_file(&monitor, &urgent, -1, now_ms - 10 * MINUTE).due);
-    /* Simulate a forward jump of one day since the last sample. */
-    monitor.history.wall_ms -= DAY;
-    CU_ASSERT_FALSE(assess(&monitor, &lazy, now_ms - DAY - 10 * MINUTE).due);
-    CU_ASSERT_TRUE(assess(&monitor, &lazy, now_ms - DAY - 2 * HOUR).due);
-    CU_ASSERT_FALSE(assess(&monitor, &urgent, now_ms - DAY - 10 * MINUTE).due);
-    /* The horizon of a tombstone seen before the jump has not passed. */
-    CU_ASSERT_TRUE(assess(&monitor, &lazy, now_ms).horizon_cutoff_ms < now_ms - DAY + HOUR);
-    /* A new horizon follows the wall clock, even if that is now before the recorded jump. */
-    monitor.history.jumps[0].after_ms = now_ms + DAY;
-    CU_ASSERT_TRUE(assess(&monitor, &lazy, now_ms).horizon_ms >= now_ms + HOUR);
-    unlink(monitor.path);
-    clock_monitor_fini(&monitor);
-    rmdir(dir);
+    int64_t wall_ms = clock_wall_ms();
+    clock_monitor_poll(
+        &monitor, &(struct wall_range){wall_ms + earliest * DAY_MS, wall_ms + latest * DAY_MS});
 }
 
-static const struct unit_case cases[] = {
-    {"a clock jump does not age records for compaction", test_compaction},
-    {NULL, NULL},
-};
+static void
+set_up(void)
+{
+    strcpy(dir, "/tmp/shmbus-clock-XXXXXX");
+    CU_ASSERT_PTR_NOT_NULL_FATAL(mkdtemp(dir));
+    snprintf(path, sizeof path, "%s/clock", dir);
+    CU_ASSERT_EQUAL_FATAL(clock_monitor_init(&monitor, dir), 0);
+    first_ms = now().now_ms;
+}
+
+static void
+tear_down(void)
+{
+    clock_monitor_fini(&monitor);
+    unlink(path);
+    CU_ASSERT_EQUAL(rmdir(dir), 0);
+}
+
+static void
+restart(void)
+{
+    clock_monitor_fini(&monitor);
+    CU_ASSERT_EQUAL_FATAL(clock_monitor_init(&monitor, dir), 0);
+}
+
+/** The wait for the other brokers then lasts until end_wait(). */
+static void
+reboot(void)
+{
+    monitor.boot_id[0] ^= 1;
+    restart();
+    monitor.wait_until_ms = INT64_MAX;
+}
+
+static void
+end_wait(void)
+{
+    monitor.wait_until_ms = 0;
+}
+
+static void
+test_jumps(void)
+{
+    set_up();
+    uint32_t id = now().clock_id;
+    poll_days(0, 0);
+    poll_days(30, 30);
+    restart();
+    poll_days(60, 60);
+    reboot();
+    poll_days(60, 60);
+    CU_ASSERT(days() == 0 && now().clock_id == id && !now().may_leap);
+    tear_down();
+}
+
+static void
+test_downtime(void)
+{
+    set_up();
+    poll_days(0, 0);
+    poll_days(-100, -100); /* a clock that was set back does not make the downtime longer */
+    reboot();
+    clock_monitor_poll(&monitor, NULL);
+    poll_days(3, 900);
+    CU_ASSERT(days() == 0 && now().may_leap);
+    poll_days(3, 3);
+    CU_ASSERT(days() == 3 && !now().may_leap);
+    /* Of two clocks that keep disagreeing, the earlier one counts. */
+    reboot();
+    end_wait();
+    poll_days(5, 900);
+    CU_ASSERT(days() == 5 && !now().may_leap);
+    tear_down();
+}
+
+/* Records may have been dated since, so a later boot must not add that time either. */
+static void
+test_unconfirmed_downtime(void)
+{
+    set_up();
+    poll_days(0, 0);
+    reboot();
+    end_wait();
+    clock_monitor_poll(&monitor, NULL);
+    CU_ASSERT_FALSE(now().may_leap);
+    reboot();
+    poll_days(10, 10);
+    CU_ASSERT(days() == 0 && !now().may_leap);
+    tear_down();
+}
+
+static void
+test_1970(void)
+{
+    set_up();
+    clock_monitor_poll(&monitor, &(struct wall_range){5000, 5000});
+    reboot();
+    poll_days(0, 0);
+    CU_ASSERT_EQUAL(days(), 0);
+    tear_down();
+}
+
+static void
+test_corrupt_file(void)
+{
+    char digit;
+    set_up();
+    uint32_t id = now().clock_id;
+    poll_days(0, 0);
+    clock_monitor_fini(&monitor);
+    int fd = open(path, O_RDWR | O_CLOEXEC);
+    off_t at =
+        lseek(fd, 0, SEEK_END) - (off_t)sizeof "\n12345678\n"; /* the last digit of the lag */
+    CU_ASSERT_EQUAL(pread(fd, &digit, 1, at), 1);
+    digit ^= 1;
+    CU_ASSERT_EQUAL(pwrite(fd, &digit, 1, at), 1);
+    close(fd);
+    CU_ASSERT_EQUAL_FATAL(clock_monitor_init(&monitor, dir), 0);
+    CU_ASSERT_NOT_EQUAL(now().clock_id, id);
+    tear_down();
+}
 
 void
 register_clock_monitor(void)
 {
+    static const struct unit_case cases[] = {
+        {"a jump of the wall clock is not age", test_jumps},
+        {"downtime counts as far as the brokers agree on it", test_downtime},
+        {"downtime that was not confirmed in time never counts", test_unconfirmed_downtime},
+        {"a boot in 1970 does not make the next downtime decades long", test_1970},
+        {"a corrupt file starts a new clock", test_corrupt_file},
+        {NULL, NULL},
+    };
     unit_register("clock_monitor", cases);
 }

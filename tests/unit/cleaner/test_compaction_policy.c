@@ -8,7 +8,7 @@
 
 enum { COUNT = 4 };
 
-/* Creates segments of 10 offsets and 100 bytes each, with timestamps 1000, 2000, and so on. */
+/* Creates segments of 10 offsets and 100 bytes each, which arrived at 1000, 2000, and so on. */
 static void
 fill(struct compaction_policy *policy, struct segment_stats segments[COUNT])
 {
@@ -21,9 +21,8 @@ fill(struct compaction_policy *policy, struct segment_stats segments[COUNT])
         segments[i] = (struct segment_stats){.base_offset = 10 * i,
             .next_offset = 10 * (i + 1),
             .bytes = 100,
-            .first_timestamp = 1000 * (i + 1) - 500,
-            .max_timestamp = 1000 * (i + 1),
-            .closed_ms = 1000 * (i + 1)};
+            .first_arrival_ms = 1000 * (i + 1) - 500,
+            .last_arrival_ms = 1000 * (i + 1)};
 }
 
 static struct cleanable_range
@@ -95,7 +94,7 @@ test_young(void)
     policy.min_lag_cutoff_ms = 2001;
     CU_ASSERT_EQUAL(evaluate(&policy, segments).end_offset, 20);
     /* Segments after a young one must wait too. */
-    segments[0].max_timestamp = 5000;
+    segments[0].last_arrival_ms = 5000;
     CU_ASSERT_EQUAL(evaluate(&policy, segments).end_offset, 0);
     CU_ASSERT_FALSE(evaluate(&policy, segments).due);
     /* A request does not override the minimum lag. */

@@ -336,23 +336,7 @@ test_closed_segments(void)
     cleaner_fixture_fini(&fixture);
 }
 
-static int64_t
-all_is_old(void *context, int64_t age_ms)
-{
-    (void)context;
-    (void)age_ms;
-    return INT64_MAX;
-}
-
-static int64_t
-nothing_is_old(void *context, int64_t age_ms)
-{
-    (void)context;
-    (void)age_ms;
-    return INT64_MIN;
-}
-
-/* The age of a closed log's only segment must be corrected for clock jumps. */
+/* The checkpoint has the age of a closed log's only segment. */
 static void
 test_closed_log_and_the_clock(void)
 {
@@ -360,14 +344,19 @@ test_closed_log_and_the_clock(void)
     set_up(&fixture, 0);
     cleaner_fixture_append_key(&fixture, 1, 100);
     struct log_manager *manager = fixture.storage.manager;
-    fixture.storage.options.segment_ms = 1;
-    manager->options.clock.cutoff = nothing_is_old;
-    while (clock_wall_ms() <=
-           files_birth_time_ms(fixture_path(&fixture.storage, "00000000000000000000.log")) + 1)
-        continue;
-    CU_ASSERT_FALSE(log_cleanup_is_due(manager, &fixture.storage.options));
-    manager->options.clock.cutoff = all_is_old;
-    CU_ASSERT_TRUE(log_cleanup_is_due(manager, &fixture.storage.options));
+    struct log_options *options = &fixture.storage.options;
+    CU_ASSERT_TRUE(log_cleanup_is_due(manager, options)); /* to be dated */
+    CU_ASSERT_EQUAL(log_manager_flush(manager), 0);
+    options->segment_ms = options->cleanup.retention_ms = 1000;
+    fixture.now_ms += 1000;
+    CU_ASSERT_FALSE(log_cleanup_is_due(manager, options));
+    fixture.now_ms += 1;
+    options->segment_ms = 2000;
+    CU_ASSERT_TRUE(log_cleanup_is_due(manager, options));
+    options->cleanup.retention_ms = -1;
+    CU_ASSERT_FALSE(log_cleanup_is_due(manager, options));
+    options->segment_ms = 1000;
+    CU_ASSERT_TRUE(log_cleanup_is_due(manager, options));
     cleaner_fixture_fini(&fixture);
 }
 
@@ -406,9 +395,11 @@ test_jitter_closes(void)
     CU_ASSERT_FATAL(own_ms <= 8 * DAY_MS);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_append(&fixture, 1, 10, 1);
+    fixture_maintain(&fixture);
     for (int old = 0; old < 2; old++) {
         struct log_usage usage;
-        fixture.log->active_since_ms = clock_wall_ms() - own_ms + (old ? -SLACK_MS : SLACK_MS);
+        fixture.log->arrivals.entries[0].time_ms =
+            clock_wall_ms() - own_ms + (old ? -SLACK_MS : SLACK_MS);
         fixture_maintain(&fixture);
         log_usage(fixture.log, &usage);
         CU_ASSERT_EQUAL(usage.segments, 1 + old);

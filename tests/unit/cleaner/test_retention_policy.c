@@ -9,7 +9,7 @@
 enum { COUNT = 5, BYTES = 100 };
 #define ALL (COUNT * BYTES + 30) /* including the active segment */
 
-/* Creates segments of 10 offsets and 100 bytes each, with timestamps 1000, 2000, and so on. */
+/* Creates segments of 10 offsets and 100 bytes each, which arrived at 1000, 2000, and so on. */
 static void
 fill(struct retention_policy *policy, struct segment_stats segments[COUNT])
 {
@@ -18,10 +18,8 @@ fill(struct retention_policy *policy, struct segment_stats segments[COUNT])
         .retention_bytes = -1,
         .limit_offset = INT64_MAX};
     for (int i = 0; i < COUNT; i++)
-        segments[i] = (struct segment_stats){.next_offset = 10 * (i + 1),
-            .bytes = BYTES,
-            .max_timestamp = 1000 * (i + 1),
-            .closed_ms = 1000 * (i + 1)};
+        segments[i] = (struct segment_stats){
+            .next_offset = 10 * (i + 1), .bytes = BYTES, .last_arrival_ms = 1000 * (i + 1)};
 }
 
 static void
@@ -56,28 +54,9 @@ test_oldest_first(void)
     struct retention_policy policy;
     struct segment_stats segments[COUNT];
     fill(&policy, segments);
-    segments[1].max_timestamp = segments[1].closed_ms = 9000;
+    segments[1].last_arrival_ms = 9000;
     policy.cutoff_ms = 5000;
     CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 1);
-}
-
-static void
-test_future(void)
-{
-    struct retention_policy policy;
-    struct segment_stats segments[COUNT];
-    fill(&policy, segments);
-    /* A producer whose clock is years ahead cannot keep a segment alive. */
-    segments[0].max_timestamp = INT64_MAX;
-    segments[1].max_timestamp = -1;
-    policy.cutoff_ms = 4000;
-    CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 3);
-    CU_ASSERT_EQUAL(retention_timestamp_ms(1000 + RETENTION_CLOCK_SKEW_MS, 1000),
-        1000 + RETENTION_CLOCK_SKEW_MS);
-    CU_ASSERT_EQUAL(retention_timestamp_ms(1001 + RETENTION_CLOCK_SKEW_MS, 1000), 1000);
-    CU_ASSERT_EQUAL(retention_timestamp_ms(5, 1000), 5);
-    CU_ASSERT_EQUAL(retention_timestamp_ms(-1, 1000), 1000);
-    CU_ASSERT_EQUAL(retention_timestamp_ms(7, INT64_MAX), 7);
 }
 
 static void
@@ -134,7 +113,6 @@ register_retention_policy(void)
         {"without limits nothing is deleted", test_nothing},
         {"segments are deleted by age", test_age},
         {"deletion stops at the first segment that is kept", test_oldest_first},
-        {"future and missing timestamps fall back to the file time", test_future},
         {"segments are deleted by size", test_size},
         {"the age and size limits apply independently", test_both},
         {"the start offset and the high watermark override the limits", test_bounds},

@@ -196,12 +196,12 @@ test_quarantine_expires(void)
     fixture_fini(&fixture);
 }
 
-/* Simulates a known forward jump. By the wall clock alone, the files would have expired. */
-static int64_t
-cutoff_after_jump(void *context, int64_t age_ms)
+/* By the wall clock, which has jumped forward, the files would have expired. */
+static struct age_time
+read_after_jump(void *context)
 {
     (void)context;
-    return clock_wall_ms() - age_ms - INT64_C(400) * 86400000;
+    return (struct age_time){.now_ms = clock_wall_ms() - INT64_C(400) * 86400000};
 }
 
 static void
@@ -211,12 +211,12 @@ test_quarantine_and_the_clock(void)
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     create_quarantined(&fixture, 0, 20, 300 * 24);
-    fixture.manager->options.clock.cutoff = cutoff_after_jump;
+    fixture.manager->options.clock.read = read_after_jump;
     for (int round = 0; round < 2; round++) {
         fixture.log->pruned_ms = 0; /* make pruning due */
         fixture_maintain(&fixture);
         CU_ASSERT_EQUAL(fixture_count(&fixture, ".cut"), round == 0 ? 20 : 0);
-        fixture.manager->options.clock.cutoff = NULL;
+        fixture.manager->options.clock.read = NULL;
     }
     fixture_fini(&fixture);
 }

@@ -7,74 +7,89 @@
 #include "unit/fixture/cleaner.h"
 #include "unit/unit.h"
 
-#include <fcntl.h>
 #include <stdlib.h>
-#include <sys/stat.h>
 
-/* A record with an implausible timestamp takes the modification time of its segment. */
+/** Returns when the last record of the first segment had arrived. */
+static int64_t
+first_segment_arrival_ms(struct cleaner_fixture *fixture)
+{
+    struct cleanup_snapshot snapshot;
+    cleaner_fixture_maintain(fixture);
+    CU_ASSERT_EQUAL_FATAL(log_cleanup_snapshot(fixture->storage.log, &snapshot), 0);
+    CU_ASSERT_FATAL(snapshot.log.count > 0);
+    int64_t time_ms = snapshot.segments[0].last_arrival_ms;
+    free(snapshot.segments);
+    return time_ms;
+}
+
 static void
 test_age_outlives_a_restart(void)
 {
     struct cleaner_fixture fixture;
-    struct cleanup_snapshot snapshot;
-    struct timespec long_ago[2] = {{.tv_sec = 1000000}, {.tv_sec = 1000000}};
     cleaner_fixture_init(&fixture, 16);
     cleaner_fixture_open(&fixture);
+    int64_t written_ms = fixture.now_ms;
     for (int i = 0; i < 200; i++)
         cleaner_fixture_append_key(&fixture, i % 10, 300);
     cleaner_fixture_roll(&fixture);
-    for (size_t i = 0; i + 1 < fixture.storage.log->count; i++) {
-        char name[FILES_NAME_BYTES_MAX];
-        files_name(name, fixture.storage.log->segments[i]->base_offset, ".log");
-        CU_ASSERT_EQUAL(utimensat(AT_FDCWD, fixture_path(&fixture.storage, name), long_ago, 0), 0);
-    }
+    fixture.now_ms += 5000;
     cleaner_fixture_restart(&fixture);
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
     cleaner_fixture_restart(&fixture);
-    cleaner_fixture_maintain(&fixture);
-    CU_ASSERT_EQUAL_FATAL(log_cleanup_snapshot(fixture.storage.log, &snapshot), 0);
-    CU_ASSERT_FATAL(snapshot.log.count > 0);
-    CU_ASSERT_EQUAL(snapshot.segments[0].closed_ms, INT64_C(1000000000));
-    free(snapshot.segments);
+    CU_ASSERT_EQUAL(first_segment_arrival_ms(&fixture), written_ms);
+    cleaner_fixture_reboot(&fixture);
+    CU_ASSERT_EQUAL(first_segment_arrival_ms(&fixture), written_ms);
     cleaner_fixture_fini(&fixture);
 }
 
-/*
- * Opening a log must not update modification times. Otherwise a segment with future timestamps
- * would never expire.
- */
+/* The data directory has lost its clock, and the new one is far ahead. */
 static void
-test_open_keeps_age(void)
+test_times_of_another_clock(void)
 {
     struct cleaner_fixture fixture;
-    struct cleanup_snapshot snapshot;
-    struct timespec long_ago[2] = {{.tv_sec = 1000000}, {.tv_sec = 1000000}};
-    char name[FILES_NAME_BYTES_MAX];
     cleaner_fixture_init(&fixture, 17);
     cleaner_fixture_open(&fixture);
-    cleaner_fixture_append_key(&fixture, 1, 300);
-    /* Roll by age: a full segment would have no preallocated space to release. */
-    fixture.storage.options.segment_ms = 1;
-    fixture.storage.manager->options.clock.cutoff = NULL; /* the wall clock, until the restart */
-    log_configure(fixture.storage.log, &fixture.storage.options);
-    while (fixture.storage.log->count < 2)
-        cleaner_fixture_maintain(&fixture);
-    cleaner_fixture_maintain(&fixture);
-    files_name(name, 0, ".log");
-    CU_ASSERT_EQUAL(utimensat(AT_FDCWD, fixture_path(&fixture.storage, name), long_ago, 0), 0);
-    for (int i = 0; i < 2; i++) {
-        if (i == 0)
-            cleaner_fixture_restart(&fixture);
-        else
-            cleaner_fixture_reboot(&fixture);
-        cleaner_fixture_maintain(&fixture);
-        CU_ASSERT_EQUAL_FATAL(log_cleanup_snapshot(fixture.storage.log, &snapshot), 0);
-        CU_ASSERT_FATAL(snapshot.log.count > 0);
-        CU_ASSERT_EQUAL(snapshot.segments[0].closed_ms, INT64_C(1000000000));
-        free(snapshot.segments);
+    cleaner_fixture_roll(&fixture);
+    fixture.clock_id++;
+    fixture.now_ms += 5000;
+    cleaner_fixture_restart(&fixture);
+    CU_ASSERT_EQUAL(first_segment_arrival_ms(&fixture), fixture.now_ms);
+    cleaner_fixture_fini(&fixture);
+}
+
+/**
+ * Gives a tombstone a delete horizon, and continues as a broker that has copied it and whose clock
+ * is `ahead_ms` further on. The tombstone must last for delete.retention.ms from then.
+ */
+static void
+check_foreign_horizon(int64_t ahead_ms)
+{
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 18);
+    cleaner_fixture_open(&fixture);
+    cleaner_fixture_append_key(&fixture, 1, -1);
+    cleaner_fixture_roll(&fixture);
+    cleaner_fixture_run(&fixture);
+    fixture.clock_id++;
+    fixture.now_ms += ahead_ms;
+    fixture.records[0].seen_ms = fixture.now_ms;
+    cleaner_fixture_restart(&fixture);
+    for (int round = 0; round < 3; round++) {
+        cleaner_fixture_roll(&fixture);
+        cleaner_fixture_run(&fixture);
+        cleaner_fixture_check(&fixture, false);
+        CU_ASSERT_EQUAL(fixture.records[0].present, round < 2);
+        fixture.now_ms += round == 0 ? 999 : 1;
     }
     cleaner_fixture_fini(&fixture);
+}
+
+static void
+test_foreign_horizon(void)
+{
+    check_foreign_horizon(500000);
+    check_foreign_horizon(-500000);
 }
 
 /* Retention by age skips a log that was empty when opened, and waits for the initial delay. */
@@ -105,7 +120,9 @@ register_segment_age(void)
 {
     static const struct unit_case cases[] = {
         {"compaction and restarts preserve the age of a segment", test_age_outlives_a_restart},
-        {"opening a log preserves the age of its segments", test_open_keeps_age},
+        {"the times of another clock are ignored", test_times_of_another_clock},
+        {"a delete horizon from another clock does not change the life of a tombstone",
+            test_foreign_horizon},
         {"the first retention check is delayed", test_first_retention_check},
         {NULL, NULL},
     };

@@ -88,14 +88,6 @@ empty_trash(struct trash_fixture *test)
     return retry_ms < 0;
 }
 
-static int64_t
-all_is_old(void *context, int64_t age_ms)
-{
-    (void)context;
-    (void)age_ms;
-    return INT64_MAX;
-}
-
 static void
 test_retention(void)
 {
@@ -144,7 +136,7 @@ test_slow_reader(void)
     set_up(&test);
     int reader = open(fixture_path(&test.fixture.storage, first), O_RDONLY | O_CLOEXEC);
     expire_all(&test);
-    test.fixture.storage.manager->options.clock.cutoff = all_is_old;
+    test.fixture.storage.manager->trash_timeout_ms = 0;
     CU_ASSERT(empty_trash(&test));
     CU_ASSERT(is_intact(&test, 0));
     close(reader);
@@ -160,7 +152,7 @@ test_hard_link(void)
     CU_ASSERT_EQUAL(link(fixture_path(&test.fixture.storage, first), backup), 0);
     expire_all(&test);
     CU_ASSERT_FALSE(empty_trash(&test));
-    test.fixture.storage.manager->options.clock.cutoff = all_is_old;
+    test.fixture.storage.manager->trash_timeout_ms = 0;
     CU_ASSERT(empty_trash(&test));
     CU_ASSERT(is_intact(&test, 1));
     free(backup);

@@ -132,6 +132,7 @@ set_up(void)
     settings_fini(&defaults);
     cluster.step_ms = SHORT_STEP_MS;
     cluster.write_percent = 2U << random_below(3);
+    cluster.has_retention = fault->has_retention;
     cluster.has_one_bad_host = cluster.is_calm = true;
     sim_cluster_init();
     const char *problem = run_until_solved(sim_cluster_problem);

@@ -256,6 +256,35 @@ max64(int64_t a, int64_t b)
     return a > b ? a : b;
 }
 
+/** Checks the age of the committed records below the new start offset of a replica. */
+static void
+check_retention(struct topic *t, int32_t node, int64_t start_offset)
+{
+    for (int64_t i = t->replicas[node].bounds.start_offset; i < start_offset; i++) {
+        const struct position *position = position_at(t, i);
+        const struct record *own = position->on[node];
+        if (t->may_lose || !own || !position->is_committed || own->crc != position->committed_crc)
+            continue;
+        int64_t age_ms = sim_now() - own->value.created_ms;
+        SIM_MUST(age_ms >= RETENTION_MS,
+            "%s: node %d deletes offset %" PRId64 " early, at an age of %" PRId64 " ms", t->name,
+            node, i, age_ms);
+    }
+}
+
+void
+sim_history_check_deleted(int64_t age_ms)
+{
+    for (struct topic *t = topics; t < topics + TOPICS; t++)
+        for (int32_t node = 1; node <= cluster.size; node++) {
+            const struct replica_copy *r = &t->replicas[node];
+            const struct record *oldest = position_at(t, r->bounds.start_offset)->on[node];
+            SIM_MUST(!r->is_open || r->bounds.start_offset == r->bounds.end_offset || !oldest ||
+                         sim_now() - oldest->value.created_ms <= age_ms,
+                "%s: node %d has not deleted its old records", t->name, node);
+        }
+}
+
 /** Within one shm generation and one run of busd, a log only grows. */
 static void
 read_replica(struct topic *t, int32_t node, struct cached_log *log, const struct log_bounds *now)
@@ -285,6 +314,8 @@ read_replica(struct topic *t, int32_t node, struct cached_log *log, const struct
         SIM_MUST(!record || add_committed(t, i, record->crc, record->value),
             "R2: %s: node %d commits another record at offset %" PRId64, t->name, node, i);
     }
+    if (cluster.has_retention && t < topics + TOPICS)
+        check_retention(t, node, now->start_offset);
     r->bounds = *now;
     r->durable_offset = max64(r->durable_offset, now->durable_offset);
     if (r->durable_offset > now->end_offset)
@@ -561,6 +592,9 @@ topic_problem(struct topic *t)
                    r->bounds.visible_offset != sim_history_end_offset((int)(t - topics))) {
             return r->has_loss ? "a loss has not been reported"
                                : "a replica lags behind its leader";
+        } else if (cluster.has_retention && t < topics + TOPICS &&
+                   r->bounds.start_offset < r->bounds.end_offset) {
+            return "a replica has not deleted its old records";
         }
     }
     return sim_history_is_repaired((int)(t - topics)) ? NULL : "a replica is not repaired";

@@ -6,6 +6,8 @@
  * R2  A committed record is on every replica that a clean election can choose.
  * R3  Consumers see only what is below the high watermark, which does not fall.
  *
+ * It also checks that retention deletes no committed record early, and in the end deletes all.
+ *
  * A partition survives the failure of fewer replicas at a time than min.insync.replicas. Once the
  * faults have exceeded that, or if it allows unclean elections, its records may be lost. One bad
  * host never excuses a loss.
@@ -25,6 +27,7 @@ enum sim_writer { WRITER_IDEMPOTENT, WRITER_ACKS_ONE, WRITER_DIRECT, WRITERS };
 /** The end of the value of a record. Each batch has one record. */
 struct sim_value {
     int32_t writer, sequence;
+    int32_t created_ms; /* by sim_now(), unlike the timestamp of the record */
 };
 
 /** Starts to follow the metadata. */
@@ -56,6 +59,9 @@ bool sim_history_is_excused(int topic, int64_t offset, int64_t end_offset);
 
 /** Returns true if a record has been truncated at or after `offset`, and replaced by another. */
 bool sim_history_has_replaced(int topic, int64_t offset);
+
+/** Checks that no replica whose log is open has a record that is older than `age_ms`. */
+void sim_history_check_deleted(int64_t age_ms);
 
 /** Returns true if the faults may have cost a topic committed records. */
 bool sim_history_may_lose(int topic);

@@ -309,7 +309,8 @@ step(int topic)
         (cluster.is_calm ? !w->has_recovered && w->done == w->created
                          : random_chance(cluster.write_percent))) {
         struct batch *batch = batch_at(w, w->created);
-        sim_build_batch(&batch->bytes, (struct sim_value){WRITER_DIRECT, w->created++}, -1, -1);
+        sim_build_batch(&batch->bytes,
+            (struct sim_value){.writer = WRITER_DIRECT, .sequence = w->created++}, -1, -1);
         batch->began_when_calm = cluster.is_calm;
     }
     const void *response = sim_receive(c);

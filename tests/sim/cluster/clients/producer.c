@@ -6,6 +6,7 @@
 #include "record/builder.h"
 #include "sim/cluster/clients/client.h"
 #include "sim/cluster/clients/connection.h"
+#include "sim/cluster/machine/host.h"
 
 #include <string.h>
 
@@ -30,8 +31,11 @@ sim_build_batch(
 {
     uint8_t bytes[VALUE_BYTES_MAX];
     int32_t n = (int32_t)random_between(sizeof value, sizeof bytes);
+    /* The batches take their timestamps from the hosts in turn. */
+    const struct sim_host *host = sim_host(1 + value.sequence % cluster.size);
+    value.created_ms = (int32_t)sim_now();
     struct builder_record record = {
-        .ts = clock_wall_ms(), .key_bytes = -1, .value = bytes, .value_bytes = n};
+        .ts = sim_host_wall_ms(host), .key_bytes = -1, .value = bytes, .value_bytes = n};
     struct batch_builder builder;
     const void *built;
     size_t size;
@@ -53,7 +57,8 @@ send_batch(struct producer *p, int topic, enum sim_writer writer)
         if (cluster.is_calm && !cluster.keeps_writing ? p->has_recovered
                                                       : !random_chance(cluster.write_percent))
             return;
-        sim_build_batch(&p->batch, (struct sim_value){(int32_t)writer, p->next_value++},
+        sim_build_batch(&p->batch,
+            (struct sim_value){.writer = (int32_t)writer, .sequence = p->next_value++},
             p->has_id ? p->id : -1, p->sequence);
         p->began_when_calm = cluster.is_calm;
         p->waiting_since_ms = sim_now();

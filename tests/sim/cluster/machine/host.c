@@ -11,6 +11,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <inttypes.h>
 #include <sched.h>
 #include <stdio.h>
 #include <string.h>
@@ -70,14 +71,33 @@ sim_host_boot_id(const struct sim_host *host, uint8_t id[16])
 
 /* ---- time ------------------------------------------------------------------------------------ */
 
+int64_t
+sim_host_wall_ms(const struct sim_host *host)
+{
+    return WALL_START_S * INT64_C(1000) + sim_now() + (host ? host->wall_error_ms : 0);
+}
+
+void
+sim_host_set_wrong_clock(struct sim_host *host)
+{
+    int64_t error_ms = INT64_C(120000) << random_below(22); /* up to 8 years */
+    host->wall_error_ms = random_chance(50)   ? error_ms
+                          : random_chance(70) ? -error_ms
+                                              : WALL_START_S * INT64_C(-1000);
+    SIM_TRACE(
+        "the clock of node %d is %" PRId64 " s ahead", host->node, host->wall_error_ms / 1000);
+}
+
 int
 __wrap_clock_gettime(clockid_t clock, struct timespec *now)
 {
     if (!cluster.sim)
         return __real_clock_gettime(clock, now);
     bool is_wall = clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE;
-    now->tv_sec = sim_now() / 1000 + (is_wall ? WALL_START_S : 0);
-    now->tv_nsec = sim_now() % 1000 * NS_PER_MS;
+    int64_t ms = is_wall ? sim_host_wall_ms(current) : sim_now();
+    if (clock == CLOCK_BOOTTIME && current)
+        ms -= current->booted_ms;
+    *now = (struct timespec){.tv_sec = ms / 1000, .tv_nsec = ms % 1000 * NS_PER_MS};
     return 0;
 }
 

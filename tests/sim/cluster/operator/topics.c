@@ -38,7 +38,9 @@ sim_topics_init(void)
         if (cluster.has_one_bad_host)
             *plan = (struct topic_plan){.first_factor = 3,
                 .factor = 3,
-                .segment_ms = random_chance(20) ? 5000 : INT32_MAX,
+                .segment_ms = cluster.has_retention ? 1500
+                              : random_chance(20)   ? 5000
+                                                    : INT32_MAX,
                 .flushes = true};
         SIM_TRACE("%s: %d replicas, later %d; min.insync.replicas %d, flush.on.ack %d, unclean %d",
             sim_topic_name(t), plan->first_factor, plan->factor, plan->min_isr, plan->flushes,
@@ -65,7 +67,7 @@ create(int32_t via, int t)
     sim_settings_add(&s, "segment.bytes", 1 << 20);
     sim_settings_add(&s, "segment.preallocate.bytes", 1 << 16);
     sim_settings_add(&s, "segment.ms", plan->segment_ms);
-    sim_settings_add(&s, "retention.ms", cluster.has_retention ? 2000 : -1);
+    sim_settings_add(&s, "retention.ms", cluster.has_retention ? RETENTION_MS : -1);
     if (plan->min_isr > 0)
         sim_settings_add(&s, "min.insync.replicas", plan->min_isr);
     sim_propose(via, &(struct metadata_record){.type = METADATA_TOPIC_CREATE,
