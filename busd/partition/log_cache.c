@@ -483,6 +483,7 @@ start_flush(struct cached_log *log)
         return;
     }
     log->flush.running = true;
+    log->flush.started_ms = clock_mono_ms();
     log_cache_pin(log);
 }
 

@@ -3,10 +3,13 @@
  * and whether this host can reach their leaders. They also find the causes that have no check.
  */
 #include "api/status/health_survey.h"
+#include "base/clock.h"
 #include "base/programs.h"
 #include "coordinator/offsets/offsets.h"
+#include "partition/log_cache.h"
 #include "replication/replication.h"
 #include "replication/stall.h"
+#include "storage/manager/manager.h"
 
 #include <assert.h>
 #include <string.h>
@@ -24,7 +27,7 @@ add_with_broker(const struct survey *s, struct subjects *subjects, const struct 
     int32_t index, const char *relation, int32_t id)
 {
     const struct node_info *node = s->report->is_partial ? NULL : image_find_node(s->image, id);
-    if (node)
+    if (node && node->addresses.host[0])
         subjects_add(subjects, "%.200s-%d %s broker %d (%s)", topic->name, index, relation, id,
             node->addresses.host);
     else
@@ -41,6 +44,24 @@ is_reachable(const struct survey *s, int32_t node)
                (!deps->ops->can_tunnel || deps->ops->can_tunnel(deps->context, node)));
 }
 
+/**
+ * Returns true if an unreplicated log has records to flush, and busd's flusher is stuck. busd
+ * cannot see whether direct writers wait, but their flushes go to the same disk.
+ */
+static bool
+waits_for_disk(const struct survey *s, const struct topic_image *topic, int32_t index)
+{
+    const struct cached_log *log = log_cache_find(s->api->deps.cache, topic->id.b, index);
+    if (!log || topic->partitions[index].replica_count > 1 || !log_cache_flushes_on_ack(log))
+        return false;
+    int64_t started_ms = log_manager_flush_started_ms(s->api->deps.manager);
+    if (log->flush.running && (started_ms == 0 || log->flush.started_ms < started_ms))
+        started_ms = log->flush.started_ms;
+    struct log_bounds bounds;
+    return started_ms != 0 && clock_mono_ms() - started_ms >= COMMIT_STALL_MS &&
+           log_bounds(log->log, &bounds) == 0 && bounds.durable_offset < bounds.end_offset;
+}
+
 static void
 survey_topic(const struct survey *s, struct findings *found, const struct topic_image *topic)
 {
@@ -50,6 +71,9 @@ survey_topic(const struct survey *s, struct findings *found, const struct topic_
         if (has_offsets && leader == s->image->local_node &&
             offsets_is_unreadable(s->api->deps.offsets, i))
             subjects_add(&found->unreadable, "%s-%d", topic->name, i);
+        if (waits_for_disk(s, topic, i))
+            add_with_broker(
+                s, &found->stalled, topic, i, "waits for the disk of", s->image->local_node);
         if (leader < 0 || found->lacks_quorum)
             continue;
         int32_t blocker = stall_find_blocker(s->api->deps.replication, &topic->id, i);
@@ -70,8 +94,8 @@ health_check_progress(struct survey *s)
             survey_topic(s, &found, image_topic_at(s->image, i));
     survey_add_subjects(s, &found.stalled, "partitions that could not commit for 10 s or more",
         health_critical("stalled_partitions",
-            "check the disk, the network and the busd log of that broker; if you stop busd there, "
-            "the other replicas continue without it"));
+            "check the disk, the network and the busd log of that broker; if the partition has "
+            "other replicas, they continue once you stop busd there"));
     survey_add_subjects(s, &found.unreachable,
         "partitions whose leader the programs on this host cannot reach",
         health_critical("leader_unreachable",

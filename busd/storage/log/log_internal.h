@@ -59,6 +59,7 @@ struct log_manager {
     atomic_bool compaction_requested; /* select the next job without delay */
     _Atomic int64_t full_until_ms[2]; /* see log_space_is_short(); indexed by log->in_memory */
     atomic_bool save_failed;          /* the last save of checkpoints failed; logged */
+    _Atomic int64_t flush_step_ms;    /* see log_manager_flush_started_ms() */
 };
 
 /** The mapped pages of one shm generation, shared by the log, flushes and watches. */

@@ -130,6 +130,12 @@ struct log_faults {
 /** Reads the faults of a log. Blocks: briefly. */
 void log_faults(struct log *log, struct log_faults *faults);
 
+/**
+ * Returns the clock_mono_ms() at which a running log_manager_flush() last turned to another log, or
+ * 0 if none is running. Thread: any.
+ */
+int64_t log_manager_flush_started_ms(const struct log_manager *manager);
+
 /** Returns true if the last background flush could not save the checkpoints. Thread: any. */
 bool log_manager_checkpoints_fail(const struct log_manager *manager);
 

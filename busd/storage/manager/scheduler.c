@@ -133,11 +133,19 @@ unpin_log(struct log *log)
 }
 
 static void
+set_flush_step(struct log_manager *manager, int64_t started_ms)
+{
+    /* Relaxed: it publishes no other data. Pairs with log_manager_flush_started_ms(). */
+    atomic_store_explicit(&manager->flush_step_ms, started_ms, memory_order_relaxed);
+}
+
+static void
 flush_all(struct log_manager *manager, struct checkpoint_batch *batch)
 {
     for (struct log *log = next_log(manager, NULL); log; log = next_log(manager, log)) {
         bool advanced;
         struct log_checkpoint checkpoint;
+        set_flush_step(manager, clock_mono_ms());
         if (log_is_maintenance_error(log_background_flush(log, &checkpoint, &advanced)))
             trace(TRACE_ERROR, "background flush failed: %s", err_text());
         if (!advanced ||
@@ -202,6 +210,7 @@ log_manager_flush(struct log_manager *manager)
     struct checkpoint_batch batch = {0};
     flush_all(manager, &batch);
     int rc = save_checkpoints(manager, &batch);
+    set_flush_step(manager, 0);
     for (size_t i = 0; i < batch.count; i++)
         unpin_log(batch.logs[i]);
     free(batch.checkpoints);
@@ -220,6 +229,13 @@ log_manager_final_flush(struct log_manager *manager, int64_t timeout_ms)
     while (log_manager_maintain(manager, true) > 0 && clock_mono_ms() < until_ms)
         continue;
     return log_manager_flush(manager);
+}
+
+int64_t
+log_manager_flush_started_ms(const struct log_manager *manager)
+{
+    /* Relaxed: pairs with set_flush_step(). */
+    return atomic_load_explicit(&manager->flush_step_ms, memory_order_relaxed);
 }
 
 bool

@@ -149,6 +149,26 @@ def flush_fails(bus):
     assert "restart busd" in expect(bus, CRITICAL, "storage error: bad-0")
 
 
+def flush_hangs(bus):
+    switch = bus.directory / "hold"
+    env = bus.environment(fault="before:fdatasync@slow-0:1+:hold", when=switch)
+    bus.busctl("topic", "delete", "bad", "--yes")
+    bus.stop()
+    bus.start(env=env)
+    bus.busctl("topic", "create", "slow")
+    bus.busctl("produce", "slow", stdin="1\n")
+    switch.touch()
+    try:
+        producer = bus.worker("produce", "slow", 1, 1, "acks=all", env=env)
+        expect(bus, CRITICAL, "could not commit for 10 s or more: slow-0 waits for the disk")
+        done = bus.busctl("cluster", "status", "-t", 30, check=False)
+        assert done.returncode == 1 and "error: broker 1 reports: partitions" in done.stdout, done
+    finally:
+        switch.unlink()
+    assert producer.wait() == 0, producer.tail()
+    expect(bus, OK)
+
+
 def without_response():
     with harness.Bus() as bus:
         expect(bus, CRITICAL, str(bus.socket))
@@ -180,6 +200,7 @@ if isolate():
         tap.run("problems follow the ACLs", acls, shared)
         tap.run("a log cannot be opened", log_cannot_be_opened, shared)
         tap.run("a flush fails", flush_fails, shared)
+        tap.run("a flush hangs", flush_hangs, shared)
 else:
     tap.skip("the checks of a running busd", "cannot mount file systems")
 tap.done()
