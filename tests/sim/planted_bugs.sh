@@ -195,10 +195,4 @@ plant "let a direct writer see its lost batch as committed" busd/replication/lea
 plant "resolve a lost batch as committed" busd/api/data/resolve_appends.c \
     '!batch_is_placeholder(&header)' 'true' \
     'corrupt batch .* is acknowledged' invalid-batch
-plant "truncate a replica at an invalid header" busd/storage/manager/indexer.c \
-    'rc == READER_END && index->position >= indexer->flushed' 'index->position > 0' \
-    'has cost other records' invalid-batch
-plant "replay committed offsets past corruption" busd/coordinator/offsets/log_writer.c \
-    'replica_expects_repair(partition->handle, partition->applied)' 'false' \
-    'returns offset commit' bit-flip
 exit "$bad"

@@ -235,6 +235,39 @@ def move_waits_for_repair():
     brokers.wait_healthy()
 
 
+def coordinator_awaits_repair():
+    """A replica that is killed at once has not yet saved the commit in its snapshot."""
+    offsets = "__consumer_offsets"
+    topics = [{"Name": "t", "Partitions": [{"PartitionIndex": 0, "CommittedOffset": 7}]}]
+
+    def commit():
+        cluster_load.call(leader, "FindCoordinator", 0, Key="g")
+        for broker in brokers:
+            response = cluster_load.call(
+                broker, "OffsetCommit", 7, GroupId="g", GenerationIdOrMemberEpoch=-1, Topics=topics
+            )
+            if response["Topics"][0]["Partitions"][0]["ErrorCode"] == 0:
+                return broker
+        return None
+
+    def fetch_offsets():
+        response = cluster_load.call(victim, "OffsetFetch", 5, GroupId="g", Topics=None)
+        return response["ErrorCode"] == 0 and response
+
+    brokers.until(commit, "a coordinator")
+    brokers.wait_isr(offsets, brokers)
+    topics[0]["Partitions"][0]["CommittedOffset"] = 8
+    victim = brokers.others(brokers.until(commit, "a commit"))[0]
+    victim.kill()
+    originals[offsets] = stored(victim, offsets)
+    flip(victim, -1, topic=offsets)
+    victim.start()
+    brokers.wait_healthy()
+    move(offsets, victim, *brokers.others(victim))
+    (topic,) = brokers.until(fetch_offsets, "the new coordinator")["Topics"]
+    assert topic["Partitions"][0]["CommittedOffset"] == 8, topic
+
+
 def operator_gives_up():
     leader.busctl("topic", "create", "g", "-r", 2)
     move("g", leader, second)
@@ -276,6 +309,7 @@ with cluster.Cluster(3, settings=SETTINGS) as brokers:
     tap.run("a compacted log has no corruption, and takes an exact fit", compacted_log)
     tap.run("corruption that the cleaner finds is repaired", cleaner_finds_corruption)
     tap.run("a leader that cannot be repaired blocks no new replica", move_waits_for_repair)
+    tap.run("a coordinator does not skip a corrupt commit", coordinator_awaits_repair)
     tap.run("only the operator gives up a copy on a broker that is down", operator_gives_up)
     is_clean = all(broker.stop() == 0 for broker in brokers if broker.is_running())
     tap.case("the brokers shut down cleanly", is_clean, brokers.logs())
