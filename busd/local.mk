@@ -220,6 +220,8 @@ libbusd_la_SOURCES += \
 	busd/metadata/apply_node.h \
 	busd/metadata/apply_security.c \
 	busd/metadata/apply_security.h \
+	busd/metadata/comparison.c \
+	busd/metadata/comparison.h \
 	busd/metadata/election.c \
 	busd/metadata/election.h \
 	busd/metadata/image.c \
@@ -239,7 +241,8 @@ libbusd_la_SOURCES += \
 	busd/metadata/reassignment.c \
 	busd/metadata/reassignment.h \
 	busd/metadata/record.c \
-	busd/metadata/record.h
+	busd/metadata/record.h \
+	busd/metadata/replica_set.h
 
 libbusd_la_SOURCES += \
 	busd/storage/recovery/partition_metadata.c \

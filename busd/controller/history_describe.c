@@ -38,6 +38,7 @@ static const char *const type_names[METADATA_TYPE_LAST + 1] = {
     NAME(NODE_BALANCED),
     NAME(UPGRADE),
     NAME(TOKEN_REVOKE),
+    NAME(REPLICA_REPORT),
 #undef NAME
 };
 
@@ -97,7 +98,9 @@ node_event(const struct metadata_record *record)
     case METADATA_NODE_DEPOSE:
         return "gives up partitions because of its fault";
     case METADATA_REPLICA_LOST:
-        return "reported that replicas have lost records or cannot store more";
+        return record->replica_loss.kind == REPLICA_MAY_HAVE_LOST
+                   ? "reported that replicas have lost their shared memory, and may lack records"
+                   : "reported that replicas have lost records or cannot store more";
     case METADATA_NODE_DRAIN:
         return record->drain.mode == DRAIN_CANCEL ? "takes replicas again: its drain was cancelled"
                                                   : "is draining on request";
@@ -219,6 +222,8 @@ put_partition(struct buf *text, enum metadata_record_type type, const struct top
     text->length--; /* the last semicolon */
     if (type == METADATA_PARTITION_CHANGE)
         buf_printf(text, " (%s)", leader_reason(old, now));
+    if (type == METADATA_REPLICA_REPORT)
+        buf_printf(text, " (the replicas compared their logs)");
     buf_printf(text, "\n");
     return true;
 }

@@ -35,6 +35,7 @@ static const uint8_t type_since[METADATA_TYPE_LAST + 1] = {
     [METADATA_NODE_BALANCED] = 1,
     [METADATA_UPGRADE] = 1,
     [METADATA_TOKEN_REVOKE] = 2,
+    [METADATA_REPLICA_REPORT] = 1,
     [METADATA_NODE_FAULT] = 1,
     [METADATA_NODE_DEPOSE] = 1,
 };

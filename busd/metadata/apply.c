@@ -423,6 +423,7 @@ prepare_record(struct metadata_image *image, const struct metadata_record *recor
     case METADATA_NODE_BALANCED:
     case METADATA_PARTITION_CHANGE:
     case METADATA_REPLICA_LOST:
+    case METADATA_REPLICA_REPORT:
         return node_prepare(image, record, delta);
     case METADATA_ACL_ADD:
         return security_prepare_acl(image, record, delta);

@@ -516,6 +516,8 @@ node_prepare(struct metadata_image *image, const struct metadata_record *record,
         return unknown_node(record->node);
     if (record->type == METADATA_PARTITION_CHANGE)
         return election_change(image, record, delta);
+    if (record->type == METADATA_REPLICA_REPORT)
+        return election_report(image, record, delta);
     int rc = edit_node(delta, old);
     if (rc < 0)
         return rc;

@@ -7,7 +7,7 @@
 #include "metadata/image.h"
 
 /**
- * Prepares a NODE_* record, a PARTITION_CHANGE or a REPLICA_LOST, except for the settings of a
+ * Prepares a NODE_* record, a PARTITION_CHANGE or a REPLICA_*, except for the settings of a
  * NODE_INVITE. Returns like image_prepare().
  */
 int node_prepare(struct metadata_image *image, const struct metadata_record *record,

@@ -6,8 +6,10 @@
 #include "base/array.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "metadata/comparison.h"
 #include "metadata/image_internal.h"
 #include "metadata/reassignment.h"
+#include "metadata/replica_set.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -22,19 +24,6 @@ struct election {
     int32_t epochs;
 };
 
-/** A set of a partition's replicas: bit i stands for replicas[i]. */
-typedef unsigned replica_set;
-
-static replica_set
-set_of(const struct partition_info *p, const int32_t *nodes, int32_t count)
-{
-    replica_set set = 0;
-    for (int32_t i = 0; i < p->replica_count; i++)
-        if (nodes_contain(nodes, count, p->replicas[i]))
-            set |= 1U << i;
-    return set;
-}
-
 /** Stores a set as a list with a zeroed tail, so that partitions compare as bytes. */
 static int32_t
 store_set(const struct partition_info *p, replica_set set, int32_t nodes[CLUSTER_REPLICAS_MAX])
@@ -47,22 +36,10 @@ store_set(const struct partition_info *p, replica_set set, int32_t nodes[CLUSTER
     return count;
 }
 
-static replica_set
-first_of(replica_set set)
+static const struct node_info *
+find_node(const struct election *e, int32_t id)
 {
-    return set & -set;
-}
-
-static replica_set
-isr_of(const struct partition_info *p)
-{
-    return set_of(p, p->isr, p->isr_count);
-}
-
-static replica_set
-eligible_of(const struct partition_info *p)
-{
-    return set_of(p, p->eligible, p->eligible_count);
+    return e->node && e->node->id == id ? e->node : image_find_node(e->image, id);
 }
 
 static replica_set
@@ -70,48 +47,135 @@ unfenced_of(const struct election *e, const struct partition_info *p)
 {
     replica_set set = 0;
     for (int32_t i = 0; i < p->replica_count; i++) {
-        const struct node_info *node = e->node && e->node->id == p->replicas[i]
-                                           ? e->node
-                                           : image_find_node(e->image, p->replicas[i]);
+        const struct node_info *node = find_node(e, p->replicas[i]);
         if (node && !node->is_fenced)
             set |= 1U << i;
     }
     return set;
 }
 
+/** Returns the replicas whose disks have not been given up. */
+static replica_set
+existing_of(const struct election *e, const struct partition_info *p)
+{
+    replica_set set = 0;
+    for (int32_t i = 0; i < p->replica_count; i++)
+        if (!find_node(e, p->replicas[i])->is_lost)
+            set |= 1U << i;
+    return set;
+}
+
+/** Records that the logs of `replicas` need no comparison any more. */
+static void
+end_recovery(struct partition_info *p, replica_set replicas)
+{
+    p->comparison.recovering &= (uint16_t)~replicas;
+    p->comparison.incomplete &= (uint16_t)~replicas;
+}
+
 /**
  * Replaces the ISR. If it is too small to commit anything, its former members remain eligible,
  * except those in `lost`. Otherwise it will commit records that only its members have.
+ *
+ * While a candidate is recovering, the members of the ISR may have lost power too, and not have
+ * registered yet. So all candidates stay, until a leader that runs goes on without them.
  */
 static void
 set_isr(const struct election *e, struct partition_info *p, replica_set isr, replica_set lost)
 {
     MUST(isr != 0);
-    replica_set eligible = (eligible_of(p) | isr_of(p)) & ~isr & ~lost;
+    replica_set eligible = candidates_of(p) & ~isr & ~lost;
+    end_recovery(p, ~(isr | eligible));
     p->isr_count = store_set(p, isr, p->isr);
     p->adding_count = store_set(p, set_of(p, p->adding, p->adding_count) & ~isr, p->adding);
-    if (p->isr_count >= partition_min_isr(&e->settings, p))
+    if (p->isr_count >= partition_min_isr(&e->settings, p) && !p->comparison.recovering)
         eligible = 0;
     p->eligible_count = store_set(p, eligible, p->eligible);
 }
 
-/** Elects a leader unless the current one is unfenced and in sync. */
+static bool
+flushes(const struct election *e)
+{
+    return settings_bool(&e->settings, TOPIC_FLUSH_ON_ACK) &&
+           settings_int(&e->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_DISK;
+}
+
+static bool
+allows_unclean(const struct election *e)
+{
+    return e->is_forced || settings_bool(&e->settings, TOPIC_UNCLEAN_LEADER_ELECTION_ENABLE);
+}
+
+/** Makes `leader` the only candidate, although it may lack committed records. */
+static void
+elect_unclean(const struct election *e, struct partition_info *p, replica_set leader)
+{
+    p->comparison = (struct log_comparison){0};
+    set_isr(e, p, leader, ~leader);
+}
+
+/** Makes the replica with the best log the ISR and returns it, or the empty set if it must wait. */
+static replica_set
+elect_best_log(const struct election *e, struct partition_info *p)
+{
+    const struct log_comparison *c = &p->comparison;
+    bool is_decided = p->leader >= 0 ||
+                      comparison_is_decided(p, unfenced_of(e, p), existing_of(e, p), flushes(e));
+    if (!c->reported || !(is_decided || e->is_forced || (c->waited && allows_unclean(e))))
+        return 0;
+    replica_set leader = set_of(p, &c->best.node, 1);
+    replica_set witnesses = c->reported & candidates_of(p);
+    if (p->leader < 0 && !(witnesses & ~(replica_set)c->incomplete)) {
+        elect_unclean(e, p, leader);
+        return leader;
+    }
+    if (p->leader >= 0) /* it is overruled, and must not return without a comparison */
+        p->comparison.recovering |= (uint16_t)isr_of(p);
+    end_recovery(p, leader);
+    set_isr(e, p, leader, 0);
+    if (p->leader < 0 && __builtin_popcount(witnesses) >= 2)
+        comparison_end(p);
+    return leader;
+}
+
+/** Returns the leader that a partition should have, or the empty set. Puts it into the ISR. */
+static replica_set
+choose_leader(const struct election *e, struct partition_info *p)
+{
+    replica_set unfenced = unfenced_of(e, p);
+    replica_set continuous = unfenced & ~(replica_set)p->comparison.recovering;
+    replica_set leader = set_of(p, &p->leader, 1) & isr_of(p) & continuous;
+    comparison_withdraw(p, ~unfenced);
+    if (leader)
+        return p->comparison.reported && p->comparison.best.node != p->leader ? elect_best_log(e, p)
+                                                                              : leader;
+    leader = first_of(isr_of(p) & continuous);
+    if (!leader && (leader = first_of(eligible_of(p) & continuous)))
+        set_isr(e, p, leader, 0);
+    if (leader || p->leader >= 0)
+        comparison_end(p);
+    if (leader || (leader = elect_best_log(e, p)))
+        return leader;
+    /* A running candidate is about to report, which only an operator does not wait for. */
+    replica_set running = candidates_of(p) & unfenced;
+    if (allows_unclean(e) && (!running || e->is_forced) &&
+        (leader = first_of(running ? running : unfenced & established_of(p))))
+        elect_unclean(e, p, leader);
+    return leader;
+}
+
+/** Elects a leader unless the current one is unfenced, in sync and not overruled by a report. */
 static void
 elect(const struct election *e, struct partition_info *p)
 {
-    replica_set unfenced = unfenced_of(e, p);
-    if (p->replica_count == 1 || (set_of(p, &p->leader, 1) & isr_of(p) & unfenced))
+    if (p->replica_count == 1)
         return;
-    replica_set leader = first_of(isr_of(p) & unfenced);
-    if (!leader && (leader = first_of(eligible_of(p) & unfenced)))
-        set_isr(e, p, leader, 0);
-    if (!leader &&
-        (e->is_forced || settings_bool(&e->settings, TOPIC_UNCLEAN_LEADER_ELECTION_ENABLE)) &&
-        (leader = first_of(unfenced & ~set_of(p, p->adding, p->adding_count))))
-        set_isr(e, p, leader, ~leader);
+    replica_set leader = choose_leader(e, p);
     int32_t node = leader ? p->replicas[__builtin_ctz(leader)] : -1;
     p->leader_epoch += node != p->leader;
     p->leader = node;
+    if (leader && p->isr_count >= partition_min_isr(&e->settings, p))
+        comparison_end(p);
 }
 
 static void
@@ -142,39 +206,72 @@ healthy_of(const struct election *e, const struct partition_info *p)
     return set;
 }
 
+/** Handles a replica of e->node that may have lost records. A candidate remains one. */
+static void
+start_recovery(const struct election *e, struct partition_info *p, bool has_evidence)
+{
+    replica_set node = set_of(p, &e->node->id, 1);
+    comparison_withdraw(p, node);
+    p->comparison.recovering |= (uint16_t)(node & candidates_of(p));
+    p->comparison.incomplete |= (uint16_t)(has_evidence ? node & candidates_of(p) : 0);
+    if (isr_of(p) & ~node)
+        set_isr(e, p, isr_of(p) & ~node, 0);
+    elect(e, p);
+}
+
+/**
+ * Returns true if healthy eligible replicas can take over from a leader that is alone in the ISR,
+ * as it is after a comparison. Without flushes, a single one may have lost records in a reboot.
+ */
+static bool
+has_eligible_successor(const struct election *e, const struct partition_info *p)
+{
+    replica_set healthy = healthy_of(e, p);
+    replica_set complete = eligible_of(p) & ~(replica_set)p->comparison.incomplete;
+    return __builtin_popcount(healthy & complete) >= (flushes(e) ? 1 : 2) &&
+           __builtin_popcount(healthy) >= partition_min_isr(&e->settings, p);
+}
+
 /** A faulty broker is better than none: it stays wherever the healthy ones do not suffice. */
 static void
 depose(const struct election *e, struct partition_info *p)
 {
     replica_set node = set_of(p, &e->node->id, 1) & isr_of(p);
     replica_set healthy = node ? isr_of(p) & healthy_of(e, p) : 0;
-    if (!healthy || e->node->fault == FAULT_NONE)
+    bool leads = p->leader == e->node->id;
+    if (e->node->fault == FAULT_NONE)
+        return;
+    /* It is ranked like a log that has lost records, or it would win the comparison again. */
+    if (leads && p->isr_count == 1 && has_eligible_successor(e, p))
+        start_recovery(e, p, true);
+    if (!healthy)
         return;
     enum fault_isr_rule rule = fault_info(e->node->fault)->isr_rule;
-    bool leads = p->leader == e->node->id;
     if ((rule == FAULT_LEAVES_ALL || (rule == FAULT_LEAVES_LED && leads)) &&
         __builtin_popcount(healthy) >= partition_min_isr(&e->settings, p))
         set_isr(e, p, isr_of(p) & ~node, 0);
     if (leads) {
         p->leader = p->replicas[__builtin_ctz(healthy)];
         p->leader_epoch++;
+        comparison_end(p);
     }
 }
 
 /**
- * Handles the loss of the end of e->node's log. The replica stays in the ISR only if no other one
- * is known to have more, and then leads in a new epoch, because it will reuse the lost offsets.
+ * Handles a replica of e->node that gives up its place. It stays in the ISR only if it is the last
+ * candidate, and then leads in a new epoch, because it may reuse offsets.
  */
 static void
-lose(const struct election *e, struct partition_info *p, bool has_committed)
+withdraw(const struct election *e, struct partition_info *p)
 {
     replica_set node = set_of(p, &e->node->id, 1);
     replica_set isr = isr_of(p) & ~node;
     replica_set eligible = eligible_of(p) & ~node;
-    if (!isr && !has_committed)
+    if (!isr)
         isr = first_of(eligible & unfenced_of(e, p) ? eligible & unfenced_of(e, p) : eligible);
+    comparison_withdraw(p, node);
     if (isr)
-        set_isr(e, p, isr, has_committed ? 0 : node);
+        set_isr(e, p, isr, node);
     bool was_leader = p->leader == e->node->id;
     elect(e, p);
     if (was_leader && p->leader == e->node->id) /* possibly after an unclean election */
@@ -189,9 +286,7 @@ register_node(const struct election *e, struct partition_info *p)
     if (p->isr_count == 1 && p->isr[0] == e->node->id)
         p->leader_epoch += e->epochs;
     if (e->has_rebooted && p->replica_count > 1)
-        lose(e, p,
-            settings_bool(&e->settings, TOPIC_FLUSH_ON_ACK) &&
-                settings_int(&e->settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_DISK);
+        start_recovery(e, p, false);
 }
 
 /** Returns the first unfenced member of a set, or else its first member, or the empty set. */
@@ -199,17 +294,6 @@ static replica_set
 best_of(const struct election *e, const struct partition_info *p, replica_set set)
 {
     return first_of(set & unfenced_of(e, p) ? set & unfenced_of(e, p) : set);
-}
-
-/** Returns the replicas, other than e->node's, whose disks still exist. */
-static replica_set
-survivors_of(const struct election *e, const struct partition_info *p)
-{
-    replica_set set = 0;
-    for (int32_t i = 0; i < p->replica_count; i++)
-        if (p->replicas[i] != e->node->id && !image_find_node(e->image, p->replicas[i])->is_lost)
-            set |= 1U << i;
-    return set;
 }
 
 /** Gives e->node's place in a partition without survivors to another broker, if there is one. */
@@ -238,11 +322,12 @@ discard(const struct election *e, struct partition_info *p)
     replica_set node = set_of(p, &e->node->id, 1);
     if (!node)
         return;
-    replica_set isr = isr_of(p) & ~node, survivors = survivors_of(e, p);
+    replica_set isr = isr_of(p) & ~node, survivors = existing_of(e, p) & ~node;
+    end_recovery(p, node);
     if (!isr)
         isr = best_of(e, p, eligible_of(p));
     if (!isr)
-        isr = best_of(e, p, survivors & ~set_of(p, p->adding, p->adding_count));
+        isr = best_of(e, p, survivors & established_of(p));
     if (!isr)
         isr = best_of(e, p, survivors);
     if (isr)
@@ -255,7 +340,8 @@ discard(const struct election *e, struct partition_info *p)
 
 /**
  * Applies a leader's change, unless it would add or elect a replica that must not be. One that
- * keeps the ISR is a handover, for which appends have stopped, so it may complete a reassignment.
+ * keeps the ISR and drops no eligible replica is a handover, for which appends have stopped, so it
+ * may complete a reassignment.
  */
 static void
 change_isr(const struct election *e, struct partition_info *p, const struct partition_change *c)
@@ -269,9 +355,16 @@ change_isr(const struct election *e, struct partition_info *p, const struct part
         if (!nodes_contain(p->isr, p->isr_count, c->isr.nodes[i]) &&
             image_find_node(e->image, c->isr.nodes[i])->epoch != c->node_epochs[i])
             return;
-    bool completes = isr == isr_of(p) &&
-                     c->leader == reassignment_next_leader(p, partition_min_isr(&e->settings, p));
+    int32_t min_isr = partition_min_isr(&e->settings, p);
+    bool completes = isr == isr_of(p) && (p->eligible_count == 0 || p->isr_count < min_isr) &&
+                     c->leader == reassignment_next_leader(p, min_isr);
+    end_recovery(p, isr);
     set_isr(e, p, isr, 0);
+    bool commits = completes || p->isr_count >= partition_min_isr(&e->settings, p);
+    if (commits)
+        set_isr(e, p, isr, ~isr);
+    if (commits || c->leader != p->leader)
+        comparison_end(p);
     p->leader_epoch += completes || c->leader != p->leader;
     p->leader = c->leader;
     if (completes)
@@ -415,13 +508,43 @@ election_change(struct metadata_image *image, const struct metadata_record *reco
         struct partition_info *p = &partitions[change->partition];
         struct election e = {.image = image, .node = delta->node, .settings = topic->settings};
         /* If the partition has become unreplicated meanwhile, its broker counts the loss itself. */
-        if (record->type == METADATA_REPLICA_LOST && p->replica_count > 1)
-            lose(&e, p, false);
+        bool is_loss = record->type == METADATA_REPLICA_LOST && p->replica_count > 1;
+        if (is_loss && record->replica_loss.kind == REPLICA_WITHDRAWS)
+            withdraw(&e, p);
+        else if (is_loss)
+            start_recovery(&e, p, record->replica_loss.kind != REPLICA_MAY_HAVE_LOST);
         else if (record->type == METADATA_PARTITION_CHANGE && p->leader == record->node &&
                  p->partition_epoch == change->partition_epoch)
             change_isr(&e, p, change);
         else
             continue;
+        p->partition_epoch++;
+    }
+    return 0;
+}
+
+int
+election_report(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
+{
+    const struct node_info *node = image_find_node(image, record->node);
+    if (node->is_fenced || node->epoch != record->report.node_epoch)
+        return 0;
+    for (size_t i = 0; i < record->report_count; i++) {
+        struct replica_report report = record->reports[i];
+        struct topic_image *topic = image_find_topic_by_id(image, &report.topic_id);
+        if (!topic || !image_find_partition(topic, report.partition))
+            continue;
+        struct partition_info *partitions = election_edit(delta, topic);
+        if (!partitions)
+            return err_no_memory();
+        struct partition_info *p = &partitions[report.partition];
+        if (p->leader_epoch != report.leader_epoch ||
+            comparison_need(p, node->id) == COMPARISON_NEEDS_NOTHING)
+            continue;
+        report.log.node = node->id;
+        comparison_add(p, &report);
+        elect(&(struct election){.image = image, .settings = topic->settings}, p);
         p->partition_epoch++;
     }
     return 0;

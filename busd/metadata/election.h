@@ -2,7 +2,8 @@
  * The changes that records make to the leaders and ISRs of partitions. Internal to metadata/.
  *
  * Every committed record is on each member of the ISR and on each eligible replica. These functions
- * preserve that, and elect no other replica unless unclean.leader.election.enable is set.
+ * preserve that, and elect no other replica unless unclean.leader.election.enable is set. One that
+ * may have lost records since is elected only by a comparison of the logs; see comparison.h.
  *
  * Each adds its changes to delta->changes, and returns 0 or NO_MEMORY. They see delta->node,
  * delta->next and delta->settings in place of the state that those will replace.
@@ -25,8 +26,8 @@ int election_depose(struct metadata_image *image, struct metadata_delta *delta);
 int election_settle(struct metadata_image *image, struct metadata_delta *delta);
 
 /**
- * Applies the registration of delta->node. After a reboot, its replicas have lost their unflushed
- * records. `epochs` is the number of leader epochs that it has used without the controller.
+ * Applies the registration of delta->node. After a reboot, its replicas are recovering.
+ * `epochs` is the number of leader epochs that it has used without the controller.
  */
 int election_register(
     struct metadata_image *image, struct metadata_delta *delta, bool has_rebooted, int32_t epochs);
@@ -44,6 +45,10 @@ int election_force(struct metadata_image *image, const struct metadata_record *r
 
 /** Applies a PARTITION_CHANGE or a REPLICA_LOST. Partitions that do not exist are ignored. */
 int election_change(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta);
+
+/** Applies a REPLICA_REPORT of a known node. Outdated reports are ignored. */
+int election_report(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta);
 
 /** Returns the delta's copy of a topic's partitions, creating it if needed; NULL without memory. */

@@ -8,6 +8,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "metadata/image_internal.h"
+#include "metadata/replica_set.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -237,7 +238,9 @@ image_count_replicas(const struct metadata_image *image, int32_t node)
 bool
 partition_depends_on(const struct partition_info *partition, int32_t node)
 {
-    return partition->isr_count == 1 && partition->isr[0] == node && partition->eligible_count == 0;
+    replica_set own = set_of(partition, &node, 1), candidates = candidates_of(partition);
+    return (candidates & own) &&
+           !(candidates & ~own & ~(replica_set)partition->comparison.incomplete);
 }
 
 bool

@@ -20,6 +20,18 @@
 #include "security/acl.h"
 #include "security/credentials.h"
 
+/**
+ * What is known about the logs of a partition's replicas; see comparison.h. In each set, bit i
+ * stands for replicas[i]. The struct has no padding, because partitions are compared as bytes.
+ */
+struct log_comparison {
+    uint16_t recovering; /* candidates that may have lost records since they were last in sync */
+    uint16_t incomplete; /* those of them that have evidence of it */
+    uint16_t reported;   /* replicas that have reported their logs; if none, the rest is zero */
+    uint16_t waited;     /* a replica that has waited long enough for the others, or none */
+    struct log_summary best;
+};
+
 /** The leader and replicas of one partition. All lists of node ids are ordered like `replicas`. */
 struct partition_info {
     int32_t leader;          /* node id, or -1; see image_leader() */
@@ -29,13 +41,14 @@ struct partition_info {
     int32_t replicas[CLUSTER_REPLICAS_MAX]; /* preferred leader first */
     int32_t isr[CLUSTER_REPLICAS_MAX];      /* in-sync replicas; never empty */
     /* Replicas that left an ISR that is too small to commit anything, so that they still have all
-     * committed records (KIP-966). */
+     * committed records (KIP-966). The leader commits nothing while there are any. */
     int32_t eligible[CLUSTER_REPLICAS_MAX];
     int32_t adding[CLUSTER_REPLICAS_MAX]; /* new replicas that have never been in sync */
     /* During a reassignment, the replicas that it ends with; otherwise empty. `replicas` then
      * begins with the `original_count` old ones. See reassignment.h. */
     struct replica_assignment target;
     int32_t original_count;
+    struct log_comparison comparison;
 };
 
 /** Returns true if `node` is among the first `count` of `nodes`. */

@@ -9,6 +9,7 @@
 #include "metadata/image_internal.h"
 #include "metadata/pack.h"
 #include "metadata/pack_security.h"
+#include "metadata/replica_set.h"
 #include "protocol/arena.h"
 
 #include <string.h>
@@ -90,6 +91,22 @@ finish(struct encoder *e)
     return e->rc;
 }
 
+/** The 0 distinguishes it from a reassignment. */
+static void
+put_comparison(struct buf *out, int32_t index, const struct log_comparison *c)
+{
+    pack_i32(out, index);
+    pack_u8(out, 0);
+    pack_u8(out, c->recovering);
+    pack_u8(out, c->incomplete);
+    pack_u8(out, c->reported);
+    if (!c->reported)
+        return;
+    pack_u8(out, c->waited);
+    pack_i32(out, c->best.node);
+    pack_log_summary(out, &c->best);
+}
+
 static void
 emit_topic(struct encoder *e, const struct topic_image *topic, const struct partition_info *all)
 {
@@ -107,6 +124,8 @@ emit_topic(struct encoder *e, const struct topic_image *topic, const struct part
     }
     put_settings(out, &topic->settings);
     for (int32_t i = 0; i < topic->partition_count; i++) {
+        if (all[i].comparison.recovering || all[i].comparison.reported)
+            put_comparison(out, i, &all[i].comparison);
         if (all[i].target.count == 0)
             continue;
         pack_i32(out, i);
@@ -358,23 +377,50 @@ get_partition(const struct metadata_image *image, struct unpack *in, struct part
         in->bad = true;
 }
 
-/** Reads the reassignments in progress, which fill the rest of the entry. */
 static void
-get_reassignments(struct unpack *in, struct topic_image *topic)
+get_comparison(struct unpack *in, struct partition_info *p)
 {
-    for (int32_t last = -1; !in->bad && in->at < in->end;) {
+    struct log_comparison *c = &p->comparison;
+    c->recovering = (uint16_t)unpack_u8(in);
+    c->incomplete = (uint16_t)unpack_u8(in);
+    c->reported = (uint16_t)unpack_u8(in);
+    if (c->reported) {
+        c->waited = (uint16_t)unpack_u8(in);
+        int32_t node = unpack_i32(in);
+        c->best = unpack_log_summary(in, node);
+        in->bad |= !(c->reported & set_of(p, &node, 1));
+    }
+    in->bad |= !(c->recovering | c->reported) || (c->recovering & ~candidates_of(p)) ||
+               (c->incomplete & ~c->recovering) || (c->reported | c->waited) >> p->replica_count;
+}
+
+static void
+get_reassignment(struct unpack *in, struct partition_info *p, int32_t original_count)
+{
+    p->original_count = original_count;
+    p->target.count = unpack_nodes(in, p->target.nodes);
+    in->bad |= p->original_count > p->replica_count || p->target.count < 1;
+    for (int32_t i = 0; i < p->target.count; i++)
+        in->bad |= !nodes_contain(p->replicas, p->replica_count, p->target.nodes[i]) ||
+                   nodes_contain(p->target.nodes, i, p->target.nodes[i]);
+}
+
+/** Reads the comparisons and reassignments in progress, which fill the rest of the entry. */
+static void
+get_transitions(struct unpack *in, struct topic_image *topic)
+{
+    for (int64_t last = -1; !in->bad && in->at < in->end;) {
         int32_t index = unpack_i32(in);
-        in->bad = in->bad || index <= last || index >= topic->partition_count;
+        int32_t original_count = (int32_t)unpack_u8(in);
+        int64_t order = 2 * (int64_t)index + (original_count > 0);
+        in->bad = in->bad || order <= last || index >= topic->partition_count;
         if (in->bad)
             return;
-        struct partition_info *p = &topic->partitions[last = index];
-        p->original_count = (int32_t)unpack_u8(in);
-        p->target.count = unpack_nodes(in, p->target.nodes);
-        in->bad |= p->original_count < 1 || p->original_count > p->replica_count;
-        in->bad |= p->target.count < 1;
-        for (int32_t i = 0; i < p->target.count; i++)
-            in->bad |= !nodes_contain(p->replicas, p->replica_count, p->target.nodes[i]) ||
-                       nodes_contain(p->target.nodes, i, p->target.nodes[i]);
+        last = order;
+        if (original_count > 0)
+            get_reassignment(in, &topic->partitions[index], original_count);
+        else
+            get_comparison(in, &topic->partitions[index]);
     }
 }
 
@@ -400,7 +446,7 @@ load_topic(struct metadata_image *image, const struct image_entry *entry, struct
     for (int32_t i = 0; i < count; i++)
         get_partition(image, in, &topic->partitions[i]);
     int rc = get_settings(in, &topic->settings, arena);
-    get_reassignments(in, topic);
+    get_transitions(in, topic);
     if (rc == 0 && (in->bad || in->at != in->end))
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt entry for topic \"%s\"", name);
     if (rc < 0)

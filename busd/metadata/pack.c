@@ -193,3 +193,23 @@ unpack_node_tags(struct unpack *in, struct node_addresses *addresses)
         in->bad = in->bad || strlen(addresses->rack) != n;
     }
 }
+
+void
+pack_log_summary(struct buf *out, const struct log_summary *log)
+{
+    pack_i64(out, log->start_offset);
+    pack_i64(out, log->high_watermark);
+    pack_i64(out, log->end_offset);
+    pack_i32(out, log->last_epoch);
+}
+
+struct log_summary
+unpack_log_summary(struct unpack *in, int32_t node)
+{
+    struct log_summary log = {.node = node};
+    log.start_offset = unpack_i64(in);
+    log.high_watermark = unpack_i64(in);
+    log.end_offset = unpack_i64(in);
+    log.last_epoch = unpack_i32(in);
+    return log;
+}

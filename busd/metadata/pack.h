@@ -12,6 +12,7 @@
 
 struct arena;
 struct buf;
+struct log_summary;
 struct node_addresses;
 
 enum { PACK_FORMAT_VERSION = 2 }; /* first byte of every record and entry */
@@ -81,5 +82,11 @@ void pack_node_tags(struct buf *out, const struct node_addresses *addresses);
 
 /** Reads what pack_node_tags() has written. */
 void unpack_node_tags(struct unpack *in, struct node_addresses *addresses);
+
+/** Appends a summary of a log, without its node. */
+void pack_log_summary(struct buf *out, const struct log_summary *log);
+
+/** Reads what pack_log_summary() has appended, as the summary of the log on `node`. */
+struct log_summary unpack_log_summary(struct unpack *in, int32_t node);
 
 #endif

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/math.h"
 #include "base/programs.h"
+#include "metadata/comparison.h"
 #include "metadata/image_internal.h"
 
 #include <inttypes.h>
@@ -78,12 +79,14 @@ restrict_list(int32_t *nodes, int32_t count, const struct replica_assignment *re
 static void
 set_replicas(struct partition_info *p, const struct replica_assignment *replicas)
 {
+    const struct partition_info old = *p;
     memset(p->replicas, 0, sizeof p->replicas);
     memcpy(p->replicas, replicas->nodes, (size_t)replicas->count * sizeof p->replicas[0]);
     p->replica_count = replicas->count;
     p->isr_count = restrict_list(p->isr, p->isr_count, replicas);
     p->eligible_count = restrict_list(p->eligible, p->eligible_count, replicas);
     p->adding_count = restrict_list(p->adding, p->adding_count, replicas);
+    comparison_renumber(p, &old);
     MUST(p->isr_count > 0);
 }
 
@@ -99,7 +102,7 @@ void
 reassignment_complete(struct partition_info *p)
 {
     MUST(nodes_contain(p->target.nodes, p->target.count, p->leader));
-    p->eligible_count = 0; /* the remaining ISR is large enough to commit without them */
+    MUST(p->eligible_count == 0);
     adopt_target(p);
 }
 
@@ -259,8 +262,10 @@ reassignment_prepare(const struct metadata_record *record, struct metadata_delta
         lowest_factor(partitions, topic->partition_count));
     /* With a lower minimum, an ISR may commit records that the eligible replicas lack. */
     for (struct partition_info *p = partitions; p < partitions + topic->partition_count; p++) {
-        if (p->eligible_count == 0 || p->isr_count < image_min_isr(delta->next, p))
+        if (p->eligible_count == 0 || p->comparison.recovering ||
+            p->isr_count < image_min_isr(delta->next, p))
             continue;
+        comparison_end(p);
         memset(p->eligible, 0, sizeof p->eligible);
         p->eligible_count = 0;
         p->partition_epoch++;

@@ -44,7 +44,8 @@ lists_fit(const struct metadata_record *record)
     bool fits = assignment_fits(&record->replicas) &&
                 record->setting_count <= METADATA_SETTINGS_MAX &&
                 record->assignment_count <= METADATA_PARTITIONS_MAX &&
-                record->partition_count <= METADATA_PARTITIONS_MAX;
+                record->partition_count <= METADATA_PARTITIONS_MAX &&
+                record->report_count <= METADATA_PARTITIONS_MAX;
     for (size_t i = 0; fits && i < record->assignment_count; i++)
         fits = assignment_fits(&record->assignments[i]);
     for (size_t i = 0; fits && i < record->partition_count; i++)
@@ -106,6 +107,20 @@ put_partitions(struct buf *out, const struct metadata_record *record)
     }
 }
 
+static void
+put_reports(struct buf *out, const struct metadata_record *record)
+{
+    pack_i32(out, (int32_t)record->report_count);
+    for (size_t i = 0; i < record->report_count; i++) {
+        const struct replica_report *report = &record->reports[i];
+        buf_put(out, report->topic_id.b, sizeof report->topic_id.b);
+        pack_i32(out, report->partition);
+        pack_i32(out, report->leader_epoch);
+        pack_log_summary(out, &report->log);
+        pack_u8(out, report->has_waited);
+    }
+}
+
 static bool
 has_invitation(const struct metadata_record *record)
 {
@@ -146,6 +161,8 @@ metadata_record_encode(const struct metadata_record *record, struct buf *out)
     put_node(out, record);
     put_settings(out, record);
     put_security(out, record);
+    if (record->type == METADATA_REPLICA_REPORT)
+        put_reports(out, record);
     if (record->addresses)
         pack_node_tags(out, record->addresses);
     if (buf_failed(out))
@@ -192,6 +209,23 @@ get_partitions(struct unpack *in, struct metadata_record *record, struct arena *
             change->node_epochs[j] = unpack_i32(in);
     }
     record->partitions = changes;
+}
+
+static void
+get_reports(struct unpack *in, struct metadata_record *record, struct arena *arena)
+{
+    struct replica_report *reports = get_list(in, sizeof *reports, &record->report_count, arena);
+    for (size_t i = 0; i < record->report_count; i++) {
+        struct replica_report *report = &reports[i];
+        unpack_copy(in, report->topic_id.b, sizeof report->topic_id.b);
+        report->partition = unpack_i32(in);
+        report->leader_epoch = unpack_i32(in);
+        report->log = unpack_log_summary(in, record->node);
+        unsigned has_waited = unpack_u8(in);
+        in->bad = in->bad || has_waited > 1;
+        report->has_waited = has_waited;
+    }
+    record->reports = reports;
 }
 
 /** Returns record->addresses, whose tagged fields follow at the end of the record. */
@@ -285,6 +319,8 @@ metadata_record_decode(
     struct node_addresses *addresses = get_node(&in, record, arena);
     get_settings(&in, record, arena);
     get_security(&in, record, arena);
+    if (type == METADATA_REPLICA_REPORT)
+        get_reports(&in, record, arena);
     if (addresses)
         unpack_node_tags(&in, addresses);
     if (in.bad || in.at != in.end || record->limit < 0 || version != PACK_FORMAT_VERSION ||

@@ -38,8 +38,9 @@ enum metadata_record_type {
     METADATA_NODE_BALANCED = 25,      /* a new broker has been assigned its share of the replicas */
     METADATA_UPGRADE = 26,            /* raises metadata.version */
     METADATA_TOKEN_REVOKE = 27,
-    METADATA_NODE_FAULT = 31,  /* a running broker cannot do its work, or can again */
-    METADATA_NODE_DEPOSE = 32, /* healthy brokers take over from a faulty one */
+    METADATA_REPLICA_REPORT = 28, /* replicas describe their logs for a comparison */
+    METADATA_NODE_FAULT = 31,     /* a running broker cannot do its work, or can again */
+    METADATA_NODE_DEPOSE = 32,    /* healthy brokers take over from a faulty one */
     METADATA_TYPE_LAST = METADATA_NODE_DEPOSE,
     /* Not a record. Listeners get it after a snapshot was installed: anything may have changed. */
     METADATA_SNAPSHOT = 255,
@@ -82,6 +83,13 @@ enum drain_mode {
 enum removal_step {
     REMOVAL_BEGIN = 0,  /* from the operator; it cannot be undone */
     REMOVAL_FINISH = 1, /* from the controller, once the broker has no vote */
+};
+
+/** What a REPLICA_LOST says about its replicas. These values are stored on disk. */
+enum replica_loss_kind {
+    REPLICA_WITHDRAWS = 0,     /* it cannot store more, or must remove records: no candidate */
+    REPLICA_MAY_HAVE_LOST = 1, /* it does not know where its log ended */
+    REPLICA_HAS_LOST = 2,      /* it has evidence of a loss */
 };
 
 /** The items of node.roles, as bits. These values are stored on disk. */
@@ -131,12 +139,28 @@ struct partition_change {
     int32_t node_epochs[CLUSTER_REPLICAS_MAX];
 };
 
+/** The log of one replica, as far as a comparison needs it. */
+struct log_summary {
+    int64_t start_offset, high_watermark, end_offset;
+    int32_t last_epoch; /* of its last batch, or -1 */
+    int32_t node;       /* not encoded in a report, whose record names the broker */
+};
+
+/** One partition of a REPLICA_REPORT. */
+struct replica_report {
+    struct uuid topic_id;
+    int32_t partition;
+    int32_t leader_epoch; /* the report is ignored in any other */
+    struct log_summary log;
+    bool has_waited; /* for COMPARISON_WAIT_MS since its first report was applied */
+};
+
 /** A metadata record. Which members are valid depends on `type`. All pointers are borrowed. */
 struct metadata_record {
     enum metadata_record_type type;
     const char *name; /* TOPIC_CREATE: the topic. USER_*: the user. NODE_INVITE: the issuer. */
     struct uuid id;   /* TOPIC_*: topic id. ACL_*: ACL id. NODE_REGISTER: boot id. */
-    /* NODE_* other than NODE_JOIN, PARTITION_CHANGE, REPLICA_LOST: the broker.
+    /* NODE_* other than NODE_JOIN, PARTITION_CHANGE, REPLICA_*: the broker.
      * BROKER_ALTER: -1 for all brokers. */
     int32_t node;
     union {
@@ -152,6 +176,12 @@ struct metadata_record {
         struct {
             int32_t raft_id; /* the low 32 bits of the broker's; 0 matches any */
         } loss;              /* NODE_LOST */
+        struct {
+            int32_t kind; /* an enum replica_loss_kind */
+        } replica_loss;   /* REPLICA_LOST */
+        struct {
+            int32_t node_epoch; /* the record is ignored if the broker has lost records since */
+        } report;               /* REPLICA_REPORT */
         struct {
             int32_t invitation_id; /* -1 for all */
         } revoke;                  /* TOKEN_REVOKE */
@@ -195,6 +225,8 @@ struct metadata_record {
     int64_t time_ms; /* wall clock. NODE_INVITE: the expiry. NODE_JOIN: the current time. */
     const struct partition_change *partitions; /* PARTITION_*, REPLICA_LOST */
     size_t partition_count;
+    const struct replica_report *reports; /* REPLICA_REPORT */
+    size_t report_count;
 };
 
 /** Returns the value for `limit` of a record of this type, from a broker's settings. */

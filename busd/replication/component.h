@@ -59,8 +59,8 @@ struct replication {
     struct task propose_task;
     struct partition_change *changes; /* owned; not yet proposed */
     size_t change_count, change_capacity;
-    bool has_loss;                /* a replica may be in LOSS_FOUND */
-    struct proposal *loss_report; /* at most one is pending */
+    bool has_loss;                /* a replica may be in LOSS_FOUND, or have a report due */
+    struct proposal *loss_report; /* a REPLICA_LOST or REPLICA_REPORT; at most one is pending */
     int64_t next_loss_report_ms;
 
     int64_t rights_epoch; /* the image's, as of the last time that no revocation was pending */

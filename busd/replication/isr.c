@@ -4,12 +4,13 @@
  * A committed record must be on every replica that a clean election can choose. The controller may
  * apply a proposal long before the leader learns of it, so the watermarks wait for the union of the
  * ISR and the proposed one (KIP-497). Eligible replicas do not fetch, so the watermarks stand still
- * while the ISR is small enough for any to exist (KIP-966).
+ * while any exist (KIP-966).
  */
 #include "replication/isr.h"
 
 #include "base/check.h"
 #include "base/math.h"
+#include "metadata/comparison.h"
 #include "metadata/reassignment.h"
 
 int64_t
@@ -176,8 +177,7 @@ bool
 isr_is_electable(
     const struct isr_state *state, const struct partition_info *partition, int32_t node)
 {
-    return may_be_in_isr(state, partition, node) ||
-           nodes_contain(partition->eligible, partition->eligible_count, node);
+    return may_be_in_isr(state, partition, node) || comparison_is_complete(partition, node);
 }
 
 /* ---- watermarks ------------------------------------------------------------------------------ */
@@ -186,7 +186,8 @@ static void
 advance_watermarks(struct isr_state *state, const struct isr_input *input)
 {
     int64_t end = input->end_offset, durable = input->end_offset;
-    bool may_advance = input->partition->isr_count >= input->min_isr;
+    bool may_advance =
+        input->partition->isr_count >= input->min_isr && input->partition->eligible_count == 0;
     for (int i = 0; i < state->follower_count; i++) {
         const struct follower_state *follower = &state->followers[i];
         if (!may_be_in_isr(state, input->partition, follower->node) && !is_joining(input, follower))
@@ -361,7 +362,9 @@ build_proposal(struct isr_state *state, const struct isr_input *input, int32_t s
     const struct partition_info *partition = input->partition;
     struct partition_change *change = &state->proposal;
     int32_t leader = successor >= 0 ? successor : partition->leader;
-    bool differs = successor >= 0;
+    /* Any change drops the eligible replicas of an ISR that is large enough. */
+    bool differs =
+        successor >= 0 || (partition->eligible_count > 0 && partition->isr_count >= input->min_isr);
     *change =
         (struct partition_change){.partition_epoch = partition->partition_epoch, .leader = leader};
     for (int i = 0; i < partition->replica_count; i++) {

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The metadata records that replicas propose: changes of leader and ISR, and losses. One record
- * serves many partitions, since the failure of a broker affects them all at once.
+ * The metadata records that replicas propose: changes of leader and ISR, losses, and reports of
+ * their logs. One record serves many partitions, since the failure of a broker affects them all at
+ * once.
  */
 #include "replication/proposals.h"
 
@@ -8,8 +9,12 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "metadata/comparison.h"
 #include "replication/component.h"
 #include "replication/replica_state.h"
+#include "storage/log/replica.h"
+
+#include <stdlib.h>
 
 enum {
     LOSS_TIMEOUT_MS = 5000,
@@ -54,6 +59,8 @@ proposals_add(struct replica *replica)
         task_wake(&r->propose_task);
 }
 
+/* ---- losses ---------------------------------------------------------------------------------- */
+
 static void
 on_losses_reported(void *context, int rc, const struct metadata_delta *delta)
 {
@@ -67,9 +74,12 @@ on_losses_reported(void *context, int rc, const struct metadata_delta *delta)
         replica->loss = rc == 0 ? LOSS_APPLIED : LOSS_FOUND;
         if (rc == 0)
             trace(TRACE_WARNING,
-                "topic %s partition %d: reported that the replica has lost records or cannot "
-                "store any more; the leader is broker %d",
-                replica->topic->name, replica->index, replica_partition(replica)->leader);
+                "topic %s partition %d: reported that the replica %s; the leader is broker %d",
+                replica->topic->name, replica->index,
+                replica->loss_kind == REPLICA_MAY_HAVE_LOST
+                    ? "may have lost records"
+                    : "has lost records or cannot store any more",
+                replica_partition(replica)->leader);
         task_wake(&replica->task);
     }
     r->has_loss = true; /* look again */
@@ -77,28 +87,121 @@ on_losses_reported(void *context, int rc, const struct metadata_delta *delta)
 }
 
 static void
+propose_about_losses(struct replication *r, const struct metadata_record *record)
+{
+    MUST(!r->loss_report);
+    int rc =
+        record->partition_count + record->report_count == 0
+            ? -BUS_ERR_NO_MEMORY
+            : controller_propose(r->options.controller, record,
+                  replication_now_ms(r) + LOSS_TIMEOUT_MS, on_losses_reported, r, &r->loss_report);
+    if (rc < 0)
+        on_losses_reported(r, rc, NULL);
+}
+
+/* Proposes the losses of one kind. Returns false if there are none. */
+static bool
 propose_losses(struct replication *r)
 {
-    MUST(!r->loss_report && r->change_count == 0);
-    bool found = false;
+    MUST(r->change_count == 0);
+    const struct replica *first = NULL;
     for (struct replica *replica = r->replicas; replica; replica = replica->hh.next) {
-        found = found || replica->loss == LOSS_FOUND;
-        if (replica->loss == LOSS_FOUND && r->change_count < REPLICATION_BATCH_MAX &&
+        if (replica->loss != LOSS_FOUND)
+            continue;
+        first = first ? first : replica;
+        if (replica->loss_kind == first->loss_kind && r->change_count < REPLICATION_BATCH_MAX &&
             push_change(replica, (struct partition_change){0}))
             replica->loss = LOSS_PROPOSED;
     }
-    r->has_loss = found;
-    struct metadata_record record = {.type = METADATA_REPLICA_LOST,
-        .node = r->image->local_node,
-        .partitions = r->changes,
-        .partition_count = r->change_count};
-    int rc = found ? -BUS_ERR_NO_MEMORY : 0;
-    if (r->change_count > 0)
-        rc = controller_propose(r->options.controller, &record,
-            replication_now_ms(r) + LOSS_TIMEOUT_MS, on_losses_reported, r, &r->loss_report);
+    if (first)
+        propose_about_losses(r, &(struct metadata_record){.type = METADATA_REPLICA_LOST,
+                                    .node = r->image->local_node,
+                                    .replica_loss.kind = (int32_t)first->loss_kind,
+                                    .partitions = r->changes,
+                                    .partition_count = r->change_count});
     r->change_count = 0;
-    if (rc < 0)
-        on_losses_reported(r, rc, NULL);
+    return first != NULL;
+}
+
+/* ---- reports for a comparison of logs -------------------------------------------------------- */
+
+bool
+proposals_is_current(const struct replica *replica)
+{
+    const struct partition_info *p = replica_partition(replica);
+    /* The two epochs differ until the followers can know about a restart of the only copy. */
+    return replica->log && replica->loss == LOSS_NONE &&
+           controller_is_registered(replica->owner->options.controller) &&
+           image_leader_epoch(replica->owner->image, p) == p->leader_epoch;
+}
+
+/* Returns true, and fills in `report`, if the comparison needs one now. */
+static bool
+build_report(const struct replica *replica, struct replica_report *report)
+{
+    const struct replication *r = replica->owner;
+    const struct partition_info *p = replica_partition(replica);
+    enum comparison_need need = comparison_need(p, r->image->local_node);
+    bool has_waited = need == COMPARISON_NEEDS_TIMEOUT && replica->reported_ms >= 0 &&
+                      replication_now_ms(r) - replica->reported_ms >= COMPARISON_WAIT_MS;
+    struct log_bounds bounds;
+    if ((need != COMPARISON_NEEDS_REPORT && !has_waited) || !proposals_is_current(replica) ||
+        image_find_node(r->image, r->image->local_node)->is_fenced ||
+        replica->role != REPLICA_IDLE || replica->truncation != TRUNCATION_NONE ||
+        log_bounds(replica->log->log, &bounds) < 0 || bounds.role != LOG_ROLE_FOLLOWER ||
+        log_has_loss(replica->log->log))
+        return false;
+    *report = (struct replica_report){.topic_id = replica->topic->id,
+        .partition = replica->index,
+        .leader_epoch = p->leader_epoch,
+        .log = {.start_offset = bounds.start_offset,
+            .high_watermark = bounds.visible_offset,
+            .end_offset = bounds.end_offset,
+            .last_epoch = log_last_epoch(replica->log->log)},
+        .has_waited = has_waited};
+    return true;
+}
+
+void
+proposals_check_report(struct replica *replica)
+{
+    struct replication *r = replica->owner;
+    struct replica_report report;
+    if (comparison_need(replica_partition(replica), r->image->local_node) !=
+        COMPARISON_NEEDS_TIMEOUT)
+        replica->reported_ms = -1;
+    else if (replica->reported_ms < 0)
+        replica->reported_ms = replication_now_ms(r);
+    if (!r->has_loss && build_report(replica, &report)) {
+        r->has_loss = true;
+        task_wake(&r->propose_task);
+    }
+}
+
+/* Returns false if none is due. The image shows which have been applied, so no state is kept. */
+static bool
+propose_reports(struct replication *r)
+{
+    struct replica_report *reports = NULL, report;
+    size_t count = 0, capacity = 0;
+    bool is_due = false;
+    for (struct replica *replica = r->replicas; replica && count < REPLICATION_BATCH_MAX;
+         replica = replica->hh.next) {
+        if (!build_report(replica, &report))
+            continue;
+        is_due = true;
+        if (ARRAY_RESERVE(reports, capacity, count + 1))
+            reports[count++] = report;
+    }
+    if (is_due)
+        propose_about_losses(
+            r, &(struct metadata_record){.type = METADATA_REPLICA_REPORT,
+                   .node = r->image->local_node,
+                   .report.node_epoch = image_find_node(r->image, r->image->local_node)->epoch,
+                   .reports = reports,
+                   .report_count = count});
+    free(reports);
+    return is_due;
 }
 
 void
@@ -111,5 +214,5 @@ proposals_run(void *context)
     if (replication_now_ms(r) < r->next_loss_report_ms)
         task_set_deadline(&r->propose_task, r->next_loss_report_ms);
     else
-        propose_losses(r);
+        r->has_loss = propose_losses(r) || propose_reports(r);
 }

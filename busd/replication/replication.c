@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "base/trace.h"
+#include "metadata/comparison.h"
 #include "partition/producer_tracker.h"
 #include "replication/broker_page.h"
 #include "replication/component.h"
@@ -40,6 +41,8 @@ add_replica(struct replication *r, const struct topic_image *topic, int32_t inde
         .topic = topic,
         .index = index,
         .led_epoch = -1,
+        .may_have_had_log = controller_answered_ms(r->options.controller) <= 0,
+        .reported_ms = -1,
         .failing_ms = -1,
         .stall.blocker = -1,
         .in_sync_ms = INT64_MIN,
@@ -140,6 +143,7 @@ replication_on_metadata_change(struct replication *r, const struct metadata_delt
         scan_topic(r, delta->topic);
         break;
     case METADATA_PARTITION_CHANGE:
+    case METADATA_REPLICA_REPORT:
         for (size_t i = 0; i < delta->change_count; i++)
             scan_topic(r, delta->changes[i].topic);
         break;
@@ -181,8 +185,9 @@ replication_get_leader_log(struct replication *r, const struct topic_image *topi
     const struct partition_info *p = &topic->partitions[partition];
     if (p->leader < 0)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
-            "topic %s partition %d has no leader: start broker %d, which was in sync last",
-            topic->name, partition, p->isr[0]);
+            "topic %s partition %d has no leader: start broker %d, which may have its newest "
+            "records",
+            topic->name, partition, comparison_awaited_node(p));
     if (p->leader != r->image->local_node)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "topic %s partition %d is led by broker %d",
             topic->name, partition, p->leader);

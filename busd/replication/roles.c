@@ -10,10 +10,12 @@
 #include "base/err.h"
 #include "base/list.h"
 #include "base/trace.h"
+#include "metadata/comparison.h"
 #include "replication/broker_page.h"
 #include "replication/component.h"
 #include "replication/follower.h"
 #include "replication/leader.h"
+#include "replication/proposals.h"
 #include "replication/replica_state.h"
 #include "replication/scrub/scrub.h"
 #include "runtime/worker.h"
@@ -43,10 +45,8 @@ static enum replica_role
 wanted_role(const struct replica *replica)
 {
     const struct partition_info *p = replica_partition(replica);
-    /* The two epochs differ until the followers can know about a restart of the only copy. */
-    if (!replica->log || replica->loss != LOSS_NONE || p->leader < 0 || p->replica_count == 1 ||
-        !controller_is_registered(replica->owner->options.controller) ||
-        current_epoch(replica) != p->leader_epoch)
+    if (!proposals_is_current(replica) || p->leader < 0 || p->replica_count == 1 ||
+        comparison_need(p, replica->owner->image->local_node) == COMPARISON_NEEDS_REPORT)
         return REPLICA_IDLE;
     return is_assigned_leader(replica) ? REPLICA_LEADING : REPLICA_FOLLOWING;
 }
@@ -182,16 +182,34 @@ role_trace_error(struct replica *replica, const char *what)
     replica->logged_error = true;
 }
 
-void
-role_report_loss(struct replica *replica)
+static void
+report_loss(struct replica *replica, enum replica_loss_kind kind)
 {
-    if (replica->loss != LOSS_NONE)
-        return;
     replica->loss = LOSS_FOUND;
+    replica->loss_kind = kind;
     replica->owner->has_loss = true;
     stop_role(replica);
     task_wake(&replica->owner->propose_task);
     task_wake(&replica->task);
+}
+
+void
+role_report_loss(struct replica *replica)
+{
+    if (replica->loss == LOSS_NONE)
+        report_loss(replica, REPLICA_WITHDRAWS);
+}
+
+/* Reports a loss of the log, unless the controller is told at least as much already. */
+static void
+report_log_loss(struct replica *replica)
+{
+    enum log_loss loss = log_get_loss(replica->log->log);
+    enum replica_loss_kind kind =
+        loss == LOG_LOSS_EVIDENT ? REPLICA_HAS_LOST : REPLICA_MAY_HAVE_LOST;
+    if (loss != LOG_LOSS_NONE && (replica->loss == LOSS_NONE ||
+                                     (replica->loss == LOSS_APPLIED && replica->loss_kind < kind)))
+        report_loss(replica, kind);
 }
 
 /* Makes way for the other replicas. The only one that can be elected stays, so this ends. */
@@ -221,9 +239,8 @@ static int
 inspect_log(struct replica *replica, struct log_bounds *bounds)
 {
     int rc = log_bounds(replica->log->log, bounds);
-    if (replica->loss == LOSS_NONE && log_has_loss(replica->log->log))
-        role_report_loss(replica);
-    else if (rc == 0 && bounds->state == SHM_STATE_OFFLINE)
+    report_log_loss(replica);
+    if (rc == 0 && bounds->state == SHM_STATE_OFFLINE)
         report_unusable(replica);
     return rc;
 }
@@ -256,6 +273,10 @@ open_log(struct replica *replica)
     int rc = log_cache_get(replica->owner->options.cache, replica->topic, replica->index, &log);
     if (rc < 0)
         return rc;
+    /* A log that is lost before its first checkpoint leaves no evidence. */
+    if (replica->may_have_had_log &&
+        comparison_is_complete(replica_partition(replica), replica->owner->image->local_node))
+        log_expect_existing(log->log);
     log_cache_pin(log);
     log->replica = replica;
     log->flusher = assign_flusher(replica->owner);
@@ -322,6 +343,23 @@ start_role(struct replica *replica, const struct log_bounds *bounds)
     wait_list_wake(&replica->log->commit_waiters);
 }
 
+/*
+ * A log that has lost its oldest segments is copied again, or it would one day lead and make its
+ * followers delete those records too. It is kept until an election has had no use for it.
+ */
+static void
+check_start_offset(struct replica *replica)
+{
+    if (wanted_role(replica) == REPLICA_IDLE || !log_has_lost_start(replica->log->log))
+        return;
+    if (comparison_is_complete(replica_partition(replica), replica->owner->image->local_node)) {
+        log_accept_start(replica->log->log);
+        return;
+    }
+    replica->truncation = TRUNCATION_RESTART;
+    replica->truncation_offset = 0;
+}
+
 /* Returns 0, LOG_REPLICA_BUSY or an error. */
 static int
 reconcile(struct replica *replica)
@@ -336,6 +374,8 @@ reconcile(struct replica *replica)
         return log_set_role(replica->log->log, LOG_ROLE_UNREPLICATED, current_epoch(replica));
     if (rc == 0 && !has_wanted_log_role(replica, &bounds))
         rc = log_set_role(replica->log->log, wanted_log_role(replica), current_epoch(replica));
+    if (rc == 0)
+        check_start_offset(replica);
     if (rc == 0 && is_truncation_due(replica))
         rc = truncate_log(replica, &bounds);
     if (rc == 0 && replica->loss == LOSS_APPLIED) {
@@ -416,6 +456,7 @@ role_run(void *context)
     }
     replica->is_busy = false;
     replica->failing_ms = -1;
+    proposals_check_report(replica);
     if (replica->role == REPLICA_LEADING)
         leader_run(replica, &bounds);
     else if (replica->role == REPLICA_FOLLOWING && bounds.state == SHM_STATE_OPEN)

@@ -20,6 +20,7 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/bad_host/disks.c \
 	tests/sim/cluster/bad_host/fault.h \
 	tests/sim/cluster/bad_host/links.c \
+	tests/sim/cluster/bad_host/lost_records.c \
 	tests/sim/cluster/bad_host/promise.c \
 	tests/sim/cluster/bad_host/promise.h \
 	tests/sim/cluster/bad_host/stalls.c \

@@ -87,7 +87,7 @@ plant "send no wall clock in heartbeats" busd/raft/heartbeat.c \
     '.wall_ms = q->real_ms + q->view.wall_offset_ms,' '' \
     'says "clock"' clock-jumps
 plant "elect outside the ISR" busd/metadata/election.c \
-    'first_of(eligible_of(p) & unfenced)))' 'first_of(unfenced)))' \
+    'first_of(eligible_of(p) & continuous)))' 'first_of(continuous)))' \
     'R2: '
 plant "truncate by the high watermark, not by epochs" busd/replication/divergence.c \
     'if (leader->epoch_end.epoch != follower->last_epoch ||' \
@@ -104,7 +104,7 @@ plant "send a Raft message before the write to the store" busd/raft/raft_node.c 
     int rc = store_update(n, update, payload);' \
     'has not stored'
 plant "keep the leader epoch after a loss" busd/metadata/election.c \
-    'was_leader && p->leader == e->node->id' 'false' \
+    'p->leader_epoch += node != p->leader;' 'p->leader_epoch += node >= 0 && p->leader >= 0 && node != p->leader;' \
     'R1: '
 plant "keep the leader epoch in an election" busd/metadata/election.c \
     'p->leader_epoch += node != p->leader;' '' \
@@ -114,13 +114,45 @@ plant "commit without the replica that is being added to the ISR" busd/replicati
     'if (!is_in_isr(input->partition, follower->node))' \
     'R2: '
 plant "commit while the ISR is too small" busd/replication/isr.c \
-    'input->partition->isr_count >= input->min_isr' 'true' \
+    'input->partition->isr_count >= input->min_isr && input->partition->eligible_count == 0' 'true' \
     'R2: '
+plant "comparison: commit before the recovering replicas are dropped" busd/replication/isr.c \
+    ' && input->partition->eligible_count == 0' '' \
+    'R2: '
+plant "comparison: trust a log after a reboot" busd/metadata/election.c \
+    'if (e->has_rebooted && p->replica_count > 1)' 'if (false)' \
+    'R[12]: ' lost-tail
+plant "comparison: elect the shorter log" busd/metadata/comparison.c \
+    'return a->end_offset > b->end_offset;' 'return a->end_offset < b->end_offset;' \
+    'R2: ' lost-tail
+plant "comparison: wait for every candidate" busd/metadata/comparison.c \
+    'return has_two || !(silent & candidates) || c->waited;' 'return !(silent & candidates);' \
+    'more than 15 s' power-loss
+plant "comparison: ignore the evidence of a loss" busd/metadata/election.c \
+    'has_evidence ? node & candidates_of(p) : 0' 'has_evidence && false' \
+    'R2: ' lost-directory
+plant "comparison: take a corrupt batch for a torn write" busd/storage/recovery/verify_tail.c \
+    'rc < 0 ? rc : log_note_loss(scan->log, LOG_LOSS_EVIDENT)' 'rc < 0 ? rc : 0' \
+    'R2: ' bit-flip-at-rest
+plant "comparison: never overrule a single report" busd/metadata/election.c \
+    'if (p->leader < 0 && __builtin_popcount(witnesses) >= 2)' 'if (true)' \
+    'R2: ' lost-tail
+plant "comparison: keep a log that lacks old segments" busd/replication/roles.c \
+    '!log_has_lost_start(replica->log->log)' 'true' \
+    'R2: ' lost-segment
+plant "comparison: keep a winner that is faulty" busd/metadata/election.c \
+    'leads && p->isr_count == 1 &&' 'false &&' \
+    'more than 15 s' no-jumbo-frames
+plant "comparison: trust the file of leader epochs" busd/storage/log/leader_epochs.c \
+    'found == EOF ||' 'true ||' \
+    'R[12]: ' bit-flip-in-other-file
 plant "complete a move without enough in-sync replicas" busd/metadata/reassignment.c \
     'in_target >= needed ? leader : -1' 'leader' \
     'R2: '
 plant "leave a replaced broker eligible" busd/metadata/election.c \
-    'set_isr(e, p, isr, node);' 'set_isr(e, p, isr, 0);' \
+    'set_isr(e, p, isr, node);
+    else if' 'set_isr(e, p, isr, 0);
+    else if' \
     'R2: '
 plant "revoke the key of a voter" busd/raft/decisions.c \
     '!node->is_removing || (member && member->is_voter)' '!node->is_removing' \

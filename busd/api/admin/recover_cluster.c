@@ -8,6 +8,7 @@
 #include "base/err.h"
 #include "base/programs.h"
 #include "controller/controller.h"
+#include "metadata/comparison.h"
 #include "protocol/wire.h"
 
 #include <string.h>
@@ -60,10 +61,12 @@ find_lost(struct api_request *r, struct recover_cluster_response *out)
 }
 
 static bool
-has_survivor(const struct recover_cluster_response *out, const int32_t *nodes, int32_t count)
+has_survivor(
+    const struct recover_cluster_response *out, const struct partition_info *p, bool is_complete)
 {
-    for (int32_t i = 0; i < count; i++)
-        if (!nodes_contain(out->lost, out->lost_count, nodes[i]))
+    for (int32_t i = 0; i < p->replica_count; i++)
+        if (!nodes_contain(out->lost, out->lost_count, p->replicas[i]) &&
+            (!is_complete || comparison_is_complete(p, p->replicas[i])))
             return true;
     return false;
 }
@@ -84,11 +87,10 @@ find_partitions(struct api_request *r, struct recover_cluster_response *out)
             return err_no_memory();
         for (int32_t i = 0; i < topic->partition_count; i++) {
             const struct partition_info *p = &topic->partitions[i];
-            if (!has_survivor(out, p->isr, p->isr_count) &&
-                !has_survivor(out, p->eligible, p->eligible_count))
+            if (!has_survivor(out, p, true))
                 out->partitions[out->partitions_count++] =
                     (struct recover_cluster_response_partition){
-                        name, i, has_survivor(out, p->replicas, p->replica_count)};
+                        name, i, has_survivor(out, p, false)};
         }
     }
     return 0;

@@ -3,6 +3,7 @@
  */
 #include "api/status/health_survey.h"
 #include "base/programs.h"
+#include "metadata/comparison.h"
 #include "partition/log_cache.h"
 #include "replication/replica.h"
 #include "storage/manager/manager.h"
@@ -10,9 +11,10 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-/** Each partition is in at most one of the first three lists, and in one of the others. */
+/** Each partition is in at most one list of each line. */
 struct findings {
     struct subjects offline, below_min_isr, under_replicated;
+    struct subjects undecided;
     struct subjects failed, corrupt, unmaintained, uncompacted;
 };
 
@@ -48,6 +50,21 @@ survey_log(struct survey *s, struct findings *found, const struct topic_image *t
     survey_corruption(s, found, topic, log);
 }
 
+/** Adds a partition of which some replicas have reported their logs, but not enough. */
+static void
+add_undecided(
+    struct survey *s, struct findings *found, const struct topic_image *topic, int32_t index)
+{
+    const struct partition_info *p = &topic->partitions[index];
+    const struct node_info *awaited = image_find_node(s->image, comparison_awaited_node(p));
+    char cause[64] = "";
+    for (int32_t i = 0; i < p->replica_count; i++)
+        if (comparison_is_incomplete(p, p->replicas[i]))
+            snprintf(cause, sizeof cause, " because broker %d has lost records", p->replicas[i]);
+    subjects_add(&found->undecided, "%.100s-%d waits for broker %d (%.100s)%s", topic->name, index,
+        awaited->id, awaited->addresses.host, cause);
+}
+
 static void
 survey_topic(struct survey *s, struct findings *found, const struct topic_image *topic)
 {
@@ -60,6 +77,8 @@ survey_topic(struct survey *s, struct findings *found, const struct topic_image 
                                                                       : NULL;
         if (subjects)
             subjects_add(subjects, "%s-%d", topic->name, i);
+        if (s->quorum && partition->leader < 0 && partition->comparison.reported)
+            add_undecided(s, found, topic, i);
         const struct cached_log *log = log_cache_find(s->api->deps.cache, topic->id.b, i);
         if (log)
             survey_log(s, found, topic, log);
@@ -76,6 +95,10 @@ health_check_partitions(struct survey *s)
     survey_add_subjects(s, &found.offline, "offline partitions, which have no leader",
         health_critical("offline_partitions", "start a broker that has all their records; '" BUSCTL
                                               " topic describe TOPIC' lists the replicas"));
+    survey_add_subjects(s, &found.undecided, "elections that need the log of another replica",
+        health_critical("log_comparison",
+            "start that broker; if it cannot return, give up the records that "
+            "only it has with '" BUSCTL " cluster invite --replace ID --force'"));
     survey_add_subjects(s, &found.below_min_isr,
         "partitions that reject acks=all, with fewer in-sync replicas than min.insync.replicas",
         health_critical("under_min_isr", "start the missing brokers, or lower that setting"));

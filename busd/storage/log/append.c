@@ -158,7 +158,7 @@ log_check_writable(const struct log *log)
     if (log->options.role == LOG_ROLE_FOLLOWER)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "this replica is not the leader");
     /* A rebuild can find the loss at any time, and an append would reuse offsets in this epoch. */
-    if (log->options.role == LOG_ROLE_LEADER && log->has_loss)
+    if (log->options.role == LOG_ROLE_LEADER && log->loss != LOG_LOSS_NONE)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "this replica has lost records");
     return 0;
 }

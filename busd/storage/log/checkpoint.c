@@ -11,6 +11,14 @@
 #include <inttypes.h>
 #include <string.h>
 
+static enum log_loss
+loss_of(const struct log_checkpoint *checkpoint)
+{
+    return checkpoint->flags & CHECKPOINT_EVIDENT_LOSS ? LOG_LOSS_EVIDENT
+           : checkpoint->flags & CHECKPOINT_LOSS       ? LOG_LOSS_POSSIBLE
+                                                       : LOG_LOSS_NONE;
+}
+
 int
 log_load_checkpoint(struct log *log)
 {
@@ -27,7 +35,8 @@ log_load_checkpoint(struct log *log)
     log->high_watermark = log->replicated_offset = log->start_offset;
     log->generation_number = log->checkpoint.generation;
     log->arrivals = log_saved_arrivals(log->manager, &log->checkpoint);
-    log->has_loss = log->checkpoint.flags & CHECKPOINT_LOSS;
+    log->loss = loss_of(&log->checkpoint);
+    log->has_lost_start = log->checkpoint.flags & CHECKPOINT_LOST_START;
     /* All records of a log that was unreplicated are visible. Recovery clamps the value. */
     if (log->checkpoint.flags & CHECKPOINT_REPLICATED)
         log->high_watermark = log->checkpoint.high_watermark;
@@ -42,11 +51,16 @@ log_load_checkpoint(struct log *log)
 void
 log_stamp_checkpoint(const struct log *log, struct log_checkpoint *checkpoint)
 {
-    checkpoint->flags &= ~(uint32_t)(CHECKPOINT_REPLICATED | CHECKPOINT_LOSS);
+    checkpoint->flags &= ~(uint32_t)(CHECKPOINT_REPLICATED | CHECKPOINT_LOSS |
+                                     CHECKPOINT_EVIDENT_LOSS | CHECKPOINT_LOST_START);
+    if (log->has_lost_start && !(checkpoint->flags & CHECKPOINT_RESTARTING))
+        checkpoint->flags |= CHECKPOINT_LOST_START;
     if (log_is_replicated(log))
         checkpoint->flags |= CHECKPOINT_REPLICATED;
-    if (log->has_loss)
+    if (log->loss != LOG_LOSS_NONE)
         checkpoint->flags |= CHECKPOINT_LOSS;
+    if (log->loss == LOG_LOSS_EVIDENT)
+        checkpoint->flags |= CHECKPOINT_EVIDENT_LOSS;
     checkpoint->high_watermark = log_is_replicated(log) ? log->high_watermark : 0;
     checkpoint->arrivals = log->arrivals;
     memcpy(checkpoint->boot_id, log->manager->boot_id, STORAGE_ID_BYTES);
@@ -78,20 +92,56 @@ log_save_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
 }
 
 int
-log_note_loss(struct log *log)
+log_note_loss(struct log *log, enum log_loss loss)
 {
     struct log_checkpoint checkpoint = log_get_checkpoint(log);
-    log->has_loss = true;
-    return checkpoint.flags & CHECKPOINT_LOSS ? 0 : log_save_checkpoint(log, &checkpoint);
+    if (log->loss < loss)
+        log->loss = loss;
+    uint32_t saved_flags = checkpoint.flags;
+    log_stamp_checkpoint(log, &checkpoint);
+    return checkpoint.flags == saved_flags ? 0 : log_save_checkpoint(log, &checkpoint);
+}
+
+enum log_loss
+log_get_loss(struct log *log)
+{
+    pthread_mutex_lock(&log->mutex);
+    enum log_loss loss = log->loss;
+    pthread_mutex_unlock(&log->mutex);
+    return loss;
 }
 
 bool
 log_has_loss(struct log *log)
 {
+    return log_get_loss(log) != LOG_LOSS_NONE;
+}
+
+bool
+log_has_lost_start(struct log *log)
+{
     pthread_mutex_lock(&log->mutex);
-    bool has_loss = log->has_loss;
+    bool has_lost_start = log->has_lost_start;
     pthread_mutex_unlock(&log->mutex);
-    return has_loss;
+    return has_lost_start;
+}
+
+void
+log_accept_start(struct log *log)
+{
+    pthread_mutex_lock(&log->mutex);
+    log->has_lost_start = false;
+    pthread_mutex_unlock(&log->mutex);
+}
+
+void
+log_expect_existing(struct log *log)
+{
+    pthread_mutex_lock(&log->mutex);
+    if (log->is_new && log->loss == LOG_LOSS_NONE)
+        log->loss = LOG_LOSS_POSSIBLE;
+    log->is_new = false;
+    pthread_mutex_unlock(&log->mutex);
 }
 
 int
@@ -101,11 +151,12 @@ log_clear_loss(struct log *log)
     /* The saved start offset must not go back to a copy that maintenance has superseded. */
     pthread_mutex_lock(&log->maintenance_lock);
     pthread_mutex_lock(&log->mutex);
-    if (log->has_loss) {
+    enum log_loss loss = log->loss;
+    if (loss != LOG_LOSS_NONE) {
         struct log_checkpoint checkpoint = log_get_checkpoint(log);
-        log->has_loss = false;
+        log->loss = LOG_LOSS_NONE;
         rc = log_save_checkpoint(log, &checkpoint);
-        log->has_loss = rc < 0;
+        log->loss = rc < 0 ? loss : LOG_LOSS_NONE;
     }
     pthread_mutex_unlock(&log->mutex);
     pthread_mutex_unlock(&log->maintenance_lock);

@@ -14,7 +14,7 @@ void log_stamp_checkpoint(const struct log *log, struct log_checkpoint *checkpoi
  * Records that the log may have lost records, before recovery removes the evidence. Returns 0 or an
  * error from saving the checkpoint. Requires log->mutex.
  */
-int log_note_loss(struct log *log);
+int log_note_loss(struct log *log, enum log_loss loss);
 
 /** Stamps and saves one checkpoint immediately. Returns 0 or an error. Requires log->mutex. */
 int log_save_checkpoint(struct log *log, const struct log_checkpoint *checkpoint);

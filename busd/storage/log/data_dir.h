@@ -25,6 +25,8 @@ enum checkpoint_flag {
     CHECKPOINT_LOSS = 2,       /* see log_has_loss() */
     CHECKPOINT_TRUNCATING = 4, /* the log ends at `truncate_offset`, whatever the files contain */
     CHECKPOINT_RESTARTING = 8, /* and it also starts there */
+    CHECKPOINT_EVIDENT_LOSS = 16, /* the loss is LOG_LOSS_EVIDENT */
+    CHECKPOINT_LOST_START = 32,   /* see log_has_lost_start() */
 };
 
 /** The recovery point of a partition. Recovery verifies only the data after it. */

@@ -4,6 +4,7 @@
  *     0                     version
  *     N                     number of entries
  *     <epoch> <start offset>
+ *     crc32c <hex>          of the entries; not in Kafka's files, and optional
  *
  * Replicas find where they diverge by these epochs, and any log can get replicas later, so every
  * log keeps them exact. The file is written in the background and trusted only below the
@@ -13,9 +14,11 @@
 
 #include "base/array.h"
 #include "base/buf.h"
+#include "base/bytes.h"
 #include "base/err.h"
 #include "base/file.h"
 #include "base/trace.h"
+#include "record/crc32c.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/replica.h"
@@ -108,6 +111,20 @@ log_epoch_of(struct log *log, int64_t offset, int64_t *end_offset)
     return epoch;
 }
 
+/* A wrong digit would make this log or its followers truncate records that they have in common. */
+static uint32_t
+checksum(const struct epoch_entry *epochs, size_t count)
+{
+    uint32_t crc = 0;
+    for (size_t i = 0; i < count; i++) {
+        uint8_t bytes[sizeof(int32_t) + sizeof(int64_t)];
+        bytes_put_i32(bytes, epochs[i].epoch);
+        bytes_put_i64(bytes + sizeof(int32_t), epochs[i].start_offset);
+        crc = crc32c_extend(crc, bytes, sizeof bytes);
+    }
+    return crc;
+}
+
 /* Parses the entries. Returns false if the file is malformed. */
 static bool
 parse_file(struct log *log, FILE *file)
@@ -123,7 +140,9 @@ parse_file(struct log *log, FILE *file)
             epochs_assign(log, epoch, start) < 0 || log->epoch_count != before + 1)
             return false;
     }
-    return true;
+    uint32_t crc;
+    int found = fscanf(file, " crc32c %" SCNx32, &crc);
+    return found == EOF || (found == 1 && crc == checksum(log->epochs, log->epoch_count));
 }
 
 /* Returns 1 if the file was loaded, 0 if it is missing or corrupt, or an error. */
@@ -256,6 +275,8 @@ replace_file(struct log *log, const struct epoch_entry *epochs, size_t count)
     buf_printf(&text, "0\n%zu\n", count);
     for (size_t i = 0; i < count; i++)
         buf_printf(&text, "%" PRId32 " %" PRId64 "\n", epochs[i].epoch, epochs[i].start_offset);
+    if (count > 0)
+        buf_printf(&text, "crc32c %08" PRIx32 "\n", checksum(epochs, count));
     char *path = files_path(log->dir, file_name);
     enum file_sync sync = log->in_memory ? FILE_SYNC_NONE : FILE_SYNC_ALL;
     int rc = path && !buf_failed(&text) ? file_replace(path, text.data, text.length, sync)

@@ -72,6 +72,13 @@ struct log_bounds {
  */
 int log_bounds(struct log *log, struct log_bounds *bounds);
 
+/** What a log knows about records that it had and lacks now, in ascending order of certainty. */
+enum log_loss {
+    LOG_LOSS_NONE,     /* except for unflushed records of a disk topic in a reboot */
+    LOG_LOSS_POSSIBLE, /* it does not know where it ended, or a reboot has emptied a memory topic */
+    LOG_LOSS_EVIDENT,  /* files or flushed records are missing, or a whole batch is corrupt */
+};
+
 /** Results of log_append(). */
 enum log_append_status {
     LOG_APPENDED = 0,

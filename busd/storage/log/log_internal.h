@@ -141,10 +141,12 @@ struct log {
     bool has_grants;               /* a grant was added since they were last cleared */
     bool active_exposed;           /* a client without a grant may have the active segment open */
     bool has_direct_writer;        /* a client may have this shm generation mapped for writing */
-    bool has_loss;                 /* see log_has_loss() */
-    bool logged_offline;           /* the OFFLINE state has been logged */
-    bool rebuild_failed;           /* logged; only the periodic maintenance pass tries again */
-    int invalid_rebuilds;          /* consecutive rebuilds whose result log_tail() rejected */
+    enum log_loss loss;
+    bool has_lost_start;  /* see log_has_lost_start() */
+    bool is_new;          /* it had neither files nor a checkpoint when it was opened */
+    bool logged_offline;  /* the OFFLINE state has been logged */
+    bool rebuild_failed;  /* logged; only the periodic maintenance pass tries again */
+    int invalid_rebuilds; /* consecutive rebuilds whose result log_tail() rejected */
 
     struct segment **segments; /* ordered by base offset; the last one is active */
     size_t count, capacity;

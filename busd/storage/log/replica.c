@@ -276,7 +276,7 @@ choose_step(struct log *log, const struct follower_append *append)
         return err_set(BUS_ERR_PARTITION_OFFLINE,
             "%s is offline after a failed flush; see the busd log", log->name);
     /* A rebuild can truncate the log at any time, and the batches would then follow a false gap. */
-    if (log->has_loss)
+    if (log->loss != LOG_LOSS_NONE)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "%s has lost records", log->name);
     log->writers_seen = true;
     prealloc_add_writer(log);

@@ -101,6 +101,24 @@ void log_raise_start_offset(struct log *log, int64_t offset);
  */
 bool log_has_loss(struct log *log);
 
+/** Returns how certain the loss of log_has_loss() is. Blocks: briefly. */
+enum log_loss log_get_loss(struct log *log);
+
+/**
+ * States that the log may have existed before it was opened. If it had neither files nor a
+ * checkpoint then, it has a possible loss. Blocks: briefly.
+ */
+void log_expect_existing(struct log *log);
+
+/**
+ * Returns true if the start offset has risen because the oldest segments were missing. This lasts
+ * until log_restart_at() or log_accept_start(), also across restarts of busd. Blocks: briefly.
+ */
+bool log_has_lost_start(struct log *log);
+
+/** Ends log_has_lost_start(), durably with the next checkpoint. Blocks: briefly. */
+void log_accept_start(struct log *log);
+
 /** Records that the loss has been dealt with. Returns 0 or an error. Blocks: on disk I/O. */
 int log_clear_loss(struct log *log);
 

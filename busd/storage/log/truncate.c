@@ -210,8 +210,10 @@ truncate_table(struct log *log, const struct truncation *truncation)
         last->index = (struct index){0};
         last->retry_ns = 0;
     }
-    if (truncation->restarts)
+    if (truncation->restarts) {
         log->start_offset = log->replicated_offset = truncation->offset;
+        log->has_lost_start = false;
+    }
     log->end_offset = truncation->offset;
     log->end_position = 0;
     log->leader_start_offset = 0;

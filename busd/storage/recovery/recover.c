@@ -246,7 +246,9 @@ check_first_segment(struct log *log)
     trace(TRACE_ERROR, "%s: offsets %" PRId64 " to %" PRId64 " are missing from the segment files",
         log->name, log->start_offset, base_offset - 1);
     log->start_offset = base_offset;
-    return log_note_loss(log);
+    /* Without a checkpoint, the start was unknown. */
+    log->has_lost_start |= log_get_checkpoint(log).generation > 0;
+    return log_note_loss(log, LOG_LOSS_EVIDENT);
 }
 
 /* Verifies the log and starts a new shm generation. */
@@ -468,7 +470,8 @@ log_recover(struct log *log)
         rc = files_list_read(log->dir, &list);
         if (rc < 0)
             return rc;
-        if (list.count == 0)
+        log->is_new = list.count == 0;
+        if (log->is_new)
             log->generation_number = 0;
         files_list_fini(&list);
     }

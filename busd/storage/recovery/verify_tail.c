@@ -6,6 +6,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/file.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/leader_epochs.h"
@@ -23,6 +24,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+
+enum { SECTOR_BYTES = 512 }; /* the smallest unit that a disk writes atomically */
 
 /* State of a recovery scan. */
 struct scan {
@@ -115,6 +118,49 @@ batch_continues_log(
     return batch->base_offset == scan->offset || (gaps && batch->base_offset > scan->offset);
 }
 
+/* Sets *at to the first sector in [from, to) that is zero from `from` on, or else to `to`. */
+static int
+find_zero_sector(const struct batch_reader *reader, int64_t from, int64_t to, int64_t *at)
+{
+    static const uint8_t zeros[SECTOR_BYTES];
+    uint8_t bytes[SECTOR_BYTES];
+    for (int64_t end; from < to; from = end) {
+        end = min_i64((from / SECTOR_BYTES + 1) * SECTOR_BYTES, reader->end);
+        size_t n = (size_t)(end - from);
+        int rc = pread_exact(reader->fd, bytes, n, from);
+        if (rc < 0)
+            return rc;
+        /* A batch starts with the high bytes of its offset, which are zero anyway. */
+        if (n >= sizeof(int64_t) && memcmp(bytes, zeros, n) == 0)
+            break;
+    }
+    *at = min_i64(from, to);
+    return 0;
+}
+
+/*
+ * Records an evident loss unless the invalid batch at scan->position is a torn write. Logs are
+ * written into zeros, so a torn batch has a sector of them, and no valid batch before that sector.
+ */
+static int
+check_invalid_batch(struct scan *scan, struct batch_reader *reader)
+{
+    batch_reader_seek(reader, scan->position, -1);
+    bool has_header = batch_reader_next(reader) == READER_BATCH;
+    size_t bytes = has_header ? batch_bytes(&reader->batch) : BATCH_HEADER_BYTES;
+    struct offset_bounds range = {.min_offset = scan->offset, .end_offset = INT64_MAX};
+    int64_t end = min_i64(scan->position + (int64_t)bytes, reader->end), zero, first_lost;
+    int rc = find_zero_sector(reader, scan->position, end, &zero);
+    if (rc == 0 && zero < end) {
+        reader->end = min_i64(zero + SECTOR_BYTES, reader->end);
+        batch_reader_seek(reader, scan->position, -1);
+        rc = batch_reader_resync(reader, &range, &first_lost);
+        if (rc == READER_END)
+            return 0;
+    }
+    return rc < 0 ? rc : log_note_loss(scan->log, LOG_LOSS_EVIDENT);
+}
+
 /*
  * Moves the scan past an invalid batch if later ones were published. While a log is open, no write
  * is torn: a direct writer has corrupted that batch, which must not cost the records of the others.
@@ -184,6 +230,10 @@ verify_segment(struct scan *scan, struct segment *segment)
         scan->offset = batch_next_offset(&reader.batch);
     }
     segment->recovered = scan->position;
+    /* In a log that is in use, a direct writer can have left anything after the end. */
+    if (scan->is_truncated && rc == READER_END && log_is_replicated(scan->log) &&
+        !scan->log->generation && !scan->options->writers_alive)
+        rc = check_invalid_batch(scan, &reader);
     batch_reader_fini(&reader);
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc < 0 ? rc : 0;
 }
@@ -196,8 +246,9 @@ static int
 quarantine_later_segments(struct scan *scan)
 {
     struct log *log = scan->log;
+    /* The next shm generation saves it in any case. */
     if (!scan->rebooted)
-        (void)log_note_loss(log); /* the next shm generation saves it in any case */
+        (void)log_note_loss(log, log->generation ? LOG_LOSS_POSSIBLE : LOG_LOSS_EVIDENT);
     while (log->count > scan->at + 1) {
         struct segment *last = log->segments[--log->count];
         trace(TRACE_ERROR,
@@ -538,7 +589,8 @@ lower_checkpoint(struct scan *scan)
     checkpoint.durable_offset = checkpoint.segment_base;
     checkpoint.position = 0;
     checkpoint.flags &= ~(uint32_t)(CHECKPOINT_TRUNCATING | CHECKPOINT_RESTARTING);
-    log->has_loss = true;
+    bool is_expected = log->in_memory && scan->rebooted;
+    log->loss = is_expected ? LOG_LOSS_POSSIBLE : LOG_LOSS_EVIDENT;
     int rc = epochs_discard(log);
     return rc < 0 ? rc : log_save_checkpoint(log, &checkpoint);
 }
@@ -554,7 +606,7 @@ check_for_loss(struct scan *scan)
     if (!log_is_replicated(log)) {
         bool is_truncated = scan->is_truncated || is_short || offset < scan->known_end;
         if (scan->rebooted ? is_short && !log->in_memory : is_truncated)
-            (void)log_note_loss(log); /* the next shm generation saves it in any case */
+            (void)log_note_loss(log, LOG_LOSS_POSSIBLE); /* the next shm generation saves it */
         return 0;
     }
     bool misses_segment =
@@ -568,7 +620,7 @@ check_for_loss(struct scan *scan)
     bool is_new = log->generation_number == 0;
     if (scan->rebooted || is_new || (knows_end && offset >= scan->known_end))
         return 0;
-    return log_note_loss(log);
+    return log_note_loss(log, LOG_LOSS_POSSIBLE);
 }
 
 static int

@@ -514,6 +514,12 @@ sim_broker_crash(int32_t node, enum sim_crash crash, int64_t down_ms)
 }
 
 void
+sim_broker_start_now(int32_t node)
+{
+    services[node].start_ms = sim_now();
+}
+
+void
 sim_broker_crash_in_flush(int32_t node, enum sim_crash crash, int64_t down_ms)
 {
     services[node].crash = crash;

@@ -68,6 +68,9 @@ void sim_broker_leave(void);
 /** Ends busd at once, if it is running. It starts again after `down_ms`. */
 void sim_broker_crash(int32_t node, enum sim_crash crash, int64_t down_ms);
 
+/** Starts busd in the next step, if it is down. */
+void sim_broker_start_now(int32_t node);
+
 /** Works like sim_broker_crash(), but at one of the flushes of the next `down_ms`. */
 void sim_broker_crash_in_flush(int32_t node, enum sim_crash crash, int64_t down_ms);
 

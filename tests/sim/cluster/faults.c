@@ -50,6 +50,16 @@ lose_power_everywhere(int32_t node, int64_t ms)
             lose_power(node, random_between(1, ms));
 }
 
+/** As when containers restart. */
+static void
+lose_shm(int32_t node, int64_t ms)
+{
+    bool is_everywhere = random_chance(30);
+    for (int32_t other = 1; other <= cluster.size; other++)
+        if (other == node || is_everywhere)
+            sim_broker_crash(other, CRASH_NEW_SHM, random_between(1, ms));
+}
+
 static void
 pause_busd(int32_t node, int64_t ms)
 {
@@ -196,6 +206,7 @@ static const struct fault {
     {"kill in a flush", kill_in_flush},
     {"power loss in a flush", lose_power_in_flush},
     {"power loss of all hosts", lose_power_everywhere},
+    {"new shared memory", lose_shm},
     {"graceful stop", sim_broker_terminate},
     {"pause", pause_busd},
     {"stalled event loop", stall_loop},

@@ -278,7 +278,10 @@ def kill_coordinator(n):
 
 
 def kill_two_in_a_row(n):
-    """The second broker dies before the first has caught up."""
+    """The second broker dies before the first has caught up.
+
+    This needs three replicas. Of two, the second has acknowledged records alone meanwhile, so it
+    stays in the ISR and the partition waits for it."""
     first = n.victim()
     n.kill(first)
     n.wait_fenced(first)

@@ -119,7 +119,8 @@ test_crc_computed_once(void)
 {
     enum { RECORDS = 300 };
     set_up();
-    produce(1); /* opening a log reads metadata, which also has checksums */
+    produce(1); /* the metadata and the leader epochs of a new log also have checksums */
+    (void)log_manager_maintain(f.manager, true);
     for (int codec = 0; codec < CODEC_COUNT; codec++) {
         if (!codec_available(codec))
             continue;

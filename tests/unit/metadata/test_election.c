@@ -3,6 +3,7 @@
  */
 #include "base/err.h"
 #include "lib/metadata_apply.h"
+#include "metadata/comparison.h"
 #include "unit/unit.h"
 
 #include <stdio.h>
@@ -297,27 +298,244 @@ test_isr_changes(void)
 }
 
 static void
-test_losses(void)
+lose(int32_t node, enum replica_loss_kind kind)
+{
+    struct partition_change lost = {.topic_id = topic_id};
+    MUST_APPLY(REPLICA_LOST, .node = node, .replica_loss.kind = (int32_t)kind, .partitions = &lost,
+        .partition_count = 1);
+}
+
+static void reload(void);
+
+/** Also stores and loads the image, which must keep the state of the comparison. */
+static void
+send_report(int32_t node, struct replica_report report)
+{
+    report.topic_id = topic_id;
+    report.leader_epoch += partition()->leader_epoch;
+    MUST_APPLY(REPLICA_REPORT, .node = node,
+        .report.node_epoch = image_find_node(&image, node)->epoch, .reports = &report,
+        .report_count = 1);
+    const struct partition_info before = *partition();
+    reload();
+    CU_ASSERT_EQUAL(memcmp(partition(), &before, sizeof before), 0);
+}
+
+#define REPORT(node, epoch, end, ...)                                                              \
+    send_report(node,                                                                              \
+        (struct replica_report){.log.last_epoch = (epoch), .log.end_offset = (end), __VA_ARGS__})
+
+static void
+time_out(int32_t node)
+{
+    CU_ASSERT_EQUAL(comparison_need(partition(), node), COMPARISON_NEEDS_TIMEOUT);
+    REPORT(node, 0, 0, .has_waited = true);
+}
+
+static void
+start_after_power_loss(void)
+{
+    start_with_topic();
+    for (int32_t node = 1; node <= 3; node++)
+        reboot(node);
+    EXPECT("-1@4 3/12");
+}
+
+/** Broker 1 has stopped early, and is back. Broker 3 has rebooted, and broker 2 is still down. */
+static void
+start_with_one_candidate_down(void)
+{
+    start_with_topic();
+    MUST_APPLY(NODE_FENCE, .node = 1);
+    MUST_APPLY(NODE_FENCE, .node = 2);
+    reboot(3);
+    MUST_APPLY(NODE_UNFENCE, .node = 1);
+    EXPECT("-1@4 3/2");
+}
+
+static void
+test_continuous_replica(void)
 {
     start_with_topic();
     reboot(1);
+    EXPECT("2@1 23/1");
+    change(2, (struct replica_assignment){{2, 3}, 2}, 0);
     EXPECT("2@1 23/");
-    reboot(2);
-    EXPECT("3@2 3/2");
-    reboot(3);
-    CU_ASSERT(partition()->leader == 3 && partition()->leader_epoch > 2);
-    struct partition_change lost = {.topic_id = topic_id};
-    MUST_APPLY(REPLICA_LOST, .node = 3, .partitions = &lost, .partition_count = 1);
-    CU_ASSERT(partition()->leader == 2 && strstr(state(), " 2/") && !partition()->eligible_count);
+    lose(3, REPLICA_WITHDRAWS);
+    EXPECT("2@1 2/");
     stop_cluster();
 
-    /* Without flushes, a reboot may lose committed records. */
-    start_with_topic();
-    set("flush.on.ack", "false");
-    reboot(1);
-    reboot(2);
-    EXPECT("3@2 3/");
+    start_with_one_candidate_down();
+    REPORT(3, 1, 100, );
+    MUST_APPLY(NODE_UNFENCE, .node = 2);
+    EXPECT("2@5 2/3");
+    CU_ASSERT_EQUAL(comparison_need(partition(), 1), COMPARISON_NEEDS_NOTHING);
     stop_cluster();
+}
+
+static void
+test_comparison(void)
+{
+    static const struct {
+        struct log_summary logs[3];
+        int32_t leader;
+    } rows[] = {
+        {{{0, 0, 8, 0, 1}, {0, 0, 9, 0, 2}, {0, 0, 10, 0, 3}}, 3},
+        {{{0, 0, 8, 0, 1}, {0, 0, 7, 1, 2}, {0, 0, 10, 0, 3}}, 2},
+        {{{5, 0, 9, 0, 1}, {0, 0, 9, 0, 2}, {2, 0, 9, 0, 3}}, 2},
+        {{{0, 0, 0, -1, 1}, {0, 0, 0, -1, 2}, {0, 0, 0, -1, 3}}, 1},
+        {{{0, 0, 9, 1 << 20, 1}, {0, 0, 8, 0, 2}, {0, 0, 8, 0, 3}}, 2}, /* a corrupt epoch */
+    };
+    for (size_t row = 0; row < sizeof rows / sizeof rows[0]; row++)
+        for (int order = 0; order < 6; order++) {
+            start_after_power_loss();
+            for (int i = 0; i < 3; i++) {
+                struct log_summary log = rows[row].logs[(order + i * (1 + order / 3)) % 3];
+                CU_ASSERT_EQUAL(partition()->leader, -1);
+                send_report(log.node, (struct replica_report){.log = log});
+            }
+            CU_ASSERT_EQUAL(partition()->leader, rows[row].leader);
+            CU_ASSERT(partition()->isr_count == 1 && partition()->eligible_count == 2);
+            stop_cluster();
+        }
+}
+
+static void
+test_two_reports(void)
+{
+    /* The third broker is down, or runs but cannot report. */
+    for (int is_down = 0; is_down < 2; is_down++) {
+        start_after_power_loss();
+        lose(1, REPLICA_HAS_LOST);
+        REPORT(1, 0, 200, .log.start_offset = 50);
+        REPORT(2, 0, 100, );
+        if (is_down) {
+            MUST_APPLY(NODE_FENCE, .node = 3);
+        } else {
+            time_out(1);
+        }
+        EXPECT("2@5 2/13");
+        stop_cluster();
+    }
+    /* Without flushes, two replicas that have lost records do not wait for the third. */
+    for (int flushes = 0; flushes < 2; flushes++) {
+        start_after_power_loss();
+        set("flush.on.ack", flushes ? "true" : "false");
+        MUST_APPLY(NODE_FENCE, .node = 3);
+        for (int32_t node = 1; node <= 2; node++) {
+            lose(node, REPLICA_HAS_LOST);
+            REPORT(node, 0, node, );
+        }
+        EXPECT(flushes ? "-1@4 3/12" : "2@5 2/");
+        stop_cluster();
+    }
+}
+
+static void
+test_outdated_reports(void)
+{
+    start_after_power_loss();
+    REPORT(1, 0, 300, );
+    REPORT(2, 0, 200, );
+    reboot(1);
+    REPORT(3, 0, 100, .leader_epoch = -1);
+    struct replica_report report = {.topic_id = topic_id, .leader_epoch = 4};
+    MUST_APPLY(
+        REPLICA_REPORT, .node = 1, .report.node_epoch = 1, .reports = &report, .report_count = 1);
+    for (int32_t node = 1; node <= 3; node++)
+        CU_ASSERT_EQUAL(comparison_need(partition(), node), COMPARISON_NEEDS_REPORT);
+
+    /* The state follows the replicas through a reassignment. */
+    lose(1, REPLICA_HAS_LOST);
+    REPORT(2, 0, 200, );
+    struct partition_change move = {
+        .topic_id = topic_id, .partition_epoch = -1, .isr = {{3, 1, 2}, 3}};
+    MUST_APPLY(PARTITION_REASSIGN, .id = topic_id, .partitions = &move, .partition_count = 1);
+    CU_ASSERT(partition()->replicas[0] == 3 && comparison_is_incomplete(partition(), 1));
+    CU_ASSERT_EQUAL(comparison_need(partition(), 2), COMPARISON_NEEDS_TIMEOUT);
+    stop_cluster();
+}
+
+static void
+test_single_report(void)
+{
+    start_with_one_candidate_down();
+    CU_ASSERT_EQUAL(comparison_need(partition(), 1), COMPARISON_NEEDS_NOTHING);
+    REPORT(3, 0, 100, );
+    REPORT(1, 1, 120, .log.high_watermark = 90); /* a later epoch that was never committed */
+    EXPECT("-1@4 3/2");
+    time_out(3);
+    EXPECT("3@5 3/2");
+    MUST_APPLY(NODE_UNFENCE, .node = 2);
+    CU_ASSERT_EQUAL(comparison_need(partition(), 2), COMPARISON_NEEDS_REPORT);
+    REPORT(2, 0, 101, );
+    EXPECT("2@6 2/3");
+    change(2, (struct replica_assignment){{1, 2}, 2}, 0);
+    EXPECT("2@6 12/");
+    CU_ASSERT(!partition()->comparison.reported && !partition()->comparison.recovering);
+    stop_cluster();
+
+    /* A replica that is no candidate shows that the only report lacks records. */
+    for (int64_t start_offset = 0; start_offset < 2; start_offset++) {
+        start_with_one_candidate_down();
+        REPORT(3, 0, 100, );
+        REPORT(1, 1, 120, .log.high_watermark = 110, .log.start_offset = start_offset);
+        time_out(3);
+        EXPECT(start_offset == 0 ? "1@5 1/23" : "3@5 3/2");
+        stop_cluster();
+    }
+}
+
+static void
+test_evidence(void)
+{
+    struct partition_change elect = {0};
+    for (int way = 0; way < 3; way++) {
+        start_with_one_candidate_down();
+        lose(3, REPLICA_HAS_LOST);
+        REPORT(3, -1, 0, );
+        REPORT(1, 0, 50, );
+        time_out(3);
+        EXPECT("-1@4 3/2");
+        CU_ASSERT(
+            comparison_awaited_node(partition()) == 2 && partition_depends_on(partition(), 2));
+        if (way == 0) {
+            MUST_APPLY(NODE_LOST, .node = 2);
+        } else if (way == 1) {
+            MUST_APPLY(PARTITION_ELECT, .id = topic_id, .partitions = &elect, .partition_count = 1);
+        } else {
+            set("unclean.leader.election.enable", "true");
+        }
+        EXPECT("1@5 1/");
+        stop_cluster();
+    }
+}
+
+static void
+test_two_replicas(void)
+{
+    start_cluster(3);
+    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .topic.partition_count = 1,
+        .replicas = {{1, 2}, 2});
+    MUST_APPLY(NODE_FENCE, .node = 2);
+    MUST_APPLY(NODE_UNFENCE, .node = 2);
+    MUST_APPLY(NODE_FENCE, .node = 1);
+    EXPECT("-1@1 1/"); /* it has committed records alone */
+    stop_cluster();
+
+    for (int has_lost = 0; has_lost < 2; has_lost++) {
+        start_cluster(3);
+        MUST_APPLY(TOPIC_CREATE, .name = "t", .id = topic_id, .topic.partition_count = 1,
+            .replicas = {{1, 2}, 2});
+        MUST_APPLY(NODE_FENCE, .node = 2);
+        lose(1, has_lost ? REPLICA_HAS_LOST : REPLICA_MAY_HAVE_LOST);
+        REPORT(1, 0, 10, );
+        EXPECT(has_lost ? "-1@1 1/" : "1@2 1/");
+        MUST_APPLY(NODE_UNFENCE, .node = 2);
+        REPORT(2, 0, 90, );
+        EXPECT(has_lost ? "2@2 2/" : "1@2 1/");
+        stop_cluster();
+    }
 }
 
 static void
@@ -531,7 +749,13 @@ static const struct unit_case cases[] = {
     {"a faulty broker gives up only what healthy ones can take", test_faults},
     {"other replicas are elected only if the topic allows it", test_unclean_election},
     {"a stale or unsafe change of the ISR is refused", test_isr_changes},
-    {"a replica that lost records yields to one that did not", test_losses},
+    {"a replica that has run continuously leads without a comparison", test_continuous_replica},
+    {"the greatest log is elected, in any order of the reports", test_comparison},
+    {"two reports suffice, and a complete log beats an incomplete one", test_two_reports},
+    {"a report counts only while the log cannot have changed", test_outdated_reports},
+    {"a single report wins after a wait, and until a better one arrives", test_single_report},
+    {"a replica with evidence of a loss waits for another, or for the operator", test_evidence},
+    {"the only candidate leads at once, unless it has evidence of a loss", test_two_replicas},
     {"an added replica counts only once it has been in sync", test_add_replicas},
     {"a snapshot replaces the image and reports deleted topics", test_snapshot},
     {"a replacement is in no ISR, and gives up records only if told to", test_replace},

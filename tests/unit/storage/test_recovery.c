@@ -711,7 +711,7 @@ test_forged_epochs(void)
         CU_ASSERT_EQUAL(storage_client_append(&mapping, 10), APPEND_DONE);
     }
     fixture_maintain(&fixture);
-    CU_ASSERT(fixture_size(&fixture, "leader-epoch-checkpoint") < 10);
+    CU_ASSERT(fixture_size(&fixture, "leader-epoch-checkpoint") < 30);
     fixture.options.leader_epoch = 1;
     log_configure(fixture.log, &fixture.options);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 100);

@@ -151,6 +151,21 @@ test_killed_inside_an_append(void)
     follower_fixture_fini(&f);
 }
 
+static void
+overwrite(int64_t position, const void *bytes, size_t n)
+{
+    int fd = open(fixture_path(&f.storage, first_segment), O_WRONLY);
+    CU_ASSERT_EQUAL(pwrite(fd, bytes, n, position), (ssize_t)n);
+    close(fd);
+}
+
+static void
+lose_sector(int64_t position)
+{
+    static const uint8_t zeros[512];
+    overwrite(position / 512 * 512, zeros, sizeof zeros);
+}
+
 /* Records that were never flushed must not look like a gap in a compacted log. */
 static void
 test_power_loss(void)
@@ -164,7 +179,7 @@ test_power_loss(void)
     follower_fixture_fill(&f, 25);
     log_set_watermarks(f.storage.log, f.end_offset, 0);
     CU_ASSERT_EQUAL(fixture_count(&f.storage, ".log"), 2);
-    fixture_corrupt(&f.storage, first_segment, position + 100, 100);
+    lose_sector(position + 1000);
     follower_fixture_reopen(&f, FOLLOWER_REBOOT);
     follower_fixture_truncate_model(&f, durable);
     follower_fixture_check(&f);
@@ -420,6 +435,54 @@ test_missing_records_are_a_loss(void)
     follower_fixture_fini(&f);
 }
 
+/* Three batches follow the checkpoint. */
+static void
+test_evidence_of_a_loss(void)
+{
+    static const struct {
+        int batch, at;
+        uint8_t bit; /* 0: the sector is not written */
+    } rows[] = {{2, 2000, 0}, {1, 2000, 0}, {2, 2000, 1}, {1, 2000, 1}, {2, 7, 1}, {2, 8, 1},
+        {1, 9, 1}, {2, BATCH_AT_MAGIC, 2}};
+    for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++) {
+        follower_fixture_init(&f);
+        follower_fixture_fill(&f, 1);
+        follower_fixture_settle(&f);
+        size_t position = f.model.length * (size_t)(1 + rows[i].batch) + (size_t)rows[i].at;
+        follower_fixture_fill(&f, 3);
+        if (rows[i].bit)
+            overwrite((int64_t)position, &(uint8_t){f.model.data[position] ^ rows[i].bit}, 1);
+        else
+            lose_sector((int64_t)position);
+        for (int restart = 0; restart < 2; restart++) {
+            follower_fixture_reopen(&f, FOLLOWER_REBOOT);
+            CU_ASSERT_EQUAL(bounds().end_offset, 2 + 2 * rows[i].batch);
+            CU_ASSERT_EQUAL(
+                log_get_loss(f.storage.log), rows[i].bit ? LOG_LOSS_EVIDENT : LOG_LOSS_NONE);
+        }
+        follower_fixture_fini(&f);
+    }
+}
+
+static void
+test_lost_start(void)
+{
+    follower_fixture_init(&f);
+    follower_fixture_fill(&f, 30);
+    log_set_watermarks(f.storage.log, f.end_offset, f.end_offset);
+    follower_fixture_settle(&f);
+    CU_ASSERT_EQUAL(unlink(fixture_path(&f.storage, first_segment)), 0);
+    follower_fixture_reopen(&f, FOLLOWER_REBOOT);
+    CU_ASSERT_EQUAL(log_get_loss(f.storage.log), LOG_LOSS_EVIDENT);
+    CU_ASSERT_EQUAL(log_clear_loss(f.storage.log), 0);
+    follower_fixture_reopen(&f, FOLLOWER_REBOOT);
+    CU_ASSERT(log_has_lost_start(f.storage.log) && !log_has_loss(f.storage.log));
+    CU_ASSERT_EQUAL(log_restart_at(f.storage.log, 0, NULL), 0);
+    follower_fixture_reopen(&f, FOLLOWER_REBOOT);
+    CU_ASSERT_FALSE(log_has_lost_start(f.storage.log));
+    follower_fixture_fini(&f);
+}
+
 static void
 test_reboot_of_a_memory_topic(void)
 {
@@ -465,6 +528,8 @@ static const struct unit_case cases[] = {
     {"the leader's log may start inside a batch", test_start_inside_a_batch},
     {"unpublished batches of a killed follower never return", test_killed_inside_an_append},
     {"a power loss leaves a prefix of a log with gaps", test_power_loss},
+    {"a corrupt batch is evidence of a loss, and a torn one is not", test_evidence_of_a_loss},
+    {"a log remembers missing old segments until it starts again", test_lost_start},
     {"unflushed segments with gaps are flushed after a restart", test_flush_of_segments_with_gaps},
     {"a follower becomes the leader without touching the disk", test_election_changes_no_file},
     {"the checkpoint does not pass an unsaved epoch", test_unsaved_epoch_holds_the_checkpoint},

@@ -193,10 +193,6 @@ run_fault(enum restart_time restart)
     enum sim_crash crash = (enum sim_crash)random_below(CRASH_KINDS);
     bool is_short = random_chance(20); /* it ends while the cluster reacts to it */
     int64_t duration_ms = fault->min_duration_ms > FAULT_MS ? fault->min_duration_ms : FAULT_MS;
-    /* Delete this once elections compare the logs: until then, a partition whose replicas have all
-     * lost their shared memory waits for the last of them. */
-    if (crash == CRASH_NEW_SHM && restart != RESTART_NEVER && !fault->is_harmless)
-        crash = CRASH_KILL;
     if (restart == RESTART_BEFORE || restart == RESTART_AT_BEGIN)
         restart_all_hosts(crash);
     if (restart == RESTART_BEFORE)

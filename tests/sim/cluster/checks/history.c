@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "coordinator/offsets/offsets.h"
+#include "metadata/comparison.h"
 #include "record/batch_header.h"
 #include "replication/replica.h"
 #include "sim/cluster/busd.h"
@@ -340,15 +341,15 @@ observe_replica(struct topic *t, const struct topic_image *image, int32_t node)
 
 /* ---- what the faults may cost ---------------------------------------------------------------- */
 
-/** Returns true after a reboot that the controller will take for a loss, but does not know yet. */
+/** Returns true after a reboot of which the controller does not know yet. */
 static bool
-has_unregistered_loss(const struct topic_image *image, int32_t node)
+has_unregistered_boot(int32_t node)
 {
     const struct node_info *info = image_find_node(sim_metadata(), node);
     static const struct uuid never_registered;
     struct uuid boot;
     sim_host_boot_id(sim_host(node), boot.b);
-    return !flushes(image) && memcmp(&info->boot, &boot, sizeof boot) != 0 &&
+    return memcmp(&info->boot, &boot, sizeof boot) != 0 &&
            memcmp(&info->boot, &never_registered, sizeof boot) != 0;
 }
 
@@ -371,12 +372,7 @@ count_failures(struct topic *t, const struct topic_image *image)
         t->losses += has_rebooted;
         if (!nodes_contain(p->replicas, p->replica_count, node))
             continue;
-        /* Recovery takes corruption after the checkpoint for a torn write of the last boot. */
-        t->may_lose |= has_rebooted && r->is_corrupt && flushes(image) &&
-                       sim_broker_identity(node)->raft_id != 0 &&
-                       (nodes_contain(p->isr, p->isr_count, node) ||
-                           nodes_contain(p->eligible, p->eligible_count, node));
-        r->is_corrupt |= has_unregistered_loss(image, node);
+        r->is_corrupt |= !flushes(image) && has_unregistered_boot(node);
         failed += r->has_failed || r->is_corrupt;
         corrupt += r->is_corrupt;
     }
@@ -409,8 +405,9 @@ on_metadata_record(const struct metadata_record *record)
         for (int32_t epoch = image ? image->partitions->leader_epoch : 0;
              epoch > 0 && epoch_at(t, epoch - 1)->ended_ms == 0; epoch--)
             epoch_at(t, epoch - 1)->ended_ms = sim_now();
-        for (size_t i = 0; record->type == METADATA_REPLICA_LOST && i < record->partition_count;
-             i++)
+        bool is_failure = record->type == METADATA_REPLICA_LOST &&
+                          record->replica_loss.kind != REPLICA_MAY_HAVE_LOST;
+        for (size_t i = 0; is_failure && i < record->partition_count; i++)
             if (image && memcmp(&record->partitions[i].topic_id, &image->id, sizeof image->id) == 0)
                 t->replicas[record->node].has_failed = true;
     }
@@ -516,8 +513,12 @@ check_electable(struct topic *t, const struct topic_image *image)
         int32_t node = p->replicas[i];
         struct replica_copy *r = &t->replicas[node];
         bool is_in_isr = nodes_contain(p->isr, p->isr_count, node);
-        if ((!is_in_isr && !nodes_contain(p->eligible, p->eligible_count, node)) || !r->is_open ||
-            r->has_loss || has_unregistered_loss(image, node))
+        /* Only a replica that a fault has hit may lack records, and it must not lead unchecked. */
+        bool is_recovering =
+            r->has_loss || has_unregistered_boot(node) || (p->comparison.recovering & 1U << i);
+        bool is_unconfirmed = p->comparison.reported && p->leader == node;
+        if (!comparison_is_complete(p, node) || !r->is_open ||
+            ((r->is_corrupt || r->has_failed) && (is_recovering || is_unconfirmed)))
             continue;
         check_has_committed(t, image, node);
         if (is_in_isr && r->bounds.state == SHM_STATE_OPEN)
@@ -588,6 +589,8 @@ topic_problem(struct topic *t)
         if (!nodes_contain(p->replicas, p->replica_count, node)) {
             if (broker && log_cache_has_files(&broker->cache, image, 0))
                 return "a replica that has moved away is not deleted";
+        } else if (r->is_open && p->replica_count == 1 && t == &topics[TOPIC_OFFSETS]) {
+            continue; /* the loss of an unreplicated log is counted when a client reads it */
         } else if (!r->is_open || r->has_loss ||
                    r->bounds.visible_offset != sim_history_end_offset((int)(t - topics))) {
             return r->has_loss ? "a loss has not been reported"

@@ -110,10 +110,12 @@ static void
 trace_partition(const struct topic_image *topic)
 {
     const struct partition_info *p = topic->partitions;
-    SIM_TRACE("%s: leader %d in epoch %d; replicas %d, ISR %d, eligible %d, target %d; minimum %d",
+    SIM_TRACE("%s: leader %d in epoch %d; replicas %d, ISR %d, eligible %d, target %d; minimum %d; "
+              "bits of recovering %x, incomplete %x, reported %x",
         topic->name, p->leader, p->leader_epoch, as_digits(p->replicas, p->replica_count),
         as_digits(p->isr, p->isr_count), as_digits(p->eligible, p->eligible_count),
-        as_digits(p->target.nodes, p->target.count), image_min_isr(topic, p));
+        as_digits(p->target.nodes, p->target.count), image_min_isr(topic, p),
+        p->comparison.recovering, p->comparison.incomplete, p->comparison.reported);
 }
 
 /** An invalid record changes nothing. */

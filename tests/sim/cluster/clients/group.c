@@ -173,8 +173,10 @@ check_offset(
     int64_t number = result->metadata ? strtoll(result->metadata, NULL, 10) : 0;
     /* As in Kafka, a coordinator that is cut off answers until it notices: here, while its lease
      * lasts. */
-    bool is_deposed = r->connection.node == cluster.bad_host &&
-                      sim_partition(OFFSETS_TOPIC)->leader != cluster.bad_host;
+    int32_t node = r->connection.node;
+    bool is_deposed =
+        cluster.has_one_bad_host && sim_partition(OFFSETS_TOPIC)->leader != node &&
+        (node == cluster.bad_host || image_find_node(sim_metadata(), node)->is_fenced);
     SIM_MUST(number <= members[topic].sent &&
                  (number >= r->required || is_deposed || sim_history_may_lose(TOPIC_OFFSETS)),
         "%s: node %d returns offset commit %" PRId64 ", although commit %" PRId64

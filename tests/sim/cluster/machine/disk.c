@@ -323,6 +323,16 @@ sim_disk_restore_after_power_loss(struct sim_host *host)
 }
 
 void
+sim_disk_make_durable(const char *path)
+{
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    MUST(fd >= 0);
+    struct inode *inode = get_inode(fd, "");
+    read_inode(fd, inode, &inode->flushed);
+    close(fd);
+}
+
+void
 sim_disk_wipe(struct sim_host *host)
 {
     sim_remove_tree(host->dir);

@@ -51,6 +51,9 @@ void sim_disk_restore_after_power_loss(struct sim_host *host);
 /** Deletes the shared memory of a host on which busd is not running. */
 void sim_disk_remove_shm(const struct sim_host *host);
 
+/** Makes a change that a fault has made to a file or a directory survive a power loss. */
+void sim_disk_make_durable(const char *path);
+
 /** Empties a disk that busd is not using. */
 void sim_disk_wipe(struct sim_host *host);
 
