@@ -55,8 +55,8 @@ plant "health: blame the leader for a slow follower" busd/replication/stall.c \
 plant "health: keep a stall from the followers" busd/replication/leader.c \
     'stream->blocker = replica->stall.blocker;' '-1;' \
     'does not name the broker' stuck-follower
-plant "health: report a stall after its end" busd/replication/stall.c \
-    '*stall = (struct stall){.blocker = -1};' 'return;' \
+plant "health: report a stall after its end" busd/replication/follower.c \
+    'fetcher->blocker = in->blocker;' 'if (fetcher->blocker <= 0) fetcher->blocker = in->blocker;' \
     'no recovery: partitions that could not commit' stuck-follower
 plant "age records by the wall clock" busd/storage/manager/clock_monitor.c \
     '.now_ms = boot_ms() + monitor->offset_ms' '.now_ms = clock_wall_ms()' \
