@@ -43,7 +43,7 @@ def expect(broker, check, reporters, *options):
 
 def expect_none(brokers):
     for broker in brokers:
-        harness.until(lambda: not problems(broker), "no problem", detail=lambda: str(status(broker)))
+        harness.until(lambda: not problems(broker), "no error", detail=lambda: str(status(broker)))
 
 
 def busd_hangs(brokers, leader, follower, stopped):
