@@ -211,8 +211,9 @@ def numeric_addresses():
 
 
 def all_addresses_change():
-    with cluster.Cluster(3, hosts=True, settings=SETTINGS) as brokers:
-        a, b, c = brokers
+    """The bootstrap server has no vote, so the voters must find each other without the metadata."""
+    with cluster.Cluster(0, hosts=True, settings=SETTINGS) as brokers:
+        a, b, c = brokers.add(), brokers.add({"node.roles": "replica"}), brokers.add()
         create_topics(brokers)
         for broker in brokers:
             broker.kill()
