@@ -73,13 +73,6 @@ plant "date records before the downtime is added" busd/storage/log/age.c \
 plant "date no records after a reboot" busd/storage/manager/clock_monitor.c \
     'set_phase(monitor, CLOCK_RUNNING, 0);' ';' \
     'has not deleted its old records' clock-from-boot
-plant "keep the age of truncated records" busd/storage/cleaner/arrivals.c \
-    'struct arrival *entries = arrivals->entries;
-    while (arrivals->count >= 2' \
-    'struct arrival *entries = arrivals->entries;
-    end_offset = INT64_MAX;
-    while (arrivals->count >= 2' \
-    'deletes offset .* early'
 plant "give a follower the age of the oldest record" busd/replication/leader.c \
     'log_min_age_ms(replica->log->log, stream->next_offset - 1)' 'log_min_age_ms(replica->log->log, 0)' \
     'deletes offset .* early'

@@ -11,9 +11,8 @@
 #include "sim/sim.h"
 
 enum {
-    NODES = 6,           /* the size of arrays that are indexed by node id, from 1 */
-    TOPICS = 3,          /* that clients write to; each has one partition */
-    RETENTION_MS = 2000, /* of those topics, if they have a limit */
+    NODES = 6,  /* the size of arrays that are indexed by node id, from 1 */
+    TOPICS = 3, /* that clients write to; each has one partition */
 };
 
 struct sim_cluster {
@@ -76,6 +75,13 @@ static inline bool
 sim_fault_lasts(int64_t until_ms)
 {
     return sim_now() < until_ms && !cluster.is_calm;
+}
+
+/** Returns retention.ms of the topics. With one bad host, records outlast a reboot of all hosts. */
+static inline int64_t
+sim_retention_ms(void)
+{
+    return !cluster.has_retention ? -1 : cluster.has_one_bad_host ? 6000 : 2000;
 }
 
 /** Returns the name of a topic below TOPICS. */

@@ -147,18 +147,30 @@ def clock_warning(broker):
     return next((p["message"] for p in problems if p["check"] == "clock_skew"), "")
 
 
-def reboot_all(brokers, *days):
-    def knows_the_time(broker):
-        path = broker.data / "clock"
-        return path.exists() and int(path.read_text().split()[5]) != -(2**63)
+def has_saved_the_time(broker):
+    """Returns true once a broker has saved its age clock in this boot, with the cluster's time."""
+    path, boot_id = broker.data / "clock", broker.directory / "boot_id"
+    words = path.read_text().split() if path.exists() else None
+    return (
+        words
+        and (not boot_id.exists() or words[2] == boot_id.read_text().strip().replace("-", ""))
+        and int(words[5]) != -(2**63)
+    )
 
-    brokers.until(lambda: all(map(knows_the_time, brokers)), "the clocks to be saved")
+
+def reboot_all(brokers, *days):
+    brokers.until(lambda: all(map(has_saved_the_time, brokers)), "the clocks to be saved")
     brokers.wait_healthy()
     with ThreadPoolExecutor() as pool:  # the last brokers wait in vain for a handover
         assert list(pool.map(lambda broker: broker.stop(), brokers)) == [0, 0, 0]
     for broker, ahead in zip(brokers, days):
         boot(broker, ahead)
+    brokers.until(lambda: all(map(has_saved_the_time, brokers)), "the downtime to be added")
     brokers.wait_healthy()
+    for _ in range(2):  # so that retention has visited every log since
+        brokers.node(2).busctl("produce", "u", stdin="x\n")
+        leader = brokers.leader("u")
+        wait_deleted(brokers, "u", leader.partitions("u")[0]["end_offset"])
 
 
 def wait_deleted(brokers, topic, end):
@@ -187,15 +199,11 @@ def downtime_counts(brokers):
 def one_wrong_clock(brokers):
     wrong, right, _ = brokers
     right.busctl("topic", "create", "t", "-p", 3, "-r", 3)
-    right.busctl("topic", "create", "u", "-r", 3, "-c", "retention.ms=1")
     for partition in range(3):
         right.busctl("produce", "t", "-p", partition, stdin="a\n")
     reboot_all(brokers, 38, 8, 8)
     expected = f"{wrong.node} ({wrong.address}) is 30 days ahead"
     brokers.until(lambda: all(clock_warning(b).endswith(expected) for b in brokers), expected)
-    for end in (1, 2):
-        right.busctl("produce", "u", stdin="x\n")
-        wait_deleted(brokers, "u", end)
     assert [segment_bases(b, "t")[0] for b in brokers] == [0, 0, 0]
     assert right.busctl("consume", "-e", "t").stdout == "a\n" * 3
 
@@ -218,6 +226,7 @@ def one_wrong_clock(brokers):
 
 
 with cluster.Cluster(3, settings=SETTINGS) as shared:
+    shared.node(1).busctl("topic", "create", "u", "-r", 3, "-c", "retention.ms=1")
     tap.run("downtime counts if the clocks agree, also for a later copy", downtime_counts, shared)
     tap.run("one host boots a month ahead", one_wrong_clock, shared)
 tap.run("nothing expires when the wall clock jumps", nothing_expires)

@@ -10,7 +10,6 @@
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <string.h>
 #include <unistd.h>
 
 #define DAY_MS INT64_C(86400000)
@@ -45,7 +44,7 @@ poll_days(int64_t earliest, int64_t latest)
 static void
 set_up(void)
 {
-    strcpy(dir, "/tmp/shmbus-clock-XXXXXX");
+    snprintf(dir, sizeof dir, "/tmp/shmbus-clock-XXXXXX");
     CU_ASSERT_PTR_NOT_NULL_FATAL(mkdtemp(dir));
     snprintf(path, sizeof path, "%s/clock", dir);
     CU_ASSERT_EQUAL_FATAL(clock_monitor_init(&monitor, dir), 0);

@@ -2,6 +2,7 @@
  * Tests of segment ages for retention and compaction, and of when retention first runs.
  */
 #include "storage/log/log_internal.h"
+#include "storage/log/replica.h"
 #include "storage/manager/manager.h"
 #include "storage/manager/manager_internal.h"
 #include "unit/fixture/cleaner.h"
@@ -41,6 +42,24 @@ test_age_outlives_a_restart(void)
     cleaner_fixture_reboot(&fixture);
     CU_ASSERT_EQUAL(first_segment_arrival_ms(&fixture), written_ms);
     cleaner_fixture_fini(&fixture);
+}
+
+/* A checkpoint can date records that a power loss then takes. */
+static void
+test_offsets_are_used_again(void)
+{
+    struct storage_fixture fixture;
+    fixture_init(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    fixture_append(&fixture, 1, 10, 1);
+    CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
+    fixture_reboot(&fixture);
+    fixture.checkpoints[0].arrivals.entries[0] = (struct arrival){.end_offset = 5, .time_ms = 1};
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    CU_ASSERT(log_min_age_ms(fixture.log, 0) > 0);
+    CU_ASSERT_EQUAL(log_min_age_ms(fixture.log, 1), 0);
+    CU_ASSERT_EQUAL(fixture.checkpoints[0].arrivals.entries[0].end_offset, 1);
+    fixture_fini(&fixture);
 }
 
 /* The data directory has lost its clock, and the new one is far ahead. */
@@ -120,6 +139,7 @@ register_segment_age(void)
 {
     static const struct unit_case cases[] = {
         {"compaction and restarts preserve the age of a segment", test_age_outlives_a_restart},
+        {"an offset that is used again has no age", test_offsets_are_used_again},
         {"the times of another clock are ignored", test_times_of_another_clock},
         {"a delete horizon from another clock does not change the life of a tombstone",
             test_foreign_horizon},

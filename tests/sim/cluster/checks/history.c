@@ -267,7 +267,7 @@ check_retention(struct topic *t, int32_t node, int64_t start_offset)
         if (t->may_lose || !own || !position->is_committed || own->crc != position->committed_crc)
             continue;
         int64_t age_ms = sim_now() - own->value.created_ms;
-        SIM_MUST(age_ms >= RETENTION_MS,
+        SIM_MUST(age_ms >= sim_retention_ms(),
             "%s: node %d deletes offset %" PRId64 " early, at an age of %" PRId64 " ms", t->name,
             node, i, age_ms);
     }

@@ -67,7 +67,7 @@ create(int32_t via, int t)
     sim_settings_add(&s, "segment.bytes", 1 << 20);
     sim_settings_add(&s, "segment.preallocate.bytes", 1 << 16);
     sim_settings_add(&s, "segment.ms", plan->segment_ms);
-    sim_settings_add(&s, "retention.ms", cluster.has_retention ? RETENTION_MS : -1);
+    sim_settings_add(&s, "retention.ms", sim_retention_ms());
     if (plan->min_isr > 0)
         sim_settings_add(&s, "min.insync.replicas", plan->min_isr);
     sim_propose(via, &(struct metadata_record){.type = METADATA_TOPIC_CREATE,
