@@ -14,6 +14,7 @@
 #include "network/socket/address.h"
 #include "network/socket/tcp_peer_uid.h"
 #include "network/socket/tls.h"
+#include "network/watchdog.h"
 #include "runtime/host.h"
 #include "runtime/loop.h"
 #include "runtime/task.h"
@@ -346,6 +347,10 @@ accept_client(
         loop_timer_start(listener->pause, TLS_ACCEPT_PAUSE_MS, 0);
     }
     int fd = server_accept(server, listening_fd);
+    if (fd >= 0 && watchdog_rejects_clients(server->watchdog)) {
+        close(fd);
+        return;
+    }
     int rc = fd >= 0 ? add_connection(endpoint, routed_to, fd) : 0;
     if (rc < 0 && rc != -BUS_ERR_NETWORK_EXCEPTION)
         server_log(server, "connection rejected", err_text());

@@ -4,7 +4,10 @@
  */
 #include "network/watchdog.h"
 
+#include "base/clock.h"
 #include "base/err.h"
+#include "base/trace.h"
+#include "controller/controller.h"
 #include "network/connection.h"
 #include "runtime/task.h"
 #include "runtime/worker.h"
@@ -13,38 +16,67 @@
 #include <stdlib.h>
 #include <sys/socket.h>
 
-enum { TICK_MS = 1000, MISSED_TICKS_MAX = 5 }; /* the controller fences the broker after as long */
+enum {
+    TICK_MS = 1000,
+    MISSED_TICKS_MAX = 5, /* the controller fences the broker after as long */
+    REJECT_MS = 1500,     /* longer than a client's first pauses before it connects again */
+};
 
 struct watchdog {
     struct server *server;
     struct worker *worker;
     struct task task;
-    /* Relaxed: it publishes nothing. The increment in tick() pairs with the store in respond(). */
+    /* Relaxed: it publishes nothing. The increment in tick() pairs with the store in run(). */
     atomic_uint missed_ticks;
+    int64_t ended_lease_ms; /* the last lease whose end has disconnected the clients, or 0 */
+    int64_t reject_until_ms;
 };
 
+/** The event loop closes the sockets when it next polls them. Thread: any. */
 static void
-respond(void *context)
+disconnect_clients(struct server *server)
 {
-    struct watchdog *watchdog = context;
-    atomic_store_explicit(&watchdog->missed_ticks, 0, memory_order_relaxed);
-}
-
-/** Thread: watchdog. It logs nothing, since the busd log may be on the same disk. */
-static void
-tick(void *context)
-{
-    struct watchdog *watchdog = context;
-    struct server *server = watchdog->server;
-    unsigned missed = atomic_fetch_add_explicit(&watchdog->missed_ticks, 1, memory_order_relaxed);
-    task_wake(&watchdog->task);
-    if (missed != MISSED_TICKS_MAX)
-        return;
     pthread_mutex_lock(&server->connections_lock);
     for (const struct connection *c = server->connections; c; c = c->next)
         if (c->kind->listener_kind == API_LISTENER_TCP)
-            (void)shutdown(c->stream.fd, SHUT_RDWR); /* the loop closes it when it continues */
+            (void)shutdown(c->stream.fd, SHUT_RDWR);
     pthread_mutex_unlock(&server->connections_lock);
+}
+
+/** Acts once for each lease, since a broker without a quorum still serves what it can. */
+static void
+run(void *context)
+{
+    struct watchdog *w = context;
+    atomic_store_explicit(&w->missed_ticks, 0, memory_order_relaxed);
+    int64_t lease_ms = controller_lease_ms(w->server->options.controller);
+    int64_t now_ms = clock_mono_ms();
+    if (lease_ms > now_ms) {
+        task_set_deadline(&w->task, lease_ms == INT64_MAX ? -1 : lease_ms);
+    } else if (lease_ms != w->ended_lease_ms) {
+        trace(TRACE_WARNING, "no contact with a controller: disconnecting the Kafka clients, so "
+                             "that they look for the leaders again");
+        w->ended_lease_ms = lease_ms;
+        w->reject_until_ms = now_ms + REJECT_MS;
+        disconnect_clients(w->server);
+    }
+}
+
+/** Thread: watchdog. It logs nothing, since the busd log may be on the disk that blocks the loop.
+ */
+static void
+tick(void *context)
+{
+    struct watchdog *w = context;
+    if (atomic_fetch_add_explicit(&w->missed_ticks, 1, memory_order_relaxed) == MISSED_TICKS_MAX)
+        disconnect_clients(w->server);
+    task_wake(&w->task);
+}
+
+bool
+watchdog_rejects_clients(const struct watchdog *watchdog)
+{
+    return watchdog && clock_mono_ms() < watchdog->reject_until_ms;
 }
 
 int
@@ -56,7 +88,7 @@ watchdog_start(struct server *server, struct watchdog **watchdog)
     w->server = server;
     const struct worker_options options = {
         .name = "busd-watchdog", .tick_ms = TICK_MS, .tick = tick, .context = w};
-    int rc = task_init(&w->task, server->options.tasks, TASK_SYSTEM, respond, w);
+    int rc = task_init(&w->task, server->options.tasks, TASK_SYSTEM, run, w);
     if (rc == 0)
         rc = worker_start(&options, &w->worker);
     if (rc < 0)

@@ -32,13 +32,6 @@ is_leading(const struct cached_log *log)
     return log->replica && role_is(log->replica, REPLICA_LEADING);
 }
 
-static bool
-has_lease(const struct replica *replica)
-{
-    const struct replication *r = replica->owner;
-    return replication_now_ms(r) < controller_lease_ms(r->options.controller);
-}
-
 static int
 not_leader(const struct cached_log *log, const char *why)
 {
@@ -72,7 +65,8 @@ replica_check_append(const struct cached_log *log, bool acks_all)
     int rc = replica_check_leader(log);
     if (rc < 0 || !replica)
         return rc;
-    if (!has_lease(replica))
+    const struct replication *r = replica->owner;
+    if (replication_now_ms(r) >= controller_lease_ms(r->options.controller))
         return not_leader(log, "has no contact with the controller, so it takes no writes");
     if (acks_all && !image_has_min_isr(replica->topic, replica_partition(replica)))
         return too_few_replicas(replica, BUS_ERR_NOT_ENOUGH_REPLICAS);
@@ -185,9 +179,6 @@ replica_check_commit(struct cached_log *log, int32_t leader_epoch, int64_t end_o
     int rc = flushes ? replica_check_flush(log, end_offset) : 0;
     if (log->flush.running)
         wait_list_add(&log->flush_waiters, &replica->flush_waiter, &replica->task);
-    /* This broker may never hear that it was replaced, so the client must look for the leader. */
-    if (rc >= 0 && !has_lease(replica))
-        return not_leader(log, "lost contact with the controller before the commit");
     return rc < 0 ? rc : REPLICA_PENDING;
 }
 

@@ -5,8 +5,8 @@
  * A record is *committed* when it is below the high watermark and on stable storage on every
  * in-sync replica, including the leader. If the topic does not flush, the former suffices.
  *
- * cached_log.commit_waiters is woken whenever a result of these functions may have changed, and
- * periodically while there is no lease. Thread: event loop. Nothing here blocks.
+ * cached_log.commit_waiters is woken whenever a result of these functions may have changed, except
+ * through the lease. Thread: event loop. Nothing here blocks.
  */
 #ifndef REPLICATION_REPLICA_H
 #define REPLICATION_REPLICA_H
@@ -75,8 +75,8 @@ int replica_check_flush(struct cached_log *log, int64_t end_offset);
 /**
  * Checks, for acks=all, the records below `end_offset` that were appended in `leader_epoch`.
  * Returns 0 if they are committed; REPLICA_PENDING after requesting the flushes (wait in
- * commit_waiters); NOT_LEADER_OR_FOLLOWER if the epoch or the lease has ended;
- * NOT_ENOUGH_REPLICAS_AFTER_APPEND; or a storage error.
+ * commit_waiters); NOT_LEADER_OR_FOLLOWER if the epoch has ended; NOT_ENOUGH_REPLICAS_AFTER_APPEND;
+ * or a storage error.
  */
 int replica_check_commit(struct cached_log *log, int32_t leader_epoch, int64_t end_offset);
 

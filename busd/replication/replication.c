@@ -209,14 +209,6 @@ replication_reaches(struct replication *r, int32_t node)
 
 /* ---- the sweep ------------------------------------------------------------------------------- */
 
-static void
-wake_commit_waiters(struct replication *r)
-{
-    for (struct replica *replica = r->replicas; replica; replica = replica->hh.next)
-        if (replica->role == REPLICA_LEADING)
-            wait_list_wake(&replica->log->commit_waiters);
-}
-
 /*
  * Finds what nothing announces: the append of a writer that died before its kick, the end of a
  * background flush, a timeout, and a corrupt log. Idle replicas are visited less often.
@@ -235,8 +227,6 @@ sweep(struct replication *r, int64_t now_ms)
         else if (replica->role == REPLICA_LEADING)
             replica_on_append(replica->log);
     }
-    if (is_full && r->replicas && now_ms >= controller_lease_ms(r->options.controller))
-        wake_commit_waiters(r);
     if (is_full && r->replicas)
         task_wake(&r->scrubber.task);
     if (is_full && r->records.capacity > 0)

@@ -29,7 +29,7 @@ SYSTEM_TESTS = \
 	tests/system/cluster/coordinator.py \
 	tests/system/cluster/demo.py \
 	tests/system/cluster/faults.py \
-	tests/system/cluster/frozen_disk.py \
+	tests/system/cluster/faulty_broker.py \
 	tests/system/cluster/health.py \
 	tests/system/cluster/join.py \
 	tests/system/cluster/life_cycle.py \

@@ -311,6 +311,13 @@ class Cluster:
         sender.network.ip(f"neighbor replace {receiver.address} dev eth0 lladdr 02:00:00:00:ff:ff")
         self._cuts.add((sender, receiver))
 
+    def limit_packets(self, broker, mtu):
+        """Makes the switch silently drop larger packets to and from a host."""
+        assert self._switch
+        for host in self:  # the switch would pass a packet that is yet to be segmented
+            host.network.ip("link set eth0 gso_max_segs 1")
+        self._switch.ip(f"link set port{broker.node} mtu {mtu}")
+
     def heal(self):
         """Undoes all cuts."""
         for sender, receiver in self._cuts:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Freezes the file system of one broker, so that its threads really block in the kernel."""
+"""Tests the faults of a running broker that need real threads, sockets and file systems."""
 
 import contextlib
 import json
@@ -19,9 +19,34 @@ SETTINGS = {
 }
 
 
-def stall_reported(broker):
-    problems = json.loads(broker.busctl("health", "-J", check=False).stdout)["problems"]
-    return next((p["message"] for p in problems if p["check"] == "broker_disk_stalled"), None)
+def expect_report(brokers, check, bad):
+    """Waits until a health check of these brokers names `bad`, or with None, passes."""
+
+    def message(broker):
+        problems = json.loads(broker.busctl("health", "-J", check=False).stdout)["problems"]
+        return next((p["message"] for p in problems if p["check"] == check), "")
+
+    for broker in brokers:
+        harness.until(
+            lambda: f"broker {bad.node} ({bad.address})" in message(broker)
+            if bad
+            else not message(broker),
+            f"{check} on {broker}",
+            detail=lambda: message(broker),
+        )
+
+
+def connect_kafka_client(broker):
+    """Returns a client that has had a response, or None if the broker has closed its connection."""
+    address = broker.kafka()[0]
+    with broker.on_host():
+        client = wire.Client(address)
+    try:
+        client.api_versions()
+    except ConnectionError:
+        client.close()
+        return None
+    return client
 
 
 def start_cluster(stack, disk):
@@ -55,22 +80,18 @@ def frozen_leader():
         ]
         for producer in producers:
             producer.wait_for_lines("ack", 1)
-        address = bad.kafka()[0]
-        with bad.on_host():
-            kafka_client = stack.enter_context(wire.Client(address))
-        kafka_client.api_versions()
+        kafka_client = stack.enter_context(
+            harness.until(lambda: connect_kafka_client(bad), "a connection")
+        )
 
         with disk.frozen():
             assert kafka_client.closed(), "the Kafka client got data instead of a disconnection"
             for producer in producers:
                 producer.wait_for_lines("ack", 5)
-            for broker in others:
-                message = harness.until(lambda: stall_reported(broker), f"a report by {broker}")
-                assert f"1 ({bad.address})" in message, message
+            expect_report(others, "broker_disk_stalled", bad)
 
         brokers.wait_healthy()
-        for broker in brokers:
-            harness.until(lambda: not stall_reported(broker), f"the report of {broker} to end")
+        expect_report(brokers, "broker_disk_stalled", None)
         acked = set()
         for producer in producers:
             assert producer.stop() == 0 and not producer.count("fail"), producer.tail()
@@ -80,9 +101,24 @@ def frozen_leader():
         assert acked <= read, sorted(acked - read)
 
 
+def network_faults():
+    with cluster.Cluster(3, hosts=True, settings=SETTINGS) as brokers:
+        bad, *others = brokers
+        with harness.until(lambda: connect_kafka_client(bad), "a connection") as kafka_client:
+            with brokers.isolated(bad):
+                assert kafka_client.closed(), "the Kafka client got data instead of a disconnection"
+                harness.until(lambda: connect_kafka_client(bad), "a new connection").close()
+        brokers.wait_healthy()
+        # Only the keep-alives can show this, since the cluster has no records.
+        brokers.limit_packets(bad, 1400)
+        expect_report(others, "broker_cannot_connect", bad)
+
+
 def main():
     name = "the others continue while a leader's disk is frozen, and it returns"
     tap.run(name, frozen_leader, needs=["fsfreeze", "ip"])
+    name = "a broker that is cut off disconnects its Kafka clients; a small MTU is found"
+    tap.run(name, network_faults, needs=["ip"])
     tap.done()
 
 
