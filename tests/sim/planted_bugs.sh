@@ -193,6 +193,9 @@ plant "overlook connections that open and stall" busd/replication/peers.c \
 plant "keep a controller that has a broken link" busd/raft/decisions.c \
     'diagnosis_confirmed_fault(q, q->options.node) != FAULT_NONE &&' 'false &&' \
     'more than 15 s' broken-link
+plant "let a leader drop all its healthy followers" busd/replication/isr.c \
+    'return healthy >= 2;' 'return false;' \
+    'more than 15 s' records-trickle
 plant "return to a preferred leader as soon after a fault" busd/replication/isr.c \
     'min_i64(2 * wait_ms, ISR_PREFERRED_MS_MAX)' 'wait_ms' \
     'leads again too soon' firewall-then-wait

@@ -335,6 +335,40 @@ test_running_clock(void)
     CU_ASSERT_EQUAL(running_clock_read(&clock, 65060), start_ms + 60 + ISR_TICK_MS);
 }
 
+static void
+test_isolation(void)
+{
+    begin("123", 0, 0, false);
+    append_flushed(100);
+    step(1);
+    ASSERT_STEP(LAG_MS + 1, "");
+    CU_ASSERT(state.is_isolated);
+    ASSERT_STEP(ISR_ISOLATED_MS, "1:1"); /* the controller has not acted */
+
+    /* Followers that get records are merely slow, and one alone proves nothing. */
+    begin("123", 0, 0, false);
+    append_flushed(100);
+    step(LAG_MS);
+    report(2, 1, 1);
+    ASSERT_STEP(1, "1:1");
+    begin("123", 0, 0, false);
+    nodes[2].fault = FAULT_DISK_FULL;
+    append_flushed(100);
+    ASSERT_STEP(LAG_MS + 1, "1:1");
+}
+
+static void
+test_faulty_follower(void)
+{
+    begin("12", 0, 0, false);
+    nodes[2].fault = FAULT_DISK_STALLED;
+    report(2, 0, 0);
+    report(3, 0, 0);
+    ASSERT_STEP(1, "");
+    set_isr("1");
+    ASSERT_STEP(1, "1:123");
+}
+
 static const struct unit_case cases[] = {
     {"a commit needs the flush of every member and of the leader", test_watermarks},
     {"no offset falls when flush.on.ack changes", test_flush_setting_changes},
@@ -349,6 +383,8 @@ static const struct unit_case cases[] = {
     {"the preferred leader takes over after the interval", test_preferred_leader},
     {"a corrupt leader hands over, and is not preferred as a follower", test_corrupt_replicas},
     {"time in which busd did not run is not counted", test_running_clock},
+    {"a leader keeps its followers for longer if none gets records", test_isolation},
+    {"a follower with a stalled disk joins only an ISR that is too small", test_faulty_follower},
     {NULL, NULL},
 };
 

@@ -68,6 +68,12 @@ drop_jumbo_packets(int32_t node)
     stall_large(node, STALL_RECORDS);
 }
 
+static void
+trickle(int32_t node)
+{
+    stall_large(node, STALL_RECORDS | STALL_TRICKLES);
+}
+
 /* ---- the return of a leader ------------------------------------------------------------------ */
 
 /* More than twice leader.imbalance.check.interval.ms, but not if it counts from the end of the
@@ -114,5 +120,6 @@ HOST_FAULT(mtu, .name = "small-mtu", .begin = drop_large_packets,
     .health_words = "cannot keep a connection")
 /* The next two may not show any more once the host has stopped leading. */
 HOST_FAULT(jumbo, .name = "no-jumbo-frames", .begin = drop_jumbo_packets)
+HOST_FAULT(trickle, .name = "records-trickle", .begin = trickle)
 HOST_FAULT(deposed, .name = "firewall-then-wait", .begin = block_dials_for_a_while,
     .step = check_stays_deposed, .min_duration_ms = DEPOSED_MS, .strikes_leader = true)
