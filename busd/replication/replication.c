@@ -220,7 +220,7 @@ sweep(struct replication *r, int64_t now_ms)
     r->next_sweep_ms = now_ms + ISR_TICK_MS;
     running_clock_read(&r->clock, now_ms);
     for (struct replica *replica = r->replicas; replica; replica = replica->hh.next) {
-        if (is_full)
+        if (is_full || replica->is_busy)
             stall_update(replica, now_ms);
         if (is_full || replica->is_busy)
             role_run(replica);
