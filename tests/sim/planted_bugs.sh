@@ -192,7 +192,7 @@ plant "overlook connections that open and stall" busd/replication/peers.c \
     'cannot keep a connection' small-mtu
 plant "keep a controller that has a broken link" busd/raft/decisions.c \
     'diagnosis_confirmed_fault(q, q->options.node) != FAULT_NONE &&' 'false &&' \
-    'more than 15 s' broken-link
+    'stays fenced' broken-link
 plant "let a leader drop all its healthy followers" busd/replication/isr.c \
     'return healthy >= 2;' 'return false;' \
     'more than 15 s' records-trickle

@@ -2,6 +2,7 @@
  * The faults in which the heartbeats of a host still reach some or all of the others.
  */
 #include "sim/cluster/bad_host/fault.h"
+#include "sim/cluster/bad_host/promise.h"
 #include "sim/cluster/busd.h"
 #include "sim/cluster/checks/metadata.h"
 #include "sim/cluster/machine/network.h"
@@ -42,6 +43,16 @@ break_link(int32_t node)
     int32_t other = choose_other_replica(node);
     sim_network_block(node, other, sim_now() + WHOLE_FAULT_MS);
     sim_network_block(other, node, sim_now() + WHOLE_FAULT_MS);
+}
+
+/* A third broker reaches both ends of the link, and so must be the controller. */
+static void
+check_none_fenced(int32_t node)
+{
+    const struct metadata_image *image = sim_metadata();
+    (void)node;
+    for (size_t i = 0; promise_elapsed_ms() > 15000 && i < image->node_count; i++)
+        SIM_MUST(!image->nodes[i].is_fenced, "node %d stays fenced", image->nodes[i].id);
 }
 
 /** Strikes what a host sends, what it receives, or both; in half of the runs also Raft entries. */
@@ -115,7 +126,8 @@ HOST_FAULT(
 HOST_FAULT(one, .name = "firewall-one-host", .begin = block_one_dialer, .health_words = unreachable)
 HOST_FAULT(outbound, .name = "firewall-outbound", .begin = block_outbound_dials,
     .health_words = "cannot keep a connection")
-HOST_FAULT(link, .name = "broken-link", .begin = break_link, .health_words = "broken link")
+HOST_FAULT(link, .name = "broken-link", .begin = break_link, .step = check_none_fenced,
+    .health_words = "broken link")
 HOST_FAULT(mtu, .name = "small-mtu", .begin = drop_large_packets,
     .health_words = "cannot keep a connection")
 /* The next two may not show any more once the host has stopped leading. */
