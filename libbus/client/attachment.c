@@ -303,7 +303,7 @@ source_open(
     struct attachment *attachment = context;
     if (position)
         *position = 0;
-    if (mapping_state(attachment) == SHM_STATE_DELETED)
+    if (attachment_is_deleted(attachment))
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
     if (seq < 0)
         return open_segment_at_offset(attachment, offset, segment, position);

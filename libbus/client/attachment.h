@@ -97,6 +97,15 @@ attachment_is_fenced(const struct attachment *attachment)
     return shm_control_is_fenced(attachment->mapping.control);
 }
 
+/** Returns true if the mapped partition belongs to a topic that has been deleted. */
+static inline bool
+attachment_is_deleted(const struct attachment *attachment)
+{
+    /* Acquire: pairs with shm_fence(). */
+    return atomic_load_explicit(&attachment->mapping.control->state, memory_order_acquire) ==
+           SHM_STATE_DELETED;
+}
+
 /**
  * Prefetches the spare segment without blocking, so that the next roll works even if busd is
  * unreachable. Requests the spare if busd has one ready, or maps it once the response has arrived.

@@ -194,6 +194,8 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
     if (!again && is_final(batch, rc, now_ns)) {
         producer_batch_complete(batch, route_is_cluster(batch->writer) ? route_explain(rc) : rc);
         idempotence_batch_failed(batch->writer);
+        if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION) /* the partition count may have fallen */
+            topic_refresh(batch->writer->topic, now_ns);
         return;
     }
     counter_add(&batch->writer->counters.retries, 1);

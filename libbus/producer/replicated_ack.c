@@ -59,6 +59,9 @@ replicated_ack_check_append(struct partition_writer *writer, int64_t now_ns)
             BUS_ERR_LEADER_NOT_AVAILABLE, "the leader has not confirmed earlier records yet");
     if (attachment_is_fenced(&writer->attachment))
         return APPEND_FENCED;
+    /* busd no longer updates the flags of such a page. shm_append() reports the deletion. */
+    if (attachment_is_deleted(&writer->attachment))
+        return 0;
     if (now_ns / NS_PER_MS >= local_broker_lease_ms(producer->bus))
         return err_set(BUS_ERR_LEADER_NOT_AVAILABLE,
             "the local broker's lease has ended, because busd is not running or cannot reach the "

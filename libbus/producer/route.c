@@ -16,6 +16,7 @@
 #include "producer/partition_writer.h"
 #include "producer/produce_request.h"
 #include "producer/producer.h"
+#include "producer/topic_metadata.h"
 #include "producer/writer_report.h"
 
 #include <stdlib.h>
@@ -79,7 +80,13 @@ look_up_leader(struct partition_writer *writer, int64_t now_ns)
     if (rc < 0)
         return rc;
     route->metadata_index = index;
-    if (conn != route->conn || found.leader_epoch != route->leader_epoch)
+    bool is_recreated = route->changed_ns != 0 && !uuid_equal(&found.topic_id, &route->topic_id);
+    route->topic_id = found.topic_id;
+    if (is_recreated) {
+        writer->limits.is_stale = true;
+        topic_refresh(writer->topic, now_ns);
+    }
+    if (is_recreated || conn != route->conn || found.leader_epoch != route->leader_epoch)
         change_leader(writer, &found, conn, now_ns);
     return 0;
 }

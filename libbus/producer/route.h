@@ -4,6 +4,8 @@
 #ifndef PRODUCER_ROUTE_H
 #define PRODUCER_ROUTE_H
 
+#include "protocol/schema.h"
+
 #include <stdbool.h>
 #include <stdint.h>
 
@@ -14,6 +16,7 @@ struct partition_writer;
 struct writer_route {
     struct conn *conn; /* to the leader; borrowed; NULL if there is none */
     int32_t leader_epoch;
+    struct uuid topic_id;
     int64_t metadata_index; /* at which they were looked up; -1: never */
     int64_t changed_ns;     /* when they last changed */
     /* The leader has changed or failed, so only one batch is sent until it accepts one. It could

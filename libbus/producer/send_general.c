@@ -103,6 +103,14 @@ send_lock_writer(struct bus_topic *topic, int32_t partition, struct partition_wr
     if (!found)
         return -BUS_ERR_NO_MEMORY;
     writer_lock(found);
+    /* The page of a deleted topic keeps its limits, which must not apply to a recreated one. */
+    if (__builtin_expect(
+            found->mode == WRITE_DIRECT && attachment_is_deleted(&found->attachment), 0) &&
+        !found->queue) {
+        writer_send(found); /* earlier records fail with the topic */
+        if (!found->queue)
+            found->mode = WRITE_CLOSED;
+    }
     if (__builtin_expect(found->mode == WRITE_CLOSED || !found->has_builder, 0)) {
         int rc = open_writer(found);
         if (rc < 0) {

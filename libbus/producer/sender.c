@@ -20,6 +20,7 @@
 #include "producer/replicated_ack.h"
 #include "producer/route.h"
 #include "producer/sender_wake.h"
+#include "producer/topic_metadata.h"
 #include "producer/writer_append.h"
 #include "producer/writer_attach.h"
 #include "producer/writer_flush.h"
@@ -154,6 +155,8 @@ send_via_broker(struct producer_batch *batch, int64_t now_ns)
             "%.400s; an earlier attempt may have appended the batch", err_text());
     producer_batch_complete(batch, rc);
     idempotence_batch_failed(writer);
+    if (is_deleted) /* the partition count may have fallen */
+        topic_refresh(writer->topic, now_ns);
     return now_ns;
 }
 

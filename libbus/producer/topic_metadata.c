@@ -75,6 +75,8 @@ on_metadata(void *context, int rc, struct conn_response *response)
         const struct metadata_response *body = response->message;
         if (body->topics_count == 1 && body->topics[0].error_code == 0)
             set_partitions(topic, metadata_partition_count(&body->topics[0]));
+        else /* Relaxed: see topic_refresh_when_due(). The next append is to a recreated topic. */
+            atomic_store_explicit(&topic->refresh_ns, 0, memory_order_relaxed);
     }
     conn_response_free(&response);
     /* Release: pairs with the exchange in topic_refresh(). */

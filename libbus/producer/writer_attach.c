@@ -109,6 +109,7 @@ attach_mapping(struct partition_writer *writer, unsigned flags, int64_t deadline
 {
     struct uuid before = writer->attachment.topic_id;
     bool first = !writer->attachment.mapped, known = writer->attachment.registered;
+    bool was_deleted = !first && attachment_is_deleted(&writer->attachment);
     if (writer->is_replicated)
         sender_watch(writer, NULL, 0);
     /* After this, only the leader may know that the records are flushed, and it can be down. */
@@ -119,8 +120,11 @@ attach_mapping(struct partition_writer *writer, unsigned flags, int64_t deadline
     if (rc == ATTACH_CHANGED || (rc == ATTACH_DONE && first))
         /* Release: pairs with the load in sync_mapping() in writer_flush.c. */
         atomic_fetch_add_explicit(&writer->mapping_version, 1, memory_order_release);
-    if (known && !uuid_equal(&before, &writer->attachment.topic_id))
+    bool is_recreated = known && !uuid_equal(&before, &writer->attachment.topic_id);
+    if (is_recreated || was_deleted)
         writer->flush_end = 0; /* unflushed records were deleted with the topic */
+    if (is_recreated || (was_deleted && rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION))
+        topic_refresh(writer->topic, clock_mono_ns());
     int reason = PATH_VIA_BROKER + (uint8_t)writer->attachment.via_broker_reason;
     if (writer->is_replicated || route_is_cluster(writer))
         rc = attach_in_cluster(writer, rc, deadline_ns, &reason);

@@ -37,6 +37,7 @@ SYSTEM_TESTS = \
 	tests/system/cluster/operations_guide.py \
 	tests/system/cluster/producer.py \
 	tests/system/cluster/rebalance.py \
+	tests/system/cluster/recreated_topics.py \
 	tests/system/cluster/repair.py \
 	tests/system/cluster/replace.py \
 	tests/system/cluster/replication.py \
