@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "client/router.h"
 #include "reader/fetcher.h"
 #include "reader/held_buffer.h"
@@ -145,15 +146,8 @@ reader_page_end(
     int rc = shm_partition_tail(&reader->attachment.mapping, &tail);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", reader->topic, reader->partition);
-    uint32_t flags = atomic_load_explicit(&control_of(reader)->flags, memory_order_relaxed);
-    *end = tail.end_offset;
-    /* Acquire: pairs with the leader's release once the followers have the batch. */
-    int64_t high = atomic_load_explicit(&control_of(reader)->high_watermark, memory_order_acquire);
-    if ((flags & SHM_FLAG_REPLICATED) && high < *end)
-        *end = high;
-    int64_t durable = shm_durable_offset(&reader->attachment.mapping);
-    if (context->isolation == CURSOR_DURABLE && !(flags & SHM_FLAG_MEMORY) && durable < *end)
-        *end = durable;
+    *end = min_i64(
+        tail.end_offset, cursor_isolation_end(&reader->attachment.mapping, context->isolation));
     return 0;
 }
 

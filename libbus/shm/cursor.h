@@ -18,7 +18,7 @@ enum cursor_status {
 /** How far a reader may read. */
 enum cursor_isolation {
     CURSOR_UNCOMMITTED = 0, /* up to the published end (high watermark when replicated) */
-    CURSOR_DURABLE = 1,     /* and no further than the durable offset */
+    CURSOR_DURABLE = 1,     /* and no further than the durable and the replicated offset */
 };
 
 struct cursor {
@@ -60,23 +60,37 @@ bool cursor_ready(const struct cursor *cursor);
 
 /* ---- the short path: inline, and within one segment ------------------------------------------ */
 
-/** Returns the offset at which readers with the cursor's isolation level must stop. */
+/** Returns the offset at which readers with an isolation level must stop, or INT64_MAX. */
 static inline int64_t
-cursor_visible_end(const struct cursor *cursor)
+cursor_isolation_end(const struct shm_partition *mapping, enum cursor_isolation isolation)
 {
-    const struct shm_control *control = cursor->mapping->control;
+    const struct shm_control *control = mapping->control;
     int64_t end = INT64_MAX;
     uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
-    if (cursor->mapping->is_replicated || (flags & SHM_FLAG_REPLICATED))
+    bool is_replicated = mapping->is_replicated || (flags & SHM_FLAG_REPLICATED);
+    if (is_replicated)
         /* Acquire: pairs with the leader's release store once the followers have the batch. */
         end = atomic_load_explicit(&control->high_watermark, memory_order_acquire);
-    if (cursor->isolation == CURSOR_DURABLE && !(flags & SHM_FLAG_MEMORY)) {
+    if (isolation == CURSOR_DURABLE && !(flags & SHM_FLAG_MEMORY)) {
         /* Acquire: pairs with flush.c's raise_durable(). */
         int64_t durable = atomic_load_explicit(&control->durable_offset, memory_order_acquire);
         if (durable < end)
             end = durable;
+        /* Acquire: pairs with raise_watermarks() in busd. */
+        int64_t replicated =
+            is_replicated ? atomic_load_explicit(&control->replicated_offset, memory_order_acquire)
+                          : INT64_MAX;
+        if (replicated < end)
+            end = replicated;
     }
     return end;
+}
+
+/** Returns cursor_isolation_end() for the cursor's mapping and isolation level. */
+static inline int64_t
+cursor_visible_end(const struct cursor *cursor)
+{
+    return cursor_isolation_end(cursor->mapping, cursor->isolation);
 }
 
 /** Returns true if compaction may have removed batches. */

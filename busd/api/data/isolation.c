@@ -4,6 +4,7 @@
 #include "api/data/isolation.h"
 #include "api/request/request.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "storage/log/log.h"
 
 int
@@ -19,7 +20,8 @@ isolation_of(const struct api_request *r, int8_t level)
 int64_t
 isolation_end(int isolation, const struct log_bounds *bounds)
 {
-    if (isolation == LOG_READ_DURABLE && bounds->durable_offset < bounds->visible_offset)
-        return bounds->durable_offset;
-    return bounds->visible_offset;
+    if (isolation != LOG_READ_DURABLE)
+        return bounds->visible_offset;
+    return min_i64(
+        bounds->visible_offset, min_i64(bounds->durable_offset, bounds->replicated_offset));
 }

@@ -135,12 +135,14 @@ find_special_offset(
  * the one that its predecessor reported (KIP-207).
  */
 static int
-check_high_watermark(const struct api_request *r, const struct cached_log *log, int64_t timestamp,
+check_high_watermark(const struct api_request *r, struct cached_log *log, int64_t timestamp,
     const struct timestamp_offset *found)
 {
     bool depends = timestamp == AT_LATEST || timestamp == AT_MAX_TIMESTAMP ||
                    (timestamp >= 0 && found->offset < 0);
-    if (!depends || replica_is_hw_current(log))
+    const struct list_offsets_request *request = r->message;
+    bool is_durable = request->isolation_level == ISOLATION_READ_DURABLE;
+    if (!depends || (is_durable ? replica_is_epoch_committed(log) : replica_is_hw_current(log)))
         return 0;
     return err_set(r->header.api_version >= NOT_AVAILABLE_FROM_VERSION
                        ? BUS_ERR_OFFSET_NOT_AVAILABLE

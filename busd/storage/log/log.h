@@ -103,7 +103,7 @@ int log_append(struct log *log, const struct append_batch *batch, int64_t timeou
 /** The upper limit of a read. */
 enum log_isolation {
     LOG_READ_VISIBLE = 0, /* for consumers: visible_offset */
-    LOG_READ_DURABLE = 1, /* both visible and durable */
+    LOG_READ_DURABLE = 1, /* also at most durable_offset and replicated_offset */
     LOG_READ_END = 2,     /* for replicas: end_offset */
 };
 

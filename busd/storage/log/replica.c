@@ -110,22 +110,26 @@ raise_watermarks(struct log *log, int64_t high_watermark, int64_t replicated_off
 {
     struct shm_partition *mapping = &log->generation->mapping;
     high_watermark = min_i64(high_watermark, log->end_offset);
-    if (high_watermark > log->high_watermark) {
+    bool has_moved = high_watermark > log->high_watermark;
+    if (has_moved) {
         log->high_watermark = high_watermark;
         /* Seq_cst: the release pairs with visible_end() in cursor.c, and the total order with the
          * flag in wait.c ensures that shm_wake() sees a sleeping reader. */
         atomic_store_explicit(
             &mapping->control->high_watermark, high_watermark, memory_order_seq_cst);
-        shm_wake(mapping);
     }
     replicated_offset = min_i64(replicated_offset, log->high_watermark);
     if (replicated_offset > log->replicated_offset) {
         log->replicated_offset = replicated_offset;
-        /* Release: pairs with the load by a writer that waits for its batch to be replicated. */
+        /* Seq_cst: as above, for read_durable. It also pairs with the load by a writer that waits
+         * for its batch to be replicated. */
         atomic_store_explicit(
-            &mapping->control->replicated_offset, replicated_offset, memory_order_release);
+            &mapping->control->replicated_offset, replicated_offset, memory_order_seq_cst);
         wake_writers(log);
+        has_moved = true;
     }
+    if (has_moved)
+        shm_wake(mapping);
 }
 
 void

@@ -153,6 +153,8 @@ log_read_limit(struct log *log, const struct shm_tail *tail, enum log_isolation 
             &log->generation->mapping.control->durable_offset, memory_order_acquire);
         if (durable < end)
             end = durable;
+        if (log_is_replicated(log) && log->replicated_offset < end)
+            end = log->replicated_offset;
     }
     return end;
 }

@@ -437,6 +437,11 @@ test_isolation(void)
     CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     atomic_store(&writer.control->high_watermark, 2);
     expect_batch(0, 2);
+    cursor_fini(&cursor);
+    cursor_init(&cursor, &reader, 0, CURSOR_DURABLE);
+    CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY); /* the followers have yet to flush */
+    atomic_store(&writer.control->replicated_offset, 2);
+    expect_batch(0, 2);
     tear_down();
 }
 
