@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/list.h"
 #include "base/trace.h"
+#include "controller/controller.h"
 #include "metadata/image.h"
 #include "metadata/pending_deletion.h"
 #include "metrics/metrics.h"
@@ -199,6 +200,7 @@ close_log(struct cached_log *log)
     MUST(log->pins == 0 && !log->flush.running);
     remove_from_table(log);
     watch_item_free(&log->watch);
+    log->cache->is_epoch_new = false;
     log_close(&log->log);
     free(log);
 }
@@ -262,6 +264,9 @@ open_cached_log(struct log_cache *cache, const struct topic_image *topic, int32_
         free(log);
         return rc;
     }
+    /* A new /dev/shm affects all logs at once, and an epoch for each would take quadratic time. */
+    if (cache->is_epoch_new && options.role == LOG_ROLE_UNREPLICATED)
+        (void)log_clear_loss(log->log); /* otherwise the log gets another epoch */
     memcpy(log->topic_id, topic->id.b, STORAGE_ID_BYTES);
     log->partition = partition;
     log->cache = cache;
@@ -369,6 +374,24 @@ log_cache_configure(struct log_cache *cache, const struct topic_image *topic)
         log_configure(log->log, &options);
         configure_flush_timer(log, owner);
     }
+}
+
+void
+log_cache_count_loss(struct cached_log *log)
+{
+    struct log_cache *cache = log->cache;
+    if (!log_has_loss(log->log))
+        return;
+    if (controller_count_restart(cache->deletions.controller) < 0) {
+        trace(TRACE_WARNING,
+            "topic %s partition %d has lost records, but clients will not see a new leader epoch: "
+            "%s",
+            log_options(log->log)->topic, log->partition, err_text());
+    } else {
+        log_cache_configure(cache, NULL);
+        cache->is_epoch_new = true;
+    }
+    (void)log_clear_loss(log->log); /* otherwise the loss is counted again, which does no harm */
 }
 
 bool

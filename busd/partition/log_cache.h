@@ -91,7 +91,8 @@ struct log_cache {
     struct cached_log *table;  /* owned; hash table by partition key */
     struct cached_log *oldest; /* list of the same logs, least recently used first */
     int count;
-    int pinned_count; /* of those logs */
+    int pinned_count;  /* of those logs */
+    bool is_epoch_new; /* no log has been closed since the last loss was counted */
     struct open_failure open_failure;
     struct topic_stats *stats;  /* owned; hash table; see partition/topic_stats.h */
     pthread_mutex_t lock;       /* protects `flushed`, which the flusher adds to */
@@ -139,6 +140,12 @@ void log_cache_unpin(struct cached_log *log);
 
 /** Applies the effective settings to the open logs of `topic`, or of all topics if it is NULL. */
 void log_cache_configure(struct log_cache *cache, const struct topic_image *topic);
+
+/**
+ * Starts a new leader epoch if an unreplicated log may have lost records, whose offsets it would
+ * reuse. Call it before the log serves a client. Blocks: for disk I/O in that case.
+ */
+void log_cache_count_loss(struct cached_log *log);
 
 /** Returns true if the log is usable, that is, neither its topic nor this replica is deleted. */
 bool log_cache_is_live(const struct cached_log *log);

@@ -164,20 +164,6 @@ replication_on_metadata_change(struct replication *r, const struct metadata_delt
 
 /* ---- logs ------------------------------------------------------------------------------------ */
 
-/* Starts a new leader epoch for an unreplicated log that is about to reuse lost offsets. */
-static void
-count_unreplicated_loss(struct replication *r, struct cached_log *log)
-{
-    if (controller_count_restart(r->options.controller) < 0)
-        trace(TRACE_WARNING,
-            "topic %s partition %d has lost records, but clients will not see a new leader epoch: "
-            "%s",
-            log_options(log->log)->topic, log->partition, err_text());
-    else
-        log_cache_configure(r->options.cache, NULL);
-    (void)log_clear_loss(log->log); /* otherwise the loss is counted again, which does no harm */
-}
-
 int
 replication_get_leader_log(struct replication *r, const struct topic_image *topic,
     int32_t partition, struct cached_log **log)
@@ -195,8 +181,8 @@ replication_get_leader_log(struct replication *r, const struct topic_image *topi
     if (replica && replica->is_queued)
         role_reconcile(replica);
     int rc = log_cache_get(r->options.cache, topic, partition, log);
-    if (rc == 0 && p->replica_count == 1 && !(*log)->replica && log_has_loss((*log)->log))
-        count_unreplicated_loss(r, *log);
+    if (rc == 0 && p->replica_count == 1 && !(*log)->replica)
+        log_cache_count_loss(*log);
     return rc < 0 ? rc : replica_check_leader(*log);
 }
 

@@ -291,8 +291,10 @@ load_partition(struct offsets_partition *partition, const struct topic_image *to
         retry_in(partition, LOG_RETRY_MS); /* the replication layer has yet to release the log */
         return -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
     }
-    if (rc == 0)
+    if (rc == 0) {
+        log_cache_count_loss(partition->handle);
         rc = replay_log(partition);
+    }
     if ((partition->load_error = rc) < 0) {
         trace(TRACE_ERROR,
             OFFSETS_TOPIC "-%" PRId32

@@ -604,7 +604,9 @@ check_for_loss(struct scan *scan)
     int64_t offset = scan->offset > log->start_offset ? scan->offset : log->start_offset;
     bool is_short = offset < checkpoint->durable_offset;
     if (!log_is_replicated(log)) {
-        bool is_truncated = scan->is_truncated || is_short || offset < scan->known_end;
+        /* Without the control page, nothing shows where the log ended. */
+        bool is_truncated = scan->is_truncated || is_short || offset < scan->known_end ||
+                            (!log->generation && log->generation_number > 0);
         if (scan->rebooted ? is_short && !log->in_memory : is_truncated)
             (void)log_note_loss(log, LOG_LOSS_POSSIBLE); /* the next shm generation saves it */
         return 0;

@@ -515,7 +515,7 @@ test_loss_of_an_unreplicated_log(void)
         if (is_corrupt)
             fixture_corrupt(&f.storage, first_segment, 500, 10);
         follower_fixture_reopen(&f, reboots ? FOLLOWER_REBOOT : FOLLOWER_PAGE_DELETED);
-        CU_ASSERT_EQUAL(log_has_loss(f.storage.log), is_corrupt && !reboots);
+        CU_ASSERT_EQUAL(log_has_loss(f.storage.log), !reboots);
         follower_fixture_fini(&f);
     }
 }
@@ -542,7 +542,7 @@ static const struct unit_case cases[] = {
         test_cleanup_stays_below_the_high_watermark},
     {"a replica ends where flushed records are missing", test_missing_records_are_a_loss},
     {"a reboot is a loss for a memory topic", test_reboot_of_a_memory_topic},
-    {"a truncation without a reboot is a loss for an unreplicated log",
+    {"an unreplicated log may lose records with its control page",
         test_loss_of_an_unreplicated_log},
     {NULL, NULL},
 };
