@@ -317,6 +317,8 @@ libbusd_la_SOURCES += \
 	busd/replication/component.h \
 	busd/replication/divergence.c \
 	busd/replication/divergence.h \
+	busd/replication/epoch_ends.c \
+	busd/replication/epoch_ends.h \
 	busd/replication/follower.c \
 	busd/replication/follower.h \
 	busd/replication/isr.c \
@@ -437,6 +439,8 @@ libbusd_la_SOURCES += \
 	busd/api/data/shm_attach.c
 
 libbusd_la_SOURCES += \
+	busd/api/group/committed_offset.c \
+	busd/api/group/committed_offset.h \
 	busd/api/group/group_admin.c \
 	busd/api/group/group_authorize.c \
 	busd/api/group/group_authorize.h \

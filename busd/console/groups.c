@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The view of the consumer groups. It follows the rules of DescribeGroups and OffsetFetch.
  */
+#include "api/group/committed_offset.h"
 #include "api/group/group_authorize.h"
 #include "base/err.h"
 #include "console/view.h"
@@ -63,11 +64,13 @@ describe_offset(
     void *context, const char *topic, int32_t partition, const struct offsets_position *position)
 {
     struct listing *l = context;
+    struct offsets_position resolved = *position;
     if (!l->view->is_full && coordinator_may_read(&l->view->request, topic) &&
-        view_next_item(l->view))
+        view_next_item(l->view) &&
+        committed_offset_resolve(&l->view->request.api->deps, topic, partition, &resolved) == 0)
         view_append(l->view, l->offsets,
             json_pack("{so si sI}", "topic", view_text(topic), "partition", partition, "offset",
-                (json_int_t)position->offset));
+                (json_int_t)resolved.offset));
     return 0;
 }
 

@@ -5,6 +5,7 @@
  */
 #include "http/metrics_page.h"
 
+#include "api/group/committed_offset.h"
 #include "api/request/request.h"
 #include "base/array.h"
 #include "base/err.h"
@@ -160,9 +161,11 @@ put_offset(void *context, const char *name, int32_t index, const struct offsets_
     }
     const struct partition_info *partition =
         pass->topic ? image_find_partition(pass->topic, index) : NULL;
-    int64_t value = position->offset;
-    if (!partition || !pass->is_visible || value < 0 || !has_space(r))
+    struct offsets_position resolved = *position;
+    if (!partition || !pass->is_visible || position->offset < 0 || !has_space(r) ||
+        committed_offset_resolve(&r->api->deps, name, index, &resolved) != 0)
         return 0;
+    int64_t value = resolved.offset;
     if (s->metric == METRIC_GROUP_LAG) {
         struct partition_stats stats;
         if (!nodes_contain(partition->isr, partition->isr_count, image->local_node) ||

@@ -73,6 +73,13 @@ end_recovery(struct partition_info *p, replica_set replicas)
     p->comparison.incomplete &= (uint16_t)~replicas;
 }
 
+/** Records that the next leader may lack records below the high watermark of an earlier one. */
+static void
+expect_truncation(struct partition_info *p)
+{
+    p->truncation_epoch = p->leader_epoch + 1;
+}
+
 /**
  * Replaces the ISR. If it is too small to commit anything, its former members remain eligible,
  * except those in `lost`. Otherwise it will commit records that only its members have.
@@ -84,6 +91,8 @@ static void
 set_isr(const struct election *e, struct partition_info *p, replica_set isr, replica_set lost)
 {
     MUST(isr != 0);
+    if (!(isr & isr_of(p)))
+        expect_truncation(p);
     replica_set eligible = candidates_of(p) & ~isr & ~lost;
     end_recovery(p, ~(isr | eligible));
     p->isr_count = store_set(p, isr, p->isr);
@@ -131,6 +140,8 @@ elect_best_log(const struct election *e, struct partition_info *p)
     }
     if (p->leader >= 0) /* it is overruled, and must not return without a comparison */
         p->comparison.recovering |= (uint16_t)isr_of(p);
+    if (c->best.node != p->leader)
+        expect_truncation(p);
     end_recovery(p, leader);
     set_isr(e, p, leader, 0);
     if (p->leader < 0 && __builtin_popcount(witnesses) >= 2)
@@ -216,6 +227,8 @@ start_recovery(const struct election *e, struct partition_info *p, bool has_evid
     p->comparison.incomplete |= (uint16_t)(has_evidence ? node & candidates_of(p) : 0);
     if (isr_of(p) & ~node)
         set_isr(e, p, isr_of(p) & ~node, 0);
+    else
+        expect_truncation(p);
     elect(e, p);
 }
 
@@ -272,6 +285,8 @@ withdraw(const struct election *e, struct partition_info *p)
     comparison_withdraw(p, node);
     if (isr)
         set_isr(e, p, isr, node);
+    else
+        expect_truncation(p);
     bool was_leader = p->leader == e->node->id;
     elect(e, p);
     if (was_leader && p->leader == e->node->id) /* possibly after an unclean election */
@@ -284,7 +299,7 @@ register_node(const struct election *e, struct partition_info *p)
     if (!nodes_contain(p->replicas, p->replica_count, e->node->id))
         return;
     if (p->isr_count == 1 && p->isr[0] == e->node->id)
-        p->leader_epoch += e->epochs;
+        p->truncation_epoch = p->leader_epoch += e->epochs;
     if (e->has_rebooted && p->replica_count > 1)
         start_recovery(e, p, false);
 }
@@ -334,7 +349,8 @@ discard(const struct election *e, struct partition_info *p)
         set_isr(e, p, isr, node);
     else if (e->node->is_draining)
         start_elsewhere(e, p);
-    p->leader_epoch += !isr; /* offsets will be used again */
+    if (!isr)
+        p->truncation_epoch = ++p->leader_epoch; /* offsets will be used again */
     elect(e, p);
 }
 

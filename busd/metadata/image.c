@@ -285,6 +285,13 @@ image_leader_epoch(const struct metadata_image *image, const struct partition_in
 }
 
 int32_t
+image_truncation_epoch(const struct metadata_image *image, const struct partition_info *partition)
+{
+    int32_t epoch = image_leader_epoch(image, partition);
+    return epoch > partition->leader_epoch ? epoch : partition->truncation_epoch;
+}
+
+int32_t
 partition_min_isr(const struct settings *settings, const struct partition_info *partition)
 {
     int32_t configured = (int32_t)settings_int(settings, TOPIC_MIN_INSYNC_REPLICAS);

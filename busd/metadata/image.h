@@ -34,9 +34,10 @@ struct log_comparison {
 
 /** The leader and replicas of one partition. All lists of node ids are ordered like `replicas`. */
 struct partition_info {
-    int32_t leader;          /* node id, or -1; see image_leader() */
-    int32_t leader_epoch;    /* see image_leader_epoch() */
-    int32_t partition_epoch; /* incremented on each change */
+    int32_t leader;           /* node id, or -1; see image_leader() */
+    int32_t leader_epoch;     /* see image_leader_epoch() */
+    int32_t partition_epoch;  /* incremented on each change */
+    int32_t truncation_epoch; /* see image_truncation_epoch() */
     int32_t replica_count, isr_count, eligible_count, adding_count;
     int32_t replicas[CLUSTER_REPLICAS_MAX]; /* preferred leader first */
     int32_t isr[CLUSTER_REPLICAS_MAX];      /* in-sync replicas; never empty */
@@ -193,6 +194,13 @@ int32_t image_leader(const struct metadata_image *image, const struct partition_
  * broker's unreplicated partitions, it includes reboots that are not registered yet.
  */
 int32_t image_leader_epoch(
+    const struct metadata_image *image, const struct partition_info *partition);
+
+/**
+ * Returns the last leader epoch whose leader may lack records that consumers have read, or 0. While
+ * the partition has no leader, that can be the next epoch. An ordinary fail-over does not raise it.
+ */
+int32_t image_truncation_epoch(
     const struct metadata_image *image, const struct partition_info *partition);
 
 /** Returns the size of the ISR below which the high watermark stands still; at least 1. */

@@ -117,6 +117,7 @@ emit_topic(struct encoder *e, const struct topic_image *topic, const struct part
         pack_i32(out, p->leader);
         pack_i32(out, p->leader_epoch);
         pack_i32(out, p->partition_epoch);
+        pack_i32(out, p->truncation_epoch);
         pack_nodes(out, p->replicas, p->replica_count);
         pack_nodes(out, p->isr, p->isr_count);
         pack_nodes(out, p->eligible, p->eligible_count);
@@ -369,11 +370,13 @@ get_partition(const struct metadata_image *image, struct unpack *in, struct part
     p->leader = unpack_i32(in);
     p->leader_epoch = unpack_i32(in);
     p->partition_epoch = unpack_i32(in);
+    p->truncation_epoch = unpack_i32(in);
     p->replica_count = unpack_nodes(in, p->replicas);
     p->isr_count = unpack_nodes(in, p->isr);
     p->eligible_count = unpack_nodes(in, p->eligible);
     p->adding_count = unpack_nodes(in, p->adding);
-    if (!is_valid_partition(image, p) || p->leader_epoch > INT32_MAX - CLUSTER_BOOTS_MAX)
+    if (!is_valid_partition(image, p) || p->leader_epoch > INT32_MAX - CLUSTER_BOOTS_MAX ||
+        p->truncation_epoch < 0 || p->truncation_epoch > p->leader_epoch + 1)
         in->bad = true;
 }
 

@@ -74,6 +74,7 @@ struct replication {
     struct self_check self_check;
     struct mirrors mirrors;
     struct mirror_requests mirror_requests;
+    struct epoch_query *epoch_queries; /* owned; hash table; see epoch_ends.h */
     int64_t last_fetch_id;
     size_t backlog_bytes; /* in all fetchers */
     struct buf records;   /* of the message that is being built */

@@ -4,6 +4,7 @@
 #include "replication/peers.h"
 
 #include "replication/component.h"
+#include "replication/epoch_ends.h"
 #include "replication/follower.h"
 #include "replication/leader.h"
 #include "replication/mirror/mirror.h"
@@ -100,6 +101,10 @@ on_message(struct replication *r, struct replication_peer *peer, const struct tr
         mirror_requests_add(r, peer, e->message);
     else if (e->message_type == PEER_MIRROR_DATA && e->connection == peer->outbound)
         mirrors_on_data(r, e->message);
+    else if (e->message_type == PEER_EPOCH_END_REQUEST && e->connection == peer->inbound)
+        epoch_ends_on_request(r, e->connection, e->message);
+    else if (e->message_type == PEER_EPOCH_END_RESPONSE && e->connection == peer->outbound)
+        epoch_ends_on_response(r, e->message);
     else
         transport_close(r->transport, e->connection, "unexpected replication message");
 }

@@ -9,6 +9,7 @@
 #include "partition/producer_tracker.h"
 #include "replication/broker_page.h"
 #include "replication/component.h"
+#include "replication/epoch_ends.h"
 #include "replication/mirror/mirror.h"
 #include "replication/mirror/mirror_requests.h"
 #include "replication/peers.h"
@@ -130,6 +131,7 @@ replication_on_metadata_change(struct replication *r, const struct metadata_delt
         task_wake(&r->send_task);
     switch (delta->type) {
     case METADATA_TOPIC_DELETE:
+        epoch_ends_drop(r, delta->topic);
         for (int32_t i = 0; r->replicas && i < delta->topic->partition_count; i++) {
             struct replica *replica = replication_find(r, &delta->topic->id, i);
             if (replica)
@@ -324,6 +326,7 @@ replication_free(struct replication **replication)
     controller_cancel(&r->loss_report);
     mirrors_end_all(r);
     mirror_requests_drop(r, -1);
+    epoch_ends_drop(r, NULL);
     while (r->replicas)
         role_remove_replica(r->replicas);
     for (int i = 0; i < REPLICATION_FLUSHERS; i++)

@@ -47,7 +47,8 @@ add_partition(struct bus_commits *commits, const char *group, const char *topic,
         .metadata = from->metadata ? from->metadata : "",
         .offset = from->committed_offset,
         .partition = from->partition_index,
-        .leader_epoch = from->committed_leader_epoch};
+        .leader_epoch = from->committed_leader_epoch,
+        .error = from->error_code};
     return add_item(commits, &item);
 }
 
@@ -104,7 +105,9 @@ add_group(struct bus_commits *commits, const struct offset_fetch_response_group 
     for (int32_t i = 0; rc == 0 && i < group->topics_count; i++) {
         const struct offset_fetch_response_group_topic *topic = &group->topics[i];
         for (int32_t j = 0; rc == 0 && j < topic->partitions_count; j++)
-            if (topic->partitions[j].error_code == 0 && topic->partitions[j].committed_offset >= 0)
+            if (topic->partitions[j].error_code == BUS_ERR_UNSTABLE_OFFSET_COMMIT ||
+                (topic->partitions[j].error_code == 0 &&
+                    topic->partitions[j].committed_offset >= 0))
                 rc = add_partition(commits, group->group_id, topic->name, &topic->partitions[j]);
     }
     if (rc == 0 && commits->count > first)
@@ -210,7 +213,8 @@ static void
 set_ends(struct bus_commit_state *item, const struct bus_offset_query *start,
     const struct bus_offset_query *end)
 {
-    item->error = start->error ? start->error : end->error;
+    if (!item->error)
+        item->error = start->error ? start->error : end->error;
     item->log_start_offset = item->error ? -1 : start->offset;
     item->end_offset = item->error ? -1 : end->offset;
     item->lag = end->offset > item->offset ? end->offset - item->offset : 0;

@@ -127,7 +127,7 @@ struct bus_commit_state {
     const char *group;
     const char *topic;
     const char *metadata;     /* committed with the offset; NUL is encoded as C0 80 */
-    int64_t offset;           /* the next record to read */
+    int64_t offset;           /* the next record to read; -1 with UNSTABLE_OFFSET_COMMIT */
     int64_t log_start_offset; /* -1 if `error` is set */
     int64_t end_offset;       /* -1 if `error` is set */
     int64_t lag;              /* end_offset - offset, at least 0; -1 if `error` is set */

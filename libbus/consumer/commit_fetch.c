@@ -59,6 +59,10 @@ parse_offsets(const struct offset_fetch_response *response, struct bus_assignmen
             if (at >= count || result->partition_index != offsets[at].partition ||
                 strcmp(topic->name, offsets[at].topic) != 0)
                 return unexpected_response();
+            if (result->error_code == BUS_ERR_UNSTABLE_OFFSET_COMMIT) {
+                offsets[at].offset = COMMIT_UNSTABLE;
+                continue;
+            }
             rc = err_prefix(conn_server_error(result->error_code, NULL), "%s-%d", offsets[at].topic,
                 offsets[at].partition);
             /* Other clients commit -1 or -2 to mean "use auto.offset.reset". */
@@ -110,7 +114,15 @@ bus_committed(struct bus_consumer *consumer, const char *topic, int32_t partitio
     struct bus_assignment committed = {.topic = topic, .partition = partition, .offset = -1};
     int32_t epoch = -1;
     int64_t epoch_end = -1, deadline_ns = consumer_deadline_ns(consumer);
-    int rc = commit_fetch(consumer, &committed, &epoch, 1, deadline_ns);
+    int rc;
+    do
+        rc = commit_fetch(consumer, &committed, &epoch, 1, deadline_ns);
+    while (rc == 0 && committed.offset == COMMIT_UNSTABLE && router_pause(deadline_ns));
+    if (rc == 0 && committed.offset == COMMIT_UNSTABLE)
+        return err_set(BUS_ERR_LEADER_NOT_AVAILABLE,
+            "%s-%d may have lost records after the commit, and has no leader that can report how "
+            "many: start a broker that has an in-sync replica of it",
+            topic, partition);
     /* A crash or an unclean election can lose records that the group had consumed, and new records
      * then reuse their offsets. The group resumes where the epoch of its commit ends (KIP-320). */
     if (rc == 0 && epoch >= 0)

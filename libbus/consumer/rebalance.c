@@ -225,6 +225,10 @@ open_added(struct membership *membership, struct assignment_change *change)
     for (size_t i = 0; i < count; i++) {
         struct partition_reader *reader;
         const char *topic = offsets[i].topic;
+        if (offsets[i].offset == COMMIT_UNSTABLE) {
+            change->missing = true;
+            continue;
+        }
         rc = open_reader(consumer, &offsets[i], change->epochs[i], &reader);
         if (rc == 0)
             reader_list_add(&change->added, reader);

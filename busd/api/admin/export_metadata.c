@@ -70,6 +70,7 @@ export_topic(const struct api_request *r, const struct topic_image *from, int32_
             .replica_count = 1,
             .isr = {RESTORED_NODE},
             .isr_count = 1};
+        to->partitions[i].truncation_epoch = to->partitions[i].leader_epoch;
     }
     int rc = settings_copy(&to->settings, &from->settings);
     settings_unset(&to->settings, TOPIC_MIN_INSYNC_REPLICAS);

@@ -2,6 +2,7 @@
  * OffsetFetch. Every response is built in the multi-group layout and then converted for older
  * versions, which request a single group.
  */
+#include "api/group/committed_offset.h"
 #include "api/group/group_authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -9,11 +10,24 @@
 #include "coordinator/group/coordinator.h"
 #include "protocol/messages.h"
 #include "protocol/wire.h"
+#include "replication/epoch_ends.h"
 
 #include <bus/errors.h>
 #include <string.h>
 
-enum { ONE_GROUP_UNTIL_VERSION = 7 };
+enum {
+    ONE_GROUP_UNTIL_VERSION = 7,
+    LEADER_WAIT_MS = 1000, /* for leaders to report where their logs were truncated */
+    LEADER_POLL_MS = 5,
+};
+
+/** An offset in the response that has yet to pass committed_offset_resolve(). */
+struct unresolved {
+    struct unresolved *next;
+    const char *topic;
+    struct offset_fetch_response_group_topic_partition *entry;
+    int32_t read_epoch;
+};
 
 /** The progress of a request. The counts in the response say where it continues. */
 struct offset_fetch {
@@ -22,6 +36,9 @@ struct offset_fetch {
     int32_t count, done;     /* of both arrays */
     struct duplicates whole; /* groups requested in full; repeats would amplify the response */
     int64_t since_ms;        /* start of the time slice */
+    struct unresolved *unresolved; /* list */
+    struct unresolved **cursor;    /* the link in that list at which the current pass continues */
+    int64_t expires_ms;            /* no further pass begins after this time */
 };
 
 /* ---- listed partitions ----------------------------------------------------------------------- */
@@ -29,8 +46,9 @@ struct offset_fetch {
 /** Copies the metadata, because a commit may replace it while the request yields. */
 static int
 fill_partition(struct api_request *r, struct offset_fetch_response_group_topic_partition *entry,
-    int32_t partition, const struct offsets_position *position)
+    const char *topic, int32_t partition, const struct offsets_position *position)
 {
+    struct offset_fetch *f = r->state;
     const char *metadata = position ? position->metadata : "";
     *entry = (struct offset_fetch_response_group_topic_partition){
         .partition_index = partition,
@@ -38,6 +56,13 @@ fill_partition(struct api_request *r, struct offset_fetch_response_group_topic_p
         .committed_leader_epoch = position ? position->leader_epoch : -1,
         .metadata = metadata[0] ? arena_string(&r->arena, metadata, strlen(metadata)) : "",
     };
+    if (position && position->offset > 0) {
+        struct unresolved *item = arena_alloc(&r->arena, sizeof *item);
+        if (!item)
+            return -BUS_ERR_NO_MEMORY;
+        *item = (struct unresolved){f->unresolved, topic, entry, position->read_epoch};
+        f->unresolved = item;
+    }
     return entry->metadata ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
@@ -63,7 +88,7 @@ fill_topic(struct api_request *r, const char *group,
         struct offsets_position position;
         bool found = !error && offsets_find(r->api->deps.offsets, group, requested->name, partition,
                                    &position);
-        if (fill_partition(r, entry, partition, found ? &position : NULL) < 0)
+        if (fill_partition(r, entry, requested->name, partition, found ? &position : NULL) < 0)
             return -BUS_ERR_NO_MEMORY;
         entry->error_code = coordinator_error_code(r, error);
         if (request_yields(r, f->since_ms))
@@ -142,7 +167,8 @@ add_partition(
         return -BUS_ERR_NO_MEMORY;
     struct offset_fetch_response_group_topic *topic = &out->topics[out->topics_count - 1];
     w->entries++;
-    return fill_partition(w->r, &topic->partitions[topic->partitions_count++], partition, position);
+    return fill_partition(
+        w->r, &topic->partitions[topic->partitions_count++], topic->name, partition, position);
 }
 
 static int
@@ -157,6 +183,67 @@ fill_all(struct api_request *r, const char *group, struct offset_fetch_response_
     if (!out->topics || !w.entries)
         return -BUS_ERR_NO_MEMORY;
     return offsets_each(r->api->deps.offsets, group, add_partition, &w);
+}
+
+/* ---- truncated logs -------------------------------------------------------------------------- */
+
+/** Completes an entry of the response. Returns like committed_offset_resolve(). */
+static int
+resolve_offset(struct api_request *r, const struct unresolved *item)
+{
+    struct offset_fetch_response_group_topic_partition *entry = item->entry;
+    const struct topic_image *topic = request_find_topic(r, item->topic);
+    struct offsets_position position = {.offset = entry->committed_offset,
+        .leader_epoch = entry->committed_leader_epoch,
+        .read_epoch = item->read_epoch};
+    struct cached_log *log;
+    /* An unreplicated log is opened on first use, and only then finds that it has lost records. */
+    if (topic)
+        (void)request_get_log(r, topic, entry->partition_index, &log);
+    int rc =
+        committed_offset_resolve(&r->api->deps, item->topic, entry->partition_index, &position);
+    entry->committed_offset = position.offset;
+    entry->committed_leader_epoch = position.leader_epoch;
+    return rc;
+}
+
+/** Clients repeat the request after this error, as they do for a transaction that is still open. */
+static void
+withhold_offset(struct offset_fetch_response_group_topic_partition *entry)
+{
+    entry->committed_offset = entry->committed_leader_epoch = -1;
+    entry->error_code = BUS_ERR_UNSTABLE_OFFSET_COMMIT;
+}
+
+/** Continues a pass over the unresolved offsets. Returns like a handler. */
+static int
+resolve_offsets(struct api_request *r)
+{
+    struct offset_fetch *f = r->state;
+    if (!f->cursor) {
+        f->cursor = &f->unresolved;
+        f->expires_ms = request_now_ms(r) + LEADER_WAIT_MS;
+    }
+    while (*f->cursor) {
+        struct unresolved *item = *f->cursor;
+        int rc = resolve_offset(r, item);
+        if (rc < 0)
+            return rc;
+        if (rc == EPOCH_END_PENDING && request_now_ms(r) < f->expires_ms) {
+            f->cursor = &item->next;
+        } else {
+            if (rc != EPOCH_END_FOUND)
+                withhold_offset(item->entry);
+            *f->cursor = item->next;
+        }
+        if (*f->cursor && request_yields(r, f->since_ms))
+            return HANDLED_PARKED;
+    }
+    if (!f->unresolved)
+        return HANDLED_DONE;
+    f->cursor = &f->unresolved;
+    r->deadline_ms = request_now_ms(r) + LEADER_POLL_MS;
+    return HANDLED_PARKED;
 }
 
 /* ---- the request ---------------------------------------------------------------------------- */
@@ -222,11 +309,12 @@ continue_fetch(struct api_request *r)
 {
     struct offset_fetch_response *out = r->response;
     struct offset_fetch *f = r->state;
+    int rc;
     f->since_ms = request_now_ms(r);
     while (f->done < f->count) {
         const struct offset_fetch_request_group *requested = &f->requested[f->done];
         struct offset_fetch_response_group *entry = &f->groups[f->done];
-        int rc = HANDLED_DONE;
+        rc = HANDLED_DONE;
         entry->group_id = requested->group_id;
         if (requested->topics_count < 0 && duplicates_contain(&f->whole, requested->group_id))
             entry->error_code = BUS_ERR_INVALID_REQUEST;
@@ -237,6 +325,9 @@ continue_fetch(struct api_request *r)
         if (++f->done < f->count && request_yields(r, f->since_ms))
             return HANDLED_PARKED;
     }
+    rc = resolve_offsets(r);
+    if (rc != HANDLED_DONE)
+        return rc;
     if (r->header.api_version > ONE_GROUP_UNTIL_VERSION) {
         out->groups = f->groups;
         out->groups_count = f->count;

@@ -148,6 +148,7 @@ position_of(const struct offsets_entry *entry)
 {
     return (struct offsets_position){.offset = entry->offset,
         .leader_epoch = entry->leader_epoch,
+        .read_epoch = entry->read_epoch,
         .metadata = entry->metadata ? entry->metadata : "",
         .commit_ms = entry->commit_ms};
 }

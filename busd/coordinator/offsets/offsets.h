@@ -125,10 +125,12 @@ bool offsets_is_unreadable(const struct offsets *offsets, int32_t partition);
 
 /* ---- reading -------------------------------------------------------------------------------- */
 
-/** A committed offset. */
+/** A committed offset, as it was stored; see api/group/committed_offset.h. */
 struct offsets_position {
     int64_t offset;
     int32_t leader_epoch; /* -1 if unknown */
+    /* The partition's leader epoch when the group had reached the offset; not negative. */
+    int32_t read_epoch;
     const char *metadata; /* valid until control returns to the event loop; never NULL */
     int64_t commit_ms;    /* wall clock */
 };

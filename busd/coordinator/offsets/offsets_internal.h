@@ -73,6 +73,7 @@ struct offsets_entry {
     struct offsets_topic *topic;
     int32_t partition;
     int32_t leader_epoch;
+    int32_t read_epoch; /* see offsets_position */
     int64_t offset;
     int64_t commit_ms;         /* wall clock */
     int64_t uptime_ms;         /* time of the commit; see offsets_uptime_ms() */

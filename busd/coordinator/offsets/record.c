@@ -7,6 +7,7 @@
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "coordinator/offsets/cache.h"
 #include "coordinator/offsets/offsets_internal.h"
@@ -21,7 +22,7 @@ enum {
     KEY_GROUP = 2,
     VALUE_COMMIT = 3,
     VALUE_COMMIT_EXPIRES = 1, /* the version that has an expire timestamp */
-    VALUE_COMMIT_TOPIC_ID = 4,
+    VALUE_COMMIT_TAGGED = 4,
     VALUE_GROUP = 3,
     VERSION_BYTES = 2,
     LENGTH_BYTES = 4, /* prefix of each key and value in a job */
@@ -95,6 +96,19 @@ end_record(struct offsets_job *job, size_t before, int rc)
     return 0;
 }
 
+/**
+ * Returns the leader epoch in which the client has reached the offset. Many clients send none, and
+ * one above the current epoch may come from another cluster.
+ */
+static int32_t
+read_epoch_of(const struct metadata_image *image, const struct topic_image *topic,
+    const struct offsets_item *item)
+{
+    const struct partition_info *p = topic ? image_find_partition(topic, item->partition) : NULL;
+    int32_t current = p ? image_leader_epoch(image, p) : 0;
+    return item->leader_epoch >= 0 && item->leader_epoch < current ? item->leader_epoch : current;
+}
+
 int
 offsets_put_commit(struct offsets_job *job, const struct offsets_commit *commit,
     const struct offsets_item *item, int64_t wall_ms)
@@ -108,20 +122,22 @@ offsets_put_commit(struct offsets_job *job, const struct offsets_commit *commit,
         .commit_timestamp = wall_ms,
         .expire_timestamp = -1,
     };
-    int16_t version = VALUE_COMMIT;
+    if (commit->retention_ms >= 0 &&
+        __builtin_add_overflow(wall_ms, commit->retention_ms, &value.expire_timestamp))
+        value.expire_timestamp = INT64_MAX;
+    value.expiry = value.expire_timestamp;
+    const struct offsets *o = job->partition->offsets;
+    const struct metadata_image *image = &o->options.controller->image;
+    const struct topic_image *topic = image_find_topic(image, item->topic);
+    value.read_epoch = read_epoch_of(image, topic, item);
     /* In a cluster, a topic can be deleted and recreated while its offsets have no coordinator to
      * write tombstones. The id keeps the new topic from inheriting them. */
-    const struct offsets *o = job->partition->offsets;
-    const struct topic_image *topic = image_find_topic(&o->options.controller->image, item->topic);
-    if (topic && !offsets_is_single_broker(o)) {
-        version = VALUE_COMMIT_TOPIC_ID;
+    bool has_id = topic && !offsets_is_single_broker(o);
+    if (has_id)
         value.topic_id = topic->id;
-    }
-    if (commit->retention_ms >= 0) {
-        version = VALUE_COMMIT_EXPIRES;
-        if (__builtin_add_overflow(wall_ms, commit->retention_ms, &value.expire_timestamp))
-            value.expire_timestamp = INT64_MAX;
-    }
+    int16_t version = has_id || value.read_epoch > 0 ? VALUE_COMMIT_TAGGED
+                      : commit->retention_ms >= 0    ? VALUE_COMMIT_EXPIRES
+                                                     : VALUE_COMMIT;
     size_t before = job->records.length;
     job->has_commits = true;
     int rc = put_field(job, &offset_commit_key_schema, KEY_COMMIT, &key);
@@ -258,9 +274,10 @@ offsets_record_read(
 static int64_t
 retention_of(const struct offset_commit_value *value)
 {
-    if (value->expire_timestamp < 0)
+    int64_t expires_ms = max_i64(value->expire_timestamp, value->expiry);
+    if (expires_ms < 0)
         return -1;
-    int64_t retention_ms = value->expire_timestamp - value->commit_timestamp;
+    int64_t retention_ms = expires_ms - value->commit_timestamp;
     return retention_ms > 0 ? retention_ms : 0;
 }
 
@@ -277,6 +294,7 @@ apply_commit(struct offsets *o, const struct offsets_record *record, const char 
     offsets_drop_superseded(o, group, record->topic, record->partition, topic);
     entry->offset = record->commit.offset;
     entry->leader_epoch = record->commit.leader_epoch;
+    entry->read_epoch = (int32_t)max_i64(record->commit.read_epoch, 0);
     entry->commit_ms = record->commit.commit_timestamp;
     entry->retention_ms = retention_of(&record->commit);
     entry->uptime_ms = offsets_uptime_ms(o);

@@ -15,6 +15,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "coordinator/offsets/cache.h"
 #include "coordinator/offsets/offsets_internal.h"
@@ -38,7 +39,7 @@ enum {
     KEY_ENTRY = '4',
     ID_BYTES = 16,
     ENTRY_KEY_BYTES = 1 + 4 + 4 + 4,
-    ENTRY_BYTES = 8 + 4 + 8 + 8 + 8, /* excluding the metadata string */
+    ENTRY_BYTES = 8 + 4 + 8 + 8 + 8 + 4, /* excluding the metadata string */
     HEAD_BYTES = 1 + 4, /* the two lengths before each entry in struct snapshot_buffer */
 };
 
@@ -127,6 +128,7 @@ put_entry(struct snapshot_buffer *batch, const struct offsets_entry *entry)
     bytes_put_i64(at + 12, entry->commit_ms);
     bytes_put_i64(at + 20, entry->uptime_ms);
     bytes_put_i64(at + 28, entry->retention_ms);
+    bytes_put_i32(at + 36, entry->read_epoch);
     if (n > 0)
         memcpy(at + ENTRY_BYTES, entry->metadata, n);
 }
@@ -523,6 +525,7 @@ fill_entry(struct offsets *o, struct offsets_entry *entry, const struct metastor
     entry->commit_ms = bytes_get_i64(value + 12);
     entry->uptime_ms = bytes_get_i64(value + 20);
     entry->retention_ms = bytes_get_i64(value + 28);
+    entry->read_epoch = (int32_t)max_i64(bytes_get_i32(value + 36), 0);
     return offsets_entry_set_metadata(o, entry, (const char *)value + ENTRY_BYTES, n);
 }
 

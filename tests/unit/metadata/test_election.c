@@ -277,6 +277,24 @@ test_unclean_election(void)
 }
 
 static void
+test_truncation_epoch(void)
+{
+    start_with_topic();
+    set("unclean.leader.election.enable", "true");
+    MUST_APPLY(NODE_FENCE, .node = 1);
+    reboot(1);
+    MUST_APPLY(NODE_FENCE, .node = 2);
+    CU_ASSERT(partition()->leader_epoch == 2 && partition()->truncation_epoch == 0);
+    reboot(3);
+    CU_ASSERT(partition()->truncation_epoch > 2);
+    MUST_APPLY(NODE_FENCE, .node = 3);
+    int32_t before = partition()->leader_epoch;
+    MUST_APPLY(NODE_UNFENCE, .node = 1);
+    CU_ASSERT(partition()->leader == 1 && partition()->truncation_epoch == before + 1);
+    stop_cluster();
+}
+
+static void
 test_isr_changes(void)
 {
     start_with_topic();
@@ -748,6 +766,7 @@ static const struct unit_case cases[] = {
     {"leaders are elected from the ISR, then from the eligible replicas", test_fencing},
     {"a faulty broker gives up only what healthy ones can take", test_faults},
     {"other replicas are elected only if the topic allows it", test_unclean_election},
+    {"only an election that can lose records raises the truncation epoch", test_truncation_epoch},
     {"a stale or unsafe change of the ISR is refused", test_isr_changes},
     {"a replica that has run continuously leads without a comparison", test_continuous_replica},
     {"the greatest log is elected, in any order of the reports", test_comparison},

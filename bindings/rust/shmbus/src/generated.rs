@@ -164,7 +164,7 @@ impl ErrorCode {
     pub const GROUP_SUBSCRIBED_TO_TOPIC: Self = Self(sys::BUS_ERR_GROUP_SUBSCRIBED_TO_TOPIC);
     /// `a record failed validation`
     pub const INVALID_RECORD: Self = Self(sys::BUS_ERR_INVALID_RECORD);
-    /// `transactional offsets are pending`
+    /// `the committed offset is not known yet`
     pub const UNSTABLE_OFFSET_COMMIT: Self = Self(sys::BUS_ERR_UNSTABLE_OFFSET_COMMIT);
     /// `the quota is exceeded`
     pub const THROTTLING_QUOTA_EXCEEDED: Self = Self(sys::BUS_ERR_THROTTLING_QUOTA_EXCEEDED);
