@@ -169,6 +169,24 @@ plant "truncate one record too many" busd/storage/log/truncate.c \
 plant "serve a group before replaying its log" busd/coordinator/offsets/failover.c \
     'if (replay_committed(partition, bounds.end_offset) == 0)' 'if (true)' \
     'returns offset commit'
+plant "return a committed offset that the log has lost" busd/api/group/committed_offset.c \
+    'position->offset = end.end_offset;' '' \
+    'the group skips'
+plant "forget the epoch in which a committed offset was read" busd/coordinator/offsets/snapshot.c \
+    'bytes_put_i32(at + 36, entry->read_epoch);' 'bytes_put_i32(at + 36, 0);' \
+    'the group reads offset'
+plant "ignore the leader epoch of a commit" busd/coordinator/offsets/record.c \
+    'item->leader_epoch >= 0 && item->leader_epoch < current' 'false' \
+    'the group skips'
+plant "expect no truncation after an election" busd/metadata/election.c \
+    'p->truncation_epoch = p->leader_epoch + 1;' '(void)p;' \
+    'the group skips'
+plant "read durable records before the followers flush" busd/storage/log/tail.c \
+    'log_is_replicated(log) && log->replicated_offset < end' 'false' \
+    'R2: '
+plant "keep the leader epoch after the loss of a control page" busd/storage/recovery/verify_tail.c \
+    '(!log->generation && log->generation_number > 0)' 'false' \
+    'R1: '
 plant "wait 30 s for the reply to a lost snapshot" busd/raft/raft_node.c \
     'raft_set_install_snapshot_timeout(&n->raft, SNAPSHOT_RESEND_MS);' '' \
     'no recovery'

@@ -373,10 +373,10 @@ sim_broker_leave(void)
     if (!host->is_dying)
         return;
     sim_disk_set_fault(host, DISK_CRASHES, 0);
-    if (service->crash == CRASH_POWER_LOSS) {
+    if (service->crash == CRASH_POWER_LOSS || service->crash == CRASH_SAME_BOOT) {
         sim_disk_restore_after_power_loss(host);
         host->is_powered = false;
-        host->boots++;
+        host->boots += service->crash != CRASH_SAME_BOOT;
     } else {
         sim_disk_restore(host);
     }

@@ -21,7 +21,8 @@ enum sim_crash {
     CRASH_KILL,
     CRASH_NEW_SHM, /* as in a container: the clients and /dev/shm go too, but not the page cache */
     CRASH_POWER_LOSS,
-    CRASH_KINDS
+    CRASH_KINDS,     /* of the above, which may strike all hosts at once */
+    CRASH_SAME_BOOT, /* loses what a power loss does, but the boot id stays */
 };
 
 /** A connection of a client. */

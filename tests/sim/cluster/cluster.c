@@ -26,7 +26,8 @@
 enum { START_MS = 100000, RECOVERY_MS = 20000 };
 
 static const struct sim_client *const clients[] = {&sim_idempotent_producer, &sim_acks_one_producer,
-    &sim_direct_writer, &sim_consumer, &sim_group_member, &sim_offset_reader};
+    &sim_direct_writer, &sim_consumer, &sim_durable_consumer, &sim_group_member,
+    &sim_offset_reader};
 
 enum { CLIENTS = sizeof clients / sizeof clients[0] };
 

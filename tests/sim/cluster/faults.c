@@ -134,6 +134,18 @@ lose_tail(int32_t node, int64_t ms)
     sim_history_add_loss(topic, node);
 }
 
+/** Strikes an unreplicated log, which no other broker can give a new leader epoch. */
+static void
+lose_unflushed_in_same_boot(int32_t node, int64_t ms)
+{
+    const struct partition_info *p = sim_partition(sim_topic_name((int)random_below(TOPICS)));
+    if (!p || p->replica_count > 1 || !sim_broker(node = p->leader))
+        return;
+    sim_broker_crash(node, CRASH_SAME_BOOT, ms);
+    for (int topic = 0; topic <= TOPIC_OFFSETS; topic++)
+        sim_history_add_loss(topic, node);
+}
+
 /* ---- the network ----------------------------------------------------------------------------- */
 
 static void
@@ -216,6 +228,7 @@ static const struct fault {
     {"failing flushes", fail_flushes},
     {"lost disk", lose_disk},
     {"lost tail", lose_tail},
+    {"lost tail within a boot", lose_unflushed_in_same_boot},
 };
 
 enum { FAULTS = sizeof faults / sizeof faults[0], CONTROLLER_FAULTS = 4 };

@@ -184,6 +184,19 @@ sim_history_add_read(int topic, int32_t node, const uint8_t *batch, size_t n)
             t, node, header.base_offset, add_record(t, node, header.base_offset, &header, batch));
 }
 
+void
+sim_history_add_durable_read(int topic, int32_t node, const uint8_t *batch, size_t n)
+{
+    struct topic *t = &topics[topic];
+    struct batch_header header;
+    sim_history_add_read(topic, node, batch, n);
+    MUST(batch_header_read(batch, n, &header) == BATCH_OK);
+    SIM_MUST(
+        header.count == 0 || add_committed(t, header.base_offset, header.crc, value_of(batch, n)),
+        "R2: %s: node %d returns a durable batch at offset %" PRId64 ", where another is committed",
+        t->name, node, header.base_offset);
+}
+
 /* ---- reading the logs ------------------------------------------------------------------------ */
 
 static void
@@ -572,6 +585,19 @@ int64_t
 sim_history_end_offset(int topic)
 {
     return leader_bounds(topic) ? leader_bounds(topic)->end_offset : -1;
+}
+
+int32_t
+sim_history_epoch_at(int topic, int64_t offset)
+{
+    struct topic *t = &topics[topic];
+    const struct partition_info *p = sim_partition(t->name);
+    const struct log_bounds *bounds = leader_bounds(topic);
+    if (!bounds || bounds->role == LOG_ROLE_FOLLOWER || bounds->leader_epoch != p->leader_epoch ||
+        offset < bounds->start_offset || offset >= bounds->end_offset)
+        return -1;
+    const struct record *record = position_at(t, offset)->on[p->leader];
+    return record ? record->epoch : -1;
 }
 
 static const char *

@@ -42,6 +42,12 @@ void sim_history_add_ack(int topic, int64_t offset, const struct buf *batch);
 /** Checks and records a batch that a consumer has received from a node. */
 void sim_history_add_read(int topic, int32_t node, const uint8_t *batch, size_t n);
 
+/** Checks and records a batch that a consumer with read_durable has received from a node. */
+void sim_history_add_durable_read(int topic, int32_t node, const uint8_t *batch, size_t n);
+
+/** Returns the leader epoch of the record that the leader has at `offset`, or -1 if unknown. */
+int32_t sim_history_epoch_at(int topic, int64_t offset);
+
 /** Records that a fault has destroyed records of a replica. */
 void sim_history_add_loss(int topic, int32_t node);
 

@@ -20,6 +20,7 @@ extern const struct sim_client sim_idempotent_producer; /* Produce with acks=all
 extern const struct sim_client sim_acks_one_producer;   /* Produce with acks=1, without retries */
 extern const struct sim_client sim_direct_writer;       /* appends in shared memory with acks=all */
 extern const struct sim_client sim_consumer;            /* Fetch */
+extern const struct sim_client sim_durable_consumer;    /* Fetch with read_durable */
 extern const struct sim_client sim_group_member;        /* joins a group and commits offsets */
 extern const struct sim_client sim_offset_reader;       /* OffsetFetch from any broker */
 
@@ -34,6 +35,15 @@ struct sim_wait sim_producer_wait(int topic);
 
 /** Returns the wait for the offset commit of a topic. Only a run with one bad host measures it. */
 struct sim_wait sim_commit_wait(int topic);
+
+/** How far sim_consumer has read. */
+struct sim_position {
+    int64_t offset;       /* of the next record */
+    int32_t leader_epoch; /* of the record before it; -1 if the consumer has not read that */
+};
+
+/** Returns the position of a topic's sim_consumer. */
+struct sim_position sim_consumer_position(int topic);
 
 /** Builds a batch of one record with a random size. A `producer_id` of -1 means none. */
 void sim_build_batch(

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A consumer that sends Fetch requests, and checks that it skips no record.
+ * Consumers that send Fetch requests, and check that they skip no record. What the one with
+ * read_durable receives counts as committed.
  */
+#include "api/data/isolation.h"
 #include "base/check.h"
 #include "record/batch_header.h"
 #include "sim/cluster/clients/client.h"
@@ -11,7 +13,17 @@
 static struct consumer {
     struct sim_connection connection;
     int64_t position;
-} consumers[TOPICS];
+    int64_t read_end;   /* the offset after the last batch that it has read */
+    int32_t read_epoch; /* of that batch */
+} consumers[TOPICS], durable_consumers[TOPICS];
+
+struct sim_position
+sim_consumer_position(int topic)
+{
+    const struct consumer *c = &consumers[topic];
+    bool has_read = c->position > 0 && c->position == c->read_end;
+    return (struct sim_position){c->position, has_read ? c->read_epoch : -1};
+}
 
 static void
 read_records(struct consumer *c, int topic, const struct fetch_response_topic_partition *result)
@@ -28,8 +40,12 @@ read_records(struct consumer *c, int topic, const struct fetch_response_topic_pa
         SIM_MUST(header.base_offset < result->high_watermark,
             "R3: %s: node %d returns offset %" PRId64 ", but its high watermark is %" PRId64,
             sim_topic_name(topic), node, header.base_offset, result->high_watermark);
-        sim_history_add_read(topic, node, batch, batch_bytes(&header));
-        c->position = batch_next_offset(&header);
+        if (c == &durable_consumers[topic])
+            sim_history_add_durable_read(topic, node, batch, batch_bytes(&header));
+        else
+            sim_history_add_read(topic, node, batch, batch_bytes(&header));
+        c->position = c->read_end = batch_next_offset(&header);
+        c->read_epoch = header.leader_epoch;
     }
 }
 
@@ -54,9 +70,8 @@ on_response(struct consumer *c, int topic, const struct fetch_response_topic_par
 }
 
 static void
-step(int topic)
+step_consumer(struct consumer *c, int topic, int8_t isolation_level)
 {
-    struct consumer *c = &consumers[topic];
     const struct fetch_response *response = sim_receive(&c->connection);
     if (response)
         on_response(c, topic, response->responses->partitions);
@@ -71,6 +86,7 @@ step(int topic)
         .max_wait_ms = (int32_t)random_below(200),
         .min_bytes = 1,
         .max_bytes = INT32_MAX,
+        .isolation_level = isolation_level,
         .session_epoch = -1,
         .topics = &data,
         .topics_count = 1};
@@ -84,6 +100,12 @@ sim_consumer_rewind(int topic)
     consumers[topic].position = 0;
 }
 
+static void
+step(int topic)
+{
+    step_consumer(&consumers[topic], topic, ISOLATION_READ_UNCOMMITTED);
+}
+
 static bool
 has_recovered(int topic)
 {
@@ -91,3 +113,18 @@ has_recovered(int topic)
 }
 
 const struct sim_client sim_consumer = {step, has_recovered, "a consumer is stuck"};
+
+static void
+step_durable(int topic)
+{
+    step_consumer(&durable_consumers[topic], topic, ISOLATION_READ_DURABLE);
+}
+
+static bool
+has_durable_recovered(int topic)
+{
+    return durable_consumers[topic].position == sim_history_end_offset(topic);
+}
+
+const struct sim_client sim_durable_consumer = {
+    step_durable, has_durable_recovered, "a consumer with read_durable is stuck"};

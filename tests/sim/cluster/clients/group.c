@@ -2,7 +2,13 @@
  * One group, with a member for each topic that commits offsets for it, and a reader that fetches
  * them from any broker. The commits are numbered in their metadata. No reader may get an older one
  * than had been acknowledged when it sent its request.
+ *
+ * A member commits the position of the topic's consumer, with or without its leader epoch. A group
+ * that resumes at the offset that the reader gets must skip no record that has replaced a lost one,
+ * and read none again that has survived.
  */
+#include "base/array.h"
+#include "base/check.h"
 #include "coordinator/offsets/offsets.h"
 #include "sim/cluster/checks/metadata.h"
 #include "sim/cluster/clients/client.h"
@@ -16,6 +22,14 @@ enum { SESSION_TIMEOUT_MS = 3000, REBALANCE_TIMEOUT_MS = 500 };
 
 static const char group[] = "group";
 
+struct commit {
+    struct sim_position position;
+    /* The coordinator can know the epoch of the position: the commit carries it, or it was still
+     * the current one. Otherwise it may take a lost position for one in the new log. */
+    bool is_epoch_known;
+    bool was_coordinator_current; /* its metadata had reached that epoch */
+};
+
 static struct member {
     struct sim_connection connection;
     enum { MEMBER_FINDING, MEMBER_JOINING, MEMBER_SYNCING, MEMBER_STABLE } state;
@@ -23,14 +37,28 @@ static struct member {
     int32_t generation;
     int64_t sent, acknowledged; /* numbers of commits, from 1 */
     int64_t waiting_since_ms;
+    struct commit *commits; /* by number */
+    size_t commit_capacity;
+    int64_t pause_until_ms; /* a group that commits all the time would hide its older commits */
     bool began_when_calm, has_recovered;
 } members[TOPICS];
 
 static struct reader {
     struct sim_connection connection;
-    int64_t required; /* the commit that was acknowledged before the request */
+    int64_t required;     /* the commit that was acknowledged before the request */
+    int32_t leader_epoch; /* that the broker knew then */
     bool has_recovered;
 } readers[TOPICS];
+
+/** Returns the leader epoch of a topic in the metadata of a connection's broker, or -1. */
+static int32_t
+known_epoch(const struct sim_connection *c, int topic)
+{
+    const struct broker *broker = sim_broker(c->node);
+    const struct metadata_image *image = broker ? &broker->controller->image : NULL;
+    const struct topic_image *found = image ? image_find_topic(image, sim_topic_name(topic)) : NULL;
+    return found ? image_leader_epoch(image, found->partitions) : -1;
+}
 
 /* ---- members --------------------------------------------------------------------------------- */
 
@@ -39,8 +67,15 @@ send_commit(struct member *m, int topic)
 {
     char number[24];
     snprintf(number, sizeof number, "%" PRId64, ++m->sent);
+    MUST(ARRAY_RESERVE(m->commits, m->commit_capacity, (size_t)m->sent + 1));
+    struct commit *commit = &m->commits[m->sent];
+    *commit = (struct commit){sim_consumer_position(topic), random_chance(30), false};
+    if (random_chance(10))
+        m->pause_until_ms = sim_now() + random_between(1, 8000);
     struct offset_commit_request_topic_partition partition = {
-        .committed_leader_epoch = -1, .committed_metadata = number};
+        .committed_offset = commit->position.offset,
+        .committed_leader_epoch = commit->is_epoch_known ? commit->position.leader_epoch : -1,
+        .committed_metadata = number};
     struct offset_commit_request_topic data = {sim_topic_name(topic), &partition, 1};
     m->began_when_calm = cluster.is_calm;
     sim_send(&m->connection, API_OFFSET_COMMIT, 8,
@@ -49,6 +84,8 @@ send_commit(struct member *m, int topic)
             .member_id = m->id,
             .topics = &data,
             .topics_count = 1});
+    commit->was_coordinator_current =
+        known_epoch(&m->connection, topic) >= commit->position.leader_epoch;
 }
 
 static void
@@ -71,7 +108,9 @@ send_request(struct member *m, int topic)
         sim_send(c, API_SYNC_GROUP, 4,
             &(struct sync_group_request){
                 .group_id = group, .generation_id = m->generation, .member_id = m->id});
-    else if (cluster.is_calm ? !m->has_recovered : random_chance(2 * cluster.write_percent))
+    else if (cluster.is_calm
+                 ? !m->has_recovered
+                 : sim_now() >= m->pause_until_ms && random_chance(2 * cluster.write_percent))
         send_commit(m, topic);
     else
         sim_send(c, API_HEARTBEAT, 4,
@@ -148,6 +187,9 @@ step_member(int topic)
     } else if (response && m->state != MEMBER_STABLE) {
         m->state++;
     } else if (response && m->connection.key == API_OFFSET_COMMIT) {
+        struct commit *commit = &m->commits[m->sent];
+        commit->is_epoch_known |=
+            known_epoch(&m->connection, topic) == commit->position.leader_epoch;
         m->acknowledged = m->sent;
         m->has_recovered = m->began_when_calm;
     }
@@ -166,6 +208,29 @@ const struct sim_client sim_group_member = {
 
 /* ---- readers --------------------------------------------------------------------------------- */
 
+/** Checks where the group resumes after a commit. Epochs rise along a log, so two records tell. */
+static void
+check_resumption(const struct reader *r, int topic, const struct commit *commit, int64_t offset)
+{
+    struct sim_position read = commit->position;
+    SIM_MUST(offset >= 0 && offset <= read.offset,
+        "%s: node %d returns offset %" PRId64 " for a commit of offset %" PRId64,
+        sim_topic_name(topic), r->connection.node, offset, read.offset);
+    if (read.leader_epoch < 0 ||
+        r->leader_epoch != sim_partition(sim_topic_name(topic))->leader_epoch)
+        return;
+    int64_t end = sim_history_end_offset(topic);
+    int64_t last = (offset < end ? offset : end) - 1;
+    SIM_MUST(!commit->is_epoch_known || sim_history_epoch_at(topic, last) <= read.leader_epoch,
+        "%s: the group skips offset %" PRId64 ", which was reused after it had read it in epoch %d",
+        sim_topic_name(topic), last, read.leader_epoch);
+    int32_t next_epoch = sim_history_epoch_at(topic, offset);
+    SIM_MUST(offset == read.offset || !commit->was_coordinator_current || next_epoch < 0 ||
+                 next_epoch > read.leader_epoch,
+        "%s: the group reads offset %" PRId64 " again, although it has committed offset %" PRId64,
+        sim_topic_name(topic), offset, read.offset);
+}
+
 static void
 check_offset(
     struct reader *r, int topic, const struct offset_fetch_response_topic_partition *result)
@@ -182,6 +247,8 @@ check_offset(
         "%s: node %d returns offset commit %" PRId64 ", although commit %" PRId64
         " was acknowledged",
         sim_topic_name(topic), r->connection.node, number, r->required);
+    if (number > 0 && number <= members[topic].sent)
+        check_resumption(r, topic, &members[topic].commits[number], result->committed_offset);
     r->has_recovered = members[topic].has_recovered && number == members[topic].acknowledged;
 }
 
@@ -201,6 +268,7 @@ step_reader(int topic)
     r->required = members[topic].acknowledged;
     sim_send(&r->connection, API_OFFSET_FETCH, 7,
         &(struct offset_fetch_request){.group_id = group, .topics = &data, .topics_count = 1});
+    r->leader_epoch = known_epoch(&r->connection, topic);
 }
 
 static bool
