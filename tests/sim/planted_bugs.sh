@@ -167,7 +167,7 @@ plant "truncate one record too many" busd/storage/log/truncate.c \
     'rc = find_truncation(log, offset, &truncation);' 'rc = find_truncation(log, offset - (offset > 0), &truncation);' \
     'R2: '
 plant "serve a group before replaying its log" busd/coordinator/offsets/failover.c \
-    'if (replay_committed(partition, bounds.end_offset) == 0)' 'if (true)' \
+    'rc = replay_committed(partition, bounds.end_offset);' 'rc = 0;' \
     'returns offset commit'
 plant "return a committed offset that the log has lost" busd/api/group/committed_offset.c \
     'position->offset = end.end_offset;' '' \
