@@ -67,7 +67,6 @@ struct controller {
     } balancer;
     bool is_leaving;
     struct fault_report report; /* see controller_report_faults() */
-    int64_t producer_ids_left;  /* of those that are reserved */
 };
 
 /**
@@ -224,14 +223,6 @@ bool controller_wall_time(
  * Returns 0 once the count is durable, or a negative error. Blocks on disk I/O.
  */
 int controller_count_restart(struct controller *controller);
-
-enum { PRODUCER_ID_BITS = 49 }; /* the Raft id and a counter; see request_producer_id_owner() */
-
-/**
- * Returns a producer id below 2^PRODUCER_ID_BITS that no broker has used, or a negative error.
- * Needs no quorum. Blocks: for the disk, once in a thousand calls.
- */
-int64_t controller_next_producer_id(struct controller *controller);
 
 /** Sets what the heartbeats say about this broker's faults. Copies `report`. */
 void controller_report_faults(struct controller *controller, const struct fault_report *report);

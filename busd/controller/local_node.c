@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * This broker as a node of the cluster: its reboots, registration, producer ids, lease and
- * departure.
+ * This broker as a node of the cluster: its reboots, registration, lease and departure.
  */
 #include "base/check.h"
 #include "base/err.h"
@@ -16,7 +15,7 @@
 #include <string.h>
 
 enum { BLOCKED_MS = 5000 }; /* a consensus thread that has not run for this long awaits the disk */
-enum { REGISTER_RETRY_MS = 500, PRODUCER_IDS_PER_WRITE = 1000 };
+enum { REGISTER_RETRY_MS = 500 };
 
 int32_t
 controller_node_id(const struct controller *controller)
@@ -189,27 +188,6 @@ controller_check_revoked(const struct controller *controller)
         "broker %d cannot run any more: %.200s, and its key is revoked. To use this host again, "
         "start busd with an empty data directory",
         controller_node_id(controller), reason);
-}
-
-/* ---- producer ids ---------------------------------------------------------------------------- */
-
-int64_t
-controller_next_producer_id(struct controller *controller)
-{
-    int64_t *reserved_end = &controller->image.next_producer_id;
-    int64_t block = (controller->store.raft_id - 1) << 32;
-    if (controller->producer_ids_left == 0) {
-        if (*reserved_end > UINT32_MAX - PRODUCER_IDS_PER_WRITE || block >> PRODUCER_ID_BITS != 0)
-            return err_set(BUS_ERR_POLICY_VIOLATION, "this broker has used all its producer ids");
-        *reserved_end += PRODUCER_IDS_PER_WRITE;
-        int rc = controller_save(controller);
-        if (rc < 0) {
-            *reserved_end -= PRODUCER_IDS_PER_WRITE;
-            return rc;
-        }
-        controller->producer_ids_left = PRODUCER_IDS_PER_WRITE;
-    }
-    return block + *reserved_end - controller->producer_ids_left--;
 }
 
 /* ---- the quorum ------------------------------------------------------------------------------ */

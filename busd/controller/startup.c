@@ -186,7 +186,6 @@ controller_join(
     struct image_store store = {
         .metastore = controller->metastore, .raft_id = raft_id, .is_all_changed = true};
     close_all(controller);
-    controller->producer_ids_left = 0;
     history_clear(&controller->history);
     int rc = image_store_save(&store, &empty, 0, &identity);
     image_store_fini(&store);

@@ -255,7 +255,7 @@ prepare_lost(struct metadata_image *image, const struct node_info *old, int32_t 
         rc = revoke_key(image, delta, old, REVOKED_AS_LOST);
     if (rc < 0)
         return rc;
-    /* A quorum that was lost may have given Raft ids, and so producer ids, to further brokers. */
+    /* A quorum that was lost may have given Raft ids to further brokers. */
     delta->admission->last_raft_id += old->is_lost ? 0 : CLUSTER_NODES_MAX;
     delta->node->is_lost = delta->node->is_fenced = true;
     delta->node->epoch++;

@@ -398,7 +398,6 @@ image_install(struct metadata_image *image, struct metadata_image *snapshot,
     snapshot->local_node = image->local_node;
     snapshot->local_boot = image->local_boot;
     snapshot->local_boots = image->local_boots;
-    snapshot->next_producer_id = image->next_producer_id;
     SWAP(struct metadata_image, *image, *snapshot);
     for (size_t i = 0; i < image->topic_count; i++)
         image->by_name[i]->settings.parent = &image->settings;

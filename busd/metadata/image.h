@@ -67,7 +67,7 @@ struct topic_image {
 /** A broker of the cluster. */
 struct node_info {
     int32_t id;
-    int64_t raft_id;  /* from 1, never reused; also selects its block of producer ids */
+    int64_t raft_id;  /* from 1, never reused */
     int32_t epoch;    /* incremented whenever its replicas may have lost records (KIP-903) */
     bool is_fenced;   /* it neither leads replicated partitions nor joins an ISR */
     struct uuid boot; /* boot id of the machine when it last registered; zero if unknown */
@@ -155,9 +155,8 @@ struct metadata_image {
     /* This broker's own state, which the controller sets. It is not replicated, and not used to
      * apply records. */
     int32_t local_node;
-    struct uuid local_boot;   /* boot id of the machine when busd last started; zero if unknown */
-    int32_t local_boots;      /* ahead of node_info.boots until the broker has registered */
-    int64_t next_producer_id; /* the first one in this broker's block that is not reserved */
+    struct uuid local_boot; /* boot id of the machine when busd last started; zero if unknown */
+    int32_t local_boots;    /* ahead of node_info.boots until the broker has registered */
 };
 
 /**

@@ -22,7 +22,6 @@ enum entry_kind {
     ENTRY_ADMISSION = 'i', /* the invitations */
     ENTRY_LOCAL = 'l',     /* not replicated: the boot id and the count of reboots */
     ENTRY_NODE = 'n',      /* followed by the node id */
-    ENTRY_PRODUCERS = 'p', /* not replicated: the next producer id */
     ENTRY_SETTINGS = 's',  /* dynamic broker settings */
     ENTRY_TOPIC = 't',     /* followed by the topic id */
     ENTRY_USER = 'u',      /* followed by the mechanism (one byte) and the name */
@@ -312,8 +311,6 @@ image_encode_local(const struct metadata_image *image, image_entry_visitor *each
     buf_put(begin(&e), image->local_boot.b, sizeof image->local_boot.b);
     pack_i32(&e.value, image->local_boots);
     emit(&e, ENTRY_LOCAL, NULL, 0);
-    pack_i64(begin(&e), image->next_producer_id);
-    emit(&e, ENTRY_PRODUCERS, NULL, 0);
     return finish(&e);
 }
 
@@ -567,16 +564,6 @@ load_boot(struct metadata_image *image, struct unpack *in)
 }
 
 static int
-load_producer_ids(struct metadata_image *image, struct unpack *in)
-{
-    int64_t next = unpack_i64(in);
-    if (in->bad || next < 0)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt producer id entry");
-    image->next_producer_id = next;
-    return 0;
-}
-
-static int
 load_version(struct metadata_image *image, struct unpack *in)
 {
     int32_t version = unpack_i32(in);
@@ -650,8 +637,6 @@ load_entry(struct metadata_image *image, const struct image_entry *entry, struct
         return load_admission(image, in, arena);
     case ENTRY_LOCAL:
         return load_boot(image, in);
-    case ENTRY_PRODUCERS:
-        return load_producer_ids(image, in);
     case ENTRY_RIGHTS:
         return load_rights_epoch(image, in);
     case ENTRY_ACL:

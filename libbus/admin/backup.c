@@ -3,8 +3,8 @@
  * them, unchanged, into segment files.
  *
  * The order makes it consistent without stopping any client. The committed offsets come first, so
- * the logs reach at least as far. The metadata comes last, so it knows every leader epoch and
- * producer id in the logs.
+ * the logs reach at least as far. The metadata comes last, so it knows every leader epoch in
+ * the logs.
  */
 #include "admin/backup_file.h"
 #include "base/check.h"

@@ -157,7 +157,6 @@ def rows():
     row = fixture.meta.rows[b"n" + struct.pack(">i", node["node"])]
     assert (row["raft id"], row["fenced"], row["host"], row["port"]) == (1, 0, "", 0), row
     assert fixture.meta.rows[b"l"] == {"boot": row["boot"], "boots": 0} and any(row["boot"]), row
-    assert fixture.meta.rows[b"p"] == 1000
     assert fixture.meta.rows[b"e"] > 0
 
 

@@ -212,8 +212,7 @@ def state_entry(key, f):
         row = credential(f)
         expect(key[1] == row["mechanism"] and len(key) > 2, f"invalid key {key.hex()}")
         return row
-    expect(key == b"p", f"invalid key {key.hex()}")
-    return f.number("q")
+    raise CorruptError(f"invalid key {key.hex()}")
 
 
 def checkpoint(data):

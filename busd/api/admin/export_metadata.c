@@ -103,9 +103,7 @@ export_image(struct api_request *r, struct buf *entries)
 {
     const struct export_metadata_request *request = r->message;
     const struct metadata_image *from = request_cluster(r);
-    /* The Raft id selects a block of producer ids, which must not occur in the copied logs. */
-    struct node_info node = {
-        .id = RESTORED_NODE, .raft_id = from->admission.last_raft_id + CLUSTER_NODES_MAX};
+    struct node_info node = {.id = RESTORED_NODE, .raft_id = 1};
     /* It borrows most of its contents, and has only what image_encode() reads. */
     struct metadata_image image = {.nodes = &node,
         .node_count = 1,

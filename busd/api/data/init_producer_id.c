@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
- * InitProducerId: issues ids to idempotent producers. No id is ever issued twice.
+ * InitProducerId: issues ids to idempotent producers.
  */
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/unsupported.h"
+#include "base/clock.h"
 #include "base/err.h"
-#include "controller/controller.h"
+
+#include <sys/random.h>
 
 /**
  * Validates the request: id and epoch must be given together, and transactions are not supported.
@@ -28,6 +30,20 @@ may_be_idempotent(const struct api_request *r)
            authorize_any_topic(r, ACL_WRITE, true);
 }
 
+/**
+ * Returns the lower bits of a new id, or -1. A counter would repeat itself after the host was
+ * rolled back, and leaders would drop the new producer's records as duplicates. A virtual machine
+ * that is resumed from a snapshot may repeat its random bytes too, but not at the same nanosecond.
+ */
+static int64_t
+draw_id(void)
+{
+    uint64_t bits;
+    if (getrandom(&bits, sizeof bits, 0) != (ssize_t)sizeof bits)
+        return -1;
+    return (int64_t)((bits + (uint64_t)clock_mono_ns()) % (UINT64_C(1) << PRODUCER_ID_BITS));
+}
+
 int
 handle_init_producer_id(struct api_request *r)
 {
@@ -40,7 +56,7 @@ handle_init_producer_id(struct api_request *r)
     if (out->error_code)
         return HANDLED_DONE;
     /* As in Kafka, a producer that has an id but lost its sequence also gets a new id. */
-    int64_t id = controller_next_producer_id(r->api->deps.controller);
+    int64_t id = draw_id();
     if (id < 0) {
         /* Clients retry this error, whereas some give up on COORDINATOR_NOT_AVAILABLE. */
         out->error_code = BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;

@@ -61,6 +61,8 @@ int check_topic_acl(const struct api_request *r, enum acl_operation operation, c
  */
 int check_topic_create(const struct api_request *r, const char *topic);
 
+enum { PRODUCER_ID_BITS = 49 }; /* the lower bits of a producer id, which are random */
+
 /**
  * Returns the upper bits of the producer ids that this client is given: a hash of its principal,
  * which is never 0. Every broker can thus check an id without a record of its owner.

@@ -95,16 +95,16 @@ static void
 test_ids(void)
 {
     set_up(NULL);
-    int64_t last = -1;
-    for (int i = 0; i < 1003; i++) {
+    /* Each of the lower bits varies, which those of a counter or a clock would not. */
+    int64_t first = init_id(NULL).producer_id, varying = 0;
+    for (int i = 0; i < 100; i++) {
         struct init_producer_id_response response = init_id(NULL);
         CU_ASSERT_EQUAL_FATAL(response.error_code, 0);
         CU_ASSERT_EQUAL(response.producer_epoch, 0);
-        CU_ASSERT_TRUE_FATAL(response.producer_id > last);
-        last = response.producer_id;
+        CU_ASSERT(response.producer_id > 0 && response.producer_id != first);
+        varying |= response.producer_id ^ first;
     }
-    api_fixture_restart(&f);
-    CU_ASSERT_TRUE(init_id(NULL).producer_id > last);
+    CU_ASSERT_EQUAL(varying, (INT64_C(1) << 49) - 1);
     struct init_producer_id_response rejected = init_id("mine");
     CU_ASSERT_EQUAL(rejected.error_code, BUS_ERR_UNSUPPORTED_VERSION);
     CU_ASSERT_EQUAL(rejected.producer_id, -1);
@@ -641,7 +641,7 @@ test_restarted_follower(void)
 }
 
 static const struct unit_case cases[] = {
-    {"producer ids are never reused", test_ids},
+    {"producer ids are random", test_ids},
     {"a duplicate gets the offset of the original", test_duplicates},
     {"batches of direct producers are tracked", test_direct},
     {"a follower's producer state follows a truncation", test_truncated_follower},

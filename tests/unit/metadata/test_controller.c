@@ -319,17 +319,12 @@ test_join(void)
 {
     struct fixture fixture;
     begin(&fixture);
-    CU_ASSERT_EQUAL(controller_next_producer_id(&fixture.controller), 0);
     CU_ASSERT(!controller_is_member(&fixture.controller));
-    close_fixture(&fixture);
-    open_fixture(&fixture);
-    CU_ASSERT_EQUAL(controller_next_producer_id(&fixture.controller), 1000);
     CU_ASSERT_EQUAL(controller_join(&fixture.controller, "AAAAAAAAAAAAAAAAAAAAAA", 7, 3), 0);
     for (int64_t i = 0; i < 2; i++) {
         CU_ASSERT(controller_is_member(&fixture.controller));
         CU_ASSERT_EQUAL(controller_node_id(&fixture.controller), 7);
         CU_ASSERT_EQUAL(fixture.controller.image.node_count, 0);
-        CU_ASSERT_EQUAL(controller_next_producer_id(&fixture.controller), (2LL << 32) + i * 1000);
         close_fixture(&fixture);
         open_fixture(&fixture);
     }
@@ -343,7 +338,7 @@ static const struct unit_case cases[] = {
     {"an old image catches up from the log", test_replay},
     {"an old image catches up from a snapshot", test_snapshot},
     {"only a single broker may lose its log", test_lost_log},
-    {"a broker that joins gets a new identity and block of producer ids", test_join},
+    {"a broker that joins gets a new identity", test_join},
     {NULL, NULL},
 };
 

@@ -302,7 +302,6 @@ test_entries(void)
         .settings = &setting,
         .setting_count = 1};
     apply_and_load(&image, &copy, &topic);
-    image.next_producer_id = 10;
     image.local_boots = 4;
     CU_ASSERT_EQUAL(image_encode_local(&image, load_entry, &copy), 0);
     setting.name = "log.segment.bytes";
@@ -318,7 +317,6 @@ test_entries(void)
         0);
     CU_ASSERT_EQUAL(settings_int(&loaded->settings, TOPIC_RETENTION_MS), 3600000);
     CU_ASSERT_EQUAL(settings_int(&loaded->settings, TOPIC_SEGMENT_BYTES), 2 << 20);
-    CU_ASSERT_EQUAL(copy.next_producer_id, 10);
     CU_ASSERT_EQUAL(copy.local_boots, 4);
     CU_ASSERT_EQUAL(copy.partition_total, 7);
     CU_ASSERT_STRING_EQUAL(image_find_node(&copy, 1)->addresses.host, "host");
