@@ -116,6 +116,7 @@ libbusd_la_SOURCES += \
 	busd/raft/quorum_internal.h \
 	busd/raft/raft_node.c \
 	busd/raft/raft_node.h \
+	busd/raft/rollback.c \
 	busd/raft/wall_clocks.c
 
 libbusd_la_SOURCES += \

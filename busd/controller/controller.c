@@ -173,7 +173,8 @@ run(void *context)
     struct controller *controller = context;
     int rc = controller_process(controller);
     if (rc >= 0 &&
-        (controller_check_revoked(controller) < 0 || version_check_local(&controller->image) < 0))
+        (controller_check_revoked(controller) < 0 || local_node_check_rollback(controller) < 0 ||
+            version_check_local(&controller->image) < 0))
         rc = -BUS_ERR_INVALID_CONFIG;
     if (rc < 0 && rc != -BUS_ERR_NO_MEMORY && controller->on_failure)
         controller->on_failure(controller->failure_context, rc);

@@ -104,8 +104,9 @@ int controller_start(
 
 /**
  * Moves Raft from that task to a thread of its own, and connects it to the transport. `on_failure`
- * is called, with err_text() set, for an entry that can never be applied and when this broker's key
- * is revoked; busd must then stop. Returns 0 or a negative error.
+ * is called, with err_text() set, for an entry that can never be applied when this broker's key
+ * is revoked, and after a rollback (enum rollback); busd must then stop. Returns 0 or a negative
+ * error.
  */
 int controller_start_thread(
     struct controller *controller, void (*on_failure)(void *context, int rc), void *context);

@@ -65,6 +65,10 @@ void balancer_run(struct controller *controller);
 /** Returns what the holder of a revoked key is told (static). */
 const char *local_node_explain_revocation(enum revocation_cause cause);
 
+/** Returns INVALID_CONFIG, with the reason and a hint, if a rollback ends this broker, or else 0.
+ */
+int local_node_check_rollback(const struct controller *controller);
+
 /** Proposes a registration if the image needs one. Returns when to call again, or INT64_MAX. */
 int64_t local_node_register(struct controller *controller);
 

@@ -3,6 +3,7 @@
  */
 #include "base/check.h"
 #include "base/err.h"
+#include "base/programs.h"
 #include "base/trace.h"
 #include "controller/controller_internal.h"
 #include "controller/version.h"
@@ -161,7 +162,7 @@ controller_is_registered(const struct controller *controller)
     return !controller->transport || controller->registration.is_done;
 }
 
-/* ---- revocation ------------------------------------------------------------------------------ */
+/* ---- the end of the membership --------------------------------------------------------------- */
 
 const char *
 local_node_explain_revocation(enum revocation_cause cause)
@@ -188,6 +189,28 @@ controller_check_revoked(const struct controller *controller)
         "broker %d cannot run any more: %.200s, and its key is revoked. To use this host again, "
         "start busd with an empty data directory",
         controller_node_id(controller), reason);
+}
+
+int
+local_node_check_rollback(const struct controller *controller)
+{
+    struct quorum_status status;
+    consensus_get_status(controller->consensus, &status);
+    if (status.rollback == ROLLBACK_NONE)
+        return 0;
+    int32_t node = controller_node_id(controller);
+    return err_set(BUS_ERR_INVALID_CONFIG,
+        "broker %d cannot run any more: %s, and join with a token from `" BUSCTL
+        " cluster invite --replace %d`",
+        node,
+        status.rollback == ROLLBACK_OWN
+            ? "it was rolled back to a snapshot or an older copy of its data directory, and has "
+              "forgotten votes and records that the other brokers rely on. Empty the data "
+              "directory"
+            : "it has metadata that the other brokers have lost, because one of them was rolled "
+              "back while this one was down. Move the data directory aside, since it may have the "
+              "only copy of some records",
+        node);
 }
 
 /* ---- the quorum ------------------------------------------------------------------------------ */

@@ -66,7 +66,7 @@ bootstrap(struct controller *controller, struct metadata_log *log)
     return rc;
 }
 
-/** Makes sure that the log continues the image. */
+/** Makes sure that the log continues the image. Returns INVALID_CONFIG if no restart can help. */
 static int
 prepare_log(struct controller *controller, struct metadata_log *log)
 {
@@ -74,7 +74,7 @@ prepare_log(struct controller *controller, struct metadata_log *log)
     bool is_joining = controller->store.raft_id > 1 && controller->applied_index == 0;
     int rc = 0;
     if (raft_store_is_foreign(controller->raft_store) && !is_joining)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE,
+        return err_set(BUS_ERR_INVALID_CONFIG,
             "%s belongs to other metadata than the directory meta next to it: restore that meta, "
             "or move raft away too and start as a new broker; to take the old one's place in its "
             "cluster, see `" BUSCTL " cluster invite --replace`",
@@ -87,7 +87,7 @@ prepare_log(struct controller *controller, struct metadata_log *log)
         (log->state.last_index > 0 && log->state.last_index >= controller->applied_index))
         return rc;
     if (controller_is_member(controller))
-        return err_set(BUS_ERR_CORRUPT_MESSAGE,
+        return err_set(BUS_ERR_INVALID_CONFIG,
             "%s is missing or out of date, so this broker has forgotten its votes and must not "
             "take part in its cluster again: put the current directory back, or empty the data "
             "directory and join with a token from `" BUSCTL " cluster invite --replace %" PRId32

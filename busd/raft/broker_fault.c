@@ -4,6 +4,7 @@
 #include "raft/broker_fault.h"
 
 #include "base/check.h"
+#include "base/programs.h"
 
 const struct fault_info *
 fault_info(enum broker_fault fault)

@@ -208,7 +208,7 @@ publish(struct consensus *c)
     /* The clock is read under the mutex, so the loop cannot have seen a later time. */
     if (c->status.lease_ms > lease_ms && lease_ms <= read_clock(c))
         c->notices |= CONSENSUS_LEASE_RENEWED;
-    bool has_news = c->delivered || c->notices;
+    bool has_news = c->delivered || c->notices || c->status.rollback != ROLLBACK_NONE;
     pthread_mutex_unlock(&c->mutex);
     if (has_news && c->worker)
         task_wake(c->task);

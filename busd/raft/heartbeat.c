@@ -118,7 +118,8 @@ heartbeat_state(const struct quorum *q, int32_t node)
     const struct quorum_peer *peer = quorum_find_peer(q, node);
     if (node != q->options.node)
         return peer ? (enum broker_state)peer->last.state : BROKER_STARTING;
-    if (q->view.is_leaving || keeps_failing(q) || is_loop_blocked(q))
+    if (q->raft.log.rollback != ROLLBACK_NONE || q->view.is_leaving || keeps_failing(q) ||
+        is_loop_blocked(q))
         return BROKER_UNAVAILABLE;
     return q->view.is_registered ? BROKER_READY : BROKER_STARTING;
 }
@@ -285,6 +286,7 @@ send_to(struct quorum *q, const struct quorum_peer *peer, struct peer_heartbeat 
     heartbeat.echo_ms = peer->last.sent_ms;
     heartbeat.broken_links = q->view.report.links;
     heartbeat.broken_links_count = q->view.report.link_count;
+    rollback_fill_heartbeat(q, peer, &heartbeat);
     if (peer->is_connected)
         q->options.send(q->options.context, peer->node, PEER_HEARTBEAT, &heartbeat);
 }
@@ -310,7 +312,7 @@ heartbeat_receive(struct quorum *q, struct quorum_peer *peer, const struct peer_
     bool is_new_run = in->incarnation != peer->last.incarnation;
     bool has_echo = in->echo_incarnation == q->options.incarnation && in->echo_ms >= 0 &&
                     in->echo_ms <= q->real_ms;
-    if (!is_new_run && in->sent_ms < peer->last.sent_ms)
+    if (!rollback_check_heartbeat(q, peer, in) || (!is_new_run && in->sent_ms < peer->last.sent_ms))
         return;
     peer->last = *in;
     peer->last.broken_links = NULL;

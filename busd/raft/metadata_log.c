@@ -14,7 +14,8 @@
 enum {
     FORMAT_VERSION = 1,
     STATE_KEY = 0,
-    STATE_BYTES = 1 + 6 * 8,
+    STATE_BYTES = 1 + 7 * 8 + 1, /* without the peers */
+    PEER_BYTES = 8 + 4 + 8 + 1,
     MEMBER_BYTES = 8 + 4 + 1,
     ENTRY_HEADER_BYTES = 8 + 1 + 8 + 8,
     SNAPSHOT_HEADER_BYTES = 3 * 8 + 1,
@@ -168,7 +169,26 @@ is_valid_state(const struct log_state *s)
            s->commit_index <= s->last_index && s->last_index < INT64_MAX / 2 &&
            s->first_index > 0 && s->first_index <= s->last_index + 1 &&
            s->last_index - s->first_index < INT32_MAX && s->snapshot_bytes >= 0 &&
-           s->snapshot_bytes <= INT32_MAX && (s->snapshot_bytes > 0) == (s->last_index > 0);
+           s->snapshot_bytes <= INT32_MAX && (s->snapshot_bytes > 0) == (s->last_index > 0) &&
+           s->revision >= 0 && s->revision < INT64_MAX / 2;
+}
+
+/** Decodes the end of the state, from the rollback on. Returns false if it is malformed. */
+static bool
+decode_peers(struct metadata_log *log, const uint8_t *from, size_t count)
+{
+    bool is_valid = *from <= ROLLBACK_OTHER;
+    log->rollback = (enum rollback)from[0];
+    log->peer_count = count;
+    from++;
+    for (size_t i = 0; i < count; i++, from += PEER_BYTES) {
+        log->peers[i] = (struct peer_revision){.raft_id = bytes_get_i64(from),
+            .node = bytes_get_i32(from + 8),
+            .revision = bytes_get_i64(from + 12),
+            .rollback = (enum rollback)from[20]};
+        is_valid = is_valid && from[20] <= ROLLBACK_OTHER;
+    }
+    return is_valid;
 }
 
 int
@@ -184,7 +204,8 @@ metadata_log_load(struct metadata_log *log)
     if (log->value.length > 0 && from[0] > FORMAT_VERSION)
         return err_set(BUS_ERR_DATA_VERSION,
             "the metadata log was written by a newer busd; start that version");
-    if (log->value.length != STATE_BYTES)
+    size_t peers = (log->value.length - STATE_BYTES) / PEER_BYTES;
+    if (peers > QUORUM_NODES_MAX || log->value.length != STATE_BYTES + peers * PEER_BYTES)
         return corrupt(STATE_KEY);
     struct log_state state = {
         .term = bytes_get_i64(from + 1),
@@ -193,11 +214,19 @@ metadata_log_load(struct metadata_log *log)
         .first_index = bytes_get_i64(from + 25),
         .last_index = bytes_get_i64(from + 33),
         .snapshot_bytes = bytes_get_i64(from + 41),
+        .revision = bytes_get_i64(from + 49),
     };
-    if (!is_valid_state(&state))
+    if (!is_valid_state(&state) || (!log->has_unsaved && !decode_peers(log, from + 57, peers)))
         return corrupt(STATE_KEY);
     log->state = state;
     return 0;
+}
+
+void
+metadata_log_set_rollback(struct metadata_log *log, enum rollback rollback)
+{
+    log->rollback = rollback;
+    log->has_unsaved = true;
 }
 
 void
@@ -244,8 +273,9 @@ metadata_log_read_snapshot(struct metadata_log *log, bool with_data, struct log_
 
 /* ---- writing --------------------------------------------------------------------------------- */
 
-static void
-encode_state(const struct log_state *state, uint8_t to[STATE_BYTES])
+/** Returns the size. */
+static int32_t
+encode_state(const struct metadata_log *log, const struct log_state *state, uint8_t *to)
 {
     to[0] = FORMAT_VERSION;
     bytes_put_i64(to + 1, state->term);
@@ -254,6 +284,16 @@ encode_state(const struct log_state *state, uint8_t to[STATE_BYTES])
     bytes_put_i64(to + 25, state->first_index);
     bytes_put_i64(to + 33, state->last_index);
     bytes_put_i64(to + 41, state->snapshot_bytes);
+    bytes_put_i64(to + 49, state->revision);
+    to[57] = (uint8_t)log->rollback;
+    uint8_t *at = to + STATE_BYTES;
+    for (size_t i = 0; i < log->peer_count; i++, at += PEER_BYTES) {
+        bytes_put_i64(at, log->peers[i].raft_id);
+        bytes_put_i32(at + 8, log->peers[i].node);
+        bytes_put_i64(at + 12, log->peers[i].revision);
+        at[20] = (uint8_t)log->peers[i].rollback;
+    }
+    return (int32_t)(at - to);
 }
 
 static int64_t
@@ -269,6 +309,8 @@ metadata_log_write(struct metadata_log *log, const struct log_state *next,
     const struct log_state *old = &log->state;
     struct log_state state = *next;
     state.snapshot_bytes = snapshot ? snapshot->len : old->snapshot_bytes;
+    state.revision = old->revision + (count > 0 || state.last_index != old->last_index ||
+                                         state.term != old->term || state.vote != old->vote);
     MUST(is_valid_state(&state));
 
     int64_t end = old->last_index + 1;
@@ -294,15 +336,16 @@ metadata_log_write(struct metadata_log *log, const struct log_state *next,
         *change++ = (struct log_store_change){
             -1 - chunk, {snapshot->data + at, (int32_t)clamp(snapshot->len - at, 0, CHUNK_BYTES)}};
     }
-    uint8_t encoded[STATE_BYTES];
-    encode_state(&state, encoded);
-    *change = (struct log_store_change){STATE_KEY, {encoded, sizeof encoded}};
+    uint8_t encoded[STATE_BYTES + QUORUM_NODES_MAX * PEER_BYTES];
+    *change = (struct log_store_change){STATE_KEY, {encoded, encode_state(log, &state, encoded)}};
 
     int rc = log->store.write(log->store.context, changes, total);
     free(changes);
-    if (rc == 0)
-        log->state = state;
-    return rc;
+    if (rc < 0)
+        return rc;
+    log->state = state;
+    log->has_unsaved = false;
+    return 0;
 }
 
 int

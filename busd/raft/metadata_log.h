@@ -65,12 +65,34 @@ struct log_state {
     int64_t commit_index;            /* may lag behind */
     int64_t first_index, last_index; /* of the stored entries; there are none if first > last */
     int64_t snapshot_bytes;          /* 0 if there is no snapshot */
+    int64_t revision; /* counts the writes that have changed the term, the vote or the entries */
+};
+
+/** Why a broker must not take part in its cluster again. These values are stored on disk. */
+enum rollback {
+    ROLLBACK_NONE = 0,
+    ROLLBACK_OWN = 1,   /* it has returned to an earlier state */
+    ROLLBACK_OTHER = 2, /* the cluster has lost a committed entry that this broker has */
+};
+
+/** What this broker has heard from another. */
+struct peer_revision {
+    int64_t raft_id;
+    int64_t revision; /* the highest */
+    int32_t node;
+    enum rollback rollback; /* as of its last heartbeat */
 };
 
 struct metadata_log {
     struct log_store store;
     struct log_state state;
     struct buf value; /* what was read last */
+
+    /* Each write stores these too. While `has_unsaved` is set, a load keeps them. */
+    enum rollback rollback;
+    struct peer_revision peers[QUORUM_NODES_MAX];
+    size_t peer_count;
+    bool has_unsaved;
 };
 
 /** Appends the encoding of a membership. */
@@ -113,6 +135,9 @@ log_bytes_of(const struct buf *buf)
  */
 int metadata_log_load(struct metadata_log *log);
 
+/** Sets log->rollback, which the next write stores. */
+void metadata_log_set_rollback(struct metadata_log *log, enum rollback rollback);
+
 /** Frees the memory of the log. */
 void metadata_log_fini(struct metadata_log *log);
 
@@ -129,7 +154,7 @@ int metadata_log_read_snapshot(
 /**
  * Atomically replaces the state, stores `count` encoded entries that end at next->last_index, and
  * deletes those outside the new range. An encoded `snapshot`, unless NULL, replaces the stored one.
- * Returns 0, or a negative error after which the log must be loaded again.
+ * Ignores next->revision. Returns 0, or a negative error after which the log must be loaded again.
  */
 int metadata_log_write(struct metadata_log *log, const struct log_state *next,
     const struct bytes *entries, size_t count, const struct bytes *snapshot);

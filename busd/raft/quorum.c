@@ -264,9 +264,10 @@ quorum_on_message(struct quorum *q, int64_t now_ms, int32_t node, enum peer_mess
     struct quorum_peer *peer = begin_event(q, now_ms, node);
     if (peer && type == PEER_HEARTBEAT)
         heartbeat_receive(q, peer, message);
-    else if (peer && type == PEER_PROPOSE)
+    else if (peer && type == PEER_PROPOSE && rollback_trusts(q, peer))
         check(q, proposals_accept(q, message));
-    else if (peer && type == PEER_RAFT && q->raft.is_running)
+    else if (peer && type == PEER_RAFT && rollback_check_raft(q, peer, message) &&
+             q->raft.is_running)
         check(q, raft_node_receive(&q->raft, node, message, heartbeat_has_leader(q)));
 }
 
@@ -290,7 +291,10 @@ int64_t
 quorum_tick(struct quorum *q, int64_t now_ms)
 {
     set_time(q, now_ms);
-    if (!q->raft.is_running && (q->now_ms >= q->restart_ms || (is_alone(q) && q->proposals)))
+    check(q, rollback_tick(q));
+    if (q->raft.log.rollback != ROLLBACK_NONE)
+        q->restart_ms = q->now_ms + RESTART_MS;
+    else if (!q->raft.is_running && (q->now_ms >= q->restart_ms || (is_alone(q) && q->proposals)))
         check(q, restart(q));
     set_timeouts(q);
     int rc = q->raft.is_running ? advance(q) : 0;
@@ -322,18 +326,20 @@ quorum_get_status(const struct quorum *q, struct quorum_status *status)
     status->lease_ms = q->lease_ms;
     status->answered_ms = q->answered_ms;
     status->has_left = q->view.is_leaving && (is_alone(q) || decisions_has_left(q));
+    status->rollback = q->reported_rollback;
     status->member_count = q->view.node_count;
     for (size_t i = 0; i < q->view.node_count; i++) {
         int32_t node = q->view.nodes[i].node;
         const struct raft_member *member = membership_find(&q->raft.membership, node);
         const struct quorum_peer *peer = quorum_find_peer(q, node);
+        enum broker_fault rollback = rollback_fault_of(q, &q->view.nodes[i]);
         status->members[i] = (struct quorum_member){
             .node = node,
             .is_voter = member && member->is_voter && member->raft_id == q->view.nodes[i].raft_id,
             .is_connected = heartbeat_is_present(q, node),
             .has_expired = heartbeat_has_expired(q, node),
             .has_newer_log = heartbeat_has_newer_log(q, node),
-            .fault = diagnosis_confirmed_fault(q, node),
+            .fault = rollback != FAULT_NONE ? rollback : diagnosis_confirmed_fault(q, node),
             .max_metadata_version = peer ? peer->last.max_metadata_version : 0,
             .silent_ms = peer && node != q->options.node ? q->now_ms - peer->heard_ms : 0,
             .applied_index = heartbeat_applied_index(q, node),
@@ -358,7 +364,9 @@ static void
 send_raft(void *context, int32_t node, const struct peer_raft *message)
 {
     const struct quorum *q = context;
-    q->options.send(q->options.context, node, PEER_RAFT, message);
+    struct peer_raft stamped = *message;
+    stamped.revision = q->raft.log.state.revision;
+    q->options.send(q->options.context, node, PEER_RAFT, &stamped);
 }
 
 int
@@ -371,6 +379,7 @@ quorum_new(const struct quorum_options *options, const struct quorum_view *view,
         return err_no_memory();
     q->options = *options;
     q->due_real_ms = INT64_MAX;
+    q->round = 1;
     q->first_failure_ms = q->last_failure_ms = q->leaderless_real_ms = -1;
     q->delivered_index = q->raft.commit_index = options->applied_index;
     q->raft.log.store = options->store;

@@ -140,6 +140,7 @@ struct quorum_status {
     bool has_left;       /* is_leaving has taken effect, or cannot for lack of a quorum */
     enum wall_source wall_source;
     struct wall_offset wall; /* valid with WALL_MEDIAN */
+    enum rollback rollback;  /* why this broker must exit, once another one knows that too */
     size_t member_count;
     struct quorum_member {
         int32_t node;

@@ -87,6 +87,10 @@ struct quorum {
     int64_t lease_ms, answered_ms;
     int64_t offer_sent_ms, offer_index; /* of a lease that waits for that index; 0 if none */
 
+    int64_t round;                   /* see rollback.c */
+    enum rollback reported_rollback; /* this broker's, once another one has stored it */
+    int64_t save_revisions_ms;       /* when those of the other brokers get a write of their own */
+
     int64_t decided_index; /* of the leader's last decision */
 };
 
@@ -160,6 +164,29 @@ void wall_clocks_receive(
 
 /** Adds the wall clocks to a status that has its members. */
 void wall_clocks_get_status(const struct quorum *q, struct quorum_status *status);
+
+/* ---- rollback.c ------------------------------------------------------------------------------ */
+
+/** Sets the fields of a heartbeat for `peer` by which a rollback is found. */
+void rollback_fill_heartbeat(
+    const struct quorum *q, const struct quorum_peer *peer, struct peer_heartbeat *out);
+
+/** Checks both brokers by a heartbeat. Returns false if the heartbeat must be ignored. */
+bool rollback_check_heartbeat(
+    struct quorum *q, const struct quorum_peer *peer, const struct peer_heartbeat *in);
+
+/** Returns true if a heartbeat of `peer` has arrived, and neither broker appears rolled back. */
+bool rollback_trusts(const struct quorum *q, const struct quorum_peer *peer);
+
+/** Records the revision in a Raft message. Returns false if the message must be ignored. */
+bool rollback_check_raft(
+    struct quorum *q, const struct quorum_peer *peer, const struct peer_raft *in);
+
+/** Stores what was heard, and stops Raft after a rollback. Fails like raft_node.h. */
+int rollback_tick(struct quorum *q);
+
+/** Returns the fault of another broker that has stopped because of a rollback, or FAULT_NONE. */
+enum broker_fault rollback_fault_of(const struct quorum *q, const struct quorum_node *node);
 
 /* ---- proposals.c ----------------------------------------------------------------------------- */
 

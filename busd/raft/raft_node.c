@@ -208,6 +208,12 @@ store_entries(struct raft_node *n, struct log_state *next, const struct raft_upd
 {
     int64_t index = (int64_t)update->entries.index;
     size_t count = update->entries.n;
+    /* A majority has elected a leader without the entry, so one of them has forgotten it. */
+    if (payload->entries && index <= n->commit_index) {
+        metadata_log_set_rollback(&n->log, ROLLBACK_OTHER);
+        return err_set(BUS_ERR_CORRUPT_MESSAGE,
+            "the controller has another entry at index %" PRId64 ", which was committed", index);
+    }
     next->last_index = index + (int64_t)count - 1;
     n->last_term = (int64_t)update->entries.batch[count - 1].term;
     if (payload->entries)

@@ -309,8 +309,14 @@ class Metadata:
 
 def log_state(f):
     f.format_version()
-    names = ("term", "vote", "commit", "first", "last", "snapshot bytes")
-    return {name: f.number("q") for name in names}
+    names = ("term", "vote", "commit", "first", "last", "snapshot bytes", "revision")
+    row = {**{name: f.number("q") for name in names}, "rollback": f.number("b")}
+    return {**row, "peers": [raft_peer(f) for _ in range((len(f.data) - f.at) // 21)]}
+
+
+def raft_peer(f):
+    row = {"raft id": f.number("q"), "node": f.number("i")}
+    return {**row, "revision": f.number("q"), "rollback": f.number("b")}
 
 
 def raft_member(f):

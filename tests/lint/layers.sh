@@ -71,7 +71,7 @@ awk '
         pure = "^(libbus/group/|libbus/producer/append_outcome|" \
             "busd/(metadata|quota)/|busd/partition/producer_state|" \
             "busd/replication/(isr|divergence)|busd/controller/quorum_view|" \
-            "busd/raft/(decisions|diagnosis|heartbeat|metadata_log|proposals|quorum|raft_node)|" \
+            "busd/raft/(decisions|diagnosis|heartbeat|metadata_log|proposals|quorum|raft_node|rollback)|" \
             "busd/storage/cleaner/(compaction_policy|retention_policy|arrivals)|busd/raft/wall_clocks|" \
             "busd/coordinator/group/(group|restore|member_index|join|rebalance|sync|protocol_vote))"
         io = "^(unistd\\.h|fcntl\\.h|pthread\\.h|sys/socket\\.h|base/clock\\.h|runtime/|" \

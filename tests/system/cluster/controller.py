@@ -94,7 +94,7 @@ def lost_log(brokers):
     assert broker.stop() == 0, broker.busd.tail()
     (broker.data / "raft").rename(broker.directory / "raft")
     done = broker.run(*broker.command())
-    assert done.returncode == 1 and "forgotten its votes" in done.stderr, done
+    assert done.returncode == 78 and "forgotten its votes" in done.stderr, done
     (broker.data / "raft").rename(broker.directory / "empty")
     (broker.directory / "raft").rename(broker.data / "raft")
     (broker.data / "meta/data.mdb").unlink()

@@ -304,12 +304,12 @@ test_lost_log(void)
     close_fixture(&fixture);
     remove_tree(path_of(&fixture, "raft"));
     for (int i = 0; i < 2; i++) {
-        CU_ASSERT_EQUAL(try_open(&fixture), -BUS_ERR_CORRUPT_MESSAGE);
+        CU_ASSERT_EQUAL(try_open(&fixture), -BUS_ERR_INVALID_CONFIG);
         CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "forgotten its votes"));
         close_fixture(&fixture);
     }
     remove_tree(path_of(&fixture, "meta"));
-    CU_ASSERT_EQUAL(try_open(&fixture), -BUS_ERR_CORRUPT_MESSAGE);
+    CU_ASSERT_EQUAL(try_open(&fixture), -BUS_ERR_INVALID_CONFIG);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "belongs to other metadata"));
     end(&fixture);
 }

@@ -8,6 +8,7 @@
 #include "base/err.h"
 #include "base/list.h"
 #include "protocol/arena.h"
+#include "raft/quorum_internal.h"
 #include "unit/unit.h"
 
 #include <stdlib.h>
@@ -602,6 +603,152 @@ test_recover(void)
     end();
 }
 
+/* ---- rollbacks ------------------------------------------------------------------------------- */
+
+static struct broker copy;
+
+static void
+copy_broker(struct broker *to, const struct broker *from)
+{
+    for (size_t i = 0; i < KEYS; i++) {
+        buf_fini(&to->disk[i]);
+        if (from->disk[i].length > 0)
+            buf_put(&to->disk[i], from->disk[i].data, from->disk[i].length);
+    }
+    to->state = from->state;
+    to->applied_index = from->applied_index;
+}
+
+/** Returns a broker that is down to the state in `copy`, and frees that. */
+static void
+roll_back(struct broker *b)
+{
+    copy_broker(b, &copy);
+    for (size_t i = 0; i < KEYS; i++)
+        buf_fini(&copy.disk[i]);
+}
+
+/** The broker does not return after a restart either. */
+static void
+expect_stopped(struct broker *b, enum rollback rollback, const struct broker *witness)
+{
+    for (int i = 0; i < 2; i++) {
+        if (i > 0)
+            start(b->node);
+        run(200);
+        CU_ASSERT(status_of(b).rollback == rollback && status_of(b).lease_ms == 0);
+        crash(b);
+    }
+    CU_ASSERT_EQUAL(status_of(witness).members[b->node].fault,
+        rollback == ROLLBACK_OWN ? FAULT_ROLLED_BACK : FAULT_DIVERGED);
+    CU_ASSERT_EQUAL(status_of(witness).rollback, ROLLBACK_NONE);
+}
+
+/** The victim is rolled back as soon as its acknowledgement has committed an entry. */
+static void
+test_rolled_back_disk(void)
+{
+    begin(3, 1);
+    struct broker *controller = controller_of(w.brokers), *victim = next_to(controller, 1);
+    copy_broker(&copy, victim);
+    next_to(controller, 2)->is_paused = true;
+    propose(controller, 'p');
+    while (controller->state.proposals == 0)
+        run(STEP_MS);
+    crash(victim);
+    crash(controller);
+    roll_back(victim);
+    start(controller->node);
+    start(victim->node);
+    expect_stopped(victim, ROLLBACK_OWN, controller);
+
+    struct broker *third = next_to(controller, 2); /* it has heard nothing of all that */
+    third->is_paused = false;
+    run(SESSION_MS);
+    CU_ASSERT(third->state.proposals == 1 && third->state.is_fenced[victim->node]);
+    CU_ASSERT_EQUAL(status_of(third).members[victim->node].fault, FAULT_ROLLED_BACK);
+    end();
+}
+
+/**
+ * Only the controller and the victim have an entry, all brokers restart, and the controller returns
+ * last. The third broker finds the rollback unless it went down before the copy was outdated.
+ */
+static void
+test_rollback_with_all_down(void)
+{
+    for (int has_heard = 0; has_heard <= 1; has_heard++) {
+        begin(3, 1);
+        struct broker *last = controller_of(w.brokers);
+        struct broker *victim = next_to(last, 1), *third = next_to(last, 2);
+        copy_broker(&copy, victim);
+        if (has_heard)
+            propose(last, 'p');
+        run(500);
+        crash(third);
+        propose(last, 'p');
+        run(500);
+        crash(last);
+        crash(victim);
+        roll_back(victim);
+        if (!has_heard) /* the history that these indexes had is lost */
+            memset(w.hashes, 0, sizeof w.hashes);
+        start(victim->node);
+        start(third->node);
+        run(2 * SESSION_MS);
+        CU_ASSERT_EQUAL(status_of(third).controller < 0, has_heard);
+        for (int i = 0; !has_heard && i < 5; i++, run(100))
+            propose(third, 'p');
+        start(last->node);
+        run(SESSION_MS);
+        if (has_heard) {
+            expect_stopped(victim, ROLLBACK_OWN, third);
+            CU_ASSERT_EQUAL(third->state.proposals, 2);
+        } else {
+            expect_stopped(last, ROLLBACK_OTHER, third);
+        }
+        end();
+    }
+}
+
+/** Nothing was written since the snapshot, and the victim is cut off for longer than it lost. */
+static void
+test_rolled_back_memory(void)
+{
+    for (int distance = 0; distance <= 1; distance++) {
+        begin(3, 1);
+        struct broker *victim = next_to(controller_of(w.brokers), distance);
+        int64_t round = victim->quorum->round;
+        run(300);
+        isolate(victim, true, true);
+        run(10);
+        victim->quorum->round = round;
+        run(600);
+        isolate(victim, false, false);
+        run(200);
+        expect_stopped(victim, ROLLBACK_OWN, next_to(victim, 1));
+        end();
+    }
+}
+
+/** A copy with the same votes and entries is as good as the original. */
+static void
+test_current_copy(void)
+{
+    begin(3, 1);
+    struct broker *victim = next_to(controller_of(w.brokers), 1);
+    int64_t writes = victim->writes;
+    copy_broker(&copy, victim);
+    run(10 * SESSION_MS);
+    CU_ASSERT_EQUAL(victim->writes, writes);
+    crash(victim);
+    roll_back(victim);
+    start(victim->node);
+    run(300);
+    expect_healthy(3);
+    end();
+}
+
 static void
 inject_fault(struct broker *b)
 {
@@ -660,6 +807,10 @@ static const struct unit_case cases[] = {
     {"a crash during the second voter's promotion is survived", test_crash_during_promotion},
     {"a standby replaces a voter that has been fenced for a minute", test_voter_is_replaced},
     {"only the survivor with the newest log recovers a lost quorum", test_recover},
+    {"a broker whose disk was rolled back stops", test_rolled_back_disk},
+    {"a rollback while all brokers are down", test_rollback_with_all_down},
+    {"a broker whose memory was rolled back stops", test_rolled_back_memory},
+    {"a copy with the same metadata log is accepted", test_current_copy},
     {"all agree after random faults, and no proposal is applied twice", test_random_faults},
     {NULL, NULL},
 };
