@@ -74,8 +74,8 @@ def frozen_leader():
         # Each partition gets a direct producer, a tunnelled one, or both.
         settings = "acks=all", "worker.pause_us=20000"
         producers = [
-            broker.worker("produce", "t", 3 * broker.node + p, 0, f"worker.partition={p}", *settings)
-            for broker in others
+            host.worker("produce", "t", 3 * host.node + p, 0, f"worker.partition={p}", *settings)
+            for host in others
             for p in range(3)
         ]
         for producer in producers:
