@@ -175,7 +175,7 @@ def record_header(f):
 
 
 def partition(f):
-    row = {name: f.number("i") for name in ("leader", "leader epoch", "epoch")}
+    row = {name: f.number("i") for name in ("leader", "leader epoch", "epoch", "truncation")}
     lists = ("replicas", "in sync", "eligible", "adding")
     return {**row, **{name: f.array("b", f.node) for name in lists}}
 
@@ -265,7 +265,7 @@ def offsets_entry(key, f):
     expect(kind == b"4", f"invalid key {key.hex()}")
     row = {"offset": f.number("q"), "leader epoch": f.number("i")}
     row.update({name: f.number("q") for name in ("committed", "age", "retention")})
-    return {**row, "metadata": f.rest().decode()}
+    return {**row, "read epoch": f.number("i"), "metadata": f.rest().decode()}
 
 
 def producer(f):
