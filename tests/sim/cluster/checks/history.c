@@ -526,6 +526,11 @@ check_electable(struct topic *t, const struct topic_image *image)
         int32_t node = p->replicas[i];
         struct replica_copy *r = &t->replicas[node];
         bool is_in_isr = nodes_contain(p->isr, p->isr_count, node);
+        const struct node_info *info = image_find_node(sim_metadata(), node);
+        bool is_empty = info->is_lost || (info->raft_id != node && info->boots == 0 &&
+                                             uuid_equal(&info->boot, &(struct uuid){0}));
+        SIM_MUST(!is_empty || !nodes_contain(p->eligible, p->eligible_count, node),
+            "R2: %s: node %d is eligible, although its disk was given up", t->name, node);
         /* Only a replica that a fault has hit may lack records, and it must not lead unchecked. */
         bool is_recovering =
             r->has_loss || has_unregistered_boot(node) || (p->comparison.recovering & 1U << i);
