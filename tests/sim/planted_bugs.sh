@@ -241,4 +241,10 @@ plant "let a direct writer see its lost batch as committed" busd/replication/lea
 plant "resolve a lost batch as committed" busd/api/data/resolve_appends.c \
     '!batch_is_placeholder(&header)' 'true' \
     'corrupt batch .* is acknowledged' invalid-batch
+plant "rollback: go on behind the revision that another broker has seen" busd/raft/rollback.c \
+    'in->echo_revision > log->state.revision' 'false' \
+    'no recovery' rollback
+plant "rollback: forget the revisions of the other brokers in a restart" busd/raft/metadata_log.c \
+    'log->peer_count = count;' 'log->peer_count = 0;' \
+    'was rolled back' rollback
 exit "$bad"

@@ -396,6 +396,49 @@ sim_disk_flip_bit(int fd, int64_t position, int bit)
     close(fd);
 }
 
+/* ---- rollbacks ------------------------------------------------------------------------------- */
+
+static void
+copy_tree(int from_dir, const char *from_name, int to_dir, const char *to_name)
+{
+    struct buf content = {0};
+    const struct entry *entry;
+    const struct inode *inode = get_inode(from_dir, from_name);
+    MUST(!inode->is_dir || mkdirat(to_dir, to_name, 0700) == 0);
+    int from = openat(from_dir, from_name, O_RDONLY | O_CLOEXEC);
+    int to =
+        openat(to_dir, to_name, O_CLOEXEC | (inode->is_dir ? O_RDONLY : O_WRONLY | O_CREAT), 0600);
+    MUST(from >= 0 && to >= 0);
+    read_inode(from, inode, &content);
+    for (size_t i = 0; inode->is_dir && (entry = entry_at(&content, i)); i++)
+        copy_tree(from, entry->name, to, entry->name);
+    MUST(inode->is_dir || content.length == 0 ||
+         write(to, content.data, content.length) == (ssize_t)content.length);
+    buf_fini(&content);
+    close(from);
+    close(to);
+}
+
+void
+sim_disk_copy(const struct sim_host *host)
+{
+    char data[PATH_BYTES], copy[PATH_BYTES];
+    snprintf(data, sizeof data, "%s/data", host->dir);
+    snprintf(copy, sizeof copy, "%s-copy", host->dir);
+    copy_tree(AT_FDCWD, data, AT_FDCWD, copy);
+}
+
+void
+sim_disk_roll_back(const struct sim_host *host, const char *part)
+{
+    char data[PATH_BYTES], copy[PATH_BYTES];
+    snprintf(data, sizeof data, "%s/data/%s", host->dir, part);
+    snprintf(copy, sizeof copy, "%s-copy/%s", host->dir, part);
+    sim_remove_tree(data);
+    copy_tree(AT_FDCWD, copy, AT_FDCWD, data);
+    read_tree(NULL, AT_FDCWD, host->dir, get_inode(AT_FDCWD, host->dir));
+}
+
 /* ---- flushes --------------------------------------------------------------------------------- */
 
 void

@@ -54,6 +54,12 @@ void sim_disk_remove_shm(const struct sim_host *host);
 /** Makes a change that a fault has made to a file or a directory survive a power loss. */
 void sim_disk_make_durable(const char *path);
 
+/** Makes a copy of a host's data directory, as the snapshot of a virtual machine does. */
+void sim_disk_copy(const struct sim_host *host);
+
+/** Replaces a part of the data directory, or with "" all of it, by that copy. busd must be down. */
+void sim_disk_roll_back(const struct sim_host *host, const char *part);
+
 /** Empties a disk that busd is not using. */
 void sim_disk_wipe(struct sim_host *host);
 
