@@ -267,6 +267,24 @@ restart_follower(struct replica *replica, int64_t offset, struct peer_replica_da
     out->producer_state.len = (int32_t)(r->records.length - before);
 }
 
+/*
+ * A follower has records of this epoch that its leader lacks, so this host was rolled back together
+ * with its shared memory. What it has appended since then has reused offsets of the epoch.
+ */
+static void
+give_up_rolled_back_log(struct replica *replica, int32_t follower, const struct log_bounds *bounds)
+{
+    trace(TRACE_ERROR,
+        "topic %s partition %d: broker %d has records that this leader has forgotten, probably in "
+        "a rollback to a snapshot; giving up the leadership",
+        replica->topic->name, replica->index, follower);
+    role_report_loss(replica);
+    if (bounds->visible_offset == bounds->end_offset)
+        return;
+    replica->truncation = TRUNCATION_TO_OFFSET;
+    replica->truncation_offset = bounds->visible_offset;
+}
+
 /* Checks the follower's log and opens its stream. Returns false after describing why not. */
 static bool
 start_stream(struct replica *replica, int index, struct replication_peer *peer,
@@ -280,6 +298,10 @@ start_stream(struct replica *replica, int index, struct replication_peer *peer,
     if (log_bounds(log, &bounds) < 0 || log_find_epoch_end(log, epoch, &end) < 0 ||
         (epoch >= 0 && end.leader_epoch < 0))
         return false;
+    if (in->last_epoch == replica->leader_epoch && in->end_offset > bounds.end_offset) {
+        give_up_rolled_back_log(replica, peer->node, &bounds);
+        return false;
+    }
     const struct cleanup_config *cleanup = &log_options(log)->cleanup;
     bool is_stale =
         in->is_stale || (in->may_be_stale && cleanup->compact &&

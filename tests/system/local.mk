@@ -42,6 +42,7 @@ SYSTEM_TESTS = \
 	tests/system/cluster/replace.py \
 	tests/system/cluster/replication.py \
 	tests/system/cluster/reused_offsets.py \
+	tests/system/cluster/rollback.py \
 	tests/system/cluster/routing.py \
 	tests/system/cluster/shrink.py \
 	tests/system/cluster/stale_rights.py \
