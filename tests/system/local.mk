@@ -42,7 +42,6 @@ SYSTEM_TESTS = \
 	tests/system/cluster/replace.py \
 	tests/system/cluster/replication.py \
 	tests/system/cluster/reused_offsets.py \
-	tests/system/cluster/rollback.py \
 	tests/system/cluster/routing.py \
 	tests/system/cluster/shrink.py \
 	tests/system/cluster/stale_rights.py \
@@ -73,6 +72,7 @@ SYSTEM_TESTS = \
 	tests/system/fault/kill_steps.py \
 	tests/system/fault/offsets_crash.py \
 	tests/system/fault/power_loss.py \
+	tests/system/fault/rollback.py \
 	tests/system/fault/shared_memory.py \
 	tests/system/fault/stopped_writer.py \
 	tests/system/fault/stuck_clients.py \
