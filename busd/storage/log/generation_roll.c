@@ -179,8 +179,9 @@ save_generation_number(struct log *log, uint32_t number, int64_t durable_offset)
     /* An unreplicated log cannot wait: it may continue after a gap, which no scan would pass. */
     if (durable_offset >= log->end_offset && !log->flush_failed &&
         (!log_is_replicated(log) || epochs_allow_checkpoint(log))) {
-        if (!log_is_replicated(log))
-            epochs_save_unreplicated(log);
+        int rc = log_is_replicated(log) ? 0 : epochs_save_unreplicated(log);
+        if (rc < 0)
+            return rc;
         checkpoint.segment_base = segments_active(log)->base_offset;
         checkpoint.position = log->end_position;
         checkpoint.durable_offset = log->end_offset;

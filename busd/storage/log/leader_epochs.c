@@ -75,13 +75,19 @@ epochs_note_role(struct log *log)
     return 0;
 }
 
+static int
+remove_file(const struct log *log)
+{
+    int rc = files_remove(log->dir, file_name);
+    return rc < 0 || log->in_memory ? rc : file_sync_dir(log->dir);
+}
+
 int
 epochs_discard(struct log *log)
 {
     log->epoch_count = 0;
     log->epochs_dirty = true;
-    int rc = files_remove(log->dir, file_name);
-    return rc < 0 || log->in_memory ? rc : file_sync_dir(log->dir);
+    return remove_file(log);
 }
 
 int32_t
@@ -286,7 +292,7 @@ replace_file(struct log *log, const struct epoch_entry *epochs, size_t count)
     return rc;
 }
 
-void
+int
 epochs_save_unreplicated(struct log *log)
 {
     int rc = log->epoch_count == 0 ? load_file(log) : 0;
@@ -296,8 +302,11 @@ epochs_save_unreplicated(struct log *log)
     }
     if (rc >= 0 && log->epochs_dirty && !log->epochs_saving && log->has_epochs_file)
         rc = replace_file(log, log->epochs, log->epoch_count);
-    if (rc < 0)
-        trace(TRACE_WARNING, "%s: cannot save the leader epochs: %s", log->name, err_text());
+    if (rc >= 0)
+        return 0;
+    trace(TRACE_WARNING, "%s: cannot save the leader epochs: %s", log->name, err_text());
+    /* This works on a full disk. Without the file, the epochs are rebuilt from the segments. */
+    return remove_file(log);
 }
 
 int

@@ -36,9 +36,10 @@ epochs_allow_checkpoint(const struct log *log)
 
 /**
  * Saves the epochs of an unreplicated log, even before epochs_load(), so that a new shm generation
- * can advance the checkpoint. A failure is logged. Requires log->mutex.
+ * can advance the checkpoint. If that fails, it deletes their outdated file. Returns 0, or an error
+ * if that file may remain. Requires log->mutex.
  */
-void epochs_save_unreplicated(struct log *log);
+int epochs_save_unreplicated(struct log *log);
 
 /** Saves the leader epochs if they changed. Requires log->maintenance_lock, but not log->mutex. */
 int epochs_save(struct log *log);
