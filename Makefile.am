@@ -181,10 +181,11 @@ check-sanitizers:
 
 # A test is a program, a shell script (.sh) or a Python script (.py); tests/lib/driver.sh describes
 # the output format. Tests find the source and build trees through top_srcdir and top_builddir.
+# make forwards SIGTERM only to its children, so no shell may remain between it and the driver.
 TEST_EXTENSIONS = .sh .py
 SH_LOG_COMPILER = $(BASH)
 PY_LOG_COMPILER = $(PYTHON)
-LOG_DRIVER = $(BASH) $(srcdir)/tests/lib/driver.sh
+LOG_DRIVER = exec $(BASH) $(srcdir)/tests/lib/driver.sh
 SH_LOG_DRIVER = $(LOG_DRIVER)
 PY_LOG_DRIVER = $(LOG_DRIVER)
 AM_TESTS_ENVIRONMENT = \
@@ -225,15 +226,17 @@ list-distfiles:
 .PHONY: all-for-check check-quick check-sanitizers list-distfiles soak soak-cluster
 
 # Replaces the rule of automake, to end with one line that counts all test cases. With RESUME=yes,
-# a test that passed in its last run is not run again.
+# a test is not run again if its last run had no failure and no unexpected skip. The inner make has
+# a line of its own, so that it receives SIGTERM. If it fails, summary.sh finds a result that is bad
+# or missing.
 check-TESTS: $(check_PROGRAMS) $(check_LTLIBRARIES)
-	@rm -f $(TEST_SUITE_LOG); status=0; \
+	@rm -f $(TEST_SUITE_LOG); \
 	for test in $(TEST_LOGS:.log=); do \
-		if test '$(RESUME)' = yes && grep -qs '^:global-test-result: PASS' $$test.trs; \
+		if test '$(RESUME)' = yes && grep -qs '^:recheck: no' $$test.trs; \
 		then touch $$test.log $$test.trs; else rm -f $$test.log $$test.trs; fi; \
-	done; \
-	$(MAKE) $(AM_MAKEFLAGS) $(TEST_SUITE_LOG) || status=$$?; \
-	$(BASH) $(srcdir)/tests/lib/summary.sh $(TEST_LOGS) && exit $$status
+	done
+	-@$(MAKE) $(AM_MAKEFLAGS) $(TEST_SUITE_LOG)
+	@$(BASH) $(srcdir)/tests/lib/summary.sh $(TEST_LOGS)
 
 clean-local:
 	rm -rf asan tsan tests/fuzz/broken

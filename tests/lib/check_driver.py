@@ -38,6 +38,7 @@ try:
     while True:
         select.select([], [], [], 1)
 finally:
+    select.select([], [], [], 0.5)  # removing files takes time
     open("cleaned", "w").close()
 """
 
@@ -87,6 +88,15 @@ def unexpected_skips_fail():
     assert (status, lines[-1]) == (1, "0 passed, 1 failed, 0 skipped"), lines
 
 
+def unexpected_skips_run_again():
+    """RESUME=yes omits the tests with ":recheck: no"."""
+    for reason, recheck in ("a sanitizer interferes", "no"), ("mounting requires root", "yes"):
+        script = f"tap.case('first', True); tap.skip('second', '{reason}'); tap.done()"
+        with driver(script) as (process, directory):
+            process.wait()
+            assert f":recheck: {recheck}" in (directory / "t.trs").read_text(), reason
+
+
 def early_exit_fails():
     for script in "", "tap.done()", "tap.case('first', True); sys.exit(0)":
         status, lines = summary(script)
@@ -119,9 +129,11 @@ def hanging_test_fails():
 
 tap.run("the summary counts skipped cases by their reason", skips_are_counted)
 tap.run("with SHMBUS_CHECK=whole, an unexpected skip fails", unexpected_skips_fail)
+tap.run("a test with an unexpected skip runs again on resuming", unexpected_skips_run_again)
 tap.run("a test that exits early fails", early_exit_fails)
 tap.run("a test that hangs fails", hanging_test_fails)
 tap.run("no process outlives a test that passes", passed_test_leaves_nothing)
 tap.run("no process outlives Ctrl-C", interrupted_test_leaves_nothing, os.killpg, signal.SIGINT)
+tap.run("no process outlives SIGTERM", interrupted_test_leaves_nothing, os.killpg, signal.SIGTERM)
 tap.run("no process outlives the driver", interrupted_test_leaves_nothing, os.kill, signal.SIGKILL)
 tap.done()

@@ -6,7 +6,8 @@
 # A test may print one line per case, "ok - name" (optionally followed by "# SKIP reason") or
 # "not ok - name"; each counts as a separate result. A test that prints no such line is a single
 # case, and its exit status decides: 0 passed, 77 skipped (its last line is the reason), anything
-# else failed. A Python test must end with the plan "1..N", which shows that it did not exit early.
+# else failed. Python tests and the unit tests must end with the plan "1..N", which shows that they
+# did not exit early.
 #
 # SHMBUS_CHECK=whole   a skipped case fails, unless expected_skips lists the reason
 # SHMBUS_TEST_LIMIT_S  the time limit in seconds, after which a test fails (1200)
@@ -42,6 +43,7 @@ counts=$(LC_ALL=C awk -v status="$status" -v test="$test_name" -v trs="$trs_file
         printf ":test-result: %s %s\n", kind, name >trs
     }
     function skip(name, reason) {
+        unexpected_skips += !(reason in is_expected)
         if (check == "whole" && !(reason in is_expected))
             result("FAIL", name ": skipped, which SHMBUS_CHECK=whole forbids: " reason)
         else
@@ -68,13 +70,13 @@ counts=$(LC_ALL=C awk -v status="$status" -v test="$test_name" -v trs="$trs_file
             skip(test, last_line)
         else if (status != 0 && (status != 1 || !count["FAIL"]))
             result("FAIL", status == 124 ? "timed out" : "exit status " status)
-        else if (test ~ /\.py$/ && (cases == 0 || planned != cases))
+        else if (test ~ /\.py$|\/unit$/ && (cases == 0 || planned != cases))
             result("FAIL", "reported " cases " cases, but did not end with the plan 1.." cases)
         else if (cases == 0)
             result("PASS", test)
         overall = count["FAIL"] ? "FAIL" : count["PASS"] ? "PASS" : "SKIP"
         printf ":global-test-result: %s\n", overall >trs
-        printf ":recheck: %s\n", overall == "FAIL" ? "yes" : "no" >trs
+        printf ":recheck: %s\n", overall == "FAIL" || unexpected_skips ? "yes" : "no" >trs
         printf ":copy-in-global-log: %s\n", overall == "FAIL" ? "yes" : "no" >trs
         print overall, count["PASS"] + 0, count["FAIL"] + 0, count["SKIP"] + 0
     }' "$log_file")

@@ -21,9 +21,10 @@ PR_SET_CHILD_SUBREAPER = 36
 SIGNALS = {signal.SIGCHLD, signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM}
 
 
-def wait_for_exit(test, seconds):
+def wait_for_exit(test, seconds, signals):
     """Returns the exit status of the test, as a shell reports it. Raises TimeoutError after
-    `seconds`, and InterruptedError after a signal. Also reaps the processes that it adopts."""
+    `seconds`, and InterruptedError after one of `signals`. Also reaps the processes that it
+    adopts."""
     deadline = time.monotonic() + seconds
     while True:
         pid, status = os.waitpid(-1, os.WNOHANG)
@@ -31,7 +32,7 @@ def wait_for_exit(test, seconds):
             code = os.waitstatus_to_exitcode(status)
             return code if code >= 0 else 128 - code
         if pid == 0:
-            received = signal.sigtimedwait(SIGNALS, max(deadline - time.monotonic(), 0))
+            received = signal.sigtimedwait(signals, max(deadline - time.monotonic(), 0))
             if not received:
                 raise TimeoutError
             if received.si_signo != signal.SIGCHLD:
@@ -39,9 +40,11 @@ def wait_for_exit(test, seconds):
 
 
 def interrupt(test):
+    """Further signals do not shorten the wait: one that is sent to the process group also ends the
+    parent, which causes a second one."""
     os.killpg(test, signal.SIGINT)
-    with contextlib.suppress(TimeoutError, InterruptedError):
-        wait_for_exit(test, GRACE_S)
+    with contextlib.suppress(TimeoutError):
+        wait_for_exit(test, GRACE_S, {signal.SIGCHLD})
 
 
 def children():
@@ -71,7 +74,7 @@ def main():
         command[0], command, os.environ, setpgroup=0, setsigmask=(), setsigdef=defaults
     )
     try:
-        return wait_for_exit(test, seconds)
+        return wait_for_exit(test, seconds, SIGNALS)
     except TimeoutError:
         print(f"# timed out after {seconds} s", flush=True)
         interrupt(test)

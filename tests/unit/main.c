@@ -86,6 +86,7 @@ main(int argc, char **argv)
     unsigned failed = CU_get_number_of_tests_failed() + CU_get_number_of_suites_failed();
     printf("# %u cases, %u failed, %u assertions\n", CU_get_number_of_tests_run(), failed,
         CU_get_number_of_asserts());
+    printf("1..%u\n", CU_get_number_of_tests_run());
     CU_cleanup_registry();
     return failed == 0 ? 0 : 1;
 }
