@@ -175,7 +175,7 @@ TSAN_NEEDS = tests/unit/unit tests/system/client/host tests/system/fault/hostile
 EXTRA_DIST += tests/sanitizers.sh
 
 check-sanitizers:
-	SHMBUS_TEST_LIMIT_S=3600 $(MAKE) $(AM_MAKEFLAGS) check TESTS=tests/sanitizers.sh
+	exec env SHMBUS_TEST_LIMIT_S=3600 $(MAKE) $(AM_MAKEFLAGS) check TESTS=tests/sanitizers.sh
 
 # ---- running the tests --------------------------------------------------------------------------
 

@@ -103,6 +103,12 @@ def early_exit_fails():
         assert status == 1 and any("the plan" in line for line in lines), (script, lines)
 
 
+def unwritten_result_fails():
+    """As on a full disk, the driver leaves the file of results empty."""
+    status, lines = summary("os.remove('t.log'); tap.case('first', False); tap.done()")
+    assert (status, lines) == (1, ["NO RESULT: t", "0 passed, 1 failed, 0 skipped"]), lines
+
+
 def is_running(pid_file):
     return os.path.exists(f"/proc/{int(pid_file.read_text())}")
 
@@ -131,9 +137,11 @@ tap.run("the summary counts skipped cases by their reason", skips_are_counted)
 tap.run("with SHMBUS_CHECK=whole, an unexpected skip fails", unexpected_skips_fail)
 tap.run("a test with an unexpected skip runs again on resuming", unexpected_skips_run_again)
 tap.run("a test that exits early fails", early_exit_fails)
+tap.run("a test whose result cannot be written fails", unwritten_result_fails)
 tap.run("a test that hangs fails", hanging_test_fails)
 tap.run("no process outlives a test that passes", passed_test_leaves_nothing)
 tap.run("no process outlives Ctrl-C", interrupted_test_leaves_nothing, os.killpg, signal.SIGINT)
 tap.run("no process outlives SIGTERM", interrupted_test_leaves_nothing, os.killpg, signal.SIGTERM)
+tap.run("no process outlives SIGKILL", interrupted_test_leaves_nothing, os.killpg, signal.SIGKILL)
 tap.run("no process outlives the driver", interrupted_test_leaves_nothing, os.kill, signal.SIGKILL)
 tap.done()

@@ -33,8 +33,12 @@ if [ -z "$test_name" ] || [ -z "$log_file" ] || [ -z "$trs_file" ] || [ $# -eq 0
 fi
 
 started=$(date +%s)
-"${PYTHON:-python3}" -I "$here/supervise.py" "${SHMBUS_TEST_LIMIT_S:-1200}" "$@" >"$log_file" 2>&1 </dev/null
+"${PYTHON:-python3}" -I "$here/supervise.py" "${SHMBUS_TEST_LIMIT_S:-1200}" "$@" >"$log_file" 2>&1 </dev/null &
+# supervise.py leaves this process group, so it does not receive the signals that are sent to it.
+trap 'kill $!; wait; exit 130' HUP INT QUIT TERM
+wait $!
 status=$?
+trap - HUP INT QUIT TERM
 
 counts=$(LC_ALL=C awk -v status="$status" -v test="$test_name" -v trs="$trs_file" \
     -v check="${SHMBUS_CHECK-}" -v expected_skips="$here/expected_skips" '

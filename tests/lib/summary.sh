@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # Prints the summary of `make check`: the logs of the failed tests, the reasons for skipped cases,
 # and then "N passed, N failed, N skipped".
-# A test without a result (because the build broke before it ran) counts as failed.
+# A test without a result (because the build broke, or the disk was full) counts as failed.
 #
 # Usage: summary.sh TEST.log...   Run in the build directory. Exits with 1 if anything failed.
 set -u
@@ -10,8 +10,8 @@ set -u
 passed=0 failed=0 bad=() skips=()
 for log in "$@"; do
     trs=${log%.log}.trs
-    if [ ! -f "$trs" ]; then
-        echo "NOT RUN: ${log%.log}"
+    if ! grep -qs '^:global-test-result: ' "$trs"; then
+        echo "NO RESULT: ${log%.log}"
         failed=$((failed + 1))
         continue
     fi

@@ -40,8 +40,8 @@ def wait_for_exit(test, seconds, signals):
 
 
 def interrupt(test):
-    """Further signals do not shorten the wait: one that is sent to the process group also ends the
-    parent, which causes a second one."""
+    """Further signals do not shorten the wait: the parent forwards one, and causes another if it
+    then exits."""
     os.killpg(test, signal.SIGINT)
     with contextlib.suppress(TimeoutError):
         wait_for_exit(test, GRACE_S, {signal.SIGCHLD})
@@ -68,6 +68,7 @@ def main():
     prctl = ctypes.CDLL(None).prctl
     prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     prctl(PR_SET_PDEATHSIG, signal.SIGHUP, 0, 0, 0)
+    os.setpgid(0, 0)  # to survive a SIGKILL that is sent to the process group of make
     # Python ignores SIGPIPE and SIGXFSZ, and a background job of a script ignores SIGINT.
     defaults = {*SIGNALS, signal.SIGPIPE, signal.SIGXFSZ}
     test = os.posix_spawnp(
