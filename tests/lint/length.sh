@@ -5,12 +5,18 @@
 
 function_lines_max=70
 file_lines_max=1000
+private_header_lines_max=400 # a longer one serves several modules
 bad=0
 
 while IFS= read -r file; do
     lines=$(wc -l <"$file")
-    if [ "$lines" -gt "$file_lines_max" ]; then
-        echo "$file: $lines lines, the limit is $file_lines_max"
+    case $file in
+    libbus/bus/*) limit=$file_lines_max ;;
+    libbus/*.h | busd/*.h | tools/*.h) limit=$private_header_lines_max ;;
+    *) limit=$file_lines_max ;;
+    esac
+    if [ "$lines" -gt "$limit" ]; then
+        echo "$file: $lines lines, the limit is $limit"
         bad=1
     fi
 done < <(files '*.[ch]' '*.[ch]pp' '*.rs' '*.py' '*.sh' '*.def' quickstart)
