@@ -315,6 +315,32 @@ test_unsaved_epoch(void)
     }
 }
 
+/* The first reboot advances the checkpoint past the new epoch, which the file must not then hide.
+ */
+static void
+test_unsavable_epoch(void)
+{
+    struct storage_fixture fixture;
+    struct log_epoch_end end;
+    fixture_init(&fixture);
+    fixture.options.leader_epoch = 2;
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    fixture_append(&fixture, 5, 10, 1);
+    fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL_FATAL(mkdir(fixture_path(&fixture, "leader-epoch-checkpoint.new"), 0700), 0);
+    log_set_leader_epoch(fixture.log, 4);
+    fixture_append(&fixture, 5, 10, 1);
+    fixture.options.leader_epoch = 4;
+    CU_ASSERT_EQUAL(log_manager_final_flush(fixture.manager, 10000), 0);
+    for (int i = 0; i < 2; i++) {
+        fixture_reboot(&fixture);
+        CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    }
+    CU_ASSERT_EQUAL(log_find_epoch_end(fixture.log, 2, &end), 0);
+    CU_ASSERT_EQUAL(end.end_offset, 5);
+    fixture_fini(&fixture);
+}
+
 /* The saved epoch has lost its only records, so its successor starts at the same offset. */
 static void
 test_replaced_epoch(void)
@@ -918,6 +944,7 @@ static const struct unit_case cases[] = {
     {"leader epochs are tracked and persisted", test_epochs},
     {"an epoch that was not saved is found after a crash", test_unsaved_epoch},
     {"so is one that replaces the only saved epoch", test_replaced_epoch},
+    {"so is one that cannot be saved", test_unsavable_epoch},
     {"DeleteRecords advances the log start offset", test_delete_records},
     {"a durable read stops at the durable offset", test_durable_and_isolation},
     {"reads stop at the high watermark", test_high_watermark},
