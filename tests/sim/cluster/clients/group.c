@@ -54,7 +54,7 @@ static struct reader {
 static int32_t
 known_epoch(const struct sim_connection *c, int topic)
 {
-    const struct broker *broker = sim_broker(c->node);
+    const struct broker *broker = c->node >= 0 ? sim_broker(c->node) : NULL;
     const struct metadata_image *image = broker ? &broker->controller->image : NULL;
     const struct topic_image *found = image ? image_find_topic(image, sim_topic_name(topic)) : NULL;
     return found ? image_leader_epoch(image, found->partitions) : -1;
