@@ -406,6 +406,9 @@ def epoch_after_reboot(bus, own):
     it."""
     fixture.create(own, "t")
     fill(own, "t", 2)
+    # A log without a checkpoint cannot tell a reboot from another loss, and starts a further epoch.
+    assert bus.stop() == 0
+    bus.start()
     bus.kill()
     bus.start(preexec=harness.fake_reboot(bus.directory))
     bus.address = bus.kafka()[0] if bus.transport == "tcp" else bus.socket

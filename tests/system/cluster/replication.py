@@ -12,6 +12,7 @@ import sys
 import time
 
 import cluster
+import cluster_load
 import harness
 import tap
 
@@ -366,9 +367,16 @@ def invalid_direct_batch(brokers):
             segment.seek(segment.read().index(b"invalid") - 67 + 12)
             segment.write((99).to_bytes(4, "big"))
         a.start()
-        t.wait(c, leader=a, isr=[a, c])
-        t.produce(a, batch(b"next"))
-        t.wait_stored([a, c], ["valid", "next"])
+        t.wait(c, leader=c, isr=[a, c])
+        assert t.produce(c, batch(b"next")) == 2
+        t.wait_stored([a, c], ["valid", "invalid", "next"])
+
+        def epochs(broker):
+            stored = cluster_load.stored_batches(broker, t.name, 0)
+            return [int.from_bytes(raw[12:16], "big") for _, raw in stored]
+
+        assert epochs(a) == [0, 0, 0], epochs(a)
+        harness.until(lambda: epochs(c) == [0, 0, 0], "the repair of the leader's batch")
 
 
 def full_follower(brokers):
@@ -435,7 +443,7 @@ def main():
             ("a restart within the grace keeps the leader and its epoch", restart_keeps_the_epoch),
             ("a leader that has lost its files steps down", lost_log),
             ("a leader whose flush fails steps down", failed_flush),
-            ("an invalid batch of a direct writer is truncated", invalid_direct_batch),
+            ("the wrong epoch of a direct writer is corrected", invalid_direct_batch),
             ("a follower with a full disk leaves the ISR and returns", full_follower),
             ("a follower that missed a cleanup copies the log again", cleanup),
         ):

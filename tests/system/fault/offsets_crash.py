@@ -16,6 +16,7 @@ from disk import Disk
 
 GROUPS = 6
 KILLS = 14
+RECORDS = 100_000  # more than the commits of any group
 COMMIT, FETCH = 8, 9
 CALLS = ("fdatasync", "any", "pwrite")
 # The steps of an LMDB transaction: write the pages, flush them, and write the meta page.
@@ -150,6 +151,8 @@ def crash_during_save(loses_power):
         disk, when = Disk(bus), bus.directory / "now"
         disk.start()
         bus.busctl("topic", "create", "t")
+        # After a power loss, a group resumes no later than at the end of the log.
+        bus.busctl("produce", "t", stdin="x\n" * RECORDS)
         for seed, step in enumerate(SAVE_STEPS):
             assert bus.stop() == 0
             disk.start(f"{step}:1:kill", when)

@@ -68,12 +68,18 @@ def segments(broker, topic, partition):
 
 def stored_batches(broker, topic, partition):
     """Returns the base offset and the bytes of each batch in a replica's segment files."""
-    paths = segments(broker, topic, partition)
+    while True:
+        paths = segments(broker, topic, partition)
+        try:
+            contents = [path.read_bytes() for path in paths]
+            break
+        except FileNotFoundError:  # the broker has deleted a segment since the listing
+            continue
     # A truncated segment ends where the next one begins, whatever else it holds.
     limits = [int(path.stem) for path in paths[1:]] + [1 << 63]
     batches = []
-    for path, limit in zip(paths, limits):
-        raw, at = path.read_bytes(), 0
+    for raw, limit in zip(contents, limits):
+        at = 0
         while at + 12 <= len(raw):
             offset, length = struct.unpack_from(">qi", raw, at)
             if length <= 0 or offset >= limit:
