@@ -149,14 +149,17 @@ corruption_error(struct cursor *cursor, const char *reason)
         (long long)cursor->offset, cursor->position, reason);
 }
 
-/* Returns true if a closed segment, read to its end, lacks records that another replica has. */
+/*
+ * Returns true if a closed segment, read to its end, lacks records that another replica has.
+ * Compaction leaves no such gap, because it keeps the last batch of a segment.
+ */
 static bool
 lacks_last_batches(const struct cursor *cursor)
 {
     /* Relaxed: busd sets the flags before it passes a segment to which they apply. */
     uint32_t flags = atomic_load_explicit(&cursor->mapping->control->flags, memory_order_relaxed);
     return cursor->offset < cursor->segment->next_offset && (flags & SHM_FLAG_REPLICATED) &&
-           !(flags & (SHM_FLAG_COMPACTED | SHM_FLAG_OFFSET_GAPS));
+           !(flags & SHM_FLAG_MIRROR);
 }
 
 /* Checks the control page for more data once everything known has been read. */

@@ -41,14 +41,13 @@ log_check_range(struct log *log, const struct shm_tail *tail, int64_t offset)
 /*
  * Fails if a closed segment of a replica ends before `offset`, as when its file was truncated
  * between two batches or the next file is missing. Another replica has those records, so they are
- * not skipped.
+ * not skipped. Compaction leaves no such gap, because it keeps the last batch of a segment.
  */
 static int
 check_segment_end(
     struct log *log, struct segment *segment, int64_t offset, struct batch_reader *reader)
 {
-    if (!log_is_replicated(log) || log_has_gaps(log) || offset < segment->base_offset ||
-        offset >= segment->next_offset)
+    if (!log_is_replicated(log) || offset < segment->base_offset || offset >= segment->next_offset)
         return READER_END;
     log_report_corruption(log, segment, offset);
     reader->batch.base_offset = segment->next_offset; /* as for any corrupt range */

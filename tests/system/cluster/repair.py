@@ -189,6 +189,27 @@ def compacted_log():
     assert stored(victim, "d") == originals["d"]
 
 
+def compacted_log_loses_segment(topic, is_leader):
+    """Compaction keeps the last batch of each segment, so it does not explain such a gap."""
+    set_interval(0)
+    settings = ("-c", "cleanup.policy=compact", "-c", "segment.bytes=1048576")
+    leader.busctl("topic", "create", topic, "-r", 3, *settings)
+    keys = [f"key{n}" for n in range(8)]
+    for key in keys:
+        leader.busctl("produce", topic, "-k", ":", stdin=f"{key}:" + "v" * 400000 + "\n")
+    victim = brokers.leader(topic) if is_leader else brokers.others(brokers.leader(topic))[0]
+    originals[topic] = stored(victim, topic)
+    for broker in brokers:
+        assert broker.stop() == 0, broker.busd.tail()
+    os.truncate(cluster_load.segments(victim, topic, 0)[1], 0)
+    for broker in brokers:
+        broker.start()
+    brokers.wait_healthy()
+    assert victim.busctl("consume", "-e", "-f", "%k\n", topic).stdout.split() == keys
+    brokers.until(lambda: stored(victim, topic) == originals[topic], "the repair")
+    brokers.wait_healthy()
+
+
 def move(topic, *replicas):
     partitions = [{"PartitionIndex": 0, "Replicas": [broker.node for broker in replicas]}]
     topics = [{"Name": topic, "Partitions": partitions}]
@@ -307,6 +328,8 @@ with cluster.Cluster(3, settings=SETTINGS) as brokers:
     tap.run("a repair resumes after a write error and a crash", repair_is_interrupted)
     tap.run("a compacted leader that cannot be repaired is copied", compacted_replica_is_copied)
     tap.run("a compacted log has no corruption, and takes an exact fit", compacted_log)
+    tap.run("a compacted follower restores a segment", compacted_log_loses_segment, "h", False)
+    tap.run("a compacted leader restores a segment", compacted_log_loses_segment, "i", True)
     tap.run("corruption that the cleaner finds is repaired", cleaner_finds_corruption)
     tap.run("a leader that cannot be repaired blocks no new replica", move_waits_for_repair)
     tap.run("a coordinator does not skip a corrupt commit", coordinator_awaits_repair)
