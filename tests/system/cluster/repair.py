@@ -206,6 +206,7 @@ def compacted_log_loses_segment(topic, is_leader):
         broker.start()
     brokers.wait_healthy()
     assert victim.busctl("consume", "-e", "-f", "%k\n", topic).stdout.split() == keys
+    set_interval(200)
     brokers.until(lambda: stored(victim, topic) == originals[topic], "the repair")
     brokers.wait_healthy()
 
