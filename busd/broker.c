@@ -134,7 +134,7 @@ open_partitions(struct broker *broker, const struct broker_options *options)
         .tasks = broker->tasks,
         .controller = deps->controller,
         .manager = deps->manager,
-        .flusher = options->flusher,
+        .worker = options->checkpointer,
     };
     rc = log_cache_init(&broker->cache);
     return rc < 0 ? rc : trackers_new(&trackers, &broker->trackers);
@@ -166,7 +166,7 @@ open_coordinators(struct broker *broker, const struct broker_options *options)
         .tasks = broker->tasks,
         .controller = deps->controller,
         .cache = &broker->cache,
-        .worker = options->flusher,
+        .worker = options->checkpointer,
     };
     int rc = offsets_open(&offsets, &broker->offsets);
     if (rc < 0)

@@ -19,8 +19,9 @@ struct broker_options {
     struct loop *loop;   /* for wake-ups from other threads; NULL: poll */
     /** Requests task_queue_run(broker->tasks); see struct task_queue_options. Gets api.context. */
     void (*arm)(void *context, int64_t deadline_mono_ms);
-    struct worker *flusher; /* flushes for acks=all */
-    struct worker *deleter; /* removes files of deleted topics */
+    struct worker *flusher;      /* flushes the logs */
+    struct worker *checkpointer; /* saves producer state and offsets; one thread */
+    struct worker *deleter;      /* removes files of deleted topics */
 };
 
 struct broker {
@@ -43,7 +44,7 @@ struct broker {
 int broker_open(struct broker *broker, const struct broker_options *options);
 
 /**
- * Saves pending state, waits for the flusher and the deleter, and closes the logs. All sessions
+ * Saves pending state, waits for the workers, and closes the logs. All sessions
  * must have ended, and the controller must not commit further changes. Does nothing to a broker
  * that is zeroed or already closed. Blocks: for the disk.
  */

@@ -48,6 +48,7 @@
 enum {
     MAINTENANCE_TICK_MS = 1000,    /* interval between passes over all logs */
     MAINTENANCE_RETRY_MS = 5,      /* delay after a pass that left work undone */
+    FLUSH_THREADS_MAX = 32,        /* the background flushes take at most a quarter */
     WORKER_JOBS_MAX = 65536,       /* one per pending partition flush or deleted topic */
     AUTH_JOBS_MAX = 1000,          /* queued password checks; a few seconds of work */
     FINAL_FLUSH_TIMEOUT_MS = 2000, /* time limit for indexing the logs at shutdown */
@@ -80,10 +81,11 @@ struct daemon {
     struct http_server *http; /* NULL without an http.listener */
     struct loop_timer *api_timer;
     struct loop_signal *on_term, *on_int, *on_hup;
-    struct worker *flusher;
-    struct worker *deleter;     /* deletes the files of deleted topics and segments */
-    struct worker *validator;   /* validates large produced batches */
-    struct worker *auth_worker; /* verifies SASL/PLAIN passwords */
+    struct worker *flusher;      /* the pool that flushes all logs */
+    struct worker *checkpointer; /* starts the background flushes; saves snapshots */
+    struct worker *deleter;      /* deletes the files of deleted topics and segments */
+    struct worker *validator;    /* validates large produced batches */
+    struct worker *auth_worker;  /* verifies SASL/PLAIN passwords */
     /* NULL until the thread runs; any thread that uses storage may wake it. Stored with release and
      * loaded with acquire, so a thread that sees the pointer sees an initialized worker. */
     struct worker *_Atomic maintenance;
@@ -92,7 +94,6 @@ struct daemon {
     struct loop_timer *idle_scan_timer;
     struct idle_scan idle_scan;
     int64_t last_full_pass_ms; /* maintenance thread: time of the last pass over all logs */
-    bool flush_failed;         /* flusher: the error was logged */
     bool trash_failed;         /* deleter: the error was logged */
     bool backup_failed;        /* maintenance thread: the error was logged */
     int failure;               /* the error that stopped the loop, or 0 */
@@ -203,12 +204,12 @@ wake_maintenance(void *context)
         worker_wake(maintenance);
 }
 
-/** Wakes the flusher for a pending flush. Thread: maintenance, which stops before the flusher. */
+/** Starts a background flush early. Thread: maintenance, which stops before the checkpointer. */
 static void
 wake_flusher(void *context)
 {
     struct daemon *d = context;
-    worker_wake(d->flusher);
+    worker_wake(d->checkpointer);
 }
 
 /**
@@ -238,6 +239,7 @@ start_storage(struct daemon *d)
     struct log_manager_options options = {
         .data_dir = d->data_dir,
         .checkpoints = {load_checkpoint, save_checkpoints, drop_checkpoint, d},
+        .flusher = d->flusher,
         .wake_maintenance = wake_maintenance,
         .wake_cleaner = wake_cleaner,
         .wake_flusher = wake_flusher,
@@ -308,9 +310,9 @@ static void
 apply_settings(struct daemon *d)
 {
     set_trace_level(effective_settings(d));
-    if (d->flusher)
+    if (d->checkpointer)
         worker_tick_every(
-            d->flusher, settings_int(effective_settings(d), BROKER_FLUSH_INTERVAL_MS));
+            d->checkpointer, settings_int(effective_settings(d), BROKER_FLUSH_INTERVAL_MS));
     if (d->server)
         server_configure(d->server);
     struct maintenance_config config = maintenance_config_from_settings(effective_settings(d));
@@ -397,10 +399,10 @@ trace_error_once(bool *logged, int rc)
 }
 
 static void
-run_flusher(void *context)
+start_background_flushes(void *context)
 {
     struct daemon *d = context;
-    trace_error_once(&d->flush_failed, log_manager_flush(d->manager));
+    (void)log_manager_flush(d->manager); /* it logs its errors */
 }
 
 static void
@@ -426,11 +428,8 @@ run_maintenance(void *context)
 static int
 start_flusher(struct daemon *d)
 {
-    struct worker_options options = {.name = "busd-flusher",
-        .tick_ms = settings_int(effective_settings(d), BROKER_FLUSH_INTERVAL_MS),
-        .tick = run_flusher,
-        .context = d,
-        .jobs_max = WORKER_JOBS_MAX};
+    struct worker_options options = {
+        .name = "busd-flusher", .jobs_max = WORKER_JOBS_MAX, .threads_max = FLUSH_THREADS_MAX};
     return worker_start(&options, &d->flusher);
 }
 
@@ -438,6 +437,24 @@ static void
 stop_flusher(struct daemon *d)
 {
     worker_stop(&d->flusher);
+}
+
+static int
+start_checkpointer(struct daemon *d)
+{
+    struct worker_options options = {.name = "busd-checkpoint",
+        .tick_ms = settings_int(effective_settings(d), BROKER_FLUSH_INTERVAL_MS),
+        .tick = start_background_flushes,
+        .context = d,
+        .jobs_max = WORKER_JOBS_MAX};
+    return worker_start(&options, &d->checkpointer);
+}
+
+static void
+stop_checkpointer(struct daemon *d)
+{
+    worker_stop(&d->checkpointer);
+    worker_drain(d->flusher); /* a background flush uses the metastore */
 }
 
 static void
@@ -667,6 +684,7 @@ start_api(struct daemon *d)
         .arm = arm_api_timer,
         .loop = d->loop,
         .flusher = d->flusher,
+        .checkpointer = d->checkpointer,
         .deleter = d->deleter};
     user_cache_init(&d->user_cache);
     int rc = loop_timer_new(d->loop, on_api_timer, d, &d->api_timer);
@@ -888,12 +906,13 @@ static const struct component components[] = {
     {start_process, NULL},
     {start_directories, NULL},
     {start_loop, stop_loop},
+    {start_flusher, stop_flusher},
     {start_storage, stop_storage},
     {check_environment, NULL},
     {start_metastore, stop_metastore},
     {start_controller, stop_controller},
     {open_transport, close_transport},
-    {start_flusher, stop_flusher},
+    {start_checkpointer, stop_checkpointer},
     {start_deleter, stop_deleter},
     {start_auth_worker, stop_auth_worker},
     {start_validator, stop_validator},

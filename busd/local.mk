@@ -256,6 +256,7 @@ libbusd_la_SOURCES += \
 	busd/storage/recovery/verify_tail.c
 
 libbusd_la_SOURCES += \
+	busd/storage/manager/background_flush.c \
 	busd/storage/manager/clock_monitor.c \
 	busd/storage/manager/clock_monitor.h \
 	busd/storage/manager/compaction.c \

@@ -501,7 +501,7 @@ start_flush(struct cached_log *log)
     log->flush.offset = log->flush.target;
     log->flush.target = 0;
     log->flush.is_truncated = false;
-    if (worker_post(log->flusher ? log->flusher : log->cache->flusher, flush_job, log) < 0) {
+    if (worker_post(log->cache->flusher, flush_job, log) < 0) {
         log->flush.target = log->flush.offset; /* the waiting request retries when woken */
         return;
     }

@@ -57,7 +57,6 @@ struct cached_log {
      */
     int64_t truncated_to;
     struct replica *replica;  /* set by replication, which pins the log; NULL if unreplicated */
-    struct worker *flusher;   /* borrowed; NULL: that of the cache */
     uint64_t revoked_in_pass; /* last reauthorization pass that revoked it */
     int readers;              /* requests waiting for records; each holds a pin */
     struct watch_item *watch; /* NULL if no request waits or the watch failed */

@@ -548,7 +548,7 @@ save_all(struct producer_trackers *trackers, bool last)
         trace(TRACE_WARNING, "cannot save producer state: %s", err_text());
 }
 
-/** Runs a periodic save. Thread: flusher. */
+/** Runs a periodic save. Thread: the worker. */
 static void
 save_job(void *context)
 {
@@ -559,7 +559,6 @@ save_job(void *context)
 static void
 trackers_run(struct producer_trackers *trackers)
 {
-    struct worker *flusher = trackers->options.flusher;
     int64_t now = trackers_now_ms(trackers);
     int64_t check_ms = trackers_load_time(&trackers->check_ms),
             due_ms = trackers_load_time(&trackers->due_ms);
@@ -572,7 +571,7 @@ trackers_run(struct producer_trackers *trackers)
     if (saves)
         set_time(&trackers->due_ms, -1);
     pthread_mutex_unlock(&trackers->lock);
-    if (saves && worker_post(flusher, save_job, trackers) < 0)
+    if (saves && worker_post(trackers->options.worker, save_job, trackers) < 0)
         set_time(&trackers->due_ms, now + TRACKER_SAVE_MS);
 }
 
@@ -650,7 +649,7 @@ trackers_free(struct producer_trackers **trackers_ptr)
     struct producer_trackers *trackers = *trackers_ptr;
     if (!trackers)
         return;
-    worker_drain(trackers->options.flusher);
+    worker_drain(trackers->options.worker);
     if (trackers->options.manager)
         log_manager_set_producer_ops(trackers->options.manager, NULL);
     save_all(trackers, true);

@@ -32,7 +32,7 @@ struct producer_tracker_options {
     struct task_queue *tasks;
     struct controller *controller;
     struct log_manager *manager;
-    struct worker *flusher; /* writes the snapshots */
+    struct worker *worker; /* writes the snapshots */
 };
 
 /** Creates an empty set of trackers. Call it before opening any log. Returns 0 or NO_MEMORY. */

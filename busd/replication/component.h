@@ -25,7 +25,6 @@
 #include "replication/throttle.h"
 
 enum {
-    REPLICATION_FLUSHERS = 4,
     REPLICATION_SLICE_MS = 10,     /* how long a task of the component runs before it yields */
     REPLICATION_BATCH_MAX = 1000,  /* partitions per message and per metadata record */
     REPLICATION_BUSY_RETRY_MS = 1, /* while maintenance holds a log */
@@ -42,8 +41,6 @@ struct replication {
     bool is_registered;          /* as the replicas last saw it */
     bool is_stopping;
     struct running_clock clock;
-    struct worker *flushers[REPLICATION_FLUSHERS]; /* started on first use */
-    unsigned opened_count;
 
     struct task reconcile_task;
     struct replica *unreconciled; /* queue */

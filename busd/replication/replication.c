@@ -329,8 +329,6 @@ replication_free(struct replication **replication)
     epoch_ends_drop(r, NULL);
     while (r->replicas)
         role_remove_replica(r->replicas);
-    for (int i = 0; i < REPLICATION_FLUSHERS; i++)
-        worker_stop(&r->flushers[i]);
     worker_stop(&r->scrubber.worker);
     wait_list_remove(&r->apply_waiter);
     wait_list_remove(&r->lease_waiter);

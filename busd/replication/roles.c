@@ -18,7 +18,6 @@
 #include "replication/proposals.h"
 #include "replication/replica_state.h"
 #include "replication/scrub/scrub.h"
-#include "runtime/worker.h"
 #include "storage/log/replica.h"
 
 #include <inttypes.h>
@@ -26,7 +25,6 @@
 
 enum {
     UNUSABLE_AFTER_MS = 1000, /* a log that fails for longer leaves the ISR */
-    FLUSH_JOBS_MAX = 65536,
 };
 
 static int32_t
@@ -247,25 +245,6 @@ inspect_log(struct replica *replica, struct log_bounds *bounds)
 
 /* ---- reconciling ----------------------------------------------------------------------------- */
 
-/*
- * Returns a thread for the flushes of a log that was just opened, or NULL for the common one.
- *
- * A follower flushes for its leaders' producers, who cannot share that work as direct writers do.
- * On the common flusher, each commit would wait for the flushes of all other partitions, and for
- * the background pass.
- */
-static struct worker *
-assign_flusher(struct replication *r)
-{
-    static const struct worker_options options = {
-        .name = "busd-replica", .jobs_max = FLUSH_JOBS_MAX};
-    struct worker **flusher = &r->flushers[r->opened_count++ % REPLICATION_FLUSHERS];
-    if (!*flusher && r->options.cache->flusher != worker_inline() &&
-        worker_start(&options, flusher) < 0)
-        trace(TRACE_WARNING, "cannot start a thread to flush replicas: %s", err_text());
-    return *flusher;
-}
-
 static int
 open_log(struct replica *replica)
 {
@@ -279,7 +258,6 @@ open_log(struct replica *replica)
         log_expect_existing(log->log);
     log_cache_pin(log);
     log->replica = replica;
-    log->flusher = assign_flusher(replica->owner);
     replica->log = log;
     return 0;
 }
@@ -496,7 +474,6 @@ close_replica(struct replica *replica)
     wait_list_wake(&replica->log->append_waiters);
     wait_list_wake(&replica->log->commit_waiters);
     replica->log->replica = NULL;
-    replica->log->flusher = NULL;
     log_cache_unpin(replica->log);
 }
 

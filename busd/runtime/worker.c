@@ -20,20 +20,24 @@ enum { STACK_BYTES = 256 * 1024 };
 struct job {
     void (*run)(void *context);
     void *context;
+    uint64_t number; /* in the order of posting, from 1 */
     struct job *prev, *next;
 };
 
 struct worker {
     struct worker_options options;
-    pthread_t thread;
     pthread_mutex_t mutex; /* protects all fields below */
-    pthread_cond_t work;   /* signalled when the thread has work */
+    pthread_cond_t work;   /* signalled when a thread has work */
     pthread_cond_t idle;   /* signalled when a job completes */
     struct job *first;
-    size_t queued;              /* jobs in the queue */
-    uint64_t posted, completed; /* job counts since the start */
-    int64_t tick_at_ms;         /* CLOCK_MONOTONIC; INT64_MAX: never */
+    struct job *running; /* oldest first */
+    size_t queued;       /* jobs in the queue */
+    size_t running_count;
+    uint64_t posted;    /* jobs since the start */
+    int64_t tick_at_ms; /* CLOCK_MONOTONIC; INT64_MAX: never */
     bool stopping;
+    size_t thread_count;
+    pthread_t threads[];
 };
 
 static int64_t
@@ -65,11 +69,14 @@ run_next_job(struct worker *worker)
     struct job *job = worker->first;
     DL_DELETE(worker->first, job);
     worker->queued--;
+    DL_APPEND(worker->running, job);
+    worker->running_count++;
     pthread_mutex_unlock(&worker->mutex);
     job->run(job->context);
-    free(job);
     pthread_mutex_lock(&worker->mutex);
-    worker->completed++;
+    DL_DELETE(worker->running, job);
+    worker->running_count--;
+    free(job);
     pthread_cond_broadcast(&worker->idle);
 }
 
@@ -140,7 +147,10 @@ fini_locks(struct worker *worker)
     pthread_mutex_destroy(&worker->mutex);
 }
 
-/** Starts the thread with signals blocked, so that they are delivered to the event loop thread. */
+/**
+ * Starts a thread with signals blocked, so that they are delivered to the event loop thread.
+ * Returns 0 or an errno value.
+ */
 static int
 start_thread(struct worker *worker)
 {
@@ -149,27 +159,31 @@ start_thread(struct worker *worker)
     pthread_attr_init(&attributes);
     pthread_attr_setstacksize(&attributes, STACK_BYTES);
     thread_block_signals(&before);
-    int rc = pthread_create(&worker->thread, &attributes, run_worker, worker);
+    int rc =
+        pthread_create(&worker->threads[worker->thread_count], &attributes, run_worker, worker);
     pthread_sigmask(SIG_SETMASK, &before, NULL);
     pthread_attr_destroy(&attributes);
-    return rc == 0 ? 0 : err_sys(rc, "cannot start thread %s", worker->options.name);
+    worker->thread_count += rc == 0;
+    return rc;
 }
 
 int
 worker_start(const struct worker_options *options, struct worker **worker)
 {
     *worker = NULL;
-    struct worker *w = calloc(1, sizeof *w);
+    size_t threads_max = options->threads_max > 1 ? options->threads_max : 1;
+    MUST(threads_max == 1 || !options->tick);
+    struct worker *w = calloc(1, sizeof *w + threads_max * sizeof w->threads[0]);
     if (!w)
         return err_no_memory();
     w->options = *options;
     w->tick_at_ms = next_tick(w);
     init_locks(w);
-    int rc = start_thread(w);
-    if (rc < 0) {
+    int errnum = start_thread(w);
+    if (errnum != 0) {
         fini_locks(w);
         free(w);
-        return rc;
+        return err_sys(errnum, "cannot start thread %s", options->name);
     }
     *worker = w;
     return 0;
@@ -233,7 +247,11 @@ worker_post(struct worker *worker, void (*run)(void *context), void *context)
     if (!full) {
         DL_APPEND(worker->first, job);
         worker->queued++;
-        worker->posted++;
+        job->number = ++worker->posted;
+        /* If no more threads can be started, the job waits for one of the others. */
+        if (worker->queued + worker->running_count > worker->thread_count &&
+            worker->thread_count < worker->options.threads_max)
+            (void)start_thread(worker);
         pthread_cond_signal(&worker->work);
     }
     pthread_mutex_unlock(&worker->mutex);
@@ -260,8 +278,12 @@ worker_drain(struct worker *worker)
         return;
     pthread_mutex_lock(&worker->mutex);
     uint64_t upto = worker->posted;
-    while (worker->completed < upto)
+    for (;;) {
+        const struct job *oldest = worker->running ? worker->running : worker->first;
+        if (!oldest || oldest->number > upto)
+            break;
         pthread_cond_wait(&worker->idle, &worker->mutex);
+    }
     pthread_mutex_unlock(&worker->mutex);
 }
 
@@ -271,10 +293,10 @@ worker_join(struct worker *worker)
     pthread_mutex_lock(&worker->mutex);
     bool joined = worker->stopping;
     worker->stopping = true;
-    pthread_cond_signal(&worker->work);
+    pthread_cond_broadcast(&worker->work);
     pthread_mutex_unlock(&worker->mutex);
-    if (!joined)
-        pthread_join(worker->thread, NULL);
+    for (size_t i = 0; !joined && i < worker->thread_count; i++)
+        pthread_join(worker->threads[i], NULL);
 }
 
 void

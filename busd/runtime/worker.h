@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A worker thread with a job queue and a periodic tick, such as the flusher and log maintenance.
+ * A worker has a job queue, and either one thread with a periodic tick, such as log maintenance, or
+ * a pool of threads, such as the flusher. A pool starts another thread whenever a job would have to
+ * wait, and keeps its threads. Its jobs start in order, but end in any order.
  */
 #ifndef RUNTIME_WORKER_H
 #define RUNTIME_WORKER_H
@@ -16,11 +18,12 @@ struct worker_options {
     int64_t tick_ms;             /* interval between ticks; 0: never */
     void (*tick)(void *context); /* called on the worker thread; may be NULL */
     void *context;
-    size_t jobs_max; /* capacity of the job queue */
+    size_t jobs_max;    /* capacity of the job queue */
+    size_t threads_max; /* above 1 for a pool, which has no tick */
     enum priority priority;
 };
 
-/** Starts a worker thread and stores it in `*worker`. Returns 0 or a negative error. */
+/** Starts a worker with one thread and stores it in `*worker`. Returns 0 or a negative error. */
 int worker_start(const struct worker_options *options, struct worker **worker);
 
 /**
@@ -40,7 +43,7 @@ void worker_wake_in(struct worker *worker, int64_t after_ms);
 void worker_tick_every(struct worker *worker, int64_t tick_ms);
 
 /**
- * Queues `run(context)` for the worker thread. Returns 0, QUEUE_FULL or NO_MEMORY; after a failure
+ * Queues `run(context)` for a worker thread. Returns 0, QUEUE_FULL or NO_MEMORY; after a failure
  * `run` is not called. Thread: any. Blocks: no.
  */
 int worker_post(struct worker *worker, void (*run)(void *context), void *context);
@@ -52,13 +55,13 @@ size_t worker_queue_length(struct worker *worker);
 void worker_drain(struct worker *worker);
 
 /**
- * Runs the queued jobs and joins the thread. Waking the worker afterwards is allowed and has no
+ * Runs the queued jobs and joins the threads. Waking the worker afterwards is allowed and has no
  * effect. Thread: the one that will call worker_stop(). Blocks.
  */
 void worker_join(struct worker *worker);
 
 /**
- * Joins the thread if necessary, frees the worker and clears `*worker`, which may already be NULL.
+ * Joins the threads if necessary, frees the worker and clears `*worker`, which may already be NULL.
  * Blocks.
  */
 void worker_stop(struct worker **worker);

@@ -223,8 +223,11 @@ start(struct fuzz_fixture *w)
     MUST(controller_open(&w->controller, w->metastore, &w->fixed) == 0);
     MUST(controller_propose_and_wait(&w->controller, &node) == 0);
     deps.manager = w->manager;
-    const struct broker_options options = {
-        .api = deps, .arm = arm, .flusher = worker_inline(), .deleter = worker_inline()};
+    const struct broker_options options = {.api = deps,
+        .arm = arm,
+        .flusher = worker_inline(),
+        .checkpointer = worker_inline(),
+        .deleter = worker_inline()};
     MUST(broker_open(&w->broker, &options) == 0);
     w->api = w->broker.api;
 }

@@ -132,6 +132,7 @@ open_listener(struct fixture *fixture)
         .arm = arm,
         .loop = fixture->loop,
         .flusher = worker_inline(),
+        .checkpointer = worker_inline(),
         .deleter = worker_inline()};
     int rc = broker_open(&fixture->broker, &broker);
     options.api = fixture->broker.api;

@@ -17,7 +17,8 @@
 static_assert(COMMIT_STALL_MS == 10000, "the message names this time");
 
 struct findings {
-    bool lacks_quorum; /* which is reported, and stops every replicated partition */
+    bool lacks_quorum;        /* which is reported, and stops every replicated partition */
+    int64_t flush_started_ms; /* see log_manager_flush_started_ms() */
     struct subjects stalled, unreachable, unreadable;
 };
 
@@ -45,16 +46,17 @@ is_reachable(const struct survey *s, int32_t node)
 }
 
 /**
- * Returns true if an unreplicated log has records to flush, and busd's flusher is stuck. busd
+ * Returns true if an unreplicated log has records to flush, and a flush in busd is stuck. busd
  * cannot see whether direct writers wait, but their flushes go to the same disk.
  */
 static bool
-waits_for_disk(const struct survey *s, const struct topic_image *topic, int32_t index)
+waits_for_disk(const struct survey *s, const struct findings *found,
+    const struct topic_image *topic, int32_t index)
 {
     const struct cached_log *log = log_cache_find(s->api->deps.cache, topic->id.b, index);
     if (!log || topic->partitions[index].replica_count > 1 || !log_cache_flushes_on_ack(log))
         return false;
-    int64_t started_ms = log_manager_flush_started_ms(s->api->deps.manager);
+    int64_t started_ms = found->flush_started_ms;
     if (log->flush.running && (started_ms == 0 || log->flush.started_ms < started_ms))
         started_ms = log->flush.started_ms;
     struct log_bounds bounds;
@@ -71,7 +73,7 @@ survey_topic(const struct survey *s, struct findings *found, const struct topic_
         if (has_offsets && leader == s->image->local_node &&
             offsets_is_unreadable(s->api->deps.offsets, i))
             subjects_add(&found->unreadable, "%s-%d", topic->name, i);
-        if (waits_for_disk(s, topic, i))
+        if (waits_for_disk(s, found, topic, i))
             add_with_broker(
                 s, &found->stalled, topic, i, "waits for the disk of", s->image->local_node);
         if (leader < 0 || found->lacks_quorum)
@@ -88,7 +90,8 @@ survey_topic(const struct survey *s, struct findings *found, const struct topic_
 void
 health_check_progress(struct survey *s)
 {
-    struct findings found = {.lacks_quorum = health_find_problem(s->report, "quorum") != NULL};
+    struct findings found = {.lacks_quorum = health_find_problem(s->report, "quorum") != NULL,
+        .flush_started_ms = log_manager_flush_started_ms(s->api->deps.manager)};
     for (size_t i = 0; i < s->image->topic_count; i++)
         if (viewer_sees_topic(&s->viewer, image_topic_at(s->image, i)))
             survey_topic(s, &found, image_topic_at(s->image, i));

@@ -208,6 +208,7 @@ log_manager_open(const struct log_manager_options *options, struct log_manager *
     new_manager->lock_fd = new_manager->shm.fd = -1;
     new_manager->opened_ms = clock_mono_ms();
     pthread_mutex_init(&new_manager->mutex, NULL);
+    pthread_mutex_init(&new_manager->flushes.pass_lock, NULL);
     pthread_mutex_init(&new_manager->checkpoint_lock, NULL);
     pthread_mutex_init(&new_manager->job_lock, NULL);
     pthread_cond_init(&new_manager->log_unpinned, NULL);
@@ -240,6 +241,7 @@ log_manager_close(struct log_manager **manager)
         close(old->lock_fd);
     cleaner_job_free(&old->job);
     pthread_mutex_destroy(&old->mutex);
+    pthread_mutex_destroy(&old->flushes.pass_lock);
     pthread_mutex_destroy(&old->job_lock);
     pthread_mutex_destroy(&old->checkpoint_lock);
     pthread_cond_destroy(&old->log_unpinned);

@@ -18,6 +18,7 @@ enum {
 
 struct log;
 struct log_manager;
+struct worker;
 
 /** Bits of log_checkpoint.flags. */
 enum checkpoint_flag {
@@ -89,6 +90,8 @@ int64_t age_cutoff(const struct age_clock *clock, int64_t age_ms);
 struct log_manager_options {
     const char *data_dir;              /* created if missing; copied */
     struct checkpoint_ops checkpoints; /* copied */
+    /** Runs the flushes of log_manager_flush(); borrowed. If NULL, the caller runs them. */
+    struct worker *flusher;
     /**
      * Requests a call to log_manager_maintain(). Called on any thread with storage locks held, so
      * it must not call into storage. May be NULL.

@@ -27,6 +27,22 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+/** The state of storage/manager/background_flush.c. Guarded by manager->mutex. */
+struct background_flushes {
+    pthread_mutex_t pass_lock; /* held during a pass; outermost lock */
+    int64_t pass_started_ms;   /* 0 if no pass is running */
+    struct log *due;           /* queue of the logs that a pass has scheduled */
+    int users;                 /* the pass and its jobs; the last one saves the checkpoints */
+};
+
+/** A log's part of struct background_flushes. */
+struct background_flush {
+    struct log *prev, *next; /* in the queue; `prev` is NULL if the log is not in it */
+    int64_t started_ms;      /* 0 if no flush is running */
+    bool has_checkpoint;     /* `checkpoint` is flushed, and has yet to be saved */
+    struct log_checkpoint checkpoint;
+};
+
 struct log_manager {
     struct log_manager_options options;
     char *data_dir;           /* owned, like the paths below */
@@ -59,7 +75,7 @@ struct log_manager {
     atomic_bool compaction_requested; /* select the next job without delay */
     _Atomic int64_t full_until_ms[2]; /* see log_space_is_short(); indexed by log->in_memory */
     atomic_bool save_failed;          /* the last save of checkpoints failed; logged */
-    _Atomic int64_t flush_step_ms;    /* see log_manager_flush_started_ms() */
+    struct background_flushes flushes;
 };
 
 /** The mapped pages of one shm generation, shared by the log, flushes and watches. */
@@ -173,6 +189,7 @@ struct log {
     bool epochs_saving;   /* epochs_save() is writing the file */
 
     struct log_checkpoint checkpoint; /* as last saved; guarded by manager->checkpoint_lock */
+    struct background_flush background;
 
     int64_t file_system_bytes; /* size of the file system of `dir`; 0 if unknown */
     bool has_writer;           /* a client has attached for writing, or busd has appended */

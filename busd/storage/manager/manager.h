@@ -131,10 +131,10 @@ struct log_faults {
 void log_faults(struct log *log, struct log_faults *faults);
 
 /**
- * Returns the clock_mono_ms() at which a running log_manager_flush() last turned to another log, or
- * 0 if none is running. Thread: any.
+ * Returns the clock_mono_ms() at which the oldest running background flush or log_manager_flush()
+ * started, or 0 if none is running. Visits every open log. Thread: any.
  */
-int64_t log_manager_flush_started_ms(const struct log_manager *manager);
+int64_t log_manager_flush_started_ms(struct log_manager *manager);
 
 /** Returns true if the last background flush could not save the checkpoints. Thread: any. */
 bool log_manager_checkpoints_fail(const struct log_manager *manager);
@@ -168,17 +168,17 @@ size_t log_manager_maintain(struct log_manager *manager, bool all);
 void log_manager_request_prealloc(struct log_manager *manager);
 
 /**
- * Flushes every log that has unflushed data, then saves the checkpoints that advanced in one
- * transaction. Call it every flush.interval.ms and before log_manager_close(). A log that cannot be
- * flushed goes OFFLINE. Returns 0 or the error from saving the checkpoints. Thread: one at a time.
- * Blocks: on disk I/O.
+ * Has the flusher flush every log that has unflushed data, and then save the checkpoints that
+ * advanced in one transaction. Call it every flush.interval.ms. A log that cannot be flushed goes
+ * OFFLINE. Returns 0, or the error if this call failed to save checkpoints; all errors are logged.
+ * Thread: any but the flusher's. Blocks: to save checkpoints, and without a flusher, to flush.
  */
 int log_manager_flush(struct log_manager *manager);
 
 /**
  * Prepares for shutdown: indexes every log to its end, for at most `timeout_ms`, and then flushes,
  * so that the next start has nothing to verify. May run concurrently with a maintenance pass.
- * Returns and blocks like log_manager_flush().
+ * Returns 0 or the error from saving the checkpoints. Blocks: until they are saved.
  */
 int log_manager_final_flush(struct log_manager *manager, int64_t timeout_ms);
 

@@ -14,6 +14,9 @@ struct log *log_new(struct log_manager *manager, const struct log_options *optio
 /** Frees a log that is not on the manager's list. */
 void log_free(struct log *log);
 
+/** Takes the log out of the queue of background flushes. Requires manager->mutex. */
+void background_flush_cancel(struct log *log);
+
 /** Runs maintenance on one log, and sets *more if work remains. Returns 0 or an error. */
 int log_maintain(struct log *log, bool *more);
 

@@ -159,6 +159,7 @@ unregister_log(struct log *log)
     while (log->pin_count > 0)
         pthread_cond_wait(&manager->log_unpinned, &manager->mutex);
     DL_DELETE(manager->logs, log);
+    background_flush_cancel(log);
     pthread_mutex_unlock(&manager->mutex);
 }
 

@@ -8,7 +8,6 @@
 
 #include "base/check.h"
 #include "base/clock.h"
-#include "storage/log/flush.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
 #include "storage/manager/manager_internal.h"
@@ -80,7 +79,7 @@ plan_fill(struct log *log, struct zero_fill_range *range, char **path)
     if (until > active->allocated)
         until = active->allocated;
     until &= -(int64_t)FILL_ALIGN_BYTES;
-    /* Refill only when half is used up, because each fill ends with a flush. */
+    /* Refill only when half is used up, because each fill delays a flush. */
     if (log->zero_fill.until - tail.position >= FLUSH_AHEAD_BYTES / 2 || from >= until)
         return true;
     *range = (struct zero_fill_range){
@@ -114,7 +113,10 @@ fill_chunk(struct log *log, const struct zero_fill_range *all, size_t at)
     return rc < 0 ? rc : 0;
 }
 
-/* A write error just ends the fill; a writer that appends there will get the error itself. */
+/*
+ * A write error just ends the fill; a writer that appends there will get the error itself. The
+ * log's next flush writes the zeros. A flush here would hold up the maintenance of all other logs.
+ */
 static void
 fill_range(struct log *log, const struct zero_fill_range *range)
 {
@@ -122,8 +124,6 @@ fill_range(struct log *log, const struct zero_fill_range *range)
     int filled;
     while (at < range->until && (filled = fill_chunk(log, range, at)) > 0)
         at += (size_t)filled;
-    if (fdatasync(range->fd) < 0)
-        log_set_offline(log);
 }
 
 bool

@@ -53,7 +53,7 @@ struct process {
     struct controller controller;
     struct controller_listener listener;
     struct transport *transport;
-    struct worker *flusher, *deleter, *maintenance;
+    struct worker *flusher, *checkpointer, *deleter, *maintenance;
     struct broker broker;
     char data_dir[HOST_PATH_BYTES + 8];
     struct sim_session *sessions;
@@ -121,7 +121,7 @@ wake_maintenance(void *context)
 static void
 wake_flusher(void *context)
 {
-    worker_wake(((struct process *)context)->flusher);
+    worker_wake(((struct process *)context)->checkpointer);
 }
 
 static void
@@ -131,7 +131,7 @@ wake_deleter(void *context)
 }
 
 static void
-run_flusher(void *context)
+start_background_flushes(void *context)
 {
     (void)log_manager_flush(((struct process *)context)->manager);
 }
@@ -179,11 +179,16 @@ open_storage(struct process *p)
     char meta_dir[sizeof p->data_dir + 8];
     snprintf(p->data_dir, sizeof p->data_dir, "%s/data", sim_host_current()->dir);
     snprintf(meta_dir, sizeof meta_dir, "%s/meta", p->data_dir);
-    p->flusher = start_worker(p, "flusher", run_flusher, 0);
+    /* Few threads, so that flushes also wait for one. */
+    const struct worker_options flusher = {
+        .name = "flusher", .jobs_max = JOBS_MAX, .threads_max = 4};
+    MUST(worker_start(&flusher, &p->flusher) == 0);
+    p->checkpointer = start_worker(p, "checkpointer", start_background_flushes, 0);
     p->deleter = start_worker(p, "deleter", run_deleter, 0);
     p->maintenance = start_worker(p, "maintenance", run_maintenance, MAINTENANCE_TICK_MS);
     const struct log_manager_options manager = {.data_dir = p->data_dir,
         .checkpoints = {load_checkpoint, save_checkpoints, drop_checkpoint, p},
+        .flusher = p->flusher,
         .wake_maintenance = wake_maintenance,
         .wake_flusher = wake_flusher,
         .wake_deleter = wake_deleter,
@@ -208,7 +213,7 @@ apply_settings(void *context, const struct metadata_delta *delta)
     if (delta && delta->type != METADATA_BROKER_ALTER && delta->type != METADATA_SNAPSHOT)
         return;
     struct maintenance_config config = maintenance_config_from_settings(settings);
-    worker_tick_every(p->flusher, settings_int(settings, BROKER_FLUSH_INTERVAL_MS));
+    worker_tick_every(p->checkpointer, settings_int(settings, BROKER_FLUSH_INTERVAL_MS));
     log_manager_configure(p->manager, &config);
 }
 
@@ -293,6 +298,7 @@ open_process(struct service *service)
         return rc;
     const struct broker_options options = {.arm = ignore_deadline,
         .flusher = p->flusher,
+        .checkpointer = p->checkpointer,
         .deleter = p->deleter,
         .api = {.ops = &ops,
             .context = p,
@@ -332,6 +338,7 @@ close_process(struct process *p)
     broker_close(&p->broker);
     worker_join(p->maintenance);
     worker_join(p->deleter);
+    worker_join(p->checkpointer);
     worker_join(p->flusher);
     transport_free(&p->transport);
     controller_close(&p->controller);
@@ -340,6 +347,7 @@ close_process(struct process *p)
     clock_monitor_fini(&p->clock_monitor);
     worker_stop(&p->maintenance);
     worker_stop(&p->deleter);
+    worker_stop(&p->checkpointer);
     worker_stop(&p->flusher);
     settings_fini(&p->settings);
     free(p);

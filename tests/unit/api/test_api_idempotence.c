@@ -28,7 +28,7 @@ recreate_trackers(void)
         .tasks = f.broker.tasks,
         .controller = &f.controller,
         .manager = f.manager,
-        .flusher = f.flusher};
+        .worker = f.flusher};
     int rc = trackers_new(&options, &f.broker.trackers);
     f.api->deps.trackers = f.broker.trackers;
     return rc;

@@ -43,7 +43,8 @@ set_up(struct worker_fixture *fixture, int64_t tick_ms, size_t jobs_max)
     *fixture = (struct worker_fixture){0};
     sem_init(&fixture->ticked, 0, 0);
     sem_init(&fixture->gate, 0, 0);
-    struct worker_options options = {"test", tick_ms, tick, fixture, jobs_max, PRIORITY_NORMAL};
+    struct worker_options options = {
+        .name = "test", .tick_ms = tick_ms, .tick = tick, .context = fixture, .jobs_max = jobs_max};
     CU_ASSERT_EQUAL_FATAL(worker_start(&options, &fixture->worker), 0);
 }
 
@@ -102,6 +103,38 @@ test_full_queue(void)
 }
 
 static void
+open_gate(void *context)
+{
+    struct worker_fixture *fixture = context;
+    sem_wait(&fixture->ticked);
+    sem_post(&fixture->gate);
+}
+
+static void
+count_after_gate(void *context)
+{
+    wait_at_gate(context);
+    job(context);
+}
+
+static void
+test_pool(void)
+{
+    struct worker_fixture fixture;
+    const struct worker_options options = {.name = "test", .jobs_max = 10, .threads_max = 3};
+    set_up(&fixture, 0, 1);
+    worker_stop(&fixture.worker);
+    CU_ASSERT_EQUAL_FATAL(worker_start(&options, &fixture.worker), 0);
+    /* Each of these jobs can end only after the next one has run. */
+    CU_ASSERT_EQUAL(worker_post(fixture.worker, count_after_gate, &fixture), 0);
+    CU_ASSERT_EQUAL(worker_post(fixture.worker, open_gate, &fixture), 0);
+    CU_ASSERT_EQUAL(worker_post(fixture.worker, tick, &fixture), 0);
+    worker_drain(fixture.worker);
+    CU_ASSERT_EQUAL(jobs(&fixture), 1);
+    tear_down(&fixture);
+}
+
+static void
 test_ticks(void)
 {
     struct worker_fixture fixture;
@@ -151,6 +184,7 @@ test_inline(void)
 static const struct unit_case cases[] = {
     {"every job runs", test_jobs},
     {"a full queue rejects jobs", test_full_queue},
+    {"a pool runs its jobs concurrently", test_pool},
     {"ticks run periodically and when woken", test_ticks},
     {"a joined worker may still be woken", test_late_wake},
     {"the inline worker runs a job before worker_post() returns", test_inline},

@@ -129,19 +129,6 @@ test_failure_is_harmless(void)
     fixture_fini(&fixture);
 }
 
-/* The kernel might not report the error to the flusher again. */
-static void
-test_failed_flush_of_zeros(void)
-{
-    set_up(SHM_FLAG_FLUSH_ON_ACK);
-    append_and_flush(FREQUENT);
-    fixture_disk.flush_fails = true;
-    CU_ASSERT_TRUE(log_zero_fill(fixture.log));
-    fixture_disk.flush_fails = false;
-    CU_ASSERT_EQUAL(fixture_bounds(&fixture).state, SHM_STATE_OFFLINE);
-    fixture_fini(&fixture);
-}
-
 static const struct unit_case cases[] = {
     {"a frequently flushed log is filled", test_flushed_log},
     {"a slowly growing log is not filled", test_slow_log},
@@ -149,7 +136,6 @@ static const struct unit_case cases[] = {
     {"a rarely flushed log is not filled", test_rarely_flushed_log},
     {"a log without flush on acknowledgement is not filled", test_log_that_does_not_flush},
     {"a failed fill is harmless", test_failure_is_harmless},
-    {"a failed flush of the zeros takes the log offline", test_failed_flush_of_zeros},
     {NULL, NULL},
 };
 

@@ -14,6 +14,8 @@
 
 __typeof__(poll) __real_poll, __wrap_poll;
 
+enum { THREADS_MAX = 4 };
+
 struct job {
     void (*run)(void *context);
     void *context;
@@ -26,8 +28,8 @@ struct worker {
     int32_t node;
     struct job *jobs;
     size_t job_count;
-    int64_t tick_at_ms;    /* INT64_MAX: never */
-    int64_t busy_until_ms; /* it waits for the disk */
+    int64_t tick_at_ms;                 /* INT64_MAX: never */
+    int64_t busy_until_ms[THREADS_MAX]; /* the thread waits for the disk */
     bool is_joined;
     struct worker *prev, *next;
 };
@@ -41,31 +43,50 @@ next_tick_ms(const struct worker *worker)
 }
 
 static void
-run_first_job(struct worker *worker)
+run_job(struct worker *worker, struct job *job)
 {
-    struct job *job = worker->jobs;
     DL_DELETE(worker->jobs, job);
     worker->job_count--;
     job->run(job->context);
     free(job);
 }
 
+/** Returns the job to run now, or NULL. In a pool, a job may overtake those of other threads. */
+static struct job *
+find_due_job(const struct worker *worker)
+{
+    for (struct job *job = worker->jobs; job; job = job->next) {
+        if (job->due_ms <= sim_now())
+            return job;
+        if (worker->options.threads_max <= 1)
+            break;
+    }
+    return NULL;
+}
+
+static void
+step_thread(struct worker *worker, int64_t *busy_until_ms)
+{
+    struct sim_host *host = sim_host_current();
+    if (worker->is_joined || sim_fault_lasts(*busy_until_ms))
+        return;
+    host->io_ms = 0;
+    for (struct job *job; host->io_ms == 0 && (job = find_due_job(worker));)
+        run_job(worker, job);
+    if (worker->options.tick && worker->tick_at_ms <= sim_now()) {
+        worker->tick_at_ms = next_tick_ms(worker);
+        worker->options.tick(worker->options.context);
+    }
+    *busy_until_ms = sim_now() + host->io_ms;
+}
+
 void
 sim_threads_step(void)
 {
     struct sim_host *host = sim_host_current();
-    for (struct worker *worker = workers[host->node]; worker; worker = worker->next) {
-        if (worker->is_joined || sim_fault_lasts(worker->busy_until_ms))
-            continue;
-        host->io_ms = 0;
-        while (worker->jobs && worker->jobs->due_ms <= sim_now() && host->io_ms == 0)
-            run_first_job(worker);
-        if (worker->options.tick && worker->tick_at_ms <= sim_now()) {
-            worker->tick_at_ms = next_tick_ms(worker);
-            worker->options.tick(worker->options.context);
-        }
-        worker->busy_until_ms = sim_now() + host->io_ms;
-    }
+    for (struct worker *worker = workers[host->node]; worker; worker = worker->next)
+        for (size_t i = 0; i == 0 || i < worker->options.threads_max; i++)
+            step_thread(worker, &worker->busy_until_ms[i]);
     host->io_ms = 0;
 }
 
@@ -84,7 +105,7 @@ int
 worker_start(const struct worker_options *options, struct worker **worker)
 {
     struct worker *w = *worker = malloc(sizeof *w);
-    MUST(w && sim_host_current());
+    MUST(w && sim_host_current() && options->threads_max <= THREADS_MAX);
     *w = (struct worker){.options = *options, .node = sim_host_current()->node};
     w->tick_at_ms = next_tick_ms(w);
     DL_APPEND(workers[w->node], w);
@@ -140,7 +161,7 @@ void
 worker_drain(struct worker *worker)
 {
     while (worker->jobs)
-        run_first_job(worker);
+        run_job(worker, worker->jobs);
 }
 
 void
