@@ -240,6 +240,8 @@ libclient_la_SOURCES += \
 	libbus/producer/append_outcome.h \
 	libbus/producer/delivery.c \
 	libbus/producer/delivery.h \
+	libbus/producer/flush_pool.c \
+	libbus/producer/flush_pool.h \
 	libbus/producer/idempotence.c \
 	libbus/producer/idempotence.h \
 	libbus/producer/loan.c \

@@ -239,17 +239,17 @@ report_appended(struct partition_writer *writer, size_t size, const struct appen
         return fail_batch(writer, rc < 0 ? rc : -BUS_ERR_NO_MEMORY, NULL);
     batch->size = size;
     producer_batch_appended(batch, result);
-    if (flush)
-        sender_wake(writer, 0);
-    else
+    if (!flush)
         producer_batch_complete(batch, 0);
+    else if (!flush_pool_submit(writer))
+        sender_wake(writer, 0);
     writer_collect_batches(writer);
     return 0;
 }
 
-/* Queues the batch for the sender. `append_rc` is the result of the direct attempt, or 0. */
+/* Queues a copy of the batch. `append_rc` is the result of the direct attempt, or 0. */
 static int
-queue_batch(struct partition_writer *writer, const void *bytes, size_t size, int append_rc,
+queue_copy(struct partition_writer *writer, const void *bytes, size_t size, int append_rc,
     struct send_waiter *waiter)
 {
     struct bus_producer *producer = writer->topic->producer;
@@ -270,8 +270,18 @@ queue_batch(struct partition_writer *writer, const void *bytes, size_t size, int
     batch->waiter = waiter;
     if (append_rc == APPEND_IN_DOUBT)
         idempotence_mark_in_doubt(batch);
-    sender_wake(writer, 0);
     return WRITER_QUEUED;
+}
+
+/* Works like queue_copy(), and has the sender append or send the batch. */
+static int
+queue_batch(struct partition_writer *writer, const void *bytes, size_t size, int append_rc,
+    struct send_waiter *waiter)
+{
+    int rc = queue_copy(writer, bytes, size, append_rc, waiter);
+    if (rc == WRITER_QUEUED)
+        sender_wake(writer, 0);
+    return rc;
 }
 
 /* Queues a batch that was appended to a replicated log, to await its commit. */
@@ -279,12 +289,16 @@ static int
 queue_uncommitted(struct partition_writer *writer, const struct append_batch *batch,
     const struct append_result *result, struct send_waiter *waiter)
 {
-    int rc = queue_batch(writer, batch->bytes, batch->size_bytes, 0, waiter);
-    if (rc == WRITER_QUEUED)
-        replicated_ack_add(writer->queue->prev, result);
-    else
-        idempotence_advance(
-            &writer->idempotence, batch->offset_count); /* the log has these numbers */
+    int rc = queue_copy(writer, batch->bytes, batch->size_bytes, 0, waiter);
+    if (rc != WRITER_QUEUED) {
+        /* The log has these numbers. */
+        idempotence_advance(&writer->idempotence, batch->offset_count);
+        return rc;
+    }
+    replicated_ack_add(writer->queue->prev, result);
+    /* While earlier batches are uncommitted, the sender watches the control page already. */
+    if ((batch->flush && !flush_pool_submit(writer)) || writer->ack.batches == 1)
+        sender_wake(writer, 0);
     return rc;
 }
 

@@ -68,8 +68,9 @@ struct partition_writer {
     struct writer_route route;
     struct replicated_ack ack;
     struct writer_report report;
-    struct writer_flush flush; /* has its own lock */
-    struct writer_work work;   /* under producer->lock */
+    struct writer_flush flush;  /* has its own lock */
+    struct writer_work work;    /* under producer->lock */
+    struct flush_job flush_job; /* under producer->lock */
 };
 
 /** Returns the settings of the writer's producer. */

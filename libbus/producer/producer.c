@@ -28,6 +28,7 @@ init_sync(struct bus_producer *producer)
     pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
     pthread_cond_init(&producer->progress, &monotonic);
     pthread_cond_init(&producer->sender.changed, &monotonic);
+    pthread_cond_init(&producer->flush_pool.changed, &monotonic);
     pthread_condattr_destroy(&monotonic);
     pthread_mutex_init(&producer->lock, NULL);
 }
@@ -49,7 +50,7 @@ pin_next_topic(struct bus_producer *producer, struct bus_topic *topic)
 /* Calls `visit` for every writer, even if some calls fail. Returns the first error. */
 static int
 for_each_writer(struct bus_producer *producer,
-    int (*visit)(struct partition_writer *writer, int64_t deadline_ns), int64_t deadline_ns)
+    int (*visit)(struct partition_writer *writer, void *context), void *context)
 {
     char text[ERR_TEXT_BYTES_MAX];
     int first = 0;
@@ -57,7 +58,7 @@ for_each_writer(struct bus_producer *producer,
         int32_t end = topic_writers_end(topic);
         for (int32_t i = 0; i < end; i++) {
             struct partition_writer *writer = topic_writer(topic, i);
-            int rc = writer ? visit(writer, deadline_ns) : 0;
+            int rc = writer ? visit(writer, context) : 0;
             if (rc < 0 && first == 0) {
                 first = rc;
                 memcpy(text, err_text(), sizeof text);
@@ -69,9 +70,9 @@ for_each_writer(struct bus_producer *producer,
 
 /* Skips a writer that is in use, because the connection's thread must not wait for it. */
 static int
-release_writer_segments(struct partition_writer *writer, int64_t deadline_ns)
+release_writer_segments(struct partition_writer *writer, void *context)
 {
-    (void)deadline_ns;
+    (void)context;
     if (!writer_trylock(writer))
         return 0;
     attachment_release_deleted(&writer->attachment);
@@ -88,7 +89,7 @@ release_writer_segments(struct partition_writer *writer, int64_t deadline_ns)
 static void
 release_deleted_segments(void *producer)
 {
-    for_each_writer(producer, release_writer_segments, 0);
+    for_each_writer(producer, release_writer_segments, NULL);
 }
 
 int
@@ -153,12 +154,21 @@ bus_producer_set_partitioner(
 
 /* ---- flush and close ------------------------------------------------------------------------ */
 
+/* One call of bus_flush(). */
+struct flush_call {
+    int64_t deadline_ns;
+    int flush_count; /* writers with records for which no batch stands */
+};
+
+/* Starts the flushes of all writers but the first, which the calling thread flushes itself. */
 static int
-send_writer(struct partition_writer *writer, int64_t deadline_ns)
+send_writer(struct partition_writer *writer, void *context)
 {
-    (void)deadline_ns;
+    struct flush_call *call = context;
     writer_lock(writer);
     writer_send(writer);
+    if (flush_pool_needs_batch(writer) && call->flush_count++ > 0 && flush_pool_submit(writer))
+        flush_pool_add_batch(writer);
     writer_unlock(writer);
     return 0;
 }
@@ -187,8 +197,9 @@ await_batches(struct partition_writer *writer, uint64_t created, int64_t deadlin
 
 /* Waits for the batches that the writer has sent so far, and flushes them if acks requires it. */
 static int
-await_writer(struct partition_writer *writer, int64_t deadline_ns)
+await_writer(struct partition_writer *writer, void *context)
 {
+    int64_t deadline_ns = ((const struct flush_call *)context)->deadline_ns;
     writer_lock(writer);
     uint64_t created = writer->batches_created;
     writer_unlock(writer);
@@ -223,9 +234,9 @@ bus_flush(struct bus_producer *producer, int timeout_ms)
 {
     if (fork_is_inherited(producer->fork_depth))
         return fork_error();
-    int64_t deadline_ns = deadline_of(timeout_ms);
-    for_each_writer(producer, send_writer, deadline_ns);
-    int rc = for_each_writer(producer, await_writer, deadline_ns);
+    struct flush_call call = {.deadline_ns = deadline_of(timeout_ms)};
+    for_each_writer(producer, send_writer, &call);
+    int rc = for_each_writer(producer, await_writer, &call);
     if (rc == -BUS_ERR_TIMED_OUT)
         return rc;
     char description[ERR_TEXT_BYTES_MAX];
@@ -240,11 +251,11 @@ bus_flush(struct bus_producer *producer, int timeout_ms)
     return rc == 0 ? 0 : err_set((enum bus_err) - rc, "%s", description);
 }
 
-/* Fails the writer's incomplete batches on close. The sender has stopped. */
+/* Fails the writer's incomplete batches on close. The producer's threads have stopped. */
 static int
-abandon_writer(struct partition_writer *writer, int64_t deadline_ns)
+abandon_writer(struct partition_writer *writer, void *context)
 {
-    (void)deadline_ns;
+    (void)context;
     writer_lock(writer);
     int rc = writer_abandon(writer);
     writer_unlock(writer);
@@ -261,6 +272,7 @@ producer_free(struct bus_producer *producer)
         producer->topics = next;
     }
     pthread_cond_destroy(&producer->sender.changed);
+    pthread_cond_destroy(&producer->flush_pool.changed);
     pthread_cond_destroy(&producer->progress);
     pthread_mutex_destroy(&producer->lock);
     free(producer);
@@ -279,7 +291,8 @@ bus_producer_close(struct bus_producer **producer, int timeout_ms)
     /* A callback may still send; from here on that fails. */
     atomic_store_explicit(&old->closing, true, memory_order_relaxed);
     sender_stop(old);
-    int abandon_rc = for_each_writer(old, abandon_writer, 0);
+    flush_pool_stop(old);
+    int abandon_rc = for_each_writer(old, abandon_writer, NULL);
     if (abandon_rc < 0 && rc == 0) {
         rc = abandon_rc;
         memcpy(description, err_text(), sizeof description);

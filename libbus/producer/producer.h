@@ -5,9 +5,9 @@
  * records are collected in the writer's builder (accumulator.c), and the thread that filled the
  * batch appends it to the mapped log (writer_append.c). A batch is queued if its result must be
  * reported (to a callback or a waiting thread), if it is sent via the broker, or if the append did
- * not succeed at once. The sender thread then completes it (sender.c). In a cluster, route.c finds
- * the broker for a Produce request, and replicated_ack.c keeps direct appends with acks=all queued
- * until they are replicated.
+ * not succeed at once. The sender thread then completes it (sender.c), or the thread that flushes
+ * it (flush_pool.c). In a cluster, route.c finds the broker for a Produce request, and
+ * replicated_ack.c keeps direct appends with acks=all queued until they are replicated.
  *
  * Lock order: writer->lock, then the connection's lock, then producer->lock.
  */
@@ -17,6 +17,7 @@
 #include "base/err.h"
 #include "client/bus.h"
 #include "producer/delivery.h"
+#include "producer/flush_pool.h"
 #include "producer/idempotence.h"
 #include "producer/sender.h"
 #include "record/builder.h"
@@ -69,6 +70,7 @@ struct bus_producer {
     int topic_count;
     struct bus_producer_counters released; /* of the topics that were freed */
     struct producer_sender sender;
+    struct flush_pool flush_pool;
     struct delivery_queue delivery;
     int first_error; /* since the last flush */
     char first_error_text[ERR_TEXT_BYTES_MAX];

@@ -21,7 +21,6 @@
 #include "producer/topic_metadata.h"
 #include "producer/writer_attach.h"
 #include "producer/writer_report.h"
-#include "shm/flush.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -230,26 +229,14 @@ topic_unpin(struct bus_topic *topic)
         topic_free(topic);
 }
 
-/*
- * Hands the writer's remaining work to the sender. Without a callback, no batch stands for records
- * that await the flush in bus_flush(), so an empty one is queued for them.
- */
+/* Hands the writer's remaining work to the sender. */
 static void
 finish_writer(struct partition_writer *writer)
 {
     writer_send(writer);
-    /* Do not clear it: a concurrent bus_flush() may have counted the batches before this one. */
-    int64_t end = writer->flush_end;
-    if (end == 0 ||
-        (writer->attachment.mapped && shm_durable_offset(&writer->attachment.mapping) >= end))
+    if (!flush_pool_needs_batch(writer))
         return;
-    struct producer_batch *batch = producer_batch_new(writer, BATCH_WAITING);
-    if (!batch) {
-        producer_record_error(writer->topic->producer, -BUS_ERR_NO_MEMORY);
-        return;
-    }
-    producer_batch_appended(
-        batch, &(struct append_result){.base_offset = end, .log_append_time_ms = -1});
+    flush_pool_add_batch(writer);
     sender_wake(writer, 0);
     (void)sender_start(writer->topic->producer); /* topic_unpin() tries again */
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The sender thread completes queued batches: it retries appends, sends Produce requests, flushes
- * and awaits replication for acks=all, and sends batches whose linger.ms has expired.
+ * The sender thread completes queued batches: it retries appends, sends Produce requests, starts
+ * flushes and awaits replication for acks=all, and sends batches whose linger.ms has expired.
  */
 #include "producer/sender.h"
 
@@ -11,6 +11,7 @@
 #include "process/thread.h"
 #include "producer/accumulator.h"
 #include "producer/delivery.h"
+#include "producer/flush_pool.h"
 #include "producer/idempotence.h"
 #include "producer/partition_writer.h"
 #include "producer/produce_request.h"
@@ -23,7 +24,6 @@
 #include "producer/topic_metadata.h"
 #include "producer/writer_append.h"
 #include "producer/writer_attach.h"
-#include "producer/writer_flush.h"
 #include "producer/writer_limits.h"
 #include "producer/writer_report.h"
 #include "shm/wait.h"
@@ -36,7 +36,6 @@ enum {
     STALL_PAUSE_MS = 10,         /* between reports of a stalled append lock */
     BUSD_WAIT_MS = 500,          /* for a response, with the writer lock held */
     LOG_FULL_FALLBACK_MS = 1000, /* without space for this long, send via the broker */
-    FLUSH_SLICE_MS = 1000,       /* longest time that one writer's flush may occupy the sender */
     WRITERS_PER_PASS = 64,
 };
 
@@ -321,59 +320,6 @@ linger_due_ns(const struct partition_writer *writer, int64_t now_ns)
     return is_held && !writer_has_backlog(writer) ? now_ns : writer->linger_deadline_ns;
 }
 
-/* The appended batches that are waiting for a flush. */
-struct flush_target {
-    int64_t end;         /* end offset of the last one; 0: none */
-    int64_t deadline_ns; /* earliest deadline */
-};
-
-static struct flush_target
-find_flush_target(const struct partition_writer *writer)
-{
-    struct flush_target target = {.deadline_ns = NEVER_NS};
-    if (writer->unflushed == 0)
-        return target;
-    for (const struct producer_batch *batch = writer->queue; batch; batch = batch->next) {
-        if (batch->state != BATCH_APPENDED)
-            continue;
-        target.end = batch->base_offset + batch->records;
-        target.deadline_ns = min_i64(target.deadline_ns, batch->deadline_ns);
-    }
-    return target;
-}
-
-/*
- * Applies the result `rc` of a flush up to `end`. If only the time slice expired, the batches stay
- * queued for the next one.
- */
-static void
-complete_flushed(struct partition_writer *writer, int64_t end, int rc, int64_t now_ns)
-{
-    for (struct producer_batch *batch = writer->queue; batch; batch = batch->next) {
-        if (batch->state != BATCH_APPENDED || batch->base_offset + batch->records > end)
-            continue;
-        if (rc != -BUS_ERR_TIMED_OUT)
-            producer_batch_complete(batch, rc);
-        else if (batch->deadline_ns <= now_ns)
-            producer_batch_complete(batch, -BUS_ERR_REQUEST_TIMED_OUT);
-    }
-}
-
-/* Flushes a writer's uncommitted batches, up to `end`. Returns when to continue. No lock held. */
-static int64_t
-flush_uncommitted(struct partition_writer *writer, int64_t end)
-{
-    int rc = writer_flush_replicated(writer, end, after_ms(clock_mono_ns(), FLUSH_SLICE_MS));
-    writer_lock(writer);
-    if (rc < 0 && rc != -BUS_ERR_TIMED_OUT)
-        replicated_ack_doubt(writer);
-    int64_t next_ns = replicated_ack_advance(writer, clock_mono_ns());
-    writer_collect_batches(writer);
-    writer_check_invariants(writer);
-    writer_unlock(writer);
-    return next_ns;
-}
-
 /* Does all pending work for a writer. Returns when to process it again. */
 static int64_t
 process_writer(struct partition_writer *writer)
@@ -386,27 +332,15 @@ process_writer(struct partition_writer *writer)
     next_ns = min_i64(next_ns, replicated_ack_advance(writer, now_ns));
     next_ns = min_i64(next_ns, route_next_poll_ns(writer, now_ns));
     next_ns = min_i64(next_ns, linger_due_ns(writer, now_ns));
-    struct flush_target target = find_flush_target(writer);
-    int64_t uncommitted_end = replicated_ack_flush_target(writer);
+    bool needs_flush = writer->unflushed > 0 || replicated_ack_flush_target(writer) > 0;
+    bool lacks_thread = needs_flush && !flush_pool_submit(writer);
     writer_collect_batches(writer);
     writer_check_invariants(writer);
     writer_unlock(writer);
-    if (uncommitted_end > 0)
-        next_ns = min_i64(next_ns, flush_uncommitted(writer, uncommitted_end));
-    if (target.end == 0)
+    if (!lacks_thread)
         return next_ns;
-    int rc = writer_flush(
-        writer, target.end, min_i64(target.deadline_ns, after_ms(now_ns, FLUSH_SLICE_MS)));
-    writer_lock(writer);
-    now_ns = clock_mono_ns();
-    complete_flushed(writer, target.end, rc, now_ns);
-    writer_collect_batches(writer);
-    writer_check_invariants(writer);
-    /* Other threads may have appended during the flush. */
-    if (find_flush_target(writer).end != 0 || writer->unsent > 0)
-        next_ns = now_ns;
-    writer_unlock(writer);
-    return next_ns;
+    flush_pool_run(writer);
+    return now_ns; /* other threads may have appended during the flush */
 }
 
 /* ---- the thread ----------------------------------------------------------------------------- */

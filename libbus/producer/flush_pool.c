@@ -1,0 +1,209 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Flushes the queued batches of several partitions in parallel; see flush_pool.h.
+ */
+#include "producer/flush_pool.h"
+
+#include "base/clock.h"
+#include "base/list.h"
+#include "base/math.h"
+#include "process/thread.h"
+#include "producer/partition_writer.h"
+#include "producer/producer.h"
+#include "producer/producer_batch.h"
+#include "producer/producer_topic.h"
+#include "producer/replicated_ack.h"
+#include "producer/sender_wake.h"
+#include "producer/writer_flush.h"
+#include "shm/flush.h"
+
+enum { FLUSH_SLICE_MS = 1000 }; /* longest time that one writer may occupy a thread */
+
+/* ---- flushing one writer --------------------------------------------------------------------- */
+
+/* The appended batches that are waiting for a flush. */
+struct flush_target {
+    int64_t end;         /* end offset of the last one; 0: none */
+    int64_t deadline_ns; /* earliest deadline */
+};
+
+static struct flush_target
+find_flush_target(const struct partition_writer *writer)
+{
+    struct flush_target target = {.deadline_ns = NEVER_NS};
+    if (writer->unflushed == 0)
+        return target;
+    for (const struct producer_batch *batch = writer->queue; batch; batch = batch->next) {
+        if (batch->state != BATCH_APPENDED)
+            continue;
+        target.end = batch->base_offset + batch->records;
+        target.deadline_ns = min_i64(target.deadline_ns, batch->deadline_ns);
+    }
+    return target;
+}
+
+/*
+ * Applies the result `rc` of a flush up to `end`. If only the time slice expired, the batches stay
+ * queued for the next one.
+ */
+static void
+complete_flushed(struct partition_writer *writer, int64_t end, int rc, int64_t now_ns)
+{
+    for (struct producer_batch *batch = writer->queue; batch; batch = batch->next) {
+        if (batch->state != BATCH_APPENDED || batch->base_offset + batch->records > end)
+            continue;
+        if (rc != -BUS_ERR_TIMED_OUT)
+            producer_batch_complete(batch, rc);
+        else if (batch->deadline_ns <= now_ns)
+            producer_batch_complete(batch, -BUS_ERR_REQUEST_TIMED_OUT);
+    }
+}
+
+void
+flush_pool_run(struct partition_writer *writer)
+{
+    int64_t until_ns = clock_mono_ns() + FLUSH_SLICE_MS * NS_PER_MS;
+    writer_lock(writer);
+    struct flush_target target = find_flush_target(writer);
+    int64_t uncommitted_end = replicated_ack_flush_target(writer);
+    writer_unlock(writer);
+    if (target.end == 0 && uncommitted_end == 0)
+        return;
+    int rc = uncommitted_end > 0 ? writer_flush_replicated(writer, uncommitted_end, until_ns) : 0;
+    bool is_in_doubt = rc < 0 && rc != -BUS_ERR_TIMED_OUT;
+    if (target.end > 0)
+        rc = writer_flush(writer, target.end, min_i64(target.deadline_ns, until_ns));
+    writer_lock(writer);
+    int64_t now_ns = clock_mono_ns();
+    if (target.end > 0)
+        complete_flushed(writer, target.end, rc, now_ns);
+    if (is_in_doubt)
+        replicated_ack_doubt(writer);
+    int64_t next_ns = replicated_ack_advance(writer, now_ns);
+    if (writer->unsent > 0 ||
+        (writer->topic->producer->delivered && writer->queue && writer->queue->state == BATCH_DONE))
+        next_ns = now_ns;
+    writer_collect_batches(writer);
+    writer_check_invariants(writer);
+    if (writer->unflushed > 0)
+        (void)flush_pool_submit(writer); /* without a thread, the sender is the caller */
+    writer_unlock(writer);
+    if (next_ns != NEVER_NS)
+        sender_wake(writer, next_ns);
+}
+
+bool
+flush_pool_needs_batch(const struct partition_writer *writer)
+{
+    int64_t end = writer->flush_end;
+    return end > find_flush_target(writer).end &&
+           !(writer->attachment.mapped && shm_durable_offset(&writer->attachment.mapping) >= end);
+}
+
+void
+flush_pool_add_batch(struct partition_writer *writer)
+{
+    struct producer_batch *batch = producer_batch_new(writer, BATCH_WAITING);
+    if (!batch) {
+        producer_record_error(writer->topic->producer, -BUS_ERR_NO_MEMORY);
+        return;
+    }
+    /* Do not clear flush_end: a concurrent bus_flush() may have counted only earlier batches. */
+    producer_batch_appended(
+        batch, &(struct append_result){.base_offset = writer->flush_end, .log_append_time_ms = -1});
+}
+
+/* ---- the threads ----------------------------------------------------------------------------- */
+
+/* producer->lock held. */
+static void
+enqueue(struct flush_pool *pool, struct partition_writer *writer)
+{
+    writer->flush_job.state = FLUSH_JOB_QUEUED;
+    DL_APPEND2(pool->queue, writer, flush_job.prev, flush_job.next);
+}
+
+/* Runs the oldest job, or drops it if the pool stops. Requires producer->lock, and releases it. */
+static void
+run_next_job(struct bus_producer *producer)
+{
+    struct flush_pool *pool = &producer->flush_pool;
+    struct partition_writer *writer = pool->queue;
+    DL_DELETE2(pool->queue, writer, flush_job.prev, flush_job.next);
+    writer->flush_job.state = FLUSH_JOB_RUNNING;
+    if (!pool->is_stopping) {
+        pthread_mutex_unlock(&producer->lock);
+        flush_pool_run(writer);
+        pthread_mutex_lock(&producer->lock);
+    }
+    bool repeats = writer->flush_job.state == FLUSH_JOB_REPEATS;
+    if (repeats) {
+        enqueue(pool, writer);
+    } else {
+        writer->flush_job.state = FLUSH_JOB_NONE;
+        pool->job_count--;
+    }
+    pthread_mutex_unlock(&producer->lock);
+    if (!repeats)
+        topic_unpin(writer->topic);
+}
+
+static void *
+flush_main(void *arg)
+{
+    struct bus_producer *producer = arg;
+    struct flush_pool *pool = &producer->flush_pool;
+    for (;;) {
+        pthread_mutex_lock(&producer->lock);
+        while (!pool->queue && !pool->is_stopping)
+            pthread_cond_wait(&pool->changed, &producer->lock);
+        if (!pool->queue)
+            break;
+        run_next_job(producer);
+    }
+    pthread_mutex_unlock(&producer->lock);
+    return NULL;
+}
+
+/* Returns false if no thread will run the job. producer->lock held. */
+static bool
+add_job(struct bus_producer *producer, struct partition_writer *writer)
+{
+    struct flush_pool *pool = &producer->flush_pool;
+    if (pool->is_stopping)
+        return false;
+    if (pool->job_count >= pool->thread_count && pool->thread_count < FLUSH_POOL_THREADS_MAX &&
+        thread_start(
+            &pool->threads[pool->thread_count], THREAD_STACK_SMALL, flush_main, producer) == 0)
+        pool->thread_count++;
+    if (pool->thread_count == 0)
+        return false;
+    writer->topic->pins++;
+    pool->job_count++;
+    enqueue(pool, writer);
+    pthread_cond_signal(&pool->changed);
+    return true;
+}
+
+bool
+flush_pool_submit(struct partition_writer *writer)
+{
+    struct bus_producer *producer = writer->topic->producer;
+    pthread_mutex_lock(&producer->lock);
+    if (writer->flush_job.state == FLUSH_JOB_RUNNING)
+        writer->flush_job.state = FLUSH_JOB_REPEATS;
+    bool has_job = writer->flush_job.state != FLUSH_JOB_NONE || add_job(producer, writer);
+    pthread_mutex_unlock(&producer->lock);
+    return has_job;
+}
+
+void
+flush_pool_stop(struct bus_producer *producer)
+{
+    struct flush_pool *pool = &producer->flush_pool;
+    pthread_mutex_lock(&producer->lock);
+    pool->is_stopping = true;
+    pthread_cond_broadcast(&pool->changed);
+    pthread_mutex_unlock(&producer->lock);
+    for (int i = 0; i < pool->thread_count; i++)
+        pthread_join(pool->threads[i], NULL);
+}

@@ -1,0 +1,63 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The threads that flush a producer's queued batches, so that no partition waits for the flush of
+ * another one. They start when they are needed, and stay until the producer is closed.
+ */
+#ifndef PRODUCER_FLUSH_POOL_H
+#define PRODUCER_FLUSH_POOL_H
+
+#include <pthread.h>
+#include <stdbool.h>
+
+struct bus_producer;
+struct partition_writer;
+
+enum { FLUSH_POOL_THREADS_MAX = 16 };
+
+/** Protected by producer->lock. */
+struct flush_pool {
+    pthread_cond_t changed;         /* wakes a thread */
+    struct partition_writer *queue; /* oldest first */
+    int job_count;                  /* queued or running; each pins its topic */
+    bool is_stopping;
+    int thread_count;
+    pthread_t threads[FLUSH_POOL_THREADS_MAX];
+};
+
+enum flush_job_state {
+    FLUSH_JOB_NONE,
+    FLUSH_JOB_QUEUED,
+    FLUSH_JOB_RUNNING,
+    FLUSH_JOB_REPEATS, /* running, and then to be queued again */
+};
+
+/** A writer's entry in the pool. Protected by producer->lock. */
+struct flush_job {
+    struct partition_writer *prev, *next;
+    enum flush_job_state state;
+};
+
+/**
+ * Has a thread of the pool call flush_pool_run(). Returns false if the pool has no thread and
+ * cannot start one; the sender must then flush. Writer lock held. Blocks: no.
+ */
+bool flush_pool_submit(struct partition_writer *writer);
+
+/**
+ * Flushes the writer's appended and uncommitted batches, and completes those that need nothing
+ * else. The sender calls their callbacks. No lock held. Blocks: for the disk.
+ */
+void flush_pool_run(struct partition_writer *writer);
+
+/**
+ * Queues an empty batch for the records that await the flush in bus_flush(), since no batch stands
+ * for them without a callback. Writer lock held; the caller then has the batch flushed.
+ */
+void flush_pool_add_batch(struct partition_writer *writer);
+
+/** Returns true if flush_pool_add_batch() has work to do. Writer lock held. */
+bool flush_pool_needs_batch(const struct partition_writer *writer);
+
+/** Drops the queued jobs, and joins the threads. No lock held. Blocks: for the running flushes. */
+void flush_pool_stop(struct bus_producer *producer);
+
+#endif
