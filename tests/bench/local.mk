@@ -6,6 +6,7 @@ EXTRA_PROGRAMS = \
 	tests/bench/bench_clean \
 	tests/bench/bench_commit \
 	tests/bench/bench_deletion \
+	tests/bench/bench_flush \
 	tests/bench/bench_groups \
 	tests/bench/bench_maintenance \
 	tests/bench/bench_offsets \
@@ -20,6 +21,12 @@ tests_bench_bench_maintenance_SOURCES = \
 	tests/bench/bench_maintenance.c \
 	tests/bench/lib/stall_detector.c \
 	tests/bench/lib/stall_detector.h
+tests_bench_bench_flush_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
+tests_bench_bench_flush_LDADD = libbus.la libbase.la
+tests_bench_bench_flush_SOURCES = \
+	tests/bench/bench_flush.c \
+	tests/bench/lib/results.c \
+	tests/bench/lib/results.h
 tests_bench_bench_groups_LDADD = libbus.la
 tests_bench_bench_groups_SOURCES = tests/bench/bench_groups.c
 tests_bench_bench_offsets_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
