@@ -82,6 +82,13 @@ prepare_deletion(void *context, const struct topic_image *topic)
     return topic_deletions_prepare(&broker->cache.deletions, topic);
 }
 
+static bool
+may_delete_files(void *context)
+{
+    const struct broker *broker = context;
+    return !broker->offsets || !offsets_has_unflushed_tombstones(broker->offsets);
+}
+
 /** The coordinator does not exist yet while the offsets are being opened. */
 static enum offsets_usage
 usage(void *context, const char *group, offsets_topic_read *each, void *each_context)
@@ -126,6 +133,8 @@ open_partitions(struct broker *broker, const struct broker_options *options)
                 .controller = deps->controller,
                 .deleter = options->deleter,
                 .clock = deps->clock,
+                .may_start = may_delete_files,
+                .context = broker,
             },
         .tasks = broker->tasks,
     };
@@ -136,8 +145,9 @@ open_partitions(struct broker *broker, const struct broker_options *options)
         .manager = deps->manager,
         .worker = options->checkpointer,
     };
-    rc = log_cache_init(&broker->cache);
-    return rc < 0 ? rc : trackers_new(&trackers, &broker->trackers);
+    rc = trackers_new(&trackers, &broker->trackers);
+    broker->cache.deletions.trackers = broker->trackers;
+    return rc < 0 ? rc : log_cache_init(&broker->cache);
 }
 
 static int
@@ -225,6 +235,7 @@ broker_open(struct broker *broker, const struct broker_options *options)
         return rc;
     }
     controller_listen(options->api.controller, &broker->listener);
+    controller_set_saver(broker->controller, options->saver);
     return 0;
 }
 

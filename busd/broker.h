@@ -22,6 +22,7 @@ struct broker_options {
     struct worker *flusher;      /* flushes the logs */
     struct worker *checkpointer; /* saves producer state and offsets; one thread */
     struct worker *deleter;      /* removes files of deleted topics */
+    struct worker *saver;        /* saves the image; NULL: the event loop does */
 };
 
 struct broker {

@@ -685,6 +685,7 @@ start_api(struct daemon *d)
         .loop = d->loop,
         .flusher = d->flusher,
         .checkpointer = d->checkpointer,
+        .saver = d->flusher,
         .deleter = d->deleter};
     user_cache_init(&d->user_cache);
     int rc = loop_timer_new(d->loop, on_api_timer, d, &d->api_timer);

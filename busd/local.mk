@@ -182,6 +182,10 @@ libbusd_la_SOURCES += \
 	busd/storage/log/checkpoint.h \
 	busd/storage/log/data_dir.c \
 	busd/storage/log/data_dir.h \
+	busd/storage/log/deferred.c \
+	busd/storage/log/deferred.h \
+	busd/storage/log/directory.c \
+	busd/storage/log/directory.h \
 	busd/storage/log/flush.c \
 	busd/storage/log/flush.h \
 	busd/storage/log/generation.c \

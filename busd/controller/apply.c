@@ -9,6 +9,7 @@
 #include "raft/consensus.h"
 
 #include <inttypes.h>
+#include <string.h>
 
 enum { RECORD_ARENA_BYTES = 16 * METADATA_RECORD_BYTES_MAX };
 
@@ -76,6 +77,33 @@ trace_stale_brokers(const struct metadata_image *image)
                 at->id);
 }
 
+/**
+ * Returns true if a restart must not forget an uncommitted delta. The broker needs the other
+ * members in order to catch up, and serves its unreplicated partitions before it has.
+ */
+static bool
+must_save_first(const struct metadata_delta *delta)
+{
+    const struct metadata_image *image = delta->image;
+    if (delta->node) {
+        const struct node_info *old = image_find_node(image, delta->node->id);
+        if (!old || old->raft_id != delta->node->raft_id || delta->type == METADATA_NODE_LOST ||
+            memcmp(old->addresses.key, delta->node->addresses.key, sizeof old->addresses.key) != 0)
+            return true;
+    }
+    for (size_t i = 0; i < delta->change_count; i++) {
+        const struct topic_change *change = &delta->changes[i];
+        for (int32_t k = 0; k < change->topic->partition_count; k++) {
+            const struct partition_info *old = &change->topic->partitions[k];
+            if (old->replica_count == 1 && image_has_local_replica(image, old) &&
+                (change->partitions[k].replica_count > 1 ||
+                    !image_has_local_replica(image, &change->partitions[k])))
+                return true;
+        }
+    }
+    return false;
+}
+
 static int
 apply_record(struct controller *controller, const struct quorum_item *item,
     const struct metadata_record *record)
@@ -90,6 +118,8 @@ apply_record(struct controller *controller, const struct quorum_item *item,
         return 0;
     }
     bool is_deletion = delta.type == METADATA_TOPIC_DELETE;
+    /* The deleter must find a pending deletion in order to drop it; see controller_has_saved(). */
+    bool saves_now = must_save_first(&delta) || (is_deletion && !controller->saver);
     rc = is_deletion ? prepare_deletion(controller, delta.topic) : 0;
     if (rc == 0) {
         trace_settings(&delta);
@@ -98,7 +128,7 @@ apply_record(struct controller *controller, const struct quorum_item *item,
         image_commit(&controller->image, &delta);
         history_append(&controller->history, item->index, record, &delta);
         controller->applied_index = item->index;
-        if (is_deletion) /* the deleter must find the pending deletion in order to drop it */
+        if (saves_now)
             controller_save(controller);
         if (delta.changes_rights && item->sequence > 0) /* proposed by this broker */
             trace_stale_brokers(&controller->image);

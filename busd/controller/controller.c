@@ -52,6 +52,33 @@ controller_save(struct controller *controller)
     return rc;
 }
 
+/** Takes the result of a save, and starts the next one if it is due. */
+static void
+save_in_background(struct controller *controller)
+{
+    struct image_store *store = &controller->store;
+    image_store_poll(store);
+    int64_t now_ms = controller_now_ms(controller);
+    /* A deletion waits for an attempt, and may free the space that the next one needs. */
+    bool is_awaited = store->deletion_count > 0 && store->tried_index < controller->applied_index;
+    if (store->save || (store->failure < 0 ? now_ms < controller->save_retry_ms && !is_awaited
+                                           : store->saved_index >= controller->applied_index))
+        return;
+    if (!controller->saver) {
+        controller_save(controller);
+        return;
+    }
+    controller->save_retry_ms = now_ms + RETRY_MS;
+    image_store_start_save(
+        store, &controller->image, controller->applied_index, controller->saver, &controller->task);
+}
+
+bool
+controller_has_saved(const struct controller *controller, int64_t index)
+{
+    return !controller->saver || controller->store.tried_index >= index;
+}
+
 /* ---- reporting the state --------------------------------------------------------------------- */
 
 void
@@ -155,9 +182,7 @@ controller_process(struct controller *controller)
         send_view(controller);
         wait_list_wake(&controller->apply_waiters);
     }
-    if (controller->store.failure < 0 ? controller_now_ms(controller) >= controller->save_retry_ms
-                                      : controller->store.saved_index < controller->applied_index)
-        controller_save(controller);
+    save_in_background(controller);
     unsigned notices = consensus_take_notices(controller->consensus);
     if (notices & CONSENSUS_WANTS_SNAPSHOT)
         apply_offer_snapshot(controller);
@@ -185,7 +210,7 @@ run(void *context)
         deadline_ms = min_i64(deadline_ms, now_ms + RETRY_MS);
     else
         send_view(controller);
-    if (controller->store.failure < 0)
+    if (controller->store.failure < 0 && !controller->store.save)
         deadline_ms = min_i64(deadline_ms, controller->save_retry_ms);
     if (controller->transport && controller_is_member(controller))
         deadline_ms = min_i64(deadline_ms, now_ms + QUORUM_VIEW_INTERVAL_MS);
@@ -216,6 +241,13 @@ controller_start(
     return 0;
 }
 
+void
+controller_set_saver(struct controller *controller, struct worker *saver)
+{
+    MUST(controller->clock);
+    controller->saver = saver;
+}
+
 int
 controller_start_thread(
     struct controller *controller, void (*on_failure)(void *context, int rc), void *context)
@@ -232,6 +264,9 @@ controller_stop(struct controller *controller)
 {
     if (!controller->clock)
         return;
+    if (controller->store.save || controller->store.tried_index < controller->applied_index)
+        controller_save(controller);
+    controller->saver = NULL;
     consensus_detach(controller->consensus);
     proposal_free_all(controller);
     task_fini(&controller->task);

@@ -19,6 +19,7 @@ struct proposal;
 struct raft_store;
 struct transport;
 struct wall_range;
+struct worker;
 
 /** A subscriber to committed changes. */
 struct controller_listener {
@@ -43,7 +44,8 @@ struct controller {
     /* Private. */
     const struct settings *static_settings;
     struct image_store store;
-    int64_t save_retry_ms;
+    struct worker *saver;  /* borrowed; saves the image; NULL: the event loop does */
+    int64_t save_retry_ms; /* after a failure, no attempt starts before this time */
     struct raft_store *raft_store;
     struct consensus *consensus;
     const struct clock_source *clock; /* NULL while it is not started */
@@ -101,6 +103,9 @@ void controller_set_transport(struct controller *controller, struct transport *t
 /** Starts to apply entries in a task. Borrows both arguments. Returns 0 or a negative error. */
 int controller_start(
     struct controller *controller, struct task_queue *tasks, const struct clock_source *clock);
+
+/** Has `saver` save the image, until controller_stop(). Call it after controller_start(). */
+void controller_set_saver(struct controller *controller, struct worker *saver);
 
 /**
  * Moves Raft from that task to a thread of its own, and connects it to the transport. `on_failure`
@@ -162,6 +167,12 @@ int controller_propose_and_wait(
  */
 int controller_each_deletion(struct controller *controller,
     int (*each)(void *context, const struct pending_deletion *deletion), void *context);
+
+/**
+ * Returns false until the saver has tried to save the image as of `index`. Files must not be
+ * deleted earlier, or a restart could find their topic without them.
+ */
+bool controller_has_saved(const struct controller *controller, int64_t index);
 
 /**
  * Records that the files of a deleted topic are durably deleted. Returns 0 or an error of

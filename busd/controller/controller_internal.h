@@ -11,7 +11,7 @@
 /** Returns the monotonic time, or 0 if the controller is not started. */
 int64_t controller_now_ms(const struct controller *controller);
 
-/** Saves the image; see image_store_save(). A failure is retried in the background. */
+/** Saves the image now; see image_store_save(). A failure is retried in the background. */
 int controller_save(struct controller *controller);
 
 /** Describes the image and this broker for the quorum. */

@@ -6,10 +6,13 @@
 
 #include "base/array.h"
 #include "base/bytes.h"
+#include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "metastore/metastore.h"
+#include "runtime/async_job.h"
 
+#include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -118,6 +121,7 @@ image_store_load(
 void
 image_store_fini(struct image_store *store)
 {
+    MUST(!store->save);
     buf_fini(&store->changes);
     free(store->deletions);
     *store = (struct image_store){0};
@@ -160,28 +164,25 @@ add_to_array(void *context, const struct metastore_entry *entry)
 }
 
 static int
-append_progress(struct image_store *store, int64_t applied_index)
+append_progress(int64_t applied_index, int64_t raft_id, struct buf *out)
 {
     uint8_t value[PROGRESS_BYTES] = {PROGRESS_VERSION};
     bytes_put_i64(value + 1, applied_index);
-    bytes_put_i64(value + 9, store->raft_id);
+    bytes_put_i64(value + 9, raft_id);
     const struct image_entry entry = {{PROGRESS_KEY}, 1, value, sizeof value};
-    return append_entry(&store->changes, &entry);
+    return append_entry(out, &entry);
 }
 
 int
 image_store_export(const struct metadata_image *image, struct buf *out)
 {
-    struct image_store store = {.raft_id = image->nodes[0].raft_id};
-    int rc = snapshot_encode(image, &store.changes);
-    if (rc == 0)
-        rc = append_progress(&store, 1);
-    *out = store.changes;
-    return rc;
+    *out = (struct buf){0};
+    int rc = snapshot_encode(image, out);
+    return rc < 0 ? rc : append_progress(1, image->nodes[0].raft_id, out);
 }
 
 static int
-append_deletion(struct image_store *store, const struct pending_deletion *deletion)
+append_deletion(const struct pending_deletion *deletion, struct buf *out)
 {
     struct buf value = {0};
     int rc = pending_deletion_encode(deletion, &value);
@@ -189,40 +190,166 @@ append_deletion(struct image_store *store, const struct pending_deletion *deleti
         .key_bytes = sizeof deletion->id, .value = value.data, .value_bytes = value.length};
     memcpy(entry.key, &deletion->id, sizeof deletion->id);
     if (rc == 0)
-        rc = append_entry(&store->changes, &entry);
+        rc = append_entry(out, &entry);
     buf_fini(&value);
     return rc;
 }
 
+/** One attempt to save. The store keeps the changes until it has succeeded. */
+struct image_save {
+    struct async_job job;
+    struct metastore *metastore;
+    const struct metastore_identity *identity; /* borrowed; may be NULL */
+    int64_t index;
+    struct buf entries; /* the deletions come last */
+    size_t changes_length, deletion_count;
+    bool replaces_all;
+
+    pthread_mutex_t lock; /* held during the commit; protects the rest */
+    bool has_ended;
+    int rc;
+    char error_text[ERR_TEXT_BYTES_MAX];
+};
+
 static int
-commit(struct image_store *store, const struct metadata_image *image, int64_t applied_index,
-    const struct metastore_identity *identity)
+commit(const struct image_save *save)
 {
-    int rc = 0;
-    if (store->is_all_changed) {
-        buf_clear(&store->changes);
-        rc = snapshot_encode(image, &store->changes);
-    }
-    if (rc == 0)
-        rc = image_encode_local(image, append_entry, &store->changes);
-    if (rc == 0)
-        rc = append_progress(store, applied_index);
-    for (size_t i = 0; rc == 0 && i < store->deletion_count; i++)
-        rc = append_deletion(store, &store->deletions[i]);
     struct entry_array all = {0};
-    if (rc == 0)
-        rc = each_entry(store->changes.data, store->changes.length, add_to_array, &all);
+    int rc = each_entry(save->entries.data, save->entries.length, add_to_array, &all);
     if (rc == 0) {
-        size_t entry_count = all.count - store->deletion_count;
+        size_t entry_count = all.count - save->deletion_count;
         const struct metastore_change change = {.entries = all.items,
             .entry_count = entry_count,
-            .replaces_all = store->is_all_changed,
+            .replaces_all = save->replaces_all,
             .deletions = all.items + entry_count,
-            .deletion_count = store->deletion_count,
-            .identity = identity};
-        rc = metastore_commit(store->metastore, &change);
+            .deletion_count = save->deletion_count,
+            .identity = save->identity};
+        rc = metastore_commit(save->metastore, &change);
     }
     free(all.items);
+    return rc;
+}
+
+/** Commits once, on the first thread that calls it. Any other waits for that. */
+static void
+run_save(struct async_job *job)
+{
+    struct image_save *save = (struct image_save *)job;
+    pthread_mutex_lock(&save->lock);
+    if (!save->has_ended && (save->rc = commit(save)) < 0)
+        err_save(save->error_text, sizeof save->error_text);
+    save->has_ended = true;
+    pthread_mutex_unlock(&save->lock);
+}
+
+static void
+free_save(struct async_job *job)
+{
+    struct image_save *save = (struct image_save *)job;
+    pthread_mutex_destroy(&save->lock);
+    buf_fini(&save->entries);
+    free(save);
+}
+
+static int
+encode_save(struct image_store *store, const struct metadata_image *image, struct image_save *save)
+{
+    struct buf *out = &save->entries;
+    int rc = store->is_all_changed ? snapshot_encode(image, out) : 0;
+    if (!store->is_all_changed && store->changes.length > 0)
+        buf_put(out, store->changes.data, store->changes.length);
+    if (rc == 0)
+        rc = image_encode_local(image, append_entry, out);
+    if (rc == 0)
+        rc = append_progress(save->index, store->raft_id, out);
+    for (size_t i = 0; rc == 0 && i < store->deletion_count; i++)
+        rc = append_deletion(&store->deletions[i], out);
+    return rc;
+}
+
+static int
+record_result(struct image_store *store, int64_t index, int rc)
+{
+    if (rc < 0 && store->failure == 0)
+        trace(TRACE_ERROR, "cannot save the metadata, will retry: %s", err_text());
+    store->failure = rc;
+    store->tried_index = index;
+    if (rc == 0)
+        store->saved_index = index;
+    return rc;
+}
+
+/** Sets store->save and returns 0, or records and returns an error. */
+static int
+begin_save(struct image_store *store, const struct metadata_image *image, int64_t applied_index)
+{
+    MUST(!store->save);
+    struct image_save *save = malloc(sizeof *save);
+    if (!save)
+        return record_result(store, applied_index, err_no_memory());
+    *save = (struct image_save){.job = {.run = run_save, .free = free_save},
+        .metastore = store->metastore,
+        .index = applied_index,
+        .changes_length = store->is_all_changed ? 0 : store->changes.length,
+        .deletion_count = store->deletion_count,
+        .replaces_all = store->is_all_changed};
+    pthread_mutex_init(&save->lock, NULL);
+    int rc = encode_save(store, image, save);
+    if (rc < 0) {
+        free_save(&save->job);
+        return record_result(store, applied_index, rc);
+    }
+    if (store->is_all_changed)
+        buf_fini(&store->changes);
+    store->is_all_changed = false;
+    store->save = save;
+    return 0;
+}
+
+/** Drops what an attempt has saved. The caller frees it. Returns its result. */
+static int
+end_save(struct image_store *store)
+{
+    const struct image_save *save = store->save;
+    store->save = NULL;
+    if (save->rc < 0) {
+        /* On a full disk, the changes alone may fit later where the whole image would not. */
+        store->is_all_changed |= save->replaces_all;
+        return record_result(
+            store, save->index, err_set((enum bus_err) - save->rc, "%s", save->error_text));
+    }
+    struct buf *changes = &store->changes;
+    if (store->is_all_changed || changes->length == save->changes_length) {
+        buf_fini(changes);
+    } else {
+        changes->length -= save->changes_length;
+        memmove(changes->data, changes->data + save->changes_length, changes->length);
+    }
+    store->deletion_count -= save->deletion_count;
+    for (size_t i = 0; i < store->deletion_count; i++)
+        store->deletions[i] = store->deletions[i + save->deletion_count];
+    return record_result(store, save->index, 0);
+}
+
+/** Waits for an attempt that a worker was given, or makes it if the worker has not begun. */
+static void
+finish_job(struct image_store *store)
+{
+    struct async_job *job = &store->save->job;
+    if (!async_job_is_done(job))
+        run_save(job);
+    end_save(store);
+    async_job_release(job);
+}
+
+/** Makes an attempt that no worker was given. */
+static int
+save_now(struct image_store *store)
+{
+    struct async_job *job = &store->save->job;
+    run_save(job);
+    int rc = end_save(store);
+    free_save(job);
     return rc;
 }
 
@@ -230,23 +357,29 @@ int
 image_store_save(struct image_store *store, const struct metadata_image *image,
     int64_t applied_index, const struct metastore_identity *identity)
 {
-    size_t length = store->changes.length;
-    int rc = commit(store, image, applied_index, identity);
-    if (rc < 0 && store->failure == 0)
-        trace(TRACE_ERROR, "cannot save the metadata, will retry: %s", err_text());
-    store->failure = rc;
-    if (rc == 0) {
-        store->saved_index = applied_index;
-        store->is_all_changed = false;
-        store->deletion_count = 0;
-    }
-    /* On a full disk, the changes alone may fit later where the whole image would not. */
-    store->is_all_changed = store->is_all_changed || buf_failed(&store->changes);
-    if (rc == 0 || store->is_all_changed)
-        buf_fini(&store->changes);
-    else
-        store->changes.length = length;
-    return rc;
+    if (store->save)
+        finish_job(store);
+    int rc = begin_save(store, image, applied_index);
+    if (rc < 0)
+        return rc;
+    store->save->identity = identity;
+    return save_now(store);
+}
+
+void
+image_store_start_save(struct image_store *store, const struct metadata_image *image,
+    int64_t applied_index, struct worker *worker, struct task *task)
+{
+    if (begin_save(store, image, applied_index) == 0 &&
+        async_job_start(&store->save->job, task, worker) < 0)
+        save_now(store);
+}
+
+void
+image_store_poll(struct image_store *store)
+{
+    if (store->save && async_job_is_done(&store->save->job))
+        finish_job(store);
 }
 
 /* ---- pending deletions ----------------------------------------------------------------------- */

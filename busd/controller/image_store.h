@@ -12,13 +12,18 @@
 #include "metadata/image.h"
 #include "metadata/pending_deletion.h"
 
+struct image_save;
 struct metastore;
 struct metastore_identity;
+struct task;
+struct worker;
 
 struct image_store {
     struct metastore *metastore; /* borrowed */
     int64_t raft_id;             /* of this broker; 1 unless it has joined */
     int64_t saved_index;
+    int64_t tried_index;     /* of the last attempt that has ended */
+    struct image_save *save; /* owned; NULL unless an attempt is running */
 
     /* What has not been saved. */
     struct buf changes;
@@ -32,7 +37,7 @@ struct image_store {
 int image_store_load(
     struct image_store *store, struct metastore *metastore, struct metadata_image *image);
 
-/** Frees what has not been saved. */
+/** Frees what has not been saved. No attempt may be running. */
 void image_store_fini(struct image_store *store);
 
 /** Notes the entries that a prepared delta changes. Cannot fail. */
@@ -43,10 +48,21 @@ int image_store_add_deletion(struct image_store *store, const struct topic_image
 
 /**
  * Saves the changes and this broker's own state, as of `applied_index`, and `identity` unless it is
- * NULL. Returns 0, or a negative error, which is logged; the changes are then kept. Blocks.
+ * NULL. Returns 0, or a negative error, which is logged; the changes are then kept. Waits for
+ * a running attempt first. Blocks.
  */
 int image_store_save(struct image_store *store, const struct metadata_image *image,
     int64_t applied_index, const struct metastore_identity *identity);
+
+/**
+ * Works like image_store_save() on a worker, which wakes `task` when it is done. No attempt may be
+ * running. Blocks: no.
+ */
+void image_store_start_save(struct image_store *store, const struct metadata_image *image,
+    int64_t applied_index, struct worker *worker, struct task *task);
+
+/** Takes the result of the running attempt if it has ended. Blocks: no. */
+void image_store_poll(struct image_store *store);
 
 /** Calls `each` for every pending deletion. Stops at the first error and returns it. Blocks. */
 int image_store_each_deletion(struct image_store *store,

@@ -101,6 +101,7 @@ env_open(struct env *env, MDB_txn **txn)
 {
     MUST(env->table_count <= ENV_TABLES_MAX);
     pthread_rwlock_init(&env->lock, NULL);
+    pthread_mutex_init(&env->reserve_lock, NULL);
     if (mkdir(env->dir, 0700) < 0 && errno != EEXIST)
         return err_sys(errno, "cannot create directory %s", env->dir);
     int rc = verify_file(env);
@@ -119,6 +120,7 @@ env_close(struct env *env)
 {
     mdb_env_close(env->lmdb);
     pthread_rwlock_destroy(&env->lock);
+    pthread_mutex_destroy(&env->reserve_lock);
 }
 
 static int
@@ -184,36 +186,39 @@ try_begin(struct env *env, bool write, MDB_txn **txn, uint64_t *reopen_count)
 /*
  * Preallocates space after the last page, so that the commits that free space succeed on a full
  * disk. It uses aligned chunks, because a failed fallocate() on tmpfs also releases what earlier
- * calls allocated in its range. Requires a write transaction.
+ * calls allocated in its range. Returns false if less than half of the reserve is left, and the
+ * disk is full. Requires a transaction.
  */
-static void
+static bool
 extend_reserve(struct env *env)
 {
     MDB_envinfo info;
     MDB_stat stat;
     int fd;
-    env->reserve_is_low = false;
     if (mdb_env_info(env->lmdb, &info) != 0 || mdb_env_stat(env->lmdb, &stat) != 0 ||
         mdb_env_get_fd(env->lmdb, &fd) != 0)
-        return;
+        return true;
     int64_t used = (int64_t)(info.me_last_pgno + 1) * stat.ms_psize;
     int64_t reserve = (int64_t)RESERVE_PAGES * stat.ms_psize;
     int64_t *reserved = &env->reserved_bytes;
+    bool is_low = false;
+    pthread_mutex_lock(&env->reserve_lock);
     if (*reserved < used)
         *reserved = used - used % RESERVE_CHUNK_BYTES;
     for (; *reserved < used + reserve; *reserved += RESERVE_CHUNK_BYTES) {
         if (fallocate(fd, FALLOC_FL_KEEP_SIZE, *reserved, RESERVE_CHUNK_BYTES) < 0) {
-            env->reserve_is_low =
-                (errno == ENOSPC || errno == EDQUOT) && *reserved < used + reserve / 2;
-            return;
+            is_low = (errno == ENOSPC || errno == EDQUOT) && *reserved < used + reserve / 2;
+            break;
         }
     }
+    pthread_mutex_unlock(&env->reserve_lock);
+    return !is_low;
 }
 
 int
-env_check_reserve(const struct env *env)
+env_check_reserve(struct env *env)
 {
-    return env->reserve_is_low ? env_error(env, ENOSPC, "cannot store metadata") : 0;
+    return extend_reserve(env) ? 0 : env_error(env, ENOSPC, "cannot store metadata");
 }
 
 int
@@ -228,7 +233,7 @@ env_begin(struct env *env, bool write, MDB_txn **txn)
         rc = try_begin(env, write, txn, &reopen_count);
     }
     if (rc == 0 && write)
-        extend_reserve(env);
+        (void)extend_reserve(env);
     return rc == 0 ? 0 : env_error(env, rc, "cannot begin a transaction");
 }
 

@@ -28,9 +28,8 @@ struct env {
     MDB_dbi tables[ENV_TABLES_MAX];
     pthread_rwlock_t lock; /* held shared by transactions, exclusively to reopen */
     uint64_t reopen_count; /* protected by the lock */
-    /* Both are accessed only in write transactions, which LMDB serializes. */
-    int64_t reserved_bytes; /* data.mdb is preallocated up to here */
-    bool reserve_is_low;    /* less than half of the reserve is left, and the disk is full */
+    pthread_mutex_t reserve_lock;
+    int64_t reserved_bytes; /* data.mdb is preallocated up to here; protected by reserve_lock */
 };
 
 /**
@@ -56,9 +55,9 @@ int env_begin(struct env *env, bool write, MDB_txn **txn);
 /**
  * Returns 0, or DISK_FULL if the rest of the preallocated space is kept for the transactions that
  * must work on a full disk: checkpoints, deletions, the metadata and its log. All others
- * call it after env_begin().
+ * call it after env_begin(). A read-only transaction suffices.
  */
-int env_check_reserve(const struct env *env);
+int env_check_reserve(struct env *env);
 
 /**
  * Commits the transaction if rc >= 0 and aborts it otherwise, then releases the lock. Returns `rc`,

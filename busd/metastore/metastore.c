@@ -282,8 +282,12 @@ int
 metastore_check_space(struct metastore *metastore)
 {
     MDB_txn *txn;
-    int rc = env_begin(&metastore->env, true, &txn);
-    return rc < 0 ? rc : env_end(&metastore->env, txn, env_check_reserve(&metastore->env));
+    int rc = env_begin(&metastore->env, false, &txn);
+    if (rc < 0)
+        return rc;
+    rc = env_check_reserve(&metastore->env);
+    env_end_read(&metastore->env, txn);
+    return rc;
 }
 
 int

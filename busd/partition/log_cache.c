@@ -562,6 +562,15 @@ log_cache_request_flush(struct cached_log *log, int64_t offset)
     reap_flushes(log->cache); /* an inline worker has finished already */
 }
 
+void
+log_cache_flush_directory(struct cached_log *log)
+{
+    if (log->flush.running || !log_has_new_directory(log->log))
+        return;
+    start_flush(log);
+    reap_flushes(log->cache); /* an inline worker has finished already */
+}
+
 /* ---- truncation ------------------------------------------------------------------------------ */
 
 /** Takes the result of a truncation, which may have changed the log even if it failed. */

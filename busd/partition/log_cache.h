@@ -169,6 +169,9 @@ bool log_cache_flushes_on_ack(const struct cached_log *log);
  */
 void log_cache_request_flush(struct cached_log *log, int64_t offset);
 
+/** Schedules a flush of a new log's directory, which direct writers and followers will need. */
+void log_cache_flush_directory(struct cached_log *log);
+
 /** Calls log_truncate() and updates the flush state and the waiters. Returns its result. */
 int log_cache_truncate(struct cached_log *log, int64_t offset);
 

@@ -10,7 +10,6 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "controller/controller.h"
-#include "metadata/image.h"
 #include "metastore/metastore.h"
 #include "storage/manager/manager.h"
 
@@ -303,13 +302,13 @@ tracker_save(struct producer_trackers *trackers, struct log *log)
 /* ---- topic deletion -------------------------------------------------------------------------- */
 
 int
-trackers_delete_snapshots(struct producer_trackers *trackers, const struct topic_image *topic,
-    int32_t first, size_t count)
+trackers_delete_snapshots(
+    struct producer_trackers *trackers, const uint8_t *topic_id, int32_t first, size_t count)
 {
     uint8_t(*keys)[TRACKER_KEY_BYTES] = calloc(count, TRACKER_KEY_BYTES);
     struct metastore_entry *entries = calloc(count, sizeof *entries);
     for (size_t i = 0; keys && entries && i < count; i++) {
-        memcpy(keys[i], topic->id.b, STORAGE_ID_BYTES);
+        memcpy(keys[i], topic_id, STORAGE_ID_BYTES);
         bytes_put_i32(keys[i] + STORAGE_ID_BYTES, first + (int32_t)i);
         entries[i] = (struct metastore_entry){.key = keys[i], .key_bytes = TRACKER_KEY_BYTES};
     }

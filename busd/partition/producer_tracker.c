@@ -600,10 +600,6 @@ trackers_delete(struct producer_trackers *trackers, const struct topic_image *to
             remove_tracker(trackers, tracker);
     }
     pthread_mutex_unlock(&trackers->lock);
-    if (trackers_delete_snapshots(trackers, topic, first, (size_t)count) < 0)
-        trace(TRACE_WARNING,
-            "cannot delete the producer state of topic %s from the metadata store: %s", topic->name,
-            err_text());
 }
 
 /* ---- life cycle ------------------------------------------------------------------------------ */

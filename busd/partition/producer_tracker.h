@@ -82,9 +82,16 @@ void trackers_configure(struct producer_trackers *trackers);
 
 /**
  * Discards the state of `count` deleted partitions, whose logs must already have been ended.
- * Blocks: for disk I/O.
+ * Their snapshots remain until trackers_delete_snapshots().
  */
 void trackers_delete(struct producer_trackers *trackers, const struct topic_image *topic,
     int32_t first, int32_t count);
+
+/**
+ * Deletes the snapshots of `count` partitions. Returns 0 or a negative error. Thread: any. Blocks:
+ * for disk I/O.
+ */
+int trackers_delete_snapshots(
+    struct producer_trackers *trackers, const uint8_t *topic_id, int32_t first, size_t count);
 
 #endif

@@ -114,8 +114,4 @@ int trackers_save(struct producer_trackers *trackers, bool last);
 /** Saves the current state of one partition, flushed or not. Returns 0 or a negative error. */
 int tracker_save(struct producer_trackers *trackers, struct log *log);
 
-/** Deletes the snapshots of a topic. Returns 0 or a negative error. */
-int trackers_delete_snapshots(struct producer_trackers *trackers, const struct topic_image *topic,
-    int32_t first, size_t count);
-
 #endif

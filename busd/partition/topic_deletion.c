@@ -7,6 +7,7 @@
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "metadata/pending_deletion.h"
+#include "partition/producer_tracker.h"
 #include "runtime/clock_source.h"
 #include "runtime/worker.h"
 #include "storage/log/log.h"
@@ -15,13 +16,17 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { RETRY_MS = 1000 };
+enum {
+    RETRY_MS = 1000,
+    POLL_MS = 2, /* while a deletion waits for flushes */
+};
 
 struct topic_deletion {
     struct topic_deletions *deletions;
     struct pending_deletion pending;
     struct log **logs; /* owned; one for each partition to delete, NULL if not open */
     int32_t moved;     /* the only partition to delete, whose topic remains; otherwise -1 */
+    int64_t index;     /* of the metadata log, when the deletion was registered */
     int expected;      /* logs still to be added */
     bool running;      /* a job is pending and owns `logs` */
     bool ended;        /* under the lock: the job finished with `rc` */
@@ -53,12 +58,19 @@ delete_partition(struct topic_deletion *deletion, int32_t index)
 static int
 delete_files(struct topic_deletion *deletion)
 {
+    struct producer_trackers *trackers = deletion->deletions->trackers;
     int rc = 0;
     for (int32_t i = 0; i < deletion->pending.partition_count; i++) {
         int failed = delete_partition(deletion, i);
         if (failed < 0)
             rc = failed; /* continue: deleting the others may free the space we need */
     }
+    if (trackers && trackers_delete_snapshots(trackers, deletion->pending.id.b,
+                        deletion->moved < 0 ? 0 : deletion->moved,
+                        (size_t)deletion->pending.partition_count) < 0)
+        trace(TRACE_WARNING,
+            "cannot delete the producer state of topic %s from the metadata store: %s",
+            deletion->pending.topic, err_text());
     if (rc == 0 && deletion->moved < 0)
         rc = controller_finish_deletion(deletion->deletions->controller, &deletion->pending.id);
     if (rc < 0 && !deletion->logged)
@@ -145,6 +157,7 @@ topic_deletion_new(struct topic_deletions *deletions, const struct pending_delet
         deletion = alloc_deletion(deletions, pending);
     if (!deletion)
         return NULL;
+    deletion->index = deletions->controller->applied_index;
     DL_PREPEND(deletions->all, deletion);
     return deletion;
 }
@@ -159,6 +172,7 @@ topic_deletion_new_moved(
     if (!deletion)
         return NULL;
     deletion->moved = partition;
+    deletion->index = deletions->controller->applied_index;
     DL_PREPEND(deletions->all, deletion);
     return deletion;
 }
@@ -181,6 +195,12 @@ topic_deletion_start(struct topic_deletion *deletion)
     struct topic_deletions *deletions = deletion->deletions;
     if (deletion->expected > 0 || deletion->running)
         return;
+    if (!controller_has_saved(deletions->controller, deletion->index) ||
+        (deletions->may_start && !deletions->may_start(deletions->context))) {
+        deletion->retry_ms = clock_source_mono_ms(deletions->clock) + POLL_MS;
+        task_set_deadline(&deletions->task, deletion->retry_ms);
+        return;
+    }
     deletion->retry_ms = -1;
     deletion->running = true;
     if (worker_post(deletions->deleter, deletion_job, deletion) < 0) {

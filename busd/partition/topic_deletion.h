@@ -20,18 +20,23 @@ struct log;
 struct topic_deletion;
 struct pending_deletion;
 struct log_manager;
+struct producer_trackers;
 struct worker;
 
 struct topic_deletions {
-    struct log_manager *manager;      /* borrowed, like the next two */
-    struct controller *controller;    /* notified once the files are deleted */
-    struct worker *deleter;           /* deletes the files */
-    const struct clock_source *clock; /* borrowed */
-    struct task task;                 /* runs when a job has ended or a retry is due */
-    struct wait_list waiters;         /* woken when the files of a topic have been deleted */
-    struct topic_deletion *all;       /* owned */
-    struct topic_deletion *prepared;  /* owned; preallocated and not yet started */
-    pthread_mutex_t lock;             /* protects the results of jobs */
+    struct log_manager *manager;        /* borrowed, like the next two */
+    struct controller *controller;      /* notified once the files are deleted */
+    struct worker *deleter;             /* deletes the files */
+    const struct clock_source *clock;   /* borrowed */
+    struct producer_trackers *trackers; /* borrowed; may be NULL */
+    /** Returns true once files may be deleted, and their topic's name reused. May be NULL. */
+    bool (*may_start)(void *context);
+    void *context;
+    struct task task;                /* runs when a job has ended or a retry is due */
+    struct wait_list waiters;        /* woken when the files of a topic have been deleted */
+    struct topic_deletion *all;      /* owned */
+    struct topic_deletion *prepared; /* owned; preallocated and not yet started */
+    pthread_mutex_t lock;            /* protects the results of jobs */
 };
 
 /**
@@ -65,7 +70,7 @@ void topic_deletion_add_log(struct topic_deletion *deletion, int32_t partition, 
 /** Adjusts by +1 or -1 the number of logs still to be added; the deletion waits for them. */
 void topic_deletion_expect(struct topic_deletion *deletion, int logs);
 
-/** Starts the deletion, unless logs are still expected. */
+/** Starts the deletion once the image is saved, unless logs are still expected. */
 void topic_deletion_start(struct topic_deletion *deletion);
 
 /** Returns true while files of a partition (-1: any) of a topic of this name are being deleted. */

@@ -259,6 +259,7 @@ open_log(struct replica *replica)
     log_cache_pin(log);
     log->replica = replica;
     replica->log = log;
+    log_cache_flush_directory(log);
     return 0;
 }
 

@@ -115,7 +115,9 @@ struct shm_control {
     _Atomic uint32_t flush_timeout_ms; /* after this long, a waiter takes flush_lock over */
     /* The estimated end offset once all writers woken by the last flush have appended again. */
     _Atomic int64_t flush_expected;
-    uint8_t unused8[32];
+    /* Not 0 until the directory entries of a new log are on stable storage. Never set again. */
+    _Atomic uint32_t new_directory;
+    uint8_t unused8[28];
 
     /* Watermarks: written by busd. */
     _Atomic int64_t high_watermark;
@@ -193,6 +195,7 @@ struct shm_control_options {
     int64_t durable_offset;
     int64_t first_seq; /* sequence number of the first segment, normally 0 */
     bool offline;      /* a flush has failed: the page starts and stays OFFLINE */
+    bool has_new_directory;
 };
 
 /**

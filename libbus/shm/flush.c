@@ -45,6 +45,23 @@ raise_durable(struct shm_partition *mapping, int64_t offset)
     }
 }
 
+static bool
+has_new_directory(const struct shm_partition *mapping)
+{
+    /* Acquire: pairs with shm_set_directory_durable(). */
+    return atomic_load_explicit(&mapping->control->new_directory, memory_order_acquire) != 0;
+}
+
+void
+shm_set_directory_durable(struct shm_partition *mapping)
+{
+    if (!has_new_directory(mapping))
+        return;
+    /* Release: pairs with has_new_directory(). */
+    atomic_store_explicit(&mapping->control->new_directory, 0, memory_order_release);
+    wait_word_wake(&mapping->control->durable_seq);
+}
+
 static int
 check_state(const struct shm_control *control)
 {
@@ -126,13 +143,15 @@ sync_segment(
  * Syncs the segments from the durable offset to the tail, oldest first. If more segments are
  * unflushed than there are slots, only busd knows the oldest ones. In that case, syncs the whole
  * file system first and then the remaining segments, which also flushes the disk's write cache.
+ * That is also the only way to flush a directory that busd has not flushed.
  */
 static int
 sync_segments(struct shm_partition *mapping, int64_t durable, const struct shm_tail *tail)
 {
     bool complete;
-    for (int64_t seq = first_dirty_segment(mapping, durable, tail, &complete); seq <= tail->seq;
-         seq++) {
+    int64_t first = first_dirty_segment(mapping, durable, tail, &complete);
+    complete = complete && !has_new_directory(mapping);
+    for (int64_t seq = first; seq <= tail->seq; seq++) {
         struct shm_segment *segment;
         int rc = shm_partition_segment(mapping, seq, &segment);
         if (rc == 0)
@@ -144,6 +163,7 @@ sync_segments(struct shm_partition *mapping, int64_t durable, const struct shm_t
             return rc;
         complete = true;
     }
+    shm_set_directory_durable(mapping);
     return 0;
 }
 
@@ -340,6 +360,30 @@ pass_wakeup(struct shm_control *control, uint32_t flush_seq, int status)
     return status;
 }
 
+/* Returns true if busd is still expected to flush the directory of a new log. */
+static bool
+awaits_directory(struct shm_partition *mapping, int64_t now_ns)
+{
+    if (!has_new_directory(mapping))
+        return false;
+    if (mapping->directory_deadline_ns == 0)
+        mapping->directory_deadline_ns = now_ns + FLUSH_TIMEOUT_MS_MAX * NS_PER_MS;
+    return now_ns < mapping->directory_deadline_ns;
+}
+
+/* Performs a flush, or returns FLUSH_TIMED_OUT if another thread is making progress with one. */
+static int
+try_flush(struct shm_partition *mapping, int64_t offset, uint32_t flush_seq, int64_t now_ns)
+{
+    enum shm_lock_status lock = shm_lock_try(&mapping->control->flush_lock);
+    if (is_locked(lock))
+        return flush_locked(mapping, offset);
+    if (lock == SHM_LOCK_NESTED)
+        return flush_unlocked(mapping, offset);
+    return take_over_if_stalled(mapping, flush_seq, now_ns) ? flush_taken_over(mapping, offset)
+                                                            : FLUSH_TIMED_OUT;
+}
+
 static bool
 is_in_memory(const struct shm_control *control)
 {
@@ -363,16 +407,9 @@ shm_flush(struct shm_partition *mapping, int64_t offset, int64_t deadline_ns)
         int rc = check_state(control);
         if (rc != 0)
             return rc;
-        enum shm_lock_status lock = shm_lock_try(&control->flush_lock);
         int64_t now_ns = clock_mono_ns();
-        if (is_locked(lock))
-            rc = flush_locked(mapping, offset);
-        else if (lock == SHM_LOCK_NESTED)
-            rc = flush_unlocked(mapping, offset);
-        else if (take_over_if_stalled(mapping, flush_seq, now_ns))
-            rc = flush_taken_over(mapping, offset);
-        else
-            rc = FLUSH_TIMED_OUT;
+        rc = awaits_directory(mapping, now_ns) ? FLUSH_TIMED_OUT
+                                               : try_flush(mapping, offset, flush_seq, now_ns);
         if (rc != FLUSH_TIMED_OUT)
             return rc;
         if (now_ns >= deadline_ns)

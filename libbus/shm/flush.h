@@ -4,6 +4,9 @@
  * The flush lock only saves work: concurrent flushes are correct, because each one raises the
  * durable offset to a tail that it read before its own fdatasync(). A holder that is stopped or
  * slow is therefore not evicted. Another thread takes the lock over and flushes too.
+ *
+ * Writers cannot open the directory of a log, so they wait for busd to flush that of a new one. If
+ * busd does not, they flush the whole file system.
  */
 #ifndef SHM_FLUSH_H
 #define SHM_FLUSH_H
@@ -39,6 +42,9 @@ int shm_flush(struct shm_partition *mapping, int64_t offset, int64_t deadline_ns
  * source.
  */
 int shm_flush_nowait(struct shm_partition *mapping, int64_t offset);
+
+/** Records that the log's directory entries are on stable storage, and wakes the waiters. */
+void shm_set_directory_durable(struct shm_partition *mapping);
 
 /** Returns the current durable offset. */
 int64_t shm_durable_offset(const struct shm_partition *mapping);

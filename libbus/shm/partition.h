@@ -46,7 +46,8 @@ struct shm_partition {
     bool late_flush_failure;
     bool owns_bias; /* control->bias_owner stands for this mapping */
     uint32_t bias;  /* the value of the append lock while it is biased to this mapping; or 0 */
-    struct shm_flush_holder flush_holder;    /* outlasts a call, whose deadline may be short */
+    struct shm_flush_holder flush_holder; /* outlasts a call, whose deadline may be short */
+    int64_t directory_deadline_ns;        /* of the wait for control->new_directory; 0 before it */
     struct shm_segment *segments[SHM_SLOTS]; /* by slot, or NULL; each holds a reference */
     uint32_t added;                          /* total number of segments ever added */
     int64_t first_held;                      /* no slot holds a segment with a lower number */

@@ -9,7 +9,7 @@
  *
  *     RULE is  when:call[@path]:n:action
  *       when    before or after the call. With "after" and an errno, the call takes effect but
- *               reports failure.
+ *               reports failure. "main" means before, and only on the process's first thread.
  *       call    a name from CALLS below, or "any". Variants count as one call: pwrite includes
  *               pwrite64, pwritev and pwritev64; pread includes pread64; rename includes renameat
  *               and renameat2; open includes openat; write includes writev; unlink includes
@@ -34,7 +34,8 @@
  *   SHMBUS_SHADOW=DIR       copy all flushed data to DIR (see shadow.h), from which powerloss.py
  *                           builds the state after a power loss. The flushes are fsync, fdatasync,
  *                           msync(MS_SYNC), and writes with O_DSYNC or O_SYNC (which LMDB uses for
- *                           its meta pages). sync() and syncfs() are not intercepted.
+ *                           its meta pages). syncfs() flushes only the two directories above its
+ *                           file. sync() is not intercepted.
  */
 #include "lib/shadow.h"
 
@@ -108,6 +109,7 @@ static const struct {
 struct rule {
     char text[RULE_BYTES_MAX];
     bool after;
+    bool only_main;
     enum call call;
     char path[128]; /* "" matches every path */
     unsigned long n;
@@ -211,8 +213,9 @@ parse_rule(struct rule *rule, const char *rule_text)
     if (!action)
         reject_rule(rule_text, "expected when:call:n:action");
     rule->after = strcmp(when, "after") == 0;
-    if (!rule->after && strcmp(when, "before") != 0)
-        reject_rule(rule_text, "expected before or after");
+    rule->only_main = strcmp(when, "main") == 0;
+    if (!rule->after && !rule->only_main && strcmp(when, "before") != 0)
+        reject_rule(rule_text, "expected before, after or main");
     parse_call(rule, call, rule_text);
     char *end;
     rule->n = strtoul(n, &end, 10);
@@ -325,8 +328,9 @@ write_log(const struct rule *rule, enum call call, unsigned long count, const ch
     char line[PATH_TEXT_BYTES_MAX + 128];
     if (!log_path)
         return;
-    int length = snprintf(line, sizeof line, "%ld %s %s %lu %s %s\n", (long)getpid(),
-        rule->after ? "after" : "before", calls[call], count, rule->action_text, path);
+    const char *when = rule->after ? "after" : rule->only_main ? "main" : "before";
+    int length = snprintf(line, sizeof line, "%ld %s %s %lu %s %s\n", (long)getpid(), when,
+        calls[call], count, rule->action_text, path);
     int fd = (int)syscall(
         SYS_openat, AT_FDCWD, log_path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
     syscall(SYS_write, fd, line, length);
@@ -377,6 +381,8 @@ inject_fault(bool after, enum call call, const struct subject *subject)
     for (size_t i = 0; i < rules_count; i++) {
         struct rule *rule = &rules[i];
         if (rule->after != after || (rule->call != call && rule->call != CALL_any))
+            continue;
+        if (rule->only_main && syscall(SYS_gettid) != getpid())
             continue;
         if (!named && (rule->path[0] || log_path))
             name_subject(subject, path), named = true;
@@ -437,6 +443,22 @@ int
 fsync(int fd)
 {
     INTERCEPT(int, fsync, FILE_OF(fd), flush_file(fd, SYS_fsync));
+}
+
+int
+syncfs(int fd)
+{
+    char path[PATH_TEXT_BYTES_MAX], *slash;
+    name_subject(&(struct subject)FILE_OF(fd), path);
+    for (int i = 0; i < 2 && (slash = strrchr(path, '/')); i++) {
+        *slash = '\0';
+        int dir_fd = (int)syscall(SYS_openat, AT_FDCWD, path, O_RDONLY | O_CLOEXEC);
+        if (dir_fd >= 0) {
+            shadow_flush(dir_fd);
+            syscall(SYS_close, dir_fd);
+        }
+    }
+    return (int)syscall(SYS_syncfs, fd);
 }
 
 static int

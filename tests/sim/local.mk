@@ -9,7 +9,11 @@ tests_sim_sim_LDFLAGS = $(AM_LDFLAGS) \
 	-Wl,--wrap=clock_gettime,--wrap=nanosleep,--wrap=poll,--wrap=sched_yield,--wrap=getrandom \
 	-Wl,--wrap=stat,--wrap=fstat,--wrap=statx,--wrap=shm_boot_id,--wrap=shm_dir_open \
 	-Wl,--wrap=fdatasync,--wrap=fsync,--wrap=syncfs,--wrap=fallocate,--wrap=statvfs \
-	-Wl,--wrap=mdb_txn_commit,--wrap=quorum_new
+	-Wl,--wrap=mdb_txn_commit,--wrap=quorum_new \
+	-Wl,--wrap=pthread_mutex_lock,--wrap=pthread_mutex_trylock,--wrap=pthread_mutex_unlock \
+	-Wl,--wrap=pthread_mutex_destroy,--wrap=log_open,--wrap=log_verify_tail,--wrap=log_rebuild \
+	-Wl,--wrap=log_clear_loss,--wrap=controller_count_restart,--wrap=generation_roll \
+	-Wl,--wrap=log_evict,--wrap=log_truncate,--wrap=log_restart_at,--wrap=controller_save
 tests_sim_sim_LDADD = $(BUSD_LAYERS)
 tests_sim_sim_SOURCES = \
 	libbus/producer/append_outcome.c \
@@ -29,6 +33,8 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/busd.h \
 	tests/sim/cluster/checks/history.c \
 	tests/sim/cluster/checks/history.h \
+	tests/sim/cluster/checks/loop.c \
+	tests/sim/cluster/checks/loop.h \
 	tests/sim/cluster/checks/metadata.c \
 	tests/sim/cluster/checks/metadata.h \
 	tests/sim/cluster/clients/client.h \

@@ -19,7 +19,8 @@
 struct deletion {
     struct partition_iter iter;
     int64_t expires_ms;
-    int64_t start; /* the new start offset of the current partition; -1 until it is set here */
+    int64_t offset; /* the offset that log_delete_records() is working on; -1 if none */
+    int64_t start;  /* the new start offset of the current partition; -1 until it is set here */
 };
 
 /**
@@ -63,8 +64,11 @@ delete_below(struct api_request *r, const struct topic_image *topic,
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE, "topic %s partition %d has no offset %lld",
             topic->name, requested->partition_index, (long long)requested->offset);
     int64_t start = deletion->start;
-    if (start < 0 && (rc = log_delete_records(log->log, requested->offset, &start)) != 0)
+    int64_t offset = deletion->offset < 0 ? requested->offset : deletion->offset;
+    if (start < 0 && (rc = log_delete_records(log->log, offset, &start)) != 0) {
+        deletion->offset = start;
         return rc;
+    }
     deletion->start = start;
     if (replica_is_start_replicated(log, start))
         return 0;
@@ -114,7 +118,7 @@ visit_partition(struct api_request *r, int32_t topic, int32_t partition)
     entry->partition_index = requested->partitions[partition].partition_index;
     entry->error_code = request_error_code(r, rc);
     entry->low_watermark = rc < 0 ? -1 : deletion->start;
-    deletion->start = -1;
+    deletion->offset = deletion->start = -1;
 }
 
 int
@@ -127,7 +131,7 @@ handle_delete_records(struct api_request *r)
     struct deletion *deletion = r->state = arena_alloc(&r->arena, sizeof *deletion);
     if (!deletion)
         return -BUS_ERR_NO_MEMORY;
-    deletion->start = -1;
+    deletion->offset = deletion->start = -1;
     deletion->expires_ms = request_now_ms(r) + request->timeout_ms;
     out->topics =
         wire_array(&delete_records_response_topic_schema, &r->arena, (size_t)request->topics_count);

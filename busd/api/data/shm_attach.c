@@ -181,6 +181,8 @@ map_log(struct api_request *r, struct cached_log *log, bool writable)
     int rc = log_attach(log->log, writable ? LOG_ACCESS_WRITE : LOG_ACCESS_READ, &attachment);
     if (rc < 0)
         return rc;
+    if (writable)
+        log_cache_flush_directory(log);
     rc = add_epoch_end(r, log);
     if (rc == 0)
         rc = attach_record_grant(r->api, r->session, log, writable);

@@ -5,12 +5,14 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "base/trace.h"
 #include "coordinator/offsets/cache.h"
 #include "coordinator/offsets/log_writer.h"
 #include "coordinator/offsets/offsets_internal.h"
 #include "coordinator/offsets/record.h"
 #include "runtime/clock_source.h"
+#include "storage/log/log.h"
 
 #include <string.h>
 
@@ -273,10 +275,22 @@ offsets_topic_deleted(struct offsets *o, const struct topic_image *deleted_topic
         queue_tombstones(deleted.partition);
     }
     offsets_purge_dead_topics(o);
-    /* Flush now: the topic may be recreated in this loop iteration, and the tombstones must be in
-     * the log before that. In a cluster, commits carry the topic's id instead. */
+    /* In a cluster, commits carry the topic's id instead. */
     for (int32_t i = 0; i < o->partition_count && offsets_is_single_broker(o); i++)
-        if (o->partitions[i].jobs && offsets_partition_flush_sync(&o->partitions[i]) < 0)
-            trace(TRACE_WARNING, "cannot remove the offsets of topic %s: %s", deleted_topic->name,
-                err_text());
+        if (o->partitions[i].jobs)
+            offsets_partition_append_tombstones(&o->partitions[i]);
+}
+
+bool
+offsets_has_unflushed_tombstones(const struct offsets *o)
+{
+    for (int32_t i = 0; i < o->partition_count; i++) {
+        const struct offsets_partition *partition = &o->partitions[i];
+        struct log_bounds bounds;
+        if (partition->log && partition->epoch < 0 && log_bounds(partition->log, &bounds) == 0 &&
+            bounds.state == SHM_STATE_OPEN &&
+            bounds.durable_offset < min_i64(partition->tombstones_end, bounds.end_offset))
+            return true;
+    }
+    return false;
 }

@@ -692,8 +692,21 @@ offsets_partition_deadline_ms(const struct offsets_partition *partition)
     return deadline;
 }
 
-int
-offsets_partition_flush_sync(struct offsets_partition *partition)
+void
+offsets_partition_append_tombstones(struct offsets_partition *partition)
+{
+    struct log_bounds bounds;
+    if (!partition->ready)
+        return;
+    partition->retry_ms = -1;
+    append_all(partition);
+    if (waits_for_flush(partition) && log_bounds(partition->log, &bounds) == 0)
+        partition->tombstones_end = bounds.end_offset;
+}
+
+/** Appends the queued jobs and waits for the flush. Returns 0 or a negative error. */
+static int
+flush_jobs(struct offsets_partition *partition)
 {
     struct log_bounds bounds;
     if (!partition->ready)
@@ -716,7 +729,7 @@ void
 offsets_partition_drain(struct offsets_partition *partition)
 {
     const struct partition_info *info = offsets_partition_info(partition);
-    if (info && info->replica_count == 1 && offsets_partition_flush_sync(partition) == 0)
+    if (info && info->replica_count == 1 && flush_jobs(partition) == 0)
         complete_flushed_batches(partition);
     notify_finished(partition);
 }

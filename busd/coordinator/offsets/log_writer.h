@@ -23,10 +23,10 @@ void offsets_partitions_close(struct offsets *offsets, int rc);
 void offsets_partition_run(struct offsets_partition *partition);
 
 /**
- * Appends the queued jobs and waits for the flush, without notifying their waiters. Returns 0 or a
- * negative error. Blocks on disk I/O.
+ * Appends the queued jobs after a topic was deleted, without notifying their waiters. See
+ * offsets_has_unflushed_tombstones().
  */
-int offsets_partition_flush_sync(struct offsets_partition *partition);
+void offsets_partition_append_tombstones(struct offsets_partition *partition);
 
 /**
  * Appends and flushes the queued jobs, applies them, and notifies their waiters. Blocks on disk

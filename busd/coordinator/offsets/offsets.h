@@ -15,8 +15,7 @@
  * Callers are responsible for checking membership, generations and authorization.
  *
  * Thread: event loop, including the callbacks. Only offsets_open(), offsets_close() and the
- * deletion of a topic on a single broker block; the last because its offsets must not outlive it in
- * the log.
+ * creation of __consumer_offsets on a single broker block.
  */
 #ifndef COORDINATOR_OFFSETS_OFFSETS_H
 #define COORDINATOR_OFFSETS_OFFSETS_H
@@ -95,6 +94,12 @@ void offsets_close(struct offsets **offsets);
  * schedule this themselves, as a task; only tests and benchmarks call it directly.
  */
 void offsets_run(struct offsets *offsets);
+
+/**
+ * Returns true while the tombstones for a deleted topic are being flushed. Its name must not be
+ * reused until then, or the new topic could inherit the offsets after a power loss.
+ */
+bool offsets_has_unflushed_tombstones(const struct offsets *offsets);
 
 /** Returns the monotonic time by which offsets_run() must be called, or -1 if nothing is due. */
 int64_t offsets_deadline_ms(const struct offsets *offsets);

@@ -121,6 +121,7 @@ struct offsets_partition {
     int64_t round_applied;      /* `applied` at the start of the current snapshot round */
     int64_t retry_ms;           /* when to retry a failed load or append, or -1 */
     int64_t flush_check_ms;     /* when to poll the flush, while batches are pending */
+    int64_t tombstones_end;     /* end offset of the tombstones for the last deleted topic */
     struct offsets_job *jobs;   /* waiting to be appended */
     struct offsets_job
         *finished; /* rejected or empty jobs whose waiters are still to be notified */

@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "storage/log/age.h"
+#include "storage/log/directory.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/replica.h"
 
@@ -42,8 +43,10 @@ log_load_checkpoint(struct log *log)
         log->high_watermark = log->checkpoint.high_watermark;
     else if (log_is_replicated(log) && log->checkpoint.generation > 0)
         log->high_watermark = INT64_MAX;
-    if (rc == CHECKPOINT_NONE)
+    if (rc == CHECKPOINT_NONE) {
         log_stamp_checkpoint(log, &log->checkpoint);
+        log_mark_directory_new(log); /* the busd that created it may not have flushed it */
+    }
     log->epochs_dirty = log_is_replicated(log); /* until epochs_load() */
     return 0;
 }
@@ -69,26 +72,49 @@ log_stamp_checkpoint(const struct log *log, struct log_checkpoint *checkpoint)
 struct log_checkpoint
 log_get_checkpoint(struct log *log)
 {
-    pthread_mutex_lock(&log->manager->checkpoint_lock);
+    pthread_mutex_lock(&log->manager->mutex);
     struct log_checkpoint saved = log->checkpoint;
-    pthread_mutex_unlock(&log->manager->checkpoint_lock);
+    pthread_mutex_unlock(&log->manager->mutex);
     return saved;
+}
+
+void
+log_set_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
+{
+    pthread_mutex_lock(&log->manager->mutex);
+    log->checkpoint = *checkpoint;
+    pthread_mutex_unlock(&log->manager->mutex);
+}
+
+int
+log_write_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
+{
+    const struct checkpoint_ops *checkpoints = &log->manager->options.checkpoints;
+    /* A checkpoint without its directory would be evidence of a loss. */
+    int rc = log_flush_directory(log);
+    if (rc == 0)
+        rc = checkpoints->save(checkpoints->context, checkpoint, 1);
+    if (rc == 0)
+        log_set_checkpoint(log, checkpoint);
+    return err_prefix(rc, "cannot save the checkpoint of %s", log->name);
+}
+
+int
+log_save_stamped_checkpoint(struct log *log, struct log_checkpoint checkpoint)
+{
+    pthread_mutex_lock(&log->manager->checkpoint_lock);
+    checkpoint.sequence = log->checkpoint.sequence + 1;
+    int rc = log_write_checkpoint(log, &checkpoint);
+    pthread_mutex_unlock(&log->manager->checkpoint_lock);
+    return rc;
 }
 
 int
 log_save_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
 {
-    struct log_manager *manager = log->manager;
-    const struct checkpoint_ops *checkpoints = &manager->options.checkpoints;
     struct log_checkpoint stamped = *checkpoint;
     log_stamp_checkpoint(log, &stamped);
-    pthread_mutex_lock(&manager->checkpoint_lock);
-    stamped.sequence = log->checkpoint.sequence + 1;
-    int rc = checkpoints->save(checkpoints->context, &stamped, 1);
-    if (rc == 0)
-        log->checkpoint = stamped;
-    pthread_mutex_unlock(&manager->checkpoint_lock);
-    return err_prefix(rc, "cannot save the checkpoint of %s", log->name);
+    return log_save_stamped_checkpoint(log, stamped);
 }
 
 int

@@ -19,7 +19,16 @@ int log_note_loss(struct log *log, enum log_loss loss);
 /** Stamps and saves one checkpoint immediately. Returns 0 or an error. Requires log->mutex. */
 int log_save_checkpoint(struct log *log, const struct log_checkpoint *checkpoint);
 
-/** Returns the last saved checkpoint. Takes manager->checkpoint_lock. */
+/** Saves a checkpoint that is already stamped. Returns 0 or an error. Requires maintenance_lock. */
+int log_save_stamped_checkpoint(struct log *log, struct log_checkpoint checkpoint);
+
+/** Saves a checkpoint unchanged. Returns 0 or an error. Requires manager->checkpoint_lock. */
+int log_write_checkpoint(struct log *log, const struct log_checkpoint *checkpoint);
+
+/** Records that a checkpoint has been saved. Requires manager->checkpoint_lock. */
+void log_set_checkpoint(struct log *log, const struct log_checkpoint *checkpoint);
+
+/** Returns the last saved checkpoint, without waiting for a save. Takes manager->mutex. */
 struct log_checkpoint log_get_checkpoint(struct log *log);
 
 /** Loads log->checkpoint and initializes the fields derived from it. Returns 0 or an error. */

@@ -90,7 +90,7 @@ int64_t age_cutoff(const struct age_clock *clock, int64_t age_ms);
 struct log_manager_options {
     const char *data_dir;              /* created if missing; copied */
     struct checkpoint_ops checkpoints; /* copied */
-    /** Runs the flushes of log_manager_flush(); borrowed. If NULL, the caller runs them. */
+    /** Runs background flushes and deferred work; borrowed. If NULL, the caller runs them. */
     struct worker *flusher;
     /**
      * Requests a call to log_manager_maintain(). Called on any thread with storage locks held, so

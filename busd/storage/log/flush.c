@@ -12,6 +12,7 @@
 #include "shm/append.h"
 #include "storage/log/age.h"
 #include "storage/log/checkpoint.h"
+#include "storage/log/directory.h"
 #include "storage/log/generation.h"
 #include "storage/log/leader_epochs.h"
 #include "storage/log/log_internal.h"
@@ -92,14 +93,18 @@ unmap_closed_segments(struct generation *generation)
 /* Makes one flush attempt within one shm generation. */
 static int
 flush_generation(
-    const struct log *log, struct generation *generation, int64_t offset, int64_t deadline_ns)
+    struct log *log, struct generation *generation, int64_t offset, int64_t deadline_ns)
 {
+    int rc = log_flush_directory(log);
+    if (rc < 0)
+        return rc;
+    shm_set_directory_durable(&generation->mapping);
     if (shm_durable_offset(&generation->mapping) >= offset)
         return FLUSH_DONE;
     if (!acquire_flush_mapping(generation, deadline_ns))
         return FLUSH_TIMED_OUT;
     int64_t start_ns = clock_mono_ns();
-    int rc = shm_flush_nowait(&generation->flush_mapping, offset);
+    rc = shm_flush_nowait(&generation->flush_mapping, offset);
     if (!log->in_memory)
         metrics_record_flush(clock_mono_ns() - start_ns);
     unmap_closed_segments(generation);

@@ -188,8 +188,8 @@ prepare_slot(struct log *log, struct shm_control *control, size_t at, int64_t se
 }
 
 static void
-fill_options(const struct log *log, const struct generation_options *options,
-    struct shm_control_options *control)
+fill_options(
+    struct log *log, const struct generation_options *options, struct shm_control_options *control)
 {
     const struct segment *active = segments_active(log);
     int64_t segment_bytes = log->options.segment_bytes;
@@ -203,7 +203,8 @@ fill_options(const struct log *log, const struct generation_options *options,
         .log_start_offset = log->start_offset,
         .durable_offset = options->durable_offset,
         .first_seq = (int64_t)(log->count - 1 - options->first),
-        .offline = log->flush_failed};
+        .offline = log->flush_failed,
+        .has_new_directory = log_has_new_directory(log)};
     memcpy(control->topic_id, log->options.topic_id, STORAGE_ID_BYTES);
     memcpy(control->boot_id, log->manager->boot_id, STORAGE_ID_BYTES);
 }

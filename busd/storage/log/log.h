@@ -95,7 +95,7 @@ enum { LOG_RETRY_MS = 10 };
  *
  * Returns an enum log_append_status, DISK_FULL, MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE,
  * PARTITION_OFFLINE, KAFKA_STORAGE_ERROR or, on a follower, NOT_LEADER_OR_FOLLOWER. Blocks: on the
- * append lock, and on disk I/O when the preallocated space is used up.
+ * append lock, to preallocate space when it is used up, and on disk I/O to evict a writer.
  */
 int log_append(struct log *log, const struct append_batch *batch, int64_t timeout_ms,
     struct append_result *result);
@@ -239,6 +239,12 @@ enum log_flush_status { LOG_FLUSHED = 0, LOG_FLUSH_TIMED_OUT = 1 };
  * holding a lock that other functions need. It never waits for a client.
  */
 int log_flush(struct log *log, int64_t offset, int64_t deadline_ns);
+
+/**
+ * Returns true if the directory entries of the log may not be on stable storage. Direct writers
+ * cannot flush until a log_flush(), to any offset, has flushed them. Blocks: briefly.
+ */
+bool log_has_new_directory(struct log *log);
 
 /** The access that a client requests. */
 enum log_access { LOG_ACCESS_READ, LOG_ACCESS_WRITE };

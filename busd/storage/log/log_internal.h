@@ -6,7 +6,7 @@
  *
  * log->maintenance_lock is held to change files (maintenance, eviction, DeleteRecords, close).
  * log->mutex is held to access the log's state; it is never held across a flush or a preallocation,
- * except to rebuild a corrupt partition. Removing a segment from the table requires both locks.
+ * except to start a new shm generation. Removing a segment from the table requires both locks.
  */
 #ifndef STORAGE_LOG_LOG_INTERNAL_H
 #define STORAGE_LOG_LOG_INTERNAL_H
@@ -15,6 +15,7 @@
 #include "storage/cleaner/state.h"
 #include "storage/cleaner/throttler.h"
 #include "storage/log/data_dir.h"
+#include "storage/log/deferred.h"
 #include "storage/log/log.h"
 #include "storage/log/producer_scan.h"
 #include "storage/segment/file_pool.h"
@@ -57,11 +58,13 @@ struct log_manager {
     uint8_t instance[STORAGE_ID_BYTES];
     uint8_t boot_id[STORAGE_ID_BYTES];
     bool has_barrier;                 /* see bias_is_supported() */
-    pthread_mutex_t checkpoint_lock;  /* guards log->checkpoint and orders the saves */
+    pthread_mutex_t checkpoint_lock;  /* orders the saves of checkpoints */
     pthread_mutex_t mutex;            /* guards `logs` and log->pin_count */
     pthread_cond_t log_unpinned;      /* signaled when a pin_count drops to 0 */
     struct log *logs;                 /* list of open logs */
     struct maintenance_config config; /* guarded by `mutex` */
+    int64_t last_dir_number;          /* see directory.c; guarded by `mutex` */
+    int64_t durable_dir_number;       /* guarded by `mutex` */
     struct producer_state_ops producer_ops;
     pthread_mutex_t job_lock; /* guards `job`, job->log and job->phase; innermost lock */
     struct cleaner_job *job;  /* the current compaction, or NULL */
@@ -109,6 +112,7 @@ struct segment {
     bool preexisting;           /* already closed when the log was opened */
     bool trimmed;               /* the space after `end` has been deallocated */
     bool recently_used;         /* the file was used since the last maintenance pass */
+    bool may_start_with_gap;    /* its name is durable; see allow_gap() in replica.c */
     int64_t retry_ns;           /* indexing failed; do not retry before this time */
     bool has_gaps;              /* there may be offset gaps between batches */
     uint64_t scrub_id;          /* see struct scrub_cursor; 0 until the first scrub */
@@ -143,6 +147,8 @@ struct log {
     char *name;                 /* "<topic>-<partition>", for messages */
     char *dir;
     char *writers_lock_path; /* the file that writers flock() */
+    int64_t new_dir_number;  /* see directory.c; 0 if `dir` is durable; guarded by manager->mutex */
+    struct deferred_work deferred; /* guarded by manager->mutex */
 
     pthread_mutex_t maintenance_lock;
     pthread_mutex_t mutex;
@@ -188,7 +194,8 @@ struct log {
     bool has_epochs_file; /* otherwise the epochs would be rebuilt from the whole log */
     bool epochs_saving;   /* epochs_save() is writing the file */
 
-    struct log_checkpoint checkpoint; /* as last saved; guarded by manager->checkpoint_lock */
+    /* As last saved. To read it takes manager->mutex or checkpoint_lock, and to change it both. */
+    struct log_checkpoint checkpoint;
     struct background_flush background;
 
     int64_t file_system_bytes; /* size of the file system of `dir`; 0 if unknown */

@@ -445,9 +445,9 @@ ensure_first_checkpoint(struct log *log)
     checkpoint.segment_base = log->segments[0]->base_offset;
     checkpoint.log_start_offset = log->start_offset;
     checkpoint.durable_offset = checkpoint.segment_base;
-    int rc = log_save_checkpoint(log, &checkpoint);
+    log_stamp_checkpoint(log, &checkpoint);
     pthread_mutex_unlock(&log->mutex);
-    return rc;
+    return log_save_stamped_checkpoint(log, checkpoint);
 }
 
 int
@@ -537,10 +537,16 @@ check_prealloc_result(struct log *log, int64_t bytes, int prealloc_rc)
 }
 
 int
-log_try_preallocate(struct log *log, int64_t bytes)
+prealloc_defer_spare(struct log *log, log_work *run, int64_t argument)
 {
-    if (!log_maintenance_trylock(log))
-        return LOG_PREALLOC_BUSY;
+    bool takes_flush = !log->in_memory || log_get_checkpoint(log).generation == 0;
+    return takes_flush ? log_defer(log, run, argument) : log_run_now(log, run, argument);
+}
+
+/* Extends the active segment and creates a spare, as far as a batch of `bytes` needs them. */
+static int
+add_space(struct log *log, int64_t bytes)
+{
     int rc = prealloc_extend(log, bytes);
     /* Withholding the next segment keeps writers from outrunning retention.bytes. */
     pthread_mutex_lock(&log->mutex);
@@ -551,8 +557,23 @@ log_try_preallocate(struct log *log, int64_t bytes)
     pthread_mutex_lock(&log->mutex);
     rc = check_prealloc_result(log, bytes, rc);
     pthread_mutex_unlock(&log->mutex);
-    pthread_mutex_unlock(&log->maintenance_lock);
     return rc;
+}
+
+int
+log_try_preallocate(struct log *log, int64_t bytes)
+{
+    struct shm_tail tail;
+    int rc = log_run_now(log, prealloc_extend, bytes);
+    if (rc == LOG_PREALLOC_BUSY)
+        return rc;
+    pthread_mutex_lock(&log->mutex);
+    bool adds_spare = rc == 0 && log_tail(log, &tail) == 0 && needs_spare(log, &tail) &&
+                      !prealloc_fits(log, &tail, bytes);
+    if (!adds_spare)
+        rc = check_prealloc_result(log, bytes, rc);
+    pthread_mutex_unlock(&log->mutex);
+    return adds_spare ? prealloc_defer_spare(log, add_space, bytes) : rc;
 }
 
 int
@@ -561,6 +582,6 @@ log_preallocate(struct log *log)
     pthread_mutex_lock(&log->mutex);
     int64_t bytes = max_i64(expected_batch_bytes(&log->options), requested_bytes(log));
     pthread_mutex_unlock(&log->mutex);
-    int rc = log_try_preallocate(log, bytes);
+    int rc = log_run_now(log, add_space, bytes);
     return rc < 0 ? rc : 0;
 }

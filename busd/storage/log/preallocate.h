@@ -17,11 +17,11 @@ bool log_space_is_short(const struct log *log);
  * Result of log_try_preallocate(): maintenance is busy with the log, or must free space first;
  * retry after LOG_RETRY_MS.
  */
-enum { LOG_PREALLOC_BUSY = 1 };
+enum { LOG_PREALLOC_BUSY = LOG_WORK_PENDING };
 
 /**
  * Preallocates space for a batch of `bytes`. Works like log_preallocate(), but returns
- * LOG_PREALLOC_BUSY if it could not run.
+ * LOG_PREALLOC_BUSY if it could not run, or until the flusher has created the spare.
  */
 int log_try_preallocate(struct log *log, int64_t bytes);
 
@@ -89,6 +89,9 @@ bool prealloc_awaits_retention(const struct log *log);
  * prealloc_awaits_retention(). Requires log->maintenance_lock.
  */
 int prealloc_ensure_spare(struct log *log, enum spare_urgency urgency);
+
+/** Works like log_defer() for work that creates a spare, but runs it now if it takes no flush. */
+int prealloc_defer_spare(struct log *log, log_work *run, int64_t argument);
 
 /**
  * Returns true if the active segment should be rolled early, because it cannot grow on a full disk

@@ -206,7 +206,6 @@ struct follower_append {
     const uint8_t *bytes; /* borrowed */
     size_t n;
     int64_t last_gap_offset; /* base offset of the last batch that follows a gap; -1 if none */
-    int64_t allowed_base;    /* of the segment for which STEP_ALLOW_GAP has run; -1 if none */
 };
 
 static struct batch_header
@@ -303,7 +302,7 @@ choose_step(struct log *log, const struct follower_append *append)
     /* Recovery cannot tell a gap at the start of a file with a spare name from lost records. */
     bool starts_with_gap = tail.position == 0 && first.base_offset > tail.end_offset;
     if (append->last_gap_offset > log->cleaner.rewritten_offset ||
-        (starts_with_gap && append->allowed_base != active->base_offset))
+        (starts_with_gap && !active->may_start_with_gap))
         return STEP_ALLOW_GAP;
     return STEP_WRITE;
 }
@@ -377,48 +376,70 @@ write_batches(struct log *log, struct follower_append *append)
 }
 
 /*
- * Durably allows gaps up to the last one in `append`, and as far again, so that copying a compacted
- * log takes few flushes. Requires log->maintenance_lock.
+ * Durably allows gaps up to offset `gap`, and as far again, so that copying a compacted log takes
+ * few flushes. Requires log->maintenance_lock.
  */
 static int
-allow_gap(struct log *log, struct follower_append *append)
+allow_gap(struct log *log, int64_t gap)
 {
+    pthread_mutex_lock(&log->mutex);
+    struct segment *active = segments_active(log);
+    int64_t offset = log->cleaner.rewritten_offset;
+    if (gap > offset)
+        offset = gap + min_i64(max_i64(gap - log->start_offset, 0), INT64_MAX - gap);
+    pthread_mutex_unlock(&log->mutex);
     int rc = prealloc_rename_spares(log);
+    if (rc == 0)
+        rc = cleaner_state_save_rewritten(log, offset);
     if (rc < 0)
         return rc;
     pthread_mutex_lock(&log->mutex);
-    int64_t before = log->cleaner.rewritten_offset, gap = append->last_gap_offset;
-    if (gap > before)
-        log->cleaner.rewritten_offset = gap + min_i64(gap - log->start_offset, INT64_MAX - gap);
-    rc = cleaner_state_save(log);
-    if (rc < 0)
-        log->cleaner.rewritten_offset = before;
-    append->allowed_base = segments_active(log)->base_offset;
+    log->cleaner.rewritten_offset = offset;
+    if (active)
+        active->may_start_with_gap = true;
     log_publish_settings(log);
+    pthread_mutex_unlock(&log->mutex);
+    return 0;
+}
+
+static int
+disk_full_error(const struct log *log)
+{
+    return err_set(BUS_ERR_DISK_FULL, "%s: the disk is full; free some space in %s", log->name,
+        log_location(log));
+}
+
+/* Requires log->maintenance_lock. */
+static int
+add_spare(struct log *log, int64_t unused)
+{
+    (void)unused;
+    int rc = prealloc_ensure_spare(log, SPARE_NOW);
+    pthread_mutex_lock(&log->mutex);
+    if (rc == 0 && !log->spare && log->disk_full && !prealloc_awaits_retention(log))
+        rc = disk_full_error(log);
     pthread_mutex_unlock(&log->mutex);
     return rc;
 }
 
 /* Takes a step that changes files. Returns 0, LOG_REPLICA_BUSY or an error. */
 static int
-prepare_files(struct log *log, struct follower_append *append, enum follower_step step)
+prepare_files(struct log *log, const struct follower_append *append, enum follower_step step)
 {
-    if (!log_maintenance_trylock(log))
-        return LOG_REPLICA_BUSY;
-    int rc;
     if (step == STEP_EXTEND) {
         struct batch_header first = header_at(append, 0);
-        rc = prealloc_extend(log, (int64_t)batch_bytes(&first));
-    } else if (step == STEP_ADD_SPARE) {
-        rc = prealloc_ensure_spare(log, SPARE_NOW);
-    } else if (step == STEP_ALLOW_GAP) {
-        rc = allow_gap(log, append);
-    } else {
-        MUST(step == STEP_ENLARGE);
-        pthread_mutex_lock(&log->mutex);
-        rc = log_evict(log);
-        pthread_mutex_unlock(&log->mutex);
+        return log_run_now(log, prealloc_extend, (int64_t)batch_bytes(&first));
     }
+    if (step == STEP_ADD_SPARE)
+        return prealloc_defer_spare(log, add_spare, 0);
+    if (step == STEP_ALLOW_GAP)
+        return log_defer(log, allow_gap, append->last_gap_offset);
+    MUST(step == STEP_ENLARGE);
+    if (!log_maintenance_trylock(log))
+        return LOG_REPLICA_BUSY;
+    pthread_mutex_lock(&log->mutex);
+    int rc = log_evict(log);
+    pthread_mutex_unlock(&log->mutex);
     pthread_mutex_unlock(&log->maintenance_lock);
     return rc;
 }
@@ -438,8 +459,7 @@ append_batches(struct log *log, struct follower_append *append)
         if (step < 0 || step == LOG_REPLICA_BUSY)
             return step;
         if (step == previous && (step == STEP_EXTEND || step == STEP_ADD_SPARE))
-            return err_set(BUS_ERR_DISK_FULL, "%s: the disk is full; free some space in %s",
-                log->name, log_location(log));
+            return disk_full_error(log);
         if (step != STEP_WRITE && step != STEP_ROLL)
             rc = prepare_files(log, append, (enum follower_step)step);
         previous = step;
@@ -450,8 +470,7 @@ append_batches(struct log *log, struct follower_append *append)
 int
 log_append_replica(struct log *log, const uint8_t *batches, size_t n)
 {
-    struct follower_append append = {
-        .bytes = batches, .n = n, .last_gap_offset = -1, .allowed_base = -1};
+    struct follower_append append = {.bytes = batches, .n = n, .last_gap_offset = -1};
     struct log_bounds bounds;
     int rc = log_bounds(log, &bounds);
     if (rc < 0 || n == 0)

@@ -10,7 +10,7 @@
 
 #include "storage/log/log.h"
 
-/** A result of the functions below: maintenance holds the log; retry after LOG_RETRY_MS. */
+/** A result of the functions below: another thread changes files; retry after LOG_RETRY_MS. */
 enum { LOG_REPLICA_BUSY = 1 };
 
 /**
@@ -52,8 +52,8 @@ int64_t log_arm(struct log *log);
  * Returns 0, LOG_REPLICA_BUSY, DISK_FULL, PARTITION_OFFLINE, NOT_LEADER_OR_FOLLOWER (also while
  * log_has_loss()), another storage error, or CORRUPT_MESSAGE (a wrong CRC, offsets or epochs that
  * fall, or an epoch above the log's). Unless it returns 0, it may have appended some of the
- * batches, and may be called again with the same bytes. Blocks: on disk I/O when the preallocated
- * space is used up.
+ * batches, and may be called again with the same bytes. Blocks: to preallocate space when it is
+ * used up, and on disk I/O if it restarts the log or the batch is larger than a segment.
  */
 int log_append_replica(struct log *log, const uint8_t *batches, size_t n);
 

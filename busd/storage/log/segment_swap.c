@@ -98,13 +98,13 @@ replace_file(struct log *log, const char *text)
 }
 
 static int
-write_checkpoint(struct log *log)
+write_checkpoint(struct log *log, int64_t rewritten_offset)
 {
     const struct cleaner_state *state = &log->cleaner;
     const struct segment_swap *swap = &state->swap;
     char text[TEXT_BYTES];
     int n = snprintf(text, sizeof text, "0\nclean %" PRId64 "\nrewritten %" PRId64 "\n",
-        state->clean_offset, state->rewritten_offset);
+        state->clean_offset, rewritten_offset);
     if (state->skipped_offset >= 0)
         n += snprintf(
             text + n, sizeof text - (size_t)n, "left %" PRId64 "\n", state->skipped_offset);
@@ -121,10 +121,16 @@ sync_dir(const struct log *log)
 }
 
 int
+cleaner_state_save_rewritten(struct log *log, int64_t rewritten_offset)
+{
+    int rc = write_checkpoint(log, rewritten_offset);
+    return rc < 0 ? rc : sync_dir(log);
+}
+
+int
 cleaner_state_save(struct log *log)
 {
-    int rc = write_checkpoint(log);
-    return rc < 0 ? rc : sync_dir(log);
+    return cleaner_state_save_rewritten(log, log->cleaner.rewritten_offset);
 }
 
 /* ---- segment files --------------------------------------------------------------------------- */
@@ -414,7 +420,7 @@ commit_swap(struct log *log, const struct cleaner_job *job, const struct segment
             BUS_ERR_RESOURCE_NOT_FOUND, compact ? "the segments were deleted during compaction"
                                                 : "cleanup.policy no longer includes compact");
     state->swap = *swap;
-    int rc = write_checkpoint(log);
+    int rc = write_checkpoint(log, log->cleaner.rewritten_offset);
     if (rc < 0)
         state->swap.base_offset = -1;
     return rc;

@@ -19,6 +19,9 @@ int segment_swap_recover(struct log *log);
 /** Saves the cleaner-checkpoint file. Returns 0 or an error. Requires log->maintenance_lock. */
 int cleaner_state_save(struct log *log);
 
+/** Works like cleaner_state_save(), with a rewritten offset that is not yet in log->cleaner. */
+int cleaner_state_save_rewritten(struct log *log, int64_t rewritten_offset);
+
 /**
  * Replaces the sources of the job's current group with the new segment. Returns 0 or an error.
  * Requires log->maintenance_lock.

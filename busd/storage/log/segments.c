@@ -317,7 +317,9 @@ prepare_file(struct log *log, struct segment *segment, const char *path, int64_t
     struct prealloc_request request = {.target = bytes};
     int rc = files_preallocate(fd, &request, &segment->allocated, &full);
     close(fd);
-    if (rc == 0 && !log->in_memory)
+    /* No other thread has a log before its first shm generation, so its first flush comes later. */
+    bool is_deferred = log->generation_number == 0 && log_has_new_directory(log);
+    if (rc == 0 && !log->in_memory && !is_deferred)
         rc = file_sync_dir(log->dir);
     if (rc < 0)
         unlink(path);

@@ -78,7 +78,7 @@ struct segment_spec {
 /**
  * Durably creates a segment file and preallocates as much of spec->bytes as the disk allows.
  * Returns 0 or an error. Blocks: on disk I/O, so do not hold log->mutex, except to start a new shm
- * generation.
+ * generation. For the first segment of a new log, see directory.h.
  */
 int segment_create(struct log *log, const struct segment_spec *spec, struct segment **segment);
 

@@ -12,6 +12,7 @@
 #include "base/list.h"
 #include "base/trace.h"
 #include "runtime/worker.h"
+#include "storage/log/checkpoint.h"
 #include "storage/log/flush.h"
 #include "storage/log/tail.h"
 #include "storage/manager/manager_internal.h"
@@ -78,7 +79,7 @@ save_checkpoints(struct log_manager *manager)
     if (batch.count > 0)
         rc = checkpoints->save(checkpoints->context, batch.checkpoints, batch.count);
     for (size_t i = 0; rc == 0 && i < batch.count; i++)
-        batch.logs[i]->checkpoint = batch.checkpoints[i];
+        log_set_checkpoint(batch.logs[i], &batch.checkpoints[i]);
     /* Relaxed: it publishes no other data. Pairs with log_manager_checkpoints_fail(). */
     if (!atomic_exchange_explicit(&manager->save_failed, rc < 0, memory_order_relaxed) && rc < 0)
         trace(TRACE_ERROR, "cannot save checkpoints: %s", err_text());

@@ -153,32 +153,50 @@ log_delete(struct log **log)
     return rc;
 }
 
+/* Replaces an *offset of -1. Returns 1 if it is above the start offset, 0 if not, or an error. */
+static int
+check_start_offset(struct log *log, int64_t *offset)
+{
+    struct shm_tail tail;
+    pthread_mutex_lock(&log->mutex);
+    int rc = log_tail(log, &tail);
+    if (rc == 0 && *offset == -1)
+        *offset = log_read_limit(log, &tail, LOG_READ_VISIBLE);
+    if (rc == 0 && (*offset < 0 || *offset > log_read_limit(log, &tail, LOG_READ_VISIBLE)))
+        rc = err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
+            "%s: offset %" PRId64 " is out of range (%" PRId64 " to %" PRId64 ")", log->name,
+            *offset, log->start_offset, tail.end_offset);
+    if (rc == 0)
+        rc = *offset > log->start_offset;
+    pthread_mutex_unlock(&log->mutex);
+    return rc;
+}
+
+/* Requires log->maintenance_lock. */
+static int
+delete_records(struct log *log, int64_t offset)
+{
+    int rc = check_start_offset(log, &offset); /* the log may have been truncated since */
+    if (rc <= 0)
+        return rc;
+    if ((rc = producer_scan_before_delete(log, offset)) >= 0)
+        rc = rc == 0 ? log_advance_start(log, offset) : LOG_DELETE_RECORDS_BUSY;
+    if (rc != 0)
+        return rc;
+    /* Maintenance deletes the files. Relaxed: as in log_maintain(). */
+    atomic_store_explicit(&log->maintenance_pending, true, memory_order_relaxed);
+    log_wake_maintenance(log);
+    return 0;
+}
+
 int
 log_delete_records(struct log *log, int64_t offset, int64_t *start)
 {
-    struct shm_tail tail;
-    if (!log_maintenance_trylock(log))
-        return LOG_DELETE_RECORDS_BUSY;
+    int rc = check_start_offset(log, &offset);
+    if (rc > 0)
+        rc = log_defer(log, delete_records, offset);
     pthread_mutex_lock(&log->mutex);
-    int rc = log_tail(log, &tail);
-    if (rc == 0 && offset == -1)
-        offset = log_read_limit(log, &tail, LOG_READ_VISIBLE);
-    if (rc == 0 && (offset < 0 || offset > log_read_limit(log, &tail, LOG_READ_VISIBLE)))
-        rc = err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
-            "%s: offset %" PRId64 " is out of range (%" PRId64 " to %" PRId64 ")", log->name,
-            offset, log->start_offset, tail.end_offset);
-    bool advances = rc == 0 && offset > log->start_offset;
+    *start = rc == LOG_DELETE_RECORDS_BUSY ? offset : log->start_offset;
     pthread_mutex_unlock(&log->mutex);
-    if (advances && (rc = producer_scan_before_delete(log, offset)) >= 0)
-        rc = rc == 0 ? log_advance_start(log, offset) : LOG_DELETE_RECORDS_BUSY;
-    pthread_mutex_lock(&log->mutex);
-    *start = log->start_offset;
-    pthread_mutex_unlock(&log->mutex);
-    pthread_mutex_unlock(&log->maintenance_lock);
-    if (advances && rc == 0) {
-        /* Maintenance deletes the files. Relaxed: as in log_maintain(). */
-        atomic_store_explicit(&log->maintenance_pending, true, memory_order_relaxed);
-        log_wake_maintenance(log);
-    }
     return rc;
 }

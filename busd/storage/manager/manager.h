@@ -60,7 +60,7 @@ int log_delete(struct log **log);
  */
 void log_configure(struct log *log, const struct log_options *options);
 
-/** Result of log_delete_records(): maintenance is busy with the log; retry after LOG_RETRY_MS. */
+/** Result of log_delete_records(): call it again after LOG_RETRY_MS, with *start as the offset. */
 enum { LOG_DELETE_RECORDS_BUSY = 1 };
 
 /**
@@ -68,8 +68,8 @@ enum { LOG_DELETE_RECORDS_BUSY = 1 };
  * stores the resulting start offset in *start. An offset below the current start has no effect.
  * Maintenance deletes the segments later.
  *
- * Returns 0, LOG_DELETE_RECORDS_BUSY, OFFSET_OUT_OF_RANGE or a checkpoint error. Blocks: on disk
- * I/O.
+ * Returns 0, LOG_DELETE_RECORDS_BUSY, OFFSET_OUT_OF_RANGE or a checkpoint error. Blocks: briefly;
+ * the flusher saves the checkpoint.
  */
 int log_delete_records(struct log *log, int64_t offset, int64_t *start);
 

@@ -28,6 +28,7 @@ log_free(struct log *log)
     file_pool_clear(&log->retired, log->retired.count > 0 && !log->deleted ? log->dir : NULL);
     pthread_mutex_destroy(&log->maintenance_lock);
     pthread_mutex_destroy(&log->mutex);
+    free(log->deferred.error_text);
     free(log->epochs);
     free(log->topic);
     free(log->name);

@@ -9,6 +9,7 @@
 #include "record/batch_header.h"
 #include "storage/cleaner/retention_policy.h"
 #include "storage/log/age.h"
+#include "storage/log/checkpoint.h"
 #include "storage/log/flush.h"
 #include "storage/log/generation.h"
 #include "storage/log/preallocate.h"
@@ -112,16 +113,13 @@ save_start_offset(struct log *log, int64_t offset)
 {
     MUST(offset > log->start_offset);
     struct log_manager *manager = log->manager;
-    const struct checkpoint_ops *checkpoints = &manager->options.checkpoints;
     pthread_mutex_lock(&manager->checkpoint_lock);
     struct log_checkpoint checkpoint = log->checkpoint;
     checkpoint.generation = log->generation_number;
     checkpoint.log_start_offset = offset;
-    int rc = checkpoints->save(checkpoints->context, &checkpoint, 1);
-    if (rc == 0)
-        log->checkpoint = checkpoint;
+    int rc = log_write_checkpoint(log, &checkpoint);
     pthread_mutex_unlock(&manager->checkpoint_lock);
-    return err_prefix(rc, "cannot save the checkpoint of %s", log->name);
+    return rc;
 }
 
 enum {

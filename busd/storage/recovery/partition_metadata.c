@@ -6,6 +6,7 @@
 #include "base/file.h"
 #include "base/hex.h"
 #include "base/trace.h"
+#include "storage/log/directory.h"
 #include "storage/recovery/recovery.h"
 
 #include <errno.h>
@@ -142,6 +143,8 @@ partition_metadata_ensure(struct log *log)
         return 0;
     }
     if (rc == 0)
-        rc = files_make_dir(log->dir);
+        rc = files_create_dir(log->dir);
+    if (rc == 0)
+        log_mark_directory_new(log);
     return rc < 0 ? rc : write_topic_id(log);
 }

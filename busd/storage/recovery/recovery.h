@@ -9,7 +9,8 @@
 
 /**
  * Creates the partition directory and its partition.metadata file. An existing directory with
- * another topic id is first moved to <data>/stray. Returns 0 or an error.
+ * another topic id is first moved to <data>/stray. Returns 0 or an error. Neither is flushed; see
+ * storage/log/directory.h.
  */
 int partition_metadata_ensure(struct log *log);
 

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/file.h"
 #include "base/math.h"
+#include "storage/log/flush.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/replica.h"
 #include "storage/log/segments.h"
@@ -236,23 +237,36 @@ static int
 write_patch(const struct log *log, const struct segment *segment, bool is_closed, int64_t position,
     const struct patch *patch)
 {
-    struct stat before = {0};
     char *path = segment_path(log, segment);
     if (!path)
         return err_no_memory();
     int fd = open(path, O_WRONLY | O_CLOEXEC | (is_closed ? O_CREAT : 0), 0600);
-    int rc = fd < 0 || fstat(fd, &before) < 0 ? err_sys(errno, "cannot open %s", path) : 0;
+    int rc = fd < 0 ? err_sys(errno, "cannot open %s", path) : 0;
     errno = ENOSPC; /* for a short write */
     if (rc == 0 && pwrite(fd, patch->bytes, (size_t)patch->n, position) != patch->n)
         rc = err_sys(errno, "cannot write %s", path);
-    if (rc == 0 && !log->in_memory && fdatasync(fd) < 0)
-        rc = err_sys(errno, "cannot sync %s", path);
-    if (rc == 0 && !log->in_memory && before.st_size == 0)
-        rc = file_sync_dir(log->dir);
     if (fd >= 0)
         close(fd);
     free(path);
     return rc;
+}
+
+/* Flushes the segment that contains `offset`, and its name. Requires log->maintenance_lock. */
+static int
+flush_patch(struct log *log, int64_t offset)
+{
+    pthread_mutex_lock(&log->mutex);
+    char *path =
+        log->count > 0 ? segment_path(log, log->segments[segments_find(log, offset)]) : NULL;
+    pthread_mutex_unlock(&log->mutex);
+    int fd = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
+    /* If the patch is lost after another error, a scrub finds the corruption again. */
+    if (fd >= 0 && (fdatasync(fd) < 0 || file_sync_dir(log->dir) == -BUS_ERR_KAFKA_STORAGE_ERROR))
+        log_set_offline(log);
+    if (fd >= 0)
+        close(fd);
+    free(path);
+    return 0;
 }
 
 /* Forgets what was derived from the corrupt file. Requires both locks. */
@@ -313,9 +327,12 @@ log_repair(struct log *log, struct log_corruption *corruption, const uint8_t *ba
     int rc = check_batches(log, corruption, n, &patch);
     if (rc != 0)
         return rc;
-    if (!log_maintenance_trylock(log))
+    int64_t offset = corruption->start.offset;
+    if (log_has_pending_work(log) || !log_maintenance_trylock(log))
         return LOG_REPAIR_BUSY;
     rc = apply_patch(log, corruption, &patch);
     pthread_mutex_unlock(&log->maintenance_lock);
+    if ((rc == LOG_REPAIRED || rc == LOG_REPAIR_PARTIAL) && !log->in_memory)
+        (void)log_defer(log, flush_patch, offset);
     return rc;
 }

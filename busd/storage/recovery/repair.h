@@ -72,11 +72,11 @@ enum log_repair_status {
 };
 
 /**
- * Durably overwrites the start of `corruption` with the first of `n` bytes of batches
+ * Overwrites the start of `corruption` with the first of `n` bytes of batches
  * from another replica, and advances corruption->start past them. Writes no byte outside the
  * corrupt range. In a log with offset gaps, the batches must fill it exactly. Returns an enum
- * log_repair_status, CORRUPT_MESSAGE if the first batch is invalid, or a storage error. Blocks: on
- * disk I/O.
+ * log_repair_status, CORRUPT_MESSAGE if the first batch is invalid, or a storage error. Blocks: to
+ * write; the flusher then flushes the segment.
  */
 int log_repair(
     struct log *log, struct log_corruption *corruption, const uint8_t *batches, size_t n);

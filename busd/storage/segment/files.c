@@ -89,10 +89,10 @@ files_path(const char *dir, const char *name)
 }
 
 int
-files_make_dir(const char *path)
+files_create_dir(const char *path)
 {
     if (mkdir(path, 0700) == 0)
-        return file_sync_parent(path);
+        return 0;
     if (errno != EEXIST)
         return err_sys(errno, "cannot create directory %s", path);
     struct stat status;
@@ -100,7 +100,15 @@ files_make_dir(const char *path)
         return err_sys(errno, "cannot stat %s", path);
     if (!S_ISDIR(status.st_mode))
         return err_sys(ENOTDIR, "cannot use %s as a directory", path);
-    return file_sync_parent(path); /* an earlier call may have failed or crashed before that */
+    return 0;
+}
+
+int
+files_make_dir(const char *path)
+{
+    int rc = files_create_dir(path);
+    /* Even if the directory exists: an earlier call may have failed or crashed before the flush. */
+    return rc < 0 ? rc : file_sync_parent(path);
 }
 
 /* Parses a decimal number of exactly `digits` digits (any length if 0) followed by `suffix`. */

@@ -39,7 +39,10 @@ void files_spare_name(char name[FILES_NAME_BYTES_MAX], int64_t n);
 /** Returns "<dir>/<name>", which the caller frees, or NULL if out of memory. */
 char *files_path(const char *dir, const char *name);
 
-/** Durably creates a directory with mode 0700, unless it exists. Returns 0 or an error. */
+/** Creates a directory with mode 0700, unless it exists. Returns 0 or an error. */
+int files_create_dir(const char *path);
+
+/** Works like files_create_dir(), and flushes the parent directory. */
 int files_make_dir(const char *path);
 
 /** The kinds of file in a partition directory. */

@@ -16,6 +16,7 @@
 #include "runtime/clock_source.h"
 #include "runtime/worker.h"
 #include "security/topic_access.h"
+#include "sim/cluster/checks/loop.h"
 #include "sim/cluster/checks/metadata.h"
 #include "sim/cluster/machine/disk.h"
 #include "sim/cluster/machine/network.h"
@@ -299,6 +300,7 @@ open_process(struct service *service)
     const struct broker_options options = {.arm = ignore_deadline,
         .flusher = p->flusher,
         .checkpointer = p->checkpointer,
+        .saver = p->flusher,
         .deleter = p->deleter,
         .api = {.ops = &ops,
             .context = p,
@@ -331,6 +333,7 @@ close_session(struct process *p, struct sim_session *session)
 static void
 close_process(struct process *p)
 {
+    enum sim_context previous = sim_set_context(CONTEXT_EXEMPT);
     while (p->sessions)
         close_session(p, p->sessions);
     if (p->broker.api && !sim_host_current()->is_dying)
@@ -351,6 +354,7 @@ close_process(struct process *p)
     worker_stop(&p->flusher);
     settings_fini(&p->settings);
     free(p);
+    sim_set_context(previous);
 }
 
 struct broker *
@@ -405,7 +409,10 @@ start(int32_t node)
         host->booted_ms = sim_now();
     host->is_powered = true;
     sim_broker_enter(node);
-    if (open_process(service) < 0) {
+    enum sim_context previous = sim_set_context(CONTEXT_EXEMPT);
+    int rc = open_process(service);
+    sim_set_context(previous);
+    if (rc < 0) {
         SIM_TRACE("node %d cannot start: %s", node, err_text());
         SIM_MUST(sim_disk_is_failing(host) || host->is_dying || node == cluster.bad_host,
             "node %d cannot start: %s", node, err_text());

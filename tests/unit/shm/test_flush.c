@@ -134,6 +134,29 @@ test_flush_covers_segments_without_a_slot(void)
     tear_down();
 }
 
+static void
+test_flush_waits_for_a_new_directory(void)
+{
+    set_up(0);
+    append_one(&writer);
+    syncfs_calls = 0;
+    atomic_store(&writer.control->new_directory, 1);
+    CU_ASSERT_EQUAL(shm_flush(&writer, 1, 0), FLUSH_TIMED_OUT);
+    CU_ASSERT_EQUAL(shm_durable_offset(&writer), 0);
+    shm_set_directory_durable(&writer);
+    CU_ASSERT_EQUAL(shm_flush(&writer, 1, 0), FLUSH_DONE);
+    CU_ASSERT_EQUAL(syncfs_calls, 0);
+
+    /* Without busd, the wait ends too. */
+    append_one(&writer);
+    atomic_store(&writer.control->new_directory, 1);
+    writer.directory_deadline_ns = clock_mono_ns();
+    CU_ASSERT_EQUAL(shm_flush(&writer, 2, 0), FLUSH_DONE);
+    CU_ASSERT_EQUAL(syncfs_calls, 1);
+    CU_ASSERT_EQUAL(atomic_load(&writer.control->new_directory), 0);
+    tear_down();
+}
+
 /* If a recovered log has lost a record, its producer must get an error. */
 static void
 test_flush_beyond_the_end(void)
@@ -535,6 +558,7 @@ static const struct unit_case cases[] = {
     {"a mapping releases closed segments once they are flushed",
         test_mapping_releases_flushed_segments},
     {"a flush covers segments without a slot", test_flush_covers_segments_without_a_slot},
+    {"a flush waits for the directory of a new log", test_flush_waits_for_a_new_directory},
     {"a flush beyond the end is rejected", test_flush_beyond_the_end},
     {"a flush does not wait for writers that never append", test_flush_ignores_bad_estimate},
     {"a flush does not count if the generation ends during it", test_end_during_a_flush},

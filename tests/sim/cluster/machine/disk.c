@@ -12,6 +12,7 @@
 #include "base/hash.h"
 #include "record/batch_header.h"
 #include "record/crc32c.h"
+#include "sim/cluster/checks/loop.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -490,6 +491,7 @@ maybe_crash(struct sim_host *host)
 static bool
 begin_write(struct sim_host *host, enum sim_disk_fault failure)
 {
+    sim_check_flush();
     maybe_crash(host);
     if (has_fault(host, DISK_SLOW))
         host->io_ms += random_between(0, cluster.session_ms / 4);
@@ -545,6 +547,7 @@ __wrap_syncfs(int fd)
     char path[PATH_BYTES];
     if (!cluster.sim)
         return __real_syncfs(fd);
+    sim_check_flush();
     path_of(fd, path);
     for (int32_t node = 1; node <= cluster.size; node++) {
         const struct sim_host *host = sim_host(node);

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/list.h"
 #include "runtime/worker.h"
+#include "sim/cluster/checks/loop.h"
 #include "sim/cluster/machine/host.h"
 
 #include <poll.h>
@@ -84,13 +85,16 @@ void
 sim_threads_step(void)
 {
     struct sim_host *host = sim_host_current();
+    enum sim_context previous = sim_set_context(CONTEXT_THREAD);
     for (struct worker *worker = workers[host->node]; worker; worker = worker->next)
         for (size_t i = 0; i == 0 || i < worker->options.threads_max; i++)
             step_thread(worker, &worker->busy_until_ms[i]);
+    sim_set_context(previous);
     host->io_ms = 0;
 }
 
-/* The event loop of a single broker waits like this for its consensus thread. */
+/* The event loop of a single broker waits like this for its consensus thread, once, when it creates
+ * __consumer_offsets. That is another exception to checks/loop.h. */
 int
 __wrap_poll(struct pollfd *fds, nfds_t count, int timeout_ms)
 {

@@ -1,0 +1,97 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Runs deferred work on the flusher. A job searches the open logs for queued work, so that a log
+ * can be closed while the job waits for a thread.
+ */
+#include "storage/log/deferred.h"
+
+#include "base/clock.h"
+#include "base/err.h"
+#include "runtime/worker.h"
+#include "storage/log/log_internal.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum { FAILURE_MS = 1000 }; /* an older failure belongs to a caller that has stopped retrying */
+
+static int
+run_work(struct log *log, log_work *run, int64_t argument)
+{
+    if (!log_maintenance_trylock(log)) {
+        pthread_mutex_lock(&log->maintenance_lock);
+        /* Relaxed: see log_maintenance_trylock(). */
+        atomic_store_explicit(&log->maintenance_contended, false, memory_order_relaxed);
+    }
+    int rc = run(log, argument);
+    pthread_mutex_unlock(&log->maintenance_lock);
+    return rc;
+}
+
+static void
+run_job(void *context)
+{
+    struct log_manager *manager = context;
+    pthread_mutex_lock(&manager->mutex);
+    struct log *log = manager->logs;
+    while (log && log->deferred.state != WORK_QUEUED)
+        log = log->next;
+    if (log) {
+        struct deferred_work *work = &log->deferred;
+        work->state = WORK_RUNNING;
+        log->pin_count++;
+        pthread_mutex_unlock(&manager->mutex);
+        int rc = run_work(log, work->run, work->argument);
+        pthread_mutex_lock(&manager->mutex);
+        work->state = rc < 0 ? WORK_FAILED : WORK_NONE;
+        work->rc = rc;
+        work->failed_ms = clock_mono_ms();
+        work->error_text = rc < 0 ? strdup(err_text()) : NULL;
+        if (--log->pin_count == 0)
+            pthread_cond_broadcast(&manager->log_unpinned);
+    }
+    pthread_mutex_unlock(&manager->mutex);
+}
+
+bool
+log_has_pending_work(struct log *log)
+{
+    pthread_mutex_lock(&log->manager->mutex);
+    bool is_pending = log->deferred.state == WORK_QUEUED || log->deferred.state == WORK_RUNNING;
+    pthread_mutex_unlock(&log->manager->mutex);
+    return is_pending;
+}
+
+int
+log_defer(struct log *log, log_work *run, int64_t argument)
+{
+    struct log_manager *manager = log->manager;
+    struct deferred_work *work = &log->deferred;
+    if (!manager->options.flusher)
+        return log_run_now(log, run, argument);
+    if (log_has_pending_work(log))
+        return LOG_WORK_PENDING;
+    int rc = 0;
+    pthread_mutex_lock(&manager->mutex);
+    if (work->state == WORK_FAILED && work->run == run &&
+        clock_mono_ms() - work->failed_ms < FAILURE_MS)
+        rc = err_set((enum bus_err) - work->rc, "%s", work->error_text ? work->error_text : "");
+    free(work->error_text);
+    *work = (struct deferred_work){
+        .state = rc < 0 ? WORK_NONE : WORK_QUEUED, .run = run, .argument = argument};
+    pthread_mutex_unlock(&manager->mutex);
+    if (rc < 0)
+        return rc;
+    if (worker_post(manager->options.flusher, run_job, manager) < 0)
+        run_job(manager); /* all queued work needs its job */
+    return LOG_WORK_PENDING;
+}
+
+int
+log_run_now(struct log *log, log_work *run, int64_t argument)
+{
+    if (!log_maintenance_trylock(log))
+        return LOG_WORK_PENDING;
+    int rc = run(log, argument);
+    pthread_mutex_unlock(&log->maintenance_lock);
+    return rc;
+}
