@@ -55,16 +55,9 @@ producer_convert_headers(const struct bus_message *message,
         *converted = calloc(message->header_count, sizeof **converted);
     if (!*converted)
         return err_no_memory();
-    for (size_t i = 0; i < message->header_count; i++) {
-        const struct bus_header *from = &message->headers[i];
-        size_t key_size = from->key ? strlen(from->key) : 0;
-        if (!from->key || key_size > INT32_MAX || from->value_size > INT32_MAX)
+    for (size_t i = 0; i < message->header_count; i++)
+        if (!producer_convert_header(&message->headers[i], INT32_MAX, &(*converted)[i]))
             return err_set(BUS_ERR_INVALID_ARGUMENT, "header %zu has no key or is too long", i);
-        (*converted)[i] = (struct builder_header){.key = from->key,
-            .key_bytes = (int32_t)key_size,
-            .value = from->value,
-            .value_bytes = from->value ? (int32_t)from->value_size : -1};
-    }
     return 0;
 }
 
@@ -160,6 +153,56 @@ writer_add_record(
     if (violates_limits) /* the limits may have changed since we read them */
         writer_invalidate_limits(writer);
     return try_add_record(writer, message, timestamp_ms);
+}
+
+/* Returns true if a message passes the same checks as `model`, and has a value. */
+static inline bool
+is_similar(const struct bus_message *m, const struct bus_message *model)
+{
+    return (m->header_count | m->reserved[0] | m->reserved[1]) == 0 &&
+           m->partition == model->partition && m->has_partition == model->has_partition &&
+           m->has_timestamp == model->has_timestamp && m->timestamp_ms == model->timestamp_ms &&
+           m->value && m->value_size <= INT32_MAX;
+}
+
+/* The loop of writer_add_similar(), which is compiled with and without keys. */
+static inline __attribute__((always_inline)) int
+append_similar(struct batch_builder *builder, const struct bus_message *model, int64_t timestamp_ms,
+    const struct bus_message *messages, int count, bool has_key)
+{
+    /* Copies, which the stores into the batch cannot change, stay in registers. */
+    struct batch_builder copy = *builder;
+    const struct bus_message same = *model, *m = messages;
+    for (; m < messages + count && is_similar(m, &same); m++) {
+        struct builder_record record = {.ts = timestamp_ms,
+            .key = m->key,
+            .key_bytes = has_key ? (int32_t)m->key_size : -1,
+            .value = m->value,
+            .value_bytes = (int32_t)m->value_size};
+        bool is_valid = has_key ? m->key && m->key_size <= INT32_MAX : !m->key && m->key_size == 0;
+        if (!is_valid || !builder_try_append(&copy, &record))
+            break;
+    }
+    builder->at = copy.at;
+    builder->count = copy.count; /* the model has set the highest timestamp */
+    return (int)(m - messages);
+}
+
+int
+writer_add_similar(struct partition_writer *writer, const struct bus_message *model,
+    int64_t timestamp_ms, const struct bus_message *messages, int count)
+{
+    struct batch_builder *builder = &writer->builder;
+    int32_t first = builder_count(builder);
+    bool has_callback = writer->topic->producer->delivered != NULL;
+    if (has_callback)
+        count = (int)min_i64(count, (int64_t)writer->context_capacity - first);
+    int added = model->key ? append_similar(builder, model, timestamp_ms, messages, count, true)
+                           : append_similar(builder, model, timestamp_ms, messages, count, false);
+    for (int i = 0; has_callback && i < added; i++)
+        writer->contexts[first + i] =
+            (struct record_context){.opaque = messages[i].opaque, .timestamp_ms = timestamp_ms};
+    return added;
 }
 
 /* ---- sending batches ------------------------------------------------------------------------- */

@@ -10,6 +10,21 @@
 enum { HEADERS_ON_STACK = 16 };
 
 /**
+ * Converts a header to the builder's format. Returns false if it has no key, or if its key or its
+ * value is longer than `bytes_max`, which is at most INT32_MAX.
+ */
+static inline bool
+producer_convert_header(const struct bus_header *from, size_t bytes_max, struct builder_header *to)
+{
+    size_t key_size = from->key ? strlen(from->key) : SIZE_MAX;
+    *to = (struct builder_header){.key = from->key,
+        .key_bytes = (int32_t)key_size,
+        .value = from->value,
+        .value_bytes = from->value ? (int32_t)from->value_size : -1};
+    return key_size <= bytes_max && from->value_size <= bytes_max;
+}
+
+/**
  * Converts a message's headers to the builder's format. Sets *converted to `on_stack` or, if that
  * is too small, to an array that the caller frees even on failure. Returns 0, INVALID_ARGUMENT or
  * NO_MEMORY.
@@ -20,6 +35,14 @@ int producer_convert_headers(const struct bus_message *message,
 /** Adds a record, first sending the batch if it is full. Writer lock held, writer open. */
 int writer_add_record(
     struct partition_writer *writer, const struct bus_message *message, int64_t timestamp_ms);
+
+/**
+ * Adds leading records of `messages`, as long as they fit in the batch, have no headers, and differ
+ * from `model` only in their key, value and opaque. `model` must have just been added with
+ * `timestamp_ms`. Returns their number. Writer lock held.
+ */
+int writer_add_similar(struct partition_writer *writer, const struct bus_message *model,
+    int64_t timestamp_ms, const struct bus_message *messages, int count);
 
 /** Finishes and sends the batch in the builder, if there is one. Writer lock held. */
 void writer_send(struct partition_writer *writer);

@@ -8,6 +8,7 @@
 #include "base/list.h"
 #include "base/programs.h"
 #include "client/router.h"
+#include "process/bias.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "producer/producer_batch.h"
@@ -31,27 +32,75 @@ run_callbacks(struct bus_producer *producer, const struct producer_batch *batch)
     }
 }
 
+/* Claims the callback if the flags are exactly `expected`. */
+static bool
+claim(struct delivery_queue *queue, unsigned expected)
+{
+    /* Acquire: pairs with end_claim(), so that each callback sees what the previous one did. */
+    if (!atomic_compare_exchange_strong_explicit(&queue->flags, &expected,
+            expected | DELIVERY_CLAIMED, memory_order_acquire, memory_order_relaxed))
+        return false;
+    /* Relaxed: see inside_callback(). */
+    atomic_store_explicit(&queue->thread, bias_thread_id(), memory_order_relaxed);
+    return true;
+}
+
+/* Returns true if batches are pending. The threads that added them have left them to the caller. */
+static bool
+end_claim(struct delivery_queue *queue)
+{
+    atomic_store_explicit(&queue->thread, 0, memory_order_relaxed);
+    /* Release: pairs with claim(). */
+    return atomic_fetch_sub_explicit(&queue->flags, DELIVERY_CLAIMED, memory_order_release) &
+           DELIVERY_PENDING;
+}
+
+/* Returns true inside the delivery callback, where waiting for buffer space would deadlock. */
+static bool
+inside_callback(const struct bus_producer *producer)
+{
+    /* Relaxed: only this thread stores or removes its own id. */
+    return atomic_load_explicit(&producer->delivery.thread, memory_order_relaxed) ==
+           bias_thread_id();
+}
+
+bool
+delivery_claim(struct delivery_queue *queue)
+{
+    return claim(queue, 0);
+}
+
+void
+delivery_finish(struct bus_producer *producer, void *opaque, const struct bus_delivery *delivery)
+{
+    if (delivery)
+        producer->delivered(producer->delivered_context, opaque, delivery);
+    if (end_claim(&producer->delivery))
+        producer_deliver(producer);
+}
+
 void
 producer_deliver(struct bus_producer *producer)
 {
-    if (!producer->delivered)
+    struct delivery_queue *queue = &producer->delivery;
+    /* Relaxed: a thread that adds a batch calls this function itself. */
+    if (atomic_load_explicit(&queue->flags, memory_order_relaxed) != DELIVERY_PENDING ||
+        !claim(queue, DELIVERY_PENDING))
         return;
     /* Preserve the caller's error text across the callbacks. */
     char text[ERR_TEXT_BYTES_MAX];
     memcpy(text, err_text(), sizeof text);
     pthread_mutex_lock(&producer->lock);
-    bool may_deliver = !producer->delivery.is_running;
-    const struct producer_batch *last =
-        producer->delivery.completed ? producer->delivery.completed->prev : NULL;
+    const struct producer_batch *last = queue->completed->prev;
     /* The closing thread drains the whole list, since sends fail by then. */
     bool all = producer->sender.state == SENDER_STOPPED;
-    while (may_deliver && producer->delivery.completed && (last || all)) {
-        struct producer_batch *batch = producer->delivery.completed;
+    while (queue->completed && (last || all)) {
+        struct producer_batch *batch = queue->completed;
         if (batch == last)
             last = NULL;
-        DL_DELETE(producer->delivery.completed, batch);
-        producer->delivery.is_running = true;
-        producer->delivery.thread = pthread_self();
+        DL_DELETE(queue->completed, batch);
+        if (!queue->completed) /* relaxed: as in queue_reports() */
+            atomic_fetch_sub_explicit(&queue->flags, DELIVERY_PENDING, memory_order_relaxed);
         pthread_mutex_unlock(&producer->lock);
         run_callbacks(producer, batch);
         pthread_mutex_lock(&producer->lock);
@@ -59,29 +108,16 @@ producer_deliver(struct bus_producer *producer)
         producer_batch_free(batch);
         pthread_cond_broadcast(&producer->progress);
     }
-    if (may_deliver)
-        producer->delivery.is_running = false;
     /* Leave newer batches to the sender: a callback that always sends another record would
      * otherwise keep the caller here forever. */
-    bool has_left = may_deliver && producer->delivery.completed;
+    bool has_left = end_claim(queue);
     if (has_left)
-        sender_wake_locked(producer->delivery.completed->writer, 0);
+        sender_wake_locked(queue->completed->writer, 0);
     pthread_mutex_unlock(&producer->lock);
     if (has_left)
         (void)sender_start(producer); /* if that fails, the next call delivers them */
     if (strcmp(text, err_text()) != 0)
         err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "%s", text);
-}
-
-/*
- * Returns true inside the delivery callback, where waiting for buffer space would deadlock.
- * producer->lock held.
- */
-static bool
-inside_callback(const struct bus_producer *producer)
-{
-    return producer->delivery.is_running &&
-           pthread_equal(producer->delivery.thread, pthread_self());
 }
 
 int

@@ -4,18 +4,36 @@
 #ifndef PRODUCER_DELIVERY_H
 #define PRODUCER_DELIVERY_H
 
-#include <pthread.h>
+#include <bus/producer.h>
+#include <stdatomic.h>
 #include <stdbool.h>
 
-struct bus_producer;
 struct producer_batch;
 
-/** Protected by producer->lock. */
-struct delivery_queue {
-    struct producer_batch *completed; /* awaiting the callback */
-    bool is_running;                  /* `thread` is running the callback */
-    pthread_t thread;
+enum delivery_flag {
+    DELIVERY_PENDING = 1, /* `completed` is not empty; changed under producer->lock */
+    DELIVERY_CLAIMED = 2, /* one thread has the sole right to run the callback */
 };
+
+struct delivery_queue {
+    struct producer_batch *completed; /* awaiting the callback; under producer->lock */
+    _Atomic unsigned flags;           /* enum delivery_flag */
+    _Atomic uintptr_t thread;         /* bias_thread_id() of the thread with the claim, or 0 */
+};
+
+/**
+ * Claims the callback for a record that has no batch. Returns false if a report is queued or is
+ * being made, since that must come first. Otherwise the caller must call delivery_finish(). Writer
+ * lock held, writer's queue empty. Blocks: no.
+ */
+bool delivery_claim(struct delivery_queue *queue);
+
+/**
+ * Runs the callback, unless `delivery` is NULL, and ends the claim. Then delivers the batches that
+ * were completed meanwhile. No lock held.
+ */
+void delivery_finish(
+    struct bus_producer *producer, void *opaque, const struct bus_delivery *delivery);
 
 /** Runs the callbacks of completed batches, unless another thread is doing so. No lock held. */
 void producer_deliver(struct bus_producer *producer);

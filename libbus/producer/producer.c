@@ -119,9 +119,9 @@ bus_producer_open(struct bus *bus, const struct bus_config *config, struct bus_p
     new_producer->builder_options = BUILDER_OPTIONS_PLAIN;
     new_producer->builder_options.codec = new_producer->settings.compression_type;
     new_producer->builder_options.level = (int)new_producer->settings.compression_level;
-    new_producer->has_short_path =
-        new_producer->linger_ns == 0 && new_producer->settings.compression_type == CODEC_NONE &&
-        new_producer->settings.direct != SETTING_DIRECT_NEVER && batch_plain_is_supported();
+    if (new_producer->linger_ns == 0 && new_producer->settings.compression_type == CODEC_NONE &&
+        new_producer->settings.direct != SETTING_DIRECT_NEVER && batch_plain_is_supported())
+        new_producer->short_path = SHORT_PATH_PLAIN;
     if (new_producer->settings.exclusive && !bias_register()) {
         client_log(bus, BUS_LOG_WARNING,
             "exclusive=true has no effect, because the kernel or a sandbox rejects membarrier()");
@@ -140,8 +140,9 @@ bus_producer_on_delivery(
     struct bus_producer *producer, bus_delivery_callback *callback, void *context)
 {
     producer->delivered = callback;
-    producer->has_short_path &= !callback;
     producer->delivered_context = context;
+    if (producer->short_path != SHORT_PATH_NONE)
+        producer->short_path = callback ? SHORT_PATH_WITH_CALLBACK : SHORT_PATH_PLAIN;
 }
 
 void

@@ -32,6 +32,9 @@ enum {
 
 #define NEVER_NS INT64_MAX
 
+/** Whether the settings let a record be appended at once, as a batch of its own; see send.c. */
+enum short_path { SHORT_PATH_NONE, SHORT_PATH_PLAIN, SHORT_PATH_WITH_CALLBACK };
+
 struct bus_topic {
     struct bus_topic *prev, *next; /* under producer->lock, like the next two */
     int64_t references;            /* that the application holds */
@@ -58,7 +61,7 @@ struct bus_producer {
     void *partitioner_context;
     struct builder_options builder_options;
     int64_t linger_ns;
-    bool has_short_path;           /* each record may be appended at once, and without a callback */
+    enum short_path short_path;
     struct conn_task release_task; /* releases the deleted segments of idle writers */
     _Atomic size_t queued_bytes;   /* total charged to buffer.memory */
     _Atomic bool closing;          /* no writer may open any more */
@@ -71,8 +74,8 @@ struct bus_producer {
     struct bus_producer_counters released; /* of the topics that were freed */
     struct producer_sender sender;
     struct flush_pool flush_pool;
-    struct delivery_queue delivery;
-    int first_error; /* since the last flush */
+    struct delivery_queue delivery; /* partly atomic */
+    int first_error;                /* since the last flush */
     char first_error_text[ERR_TEXT_BYTES_MAX];
 };
 

@@ -183,6 +183,16 @@ producer_batch_free(struct producer_batch *batch)
     free(batch);
 }
 
+/* Queues a completed batch for producer_deliver(). producer->lock held. */
+static void
+queue_reports(struct delivery_queue *queue, struct producer_batch *batch)
+{
+    DL_APPEND(queue->completed, batch);
+    /* Relaxed: producer->lock protects the list, and the writer lock orders this before a later
+     * delivery_claim() for the same partition. */
+    atomic_fetch_or_explicit(&queue->flags, DELIVERY_PENDING, memory_order_relaxed);
+}
+
 void
 writer_collect_batches(struct partition_writer *writer)
 {
@@ -198,7 +208,7 @@ writer_collect_batches(struct partition_writer *writer)
         else
             keep_error(producer, batch->rc, batch->rc < 0 ? producer_batch_error_text(batch) : "");
         if (batch->contexts) {
-            DL_APPEND(producer->delivery.completed, batch);
+            queue_reports(&producer->delivery, batch);
         } else {
             writer->batches_delivered++;
             producer_batch_free(batch);

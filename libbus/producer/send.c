@@ -5,11 +5,16 @@
  * Whatever can change only under the writer lock, or may be noticed a few milliseconds late, is
  * checked by open_window(). Its result holds for WINDOW_MS or until writer_lock() is called. A
  * send tests all of it by comparing the coarse clock, which it needs anyway, with `tick`.
+ *
+ * The path is written once, and compiled with and without `struct extras`, so that a record with
+ * neither headers nor a delivery callback does not pay for them.
  */
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/err.h"
 #include "process/fork.h"
+#include "producer/accumulator.h"
+#include "producer/delivery.h"
 #include "producer/idempotence.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
@@ -36,6 +41,14 @@ enum {
     CACHED_PARTITIONS_MAX = 16, /* the pages of a larger topic may have left the cache */
     CACHE_LINE_BYTES = 64,
     PREFETCH_LINES = 4, /* enough for a batch with one short record */
+};
+
+/* The state of a send that has headers or a delivery callback. */
+struct extras {
+    const struct builder_header *headers;
+    uint32_t header_count;
+    bool has_claim;                /* delivery_claim() has succeeded */
+    struct bus_delivery *delivery; /* for the callback; NULL if the record gets no report */
 };
 
 /* Biases both locks to this thread. Without that, an exclusive producer is only slower. */
@@ -94,19 +107,26 @@ begin_tick(struct partition_writer *writer, const struct timespec *now)
     return true;
 }
 
-static inline struct batch_plain
-measure(const struct bus_message *message)
+static inline __attribute__((always_inline)) struct batch_plain
+measure(const struct bus_message *message, const struct extras *extras)
 {
-    return batch_plain_measure(
-        message->key, (uint32_t)message->key_size, message->value, (uint32_t)message->value_size);
+    struct batch_plain plain = {.key = message->key,
+        .value = message->value,
+        .key_bytes = (uint32_t)message->key_size,
+        .value_bytes = (uint32_t)message->value_size,
+        .headers = extras ? extras->headers : NULL,
+        .header_count = extras ? extras->header_count : 0};
+    batch_plain_measure(&plain);
+    return plain;
 }
 
 /* Hands a batch that may be in the log to the sender. Returns WRITER_QUEUED or an error. */
 static __attribute__((noinline, cold)) int
-queue_in_doubt(
-    struct partition_writer *writer, const struct bus_message *message, struct send_waiter *waiter)
+queue_in_doubt(struct partition_writer *writer, const struct bus_message *message,
+    struct send_waiter *waiter, const struct extras *extras)
 {
-    struct batch_plain plain = measure(message);
+    struct batch_plain plain = measure(message, extras);
+    bool has_report = extras && extras->delivery;
     int32_t sequence = writer->idempotence.sequence;
     writer->tick.tv_nsec = WINDOW_CLOSED;
     idempotence_advance(
@@ -115,11 +135,17 @@ queue_in_doubt(
     if (rc < 0)
         return rc;
     uint8_t *bytes = malloc(plain.size);
-    struct producer_batch *batch = bytes ? producer_batch_new(writer, BATCH_WAITING) : NULL;
+    struct record_context *context = has_report ? malloc(sizeof *context) : NULL;
+    struct producer_batch *batch =
+        bytes && (context || !has_report) ? producer_batch_new(writer, BATCH_WAITING) : NULL;
     if (!batch) {
         free(bytes);
+        free(context);
         return err_no_memory();
     }
+    if (context)
+        *context = (struct record_context){message->opaque, writer->header.ts};
+    batch->contexts = context;
     batch_plain_write(bytes, &writer->header, sequence, &plain);
     batch_patch(bytes, 0, -1);
     producer_batch_set_bytes(batch, bytes, plain.size);
@@ -168,7 +194,7 @@ prefetch_pages(const struct partition_writer *writer)
 /* Works like send_short(), with the writer lock held or entered. */
 static inline __attribute__((always_inline)) int
 append_record(struct partition_writer *writer, const struct bus_message *message,
-    const struct timespec *now, struct send_waiter *waiter)
+    const struct timespec *now, struct send_waiter *waiter, struct extras *extras)
 {
     struct shm_partition *mapping = &writer->attachment.mapping;
     const struct shm_window *window = &writer->window;
@@ -182,6 +208,9 @@ append_record(struct partition_writer *writer, const struct bus_message *message
     if (UNLIKELY(window->flags & (SHM_FLAG_COMPACTED | SHM_FLAG_REPLICATED)) &&
         !topic_accepts(writer, message))
         return NOT_SHORT;
+    if (extras && extras->delivery &&
+        UNLIKELY(!(extras->has_claim = delivery_claim(&writer->topic->producer->delivery))))
+        return NOT_SHORT;
     int64_t timestamp_ms = send_has_timestamp(message) ? message->timestamp_ms : writer->tick_ms;
     if (UNLIKELY(timestamp_ms != writer->header.ts))
         batch_template_init(&writer->header, timestamp_ms, writer->idempotence.producer_id,
@@ -189,7 +218,7 @@ append_record(struct partition_writer *writer, const struct bus_message *message
     struct window_append append;
     if (UNLIKELY(!shm_window_enter(mapping, window, &append)))
         return NOT_SHORT;
-    struct batch_plain plain = measure(message);
+    struct batch_plain plain = measure(message, extras);
     if (UNLIKELY(!shm_window_begin(window, plain.size, &append)))
         return NOT_SHORT;
     batch_plain_write(append.bytes, &writer->header, writer->idempotence.sequence, &plain);
@@ -199,30 +228,31 @@ append_record(struct partition_writer *writer, const struct bus_message *message
     }
     enum append_status status = shm_window_commit(mapping, window, plain.size, &append);
     if (UNLIKELY(status != APPEND_DONE))
-        return status == APPEND_FENCED ? NOT_SHORT : queue_in_doubt(writer, message, waiter);
+        return status == APPEND_FENCED ? NOT_SHORT
+                                       : queue_in_doubt(writer, message, waiter, extras);
     writer->last_end = append.bytes + plain.size;
     idempotence_advance(&writer->idempotence, 1);
     writer_count_batch(&writer->counters, true, 1, plain.size);
     writer_move_sticky(writer);
-    if (waiter)
-        waiter->delivery = (struct bus_delivery){.partition = writer->partition,
+    struct bus_delivery *delivery = waiter ? &waiter->delivery : extras ? extras->delivery : NULL;
+    if (delivery)
+        *delivery = (struct bus_delivery){.partition = writer->partition,
             .offset = shm_window_offset(window, &append),
             .timestamp_ms = timestamp_ms};
     return 0;
 }
 
 /*
- * Appends a record as a batch of its own, if nothing else is due. `waiter` may be NULL. Returns 0
- * if the record is in the log and needs no flush (waiter->delivery is filled in), NOT_SHORT,
- * WRITER_QUEUED or a negative error.
+ * Appends a record as a batch of its own, if nothing else is due. `waiter` and `extras` may be
+ * NULL. Returns 0 if the record is in the log and needs no flush (the delivery of either is filled
+ * in), NOT_SHORT, WRITER_QUEUED or a negative error.
  */
 static inline __attribute__((always_inline)) int
 send_short(struct bus_topic *topic, int32_t partition, const struct bus_message *message,
-    struct send_waiter *waiter)
+    struct send_waiter *waiter, struct extras *extras)
 {
     struct partition_writer *writer = topic_writer(topic, partition);
-    if (UNLIKELY(!writer || !topic->producer->has_short_path || message->header_count != 0 ||
-                 message->timestamp_ms < BUS_TIME_NOW ||
+    if (UNLIKELY(!writer || message->timestamp_ms < BUS_TIME_NOW ||
                  (message->key_size | message->value_size) > WINDOW_BATCH_BYTES_MAX ||
                  (!message->key && message->key_size > 0) ||
                  (!message->value && message->value_size > 0)))
@@ -232,12 +262,55 @@ send_short(struct bus_topic *topic, int32_t partition, const struct bus_message 
     struct bias_thread *entered = biased_mutex_enter(&writer->lock);
     if (UNLIKELY(!entered))
         biased_mutex_lock(&writer->lock); /* writer_lock() would close the window */
-    int rc = append_record(writer, message, &now, waiter);
+    int rc = append_record(writer, message, &now, waiter, extras);
     if (UNLIKELY(!entered))
         biased_mutex_unlock(&writer->lock);
     else
         biased_mutex_leave(entered);
     return rc;
+}
+
+/* Returns true if the headers are valid, and few and small enough for the short path. */
+static inline bool
+convert_headers(const struct bus_message *message, struct builder_header to[HEADERS_ON_STACK])
+{
+    static_assert((int)HEADERS_ON_STACK <= BATCH_PLAIN_HEADERS_MAX, "the count fits in a byte");
+    if (message->header_count > HEADERS_ON_STACK || !message->headers)
+        return message->header_count == 0;
+    for (size_t i = 0; i < message->header_count; i++)
+        if (!producer_convert_header(&message->headers[i], WINDOW_BATCH_BYTES_MAX, &to[i]))
+            return false;
+    return true;
+}
+
+/* Works like send_short() for any record and producer, and runs the delivery callback. */
+static __attribute__((noinline)) int
+send_short_with_extras(struct bus_topic *topic, int32_t partition,
+    const struct bus_message *message, struct send_waiter *waiter)
+{
+    struct builder_header headers[HEADERS_ON_STACK];
+    struct bus_delivery delivery;
+    if (!convert_headers(message, headers))
+        return NOT_SHORT;
+    struct extras extras = {.headers = headers,
+        .header_count = (uint32_t)message->header_count,
+        .delivery = topic->producer->delivered && !waiter ? &delivery : NULL};
+    int rc = send_short(topic, partition, message, waiter, &extras);
+    if (extras.has_claim)
+        delivery_finish(topic->producer, message->opaque, rc == 0 ? &delivery : NULL);
+    return rc;
+}
+
+/* Works like send_short(), if the producer has a short path. */
+static inline __attribute__((always_inline)) int
+try_short_path(struct bus_topic *topic, int32_t partition, const struct bus_message *message,
+    struct send_waiter *waiter)
+{
+    if (UNLIKELY(topic->producer->short_path != SHORT_PATH_PLAIN || message->header_count != 0))
+        return topic->producer->short_path == SHORT_PATH_NONE
+                   ? NOT_SHORT
+                   : send_short_with_extras(topic, partition, message, waiter);
+    return send_short(topic, partition, message, waiter, NULL);
 }
 
 /* Works like send_choose_partition(), but needs no call for a given or the sticky partition. */
@@ -266,7 +339,7 @@ bus_send_async(struct bus_topic *topic, const struct bus_message *message)
     int partition = choose_partition(topic, message);
     if (UNLIKELY(partition < 0))
         return partition;
-    int rc = send_short(topic, partition, message, NULL);
+    int rc = try_short_path(topic, partition, message, NULL);
     if (UNLIKELY(rc == NOT_SHORT))
         return send_async_general(topic, partition, message);
     return UNLIKELY(rc == WRITER_QUEUED) ? 0 : rc;
@@ -280,7 +353,7 @@ bus_send(struct bus_topic *topic, const struct bus_message *message, struct bus_
         return partition;
     struct send_waiter waiter;
     waiter.done = false;
-    int rc = send_short(topic, partition, message, &waiter);
+    int rc = try_short_path(topic, partition, message, &waiter);
     if (rc == NOT_SHORT)
         return send_general(topic, partition, message, delivery);
     struct bus_delivery result = {.partition = -1, .timestamp_ms = -1};

@@ -200,9 +200,26 @@ finish_call(struct used_writers *used, bool linger)
     }
 }
 
+/* Returns true if a message like this one, with any key if it has one, goes to `partition` too. */
+static bool
+decides_partition(const struct bus_topic *topic, const struct bus_message *message, int partition)
+{
+    if (message->has_partition && message->partition >= 0)
+        return true;
+    if (topic->producer->partitioner)
+        return false;
+    /* Relaxed: as in writer_move_sticky(). */
+    return message->key ? bus_topic_partitions(topic) == 1
+                        : atomic_load_explicit(&topic->sticky, memory_order_relaxed) == partition;
+}
+
+/*
+ * Adds the first of `count` messages, and then those that need none of its checks and decisions
+ * again. Returns the number of messages added, or the error of the first.
+ */
 static int
-put_one(struct bus_topic *topic, const struct bus_message *message, struct used_writers *used,
-    int64_t *now_ms)
+put_some(struct bus_topic *topic, const struct bus_message *message, int count,
+    struct used_writers *used, int64_t *now_ms)
 {
     struct bus_producer *producer = topic->producer;
     bool linger = producer->linger_ns != 0;
@@ -225,7 +242,14 @@ put_one(struct bus_topic *topic, const struct bus_message *message, struct used_
         if (rc < 0)
             return rc;
     }
-    return writer_add_record(used->held, message, timestamp_ms);
+    rc = writer_add_record(used->held, message, timestamp_ms);
+    if (rc < 0)
+        return rc;
+    if (count == 1 || message[1].header_count != 0 ||
+        message[1].timestamp_ms != message->timestamp_ms ||
+        message[1].partition != message->partition || !decides_partition(topic, message, partition))
+        return 1;
+    return 1 + writer_add_similar(used->held, message, timestamp_ms, message + 1, count - 1);
 }
 
 int
@@ -237,10 +261,10 @@ bus_send_many(struct bus_topic *topic, const struct bus_message *messages, int c
     int64_t now_ms = 0;
     int rc = 0, taken = 0;
     while (taken < count) {
-        rc = put_one(topic, &messages[taken], &used, &now_ms);
+        rc = put_some(topic, &messages[taken], count - taken, &used, &now_ms);
         if (__builtin_expect(rc < 0, 0))
             break;
-        taken++;
+        taken += rc;
     }
     finish_call(&used, topic->producer->linger_ns != 0);
     if (topic->producer->delivered && !fork_is_inherited(topic->producer->fork_depth))

@@ -171,8 +171,8 @@ export_record(
     to->timestamp_ms = from->timestamp;
     to->key = from->key;
     to->value = from->value;
-    to->key_size = from->key ? (uint32_t)from->key_bytes : 0;
-    to->value_size = from->value ? (uint32_t)from->value_bytes : 0;
+    to->key_size = from->key_bytes >= 0 ? (uint32_t)from->key_bytes : 0;
+    to->value_size = from->value_bytes >= 0 ? (uint32_t)from->value_bytes : 0;
     to->headers = from->headers;
     to->headers_size = (uint32_t)from->headers_bytes;
     to->private_bits = 0;
@@ -180,34 +180,57 @@ export_record(
 }
 
 /*
- * Reads records from the current batch. Returns the count (0 if the batch is exhausted) or a
- * negative error.
+ * Decodes up to `count` of the remaining records, and adds the sizes of their keys and values to
+ * *bytes. Returns their number, which is lower only if the next record is malformed.
+ */
+static __attribute__((noinline)) int
+decode_records(const struct partition_reader *reader, struct batch_iter *iter,
+    struct bus_record *restrict records, int count, uint64_t *bytes)
+{
+    struct batch_iter it = *iter; /* a copy can stay in registers */
+    struct bus_record *to = records;
+    struct record record;
+    uint64_t sum = 0;
+    for (; to < records + count && batch_iter_decode(&it, &record); to++) {
+        export_record(reader, &record, to);
+        sum += (uint64_t)to->key_size + to->value_size;
+    }
+    iter->at = it.at;
+    iter->previous_delta = it.previous_delta;
+    iter->remaining -= (int32_t)(to - records);
+    *bytes += sum;
+    return (int)(to - records);
+}
+
+/*
+ * Reads records from the current batch, and sets *bytes like decode_records(). Returns the count (0
+ * if the batch is exhausted) or a negative error.
  */
 static int
-take_records(struct partition_reader *reader, struct bus_record *records, int max)
+take_records(struct partition_reader *reader, struct bus_record *records, int max, uint64_t *bytes)
 {
-    int taken = 0;
-    int rc = 1;
-    int64_t position = reader->position;
-    struct record record;
-    while (taken < max) {
-        rc = batch_iter_next(&reader->iter, &record);
-        if (__builtin_expect(rc <= 0, 0))
-            break;
-        if (__builtin_expect(record.offset < position, 0))
-            continue;
-        export_record(reader, &record, &records[taken++]);
-    }
-    if (taken > 0)
+    struct batch_iter *it = &reader->iter;
+    struct record first;
+    int rc;
+    /* Offsets increase, so only the first records can precede the position. */
+    while ((rc = batch_iter_next(it, &first)) > 0 && first.offset < reader->position)
+        continue;
+    if (rc < 0)
+        return reader_reject_batch(reader, reader->batch_next, rc);
+    int taken = rc;
+    if (taken > 0) {
+        export_record(reader, &first, records);
+        *bytes = (uint64_t)records->key_size + records->value_size;
+        taken += decode_records(
+            reader, it, records + 1, it->remaining < max - 1 ? it->remaining : max - 1, bytes);
         reader_move(reader, records[taken - 1].offset + 1);
-    if (rc < 0 && taken > 0) {
+    }
+    if (taken < max && (it->remaining > 0 || it->at != it->end)) {
         reader->iter_state = ITER_CORRUPT; /* return the valid records first */
         return taken;
     }
-    if (rc < 0)
-        return reader_reject_batch(reader, reader->batch_next, rc);
     /* Finish an exhausted batch now, so that the position is correct without another poll. */
-    if (rc == 0 || reader->iter.remaining == 0) {
+    if (it->remaining == 0) {
         reader->iter_state = ITER_BETWEEN_BATCHES;
         if (reader->batch_next > reader->position)
             reader_move(reader, reader->batch_next);
@@ -248,10 +271,13 @@ align_values(struct partition_reader *reader, struct bus_record *records, int co
     return copied;
 }
 
-/* Aligns and counts the records that a read is about to return. Returns `count` or an error. */
+/*
+ * Aligns and counts the records that a read is about to return, whose keys and values have `bytes`.
+ * Returns `count` or an error.
+ */
 static int
 finish_read(struct partition_reader *reader, struct reader_context *context,
-    struct bus_record *records, int count)
+    struct bus_record *records, int count, uint64_t bytes)
 {
     struct reader_counters *counters = &context->counters;
     if (context->settings->value_alignment == SETTING_ALIGNMENT_16) {
@@ -262,9 +288,6 @@ finish_read(struct partition_reader *reader, struct reader_context *context,
         }
         counter_add(&counters->copied_values, (uint64_t)copied);
     }
-    uint64_t bytes = 0;
-    for (int i = 0; i < count; i++)
-        bytes += (uint64_t)records[i].key_size + records[i].value_size;
     counter_add(&counters->bytes, bytes);
     counter_add(
         reader->source == SOURCE_LEADER ? &counters->broker_records : &counters->direct_records,
@@ -275,6 +298,7 @@ finish_read(struct partition_reader *reader, struct reader_context *context,
 /* What take_batches() has read. */
 struct taken {
     int records, batches;
+    uint64_t bytes;      /* of the keys and values */
     uint32_t last_bytes; /* size of the last batch */
     int32_t epoch;       /* the highest leader epoch, including the reader's */
 };
@@ -303,18 +327,14 @@ take_batches(const struct partition_reader *reader, struct batch_range *range, b
             break;
         if (__builtin_expect(it.base_offset < verify_end, 0) && !batch_crc_ok(range->at, size))
             break;
-        struct bus_record *to = &records[taken.records];
-        do {
-            struct record record;
-            if (__builtin_expect(!batch_iter_decode(&it, &record), 0))
-                return taken;
-            export_record(reader, &record, to++);
-        } while (--it.remaining > 0);
-        if (it.at != it.end)
+        uint64_t bytes = taken.bytes;
+        if (decode_records(reader, &it, &records[taken.records], it.count, &bytes) < it.count ||
+            it.at != it.end)
             break;
         int32_t epoch = once_i32(range->at + BATCH_AT_LEADER_EPOCH);
         taken = (struct taken){.records = taken.records + it.count,
             .batches = taken.batches + 1,
+            .bytes = bytes,
             .last_bytes = (uint32_t)size,
             .epoch = epoch > taken.epoch ? epoch : taken.epoch};
         range->at = it.end;
@@ -420,7 +440,7 @@ read_mapped(struct partition_reader *reader, struct reader_context *context,
     reader->epoch = taken.epoch;
     if (taken.batches > 1)
         plan_pause(reader, context);
-    return finish_read(reader, context, records, taken.records);
+    return finish_read(reader, context, records, taken.records, taken.bytes);
 }
 
 /* The same for fetched batches, whose offsets the fetcher has checked. */
@@ -442,7 +462,7 @@ read_fetched(struct partition_reader *reader, struct reader_context *context,
     fetch->at = (size_t)(range.at - fetch->batches);
     reader_move(reader, range.offset);
     reader->epoch = taken.epoch;
-    return finish_read(reader, context, records, taken.records);
+    return finish_read(reader, context, records, taken.records, taken.bytes);
 }
 
 /* The general path: reads from one batch of any kind, and handles every event and error. */
@@ -465,9 +485,10 @@ read_one_batch(struct partition_reader *reader, struct reader_context *context,
             if (reader->iter_state == ITER_BETWEEN_BATCHES)
                 continue;
         }
-        int taken = take_records(reader, records, max);
+        uint64_t bytes = 0;
+        int taken = take_records(reader, records, max, &bytes);
         if (taken != 0)
-            return taken < 0 ? taken : finish_read(reader, context, records, taken);
+            return taken < 0 ? taken : finish_read(reader, context, records, taken, bytes);
     }
 }
 

@@ -48,17 +48,17 @@ void
 batch_iter_over(
     struct batch_iter *it, const struct batch_header *h, const uint8_t *records, size_t bytes)
 {
+    bool is_log_append = (h->attributes & BATCH_ATTR_LOG_APPEND) != 0;
     *it = (struct batch_iter){
         .at = records,
         .end = bytes > 0 ? records + bytes : records, /* no arithmetic on NULL */
         .base_offset = h->base_offset,
-        .base_timestamp = h->base_timestamp,
-        .append_timestamp = h->max_timestamp,
+        .base_timestamp = is_log_append ? h->max_timestamp : h->base_timestamp,
+        .delta_mask = is_log_append ? 0 : UINT64_MAX,
         .count = h->count,
         .remaining = h->count,
         .previous_delta = -1,
         .last_delta = h->last_offset_delta,
-        .log_append = (h->attributes & BATCH_ATTR_LOG_APPEND) != 0,
     };
 }
 

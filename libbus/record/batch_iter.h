@@ -15,6 +15,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
+enum { BATCH_NULL_CODE = 1 }; /* the length -1, zigzag encoded */
+
 /** One record. The pointers refer to the batch or to the iterator's scratch buffer. */
 struct record {
     int64_t offset;
@@ -32,13 +34,12 @@ struct batch_iter {
     const uint8_t *at;
     const uint8_t *end;
     int64_t base_offset;
-    int64_t base_timestamp;
-    int64_t append_timestamp; /* applies to every record if log_append is set */
-    int32_t count;            /* records in the batch */
-    int32_t remaining;        /* records not yet returned */
-    int32_t previous_delta;   /* offset delta of the previous record; initially -1 */
-    int32_t last_delta;
-    bool log_append;
+    int64_t base_timestamp; /* with LogAppendTime, the timestamp of every record */
+    uint64_t delta_mask;    /* for the timestamp deltas: 0 with LogAppendTime, else all ones */
+    int32_t count;          /* records in the batch */
+    int32_t remaining;      /* records not yet returned */
+    int64_t previous_delta; /* offset delta of the previous record; initially -1 */
+    int64_t last_delta;
 };
 
 /**
@@ -82,9 +83,10 @@ batch_iter_init_plain(struct batch_iter *it, const uint8_t *batch, size_t avail)
     it->count = it->remaining = once_i32(batch + BATCH_AT_COUNT);
     it->previous_delta = -1;
     it->last_delta = once_i32(batch + BATCH_AT_LAST_OFFSET_DELTA);
-    it->log_append = (attributes & BATCH_ATTR_LOG_APPEND) != 0;
-    it->base_timestamp = it->append_timestamp =
-        once_i64(batch + (it->log_append ? BATCH_AT_MAX_TIMESTAMP : BATCH_AT_BASE_TIMESTAMP));
+    bool is_log_append = (attributes & BATCH_ATTR_LOG_APPEND) != 0;
+    it->delta_mask = is_log_append ? 0 : UINT64_MAX;
+    it->base_timestamp =
+        once_i64(batch + (is_log_append ? BATCH_AT_MAX_TIMESTAMP : BATCH_AT_BASE_TIMESTAMP));
     return it->count > 0 && it->count - 1 <= it->last_delta &&
            (uint64_t)it->base_offset < INT64_MAX - INT32_MAX;
 }
@@ -112,44 +114,117 @@ batch_iter_bytes(const uint8_t **p, const uint8_t *end, const uint8_t **out, int
     return true;
 }
 
-/** Reads the header count of a record that ends at `end`, and locates the headers. */
-static inline bool
-batch_iter_headers(const uint8_t *p, const uint8_t *end, struct record *out)
+/**
+ * Reads a varint of up to 32 bits at *p, where two bytes must be readable, and advances *p. One of
+ * more than two bytes must end by `end`. Returns false if it is malformed.
+ */
+static inline __attribute__((always_inline)) bool
+batch_iter_varint(const uint8_t **p, const uint8_t *end, uint64_t *code)
 {
-    int32_t count;
-    if (!varint_get_i32(&p, end, &count) || count < 0 || count > (end - p) / 2)
+    *code = once_u8((*p)++);
+    if (*code < 0x80)
+        return true;
+    uint64_t second = once_u8((*p)++);
+    *code += (second << 7) - 0x80;
+    if (__builtin_expect(second < 0x80, 1))
+        return true;
+    struct varint_read read = varint_read_long(*p - 2, end);
+    *code = read.value;
+    *p = read.next;
+    return read.next != NULL && read.value <= UINT32_MAX;
+}
+
+/** Decodes a zigzag code. A negative number becomes one that exceeds every size and offset. */
+static inline uint64_t
+batch_iter_unsigned(uint64_t code)
+{
+    return code >> 1 | code << 63;
+}
+
+/** Reads a key or a value like batch_iter_bytes(). Two bytes must be readable before `end`. */
+static inline __attribute__((always_inline)) bool
+batch_iter_field(const uint8_t **p, const uint8_t *end, const uint8_t **out, int32_t *out_bytes)
+{
+    uint64_t code;
+    if (!batch_iter_varint(p, end, &code))
         return false;
-    if (count == 0 && p != end)
+    if (code == BATCH_NULL_CODE) {
+        *out = NULL;
+        *out_bytes = -1;
+        return true;
+    }
+    uint64_t bytes = batch_iter_unsigned(code);
+    if (__builtin_expect(bytes > (uint64_t)(end - *p), 0))
         return false;
-    out->headers = p;
-    out->headers_bytes = (size_t)(end - p);
-    out->header_count = count;
+    *out = *p;
+    *out_bytes = (int32_t)bytes;
+    *p += bytes;
     return true;
 }
 
-/** Decodes the record at it->at. Returns false if it is malformed. */
-static inline bool
+/** Reads the header count of a record that ends at `end`, and locates the headers. */
+static inline __attribute__((always_inline)) bool
+batch_iter_headers(const uint8_t *p, const uint8_t *end, struct record *out)
+{
+    uint64_t count = 0;
+    if (__builtin_expect(p + 1 == end, 1)) {
+        if (once_u8(p) != 0)
+            return false;
+        p = end;
+    } else {
+        if (p == end || !batch_iter_varint(&p, end, &count))
+            return false;
+        count = batch_iter_unsigned(count);
+        if (count > (uint64_t)(end - p) / 2 || (count == 0 && p != end))
+            return false;
+    }
+    out->headers = p;
+    out->headers_bytes = (size_t)(end - p);
+    out->header_count = (int32_t)count;
+    return true;
+}
+
+/**
+ * Decodes the record at it->at. Returns false if it is malformed.
+ *
+ * Each of the six fields after the length takes at least a byte. So one check of the length covers
+ * the varints before the key, unless they are long; those must leave space for the later fields.
+ */
+static inline __attribute__((always_inline)) bool
 batch_iter_decode(struct batch_iter *it, struct record *out)
 {
+    enum { LENGTH_MIN = 6 };
     const uint8_t *p = it->at;
-    int32_t length;
-    if (!varint_get_i32(&p, it->end, &length) || length < 1 || length > it->end - p)
+    uint64_t code;
+    if (__builtin_expect(it->end - p <= LENGTH_MIN || !batch_iter_varint(&p, it->end, &code), 0))
+        return false;
+    uint64_t length = batch_iter_unsigned(code);
+    if (__builtin_expect(length > (uint64_t)(it->end - p) || length < LENGTH_MIN, 0))
         return false;
     const uint8_t *end = p + length;
-    p++; /* record attributes (unused) */
-    int64_t timestamp_delta;
-    int32_t offset_delta;
-    if (!varint_get_i64(&p, end, &timestamp_delta) || !varint_get_i32(&p, end, &offset_delta) ||
-        offset_delta <= it->previous_delta || offset_delta > it->last_delta ||
-        !batch_iter_bytes(&p, end, &out->key, &out->key_bytes) ||
-        !batch_iter_bytes(&p, end, &out->value, &out->value_bytes) ||
-        !batch_iter_headers(p, end, out))
+    code = once_u8(p + 1); /* after the record's attributes, which are unused */
+    p += 2;
+    if (__builtin_expect(code >= 0x80, 0)) {
+        struct varint_read read = varint_read_long(p - 1, end - 4);
+        if (!read.next)
+            return false;
+        p = read.next;
+        code = read.value;
+    }
+    /* The delta is untrusted, so let the sum wrap, as it does in Java. */
+    uint64_t timestamp_delta = (code >> 1) ^ (0 - (code & 1));
+    out->timestamp = (int64_t)((uint64_t)it->base_timestamp + (timestamp_delta & it->delta_mask));
+    if (__builtin_expect(!batch_iter_varint(&p, end - 3, &code), 0))
+        return false;
+    int64_t offset_delta = (int64_t)batch_iter_unsigned(code);
+    if (__builtin_expect(offset_delta <= it->previous_delta || offset_delta > it->last_delta, 0))
         return false;
     out->offset = it->base_offset + offset_delta;
-    /* The delta is untrusted, so let the sum wrap, as it does in Java. */
-    out->timestamp = it->log_append
-                         ? it->append_timestamp
-                         : (int64_t)((uint64_t)it->base_timestamp + (uint64_t)timestamp_delta);
+    if (__builtin_expect(!batch_iter_field(&p, end, &out->key, &out->key_bytes) || end - p < 2 ||
+                             !batch_iter_field(&p, end, &out->value, &out->value_bytes) ||
+                             !batch_iter_headers(p, end, out),
+            0))
+        return false;
     it->previous_delta = offset_delta;
     it->at = end;
     return true;
@@ -191,14 +266,14 @@ batch_short_length(const uint8_t **p, size_t *length)
 
 /**
  * Decodes a batch as a producer writes it that sends one small record at a time: no attributes, and
- * one record of less than 8 KiB, at `offset`, with a value and no headers. Nothing at or after
+ * one record of less than 8 KiB, at `offset`, with a value. Nothing at or after
  * `limit` is read. Returns the end of the batch, or NULL for any other bytes, without setting an
  * error. Thread: any. Blocks: no.
  */
 static inline const uint8_t *
 batch_read_simple(const uint8_t *batch, const uint8_t *limit, int64_t offset, struct record *out)
 {
-    enum { BYTES_MIN = BATCH_HEADER_BYTES + 7, NULL_LENGTH = 1 };
+    enum { BYTES_MIN = BATCH_HEADER_BYTES + 7 };
     size_t avail = (size_t)(limit - batch), length;
     if (avail < BYTES_MIN)
         return NULL;
@@ -215,7 +290,7 @@ batch_read_simple(const uint8_t *batch, const uint8_t *limit, int64_t offset, st
     /* The record's attributes, timestamp delta and offset delta, and a byte of the key's length. */
     uint32_t start = (uint32_t)once_i32(p);
     *out = (struct record){.offset = offset, .key_bytes = -1, .headers = last + 1};
-    if (start == NULL_LENGTH) {
+    if (start == BATCH_NULL_CODE) {
         p += 4;
     } else {
         p += 3;
@@ -225,9 +300,12 @@ batch_read_simple(const uint8_t *batch, const uint8_t *limit, int64_t offset, st
         out->key_bytes = (int32_t)length;
         p += length;
     }
-    /* The value is followed by one byte, the header count. */
-    if (p >= last || !batch_short_length(&p, &length) || (ptrdiff_t)length != last - p ||
-        once_u8(last) != 0)
+    /* The value is followed by at least one byte, the header count. */
+    if (p >= last || !batch_short_length(&p, &length))
+        return NULL;
+    if (__builtin_expect((ptrdiff_t)length == last - p, 1)
+            ? once_u8(last) != 0
+            : (ptrdiff_t)length > last - p || !batch_iter_headers(p + length, last + 1, out))
         return NULL;
     out->value = p;
     out->value_bytes = (int32_t)length;

@@ -107,20 +107,27 @@ builder_bytes(const struct batch_builder *b)
 /** The slow path of builder_append(): the first record, headers, or a nearly full batch. */
 int builder_append_slow(struct batch_builder *b, const struct builder_record *r);
 
+/** Returns the encoded size of a varint, without arithmetic if it is short. */
+static inline size_t
+builder_varint_size(uint64_t code)
+{
+    return code < 0x80 ? 1 : __builtin_expect(code < 0x4000, 1) ? 2 : varint_size_u64(code);
+}
+
 /** Encodes a record up to its header count and returns the end. The caller checks the space. */
-static inline uint8_t *
+static inline __attribute__((always_inline)) uint8_t *
 builder_encode(struct batch_builder *b, const struct builder_record *r, size_t headers_bytes)
 {
     size_t key = r->key_bytes > 0 ? (size_t)r->key_bytes : 0;
     size_t value = r->value_bytes > 0 ? (size_t)r->value_bytes : 0;
     uint64_t timestamp = varint_zigzag_64((int64_t)((uint64_t)r->ts - (uint64_t)b->base_timestamp));
-    uint32_t offset = varint_zigzag_32(b->count);
-    uint32_t key_code = varint_zigzag_32(r->key_bytes < 0 ? -1 : r->key_bytes);
-    uint32_t value_code = varint_zigzag_32(r->value_bytes < 0 ? -1 : r->value_bytes);
-    size_t length = 1 + varint_size_u64(timestamp) + varint_size_u32(offset) +
-                    varint_size_u32(key_code) + key + varint_size_u32(value_code) + value +
+    uint32_t offset = 2 * (uint32_t)b->count;
+    uint32_t key_code = r->key_bytes < 0 ? 1 : 2 * (uint32_t)key;
+    uint32_t value_code = r->value_bytes < 0 ? 1 : 2 * (uint32_t)value;
+    size_t length = 1 + varint_size_u64(timestamp) + builder_varint_size(offset) +
+                    builder_varint_size(key_code) + key + builder_varint_size(value_code) + value +
                     headers_bytes;
-    uint8_t *p = varint_put_i32(b->at, (int32_t)length);
+    uint8_t *p = varint_put_u32(b->at, 2 * (uint32_t)length);
     *p++ = 0; /* record attributes */
     p = varint_put_u64(p, timestamp);
     p = varint_put_u32(p, offset);
@@ -144,6 +151,26 @@ builder_advance(struct batch_builder *b, uint8_t *end, int64_t ts)
 }
 
 /**
+ * Copies a record into the batch if it has no headers, is not the first, and fits with room to
+ * spare. Otherwise returns false.
+ */
+static inline __attribute__((always_inline)) bool
+builder_try_append(struct batch_builder *b, const struct builder_record *r)
+{
+    size_t key = r->key_bytes > 0 ? (size_t)r->key_bytes : 0;
+    size_t value = r->value_bytes > 0 ? (size_t)r->value_bytes : 0;
+    size_t available = (size_t)(b->limit - b->at);
+    if (__builtin_expect(r->header_count != 0 || b->count == 0 ||
+                             available < BUILDER_RECORD_OVERHEAD_MAX + key + value,
+            0))
+        return false;
+    uint8_t *end = builder_encode(b, r, 1);
+    *end++ = 0; /* no headers */
+    builder_advance(b, end, r->ts);
+    return true;
+}
+
+/**
  * Copies a record into the batch. Returns BUILDER_OK, or leaves the batch unchanged and returns
  * BUILDER_FULL, -BUS_ERR_MESSAGE_TOO_LARGE (the record alone exceeds max_bytes),
  * -BUS_ERR_INVALID_ARGUMENT (a header has no key, or the header count is negative) or
@@ -152,17 +179,7 @@ builder_advance(struct batch_builder *b, uint8_t *end, int64_t ts)
 static inline int
 builder_append(struct batch_builder *b, const struct builder_record *r)
 {
-    size_t key = r->key_bytes > 0 ? (size_t)r->key_bytes : 0;
-    size_t value = r->value_bytes > 0 ? (size_t)r->value_bytes : 0;
-    size_t available = (size_t)(b->limit - b->at);
-    if (__builtin_expect(r->header_count != 0 || b->count == 0 ||
-                             available < BUILDER_RECORD_OVERHEAD_MAX + key + value,
-            0))
-        return builder_append_slow(b, r);
-    uint8_t *end = builder_encode(b, r, 1);
-    *end++ = 0; /* no headers */
-    builder_advance(b, end, r->ts);
-    return BUILDER_OK;
+    return builder_try_append(b, r) ? BUILDER_OK : builder_append_slow(b, r);
 }
 
 /**

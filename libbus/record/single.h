@@ -61,14 +61,17 @@ struct batch_template {
 void batch_template_init(
     struct batch_template *header, int64_t ts, int64_t producer_id, int16_t producer_epoch);
 
-/** A record without headers, which forms a batch of its own. */
+/** A record that forms a batch of its own. */
 struct batch_plain {
-    const void *key, *value;         /* borrowed; may be NULL */
-    uint32_t key_bytes, value_bytes; /* 0 for NULL */
-    uint32_t length;                 /* the record's length field */
-    uint32_t size;                   /* of the batch */
+    const void *key, *value;              /* borrowed; may be NULL */
+    uint32_t key_bytes, value_bytes;      /* 0 for NULL */
+    const struct builder_header *headers; /* borrowed; only a null value is NULL */
+    uint32_t header_count;                /* at most BATCH_PLAIN_HEADERS_MAX */
+    uint32_t length;                      /* the record's length field */
+    uint32_t size;                        /* of the batch */
 };
 
+enum { BATCH_PLAIN_HEADERS_MAX = 63 };      /* their count takes one byte */
 enum { BATCH_PLAIN_WORDS_BYTES_MAX = 256 }; /* longer fields use memcpy() and crc32c_extend() */
 
 /** Returns the encoded size of a length, or of -1 for `n` = 0. */
@@ -78,20 +81,26 @@ plain_length_bytes(uint32_t n)
     return n < 64 ? 1 : __builtin_expect(n < 8192, 1) ? 2 : (uint32_t)varint_size_u32(2 * n);
 }
 
-/** Measures a record whose key and value are below 256 MiB each. */
-static inline struct batch_plain
-batch_plain_measure(const void *key, uint32_t key_bytes, const void *value, uint32_t value_bytes)
+/** Sets `length` and `size` from the other fields. The record must be smaller than 1 GiB. */
+static inline __attribute__((always_inline)) void
+batch_plain_measure(struct batch_plain *plain)
 {
-    /* The attributes, the two deltas and the header count are 0, in one byte each. */
-    uint32_t length = 4 + key_bytes + value_bytes, size;
+    /* The attributes, the two deltas and the header count take one byte each. */
+    uint32_t length = 4 + plain->key_bytes + plain->value_bytes;
+    for (uint32_t i = 0; i < plain->header_count; i++) {
+        const struct builder_header *header = &plain->headers[i];
+        uint32_t key = (uint32_t)header->key_bytes;
+        uint32_t value = header->value ? (uint32_t)header->value_bytes : 0;
+        length += plain_length_bytes(key) + key + plain_length_bytes(value) + value;
+    }
     if (length + 2 < 64) {
         length += 2;
-        size = BATCH_HEADER_BYTES + 1 + length;
+        plain->size = BATCH_HEADER_BYTES + 1 + length;
     } else {
-        length += plain_length_bytes(key_bytes) + plain_length_bytes(value_bytes);
-        size = BATCH_HEADER_BYTES + plain_length_bytes(length) + length;
+        length += plain_length_bytes(plain->key_bytes) + plain_length_bytes(plain->value_bytes);
+        plain->size = BATCH_HEADER_BYTES + plain_length_bytes(length) + length;
     }
-    return (struct batch_plain){key, value, key_bytes, value_bytes, length, size};
+    plain->length = length;
 }
 
 /**
@@ -222,7 +231,11 @@ batch_plain_write(uint8_t *p, const struct batch_template *header, int32_t seque
     plain_put_half(&out, htole32(plain_begin_length(&out, plain->length)));
     plain_put_field(&out, plain->key, plain->key_bytes);
     plain_put_field(&out, plain->value, plain->value_bytes);
-    plain_put_byte(&out, 0); /* header count */
+    plain_put_byte(&out, (uint8_t)(2 * plain->header_count));
+    for (uint32_t i = 0; i < plain->header_count; i++) {
+        plain_put_field(&out, plain->headers[i].key, (size_t)plain->headers[i].key_bytes);
+        plain_put_field(&out, plain->headers[i].value, (size_t)plain->headers[i].value_bytes);
+    }
     if (PLAIN_SUMS_STORES)
         bytes_put_u32(p + BATCH_AT_CRC, ~(uint32_t)out.sum);
     else

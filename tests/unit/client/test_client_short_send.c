@@ -193,9 +193,10 @@ struct sender {
     struct client client;
     int32_t id;
     int failures;
+    int reports;
 };
 
-/* Most records take the short path. A few have a header, or are followed by a flush. */
+/* Most records take the short path. A few are sent as a batch, or are followed by a flush. */
 static void *
 send_numbered(void *context)
 {
@@ -206,8 +207,10 @@ send_numbered(void *context)
         struct bus_message message = {.value = value,
             .value_size = sizeof value,
             .headers = &header,
-            .header_count = n % 97 == 0};
-        sender->failures += bus_send_async(sender->client.topic, &message) != 0;
+            .header_count = n % 7 == 0,
+            .opaque = sender};
+        sender->failures += n % 97 == 0 ? bus_send_many(sender->client.topic, &message, 1) != 1
+                                        : bus_send_async(sender->client.topic, &message) != 0;
         if (n % 501 == 0)
             sender->failures += bus_flush(sender->client.producer, -1) != 0;
         if (n % 50 == 0)
@@ -252,6 +255,137 @@ test_threads(void)
     tear_down();
 }
 
+/* What the delivery callback has seen. */
+static struct {
+    struct client client;
+    _Atomic int depth;
+    int64_t next_offset;
+    int faults;
+    int resends; /* records that the callback is still to send */
+} reported;
+
+/* The producer is the only writer, so its reports must have consecutive offsets. */
+static void
+check_report(void *context, void *opaque, const struct bus_delivery *delivery)
+{
+    (void)context;
+    reported.faults += reported.depth++ != 0;
+    reported.faults += delivery->error != 0 || delivery->offset != reported.next_offset++;
+    if (opaque)
+        ((struct sender *)opaque)->reports++;
+    if (reported.resends > 0) {
+        reported.resends--;
+        reported.faults += bus_send_async(reported.client.topic, &small) != 0;
+    }
+    if (delivery->offset % 41 == 0)
+        sched_yield(); /* so that other threads send meanwhile on one CPU too */
+    reported.depth--;
+}
+
+static struct client
+open_reporting_client(void)
+{
+    memset(&reported, 0, sizeof reported);
+    reported.client = open_client(false);
+    bus_producer_on_delivery(reported.client.producer, check_report, NULL);
+    return reported.client;
+}
+
+static void
+test_callback(void)
+{
+    struct bus_message traced = small;
+    traced.headers = &(struct bus_header){.key = "id", .value = "7", .value_size = 1};
+    traced.header_count = 1;
+    set_up();
+    struct client client = open_reporting_client();
+    const struct partition_writer *writer = topic_writer(client.topic, 0);
+    for (int i = 1; i <= RECORDS; i++) {
+        CU_ASSERT_EQUAL_FATAL(bus_send_async(client.topic, &traced), 0);
+        CU_ASSERT_EQUAL_FATAL(reported.next_offset, i);
+    }
+    CU_ASSERT(writer->batches_created < RECORDS / 10);
+    reported.resends = 1;
+    CU_ASSERT_EQUAL(bus_send_async(client.topic, &traced), 0);
+    CU_ASSERT_EQUAL(bus_flush(client.producer, -1), 0);
+    CU_ASSERT_EQUAL(reported.next_offset, RECORDS + 2);
+    int64_t timestamp_ms;
+    send_and_read(client, &traced, &timestamp_ms); /* bus_send() makes no report */
+    traced.headers = &(struct bus_header){.key = NULL};
+    CU_ASSERT_EQUAL(bus_send_async(client.topic, &traced), -BUS_ERR_INVALID_ARGUMENT);
+    traced.headers = NULL;
+    CU_ASSERT_EQUAL(bus_send_async(client.topic, &traced), -BUS_ERR_INVALID_ARGUMENT);
+    bus_producer_close(&client.producer, 0);
+    CU_ASSERT(reported.next_offset == RECORDS + 2 && reported.faults == 0);
+    tear_down();
+}
+
+static void
+test_callback_threads(void)
+{
+    struct sender senders[THREADS];
+    set_up();
+    struct client client = open_reporting_client();
+    for (int32_t i = 0; i < THREADS; i++) {
+        senders[i] = (struct sender){.client = client, .id = i};
+        CU_ASSERT_FATAL(pthread_create(&senders[i].thread, NULL, send_numbered, &senders[i]) == 0);
+    }
+    for (int i = 0; i < THREADS; i++)
+        pthread_join(senders[i].thread, NULL);
+    CU_ASSERT_EQUAL(bus_flush(client.producer, -1), 0);
+    for (int i = 0; i < THREADS; i++)
+        CU_ASSERT(senders[i].failures == 0 && senders[i].reports == RECORDS);
+    CU_ASSERT_EQUAL(reported.faults, 0);
+    bus_producer_close(&client.producer, 0);
+    tear_down();
+}
+
+/* Each message but one is like the first, and that one must still be checked. */
+static void
+test_similar(void)
+{
+    enum { COUNT = 300, ODD = 200 };
+    static const struct {
+        struct bus_message message;
+        int accepted;
+    } odd[] = {
+        {{.value = "v", .value_size = 1, .key = "k", .key_size = 1}, COUNT},
+        {{.value = "v", .value_size = 1, .timestamp_ms = 5}, COUNT},
+        {{.value = "v", .value_size = 1, .has_timestamp = true}, COUNT},
+        {{.value = NULL}, COUNT},
+        {{.value_size = 1}, ODD},
+        {{.value = "v", .key_size = 1}, ODD},
+        {{.value = "v", .partition = 1}, ODD},
+        {{.value = "v", .reserved = {0, 1}}, ODD},
+        {{.value = "v", .header_count = 1}, ODD},
+        {{.value = "v", .value_size = SIZE_MAX}, ODD},
+    };
+    static struct bus_message messages[COUNT];
+    struct bus_consumer *consumer;
+    set_up();
+    struct client client = open_reporting_client();
+    CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, NULL, &consumer), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_assign(consumer, &(struct bus_assignment){.topic = "t"}, 1), 0);
+    for (size_t k = 0; k < sizeof odd / sizeof odd[0]; k++) {
+        for (int i = 0; i < COUNT; i++)
+            messages[i] = i == ODD ? odd[k].message : small;
+        CU_ASSERT_EQUAL_FATAL(bus_send_many(client.topic, messages, COUNT), odd[k].accepted);
+        for (int i = 0; i < odd[k].accepted; i++) {
+            const struct bus_message *sent = &messages[i];
+            struct bus_record got;
+            CU_ASSERT_EQUAL_FATAL(bus_poll(consumer, &got, 1, 60000), 1);
+            CU_ASSERT(!got.key == !sent->key && got.key_size == sent->key_size);
+            CU_ASSERT(!got.value == !sent->value && got.value_size == sent->value_size);
+            CU_ASSERT_EQUAL(got.timestamp_ms == sent->timestamp_ms,
+                sent->has_timestamp || sent->timestamp_ms > 0);
+        }
+    }
+    CU_ASSERT(reported.next_offset == tail().end_offset && reported.faults == 0);
+    bus_consumer_close(&consumer);
+    bus_producer_close(&client.producer, 0);
+    tear_down();
+}
+
 static void
 test_wakes(void)
 {
@@ -275,6 +409,10 @@ static const struct unit_case cases[] = {
     {"the topic's rules apply at once", test_rules},
     {"the bias passes between producers", test_hand_over},
     {"threads and producers that share a partition lose and reorder nothing", test_threads},
+    {"a record with a header and a callback needs no batch object", test_callback},
+    {"reports to threads are in order, one at a time, and one for each record",
+        test_callback_threads},
+    {"bus_send_many() checks a message that differs from those before it", test_similar},
     {"every append wakes a sleeping reader", test_wakes},
     {NULL, NULL},
 };

@@ -688,7 +688,8 @@ is_simple(const uint8_t *bytes, size_t size)
     CU_ASSERT(simple.offset == general.offset && simple.timestamp == general.timestamp);
     CU_ASSERT(simple.key == general.key && simple.key_bytes == general.key_bytes);
     CU_ASSERT(simple.value == general.value && simple.value_bytes == general.value_bytes);
-    CU_ASSERT(simple.headers == general.headers && general.header_count == 0);
+    CU_ASSERT(simple.headers == general.headers && simple.header_count == general.header_count);
+    CU_ASSERT_EQUAL(simple.headers_bytes, general.headers_bytes);
     CU_ASSERT_EQUAL(batch_iter_next(&it, &general), 0);
     return true;
 }
@@ -701,12 +702,14 @@ test_simple(void)
     struct builder_options options = BUILDER_OPTIONS_PLAIN;
     struct batch_builder builder;
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1024, 1024), 0);
-    for (size_t i = 0; i < sizeof sizes / sizeof sizes[0]; i++) {
+    for (size_t i = 0; i < 2 * (sizeof sizes / sizeof sizes[0]); i++) {
         struct builder_record record = {.ts = 1000,
+            .headers = &(struct builder_header){"id", 2, zeros, 3},
+            .header_count = (int32_t)(i % 2),
             .key = zeros,
-            .key_bytes = sizes[i][0],
+            .key_bytes = sizes[i / 2][0],
             .value = zeros,
-            .value_bytes = sizes[i][1]};
+            .value_bytes = sizes[i / 2][1]};
         const void *built;
         size_t size;
         builder_reset(&builder, &options);

@@ -419,7 +419,7 @@ test_single(void)
 
 /* Checks a batch with these sizes, where -1 is null, against the builder's. */
 static void
-expect_plain(struct batch_builder *b, int32_t key_bytes, int32_t value_bytes)
+expect_plain(struct batch_builder *b, int32_t key_bytes, int32_t value_bytes, uint32_t header_count)
 {
     static uint8_t data[10000], written[2 * sizeof data];
     for (size_t i = 0; i < 300; i++)
@@ -428,9 +428,15 @@ expect_plain(struct batch_builder *b, int32_t key_bytes, int32_t value_bytes)
     struct batch_template header;
     int64_t id = has_id ? INT64_C(0x1112131415161718) : -1;
     batch_template_init(&header, INT64_C(0x0102030405060708), id, 0x2122);
-    struct batch_plain one = batch_plain_measure(key_bytes < 0 ? NULL : data + 1,
-        key_bytes < 0 ? 0 : (uint32_t)key_bytes, value_bytes < 0 ? NULL : data,
-        value_bytes < 0 ? 0 : (uint32_t)value_bytes);
+    const struct builder_header headers[] = {
+        {"id", 2, data, abs(value_bytes) % 300}, {"", 0, NULL, -1}, {data, 64, data, 0}};
+    struct batch_plain one = {.key = key_bytes < 0 ? NULL : data + 1,
+        .key_bytes = key_bytes < 0 ? 0 : (uint32_t)key_bytes,
+        .value = value_bytes < 0 ? NULL : data,
+        .value_bytes = value_bytes < 0 ? 0 : (uint32_t)value_bytes,
+        .headers = headers,
+        .header_count = header_count};
+    batch_plain_measure(&one);
     const void *expected;
     size_t bytes;
     builder_reset(b, &BUILDER_OPTIONS_PLAIN);
@@ -440,7 +446,9 @@ expect_plain(struct batch_builder *b, int32_t key_bytes, int32_t value_bytes)
                                           .key = one.key,
                                           .key_bytes = key_bytes,
                                           .value = one.value,
-                                          .value_bytes = value_bytes}) == BUILDER_OK);
+                                          .value_bytes = value_bytes,
+                                          .headers = headers,
+                                          .header_count = (int32_t)header_count}) == BUILDER_OK);
     CU_ASSERT_EQUAL_FATAL(builder_finish(b, &expected, &bytes), 0);
     CU_ASSERT_EQUAL_FATAL(one.size, bytes);
     memset(written, 0xee, bytes + 1);
@@ -457,7 +465,8 @@ test_plain(void)
     CU_ASSERT_EQUAL_FATAL(builder_init(&b, CAPACITY, LIMIT_BYTES), 0);
     for (size_t k = 0; k < sizeof keys / sizeof keys[0] && batch_plain_is_supported(); k++)
         for (int32_t value = -1; value < 8200; value = value == 300 ? 8170 : value + 1)
-            expect_plain(&b, keys[k], value);
+            for (uint32_t headers = 0; headers <= 3; headers++)
+                expect_plain(&b, keys[k], value, headers);
     builder_fini(&b);
 }
 
