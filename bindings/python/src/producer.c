@@ -302,6 +302,16 @@ enter_with_space(struct producer *self, PyObject *name)
 
 /* ---- sending --------------------------------------------------------------------------------- */
 
+/* Works like bus_send_many(), which does not take the short path for a single record. */
+static int
+send_messages(struct bus_topic *topic, const struct bus_message *messages, int count)
+{
+    if (count > 1)
+        return bus_send_many(topic, messages, count);
+    int rc = bus_send_async(topic, messages);
+    return rc < 0 ? rc : 1;
+}
+
 /* Queues messages in order. Returns how many libbus has accepted; if not all, raises an error. */
 static int
 queue_messages(struct producer *self, PyObject *name, const struct bus_message *messages, int count)
@@ -317,7 +327,7 @@ queue_messages(struct producer *self, PyObject *name, const struct bus_message *
         /* Relaxed, both: libbus orders the first before the delivery callbacks. */
         atomic_fetch_add_explicit(&self->pending, left, memory_order_relaxed);
         PyThreadState *thread = PyEval_SaveThread();
-        int rc = bus_send_many(topic, messages + accepted, left);
+        int rc = send_messages(topic, messages + accepted, left);
         atomic_fetch_sub_explicit(&self->pending, rc < 0 ? left : left - rc, memory_order_relaxed);
         producer_leave(self);
         PyEval_RestoreThread(thread);
