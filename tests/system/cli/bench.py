@@ -30,7 +30,7 @@ def suite():
     rows = bus.json("bench", "suite", "--runs", 1, "--count", 12, "--partitions", 10)
     assert all(list(row) == ["case", "metric", "median", "min", "max", "runs"] for row in rows)
     found = {(row["case"], row["metric"]): row["median"] for row in rows}
-    assert len(found) == 17, rows
+    assert len(found) == 20, rows
     assert found["round trip, disk", "p99.9 ns"] >= found["round trip, disk", "p50 ns"] > 0, rows
     assert found["4 MiB, memory, loans", "GB/s"] > 0, rows
     many = "100 B, disk, 10 partitions"

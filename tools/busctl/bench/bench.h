@@ -63,6 +63,8 @@ struct bench {
     int64_t memory_bytes; /* the bound of each partition; 0: the topic is on disk */
     bool is_exclusive;    /* the producers set exclusive=true */
     bool uses_loans;
+    bool has_header;   /* each record has a header, like a trace id */
+    bool has_callback; /* the producers count their delivery reports */
     int64_t producers; /* processes */
     int64_t readers;   /* processes */
     int64_t runs;

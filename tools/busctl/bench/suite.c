@@ -16,10 +16,13 @@ enum {
     NAME_BYTES = 64,
 };
 
-enum kind { STREAM, FRAMES, PARTITIONS, ROUND_TRIP, CACHE_LINE, IDLE };
+enum kind { STREAM, HEADERS, CALLBACKS, BATCHES, FRAMES, PARTITIONS, ROUND_TRIP, CACHE_LINE, IDLE };
 
 static const char *const metrics[][METRICS] = {
     [STREAM] = {"M records/s"},
+    [HEADERS] = {"M records/s"},
+    [CALLBACKS] = {"M records/s"},
+    [BATCHES] = {"M records/s"},
     [FRAMES] = {"GB/s"},
     [PARTITIONS] = {"M records/s", "of one partition"},
     [ROUND_TRIP] = {"p50 ns", "p99.9 ns"},
@@ -35,6 +38,9 @@ static const struct suite_case {
 } cases[] = {
     {"100 B, memory, exclusive", STREAM, 100, true, true},
     {"100 B, memory, shared", STREAM, 100, true, false},
+    {"100 B, memory, one header", HEADERS, 100, true, false},
+    {"100 B, memory, delivery callback", CALLBACKS, 100, true, false},
+    {"100 B, memory, batches of 100", BATCHES, 100, true, false},
     {"1 KiB, memory, exclusive", STREAM, 1024, true, true},
     {"1 KiB, memory, shared", STREAM, 1024, true, false},
     {"100 B, disk", STREAM, 100, false, false},
@@ -162,6 +168,9 @@ measure(struct bench bench, const struct suite_case *c, double values[METRICS])
     bench.size = c->size;
     bench.is_exclusive = c->is_exclusive;
     bench.uses_loans = c->kind == FRAMES;
+    bench.has_header = c->kind == HEADERS;
+    bench.has_callback = c->kind == CALLBACKS;
+    bench.batch = c->kind == BATCHES ? 100 : 1;
     bench.memory_bytes = c->in_memory ? bench.memory_bytes : 0;
     bench.partitions = c->kind == PARTITIONS || c->kind == IDLE ? bench.partitions : 1;
     if (!c->in_memory && bench.count == BENCH_ANY_COUNT)

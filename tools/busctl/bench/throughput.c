@@ -14,6 +14,7 @@ enum {
     WAIT_MS = 20,              /* poll timeout for readers that share a CPU */
     CHUNK_RECORDS = 256,       /* between a producer's looks at the clock and the readers */
     HEADER_BYTES = 61,         /* of a batch */
+    TRACE_ID_BYTES = 26,       /* the encoded header in make_messages() */
     RECORD_OVERHEAD_BYTES = 24 /* upper bound for a record's lengths and deltas */
 };
 
@@ -74,20 +75,24 @@ static const char *const examples[] = {
 static int64_t
 batch_bytes(const struct bench *bench)
 {
-    return HEADER_BYTES + bench->batch * (bench->size + RECORD_OVERHEAD_BYTES);
+    int64_t overhead = RECORD_OVERHEAD_BYTES + (bench->has_header ? TRACE_ID_BYTES : 0);
+    return HEADER_BYTES + bench->batch * (bench->size + overhead);
 }
 
 /** Allocates the messages of one batch; their values lie in `*block`. */
 static struct bus_message *
 make_messages(const struct bench *bench, char **block)
 {
+    static const struct bus_header trace_id = {"trace-id", "0123456789abcdef", 16};
     struct bus_message *messages = calloc((size_t)bench->batch, sizeof *messages);
     *block = calloc((size_t)bench->batch, (size_t)bench->size);
     for (int64_t i = 0; messages && *block && i < bench->batch; i++)
         messages[i] = (struct bus_message){.has_partition = true,
             .timestamp_ms = BUS_TIME_NOW,
             .value = *block + i * bench->size,
-            .value_size = (size_t)bench->size};
+            .value_size = (size_t)bench->size,
+            .headers = &trace_id,
+            .header_count = bench->has_header};
     return *block ? messages : NULL;
 }
 
@@ -211,6 +216,14 @@ send_all(struct bench_worker *worker, struct bench_client *client, struct bus_me
     return report->records < 0 ? -1 : 0;
 }
 
+static void
+count_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
+{
+    int64_t *delivered = context;
+    (void)opaque;
+    *delivered += delivery->error == 0;
+}
+
 static int
 produce(struct bench_worker *worker)
 {
@@ -224,6 +237,9 @@ produce(struct bench_worker *worker)
     char *block = NULL;
     struct bus_message *messages = make_messages(bench, &block);
     int rc = messages ? bench_client_open(&client, worker, &producer_options, NULL) : -1;
+    int64_t delivered = 0;
+    if (rc == 0 && bench->has_callback)
+        bus_producer_on_delivery(client.producer, count_delivery, &delivered);
     if (rc == 0 && !worker_wait_for_start(worker))
         rc = -1;
     if (rc == 0)
