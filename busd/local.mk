@@ -76,6 +76,8 @@ libbusd_la_SOURCES += \
 	busd/transport/preface.h \
 	busd/transport/resolver.c \
 	busd/transport/resolver.h \
+	busd/transport/send_window.c \
+	busd/transport/send_window.h \
 	busd/transport/tls.c \
 	busd/transport/token.c \
 	busd/transport/token.h \

@@ -87,8 +87,6 @@ peer_call_start(struct peer_call *call, struct console *console, int32_t node,
     uint64_t connection = find_connection(console, node);
     if (!connection)
         return -BUS_ERR_BROKER_NOT_AVAILABLE;
-    if (!transport_is_writable(transport_of(console), connection))
-        return err_set(BUS_ERR_BROKER_NOT_AVAILABLE, "the connection to broker %d is busy", node);
     struct remote_client client;
     const char *groups[API_GROUPS_MAX];
     authorize_describe(console->api, session, &client);

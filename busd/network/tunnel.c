@@ -7,6 +7,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "base/programs.h"
 #include "controller/controller.h"
 #include "network/connection.h"
@@ -414,8 +415,8 @@ forward_input(struct tunnel *t, bool has_turn)
         t->is_blocked = true;
         return;
     }
-    size_t bytes =
-        read_socket(t, t->credit < MESSAGE_BYTES_MAX ? (size_t)t->credit : MESSAGE_BYTES_MAX);
+    size_t bytes = read_socket(t, transport_turn_bytes(t->owner->transport, link->connection,
+                                      (size_t)min_i64(t->credit, MESSAGE_BYTES_MAX)));
     if (bytes > 0)
         send_brokers(t);
     if (bytes > 0 || t->input_ended)

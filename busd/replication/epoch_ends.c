@@ -81,7 +81,7 @@ epoch_ends_on_request(
     struct replication *r, uint64_t connection, const struct peer_epoch_end_request *request)
 {
     struct peer_epoch_end_response response;
-    if (transport_is_writable(r->transport, connection) && read_local_log(r, request, &response))
+    if (read_local_log(r, request, &response))
         transport_send(r->transport, connection, PEER_EPOCH_END_RESPONSE, &response);
 }
 
@@ -106,7 +106,7 @@ query_leader(struct replication *r, int32_t leader, const struct peer_epoch_end_
     struct peer_epoch_end_response response;
     if (leader == r->image->local_node && read_local_log(r, request, &response))
         epoch_ends_on_response(r, &response);
-    else if (peer && peer->outbound && transport_is_writable(r->transport, peer->outbound))
+    else if (peer && peer->outbound)
         transport_send(r->transport, peer->outbound, PEER_EPOCH_END_REQUEST, request);
 }
 

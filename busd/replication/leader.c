@@ -25,22 +25,23 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-/* Records per message, unless one batch is larger. This is also one turn of a partition. */
+/* Records per message on a fast link, unless one batch is larger. */
 enum { MESSAGE_BYTES_MAX = 512 << 10 };
 
 enum { UNREADABLE_RETRY_MS = 250 };
 
 /* ---- streams --------------------------------------------------------------------------------- */
 
+/* `queue` is one of the peer's. A stream that is already queued keeps its place. */
 static void
-queue_stream(struct replica_stream *stream)
+queue_stream(struct replica_stream *stream, struct replica_stream **queue)
 {
     struct replication *r = stream->replica->owner;
     MUST(stream->peer);
     if (stream->queue)
         return;
     if (!throttle_applies(stream)) {
-        stream_move(stream, &stream->peer->streams);
+        stream_move(stream, queue);
     } else if (stream->throttled_offset == INT64_MAX) {
         stream_move(stream, &r->throttle.waiting);
     } else { /* its copying has begun, so it continues first */
@@ -206,7 +207,7 @@ queue_streams(struct replica *replica, const struct log_bounds *bounds)
             stream->start_offset < bounds->start_offset ||
             stream->blocker != replica->stall.blocker ||
             (lacks_commit && stream->sweep_count != replica->owner->sweep_count))
-            queue_stream(stream);
+            queue_stream(stream, &stream->peer->streams);
         replica->is_busy = replica->is_busy || lacks_commit;
         is_streaming = true;
         is_awaited = is_awaited || isr->followers[i].report.end_offset >= bounds->end_offset;
@@ -331,7 +332,8 @@ start_stream(struct replica *replica, int index, struct replication_peer *peer,
     replica->streams[index] = (struct replica_stream){
         .replica = replica, .peer = peer, .fetch_id = in->fetch_id, .next_offset = in->end_offset};
     throttle_start(&replica->streams[index], bounds.end_offset);
-    queue_stream(&replica->streams[index]);
+    queue_stream(&replica->streams[index],
+        in->end_offset < bounds.visible_offset ? &peer->backlogs : &peer->streams);
     return true;
 }
 
@@ -543,13 +545,13 @@ copy_batches(struct replica_stream *stream, const struct log_read_options *optio
  * that they cover those batches.
  */
 static int
-read_batches(struct replica_stream *stream, struct log_bounds *bounds)
+read_batches(struct replica_stream *stream, size_t turn_bytes, struct log_bounds *bounds)
 {
     struct replica *replica = stream->replica;
     struct buf *records = &replica->owner->records;
     size_t before = records->length;
     struct log_read_options options = {.offset = stream->next_offset,
-        .max_bytes = MESSAGE_BYTES_MAX - before,
+        .max_bytes = turn_bytes - before,
         .isolation = LOG_READ_END,
         .at_least_one = before == 0};
     if (throttle_applies(stream))
@@ -576,14 +578,16 @@ read_batches(struct replica_stream *stream, struct log_bounds *bounds)
 
 /* Fills in a stream's entry. Returns false if its next batch needs a message of its own. */
 static bool
-fill_entry(struct replica_stream *stream, struct peer_replica_data_partition *entry)
+fill_entry(
+    struct replica_stream *stream, size_t turn_bytes, struct peer_replica_data_partition *entry)
 {
     struct replica *replica = stream->replica;
     const struct isr_state *isr = &replica->isr;
     struct log_bounds bounds;
     size_t before = replica->owner->records.length;
+    struct replica_stream **queue = stream->queue;
     bool is_throttled = throttle_applies(stream);
-    int rc = read_batches(stream, &bounds);
+    int rc = read_batches(stream, turn_bytes, &bounds);
     if (rc == LOG_READ_TOO_SMALL)
         return false;
     stream_move(stream, NULL);
@@ -610,19 +614,26 @@ fill_entry(struct replica_stream *stream, struct peer_replica_data_partition *en
         bounds.flush_wanted > isr->flush_wanted ? bounds.flush_wanted : isr->flush_wanted;
     entry->blocker = stream->blocker = replica->stall.blocker;
     stream->sweep_count = replica->owner->sweep_count;
-    if (entry->records.len > 0 && stream->next_offset < bounds.end_offset)
-        queue_stream(stream);
+    if (entry->records.len > 0 && stream->next_offset < bounds.end_offset) {
+        /* The end of a message, or an append during the read, does not make a backlog. */
+        bool has_used_turn = (size_t)entry->records.len >= turn_bytes / 2;
+        queue_stream(stream, has_used_turn ? &stream->peer->backlogs : queue);
+    }
     return true;
 }
 
-void
-leader_send(struct replication *r, struct replication_peer *peer)
+/* Sends one message from a queue of the peer, unless that is empty. */
+static void
+send_turn(struct replication *r, struct replication_peer *peer, struct replica_stream **queue)
 {
+    if (!*queue)
+        return;
+    size_t turn_bytes = transport_turn_bytes(r->transport, peer->inbound, MESSAGE_BYTES_MAX);
     struct peer_replica_data data = {.partitions = r->data_entries};
     buf_clear(&r->records);
-    while (peer->streams && data.partitions_count < REPLICATION_BATCH_MAX &&
-           r->records.length < MESSAGE_BYTES_MAX &&
-           fill_entry(peer->streams, &data.partitions[data.partitions_count]))
+    while (*queue && data.partitions_count < REPLICATION_BATCH_MAX &&
+           r->records.length < turn_bytes &&
+           fill_entry(*queue, turn_bytes, &data.partitions[data.partitions_count]))
         data.partitions_count++;
     size_t at = 0;
     for (int32_t i = 0; i < data.partitions_count; i++) {
@@ -631,4 +642,11 @@ leader_send(struct replication *r, struct replication_peer *peer)
         at += (size_t)records->len;
     }
     transport_send(r->transport, peer->inbound, PEER_REPLICA_DATA, &data);
+}
+
+void
+leader_send(struct replication *r, struct replication_peer *peer)
+{
+    send_turn(r, peer, &peer->streams);
+    send_turn(r, peer, &peer->backlogs);
 }

@@ -44,7 +44,7 @@ void leader_unblock(struct replica *replica);
  */
 void leader_skip_range(struct replica *replica, int64_t offset, int64_t end_offset);
 
-/** Sends one message from the peer's queue of streams. */
+/** Sends one message from the peer's queue of streams, and one from its queue of backlogs. */
 void leader_send(struct replication *r, struct replication_peer *peer);
 
 #endif

@@ -28,8 +28,8 @@ add_peer(struct replication *r, int32_t node)
         r->fetch_entries = calloc(REPLICATION_BATCH_MAX, sizeof *r->fetch_entries);
     for (int i = 0; i < r->peer_count; i++) { /* such a broker may have been removed */
         struct replication_peer *unused = &r->peers[i];
-        if (!unused->inbound && !unused->outbound && !unused->streams && !unused->reports &&
-            !image_find_node(r->image, unused->node)) {
+        if (!unused->inbound && !unused->outbound && !unused->streams && !unused->backlogs &&
+            !unused->reports && !image_find_node(r->image, unused->node)) {
             unused->node = node;
             return unused;
         }
@@ -128,7 +128,10 @@ on_event(struct replication *r, const struct transport_event *event)
         on_message(r, peer, event);
         break;
     case TRANSPORT_WRITABLE:
-        /* First, since a mirror takes one turn per round trip, but a follower can take all. */
+        /* The task that runs first may fill the window again, so they alternate. */
+        peer->mirrors_go_first = !peer->mirrors_go_first;
+        if (!peer->mirrors_go_first)
+            task_wake(&r->send_task);
         wait_list_wake(&r->mirror_requests.writable_waiters);
         task_wake(&r->send_task);
         break;
@@ -157,7 +160,7 @@ peers_receive(void *context)
 }
 
 /*
- * Sends one message in each direction to each peer, and then lets other tasks run. A follower with
+ * Sends one message from each queue of each peer, and then lets other tasks run. A follower with
  * older rights than its leader would show new records to revoked readers, and one with newer rights
  * would help to commit the records of revoked writers. Its streams wait until both agree.
  */
@@ -177,10 +180,10 @@ peers_send(void *context)
             follower_send(r, peer);
             has_more = has_more || peer->reports;
         }
-        if (peer->streams && peer->rights_epoch == r->image->rights_epoch &&
+        if ((peer->streams || peer->backlogs) && peer->rights_epoch == r->image->rights_epoch &&
             transport_is_writable(r->transport, peer->inbound)) {
             leader_send(r, peer);
-            has_more = has_more || peer->streams;
+            has_more = has_more || peer->streams || peer->backlogs;
         }
     }
     if (has_more)

@@ -14,14 +14,16 @@ struct replication;
 /** Another broker. */
 struct replication_peer {
     int32_t node;
-    uint64_t inbound;               /* it fetches from this broker on this connection; 0 if none */
-    uint64_t outbound;              /* this broker fetches from it; 0 if none */
-    struct replica_stream *streams; /* queue of the streams that have something to send to it */
-    struct replica *reports;        /* queue of the replicas that have something to tell it */
-    int64_t rights_epoch;           /* that it enforces, as of its last fetch */
-    int64_t sent_rights_epoch;      /* in the last fetch from this broker */
-    int64_t opened_ms;              /* when `outbound` was last opened */
-    int64_t unstable_until_ms;      /* see peer_is_unstable() */
+    uint64_t inbound;                /* it fetches from this broker on this connection; 0 if none */
+    uint64_t outbound;               /* this broker fetches from it; 0 if none */
+    struct replica_stream *streams;  /* queue of the streams that have something new for it */
+    struct replica_stream *backlogs; /* queue of those that need more than one turn */
+    bool mirrors_go_first;           /* when `inbound` is next writable */
+    struct replica *reports;         /* queue of the replicas that have something to tell it */
+    int64_t rights_epoch;            /* that it enforces, as of its last fetch */
+    int64_t sent_rights_epoch;       /* in the last fetch from this broker */
+    int64_t opened_ms;               /* when `outbound` was last opened */
+    int64_t unstable_until_ms;       /* see peer_is_unstable() */
 };
 
 /** Returns true if the outbound connections to a broker open, but have recently not lasted. */

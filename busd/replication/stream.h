@@ -24,7 +24,7 @@ struct replica_stream {
     int64_t throttled_offset;
     int64_t retry_ms; /* the next batch is unreadable, and is tried again then; otherwise 0 */
     int64_t lost_end_offset;       /* no replica has the records from next_offset to here */
-    struct replica_stream **queue; /* peer->streams, throttle.waiting or NULL */
+    struct replica_stream **queue; /* peer->streams, peer->backlogs, throttle.waiting or NULL */
     struct replica_stream *prev, *next;
 };
 

@@ -115,6 +115,6 @@ throttle_release(struct replication *r)
         stream = stream->next;
     if (!stream)
         return;
-    stream_move(stream, &stream->peer->streams);
+    stream_move(stream, &stream->peer->backlogs);
     task_wake(&r->send_task); /* for the next turn */
 }

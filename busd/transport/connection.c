@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * One connection between brokers: frames in TLS, on a TCP stream of nng.
  *
- * TCP provides the flow control. While the events of a connection fill its window, it is not read;
- * the sender's backlog then grows until transport_is_writable() returns false.
+ * While too many events of a connection are unprocessed, it is not read. The sender's probes then
+ * get no echo, and transport_is_writable() returns false.
  */
 #include "config.h"
 
@@ -10,6 +10,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/list.h"
+#include "protocol/messages.h"
 #include "transport/internal.h"
 
 #include <openssl/err.h>
@@ -127,15 +128,6 @@ transmit(struct peer_connection *connection)
     } else if (connection->state == CONNECTION_REFUSING) {
         peer_connection_close(connection, "refused");
     }
-    if (connection->wants_writable && connection->state == CONNECTION_ESTABLISHED &&
-        connection->backlog_bytes < TRANSPORT_WINDOW_BYTES) {
-        struct peer_frame *event = peer_frame_new(TRANSPORT_WRITABLE, 0);
-        connection->wants_writable = false;
-        if (event)
-            transport_post(connection, event);
-        else
-            peer_connection_close(connection, "out of memory");
-    }
 }
 
 static void
@@ -157,8 +149,9 @@ on_sent(void *context)
     pthread_mutex_unlock(&connection->lock);
 }
 
-void
-peer_connection_queue(struct peer_connection *connection, struct buf *bytes)
+/** Takes ownership of the contents of `bytes`. */
+static void
+append_outgoing(struct peer_connection *connection, struct buf *bytes)
 {
     if (connection->backlog_bytes > BACKLOG_BYTES_MAX + connection->largest_bytes)
         peer_connection_close(connection, "it does not read: %zu MiB are waiting to be sent",
@@ -175,6 +168,33 @@ peer_connection_queue(struct peer_connection *connection, struct buf *bytes)
     if (connection->largest_bytes < bytes->length)
         connection->largest_bytes = bytes->length;
     connection->last_sent_ms = clock_mono_ms();
+}
+
+/** Appends a PEER_PROBE or a PEER_PROBE_ECHO. */
+static void
+append_empty(struct peer_connection *connection, enum peer_message_type type)
+{
+    struct buf bytes;
+    buf_init(&bytes);
+    if (peer_message_encode(type, &(struct peer_keep_alive){0}, &bytes) < 0)
+        peer_connection_close(connection, "%s", err_text());
+    append_outgoing(connection, &bytes);
+}
+
+static void
+probe_if_due(struct peer_connection *connection)
+{
+    if (connection->state == CONNECTION_ESTABLISHED && connection->channel != PEER_JOINING &&
+        send_window_take_probe(&connection->window, clock_mono_ms()))
+        append_empty(connection, PEER_PROBE);
+}
+
+void
+peer_connection_queue(struct peer_connection *connection, struct buf *bytes)
+{
+    send_window_add(&connection->window, (int64_t)bytes->length);
+    append_outgoing(connection, bytes);
+    probe_if_due(connection);
     transmit(connection);
 }
 
@@ -226,6 +246,25 @@ begin_frame(struct peer_connection *connection)
 }
 
 static void
+on_probe_echo(struct peer_connection *connection)
+{
+    if (!send_window_on_echo(&connection->window, clock_mono_ms())) {
+        peer_connection_close(connection, "it echoed a probe that was not sent");
+        return;
+    }
+    probe_if_due(connection);
+    if (!connection->wants_writable || connection->state != CONNECTION_ESTABLISHED ||
+        !send_window_is_open(&connection->window))
+        return;
+    struct peer_frame *event = peer_frame_new(TRANSPORT_WRITABLE, 0);
+    connection->wants_writable = false;
+    if (event)
+        transport_post(connection, event);
+    else
+        peer_connection_close(connection, "out of memory");
+}
+
+static void
 end_frame(struct peer_connection *connection)
 {
     struct peer_frame *frame = connection->incoming;
@@ -235,12 +274,16 @@ end_frame(struct peer_connection *connection)
         return;
     }
     connection->incoming = NULL;
-    if (frame->header.type == PEER_KEEP_ALIVE) {
-        free(frame);
+    if (frame->header.type == PEER_PROBE) {
+        append_empty(connection, PEER_PROBE_ECHO);
+    } else if (frame->header.type == PEER_PROBE_ECHO) {
+        on_probe_echo(connection);
+    } else if (frame->header.type != PEER_KEEP_ALIVE) {
+        connection->held_bytes += sizeof *frame + frame->header.body_bytes;
+        transport_post(connection, frame);
         return;
     }
-    connection->held_bytes += sizeof *frame + frame->header.body_bytes;
-    transport_post(connection, frame);
+    free(frame);
 }
 
 /** Decrypts the next part of a frame. Returns false if OpenSSL has no data, or has failed. */
@@ -279,8 +322,10 @@ receive(struct peer_connection *connection)
     ERR_clear_error();
     do {
         connection->is_paused = must_pause(connection);
-        if (connection->is_paused || !is_open(connection))
+        if (connection->is_paused || !is_open(connection)) {
+            transmit(connection);
             return;
+        }
     } while (decrypt_some(connection));
 
     if (SSL_get_error(connection->tls, 0) != SSL_ERROR_WANT_READ) {
@@ -324,8 +369,10 @@ on_received(void *context)
 void
 peer_connection_resume(struct peer_connection *connection)
 {
-    if (connection->is_paused)
-        receive(connection);
+    if (!connection->is_paused)
+        return;
+    probe_if_due(connection); /* the first one, after Hello */
+    receive(connection);
 }
 
 /* ---- opening and freeing --------------------------------------------------------------------- */

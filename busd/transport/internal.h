@@ -15,6 +15,7 @@
 #include "protocol/schema.h"
 #include "runtime/host.h"
 #include "transport/preface.h"
+#include "transport/send_window.h"
 #include "transport/transport.h"
 
 #include <nng/nng.h>
@@ -117,6 +118,7 @@ struct peer_connection {
     size_t backlog_bytes;            /* of that queue */
     size_t largest_bytes;            /* the largest frame since the queue was empty */
     bool is_sending;                 /* `send_aio` is in progress */
+    struct send_window window;
     bool wants_writable;
     int64_t last_sent_ms;
 };

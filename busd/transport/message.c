@@ -49,6 +49,8 @@ is_allowed(uint8_t number, enum peer_channel channel)
 {
     if (channel == PEER_CHANNELS)
         return number == PEER_HELLO;
+    if (number == PEER_PROBE || number == PEER_PROBE_ECHO)
+        return channel != PEER_JOINING;
     return number == PEER_KEEP_ALIVE || (types[number].schema && types[number].channel == channel);
 }
 

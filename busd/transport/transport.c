@@ -294,11 +294,21 @@ bool
 transport_is_writable(struct transport *transport, uint64_t id)
 {
     struct peer_connection *connection = lock_connection(transport, id);
-    bool is_writable = connection && connection->backlog_bytes < TRANSPORT_WINDOW_BYTES;
+    bool is_writable = connection && send_window_is_open(&connection->window);
     if (connection && !is_writable)
         connection->wants_writable = true;
     unlock_connection(transport, connection);
     return is_writable;
+}
+
+size_t
+transport_turn_bytes(struct transport *transport, uint64_t id, size_t bytes_max)
+{
+    struct peer_connection *connection = lock_connection(transport, id);
+    /* With half of the window, one message is under way while the other is being confirmed. */
+    size_t bytes = connection ? (size_t)send_window_bytes(&connection->window) / 2 : bytes_max;
+    unlock_connection(transport, connection);
+    return bytes < bytes_max ? bytes : bytes_max;
 }
 
 static void

@@ -25,8 +25,7 @@ enum {
     TRANSPORT_INVITATIONS_MAX = 64,
     TRANSPORT_REVOCATIONS_MAX = 64,
     TRANSPORT_BOOTSTRAP_MAX = 16,
-    /* Per connection: the limit of unsent messages, and that of events that are not yet freed. */
-    TRANSPORT_WINDOW_BYTES = 4 << 20,
+    TRANSPORT_WINDOW_BYTES = 4 << 20, /* per connection: the events that are not yet freed */
 };
 
 struct peer_frame;
@@ -174,10 +173,16 @@ void transport_send(struct transport *transport, uint64_t connection, enum peer_
     const void *message);
 
 /**
- * Returns false while the connection's window is full, or if it has ended; senders of bulk data
- * must then wait for TRANSPORT_WRITABLE. Thread: any.
+ * Returns false while the connection's window is full (see send_window.h), or if it has ended;
+ * senders of bulk data must then wait for TRANSPORT_WRITABLE. Thread: any.
  */
 bool transport_is_writable(struct transport *transport, uint64_t connection);
+
+/**
+ * Returns how much bulk data one message should carry, so that the next message does not wait for
+ * long. The result is positive, and at most `bytes_max`. Thread: any.
+ */
+size_t transport_turn_bytes(struct transport *transport, uint64_t connection, size_t bytes_max);
 
 /**
  * Closes a connection, logging `reason`, and discards its messages that were not yet sent or taken.

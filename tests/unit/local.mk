@@ -180,6 +180,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/runtime/test_worker.c
 
 tests_unit_unit_SOURCES += \
+	tests/unit/transport/test_send_window.c \
 	tests/unit/transport/test_transport.c
 
 tests_unit_unit_SOURCES += \

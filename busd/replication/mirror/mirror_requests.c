@@ -78,15 +78,18 @@ check_position(struct log *log, const struct peer_mirror_fetch *fetch)
 
 /* Copies the next batches below the high watermark to `records`. Returns 0 or an error. */
 static int
-read_records(struct log *log, const struct peer_mirror_fetch *fetch, struct buf *records)
+read_records(const struct mirror_request *request, struct buf *records)
 {
+    const struct peer_mirror_fetch *fetch = &request->fetch;
     size_t batch_max = fetch->max_batch_bytes > 0 ? (size_t)fetch->max_batch_bytes : 0;
+    size_t turn_bytes =
+        transport_turn_bytes(request->owner->transport, request->connection, RESPONSE_BYTES_MAX);
     const struct log_read_options options = {.offset = fetch->offset,
-        .max_bytes = batch_max < RESPONSE_BYTES_MAX ? batch_max : RESPONSE_BYTES_MAX,
+        .max_bytes = batch_max < turn_bytes ? batch_max : turn_bytes,
         .isolation = LOG_READ_VISIBLE,
         .at_least_one = true};
     struct log_slice slice;
-    int rc = log_read(log, &options, &slice);
+    int rc = log_read(request->log->log, &options, &slice);
     if (rc == 0)
         rc = slice.bytes > batch_max ? -BUS_ERR_MESSAGE_TOO_LARGE : log_slice_copy(&slice, records);
     log_slice_release(&slice);
@@ -119,7 +122,7 @@ run_request(void *context)
     if (rc == 0)
         rc = check_position(request->log->log, &request->fetch);
     if (rc == 0)
-        rc = read_records(request->log->log, &request->fetch, &records);
+        rc = read_records(request, &records);
     if (rc == 0)
         rc = log_bounds(request->log->log, &bounds);
     int64_t now_ms = replication_now_ms(r);

@@ -57,15 +57,15 @@ find_next_offset(struct log *log, int64_t offset, int read_rc, const struct log_
  * response.
  */
 static int64_t
-read_range(struct replica *replica, const struct peer_repair_request *request)
+read_range(struct replica *replica, const struct peer_repair_request *request, size_t bytes_max)
 {
     struct buf *records = &replica->owner->records;
     struct log_read_options options = {
         .offset = request->offset, .isolation = LOG_READ_END, .at_least_one = true};
     struct batch_header first;
-    while (options.offset < request->end_offset && records->length < RESPONSE_BYTES_MAX) {
+    while (options.offset < request->end_offset && records->length < bytes_max) {
         struct log_slice slice;
-        options.max_bytes = RESPONSE_BYTES_MAX - records->length;
+        options.max_bytes = bytes_max - records->length;
         int rc = log_read(replica->log->log, &options, &slice);
         bool is_copied =
             rc == LOG_READ_OK && slice.bytes > 0 && log_slice_copy(&slice, records) == 0;
@@ -93,7 +93,12 @@ repair_on_request(
     buf_clear(&r->records);
     /* In one epoch, both logs are prefixes of the same leader's. */
     if (replica && repair_is_possible(replica) && replica->leader_epoch == request->leader_epoch) {
-        response.next_offset = read_range(replica, request);
+        /* A range with gaps cannot be repaired in parts. */
+        size_t bytes_max =
+            log_options(replica->log->log)->cleanup.compact
+                ? RESPONSE_BYTES_MAX
+                : transport_turn_bytes(r->transport, peer->inbound, RESPONSE_BYTES_MAX);
+        response.next_offset = read_range(replica, request, bytes_max);
         if (request->wants_scrub)
             scrub_request_pass(replica);
         response.is_intact = scrub_is_intact(replica);

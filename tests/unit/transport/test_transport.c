@@ -9,6 +9,7 @@
 #include "protocol/messages.h"
 #include "transport/key.h"
 #include "transport/preface.h"
+#include "transport/send_window.h"
 #include "unit/unit.h"
 
 #include <arpa/inet.h>
@@ -176,18 +177,29 @@ test_order(void)
 }
 
 static void
+await_window(struct pair *pair)
+{
+    while (!transport_is_writable(pair->a.transport, pair->from_a))
+        MUST(await(&pair->a, PEER_TUNNEL, TRANSPORT_WRITABLE, 2, true) == pair->from_a);
+}
+
+static void
 test_flow_control(void)
 {
     struct pair pair;
     uint32_t sent = 0;
     connect_pair(&pair);
+    while (sent < TRANSPORT_WINDOW_BYTES / MIB) { /* the receiver holds this much */
+        await_window(&pair);
+        send_numbered(&pair.a, pair.from_a, sent++, MIB);
+    }
     while (transport_is_writable(pair.a.transport, pair.from_a) && sent < 200)
         send_numbered(&pair.a, pair.from_a, sent++, MIB);
-    CU_ASSERT(sent >= TRANSPORT_WINDOW_BYTES / MIB && sent < 200);
+    CU_ASSERT(sent <= (TRANSPORT_WINDOW_BYTES + SEND_WINDOW_BYTES_MAX) / MIB);
     for (uint32_t i = 0; i < sent; i++)
         expect_numbered(&pair.b, i, MIB);
     CU_ASSERT_EQUAL(await(&pair.a, PEER_TUNNEL, TRANSPORT_WRITABLE, 2, true), pair.from_a);
-    CU_ASSERT(transport_is_writable(pair.a.transport, pair.from_a));
+    await_window(&pair);
 
     /* A sender that ignores the window loses the connection, not its memory. */
     for (uint32_t i = 0; i < 32; i++)

@@ -450,6 +450,14 @@ transport_is_writable(struct transport *t, uint64_t connection)
     return end && (!other || other->in_flight_bytes < WINDOW_BYTES);
 }
 
+size_t
+transport_turn_bytes(struct transport *t, uint64_t connection, size_t bytes_max)
+{
+    (void)t;
+    (void)connection;
+    return bytes_max < WINDOW_BYTES ? bytes_max : WINDOW_BYTES;
+}
+
 void
 transport_close(struct transport *t, uint64_t connection, const char *reason)
 {
