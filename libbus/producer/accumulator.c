@@ -139,6 +139,23 @@ try_add_record(
     return 0;
 }
 
+/*
+ * Makes room in a full batch that would only wait behind others, because the number of batches in
+ * flight is limited and their size is not. The builder is not charged to buffer.memory, so it grows
+ * only as far as the queued batches are. Returns false if the batch must be sent.
+ */
+static bool
+grow_waiting_batch(struct partition_writer *writer)
+{
+    size_t capacity = builder_capacity(&writer->builder), bytes = 0;
+    size_t max = writer->limits.max_grown;
+    if (max <= capacity || writer->limits.is_stale || !writer_has_backlog(writer))
+        return false;
+    for (const struct producer_batch *at = writer->queue; at && bytes < max; at = at->next)
+        bytes += at->charged;
+    return bytes > capacity && builder_grow(&writer->builder, min_size(bytes, max)) == 0;
+}
+
 int
 writer_add_record(
     struct partition_writer *writer, const struct bus_message *message, int64_t timestamp_ms)
@@ -146,6 +163,8 @@ writer_add_record(
     int rc = try_add_record(writer, message, timestamp_ms);
     if (__builtin_expect(rc == 0, 1))
         return 0;
+    if (rc == BUILDER_FULL && grow_waiting_batch(writer))
+        rc = try_add_record(writer, message, timestamp_ms);
     bool violates_limits = rc == -BUS_ERR_MESSAGE_TOO_LARGE || rc == -BUS_ERR_INVALID_RECORD;
     if (rc != BUILDER_FULL && !violates_limits)
         return rc;

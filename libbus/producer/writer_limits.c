@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "producer/partition_writer.h"
 #include "producer/producer.h"
 #include "producer/writer_attach.h"
@@ -16,6 +17,8 @@
 enum {
     MAX_MESSAGE_DEFAULT = 1048588, /* Kafka's default; used until busd reports a value */
     REQUEST_WAIT_MS = 500,         /* for a response, with the writer lock held */
+    GROWTH_FACTOR = 8,             /* of batch.size */
+    GROWN_BYTES_MAX = 512 << 10,   /* below the minimum of segment.bytes */
 };
 
 enum { RESOURCE_TOPIC = 2, RESOURCE_BROKER = 4 };
@@ -53,6 +56,7 @@ init_builder(struct partition_writer *writer, uint32_t max_batch)
     builder_reset(&writer->builder, &writer->topic->producer->builder_options);
     writer->has_builder = true;
     writer->limits.max_batch = max_batch;
+    writer->limits.max_grown = 0;
     return 0;
 }
 
@@ -116,6 +120,18 @@ fetch_limits(struct partition_writer *writer, unsigned flags, int64_t deadline_n
     return unavailable ? rc : 0;
 }
 
+/* Several grown batches fit into buffer.memory, so that they can be in flight together. */
+static uint32_t
+max_grown_bytes(const struct partition_writer *writer)
+{
+    const struct settings *settings = writer_settings(writer);
+    int64_t bytes = min_i64(settings->batch_size * GROWTH_FACTOR, GROWN_BYTES_MAX);
+    bytes = min_i64(bytes, settings->buffer_memory / GROWTH_FACTOR);
+    if (writer->limits.max_request > 0)
+        bytes = min_i64(bytes, writer->limits.max_request - REQUEST_OVERHEAD_BYTES);
+    return (uint32_t)min_i64(bytes, writer->limits.max_batch);
+}
+
 int
 writer_fetch_limits(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
@@ -126,7 +142,10 @@ writer_fetch_limits(struct partition_writer *writer, unsigned flags, int64_t dea
     uint32_t max = limits.max_batch;
     if (max == 0)
         max = writer->has_builder ? writer->limits.max_batch : MAX_MESSAGE_DEFAULT;
-    return init_builder(writer, max);
+    int rc = init_builder(writer, max);
+    if (rc == 0 && limits.max_batch > 0) /* a guessed limit could fail a batch of valid records */
+        writer->limits.max_grown = max_grown_bytes(writer);
+    return rc;
 }
 
 int

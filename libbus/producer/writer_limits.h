@@ -15,6 +15,7 @@ enum { REQUEST_OVERHEAD_BYTES = 1024 }; /* allowance for the rest of a Produce r
 /** Protected by the writer lock. */
 struct writer_limits {
     uint32_t max_batch;        /* max.message.bytes when the builder was created */
+    uint32_t max_grown;        /* to which a waiting batch may grow; 0: it may not */
     uint32_t max_request;      /* busd's socket.request.max.bytes; 0: unknown */
     bool needs_key;            /* the topic is compacted */
     bool is_stale;             /* via broker: the limits may have changed */

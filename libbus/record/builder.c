@@ -19,11 +19,10 @@ builder_clear(struct batch_builder *b)
     b->max_timestamp = 0;
 }
 
-/* Resizes the buffer to `bytes`, including the header, and preserves the records. */
-static int
-builder_resize(struct batch_builder *b, size_t bytes)
+int
+builder_grow(struct batch_builder *b, size_t bytes)
 {
-    MUST(b->count == 0 && bytes > b->capacity_bytes && bytes <= b->max_bytes);
+    MUST(bytes > builder_capacity(b) && bytes <= b->max_bytes);
     size_t used = builder_bytes(b);
     uint8_t *data = realloc(b->data, bytes);
     if (!data)
@@ -66,7 +65,7 @@ builder_fini(struct batch_builder *b)
 void
 builder_reset(struct batch_builder *b, const struct builder_options *options)
 {
-    /* Shrink again after an oversized record. A failure to shrink is harmless. */
+    /* Shrink again after builder_grow(). A failure to shrink is harmless. */
     if (b->limit > b->data + b->capacity_bytes) {
         uint8_t *data = realloc(b->data, b->capacity_bytes);
         if (data)
@@ -161,7 +160,7 @@ builder_reserve(struct batch_builder *b, size_t bytes)
             b->max_bytes);
     if (bytes <= (size_t)(b->limit - b->at))
         return BUILDER_OK;
-    return b->count > 0 ? BUILDER_FULL : builder_resize(b, BATCH_HEADER_BYTES + bytes);
+    return b->count > 0 ? BUILDER_FULL : builder_grow(b, BATCH_HEADER_BYTES + bytes);
 }
 
 int

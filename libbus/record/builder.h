@@ -62,7 +62,7 @@ struct builder_options {
 struct batch_builder {
     uint8_t *data;         /* owned; begins with space for the header */
     uint8_t *at;           /* where the next record goes */
-    uint8_t *limit;        /* data + capacity, or more for one oversized record */
+    uint8_t *limit;        /* data + capacity, or more after builder_grow() */
     size_t capacity_bytes; /* target size, including the header */
     size_t max_bytes;      /* maximum size of a single-record batch */
     int32_t count;
@@ -103,6 +103,19 @@ builder_bytes(const struct batch_builder *b)
 {
     return (size_t)(b->at - b->data);
 }
+
+/** Returns the size that the current batch may reach, including the header. */
+static inline size_t
+builder_capacity(const struct batch_builder *b)
+{
+    return (size_t)(b->limit - b->data);
+}
+
+/**
+ * Raises the capacity of the current batch to `bytes`, which must not exceed max_bytes. Returns 0
+ * or -BUS_ERR_NO_MEMORY.
+ */
+int builder_grow(struct batch_builder *b, size_t bytes);
 
 /** The slow path of builder_append(): the first record, headers, or a nearly full batch. */
 int builder_append_slow(struct batch_builder *b, const struct builder_record *r);
