@@ -3,12 +3,18 @@
  * a new controller already knows which have been silent. A heartbeat echoes the time of the last
  * one from its recipient; the controller's heartbeats are thus also its answers.
  */
+#include "base/math.h"
 #include "base/trace.h"
 #include "raft/quorum_internal.h"
 
 #include <inttypes.h>
 
-enum { STALL_MS = 5000 }; /* a broker that cannot apply entries for this long is unavailable */
+enum {
+    STALL_MS = 5000, /* a broker that cannot apply entries for this long is unavailable */
+    HEARTBEATS_PER_SESSION = 10,
+    INTERVAL_MS_MAX = 200, /* a Fetch may wait for two; see replica_confirm_leader() */
+    BUSY_INTERVAL_MS = 50, /* while the metadata log advances */
+};
 
 const struct quorum_peer *
 quorum_find_peer(const struct quorum *q, int32_t node)
@@ -333,6 +339,27 @@ heartbeat_receive(struct quorum *q, struct quorum_peer *peer, const struct peer_
 }
 
 int64_t
+heartbeat_interval_ms(const struct quorum *q)
+{
+    return min_i64(q->view.session_timeout_ms / HEARTBEATS_PER_SESSION, INTERVAL_MS_MAX);
+}
+
+/** Returns when `heartbeat` must be sent to all brokers. */
+static int64_t
+due_ms(const struct quorum *q, const struct peer_heartbeat *heartbeat)
+{
+    const struct peer_heartbeat *last = &q->announced;
+    if (heartbeat->incarnation != last->incarnation || heartbeat->term != last->term ||
+        heartbeat->role != last->role || heartbeat->state != last->state)
+        return q->now_ms;
+    /* The controller waits for these before it unfences a broker, for example. */
+    bool has_progress = heartbeat->applied_index != last->applied_index ||
+                        heartbeat->last_index != last->last_index;
+    return q->announced_ms +
+           min_i64(heartbeat_interval_ms(q), has_progress ? BUSY_INTERVAL_MS : INT64_MAX);
+}
+
+int64_t
 heartbeat_tick(struct quorum *q)
 {
     struct peer_heartbeat heartbeat = own_heartbeat(q);
@@ -340,15 +367,14 @@ heartbeat_tick(struct quorum *q)
         offer_lease(q, majority_contact_ms(q), heartbeat.commit_index);
     if (heartbeat.role == ROLE_CONTROLLER && q->announced.role != ROLE_CONTROLLER)
         trace(TRACE_INFO, "this broker is the controller in term %" PRId64, heartbeat.term);
-    if (q->now_ms >= q->next_heartbeat_ms || heartbeat.term != q->announced.term ||
-        heartbeat.role != q->announced.role || heartbeat.state != q->announced.state) {
+    if (q->now_ms >= due_ms(q, &heartbeat)) {
         for (size_t i = 0; i < q->peer_count; i++)
             send_to(q, &q->peers[i], heartbeat);
         q->announced = heartbeat;
+        q->announced_ms = q->now_ms;
         diagnosis_update(q);
-        q->next_heartbeat_ms = q->now_ms + QUORUM_HEARTBEAT_MS;
     }
-    int64_t deadline_ms = q->next_heartbeat_ms;
+    int64_t deadline_ms = due_ms(q, &heartbeat);
     for (size_t i = 0; i < q->peer_count; i++) {
         int64_t grace_end_ms = q->peers[i].closed_ms + q->view.restart_grace_ms;
         if (q->peers[i].closed_ms >= 0 && grace_end_ms > q->now_ms && grace_end_ms < deadline_ms)

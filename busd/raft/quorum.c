@@ -12,10 +12,9 @@
 #include <stdlib.h>
 
 enum {
-    PAUSE_MS = 100,          /* a call that is later than this shows that the process stood still */
-    FAST_ELECTION_MS = 30,   /* the election timeout just after the leader was lost */
-    RAFT_HEARTBEAT_MS = 200, /* at most; failures are detected by our own heartbeats */
-    RESTART_MS = 1000,       /* after a failure */
+    PAUSE_MS = 100,        /* a call that is later than this shows that the process stood still */
+    FAST_ELECTION_MS = 30, /* the election timeout just after the leader was lost */
+    RESTART_MS = 1000,     /* after a failure */
     FAILURE_SERIES_MS = 5000, /* failures that are further apart are unrelated */
     UNAPPLIED_ENTRIES_MAX = 1024,
     SNAPSHOT_BYTES = 16 << 20,   /* of entries, after which a snapshot is taken */
@@ -60,8 +59,7 @@ set_timeouts(struct quorum *q)
         for (timeout_ms = FAST_ELECTION_MS; q->real_ms - q->leaderless_real_ms > 6 * timeout_ms;)
             timeout_ms *= 2;
     }
-    raft_node_set_timeouts(
-        &q->raft, min_i64(timeout_ms, normal_ms), min_i64(normal_ms / 5, RAFT_HEARTBEAT_MS));
+    raft_node_set_timeouts(&q->raft, min_i64(timeout_ms, normal_ms), heartbeat_interval_ms(q));
 }
 
 /* ---- delivery -------------------------------------------------------------------------------- */

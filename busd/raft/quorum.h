@@ -19,7 +19,6 @@
 struct quorum;
 
 enum {
-    QUORUM_HEARTBEAT_MS = 50,
     QUORUM_VIEW_INTERVAL_MS = 1000, /* between calls of quorum_set_view() in a cluster */
 };
 

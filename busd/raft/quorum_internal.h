@@ -81,7 +81,7 @@ struct quorum {
     struct quorum_peer peers[QUORUM_NODES_MAX];
     size_t peer_count;
     struct peer_heartbeat announced; /* the last one sent to all */
-    int64_t next_heartbeat_ms;
+    int64_t announced_ms;
     int64_t leaderless_real_ms; /* when the election was last hurried, or -1 with a leader */
     bool has_new_connection;
     int64_t lease_ms, answered_ms;
@@ -131,6 +131,9 @@ bool heartbeat_has_leader(const struct quorum *q);
 
 /** Returns the node id of the controller, or -1. */
 int32_t heartbeat_controller(const struct quorum *q);
+
+/** Returns the time between heartbeats, and between those of Raft, while nothing changes. */
+int64_t heartbeat_interval_ms(const struct quorum *q);
 
 /** Sends a heartbeat to one broker. */
 void heartbeat_send(struct quorum *q, const struct quorum_peer *peer);
