@@ -110,6 +110,25 @@ encrypt_outgoing(struct peer_connection *connection)
     }
 }
 
+/**
+ * Writes as much ciphertext as the socket takes at once. nng tries a write in the calling thread,
+ * but would wake one of its own to run a callback. An error is left for the next write to find.
+ */
+static void
+write_immediately(struct peer_connection *connection)
+{
+    nng_aio *aio = connection->immediate_aio;
+    char *ciphertext;
+    int n = BIO_nread0(connection->ciphertext, &ciphertext);
+    if (n <= 0)
+        return;
+    MUST(nng_aio_set_iov(aio, 1, &(nng_iov){ciphertext, (size_t)n}) == 0);
+    nng_stream_send(connection->stream, aio);
+    nng_aio_cancel(aio); /* if the socket is full */
+    nng_aio_wait(aio);
+    BIO_nread(connection->ciphertext, &ciphertext, (int)nng_aio_count(aio));
+}
+
 /** Starts the next write, unless one is in progress. */
 static void
 transmit(struct peer_connection *connection)
@@ -119,6 +138,8 @@ transmit(struct peer_connection *connection)
     encrypt_outgoing(connection);
     if (connection->state == CONNECTION_CLOSED)
         return;
+    if (!connection->outgoing) /* otherwise a thread of nng must encrypt the remainder */
+        write_immediately(connection);
     char *ciphertext;
     int n = BIO_nread0(connection->ciphertext, &ciphertext);
     if (n > 0) {
@@ -434,7 +455,8 @@ static void
 destroy(struct peer_connection *connection)
 {
     /* Each call waits for the callback, and the callbacks of a closed connection start nothing. */
-    nng_aio *operations[] = {connection->dial_aio, connection->receive_aio, connection->send_aio};
+    nng_aio *operations[] = {connection->dial_aio, connection->receive_aio, connection->send_aio,
+        connection->immediate_aio};
     for (size_t i = 0; i < sizeof operations / sizeof operations[0]; i++) {
         nng_aio_stop(operations[i]);
         nng_aio_free(operations[i]);
@@ -469,7 +491,8 @@ peer_connection_new(struct transport *transport, bool outbound)
     pthread_mutex_init(&connection->lock, NULL);
     if (connection->closed_event &&
         nng_aio_alloc(&connection->receive_aio, on_received, connection) == 0 &&
-        nng_aio_alloc(&connection->send_aio, on_sent, connection) == 0) {
+        nng_aio_alloc(&connection->send_aio, on_sent, connection) == 0 &&
+        nng_aio_alloc(&connection->immediate_aio, NULL, NULL) == 0) {
         pthread_rwlock_wrlock(&transport->table_lock);
         HASH_ADD(hh, transport->connections, id, sizeof connection->id, connection);
         pthread_rwlock_unlock(&transport->table_lock);

@@ -102,6 +102,7 @@ struct peer_connection {
     nng_stream_dialer *dialer;
     nng_stream *stream;
     nng_aio *dial_aio, *receive_aio, *send_aio;
+    nng_aio *immediate_aio;                    /* has no callback; see write_immediately() */
     uint8_t first_bytes[UNTRUSTED_READ_BYTES]; /* inbound: the preface and what came with it */
     size_t first_bytes_count;
     SSL *tls;        /* inbound: NULL until the preface was accepted */
