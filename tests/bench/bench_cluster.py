@@ -118,16 +118,26 @@ def private_mib(broker):
     return sum(int(kib) for kib in re.findall(r"^Private_\w+: +(\d+) kB$", text, re.M)) / 1024
 
 
+def wake_ups(broker):
+    """Returns how often the threads of a broker have slept."""
+    tasks = pathlib.Path(f"/proc/{broker.busd.pid}/task").glob("*/status")
+    text = "".join(task.read_text() for task in tasks)
+    return sum(map(int, re.findall(r"^voluntary_ctxt_switches:\s+(\d+)$", text, re.M)))
+
+
 def measure_idle(brokers):
     create_topic(brokers, "idle")
     before = [cpu_seconds(broker) for broker in brokers]
+    woken = {broker: wake_ups(broker) for broker in brokers}
     time.sleep(IDLE_S)
+    woken = {broker: wake_ups(broker) - woken[broker] for broker in brokers}
     after = [cpu_seconds(broker) for broker in brokers]
     controller = brokers.controller()
     for broker, start, end in zip(brokers, before, after):
         print(
             f"idle {broker}{', the controller' if broker is controller else ''}: private "
-            f"{private_mib(broker):.1f} MiB, {(end - start) / IDLE_S * 100:.2f} % of a core",
+            f"{private_mib(broker):.1f} MiB, {(end - start) / IDLE_S * 100:.2f} % of a core, "
+            f"{woken[broker] / IDLE_S:.0f} wake-ups/s",
             flush=True,
         )
     controller.busctl("topic", "delete", "idle")

@@ -33,6 +33,7 @@ SYSTEM_TESTS = \
 	tests/system/cluster/health.py \
 	tests/system/cluster/join.py \
 	tests/system/cluster/life_cycle.py \
+	tests/system/cluster/links.py \
 	tests/system/cluster/mirrors.py \
 	tests/system/cluster/operations_guide.py \
 	tests/system/cluster/producer.py \

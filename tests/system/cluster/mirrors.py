@@ -68,22 +68,16 @@ def end(broker, *members):
     wait_gone(broker)
 
 
-def received_bytes(broker):
-    """Returns the traffic of a broker that has a host of its own."""
-    devices = pathlib.Path(f"/proc/{broker.busd.popen.pid}/net/dev").read_text()
-    return int(devices.split("eth0:")[1].split()[0])
-
-
 def one_transfer():
     with cluster.Cluster(2, hosts=True, settings=SETTINGS) as (leader, other):
         create(leader, other, "shared")
         members = [assigned(other, "shared") for _ in range(10)]
         count = mirror(leader, "shared", *members)
         fetched = [member.counters()["broker_records"] for member in members]
-        before = received_bytes(other)
+        before = other.received_bytes()
         send_large(leader, "shared", 6, 100000)
         expect(count + 6, *members)
-        assert 600000 < received_bytes(other) - before < 2 * 600000
+        assert 600000 < other.received_bytes() - before < 2 * 600000
         assert [member.counters()["broker_records"] for member in members] == fetched
 
 

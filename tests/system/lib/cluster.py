@@ -109,6 +109,11 @@ class Broker(harness.Bus):
     def is_running(self):
         return self.busd is not None and self.busd.alive() and self.busd.state() != "T"
 
+    def received_bytes(self):
+        """Returns the traffic of a broker that has a host of its own."""
+        with open(f"/proc/{self.busd.popen.pid}/net/dev") as devices:
+            return int(devices.read().split("eth0:")[1].split()[0])
+
     def status(self):
         """Returns what `busctl cluster status` prints, also if the cluster has problems. Waits for
         no other broker, and leaves out the health checks, which depend on the machine."""
@@ -317,6 +322,13 @@ class Cluster:
         for host in self:  # the switch would pass a packet that is yet to be segmented
             host.network.ip("link set eth0 gso_max_segs 1")
         self._switch.ip(f"link set port{broker.node} mtu {mtu}")
+
+    def limit_rate(self, broker, rate):
+        """Makes the switch pass packets to a host at a rate in the syntax of tc(8)."""
+        assert self._switch
+        shaper = f"tc qdisc add dev port{broker.node} root tbf rate {rate} burst 32k latency 100ms"
+        with self._switch.entered():
+            subprocess.run(shaper.split(), check=True)
 
     def heal(self):
         """Undoes all cuts."""
