@@ -409,10 +409,9 @@ load_slots(struct planner *s, const struct topic_image *topic)
     for (int32_t i = 0; i < topic->partition_count; i++) {
         const struct partition_info *p = &topic->partitions[i];
         struct slot *slot = &s->slots[s->slot_count++];
-        *slot = (struct slot){.topic = topic,
-            .index = i,
-            .replicas = reassignment_result(p),
-            .is_movable = s->goal->balances && p->leader >= 0};
+        *slot = (struct slot){.topic = topic, .index = i, .replicas = reassignment_result(p)};
+        slot->is_movable = s->goal->balances && p->leader >= 0 &&
+                           (slot->replicas.count > 1 || s->goal->moves_unreplicated);
         for (int j = 0; j < slot->replicas.count; j++)
             slot->replicas.nodes[j] = broker_of(s, slot->replicas.nodes[j]);
         for (int j = 0; j < p->replica_count; j++)

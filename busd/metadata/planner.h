@@ -14,8 +14,9 @@
 /** What a plan is for. Zeroed, it asks only for what every plan does. */
 struct plan_goal {
     /* Spread each partition over the racks, and make the counts of replicas and of leaders of the
-     * unfenced brokers differ by at most one, as far as the racks allow. */
-    bool balances;
+     * unfenced brokers differ by at most one, as far as the racks allow. A partition with a single
+     * replica counts, but stays with the programs of its host unless `moves_unreplicated`. */
+    bool balances, moves_unreplicated;
     const struct topic_image *topic; /* if set, plan only for this one, to give it `factor` */
     int32_t factor;
 };

@@ -128,10 +128,10 @@ int
 bus_cluster_rebalance(struct bus *bus, enum bus_rebalance_action action, const char *topic,
     int32_t factor, struct bus_moves **moves)
 {
-    static const char *const verbs[] = {"list", "plan", "start", "cancel"};
+    static const char *const verbs[] = {"list", "plan", "start", "cancel", "plan", "start"};
     struct rebalance_request request = {.action = (int8_t)action, .topic = topic, .factor = factor};
     *moves = NULL;
-    if ((unsigned)action > BUS_REBALANCE_CANCEL)
+    if ((unsigned)action > BUS_REBALANCE_START_ALL)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid action %d", (int)action);
     struct bus_moves *snapshot = calloc(1, sizeof *snapshot);
     if (!snapshot)

@@ -39,8 +39,8 @@ int bus_topic_create(struct bus *bus, const char *topic, int32_t partitions,
 
 /**
  * Like bus_topic_create(), with `replication_factor` replicas of each partition: 1 to 7, or 0 for
- * busd's default.replication.factor. With 1, all partitions are placed on the local broker. Fails
- * with INVALID_REPLICATION_FACTOR if the cluster has too few brokers.
+ * busd's default.replication.factor, or 1 for a memory topic. With 1, all partitions are placed on
+ * the local broker. Fails with INVALID_REPLICATION_FACTOR if the cluster has too few brokers.
  */
 int bus_topic_create_replicated(struct bus *bus, const char *topic, int32_t partitions,
     int32_t replication_factor, const struct bus_setting *settings, size_t setting_count);
@@ -502,16 +502,19 @@ struct bus_moves;
 
 /** What bus_cluster_rebalance() does, and which reassignments it returns. */
 enum bus_rebalance_action {
-    BUS_REBALANCE_STATUS = 0, /* nothing; those in progress */
-    BUS_REBALANCE_PLAN = 1,   /* nothing; those in progress and those that START would add */
-    BUS_REBALANCE_START = 2,  /* starts the latter, and returns both */
-    BUS_REBALANCE_CANCEL = 3, /* cancels and returns those that the cluster does not require */
+    BUS_REBALANCE_STATUS = 0,    /* nothing; those in progress */
+    BUS_REBALANCE_PLAN = 1,      /* nothing; those in progress and those that START would add */
+    BUS_REBALANCE_START = 2,     /* starts the latter, and returns both */
+    BUS_REBALANCE_CANCEL = 3,    /* cancels and returns those that the cluster does not require */
+    BUS_REBALANCE_PLAN_ALL = 4,  /* like PLAN, but partitions with a single replica may move too */
+    BUS_REBALANCE_START_ALL = 5, /* like START, with the plan of PLAN_ALL */
 };
 
 /**
  * Lists, plans, starts or cancels reassignments. Without a `topic`, a plan evens out the replicas
- * and leaders of all brokers. With one, only that topic is concerned, and a plan gives it `factor`
- * replicas. The moves continue after the call. Free `*moves` with bus_moves_free(). Fails with
+ * and leaders of all brokers, as far as it can without moving a partition that has a single
+ * replica. With one, only that topic is concerned, and a plan gives it `factor` replicas. The moves
+ * continue after the call. Free `*moves` with bus_moves_free(). Fails with
  * INVALID_REPLICATION_FACTOR, or CLUSTER_AUTHORIZATION_FAILED unless the caller may alter the
  * cluster.
  */

@@ -59,7 +59,11 @@ static int
 plan_moves(struct api_request *r, const struct topic_image *only, struct plan *plan)
 {
     const struct rebalance_request *request = r->message;
-    struct plan_goal goal = {.balances = !only, .topic = only, .factor = request->factor};
+    struct plan_goal goal = {.balances = !only,
+        .moves_unreplicated =
+            request->action == BUS_REBALANCE_PLAN_ALL || request->action == BUS_REBALANCE_START_ALL,
+        .topic = only,
+        .factor = request->factor};
     struct plan made;
     if (only && topic_name_is_internal(only->name) && request->factor < 3)
         return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
@@ -226,13 +230,14 @@ handle_rebalance(struct api_request *r)
     if (!state)
         return -BUS_ERR_NO_MEMORY;
     *state = (struct rebalance){0};
-    if (request->action < BUS_REBALANCE_STATUS || request->action > BUS_REBALANCE_CANCEL)
+    if (request->action < BUS_REBALANCE_STATUS || request->action > BUS_REBALANCE_START_ALL)
         return fail(r, err_set(BUS_ERR_INVALID_REQUEST, "invalid action %d", request->action));
     /* Planning takes milliseconds in a large cluster, so it is not open to every user. */
     int rc = request->action == BUS_REBALANCE_STATUS
                  ? check_cluster_acl(r, ACL_DESCRIBE, "list partition reassignments", true)
                  : check_cluster_admin(r, "reassign partitions");
-    if (rc == 0 && request->action >= BUS_REBALANCE_START)
+    if (rc == 0 && request->action >= BUS_REBALANCE_START &&
+        request->action != BUS_REBALANCE_PLAN_ALL)
         return proposal_iter_run(
             r, &(struct proposal_iter){.ops = &ops, .count = 1, .context = state});
     if (rc == 0)

@@ -111,11 +111,11 @@ prepare_topic(struct api_request *r, int32_t index, struct metadata_record *reco
         return PROPOSAL_WAIT;
     }
     if (rc == 0)
+        rc = take_settings(r, requested, record);
+    if (rc == 0)
         rc = requested->assignments_count > 0
                  ? take_assignments(r, requested, record)
                  : take_counts(r, requested->num_partitions, requested->replication_factor, record);
-    if (rc == 0)
-        rc = take_settings(r, requested, record);
     if (rc == 0)
         rc = check_access_settings(r, record->settings, record->setting_count);
     return rc == 0 ? controller_new_id(&record->id) : rc;

@@ -22,12 +22,33 @@ placement_default_factor(const struct api_request *r)
     return brokers < 3 ? brokers : 3;
 }
 
-/** Returns true if a local client's unreplicated partitions can be placed on this broker. */
 static bool
-can_pin(const struct api_request *r, int32_t id)
+is_in_memory(const struct settings *settings)
 {
-    const struct node_info *node = image_find_node(request_cluster(r), id);
-    return r->session->listener_kind == API_LISTENER_UNIX && (!node || node_accepts_replicas(node));
+    return settings_int(settings, TOPIC_STORAGE_TYPE) == TOPIC_STORAGE_MEMORY;
+}
+
+/** Returns true if an unreplicated topic belongs on one host, as opposed to being spread. */
+static bool
+stays_on_host(const struct api_request *r, const struct settings *settings)
+{
+    return r->session->listener_kind == API_LISTENER_UNIX || is_in_memory(settings);
+}
+
+static void
+choose_replicas(const struct api_request *r, int16_t factor, const struct settings *settings,
+    struct metadata_record *record)
+{
+    /* A higher min.insync.replicas requests more replicas: with one, acks=all would always fail. */
+    if (factor == -1 && is_in_memory(settings) &&
+        settings_int(settings, TOPIC_MIN_INSYNC_REPLICAS) == 1)
+        factor = 1;
+    record->factor = factor == -1 ? placement_default_factor(r) : factor;
+    int32_t host =
+        r->session->remote ? r->session->remote->node : controller_node_id(r->api->deps.controller);
+    const struct node_info *node = image_find_node(request_cluster(r), host);
+    if (record->factor == 1 && stays_on_host(r, settings) && (!node || node_accepts_replicas(node)))
+        record->replicas = (struct replica_assignment){{host}, 1};
 }
 
 int
@@ -37,11 +58,19 @@ placement_choose(const struct api_request *r, int16_t factor, struct metadata_re
         return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
             "invalid replication factor %d: use 1 to %d, or -1 for the default", factor,
             CLUSTER_REPLICAS_MAX);
-    record->factor = factor == -1 ? placement_default_factor(r) : factor;
-    if (record->factor == 1 && can_pin(r, controller_node_id(r->api->deps.controller)))
-        record->replicas =
-            (struct replica_assignment){{controller_node_id(r->api->deps.controller)}, 1};
-    return 0;
+    struct settings settings;
+    settings_init(
+        &settings, &setting_table_topic, SETTING_FROM_TOPIC, &request_cluster(r)->settings);
+    int rc = 0;
+    for (size_t i = 0; i < record->setting_count && rc == 0; i++) {
+        int id = settings_find(&setting_table_topic, record->settings[i].name);
+        rc = id < 0 ? id : settings_set(&settings, (unsigned)id, record->settings[i].value);
+    }
+    if (rc == 0)
+        choose_replicas(r, factor, &settings, record);
+    settings_fini(&settings);
+    /* Applying the record reports an invalid setting, unless the topic exists already. */
+    return rc == -BUS_ERR_INVALID_CONFIG ? 0 : rc;
 }
 
 void
@@ -49,7 +78,7 @@ placement_extend(
     const struct api_request *r, const struct topic_image *topic, struct metadata_record *record)
 {
     struct replica_assignment first = reassignment_result(&topic->partitions[0]);
-    if (first.count == 1 && r->session->listener_kind == API_LISTENER_UNIX)
+    if (first.count == 1 && stays_on_host(r, &topic->settings))
         record->replicas = first;
 }
 

@@ -17,18 +17,19 @@ struct node_info;
 struct replica_assignment;
 struct topic_image;
 
-/** Returns the replication factor of a topic whose creator specifies none. */
+/** Returns the replication factor of a topic on disk whose creator specifies none. */
 int32_t placement_default_factor(const struct api_request *r);
 
 /**
- * Sets the replication factor (-1: the default) in the record of a new topic. An unreplicated topic
- * of a client on the Unix socket is placed on this broker, where that client has shared memory.
- * Returns 0 or INVALID_REPLICATION_FACTOR; applying the record compares it with the brokers.
+ * Sets the replication factor in the record of a new topic, which must have its settings. -1 means
+ * the default, which is 1 for a memory topic. An unreplicated topic is placed on the client's
+ * broker if it is a memory topic, or if the client is on the Unix socket and so has shared memory
+ * there. Returns 0, NO_MEMORY or INVALID_REPLICATION_FACTOR; applying the record checks everything
+ * else.
  */
 int placement_choose(const struct api_request *r, int16_t factor, struct metadata_record *record);
 
-/** Keeps new partitions of an unreplicated topic with its first, for a client on the Unix socket.
- */
+/** Keeps new partitions with the first one, in the cases in which placement_choose() does so. */
 void placement_extend(
     const struct api_request *r, const struct topic_image *topic, struct metadata_record *record);
 

@@ -15,7 +15,7 @@ import time
 import cluster
 import cluster_load
 import tap
-from cluster_load import TOPIC, call
+from cluster_load import OFFSETS, TOPIC, call
 
 SEED = int(os.environ.get("SHMBUS_SEED", 1))
 PARTITIONS = 7
@@ -58,6 +58,11 @@ class LifeCycle:
     def grow_to_three(self):
         self.join()
         self.join()
+        self.load.until(
+            lambda: len(self.load.view(self.first)[OFFSETS, 0]["IsrNodes"]) == 3,
+            "the controller's own moves",
+        )
+        self.first.busctl("cluster", "rebalance", "--all")
         self.wait_even()
         self.load.wait_acks()
         self.first.busctl("topic", "alter", TOPIC, "-r", 3)

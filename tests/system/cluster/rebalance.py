@@ -15,7 +15,7 @@ import cluster_load
 import harness
 import history
 import tap
-from cluster_load import OFFSETS, TOPIC, call
+from cluster_load import OFFSETS, TOPIC, call, connection
 
 RATE = "cluster.rebalance.bytes.per.second"
 KINDS = ("produce", "stream")
@@ -30,6 +30,10 @@ def rows(broker, topic=None):
     """Returns the partitions in Metadata, of one topic or of all."""
     topics = call(broker, "Metadata", 12, Topics=topic and [{"Name": topic}])["Topics"]
     return [{**row, "Topic": t["Name"]} for t in topics for row in t["Partitions"]]
+
+
+def replicas(broker, topic):
+    return [row["ReplicaNodes"] for row in rows(broker, topic)]
 
 
 def reassign(broker, topic, replicas, partition=0):
@@ -104,7 +108,15 @@ class Scenario:
 
         wait_progress()
         for rack in "bc":
+            before = replicas(a, "solo")
             self.brokers.add({"broker.rack": rack})
+            self.brokers.until(
+                lambda: len(rows(a, OFFSETS)[0]["IsrNodes"]) == len(list(self.brokers)),
+                "the offsets to be replicated",
+            )
+            rebalance(a)
+            assert replicas(a, "solo") == before
+            rebalance(a, "--all")
             self.brokers.until(lambda: is_even(self.brokers), "an even load")
         wait_settled(self.brokers)
         assert len(rows(a, OFFSETS)[0]["IsrNodes"]) == 3
@@ -124,7 +136,8 @@ class Scenario:
     def command(self):
         """All three partitions of "solo" are on the first broker."""
         a, before = self.a, rows(self.a)
-        plan = rebalance(a, "--dry-run")
+        assert "solo" not in [m["topic"] for m in rebalance(a, "--dry-run")["moves"]]
+        plan = rebalance(a, "--dry-run", "--all")
         assert rows(a) == before and plan["bytes"] > 0, plan
         assert [m["topic"] for m in plan["moves"] if m["bytes"]] == ["solo"] * 2, plan
         assert [b["rack"] for b in plan["brokers"]] == [None, "b", "c"]
@@ -132,7 +145,7 @@ class Scenario:
         terminal, slave = pty.openpty()
         command = [harness.BUILD / "tools/busctl/busctl", "--socket", a.socket]
         waiting = a.spawn(
-            [*command, "cluster", "rebalance"], "rebalance", preexec=lambda: os.dup2(slave, 2)
+            [*command, "cluster", "rebalance", "-a"], "moves", preexec=lambda: os.dup2(slave, 2)
         )
         os.close(slave)
         seen = b""
@@ -145,10 +158,38 @@ class Scenario:
         assert waiting.wait() == 1
         os.close(terminal)
         wait_settled(self.brokers)
-        assert [row["ReplicaNodes"] for row in rows(a, "solo")] == [[1]] * 3
+        assert replicas(a, "solo") == [[1]] * 3
         a.busctl("config", "unset", RATE)
-        rebalance(a)
-        assert is_even(self.brokers) and rebalance(a)["moves"] == []
+        rebalance(a, "--all")
+        assert is_even(self.brokers) and rebalance(a, "--all")["moves"] == []
+
+    def memory_topics(self):
+        b, c = self.brokers.node(2), self.brokers.node(3)
+        b.busctl("topic", "create", "m1", "-p", 3, "--memory", "4m")
+        b.busctl("topic", "create", "m2", "--memory", "4m", "-r", 2)
+        b.busctl("topic", "create", "m3", "--memory", "4m", "-c", "min.insync.replicas=2")
+        assert replicas(b, "m1") == [[2]] * 3
+        assert [len(replicas(b, name)[0]) for name in ("m2", "m3")] == [2, 3]
+
+        def kafka(broker, name, version, topic, **timeout):
+            with connection.Client(broker.kafka()[0]) as client:
+                client.call(name, version, Topics=[topic], **timeout)
+
+        def create(name, **settings):
+            topic = {"Name": name, "NumPartitions": 3, "ReplicationFactor": -1}
+            topic["Configs"] = [{"Name": key, "Value": value} for key, value in settings.items()]
+            kafka(c, "CreateTopics", 5, topic, timeoutMs=60000)
+
+        create("m4", **{"storage.type": "memory"})
+        self.brokers.until(lambda: rows(b, "m4"), "the topic")
+        more = {"Name": "m4", "Count": 6, "Assignments": None}
+        kafka(b, "CreatePartitions", 2, more, TimeoutMs=60000)
+        assert replicas(b, "m4") == [[3]] * 6
+        c.busctl("config", "set", "log.storage.type=memory")
+        create("m5")
+        c.busctl("config", "unset", "log.storage.type")
+        assert replicas(c, "m5") == [[3]] * 3
+        c.busctl("topic", "delete", "--yes", "m1", "m2", "m3", "m4", "m5")
 
     def factor(self):
         a = self.a
@@ -307,11 +348,13 @@ class Scenario:
 
 def main():
     settings = {**cluster_load.SETTINGS, "leader.imbalance.check.interval.ms": 0}
+    settings["listeners"] = "127.0.0.1:0"
     with cluster.Cluster(1, settings=settings) as brokers:
         s = Scenario(brokers)
         for name, case in (
-            ("joining brokers get their share of unreplicated partitions under load", s.join),
+            ("unreplicated partitions move to new brokers only on request, under load", s.join),
             ("cluster rebalance plans, shows its progress and can be cancelled", s.command),
+            ("a memory topic is on its creator's broker unless it needs more", s.memory_topics),
             ("the replication factor falls to one and rises again under load", s.factor),
             ("moves outlast their controller, and respect racks", s.controller_dies),
             ("__consumer_offsets moves, and no client has lost anything", s.offsets),

@@ -293,7 +293,7 @@ fewest_copies(const struct loads *loads)
 static void
 test_balance(void)
 {
-    static const struct plan_goal balance = {.balances = true};
+    static const struct plan_goal balance = {.balances = true, .moves_unreplicated = true};
     for (unsigned round = 0, seed = 1; round < 500; round++) {
         bool is_mixed = round % 2;
         start(&"     "[rand_r(&seed) % 5]);
@@ -320,12 +320,29 @@ test_topics_are_spread(void)
     create("a", 12, 1);
     const struct topic_image *topic = create("b", 12, 1);
     add_brokers(" ");
-    CU_ASSERT_EQUAL(run_plan(NULL), 12);
+    CU_ASSERT_EQUAL(
+        run_plan(&(struct plan_goal){.balances = true, .moves_unreplicated = true}), 12);
     int moved = 0;
     for (int32_t i = 0; i < topic->partition_count; i++)
         moved += topic->partitions[i].target.count;
     CU_ASSERT_EQUAL(moved, 6);
     image_fini(&image);
+}
+
+static void
+test_unreplicated_stay(void)
+{
+    for (unsigned round = 0, seed = 1; round < 100; round++) {
+        start(&"aab"[rand_r(&seed) % 2]);
+        const struct topic_image *own = create("own", 1 + rand_r(&seed) % 12, 1);
+        create("shared", 6 + rand_r(&seed) % 12, 2);
+        add_brokers(&"cb"[rand_r(&seed) % 2]);
+        CU_ASSERT(run_plan(round % 2 ? NULL : &(struct plan_goal){.balances = true}) > 0);
+        for (int32_t i = 0; i < own->partition_count; i++)
+            CU_ASSERT_EQUAL(own->partitions[i].target.count, 0);
+        CU_ASSERT_EQUAL(run_plan(NULL), 0);
+        image_fini(&image);
+    }
 }
 
 static void
@@ -397,6 +414,7 @@ static const struct unit_case cases[] = {
     {"an unclean election can be requested", test_unclean_election},
     {"a plan evens out replicas and leaders with the fewest copies", test_balance},
     {"each topic gives a share of its partitions to a new broker", test_topics_are_spread},
+    {"a partition with a single replica moves only on request", test_unreplicated_stay},
     {"placement and plans put replicas in different racks", test_racks},
     {"drains and internal topics do not depend on cluster.auto.rebalance", test_automatic},
     {"a lower factor copies nothing and stays even", test_factor},

@@ -129,8 +129,8 @@ wait_for_end(struct ctl *ctl, struct bus *bus, struct progress *progress, const 
 }
 
 int
-moves_wait(struct ctl *ctl, struct bus *bus, const struct bus_moves *started, const char *topic,
-    int32_t factor)
+moves_wait(struct ctl *ctl, struct bus *bus, const struct bus_moves *started,
+    enum bus_rebalance_action plan, const char *topic, int32_t factor)
 {
     struct progress progress;
     struct bus_moves *rest = NULL;
@@ -144,7 +144,7 @@ moves_wait(struct ctl *ctl, struct bus *bus, const struct bus_moves *started, co
             "interrupted, but the moves continue: stop them with '%s cluster rebalance --cancel'",
             ctl->program);
     if (rc == 0)
-        rc = bus_cluster_rebalance(bus, BUS_REBALANCE_PLAN, topic, factor, &rest);
+        rc = bus_cluster_rebalance(bus, plan, topic, factor, &rest);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, topic);
     size_t count = moves_count(rest);

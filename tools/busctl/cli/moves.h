@@ -14,10 +14,10 @@ int moves_print(struct ctl *ctl, const struct bus_moves *moves);
 
 /**
  * Waits with a progress bar until the moves that bus_cluster_rebalance() has started for `topic`
- * (NULL: all) and `factor` have ended. Fails if they were cancelled, or on a signal. Returns an
- * exit code.
+ * (NULL: all) and `factor` have ended. Fails on a signal, or if the action `plan` then still finds
+ * moves, as it does after a cancellation. Returns an exit code.
  */
-int moves_wait(struct ctl *ctl, struct bus *bus, const struct bus_moves *started, const char *topic,
-    int32_t factor);
+int moves_wait(struct ctl *ctl, struct bus *bus, const struct bus_moves *started,
+    enum bus_rebalance_action plan, const char *topic, int32_t factor);
 
 #endif

@@ -7,6 +7,7 @@
 enum { OPT_STATUS = OPT_LONG, OPT_CANCEL, OPT_NO_WAIT };
 
 static const struct opt_def options[] = {
+    {'a', "all", NULL, "also move partitions that have a single replica", OPT_NOTHING},
     {'n', "dry-run", NULL, "only show the plan", OPT_NOTHING},
     {OPT_NO_WAIT, "no-wait", NULL, "start the moves, but do not wait for them", OPT_NOTHING},
     {OPT_STATUS, "status", NULL, "only show the moves in progress", OPT_NOTHING},
@@ -18,6 +19,7 @@ static const struct opt_def options[] = {
 static const char *const examples[] = {
     "$0 cluster rebalance --dry-run",
     "$0 cluster rebalance",
+    "$0 cluster rebalance --all",
     "$0 cluster rebalance --cancel",
     NULL,
 };
@@ -25,11 +27,15 @@ static const char *const examples[] = {
 static int
 rebalance(struct ctl *ctl, struct bus *bus, enum bus_rebalance_action action, bool waits)
 {
+    static const char without_all[] =
+        "the cluster is balanced, except that only --all moves partitions with a single replica";
     static const char *const if_none[] = {
         [BUS_REBALANCE_STATUS] = "no partition is being moved",
-        [BUS_REBALANCE_PLAN] = "the cluster is balanced",
-        [BUS_REBALANCE_START] = "the cluster is balanced",
+        [BUS_REBALANCE_PLAN] = without_all,
+        [BUS_REBALANCE_START] = without_all,
         [BUS_REBALANCE_CANCEL] = "there is no move to cancel",
+        [BUS_REBALANCE_PLAN_ALL] = "the cluster is balanced",
+        [BUS_REBALANCE_START_ALL] = "the cluster is balanced",
     };
     struct bus_moves *moves;
     int rc = bus_cluster_rebalance(bus, action, NULL, 0, &moves);
@@ -39,7 +45,8 @@ rebalance(struct ctl *ctl, struct bus *bus, enum bus_rebalance_action action, bo
     if (code == CTL_OK && moves_count(moves) == 0 && !ctl->json)
         ctl_note(ctl, "%s", if_none[action]);
     if (code == CTL_OK && moves_count(moves) > 0 && waits)
-        code = moves_wait(ctl, bus, moves, NULL, 0);
+        code = moves_wait(ctl, bus, moves,
+            action == BUS_REBALANCE_START ? BUS_REBALANCE_PLAN : BUS_REBALANCE_PLAN_ALL, NULL, 0);
     bus_moves_free(&moves);
     return code;
 }
@@ -49,14 +56,24 @@ run(struct ctl *ctl, struct opts *opts)
 {
     enum bus_rebalance_action action = BUS_REBALANCE_START;
     int given = 0;
-    for (int key; (key = opts_next(opts)) != OPTS_END; given++) {
+    bool all = false;
+    for (int key; (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return opts->exit_code;
+        if (key == 'a') {
+            all = true;
+            continue;
+        }
+        given++;
         action = key == 'n'          ? BUS_REBALANCE_PLAN
                  : key == OPT_STATUS ? BUS_REBALANCE_STATUS
                  : key == OPT_CANCEL ? BUS_REBALANCE_CANCEL
                                      : BUS_REBALANCE_START;
     }
+    if (all && action == BUS_REBALANCE_PLAN)
+        action = BUS_REBALANCE_PLAN_ALL;
+    else if (all && action == BUS_REBALANCE_START)
+        action = BUS_REBALANCE_START_ALL;
     struct bus *bus;
     int code = opts_expect(opts, 0, 0, "");
     if (code == CTL_OK && given > 1)
@@ -74,7 +91,7 @@ const struct command command_cluster_rebalance = {
     .group = "cluster",
     .name = "rebalance",
     .arguments = "",
-    .text = "Move replicas and leaders until all brokers have the same number.",
+    .text = "Move replicas and leaders until the brokers have an even load.",
     .options = options,
     .examples = examples,
     .run = run,

@@ -64,8 +64,9 @@ change_factor(struct ctl *ctl, struct bus *bus, const char *topic, const struct 
     if (min_isr != old_min_isr && min_isr > 0 && old_min_isr > 0)
         ctl_note(ctl, "min.insync.replicas of %s is now %ld instead of %ld", topic, min_isr,
             old_min_isr);
-    int code =
-        changes->no_wait ? CTL_OK : moves_wait(ctl, bus, moves, topic, (int32_t)changes->factor);
+    int code = changes->no_wait ? CTL_OK
+                                : moves_wait(ctl, bus, moves, BUS_REBALANCE_PLAN, topic,
+                                      (int32_t)changes->factor);
     bus_moves_free(&moves);
     if (code != CTL_OK)
         return code;

@@ -111,7 +111,7 @@ static void
 run_planner(int32_t via, const char *topic, int32_t factor)
 {
     const struct metadata_image *image = &sim_broker(via)->controller->image;
-    struct plan_goal goal = {.balances = !topic, .factor = factor};
+    struct plan_goal goal = {.balances = !topic, .moves_unreplicated = true, .factor = factor};
     struct metadata_record record;
     struct plan plan;
     if ((topic && !(goal.topic = image_find_topic(image, topic))) ||
