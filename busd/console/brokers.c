@@ -121,9 +121,9 @@ describe_client(struct view *view, json_t *clients, struct client_list *list)
         if ((rc = clients_describe_topic(list, &topic)) < 0)
             return rc;
         view_append(view, topics,
-            json_pack("{so sb sb si sI}", "name", view_text(topic.name), "writes", topic.is_writer,
-                "direct", topic.is_direct, "partitions", topic.partitions, "lag",
-                (json_int_t)topic.lag));
+            json_pack("{so sb sb si sI sI}", "name", view_text(topic.name), "writes",
+                topic.is_writer, "direct", topic.is_direct, "partitions", topic.partitions, "lag",
+                (json_int_t)topic.lag, "held_bytes", (json_int_t)topic.held_bytes));
     }
     return 0;
 }

@@ -143,7 +143,8 @@ add_client(struct bus_clients *clients, const struct sighting *sightings, size_t
                 .lag = t->lag,
                 .partitions = t->partitions,
                 .is_writer = t->is_writer,
-                .is_direct = t->is_direct};
+                .is_direct = t->is_direct,
+                .held_bytes = t->held_bytes};
         }
     }
     /* Only writers can repeat, since a process reports its readers to its own broker. */

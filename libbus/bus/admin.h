@@ -345,8 +345,9 @@ struct bus_client_topic {
     int64_t lag;        /* records after a reader's positions; -1 for a writer, or if unknown */
     int32_t partitions; /* how many it uses in this way */
     bool is_writer;
-    bool is_direct; /* in shared memory, as opposed to through busd */
-    uint64_t reserved[4];
+    bool is_direct;     /* in shared memory, as opposed to through busd */
+    int64_t held_bytes; /* of shared memory, that the held records of the process keep */
+    uint64_t reserved[3];
 };
 
 /**

@@ -74,9 +74,11 @@ struct bus_hold;
  * bytes too. The name of the topic is not kept.
  *
  * A hold keeps the record's whole buffer, or its segment and one file descriptor. The space of a
- * deleted segment is not freed meanwhile, so copy what is to be kept for long.
+ * deleted segment is not freed meanwhile, so copy what is to be kept for long. For a memory topic
+ * or a mirror, the holds of a process may keep `max.held.segments` segments of each partition.
  *
- * Fails with NO_MEMORY, or with INVALID_ARGUMENT if it detects that the record is not from this
+ * Fails with LIMIT_REACHED beyond that; the record is then still valid, and can be copied. Also
+ * fails with NO_MEMORY, or with INVALID_ARGUMENT if it detects that the record is not from this
  * consumer's last poll. Thread: owner. Blocks: no.
  */
 int bus_record_hold(

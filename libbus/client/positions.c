@@ -29,7 +29,9 @@ send_report(struct positions *positions)
             (struct report_positions_request_reader){.topic = entry->topic,
                 .partition = entry->partition,
                 .position = entry->sent_position,
-                .is_fetching = entry->sent_fetching};
+                .is_fetching = entry->sent_fetching,
+                .held_bytes = entry->sent_held.bytes,
+                .is_hold_limited = entry->sent_held.is_limited};
     int rc =
         conn_start(positions->conn, API_REPORT_POSITIONS, &request, on_response, positions, NULL);
     free(request.readers);
@@ -52,6 +54,10 @@ report(void *context)
         bool is_fetching = atomic_load_explicit(&entry->is_fetching, memory_order_relaxed);
         positions->has_changed |= position != entry->sent_position ||
                                   is_fetching != entry->sent_fetching || epoch != positions->epoch;
+        struct hold_usage held = hold_limit_usage(entry->topic, entry->partition);
+        positions->has_changed |=
+            held.bytes != entry->sent_held.bytes || held.is_limited != entry->sent_held.is_limited;
+        entry->sent_held = held;
         entry->sent_position = position;
         entry->sent_fetching = is_fetching;
     }

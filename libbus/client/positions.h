@@ -2,12 +2,13 @@
  * Reports the positions of a handle's readers to busd, which cannot see a reader that reads in
  * place. A reader only stores its position in its entry. The connection's thread collects the
  * entries every two seconds, and sends them if any has changed. So it also reports a reader whose
- * application has stopped polling.
+ * application has stopped polling. The report includes what held records keep of each partition.
  */
 #ifndef CLIENT_POSITIONS_H
 #define CLIENT_POSITIONS_H
 
 #include "client/conn.h"
+#include "client/hold_limit.h"
 
 #include <pthread.h>
 
@@ -17,8 +18,9 @@ struct position_entry {
     int32_t partition;
     _Atomic int64_t position; /* the next offset to return; -1 if unknown */
     _Atomic bool is_fetching; /* as opposed to reading in place */
-    int64_t sent_position;    /* as in the last report, like the next field */
+    int64_t sent_position;    /* as in the last report, like the next fields */
     bool sent_fetching;
+    struct hold_usage sent_held;
     struct position_entry *prev, *next;
 };
 

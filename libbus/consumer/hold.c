@@ -5,6 +5,7 @@
  * deleted file only when no process has it mapped, and the reference pins a recyclable file.
  */
 #include "base/err.h"
+#include "client/hold_limit.h"
 #include "consumer/consumer.h"
 #include "consumer/consumer_eventfd.h"
 #include "process/fork.h"
@@ -15,6 +16,7 @@
 struct bus_hold {
     unsigned fork_depth;         /* of the process that created it */
     struct shm_segment *segment; /* contains the record, unless `batch` does */
+    struct held_file *file;      /* counts `segment` if it is in shared memory, or NULL */
     struct held_buffer *batch;
     struct held_buffer *value; /* its copy for value.alignment, or NULL */
 };
@@ -35,7 +37,22 @@ reject_record(void)
 }
 
 static int
-hold_memory(struct partition_reader *reader, const struct bus_record *record, struct bus_hold *hold)
+hold_segment(const struct partition_reader *reader, int64_t max_segments, struct bus_hold *hold)
+{
+    hold->segment = shm_segment_ref(reader->cursor.segment);
+    shm_segment_keep_in_fork(hold->segment, 1);
+    const struct shm_control *control = reader->attachment.mapping.control;
+    /* Relaxed: these two flags never change. */
+    if (!control || !(atomic_load_explicit(&control->flags, memory_order_relaxed) &
+                        (SHM_FLAG_MEMORY | SHM_FLAG_MIRROR)))
+        return 0;
+    return hold_limit_acquire(
+        reader->topic, reader->partition, hold->segment, max_segments, &hold->file);
+}
+
+static int
+hold_memory(struct partition_reader *reader, const struct bus_record *record, int64_t max_segments,
+    struct bus_hold *hold)
 {
     struct shm_segment *segment = reader->cursor.segment;
     struct fetch_state *fetch = &reader->fetch;
@@ -43,8 +60,7 @@ hold_memory(struct partition_reader *reader, const struct bus_record *record, st
     const void *inside = record->headers; /* the only pointer that is never NULL or a copy */
     int rc = 0;
     if (segment && contains(segment->bytes, segment->capacity, inside)) {
-        hold->segment = shm_segment_ref(segment);
-        shm_segment_keep_in_fork(segment, 1);
+        rc = hold_segment(reader, max_segments, hold);
     } else if (contains(unpacked->data, unpacked->length, inside)) {
         rc = held_buffer_acquire(&reader->held_decompressed, unpacked->data, &hold->batch);
     } else if (contains(fetch->batches, fetch->size, inside)) {
@@ -72,7 +88,7 @@ bus_record_hold(
         return err_no_memory();
     **hold = (struct bus_hold){.fork_depth = fork_depth};
     fd_watcher_lock(&consumer->watcher);
-    int rc = hold_memory(reader, record, *hold);
+    int rc = hold_memory(reader, record, consumer->settings.max_held_segments, *hold);
     fd_watcher_unlock(&consumer->watcher);
     if (rc < 0)
         bus_hold_release(hold);
@@ -89,6 +105,7 @@ bus_hold_release(struct bus_hold **hold)
         return;
     if (old->segment)
         shm_segment_keep_in_fork(old->segment, -1);
+    hold_limit_release(old->file);
     shm_segment_unref(&old->segment);
     held_buffer_release(old->batch);
     held_buffer_release(old->value);

@@ -69,7 +69,9 @@ shm_segment_open(int fd, size_t capacity, bool writable, struct shm_segment **se
         fd_close(fd);
         return err_no_memory();
     }
+    struct stat status;
     *created = (struct shm_segment){.seq = -1,
+        .inode = !writable && fstat(fd, &status) == 0 ? status.st_ino : 0,
         .base_offset = -1,
         .next_offset = -1,
         .capacity = (capacity + PAGE_BYTES - 1) & ~(size_t)(PAGE_BYTES - 1),

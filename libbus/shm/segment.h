@@ -15,6 +15,7 @@ struct shm_segment {
     int64_t seq;            /* number in the shm generation; -1 if the segment is older */
     int64_t base_offset;    /* -1 while unknown (a spare) */
     int64_t next_offset;    /* base offset of the next segment; -1 while active */
+    uint64_t inode;         /* of the file; 0 for a writer, or if unknown */
     uint8_t *bytes;         /* the mapping */
     size_t capacity;        /* mapped bytes */
     size_t end;             /* valid bytes of a closed segment; 0 while active */

@@ -51,7 +51,8 @@ class Consumer:
 
     With `zero_copy`, Message.value() is a read-only memoryview of the log instead of bytes. It
     stays valid and unchanged for as long as it, or an array made from it, is referenced, even after
-    close(). Meanwhile it keeps its whole segment from being freed.
+    close(). Meanwhile it keeps its whole segment from being freed. Once the views keep
+    max.held.segments segments of a partition in shared memory, further values are copied.
 
     With `enable.auto.commit`, messages count as processed at the next poll or at close(). They do
     not if an exception ends a `with` statement, or if the consumer is never closed.

@@ -41,6 +41,16 @@ static PyType_Slot held_value_slots[] = {
 PyType_Spec held_value_spec = {
     "shmbus._native.HeldValue", sizeof(struct held_value), 0, Py_TPFLAGS_DEFAULT, held_value_slots};
 
+/* Returns a view of a private copy, which keeps no segment. */
+static PyObject *
+copied_view_new(const struct bus_record *record)
+{
+    PyObject *copy = PyBytes_FromStringAndSize(record->value, (Py_ssize_t)record->value_size);
+    PyObject *view = copy ? PyMemoryView_FromObject(copy) : NULL;
+    Py_XDECREF(copy);
+    return view;
+}
+
 static PyObject *
 view_new(struct bus_consumer *consumer, const struct bus_record *record)
 {
@@ -50,7 +60,9 @@ view_new(struct bus_consumer *consumer, const struct bus_record *record)
     held->bytes = record->value;
     held->size = (Py_ssize_t)record->value_size;
     int rc = bus_record_hold(consumer, record, &held->hold);
-    PyObject *view = rc < 0 ? none_or_error(rc) : PyMemoryView_FromObject(&held->ob_base);
+    PyObject *view = rc == -BUS_ERR_LIMIT_REACHED ? copied_view_new(record)
+                     : rc < 0                     ? none_or_error(rc)
+                                                  : PyMemoryView_FromObject(&held->ob_base);
     Py_DECREF(&held->ob_base);
     return view;
 }

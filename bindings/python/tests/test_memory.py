@@ -76,6 +76,65 @@ class ViewTest(BusTest):
         in_thread(views.clear).result(TIMEOUT)
         self.assertNotIn(str(directory), pathlib.Path("/proc/self/maps").read_text())
 
+    def check_held_limit(self, bus, topic, producer, consumer):
+        """Keeps a slice of each frame. Four frames fill a segment of 1 MiB."""
+
+        def next_slice(number):
+            producer.send(topic, b"%-250000d" % number)
+            return consumer.poll(TIMEOUT).value()[:8]
+
+        def is_copy(view):
+            return isinstance(view.obj, bytes)
+
+        def reports():
+            clients = [c for c in bus.json("client", "list") if c["pid"] == os.getpid()]
+            rows = [t for c in clients for t in c["topics"] if t["topic"] == topic]
+            lines = bus.busctl("health", check=False).stdout.splitlines()
+            held = [row["held_bytes"] for row in rows if row["access"] == "read"]
+            return held, any(f"pid {os.getpid()} " in x and f" {topic}-0 " in x for x in lines)
+
+        slices = [next_slice(number) for number in range(40)]
+        self.assertEqual(slices, [b"%-8d" % number for number in range(40)])
+        self.assertEqual(list(map(is_copy, slices)), sorted(map(is_copy, slices)))
+        self.assertIn(sum(not is_copy(view) for view in slices), range(13, 17))
+        harness.until(lambda: reports() == ([4 << 20], True), "the reports", detail=reports)
+        slices.clear()
+        self.assertFalse(is_copy(next_slice(0)))
+        harness.until(lambda: reports() == ([0], False), "the next reports", detail=reports)
+
+    def test_views_keep_few_segments_of_a_memory_topic(self):
+        self.topic = "frames"
+        self.bus.busctl("topic", "create", self.topic, "--memory", "4m")
+        self.check_held_limit(self.bus, self.topic, self.producer(), self.reader(zero_copy=True))
+
+    def test_views_keep_few_segments_of_a_mirror(self):
+        with cluster.Cluster(2, settings={**SETTINGS, "mirror.bytes": "4m"}) as brokers:
+            leader, other = brokers
+            leader.busctl("topic", "create", "mirrored", "-r", 1)
+            producer = shmbus.Producer({"socket.path": leader.socket, "acks": 1})
+            consumer = shmbus.Consumer({"socket.path": other.socket}, zero_copy=True)
+            with producer, consumer:
+                consumer.assign([shmbus.TopicPartition("mirrored", 0, 0)])
+
+                def is_mirrored():
+                    producer.send("mirrored", b"")
+                    return consumer.poll(TIMEOUT) and consumer.path("mirrored", 0).kind == "direct"
+
+                harness.until(is_mirrored, "the mirror")
+                self.check_held_limit(other, "mirrored", producer, consumer)
+
+    def test_the_limit_counts_files_and_outlasts_the_consumer(self):
+        self.topic = "ring"
+        self.bus.busctl("topic", "create", self.topic, "--memory", "4m")
+        producer, views = self.producer(), []
+        for _ in range(2):
+            producer.send(self.topic, bytes(900000))
+        for offset in (0, 0, 1):
+            with self.consumer({"max.held.segments": 1}, zero_copy=True) as consumer:
+                consumer.assign([self.at(offset)])
+                views.append(consumer.poll(TIMEOUT).value())
+        self.assertEqual([isinstance(view.obj, bytes) for view in views], [False, False, True])
+
     def test_views_survive_a_truncation_in_a_cluster(self):
         """One consumer reads in place and one fetches. The leader's log is then cut under them."""
         with cluster.Cluster(3, settings=SETTINGS) as brokers:

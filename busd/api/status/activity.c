@@ -6,6 +6,7 @@
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "metadata/image.h"
 
 #include <stdlib.h>
@@ -168,6 +169,24 @@ activity_unref(struct activity *activity)
     free(activity);
 }
 
+bool
+held_memory_is_worse(const struct held_memory *a, const struct held_memory *b)
+{
+    return a->is_limited != b->is_limited ? a->is_limited : a->bytes > b->bytes;
+}
+
+static void
+record_held(struct activity *activity, struct partition_usage *usage,
+    const struct report_positions_request_reader *reader)
+{
+    /* The bound keeps the sum over the partitions of a topic from overflowing. */
+    usage->held_bytes = min_i64(max_i64(reader->held_bytes, 0), INT64_MAX / SESSION_USAGES_MAX);
+    struct held_memory held = {
+        usage->key.topic_id, usage->key.partition, usage->held_bytes, reader->is_hold_limited};
+    if (held_memory_is_worse(&held, &activity->held))
+        activity->held = held;
+}
+
 int
 handle_report_positions(struct api_request *r)
 {
@@ -180,10 +199,13 @@ handle_report_positions(struct api_request *r)
         if (usage->key.kind == USAGE_REPORTED)
             remove_usage(r->api, activity, usage);
     }
+    activity->held = (struct held_memory){0};
     for (int32_t i = 0; i < request->readers_count && i < SESSION_USAGES_MAX; i++) {
         const struct report_positions_request_reader *reader = &request->readers[i];
         struct partition_usage *usage = get_usage(r,
             image_find_topic(request_cluster(r), reader->topic), reader->partition, USAGE_REPORTED);
+        if (usage)
+            record_held(activity, usage, reader);
         /* Of several consumers of one partition, the slowest matters. */
         if (usage && (usage->position < 0 || reader->position < usage->position)) {
             usage->position = reader->position;

@@ -23,12 +23,21 @@ struct partition_usage {
     struct usage_key {
         struct uuid topic_id;
         int32_t partition;
-        int32_t kind; /* enum usage_kind */
-    } key;            /* hashed as bytes, so it must have no padding */
-    int64_t position; /* of a reader; -1 if unknown */
-    int64_t used_ms;  /* monotonic */
-    bool is_direct;   /* as reported */
+        int32_t kind;   /* enum usage_kind */
+    } key;              /* hashed as bytes, so it must have no padding */
+    int64_t position;   /* of a reader; -1 if unknown */
+    int64_t used_ms;    /* monotonic */
+    int64_t held_bytes; /* of shared memory, that held records keep; as reported */
+    bool is_direct;     /* as reported */
     UT_hash_handle hh;
+};
+
+/** What the held records of a client keep of a partition, as it has reported. */
+struct held_memory {
+    struct uuid topic_id;
+    int32_t partition;
+    int64_t bytes;
+    bool is_limited; /* the client has reached max.held.segments */
 };
 
 /** Exists from the first request after the login until the session closes and no list has it. */
@@ -38,6 +47,7 @@ struct activity {
     char *client_id, *group;        /* owned, and possibly shortened; NULL if unknown */
     int64_t since_ms, fetched_ms;   /* monotonic: the first request, and the last Fetch */
     struct partition_usage *usages; /* owned; hash table */
+    struct held_memory held;        /* the worst of the last report; zeroed if none */
     struct activity *prev, *next;   /* in api.activities, oldest first */
 };
 
@@ -46,6 +56,9 @@ void activity_note_request(const struct api_request *r);
 
 /** Returns the session's usage with this key (borrowed), or NULL. */
 struct partition_usage *activity_find(const struct activity *activity, const struct usage_key *key);
+
+/** Returns true if `a` is at the limit and `b` is not, or else if `a` is larger. */
+bool held_memory_is_worse(const struct held_memory *a, const struct held_memory *b);
 
 /** Forgets a session that closes. */
 void activity_end(struct api *api, struct session *session);

@@ -37,6 +37,7 @@ struct use {
     bool is_writer, is_direct;
     bool is_first; /* of those with its topic and kind */
     struct client_position at;
+    int64_t held_bytes;
 };
 
 /** The connections of one client, the oldest first. */
@@ -85,7 +86,8 @@ collect_usage(
     struct use use = {.topic = image_find_topic_by_id(l->image, &key->topic_id),
         .is_writer = key->kind == USAGE_PRODUCE,
         .is_direct = usage->is_direct,
-        .at = {key->partition, usage->position < 0 ? -1 : usage->position}};
+        .at = {key->partition, usage->position < 0 ? -1 : usage->position},
+        .held_bytes = usage->held_bytes};
     if (!use.topic)
         return 0;
     if (key->kind == USAGE_REPORTED)
@@ -175,8 +177,10 @@ clients_describe_topic(struct client_list *l, struct client_topic *out)
         return -BUS_ERR_NO_MEMORY;
     bool has_positions = !out->is_writer && viewer_sees_offsets(&l->viewer, topic);
     for (size_t i = 0; i < count; i++) {
-        if (i == 0 || uses[i].at.partition != uses[i - 1].at.partition)
+        if (i == 0 || uses[i].at.partition != uses[i - 1].at.partition) {
             out->positions[out->partitions++] = uses[i].at;
+            out->held_bytes += uses[i].held_bytes;
+        }
         has_positions &= uses[i].at.position >= 0;
     }
     if (has_positions)
@@ -223,9 +227,8 @@ copy_text(const struct client_list *l, const char *text)
     return text ? arena_string(l->arena, text, strlen(text)) : "";
 }
 
-/** Returns the name of a local process. Its arguments are left out, since they may be secret. */
-static const char *
-command_of(const struct client_list *l, const struct session *session)
+const char *
+clients_command(struct arena *arena, const struct session *session)
 {
     char path[32], name[64];
     snprintf(path, sizeof path, "/proc/%d/comm", (int)session->pid);
@@ -234,7 +237,7 @@ command_of(const struct client_list *l, const struct session *session)
         return "";
     ssize_t length = read(fd, name, sizeof name);
     close(fd);
-    return length > 0 ? arena_string(l->arena, name, (size_t)length - 1) : "";
+    return length > 0 ? arena_string(arena, name, (size_t)length - 1) : "";
 }
 
 static const char *
@@ -265,7 +268,7 @@ describe_client(struct client_list *l, struct activity *const *activities, size_
     *client = (struct client_info){
         .user = copy_text(l, authorize_principal(l->api, session) + strlen("User:")),
         .client_id = copy_text(l, activities[0]->client_id),
-        .command = command_of(l, session),
+        .command = clients_command(l->arena, session),
         .pid = session->pid > 0 ? session->pid : -1,
         .address = address_of(l, session),
         .node =
@@ -398,6 +401,7 @@ put_topic(struct arena *arena, const struct client_topic *topic,
         .is_direct = topic->is_direct,
         .partitions = topic->partitions,
         .lag = topic->lag,
+        .held_bytes = topic->held_bytes,
         .positions = arena_array(arena, (size_t)count, sizeof *out->positions),
         .positions_count = count};
     for (int32_t i = 0; out->positions && i < count; i++)

@@ -28,6 +28,7 @@ struct client_topic {
     bool is_direct;     /* in shared memory, as opposed to through busd */
     int32_t partitions; /* how many it uses in this way */
     int64_t lag;        /* of a reader: the records after its positions; otherwise or unknown: -1 */
+    int64_t held_bytes; /* of shared memory, that the held records of its process keep */
     /* One for each partition, or NULL. They may be known even if this broker lacks the logs. */
     struct client_position *positions;
 };
@@ -72,6 +73,12 @@ bool clients_next_topic(struct client_list *list);
 
 /** Describes the topic that clients_next_topic() has just found. Returns 0 or NO_MEMORY. */
 int clients_describe_topic(struct client_list *list, struct client_topic *topic);
+
+/**
+ * Returns the name of a session's process in `arena`, "" if it is unknown, or NULL if out of
+ * memory. The arguments are left out, since they may be secret. Blocks: to read /proc.
+ */
+const char *clients_command(struct arena *arena, const struct session *session);
 
 /** Releases what the list holds outside the arena. */
 void clients_end(struct client_list *list);

@@ -3,6 +3,8 @@
  */
 #include "api/request/authorize.h"
 #include "api/request/handlers.h"
+#include "api/status/activity.h"
+#include "api/status/clients.h"
 #include "api/status/health_survey.h"
 #include "base/clock.h"
 #include "base/programs.h"
@@ -43,7 +45,8 @@ check_open_failure(struct survey *s)
             "cannot open %s", failure->reason);
 }
 
-static void
+/** Returns true if the space is low or used up. */
+static bool
 check_space(struct survey *s, bool in_memory)
 {
     const char *path = in_memory ? SHM_DIR_PARENT : s->api->deps.data_dir;
@@ -77,6 +80,36 @@ check_space(struct survey *s, bool in_memory)
     if (is_full || is_low)
         survey_add_problem(s, kind, "%s %s is left%s%s%s", is_full ? "no" : "little", what, figures,
             blocked->count > 0 ? "; partitions that cannot grow: " : "", subjects_text(blocked));
+    return is_full || is_low;
+}
+
+/** Names the client whose held records are at their limit or, if memory is short, keep the most. */
+static void
+check_held_records(struct survey *s, bool lacks_memory)
+{
+    const struct activity *worst = s->api->activities;
+    for (const struct activity *a = worst; a; a = a->next)
+        if (held_memory_is_worse(&a->held, &worst->held))
+            worst = a;
+    if (!worst || worst->held.bytes == 0 || !(worst->held.is_limited || lacks_memory))
+        return;
+    const struct topic_image *topic = image_find_topic_by_id(s->image, &worst->held.topic_id);
+    if (!topic || !viewer_sees_topic(&s->viewer, topic))
+        return;
+    char process[96] = "a client";
+    if (viewer_may_describe(&s->viewer, ACL_CLUSTER, ACL_CLUSTER_NAME, false)) {
+        const char *command = clients_command(s->arena, worst->session);
+        snprintf(process, sizeof process, "pid %d (%s)", (int)worst->session->pid,
+            command && *command ? command : "unknown");
+    }
+    survey_add_problem(s,
+        health_warning("held_records",
+            "have the program copy the records that it keeps for long, or raise its "
+            "max.held.segments if there is enough memory; see HELD_BYTES in '" BUSCTL
+            " client list'"),
+        "the held records of %s keep %lld MiB of %s-%d in shared memory%s", process,
+        (long long)((worst->held.bytes + MIB - 1) / MIB), topic->name, worst->held.partition,
+        worst->held.is_limited ? ", and it can hold no more in place" : "");
 }
 
 static void
@@ -153,7 +186,7 @@ void
 health_check_resources(struct survey *s)
 {
     check_space(s, false);
-    check_space(s, true);
+    check_held_records(s, check_space(s, true));
     check_open_failure(s);
     if (!s->report->is_partial) {
         check_daemon(s);

@@ -335,11 +335,12 @@ function allClients() {
       merged.command ||= client.command;
       merged.group ||= client.group;
       merged.connected_ms = Math.max(merged.connected_ms, client.connected_ms);
-      for (const { name, writes, direct, lag } of client.topics) {
+      for (const { name, writes, direct, lag, held_bytes: held } of client.topics) {
         const use = `${writes} ${name}`;
         if (!merged.uses.has(use)) merged.uses.set(use, { name, writes, lag: 0, brokers: [] });
         const topic = merged.uses.get(use);
         topic.lag += Math.max(0, lag);
+        if (held > 0) topic.held = held;
         if (direct) topic.isDirect = true;
         else topic.brokers.push(broker.id);
       }
@@ -350,11 +351,11 @@ function allClients() {
     .sort((a, b) => compare(a.client_id, b.client_id));
 }
 
-function clientTopic({ name, writes, isDirect, brokers, lag }) {
+function clientTopic({ name, writes, isDirect, brokers, lag, held }) {
   const via = model.brokers.length > 1 ? `via broker ${brokers.join(", ")}` : "via busd";
   return h("div.list", h("span", muted(writes ? "writes " : "reads "), link("topic", name)),
     isDirect && badge("direct", "accent"), brokers.length > 0 && badge(via),
-    lag > 0 && muted(`${count(lag)} behind`));
+    lag > 0 && muted(`${count(lag)} behind`), held > 0 && muted(`holds ${bytes(held)}`));
 }
 
 export function clientsPage() {

@@ -12,6 +12,7 @@ from group_member import Member, poll_until
 
 SETTINGS = {"listeners": "127.0.0.1:0", "socket.mode": "0666"}
 USER = pwd.getpwuid(os.geteuid()).pw_name
+TOPIC_FIELDS = ("topic", "access", "path", "partitions", "lag")
 
 
 def clients(bus, nobody=False):
@@ -27,8 +28,8 @@ def expect(bus, identity, *topics, nobody=False):
 
     def find():
         found = [c for c in clients(bus, nobody) if identity.items() <= c.items()]
-        matches = len(found) == 1 and [tuple(t.values()) for t in found[0]["topics"]] == [*topics]
-        return found[0] if matches else None
+        uses = [[tuple(t[key] for key in TOPIC_FIELDS) for t in c["topics"]] for c in found]
+        return found[0] if uses == [[*topics]] else None
 
     return harness.until(find, f"{identity} {topics}", detail=lambda: str(clients(bus, nobody)))
 
@@ -51,7 +52,7 @@ def direct_reader(bus):
     expect(bus, identity, ("t", "read", "direct", 1, 3))
     rows = [line.split() for line in bus.busctl("client", "list").stdout.splitlines()]
     row = ["1", USER, str(identity["pid"]), "member", "-", "reader", "-", "t", "read", "direct"]
-    assert row + ["1", "3"] in rows, rows
+    assert row + ["1", "3", "0"] in rows, rows
 
     bus.kill()
     bus.start()

@@ -36,6 +36,7 @@ put_topic(struct out *out, const struct bus_client_topic *topic)
     out_text(out, "path", !topic ? NULL : topic->is_direct ? "direct" : "busd");
     out_offset(out, "partitions", topic ? topic->partitions : -1);
     out_offset(out, "lag", topic ? topic->lag : -1);
+    out_offset(out, "held_bytes", topic && !topic->is_writer ? topic->held_bytes : -1);
 }
 
 static void

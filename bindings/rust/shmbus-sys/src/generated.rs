@@ -340,7 +340,8 @@ pub struct bus_client_topic {
     pub partitions: i32,
     pub is_writer: bool,
     pub is_direct: bool,
-    pub reserved: [u64; 4],
+    pub held_bytes: i64,
+    pub reserved: [u64; 3],
 }
 zero_default!(bus_client_topic);
 
