@@ -16,6 +16,13 @@ AC_SUBST([LIBBUS_VERSION_INFO], [0:0:0])
 # ---- tools -----------------------------------------------------------------------------------
 
 AC_PROG_CC
+AC_MSG_CHECKING([whether pointers have 64 bits])
+AC_COMPILE_IFELSE([AC_LANG_SOURCE([[_Static_assert(__SIZEOF_POINTER__ == 8, "");]])],
+    [AC_MSG_RESULT([yes])],
+    [AC_MSG_RESULT([no])
+     AC_MSG_ERROR([shmbus needs a 64-bit system, because it maps gigabytes of each partition and
+shares 64-bit atomics between processes: build for amd64 or arm64, on a Raspberry Pi with the
+64-bit edition of its OS. A 32-bit program can use a Kafka client instead of libbus.])])
 m4_ifdef([AM_PROG_AR], [AM_PROG_AR])
 AC_PROG_SED
 AC_PATH_PROG([BASH], [bash])

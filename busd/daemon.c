@@ -121,7 +121,9 @@ static int
 start_process(struct daemon *d)
 {
     signal(SIGPIPE, SIG_IGN);
-    int rc = environment_raise_limits();
+    int rc = environment_check_kernel();
+    if (rc == 0)
+        rc = environment_raise_limits();
     if (rc == 0)
         d->inherited_fds = environment_count_fds_in_flight();
     return rc;

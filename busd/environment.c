@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Start-up checks of the process limits and the file systems. Features that have a fallback, such
- * as hard links, the flags of renameat2() and futex_waitv(), are not checked.
+ * Start-up checks of the kernel, the process limits and the file systems. Features that have a
+ * fallback, such as hard links, the flags of renameat2() and futex_waitv(), are not checked.
  */
 #include "environment.h"
 
@@ -15,15 +15,99 @@
 #include <fcntl.h>
 #include <inttypes.h>
 #include <string.h>
+#include <sys/eventfd.h>
 #include <sys/mman.h>
+#include <sys/random.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
+#include <sys/uio.h>
+#include <sys/utsname.h>
 #include <unistd.h>
 
 enum {
     OPEN_FILES_MIN = 64, /* busd's own, and those of a few partitions and clients */
     PROBE_BYTES = 4096,
 };
+
+/** Returns true for the errors with which file systems and seccomp filters refuse an operation. */
+static bool
+is_refusal(int error)
+{
+    return error == EOPNOTSUPP || error == ENOSYS || error == EINVAL || error == ENODEV ||
+           error == EPERM || error == EACCES || error == EROFS;
+}
+
+/* ---- the kernel ------------------------------------------------------------------------------ */
+
+/* Each probe returns 0 or an errno. */
+
+static int
+probe_eventfd(void)
+{
+    uint64_t count;
+    int fd = eventfd(1, EFD_CLOEXEC);
+    if (fd < 0)
+        return errno;
+    int error =
+        preadv2(fd, &(struct iovec){&count, sizeof count}, 1, -1, RWF_NOWAIT) < 0 ? errno : 0;
+    close(fd);
+    return error;
+}
+
+static int
+probe_memfd(void)
+{
+    int fd = memfd_create("shmbus-probe", MFD_CLOEXEC | MFD_ALLOW_SEALING);
+    if (fd < 0)
+        return errno;
+    int error = fcntl(fd, F_ADD_SEALS, F_SEAL_FUTURE_WRITE) < 0 ? errno : 0;
+    close(fd);
+    return error;
+}
+
+static int
+probe_statx(void)
+{
+    struct statx status;
+    return statx(AT_FDCWD, "/", 0, STATX_INO, &status) < 0 ? errno : 0;
+}
+
+static int
+probe_getrandom(void)
+{
+    char byte;
+    return getrandom(&byte, 1, GRND_NONBLOCK) < 0 ? errno : 0;
+}
+
+/*
+ * Features are tried instead of comparing versions, which says nothing about a sandbox. The first
+ * one is the newest. The same release made syncfs() report errors, which cannot be tried.
+ */
+int
+environment_check_kernel(void)
+{
+    static const struct {
+        int (*probe)(void);
+        const char *name;
+    } features[] = {
+        {probe_eventfd, "preadv2() with RWF_NOWAIT on an eventfd"},
+        {probe_memfd, "memfd_create() with F_SEAL_FUTURE_WRITE"},
+        {probe_statx, "statx()"},
+        {probe_getrandom, "getrandom()"},
+    };
+    for (size_t i = 0; i < sizeof features / sizeof features[0]; i++) {
+        int error = features[i].probe();
+        struct utsname system;
+        if (is_refusal(error))
+            return err_hint(err_sys(error, "cannot use %s", features[i].name),
+                "busd needs Linux 5.8 or later, and this is %s; upgrade the kernel, or allow the "
+                "call in the seccomp filter of the container or the service",
+                uname(&system) == 0 ? system.release : "unknown");
+    }
+    if (access("/proc/self/fd", F_OK) < 0)
+        return err_hint(err_sys(errno, "cannot access /proc/self/fd"), "mount /proc");
+    return 0;
+}
 
 /* ---- resource limits ------------------------------------------------------------------------- */
 
@@ -95,14 +179,6 @@ environment_count_fds_in_flight(void)
 
 /* ---- file systems ---------------------------------------------------------------------------- */
 
-/** Returns true for the errors with which file systems and seccomp filters refuse an operation. */
-static bool
-is_refusal(int error)
-{
-    return error == EOPNOTSUPP || error == ENOSYS || error == EINVAL || error == ENODEV ||
-           error == EPERM || error == EACCES || error == EROFS;
-}
-
 /** Maps the active segment and the spare of one partition. */
 static int
 probe_mapping(int fd, size_t segment_bytes)
@@ -172,11 +248,6 @@ probe_dir(const char *path, const char *name, size_t segment_bytes, const char *
 int
 environment_check(const char *data_dir, const char *shm_dir, int64_t segment_bytes)
 {
-    int fd = memfd_create("shmbus-probe", MFD_CLOEXEC);
-    if (fd < 0 && is_refusal(errno))
-        return err_hint(err_sys(errno, "cannot call memfd_create()"), "allow it in the sandbox");
-    if (fd >= 0)
-        close(fd);
     int rc = probe_dir(data_dir, data_dir, (size_t)segment_bytes,
         "choose a directory on ext4, XFS, Btrfs or tmpfs with --data");
     return rc < 0 ? rc

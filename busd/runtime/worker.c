@@ -10,6 +10,7 @@
 #include "base/trace.h"
 #include "process/thread.h"
 
+#include <errno.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdbool.h>

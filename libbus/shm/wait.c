@@ -21,6 +21,14 @@
 #define SYS_futex_waitv 449
 #endif
 
+#ifndef FUTEX_32 /* the headers are older than Linux 5.16 */
+#define FUTEX_32 2
+struct futex_waitv {
+    uint64_t val, uaddr;
+    uint32_t flags, reserved;
+};
+#endif
+
 enum { FALLBACK_POLL_MS = 2 }; /* used if futex_waitv is unavailable or a doorbell is lost */
 enum { DOORBELL_WAKING = 2 };  /* readers store 1 */
 

@@ -19,6 +19,8 @@ mapfile -t tests < <(files 'tests/*.c' 'tests/*.h' 'tests/*.py' 'tests/*.sh' 'bi
 calls='sprintf|vsprintf|strcpy|stpcpy|strcat|strncat|strncpy|atoi|atol|atoll|atof|strtok|gets|alloca'
 report "a banned call (use snprintf, memcpy, strtol, strsep or malloc instead)" \
     "$(grep -nE "\b($calls)[[:space:]]*\(" "${code[@]}" || true)"
+report "faccessat() fails with EPERM in older containers (use access or fstatat instead)" \
+    "$(grep -nE '\bfaccessat[[:space:]]*\(' "${code[@]}" || true)"
 report "a typedef of a struct, union or enum" \
     "$(grep -nE '^[[:space:]]*typedef[[:space:]]+(struct|union|enum)\b' "${code[@]}" || true)"
 report "unfinished work: finish it, or file an issue" \

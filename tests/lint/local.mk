@@ -11,6 +11,7 @@ LINTS = \
 	tests/lint/length.sh \
 	tests/lint/man.sh \
 	tests/lint/optional.sh \
+	tests/lint/platform.sh \
 	tests/lint/symbols.sh
 TESTS += $(LINTS)
 

@@ -13,6 +13,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 enum {
@@ -81,7 +82,8 @@ bool
 grants_exist(const struct shm_dir *dir, struct grants_key key)
 {
     char name[NAME_BYTES];
-    return faccessat(dir->fd, format_name(key, name), F_OK, 0) == 0 || errno != ENOENT;
+    struct stat status;
+    return fstatat(dir->fd, format_name(key, name), &status, 0) == 0 || errno != ENOENT;
 }
 
 struct iteration {
@@ -123,7 +125,8 @@ grants_for_each(const struct shm_dir *dir,
     bool (*visit)(void *context, struct grants_key key, const struct grant *grant), void *context)
 {
     struct iteration iteration = {.visit = visit, .context = context};
-    if (faccessat(dir->fd, ".", F_OK, 0) < 0 && (errno == ENOTDIR || errno == ENOENT))
+    struct stat status;
+    if (fstatat(dir->fd, ".", &status, 0) < 0 && (errno == ENOTDIR || errno == ENOENT))
         return 0; /* there is no shm directory */
     int rc = files_for_each(dir->path, visit_file, &iteration);
     return rc < 0 ? rc : iteration.rc;

@@ -131,7 +131,8 @@ remove_if_unused(void *context, int dir_fd, const char *name)
     if (!has_suffix(name, ".ctl") || !generation)
         return 0;
     snprintf(other, sizeof other, "%.*s.grants", (int)(generation - name), name);
-    if (faccessat(dir_fd, other, F_OK, 0) == 0 || files_in_use(dir_fd, name) ||
+    struct stat status;
+    if (fstatat(dir_fd, other, &status, 0) == 0 || files_in_use(dir_fd, name) ||
         records_failed_flush(dir_fd, name))
         return 0;
     snprintf(other, sizeof other, "%.*s.bell", (int)(strlen(name) - strlen(".ctl")), name);

@@ -9,38 +9,46 @@ import platform
 import resource
 import struct
 import subprocess
+import sys
 
 import harness
 import tap
 
 # The numbers of system calls on x86_64 and aarch64.
 CALLS = {
+    "clone3": (435, 435),
     "fallocate": (285, 47),
     "fcntl": (72, 25),
     "flock": (73, 32),
     "futex_waitv": (449, 449),
     "get_robust_list": (274, 100),
+    "getrandom": (318, 278),
+    "ioprio_set": (251, 30),
     "linkat": (265, 37),
     "madvise": (28, 233),
+    "membarrier": (324, 283),
     "memfd_create": (319, 279),
+    "preadv2": (327, 286),
     "renameat2": (316, 276),
     "sched_setattr": (314, 274),
     "statx": (332, 291),
     "sync_file_range": (277, 84),
 }
-F_SETLEASE, PUNCH_HOLE, RENAME_NOREPLACE = 1024, 3, 1
+# The calls from Linux 5.1 on, except clone3(), which are numbered alike on all machines.
+RECENT_CALLS = [*range(424, 435), *range(436, 480)]
+F_SETLEASE, F_ADD_SEALS, PUNCH_HOLE, RENAME_NOREPLACE = 1024, 1033, 3, 1
 LOAD, JUMP_IF_EQUAL, RETURN = 0x20, 0x15, 0x06
 PR_SET_SECCOMP, PR_SET_NO_NEW_PRIVS = 22, 38
 
 
 def refusing(*rules):
-    """Returns a preexec_fn under which system calls fail. A rule is the name of a call and an
-    errno, optionally followed by the index and the value of an argument."""
+    """Returns a preexec_fn under which system calls fail. A rule is the name or number of a
+    call and an errno, optionally followed by the index and the value of an argument."""
     if platform.machine() not in ("x86_64", "aarch64"):
         raise tap.Skip("the numbers of this machine's system calls are unknown")
     program = []
     for name, error, *argument in rules:
-        number = CALLS[name][platform.machine() == "aarch64"]
+        number = CALLS[name][platform.machine() == "aarch64"] if name in CALLS else int(name)
         program += [(LOAD, 0, 0, 0), (JUMP_IF_EQUAL, 0, 3 if argument else 1, number)]
         if argument:
             program += [(LOAD, 0, 0, 16 + 8 * argument[0]), (JUMP_IF_EQUAL, 0, 1, argument[1])]
@@ -102,13 +110,47 @@ def required_features(bus):
         (("fallocate", errno.EOPNOTSUPP), ("cannot preallocate", str(bus.data), "--data")),
         (("fallocate", errno.EOPNOTSUPP, 1, PUNCH_HOLE), ("cannot punch holes",)),
         (("flock", errno.ENOLCK), ("flock()",)),
-        (("memfd_create", errno.EPERM), ("memfd_create()",)),
     ):
         expect_refusal(bus, *words, preexec=refusing(rule))
     no_mapping = bus.environment(fault="before:mmap@/data/probe:1+:EACCES")
     expect_refusal(bus, "cannot map a file for shared writing", env=no_mapping)
     (bus.data / "PROBE").symlink_to("probe")
     expect_refusal(bus, "not case-sensitive")
+
+
+def required_calls(bus):
+    for rule, *words in (
+        (("preadv2", errno.EOPNOTSUPP), "RWF_NOWAIT", "Linux 5.8", platform.release()),
+        (("preadv2", errno.ENOSYS), "RWF_NOWAIT", "Linux 5.8"),
+        (("fcntl", errno.EINVAL, 1, F_ADD_SEALS), "F_SEAL_FUTURE_WRITE", "Linux 5.8"),
+        (("memfd_create", errno.EPERM), "memfd_create()", "seccomp"),
+        (("statx", errno.EPERM), "statx()", "seccomp"),
+        (("getrandom", errno.EPERM), "getrandom()", "seccomp"),
+        *[(("clone3", errno.EPERM), "clone3()", "seccomp")] * uses_clone3(),
+    ):
+        expect_refusal(bus, *words, preexec=refusing(rule))
+
+
+def uses_clone3():
+    """Returns true if the C library starts threads with clone3() on this machine."""
+    code = "import threading; threading.Thread().start()"
+    preexec = refusing(("clone3", errno.EPERM))
+    done = subprocess.run([sys.executable, "-c", code], preexec_fn=preexec, capture_output=True)
+    return done.returncode != 0
+
+
+def container_filters(bus):
+    """A filter rejects the calls that are newer than it. Old runtimes did so with EPERM."""
+    optional = ("get_robust_list", "ioprio_set", "membarrier", "sched_setattr")
+    rules = [(name, errno.EPERM) for name in (*optional, *RECENT_CALLS)]
+    preexec = refusing(*rules, ("clone3", errno.ENOSYS))
+    expect_working(bus, preexec)
+    bus.start(preexec=preexec)
+    bus.busctl("topic", "create", "m", "--memory", "4m")
+    path = bus.directory / "input"
+    path.write_text("".join(f"{i:01000}\n" for i in range(10000)))
+    bus.busctl("produce", "-X", "exclusive=true", "m", path, preexec=preexec)
+    assert bus.busctl("consume", "-e", "m", preexec=preexec).stdout.endswith("09999\n")
 
 
 def optional_features(bus):
@@ -164,6 +206,8 @@ def large_pages(bus):
 for title, function in (
     ("a file system without a required feature is rejected", required_features),
     ("the other features of file systems and kernels have fallbacks", optional_features),
+    ("a kernel or a sandbox without a required call is rejected", required_calls),
+    ("no recent system call is needed, in whatever way a sandbox rejects it", container_filters),
     ("low resource limits are raised or rejected", low_limits),
     ("read-only and unsuitable mounts are rejected, but not a tiny /dev/shm", mounts),
     ("LMDB files with pages of 16 and 32 KiB", large_pages),

@@ -168,7 +168,7 @@ check_path(struct ctl *ctl, struct produce *produce, const char *path)
     struct stat status;
     produce->path = is_stdin ? "standard input" : path;
     if (is_stdin ? fstat(STDIN_FILENO, &status) < 0
-                 : stat(path, &status) < 0 || faccessat(AT_FDCWD, path, R_OK, AT_EACCESS) < 0)
+                 : stat(path, &status) < 0 || access(path, R_OK) < 0)
         return ctl_fail(
             ctl, "cannot open %s: %s; nothing was sent", produce->path, strerror(errno));
     if (S_ISDIR(status.st_mode))
