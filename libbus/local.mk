@@ -52,6 +52,8 @@ libbase_la_SOURCES = \
 libbase_la_SOURCES += \
 	libbus/text/base64.c \
 	libbus/text/base64.h \
+	libbus/text/memory_topic.c \
+	libbus/text/memory_topic.h \
 	libbus/text/topic_pattern.c \
 	libbus/text/topic_pattern.h \
 	libbus/text/units.c \

@@ -28,8 +28,6 @@ libbusctl_la_SOURCES += \
 	tools/busctl/cli/context.h \
 	tools/busctl/cli/interrupt.c \
 	tools/busctl/cli/interrupt.h \
-	tools/busctl/cli/memory_topic.c \
-	tools/busctl/cli/memory_topic.h \
 	tools/busctl/cli/moves.c \
 	tools/busctl/cli/moves.h \
 	tools/busctl/cli/number.c \

@@ -39,8 +39,7 @@ try {
     std::uint64_t count = argc > 1 ? std::stoul(argv[1]) : 100;
     shmbus::Bus bus;
     // The topic keeps the last few seconds, and never touches the disk.
-    shmbus::Admin(bus).ensure_topic("frames",
-        {.partitions = 1, .settings = {{"storage.type", "memory"}, {"retention.bytes", "32m"}}});
+    shmbus::Admin(bus).ensure_topic("frames", {.partitions = 1, .memory_bytes = 48 << 20});
     shmbus::Producer producer(bus, {{"acks", "1"}});
     shmbus::Topic topic = producer.topic("frames");
     for (std::uint64_t number = 0; number < count; std::this_thread::sleep_for(33ms))

@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "client/bus.h"
 #include "client/metadata.h"
+#include "text/memory_topic.h"
 
 #include <bus/admin.h>
 #include <stdlib.h>
@@ -41,6 +42,43 @@ bus_topic_create(struct bus *bus, const char *topic, int32_t partitions,
     return bus_topic_create_replicated(bus, topic, partitions, 0, settings, setting_count);
 }
 
+static bool
+has_setting(const struct bus_setting *settings, size_t count, const char *name)
+{
+    for (size_t i = 0; i < count; i++)
+        if (settings[i].name && strcmp(settings[i].name, name) == 0)
+            return true;
+    return false;
+}
+
+/*
+ * Fills `configs`, and expands BUS_SETTING_MEMORY with strings in `memory`. Returns the number of
+ * entries, at most count + MEMORY_TOPIC_SETTINGS, or an error.
+ */
+static int
+convert_settings(const struct bus_setting *settings, size_t count, struct memory_topic *memory,
+    struct create_topics_request_topic_config *configs)
+{
+    int used = 0;
+    const char *size = NULL;
+    for (size_t i = 0; i < count; i++)
+        if (has_setting(&settings[i], 1, BUS_SETTING_MEMORY))
+            size = settings[i].value;
+        else
+            configs[used++] = (struct create_topics_request_topic_config){
+                .name = settings[i].name, .value = settings[i].value};
+    if (!size)
+        return used;
+    int rc = memory_topic_init(memory, size);
+    if (rc < 0)
+        return rc;
+    for (size_t i = 0; i < MEMORY_TOPIC_SETTINGS; i++)
+        if (!has_setting(settings, count, memory->settings[i].name))
+            configs[used++] = (struct create_topics_request_topic_config){
+                .name = memory->settings[i].name, .value = memory->settings[i].value};
+    return used;
+}
+
 /* Sets *is_as_requested if the topic already exists with these counts and settings. */
 static int
 create_topic(struct bus *bus, const char *topic, int32_t partitions, int32_t replication_factor,
@@ -50,18 +88,21 @@ create_topic(struct bus *bus, const char *topic, int32_t partitions, int32_t rep
         return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
             "topic %.100s: invalid replication factor %d: use 1 to 7, or 0 for the default", topic,
             replication_factor);
-    struct create_topics_request_topic_config *configs = calloc(setting_count + 1, sizeof *configs);
+    struct create_topics_request_topic_config *configs = calloc(setting_count + MEMORY_TOPIC_SETTINGS, sizeof *configs);
     if (!configs)
         return err_no_memory();
-    for (size_t i = 0; i < setting_count; i++)
-        configs[i] = (struct create_topics_request_topic_config){
-            .name = settings[i].name, .value = settings[i].value};
+    struct memory_topic memory;
+    int config_count = convert_settings(settings, setting_count, &memory, configs);
+    if (config_count < 0) {
+        free(configs);
+        return err_prefix(config_count, "topic %.100s", topic);
+    }
     struct create_topics_request_topic requested = {.name = topic,
         .num_partitions = partitions,
         .replication_factor =
             (int16_t)(replication_factor ? replication_factor : REPLICATION_DEFAULT),
         .configs = configs,
-        .configs_count = (int32_t)setting_count};
+        .configs_count = config_count};
     struct create_topics_request request = {
         .topics = &requested, .topics_count = 1, .timeout_ms = timeout_of(bus)};
     struct conn_response *response;

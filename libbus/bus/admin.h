@@ -30,6 +30,15 @@ struct bus_setting {
 };
 
 /**
+ * A preset that the functions that create a topic accept as a setting, like busctl's --memory. With
+ * a value such as "64m" (at least "4m"), each partition keeps only its newest records, in at most
+ * that much memory, and a record may have almost a quarter of that size. libbus replaces it with
+ * `storage.type`, `cleanup.policy`, `retention.bytes`, `segment.bytes` and `max.message.bytes`,
+ * except those that the call sets itself.
+ */
+#define BUS_SETTING_MEMORY "memory.bytes"
+
+/**
  * Creates a topic with the given settings. `partitions` is 1 to 10000, or -1 for busd's
  * num.partitions. Fails with TOPIC_ALREADY_EXISTS, INVALID_TOPIC_EXCEPTION, INVALID_PARTITIONS or
  * INVALID_CONFIG. The topic gets the default number of replicas.

@@ -116,14 +116,19 @@ class AdminClient:
         replication_factor: int = 0,
         config: Mapping[str, object] | None = None,
         *,
+        memory_bytes: int | str | None = None,
         exist_ok: bool = False,
     ) -> None:
         """Creates a topic. The numbers of partitions and replicas default to busd's settings.
 
+        `memory_bytes`, such as "64m", makes a memory topic like busctl's --memory: each partition
+        keeps its newest records in at most that much memory, and a record may have almost a quarter
+        of that size.
+
         Raises TOPIC_ALREADY_EXISTS, unless `exist_ok` is set and the existing topic has the given
         numbers and settings.
         """
-        settings = _settings(config or {})
+        settings = _settings({"memory.bytes": memory_bytes, **(config or {})})
         self._call(_native.create_topic, topic, partitions, replication_factor, settings, exist_ok)
 
     def delete_topic(self, topic: str) -> None:

@@ -60,9 +60,9 @@ class BusTest(unittest.TestCase):
     def config(cls, settings=None):
         return {"socket.path": cls.bus.socket, **(settings or {})}
 
-    def create_topic(self, partitions=1, config=None):
+    def create_topic(self, partitions=1, **options):
         name = f"topic{next(_numbers)}"
-        self.admin.create_topic(name, partitions, config=config)
+        self.admin.create_topic(name, partitions, **options)
         return name
 
     def producer(self, settings=None):

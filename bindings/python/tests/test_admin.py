@@ -63,3 +63,18 @@ class AdminTest(BusTest):
             self.assertRaises(TypeError, admin.alter_topic, self.topic, {1: 1})
         with self.raises("WRONG_STATE", "closed"):
             admin.list_topics()
+
+    def test_the_memory_preset_is_that_of_busctl(self):
+        self.bus.busctl("topic", "create", "reference", "--memory", "32m")
+        expected = self.admin.topic_config("reference")
+        self.assertEqual(expected["storage.type"], "memory")
+        self.assertEqual(expected["max.message.bytes"], str(8 << 20))
+        for size in ("32m", 32 << 20):
+            topic = self.create_topic(memory_bytes=size)
+            self.assertEqual(self.admin.topic_config(topic), expected)
+        self.admin.create_topic("reference", memory_bytes="32m", exist_ok=True)
+        topic = self.create_topic(memory_bytes="32m", config={"max.message.bytes": 1000})
+        self.assertEqual(self.admin.topic_config(topic), {**expected, "max.message.bytes": "1000"})
+        for size in ("much", 0, (4 << 20) - 1):
+            with self.raises("INVALID_CONFIG", "memory.bytes .* at least 4m"):
+                self.create_topic(memory_bytes=size)

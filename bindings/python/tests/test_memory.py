@@ -197,9 +197,7 @@ class LoanTest(BusTest):
     def test_large_loans_cause_no_page_faults_after_a_lap(self):
         if tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) < (5, 13):
             self.skipTest("the kernel cannot move the page tables of a shared mapping")
-        config = {"storage.type": "memory", "retention.bytes": 8 << 20}
-        config["segment.bytes"] = config["max.message.bytes"] = 4 << 20
-        self.topic = self.create_topic(config=config)
+        self.topic = self.create_topic(memory_bytes="16m")
         producer, frame, faults = self.producer(), b"f" * (1 << 20), []
         for _ in range(3):
             before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt

@@ -234,16 +234,16 @@ bench_topic_open(struct bench *bench, const char *purpose, struct bench_topic *t
         return CTL_OK;
     }
     snprintf(topic->name, sizeof topic->name, "busctl-bench-%s-%ld", purpose, (long)getpid());
-    struct memory_topic memory = {.bytes = bench->memory_bytes};
     struct opt_settings settings = {0};
     if (!ARRAY_RESERVE(settings.items, settings.capacity, bench->settings.count + 1))
         return ctl_no_memory(bench->ctl);
     for (; settings.count < bench->settings.count; settings.count++)
         settings.items[settings.count] = bench->settings.items[settings.count];
-    int code =
-        memory.bytes > 0 ? memory_topic_add_settings(bench->ctl, &memory, &settings) : CTL_OK;
-    if (code == CTL_OK)
-        code = create_topic(bench, topic->name, &settings);
+    char memory[24];
+    snprintf(memory, sizeof memory, "%lld", (long long)bench->memory_bytes);
+    if (bench->memory_bytes > 0)
+        settings.items[settings.count++] = (struct bus_setting){BUS_SETTING_MEMORY, memory};
+    int code = create_topic(bench, topic->name, &settings);
     topic->is_temporary = code == CTL_OK;
     opts_settings_fini(&settings);
     return code;

@@ -6,7 +6,8 @@
 
 #include "busctl/bench/workers.h"
 #include "busctl/cli/command.h"
-#include "busctl/cli/memory_topic.h"
+#include "busctl/cli/opt.h"
+#include "text/memory_topic.h"
 
 enum {
     BENCH_RUNS_MAX = 99,

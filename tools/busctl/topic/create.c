@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * `topic create`: creates topics.
  */
+#include "base/array.h"
 #include "busctl/cli/command.h"
-#include "busctl/cli/memory_topic.h"
+#include "text/memory_topic.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -14,7 +15,6 @@ struct create_args {
     bool if_not_exists;
     int64_t partitions;
     int64_t replication_factor; /* 0: the default */
-    struct memory_topic memory;
 };
 
 static const struct opt_def options[] = {
@@ -43,6 +43,19 @@ static const char *const examples[] = {
 };
 
 static int
+parse_memory(struct opts *opts, struct opt_settings *list)
+{
+    int64_t bytes;
+    int code = opts_quantity(opts, "--memory", "bytes", MEMORY_TOPIC_BYTES_MIN, INT64_MAX, &bytes);
+    if (code != CTL_OK)
+        return code;
+    if (!ARRAY_RESERVE(list->items, list->capacity, list->count + 1))
+        return ctl_no_memory(opts->ctl);
+    list->items[list->count++] = (struct bus_setting){BUS_SETTING_MEMORY, opts->value};
+    return CTL_OK;
+}
+
+static int
 parse(struct opts *opts, struct create_args *args)
 {
     int code = CTL_OK;
@@ -54,15 +67,12 @@ parse(struct opts *opts, struct create_args *args)
         else if (key == 'r')
             code = opts_number(opts, "-r", 1, REPLICAS_MAX, &args->replication_factor);
         else if (key == 'm')
-            code = opts_quantity(
-                opts, "--memory", "bytes", MEMORY_TOPIC_BYTES_MIN, INT64_MAX, &args->memory.bytes);
+            code = parse_memory(opts, &args->settings);
         else if (key == OPT_IF_NOT_EXISTS)
             args->if_not_exists = true;
         else
             code = opts_setting(opts, (char *)opts->value, false, &args->settings);
     }
-    if (code == CTL_OK && args->memory.bytes > 0)
-        code = memory_topic_add_settings(opts->ctl, &args->memory, &args->settings);
     return code != CTL_OK ? code : opts_expect(opts, 1, -1, "topic name");
 }
 

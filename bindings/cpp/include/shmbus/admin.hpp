@@ -13,6 +13,7 @@ namespace shmbus {
 struct TopicOptions {
     std::int32_t partitions = -1;        ///< 1 to 10000, or -1 for busd's default.
     std::int32_t replication_factor = 0; ///< 1 to 7, or 0 for busd's default.
+    std::uint64_t memory_bytes = 0; ///< Unless 0, a memory topic; see BUS_SETTING_MEMORY.
     Config settings{};                   ///< Such as `{{"cleanup.policy", "compact"}}`.
 };
 
@@ -232,6 +233,9 @@ private:
     {
         detail::Call call;
         std::vector<bus_setting> settings;
+        std::string memory = std::to_string(options.memory_bytes);
+        if (options.memory_bytes > 0)
+            settings.push_back({BUS_SETTING_MEMORY, memory.c_str()});
         for (const auto &[name, value] : options.settings.entries())
             settings.push_back({detail::c_str(name), detail::c_str(value)});
         return detail::check(create(raw(), detail::c_str(topic), options.partitions,

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Generated from the headers of libbus by generate.py. Do not edit.
 
+pub const BUS_SETTING_MEMORY: &[u8] = b"memory.bytes\0";
 pub const BUS_TOKENS_MAX: c_int = 64;
 pub const BUS_ALL_TOKENS: c_int = -1;
 pub const BUS_SETTING_DEFAULT: bus_setting_source = 0;

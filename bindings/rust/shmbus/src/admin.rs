@@ -17,6 +17,9 @@ pub struct TopicOptions {
     pub partitions: Option<i32>,
     /// 1 to 7, or `None` for busd's default.
     pub replication_factor: Option<i32>,
+    /// Makes a memory topic, like busctl's `--memory`: each partition keeps its newest records in
+    /// at most this much memory, at least 4 MiB. A record may have almost a quarter of that size.
+    pub memory_bytes: Option<u64>,
     /// Topic settings, such as `cleanup.policy`.
     pub settings: Config,
 }
@@ -150,7 +153,11 @@ impl Admin {
     fn create(&self, topic: &str, options: &TopicOptions, may_exist: bool) -> Result<bool> {
         let mut strings = Strings::default();
         let settings = options.settings.0.iter().map(|(name, value)| (&**name, Some(&**value)));
-        let settings = strings.add_settings(settings)?;
+        let mut settings = strings.add_settings(settings)?;
+        if let Some(bytes) = options.memory_bytes {
+            let name = sys::BUS_SETTING_MEMORY.as_ptr().cast();
+            settings.push(sys::bus_setting { name, value: strings.add(&bytes.to_string())? });
+        }
         let create =
             if may_exist { sys::bus_topic_ensure } else { sys::bus_topic_create_replicated };
         let rc = unsafe {

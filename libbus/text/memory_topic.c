@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Derives the settings of a memory topic from its bound.
  */
-#include "busctl/cli/memory_topic.h"
+#include "text/memory_topic.h"
 
-#include "base/array.h"
+#include "base/err.h"
+#include "text/units.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -21,30 +22,24 @@ memory_topic_segment_bytes(int64_t bytes)
 }
 
 int
-memory_topic_add_settings(
-    const struct ctl *ctl, struct memory_topic *memory, struct opt_settings *list)
+memory_topic_init(struct memory_topic *memory, const char *size)
 {
-    int64_t segment = memory_topic_segment_bytes(memory->bytes);
+    int64_t bytes;
+    if (!units_parse(size, "bytes", &bytes) || bytes < MEMORY_TOPIC_BYTES_MIN)
+        return err_set(BUS_ERR_INVALID_CONFIG, "invalid %s '%.40s': expected a size of at least %dm",
+            BUS_SETTING_MEMORY, size, MEMORY_TOPIC_BYTES_MIN >> 20);
+    int64_t segment = memory_topic_segment_bytes(bytes);
     /* retention.bytes counts neither the active segment nor the spare. */
-    long long retention = (memory->bytes / segment - 2) * segment;
+    long long retention = (bytes / segment - 2) * segment;
     snprintf(memory->segment_bytes, sizeof memory->segment_bytes, "%lld", (long long)segment);
     snprintf(memory->retention_bytes, sizeof memory->retention_bytes, "%lld", retention);
-    const struct bus_setting defaults[] = {
+    const struct bus_setting settings[MEMORY_TOPIC_SETTINGS] = {
         {.name = "storage.type", .value = "memory"},
         {.name = "cleanup.policy", .value = "delete"},
         {.name = "retention.bytes", .value = memory->retention_bytes},
         {.name = "segment.bytes", .value = memory->segment_bytes},
         {.name = "max.message.bytes", .value = memory->segment_bytes},
     };
-    for (size_t i = 0; i < sizeof defaults / sizeof defaults[0]; i++) {
-        bool is_given = false;
-        for (size_t j = 0; j < list->count; j++)
-            is_given |= strcmp(list->items[j].name, defaults[i].name) == 0;
-        if (is_given)
-            continue;
-        if (!ARRAY_RESERVE(list->items, list->capacity, list->count + 1))
-            return ctl_no_memory(ctl);
-        list->items[list->count++] = defaults[i];
-    }
-    return CTL_OK;
+    memcpy(memory->settings, settings, sizeof settings);
+    return 0;
 }

@@ -1,0 +1,25 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The topic settings that BUS_SETTING_MEMORY stands for, and with it busctl's option --memory.
+ */
+#ifndef TEXT_MEMORY_TOPIC_H
+#define TEXT_MEMORY_TOPIC_H
+
+#include <bus/admin.h>
+
+enum { MEMORY_TOPIC_BYTES_MIN = 4 << 20, MEMORY_TOPIC_SETTINGS = 5 };
+
+struct memory_topic {
+    struct bus_setting settings[MEMORY_TOPIC_SETTINGS];
+    char segment_bytes[24], retention_bytes[24]; /* `settings` points here */
+};
+
+/** Returns the size of a segment for a bound of `bytes`, at least MEMORY_TOPIC_BYTES_MIN. */
+int64_t memory_topic_segment_bytes(int64_t bytes);
+
+/**
+ * Derives the settings from the bound of each partition, such as "64m". Returns 0, or
+ * -BUS_ERR_INVALID_CONFIG if `size` is malformed or too small. Thread: any.
+ */
+int memory_topic_init(struct memory_topic *memory, const char *size);
+
+#endif
