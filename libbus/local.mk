@@ -107,6 +107,8 @@ librecord_la_SOURCES = \
 	libbus/record/once.h \
 	libbus/record/single.c \
 	libbus/record/single.h \
+	libbus/record/size_error.c \
+	libbus/record/size_error.h \
 	libbus/record/utf8.h \
 	libbus/record/varint.c \
 	libbus/record/varint.h

@@ -66,9 +66,10 @@ check_size(const struct producer_batch *batch)
     writer->limits.is_stale = true;
     return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
         "%s-%d: a batch of %zu bytes exceeds busd's request limit of %zu "
-        "(socket.request.max.bytes): make the record smaller, raise the limit, or use direct "
-        "appends",
-        writer->topic->name, writer->partition, batch->size, max);
+        "(socket.request.max.bytes): raise that to %zu if it permits so much, use direct appends, "
+        "or make the record smaller",
+        writer->topic->name, writer->partition, batch->size, max,
+        batch->size + REQUEST_OVERHEAD_BYTES);
 }
 
 int

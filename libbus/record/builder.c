@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "record/codec.h"
+#include "record/size_error.h"
 
 #include <stdlib.h>
 
@@ -153,11 +154,11 @@ builder_put_headers(uint8_t *p, const struct builder_record *r)
 static int
 builder_reserve(struct batch_builder *b, size_t bytes)
 {
-    if (bytes == 0 || bytes > b->max_bytes - BATCH_HEADER_BYTES)
-        return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
-            "the record needs a batch of more than %zu bytes: raise the topic's max.message.bytes, "
-            "or make the record smaller",
-            b->max_bytes);
+    if (bytes == 0)
+        return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "the record is larger than 2 GiB");
+    if (bytes > b->max_bytes - BATCH_HEADER_BYTES)
+        return batch_size_error(
+            BUS_ERR_MESSAGE_TOO_LARGE, BATCH_HEADER_BYTES + bytes, b->max_bytes);
     if (bytes <= (size_t)(b->limit - b->at))
         return BUILDER_OK;
     return b->count > 0 ? BUILDER_FULL : builder_grow(b, BATCH_HEADER_BYTES + bytes);

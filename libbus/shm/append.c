@@ -9,6 +9,7 @@
 #include "base/math.h"
 #include "process/bias.h"
 #include "record/batch.h"
+#include "record/size_error.h"
 #include "shm/lock.h"
 #include "shm/wait.h"
 #include "shm/window.h"
@@ -90,11 +91,8 @@ check_batch(const struct shm_control *control, const struct append_batch *batch)
     if (is_follower)
         return APPEND_FENCED;
     if (batch->size_bytes > max)
-        return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
-            "batch of %zu bytes exceeds the topic's max.message.bytes (%u)", batch->size_bytes,
-            max);
-    return err_set(BUS_ERR_RECORD_LIST_TOO_LARGE,
-        "batch of %zu bytes exceeds the topic's segment.bytes (%u)", batch->size_bytes, segment);
+        return batch_size_error(BUS_ERR_MESSAGE_TOO_LARGE, batch->size_bytes, max);
+    return batch_size_error(BUS_ERR_RECORD_LIST_TOO_LARGE, batch->size_bytes, segment);
 }
 
 static void

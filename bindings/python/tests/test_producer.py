@@ -2,7 +2,9 @@
 """Tests sending, delivery reports, errors and the use of a producer from several threads."""
 
 import array
+import itertools
 import pickle
+import re
 import threading
 
 from support import TIMEOUT, BusTest, harness, in_thread, shmbus
@@ -78,6 +80,29 @@ class ProducerTest(BusTest):
             producer.produce_many(self.topic, [b"a", b"b", bytes(2000), b"c"])
         self.assertEqual(caught.exception.accepted, 2)
         self.assertEqual(self.values(), [b"a", b"b"])
+
+    def test_the_advice_for_a_large_record_works(self):
+        frame = bytes(1920 * 1080 * 3)
+
+        def send(producer):
+            producer.send(self.topic, frame)
+
+        def lend(producer):
+            producer.loan(self.topic, len(frame)).commit()
+
+        cases = itertools.product((None, "4m"), ("auto", "never"), (send, lend))
+        for memory, direct, write in cases:
+            with self.subTest(memory=memory, direct=direct, write=write.__name__):
+                self.topic = self.create_topic(memory_bytes=memory)
+                producer = self.producer({"direct": direct})
+                with self.raises("MESSAGE_TOO_LARGE", "segment.bytes too") as caught:
+                    write(producer)
+                value = re.search(r"max.message.bytes to (\d+)", str(caught.exception))[1]
+                names = ["max.message.bytes"] + ["segment.bytes"] * bool(memory)
+                self.admin.alter_topic(self.topic, dict.fromkeys(names, value))
+                write(producer)
+                self.assertEqual([len(each) for each in self.values()], [len(frame)])
+                self.admin.delete_topic(self.topic)
 
     def test_undelivered_records_are_reported(self):
         settings = {"direct": "never", "buffer.memory": "64k", "max.block.ms": 200}

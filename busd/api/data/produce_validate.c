@@ -13,6 +13,7 @@
 #include "protocol/wire.h"
 #include "record/batch_header.h"
 #include "record/codec.h"
+#include "record/size_error.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -67,12 +68,9 @@ check_size(const struct topic_image *topic, size_t size)
     int64_t batch_max = settings_int(&topic->settings, TOPIC_MAX_MESSAGE_BYTES);
     int64_t segment_max = settings_int(&topic->settings, TOPIC_SEGMENT_BYTES);
     if ((int64_t)size > batch_max)
-        return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
-            "a batch of %zu bytes is larger than max.message.bytes=%lld", size,
-            (long long)batch_max);
+        return batch_size_error(BUS_ERR_MESSAGE_TOO_LARGE, size, (size_t)batch_max);
     if ((int64_t)size > segment_max)
-        return err_set(BUS_ERR_RECORD_LIST_TOO_LARGE,
-            "a batch of %zu bytes is larger than segment.bytes=%lld", size, (long long)segment_max);
+        return batch_size_error(BUS_ERR_RECORD_LIST_TOO_LARGE, size, (size_t)segment_max);
     return 0;
 }
 

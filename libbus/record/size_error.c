@@ -1,0 +1,30 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The error for a batch that is too large; see size_error.h.
+ */
+#include "record/size_error.h"
+
+#include "base/err.h"
+
+enum {
+    MIB = 1 << 20,
+    LIMIT_MAX = 1 << 30, /* a higher max.message.bytes has no effect */
+};
+
+int
+batch_size_error(enum bus_err code, size_t bytes, size_t limit)
+{
+    if (bytes > LIMIT_MAX)
+        return err_set(code,
+            "a batch of %zu bytes exceeds 1 GiB, the highest max.message.bytes: split the record",
+            bytes);
+    /* The margin is for longer keys and headers, and for data that compression expands. */
+    size_t needed = ((bytes + bytes / 64) / MIB + 1) * MIB;
+    if (code == BUS_ERR_RECORD_LIST_TOO_LARGE)
+        return err_set(code,
+            "a batch of %zu bytes exceeds the limit of %zu: raise the topic's segment.bytes to %zu",
+            bytes, limit, needed);
+    return err_set(code,
+        "a batch of %zu bytes exceeds the limit of %zu: raise the topic's max.message.bytes to "
+        "%zu, and its segment.bytes too if that is smaller",
+        bytes, limit, needed);
+}
