@@ -154,6 +154,36 @@ TEST_F(Binding, ErrorsHaveCodeAndText)
     pretended_version = nullptr;
 }
 
+TEST_F(Binding, HeldRecordsOutliveRecyclingAndTheirConsumer)
+{
+    name += ".memory";
+    admin.create_topic(name, {.partitions = 1, .memory_bytes = 4 << 20});
+    CHECK(admin.topic_settings(name).at("storage.type") == "memory");
+    topic = producer.topic(name);
+    Header headers[] = {{"h", "v"}};
+    topic.send({.key = "k", .value = "first", .headers = headers});
+    Consumer consumer = reader(), other = reader();
+    Record record = consumer.poll(patience)[0];
+    const std::byte *address = record.value().data();
+    std::vector<HeldRecord> held{consumer.hold(record)};
+    FAILS(INVALID_ARGUMENT, other.hold(record));
+    FAILS(INVALID_ARGUMENT, consumer.hold(*held[0]));
+    (void)consumer.poll(0s);
+    FAILS(WRONG_STATE, consumer.hold(record));
+    consumer.close();
+    other.close();
+    std::string filler(1 << 19, 'x');
+    for (int i = 0; i < 16; i++)
+        topic.send({.value = filler});
+    CHECK(admin.offsets(name, 0).start > 0);
+    std::thread([&, last = std::move(held[0])] {
+        CHECK(last->topic() == name && last->key().text() == "k" && last->offset() == 0);
+        CHECK(last->value().data() == address && last->value().text() == "first");
+        CHECK(last->header("h")->text() == "v");
+    }).join();
+    FAILS(WRONG_STATE, held[0]->value());
+}
+
 TEST_F(Binding, StaleRecordsThrow)
 {
     send_three();

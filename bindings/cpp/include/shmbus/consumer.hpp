@@ -382,6 +382,22 @@ public:
         return {{self->records, &generation, generation}, std::size_t(detail::check(rc))};
     }
 
+    /**
+     * Keeps a record of the last poll valid, without copying it, even after the consumer is closed.
+     * That keeps its whole segment from being freed, so copy what is to be kept for long. Throws
+     * BUS_ERR_INVALID_ARGUMENT if the record is not from this consumer, and the errors of
+     * bus_record_hold().
+     */
+    [[nodiscard]] HeldRecord hold(const Record &record)
+    {
+        detail::ConsumerCall self(state_);
+        const bus_record *polled = record.record_.operator->();
+        if (record.record_.generation != &self->generation.value())
+            detail::fail(
+                BUS_ERR_INVALID_ARGUMENT, "the record is not from this consumer's last poll");
+        return {self->raw, *polled};
+    }
+
     /** Sets a position to an offset, offset_beginning or offset_end. Invalidates all records. */
     void seek(const std::string &topic, std::int32_t partition, std::int64_t offset)
     {

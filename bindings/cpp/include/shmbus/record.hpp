@@ -7,6 +7,7 @@
 
 #include <cstring>
 #include <iterator>
+#include <memory>
 #include <mutex>
 #include <new>
 
@@ -94,7 +95,7 @@ struct OwnedRecord {
  * cannot be put in a container; and afterwards, every function throws StaleRecord.
  *
  * The views and references that it returns have the same lifetime, but cannot be checked. Use
- * copy() to keep a record.
+ * copy() or Consumer::hold() to keep a record.
  */
 class Record {
 public:
@@ -189,6 +190,8 @@ public:
     }
 
 private:
+    friend class Consumer;
+    friend class HeldRecord;
     friend class Records;
 
     explicit Record(detail::RecordPointer record) noexcept : record_(record)
@@ -213,6 +216,52 @@ private:
     }
 
     detail::RecordPointer record_;
+};
+
+/**
+ * A record that stays valid and unchanged in the log; see Consumer::hold(). Like a std::shared_ptr,
+ * it points to a Record, may be copied, and releases the record with its last copy, on any thread.
+ */
+class HeldRecord {
+public:
+    /** Returns the record, which is valid while a copy of this object exists. */
+    const Record &operator*() const SHMBUS_LIFETIMEBOUND
+    {
+        if (!state_)
+            detail::fail(BUS_ERR_WRONG_STATE, "the HeldRecord was moved from");
+        return state_->record;
+    }
+
+    /** Accesses the record. */
+    const Record *operator->() const SHMBUS_LIFETIMEBOUND
+    {
+        return &**this;
+    }
+
+private:
+    friend class Consumer;
+
+    struct State {
+        static constexpr std::uint64_t generation = 0; // never advances
+
+        explicit State(const bus_record &polled) : topic(polled.topic), raw(polled)
+        {
+            raw.topic = topic.c_str(); // a hold does not keep the name
+        }
+
+        std::string topic;
+        bus_record raw;
+        detail::Owned<bus_hold, bus_hold_release> hold;
+        Record record{{&raw, &generation, generation}};
+    };
+
+    HeldRecord(bus_consumer *consumer, const bus_record &polled)
+        : state_(std::make_shared<State>(polled))
+    {
+        detail::check(bus_record_hold(consumer, &polled, &state_->hold.raw));
+    }
+
+    std::shared_ptr<State> state_;
 };
 
 /** The result of one poll: a range of records from one partition, in the order of offsets. */

@@ -348,6 +348,11 @@ impl Consumer {
         Ok(Self(Resource::new(State { raw: Raw(raw), callbacks, records, _bus: bus.clone() })))
     }
 
+    /// Returns the C handle for a call that keeps the records valid.
+    pub(crate) fn raw(&self) -> Result<*mut sys::bus_consumer> {
+        self.0.raw.get()
+    }
+
     /// Returns the C handle for a call that invalidates the records.
     #[inline]
     fn invalidate(&mut self) -> Result<*mut sys::bus_consumer> {

@@ -24,7 +24,7 @@ pub use error::{Error, ErrorCode, Result};
 pub use loan::Loan;
 pub use message::{Delivery, Headers, Message};
 pub use producer::{Producer, Topic};
-pub use record::{Header, OwnedRecord, Record, Records};
+pub use record::{Header, HeldRecord, OwnedRecord, Record, Records};
 
 /// The C interface, for the functions that this crate omits; see [`Bus::as_raw`].
 pub use shmbus_sys as sys;

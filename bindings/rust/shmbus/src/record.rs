@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Consumed records, which point into the log.
 
-use crate::error::{check, to_slice, to_str};
-use crate::{sys, Consumer, Result};
-use std::{fmt, ops, slice};
+use crate::client::Owned;
+use crate::error::{c_string, check, to_slice, to_str};
+use crate::{sys, Consumer, Error, ErrorCode, Result};
+use std::ffi::CString;
+use std::{fmt, ops, ptr, slice};
 
 /// A record in the log. It is only available by a reference that borrows its consumer, so it cannot
 /// be used after the next poll:
@@ -26,7 +28,7 @@ use std::{fmt, ops, slice};
 /// # Ok(()) }
 /// ```
 ///
-/// Use [`copy`](Self::copy) to keep a record.
+/// Use [`copy`](Self::copy) or [`Records::hold`] to keep a record.
 #[repr(transparent)]
 pub struct Record(pub(crate) sys::bus_record);
 
@@ -36,7 +38,7 @@ unsafe impl Sync for Record {}
 impl Record {
     /// Returns the name of the topic.
     pub fn topic(&self) -> &str {
-        // SAFETY: Here and below, the pointers are valid while the consumer is borrowed.
+        // SAFETY: Here and below, the pointers are valid while the consumer or hold is borrowed.
         unsafe { to_str(self.0.topic) }
     }
 
@@ -147,6 +149,33 @@ pub struct OwnedRecord {
     pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
+/// A [`Record`] that stays valid and unchanged in the log until it is dropped; see
+/// [`Records::hold`]. Put it in an `Arc` to share it.
+pub struct HeldRecord {
+    record: Record,
+    _topic: CString, // `record` points here, because a hold does not keep the name
+    _hold: Owned<sys::bus_hold>,
+}
+
+// SAFETY: The bytes are immutable, and any thread may read them or release the hold.
+unsafe impl Send for HeldRecord {}
+unsafe impl Sync for HeldRecord {}
+
+impl ops::Deref for HeldRecord {
+    type Target = Record;
+
+    #[inline]
+    fn deref(&self) -> &Record {
+        &self.record
+    }
+}
+
+impl fmt::Debug for HeldRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.record.fmt(f)
+    }
+}
+
 /// The result of one poll: records from one partition, in the order of offsets.
 #[derive(Clone, Copy, Debug)]
 pub struct Records<'c> {
@@ -165,6 +194,22 @@ impl<'c> Records<'c> {
     #[inline]
     pub fn consumer(&self) -> &'c Consumer {
         self.consumer
+    }
+
+    /// Keeps one of these records valid, without copying it, even after the consumer is dropped.
+    /// That keeps its whole segment from being freed, so copy what is to be kept for long. Fails
+    /// with [`ErrorCode::INVALID_ARGUMENT`] for any other record, and like `bus_record_hold`.
+    pub fn hold(&self, record: &Record) -> Result<HeldRecord> {
+        if !self.records.as_ptr_range().contains(&(record as *const Record)) {
+            let message = "the record is not from this consumer's last poll";
+            return Err(Error::new(ErrorCode::INVALID_ARGUMENT, message));
+        }
+        let topic = c_string(record.topic())?;
+        let mut hold = Owned { raw: ptr::null_mut(), free: sys::bus_hold_release };
+        // SAFETY: The record is from the consumer's last poll, and only this thread can use that.
+        check(unsafe { sys::bus_record_hold(self.consumer.raw()?, &record.0, &mut hold.raw) })?;
+        let record = Record(sys::bus_record { topic: topic.as_ptr(), ..record.0 });
+        Ok(HeldRecord { record, _topic: topic, _hold: hold })
     }
 }
 

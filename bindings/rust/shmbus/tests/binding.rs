@@ -74,7 +74,7 @@ fn panics<T: std::fmt::Debug>(action: impl FnOnce() -> T) {
 fn thread_safety_follows_libbus() {
     fn shared<T: Send + Sync>() {}
     fn movable<T: Send>() {}
-    shared::<(Bus, Admin, Producer, Topic, Waker, Message, Headers, &Record, Error)>();
+    shared::<(Bus, Admin, Producer, Topic, Waker, Message, Headers, &Record, HeldRecord, Error)>();
     movable::<Consumer>();
 }
 
@@ -363,6 +363,33 @@ fn reset_and_log_callbacks() -> Result<()> {
     consumer.assign(&[TopicPartition::new(f.name, 0, 0)])?;
     assert_eq!((&*first(&mut consumer)?, resets.try_recv()), ("c", Ok((0, 2))));
     assert!(logged.lock().unwrap().contains(&(LogLevel::Warning, Some(ErrorCode::WRONG_STATE))));
+    Ok(())
+}
+
+#[test]
+fn held_records_outlive_recycling_and_their_consumer() -> Result<()> {
+    let f = Fixture { name: "held.memory", ..Fixture::new("held")? };
+    let admin = f.bus.admin();
+    let options =
+        TopicOptions { partitions: Some(1), memory_bytes: Some(4 << 20), ..Default::default() };
+    admin.create_topic(f.name, &options)?;
+    assert_eq!(admin.topic_settings(f.name)?["storage.type"], "memory");
+    let topic = f.producer.topic(f.name)?;
+    topic.send(&Message::new().value("first").headers(&Headers::new().with("h", "v")?))?;
+    let (mut consumer, mut other) = (f.reader()?, f.reader()?);
+    let records = consumer.poll(PATIENCE)?;
+    let held = records.hold(&records[0])?;
+    assert_eq!(held.value().unwrap().as_ptr(), records[0].value().unwrap().as_ptr());
+    fails(ErrorCode::INVALID_ARGUMENT, other.poll(PATIENCE)?.hold(&records[0]));
+    fails(ErrorCode::INVALID_ARGUMENT, records.hold(&held));
+    drop((consumer, other));
+    for _ in 0..16 {
+        topic.send(&Message::new().value(&vec![b'x'; 1 << 19]))?;
+    }
+    assert!(admin.offsets(f.name, 0)?.start > 0);
+    let copy = thread::spawn(move || held.copy()).join().unwrap()?;
+    assert_eq!((&*copy.topic, copy.value), (f.name, Some(b"first".to_vec())));
+    assert_eq!(copy.headers, [(b"h".to_vec(), Some(b"v".to_vec()))]);
     Ok(())
 }
 
