@@ -184,7 +184,12 @@ worker_start(const struct worker_options *options, struct worker **worker)
     if (errnum != 0) {
         fini_locks(w);
         free(w);
-        return err_sys(errnum, "cannot start thread %s", options->name);
+        int error = err_sys(errnum, "cannot start thread %s", options->name);
+        /* The C library falls back to clone() only after ENOSYS. */
+        return errnum == EPERM
+                   ? err_hint(error,
+                         "allow clone3() in the seccomp filter, or upgrade the container runtime")
+                   : error;
     }
     *worker = w;
     return 0;

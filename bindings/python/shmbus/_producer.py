@@ -322,8 +322,8 @@ class Loan:
     A `with` statement commits the loan, or aborts it after an exception. A loan that is collected,
     or whose producer is closed, is aborted. Any thread may end it.
 
-    A view or an array of `value` that still exists when the loan ends becomes a private copy, so it
-    cannot change the log. Drop them first to avoid that copy.
+    When the loan ends, the views and arrays of `value` are detached from the log: they read as
+    zeros, and writing to them changes no record. To keep the content, copy it during the loan.
     """
 
     def __init__(self, producer: Producer, native: _native.Loan, size: int) -> None:

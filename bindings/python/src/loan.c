@@ -5,8 +5,8 @@
  * collected on one. So each loan has a thread of its own, which makes the calls of libbus.
  *
  * The memory must not be touched afterwards, but a memoryview or an array cannot be revoked. So
- * Python gets a second mapping of the loan's pages. If it is still referenced when the loan ends,
- * it is replaced by a private copy at the same address.
+ * Python gets a second mapping of the loan's pages. When the loan ends, private pages of zeros
+ * replace it at the same address.
  */
 #include "producer.h"
 
@@ -297,12 +297,14 @@ end_loan(struct loan *self, bool commits, size_t size)
     self->producer->loan = NULL;
     self->value = NULL;
     if (value && value->spare) {
-        if (Py_REFCNT(&value->ob_base) > 1)
-            memcpy(value->spare + value->start, value->pages + value->start, value->size);
         return_page_tables(value);
         loan_value_detach(value);
-    } else if (commits) {
-        memcpy(self->task->loan.value, value->pages + value->start, size);
+    } else if (value) {
+        if (commits)
+            memcpy(self->task->loan.value, value->pages + value->start, size);
+        /* A remaining view must not depend on how the partition is written. */
+        if (madvise(value->pages, value->mapped_size, MADV_DONTNEED) < 0) /* locked memory */
+            memset(value->pages, 0, value->mapped_size);
     }
     Py_XDECREF((PyObject *)value);
     if (self->producer->forks != fork_count)

@@ -203,7 +203,8 @@ class LoanTest(BusTest):
             before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
             for _ in range(12):
                 with producer.loan(self.topic, len(frame)) as loan:
-                    loan.value[:] = frame
+                    view = loan.value  # outlives the loan; a copy for it would fault
+                    view[:] = frame
             faults.append(resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before)
         self.assertLess(max(faults[1:]), faults[0] / 10)  # the threads of the loans cause a few
         maps = pathlib.Path("/proc/self/maps").read_text()
@@ -231,9 +232,9 @@ class LoanTest(BusTest):
                 producer.send(self.topic, b"d" * 9000)
                 producer.close()
                 del loan
-                self.assertEqual(views, [b"a" * 9000, b"b" * 9000, b"c" * 9000])
+                self.assertEqual(views, [bytes(9000)] * 3)
                 for view in views:
-                    view[:] = bytes(9000)
+                    view[:] = b"z" * 9000
                 self.assertEqual(self.values(), [b"a" * 9000, b"ccccc", b"d" * 9000])
 
     def test_an_array_without_an_export_is_detached_too(self):
@@ -245,7 +246,7 @@ class LoanTest(BusTest):
             array.fill(ord("a"))
         del loan
         array += 1
-        self.assertEqual((bytes(array), self.values()), (b"bbb", [b"aaa"]))
+        self.assertEqual((bytes(array), self.values()), (b"\1\1\1", [b"aaa"]))
 
     def test_a_loan_ends_on_any_thread_or_by_itself(self):
         producer = self.producer()
