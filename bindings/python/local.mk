@@ -5,6 +5,7 @@
 PYTHON_PACKAGE = \
 	bindings/python/shmbus/__init__.py \
 	bindings/python/shmbus/_admin.py \
+	bindings/python/shmbus/_asyncio.py \
 	bindings/python/shmbus/_client.py \
 	bindings/python/shmbus/_consumer.py \
 	bindings/python/shmbus/_native.pyi \
@@ -21,7 +22,9 @@ EXTRA_DIST += \
 	bindings/python/tests/run.py \
 	bindings/python/tests/support.py \
 	bindings/python/tests/test_admin.py \
+	bindings/python/tests/test_asyncio.py \
 	bindings/python/tests/test_consumer.py \
+	bindings/python/tests/test_exit.py \
 	bindings/python/tests/test_memory.py \
 	bindings/python/tests/test_package.py \
 	bindings/python/tests/test_process.py \
@@ -45,6 +48,7 @@ bindings_python__native_la_SOURCES = \
 	bindings/python/src/admin.c \
 	bindings/python/src/connection.c \
 	bindings/python/src/consumer.c \
+	bindings/python/src/exit.c \
 	bindings/python/src/loan.c \
 	bindings/python/src/message.c \
 	bindings/python/src/module.c \

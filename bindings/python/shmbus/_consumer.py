@@ -9,6 +9,7 @@ import time
 from typing import Any, AsyncIterator, Callable, Iterable, Iterator, Mapping, Optional, TypeVar
 
 from . import _native
+from ._asyncio import Worker, result_of
 from ._client import (
     OFFSET_BEGINNING,
     OFFSET_END,
@@ -75,6 +76,7 @@ class Consumer:
         self._is_rebalancing = False
         self._async_waiters: set[Callable[[], object]] = set()
         self._next_yield = 0.0
+        self._worker = Worker()
 
     def __enter__(self) -> Consumer:
         return self
@@ -84,6 +86,12 @@ class Consumer:
         if kind is not None:
             self._native.rewind()
         self.close()
+
+    async def __aenter__(self) -> Consumer:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        await result_of(self._worker.submit(self.__exit__, kind), "closing a consumer")
 
     @property
     def closed(self) -> bool:
@@ -104,6 +112,10 @@ class Consumer:
                 for wake in list(self._async_waiters):
                     wake()
                 forward_logs(connection)
+
+    async def close_async(self) -> None:
+        """Like close(), but on another thread, which also runs the callbacks."""
+        await self.__aexit__(None)
 
     # ---- reading --------------------------------------------------------------------------------
 
@@ -161,11 +173,14 @@ class Consumer:
         deadline = deadline_of(timeout)
         if time.monotonic() >= self._next_yield:
             await self._wait_readable(0)
-        while not (messages := self.consume(num_messages, 0)):
-            if time.monotonic() >= deadline:
-                break
+        while True:
+            while self._worker:  # a poll would block the event loop until a commit has returned
+                if not await self._worker.wait(deadline):
+                    return []
+            messages = self.consume(num_messages, 0)
+            if messages or time.monotonic() >= deadline:
+                return messages
             await self._wait_readable(deadline)
-        return messages
 
     async def __aiter__(self) -> AsyncIterator[Message]:
         if self.closed:
@@ -319,6 +334,16 @@ class Consumer:
             self._native.commit(wanted, True)
         else:
             self._request(self._native.commit, wanted, False)
+
+    async def commit_async(
+        self, message: Message | None = None, offsets: Iterable[TopicPartition] | None = None
+    ) -> None:
+        """Like commit(), but waits in the asyncio event loop, as do the polls of other tasks.
+
+        Commits take effect in the order in which they started. Cancelling one does not withdraw it;
+        a failure is then logged.
+        """
+        await result_of(self._worker.submit(self.commit, message, offsets), "a commit")
 
     def committed(self, partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
         """Returns the group's committed offsets, with OFFSET_INVALID where there is none."""

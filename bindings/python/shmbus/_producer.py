@@ -4,11 +4,13 @@
 from __future__ import annotations
 
 import collections
+import contextlib
 import itertools
-import weakref
+import os
 from typing import TYPE_CHECKING, Any, Callable, Iterable, Mapping, NamedTuple, Optional, Union
 
 from . import _native
+from ._asyncio import Worker, new_future, result_of
 from ._client import (
     PARTITION_ANY,
     Path,
@@ -24,6 +26,9 @@ from ._client import (
 from ._native import Error, Message
 
 if TYPE_CHECKING:
+    import asyncio
+    from concurrent.futures import Future
+
     from _typeshed import ReadableBuffer
 
     Data = Union[ReadableBuffer, str, None]
@@ -31,7 +36,15 @@ if TYPE_CHECKING:
     DeliveryCallback = Callable[[Optional[Error], Message], object]
 
 NO_REPORT, AWAIT_REPORT = -1, 0  # tokens of the native produce()
-UNCLOSED_TIMEOUT = 10.0
+
+
+def _exit(status: int, _original: Any = os._exit) -> None:
+    """Ends the process like the original os._exit(), after delivering the queued records."""
+    _native.exit_after_delivery(_original, status)
+
+
+# Forked workers end with os._exit(), for which Python has no hook; see src/exit.c.
+setattr(os, "_exit", _exit)
 
 
 class Delivery(NamedTuple):
@@ -49,21 +62,6 @@ def _header_pairs(headers: Headers) -> tuple[tuple[str, Data], ...] | None:
     return tuple((name, value) for name, value in pairs)
 
 
-def _close_unclosed(native: _native.Producer) -> None:
-    """Delivers the records of a producer that is collected, or still open at exit."""
-    if not native.begin_close():
-        return
-    deadline = deadline_of(UNCLOSED_TIMEOUT)
-    try:
-        while (wait_ms := slice_ms(deadline)) and not native.flush(wait_ms):
-            pass
-    finally:
-        native.finish_close()
-    errors = [native.take_error()] + [report[1] for report in native.reports(0)]
-    if error := next(filter(None, errors), None):
-        logger.error("a producer that was not closed has lost records: %s", error)
-
-
 class Producer:
     """Writes records to topics.
 
@@ -73,8 +71,9 @@ class Producer:
     A key, a value or the value of a header is None, a str (sent as UTF-8), or a contiguous
     bytes-like object such as a numpy array. It is copied during the call.
 
-    Close the producer, or use it in a `with` statement. One that is collected or still open at exit
-    waits up to 10 seconds for its records, runs no callbacks, and logs a failure.
+    Close the producer, or use it in a `with` or `async with` statement. If it is collected, or open
+    when the process exits, calls os._exit() or is ended by SIGTERM, it waits up to 10 seconds for
+    its records, runs no callbacks, and reports a failure on standard error.
     """
 
     def __init__(self, config: Mapping[str, Any] | None = None) -> None:
@@ -87,7 +86,8 @@ class Producer:
         self._tokens = itertools.count(1)
         self._callbacks: dict[int, tuple[DeliveryCallback, str, Any, Any, Any]] = {}
         self._reports: collections.deque[_native._Report] = collections.deque()
-        self._finalizer = weakref.finalize(self, _close_unclosed, self._native)
+        self._worker = Worker()
+        self._awaiting: dict[asyncio.AbstractEventLoop, int] = {}  # the tasks in send_async()
 
     def __enter__(self) -> Producer:
         return self
@@ -101,6 +101,12 @@ class Producer:
             self.close(1.0)
         except Error as error:
             logger.error("an interrupted producer has lost records: %s", error)
+
+    async def __aenter__(self) -> Producer:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close_async()
 
     def __len__(self) -> int:
         """Returns the number of records whose outcome is not known yet."""
@@ -223,7 +229,7 @@ class Producer:
         if topic not in self._topics:
             self.partitions(topic)
         native = self._native.loan(topic, size, key, partition, timestamp, _header_pairs(headers))
-        return Loan(self, native, size)
+        return Loan(native, size)
 
     def poll(self, timeout: float | None = 0) -> int:
         """Runs the delivery callbacks that are due, and returns their number.
@@ -260,20 +266,81 @@ class Producer:
         Records that are still pending after the timeout fail with TIMED_OUT. Raises like flush();
         the producer is closed in any case.
         """
-        if not self._native.begin_close():
-            return
-        self._finalizer.detach()
-        deadline = deadline_of(timeout)
+        if self._native.begin_close():
+            self._finish_close(deadline_of(timeout))
+            self._report_close()
+
+    async def send_async(
+        self,
+        topic: str,
+        value: Data = None,
+        key: Data = None,
+        partition: int = PARTITION_ANY,
+        *,
+        timestamp: int | None = None,
+        headers: Headers = None,
+    ) -> Delivery:
+        """Like send(), but waits in the asyncio event loop, which runs due callbacks meanwhile.
+
+        Concurrent sends keep the order in which they started, and share batches for `linger.ms`. Do
+        not change the value before the call returns. Cancelling it does not withdraw the record; a
+        failure is then logged.
+        """
+        import asyncio
+
+        loop, fd, delivery = asyncio.get_running_loop(), self._native.reports_fd(), new_future()
+
+        def on_delivery(error: Error | None, message: Message) -> None:
+            if error:
+                delivery.set_exception(error)
+            else:
+                position = message.partition(), message.offset(), message.timestamp()[1]
+                delivery.set_result(Delivery(*position))
+
+        def on_queued(call: Future[None]) -> None:
+            if error := call.exception():
+                delivery.set_exception(error)
+
+        record = topic, value, key, partition, on_delivery, timestamp, headers
+        if not self._worker and topic in self._topics and self._native.is_ready():
+            self.produce(*record)
+        else:
+            self._worker.submit(self.produce, *record).add_done_callback(on_queued)
+        if loop not in self._awaiting:
+            loop.add_reader(fd, self._poll_in_loop, loop, fd)
+        self._awaiting[loop] = self._awaiting.get(loop, 0) + 1
         try:
-            while not self._native.flush(wait_ms := slice_ms(deadline)) and wait_ms:
-                pass
+            result: Delivery = await result_of(delivery, f"a send to {topic}")
+            return result
         finally:
-            self._native.finish_close()
-            connection, self._connection = self._connection, None
-        forward_logs(connection)
-        self._run_callbacks(0)
+            self._awaiting[loop] -= 1
+            if self._awaiting[loop] == 0:
+                del self._awaiting[loop]
+                loop.remove_reader(fd)
+
+    async def flush_async(self, timeout: float | None = None) -> int:
+        """Like flush(), but waits in the asyncio event loop, and only for the earlier records."""
+        import asyncio
+
+        deadline = deadline_of(timeout)
+        is_queued = await self._worker.wait(deadline)
+        while True:
+            wait_ms = slice_ms(deadline)
+            is_done = await asyncio.to_thread(self._native.flush, wait_ms)
+            self._run_callbacks(0)
+            if is_done or wait_ms == 0 or self.closed:
+                break
         if error := self._native.take_error():
             raise error
+        return 0 if is_queued and is_done else len(self) + len(self._worker)
+
+    async def close_async(self, timeout: float | None = None) -> None:
+        """Like close(), but waits in the asyncio event loop. Cancelling it loses no record."""
+        deadline = deadline_of(timeout)
+        await self._worker.wait(deadline)
+        if self._native.begin_close():
+            await result_of(self._worker.submit(self._finish_close, deadline), "closing a producer")
+            self._report_close()
 
     def partitions(self, topic: str) -> int:
         """Returns the number of partitions of a topic. Opens it, as its first record would."""
@@ -297,6 +364,29 @@ class Producer:
         """Returns the fields of libbus's struct bus_producer_counters."""
         return self._native.counters()
 
+    def _finish_close(self, deadline: float) -> None:
+        try:
+            while not self._native.flush(wait_ms := slice_ms(deadline)) and wait_ms:
+                pass
+        finally:
+            self._native.finish_close()
+            connection, self._connection = self._connection, None
+        forward_logs(connection)
+
+    def _report_close(self) -> None:
+        self._run_callbacks(0)
+        if error := self._native.take_error():
+            raise error
+
+    def _poll_in_loop(self, loop: asyncio.AbstractEventLoop, fd: int) -> None:
+        with contextlib.suppress(BlockingIOError):
+            os.read(fd, 8)
+        try:
+            self._run_callbacks(0)
+        except BaseException:  # the event loop logs it; tasks may wait for the following reports
+            loop.call_soon(self._poll_in_loop, loop, fd)
+            raise
+
     def _run_callbacks(self, wait_ms: int) -> int:
         forward_logs(self._connection)
         self._reports.extend(reversed(self._native.reports(wait_ms)))
@@ -319,15 +409,14 @@ class Loan:
         with producer.loan("frames", height * width) as loan:
             numpy.multiply(image, 2, out=numpy.ndarray((height, width), "u1", loan.value))
 
-    A `with` statement commits the loan, or aborts it after an exception. A loan that is collected,
-    or whose producer is closed, is aborted. Any thread may end it.
+    A `with` or `async with` statement commits the loan, or aborts it after an exception. A loan
+    that is collected, or whose producer is closed, is aborted. Any thread may end it.
 
     When the loan ends, the views and arrays of `value` are detached from the log: they read as
     zeros, and writing to them changes no record. To keep the content, copy it during the loan.
     """
 
-    def __init__(self, producer: Producer, native: _native.Loan, size: int) -> None:
-        self._producer = producer  # collecting it would abort the loan
+    def __init__(self, native: _native.Loan, size: int) -> None:
         self._native = native
         self._size = size
         self._has_ended = False
@@ -342,6 +431,15 @@ class Loan:
         else:
             self.abort()
 
+    async def __aenter__(self) -> Loan:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if kind is None and not self._has_ended:
+            await self.commit_async()
+        else:
+            self.abort()
+
     @property
     def value(self) -> memoryview:
         """A writable view of the value, aligned to 16 bytes. Its initial content is unspecified."""
@@ -353,15 +451,27 @@ class Loan:
         `size` shortens the value. Raises EVICTED if busd has revoked the loan, in which case the
         record is not in the log, and WRONG_STATE if the loan has ended.
         """
-        try:
-            self.delivery = Delivery(*self._native.commit(self._size if size is None else size))
-        except Error:
-            self._has_ended = True
-            raise
-        self._has_ended = True
-        return self.delivery
+        self._begin_commit(size)
+        return self._await_delivery()
+
+    async def commit_async(self, size: int | None = None) -> Delivery:
+        """Like commit(), but waits for the acknowledgment in the asyncio event loop."""
+        self._begin_commit(size)
+        return await result_of(Worker().submit(self._await_delivery), "the commit of a loan")
 
     def abort(self) -> None:
         """Cancels the loan without publishing it. Does nothing if it has ended."""
         self._has_ended = True
         self._native.abort()
+
+    def _begin_commit(self, size: int | None) -> None:
+        try:
+            self._native.commit(self._size if size is None else size)
+        except Error:
+            self._has_ended = True
+            raise
+        self._has_ended = True
+
+    def _await_delivery(self) -> Delivery:
+        self.delivery = Delivery(*self._native.delivery())
+        return self.delivery

@@ -10,7 +10,6 @@
  */
 #include "producer.h"
 
-#include <signal.h>
 #include <sys/mman.h>
 #include <unistd.h>
 
@@ -114,20 +113,10 @@ task_main(void *argument)
 static bool
 task_start(struct task *task)
 {
-    /* Signals are for Python's threads, except faults: a blocked one would bypass its handler. */
-    static const int faults[] = {SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGSYS, SIGTRAP};
-    sigset_t blocked, saved;
-    sigfillset(&blocked);
-    for (size_t i = 0; i < sizeof faults / sizeof faults[0]; i++)
-        sigdelset(&blocked, faults[i]);
-    pthread_sigmask(SIG_SETMASK, &blocked, &saved);
     /* Relaxed: pthread_create() publishes it. */
     atomic_store_explicit(&task->references, 2, memory_order_relaxed);
-    pthread_t thread;
-    int errnum = pthread_create(&thread, NULL, task_main, task);
-    pthread_sigmask(SIG_SETMASK, &saved, NULL);
-    if (errnum == 0)
-        return pthread_detach(thread) == 0;
+    if (thread_start(task_main, task))
+        return true;
     atomic_store_explicit(&task->references, 1, memory_order_relaxed);
     producer_leave(task->producer);
     return error_raise(
@@ -395,7 +384,7 @@ loan_view(struct loan *self, PyObject *Py_UNUSED(args))
     return view;
 }
 
-/* commit(size): returns (partition, offset, timestamp). */
+/* commit(size): ends the loan, and does not wait. */
 static PyObject *
 loan_commit(struct loan *self, PyObject *args)
 {
@@ -406,6 +395,13 @@ loan_commit(struct loan *self, PyObject *args)
         return PyErr_Format(PyExc_ValueError, "cannot commit %zd bytes of a loan of %zu bytes",
             size, self->value->size);
     end_loan(self, true, (size_t)size);
+    return new_reference(Py_None);
+}
+
+/* Call it once after commit(). Waits, and returns (partition, offset, timestamp). */
+static PyObject *
+loan_delivery(struct loan *self, PyObject *Py_UNUSED(args))
+{
     if (!await_reply(self) || !check_reply(self))
         return NULL;
     const struct bus_delivery *delivery = &self->task->delivery;
@@ -433,6 +429,7 @@ loan_dealloc(struct loan *self)
 static PyMethodDef methods[] = {
     METHOD("view", loan_view, METH_NOARGS, NULL),
     METHOD("commit", loan_commit, METH_VARARGS, NULL),
+    METHOD("delivery", loan_delivery, METH_NOARGS, NULL),
     METHOD("abort", loan_abort_method, METH_NOARGS, NULL),
     {0},
 };

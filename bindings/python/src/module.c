@@ -3,6 +3,7 @@
  */
 #include "native.h"
 
+#include <signal.h>
 #include <time.h>
 
 enum { YIELD_NS = 200 * 1000 };
@@ -126,6 +127,22 @@ semaphore_wait(sem_t *semaphore, int timeout_ms)
     return rc == 0;
 }
 
+bool
+thread_start(void *(*function)(void *), void *argument)
+{
+    /* Signals are for Python's threads, except faults: a blocked one would bypass its handler. */
+    static const int faults[] = {SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGSYS, SIGTRAP};
+    sigset_t blocked, saved;
+    sigfillset(&blocked);
+    for (size_t i = 0; i < sizeof faults / sizeof faults[0]; i++)
+        sigdelset(&blocked, faults[i]);
+    pthread_sigmask(SIG_SETMASK, &blocked, &saved);
+    pthread_t thread;
+    int errnum = pthread_create(&thread, NULL, function, argument);
+    pthread_sigmask(SIG_SETMASK, &saved, NULL);
+    return errnum == 0 && pthread_detach(thread) == 0;
+}
+
 static PyObject *
 library_version(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(args))
 {
@@ -152,6 +169,7 @@ after_fork_in_child(void)
 {
     fork_count++;
     loans_detach_in_child();
+    exit_reset_in_child();
 }
 
 static bool
@@ -189,6 +207,7 @@ PyInit__native(void)
         METHOD("library_version", library_version, METH_NOARGS,
             "library_version()\n--\n\nReturns the version of the libbus that is loaded."),
         METHOD("error_codes", error_codes, METH_NOARGS, NULL),
+        METHOD("exit_after_delivery", exit_after_delivery, METH_VARARGS, NULL),
         {0},
     };
     static PyModuleDef definition = {PyModuleDef_HEAD_INIT, .m_name = "shmbus._native",
@@ -198,7 +217,8 @@ PyInit__native(void)
         return PyErr_NoMemory();
     has_fork_handler = true;
     PyObject *module = PyModule_Create(&definition);
-    if (module && (PyModule_AddFunctions(module, admin_functions) < 0 || !add_types(module)))
+    if (module &&
+        (PyModule_AddFunctions(module, admin_functions) < 0 || !add_types(module) || !exit_init()))
         Py_CLEAR(module);
     return module;
 }

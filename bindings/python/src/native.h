@@ -111,6 +111,20 @@ void yield_briefly(void);
 /** Waits for a semaphore without the GIL. Returns false after a timeout or a signal; no error. */
 bool semaphore_wait(sem_t *semaphore, int timeout_ms);
 
+/** Starts a detached thread that receives no signals. Sets no error. Thread: any. */
+bool thread_start(void *(*function)(void *), void *argument);
+
+/* ---- exit.c ---------------------------------------------------------------------------------- */
+
+/** Arranges that open producers deliver their records after the interpreter has finalized. */
+bool exit_init(void);
+
+/** Implements exit_after_delivery(function, status), which delivers and calls function(status). */
+PyObject *exit_after_delivery(PyObject *module, PyObject *args);
+
+/** Forgets the parent's producers, in a forked child. */
+void exit_reset_in_child(void);
+
 /* ---- connection.c ---------------------------------------------------------------------------- */
 
 enum { LOG_MESSAGES_MAX = 64 };

@@ -7,6 +7,8 @@
 #include "producer.h"
 
 #include <inttypes.h>
+#include <sys/eventfd.h>
+#include <unistd.h>
 
 enum {
     CHUNK_RECORDS = 1024,        /* for one bus_send_many() */
@@ -58,6 +60,8 @@ queue_report(struct producer *self, struct report *report)
     pthread_mutex_lock(&self->lock);
     if (!self->reports)
         sem_post(&self->has_reports);
+    if (!self->reports && self->reports_fd >= 0)
+        eventfd_write(self->reports_fd, 1);
     report->next = self->reports;
     self->reports = report;
     pthread_mutex_unlock(&self->lock);
@@ -79,7 +83,7 @@ on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
     } else if (delivery->error < 0) {
         keep_first_error(self, delivery->error);
     }
-    /* Release: pairs with producer_pending(), after which the report must be visible. */
+    /* Release: pairs with producer_pending_count(), after which the report must be visible. */
     atomic_fetch_sub_explicit(&self->pending, 1, memory_order_release);
 }
 
@@ -122,6 +126,20 @@ producer_reports(struct producer *self, PyObject *args)
     return list;
 }
 
+/* Returns an eventfd that is written when there are reports. It lasts as long as the object. */
+static PyObject *
+producer_reports_fd(struct producer *self, PyObject *Py_UNUSED(args))
+{
+    if (!check_not_inherited(self->forks))
+        return NULL;
+    pthread_mutex_lock(&self->lock);
+    if (self->reports_fd < 0)
+        self->reports_fd = eventfd(1, EFD_CLOEXEC | EFD_NONBLOCK); /* there may be some already */
+    int fd = self->reports_fd;
+    pthread_mutex_unlock(&self->lock);
+    return fd < 0 ? PyErr_SetFromErrno(PyExc_OSError) : PyLong_FromLong(fd);
+}
+
 /* Returns and forgets the first failure of a record without a report, or None. */
 static PyObject *
 producer_take_error(struct producer *self, PyObject *Py_UNUSED(args))
@@ -139,11 +157,39 @@ producer_take_error(struct producer *self, PyObject *Py_UNUSED(args))
     return failure;
 }
 
+int64_t
+producer_pending_count(struct producer *producer)
+{
+    /* Acquire: pairs with on_delivery(). */
+    return atomic_load_explicit(&producer->pending, memory_order_acquire);
+}
+
 static PyObject *
 producer_pending(struct producer *self, PyObject *Py_UNUSED(args))
 {
-    /* Acquire: pairs with on_delivery(). */
-    return PyLong_FromLongLong(atomic_load_explicit(&self->pending, memory_order_acquire));
+    return PyLong_FromLongLong(producer_pending_count(self));
+}
+
+void
+producer_report_losses(struct producer *producer)
+{
+    int64_t pending = producer_pending_count(producer);
+    if (pending > 0)
+        fprintf(stderr,
+            "shmbus: a producer that was not closed may have lost records: %" PRId64
+            " were not acknowledged within %d s; check that busd is running\n",
+            pending, UNCLOSED_TIMEOUT_MS / 1000);
+    pthread_mutex_lock(&producer->lock);
+    int error = producer->first_error;
+    const char *text = producer->first_error_text;
+    for (struct report *report = producer->reports; report && error == 0; report = report->next) {
+        error = report->delivery.error;
+        text = report->error_text;
+    }
+    if (error < 0)
+        fprintf(stderr, "shmbus: a producer has lost records, and was not flushed afterwards: %s\n",
+            text ? text : bus_err_text(error));
+    pthread_mutex_unlock(&producer->lock);
 }
 
 /* ---- using the handle ------------------------------------------------------------------------ */
@@ -153,6 +199,9 @@ static bool
 enter(struct producer *self, bool is_flush)
 {
     for (int64_t until_ms = 0;;) {
+        /* Relaxed: pairs with set_ending(). */
+        while (atomic_load_explicit(&process_is_ending, memory_order_relaxed))
+            yield_briefly();
         if (!check_not_inherited(self->forks))
             return false;
         if (self->state > (is_flush ? PRODUCER_CLOSING : PRODUCER_OPEN))
@@ -486,6 +535,19 @@ producer_check_usable(struct producer *self, PyObject *Py_UNUSED(args))
     return new_reference(Py_None);
 }
 
+/* Returns whether a record for an open topic would wait neither for a loan nor for the buffer. */
+static PyObject *
+producer_is_ready(struct producer *self, PyObject *Py_UNUSED(args))
+{
+    if (self->loan)
+        return PyBool_FromLong(false);
+    if (!enter(self, false))
+        return NULL;
+    bool is_ready = has_space(self);
+    producer_leave(self);
+    return PyBool_FromLong(is_ready);
+}
+
 static PyObject *
 producer_partitions(struct producer *self, PyObject *name)
 {
@@ -583,10 +645,9 @@ producer_is_closed(struct producer *self, PyObject *Py_UNUSED(args))
 static void
 close_handle(struct producer *self)
 {
-    struct bus_producer *handle = self->handle;
+    struct bus_producer *handle = exit_take_handle(self);
     if (!handle)
         return;
-    self->handle = NULL;
     PyThreadState *thread = PyEval_SaveThread();
     bus_producer_close(&handle, 0);
     PyEval_RestoreThread(thread);
@@ -628,11 +689,12 @@ producer_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords))
     self->connection = new_reference(&connection->ob_base);
     pthread_mutex_init(&self->lock, NULL);
     sem_init(&self->has_reports, 0, 0);
+    self->reports_fd = -1;
     self->topics = PyDict_New();
     int rc = self->topics ? open_handle(self, connection) : 0;
     if (rc < 0)
         error_raise(rc, bus_error());
-    if (!self->handle) {
+    if (!self->handle || !exit_add_producer(self)) {
         Py_DECREF(&self->ob_base);
         return NULL;
     }
@@ -646,7 +708,14 @@ producer_dealloc(struct producer *self)
     if (self->forks == fork_count) {
         while (has_users(self)) /* the thread of a loan that has ended */
             yield_briefly();
+        if (self->handle) {
+            PyThreadState *thread = PyEval_SaveThread();
+            bus_flush(self->handle, UNCLOSED_TIMEOUT_MS);
+            PyEval_RestoreThread(thread);
+        }
         close_handle(self);
+        producer_report_losses(self);
+        exit_remove_producer(self);
         for (struct report *report = self->reports, *next; report; report = next) {
             next = report->next;
             report_free(report);
@@ -655,6 +724,8 @@ producer_dealloc(struct producer *self)
         sem_destroy(&self->has_reports);
         pthread_mutex_destroy(&self->lock);
     }
+    if (self->reports_fd >= 0)
+        close(self->reports_fd);
     Py_XDECREF(self->topics);
     Py_XDECREF(self->connection);
     object_free(self);
@@ -666,9 +737,11 @@ static PyMethodDef methods[] = {
     METHOD("loan", producer_loan, METH_VARARGS, NULL),
     METHOD("flush", producer_flush, METH_VARARGS, NULL),
     METHOD("reports", producer_reports, METH_VARARGS, NULL),
+    METHOD("reports_fd", producer_reports_fd, METH_NOARGS, NULL),
     METHOD("take_error", producer_take_error, METH_NOARGS, NULL),
     METHOD("pending", producer_pending, METH_NOARGS, NULL),
     METHOD("check_usable", producer_check_usable, METH_NOARGS, NULL),
+    METHOD("is_ready", producer_is_ready, METH_NOARGS, NULL),
     METHOD("partitions", producer_partitions, METH_O, NULL),
     METHOD("path", producer_path, METH_VARARGS, NULL),
     METHOD("close_topic", producer_close_topic, METH_O, NULL),

@@ -9,6 +9,9 @@
 struct loan;
 struct report;
 
+/** How long a producer that was not closed waits for its records. */
+enum { UNCLOSED_TIMEOUT_MS = 10000 };
+
 enum producer_state {
     PRODUCER_OPEN,
     PRODUCER_CLOSING, /* only flushes may begin */
@@ -18,6 +21,7 @@ enum producer_state {
 struct producer {
     PyObject ob_base;
     unsigned forks;
+    struct producer *next; /* in the list of exit.c, whose lock protects it */
     PyObject *connection;
     struct bus_producer *handle; /* NULL once closed */
     enum producer_state state;
@@ -32,6 +36,7 @@ struct producer {
     sem_t has_reports;       /* posted when `reports` stops being empty */
     pthread_mutex_t lock;    /* for the following fields */
     struct report *reports;  /* the newest first */
+    int reports_fd;          /* an eventfd that is written with `has_reports`, or -1 */
     int first_error;         /* of the records without a report of their own, or 0 */
     char *first_error_text;  /* owned; may be NULL */
 };
@@ -66,6 +71,27 @@ struct bus_topic *producer_enter_topic(struct producer *producer, PyObject *name
 
 /** Ends a use of the producer, which may then be closed. Thread: any. */
 void producer_leave(struct producer *producer);
+
+/** Returns the number of records that libbus has not reported yet. Thread: any. */
+int64_t producer_pending_count(struct producer *producer);
+
+/**
+ * Reports the pending records, and a failure that the application has not seen, on standard error.
+ * Thread: any.
+ */
+void producer_report_losses(struct producer *producer);
+
+/** Set while SIGTERM waits for the queued records. No further one may be accepted. */
+extern _Atomic bool process_is_ending;
+
+/** Makes the end of the process wait for a producer, until exit_remove_producer(). */
+bool exit_add_producer(struct producer *producer);
+
+/** Returns the handle, and sets it to NULL. Blocks: for ever, if SIGTERM is ending the process. */
+struct bus_producer *exit_take_handle(struct producer *producer);
+
+/** Undoes exit_add_producer(), if that was called. Blocks: like exit_take_handle(). */
+void exit_remove_producer(struct producer *producer);
 
 /** Implements Producer.loan(topic, size, key, partition, timestamp, headers). */
 PyObject *producer_loan(struct producer *producer, PyObject *args);

@@ -1,0 +1,99 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests the awaitable sends, flushes, commits and closes."""
+
+import asyncio
+import functools
+
+from support import TIMEOUT, BusTest, shmbus
+
+
+def in_loop(test):
+    return functools.wraps(test)(lambda self: asyncio.run(asyncio.wait_for(test(self), TIMEOUT)))
+
+
+async def start(*coroutines):
+    """Returns tasks that have run until their first wait."""
+    tasks = [asyncio.ensure_future(each) for each in coroutines]
+    await asyncio.sleep(0)
+    return tasks
+
+
+class AsyncioTest(BusTest):
+    @in_loop
+    async def test_concurrent_sends_keep_their_order(self):
+        values = [b"%01000d" % n for n in range(300)]
+        for direct in ("auto", "never"):
+            self.topic = self.create_topic()
+            async with self.producer({"direct": direct, "buffer.memory": "64k"}) as producer:
+                first = await producer.send_async(self.topic, b"first", timestamp=5)
+                sent = await asyncio.gather(*(producer.send_async(self.topic, v) for v in values))
+            self.assertTrue(producer.closed)
+            self.assertEqual(first, shmbus.Delivery(0, 0, 5))
+            self.assertEqual([each.offset for each in sent], list(range(1, 301)))
+            self.assertEqual(self.values(), [b"first", *values])
+
+    @in_loop
+    async def test_no_wait_blocks_the_loop(self):
+        """Only this task can let busd continue."""
+        settings = {"direct": "never", "buffer.memory": "64k"}
+        producer, lender = self.producer(settings), self.producer(settings)
+        consumer = self.reader({"group.id": self.topic, "enable.auto.commit": False})
+        other = self.create_topic()
+        await producer.send_async(self.topic)
+        message = await consumer.poll_async()
+        loan = lender.loan(other, 1)
+        with self.bus.paused():
+            sends = [producer.send_async(self.topic, bytes(10000)) for _ in range(20)]
+            tasks = await start(*sends, producer.send_async(other), loan.commit_async())
+            self.assertGreater(await producer.flush_async(0.01), 0)
+            tasks += await start(consumer.commit_async(message))
+            self.assertIsNone(await consumer.poll_async(0.01))
+            tasks += await start(producer.close_async(), consumer.close_async())
+            self.assertFalse([task for task in tasks if task.done()])
+        await asyncio.gather(*tasks)
+        self.assertEqual(len(self.values()), 21)
+        self.assertEqual(self.admin.watermarks(other, 0), (0, 2))
+        self.assertEqual(self.admin.group_offsets(self.topic)[0].offset, 1)
+
+    @in_loop
+    async def test_failures_are_raised_or_logged(self):
+        producer = self.producer({"linger.ms": 600000})
+        with self.raises("UNKNOWN_TOPIC_OR_PARTITION"):
+            await producer.send_async("absent")
+        producer.produce(self.topic)
+        awaited, cancelled = await start(*(producer.send_async(self.topic) for _ in "ab"))
+        cancelled.cancel()
+        self.admin.alter_topic(self.topic, {"max.message.bytes": 10})
+        with self.assertLogs("shmbus", "ERROR") as logs, self.raises("MESSAGE_TOO_LARGE"):
+            await producer.flush_async()
+        self.assertEqual(len([each for each in logs.output if "was cancelled" in each]), 1)
+        with self.raises("MESSAGE_TOO_LARGE"):
+            await awaited
+        await producer.close_async()
+        with self.raises("WRONG_STATE", "closed"):
+            await producer.send_async(self.topic)
+
+    @in_loop
+    async def test_a_failing_callback_does_not_hold_up_a_send(self):
+        producer, errors = self.producer(), []
+        asyncio.get_running_loop().set_exception_handler(lambda _, each: errors.append(each))
+        producer.produce(self.topic, on_delivery=lambda *_: 1 / 0)
+        self.assertEqual((await producer.send_async(self.topic)).offset, 1)
+        self.assertEqual([type(each["exception"]) for each in errors], [ZeroDivisionError])
+
+    @in_loop
+    async def test_an_exception_aborts_a_loan_and_commits_no_offset(self):
+        producer = self.producer({"acks": "all"})
+        for value in (b"a", b"b"):
+            async with producer.loan(self.topic, 1) as loan:
+                loan.value[:] = value
+        self.assertEqual(loan.delivery.offset, 1)
+        with self.assertRaises(ZeroDivisionError):
+            async with self.member() as consumer, producer.loan(self.topic, 1):
+                await consumer.poll_async()
+                await consumer.commit_async()
+                await consumer.poll_async()
+                1 / 0
+        self.assertTrue(consumer.closed)
+        self.assertEqual(self.values(), [b"a", b"b"])
+        self.assertEqual(self.admin.group_offsets(self.topic)[0].offset, 1)
