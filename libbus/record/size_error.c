@@ -19,12 +19,12 @@ batch_size_error(enum bus_err code, size_t bytes, size_t limit)
             bytes);
     /* The margin is for longer keys and headers, and for data that compression expands. */
     size_t needed = ((bytes + bytes / 64) / MIB + 1) * MIB;
-    if (code == BUS_ERR_RECORD_LIST_TOO_LARGE)
-        return err_set(code,
-            "a batch of %zu bytes exceeds the limit of %zu: raise the topic's segment.bytes to %zu",
-            bytes, limit, needed);
+    /* The active segment cannot grow, and those of a memory topic are a quarter of its size. */
     return err_set(code,
-        "a batch of %zu bytes exceeds the limit of %zu: raise the topic's max.message.bytes to "
-        "%zu, and its segment.bytes too if that is smaller",
-        bytes, limit, needed);
+        "a batch of %zu bytes exceeds the limit of %zu: raise the topic's %s to %zu, or recreate a "
+        "memory topic with a size of %zum",
+        bytes, limit,
+        code == BUS_ERR_MESSAGE_TOO_LARGE ? "max.message.bytes"
+                                          : "segment.bytes, which applies from its next segment,",
+        needed, 4 * (needed / MIB));
 }

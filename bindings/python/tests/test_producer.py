@@ -93,13 +93,17 @@ class ProducerTest(BusTest):
         cases = itertools.product((None, "4m"), ("auto", "never"), (send, lend))
         for memory, direct, write in cases:
             with self.subTest(memory=memory, direct=direct, write=write.__name__):
-                self.topic = self.create_topic(memory_bytes=memory)
+                config = {} if memory else {"segment.bytes": "1g"}  # the default, unlike here
+                self.topic = self.create_topic(memory_bytes=memory, config=config)
                 producer = self.producer({"direct": direct})
-                with self.raises("MESSAGE_TOO_LARGE", "segment.bytes too") as caught:
+                with self.raises("MESSAGE_TOO_LARGE") as caught:
                     write(producer)
-                value = re.search(r"max.message.bytes to (\d+)", str(caught.exception))[1]
-                names = ["max.message.bytes"] + ["segment.bytes"] * bool(memory)
-                self.admin.alter_topic(self.topic, dict.fromkeys(names, value))
+                text = str(caught.exception)
+                advice = re.search(r"max.message.bytes to (\d+),.* size of (\d+m)", text)
+                if memory:
+                    self.topic = self.create_topic(memory_bytes=advice[2])
+                else:
+                    self.admin.alter_topic(self.topic, {"max.message.bytes": advice[1]})
                 write(producer)
                 self.assertEqual([len(each) for each in self.values()], [len(frame)])
                 self.admin.delete_topic(self.topic)
