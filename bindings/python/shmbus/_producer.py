@@ -254,7 +254,7 @@ class Producer:
             wait_ms = slice_ms(deadline)
             is_done = self._native.flush(wait_ms)
             callbacks = self._run_callbacks(0)  # they may have queued more records
-            if wait_ms == 0 or self.closed or (is_done and not (callbacks and len(self))):
+            if wait_ms == 0 or self.closed or (is_done and not callbacks):
                 break
         if error := self._native.take_error():
             raise error
