@@ -88,7 +88,8 @@ create_topic(struct bus *bus, const char *topic, int32_t partitions, int32_t rep
         return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
             "topic %.100s: invalid replication factor %d: use 1 to 7, or 0 for the default", topic,
             replication_factor);
-    struct create_topics_request_topic_config *configs = calloc(setting_count + MEMORY_TOPIC_SETTINGS, sizeof *configs);
+    struct create_topics_request_topic_config *configs =
+        calloc(setting_count + MEMORY_TOPIC_SETTINGS, sizeof *configs);
     if (!configs)
         return err_no_memory();
     struct memory_topic memory;

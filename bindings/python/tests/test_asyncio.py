@@ -14,7 +14,7 @@ def in_loop(test):
 async def start(*coroutines):
     """Returns tasks that have run until their first wait."""
     tasks = [asyncio.ensure_future(each) for each in coroutines]
-    await asyncio.sleep(0)
+    await asyncio.wait(tasks, timeout=0)
     return tasks
 
 

@@ -116,7 +116,7 @@ class ExitTest(BusTest):
             begin(); work()
             libc = ctypes.PyDLL(None)  # its functions keep the GIL
             libc.system(b"kill %d" % os.getpid())
-            libc.sleep(600), libc.sleep(600)
+            libc.pause(), libc.pause()
         """
         self.run_code(code, status=-signal.SIGTERM)
         self.assertEqual(self.values(), [b"0"])

@@ -13,7 +13,7 @@ namespace shmbus {
 struct TopicOptions {
     std::int32_t partitions = -1;        ///< 1 to 10000, or -1 for busd's default.
     std::int32_t replication_factor = 0; ///< 1 to 7, or 0 for busd's default.
-    std::uint64_t memory_bytes = 0; ///< Unless 0, a memory topic; see BUS_SETTING_MEMORY.
+    std::uint64_t memory_bytes = 0;      ///< Unless 0, a memory topic; see BUS_SETTING_MEMORY.
     Config settings{};                   ///< Such as `{{"cleanup.policy", "compact"}}`.
 };
 
