@@ -14,13 +14,6 @@
 
 #include <pthread.h>
 #include <stdlib.h>
-#define BT(c)                                                                                      \
-    do {                                                                                           \
-        if (c) {                                                                                   \
-            void *b[30];                                                                           \
-            backtrace_symbols_fd(b, backtrace(b, 30), 2);                                          \
-        }                                                                                          \
-    } while (0) // TMP
 
 enum { HELD_MAX = 16 };
 
@@ -62,7 +55,6 @@ check_wait(const char *what)
 {
     if (!sim_host_current() || context == CONTEXT_EXEMPT)
         return;
-    BT(context == CONTEXT_LOOP); // TMP
     SIM_MUST(context != CONTEXT_LOOP, "the event loop of node %d waits for %s",
         sim_host_current()->node, what);
     for (int i = 0; i < held_count; i++) {
