@@ -565,7 +565,7 @@ log_cache_request_flush(struct cached_log *log, int64_t offset)
 void
 log_cache_flush_directory(struct cached_log *log)
 {
-    if (log->flush.running || !log_has_new_directory(log->log))
+    if (log->flush.running || !log_writers_await_directory(log->log))
         return;
     start_flush(log);
     reap_flushes(log->cache); /* an inline worker has finished already */

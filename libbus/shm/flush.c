@@ -45,8 +45,8 @@ raise_durable(struct shm_partition *mapping, int64_t offset)
     }
 }
 
-static bool
-has_new_directory(const struct shm_partition *mapping)
+bool
+shm_has_new_directory(const struct shm_partition *mapping)
 {
     /* Acquire: pairs with shm_set_directory_durable(). */
     return atomic_load_explicit(&mapping->control->new_directory, memory_order_acquire) != 0;
@@ -55,9 +55,9 @@ has_new_directory(const struct shm_partition *mapping)
 void
 shm_set_directory_durable(struct shm_partition *mapping)
 {
-    if (!has_new_directory(mapping))
+    if (!shm_has_new_directory(mapping))
         return;
-    /* Release: pairs with has_new_directory(). */
+    /* Release: pairs with shm_has_new_directory(). */
     atomic_store_explicit(&mapping->control->new_directory, 0, memory_order_release);
     wait_word_wake(&mapping->control->durable_seq);
 }
@@ -150,7 +150,7 @@ sync_segments(struct shm_partition *mapping, int64_t durable, const struct shm_t
 {
     bool complete;
     int64_t first = first_dirty_segment(mapping, durable, tail, &complete);
-    complete = complete && !has_new_directory(mapping);
+    complete = complete && !shm_has_new_directory(mapping);
     for (int64_t seq = first; seq <= tail->seq; seq++) {
         struct shm_segment *segment;
         int rc = shm_partition_segment(mapping, seq, &segment);
@@ -364,7 +364,7 @@ pass_wakeup(struct shm_control *control, uint32_t flush_seq, int status)
 static bool
 awaits_directory(struct shm_partition *mapping, int64_t now_ns)
 {
-    if (!has_new_directory(mapping))
+    if (!shm_has_new_directory(mapping))
         return false;
     if (mapping->directory_deadline_ns == 0)
         mapping->directory_deadline_ns = now_ns + FLUSH_TIMEOUT_MS_MAX * NS_PER_MS;

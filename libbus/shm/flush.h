@@ -43,6 +43,9 @@ int shm_flush(struct shm_partition *mapping, int64_t offset, int64_t deadline_ns
  */
 int shm_flush_nowait(struct shm_partition *mapping, int64_t offset);
 
+/** Returns true until shm_set_directory_durable() has been called for a new log. */
+bool shm_has_new_directory(const struct shm_partition *mapping);
+
 /** Records that the log's directory entries are on stable storage, and wakes the waiters. */
 void shm_set_directory_durable(struct shm_partition *mapping);
 

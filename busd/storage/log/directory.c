@@ -4,7 +4,10 @@
  */
 #include "storage/log/directory.h"
 
+#include "base/err.h"
 #include "base/file.h"
+#include "shm/flush.h"
+#include "storage/log/generation.h"
 
 void
 log_mark_directory_new(struct log *log)
@@ -25,20 +28,43 @@ log_has_new_directory(struct log *log)
     return is_new;
 }
 
+bool
+log_writers_await_directory(struct log *log)
+{
+    pthread_mutex_lock(&log->mutex);
+    bool awaits = log->generation && shm_has_new_directory(&log->generation->mapping);
+    pthread_mutex_unlock(&log->mutex);
+    return awaits;
+}
+
+/* An I/O error is final, also if a checkpoint met it: the kernel reports it only once. */
+static int
+flush_entries(struct log *log, const char *dir)
+{
+    int rc = file_sync_dir(dir);
+    pthread_mutex_lock(&log->manager->mutex);
+    bool has_failed = log->dir_flush_failed |= rc == -BUS_ERR_KAFKA_STORAGE_ERROR;
+    pthread_mutex_unlock(&log->manager->mutex);
+    if (rc == 0 && has_failed)
+        return err_set(
+            BUS_ERR_KAFKA_STORAGE_ERROR, "an earlier flush of the entries of %s failed", log->dir);
+    return rc;
+}
+
 int
 log_flush_directory(struct log *log)
 {
     struct log_manager *manager = log->manager;
     if (!log_has_new_directory(log))
         return 0;
-    int rc = file_sync_dir(log->dir);
+    int rc = flush_entries(log, log->dir);
     if (rc < 0)
         return rc;
     pthread_mutex_lock(&manager->mutex);
     int64_t last_number = manager->last_dir_number;
     bool needs_parent = log->new_dir_number > manager->durable_dir_number;
     pthread_mutex_unlock(&manager->mutex);
-    if (needs_parent && (rc = file_sync_dir(manager->topics_dir)) < 0)
+    if (needs_parent && (rc = flush_entries(log, manager->topics_dir)) < 0)
         return rc;
     pthread_mutex_lock(&manager->mutex);
     if (needs_parent && last_number > manager->durable_dir_number)

@@ -240,11 +240,14 @@ enum log_flush_status { LOG_FLUSHED = 0, LOG_FLUSH_TIMED_OUT = 1 };
  */
 int log_flush(struct log *log, int64_t offset, int64_t deadline_ns);
 
-/**
- * Returns true if the directory entries of the log may not be on stable storage. Direct writers
- * cannot flush until a log_flush(), to any offset, has flushed them. Blocks: briefly.
- */
+/** Returns true if the log's directory entries may not be on stable storage. Blocks: briefly. */
 bool log_has_new_directory(struct log *log);
+
+/**
+ * Returns true if direct writers cannot flush until a log_flush(), to any offset, has told them
+ * that the directory entries are durable. A checkpoint flushes those silently. Blocks: briefly.
+ */
+bool log_writers_await_directory(struct log *log);
 
 /** The access that a client requests. */
 enum log_access { LOG_ACCESS_READ, LOG_ACCESS_WRITE };

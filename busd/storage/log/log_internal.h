@@ -148,6 +148,7 @@ struct log {
     char *dir;
     char *writers_lock_path; /* the file that writers flock() */
     int64_t new_dir_number;  /* see directory.c; 0 if `dir` is durable; guarded by manager->mutex */
+    bool dir_flush_failed;   /* guarded by manager->mutex */
     struct deferred_work deferred; /* guarded by manager->mutex */
 
     pthread_mutex_t maintenance_lock;

@@ -14,6 +14,8 @@ import tap
 SETTINGS = {**harness.SMALL_SEGMENTS, "listeners": "127.0.0.1:0"}
 FLUSHES = ("fsync", "fdatasync", "msync", "pwrite@+dsync")
 RULES = ";".join(f"before:{call}:1+:delay:5;main:{call}:1+:delay:1" for call in FLUSHES)
+NO_BACKGROUND_FLUSH = {**SETTINGS, "flush.interval.ms": 3600000}
+NEW_DIRECTORY = slice(352, 356)  # of struct shm_control
 VIA_BROKER = ("direct=never", "worker.size=200000")
 
 
@@ -104,7 +106,32 @@ def new_directories():
             client.receive()
 
 
+def directory_flushed_by_checkpoint():
+    """A direct writer that is not told would wait for a second, and then call syncfs()."""
+    with harness.Bus(settings=NO_BACKGROUND_FLUSH) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        produce(bus, "t", 1, 40, "acks=1", *VIA_BROKER)  # a roll needs the first checkpoint
+        produce(bus, "t", 2, 1, "acks=1", "direct=require")
+        (page,) = (path for path in bus.objects() if path.suffix == ".ctl")
+        harness.until(lambda: not any(page.read_bytes()[NEW_DIRECTORY]), "a durable directory")
+
+
+def directory_failed_in_checkpoint():
+    with harness.Bus(settings=NO_BACKGROUND_FLUSH) as bus:
+        start(bus, "before:fsync@/topics/t-0:1:EIO")
+        bus.busctl("topic", "create", "t")
+        arm(bus)
+        bus.worker("stream", "t", 1, 40, "acks=1", *VIA_BROKER)
+        bus.busd.wait_for_line("cannot flush directory")
+        worker = bus.worker("produce", "t", 2, 1, "direct=never", "retries=0")
+        worker.wait()
+        assert worker.count("fail") == 1 and worker.count("ack") == 0, worker.tail()
+
+
 tap.run("a single broker's loop makes no flush", single_broker)
 tap.run("no loop in a cluster makes a flush", three_brokers)
 tap.run("the first records wait for no directory, unless they must be durable", new_directories)
+tap.run("writers learn of a directory that a checkpoint flushed", directory_flushed_by_checkpoint)
+tap.run("a directory's failed flush is final, also in a checkpoint", directory_failed_in_checkpoint)
 tap.done()
