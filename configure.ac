@@ -96,6 +96,14 @@ SHMBUS_TRY_CFLAGS([WARN_CFLAGS], [-Wall -Wextra -Wshadow -Wconversion -Wstrict-p
 AS_IF([test "x$enable_werror" = xyes], [WARN_CFLAGS="$WARN_CFLAGS -Werror"])
 AC_SUBST([WARN_CFLAGS])
 
+AC_ARG_VAR([CC_FOR_BUILD], [C compiler for the program that generates the manuals during the build])
+AC_ARG_VAR([CFLAGS_FOR_BUILD], [flags for CC_FOR_BUILD])
+AS_IF([test "$cross_compiling" = no && test -z "$CC_FOR_BUILD"],
+    [CC_FOR_BUILD=$CC CFLAGS_FOR_BUILD=${CFLAGS_FOR_BUILD-$WARN_CFLAGS}])
+AC_CHECK_PROGS([CC_FOR_BUILD], [cc gcc clang])
+AS_IF([test -z "$CC_FOR_BUILD"],
+    [AC_MSG_ERROR([a cross build also needs a compiler for this machine: apt-get install gcc])])
+
 MODE_CFLAGS=
 MODE_LDFLAGS=
 AS_IF([test "x$enable_asan" = xyes], [

@@ -13,13 +13,17 @@ man_MANS = $(MAN_PAGES)
 doc_DATA = man/busd.conf
 MAN_INPUTS = $(MAN_PAGES:=.in) man/busd.conf.in
 
-noinst_PROGRAMS += man/mangen
-man_mangen_LDADD = libprotocol.la libbase.la
-man_mangen_SOURCES = man/mangen.c
+# mangen runs on the build machine, so it cannot use the objects of a cross build.
+MANGEN_INPUTS = man/mangen.c libbus/protocol/messages.c libbus/text/units.c \
+	busd/config/broker.def busd/config/topic.def busd/metrics/metrics.def libbus/bus/errors.def \
+	libbus/client/client.def libbus/protocol/apis.h libbus/protocol/schema.h libbus/text/units.h
+man/mangen: $(MANGEN_INPUTS) $(BUILT_SOURCES)
+	$(AM_V_CC)$(MKDIR_P) man && $(CC_FOR_BUILD) $(AM_CPPFLAGS) -std=c11 $(CFLAGS_FOR_BUILD) -o $@ \
+		$(srcdir)/man/mangen.c libbus/protocol/messages.c $(srcdir)/libbus/text/units.c
 
-$(MAN_PAGES) man/busd.conf: man/mangen$(EXEEXT) $(MAN_INPUTS) Makefile
+$(MAN_PAGES) man/busd.conf: man/mangen $(MAN_INPUTS) Makefile
 	$(AM_V_GEN)$(MKDIR_P) man && \
-	man/mangen$(EXEEXT) $(srcdir)/$@.in >$@.tables && $(SUBSTITUTE) $@.tables >$@.made && \
+	man/mangen $(srcdir)/$@.in >$@.tables && $(SUBSTITUTE) $@.tables >$@.made && \
 	mv $@.made $@ && rm -f $@.tables
-CLEANFILES += $(MAN_PAGES) man/busd.conf
-EXTRA_DIST += $(MAN_INPUTS)
+CLEANFILES += $(MAN_PAGES) man/busd.conf man/mangen
+EXTRA_DIST += $(MAN_INPUTS) man/mangen.c
