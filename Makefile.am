@@ -214,6 +214,7 @@ soak-cluster: all-for-check
 	@$(AM_TESTS_ENVIRONMENT) $(BASH) $(srcdir)/tests/soak_cluster.sh
 
 soak: all-for-check
+	$(BASH) $(srcdir)/tests/model/litmus.sh
 	$(MAKE) $(AM_MAKEFLAGS) planted-bugs
 	$(BASH) $(srcdir)/tests/packages/bare.sh
 	$(MAKE) $(AM_MAKEFLAGS) soak-cluster

@@ -261,7 +261,8 @@ has_ended(const struct shm_partition *mapping)
  *
  * Seq_cst: the release pairs with the acquire in shm_slot_read() and makes the bytes visible. The
  * total order with the doorbell flag in wait.c guarantees that either the writer sees the sleeping
- * reader or the reader sees the batch.
+ * reader or the reader sees the batch. Acquire on failure: pairs with seal_slots(), so the caller
+ * sees the state that explains the seal.
  */
 static int
 publish(struct shm_partition *mapping, const struct append_point *point, size_t bytes,
@@ -276,7 +277,7 @@ publish(struct shm_partition *mapping, const struct append_point *point, size_t 
     uint64_t next = SHM_PUBLISHED(
         point->position + (uint32_t)bytes, SHM_PUBLISHED_COUNT(point->published) + offset_count);
     if (atomic_compare_exchange_strong_explicit(
-            &point->slot->published, &seen, next, memory_order_seq_cst, memory_order_relaxed))
+            &point->slot->published, &seen, next, memory_order_seq_cst, memory_order_acquire))
         return mapping->corrupt || has_ended(mapping) ? corrupt_page_error() : 0;
     return seen & SHM_SEALED ? APPEND_FENCED : corrupt_page_error();
 }

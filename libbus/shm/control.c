@@ -188,7 +188,7 @@ shm_slot_prepare(struct shm_control *control, int64_t seq, int64_t base_offset, 
 {
     struct shm_slot *slot = &control->slots[seq % SHM_SLOTS];
     /* Readers ignore the other words while `seq` does not match. The fence pairs with the one in
-     * shm_slot_read(). */
+     * shm_slot_read(), and with shm_window_begin(). */
     atomic_store_explicit(&slot->seq, -1, memory_order_relaxed);
     atomic_thread_fence(memory_order_release);
     atomic_store_explicit(&slot->base_offset, base_offset, memory_order_relaxed);

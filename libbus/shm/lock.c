@@ -265,6 +265,9 @@ shm_lock_bias(struct shm_control *control, uint32_t bias)
     /* Seq_cst: pairs with the last owner's shm_unlock(), and with shm_is_biased(). */
     bool is_set = atomic_compare_exchange_strong_explicit(
         &control->append_lock, &seen, bias, memory_order_seq_cst, memory_order_relaxed);
+    /* Seq_cst: appends load the state with relaxed order, which the exchange alone does not place
+     * after a call of shm_is_biased() that returned false. */
+    atomic_thread_fence(memory_order_seq_cst);
     return is_set ? bias : 0;
 }
 

@@ -100,8 +100,10 @@ shm_window_begin(const struct shm_window *window, uint32_t bytes, struct window_
 {
     const struct shm_control *control = window->control;
     const struct shm_slot *slot = window->slot;
-    /* Relaxed: acquiring the lock or its bias ordered these loads after the last owner's stores. */
-    uint64_t published = atomic_load_explicit(&slot->published, memory_order_relaxed);
+    /* Acquire: pairs with the fence in shm_slot_prepare(), which runs without the lock. If the word
+     * belongs to the slot's next segment, the load of `seq` below sees that. The other loads are
+     * relaxed: acquiring the lock or its bias ordered them after the last owner's stores. */
+    uint64_t published = atomic_load_explicit(&slot->published, memory_order_acquire);
     uint64_t position = published >> 32; /* SHM_SEALED puts it past the end of every window */
     uint64_t end = position + bytes;
     if (__builtin_expect(
@@ -146,7 +148,7 @@ shm_window_publish(struct shm_slot *slot, uint64_t seen, uint64_t next, bool is_
     (void)is_biased;
     /* Seq_cst: as in publish() in append.c. */
     return atomic_compare_exchange_strong_explicit(
-        &slot->published, &seen, next, memory_order_seq_cst, memory_order_relaxed);
+        &slot->published, &seen, next, memory_order_seq_cst, memory_order_acquire);
 }
 
 /**
