@@ -41,6 +41,8 @@ static const char help[] =
     "  --version           print the version and exit\n"
     "  --help              print this help and exit\n"
     "\n"
+    "A variable such as BUSD_LOG_LEVEL sets the setting log.level. Variables\n"
+    "override the file, and options override both.\n"
     "SIGTERM shuts busd down cleanly; SIGHUP reloads the configuration.\n"
     "Exit status: 0 success, 1 failure, 2 usage error, 78 configuration error.\n"
     "\n"

@@ -1,14 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Command-line parsing, the configuration file (parsed by inih), default paths, and reloading.
+ * The command line, the environment, the configuration file (parsed by inih), default paths, and
+ * reloading.
  */
 #include "config/config_file.h"
 
 #include "base/err.h"
+#include "base/programs.h"
+#include "base/suggest.h"
 #include "base/trace.h"
 #include "base/trusted_path.h"
 #include "text/units.h"
 
 #include <bus/errors.h>
+#include <ctype.h>
 #include <errno.h>
 #include <getopt.h>
 #include <ini.h>
@@ -314,6 +318,71 @@ find_default_file(char path[CONFIG_PATH_BYTES_MAX])
         path[0] = '\0';
 }
 
+/* ---- environment ----------------------------------------------------------------------------- */
+
+#define VARIABLE_PREFIX "BUSD_"
+
+enum { VARIABLE_BYTES = 128 };
+
+/** Stores the name of a setting's variable: BUSD_LOG_LEVEL for log.level. */
+static void
+format_variable(char variable[VARIABLE_BYTES], const char *setting)
+{
+    snprintf(variable, VARIABLE_BYTES, VARIABLE_PREFIX "%s", setting);
+    for (char *c = variable; *c; c++)
+        *c = *c == '.' ? '_' : (char)toupper((unsigned char)*c);
+}
+
+static int
+fail_unknown_variable(const struct setting_table *table, const char *variable)
+{
+    char name[VARIABLE_BYTES], nearest[VARIABLE_BYTES];
+    snprintf(name, sizeof name, "%s", variable + strlen(VARIABLE_PREFIX));
+    for (char *c = name; *c; c++)
+        *c = *c == '_' ? '.' : (char)tolower((unsigned char)*c);
+    struct suggest suggest;
+    suggest_init(&suggest, name);
+    for (unsigned id = 0; id < table->count; id++)
+        suggest_try(&suggest, table->defs[id].name);
+    if (!suggest.best)
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "environment variable %s names no setting: unset it, or take a name from `" BUSCTL
+            " config list`, as in BUSD_LOG_LEVEL for log.level",
+            variable);
+    format_variable(nearest, suggest.best);
+    return err_set(BUS_ERR_INVALID_CONFIG,
+        "environment variable %s names no setting; did you mean %s?", variable, nearest);
+}
+
+/** Applies one entry of the environment, which starts with VARIABLE_PREFIX. */
+static int
+apply_variable(struct settings *settings, const char *entry)
+{
+    char variable[VARIABLE_BYTES], known[VARIABLE_BYTES];
+    size_t n = strcspn(entry, "=");
+    snprintf(variable, sizeof variable, "%.*s", (int)n, entry);
+    for (unsigned id = 0; entry[n] == '=' && id < settings->table->count; id++) {
+        format_variable(known, settings->table->defs[id].name);
+        if (strcmp(known, variable) == 0)
+            return err_prefix(
+                settings_set(settings, id, entry + n + 1), "environment variable %s", variable);
+    }
+    return fail_unknown_variable(settings->table, variable);
+}
+
+static int
+apply_environment(struct settings *settings)
+{
+    const char *socket = getenv("BUS_SOCKET");
+    int rc = 0;
+    if (socket && socket[0] != '\0')
+        rc = err_prefix(settings_set(settings, BROKER_SOCKET_PATH, socket), "BUS_SOCKET");
+    for (char **entry = environ; rc == 0 && *entry; entry++)
+        if (strncmp(*entry, VARIABLE_PREFIX, strlen(VARIABLE_PREFIX)) == 0)
+            rc = apply_variable(settings, *entry);
+    return rc;
+}
+
 /* ---- loading -------------------------------------------------------------------------------- */
 
 static int
@@ -331,10 +400,7 @@ apply_set(struct settings *settings, const char *set)
 static int
 apply_flags(const struct config_flags *flags, struct settings *settings)
 {
-    const char *socket = getenv("BUS_SOCKET");
     int rc = 0;
-    if (socket && socket[0] != '\0')
-        rc = err_prefix(settings_set(settings, BROKER_SOCKET_PATH, socket), "BUS_SOCKET");
     for (int i = 0; rc == 0 && i < flags->set_count; i++)
         rc = apply_set(settings, flags->sets[i]);
     if (rc == 0 && flags->data)
@@ -386,6 +452,8 @@ config_load(const struct config_flags *flags, struct config *config)
         rc = fail_path_too_long("--config");
     if (rc == 0 && config->file[0] != '\0')
         rc = read_file(config->file, &config->settings);
+    if (rc == 0)
+        rc = apply_environment(&config->settings);
     if (rc == 0)
         rc = apply_flags(flags, &config->settings);
     if (rc == 0 && flags->system)

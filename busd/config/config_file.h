@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Static configuration of busd: the configuration file and the command line.
+ * Static configuration of busd: the configuration file, the environment and the command line.
  */
 #ifndef CONFIG_CONFIG_FILE_H
 #define CONFIG_CONFIG_FILE_H
@@ -23,7 +23,7 @@ struct config_flags {
 
 struct config {
     struct config_flags flags;
-    struct settings settings;          /* values from the file and the flags */
+    struct settings settings;          /* values from the file, variables and flags */
     char file[CONFIG_PATH_BYTES_MAX];  /* the file that was read, or "" */
     char token[CONFIG_PATH_BYTES_MAX]; /* --join, the token that --system has found, or "" */
 };
@@ -44,9 +44,9 @@ enum config_command {
 enum config_command config_parse_flags(int argc, char **argv, struct config_flags *flags);
 
 /**
- * Reads the configuration file, then applies BUS_SOCKET and the flags, which override it. Returns
- * 0, INVALID_CONFIG (the message names the file, line and setting), or an I/O error. On success the
- * caller must call config_fini().
+ * Applies the configuration file, BUS_SOCKET, the variables BUSD_* and the flags; each overrides
+ * the former. Returns 0, INVALID_CONFIG (the message names the line, variable or flag), or an I/O
+ * error. On success the caller must call config_fini().
  */
 int config_load(const struct config_flags *flags, struct config *config);
 

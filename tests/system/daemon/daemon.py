@@ -92,6 +92,28 @@ def invalid_set_option(bus):
         expect_error(bus.run(*bus.command("--set", setting)), 78, *words)
 
 
+def environment_variables(bus):
+    config = bus.directory / "variables.conf"
+    config.write_text("num.partitions = 2\ngroups.max = 2\nacls.max = 2\nbroker.rack = a\n")
+    variables = {"BUSD_GROUPS_MAX": "3", "BUSD_ACLS_MAX": "3", "BUSD_BROKER_RACK": ""}
+    bus.start("--config", config, "--set", "acls.max=4", env=bus.environment(extra=variables))
+    names = "num.partitions", "groups.max", "acls.max", "broker.rack"
+    values = [setting(bus, name) for name in names]
+    assert values == ["2", "3", "4", ""], values
+
+
+def invalid_variable(bus):
+    for name, value, words in (
+        ("BUSD_LISTENER", "", ["did you mean BUSD_LISTENERS?"]),
+        ("BUSD_log.level", "info", ["did you mean BUSD_LOG_LEVEL?"]),
+        ("BUSD_", "", ["unset it", "config list"]),
+        ("BUSD_" + "X" * 300, "", ["unset it"]),
+        ("BUSD_LOG_SEGMENT_BYTES", "1", ["log.segment.bytes", "1048576"]),
+    ):
+        done = bus.run(BUSD, "--check-config", env=bus.environment(extra={name: value}))
+        expect_error(done, 78, f"environment variable {name[:100]}", *words)
+
+
 # ---- paths --------------------------------------------------------------------------------------
 
 
@@ -424,6 +446,8 @@ for name, function in (
     ("--check-config with valid settings", check_config),
     ("an invalid settings file is rejected with a line number", invalid_config_file),
     ("an invalid --set is rejected with a hint", invalid_set_option),
+    ("variables override the file, and options override both", environment_variables),
+    ("an invalid variable is rejected with a hint", invalid_variable),
     ("default paths", default_paths),
     ("paths from the XDG variables", xdg_paths),
     ("paths without the XDG variables", paths_without_xdg),

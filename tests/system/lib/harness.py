@@ -317,7 +317,7 @@ class Bus:
 
     def environment(self, fault=None, shadow=None, when=None, extra=None):
         """Returns the environment for a child. `fault` and `shadow` preload the fault shim."""
-        env = dict(os.environ)
+        env = {name: value for name, value in os.environ.items() if not name.startswith("BUSD_")}
         for name in ("XDG_RUNTIME_DIR", "XDG_STATE_HOME", "XDG_CONFIG_HOME", "NOTIFY_SOCKET"):
             env.pop(name, None)
         env.pop("BUS_SOCKET", None)
