@@ -11,6 +11,7 @@ AM_LDFLAGS = $(MODE_LDFLAGS)
 bin_PROGRAMS =
 sbin_PROGRAMS =
 check_PROGRAMS =
+noinst_DATA =
 noinst_PROGRAMS =
 check_LTLIBRARIES =
 noinst_LTLIBRARIES =
@@ -20,6 +21,7 @@ pkgconfigdir = $(libdir)/pkgconfig
 BUILT_SOURCES =
 CLEANFILES =
 MOSTLYCLEANFILES =
+PHONY =
 TESTS =
 EXTRA_DIST = .ci/run .clang-format .rustfmt.toml ARCHITECTURE.md CONTRIBUTING.md LICENSE NEWS.md \
 	README.md SECURITY.md docs libbus.map quickstart
@@ -42,17 +44,20 @@ SUBSTITUTE = $(SED) \
 	-e 's,[@]sysconfdir[@],$(sysconfdir),g'
 
 include libbus/local.mk
+if WITH_DAEMON
 include busd/local.mk
 include tools/local.mk
+endif
 include man/local.mk
 include bindings/local.mk
 include examples/local.mk
+include packaging/local.mk
 
+if WITH_DAEMON
 include tests/unit/local.mk
 include tests/sim/local.mk
 include tests/interop/local.mk
 include tests/system/local.mk
-include tests/bindings/local.mk
 include tests/bench/local.mk
 include tests/torture/local.mk
 include tests/lib/local.mk
@@ -60,6 +65,27 @@ include tests/fuzz/local.mk
 include tests/model/local.mk
 include tests/lint/local.mk
 include tests/packages/local.mk
+endif
+include tests/bindings/local.mk
+include tests/system/client/local.mk
+
+# ---- --disable-daemon ---------------------------------------------------------------------------
+
+if !WITH_DAEMON
+# The tests of the clients use an installed busd and shmbusctl, such as those of the bundle.
+CHECK_NEEDS = link-installed-programs
+link-installed-programs:
+	@PATH=$$PATH:/usr/local/sbin:/usr/sbin; \
+	daemon=`command -v busd` && tool=`command -v shmbusctl` || { \
+		echo "the tests need busd and shmbusctl in PATH; see the bundle in docs/installing.md" >&2; \
+		exit 1; }; \
+	$(MKDIR_P) busd tools/busctl && ln -sf "$$daemon" busd/busd && ln -sf "$$tool" tools/busctl/busctl
+CLEANFILES += busd/busd tools/busctl/busctl
+
+dist-hook:
+	@echo "the tarball would be incomplete: configure without --disable-daemon" >&2; exit 1
+endif
+PHONY += link-installed-programs
 
 # ---- the quick tests ----------------------------------------------------------------------------
 
@@ -217,6 +243,7 @@ soak: all-for-check
 	$(BASH) $(srcdir)/tests/model/litmus.sh
 	$(MAKE) $(AM_MAKEFLAGS) planted-bugs
 	$(BASH) $(srcdir)/tests/packages/bare.sh
+	@$(AM_TESTS_ENVIRONMENT) $(BASH) $(srcdir)/tests/packages/client_only.sh
 	$(MAKE) $(AM_MAKEFLAGS) soak-cluster
 	$(BASH) $(srcdir)/tests/soak.sh $(SOAK_MINUTES)
 
@@ -224,13 +251,13 @@ soak: all-for-check
 list-distfiles:
 	@echo $(DISTFILES)
 
-.PHONY: all-for-check check-quick check-sanitizers list-distfiles soak soak-cluster
+PHONY += all-for-check check-quick check-sanitizers list-distfiles soak soak-cluster
 
 # Replaces the rule of automake, to end with one line that counts all test cases. With RESUME=yes,
 # a test is not run again if its last run had no failure and no unexpected skip. The inner make has
 # a line of its own, so that it receives SIGTERM. If it fails, summary.sh finds a result that is bad
 # or missing.
-check-TESTS: $(check_PROGRAMS) $(check_LTLIBRARIES)
+check-TESTS: $(check_PROGRAMS) $(check_LTLIBRARIES) $(CHECK_NEEDS)
 	@rm -f $(TEST_SUITE_LOG); \
 	for test in $(TEST_LOGS:.log=); do \
 		if test '$(RESUME)' = yes && grep -qs '^:recheck: no' $$test.trs; \
@@ -241,3 +268,6 @@ check-TESTS: $(check_PROGRAMS) $(check_LTLIBRARIES)
 
 clean-local:
 	rm -rf asan tsan tests/fuzz/broken
+
+# A variable, because automake warns if .PHONY has both conditional and unconditional rules.
+.PHONY: $(PHONY)

@@ -37,6 +37,9 @@ AS_IF([test -z "$PKG_CONFIG"], [AC_MSG_ERROR([pkg-config is missing: apt-get ins
 
 # ---- options ---------------------------------------------------------------------------------
 
+AC_ARG_ENABLE([daemon],
+    [AS_HELP_STRING([--disable-daemon], [build only libbus and its bindings, without busd and busctl])])
+AM_CONDITIONAL([WITH_DAEMON], [test "x$enable_daemon" != xno])
 AC_ARG_ENABLE([werror], [AS_HELP_STRING([--enable-werror], [warnings are errors (for CI)])])
 AC_ARG_ENABLE([asan],
     [AS_HELP_STRING([--enable-asan], [build with the address and undefined behaviour sanitizers])])
@@ -187,18 +190,24 @@ AC_DEFUN([SHMBUS_USE], [
 
 AC_CHECK_HEADERS([uthash.h utlist.h], [],
     [AC_MSG_ERROR([uthash is missing: apt-get install uthash-dev])])
+SHMBUS_NEED([ZSTD], [libzstd >= 1.4], [zstd], [libzstd-dev])
+
+AS_IF([test "x$enable_daemon" != xno], [
+# Earlier versions can lose committed entries, or free memory twice. This check comes first, because
+# on many systems it is the one that no package can satisfy.
+PKG_CHECK_MODULES([RAFT], [raft >= 0.22.1], [],
+    [raft_version=`$PKG_CONFIG --modversion raft 2>/dev/null`
+     AC_MSG_ERROR([busd needs C-Raft 0.22.1 or later; found: ${raft_version:-none}.
+On Debian 13: apt-get install libraft-dev. On Debian 12, ./quickstart build takes it from
+bookworm-backports. Ubuntu 22.04 and 24.04 have no such version: take busd from the bundle or the
+container image, and build only the client library with --disable-daemon; see docs/installing.md.])])
 SHMBUS_NEED([LMDB], [lmdb], [LMDB], [liblmdb-dev])
 SHMBUS_NEED([UV], [libuv >= 1.40], [libuv], [libuv1-dev])
-SHMBUS_NEED([ZSTD], [libzstd >= 1.4], [zstd], [libzstd-dev])
 SHMBUS_NEED([JANSSON], [jansson >= 2.10], [jansson], [libjansson-dev])
 SHMBUS_NEED([INIH], [inih], [inih], [libinih-dev])
 SHMBUS_NEED([CRYPTO], [libcrypto >= 3.0], [libcrypto of OpenSSL], [libssl-dev])
 SHMBUS_NEED([NCURSES], [ncursesw], [ncurses], [libncurses-dev])
 SHMBUS_NEED([OPENSSL], [openssl >= 3.0], [OpenSSL], [libssl-dev])
-# Versions before 0.22 can lose committed entries.
-PKG_CHECK_MODULES([RAFT], [raft >= 0.22], [],
-    [AC_MSG_ERROR([C-Raft is missing or too old (required: 0.22): apt-get install libraft-dev;
-on Debian 12, from bookworm-backports, as ./quickstart build does])])
 # nng has no pkg-config file.
 AC_MSG_CHECKING([for nng >= 1.5.2 and < 2])
 AC_COMPILE_IFELSE([AC_LANG_PROGRAM([[#include <nng/nng.h>
@@ -216,6 +225,8 @@ AC_ARG_WITH([chart-js],
 AS_IF([test ! -f "$with_chart_js"],
     [AC_MSG_ERROR([Chart.js is missing: apt-get install libjs-chart.js, or use --with-chart-js=FILE])])
 AC_SUBST([CHART_JS], [$(realpath -s "$with_chart_js")])
+])
+
 SHMBUS_USE([LZ4], [liblz4], [lz4], [liblz4-dev])
 SHMBUS_USE([SNAPPY], [snappy], [snappy], [libsnappy-dev])
 SHMBUS_USE([ZLIB], [zlib], [zlib], [zlib1g-dev])

@@ -649,4 +649,4 @@ install-sysusers:
 uninstall-sysusers:
 	rm -f "$(DESTDIR)$(sysusersdir)/shmbus.conf"
 endif
-.PHONY: install-sysusers uninstall-sysusers
+PHONY += install-sysusers uninstall-sysusers

@@ -9,8 +9,12 @@ MAN_PAGES = \
 	man/shmbus-format.7 \
 	man/shmbus-kafka.7 \
 	man/shmbus-metrics.7
+if WITH_DAEMON
 man_MANS = $(MAN_PAGES)
 doc_DATA = man/busd.conf
+else
+man_MANS = man/libbus.3
+endif
 MAN_INPUTS = $(MAN_PAGES:=.in) man/busd.conf.in
 
 # mangen runs on the build machine, so it cannot use the objects of a cross build.

@@ -180,7 +180,7 @@ COMPLETIONS = tools/busctl/completion.bash tools/busctl/completion.fish tools/bu
 COMPLETION_INPUTS = $(COMPLETIONS:=.in)
 $(COMPLETIONS): $(COMPLETION_INPUTS) Makefile
 	$(AM_V_GEN)$(MKDIR_P) tools/busctl && $(SUBSTITUTE) $(srcdir)/$@.in >$@.made && mv $@.made $@
-noinst_DATA = $(COMPLETIONS)
+noinst_DATA += $(COMPLETIONS)
 CLEANFILES += $(COMPLETIONS)
 EXTRA_DIST += $(COMPLETION_INPUTS)
 
@@ -222,7 +222,7 @@ uninstall-tool-files:
 	remove_alias "$(bashcompletiondir)"; \
 	remove_alias "$(fishcompletiondir)" .fish; \
 	remove_alias "$(man1dir)" .1
-.PHONY: install-tool-alias install-tool-data uninstall-tool-files
+PHONY += install-tool-alias install-tool-data uninstall-tool-files
 
 # ---- demo: the program that ./quickstart runs ---------------------------------------------------
 

@@ -299,12 +299,26 @@ writer_flush_release(struct partition_writer *writer)
     }
 }
 
+/** Returns 0 or an errno value. `deadline_ns` is on the monotonic clock. */
+static int
+lock_until(pthread_mutex_t *mutex, int64_t deadline_ns)
+{
+#ifdef __GLIBC__
+    struct timespec until = {
+        .tv_sec = deadline_ns / 1000000000, .tv_nsec = deadline_ns % 1000000000};
+    return pthread_mutex_clocklock(mutex, CLOCK_MONOTONIC, &until);
+#else
+    /* musl waits only by the wall clock, so setting that clock moves this timeout. */
+    int64_t until_ms = clock_wall_ms() + (deadline_ns - clock_mono_ns()) / NS_PER_MS + 2;
+    struct timespec until = {.tv_sec = until_ms / 1000, .tv_nsec = until_ms % 1000 * NS_PER_MS};
+    return pthread_mutex_timedlock(mutex, &until);
+#endif
+}
+
 static int
 lock_flush(struct partition_writer *writer, int64_t deadline_ns)
 {
-    struct timespec until = {
-        .tv_sec = deadline_ns / 1000000000, .tv_nsec = deadline_ns % 1000000000};
-    if (pthread_mutex_clocklock(&writer->flush.lock, CLOCK_MONOTONIC, &until) != 0)
+    if (lock_until(&writer->flush.lock, deadline_ns) != 0)
         return err_set(BUS_ERR_TIMED_OUT, "%s-%d: the flush timed out", writer->topic->name,
             writer->partition);
     return 0;

@@ -97,4 +97,4 @@ EXTRA_DIST += \
 	tests/bench/bench_start.py \
 	tests/bench/compare.py
 bench-programs: $(EXTRA_PROGRAMS)
-.PHONY: bench-programs
+PHONY += bench-programs

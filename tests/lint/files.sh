@@ -12,7 +12,7 @@ files() {
         list=$(git -c safe.directory='*' ls-files)
     else
         list=$(find Makefile.am libbus busd tools tests man bindings examples debian docs .ci quickstart \
-            -type f 2>/dev/null || true)
+            packaging -type f 2>/dev/null || true)
     fi
     local path pattern
     while IFS= read -r path; do

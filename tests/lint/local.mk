@@ -23,6 +23,6 @@ STYLE_LINTS = \
 	tests/lint/shell.sh
 check-style:
 	$(MAKE) $(AM_MAKEFLAGS) check TESTS='$(STYLE_LINTS)' check_PROGRAMS= check_LTLIBRARIES=
-.PHONY: check-style
+PHONY += check-style
 
 EXTRA_DIST += $(LINTS) $(STYLE_LINTS) tests/lint/files.sh

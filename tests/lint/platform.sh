@@ -1,6 +1,6 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# Checks that configure rejects a 32-bit system.
+# Checks that configure rejects a 32-bit system, and an old C-Raft unless busd is left out.
 . "$(dirname "$0")/files.sh"
 
 dir=$(mktemp -d)
@@ -12,3 +12,15 @@ if output=$(cd "$dir" && ./configure CPPFLAGS='-U__SIZEOF_POINTER__ -D__SIZEOF_P
     printf 'configure does not reject a 32-bit system:\n%s\n' "$output"
     exit 1
 fi
+
+# The version of Ubuntu 24.04.
+printf '%s\n' 'Name: raft' 'Description: C-Raft' 'Version: 0.22.0' >"$dir/raft.pc"
+cp libbus.map "$dir"
+configure() {
+    (cd "$dir" && PKG_CONFIG_PATH=$dir CONFIG_SHELL=/bin/sh ./configure -q --no-create "$@" 2>&1)
+}
+if output=$(configure) || [[ $output != *"found: 0.22.0"*--disable-daemon* ]]; then
+    printf 'configure does not reject C-Raft 0.22.0:\n%s\n' "$output"
+    exit 1
+fi
+configure --disable-daemon

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# The Debian packages, and their tests, which CI and `make soak` run.
+# The Debian packages, and the tests of all ways to install, which CI and `make soak` run.
 
 EXTRA_DIST += \
 	debian/changelog \
@@ -21,4 +21,7 @@ EXTRA_DIST += \
 EXTRA_DIST += \
 	tests/packages/bare.sh \
 	tests/packages/check.sh \
+	tests/packages/client_only.sh \
+	tests/packages/image.py \
 	tests/packages/lifecycle.sh
+TESTS += tests/packages/image.py

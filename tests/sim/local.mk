@@ -82,4 +82,4 @@ planted-bugs: $(BUILT_SOURCES)
 	LINK='$(LIBTOOL) --silent --tag=CC --mode=link $(CC) $(AM_CFLAGS) $(CFLAGS) $(tests_sim_sim_LDFLAGS) $(LDFLAGS)' \
 	INPUTS='$(tests_sim_sim_OBJECTS) $(tests_sim_sim_LDADD) $(LIBS)' \
 	$(BASH) $(srcdir)/tests/sim/planted_bugs.sh $(srcdir)
-.PHONY: planted-bugs
+PHONY += planted-bugs

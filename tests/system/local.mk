@@ -19,9 +19,6 @@ SYSTEM_TESTS = \
 	tests/system/cli/terminal.py \
 	tests/system/cli/top.py \
 	tests/system/cli/tour.py \
-	tests/system/client/embedding.py \
-	tests/system/client/many_partitions.py \
-	tests/system/client/producer_api.py \
 	tests/system/cluster/addresses.py \
 	tests/system/cluster/admin.py \
 	tests/system/cluster/consumer.py \
@@ -127,18 +124,6 @@ EXTRA_DIST += \
 	tests/system/lib/wire_member.py \
 	tests/system/lib/workload.py
 
-check_PROGRAMS += tests/system/client/host
-tests_system_client_host_LDADD = libbus.la
-tests_system_client_host_SOURCES = tests/system/client/host.c
-
-check_PROGRAMS += tests/system/client/many_partitions
-tests_system_client_many_partitions_LDADD = libbus.la
-tests_system_client_many_partitions_SOURCES = tests/system/client/many_partitions.c
-
-check_PROGRAMS += tests/system/client/producer_api
-tests_system_client_producer_api_LDADD = libbus.la
-tests_system_client_producer_api_SOURCES = tests/system/client/producer_api.c
-
 check_PROGRAMS += tests/system/fault/hostile
 tests_system_fault_hostile_LDADD = libprotocol.la librecord.la libbase.la
 tests_system_fault_hostile_SOURCES = tests/system/fault/hostile.c
@@ -146,10 +131,6 @@ tests_system_fault_hostile_SOURCES = tests/system/fault/hostile.c
 check_PROGRAMS += tests/system/lib/member
 tests_system_lib_member_LDADD = libbus.la
 tests_system_lib_member_SOURCES = tests/system/lib/member.c
-
-check_PROGRAMS += tests/system/lib/worker
-tests_system_lib_worker_LDADD = $(LIBBUS_LAYERS)
-tests_system_lib_worker_SOURCES = tests/system/lib/worker.c
 
 check_PROGRAMS += tests/system/storage/recycler
 tests_system_storage_recycler_LDADD = libbus.la

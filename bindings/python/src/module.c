@@ -116,13 +116,26 @@ yield_briefly(void)
     PyEval_RestoreThread(thread);
 }
 
+static struct timespec
+time_after(clockid_t clock, int delay_ms)
+{
+    struct timespec now;
+    clock_gettime(clock, &now);
+    int64_t ns = (now.tv_sec * 1000 + delay_ms) * 1000000 + now.tv_nsec;
+    return (struct timespec){.tv_sec = ns / 1000000000, .tv_nsec = ns % 1000000000};
+}
+
 bool
 semaphore_wait(sem_t *semaphore, int timeout_ms)
 {
-    int64_t until_ms = now_ms() + timeout_ms + 1; /* now_ms() rounds down */
-    struct timespec until = {.tv_sec = until_ms / 1000, .tv_nsec = until_ms % 1000 * 1000000};
     PyThreadState *thread = PyEval_SaveThread();
+#ifdef __GLIBC__
+    struct timespec until = time_after(CLOCK_MONOTONIC, timeout_ms);
     int rc = sem_clockwait(semaphore, CLOCK_MONOTONIC, &until);
+#else
+    struct timespec until = time_after(CLOCK_REALTIME, timeout_ms); /* all that musl offers */
+    int rc = sem_timedwait(semaphore, &until);
+#endif
     PyEval_RestoreThread(thread);
     return rc == 0;
 }

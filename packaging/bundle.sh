@@ -1,0 +1,109 @@
+#!/bin/bash
+# SPDX-License-Identifier: Apache-2.0
+# Makes the bundle: an installation that works in any directory, and needs only glibc. Run it on
+# Debian 12, in a finished build directory with the default prefix, as `./quickstart bundle` does.
+#
+#     bundle.sh DIRECTORY    creates DIRECTORY
+set -euo pipefail
+shopt -s inherit_errexit
+umask 022
+glibc_version=2.35 # that of Ubuntu 22.04
+top=$(cd "$(dirname "$0")/.." && pwd)
+bundle=$(realpath -m "${1:?usage: bundle.sh DIRECTORY}")
+# Not lib itself, where these libraries would replace those of the system for other programs.
+private=$bundle/lib/shmbus
+licenses=$bundle/share/doc/shmbus/licenses
+
+fail() {
+    echo "bundle.sh: $*" >&2
+    exit 1
+}
+
+install_files() {
+    local stage=$bundle.stage
+    rm -rf "$stage"
+    MAKEFLAGS='' make -s install-strip DESTDIR="$stage" >"$stage.log" 2>&1 ||
+        fail "make install failed: $(<"$stage.log")"
+    mv -T "$stage/usr/local" "$bundle"
+    rm -r "$stage" "$stage.log"
+    mkdir -p "$private/python" "$licenses"
+    # The module has the stable ABI, so its directory should name no version of Python.
+    find "$bundle/lib" -path '*-packages/shmbus' -prune -exec mv {} "$private/python" \;
+    rm -rf "$bundle"/lib/python3*
+    # The static library would need the development packages of this system.
+    find "$bundle" \( -name '*.la' -o -name '*.a' \) -delete
+    # shellcheck disable=SC2016 # pkg-config expands it
+    sed -i -e 's,^prefix=.*,prefix=${pcfiledir}/../..,' -e '/\.private:/d' \
+        "$bundle/lib/pkgconfig/libbus.pc"
+    cp "$top/LICENSE" "$top/docs/installing.md" "$licenses/.."
+}
+
+elf_files() {
+    find "$bundle" -type f \( -path "$bundle/bin/*" -o -path "$bundle/sbin/*" -o -name '*.so*' \)
+}
+
+# package_of FILE: prints the Debian package of a file, which dpkg may list with or without /usr.
+package_of() {
+    local path found
+    path=$(realpath "$1")
+    found=$(dpkg-query -S "$path" 2>/dev/null || dpkg-query -S "${path#/usr}")
+    echo "${found%%: *}"
+}
+
+# add_license PACKAGE: copies the license of a package, and records where its source is.
+add_license() {
+    local copyright=/usr/share/doc/${1%:*}/copyright text
+    cp "$copyright" "$licenses/${1%:*}"
+    for text in /usr/share/common-licenses/*; do
+        ! grep -qw "$text" "$copyright" || cp "$text" "$licenses"
+    done
+    dpkg-query -W -f='${Package}: apt-get source ${source:Package}=${source:Version}\n' "$1" \
+        >>"$licenses/SOURCES"
+}
+
+# Debian's libstdc++ needs glibc 2.36, and could replace the one of a C++ program that uses libbus.
+# Only Snappy uses it, so Snappy is linked again, with a hidden copy of the parts that it calls.
+link_snappy() {
+    c++ -shared -static-libstdc++ -static-libgcc -s -o "$private/libsnappy.so.1" \
+        -Wl,-soname,libsnappy.so.1,-Bsymbolic,--gc-sections,--exclude-libs,libstdc++.a \
+        -Wl,--whole-archive,-l:libsnappy.a,--no-whole-archive
+}
+
+add_libraries() {
+    local libraries name path package
+    libraries=$(ldd "$bundle/sbin/busd" "$bundle/bin/shmbusctl" | awk '/=>/ { print $1, $3 }' | sort -u)
+    while read -r name path; do
+        package=$(package_of "$path")
+        case $name:$package in
+        *:libc6:*) continue ;;
+        libsnappy.*) link_snappy ;;
+        libstdc++.* | libgcc_s.*) ;; # inside libsnappy
+        *) cp "$path" "$private/$name" ;;
+        esac
+        add_license "$package"
+    done <<<"$libraries"
+    add_license libjs-chart.js # inside busd
+    add_license uthash-dev
+}
+
+# make_relocatable FILE: lets FILE find the libraries relative to its own directory.
+make_relocatable() {
+    local paths
+    paths=$(realpath --relative-to="${1%/*}" "$private" "$bundle/lib" | sed "s,^,\$ORIGIN/,")
+    patchelf --set-rpath "${paths/$'\n'/:}" "$1"
+}
+
+check_glibc_version() {
+    local needed
+    needed=$(objdump -p "$1" | awk '$4 ~ /^GLIBC_/ { print substr($4, 7) }')
+    needed=$(printf '%s\n' "$glibc_version" "$needed" | sort -V | tail -n 1)
+    [ "$needed" = "$glibc_version" ] ||
+        fail "$1 needs GLIBC_$needed, but must run with glibc $glibc_version: build it on Debian 12"
+}
+
+install_files
+add_libraries
+elf_files | while IFS= read -r file; do
+    make_relocatable "$file"
+    check_glibc_version "$file"
+done

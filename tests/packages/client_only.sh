@@ -1,0 +1,35 @@
+#!/bin/bash
+# SPDX-License-Identifier: Apache-2.0
+# Builds libbus with --disable-daemon and musl, where no library of the daemon can be found, and
+# tests it against the busd of this build. `make soak` runs it; it needs the package musl-tools.
+set -euo pipefail
+: "${top_srcdir:?run by make soak}" "${top_builddir:?}"
+type musl-gcc >/dev/null || { echo "client_only.sh: apt-get install musl-tools" >&2 && exit 1; }
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+cd "$work"
+
+# musl-gcc does not search the system's directories. Debian has no zstd for musl, but its static
+# library needs from glibc only the checking variants of three functions.
+mkdir bin include pkgconfig build
+ln -s /usr/include/{linux,asm-generic,"$(cc -print-multiarch)"/asm,ut{hash,list}.h,zstd*.h} include
+ln -s "$top_builddir/busd/busd" bin/busd
+ln -s "$top_builddir/tools/busctl/busctl" bin/shmbusctl
+cat >checked.c <<'TEXT'
+#include <string.h>
+void *__memcpy_chk(void *to, const void *from, size_t n) { return memcpy(to, from, n); }
+void *__memmove_chk(void *to, const void *from, size_t n) { return memmove(to, from, n); }
+void *__memset_chk(void *to, int byte, size_t n) { return memset(to, byte, n); }
+TEXT
+musl-gcc -w -shared -fPIC -Wl,-Bsymbolic,-u,ZSTD_compress,-u,ZSTD_decompress -o libzstd.so \
+    checked.c "$(cc -print-file-name=libzstd.a)"
+printf '%s\n' 'Name: zstd' 'Description: zstd' 'Version: 1.5' "Libs: -L$work -lzstd" \
+    >pkgconfig/libzstd.pc
+
+cd build
+PKG_CONFIG_LIBDIR=$work/pkgconfig CONFIG_SHELL=/bin/sh "$top_srcdir/configure" --quiet \
+    --enable-werror --disable-{daemon,cxx,python,rust} CC=musl-gcc CFLAGS=-O0 \
+    CPPFLAGS="-isystem $work/include" LDFLAGS="-Wl,-rpath,$work"
+make -s -j2 install DESTDIR="$work/staged"
+PATH=$work/bin:$PATH make -s -j2 check TESTS=tests/system/client/producer_api.py ||
+    { cat tests/system/client/producer_api.log && exit 1; }

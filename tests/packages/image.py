@@ -1,0 +1,194 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Makes the bundle and the image's file system of this build, and runs compose.yaml in them.
+
+Namespaces and chroot() stand in for a container engine, and DNAT for its published ports."""
+
+import contextlib
+import json
+import os
+import pathlib
+import re
+import subprocess
+import sys
+
+import cluster
+import harness
+import tap
+
+SYSTEM_PYTHON = "/usr/bin/python3"  # the interpreter that python3-yaml is installed for
+CONTAINERFILE = (harness.SOURCE / "Containerfile").read_text()
+IMAGE_ENVIRONMENT = dict(re.findall(r"(?m)^ENV (\w+)=(.*)", CONTAINERFILE))
+IMAGE_USER = re.search(r"(?m)^USER (.*)", CONTAINERFILE)[1]
+IMAGE_COMMAND = json.loads(re.search(r"(?m)^CMD (.*)", CONTAINERFILE)[1])
+
+# Arguments: the root, pairs of a volume and its path, --, and the command.
+ENTER = """
+root=$1; shift
+mount -t proc proc "$root/proc"; mount --rbind /dev "$root/dev"; mount -t tmpfs shm "$root/dev/shm"
+while [ "$1" != -- ]; do mount --bind "$1" "$root$2"; shift 2; done; shift
+exec "$@"
+"""
+
+
+def run(*command, **options):
+    done = subprocess.run(list(map(str, command)), capture_output=True, text=True, **options)
+    assert done.returncode == 0, done
+    return done.stdout
+
+
+def bundle_command(directory):
+    return ["env", "-C", harness.BUILD, harness.SOURCE / "packaging/bundle.sh", directory]
+
+
+def relocated_bundle(bus):
+    """Returns the bundle, which is made once, and not where it is used."""
+    bundle = bus.directory / "relocated"
+    if not bundle.exists():
+        run(*bundle_command(bus.directory / "made"))
+        (bus.directory / "made").rename(bundle)
+    return bundle
+
+
+def self_contained(bus):
+    bundle = relocated_bundle(bus)
+    program = bus.directory / "hello"
+    flags = run("pkg-config", "--cflags", "--libs", bundle / "lib/pkgconfig/libbus.pc").split()
+    source = harness.SOURCE / "examples/hello/hello.c"
+    run("cc", source, "-o", program, *flags, f"-Wl,-rpath,{bundle}/lib")
+    files = program, bundle / "sbin/busd", bundle / "bin/shmbusctl", *bundle.rglob("*.so")
+    outside = set(re.findall(rf"(\S+) => (?!{re.escape(str(bundle))})", run("ldd", *files)))
+    assert outside <= {"libc.so.6", "libm.so.6", "libpthread.so.0"}, outside
+    licenses = {path.name for path in (bundle / "share/doc/shmbus/licenses").iterdir()}
+    assert {"libraft0", "LGPL-3", "libssl3", "libjs-chart.js", "SOURCES"} <= licenses, licenses
+
+
+def newer_glibc(bus):
+    objdump = bus.directory / "fake/objdump"
+    objdump.parent.mkdir()
+    objdump.write_text('#!/bin/sh\n/usr/bin/objdump "$@" | sed s/GLIBC_2.34/GLIBC_2.36/\n')
+    objdump.chmod(0o755)
+    env = {**os.environ, "PATH": f"{objdump.parent}:{os.environ['PATH']}"}
+    done = bus.run(*bundle_command(bus.directory / "rejected"), env=env)
+    harness.expect_failure(done, 1, "needs GLIBC_2.36", "Debian 12")
+
+
+class Compose:
+    """The services of compose.yaml, each with its own network, on a bridge of `host`."""
+
+    def __init__(self, bus, cleanup):
+        convert = "import json, sys, yaml; print(json.dumps(yaml.safe_load(sys.stdin)))"
+        text = (harness.SOURCE / "compose.yaml").read_text()
+        self.services = json.loads(run(SYSTEM_PYTHON, "-c", convert, input=text))["services"]
+        self.bus, self.root = bus, bus.directory / "root"
+        self.host, self.networks, self.processes = cluster.Network(), {}, {}
+        cleanup.callback(self.host.close)
+        run(harness.SOURCE / "packaging/image.sh", relocated_bundle(bus), self.root)
+        self.host.ip("link add switch up type bridge", "address add 10.0.0.1/24 dev switch")
+        hosts, rules = "", ""
+        for number, (name, service) in enumerate(self.services.items(), 2):
+            network = self.networks[name] = cluster.Network()
+            cleanup.callback(network.close)
+            peer = f"peer name eth0 netns /proc/{os.getpid()}/fd/{network.fd}"
+            self.host.ip(f"link add port{number} up master switch type veth {peer}")
+            network.ip(f"address add 10.0.0.{number}/24 dev eth0", "link set eth0 up")
+            hosts += f"10.0.0.{number} {name}\n"
+            for address, outer, inner in (port.split(":") for port in service.get("ports", [])):
+                rules += f"ip daddr {address} tcp dport {outer} dnat to 10.0.0.{number}:{inner};"
+        (self.root / "etc/hosts").write_text(hosts)
+        (self.root / "etc/nsswitch.conf").write_text("hosts: files\n")
+        table = f"""table ip ports {{
+            chain publish {{ type nat hook output priority -100; {rules} }}
+            chain reply {{ type nat hook postrouting priority 100; ip saddr 127.0.0.1 masquerade; }}
+        }}"""
+        with self.host.entered():
+            pathlib.Path("/proc/sys/net/ipv4/conf/all/route_localnet").write_text("1")
+            run("nft", "-f", "-", input=table)
+
+    def command(self, name, arguments):
+        """Returns the command that runs `arguments` in a new container of a service."""
+        service, mounts = self.services[name], []
+        for volume, path in (entry.split(":") for entry in service["volumes"]):
+            directory = self.bus.directory / f"volume-{volume}"
+            if not directory.exists():
+                run("cp", "-a", f"{self.root}{path}", directory)
+            mounts += directory, path
+        variables = {**IMAGE_ENVIRONMENT, **service.get("environment", {})}
+        return [
+            *("unshare", "--mount", "--ipc", "sh", "-ec", ENTER, "sh", self.root, *mounts, "--"),
+            *("env", "-i", *(f"{key}={value}" for key, value in variables.items())),
+            *("/usr/sbin/chroot", f"--userspec={IMAGE_USER}", self.root, *arguments),
+        ]
+
+    def succeeds(self, name, *arguments):
+        return self.bus.run(*self.command(name, arguments)).returncode == 0
+
+    def execute(self, name, script):
+        return run(*self.command(name, ["sh", "-c", script]))
+
+    def logs(self):
+        return "".join(process.tail() for process in self.processes.values())
+
+    def up(self):
+        """Starts the services in the order of the file, each when its dependencies allow it."""
+        for name, service in self.services.items():
+            for other, dependency in service.get("depends_on", {}).items():
+                if dependency["condition"] == "service_healthy":
+                    check = self.services[other]["healthcheck"]["test"][1:]
+                    harness.until(lambda: self.succeeds(other, *check), other, detail=self.logs)
+                else:
+                    assert self.processes[other].popen.wait(harness.TIMEOUT_S) == 0, self.logs()
+            command = self.command(name, service.get("command", IMAGE_COMMAND))
+            with self.networks[name].entered():
+                self.processes[name] = self.bus.spawn(command, name)
+
+    def kcat(self, network, *arguments, stdin=None):
+        with network.entered():
+            return self.bus.run("kcat", *arguments, stdin=stdin)
+
+
+def three_brokers(bus):
+    with contextlib.ExitStack() as cleanup:
+        compose = Compose(bus, cleanup)
+
+        def kcat(port, *arguments, **options):
+            return compose.kcat(compose.host, "-b", f"127.0.0.1:{port}", *arguments, **options)
+
+        def wait_for_brokers():
+            for port in 19092, 19093, 19094:
+                harness.until(
+                    lambda: kcat(port, "-L", "-m", 1).stdout.count(" at 127.0.0.1:1909") == 3,
+                    f"three brokers at port {port}",
+                    detail=compose.logs,
+                )
+
+        compose.up()
+        wait_for_brokers()
+        compose.execute("broker2", "shmbusctl topic create t -p 3 -r 3")
+        for partition in range(3):  # each has another leader
+            done = kcat(19092, "-P", "-t", "t", "-p", partition, stdin=f"{partition}\n")
+            assert done.returncode == 0, done
+        inside = compose.kcat(compose.networks["invite"], "-b", "10.0.0.2:9092", "-L").stdout
+        assert all(f" at broker{n}:9092" in inside for n in (1, 2, 3)), inside
+
+        for process in compose.processes.values():
+            process.kill()
+        compose.up()
+        wait_for_brokers()
+        done = kcat(19094, "-C", "-t", "t", "-c", 3)
+        assert sorted(done.stdout.split()) == ["0", "1", "2"], done
+        value = "x" * 1000
+        compose.execute("broker3", f"echo {value} | shmbusctl produce --compression snappy t")
+        assert value in compose.execute("broker3", "shmbusctl consume -e t")
+
+
+if "VERSION_CODENAME=bookworm" not in pathlib.Path("/etc/os-release").read_text():
+    print("the bundle is made on Debian 12")
+    sys.exit(77)
+with harness.Bus() as one_bus:
+    for case, function, programs in (
+        ("the bundle needs only glibc, in any directory", self_contained, []),
+        ("a bundle that needs a newer glibc is rejected", newer_glibc, []),
+        ("compose.yaml forms a cluster, and restarts it", three_brokers, ["ip", "kcat", "nft"]),
+    ):
+        tap.run(case, function, one_bus, needs=["patchelf", *programs])
+tap.done()

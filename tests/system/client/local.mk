@@ -1,0 +1,25 @@
+# SPDX-License-Identifier: Apache-2.0
+# System tests of libbus, which also run with --disable-daemon.
+
+CLIENT_TESTS = \
+	tests/system/client/embedding.py \
+	tests/system/client/many_partitions.py \
+	tests/system/client/producer_api.py
+TESTS += $(CLIENT_TESTS)
+EXTRA_DIST += $(CLIENT_TESTS)
+
+check_PROGRAMS += tests/system/client/host
+tests_system_client_host_LDADD = libbus.la
+tests_system_client_host_SOURCES = tests/system/client/host.c
+
+check_PROGRAMS += tests/system/client/many_partitions
+tests_system_client_many_partitions_LDADD = libbus.la
+tests_system_client_many_partitions_SOURCES = tests/system/client/many_partitions.c
+
+check_PROGRAMS += tests/system/client/producer_api
+tests_system_client_producer_api_LDADD = libbus.la
+tests_system_client_producer_api_SOURCES = tests/system/client/producer_api.c
+
+check_PROGRAMS += tests/system/lib/worker
+tests_system_lib_worker_LDADD = $(LIBBUS_LAYERS)
+tests_system_lib_worker_SOURCES = tests/system/lib/worker.c
