@@ -273,6 +273,10 @@ AC_SUBST([PYTHON_CPPFLAGS], ["-isystem $python_include"])
 SHMBUS_BINDING([python], [Python],
     [echo '@%:@include <Python.h>' | $CC $CPPFLAGS $PYTHON_CPPFLAGS -E -o /dev/null -],
     [the headers of $PYTHON], [python3-dev])
+# In /usr/local, the Python of Debian and Ubuntu does not search the directory that automake selects.
+python_platlib=`$PYTHON -c 'import sysconfig; print(sysconfig.get_path("platlib"))'`
+AS_CASE([$prefix:$python_platlib], [NONE:/usr/local/lib/* | /usr/local:/usr/local/lib/*],
+    [pyexecdir="\${exec_prefix}${python_platlib@%:@/usr/local}"])
 AC_SUBST([HAVE_PYTHON_BINDING], [$have_python])
 AM_CONDITIONAL([WITH_PYTHON], [test $have_python = yes])
 
