@@ -30,7 +30,7 @@ recreate_trackers(void)
         .manager = f.manager,
         .worker = f.flusher};
     int rc = trackers_new(&options, &f.broker.trackers);
-    f.api->deps.trackers = f.broker.trackers;
+    f.api->deps.trackers = f.broker.cache.deletions.trackers = f.broker.trackers;
     return rc;
 }
 
