@@ -150,16 +150,16 @@ corruption_error(struct cursor *cursor, const char *reason)
 }
 
 /*
- * Returns true if a closed segment, read to its end, lacks records that another replica has.
- * Compaction leaves no such gap, because it keeps the last batch of a segment.
+ * Returns true if a closed segment, read to its end, has lost records. Compaction leaves no such
+ * gap, because it keeps the last batch of a segment. Mirrors and unreplicated memory topics may.
  */
 static bool
 lacks_last_batches(const struct cursor *cursor)
 {
     /* Relaxed: busd sets the flags before it passes a segment to which they apply. */
     uint32_t flags = atomic_load_explicit(&cursor->mapping->control->flags, memory_order_relaxed);
-    return cursor->offset < cursor->segment->next_offset && (flags & SHM_FLAG_REPLICATED) &&
-           !(flags & SHM_FLAG_MIRROR);
+    return cursor->offset < cursor->segment->next_offset && !(flags & SHM_FLAG_MIRROR) &&
+           ((flags & SHM_FLAG_REPLICATED) || !(flags & SHM_FLAG_MEMORY));
 }
 
 /* Checks the control page for more data once everything known has been read. */

@@ -158,6 +158,26 @@ seek_to_start(struct segment *segment, const struct scan_start *start, struct ba
     batch_reader_seek(reader, 0, segment->base_offset);
 }
 
+/*
+ * Fails if a closed segment ends before `offset`, as when its file was truncated between two
+ * batches or the next file is missing. Compaction leaves no such gap, because it keeps the last
+ * batch of a segment. An unreplicated memory topic promises no records, so its readers continue.
+ */
+static int
+check_segment_end(
+    struct log *log, const struct segment *segment, int64_t offset, struct batch_reader *reader)
+{
+    if ((log->in_memory && !log_is_replicated(log)) || offset < segment->base_offset ||
+        offset >= segment->next_offset)
+        return READER_END;
+    batch_reader_seek(reader, reader->end, -1);
+    reader->batch.base_offset = segment->next_offset; /* as for any corrupt range */
+    return err_set(BUS_ERR_CORRUPT_MESSAGE,
+        "%s: offsets %" PRId64 " to %" PRId64
+        " are missing from the segment files; seek to %" PRId64 " to continue",
+        log->name, offset, segment->next_offset - 1, segment->next_offset);
+}
+
 static int
 locate(struct log *log, struct segment *segment, int64_t offset, struct batch_reader *reader)
 {
@@ -179,7 +199,7 @@ locate(struct log *log, struct segment *segment, int64_t offset, struct batch_re
     do
         rc = advance_toward(log, segment, offset, reader);
     while (rc == READER_BATCH && batch_next_offset(&reader->batch) <= offset);
-    return rc;
+    return rc == READER_END ? check_segment_end(log, segment, offset, reader) : rc;
 }
 
 int

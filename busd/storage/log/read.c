@@ -38,33 +38,12 @@ log_check_range(struct log *log, const struct shm_tail *tail, int64_t offset)
         log->start_offset, tail->end_offset);
 }
 
-/*
- * Fails if a closed segment of a replica ends before `offset`, as when its file was truncated
- * between two batches or the next file is missing. Another replica has those records, so they are
- * not skipped. Compaction leaves no such gap, because it keeps the last batch of a segment.
- */
-static int
-check_segment_end(
-    struct log *log, struct segment *segment, int64_t offset, struct batch_reader *reader)
-{
-    if (!log_is_replicated(log) || offset < segment->base_offset || offset >= segment->next_offset)
-        return READER_END;
-    log_report_corruption(log, segment, offset);
-    reader->batch.base_offset = segment->next_offset; /* as for any corrupt range */
-    return err_set(BUS_ERR_CORRUPT_MESSAGE,
-        "%s: offsets %" PRId64 " to %" PRId64
-        " are missing from the segment files; seek to %" PRId64 " to continue",
-        log->name, offset, segment->next_offset - 1, segment->next_offset);
-}
-
 int
 log_locate_any(
     struct log *log, int64_t offset, struct segment **segment, struct batch_reader *reader)
 {
     for (size_t at = segments_find(log, offset); at < log->count; at++) {
         int rc = log_locate(log, log->segments[at], offset, reader);
-        if (rc == READER_END && at + 1 < log->count)
-            rc = check_segment_end(log, log->segments[at], offset, reader);
         if (rc != READER_END) {
             *segment = log->segments[at];
             return rc;

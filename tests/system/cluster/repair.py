@@ -189,7 +189,11 @@ def compacted_log():
     assert stored(victim, "d") == originals["d"]
 
 
-def compacted_log_loses_segment(topic, is_leader):
+def empty(path):
+    os.truncate(path, 0)
+
+
+def compacted_log_loses_segment(topic, is_leader, lose):
     """Compaction keeps the last batch of each segment, so it does not explain such a gap."""
     set_interval(0)
     settings = ("-c", "cleanup.policy=compact", "-c", "segment.bytes=1048576")
@@ -201,12 +205,11 @@ def compacted_log_loses_segment(topic, is_leader):
     originals[topic] = stored(victim, topic)
     for broker in brokers:
         assert broker.stop() == 0, broker.busd.tail()
-    os.truncate(cluster_load.segments(victim, topic, 0)[1], 0)
+    lose(cluster_load.segments(victim, topic, 0)[1])
     for broker in brokers:
         broker.start()
     brokers.wait_healthy()
     assert victim.busctl("consume", "-e", "-f", "%k\n", topic).stdout.split() == keys
-    set_interval(200)
     brokers.until(lambda: stored(victim, topic) == originals[topic], "the repair")
     brokers.wait_healthy()
 
@@ -329,8 +332,13 @@ with cluster.Cluster(3, settings=SETTINGS) as brokers:
     tap.run("a repair resumes after a write error and a crash", repair_is_interrupted)
     tap.run("a compacted leader that cannot be repaired is copied", compacted_replica_is_copied)
     tap.run("a compacted log has no corruption, and takes an exact fit", compacted_log)
-    tap.run("a compacted follower restores a segment", compacted_log_loses_segment, "h", False)
-    tap.run("a compacted leader restores a segment", compacted_log_loses_segment, "i", True)
+    for name, *case in (
+        ("follower restores a truncated segment", "h", False, empty),
+        ("leader restores a truncated segment", "i", True, empty),
+        ("follower restores a missing segment", "j", False, os.unlink),
+        ("leader restores a missing segment", "k", True, os.unlink),
+    ):
+        tap.run(f"a compacted {name}", compacted_log_loses_segment, *case)
     tap.run("corruption that the cleaner finds is repaired", cleaner_finds_corruption)
     tap.run("a leader that cannot be repaired blocks no new replica", move_waits_for_repair)
     tap.run("a coordinator does not skip a corrupt commit", coordinator_awaits_repair)
