@@ -11,6 +11,7 @@
 #include "metrics/metrics.h"
 #include "partition/append_watcher.h"
 #include "partition/producer_tracker.h"
+#include "replication/replica.h"
 #include "replication/replication.h"
 
 static int
@@ -144,6 +145,7 @@ open_partitions(struct broker *broker, const struct broker_options *options)
         .controller = deps->controller,
         .manager = deps->manager,
         .worker = options->checkpointer,
+        .expects_repair = replica_expects_repair,
     };
     rc = trackers_new(&trackers, &broker->trackers);
     broker->cache.deletions.trackers = broker->trackers;

@@ -301,8 +301,10 @@ reconcile_with_log(struct producer_trackers *trackers, struct producer_tracker *
 
 /** Applies new batches. Returns 0 when up to date, TRACKER_CATCHING_UP or a negative error. */
 static int
-catch_up(struct producer_trackers *trackers, struct producer_tracker *tracker, struct log *log)
+catch_up(
+    struct producer_trackers *trackers, struct producer_tracker *tracker, struct cached_log *cached)
 {
+    struct log *log = cached->log;
     struct log_bounds bounds;
     int rc = log_bounds(log, &bounds);
     if (rc == 0)
@@ -316,6 +318,12 @@ catch_up(struct producer_trackers *trackers, struct producer_tracker *tracker, s
     for (int i = 0; rc == -BUS_ERR_CORRUPT_MESSAGE && i < CORRUPT_SKIP_MAX &&
                     tracker->next_offset < bounds.end_offset;
          i++) {
+        /* Without that batch, its retry would be appended again, and its successor rejected. */
+        if (trackers->options.expects_repair &&
+            trackers->options.expects_repair(cached, tracker->next_offset))
+            return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
+                "topic %s partition %d is waiting for the repair of offset %lld",
+                log_options(log)->topic, cached->partition, (long long)tracker->next_offset);
         tracker->next_offset++;
         rc = tracker->next_offset < bounds.end_offset ? read_chunk(trackers, tracker, log) : 0;
     }
@@ -333,7 +341,7 @@ get_current_tracker(
     if (rc < 0)
         return rc;
     (*tracker)->used_ms = trackers_now_ms(trackers);
-    rc = catch_up(trackers, *tracker, log->log);
+    rc = catch_up(trackers, *tracker, log);
     /* Recycling does not wait for the tracker. The next call continues at the new start. */
     return rc == -BUS_ERR_OFFSET_OUT_OF_RANGE ? TRACKER_CATCHING_UP : rc;
 }

@@ -12,6 +12,7 @@
 #ifndef PARTITION_PRODUCER_TRACKER_H
 #define PARTITION_PRODUCER_TRACKER_H
 
+#include <stdbool.h>
 #include <stdint.h>
 
 struct producer_state;
@@ -33,6 +34,8 @@ struct producer_tracker_options {
     struct controller *controller;
     struct log_manager *manager;
     struct worker *worker; /* writes the snapshots */
+    /** Returns true if the corrupt batch at `offset` is worth waiting for. May be NULL. */
+    bool (*expects_repair)(const struct cached_log *log, int64_t offset);
 };
 
 /** Creates an empty set of trackers. Call it before opening any log. Returns 0 or NO_MEMORY. */
@@ -54,8 +57,9 @@ enum { TRACKER_CATCHING_UP = 2 };
 
 /**
  * Checks a batch before it is appended. Returns what producer_state_check() returns, an error of
- * log_read(), NO_MEMORY, or TRACKER_CATCHING_UP if the log has more new data than one loop
- * iteration can read; retry shortly in that case.
+ * log_read(), NO_MEMORY, NOT_LEADER_OR_FOLLOWER while a batch that the state needs is being
+ * repaired, or TRACKER_CATCHING_UP if the log has more new data than one loop iteration can read;
+ * retry shortly in that case.
  */
 int trackers_check_batch(struct producer_trackers *trackers, struct cached_log *log,
     const struct batch_metadata *batch, struct batch_metadata *original);

@@ -41,13 +41,20 @@ apply_range(struct producer_scan *scan, const struct batch_header *batch, int64_
     scan->from = next_offset;
 }
 
-void
-producer_scan_batch(struct producer_scan *scan, const struct batch_header *batch)
+bool
+producer_scan_batch(struct producer_scan *scan, struct batch_reader *reader)
 {
+    const struct batch_header *batch = &reader->batch;
     int64_t next_offset = batch_next_offset(batch);
-    /* Batches without a producer id are covered by the range of the next batch that has one. */
-    if (scan->from >= 0 && batch->producer_id >= 0 && next_offset > scan->from)
+    /* Batches without a producer id are covered by the range of the next batch that has one. Any
+     * other negative id may be a corrupt one. */
+    if (scan->from < 0 || batch->producer_id == -1 || next_offset <= scan->from)
+        return true;
+    if (scan->verifies && batch_reader_crc_ok(reader) != 1)
+        return false;
+    if (batch->producer_id >= 0)
         apply_range(scan, batch, next_offset);
+    return true;
 }
 
 void
@@ -66,26 +73,10 @@ struct segment_cursor {
     struct offset_bounds range;
 };
 
-/* Reads the next batch, skipping corruption. */
-static int
-next_batch(struct segment_cursor *cursor, int64_t expected)
-{
-    struct batch_reader *reader = &cursor->reader;
-    int64_t lost;
-    int rc = batch_reader_next(reader);
-    if (rc == READER_BATCH && batch_next_offset(&reader->batch) <= cursor->range.end_offset)
-        return rc;
-    if (rc == READER_END && reader->position >= reader->end)
-        return rc;
-    /* The CRC does not cover the base offset. */
-    if (rc == READER_BATCH)
-        batch_reader_seek(reader, reader->batch_position, expected);
-    return rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE
-               ? rc
-               : batch_reader_resync(reader, &cursor->range, &lost);
-}
-
-/* Positions the cursor on the batch that contains `offset`, or on the next one. */
+/*
+ * Positions the cursor on the batch that contains `offset`, or on the next one. Returns like
+ * log_locate(), which reports corruption.
+ */
 static int
 open_cursor(struct log *log, int64_t offset, struct segment_cursor *cursor)
 {
@@ -93,42 +84,47 @@ open_cursor(struct log *log, int64_t offset, struct segment_cursor *cursor)
     struct segment *segment = log->segments[segments_find(log, offset)];
     cursor->range = (struct offset_bounds){
         .min_offset = segment->base_offset, .end_offset = segment_end_offset(log, segment)};
+    segment->verified = (struct range_set){0}; /* the last scan may have stopped at this batch */
     int rc = log_locate(log, segment, offset, &cursor->reader);
     if (segment->file)
         cursor->file = log_file_ref(segment->file);
     pthread_mutex_unlock(&log->mutex);
-    if (rc != READER_BATCH && rc != -BUS_ERR_CORRUPT_MESSAGE)
-        return rc;
-    /* After CORRUPT_MESSAGE, `offset` is lost and the reader is on the first batch after it. */
-    batch_reader_seek(&cursor->reader, cursor->reader.batch_position, -1);
-    return next_batch(cursor, offset);
+    return rc;
 }
 
 /*
- * Replays one segment until it reaches `offset` or uses up *bytes, which is decremented. Sets
- * *end_offset to the end offset of the segment.
+ * Replays one segment until it reaches `offset`, uses up *bytes, which is decremented, or meets
+ * corruption. Returns 0 if it has advanced. Otherwise returns an error, and sets *end_offset to the
+ * end of the range that is corrupt or unreadable.
  */
 static int
 scan_segment(struct producer_scan *scan, int64_t offset, int64_t *bytes, int64_t *end_offset)
 {
     MUST(*bytes > 0 && scan->from < offset);
     struct segment_cursor cursor = {0};
+    struct batch_reader *reader = &cursor.reader;
     int rc = open_cursor(scan->log, scan->from, &cursor);
-    int64_t at = scan->from, start_position = cursor.reader.batch_position;
-    while (rc == READER_BATCH) {
-        producer_scan_batch(scan, &cursor.reader.batch);
-        at = batch_next_offset(&cursor.reader.batch);
-        if (at >= offset || cursor.reader.position - start_position >= *bytes)
-            break;
-        rc = next_batch(&cursor, at);
-    }
-    *bytes -= cursor.reader.position - start_position;
+    int64_t from = scan->from, at = from, start_position = reader->batch_position;
     *end_offset = cursor.range.end_offset;
-    batch_reader_fini(&cursor.reader);
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE && reader->batch.base_offset > from)
+        *end_offset = reader->batch.base_offset;
+    while (rc == READER_BATCH) {
+        if (batch_next_offset(&reader->batch) > cursor.range.end_offset ||
+            !producer_scan_batch(scan, reader)) {
+            rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "the batch at offset %" PRId64 " is corrupt", at);
+            break;
+        }
+        at = batch_next_offset(&reader->batch);
+        if (at >= offset || reader->position - start_position >= *bytes)
+            break;
+        rc = batch_reader_next(reader);
+    }
+    *bytes -= reader->position - start_position;
+    batch_reader_fini(reader);
     log_file_unref(&cursor.file);
-    if (rc >= 0)
-        producer_scan_end(scan, rc == READER_BATCH ? at : cursor.range.end_offset);
-    return rc < 0 ? rc : 0;
+    /* Only log_locate() tells the end of a segment from missing batches, in the next call. */
+    producer_scan_end(scan, rc == READER_END && at == from ? cursor.range.end_offset : at);
+    return rc < 0 && scan->from == from ? rc : 0;
 }
 
 /* A read error may be transient, so it is retried once. Returns true to skip the segment. */
@@ -159,10 +155,15 @@ catch_up(struct producer_scan *scan, int64_t offset, int64_t bytes, bool before_
     pthread_mutex_lock(&log->mutex);
     if (scan->from < log->segments[0]->base_offset)
         scan->from = log->segments[0]->base_offset;
+    bool is_replicated = log_is_replicated(log);
     pthread_mutex_unlock(&log->mutex);
     while (scan->from < offset && bytes > 0) {
         int rc = scan_segment(scan, offset, &bytes, &end_offset);
-        if (rc < 0 && !should_skip_segment(scan, before_delete))
+        /* A replica waits for the repair. If none comes, the leader's next check skips the range.
+         */
+        if (rc < 0 && is_replicated && !before_delete)
+            return rc;
+        if (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE && !should_skip_segment(scan, before_delete))
             return rc;
         if (rc < 0)
             producer_scan_end(scan, end_offset);
@@ -177,7 +178,11 @@ static bool
 init_scan(struct producer_scan *scan, struct log *log)
 {
     const struct producer_state_ops *ops = &log->manager->producer_ops;
-    *scan = (struct producer_scan){.log = log, .from = -1};
+    pthread_mutex_lock(&log->mutex);
+    /* An unreplicated memory topic has no disk to distrust, and no time for a second copy. */
+    *scan = (struct producer_scan){
+        .log = log, .from = -1, .verifies = !log->in_memory || log_is_replicated(log)};
+    pthread_mutex_unlock(&log->mutex);
     if (ops->apply)
         scan->from = ops->scanned_offset(ops->context, log);
     return scan->from >= 0;

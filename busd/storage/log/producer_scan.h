@@ -20,8 +20,9 @@ struct scanned_range {
 };
 
 /**
- * Callbacks into the producer state. They see only batch headers; the records have not been
- * validated. Called by the maintenance thread, DeleteRecords and truncation. They may block.
+ * Callbacks into the producer state. They see only batch headers, with verified CRCs; the records
+ * have not been validated. Called by the maintenance thread, DeleteRecords and truncation. They may
+ * block.
  */
 struct producer_state_ops {
     /** Returns the offset up to which the state is current, or -1 if it is not available yet. */

@@ -7,12 +7,15 @@
 
 #include "storage/log/log_internal.h"
 
+struct batch_reader;
+
 /* ---- functions that require log->maintenance_lock, but not log->mutex ------------------------ */
 
 /** A scan that replays batch headers into the producer state. */
 struct producer_scan {
     struct log *log;
-    int64_t from; /* replayed up to this offset; -1 if the scan is disabled */
+    int64_t from;  /* replayed up to this offset; -1 if the scan is disabled */
+    bool verifies; /* the CRCs of the batches that it replays */
 };
 
 /**
@@ -22,8 +25,15 @@ struct producer_scan {
 void producer_scan_begin(
     struct producer_scan *scan, struct log *log, const struct segment *segment, int64_t offset);
 
-/** Replays the next batch. */
-void producer_scan_batch(struct producer_scan *scan, const struct batch_header *batch);
+/** Replays the reader's current batch. Returns false if that is corrupt or unreadable. */
+bool producer_scan_batch(struct producer_scan *scan, struct batch_reader *reader);
+
+/** Disables a scan that has met corruption. producer_scan_catch_up() continues from there. */
+static inline void
+producer_scan_stop(struct producer_scan *scan)
+{
+    scan->from = -1;
+}
 
 /** Reports that there are no more batches below `next_offset`. */
 void producer_scan_end(struct producer_scan *scan, int64_t next_offset);

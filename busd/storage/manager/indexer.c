@@ -174,6 +174,7 @@ handle_corruption(struct indexer *indexer, struct batch_reader *reader)
     struct offset_bounds range = {
         .min_offset = indexer->segment->base_offset, .end_offset = indexer->end_offset};
     int64_t from;
+    producer_scan_stop(&indexer->producer_scan);
     int rc = batch_reader_resync(reader, &range, &from);
     if (rc == READER_END && index->position >= indexer->flushed) {
         indexer->corrupt = true;
@@ -235,7 +236,8 @@ index_batches(struct indexer *indexer)
         bool fits = batch_next_offset(&reader.batch) - indexer->segment->base_offset <= INT32_MAX;
         index_add_batch(&indexer->index, indexer->batch, &reader.batch, reader.batch_position,
             fits ? indexer->interval : INT64_MAX);
-        producer_scan_batch(&indexer->producer_scan, &reader.batch);
+        if (!producer_scan_batch(&indexer->producer_scan, &reader))
+            producer_scan_stop(&indexer->producer_scan);
     }
     batch_reader_fini(&reader);
     return rc < 0 ? rc : 0;
@@ -276,8 +278,7 @@ index_chunk(struct indexer *indexer)
         index_add_time_entry(&indexer->index, indexer->batch);
         indexer->index.complete = true;
     }
-    producer_scan_end(&indexer->producer_scan,
-        indexer->index.complete ? indexer->end_offset : indexer->index.offset);
+    producer_scan_end(&indexer->producer_scan, indexer->index.offset);
     struct index_files files = segment_index_files(log, indexer->segment);
     rc = index_append(&indexer->index, &files, indexer->batch);
     if (rc == 0 && indexer->index.complete && !log->in_memory)

@@ -5,14 +5,18 @@
 #include "record/batch_header.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/producer_scan_internal.h"
+#include "storage/log/replica.h"
 #include "storage/manager/manager.h"
+#include "storage/recovery/repair.h"
 #include "unit/fixture/cleaner.h"
 #include "unit/unit.h"
 
+#include <fcntl.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 /* Records what was reported to the producer state, and how much of it was persisted. */
 struct state_spy {
@@ -203,6 +207,57 @@ test_corruption(void)
     cleaner_fixture_fini(&fixture);
 }
 
+static void
+flip_bit(int64_t position)
+{
+    uint8_t byte = 0;
+    int fd = open(fixture_path(&fixture.storage, "00000000000000000000.log"), O_RDWR | O_CLOEXEC);
+    CU_ASSERT_EQUAL(pread(fd, &byte, 1, position), 1);
+    byte ^= 0x80;
+    CU_ASSERT_EQUAL(pwrite(fd, &byte, 1, position), 1);
+    close(fd);
+}
+
+/* Flips a bit in byte `at` of the second of three batches, which are not yet reported. */
+static void
+check_flipped_header(int64_t at, bool is_replicated)
+{
+    set_up(1, false);
+    append(1);
+    int64_t offset = fixture_bounds(&fixture.storage).end_offset;
+    int64_t position = fixture.storage.log->end_position + at;
+    append(2);
+    append(3);
+    CU_ASSERT_EQUAL(log_manager_flush(fixture.storage.manager), 0);
+    if (is_replicated) {
+        CU_ASSERT_EQUAL_FATAL(log_set_role(fixture.storage.log, LOG_ROLE_FOLLOWER, 1), 0);
+    } else {
+        spy.expected[offset] = 0;
+    }
+    flip_bit(position);
+    cleaner_fixture_maintain(&fixture);
+    if (is_replicated) {
+        CU_ASSERT_EQUAL(spy.scanned, offset);
+        CU_ASSERT_EQUAL(log_take_suspect_offset(fixture.storage.log), offset);
+        flip_bit(position);
+        cleaner_fixture_maintain(&fixture);
+    }
+    CU_ASSERT_EQUAL(spy.scanned, fixture.count);
+    check_reported();
+    cleaner_fixture_fini(&fixture);
+}
+
+static void
+test_flipped_header(void)
+{
+    static const int64_t fields[] = {BATCH_AT_PRODUCER_ID, BATCH_AT_PRODUCER_ID + 7,
+        BATCH_AT_PRODUCER_EPOCH + 1, BATCH_AT_BASE_SEQUENCE + 3};
+    for (size_t i = 0; i < sizeof fields / sizeof fields[0]; i++) {
+        check_flipped_header(fields[i], false);
+        check_flipped_header(fields[i], true);
+    }
+}
+
 /** An unreadable segment is skipped, and the others are reported. */
 static void
 test_unreadable(void)
@@ -248,6 +303,7 @@ static const struct unit_case cases[] = {
     {"retention persists the producer state first", test_retention},
     {"only a full disk loses records whose producer state is unsaved", test_failed_save},
     {"corrupt batches are skipped", test_corruption},
+    {"a corrupt header is not reported, and a replica waits for its repair", test_flipped_header},
     {"unreadable segments are skipped", test_unreadable},
     {"offset gaps are skipped", test_gaps},
     {NULL, NULL},
