@@ -16,6 +16,7 @@
 #include "record/batch_header.h"
 #include "replication/replica.h"
 #include "storage/log/log.h"
+#include "storage/log/replica.h"
 
 enum { CHECK_BYTES_MAX = 1 << 20 }; /* of the log, read for one request */
 
@@ -56,7 +57,8 @@ find_epoch_at(struct log *log, int64_t offset, int32_t *leader_epoch)
         rc = log_read(log, &options, &slice);
     *leader_epoch = -1;
     if (rc == -BUS_ERR_CORRUPT_MESSAGE) { /* the table of epochs still knows it */
-        *leader_epoch = found;
+        int64_t epoch_end_offset;
+        *leader_epoch = log_epoch_of(log, offset, &epoch_end_offset);
         return 0;
     }
     if (rc < 0)

@@ -21,6 +21,7 @@
 #include "record/crc32c.h"
 #include "storage/log/checkpoint.h"
 #include "storage/log/log_internal.h"
+#include "storage/log/offset_lookup.h"
 #include "storage/log/replica.h"
 #include "storage/log/segments.h"
 #include "storage/log/tail.h"
@@ -166,7 +167,11 @@ load_file(struct log *log)
     free(path);
     if (rc == 0)
         log->epoch_count = 0;
-    log->epochs_dirty = false;
+    /* The last busd may have replaced the file and failed to flush its name. Only the checkpoint
+     * shows which entries are durable, so it must not pass the others before they are saved again.
+     */
+    log->epochs_dirty = log->epoch_count > 0 && log->epochs[log->epoch_count - 1].start_offset >=
+                                                    log_get_checkpoint(log).durable_offset;
     log->has_epochs_file = rc > 0;
     return rc;
 }
@@ -186,10 +191,14 @@ scan_segment(struct log *log, struct segment *segment, int64_t position)
     if (rc < 0)
         return rc;
     reader.allow_gaps = log_has_gaps(log);
-    while ((rc = batch_reader_next(&reader)) == READER_BATCH) {
-        rc = epochs_assign(log, reader.batch.leader_epoch, reader.batch.base_offset);
-        if (rc < 0)
+    while (rc == 0) {
+        int64_t lost;
+        rc = batch_reader_next(&reader);
+        if (rc == -BUS_ERR_CORRUPT_MESSAGE || (rc == READER_END && reader.position < end))
+            rc = log_skip_corrupt(log, segment, &reader, &lost);
+        if (rc != READER_BATCH)
             break;
+        rc = epochs_assign(log, reader.batch.leader_epoch, reader.batch.base_offset);
     }
     batch_reader_fini(&reader);
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
