@@ -319,15 +319,22 @@ is_missing(const char *path)
 }
 
 bool
+generation_lacks_segment(const struct log *log)
+{
+    const struct segment *active = segments_active(log);
+    char *path = active ? segment_path(log, active) : NULL;
+    bool is_lost = path && is_missing(path);
+    free(path);
+    return is_lost;
+}
+
+bool
 generation_is_lost(const struct log *log)
 {
     char control[GENERATION_NAME_BYTES], doorbell[GENERATION_NAME_BYTES];
     generation_name(log, log->generation_number, "ctl", control);
     generation_name(log, log->generation_number, "bell", doorbell);
-    const struct segment *active = segments_active(log);
-    char *path = log->in_memory && active ? segment_path(log, active) : NULL;
-    bool lost = is_missing(control) || is_missing(doorbell) || (path && is_missing(path));
-    free(path);
+    bool lost = is_missing(control) || is_missing(doorbell) || generation_lacks_segment(log);
     return lost || (log->has_grants && !grants_exist(&log->manager->shm, log_grants_key(log)));
 }
 

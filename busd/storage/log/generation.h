@@ -52,9 +52,12 @@ void generation_restore_doorbell(struct log *log);
  */
 void generation_fence_current(struct log *log);
 
+/** Returns true if the file of the active segment has been deleted. Requires log->mutex. */
+bool generation_lacks_segment(const struct log *log);
+
 /**
- * Returns true if an object of the current shm generation, the grants, or the active segment of a
- * memory topic has been deleted. Requires log->mutex.
+ * Returns true if an object of the current shm generation, the grants, or the active segment has
+ * been deleted. Requires log->mutex.
  */
 bool generation_is_lost(const struct log *log);
 

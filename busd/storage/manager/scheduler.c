@@ -67,17 +67,17 @@ handle_urgent_prealloc(struct log_manager *manager)
 }
 
 /*
- * Marks a log for a rebuild if its files in /dev/shm were deleted. A deletion inside the directory
- * of a memory topic does not change the shm directory.
+ * Marks a log for a rebuild if its files were deleted. Appends and flushes would not notice that,
+ * because they use descriptors and mappings.
  */
 static void
 detect_lost_objects(struct log *log, bool shm_dir_changed)
 {
-    if (!shm_dir_changed && !log->in_memory)
-        return;
     pthread_mutex_lock(&log->mutex);
-    if (!log->deleted && generation_is_lost(log))
+    if (!log->deleted && (shm_dir_changed || log->in_memory) && generation_is_lost(log))
         (void)log_mark_corrupt(log, "its files in " SHM_DIR_PARENT " were deleted");
+    else if (!log->deleted && !log->in_memory && generation_lacks_segment(log))
+        (void)log_mark_corrupt(log, "its active segment was deleted from the data directory");
     pthread_mutex_unlock(&log->mutex);
 }
 

@@ -479,12 +479,11 @@ log_recover(struct log *log)
 }
 
 /*
- * Recreates the directory of a memory topic. If its active segment was deleted, the log continues
- * at its previous end, so that no offset is used twice. A replica fetches the records again
- * instead.
+ * Recreates the directory of a log. If its active segment was deleted, the log continues at its
+ * previous end, so that no offset is used twice. A replica fetches the records again instead.
  */
 static int
-restore_memory_dir(struct log *log)
+restore_dir(struct log *log)
 {
     struct files_list list;
     struct shm_tail tail;
@@ -521,8 +520,8 @@ log_rebuild(struct log *log)
     int rc = shm_dir_ensure(&log->manager->shm);
     /* The grants may have been deleted too. */
     log->active_exposed |= generation_is_lost(log);
-    if (rc == 0 && log->in_memory)
-        rc = restore_memory_dir(log);
+    if (rc == 0)
+        rc = restore_dir(log);
     if (rc == 0)
         rc = log_writers_alive(log, &alive);
     if (rc < 0)

@@ -199,6 +199,72 @@ test_missing_files(void)
     fixture_fini(&fixture);
 }
 
+static void
+test_deleted_while_open(void)
+{
+    struct storage_fixture fixture;
+    fixture_init(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    CU_ASSERT_EQUAL(fixture_append(&fixture, 3, 10, 1), 0);
+    CU_ASSERT_EQUAL(files_remove_dir(fixture.log->dir), 0);
+    fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(fixture_bounds(&fixture).start_offset, 3);
+    CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 3);
+    fixture_reboot(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    CU_ASSERT_EQUAL(fixture_read_all(&fixture, 3), 4);
+    fixture_fini(&fixture);
+}
+
+static void
+test_lost_end_of_segment(void)
+{
+    for (int is_compacted = 0; is_compacted <= 1; is_compacted++) {
+        struct storage_fixture fixture;
+        fixture_init(&fixture);
+        fixture.options.flags |= is_compacted ? SHM_FLAG_COMPACTED : 0;
+        CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+        while (fixture.log->count < 2) {
+            fixture_append(&fixture, 1, 20000, 1);
+            fixture_maintain(&fixture);
+        }
+        CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
+        fixture_reboot(&fixture);
+        CU_ASSERT_EQUAL(truncate(fixture_path(&fixture, first_log), 0), 0);
+        CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+        CU_ASSERT_EQUAL(fixture_read(&fixture, 0), -BUS_ERR_CORRUPT_MESSAGE);
+        CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "missing from the segment files"));
+        fixture_fini(&fixture);
+    }
+}
+
+/* The file has its new name, but a power loss could still undo that. */
+static void
+test_unflushed_epochs(void)
+{
+    struct storage_fixture fixture;
+    fixture_init(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    fixture_append(&fixture, 1, 10, 1);
+    fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
+    fixture.options.leader_epoch++;
+    log_configure(fixture.log, &fixture.options);
+    fixture_append(&fixture, 1, 10, 1);
+    fixture_disk.dir_sync_fails = true;
+    (void)log_manager_maintain(fixture.manager, true);
+    fixture_restart(&fixture);
+    fixture_disk.dir_sync_fails = false;
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
+    CU_ASSERT_EQUAL(fixture.checkpoints[0].durable_offset, 1);
+    fixture_maintain(&fixture);
+    fixture_append(&fixture, 1, 10, 1);
+    CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
+    CU_ASSERT_EQUAL(fixture.checkpoints[0].durable_offset, 3);
+    fixture_fini(&fixture);
+}
+
 /* Corrupts one index file, then checks that all lookups work and that the file is rebuilt. */
 static void
 check_index_rebuild(const char *name, void (*corrupt)(const struct storage_fixture *, const char *))
@@ -762,6 +828,9 @@ static const struct unit_case cases[] = {
         test_scans_from_the_checkpoint_only},
     {"segments that do not continue the log are quarantined", test_segments_that_do_not_continue},
     {"offsets are not reused after data loss", test_missing_files},
+    {"a log whose directory is deleted continues in new files", test_deleted_while_open},
+    {"an unreplicated log does not skip the lost end of a segment", test_lost_end_of_segment},
+    {"the checkpoint does not pass epochs that may not be durable", test_unflushed_epochs},
     {"corrupt indexes are rebuilt", test_corrupt_indexes},
     {"writers of a lost control page keep the partition offline", test_writers_of_a_lost_page},
     {"a failed flush is permanent until a restart rewrites the data", test_failed_flush},
