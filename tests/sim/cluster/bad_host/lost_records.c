@@ -82,7 +82,7 @@ partition_path(int32_t node, const char *name, char path[PATH_BYTES])
 /** A batch in a segment. */
 struct location {
     char path[PATH_BYTES];
-    int64_t position;
+    int64_t position, offset;
     size_t bytes;
 };
 
@@ -102,7 +102,8 @@ find_batch(int32_t node, uint32_t index, struct location *found)
         for (int64_t at = 0; count <= index && pread(fd, bytes, sizeof bytes, at) == sizeof bytes &&
                              batch_header_read(bytes, INT32_MAX, &header) == BATCH_OK;
              at += (int64_t)batch_bytes(&header), count++) {
-            *found = (struct location){.position = at, .bytes = batch_bytes(&header)};
+            *found = (struct location){
+                .position = at, .offset = header.base_offset, .bytes = batch_bytes(&header)};
             snprintf(found->path, sizeof found->path, "%s", segments.gl_pathv[i]);
         }
         close(fd);
@@ -147,6 +148,9 @@ corrupt_batch(int32_t node)
     if (at >= BATCH_AT_LENGTH && at < BATCH_AT_MAGIC && (stale_node || at >= BATCH_OVERHEAD_BYTES))
         at = BATCH_AT_MAGIC;
     flip_bit(batch.path, batch.position + at);
+    /* This may have been the only copy, in which case the followers get a placeholder. */
+    if (!sim_history_is_committed(bad_host_topic(), batch.offset))
+        sim_history_excuse(bad_host_topic(), batch.offset);
 }
 
 static void
@@ -205,6 +209,25 @@ delete_directory(int32_t node)
     sim_disk_make_durable(path);
 }
 
+/** Deletes all partition directories while busd runs. */
+static void
+delete_open_directories(int32_t node)
+{
+    char path[PATH_BYTES];
+    glob_t dirs = {0};
+    snprintf(path, sizeof path, "%s/data/topics/*", sim_host(node)->dir);
+    glob(path, 0, NULL, &dirs);
+    for (size_t i = 0; i < dirs.gl_pathc; i++)
+        sim_remove_tree(dirs.gl_pathv[i]);
+    globfree(&dirs);
+    *strrchr(path, '/') = '\0';
+    sim_disk_make_durable(path);
+    for (int topic = 0; topic <= TOPIC_OFFSETS; topic++) {
+        sim_history_add_loss(topic, node);
+        sim_history_add_corruption(topic, node);
+    }
+}
+
 #define LOSS(id, ...)                                                                              \
     HOST_FAULT(id, .step = keep_late_hosts_down, .strikes_while_down = true, __VA_ARGS__)
 
@@ -213,3 +236,4 @@ LOSS(file, .name = "bit-flip-in-other-file", .prepare = stop_one_early, .begin =
 LOSS(tail, .name = "lost-tail", .prepare = stop_one_early, .begin = truncate_segment)
 LOSS(segment, .name = "lost-segment", .begin = delete_segment)
 LOSS(directory, .name = "lost-directory", .prepare = stop_one_early, .begin = delete_directory)
+HOST_FAULT(open_directories, .name = "deleted-while-open", .begin = delete_open_directories)

@@ -12,6 +12,8 @@
 #include "replication/replica.h"
 #include "sim/cluster/busd.h"
 #include "sim/cluster/checks/metadata.h"
+#include "storage/log/generation.h"
+#include "storage/log/log_internal.h"
 #include "storage/log/replica.h"
 
 #include <inttypes.h>
@@ -346,6 +348,9 @@ observe_replica(struct topic *t, const struct topic_image *image, int32_t node)
     struct cached_log *log = broker ? log_cache_find(&broker->cache, image->id.b, 0) : NULL;
     struct log_bounds bounds;
     bool is_open = log && log->log && log_bounds(log->log, &bounds) == 0;
+    /* busd has yet to notice that its files were deleted. */
+    if (is_open && t->replicas[node].is_corrupt && generation_lacks_segment(log->log))
+        is_open = false;
     if (is_open)
         read_replica(t, node, log, &bounds);
     t->replicas[node].is_open = is_open;
@@ -479,6 +484,12 @@ sim_history_excuse(int topic, int64_t offset)
 }
 
 bool
+sim_history_is_committed(int topic, int64_t offset)
+{
+    return position_at(&topics[topic], offset)->is_committed;
+}
+
+bool
 sim_history_is_excused(int topic, int64_t offset, int64_t end_offset)
 {
     while (offset < end_offset && position_at(&topics[topic], offset)->is_excused)
@@ -605,6 +616,13 @@ sim_history_epoch_at(int topic, int64_t offset)
     return record ? record->epoch : -1;
 }
 
+/** After a reboot, new records do not age for up to a minute if no wall clock can be trusted. */
+static bool
+awaits_wall_clock(const struct broker *broker)
+{
+    return broker && age_now(&broker->cache.manager->options.clock).may_leap;
+}
+
 static const char *
 topic_problem(struct topic *t)
 {
@@ -627,7 +645,7 @@ topic_problem(struct topic *t)
             return r->has_loss ? "a loss has not been reported"
                                : "a replica lags behind its leader";
         } else if (cluster.has_retention && t < topics + TOPICS &&
-                   r->bounds.start_offset < r->bounds.end_offset) {
+                   r->bounds.start_offset < r->bounds.end_offset && !awaits_wall_clock(broker)) {
             return "a replica has not deleted its old records";
         }
     }

@@ -60,6 +60,9 @@ bool sim_history_is_repaired(int topic);
 /** Records that no replica has an intact copy of the batch at `offset`. No rule applies to it. */
 void sim_history_excuse(int topic, int64_t offset);
 
+/** Returns true if the record at `offset` has been acknowledged or committed. */
+bool sim_history_is_committed(int topic, int64_t offset);
+
 /** Returns true if sim_history_excuse() was called for all offsets in [offset, end_offset). */
 bool sim_history_is_excused(int topic, int64_t offset, int64_t end_offset);
 
