@@ -7,6 +7,7 @@
 #include "record/batch.h"
 #include "shm/flush.h"
 #include "shm/partition.h"
+#include "storage/log/leader_epochs.h"
 #include "storage/log/log_internal.h"
 #include "storage/manager/manager.h"
 #include "storage/manager/manager_internal.h"
@@ -253,15 +254,12 @@ test_unflushed_epochs(void)
     fixture_append(&fixture, 1, 10, 1);
     fixture_disk.dir_sync_fails = true;
     (void)log_manager_maintain(fixture.manager, true);
-    fixture_restart(&fixture);
     fixture_disk.dir_sync_fails = false;
+    fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
-    CU_ASSERT_EQUAL(fixture.checkpoints[0].durable_offset, 1);
+    CU_ASSERT_FALSE(epochs_allow_checkpoint(fixture.log));
     fixture_maintain(&fixture);
-    fixture_append(&fixture, 1, 10, 1);
-    CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
-    CU_ASSERT_EQUAL(fixture.checkpoints[0].durable_offset, 3);
+    CU_ASSERT(epochs_allow_checkpoint(fixture.log));
     fixture_fini(&fixture);
 }
 
