@@ -64,6 +64,7 @@ on_response(struct consumer *c, int topic, const struct fetch_response_topic_par
             "%s: node %d tells a consumer to skip offset %" PRId64 ", which a replica has",
             sim_topic_name(topic), c->connection.node, c->position);
         c->position++;
+        return; /* a lost range can be long, and reconnecting for each offset is slow */
     }
     if (result->error_code != 0 || random_chance(5))
         sim_disconnect(&c->connection);
