@@ -13,6 +13,7 @@
 #define PARTITION_PRODUCER_TRACKER_H
 
 #include <stdbool.h>
+#include <stddef.h>
 #include <stdint.h>
 
 struct producer_state;

@@ -30,7 +30,6 @@ SYSTEM_TESTS = \
 	tests/system/cluster/health.py \
 	tests/system/cluster/join.py \
 	tests/system/cluster/life_cycle.py \
-	tests/system/cluster/links.py \
 	tests/system/cluster/mirrors.py \
 	tests/system/cluster/operations_guide.py \
 	tests/system/cluster/producer.py \
@@ -86,6 +85,7 @@ SYSTEM_TESTS = \
 	tests/system/http/metrics.py \
 	tests/system/http/server.py \
 	tests/system/network/fairness.py \
+	tests/system/network/links.py \
 	tests/system/network/pipelining.py \
 	tests/system/network/quotas.py \
 	tests/system/network/revocation.py \
