@@ -67,6 +67,9 @@ on_metadata_change(void *context, const struct metadata_delta *delta)
         trackers_configure(broker->trackers);
         api_reauthorize(broker->api);
         return;
+    case METADATA_NODE_REGISTER: /* it may raise an epoch that this broker has failed to save */
+        log_cache_configure(&broker->cache, NULL);
+        return;
     case METADATA_ACL_ADD:
     case METADATA_ACL_REMOVE:
         api_reauthorize(broker->api);

@@ -384,7 +384,7 @@ log_cache_count_loss(struct cached_log *log)
         return;
     if (controller_count_restart(cache->deletions.controller) < 0) {
         trace(TRACE_WARNING,
-            "topic %s partition %d has lost records, but clients will not see a new leader epoch: "
+            "topic %s partition %d has lost records, but clients may not see a new leader epoch: "
             "%s",
             log_options(log->log)->topic, log->partition, err_text());
     } else {
