@@ -141,11 +141,13 @@ comparison_is_decided(
     bool has_two = __builtin_popcount(reported & candidates) >= 2;
     if (!reported || (!c->waited && (silent & unfenced & (has_two ? candidates : ~0U))))
         return false;
+    /* Without flushes, any number of reboots lose records that a silent candidate may have. */
+    bool has_waited = !(silent & candidates) || c->waited;
     if (reported & complete)
-        return has_two || !(silent & candidates) || c->waited;
+        return (has_two && flushes) || has_waited;
     /* Records will be lost, unless a silent replica has them. Without flushes, that is expected. */
     if (has_two && !flushes)
-        return true;
+        return has_waited;
     return !silent || (!complete && __builtin_popcount(reported) >= 2 && c->waited);
 }
 

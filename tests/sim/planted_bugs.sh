@@ -119,7 +119,7 @@ plant "comparison: elect the shorter log" busd/metadata/comparison.c \
     'return a->end_offset > b->end_offset;' 'return a->end_offset < b->end_offset;' \
     'R2: ' lost-tail
 plant "comparison: wait for every candidate" busd/metadata/comparison.c \
-    'return has_two || !(silent & candidates) || c->waited;' 'return !(silent & candidates);' \
+    'return (has_two && flushes) || has_waited;' 'return !(silent & candidates);' \
     'more than 15 s' power-loss
 plant "comparison: ignore the evidence of a loss" busd/metadata/election.c \
     'has_evidence ? node & candidates_of(p) : 0' 'has_evidence && false' \

@@ -435,7 +435,7 @@ test_two_reports(void)
         EXPECT("2@5 2/13");
         stop_cluster();
     }
-    /* Without flushes, two replicas that have lost records do not wait for the third. */
+    /* Without flushes, two replicas that have lost records wait for the third only briefly. */
     for (int flushes = 0; flushes < 2; flushes++) {
         start_after_power_loss();
         set("flush.on.ack", flushes ? "true" : "false");
@@ -444,9 +444,21 @@ test_two_reports(void)
             lose(node, REPLICA_HAS_LOST);
             REPORT(node, 0, node, );
         }
+        EXPECT("-1@4 3/12");
+        time_out(1);
         EXPECT(flushes ? "-1@4 3/12" : "2@5 2/");
         stop_cluster();
     }
+    /* So do two that have only rebooted, because the third may have run all the time. */
+    start_after_power_loss();
+    set("flush.on.ack", "false");
+    MUST_APPLY(NODE_FENCE, .node = 3);
+    REPORT(1, 0, 1, );
+    REPORT(2, 0, 2, );
+    EXPECT("-1@4 3/12");
+    time_out(1);
+    EXPECT("2@5 2/13");
+    stop_cluster();
 }
 
 static void
