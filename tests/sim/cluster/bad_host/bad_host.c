@@ -185,6 +185,7 @@ restart_all_hosts(enum sim_crash crash)
     for (int32_t node = 1; node <= cluster.size; node++)
         restart_host(node, crash);
     promise_restart_clock();
+    promise_extend(fault->slow_restart_ms);
 }
 
 static void

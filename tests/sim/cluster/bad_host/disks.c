@@ -110,6 +110,9 @@ fill_all(int32_t node)
     share_fault(DISK_FULL, SHARED_MS);
 }
 
-HOST_FAULT(slow_all, .name = "all-disks-slow", .begin = slow_all, .is_harmless = true)
+/* The promise is about one host. After a power loss, each broker registers, reports its logs and
+ * changes ISRs, and each of those metadata records waits for the slow disks of a majority. */
+HOST_FAULT(slow_all, .name = "all-disks-slow", .begin = slow_all, .is_harmless = true,
+    .slow_restart_ms = 10000, .min_duration_ms = 26000)
 HOST_FAULT(hang_all, .name = "all-flushes-hang", .begin = hang_all, .is_harmless = true)
 HOST_FAULT(fill_all, .name = "all-disks-full", .begin = fill_all, .is_harmless = true)

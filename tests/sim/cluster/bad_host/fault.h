@@ -26,6 +26,7 @@ struct host_fault {
     const char *command;
     void (*run_command)(int32_t node);
     int64_t min_duration_ms; /* for a fault that needs more than 20 s to show */
+    int64_t slow_restart_ms; /* clients may wait this much longer if all hosts restart */
     bool has_retention;      /* the topics delete old records */
     bool strikes_while_down; /* busd does not run during begin(), and starts afterwards */
     bool strikes_leader;     /* the host leads bad_host_topic() when prepare() is called */

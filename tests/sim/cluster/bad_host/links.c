@@ -85,6 +85,16 @@ trickle(int32_t node)
     stall_large(node, STALL_RECORDS | STALL_TRICKLES);
 }
 
+static void
+lose_packets(int32_t node)
+{
+    uint32_t percent = (uint32_t)random_between(10, 50);
+    for (int32_t other = 1; other <= cluster.size; other++) {
+        sim_network_lose(node, other, percent);
+        sim_network_lose(other, node, percent);
+    }
+}
+
 /* ---- the return of a leader ------------------------------------------------------------------ */
 
 /* More than twice leader.imbalance.check.interval.ms, but not if it counts from the end of the
@@ -133,5 +143,6 @@ HOST_FAULT(mtu, .name = "small-mtu", .begin = drop_large_packets,
 /* The next two may not show any more once the host has stopped leading. */
 HOST_FAULT(jumbo, .name = "no-jumbo-frames", .begin = drop_jumbo_packets)
 HOST_FAULT(trickle, .name = "records-trickle", .begin = trickle)
+HOST_FAULT(loss, .name = "packet-loss", .begin = lose_packets)
 HOST_FAULT(deposed, .name = "firewall-then-wait", .begin = block_dials_for_a_while,
     .step = check_stays_deposed, .min_duration_ms = DEPOSED_MS, .strikes_leader = true)

@@ -19,7 +19,7 @@ enum {
     ARENA_BYTES = 1 << 20,
 };
 
-static int64_t start_ms;
+static int64_t start_ms, extension_ms;
 
 /** Returns the report of a broker, which is valid until the next call, or NULL if it is silent. */
 static const struct health_report *
@@ -42,6 +42,12 @@ promise_restart_clock(void)
     start_ms = sim_now();
 }
 
+void
+promise_extend(int64_t ms)
+{
+    extension_ms = ms;
+}
+
 int64_t
 promise_elapsed_ms(void)
 {
@@ -54,8 +60,8 @@ check_wait(const char *what, int topic, struct sim_wait wait)
     if (wait.since_ms == 0)
         return;
     int64_t waited_ms = sim_now() - (wait.since_ms > start_ms ? wait.since_ms : start_ms);
-    SIM_MUST(waited_ms <= WAIT_MS_MAX, "%s: %s on a healthy host has waited for more than 15 s",
-        sim_topic_name(topic), what);
+    SIM_MUST(waited_ms <= WAIT_MS_MAX + extension_ms,
+        "%s: %s on a healthy host has waited for more than 15 s", sim_topic_name(topic), what);
     const struct health_report *report =
         waited_ms > UNREPORTED_MS_MAX && wait.node > 0 ? query_health(wait.node) : NULL;
     SIM_MUST(!report || report->severity != HEALTH_OK,

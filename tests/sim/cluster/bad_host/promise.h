@@ -10,6 +10,9 @@
 /** Counts the time for which clients wait from now on. Call it when the fault begins or ends. */
 void promise_restart_clock(void);
 
+/** Lets clients wait `ms` longer than 15 s for the rest of the run. */
+void promise_extend(int64_t ms);
+
 /** Returns the time since promise_restart_clock(), or since all healthy hosts are up if less. */
 int64_t promise_elapsed_ms(void);
 

@@ -18,6 +18,7 @@ enum {
     CHANNELS = PEER_REPLICATION + 1,
     ENDPOINTS = CHANNELS * NODES * 2,
     WINDOW_BYTES = 2048, /* so small that it fills up */
+    RETRANSMIT_MS = 200, /* doubles with each loss of the same packet */
 };
 
 struct peer_frame {
@@ -25,6 +26,7 @@ struct peer_frame {
     struct buf bytes;
     int64_t due_ms;
     int64_t written_ms; /* its sender waits for the disk until then */
+    int64_t resent_ms;  /* its packet was lost, and nothing arrives until then */
     unsigned large;     /* the STALL_* bit that holds it up, or 0 */
     struct peer_frame *prev, *next;
 };
@@ -69,6 +71,7 @@ static struct transport *transports[NODES];
 static int64_t blocked_until_ms[NODES][NODES], delayed_until_ms[NODES][NODES]; /* from, to */
 static int64_t dials_blocked_until_ms[NODES][NODES];
 static unsigned stall_bits[NODES][NODES];
+static uint32_t loss_percent[NODES][NODES];
 static uint64_t last_connection;
 
 /* ---- endpoints ------------------------------------------------------------------------------- */
@@ -182,9 +185,21 @@ stalls_at(const struct transport *t, const struct endpoint *end)
 static bool
 is_stalled(const struct transport *t, const struct endpoint *end)
 {
-    return (end->in_flight && (end->in_flight->large & stalls_at(t, end))) ||
+    return (end->in_flight && ((end->in_flight->large & stalls_at(t, end)) ||
+                                  sim_fault_lasts(end->in_flight->resent_ms))) ||
            ((stalls_at(t, end) & STALL_PADDING) && end->channel == PEER_REPLICATION &&
                sim_now() - end->opened_ms >= t->silence_ms / 4);
+}
+
+/** Returns the time that the retransmissions of one message take. */
+static int64_t
+draw_loss_ms(int32_t from, int32_t to)
+{
+    uint32_t percent = cluster.is_calm ? 0 : loss_percent[from][to];
+    int64_t ms = 0;
+    while (percent > 0 && ms <= cluster.session_ms && random_chance(percent))
+        ms = 2 * ms + RETRANSMIT_MS;
+    return ms;
 }
 
 static unsigned
@@ -292,6 +307,12 @@ void
 sim_network_stall(int32_t from, int32_t to, unsigned stalls)
 {
     stall_bits[from][to] = stalls;
+}
+
+void
+sim_network_lose(int32_t from, int32_t to, uint32_t percent)
+{
+    loss_percent[from][to] = percent;
 }
 
 void
@@ -434,6 +455,7 @@ transport_send(
     MUST(peer_message_encode(type, message, &frame->bytes) == 0);
     frame->written_ms = sim_now() + t->host->io_ms;
     frame->due_ms = sim_now() + random_between(0, is_delayed ? cluster.session_ms : 2);
+    frame->resent_ms = sim_now() + draw_loss_ms(t->self.node, end->peer);
     frame->large = classify(type, message);
     DL_APPEND(other->in_flight, frame);
     other->in_flight_bytes += frame->bytes.length;
