@@ -66,6 +66,8 @@ def broker_lacks_metadata():
         lambda: "was rolled back" in other.busctl("health", check=False).stdout,
         "health to name the cause",
     )
+    status = other.busctl("cluster", "status", check=False).stdout
+    assert "invite --replace" in status and "start busd" not in status.lower(), status
 
 
 producers = []

@@ -164,11 +164,9 @@ check_brokers(struct report *report, const struct bus_cluster *cluster)
                 "drain "
                 "and remove it.",
                 broker.id, report->ctl->program, broker.id);
-        else if (!broker.is_reachable)
-            add_problem(report, true,
-                "broker %d %s. Start busd on %.255s, or check that its port %d is reachable.",
-                broker.id, broker.is_fenced ? "is fenced and does not respond" : "does not respond",
-                broker.host, broker.port);
+        else if (!broker.is_reachable) /* the health checks know the cause and the remedy */
+            add_problem(report, true, "broker %d (%.255s) %s.", broker.id, broker.host,
+                broker.is_fenced ? "is fenced and does not respond" : "does not respond");
         else if (broker.is_fenced)
             add_problem(report, true,
                 "broker %d is running, but fenced until it reaches the controller and has caught "
