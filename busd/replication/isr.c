@@ -133,15 +133,18 @@ is_barred(const struct isr_input *input, const struct node_info *node)
 
 /*
  * Returns true if the leader is more likely to be at fault than its followers. Followers that only
- * lag do not count, since producers with acks=1 can outrun any network.
+ * lag do not count, since producers with acks=1 can outrun any network. A follower that
+ * tries to rejoin the ISR counts, but not one that a reassignment adds, which may be throttled.
  */
 static bool
 is_isolated(const struct isr_state *state, const struct isr_input *input)
 {
+    const struct partition_info *p = input->partition;
     int healthy = 0;
     for (int i = 0; i < state->follower_count; i++) {
         const struct follower_state *follower = &state->followers[i];
-        if (!is_in_isr(input->partition, follower->node))
+        if (!is_in_isr(p, follower->node) &&
+            (!follower->has_reported || nodes_contain(p->adding, p->adding_count, follower->node)))
             continue;
         if (input->now_ms - follower->progress_ms <= input->lag_max_ms / 2)
             return false;

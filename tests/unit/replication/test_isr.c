@@ -365,6 +365,8 @@ test_faulty_follower(void)
     report(2, 0, 0);
     report(3, 0, 0);
     ASSERT_STEP(1, "");
+    nodes[2].fault = FAULT_NOT_REPLICATING;
+    ASSERT_STEP(1, "");
     set_isr("1");
     ASSERT_STEP(1, "1:123");
 }
