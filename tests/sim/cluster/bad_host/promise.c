@@ -20,6 +20,7 @@ enum {
 };
 
 static int64_t start_ms, extension_ms;
+static int64_t down_ms[NODES]; /* when each broker was last down */
 
 /** Returns the report of a broker, which is valid until the next call, or NULL if it is silent. */
 static const struct health_report *
@@ -62,8 +63,10 @@ check_wait(const char *what, int topic, struct sim_wait wait)
     int64_t waited_ms = sim_now() - (wait.since_ms > start_ms ? wait.since_ms : start_ms);
     SIM_MUST(waited_ms <= WAIT_MS_MAX + extension_ms,
         "%s: %s on a healthy host has waited for more than 15 s", sim_topic_name(topic), what);
-    const struct health_report *report =
-        waited_ms > UNREPORTED_MS_MAX && wait.node > 0 ? query_health(wait.node) : NULL;
+    /* The faulty host may start last, and cannot know of the wait before then. */
+    bool must_report = waited_ms > UNREPORTED_MS_MAX && wait.node > 0 &&
+                       sim_now() - down_ms[wait.node] > UNREPORTED_MS_MAX;
+    const struct health_report *report = must_report ? query_health(wait.node) : NULL;
     SIM_MUST(!report || report->severity != HEALTH_OK,
         "%s: the health of node %d is OK, although %s has waited for %" PRId64 " ms",
         sim_topic_name(topic), wait.node, what, waited_ms);
@@ -72,9 +75,13 @@ check_wait(const char *what, int topic, struct sim_wait wait)
 void
 promise_step(void)
 {
-    for (int32_t node = 1; node <= cluster.size; node++)
-        if (node != cluster.bad_host && !sim_broker(node))
+    for (int32_t node = 1; node <= cluster.size; node++) {
+        if (sim_broker(node))
+            continue;
+        down_ms[node] = sim_now();
+        if (node != cluster.bad_host)
             promise_restart_clock();
+    }
     for (int topic = 0; topic < TOPICS; topic++) {
         check_wait("a producer", topic, sim_producer_wait(topic));
         check_wait("an offset commit", topic, sim_commit_wait(topic));
