@@ -165,8 +165,9 @@ check_brokers(struct report *report, const struct bus_cluster *cluster)
                 "and remove it.",
                 broker.id, report->ctl->program, broker.id);
         else if (!broker.is_reachable) /* the health checks know the cause and the remedy */
-            add_problem(report, true, "broker %d (%.255s) %s.", broker.id, broker.host,
-                broker.is_fenced ? "is fenced and does not respond" : "does not respond");
+            add_problem(report, true, "broker %d %s on %.255s.", broker.id,
+                broker.is_fenced ? "is fenced and does not respond" : "does not respond",
+                broker.host);
         else if (broker.is_fenced)
             add_problem(report, true,
                 "broker %d is running, but fenced until it reaches the controller and has caught "
