@@ -48,8 +48,8 @@ def clients_of_other_brokers(first, origin, third):
     reader = Member(origin)
     reader.do("assign far 0 2")
     expected = {
-        writer.popen.pid: (origin.node, "worker", [("far", "write", "busd", 1, None)]),
-        reader.process.popen.pid: (origin.node, "member", [("far", "read", "busd", 1, 5)]),
+        writer.popen.pid: (origin.node, "worker", [("far", "write", "busd", 1, None, None)]),
+        reader.process.popen.pid: (origin.node, "member", [("far", "read", "busd", 1, 5, 0)]),
     }
 
     def listed():
