@@ -98,7 +98,8 @@ def progress_of_verify():
 
 def progress_of_compact():
     """The cleaner is throttled, and the waiting command shows its progress."""
-    bus.busctl("topic", "create", "slow", "-c", "cleanup.policy=compact")
+    only_on_request = ("-c", "cleanup.policy=compact", "-c", "min.cleanable.dirty.ratio=1")
+    bus.busctl("topic", "create", "slow", *only_on_request)
     bus.busctl("produce", "-k", ":", "slow", stdin=f"key:{'value' * 100}\n" * 9000)
     code, shown = Terminal("topic", "compact", "slow").wait()
     steps = re.findall(rb"compacting, ([\d.]+) of [\d.]+ MiB read", shown)

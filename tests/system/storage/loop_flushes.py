@@ -48,7 +48,7 @@ def use_topic(bus, *options):
     bus.busctl("topic", "create", "t", "-p", 3, *options)
     produce(bus, "t", 1, 30, "worker.partition=-1")
     produce(bus, "t", 2, 40, *VIA_BROKER)
-    assert len(list(bus.partition_dir("t").glob("0*.log"))) > 1, "the log has not rolled"
+    harness.until(lambda: len(list(bus.partition_dir("t").glob("0*.log"))) > 1, "a roll")
     bus.busctl("topic", "alter", "t", "-c", "retention.ms=3600000")
     bus.busctl("group", "reset", "--execute", "g", "t", "--to", "end")
     bus.busctl("topic", "delete-records", "-y", "--before", "offset", 1, "t")

@@ -200,9 +200,16 @@ def replicated():
         create(brokers.node(1), "t", "4m", "-r", "3")
         brokers.wait_isr("t", list(brokers))
         leader = brokers.leader("t")
-        fill(leader, "t", mib=12)
+
+        def all_recycle():
+            """A replica that copies faster than it retires its segments has no file to reuse."""
+            fill(leader, "t")
+            return all((directory(broker, "t") / "recycled").exists() for broker in brokers)
+
+        fill(leader, "t")
+        brokers.until(all_recycle, "every replica to reuse a file")
+        brokers.wait_isr("t", list(brokers))
         for broker in brokers:
-            assert (directory(broker, "t") / "recycled").exists(), broker
             harness.until(lambda b=broker: memory(b, "t") <= 4 * MIB, "the bound")
         leader.kill()
         successor = brokers.leader("t", other_than=leader)
