@@ -9,7 +9,7 @@
 #include <errno.h>
 #include <unistd.h>
 
-enum { PAGE_BYTES = 4096, CHUNK_BYTES = 256 * 1024 };
+enum { BLOCK_BYTES = 4096, CHUNK_BYTES = 256 * 1024 };
 
 /* The kernel sizes folios by the write, so write in large chunks. */
 static int
@@ -38,10 +38,10 @@ shm_zero_fill(
     if (rc == 0 && (tail.seq != range->seq || tail.sealed || range->until > tail.limit))
         rc = ZERO_FILL_SKIPPED;
     if (rc == 0) {
-        /* The page that contains the tail already exists, and its remainder is zero. */
-        size_t first_free_page = (tail.position + PAGE_BYTES - 1) & ~(size_t)(PAGE_BYTES - 1);
+        /* The block that contains the tail already exists, and its remainder is zero. */
+        size_t first_free = (tail.position + BLOCK_BYTES - 1) & ~(size_t)(BLOCK_BYTES - 1);
         rc = write_zeros(
-            range->fd, range->from > first_free_page ? range->from : first_free_page, range->until);
+            range->fd, range->from > first_free ? range->from : first_free, range->until);
     }
     shm_unlock(&mapping->control->append_lock);
     return rc;

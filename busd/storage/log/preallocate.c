@@ -30,12 +30,6 @@ enum {
     SHORTAGE_MS = 3000, /* a failed preallocation is remembered for a few maintenance passes */
 };
 
-static int64_t
-round_up_to_page(int64_t bytes)
-{
-    return (bytes + 4095) & ~INT64_C(4095);
-}
-
 int64_t
 prealloc_next_step(int64_t step, int64_t lasted_ms, int64_t min, int64_t configured)
 {
@@ -64,7 +58,7 @@ int64_t
 prealloc_min_step(const struct log_options *options)
 {
     /* Half a step is always available, so the largest batch fits even while busd is down. */
-    int64_t two_batches = round_up_to_page(2 * expected_batch_bytes(options));
+    int64_t two_batches = files_round_up(2 * expected_batch_bytes(options));
     int64_t bytes = max_i64(two_batches, min_i64(STEP_BYTES_MIN, options->preallocate_bytes));
     return min_i64(bytes, options->segment_bytes);
 }
@@ -319,7 +313,7 @@ active_request(const struct log *log, int64_t min)
     int64_t target = log->end_position + max_i64(log->prealloc_step, min);
     min = log->end_position + max_i64(min, FILES_PREALLOC_MIN);
     return (struct prealloc_request){.current = active->allocated,
-        .target = min_i64(round_up_to_page(target), prealloc_roll_position(log)),
+        .target = min_i64(files_round_up(target), prealloc_roll_position(log)),
         .min = min_i64(min, prealloc_roll_position(log))};
 }
 
@@ -332,7 +326,7 @@ spare_request(const struct log *log)
     if (spare && spare->allocated > 0 && spare->allocated < log->prealloc_step)
         request = (struct prealloc_request){.current = spare->allocated,
             .min = spare->allocated,
-            .target = min_i64(round_up_to_page(log->prealloc_step), spare->capacity)};
+            .target = min_i64(files_round_up(log->prealloc_step), spare->capacity)};
     return request;
 }
 

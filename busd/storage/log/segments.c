@@ -299,7 +299,7 @@ segment_punch_hole(const struct log *log, const struct segment *segment, int64_t
         return err_no_memory();
     int fd = open(path, O_RDWR | O_CLOEXEC);
     int rc = fd < 0 ? err_sys(errno, "cannot open %s", path)
-                    : err_prefix(files_punch_hole(fd, from, to), "%s", path);
+                    : err_prefix(files_release(fd, from, to), "%s", path);
     if (fd >= 0)
         close(fd);
     free(path);
@@ -455,7 +455,7 @@ segments_forget_file_ids(struct log *log)
 int64_t
 segment_memory_max(const struct log *log)
 {
-    return (log_roll_bytes(log) + 4095) & ~INT64_C(4095);
+    return files_round_up(log_roll_bytes(log));
 }
 
 /* A whole segment counts as full in any case, so that each roll retires exactly one file. */

@@ -64,7 +64,7 @@ int segment_end(struct log *log, struct segment *segment, int64_t *end);
 /** Returns the end offset of a segment. */
 int64_t segment_end_offset(const struct log *log, const struct segment *segment);
 
-/** Deallocates the unused range [from, to) of a segment. Requires log->maintenance_lock. */
+/** Calls files_release() for [from, to) of a segment. Requires log->maintenance_lock. */
 int segment_punch_hole(
     const struct log *log, const struct segment *segment, int64_t from, int64_t to);
 

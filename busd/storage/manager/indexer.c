@@ -315,8 +315,7 @@ trim_segment(struct log *log, struct segment *segment, int fd)
     if (is_kept)
         return 0;
     int rc = is_replicated ? skip_truncated_batches(segment, fd, &end) : 0;
-    int64_t from = (end + 4095) & ~INT64_C(4095);
-    return rc < 0 ? rc : segment_punch_hole(log, segment, from, segment->capacity);
+    return rc < 0 ? rc : segment_punch_hole(log, segment, end, segment->capacity);
 }
 
 /*

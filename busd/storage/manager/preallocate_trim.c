@@ -25,7 +25,7 @@ struct excess_range {
 static struct excess_range
 lower_limit(struct log *log, struct segment *segment, int64_t keep)
 {
-    struct excess_range excess = {.segment = segment, .from = (keep + 4095) & ~INT64_C(4095)};
+    struct excess_range excess = {.segment = segment, .from = files_round_up(keep)};
     if (!segment || segment->allocated <= excess.from)
         return excess;
     excess.to = segment->allocated;

@@ -388,7 +388,7 @@ zero_after_end(struct log *log, struct segment *segment, int fd, int64_t end)
     int64_t first = end + prealloc_min_step(&log->options);
     struct prealloc_request request = {.current = end, .target = log->options.segment_bytes};
     if (request.target > first)
-        request.target = (first + 4095) & ~INT64_C(4095);
+        request.target = files_round_up(first);
     if (request.target > segment->allocated)
         request.target = segment->allocated;
     rc = files_preallocate(fd, &request, &segment->allocated, &full);

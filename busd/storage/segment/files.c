@@ -8,6 +8,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/file.h"
+#include "base/math.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -242,6 +243,33 @@ files_list_fini(struct files_list *list)
     *list = (struct files_list){0};
 }
 
+int64_t
+files_round_up(int64_t bytes)
+{
+    return (bytes + FILES_BLOCK_BYTES - 1) & -FILES_BLOCK_BYTES;
+}
+
+static int64_t
+round_up_to_page(int64_t position)
+{
+    return (position + getpagesize() - 1) & -(int64_t)getpagesize();
+}
+
+/*
+ * The first store to a mapped page needs disk blocks for all of that page up to the end of the
+ * file, and raises SIGBUS if the disk is full. So this also allocates the rest of the last page,
+ * which may be a hole, without making the file longer than `to`. Returns as fallocate() does.
+ */
+static int
+allocate_pages(int fd, int64_t from, int64_t to)
+{
+    struct stat status;
+    if (fstat(fd, &status) < 0)
+        return -1;
+    to = max_i64(to, min_i64(round_up_to_page(to), status.st_size));
+    return fallocate(fd, 0, from, to - from);
+}
+
 /*
  * Returns the size to try after `bytes` did not fit: half, but at least the minimum. Returns 0 if
  * the minimum has already been tried.
@@ -250,8 +278,8 @@ static int64_t
 next_smaller_size(const struct prealloc_request *request, int64_t bytes)
 {
     MUST(bytes > 0);
-    int64_t half = bytes / 2 & ~INT64_C(4095);
-    int64_t min = (request->min - request->current + 4095) & ~INT64_C(4095);
+    int64_t half = bytes / 2 & -FILES_BLOCK_BYTES;
+    int64_t min = files_round_up(request->min - request->current);
     if (min < FILES_PREALLOC_MIN)
         min = FILES_PREALLOC_MIN;
     if (bytes <= min)
@@ -266,7 +294,7 @@ preallocate(int fd, const struct prealloc_request *request, int64_t *allocated, 
     *allocated = request->current;
     *full = false;
     while (bytes > 0) {
-        if (fallocate(fd, 0, request->current, bytes) == 0) {
+        if (allocate_pages(fd, request->current, request->current + bytes) == 0) {
             *allocated = request->current + bytes;
             return 0;
         }
@@ -287,7 +315,7 @@ files_preallocate(int fd, const struct prealloc_request *request, int64_t *alloc
     if (rc == 0 && *full)
         /* After a failed fallocate(), ext4 leaves the remaining free space allocated to the file.
          * Release it. If that fails, the next preallocation uses those blocks. */
-        (void)files_punch_hole(fd, *allocated, request->target);
+        (void)files_release(fd, *allocated, request->target);
     return rc;
 }
 
@@ -298,6 +326,12 @@ files_punch_hole(int fd, int64_t from, int64_t to)
     if (to > from && fallocate(fd, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, from, to - from) < 0)
         return err_sys(errno, "cannot deallocate %" PRId64 " bytes", to - from);
     return 0;
+}
+
+int
+files_release(int fd, int64_t from, int64_t to)
+{
+    return files_punch_hole(fd, round_up_to_page(from), to);
 }
 
 int

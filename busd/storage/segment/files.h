@@ -10,6 +10,7 @@
 
 enum {
     FILES_NAME_BYTES_MAX = 48,       /* longest file name, including the NUL */
+    FILES_BLOCK_BYTES = 4096,        /* the unit of preallocation; a page may be larger */
     FILES_PREALLOC_MIN = 256 * 1024, /* smallest size to try on a nearly full disk */
 };
 
@@ -82,9 +83,13 @@ struct prealloc_request {
     int64_t min;
 };
 
+/** Rounds a size up to FILES_BLOCK_BYTES. */
+int64_t files_round_up(int64_t bytes);
+
 /**
  * Allocates disk blocks for bytes [current, target) of a file. If the disk is too full, allocates
  * less, down to `min`. Sets *allocated to the resulting size, and *full if `target` did not fit.
+ * A store through a mapping below *allocated needs no further block, whatever the page size.
  *
  * A full disk is not an error: the function returns 0 even if it could add nothing. Any other
  * failure returns an error. Blocks: on disk I/O.
@@ -94,6 +99,9 @@ int files_preallocate(
 
 /** Deallocates bytes [from, to), which then read as zeros. The file size does not change. */
 int files_punch_hole(int fd, int64_t from, int64_t to);
+
+/** Deallocates the unused bytes [from, to), except those on a page with bytes before `from`. */
+int files_release(int fd, int64_t from, int64_t to);
 
 /** Deletes a file. Returns 0, also if it does not exist, or an error. */
 int files_remove(const char *dir, const char *name);

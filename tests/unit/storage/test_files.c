@@ -151,7 +151,7 @@ test_preallocate(void)
     CU_ASSERT_EQUAL(files_punch_hole(fd, 4096, 4096), 0);
     CU_ASSERT_EQUAL(fstat(fd, &status), 0);
     CU_ASSERT_EQUAL(status.st_size, 1 << 20);
-    CU_ASSERT(status.st_blocks * 512 <= 8192);
+    CU_ASSERT(status.st_blocks * 512 <= getpagesize() + 4096);
     close(fd);
     CU_ASSERT_EQUAL(files_remove_dir(dir), 0);
 }
@@ -198,8 +198,46 @@ test_preallocate_minimum(void)
     CU_ASSERT_EQUAL(allocated, 700416);
     CU_ASSERT(full);
     CU_ASSERT_EQUAL(fstat(fd, &status), 0);
-    CU_ASSERT(status.st_blocks * 512 <= 700416 + 4096);
+    CU_ASSERT(status.st_blocks * 512 <= 700416 + getpagesize());
     fixture_disk.fallocate_limit = 0;
+    close(fd);
+    CU_ASSERT_EQUAL(files_remove_dir(dir), 0);
+}
+
+static int64_t
+allocated_bytes(int fd)
+{
+    struct stat status;
+    CU_ASSERT_EQUAL_FATAL(fstat(fd, &status), 0);
+    return (int64_t)status.st_blocks * 512;
+}
+
+/* A store to a page of which a part is a hole would raise SIGBUS on a full disk. */
+static void
+test_large_pages(void)
+{
+    enum { PAGE = 65536 };
+    char dir[64];
+    int64_t allocated;
+    bool full;
+    make_dir(dir);
+    int fd = make_file(dir, "x", 0);
+    fixture_disk.page_bytes = PAGE;
+    struct prealloc_request request = {.target = 8 * PAGE + 1};
+    CU_ASSERT_EQUAL(files_preallocate(fd, &request, &allocated, &full), 0);
+    CU_ASSERT_EQUAL(lseek(fd, 0, SEEK_END), request.target);
+    CU_ASSERT_EQUAL(files_release(fd, 4096, 9 * PAGE), 0);
+    CU_ASSERT_EQUAL(allocated_bytes(fd) / PAGE, 1);
+    request = (struct prealloc_request){.current = 4096, .target = PAGE + 4096};
+    CU_ASSERT_EQUAL(files_preallocate(fd, &request, &allocated, &full), 0);
+    CU_ASSERT_EQUAL(allocated, request.target);
+    CU_ASSERT_EQUAL(allocated_bytes(fd) / PAGE, 2);
+    fixture_disk.fallocate_limit = PAGE;
+    request = (struct prealloc_request){.current = allocated, .target = 8 * PAGE};
+    CU_ASSERT_EQUAL(files_preallocate(fd, &request, &allocated, &full), 0);
+    CU_ASSERT(full && allocated == request.current);
+    CU_ASSERT_EQUAL(allocated_bytes(fd) / PAGE, 2);
+    fixture_disk.fallocate_limit = fixture_disk.page_bytes = 0;
     close(fd);
     CU_ASSERT_EQUAL(files_remove_dir(dir), 0);
 }
@@ -367,6 +405,7 @@ static const struct unit_case cases[] = {
     {"space is preallocated and released", test_preallocate},
     {"preallocation on a full disk retries with smaller sizes", test_preallocate_full_disk},
     {"preallocation falls back to the minimum size", test_preallocate_minimum},
+    {"space is allocated and released by whole pages", test_large_pages},
     {"a directory that exists is still made durable", test_make_dir_again},
     {"a file stays open until its last reference is dropped", test_shared_file},
     {"the batch reader returns every batch", test_reader},
