@@ -4,6 +4,7 @@
 #include "metastore/metastore.h"
 
 #include "base/err.h"
+#include "base/math.h"
 #include "unit/unit.h"
 
 #include <errno.h>
@@ -286,18 +287,27 @@ test_corrupt_backup(void)
     remove_dir();
 }
 
+enum { LMDB_PAGE_BYTES_MAX = 32768, LARGE_BYTES_MAX = 256 * LMDB_PAGE_BYTES_MAX };
+
+static size_t
+lmdb_page_bytes(void)
+{
+    return (size_t)min_i32(getpagesize(), LMDB_PAGE_BYTES_MAX);
+}
+
 /** Creates an environment with branch, overflow and free pages, and reads its file. */
 static size_t
 make_large(uint8_t *bytes, size_t n)
 {
-    static char value[9000];
+    static char value[3 * LMDB_PAGE_BYTES_MAX];
+    size_t page_bytes = lmdb_page_bytes();
     struct metastore *metastore;
     char key[16];
     CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0);
     for (int i = 0; i < 60; i++) {
         snprintf(key, sizeof key, "key-%d", i * 7 % 60);
         memset(value, 'v', sizeof value - 1);
-        value[i % 10 == 0 ? 8999 : 400] = '\0';
+        value[i % 10 == 0 ? page_bytes * 11 / 5 : page_bytes / 10] = '\0';
         CU_ASSERT_EQUAL(commit(metastore, key, value), 0);
         if (i % 3 == 0)
             CU_ASSERT_EQUAL(commit(metastore, key, ""), 0);
@@ -330,20 +340,20 @@ try_corrupt(unsigned *rejected)
 static void
 test_bit_flips(void)
 {
-    static uint8_t good[1 << 20], bad[1 << 20];
+    static uint8_t good[LARGE_BYTES_MAX], bad[LARGE_BYTES_MAX];
     unsigned rejected = 0;
     make_dir();
-    size_t n = make_large(good, sizeof good);
-    CU_ASSERT(n > 30 * 4096);
+    size_t n = make_large(good, sizeof good), page_bytes = lmdb_page_bytes();
+    CU_ASSERT(n > 30 * page_bytes);
     unlink(path_of("backup"));
     unsigned state = 12345;
     for (int i = 0; i < 600; i++) {
         memcpy(bad, good, n);
         state = state * 1103515245 + 12345;
-        size_t page = (state >> 8) % (n / 4096);
+        size_t page = (state >> 8) % (n / page_bytes);
         state = state * 1103515245 + 12345;
         /* Half of the flips target the start of a page, where most of the structure is. */
-        size_t at = page * 4096 + (state >> 8) % (i % 2 ? 160 : 4096);
+        size_t at = page * page_bytes + (state >> 8) % (i % 2 ? 160 : page_bytes);
         bad[at] = (uint8_t)(i % 3 == 0 ? 0xff : bad[at] ^ 1u << (i % 8));
         write_file("data.mdb", bad, n);
         try_corrupt(&rejected);
@@ -357,12 +367,12 @@ test_bit_flips(void)
 static void
 test_truncated_file(void)
 {
-    static uint8_t good[1 << 20];
+    static uint8_t good[LARGE_BYTES_MAX];
     struct metastore *metastore;
     make_dir();
     size_t n = make_large(good, sizeof good);
     unlink(path_of("backup"));
-    for (size_t length = 1; length < n; length += length == 1 ? 4095 : 4096) {
+    for (size_t length = 1; length < n; length += lmdb_page_bytes() - (length == 1)) {
         write_file("data.mdb", good, length);
         CU_ASSERT_EQUAL(open_metastore(&metastore), -BUS_ERR_CORRUPT_MESSAGE);
         CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "data.mdb"));
@@ -378,11 +388,11 @@ test_truncated_file(void)
 static void
 test_newer_versions(void)
 {
-    static uint8_t bytes[1 << 20];
+    static uint8_t bytes[LARGE_BYTES_MAX];
     struct metastore *metastore;
     make_dir();
     size_t n = make_large(bytes, sizeof bytes);
-    bytes[16 + 4] = bytes[4096 + 16 + 4] = 9; /* the version in both meta pages */
+    bytes[16 + 4] = bytes[lmdb_page_bytes() + 16 + 4] = 9; /* the version in both meta pages */
     write_file("data.mdb", bytes, n);
     CU_ASSERT_EQUAL(open_metastore(&metastore), -BUS_ERR_DATA_VERSION);
     unlink(path_of("data.mdb"));

@@ -8,7 +8,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-enum { PAGE = 4096, MIB = 1 << 20, CAPACITY = 8 * MIB, RECORD = 100 };
+enum { MIB = 1 << 20, CAPACITY = 8 * MIB, RECORD = 100 };
 
 static struct shm_segment *
 open_segment(void)
@@ -34,13 +34,14 @@ static void
 test_prefault_follows_use(void)
 {
     struct shm_segment *segment = open_segment();
+    size_t page = (size_t)getpagesize();
     CU_ASSERT(shm_segment_prefault(segment, RECORD, CAPACITY));
-    CU_ASSERT(allocated_bytes(segment) <= 2 * PAGE);
+    CU_ASSERT(allocated_bytes(segment) <= 2 * page);
     int calls = 0;
     for (size_t end = RECORD; end < 4 * MIB; end += RECORD) {
         calls += shm_segment_prefault(segment, end, CAPACITY);
         size_t allocated = allocated_bytes(segment);
-        if (allocated < end || allocated > end + MIB + PAGE || allocated > 2 * end + 3 * PAGE)
+        if (allocated < end || allocated > end + MIB + page || allocated > 2 * end + 3 * page)
             CU_FAIL_FATAL("too few or too many pages are allocated");
     }
     CU_ASSERT(calls < 30);

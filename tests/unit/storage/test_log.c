@@ -163,7 +163,7 @@ test_rolls(void)
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 212);
     struct stat status;
     CU_ASSERT_EQUAL(stat(fixture_path(&fixture, first_log), &status), 0);
-    CU_ASSERT(status.st_blocks * 512 < 200000 + 8192);
+    CU_ASSERT(status.st_blocks * 512 < 200000 + 4096 + getpagesize());
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 212);

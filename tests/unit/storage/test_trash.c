@@ -11,8 +11,6 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-enum { LARGE_BYTES = 7 << 20, LAST_CHUNK_BYTES = 2 << 20 };
-
 static const char first[] = "00000000000000000000.log";
 
 struct trash_fixture {
@@ -20,11 +18,23 @@ struct trash_fixture {
     int path_fd; /* the first segment; O_PATH does not count as open */
 };
 
+/* Files are freed in chunks of the largest folio: 2 MiB with pages of 4 KiB. */
+static off_t
+chunk_bytes(void)
+{
+    return (off_t)getpagesize() * (getpagesize() / 8);
+}
+
+static off_t
+large_bytes(void)
+{
+    return chunk_bytes() * 7 / 2;
+}
+
 /* Creates one closed segment whose file spans several chunks. */
 static void
 set_up(struct trash_fixture *test)
 {
-    static char zeros[LARGE_BYTES];
     struct cleaner_fixture *fixture = &test->fixture;
     cleaner_fixture_init(fixture, 1);
     fixture->cleanup.delete_enabled = true;
@@ -33,8 +43,7 @@ set_up(struct trash_fixture *test)
     cleaner_fixture_append_key(fixture, 1, 10);
     cleaner_fixture_roll(fixture);
     int fd = open(fixture_path(&fixture->storage, first), O_WRONLY | O_CLOEXEC);
-    ssize_t more = LARGE_BYTES - lseek(fd, 0, SEEK_END);
-    CU_ASSERT_EQUAL_FATAL(write(fd, zeros, (size_t)more), more);
+    CU_ASSERT_EQUAL_FATAL(posix_fallocate(fd, 0, large_bytes()), 0);
     close(fd);
     test->path_fd = open(fixture_path(&fixture->storage, first), O_PATH | O_CLOEXEC);
 }
@@ -57,14 +66,13 @@ segment_stat(const struct trash_fixture *test)
 static bool
 is_intact(const struct trash_fixture *test, nlink_t names)
 {
-    return segment_stat(test).st_nlink == names && segment_stat(test).st_size == LARGE_BYTES;
+    return segment_stat(test).st_nlink == names && segment_stat(test).st_size == large_bytes();
 }
 
 static bool
 was_freed_in_chunks(const struct trash_fixture *test)
 {
-    off_t last = sysconf(_SC_PAGESIZE) == 4096 ? LAST_CHUNK_BYTES : LARGE_BYTES;
-    return segment_stat(test).st_nlink == 0 && segment_stat(test).st_size == last;
+    return segment_stat(test).st_nlink == 0 && segment_stat(test).st_size == chunk_bytes();
 }
 
 static void
