@@ -5,6 +5,8 @@
  *
  *     demo [--cluster [--keep]] BUSD FILE
  */
+#include "base/clock.h"
+#include "base/math.h"
 #include "demo/clients.h"
 #include "demo/cluster.h"
 #include "demo/daemon.h"
@@ -48,6 +50,17 @@ start_client(demo_client *client, const struct demo_daemon *daemon, const struct
     return pid;
 }
 
+/*
+ * Returns the number of records that the clients must process while busd is down. busd preallocates
+ * according to the write rate, so it is at most what this machine has sent in a second.
+ */
+static int64_t
+records_without_busd(const struct demo_journal *journal, int64_t sent)
+{
+    int64_t per_second = 1 + sent * 1000 * NS_PER_MS / (clock_mono_ns() - journal->started_ns);
+    return min_i64(per_second, min_i64(journal->total / 20, journal->total - sent));
+}
+
 /* Kills busd a third of the way through. Both clients must make progress until it is restarted. */
 static bool
 kill_and_restart(struct demo_daemon *daemon, struct demo_journal *journal)
@@ -60,7 +73,7 @@ kill_and_restart(struct demo_daemon *daemon, struct demo_journal *journal)
     int64_t sent = atomic_load(&journal->sent), read = atomic_load(&journal->read);
     printf("after %" PRId64 " records\n", read);
     demo_step("clients continue without busd");
-    int64_t more = journal->total / 20;
+    int64_t more = records_without_busd(journal, sent);
     if (!demo_wait_for(&journal->sent, sent + more, &journal->failed) ||
         !demo_wait_for(&journal->read, read + more, &journal->failed))
         return false;
