@@ -10,6 +10,7 @@ import logging
 import math
 import os
 import re
+import sys
 import threading
 import time
 from typing import TYPE_CHECKING, Any, Callable, Iterable, Mapping, NamedTuple, TypeVar
@@ -139,7 +140,8 @@ def interruptible(function: Callable[..., T], *arguments: Any) -> T:
     A request of libbus cannot be cancelled. The main thread, which alone runs signal handlers,
     therefore lets another thread make it. After an interruption, that thread finishes by itself.
     """
-    if threading.get_ident() != threading.main_thread().ident:
+    # While the interpreter destroys its objects, a new thread would start but never run.
+    if threading.get_ident() != threading.main_thread().ident or sys.is_finalizing():
         return function(*arguments)
     results: list[T] = []
     errors: list[BaseException] = []

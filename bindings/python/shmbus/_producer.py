@@ -326,7 +326,7 @@ class Producer:
         is_queued = await self._worker.wait(deadline)
         while True:
             wait_ms = slice_ms(deadline)
-            is_done = await asyncio.to_thread(self._native.flush, wait_ms)
+            is_done = await asyncio.wrap_future(Worker().submit(self._native.flush, wait_ms))
             self._run_callbacks(0)
             if is_done or wait_ms == 0 or self.closed:
                 break

@@ -98,6 +98,34 @@ class ExitTest(BusTest):
         self.assertEqual(self.run_code(code), "")
         self.assertEqual(self.values(), [b"0", b"1", b"2"])
 
+    def test_a_destructor_may_open_a_topic_at_exit(self):
+        code = """
+            class Last:
+                def __del__(self):
+                    with self.producer:
+                        self.producer.produce(self.topic, "last")
+
+            last = Last()
+            last.producer, last.topic = shmbus.Producer(), topic
+        """
+        self.assertEqual(self.run_code(code), "")
+        self.assertEqual(self.values(), [b"last"])
+
+    def test_an_event_loop_may_outlast_the_main_thread(self):
+        code = """
+            import asyncio, concurrent.futures.thread
+
+            async def send():
+                threading.main_thread().join()
+                async with shmbus.Producer() as producer:
+                    await producer.send_async(topic, "late")
+                    await producer.flush_async()
+
+            threading.Thread(target=asyncio.run, args=[send()]).start()
+        """
+        self.assertEqual(self.run_code(code), "")
+        self.assertEqual(self.values(), [b"late"])
+
     def test_a_child_leaves_the_records_of_its_parent_alone(self):
         said = self.run_code("""
             begin(); work()
