@@ -27,7 +27,6 @@ from ._native import Error, Message
 
 if TYPE_CHECKING:
     import asyncio
-    from concurrent.futures import Future
 
     from _typeshed import ReadableBuffer
 
@@ -252,7 +251,8 @@ class Producer:
         deadline = deadline_of(timeout)
         while True:
             wait_ms = slice_ms(deadline)
-            is_done = self._native.flush(wait_ms)
+            is_queued = not self._worker or self._worker.join(deadline_of(wait_ms / 1000))
+            is_done = self._native.flush(wait_ms if is_queued else 0) and is_queued
             callbacks = self._run_callbacks(0)  # they may have queued more records
             if wait_ms == 0 or self.closed or (is_done and not callbacks):
                 break
@@ -266,8 +266,16 @@ class Producer:
         Records that are still pending after the timeout fail with TIMED_OUT. Raises like flush();
         the producer is closed in any case.
         """
-        if self._native.begin_close():
-            self._finish_close(deadline_of(timeout))
+        deadline = deadline_of(timeout)
+        try:
+            self._worker.join(deadline)
+        except BaseException:
+            deadline = 0  # after Ctrl-C, close without another wait
+            raise
+        finally:
+            if is_closing := self._native.begin_close():
+                self._finish_close(deadline)
+        if is_closing:
             self._report_close()
 
     async def send_async(
@@ -297,15 +305,20 @@ class Producer:
                 position = message.partition(), message.offset(), message.timestamp()[1]
                 delivery.set_result(Delivery(*position))
 
-        def on_queued(call: Future[None]) -> None:
-            if error := call.exception():
+        def produce_deferred() -> None:
+            try:
+                self.produce(*record)
+            except BaseException as error:
                 delivery.set_exception(error)
+            finally:
+                self._native.count_deferred(-1)
 
         record = topic, value, key, partition, on_delivery, timestamp, headers
         if not self._worker and topic in self._topics and self._native.is_ready():
             self.produce(*record)
         else:
-            self._worker.submit(self.produce, *record).add_done_callback(on_queued)
+            self._native.count_deferred(1)
+            self._worker.submit(produce_deferred)
         if loop not in self._awaiting:
             loop.add_reader(fd, self._poll_in_loop, loop, fd)
         self._awaiting[loop] = self._awaiting.get(loop, 0) + 1
@@ -332,7 +345,7 @@ class Producer:
                 break
         if error := self._native.take_error():
             raise error
-        return 0 if is_queued and is_done else len(self) + len(self._worker)
+        return 0 if is_queued and is_done else len(self)
 
     async def close_async(self, timeout: float | None = None) -> None:
         """Like close(), but waits in the asyncio event loop. Cancelling it loses no record."""

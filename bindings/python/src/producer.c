@@ -164,10 +164,29 @@ producer_pending_count(struct producer *producer)
     return atomic_load_explicit(&producer->pending, memory_order_acquire);
 }
 
+static int
+deferred_count(struct producer *self)
+{
+    /* Relaxed: pairs with producer_count_deferred(). It is only a count. */
+    return atomic_load_explicit(&self->deferred, memory_order_relaxed);
+}
+
 static PyObject *
 producer_pending(struct producer *self, PyObject *Py_UNUSED(args))
 {
-    return PyLong_FromLongLong(producer_pending_count(self));
+    return PyLong_FromLongLong(producer_pending_count(self) + deferred_count(self));
+}
+
+/* count_deferred(change): counts the records that wait for the worker thread of send_async(). */
+static PyObject *
+producer_count_deferred(struct producer *self, PyObject *args)
+{
+    int change;
+    if (!PyArg_ParseTuple(args, "i", &change))
+        return NULL;
+    /* Relaxed: pairs with deferred_count(). */
+    atomic_fetch_add_explicit(&self->deferred, change, memory_order_relaxed);
+    return new_reference(Py_None);
 }
 
 void
@@ -179,6 +198,12 @@ producer_report_losses(struct producer *producer)
             "shmbus: a producer that was not closed may have lost records: %" PRId64
             " were not acknowledged within %d s; check that busd is running\n",
             pending, UNCLOSED_TIMEOUT_MS / 1000);
+    int deferred = deferred_count(producer);
+    if (deferred > 0)
+        fprintf(stderr,
+            "shmbus: a producer that was not closed may have lost records: %d of send_async() were "
+            "not queued yet; await close_async() before the process ends\n",
+            deferred);
     pthread_mutex_lock(&producer->lock);
     int error = producer->first_error;
     const char *text = producer->first_error_text;
@@ -740,6 +765,7 @@ static PyMethodDef methods[] = {
     METHOD("reports_fd", producer_reports_fd, METH_NOARGS, NULL),
     METHOD("take_error", producer_take_error, METH_NOARGS, NULL),
     METHOD("pending", producer_pending, METH_NOARGS, NULL),
+    METHOD("count_deferred", producer_count_deferred, METH_VARARGS, NULL),
     METHOD("check_usable", producer_check_usable, METH_NOARGS, NULL),
     METHOD("is_ready", producer_is_ready, METH_NOARGS, NULL),
     METHOD("partitions", producer_partitions, METH_O, NULL),

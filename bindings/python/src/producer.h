@@ -33,6 +33,7 @@ struct producer {
     pthread_t borrower;      /* the thread that opened it */
     _Atomic int users;       /* threads that use `handle` without the GIL */
     _Atomic int64_t pending; /* records that libbus has not reported yet */
+    _Atomic int deferred;    /* records of send_async() that libbus does not have yet */
     sem_t has_reports;       /* posted when `reports` stops being empty */
     pthread_mutex_t lock;    /* for the following fields */
     struct report *reports;  /* the newest first */
@@ -76,8 +77,8 @@ void producer_leave(struct producer *producer);
 int64_t producer_pending_count(struct producer *producer);
 
 /**
- * Reports the pending records, and a failure that the application has not seen, on standard error.
- * Thread: any.
+ * Reports the pending and the deferred records, and a failure that the application has not seen, on
+ * standard error. Thread: any.
  */
 void producer_report_losses(struct producer *producer);
 

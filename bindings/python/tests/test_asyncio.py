@@ -56,6 +56,17 @@ class AsyncioTest(BusTest):
         self.assertEqual(self.admin.group_offsets(self.topic)[0].offset, 1)
 
     @in_loop
+    async def test_blocking_calls_include_the_sends_that_have_started(self):
+        for finish in (shmbus.Producer.flush, shmbus.Producer.close):
+            self.topic, producer = self.create_topic(), self.producer({"linger.ms": 600000})
+            with self.bus.paused():  # the producer cannot open the topic
+                tasks = await start(*(producer.send_async(self.topic, v) for v in (b"a", b"b")))
+                self.assertEqual((len(producer), producer.flush(0.01)), (2, 2))
+            finish(producer)
+            self.assertEqual(self.values(), [b"a", b"b"])
+            await asyncio.gather(*tasks)
+
+    @in_loop
     async def test_failures_are_raised_or_logged(self):
         producer = self.producer({"linger.ms": 600000})
         with self.raises("UNKNOWN_TOPIC_OR_PARTITION"):

@@ -126,6 +126,22 @@ class ExitTest(BusTest):
         self.assertEqual(self.run_code(code), "")
         self.assertEqual(self.values(), [b"late"])
 
+    def test_a_send_that_waits_for_its_turn_is_reported(self):
+        code = """
+            import asyncio
+
+            async def send():
+                begin()
+                loan = producer.loan(topic, 1)
+                task = asyncio.create_task(producer.send_async(topic))
+                await asyncio.wait([task], timeout=0)
+                task.cancel()
+                os._exit(3)
+
+            asyncio.run(send())
+        """
+        self.assertIn("lost records: 1 of send_async()", self.run_code(code, status=3))
+
     def test_a_child_leaves_the_records_of_its_parent_alone(self):
         said = self.run_code("""
             begin(); work()
