@@ -117,7 +117,7 @@ conn_new(const struct settings *settings, int32_t node, struct conn **conn)
     created->fd = -1;
     created->random = (uint64_t)clock_mono_ns() | 1;
     buf_init(&created->out);
-    frame_reader_init(&created->reader, FRAME_BYTES_MAX);
+    frame_reader_init(&created->reader, RESPONSE_FRAME_BYTES_MAX);
     init_sync(created);
     created->wake_fd = fd_eventfd();
     created->stop_fd = fd_eventfd();

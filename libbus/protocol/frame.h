@@ -12,7 +12,9 @@
 /* All functions here borrow their arguments, may run on any thread, and do not block. */
 
 enum {
-    FRAME_BYTES_MAX = 104857600, /* largest accepted frame, excluding the prefix; as in Kafka */
+    FRAME_BYTES_MAX = 104857600, /* largest accepted request, excluding the prefix; as in Kafka */
+    /* A Fetch response may also have a batch of up to 1 GiB, which a producer appended directly. */
+    RESPONSE_FRAME_BYTES_MAX = FRAME_BYTES_MAX + (1 << 30),
     FRAME_PREFIX_BYTES = 4,
 };
 
@@ -78,7 +80,7 @@ struct frame_reader {
     size_t retain_bytes;    /* an empty buffer above this size is freed; default 64 KiB */
 };
 
-/** Initializes an empty reader without allocating. `frame_bytes_max` is at most FRAME_BYTES_MAX. */
+/** Initializes a reader without allocating. The limit is at most RESPONSE_FRAME_BYTES_MAX. */
 void frame_reader_init(struct frame_reader *reader, size_t frame_bytes_max);
 
 /** Frees the buffer, which invalidates all returned frames. */

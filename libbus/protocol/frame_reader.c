@@ -18,7 +18,7 @@ enum {
 void
 frame_reader_init(struct frame_reader *reader, size_t frame_bytes_max)
 {
-    MUST(frame_bytes_max <= FRAME_BYTES_MAX);
+    MUST(frame_bytes_max <= RESPONSE_FRAME_BYTES_MAX);
     *reader =
         (struct frame_reader){.frame_bytes_max = frame_bytes_max, .retain_bytes = RETAIN_BYTES};
 }

@@ -135,6 +135,19 @@ class ViewTest(BusTest):
                 views.append(consumer.poll(TIMEOUT).value())
         self.assertEqual([isinstance(view.obj, bytes) for view in views], [False, False, True])
 
+    def test_a_record_larger_than_any_request_can_be_fetched(self):
+        size = 101 << 20
+        with cluster.Cluster(2, settings=SETTINGS) as brokers:
+            leader, other = brokers
+            limits = "-c", "max.message.bytes=128m", "-c", "segment.bytes=128m"
+            leader.busctl("topic", "create", "huge", "-r", 1, *limits)
+            with shmbus.Producer({"socket.path": leader.socket, "acks": 1}) as producer:
+                producer.send("huge", bytes(size))
+            with shmbus.Consumer({"socket.path": other.socket}, zero_copy=True) as consumer:
+                consumer.assign([shmbus.TopicPartition("huge", 0, 0)])
+                self.assertEqual(len(consumer.poll(TIMEOUT).value()), size)
+                self.assertEqual(consumer.path("huge", 0).kind, "broker")
+
     def test_views_survive_a_truncation_in_a_cluster(self):
         """One consumer reads in place and one fetches. The leader's log is then cut under them."""
         with cluster.Cluster(3, settings=SETTINGS) as brokers:
