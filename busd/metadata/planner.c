@@ -207,7 +207,9 @@ repair_slot(struct planner *s, struct slot *slot)
     for (int to; replicas->count < factor && (to = choose_broker(s, slot, s->usable, -1)) >= 0;)
         replicas->nodes[replicas->count++] = to;
     count_slot(s, slot, +1);
-    slot->is_movable = slot->is_movable || !assignments_equal(replicas, &before);
+    /* A partition that is reduced to one replica stays with its leader, like one created so. */
+    bool stays = replicas->count == 1 && replicas->nodes[0] == before.nodes[0];
+    slot->is_movable = slot->is_movable || (!stays && !assignments_equal(replicas, &before));
     slot->keeps_leader = !s->goal->balances && replicas->count > before.count;
 }
 

@@ -407,6 +407,21 @@ test_factor(void)
     image_fini(&image);
 }
 
+static void
+test_factor_of_one(void)
+{
+    start("   ");
+    MUST_APPLY(TOPIC_CREATE, .name = "t", .id = {{1}}, .topic.partition_count = 6,
+        .replicas = nodes_of("213"));
+    struct plan_goal goal = {.topic = image.by_name[0], .factor = 1};
+    CU_ASSERT_EQUAL(run_plan(&goal), 0);
+    for (int32_t i = 0; i < goal.topic->partition_count; i++) {
+        struct replica_assignment result = reassignment_result(&goal.topic->partitions[i]);
+        CU_ASSERT(result.count == 1 && result.nodes[0] == 2);
+    }
+    image_fini(&image);
+}
+
 static const struct unit_case cases[] = {
     {"old replicas leave with a handover, after the new ones are in sync", test_move},
     {"a move does not end with fewer replicas in sync", test_safety},
@@ -418,6 +433,7 @@ static const struct unit_case cases[] = {
     {"placement and plans put replicas in different racks", test_racks},
     {"drains and internal topics do not depend on cluster.auto.rebalance", test_automatic},
     {"a lower factor copies nothing and stays even", test_factor},
+    {"a factor that returns to one leaves the partitions on their host", test_factor_of_one},
     {NULL, NULL},
 };
 
