@@ -354,6 +354,14 @@ fail_unknown_variable(const struct setting_table *table, const char *variable)
         "environment variable %s names no setting; did you mean %s?", variable, nearest);
 }
 
+/** Returns true for the variables that Kubernetes sets for a Service named busd or busd-*. */
+static bool
+is_service_link(const char *variable)
+{
+    return getenv("KUBERNETES_SERVICE_HOST") &&
+           (strstr(variable, "_PORT") || strstr(variable, "_SERVICE_HOST"));
+}
+
 /** Applies one entry of the environment, which starts with VARIABLE_PREFIX. */
 static int
 apply_variable(struct settings *settings, const char *entry)
@@ -367,7 +375,7 @@ apply_variable(struct settings *settings, const char *entry)
             return err_prefix(
                 settings_set(settings, id, entry + n + 1), "environment variable %s", variable);
     }
-    return fail_unknown_variable(settings->table, variable);
+    return is_service_link(variable) ? 0 : fail_unknown_variable(settings->table, variable);
 }
 
 static int

@@ -96,6 +96,9 @@ def environment_variables(bus):
     config = bus.directory / "variables.conf"
     config.write_text("num.partitions = 2\ngroups.max = 2\nacls.max = 2\nbroker.rack = a\n")
     variables = {"BUSD_GROUPS_MAX": "3", "BUSD_ACLS_MAX": "3", "BUSD_BROKER_RACK": ""}
+    for service in ("KUBERNETES", "BUSD", "BUSD_KAFKA"):
+        for suffix in ("SERVICE_HOST", "SERVICE_PORT_KAFKA", "PORT", "PORT_9092_TCP_ADDR"):
+            variables[f"{service}_{suffix}"] = "tcp://192.0.2.1:9092"
     bus.start("--config", config, "--set", "acls.max=4", env=bus.environment(extra=variables))
     names = "num.partitions", "groups.max", "acls.max", "broker.rack"
     values = [setting(bus, name) for name in names]
