@@ -3,6 +3,7 @@
  */
 #include "base/bytes.h"
 #include "base/clock.h"
+#include "base/programs.h"
 #include "lib/fake_busd.h"
 #include "protocol/wire.h"
 #include "unit/unit.h"
@@ -417,7 +418,7 @@ test_rejected(void)
 {
     set_up(faulty_busd);
     expect_rejected(BUS_ERR_GROUP_ID_NOT_FOUND, BUS_ERR_GROUP_ID_NOT_FOUND,
-        "group a does not exist: see busctl group list");
+        "group a does not exist: see " BUSCTL " group list");
     expect_rejected(
         BUS_ERR_NON_EMPTY_GROUP, BUS_ERR_NON_EMPTY_GROUP, "group a has members: stop them");
     expect_rejected(BUS_ERR_INVALID_GROUP_ID, BUS_ERR_INVALID_GROUP_ID, "invalid group name 'a'");
