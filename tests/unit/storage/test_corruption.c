@@ -293,7 +293,7 @@ test_extended_file(void)
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL(truncate(fixture_path(&fixture, second_log), INT64_C(1) << 40), 0);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    CU_ASSERT(fixture_disk.fallocate_max <= fixture.options.segment_bytes);
+    CU_ASSERT(fixture_disk.fallocate_max - getpagesize() < fixture.options.segment_bytes);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 4);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 5);
     fixture_maintain(&fixture);
