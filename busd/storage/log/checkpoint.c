@@ -78,6 +78,18 @@ log_get_checkpoint(struct log *log)
     return saved;
 }
 
+struct log_checkpoint
+log_first_checkpoint(struct log *log)
+{
+    struct log_checkpoint checkpoint = log_get_checkpoint(log);
+    checkpoint.generation = log->generation_number;
+    checkpoint.segment_base = checkpoint.durable_offset = log->segments[0]->base_offset;
+    checkpoint.position = 0;
+    checkpoint.log_start_offset = log->start_offset;
+    log_stamp_checkpoint(log, &checkpoint);
+    return checkpoint;
+}
+
 void
 log_set_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
 {

@@ -31,6 +31,13 @@ void log_set_checkpoint(struct log *log, const struct log_checkpoint *checkpoint
 /** Returns the last saved checkpoint, without waiting for a save. Takes manager->mutex. */
 struct log_checkpoint log_get_checkpoint(struct log *log);
 
+/**
+ * Returns a stamped checkpoint at the start of the first segment. Without a checkpoint, recovery
+ * verifies only the last segment, so a log must save this one before it creates a second segment.
+ * Requires log->mutex.
+ */
+struct log_checkpoint log_first_checkpoint(struct log *log);
+
 /** Loads log->checkpoint and initializes the fields derived from it. Returns 0 or an error. */
 int log_load_checkpoint(struct log *log);
 

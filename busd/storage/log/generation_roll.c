@@ -85,6 +85,11 @@ close_active_segment(struct log *log)
     struct segment *active = segments_active(log);
     if (!active)
         return 0;
+    if (log->count == 1 && log->end_position > 0 && log_get_checkpoint(log).generation == 0) {
+        int rc = log_save_stamped_checkpoint(log, log_first_checkpoint(log));
+        if (rc < 0)
+            return rc;
+    }
     if (active->spare_number >= 0 && log->end_position > 0) {
         int rc = segment_rename(log, active);
         if (rc < 0)

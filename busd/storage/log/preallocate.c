@@ -424,22 +424,13 @@ create_spare(struct log *log, const struct segment_spec *spec, enum spare_urgenc
     return 0;
 }
 
-/*
- * Without a checkpoint, recovery verifies only the last segment. Save one before a second segment
- * exists.
- */
 static int
 ensure_first_checkpoint(struct log *log)
 {
-    struct log_checkpoint checkpoint = log_get_checkpoint(log);
-    if (checkpoint.generation > 0)
+    if (log_get_checkpoint(log).generation > 0)
         return 0;
     pthread_mutex_lock(&log->mutex);
-    checkpoint.generation = log->generation_number;
-    checkpoint.segment_base = log->segments[0]->base_offset;
-    checkpoint.log_start_offset = log->start_offset;
-    checkpoint.durable_offset = checkpoint.segment_base;
-    log_stamp_checkpoint(log, &checkpoint);
+    struct log_checkpoint checkpoint = log_first_checkpoint(log);
     pthread_mutex_unlock(&log->mutex);
     return log_save_stamped_checkpoint(log, checkpoint);
 }
