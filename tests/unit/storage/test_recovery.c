@@ -7,6 +7,7 @@
 #include "record/batch.h"
 #include "shm/flush.h"
 #include "shm/partition.h"
+#include "storage/log/generation_roll.h"
 #include "storage/log/leader_epochs.h"
 #include "storage/log/log_internal.h"
 #include "storage/manager/manager.h"
@@ -494,6 +495,29 @@ test_interrupted_eviction(void)
     fixture_fini(&fixture);
 }
 
+/* Without a checkpoint, recovery would take the closed segment for flushed. */
+static void
+test_eviction_without_checkpoint(void)
+{
+    struct storage_fixture fixture;
+    fixture_init(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    fixture_append(&fixture, 1, 10, 1);
+    CU_ASSERT_EQUAL_FATAL(fixture.checkpoint_count, 0);
+    fixture.save_fails = true;
+    pthread_mutex_lock(&fixture.log->maintenance_lock);
+    pthread_mutex_lock(&fixture.log->mutex);
+    CU_ASSERT_EQUAL(log_evict(fixture.log), -BUS_ERR_DISK_FULL);
+    pthread_mutex_unlock(&fixture.log->mutex);
+    pthread_mutex_unlock(&fixture.log->maintenance_lock);
+    fixture.save_fails = false;
+    fixture_corrupt(&fixture, first_log, 70, 4);
+    fixture_reboot(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 0);
+    fixture_fini(&fixture);
+}
+
 static void
 test_failed_flush(void)
 {
@@ -836,6 +860,7 @@ static const struct unit_case cases[] = {
         test_failed_flush_of_previous_generation},
     {"a failed flush survives a rebuild", test_failed_flush_and_corruption},
     {"recovery completes an interrupted eviction", test_interrupted_eviction},
+    {"a torn segment is found after a failed first eviction", test_eviction_without_checkpoint},
     {"a full disk is a transient error", test_full_disk},
     {"the start offset does not move if its checkpoint cannot be saved",
         test_full_table_of_checkpoints},
