@@ -116,6 +116,8 @@ def moved_to_another_parent():
 def removed_at_stop():
     with running_bus() as bus:
         bus.busctl("topic", "delete", "m")
+        files = bus.shm_directories()[0] / "m-0"
+        harness.until(lambda: not files.exists(), "the deletion in the background")
         assert bus.stop() == 0 and not bus.shm_directories(), bus.objects()
         bus.start()
         assert bus.busctl("consume", "-e", "t").stdout == "1\n"

@@ -244,8 +244,10 @@ fn failed_deliveries_are_reported() -> Result<()> {
     let config = Config::new().set("linger.ms", 60000).set("direct", "never");
     let on_delivery = move |_, outcome| report.send(outcome).unwrap();
     let producer = Producer::with_delivery_callback(&f.bus, &config, on_delivery)?;
-    producer.topic(f.name)?.send_async(&Message::new())?;
+    let topic = producer.topic(f.name)?; // dropping it sends the batch
+    topic.send_async(&Message::new())?;
     f.bus.admin().delete_topic(f.name)?;
+    drop(topic);
     fails(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, producer.close(None));
     fails(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, reports.try_recv().unwrap());
     Ok(())
