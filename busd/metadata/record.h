@@ -50,7 +50,11 @@ enum metadata_record_type {
  * The range of metadata.version. Each record type (controller/version.c) and each setting states
  * since which version it exists.
  */
-enum { METADATA_VERSION_FIRST = 1, METADATA_VERSION_NEWEST = 2 };
+enum {
+    METADATA_VERSION_FIRST = 1,
+    METADATA_VERSION_STATE_LOG = 3, /* entries in __consumer_offsets, and KIP-848 */
+    METADATA_VERSION_NEWEST = 3,
+};
 
 enum {
     METADATA_RECORD_BYTES_MAX = 1 << 20, /* size of an encoded record */

@@ -8,6 +8,8 @@ import harness
 import tap
 
 LIMIT = "metadata.version.max"
+NEWEST = 3
+RAISED = f"raised to {NEWEST}"
 TOPIC = cluster_load.TOPIC
 
 
@@ -33,8 +35,8 @@ def mixed(brokers, load):
     a, b, c = brokers
     assert versions(a) == (1, [1, 1, 1])
     restart(load, a, None)
-    assert versions(b) == (1, [2, 1, 1])
-    fails(a, "broker 2 does not support metadata.version 2", "cluster", "upgrade")
+    assert versions(b) == (1, [NEWEST, 1, 1])
+    fails(a, f"broker 2 does not support metadata.version {NEWEST}", "cluster", "upgrade")
     a.busctl("topic", "create", "old", "-r", 2, "-c", "retention.ms=1h")
     for arguments in (
         ("cluster", "revoke", "all"),
@@ -48,21 +50,22 @@ def rolling(brokers, load):
     restart(load, b, None)
     load.down.add(c)
     c.stop()
-    brokers.until(lambda: versions(a) == (1, [2, 2, None]), "broker 3 to be down")
+    brokers.until(lambda: versions(a) == (1, [NEWEST, NEWEST, None]), "broker 3 to be down")
     fails(a, "broker 3 is down", "cluster", "upgrade")
     c.settings[LIMIT] = None
     c.start()
     load.down.remove(c)
     load.wait_recovered()
     assert "cluster upgrade" in a.busctl("cluster", "status", check=False).stdout
-    assert b.json("cluster", "upgrade") == c.json("cluster", "upgrade") == [{"metadata_version": 2}]
+    for broker in (b, c):
+        assert broker.json("cluster", "upgrade") == [{"metadata_version": NEWEST}]
     a.busctl("config", "set", "cluster.auto.rebalance=false")
-    assert versions(a) == (2, [2, 2, 2])
+    assert versions(a) == (NEWEST, [NEWEST] * 3)
 
 
 def history(brokers):
     text = brokers.node(2).busctl("cluster", "log").stdout
-    for words in ("broker 1 fenced", f"{TOPIC}-0: ", "(a follower caught up)", "raised to 2"):
+    for words in ("broker 1 fenced", f"{TOPIC}-0: ", "(a follower caught up)", RAISED):
         assert words in text, text
 
 
@@ -108,14 +111,14 @@ def forced():
             brokers.wait_healthy()
         fails(a, "broker 3 does not support", "cluster", "upgrade", "--force")
         assert c.stop() == 0, c.busd.tail()
-        brokers.until(lambda: versions(a) == (1, [2, 2, None]), "broker 3 to be down")
-        assert a.json("cluster", "upgrade", "--force") == [{"metadata_version": 2}]
+        brokers.until(lambda: versions(a) == (1, [NEWEST, NEWEST, None]), "broker 3 to be down")
+        assert a.json("cluster", "upgrade", "--force") == [{"metadata_version": NEWEST}]
         c.launch()
         assert c.busd.wait() == 78 and "cannot be lowered" in c.busd.err(), c.busd.tail()
         c.settings[LIMIT] = None
         c.start()
         brokers.wait_healthy()
-        brokers.until(lambda: versions(c) == (2, [2, 2, 2]), "broker 3 to catch up")
+        brokers.until(lambda: versions(c) == (NEWEST, [NEWEST] * 3), "broker 3 to catch up")
 
 
 def single():
@@ -125,7 +128,7 @@ def single():
         bus.stop()
         bus.settings.clear()
         bus.start()
-        harness.until(lambda: "raised to 2" in bus.busctl("cluster", "log").stdout, "the upgrade")
+        harness.until(lambda: RAISED in bus.busctl("cluster", "log").stdout, "the upgrade")
 
 
 with cluster.Cluster(3, settings={**cluster_load.SETTINGS, LIMIT: 1}) as three:
