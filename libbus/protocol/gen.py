@@ -99,7 +99,6 @@ class Field:
         if self.tag >= 0:
             require(first >= flexible, f"{self.name} is tagged before the flexible versions")
         if self.type == "struct" and not self.array:
-            require(self.null[0] != NEVER or self.tag >= 0, f"struct {self.name} must be nullable or tagged")
             require(self.null[0] == NEVER or self.tag < 0, f"struct {self.name} is tagged and nullable")
             require(self.null[0] in (0, NEVER), f"struct {self.name} is nullable in only some versions")
         elif self.type != "struct":

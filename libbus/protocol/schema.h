@@ -43,7 +43,8 @@ enum field_type {
     FIELD_STR,     /* NUL-terminated; NULL is null */
     FIELD_BYTES,   /* struct bytes */
     FIELD_RECORDS, /* struct bytes; see wire_encode_gaps() */
-    /* By value in an array, otherwise by pointer. NULL means null, or absent for a tagged field. */
+    /* By value in an array, otherwise by pointer. NULL means null where that is allowed, absent for
+     * a tagged field, and otherwise a struct of zeros. */
     FIELD_STRUCT,
 };
 

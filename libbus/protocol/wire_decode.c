@@ -184,7 +184,7 @@ decode_fixed(struct decoder *d, const struct field *field, void *out)
 static int
 decode_pointer(struct decoder *d, const struct field *field, void *member)
 {
-    if (field->tag < 0) {
+    if (field_nullable(field, d->version)) {
         const uint8_t *p = consume(d, 1);
         if (!p)
             return malformed(d, field->name, "is truncated");

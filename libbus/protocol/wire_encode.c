@@ -142,8 +142,16 @@ encode_fixed(struct encoder *e, const struct field *field, const void *in)
 static void
 encode_pointer(struct encoder *e, const struct field *field, const void *in)
 {
-    if (field->tag < 0)
+    static const union {
+        max_align_t alignment;
+        uint8_t bytes[64];
+    } zeros;
+    if (field_nullable(field, e->version)) {
         buf_put(e->out, in ? "\x01" : "\xff", 1);
+    } else if (!in) {
+        MUST(field->schema->size <= sizeof zeros);
+        in = &zeros;
+    }
     if (in)
         encode_struct(e, field->schema, in);
 }

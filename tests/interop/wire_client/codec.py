@@ -174,7 +174,7 @@ class Writer:
                 f"{field.name} cannot be null",
             )
         if not field.array:
-            if field.type == "struct" and field.tag is None:
+            if field.type == "struct" and field.nullable(self.version):
                 self.out += b"\xff" if value is None else b"\x01"
                 if value is None:
                     return
@@ -267,10 +267,9 @@ class Reader:
 
     def field(self, field):
         if not field.array:
-            if field.type == "struct" and field.tag is None:
+            if field.type == "struct" and field.nullable(self.version):
                 mark = self.number(">b")
                 expect(mark in (-1, 1), f"{field.name} begins with {mark}")
-                expect(mark == 1 or field.nullable(self.version), f"{field.name} is null")
                 if mark < 0:
                     return None
             return self.value(field)

@@ -179,6 +179,7 @@ pub const BUS_ERR_UNKNOWN_SUBSCRIPTION_ID: bus_err = 117;
 pub const BUS_ERR_TELEMETRY_TOO_LARGE: bus_err = 118;
 pub const BUS_ERR_INVALID_REGISTRATION: bus_err = 119;
 pub const BUS_ERR_TRANSACTION_ABORTABLE: bus_err = 120;
+pub const BUS_ERR_INVALID_REGULAR_EXPRESSION: bus_err = 128;
 pub const BUS_ERR_DAEMON_UNAVAILABLE: bus_err = 1000;
 pub const BUS_ERR_SYSTEM: bus_err = 1001;
 pub const BUS_ERR_NO_MEMORY: bus_err = 1002;

@@ -230,6 +230,8 @@ impl ErrorCode {
     pub const INVALID_REGISTRATION: Self = Self(sys::BUS_ERR_INVALID_REGISTRATION);
     /// `the transaction must be aborted`
     pub const TRANSACTION_ABORTABLE: Self = Self(sys::BUS_ERR_TRANSACTION_ABORTABLE);
+    /// `the regular expression is invalid`
+    pub const INVALID_REGULAR_EXPRESSION: Self = Self(sys::BUS_ERR_INVALID_REGULAR_EXPRESSION);
     /// `busd cannot be reached`
     pub const DAEMON_UNAVAILABLE: Self = Self(sys::BUS_ERR_DAEMON_UNAVAILABLE);
     /// `a system call failed`
