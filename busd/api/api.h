@@ -63,6 +63,12 @@ void api_kicked(struct api *api, struct session *session);
  */
 bool api_cancel_long_poll(struct api *api, struct session *session);
 
+/** Returns true if the session has a parked request that ends when more input arrives. */
+bool api_awaits_input(const struct session *session);
+
+/** Resumes the request for which api_awaits_input() is true, as if its deadline had passed. */
+void api_end_wait(struct session *session);
+
 /**
  * Cancels the parked requests of a closing session, without responses, and ends its attachments.
  */

@@ -222,6 +222,22 @@ api_cancel_long_poll(struct api *api, struct session *session)
     return true;
 }
 
+bool
+api_awaits_input(const struct session *session)
+{
+    const struct api_request *r = session->requests;
+    return r && r->parked && r->ends_on_input;
+}
+
+void
+api_end_wait(struct session *session)
+{
+    struct api_request *r = session->requests;
+    r->ends_on_input = false;
+    r->deadline_ms = request_now_ms(r);
+    request_wake(r);
+}
+
 void
 api_session_closed(struct api *api, struct session *session)
 {

@@ -378,6 +378,12 @@ cancel_abandoned_poll(struct connection *c)
         connection_respond(&c->session, &(struct encoded_response){0});
 }
 
+static bool
+awaits_input(const struct connection *c)
+{
+    return !c->broken && api_awaits_input(&c->session);
+}
+
 static void
 receive(struct connection *c)
 {
@@ -419,7 +425,7 @@ on_hang_up(struct connection *c)
 static bool
 may_receive(const struct connection *c)
 {
-    return may_handle(c) && !c->half_closed && c->fd_wait_since_ms < 0;
+    return (may_handle(c) || awaits_input(c)) && !c->half_closed && c->fd_wait_since_ms < 0;
 }
 
 /** Returns true if the stream has buffered input that polling the socket will not report. */
@@ -514,6 +520,8 @@ connection_resume(struct connection *c)
     if (has_pending(c))
         receive(c);
     handle_frames(c);
+    if (awaits_input(c) && (frame_reader_ready(&c->reader) || c->half_closed))
+        api_end_wait(&c->session);
     cancel_abandoned_poll(c);
     if (has_pending(c))
         connection_resume_later(c);

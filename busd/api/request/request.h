@@ -81,6 +81,9 @@ struct api_request {
     void (*end)(struct api_request *r); /* releases what `state` holds; may be NULL */
     void *state;                        /* private to the handler */
     int64_t deadline_ms;                /* latest time to wake; -1: never */
+    /* Set during dispatch: the next request, or the end of the input, clears this flag, sets
+     * deadline_ms to the current time and calls `wake`. */
+    bool ends_on_input;
     bool parked;
     bool raw;             /* the handler builds the frame, as for a bare SASL token */
     bool outlives_login;  /* it logs in again, or changes the session's own password */
