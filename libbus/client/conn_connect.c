@@ -223,6 +223,21 @@ receive_frame(int fd, struct frame_reader *reader, int abort_fd, int64_t deadlin
     }
 }
 
+/* Returns the highest version that libbus sends. Later versions have a topic id but no name. */
+static int16_t
+max_sent_version(const struct api_info *api)
+{
+    switch (api->key) {
+    case API_PRODUCE:
+        return 12;
+    case API_OFFSET_COMMIT:
+    case API_OFFSET_FETCH:
+        return 9;
+    default:
+        return api->max;
+    }
+}
+
 static void
 choose_versions(const struct api_versions_response *response, struct negotiated_versions *versions)
 {
@@ -234,7 +249,7 @@ choose_versions(const struct api_versions_response *response, struct negotiated_
         if (!api)
             continue;
         int16_t low = response->api_keys[i].min_version, high = response->api_keys[i].max_version;
-        int16_t version = high < api->max ? high : api->max;
+        int16_t version = high < max_sent_version(api) ? high : max_sent_version(api);
         if (version >= low && version >= api->min)
             versions->version[api - api_table] = version;
     }

@@ -18,7 +18,7 @@ except confluent_kafka.KafkaException as error:
 
 def requests(broker):
     for key, version, line in (
-        (wire.FETCH, 3, r'Fetch request \(API key 1 version 3\) from client id "test" .* 4 to 16'),
+        (wire.FETCH, 3, r'Fetch request \(API key 1 version 3\) from client id "test" .* 4 to 18'),
         (26, 1, r'EndTxn request \(API key 26 version 1\) from client id "test" is not supp'),
         (900, 0, r'unknown request \(API key 900 version 0\) from client id "test"'),
     ):

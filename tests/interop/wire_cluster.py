@@ -31,7 +31,8 @@ def describe_cluster(bus, own):
             assert response.pop("ClusterId")
             head = {"ThrottleTimeMs": 0, "ErrorCode": 0, "ErrorMessage": None}
             kind = since(version, 1, EndpointType=1)
-            expect_equal(response, {**head, **kind, "ControllerId": NODE, "Brokers": [broker]})
+            brokers = [broker | since(version, 2, IsFenced=False)]
+            expect_equal(response, {**head, **kind, "ControllerId": NODE, "Brokers": brokers})
         for kind, error in ((2, 114), (3, 115)) * (version >= 1):
             response = client.call("DescribeCluster", version, EndpointType=kind)
             assert (
@@ -122,7 +123,8 @@ def reassignments(bus, own):
         for row in response["Responses"][0]["Partitions"]:
             assert bool(row.pop("ErrorMessage")) == bool(row["ErrorCode"])
         rows = [{"PartitionIndex": index, "ErrorCode": error} for index, _, error in moves]
-        expect_equal(response, {**head, "Responses": [{"Name": "t", "Partitions": rows}]})
+        allowed = since(version, 1, AllowReplicationFactorChange=True)
+        expect_equal(response, {**head, **allowed, "Responses": [{"Name": "t", "Partitions": rows}]})
     for version, client in each_version(bus, "ListPartitionReassignments"):
         for topics in (None, [{"Name": "t", "PartitionIndexes": [0]}]):
             expect_equal(

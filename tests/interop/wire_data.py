@@ -210,6 +210,7 @@ def produce_versions(bus, client):
     fixture.create(client, "t", 2)
     next_offset = 0
     for version, client in each_version(bus, "Produce"):
+        known, missing = (fixture.named(client, name, version >= 13) for name in ("t", "no"))
         for acks in (1, -1):
             response = client.call(
                 "Produce",
@@ -218,12 +219,12 @@ def produce_versions(bus, client):
                 Acks=acks,
                 TimeoutMs=10000,
                 TopicData=[
-                    {"Name": "t", "PartitionData": [
+                    {**known, "PartitionData": [
                         {"Index": 0, "Records": batches.build(TWO)},
                         {"Index": 7, "Records": batches.build(TWO)},
                         {"Index": 1, "Records": batches.build(TWO)},
                     ]},
-                    {"Name": "no", "PartitionData": [{"Index": 0, "Records": batches.build(TWO)}]},
+                    {**missing, "PartitionData": [{"Index": 0, "Records": batches.build(TWO)}]},
                 ],
             )  # fmt: skip
             unknown = {"ErrorCode": 3, **since(version, 5, LogStartOffset=-1)}
@@ -237,13 +238,13 @@ def produce_versions(bus, client):
                 produced(version, 7, -1, **unknown),
                 produced(version, 1, next_offset),
             ]
-            lost = [produced(version, 0, -1, **unknown)]
+            lost = [produced(version, 0, -1, **unknown | since(version, 13, ErrorCode=100))]
             expect_equal(
                 response,
                 {
                     "Responses": [
-                        {"Name": "t", "PartitionResponses": rows},
-                        {"Name": "no", "PartitionResponses": lost},
+                        {**known, "PartitionResponses": rows},
+                        {**missing, "PartitionResponses": lost},
                     ],
                     "ThrottleTimeMs": 0,
                 },
@@ -256,13 +257,14 @@ def produce_acks_none(bus, client):
     """With acks=0 there is no response, so the next response belongs to the next request."""
     topic_id = fixture.create(client, "t")
     for version, client in each_version(bus, "Produce"):
+        name = fixture.named(client, "t", version >= 13)
         part = [{"Index": 0, "Records": batches.build(TWO)}]
-        client.send("Produce", version, Acks=0, TopicData=[{"Name": "t", "PartitionData": part}])
+        client.send("Produce", version, Acks=0, TopicData=[{**name, "PartitionData": part}])
         client.sent.pop()
         assert fixture.fetch(client, "t", topic_id)["HighWatermark"] > 0
         connection.Client.driven.add((client.transport, 0, version))
         part = [{"Index": 0, "Records": b"junk"}]
-        client.send("Produce", version, Acks=0, TopicData=[{"Name": "t", "PartitionData": part}])
+        client.send("Produce", version, Acks=0, TopicData=[{**name, "PartitionData": part}])
         assert client.is_closed()
 
 

@@ -62,7 +62,7 @@ def coordinator(bus, client):
     here = {"NodeId": NODE, "Host": node["Host"], "Port": node["Port"]}
     nowhere = {"NodeId": -1, "Host": "", "Port": -1}
     for version, client in each_version(bus, "FindCoordinator"):
-        for key_type, error in ((0, 0), (1, 35), (7, 42)):
+        for key_type, error in ((0, 0), (1, 35), (2, 42), (7, 42)):
             if version == 0 and key_type:
                 continue
             response = client.call(
@@ -239,6 +239,7 @@ def leaves(bus, _):
 
 
 def commit(client, version, group, offset, partition=0, generation=-1, member="", **values):
+    name = fixture.named(client, values.pop("topic", "t"), version >= 10)
     row = {
         "PartitionIndex": partition,
         "CommittedOffset": offset,
@@ -252,7 +253,7 @@ def commit(client, version, group, offset, partition=0, generation=-1, member=""
         GenerationIdOrMemberEpoch=generation,
         MemberId=member,
         RetentionTimeMs=-1,
-        Topics=[{"Name": "t", "Partitions": [{"CommittedMetadata": "note", **row}]}],
+        Topics=[{**name, "Partitions": [{"CommittedMetadata": "note", **row}]}],
     )
 
 
@@ -265,12 +266,14 @@ def commits(bus, own):
         def expect(error, *arguments, **values):
             response = commit(client, version, group, *arguments, **values)
             row = {"PartitionIndex": values.get("partition", 0), "ErrorCode": error}
-            topics = [{"Name": "t", "Partitions": [row]}]
+            name = fixture.named(client, values.get("topic", "t"), version >= 10)
+            topics = [{**name, "Partitions": [row]}]
             expect_equal(response, {**since(version, 3, ThrottleTimeMs=0), "Topics": topics})
 
         expect(0, 41)
         expect(0, 42, CommittedMetadata=None)
         expect(3, 42, partition=5)
+        expect(3 if version < 10 else 100, 42, topic="no")
         expect(12, 42, CommittedMetadata="x" * 5000)
         if version > 0:
             expect(25, 42, generation=4, member="x")
@@ -311,11 +314,10 @@ def fetches(bus, own):
         empty = {**here, "PartitionIndex": 1, "CommittedOffset": -1, "Metadata": ""}
         empty.update({name: -1 for name in epoch})
         throttle = since(version, 3, ThrottleTimeMs=0)
-        requested = [{"Name": "t", "PartitionIndexes": [0, 1]}]
-        both, one = [{"Name": "t", "Partitions": [here, empty]}], [
-            {"Name": "t", "Partitions": [here]}
-        ]
-        none = [{"Name": "t", "Partitions": [{**empty, "PartitionIndex": 0}, empty]}]
+        name = fixture.named(client, "t", version >= 10)
+        requested = [{**name, "PartitionIndexes": [0, 1]}]
+        both, one = [{**name, "Partitions": [here, empty]}], [{**name, "Partitions": [here]}]
+        none = [{**name, "Partitions": [{**empty, "PartitionIndex": 0}, empty]}]
         if version < 8:
             error = since(version, 2, ErrorCode=0)
             cases = [("g", requested, both), ("nobody", requested, none), ("g", [], [])]
@@ -337,6 +339,24 @@ def fetches(bus, own):
             for group, topics in (("g", both), ("nobody", none), ("g", one), ("g", []))
         ]
         expect_equal(response, {**throttle, "Groups": rows})
+
+
+@with_bus(**FAST)
+def former_topic_id(_, client):
+    """The id of a deleted topic does not refer to a new topic with the same name."""
+    old = {"TopicId": fixture.create(client, "t")}
+    client.call("DeleteTopics", 5, TopicNames=["t"])
+    fixture.create(client, "t")
+    commit(client, 10, "g", 7)
+    topics = [{**old, "Partitions": [{"PartitionIndex": 0, "CommittedOffset": 9}]}]
+    response = client.call(
+        "OffsetCommit", 10, GroupId="g", GenerationIdOrMemberEpoch=-1, Topics=topics
+    )
+    expect_fields(response["Topics"][0]["Partitions"][0], {"ErrorCode": 100})
+    for name, offset, error in ((old, -1, 100), (fixture.named(client, "t", True), 7, 0)):
+        group = {"GroupId": "g", "MemberEpoch": -1, "Topics": [{**name, "PartitionIndexes": [0]}]}
+        (topic,) = client.call("OffsetFetch", 10, Groups=[group])["Groups"][0]["Topics"]
+        expect_fields(topic["Partitions"][0], {"CommittedOffset": offset, "ErrorCode": error})
 
 
 @with_bus(**FAST)
@@ -470,6 +490,7 @@ fixture.run("Heartbeat: every version", heartbeats)
 fixture.run("LeaveGroup: every version", leaves)
 fixture.run("OffsetCommit: every version", commits)
 fixture.run("OffsetFetch: every version", fetches)
+fixture.run("OffsetCommit and OffsetFetch: the id of a deleted topic", former_topic_id)
 fixture.run("OffsetDelete: every version", offset_delete)
 fixture.run("DescribeGroups: every version", describe)
 fixture.run("ListGroups: every version", lists)

@@ -22,6 +22,7 @@ import tap
 
 TWO = [(NOW, b"key", b"value", [("h", b"1"), ("h", None)]), (NOW + 5, None, None, [])]
 LATEST, EARLIEST, MAX_TIME, EARLIEST_LOCAL, LATEST_TIERED = -1, -2, -3, -4, -5
+EARLIEST_PENDING_UPLOAD = -6
 
 
 def fill(client, topic, count, codec_number=0, partition=0):
@@ -302,6 +303,7 @@ def list_offsets(bus, own):
         (MAX_TIME, 6, NOW + 100, 7),
         (EARLIEST_LOCAL, 2, -1, 8),
         (LATEST_TIERED, -1, -1, 9),
+        (EARLIEST_PENDING_UPLOAD, -1, -1, 11),
         (0, 2, NOW, 1),
         (NOW + 5, 3, NOW + 5, 1),
         (NOW + 6, 6, NOW + 100, 1),

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * DescribeCluster: lists the live brokers. As in Metadata, this broker stands for the controller.
+ * DescribeCluster: lists the live brokers, and on request the fenced ones (KIP-1073). As in
+ * Metadata, this broker stands for the controller.
  */
 #include "api/admin/partition_info.h"
 #include "api/request/checks.h"
@@ -26,17 +27,20 @@ check_endpoint(int8_t type)
 static int
 add_brokers(struct api_request *r, struct describe_cluster_response *out)
 {
+    const struct describe_cluster_request *request = r->message;
     const struct metadata_image *image = request_cluster(r);
     out->brokers =
         wire_array(&describe_cluster_response_broker_schema, &r->arena, image->node_count);
     if (!out->brokers)
         return -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; i < image->node_count; i++) {
-        if (!broker_is_listed(r, &image->nodes[i]))
+        bool is_fenced = !broker_is_live(r, &image->nodes[i]);
+        if (is_fenced ? !request->include_fenced_brokers : !broker_is_listed(r, &image->nodes[i]))
             continue;
         struct describe_cluster_response_broker *broker = &out->brokers[out->brokers_count++];
         broker->broker_id = image->nodes[i].id;
         struct placement_address at = placement_node_address(r, &image->nodes[i]);
+        broker->is_fenced = is_fenced;
         broker->host = at.host;
         broker->port = at.port;
         broker->rack = image->nodes[i].addresses.rack[0] ? image->nodes[i].addresses.rack : NULL;

@@ -7,9 +7,8 @@
 #include "api/request/request.h"
 #include "controller/controller.h"
 
-/* A broker that responds is alive, whatever the controller last decided. */
-static bool
-is_live(const struct api_request *r, const struct node_info *node)
+bool
+broker_is_live(const struct api_request *r, const struct node_info *node)
 {
     return node && (!node->is_fenced || node->id == controller_node_id(r->api->deps.controller));
 }
@@ -18,7 +17,7 @@ bool
 broker_is_listed(const struct api_request *r, const struct node_info *node)
 {
     struct broker_address address;
-    if (!is_live(r, node))
+    if (!broker_is_live(r, node))
         return false;
     placement_locate(r->api, r->session, node, &address);
     /* libbus reaches every broker through this one, and needs no address. */
@@ -31,7 +30,7 @@ partition_offline_replicas(
 {
     int32_t count = 0;
     for (int32_t i = 0; i < partition->replica_count; i++) {
-        if (is_live(r, image_find_node(request_cluster(r), partition->replicas[i])))
+        if (broker_is_live(r, image_find_node(request_cluster(r), partition->replicas[i])))
             continue;
         if (count == 0)
             *nodes = arena_array(&r->arena, (size_t)partition->replica_count, sizeof **nodes);

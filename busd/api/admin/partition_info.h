@@ -9,6 +9,12 @@
 struct api_request;
 
 /**
+ * Returns true if a broker, which may be NULL, is not fenced or is this one: a broker that responds
+ * is alive, whatever the controller last decided.
+ */
+bool broker_is_live(const struct api_request *r, const struct node_info *node);
+
+/**
  * Returns true if the client is told about a broker: this one always, and another if it is not
  * fenced and the client has a way to reach it.
  */

@@ -272,6 +272,7 @@ handle_elect_leaders(struct api_request *r)
 static int
 prepare_reassignment(struct api_request *r, int32_t index, struct metadata_record *record)
 {
+    const struct alter_partition_reassignments_request *request = r->message;
     struct item *item = item_at(r, index);
     const struct alter_partition_reassignments_request_topic_partition *requested = item->request;
     int rc;
@@ -283,6 +284,12 @@ prepare_reassignment(struct api_request *r, int32_t index, struct metadata_recor
         return rc;
     struct replica_assignment result = reassignment_result(partition);
     rc = placement_assign(r, requested->replicas, requested->replicas_count, &item->change.isr);
+    if (rc == 0 && !request->allow_replication_factor_change &&
+        requested->replicas_count != result.count)
+        return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
+            "the replication factor of topic %s partition %d would change from %d to %d, which the "
+            "request does not allow",
+            item->topic, item->index, result.count, requested->replicas_count);
     return rc == 0 && assignments_equal(&item->change.isr, &result) ? PROPOSAL_NONE : rc;
 }
 
@@ -319,6 +326,7 @@ handle_alter_partition_reassignments(struct api_request *r)
     size_t partitions = 0;
     for (int32_t i = 0; i < request->topics_count; i++)
         partitions += (size_t)request->topics[i].partitions_count;
+    out->allow_replication_factor_change = request->allow_replication_factor_change;
     int rc = check_cluster_admin(r, "reassign partitions");
     if (rc == 0)
         rc = check_partition_count(r, partitions);

@@ -19,9 +19,10 @@
 enum {
     AT_LATEST = -1,
     AT_EARLIEST = -2,
-    AT_MAX_TIMESTAMP = -3,  /* since version 7 */
-    AT_EARLIEST_LOCAL = -4, /* since version 8; all storage is local */
-    AT_LATEST_TIERED = -5,  /* since version 9; there is no tiered storage */
+    AT_MAX_TIMESTAMP = -3,           /* since version 7 */
+    AT_EARLIEST_LOCAL = -4,          /* since version 8; all storage is local */
+    AT_LATEST_TIERED = -5,           /* since version 9; there is no tiered storage */
+    AT_EARLIEST_PENDING_UPLOAD = -6, /* since version 11; also for tiered storage */
 };
 
 enum { NOT_AVAILABLE_FROM_VERSION = 5 }; /* first version with OFFSET_NOT_AVAILABLE */
@@ -123,7 +124,8 @@ find_special_offset(
         return find_earliest(log, &bounds, found);
     if (timestamp == AT_MAX_TIMESTAMP && version >= 7)
         return find_time(r, log, TIME_LOOKUP_MAX, found);
-    if (timestamp == AT_LATEST_TIERED && version >= 9)
+    if ((timestamp == AT_LATEST_TIERED && version >= 9) ||
+        (timestamp == AT_EARLIEST_PENDING_UPLOAD && version >= 11))
         return 0;
     return err_set(BUS_ERR_UNSUPPORTED_VERSION,
         "ListOffsets version %d does not support the special timestamp %lld", version,

@@ -8,6 +8,7 @@
 #include "api/data/rejected_batches.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/request/metadata_topic.h"
 #include "api/request/placement.h"
 #include "api/request/throttle.h"
 #include "base/err.h"
@@ -27,14 +28,15 @@ enum {
     LOCK_TIMEOUT_MS = 2,  /* how long the first attempt may block on an append lock */
     COMMIT_POLL_MS = 100, /* fallback in case a notification is missed */
     ACKS_ALL = -1,
+    TOPIC_IDS_FROM_VERSION = 13,
 };
 
 enum partition_step { PARTITION_CHECK, PARTITION_APPEND, PARTITION_COMMIT, PARTITION_DONE };
 
 /** One partition of the request. */
 struct produce_partition {
-    const char *topic;
-    struct uuid topic_id;           /* valid after validation */
+    const char *topic;              /* "" if the request has an unknown id */
+    struct uuid topic_id;           /* from the request, or else valid after validation */
     struct bytes records;           /* in the frame, or in the arena once parked */
     uint32_t offsets;               /* number of offsets in the batch */
     int64_t end_offset;             /* offset after the batch, once appended */
@@ -175,6 +177,25 @@ check_request(const struct produce_request *request)
     return 0;
 }
 
+/** Finds the partition's topic (borrowed) by its name or id. Returns 0 or a negative error. */
+static int
+find_topic(const struct api_request *r, const struct produce_partition *partition,
+    const struct topic_image **topic)
+{
+    if (r->header.api_version < TOPIC_IDS_FROM_VERSION) {
+        *topic = request_find_topic(r, partition->topic);
+        return *topic ? 0 : request_missing_topic(r, partition->topic);
+    }
+    if (metadata_topic_matches(NULL, &partition->topic_id))
+        return request_missing_topic(r, METADATA_TOPIC);
+    *topic = request_find_topic_by_id(r, &partition->topic_id);
+    if (!*topic)
+        return -BUS_ERR_UNKNOWN_TOPIC_ID;
+    if (!*partition->topic)
+        return err_set(BUS_ERR_UNKNOWN_TOPIC_ID, "the topic was created after the request arrived");
+    return check_topic_id(r, *topic);
+}
+
 static int
 check_topic(const struct api_request *r, const struct topic_image *topic, int32_t index)
 {
@@ -202,11 +223,12 @@ check_partition(struct api_request *r, struct produce_partition *partition)
     struct produce *p = r->state;
     struct batch_header header;
     struct cached_log *log;
-    const struct topic_image *topic = request_find_topic(r, partition->topic);
+    const struct topic_image *topic = NULL;
     int rc = check_request(r->message);
     if (rc == 0)
-        rc = topic ? check_topic(r, topic, partition->out->index)
-                   : request_missing_topic(r, partition->topic);
+        rc = find_topic(r, partition, &topic);
+    if (rc == 0)
+        rc = check_topic(r, topic, partition->out->index);
     if (rc == 0)
         rc = request_get_log(r, topic, partition->out->index, &log);
     if (rc == 0)
@@ -483,6 +505,10 @@ add_topic(struct api_request *r, const struct produce_request_topic *requested,
 {
     struct produce *p = r->state;
     out->name = requested->name;
+    out->topic_id = requested->topic_id;
+    if (r->header.api_version >= TOPIC_IDS_FROM_VERSION &&
+        request_copy_topic_name(r, &out->topic_id, &out->name) < 0)
+        return -BUS_ERR_NO_MEMORY;
     out->partition_responses_count = requested->partition_data_count;
     out->partition_responses = wire_array(&produce_response_topic_partition_schema, &r->arena,
         (size_t)requested->partition_data_count);
@@ -490,7 +516,8 @@ add_topic(struct api_request *r, const struct produce_request_topic *requested,
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < requested->partition_data_count; i++) {
         struct produce_partition *partition = &p->partitions[p->count++];
-        partition->topic = requested->name;
+        partition->topic = out->name;
+        partition->topic_id = out->topic_id;
         partition->records = requested->partition_data[i].records;
         partition->out = &out->partition_responses[i];
         partition->out->index = requested->partition_data[i].index;

@@ -20,6 +20,7 @@
 
 enum {
     NOT_FOUND_FROM_VERSION = 9,
+    TOPIC_IDS_FROM_VERSION = 10,
     FLUSH_POLL_MS = 100, /* fallback in case a flush notification is missed */
 };
 
@@ -200,7 +201,7 @@ add_commit_partition(struct api_request *r, const char *topic,
         add_item(r->state, &item, &out->error_code);
 }
 
-/** Allocates a response entry for each partition in the request. */
+/** Allocates a response entry for each partition in the request, and names each topic in it. */
 static int
 alloc_commit_response(struct api_request *r)
 {
@@ -212,6 +213,10 @@ alloc_commit_response(struct api_request *r)
         const struct offset_commit_request_topic *requested = &request->topics[out->topics_count];
         struct offset_commit_response_topic *topic = &out->topics[out->topics_count];
         topic->name = requested->name;
+        topic->topic_id = requested->topic_id;
+        if (r->header.api_version >= TOPIC_IDS_FROM_VERSION &&
+            request_copy_topic_name(r, &topic->topic_id, &topic->name) < 0)
+            return -BUS_ERR_NO_MEMORY;
         topic->partitions = wire_array(&offset_commit_response_topic_partition_schema, &r->arena,
             (size_t)requested->partitions_count);
         if (!topic->partitions)
@@ -219,6 +224,16 @@ alloc_commit_response(struct api_request *r)
         topic->partitions_count = requested->partitions_count;
     }
     return out->topics ? 0 : -BUS_ERR_NO_MEMORY;
+}
+
+/** Like check_topic(). A topic id may have ceased to exist while the request waited. */
+static int
+check_commit_topic(const struct api_request *r, const struct offset_commit_response_topic *topic)
+{
+    if (r->header.api_version >= TOPIC_IDS_FROM_VERSION &&
+        (!*topic->name || !request_find_topic_by_id(r, &topic->topic_id)))
+        return -BUS_ERR_UNKNOWN_TOPIC_ID;
+    return check_topic(r, topic->name);
 }
 
 static void
@@ -229,9 +244,9 @@ add_commit_partitions(struct api_request *r, enum bus_err rejected)
     struct offset_change *change = r->state;
     change->count = 0;
     for (int32_t i = 0; i < request->topics_count; i++) {
-        int rc = rejected ? -(int)rejected : check_topic(r, request->topics[i].name);
+        int rc = rejected ? -(int)rejected : check_commit_topic(r, &out->topics[i]);
         for (int32_t j = 0; j < request->topics[i].partitions_count; j++)
-            add_commit_partition(r, request->topics[i].name, &request->topics[i].partitions[j], rc,
+            add_commit_partition(r, out->topics[i].name, &request->topics[i].partitions[j], rc,
                 &out->topics[i].partitions[j]);
     }
 }

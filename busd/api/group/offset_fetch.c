@@ -8,6 +8,7 @@
 #include "api/request/handlers.h"
 #include "api/request/request_job.h"
 #include "coordinator/group/coordinator.h"
+#include "metadata/image.h"
 #include "protocol/messages.h"
 #include "protocol/wire.h"
 #include "replication/epoch_ends.h"
@@ -17,6 +18,7 @@
 
 enum {
     ONE_GROUP_UNTIL_VERSION = 7,
+    TOPIC_IDS_FROM_VERSION = 10,
     LEADER_WAIT_MS = 1000, /* for leaders to report where their logs were truncated */
     LEADER_POLL_MS = 5,
 };
@@ -73,22 +75,28 @@ fill_topic(struct api_request *r, const char *group,
     struct offset_fetch_response_group_topic *out)
 {
     const struct offset_fetch *f = r->state;
+    bool by_id = r->header.api_version >= TOPIC_IDS_FROM_VERSION;
     out->name = requested->name;
+    out->topic_id = requested->topic_id;
+    if (by_id && request_copy_topic_name(r, &out->topic_id, &out->name) < 0)
+        return -BUS_ERR_NO_MEMORY;
     if (!out->partitions)
         out->partitions = wire_array(&offset_fetch_response_group_topic_partition_schema, &r->arena,
             (size_t)requested->partition_indexes_count);
     if (!out->partitions)
         return -BUS_ERR_NO_MEMORY;
-    if (!error && !coordinator_may_read(r, requested->name))
+    if (!error && by_id && !*out->name)
+        error = BUS_ERR_UNKNOWN_TOPIC_ID;
+    if (!error && !coordinator_may_read(r, out->name))
         error = BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
     while (out->partitions_count < requested->partition_indexes_count) {
         int32_t partition = requested->partition_indexes[out->partitions_count];
         struct offset_fetch_response_group_topic_partition *entry =
             &out->partitions[out->partitions_count++];
         struct offsets_position position;
-        bool found = !error && offsets_find(r->api->deps.offsets, group, requested->name, partition,
-                                   &position);
-        if (fill_partition(r, entry, requested->name, partition, found ? &position : NULL) < 0)
+        bool found =
+            !error && offsets_find(r->api->deps.offsets, group, out->name, partition, &position);
+        if (fill_partition(r, entry, out->name, partition, found ? &position : NULL) < 0)
             return -BUS_ERR_NO_MEMORY;
         entry->error_code = coordinator_error_code(r, error);
         if (request_yields(r, f->since_ms))
@@ -140,30 +148,34 @@ count_partition(
 }
 
 static int
-start_topic(struct collector *w, const char *name)
+start_topic(struct collector *w, const char *name, const struct topic_image *image)
 {
     struct offset_fetch_response_group *out = w->out;
     struct offset_fetch_response_group_topic *topic = &out->topics[out->topics_count];
     topic->name = arena_string(&w->r->arena, name, strlen(name));
     topic->partitions = w->entries;
+    if (image)
+        topic->topic_id = image->id;
     if (!topic->name)
         return -BUS_ERR_NO_MEMORY;
     out->topics_count++;
     return 0;
 }
 
-/** Adds an offset, omitting topics that the client may not read. */
+/** Adds an offset, omitting topics that the client may not read or that lack a required id. */
 static int
 add_partition(
     void *context, const char *name, int32_t partition, const struct offsets_position *position)
 {
     struct collector *w = context;
     struct offset_fetch_response_group *out = w->out;
-    if (!coordinator_may_read(w->r, name))
+    const struct topic_image *image = request_find_topic(w->r, name);
+    if (!coordinator_may_read(w->r, name) ||
+        (!image && w->r->header.api_version >= TOPIC_IDS_FROM_VERSION))
         return 0;
     bool is_next =
         out->topics_count == 0 || strcmp(out->topics[out->topics_count - 1].name, name) != 0;
-    if (is_next && start_topic(w, name) < 0)
+    if (is_next && start_topic(w, name, image) < 0)
         return -BUS_ERR_NO_MEMORY;
     struct offset_fetch_response_group_topic *topic = &out->topics[out->topics_count - 1];
     w->entries++;
@@ -274,8 +286,10 @@ convert_single_request(struct api_request *r, struct offset_fetch_request_group 
     requested->topics = wire_array(
         &offset_fetch_request_group_topic_schema, &r->arena, (size_t)request->topics_count);
     for (int32_t i = 0; requested->topics && i < request->topics_count; i++)
-        requested->topics[i] = (struct offset_fetch_request_group_topic){request->topics[i].name,
-            request->topics[i].partition_indexes, request->topics[i].partition_indexes_count};
+        requested->topics[i] =
+            (struct offset_fetch_request_group_topic){.name = request->topics[i].name,
+                .partition_indexes = request->topics[i].partition_indexes,
+                .partition_indexes_count = request->topics[i].partition_indexes_count};
     return requested->topics ? 0 : -BUS_ERR_NO_MEMORY;
 }
 

@@ -367,6 +367,14 @@ request_find_topic_by_id(const struct api_request *r, const struct uuid *id)
 }
 
 int
+request_copy_topic_name(struct api_request *r, const struct uuid *id, const char **name)
+{
+    const struct topic_image *topic = request_find_topic_by_id(r, id);
+    *name = topic ? arena_string(&r->arena, topic->name, strlen(topic->name)) : "";
+    return *name ? 0 : -BUS_ERR_NO_MEMORY;
+}
+
+int
 request_get_log(struct api_request *r, const struct topic_image *topic, int32_t partition,
     struct cached_log **log)
 {

@@ -138,6 +138,12 @@ int request_missing_topic(const struct api_request *r, const char *name);
 struct topic_image *request_find_topic_by_id(const struct api_request *r, const struct uuid *id);
 
 /**
+ * Sets *name to the name of the topic with this id, or to "" if there is none. The name is in the
+ * request's arena, so it outlives the topic. Returns 0 or NO_MEMORY.
+ */
+int request_copy_topic_name(struct api_request *r, const struct uuid *id, const char **name);
+
+/**
  * Looks up the log of a partition that this broker leads, opening it if necessary. Returns 0,
  * -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, -BUS_ERR_NOT_LEADER_OR_FOLLOWER or an error of
  * log_cache_get().

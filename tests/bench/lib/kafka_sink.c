@@ -36,6 +36,7 @@ encode_versions(int16_t version, struct buf *out)
         const struct api_info *api = api_find(keys[i]);
         api_keys[i] = (struct api_versions_response_api_key){keys[i], api->min_announced, api->max};
     }
+    api_keys[0].max_version = 12; /* the topic has no id, which Produce 13 requires */
     struct api_versions_response response;
     wire_init(&api_versions_response_schema, &response);
     response.api_keys = api_keys;

@@ -4,6 +4,7 @@
 import functools
 import sys
 import time
+import uuid
 
 import harness
 import tap
@@ -14,6 +15,7 @@ NODE = 1
 # the timestamp of test records
 NOW = (int(time.time()) - 3600) * 1000
 NO_OPERATIONS = -2147483648
+UNKNOWN_ID = uuid.UUID(int=77)
 
 
 TRANSPORTS = ("unix", "tcp")
@@ -89,17 +91,27 @@ def create(client, name, partitions=1, **settings):
     return row["TopicId"]
 
 
+def named(client, topic, by_id):
+    """Returns the field that identifies a topic in a request and in its response."""
+    if not by_id:
+        return {"Name": topic}
+    request = {"Topics": [{"Name": topic}], "AllowAutoTopicCreation": False}
+    (row,) = client.call("Metadata", 12, **request)["Topics"]
+    return {"TopicId": UNKNOWN_ID if row["ErrorCode"] else row["TopicId"]}
+
+
 def produce(client, topic, records, version=11, partition=0, acks=1):
     """Sends one batch unchanged and returns the partition's response."""
+    name = named(client, topic, version >= 13)
     response = client.call(
         "Produce",
         version,
         Acks=acks,
         TimeoutMs=10000,
-        TopicData=[{"Name": topic, "PartitionData": [{"Index": partition, "Records": records}]}],
+        TopicData=[{**name, "PartitionData": [{"Index": partition, "Records": records}]}],
     )
     (row,) = response["Responses"]
-    assert row["Name"] == topic
+    expect_fields(row, name)
     return row["PartitionResponses"][0]
 
 
@@ -114,9 +126,9 @@ def fetch(client, topic, topic_id=None, version=16, offset=0, partition=0, **val
         "PartitionMaxBytes": 1 << 20,
     }
     part.update({k: values.pop(k) for k in list(values) if k in part})
-    named = {"Topic": topic, "TopicId": topic_id or codec.ZERO_UUID, "Partitions": [part]}
+    entry = {"Topic": topic, "TopicId": topic_id or codec.ZERO_UUID, "Partitions": [part]}
     fields = {"ReplicaId": -1, "MaxWaitMs": 0, "MinBytes": 0, "SessionEpoch": -1, **values}
-    response = client.call("Fetch", version, Topics=[named], **fields)
+    response = client.call("Fetch", version, Topics=[entry], **fields)
     if not response["Responses"]:
         return response
     return response["Responses"][0]["Partitions"][0]

@@ -282,6 +282,11 @@ test_metadata(void)
         api_fixture_call(&f, 0, API_DESCRIBE_CLUSTER, 0, &(struct describe_cluster_request){0});
     CU_ASSERT_EQUAL_FATAL(cluster->brokers_count, 2);
     CU_ASSERT(cluster->controller_id == HERE && cluster->brokers[0].broker_id == HERE);
+    struct describe_cluster_request all = {.endpoint_type = 1, .include_fenced_brokers = true};
+    cluster = api_fixture_call(&f, 0, API_DESCRIBE_CLUSTER, 2, &all);
+    CU_ASSERT_EQUAL_FATAL(cluster->brokers_count, 3);
+    for (int i = 0; i < 3; i++)
+        CU_ASSERT_EQUAL(cluster->brokers[i].is_fenced, cluster->brokers[i].broker_id == THIRD);
     api_fixture_fini(&f);
 }
 
@@ -359,6 +364,19 @@ test_reassignments(void)
     CU_ASSERT_EQUAL(listed->topics[0].partitions[0].adding_replicas[0], HERE);
     CU_ASSERT_EQUAL_FATAL(listed->topics[0].partitions[0].removing_replicas_count, 1);
     CU_ASSERT_EQUAL(listed->topics[0].partitions[0].removing_replicas[0], THIRD);
+
+    /* The factor is that of the target, although the partition now has three replicas. */
+    moves[0].replicas = (int32_t[]){THIRD, SECOND, HERE};
+    moves[0].replicas_count = 3;
+    altered = api_fixture_call(&f, 0, API_ALTER_PARTITION_REASSIGNMENTS, 1, &alter);
+    CU_ASSERT_FALSE(altered->allow_replication_factor_change);
+    CU_ASSERT_EQUAL(
+        altered->responses[0].partitions[0].error_code, BUS_ERR_INVALID_REPLICATION_FACTOR);
+    CU_ASSERT_EQUAL(altered->responses[0].partitions[1].error_code, 0);
+    alter.allow_replication_factor_change = true;
+    topic.partitions_count = 1;
+    altered = api_fixture_call(&f, 0, API_ALTER_PARTITION_REASSIGNMENTS, 1, &alter);
+    CU_ASSERT_EQUAL(altered->responses[0].partitions[0].error_code, 0);
     api_fixture_fini(&f);
 }
 

@@ -251,7 +251,8 @@ test_later_partitions_stay_empty(void)
     set_up();
     produce(20);
     struct produce_request_topic_partition entry = {1, api_fixture_batch(&builder, 20, 1, 0)};
-    struct produce_request_topic to = {"t", &entry, 1};
+    struct produce_request_topic to = {
+        .name = "t", .partition_data = &entry, .partition_data_count = 1};
     struct produce_request put = {NULL, 1, 1000, &to, 1};
     api_fixture_call(&f, 0, API_PRODUCE, 9, &put);
     struct fetch_request_topic_partition entries[] = {{.partition = 0,
@@ -660,7 +661,8 @@ test_flusher_responses(void)
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
     for (int i = 0; i < 20; i++) {
         struct produce_request_topic_partition entry = {0, api_fixture_batch(&builder, 1, 1, 0)};
-        struct produce_request_topic to = {"t", &entry, 1};
+        struct produce_request_topic to = {
+            .name = "t", .partition_data = &entry, .partition_data_count = 1};
         struct produce_request put = {NULL, -1, 30000, &to, 1};
         pthread_mutex_lock(&mutex);
         CU_ASSERT_EQUAL(worker_post(f.flusher, await_mutex, &mutex), 0);
@@ -689,7 +691,8 @@ test_deletion_wakes_waiters(void)
     a.wait_ms = 5000;
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
     struct produce_request_topic_partition entry = {0, api_fixture_batch(&builder, 1, 1, 0)};
-    struct produce_request_topic to = {"t", &entry, 1};
+    struct produce_request_topic to = {
+        .name = "t", .partition_data = &entry, .partition_data_count = 1};
     struct produce_request put = {NULL, -1, 30000, &to, 1};
     /* Its flush may still be running at the deletion. */
     api_fixture_send(&f, 1, API_PRODUCE, 9, &put);
@@ -798,7 +801,8 @@ test_produce_wakes_only_its_partition(void)
     for (int i = 0; i < 20; i++) {
         struct produce_request_topic_partition partition = {
             0, api_fixture_batch(&builder, 1, 1, 0)};
-        struct produce_request_topic topic = {"t", &partition, 1};
+        struct produce_request_topic topic = {
+            .name = "t", .partition_data = &partition, .partition_data_count = 1};
         struct produce_request request = {NULL, -1, 30000, &topic, 1};
         struct fetch_args a = from(i);
         a.wait_ms = 5000;

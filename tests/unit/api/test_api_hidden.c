@@ -72,8 +72,9 @@ commit(int client, const char *group, const char *member, const char *topic)
     struct offset_commit_request request = {.group_id = group,
         .generation_id_or_member_epoch = member[0] ? generation : -1,
         .member_id = member,
-        .topics = &(struct offset_commit_request_topic){topic,
-            &(struct offset_commit_request_topic_partition){0}, 1},
+        .topics = &(struct offset_commit_request_topic){.name = topic,
+            .partitions = &(struct offset_commit_request_topic_partition){0},
+            .partitions_count = 1},
         .topics_count = 1};
     const struct offset_commit_response *response = call(client, API_OFFSET_COMMIT, 7, &request);
     return response->topics[0].partitions[0].error_code;
@@ -311,6 +312,38 @@ test_probes_find_secrets(void)
     api_fixture_fini(&f);
 }
 
+/** A request that has only the id of a topic is authorized like one that has its name. */
+static void
+test_topic_id(void)
+{
+    const struct probe probe = {.name = "new-group", .has_topic_id = true};
+    set_up(closed);
+    struct offset_commit_request commit_request = {.group_id = probe.name,
+        .generation_id_or_member_epoch = -1,
+        .member_id = "",
+        .topics = &(struct offset_commit_request_topic){.topic_id = topic_id,
+            .partitions = &(struct offset_commit_request_topic_partition){0},
+            .partitions_count = 1},
+        .topics_count = 1};
+    const struct offset_commit_response *committed =
+        call(OUTSIDER, API_OFFSET_COMMIT, 10, &commit_request);
+    CU_ASSERT_EQUAL(
+        committed->topics[0].partitions[0].error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+    send_probe(OUTSIDER, api_find(API_OFFSET_FETCH), 10, &probe);
+    const struct offset_fetch_response *fetched = api_fixture_response(&f, OUTSIDER);
+    CU_ASSERT_EQUAL(
+        fetched->groups[0].topics[0].partitions[0].error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+    struct produce_request_topic topic = {.topic_id = topic_id,
+        .partition_data = &(struct produce_request_topic_partition){0},
+        .partition_data_count = 1};
+    struct produce_request request = {.acks = 1, .topic_data = &topic, .topic_data_count = 1};
+    const struct produce_response *produced = call(OUTSIDER, API_PRODUCE, 13, &request);
+    CU_ASSERT_EQUAL(produced->responses[0].partition_responses[0].error_code,
+        BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+    CU_ASSERT_PTR_NULL(find_secret(&f.clients[OUTSIDER].response, &probe));
+    api_fixture_fini(&f);
+}
+
 static void
 test_local_user(void)
 {
@@ -528,6 +561,7 @@ test_producer_ids(void)
 
 static const struct unit_case cases[] = {
     {"the generated requests find the secrets for their owner", test_probes_find_secrets},
+    {"a topic id grants no access", test_topic_id},
     {"no request shows them to another local user", test_local_user},
     {"no request shows them to a TCP client without ACLs", test_tcp_client},
     {"no request shows them despite a wildcard ACL and direct access", test_wildcard_acl},

@@ -41,7 +41,8 @@ commit(int client, int16_t version, const struct committer *as, const char *topi
         .committed_leader_epoch = 5,
         .committed_metadata = metadata,
     };
-    struct offset_commit_request_topic requested = {topic, &entry, 1};
+    struct offset_commit_request_topic requested = {
+        .name = topic, .partitions = &entry, .partitions_count = 1};
     struct offset_commit_request request = {
         .group_id = as->group,
         .generation_id_or_member_epoch = as->generation,
@@ -64,7 +65,8 @@ static const struct offset_fetch_response *
 fetch(int client, int16_t version, const char *group, const char *topic, int32_t partition)
 {
     struct offset_fetch_request_topic requested = {topic, &partition, 1};
-    struct offset_fetch_request_group_topic group_topic = {topic, &partition, 1};
+    struct offset_fetch_request_group_topic group_topic = {
+        .name = topic, .partition_indexes = &partition, .partition_indexes_count = 1};
     struct offset_fetch_request_group group_entry = {
         .group_id = group, .member_epoch = -1, .topics = &group_topic, .topics_count = 1};
     struct offset_fetch_request request = {.group_id = group,
@@ -221,7 +223,8 @@ test_commit_with_topic_id(void)
 {
     set_up();
     struct offset_commit_request_topic_partition entry = {.committed_offset = 7};
-    struct offset_commit_request_topic topic = {"t", &entry, 1};
+    struct offset_commit_request_topic topic = {
+        .name = "t", .partitions = &entry, .partitions_count = 1};
     struct offset_commit_request request = {.group_id = "g",
         .generation_id_or_member_epoch = -1,
         .member_id = "",
@@ -274,7 +277,8 @@ test_disconnect_while_committing(void)
 {
     set_up();
     struct offset_commit_request_topic_partition entry = {.committed_offset = 7};
-    struct offset_commit_request_topic requested = {"t", &entry, 1};
+    struct offset_commit_request_topic requested = {
+        .name = "t", .partitions = &entry, .partitions_count = 1};
     struct offset_commit_request request = {.group_id = "g",
         .generation_id_or_member_epoch = -1,
         .member_id = "",
@@ -314,7 +318,8 @@ test_records_first(void)
 }
 
 static struct offset_commit_request_topic_partition partition_of_three = {.committed_offset = 3};
-static struct offset_commit_request_topic topic_of_three = {"t", &partition_of_three, 1};
+static struct offset_commit_request_topic topic_of_three = {
+    .name = "t", .partitions = &partition_of_three, .partitions_count = 1};
 static const struct offset_commit_request commit_of_three = {.group_id = "g",
     .generation_id_or_member_epoch = -1,
     .member_id = "",

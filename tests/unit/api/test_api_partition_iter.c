@@ -111,7 +111,8 @@ test_commit(void)
     for (int i = 0; i < MANY; i++)
         partitions[i] = (struct offset_commit_request_topic_partition){
             .partition_index = i, .committed_offset = i, .committed_leader_epoch = -1};
-    struct offset_commit_request_topic topic = {"t", partitions, MANY};
+    struct offset_commit_request_topic topic = {
+        .name = "t", .partitions = partitions, .partitions_count = MANY};
     struct offset_commit_request request = {.group_id = "g",
         .generation_id_or_member_epoch = -1,
         .member_id = "",
@@ -187,7 +188,8 @@ test_commit_is_late(void)
     for (int i = 0; i < MANY; i++)
         partitions[i] = (struct offset_commit_request_topic_partition){
             .partition_index = i, .committed_offset = i, .committed_leader_epoch = -1};
-    struct offset_commit_request_topic topic = {"t", partitions, MANY};
+    struct offset_commit_request_topic topic = {
+        .name = "t", .partitions = partitions, .partitions_count = MANY};
     struct offset_commit_request request = {.group_id = "g",
         .generation_id_or_member_epoch = -1,
         .member_id = "",

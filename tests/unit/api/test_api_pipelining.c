@@ -109,7 +109,8 @@ produce(const char *name, int16_t acks)
 {
     struct produce_request_topic_partition entry = {
         .records = api_fixture_batch(&builder, 1, 1, 0)};
-    struct produce_request_topic topic = {name, &entry, 1};
+    struct produce_request_topic topic = {
+        .name = name, .partition_data = &entry, .partition_data_count = 1};
     struct produce_request request = {NULL, acks, 60000, &topic, 1};
     return post(API_PRODUCE, 9, &request);
 }
@@ -202,7 +203,8 @@ test_large(void)
 {
     enum { PARTITIONS = 900 };
     static struct produce_request_topic_partition entries[PARTITIONS];
-    struct produce_request_topic topic = {"t", entries, PARTITIONS};
+    struct produce_request_topic topic = {
+        .name = "t", .partition_data = entries, .partition_data_count = PARTITIONS};
     struct produce_request request = {NULL, -1, 60000, &topic, 1};
     set_up();
     for (int i = 0; i < PARTITIONS; i++)

@@ -45,7 +45,8 @@ static int
 post(const struct produce_args *s)
 {
     struct produce_request_topic_partition partition = {s->partition, s->records};
-    struct produce_request_topic topic = {s->topic, &partition, 1};
+    struct produce_request_topic topic = {
+        .name = s->topic, .partition_data = &partition, .partition_data_count = 1};
     struct produce_request request = {s->transactional_id, s->acks, s->timeout_ms, &topic, 1};
     return api_fixture_send(&f, s->client, API_PRODUCE, s->version, &request);
 }
@@ -311,7 +312,9 @@ test_independent_partitions(void)
     set_up(NULL);
     struct bytes batch = api_fixture_batch(&builder, 1, 1, 0);
     struct produce_request_topic_partition entries[] = {{0, batch}, {5, batch}, {0, batch}};
-    struct produce_request_topic topics[] = {{"nope", entries, 1}, {"t", entries, 3}};
+    struct produce_request_topic topics[] = {
+        {.name = "nope", .partition_data = entries, .partition_data_count = 1},
+        {.name = "t", .partition_data = entries, .partition_data_count = 3}};
     struct produce_request request = {NULL, 1, 1000, topics, 2};
     const struct produce_response *response = api_fixture_call(&f, 0, API_PRODUCE, 10, &request);
     CU_ASSERT_EQUAL_FATAL(response->responses_count, 2);
@@ -564,7 +567,8 @@ static void
 test_null_records(void)
 {
     struct produce_request_topic_partition entries[2] = {{.index = 0}, {.index = 0}};
-    struct produce_request_topic topic = {"t", entries, 2};
+    struct produce_request_topic topic = {
+        .name = "t", .partition_data = entries, .partition_data_count = 2};
     struct produce_request request = {NULL, 1, 1000, &topic, 1};
     set_up(NULL);
     entries[0].records = api_fixture_batch(&builder, 1, 1, 0);
@@ -585,7 +589,8 @@ test_time_slices(void)
 {
     enum { MANY = 3 };
     struct produce_request_topic_partition entries[MANY];
-    struct produce_request_topic topic = {"t", entries, MANY};
+    struct produce_request_topic topic = {
+        .name = "t", .partition_data = entries, .partition_data_count = MANY};
     struct produce_request request = {NULL, 1, 1000, &topic, 1};
     set_up(NULL);
     struct bytes batch = api_fixture_batch(&builder, 1, 1, 0);

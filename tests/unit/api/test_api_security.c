@@ -559,7 +559,8 @@ test_every_group_request(void)
     left = api_fixture_call(&f, 1, API_LEAVE_GROUP, 5, &leave);
     CU_ASSERT_EQUAL(left->error_code, no);
     struct offset_commit_request_topic_partition position = {.committed_offset = 1};
-    struct offset_commit_request_topic topic = {"t", &position, 1};
+    struct offset_commit_request_topic topic = {
+        .name = "t", .partitions = &position, .partitions_count = 1};
     struct offset_commit_request commit = {.group_id = name,
         .generation_id_or_member_epoch = -1,
         .member_id = "",
@@ -603,7 +604,8 @@ test_hidden_group(void)
     const char *name = "g";
     set_up(NULL);
     struct offset_commit_request_topic_partition position = {.committed_offset = 1};
-    struct offset_commit_request_topic topic = {"t", &position, 1};
+    struct offset_commit_request_topic topic = {
+        .name = "t", .partitions = &position, .partitions_count = 1};
     struct offset_commit_request commit = {.group_id = name,
         .generation_id_or_member_epoch = -1,
         .member_id = "",

@@ -40,7 +40,7 @@ test_announces(void)
         const struct api_versions_response_api_key *produce = find_api_key(response, API_PRODUCE);
         CU_ASSERT_PTR_NOT_NULL_FATAL(produce);
         CU_ASSERT_EQUAL(produce->min_version, 0);
-        CU_ASSERT_EQUAL(produce->max_version, 11);
+        CU_ASSERT_EQUAL(produce->max_version, 13);
     }
     api_fixture_fini(&f);
 }

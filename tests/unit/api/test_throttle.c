@@ -33,7 +33,8 @@ produce(int client, int records)
 {
     struct produce_request_topic_partition partition = {
         0, api_fixture_batch(&builder, records, 1, CODEC_NONE)};
-    struct produce_request_topic topic = {"t", &partition, 1};
+    struct produce_request_topic topic = {
+        .name = "t", .partition_data = &partition, .partition_data_count = 1};
     struct produce_request request = {
         .acks = 1, .timeout_ms = 1000, .topic_data = &topic, .topic_data_count = 1};
     const struct produce_response *a = api_fixture_call(&f, client, API_PRODUCE, 9, &request);

@@ -511,7 +511,8 @@ static void
 handle_commit(const struct fake_request *request)
 {
     struct offset_commit_response_topic_partition partition = {0};
-    struct offset_commit_response_topic topic = {"t", &partition, 1};
+    struct offset_commit_response_topic topic = {
+        .name = "t", .partitions = &partition, .partitions_count = 1};
     struct offset_commit_response response = {.topics = &topic, .topics_count = 1};
     fake_respond(request, &response, NULL, 0);
 }

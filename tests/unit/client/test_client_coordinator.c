@@ -50,7 +50,8 @@ handle_commit(const struct fake_request *request, int16_t error)
     if (error == 0)
         state.committed = offset;
     struct offset_commit_response_topic_partition entry = {.error_code = error};
-    struct offset_commit_response_topic topic = {"t", &entry, 1};
+    struct offset_commit_response_topic topic = {
+        .name = "t", .partitions = &entry, .partitions_count = 1};
     struct offset_commit_response response = {.topics = &topic, .topics_count = 1};
     fake_respond(request, &response, NULL, 0);
 }
@@ -74,7 +75,8 @@ handle_offset_fetch(const struct fake_request *request, int16_t error)
 {
     struct offset_fetch_response_group_topic_partition entry = {
         .committed_offset = state.committed, .committed_leader_epoch = -1};
-    struct offset_fetch_response_group_topic topic = {"t", &entry, 1};
+    struct offset_fetch_response_group_topic topic = {
+        .name = "t", .partitions = &entry, .partitions_count = 1};
     struct offset_fetch_response_group group = {
         .group_id = "g", .error_code = error, .topics = &topic, .topics_count = 1};
     struct offset_fetch_response response = {.groups = &group, .groups_count = 1};

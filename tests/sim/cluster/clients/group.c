@@ -76,7 +76,8 @@ send_commit(struct member *m, int topic)
         .committed_offset = commit->position.offset,
         .committed_leader_epoch = commit->is_epoch_known ? commit->position.leader_epoch : -1,
         .committed_metadata = number};
-    struct offset_commit_request_topic data = {sim_topic_name(topic), &partition, 1};
+    struct offset_commit_request_topic data = {
+        .name = sim_topic_name(topic), .partitions = &partition, .partitions_count = 1};
     m->began_when_calm = cluster.is_calm;
     sim_send(&m->connection, API_OFFSET_COMMIT, 8,
         &(struct offset_commit_request){.group_id = group,
