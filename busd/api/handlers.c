@@ -75,6 +75,7 @@ const struct handler_entry handler_table[] = {
     {API_DESCRIBE_HEALTH, handle_describe_health},
     {API_LIST_CLIENTS, handle_list_clients},
     {API_REPORT_POSITIONS, handle_report_positions},
+    {API_FIND_READERS, handle_find_readers},
 };
 
 const size_t handler_table_count = sizeof handler_table / sizeof handler_table[0];

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Notes the client id, the group and the partitions of each session, and handles ReportPositions.
+ * Notes the client id, the group and the partitions of each session, and handles ReportPositions
+ * and FindReaders.
  */
 #include "api/status/activity.h"
 
@@ -18,6 +19,8 @@ enum {
     SESSION_USAGES_MAX = 1 << 15,
     USAGES_MAX = 1 << 18, /* of all sessions; 25 MiB */
     FETCH_TOPIC_IDS_FROM_VERSION = 13,
+    /* Readers go on while busd is down. By default, they reconnect and report within 3 s. */
+    READERS_KNOWN_AFTER_MS = 4000,
 };
 
 static void
@@ -212,5 +215,32 @@ handle_report_positions(struct api_request *r)
             usage->is_direct = !reader->is_fetching;
         }
     }
+    return HANDLED_DONE;
+}
+
+/** Returns true if the session reads the topic, or has more usages than are kept. */
+static bool
+may_read(const struct activity *activity, const struct topic_image *topic)
+{
+    for (const struct partition_usage *usage = activity->usages; usage; usage = usage->hh.next)
+        if (usage->key.kind != USAGE_PRODUCE && uuid_equal(&usage->key.topic_id, &topic->id))
+            return true;
+    return HASH_COUNT(activity->usages) >= SESSION_USAGES_MAX;
+}
+
+int
+handle_find_readers(struct api_request *r)
+{
+    const struct find_readers_request *request = r->message;
+    struct find_readers_response *out = r->response;
+    const struct topic_image *topic = request_find_topic(r, request->topic);
+    int rc = topic ? check_topic_write(r, topic) : request_missing_topic(r, request->topic);
+    out->error_code = request_error_code(r, rc);
+    if (rc < 0)
+        return HANDLED_DONE;
+    out->may_have_readers = r->api->usage_count >= USAGES_MAX ||
+                            request_now_ms(r) - r->api->started_ms < READERS_KNOWN_AFTER_MS;
+    for (const struct activity *a = r->api->activities; a && !out->may_have_readers; a = a->next)
+        out->may_have_readers = may_read(a, topic);
     return HANDLED_DONE;
 }

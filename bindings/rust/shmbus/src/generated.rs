@@ -270,4 +270,8 @@ impl ErrorCode {
     pub const UNKNOWN_SERVER_ERROR: Self = Self(sys::BUS_ERR_UNKNOWN_SERVER_ERROR);
     /// `direct=require, but the partition cannot be written in place`
     pub const DIRECT_UNAVAILABLE: Self = Self(sys::BUS_ERR_DIRECT_UNAVAILABLE);
+    /// `no server reads the requests of the service`
+    pub const NO_RESPONDERS: Self = Self(sys::BUS_ERR_NO_RESPONDERS);
+    /// `the server has replied with an error`
+    pub const REMOTE_ERROR: Self = Self(sys::BUS_ERR_REMOTE_ERROR);
 }
