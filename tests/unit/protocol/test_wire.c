@@ -399,7 +399,7 @@ test_unknown_versions(void)
     struct produce_request request = {0};
     arena_init(&arena, ARENA_BYTES);
     buf_init(&buf);
-    for (int16_t v = 2; v <= 12; v += 10) {
+    for (int16_t v = 2; v <= 14; v += 12) {
         CU_ASSERT_EQUAL(
             wire_encode(&produce_request_schema, v, &request, &buf), -BUS_ERR_UNSUPPORTED_VERSION);
         CU_ASSERT_EQUAL(DECODE(produce_request_schema, v, "\0", &request, &arena),
