@@ -121,7 +121,7 @@ place_partitions(struct api_request *r, const struct create_partitions_request_t
     struct replica_assignment *all = arena_array(&r->arena, count, sizeof *all);
     int rc = all ? 0 : -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; i < count && rc == 0; i++)
-        rc = placement_assign(r, requested->assignments[i].broker_ids,
+        rc = placement_assign_new(r, requested->assignments[i].broker_ids,
             requested->assignments[i].broker_ids_count, &all[i]);
     record->assignments = all;
     record->assignment_count = count;

@@ -55,7 +55,7 @@ take_assignments(struct api_request *r, const struct create_topics_request_topic
                 "an assignment of %d partitions must list each of 0 to %d exactly once: partition "
                 "%d is repeated or out of range",
                 count, count - 1, partition);
-        rc = placement_assign(r, one->broker_ids, one->broker_ids_count, &all[partition]);
+        rc = placement_assign_new(r, one->broker_ids, one->broker_ids_count, &all[partition]);
     }
     record->topic.partition_count = count;
     record->assignments = all;

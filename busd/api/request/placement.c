@@ -106,6 +106,22 @@ placement_assign(const struct api_request *r, const int32_t *nodes, int32_t coun
     return 0;
 }
 
+int
+placement_assign_new(const struct api_request *r, const int32_t *nodes, int32_t count,
+    struct replica_assignment *assignment)
+{
+    int rc = placement_assign(r, nodes, count, assignment);
+    if (rc < 0)
+        return rc;
+    for (int32_t i = 0; i < count; i++)
+        if (!image_find_node(request_cluster(r), nodes[i])->is_fenced)
+            return 0;
+    return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
+        "invalid replica assignment: every broker of a new partition is down; start broker %d, or "
+        "choose another",
+        nodes[0]);
+}
+
 /* ---- addresses ------------------------------------------------------------------------------- */
 
 static void

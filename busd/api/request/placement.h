@@ -39,6 +39,13 @@ int placement_assign(const struct api_request *r, const int32_t *nodes, int32_t 
     struct replica_assignment *assignment);
 
 /**
+ * Like placement_assign(), for a new partition. As in Kafka, one of its brokers must not be fenced,
+ * because the partition would have no leader.
+ */
+int placement_assign_new(const struct api_request *r, const int32_t *nodes, int32_t count,
+    struct replica_assignment *assignment);
+
+/**
  * Finds the address at which a session's client reaches a node. For a Kafka client, that is its own
  * listener, or the other node's listener with the same protocol, or else a local port that leads to
  * that node through a tunnel. If there is none, the host is "" and the port is -1. A libbus client

@@ -130,6 +130,18 @@ test_assignments(void)
     CU_ASSERT_EQUAL(create_on("u", wrong + 1, 2), BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
     CU_ASSERT_EQUAL(
         create_on("u", wrong, CLUSTER_REPLICAS_MAX + 1), BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
+
+    /* A new partition needs one broker that runs. */
+    CU_ASSERT_EQUAL(create_on("single", (int32_t[]){HERE}, 1), 0);
+    fence(THIRD);
+    CU_ASSERT_EQUAL(create_on("u", (int32_t[]){THIRD}, 1), BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
+    CU_ASSERT_EQUAL(create_on("u", (int32_t[]){THIRD, SECOND}, 2), 0);
+    struct create_partitions_request_topic_assignment on_third = {(int32_t[]){THIRD}, 1};
+    struct create_partitions_request_topic more = {"single", 2, &on_third, 1};
+    struct create_partitions_request grow = {.topics = &more, .topics_count = 1};
+    struct create_partitions_response *grown =
+        api_fixture_call(&f, 0, API_CREATE_PARTITIONS, 3, &grow);
+    CU_ASSERT_EQUAL(grown->results[0].error_code, BUS_ERR_INVALID_REPLICA_ASSIGNMENT);
     api_fixture_fini(&f);
 }
 
