@@ -435,7 +435,9 @@ def describe(bus, own):
             response = client.call(
                 "DescribeGroups", version, Groups=["g"], IncludeAuthorizedOperations=True
             )
-            assert response["Groups"][0]["AuthorizedOperations"] & 1 << 3
+            # Read, Delete, Describe, DescribeConfigs and AlterConfigs
+            operations = sum(1 << bit for bit in (3, 6, 8, 10, 11))
+            expect_fields(response["Groups"][0], {"AuthorizedOperations": operations})
 
 
 @with_bus(**FAST)

@@ -272,10 +272,12 @@ authorized_cluster_operations(const struct api_request *r)
 int32_t
 authorized_group_operations(const struct api_request *r, const char *group)
 {
-    static const enum acl_operation operations[] = {ACL_READ, ACL_DELETE, ACL_DESCRIBE};
+    static const enum acl_operation operations[] = {
+        ACL_READ, ACL_DELETE, ACL_DESCRIBE, ACL_DESCRIBE_CONFIGS};
     int32_t bits = 0;
     for (size_t i = 0; i < sizeof operations / sizeof operations[0]; i++)
         add_bit(r, &bits, operations[i], ACL_GROUP, group, true);
+    add_bit(r, &bits, ACL_ALTER_CONFIGS, ACL_GROUP, group, false);
     return bits;
 }
 

@@ -574,7 +574,7 @@ test_describe(void)
         CU_ASSERT_STRING_EQUAL(group->members[0].client_id, "test");
         CU_ASSERT_EQUAL(group->members[1].member_assignment.len, 3);
         CU_ASSERT_EQUAL(group->members[1].member_metadata.len, 13);
-        CU_ASSERT_EQUAL(group->authorized_operations, version >= 3 ? 0x148 : INT32_MIN);
+        CU_ASSERT_EQUAL(group->authorized_operations, version >= 3 ? 0xd48 : INT32_MIN);
     }
     CU_ASSERT_EQUAL(send_join_to(0, "g", "t"), API_PARKED);
     const struct describe_groups_response_group *group = describe(1, 5, "g");
