@@ -55,6 +55,25 @@ check_advertised_listeners(const struct settings *settings)
     return rc;
 }
 
+static int
+check_mechanisms(const struct settings *settings)
+{
+    struct endpoint endpoints[LISTENERS_MAX];
+    if (strcmp(settings_text(settings, BROKER_SASL_ENABLED_MECHANISMS), "PLAIN") != 0 ||
+        settings_bool(settings, BROKER_ALLOW_ANONYMOUS_REMOTE))
+        return 0;
+    int count = endpoint_parse_list(settings_text(settings, BROKER_LISTENERS), endpoints);
+    for (int i = 0; i < count; i++)
+        if (endpoints[i].sasl && !endpoints[i].tls && !endpoint_is_loopback(endpoints[i].host))
+            return err_set(BUS_ERR_INVALID_CONFIG,
+                "no client can log in on a SASL_PLAINTEXT listener, because PLAIN is offered to "
+                "the "
+                "network only over TLS: use SASL_SSL, add SCRAM-SHA-256 to "
+                "sasl.enabled.mechanisms, "
+                "or set allow.anonymous.remote=true if the network is trusted");
+    return 0;
+}
+
 int
 settings_check_broker(const struct settings *settings)
 {
@@ -75,17 +94,14 @@ settings_check_broker(const struct settings *settings)
         rc = check_order(settings, ordered[i][0], ordered[i][1]);
     if (rc == 0)
         rc = check_advertised_listeners(settings);
+    if (rc == 0)
+        rc = check_mechanisms(settings);
     if (rc < 0)
         return rc;
     if (settings_int(settings, BROKER_TOPIC_MAX_MESSAGE_BYTES) < OFFSETS_BATCH_BYTES_MIN)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "message.max.bytes must be at least %d, or no consumer can commit an offset",
             OFFSETS_BATCH_BYTES_MIN);
-    if (strcasestr(settings_text(settings, BROKER_LISTENERS), "SASL_PLAINTEXT://") &&
-        strcmp(settings_text(settings, BROKER_SASL_ENABLED_MECHANISMS), "PLAIN") == 0)
-        return err_set(BUS_ERR_INVALID_CONFIG,
-            "no client can log in on a SASL_PLAINTEXT listener, because PLAIN is offered only over "
-            "TLS: use SASL_SSL, or add SCRAM-SHA-256 to sasl.enabled.mechanisms");
     struct endpoint endpoint;
     const char *http = settings_text(settings, BROKER_HTTP_LISTENER);
     return http[0] ? endpoint_parse_http(http, &endpoint) : 0;

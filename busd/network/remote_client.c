@@ -146,8 +146,12 @@ read_identity(struct remote_connection *remote, const struct peer_tunnel_open *m
         !copy_text(remote->address, sizeof remote->address, message->address))
         return false;
     if (message->is_tcp) {
-        remote->info = (struct listener_info){
-            .name = "tunnel", .host = "", .tls = message->is_tls, .sasl = message->is_sasl};
+        /* Only loopback listeners have tunnel ports. */
+        remote->info = (struct listener_info){.name = "tunnel",
+            .host = "",
+            .loopback = true,
+            .tls = message->is_tls,
+            .sasl = message->is_sasl};
         session->listener = &remote->info;
         session->authenticated = !message->is_sasl;
         /* An anonymous client's account is a uid or an address, which only its broker knows. */

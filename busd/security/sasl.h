@@ -13,7 +13,7 @@
 enum {
     SASL_SCRAM_SHA_256 = 1,
     SASL_SCRAM_SHA_512 = 2,
-    SASL_PLAIN = 4, /* on encrypted connections only */
+    SASL_PLAIN = 4, /* the client sends the password itself */
     SASL_ALL = 7,
 };
 

@@ -37,6 +37,15 @@ struct api_sasl {
 
 /* ---- session state --------------------------------------------------------------------------- */
 
+/** Returns true if the client may send its password as it is. */
+static bool
+allows_plain(const struct api_request *r)
+{
+    const struct listener_info *listener = r->session->listener;
+    return listener->tls || listener->loopback ||
+           settings_bool(&request_cluster(r)->settings, BROKER_ALLOW_ANONYMOUS_REMOTE);
+}
+
 /** Returns the mechanisms that the client's listener offers; 0 if it does not use SASL. */
 static unsigned
 enabled_mechanisms(const struct api_request *r)
@@ -50,7 +59,7 @@ enabled_mechanisms(const struct api_request *r)
     for (size_t i = 0; i < sizeof all / sizeof all[0]; i++)
         if (settings_list_has(settings, BROKER_SASL_ENABLED_MECHANISMS, sasl_name(all[i])))
             mechanisms |= all[i];
-    return listener->tls ? mechanisms : mechanisms & ~(unsigned)SASL_PLAIN;
+    return allows_plain(r) ? mechanisms : mechanisms & ~(unsigned)SASL_PLAIN;
 }
 
 static struct api_sasl *
@@ -354,6 +363,10 @@ choose_mechanism(struct api_request *r, unsigned mechanisms)
     if (sasl->machine.authenticated && request_now_ms(r) - sasl->since_ms < REAUTH_INTERVAL_MS_MIN)
         return err_set(BUS_ERR_ILLEGAL_SASL_STATE,
             "cannot reauthenticate less than one second after the previous authentication");
+    if (sasl_mechanism_from_name(request->mechanism) == SASL_PLAIN && !allows_plain(r))
+        return err_set(BUS_ERR_UNSUPPORTED_SASL_MECHANISM,
+            "SASL mechanism PLAIN would send the password over the network without TLS: use SCRAM "
+            "or a SASL_SSL listener, or set allow.anonymous.remote=true if the network is trusted");
     return sasl_handshake(
         &sasl->machine, mechanisms, request->mechanism, r->header.api_version == 0);
 }

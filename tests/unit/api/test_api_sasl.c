@@ -209,13 +209,19 @@ test_no_login(void)
 static void
 test_plain(void)
 {
-    for (int tls = 0; tls <= 1; tls++) {
-        set_up(tls);
+    enum { NETWORK, TLS, LOOPBACK, TRUSTED_NETWORK };
+    for (int kind = NETWORK; kind <= TRUSTED_NETWORK; kind++) {
+        bool is_offered = kind != NETWORK;
+        set_up(kind == TLS);
+        listener.loopback = kind == LOOPBACK;
+        if (kind == TRUSTED_NETWORK)
+            CU_ASSERT_EQUAL(
+                settings_set_named(&f.static_settings, "allow.anonymous.remote", "true"), 0);
         set_broker("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256");
         const struct sasl_handshake_response *h = handshake(1, "PLAIN");
-        CU_ASSERT_EQUAL(h->error_code, tls ? 0 : BUS_ERR_UNSUPPORTED_SASL_MECHANISM);
-        CU_ASSERT_EQUAL(h->mechanisms_count, 1 + tls);
-        if (tls) {
+        CU_ASSERT_EQUAL(h->error_code, is_offered ? 0 : BUS_ERR_UNSUPPORTED_SASL_MECHANISM);
+        CU_ASSERT_EQUAL(h->mechanisms_count, 1 + is_offered);
+        if (is_offered) {
             CU_ASSERT_EQUAL(authenticate("\0anna\0pencil", 12)->error_code, 0);
             CU_ASSERT_STRING_EQUAL(f.clients[1].session.principal, "User:anna");
         }
@@ -451,7 +457,7 @@ static const struct unit_case cases[] = {
     {"invalid credentials fail after a delay and close the connection", test_login_fails},
     {"rejects invalid handshakes", test_handshakes},
     {"rejects tokens on a listener without SASL", test_no_login},
-    {"PLAIN requires TLS", test_plain},
+    {"PLAIN requires TLS, a loopback address or a trusted network", test_plain},
     {"passwords are verified on another thread", test_auth_worker},
     {"repeated failures delay further logins", test_guesses},
     {"accepts tokens without headers", test_raw},
