@@ -8,27 +8,17 @@ build directory (`./quickstart check all` does all that). A missing client is sk
 
 import base64
 import json
-import os
 import random
 import re
-import subprocess
 
 import certificates
 import harness
 import tap
 
+import jobs
 import kafka_bus
 
-CLIENTS = harness.SOURCE / "tests/interop/clients"
-MODULES = harness.BUILD / "tests/interop/clients/node_modules"
-PYTHON = "/usr/bin/python3"  # the interpreter that Debian's packages are installed for
-PROGRAMS = {
-    "confluent": [PYTHON, CLIENTS / "confluent.py"],
-    "kafka-python": [PYTHON, CLIENTS / "kafka_python.py"],
-    "kafkajs": ["node", CLIENTS / "kafkajs.js"],
-    "node-rdkafka": ["node", CLIENTS / "rdkafka.js"],
-    "platformatic": ["node", CLIENTS / "platformatic.js"],
-}
+CLIENTS = ("confluent", "kafka-python", "kafkajs", "node-rdkafka", "platformatic")
 PARTITIONS = 3
 KILLS = 5
 START_MS = 1700000000000
@@ -59,18 +49,11 @@ def encode(data):
 class Broker(kafka_bus.Broker):
     """A broker that can run jobs with the clients."""
 
-    def job(self, work):
-        path = self.bus.directory / f"job-{self.bus.names}-{work['op']}.json"
-        path.write_text(json.dumps({"servers": self.address, **work}))
-        return path
-
     def start(self, client, op, **work):
         """Starts a client on a job."""
         if client == "libbus":
             return self.local_member(work["group"], work["topics"], work["assignor"])
-        command = [*PROGRAMS[client], self.job({"op": op, **work})]
-        env = {**self.bus.environment(), "NODE_PATH": str(MODULES), "NODE_NO_WARNINGS": "1"}
-        return self.bus.spawn(command, client, env=env)
+        return jobs.start(self.bus, client, op, **{"servers": self.address, **work})
 
     def local_member(self, group, topics, assignor):
         """Starts a libbus group member, which reads through shared memory."""
@@ -640,37 +623,18 @@ def check_sticky(broker, clients):
 # ---- installed clients --------------------------------------------------------------------------
 
 
-def is_installed(client):
-    program = PROGRAMS[client]
-    probe = {
-        "confluent": "import confluent_kafka",
-        "kafka-python": "import kafka, lz4, snappy, zstandard",
-        "kafkajs": "require('kafkajs'); require('lz4js')",
-        "node-rdkafka": "require('node-rdkafka')",
-        "platformatic": "require('@platformatic/kafka')",
-    }[client]
-    flag = "-c" if program[0] == PYTHON else "-e"
-    env = {**os.environ, "NODE_PATH": str(MODULES)}
-    try:
-        return (
-            subprocess.run([program[0], flag, probe], env=env, capture_output=True).returncode == 0
-        )
-    except FileNotFoundError:
-        return False
-
-
 _available = []
 
 
 def available():
     if not _available:
-        _available.extend(client for client in PROGRAMS if is_installed(client))
+        _available.extend(client for client in CLIENTS if jobs.is_installed(client))
     return _available
 
 
 def main():
     installed = available()
-    for client in PROGRAMS:
+    for client in CLIENTS:
         if client not in installed:
             tap.missing_dependency(f"tests with {client}", client)
     if not installed:

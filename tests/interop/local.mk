@@ -24,6 +24,7 @@ EXTRA_DIST += $(INTEROP_TESTS)
 # Not the whole directory clients: make dist would add node_modules from the build directory.
 EXTRA_DIST += \
 	tests/interop/clients/JOBS.md \
+	tests/interop/clients/conda-packages \
 	tests/interop/clients/confluent.py \
 	tests/interop/clients/debian-packages \
 	tests/interop/clients/job.js \
@@ -34,6 +35,7 @@ EXTRA_DIST += \
 	tests/interop/clients/package.json \
 	tests/interop/clients/platformatic.js \
 	tests/interop/clients/rdkafka.js \
+	tests/interop/jobs.py \
 	tests/interop/kafka_bus.py \
 	tests/interop/meta_reader.py \
 	tests/interop/reader.py \

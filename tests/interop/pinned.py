@@ -9,6 +9,8 @@ import subprocess
 import harness
 import tap
 
+import jobs
+
 CLIENTS = "tests/interop/clients"
 
 
@@ -31,6 +33,11 @@ def npm_version(name):
     return path.exists() and json.loads(path.read_text())["version"].removeprefix("v")
 
 
+def conda_version(name):
+    found = [json.loads(path.read_text()) for path in jobs.CONDA.glob(f"conda-meta/{name}-*.json")]
+    return found and found[0]["version"]
+
+
 if platform.freedesktop_os_release().get("VERSION_CODENAME") == "bookworm":
     for line in (harness.SOURCE / CLIENTS / "debian-packages").read_text().split():
         package, version = line.split("=")
@@ -41,4 +48,7 @@ for package, version in json.loads((harness.SOURCE / CLIENTS / "package.json").r
     "dependencies"
 ].items():
     compare(package, version, npm_version(package))
+for line in (harness.SOURCE / CLIENTS / "conda-packages").read_text().split():
+    package, version = line.split("=")
+    compare(f"{package} (with micromamba)", version, conda_version(package))
 tap.done()

@@ -26,7 +26,7 @@ def settings(work, **more):
                 "ca": "ssl.ca.location",
             }[name]
         ] = value
-    return {**common, **more}
+    return {**common, **more, **work.get("settings", {})}
 
 
 def raise_for(error):
