@@ -58,6 +58,12 @@ replica_check_leader(const struct cached_log *log)
     return log->replica->isr.is_handing_over ? not_leader(log, "is handing it over") : 0;
 }
 
+static bool
+has_lease(const struct replication *r)
+{
+    return replication_now_ms(r) < controller_lease_ms(r->options.controller);
+}
+
 int
 replica_check_append(const struct cached_log *log, bool acks_all)
 {
@@ -65,8 +71,7 @@ replica_check_append(const struct cached_log *log, bool acks_all)
     int rc = replica_check_leader(log);
     if (rc < 0 || !replica)
         return rc;
-    const struct replication *r = replica->owner;
-    if (replication_now_ms(r) >= controller_lease_ms(r->options.controller))
+    if (!has_lease(replica->owner))
         return not_leader(log, "has no contact with the controller, so it takes no writes");
     if (acks_all && !image_has_min_isr(replica->topic, replica_partition(replica)))
         return too_few_replicas(replica, BUS_ERR_NOT_ENOUGH_REPLICAS);
@@ -93,6 +98,45 @@ replica_is_readable(const struct cached_log *log)
     return role_is(replica, REPLICA_LEADING) ||
            (role_is(replica, REPLICA_FOLLOWING) && replica->fetcher.was_accepted &&
                nodes_contain(p->isr, p->isr_count, replica->owner->image->local_node));
+}
+
+static bool
+can_serve(const struct follower_state *follower, int64_t offset)
+{
+    const struct follower_report *report = &follower->report;
+    return follower->has_reported && !report->is_stopping && !report->is_corrupt &&
+           report->start_offset <= offset && offset <= report->end_offset;
+}
+
+const struct node_info *
+replica_find_follower(const struct cached_log *log, const char *rack, int64_t offset)
+{
+    const struct replica *replica = log->replica;
+    if (!is_leading(log) || !has_lease(replica->owner))
+        return NULL;
+    const struct metadata_image *image = replica->owner->image;
+    const struct partition_info *p = replica_partition(replica);
+    const struct node_info *found = NULL;
+    for (int32_t i = 0; i < p->isr_count; i++) {
+        const struct node_info *node = image_find_node(image, p->isr[i]);
+        if (!node || strcmp(node->addresses.rack, rack) != 0)
+            continue;
+        if (node->id == image->local_node)
+            return NULL;
+        int index = isr_find_follower(&replica->isr, node->id);
+        if (!found && !node->is_fenced && node->fault == FAULT_NONE && index >= 0 &&
+            can_serve(&replica->isr.followers[index], offset))
+            found = node;
+    }
+    return found;
+}
+
+int
+replica_check_follower_lease(const struct cached_log *log)
+{
+    if (!log->replica || is_leading(log) || has_lease(log->replica->owner))
+        return 0;
+    return not_leader(log, "has no contact with the controller, so it may be out of sync");
 }
 
 bool

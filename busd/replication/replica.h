@@ -15,6 +15,7 @@
 #include <stdint.h>
 
 struct cached_log;
+struct node_info;
 
 /**
  * Returns 0 if this broker acts as the leader of a partition that the metadata assigns to it: it is
@@ -34,6 +35,20 @@ int replica_check_append(const struct cached_log *log, bool acks_all);
  * finished truncating for the current epoch.
  */
 bool replica_is_readable(const struct cached_log *log);
+
+/**
+ * Returns a follower in `rack` (borrowed) that is in sync, healthy and connected, and has `offset`.
+ * Returns NULL if there is none, if this broker is in that rack itself, or if it does not lead the
+ * partition with a valid lease.
+ */
+const struct node_info *replica_find_follower(
+    const struct cached_log *log, const char *rack, int64_t offset);
+
+/**
+ * Returns 0, or NOT_LEADER_OR_FOLLOWER on a follower whose lease has ended: it may have left the
+ * ISR without learning of that.
+ */
+int replica_check_follower_lease(const struct cached_log *log);
 
 /** Returns true if corruption at `offset` may yet be repaired from another replica. */
 bool replica_expects_repair(const struct cached_log *log, int64_t offset);

@@ -57,7 +57,7 @@ struct fetch {
     size_t left;              /* bytes that this attempt may still add */
     size_t check_bytes;       /* bytes it may still verify; 0: verification was cut short */
     int isolation;            /* enum log_isolation */
-    bool failed;              /* a partition failed in this attempt */
+    bool failed;              /* a partition failed or was redirected in this attempt */
     bool is_unconfirmed;      /* an error of this attempt awaits replica_confirm_leader() */
     bool more;                /* a partition has more data than it returned */
 };
@@ -160,9 +160,32 @@ check_divergence(struct api_request *r, const struct cached_log *log,
     return 0;
 }
 
+/** Returns true if the client has set client.rack, and so accepts a preferred read replica. */
+static bool
+has_rack(const struct api_request *r)
+{
+    const struct fetch_request *request = r->message;
+    return *request->rack_id != '\0';
+}
+
+/** Returns a follower in the client's rack that the client can reach (KIP-392), or -1. */
+static int32_t
+select_read_replica(const struct api_request *r, const struct cached_log *log, int64_t offset)
+{
+    const struct fetch_request *request = r->message;
+    const struct node_info *follower =
+        has_rack(r) ? replica_find_follower(log, request->rack_id, offset) : NULL;
+    struct broker_address address;
+    if (!follower)
+        return -1;
+    placement_locate(r->api, r->session, follower, &address);
+    return address.port > 0 ? follower->id : -1;
+}
+
 /**
- * As in Kafka, a follower also serves consumers (KIP-392). librdkafka 2.0 depends on that: if the
- * leader in its metadata changes and at once changes back, it keeps fetching from the other broker.
+ * As in Kafka, a follower also serves consumers without a rack. librdkafka 2.0 depends on that: if
+ * the leader in its metadata changes and at once changes back, it keeps fetching from the other
+ * broker.
  */
 static int
 find_log(struct api_request *r, const struct topic_image *topic,
@@ -173,6 +196,8 @@ find_log(struct api_request *r, const struct topic_image *topic,
         rc = request_get_readable_log(r, topic, requested->partition, log);
     else if (rc == 0)
         rc = request_get_log(r, topic, requested->partition, log);
+    if (rc == 0 && has_rack(r))
+        rc = replica_check_follower_lease(*log);
     if (rc == 0)
         rc = check_leader_epoch(r, topic, requested->partition, requested->current_leader_epoch);
     return rc;
@@ -207,6 +232,9 @@ read_partition(struct api_request *r, const struct topic_image *topic,
     if (rc == 0)
         rc = check_divergence(r, log, requested, out);
     if (rc == 0 && !out->diverging_epoch)
+        out->preferred_read_replica = select_read_replica(r, log, requested->fetch_offset);
+    bool is_redirected = out->diverging_epoch || out->preferred_read_replica >= 0;
+    if (rc == 0 && !is_redirected)
         rc = read_records(r, log, requested, slice);
     if (rc == 0)
         rc = log_bounds(log->log, &bounds);
@@ -214,7 +242,7 @@ read_partition(struct api_request *r, const struct topic_image *topic,
         return check_out_of_range(r, log, requested);
     if (rc < 0)
         return rc;
-    f->failed = f->failed || out->diverging_epoch;
+    f->failed = f->failed || is_redirected;
     out->high_watermark = bounds.visible_offset;
     out->last_stable_offset = isolation_end(f->isolation, &bounds);
     out->log_start_offset = bounds.start_offset;
@@ -296,6 +324,9 @@ add_current_leader(struct api_request *r, const struct topic_image *topic,
         return;
     out->current_leader->leader_id = leader->id;
     out->current_leader->leader_epoch = epoch;
+    /* After the error alone, librdkafka keeps fetching from a follower for up to five minutes. */
+    if (has_rack(r))
+        out->preferred_read_replica = leader->id;
     for (int32_t i = 0; i < response->node_endpoints_count; i++)
         if (response->node_endpoints[i].node_id == leader->id)
             return;
