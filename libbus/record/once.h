@@ -9,6 +9,7 @@
 #include <endian.h>
 #include <stdint.h>
 
+/* gcc 14 for arm64 crashes at -O0 if a value of such a type is the argument of a function. */
 #define ONCE_UNALIGNED __attribute__((aligned(1), may_alias))
 
 typedef uint16_t ONCE_UNALIGNED once_raw16;
@@ -26,21 +27,24 @@ once_u8(const void *p)
 static inline int16_t
 once_i16(const void *p)
 {
-    return (int16_t)be16toh(*(const volatile once_raw16 *)p);
+    uint16_t raw = *(const volatile once_raw16 *)p;
+    return (int16_t)be16toh(raw);
 }
 
 /** Loads a big-endian 32-bit integer. `p` need not be aligned. */
 static inline int32_t
 once_i32(const void *p)
 {
-    return (int32_t)be32toh(*(const volatile once_raw32 *)p);
+    uint32_t raw = *(const volatile once_raw32 *)p;
+    return (int32_t)be32toh(raw);
 }
 
 /** Loads a big-endian 64-bit integer. `p` need not be aligned. */
 static inline int64_t
 once_i64(const void *p)
 {
-    return (int64_t)be64toh(*(const volatile once_raw64 *)p);
+    uint64_t raw = *(const volatile once_raw64 *)p;
+    return (int64_t)be64toh(raw);
 }
 
 #endif
