@@ -235,7 +235,7 @@ all-for-check: all
 	$(MAKE) $(AM_MAKEFLAGS) $(check_PROGRAMS) $(check_LTLIBRARIES)
 
 SOAK_MINUTES = 60
-EXTRA_DIST += tests/soak.sh tests/soak_cluster.sh
+EXTRA_DIST += tests/arm64.sh tests/soak.sh tests/soak_cluster.sh
 soak-cluster: all-for-check
 	@$(AM_TESTS_ENVIRONMENT) $(BASH) $(srcdir)/tests/soak_cluster.sh
 
@@ -244,6 +244,7 @@ soak: all-for-check
 	$(MAKE) $(AM_MAKEFLAGS) planted-bugs
 	$(BASH) $(srcdir)/tests/packages/bare.sh
 	@$(AM_TESTS_ENVIRONMENT) $(BASH) $(srcdir)/tests/packages/client_only.sh
+	$(BASH) $(srcdir)/tests/arm64.sh
 	$(MAKE) $(AM_MAKEFLAGS) soak-cluster
 	$(BASH) $(srcdir)/tests/soak.sh $(SOAK_MINUTES)
 
