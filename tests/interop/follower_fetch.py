@@ -39,13 +39,19 @@ def fetch(broker, topic, client_rack, version=12, **values):
 
 
 def wait_redirected(broker, topic, client_rack, node):
+    """Returns the first response that names `node` as the preferred read replica (-1: none)."""
+    row = {}
+
     def is_redirected():
         try:
-            return fetch(broker, topic, client_rack)["PreferredReadReplica"] == node
+            row.update(fetch(broker, topic, client_rack))
         except (connection.Closed, ConnectionError):  # for a moment, when a lease has ended
             return False
+        return row["PreferredReadReplica"] == node
 
-    harness.until(is_redirected, f"{broker} to name the read replica {node}")
+    what = f"{broker} to name the read replica {node}"
+    harness.until(is_redirected, what, detail=lambda: f"{row}\n{broker.busd.tail()}")
+    return row
 
 
 def expect_served(broker, topic, client_rack, version=12):
@@ -102,6 +108,7 @@ def returns_to_leader(brokers, client, fault):
     assert f"from broker {leader.node} to {follower.node}" in consumer.err(), consumer.tail()
     try:
         fault(brokers, topic, follower)
+        wait_redirected(leader, topic, rack(follower), -1)  # it may learn of the fault last
         expect_served(leader, topic, rack(follower))
         leader.busctl("produce", topic, stdin="second\n")
         assert consumer.wait() == 0, consumer.tail()
@@ -118,8 +125,8 @@ def isolated_follower(brokers):
     expect_served(follower, "isolated", rack(follower))
     for broker in brokers.others(follower):
         broker.busd.signal(signal.SIGSTOP)
-    wait_redirected(follower, "isolated", rack(follower), leader.node)
-    row = fetch(follower, "isolated", rack(follower))
+    follower.busd.until(lambda busd: "no contact with a controller" in busd.err(), "a lost lease")
+    row = wait_redirected(follower, "isolated", rack(follower), leader.node)
     expect_fields(row, {"ErrorCode": NOT_LEADER_OR_FOLLOWER, "Records": b""})
 
 
