@@ -174,22 +174,23 @@ open_coordinators(struct broker *broker, const struct broker_options *options)
     static const struct offsets_ops ops = {
         .usage = usage, .on_group_removed = on_group_removed, .on_groups_moved = on_groups_moved};
     const struct api_deps *deps = &options->api;
-    const struct offsets_options offsets = {
-        .ops = &ops,
-        .context = broker,
+    const struct state_log_options state_log = {
         .clock = deps->clock,
         .tasks = broker->tasks,
         .controller = deps->controller,
         .cache = &broker->cache,
         .worker = options->checkpointer,
     };
-    int rc = offsets_open(&offsets, &broker->offsets);
-    if (rc < 0)
+    int rc = state_log_new(&state_log, &broker->state_log);
+    const struct offsets_options offsets = {
+        .ops = &ops, .context = broker, .state_log = broker->state_log};
+    if (rc < 0 || (rc = offsets_open(&offsets, &broker->offsets)) < 0)
         return rc;
     const struct coordinator_options groups = {
         .clock = deps->clock,
         .tasks = broker->tasks,
         .image = &deps->controller->image,
+        .state_log = broker->state_log,
         .offsets = broker->offsets,
         .joined = membership_on_joined,
         .synced = membership_on_synced,
@@ -205,6 +206,7 @@ open_api(struct broker *broker, const struct broker_options *options)
     deps.cache = &broker->cache;
     deps.replication = broker->replication;
     deps.trackers = broker->trackers;
+    deps.state_log = broker->state_log;
     deps.offsets = broker->offsets;
     deps.coordinator = broker->coordinator;
     return api_new(&deps, &broker->api);
@@ -250,6 +252,7 @@ broker_close(struct broker *broker)
     api_free(&broker->api);
     offsets_close(&broker->offsets);
     coordinator_free(&broker->coordinator);
+    state_log_free(&broker->state_log);
     replication_free(&broker->replication);
     trackers_checkpoint(broker->trackers);
     log_cache_fini(&broker->cache);

@@ -32,6 +32,7 @@ struct broker {
     struct log_cache cache;
     struct producer_trackers *trackers; /* owned; idempotent producer state */
     struct replication *replication;    /* owned; leaders and followers */
+    struct state_log *state_log;        /* owned; the store of all coordinators */
     struct offsets *offsets;            /* owned; committed offsets and stored groups */
     struct coordinator *coordinator;    /* owned; the group coordinator */
     struct api *api;                    /* owned */

@@ -367,17 +367,30 @@ libbusd_la_SOURCES += \
 	busd/coordinator/offsets/cache.h \
 	busd/coordinator/offsets/expiration.c \
 	busd/coordinator/offsets/expiration.h \
-	busd/coordinator/offsets/failover.c \
-	busd/coordinator/offsets/failover.h \
-	busd/coordinator/offsets/log_writer.c \
-	busd/coordinator/offsets/log_writer.h \
+	busd/coordinator/offsets/node.c \
+	busd/coordinator/offsets/node.h \
 	busd/coordinator/offsets/offsets.c \
 	busd/coordinator/offsets/offsets.h \
 	busd/coordinator/offsets/offsets_internal.h \
 	busd/coordinator/offsets/record.c \
 	busd/coordinator/offsets/record.h \
-	busd/coordinator/offsets/snapshot.c \
-	busd/coordinator/offsets/snapshot.h
+	busd/coordinator/state_log/cache.h \
+	busd/coordinator/state_log/entry.c \
+	busd/coordinator/state_log/entry.h \
+	busd/coordinator/state_log/failover.c \
+	busd/coordinator/state_log/failover.h \
+	busd/coordinator/state_log/job.c \
+	busd/coordinator/state_log/job.h \
+	busd/coordinator/state_log/log_writer.c \
+	busd/coordinator/state_log/log_writer.h \
+	busd/coordinator/state_log/object.c \
+	busd/coordinator/state_log/object.h \
+	busd/coordinator/state_log/object_internal.h \
+	busd/coordinator/state_log/snapshot.c \
+	busd/coordinator/state_log/snapshot.h \
+	busd/coordinator/state_log/state_log.c \
+	busd/coordinator/state_log/state_log.h \
+	busd/coordinator/state_log/state_log_internal.h
 
 libbusd_la_SOURCES += \
 	busd/coordinator/group/assignment_check.c \

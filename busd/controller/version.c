@@ -69,8 +69,8 @@ setting_since(const struct metadata_record *record, const char *name)
     return 0;
 }
 
-static int
-check_since(const struct metadata_image *image, const char *feature, int32_t since)
+int
+version_require(const struct metadata_image *image, const char *feature, int32_t since)
 {
     if (since <= image->version)
         return 0;
@@ -85,10 +85,10 @@ version_check_record(const struct metadata_image *image, const struct metadata_r
 {
     if (record->type > METADATA_TYPE_LAST) /* image_prepare() rejects it */
         return 0;
-    int rc = check_since(image, "this operation", type_since[record->type]);
+    int rc = version_require(image, "this operation", type_since[record->type]);
     for (size_t i = 0; rc == 0 && i < record->setting_count; i++) {
         const char *name = record->settings[i].name;
-        rc = check_since(image, name, setting_since(record, name));
+        rc = version_require(image, name, setting_since(record, name));
     }
     return rc;
 }

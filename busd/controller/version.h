@@ -14,6 +14,9 @@ int32_t version_max(const struct metadata_image *image);
 /** Returns INVALID_CONFIG if the version of the image is above version_max(), and otherwise 0. */
 int version_check_local(const struct metadata_image *image);
 
+/** Returns INVALID_REQUEST, naming `feature`, if the version is below `since`, and otherwise 0. */
+int version_require(const struct metadata_image *image, const char *feature, int32_t since);
+
 /**
  * Returns INVALID_REQUEST if a record needs a higher version than that of the image, and otherwise
  * 0. Versions only rise, so an image that lags behind errs on the safe side.

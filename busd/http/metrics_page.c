@@ -183,7 +183,7 @@ put_group(struct http_request *r, const char *name)
 {
     struct scrape *s = r->state;
     const struct api_deps *deps = &r->api->deps;
-    if (!has_space(r) || offsets_ready(deps->offsets, name) < 0 ||
+    if (!has_space(r) || state_log_ready(deps->state_log, name) < 0 ||
         !http_may_describe(r, ACL_GROUP, name))
         return 0;
     escape_label(&s->label, name);

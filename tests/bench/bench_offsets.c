@@ -43,8 +43,9 @@ struct bench {
     struct log_manager *manager;
     struct metastore *metastore;
     struct controller controller;
+    struct state_log *state_log;
     struct offsets *offsets;
-    struct task_queue *tasks; /* never run: the benchmark calls offsets_run() itself */
+    struct task_queue *tasks; /* never run: the benchmark calls state_log_run() itself */
     struct log_cache cache;
     struct coordinator *coordinator;
     struct settings settings;
@@ -116,8 +117,7 @@ start(struct bench *b)
         .append_lock_timeout_ms = 100};
     struct task_queue_options tasks = {.clock = &clock_source_system, .arm = ignore_deadline};
     must(task_queue_new(&tasks, &b->tasks), "task queue");
-    struct offsets_options options = {.ops = &ops,
-        .clock = &clock_source_system,
+    struct state_log_options state_log = {.clock = &clock_source_system,
         .controller = &b->controller,
         .tasks = b->tasks,
         .cache = &b->cache,
@@ -137,11 +137,14 @@ start(struct bench *b)
             .controller = &b->controller,
             .deleter = worker_inline()}};
     must(log_cache_init(&b->cache), "logs");
+    must(state_log_new(&state_log, &b->state_log), "state log");
+    struct offsets_options options = {.ops = &ops, .state_log = b->state_log};
     must(offsets_open(&options, &b->offsets), "offsets");
     times[3] = clock_mono_ns();
     struct coordinator_options groups = {.clock = &clock_source_system,
         .image = &b->controller.image,
         .tasks = b->tasks,
+        .state_log = b->state_log,
         .offsets = b->offsets};
     must(coordinator_new(&groups, &b->coordinator), "coordinator");
     times[4] = clock_mono_ns();
@@ -159,6 +162,7 @@ stop(struct bench *b)
     int64_t from = clock_mono_ns();
     offsets_close(&b->offsets);
     coordinator_free(&b->coordinator);
+    state_log_free(&b->state_log);
     log_cache_fini(&b->cache);
     task_queue_free(&b->tasks);
     controller_close(&b->controller);
@@ -183,7 +187,7 @@ commit(struct bench *b, long group, int32_t partitions, int64_t offset)
 {
     char name[32];
     struct offsets_item items[1000];
-    struct offsets_waiter waiter = {count, b};
+    struct state_log_callback waiter = {count, b};
     snprintf(name, sizeof name, "group-%ld", group);
     for (int32_t i = 0; i < partitions; i++)
         items[i] = (struct offsets_item){"events", i, 0, offset, NULL};
@@ -201,7 +205,7 @@ store_members(struct bench *b, long group, int members)
     static const uint8_t metadata[60];
     struct group_metadata_value_member entries[MEMBERS_MAX];
     char name[32], ids[MEMBERS_MAX][48];
-    struct offsets_waiter waiter = {count, b};
+    struct state_log_callback waiter = {count, b};
     snprintf(name, sizeof name, "group-%ld", group);
     for (int i = 0; i < members; i++) {
         snprintf(ids[i], sizeof ids[i], "client-%036ld-%02d", group, i);
@@ -230,7 +234,7 @@ probe(struct bench *b, int64_t offset)
     int64_t from = clock_mono_ns();
     for (int i = 0; i < PROBES; i++)
         commit(b, i % 100, 1, offset + i);
-    offsets_run(b->offsets);
+    state_log_run(b->state_log);
     return (double)(clock_mono_ns() - from) / PROBES;
 }
 
@@ -251,7 +255,7 @@ die_under_load(struct bench *b, long groups, int32_t partitions)
     for (int64_t i = 0, ms = 0; ms < LOAD_MS; ms = clock_mono_ms() - began_ms) {
         for (; i < ms * groups / INTERVAL_MS; i++)
             commit(b, i % groups, partitions, i);
-        offsets_run(b->offsets);
+        state_log_run(b->state_log);
     }
     _exit(0);
 }
@@ -283,16 +287,16 @@ main(int argc, char **argv)
     must(controller_new_id(&topic.id), "id");
     must(controller_propose_and_wait(&b->controller, &topic), "topic");
     commit(b, 0, 1, 0);
-    offsets_run(b->offsets);
+    state_log_run(b->state_log);
     double few = probe(b, 0);
     for (long i = 0; i < groups; i++) {
         commit(b, i, partitions, i);
         if (members > 0)
             store_members(b, i, members);
         if (i % GROUPS_PER_RUN == GROUPS_PER_RUN - 1)
-            offsets_run(b->offsets);
+            state_log_run(b->state_log);
     }
-    offsets_run(b->offsets);
+    state_log_run(b->state_log);
     double many = probe(b, 100000);
     printf("commit of one partition: %.0f ns with few offsets, %.0f ns with %ld\n", few, many,
         groups * partitions);

@@ -31,24 +31,25 @@ awk '
         layer_of(10, "busd/storage/manager busd/controller")
         layer_of(11, "busd/partition")
         layer_of(12, "busd/replication busd/replication/mirror busd/replication/scrub")
-        layer_of(13, "busd/coordinator/offsets")
-        layer_of(14, "busd/coordinator/group busd/coordinator/txn")
-        layer_of(15, "busd/api/request")
-        layer_of(16, "busd/api/data busd/api/group busd/api/admin busd/api/security " \
+        layer_of(13, "busd/coordinator/state_log")
+        layer_of(14, "busd/coordinator/offsets")
+        layer_of(15, "busd/coordinator/group busd/coordinator/txn")
+        layer_of(16, "busd/api/request")
+        layer_of(17, "busd/api/data busd/api/group busd/api/admin busd/api/security " \
             "busd/api/status")
-        layer_of(17, "busd/api")
-        layer_of(18, "busd/network/socket")
-        layer_of(19, "busd/network")
-        layer_of(20, "busd/http")
-        layer_of(21, "busd/console")
-        layer_of(22, "busd")
-        layer_of(23, "tools/busctl/output")
-        layer_of(24, "tools/busctl/cli")
-        layer_of(25, "tools/busctl/topic tools/busctl/group tools/busctl/records " \
+        layer_of(18, "busd/api")
+        layer_of(19, "busd/network/socket")
+        layer_of(20, "busd/network")
+        layer_of(21, "busd/http")
+        layer_of(22, "busd/console")
+        layer_of(23, "busd")
+        layer_of(24, "tools/busctl/output")
+        layer_of(25, "tools/busctl/cli")
+        layer_of(26, "tools/busctl/topic tools/busctl/group tools/busctl/records " \
             "tools/busctl/log tools/busctl/security tools/busctl/config tools/busctl/cluster " \
             "tools/busctl/bench")
-        layer_of(26, "tools/busctl/top")
-        layer_of(27, "tools/busctl tools/demo")
+        layer_of(27, "tools/busctl/top")
+        layer_of(28, "tools/busctl tools/demo")
 
         # A part and its component may include each other, but two parts may not.
         part_of["busd/replication/mirror"] = part_of["busd/replication/scrub"] = "busd/replication"

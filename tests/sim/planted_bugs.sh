@@ -166,13 +166,13 @@ plant "keep a loss from the controller" busd/replication/roles.c \
 plant "truncate one record too many" busd/storage/log/truncate.c \
     'rc = find_truncation(log, offset, &truncation);' 'rc = find_truncation(log, offset - (offset > 0), &truncation);' \
     'R2: '
-plant "serve a group before replaying its log" busd/coordinator/offsets/failover.c \
+plant "serve a group before replaying its log" busd/coordinator/state_log/failover.c \
     'rc = replay_committed(partition, bounds.end_offset);' 'rc = 0;' \
     'returns offset commit'
 plant "return a committed offset that the log has lost" busd/api/group/committed_offset.c \
     'position->offset = end.end_offset;' '' \
     'the group skips'
-plant "forget the epoch in which a committed offset was read" busd/coordinator/offsets/snapshot.c \
+plant "forget the epoch in which a committed offset was read" busd/coordinator/offsets/node.c \
     'bytes_put_i32(at + 36, entry->read_epoch);' 'bytes_put_i32(at + 36, 0);' \
     'the group reads offset'
 plant "ignore the leader epoch of a commit" busd/coordinator/offsets/record.c \

@@ -278,7 +278,7 @@ handle_describe_groups(struct api_request *r)
 struct group_delete_item {
     struct group_delete_state *all;
     struct delete_groups_response_result *result;
-    struct offsets_job *job; /* NULL once completed or rejected */
+    struct state_log_job *job; /* NULL once completed or rejected */
 };
 
 struct group_delete_state {
@@ -307,7 +307,7 @@ end_deletions(struct api_request *r)
     const struct group_delete_state *all = r->state;
     for (int32_t i = 0; i < all->count; i++)
         if (all->entries[i].job)
-            offsets_cancel_wait(all->entries[i].job);
+            state_log_job_cancel_callback(all->entries[i].job);
 }
 
 /** Completes the deletion of a group. If a member has joined meanwhile, the group starts afresh. */
@@ -328,7 +328,7 @@ static void
 start_deletion(struct group_delete_state *all, struct group_delete_item *entry, const char *id)
 {
     struct api_request *r = all->r;
-    const struct offsets_waiter waiter = {on_group_deleted, entry};
+    const struct state_log_callback waiter = {on_group_deleted, entry};
     enum bus_err error = check_delete(r, id);
     int rc = 0;
     entry->result->group_id = id;

@@ -74,7 +74,7 @@ find_coordinator(struct api_request *r, int8_t type, const char *key, bool *is_c
         return found;
     }
     enum bus_err error = coordinator_check_acls(r, key, ACL_DESCRIBE);
-    int32_t node = error ? -1 : offsets_find_coordinator(r->api->deps.offsets, key);
+    int32_t node = error ? -1 : state_log_find_coordinator(r->api->deps.state_log, key);
     if (!error && node < 0) {
         *is_creating = node == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
         error = BUS_ERR_COORDINATOR_NOT_AVAILABLE;

@@ -26,7 +26,7 @@ enum {
 
 /** A commit or deletion of offsets, until it is stored. */
 struct offset_change {
-    struct offsets_job *job; /* NULL unless a write is pending */
+    struct state_log_job *job; /* NULL unless a write is pending */
     struct offsets_item *items;
     int16_t **errors; /* each item's error code in the response */
     size_t count;
@@ -68,7 +68,7 @@ end_change(struct api_request *r)
 {
     const struct offset_change *change = r->state;
     if (change->job)
-        offsets_cancel_wait(change->job);
+        state_log_job_cancel_callback(change->job);
 }
 
 static struct offset_change *
@@ -95,7 +95,7 @@ add_item(struct offset_change *change, const struct offsets_item *item, int16_t 
 static int
 submit_change(struct api_request *r, const char *group, int64_t retention_ms,
     int (*submit)(struct offsets *offsets, const struct offsets_commit *commit,
-        const struct offsets_waiter *waiter, struct offsets_job **job))
+        const struct state_log_callback *waiter, struct state_log_job **job))
 {
     struct offset_change *change = r->state;
     const struct offsets_commit commit = {
@@ -105,7 +105,7 @@ submit_change(struct api_request *r, const char *group, int64_t retention_ms,
         .retention_ms = retention_ms,
         .user = r->session->account,
     };
-    const struct offsets_waiter waiter = {on_stored, r};
+    const struct state_log_callback waiter = {on_stored, r};
     int rc = change->count > 0 ? submit(r->api->deps.offsets, &commit, &waiter, &change->job) : 0;
     if (rc != 0 || change->count == 0)
         complete_change(r, coordinator_error(rc));

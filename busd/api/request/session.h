@@ -28,6 +28,7 @@ struct coordinator;
 struct group_pending_id;
 struct log_cache;
 struct offsets;
+struct state_log;
 struct producer_trackers;
 struct rejected_batch;
 struct replication;
@@ -236,6 +237,7 @@ struct api_deps {
     struct log_cache *cache;
     struct replication *replication;
     struct producer_trackers *trackers; /* state of idempotent producers */
+    struct state_log *state_log;        /* the store of all coordinators */
     struct offsets *offsets;            /* committed offsets and stored group metadata */
     struct coordinator *coordinator;
     struct worker *validator;          /* see api/request/request_job.h */

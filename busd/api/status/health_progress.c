@@ -71,7 +71,7 @@ survey_topic(const struct survey *s, struct findings *found, const struct topic_
     for (int32_t i = 0; i < topic->partition_count; i++) {
         int32_t leader = image_leader(s->image, &topic->partitions[i]);
         if (has_offsets && leader == s->image->local_node &&
-            offsets_is_unreadable(s->api->deps.offsets, i))
+            state_log_is_unreadable(s->api->deps.state_log, i))
             subjects_add(&found->unreadable, "%s-%d", topic->name, i);
         if (waits_for_disk(s, found, topic, i))
             add_with_broker(

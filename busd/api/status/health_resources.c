@@ -165,7 +165,7 @@ check_limits(struct survey *s)
         deps->ops->report_limits(deps->context, &visitor);
     partition_limits_report(s->api, &visitor);
     groups_report_limits(coordinator_groups(deps->coordinator), &visitor);
-    offsets_report_limits(deps->offsets, &visitor);
+    state_log_report_limits(deps->state_log, &visitor);
     mirrors_report_limits(deps->replication, &visitor);
     visit_limit(
         &limits, &(struct limit_usage){BROKER_ACLS_MAX, "ACLs", NULL, (int64_t)s->image->acls.count,

@@ -76,7 +76,7 @@ store_group(struct coordinator *c, const struct group *group, struct pending_sav
         .leader = group->leader ? group->leader->id : NULL,
         .current_state_timestamp = -1,
     };
-    const struct offsets_waiter waiter = {on_group_saved, pending_save};
+    const struct state_log_callback waiter = {on_group_saved, pending_save};
     value.members = calloc((size_t)group->member_count + 1, sizeof *value.members);
     if (!value.members)
         return err_no_memory();
@@ -157,7 +157,7 @@ static int
 restore_one(void *context, const char *id, const struct group_metadata_value *value)
 {
     struct coordinator *c = context;
-    if (!value || offsets_ready(c->options.offsets, id) != 0 || groups_find(&c->groups, id))
+    if (!value || state_log_ready(c->options.state_log, id) != 0 || groups_find(&c->groups, id))
         return 0;
     int rc = restore_group(c, id, value);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE) {
@@ -171,7 +171,7 @@ static int
 restore_all(struct coordinator *c)
 {
     int rc = offsets_each_group(c->options.offsets, restore_one, c);
-    c->is_loading = rc < 0 || offsets_is_loading(c->options.offsets);
+    c->is_loading = rc < 0 || state_log_is_loading(c->options.state_log);
     return rc;
 }
 
@@ -180,7 +180,7 @@ coordinator_is_loading(struct coordinator *c)
 {
     if (c->is_loading && restore_all(c) < 0)
         trace(TRACE_ERROR, "cannot load groups: %s", err_text());
-    return c->is_loading || offsets_is_loading(c->options.offsets);
+    return c->is_loading || state_log_is_loading(c->options.state_log);
 }
 
 enum bus_err
@@ -201,7 +201,7 @@ coordinator_error(int rc)
 enum bus_err
 coordinator_ready(struct coordinator *c, const char *group)
 {
-    int rc = offsets_ready(c->options.offsets, group);
+    int rc = state_log_ready(c->options.state_log, group);
     if (rc == 0 && c->is_loading && !groups_find(&c->groups, group))
         rc = offsets_visit_group(c->options.offsets, group, restore_one, c);
     return rc == 0 ? BUS_ERR_NONE : coordinator_error(rc);
@@ -332,7 +332,7 @@ coordinator_on_groups_moved(struct coordinator *c)
 {
     for (struct group *group = groups_next(&c->groups, NULL), *next; group; group = next) {
         next = groups_next(&c->groups, group);
-        if (offsets_ready(c->options.offsets, group->id) < 0)
+        if (state_log_ready(c->options.state_log, group->id) < 0)
             groups_unload(&c->groups, group);
     }
     if (restore_all(c) < 0)

@@ -20,6 +20,7 @@ struct coordinator_options {
     const struct clock_source *clock;
     struct task_queue *tasks;
     const struct metadata_image *image;
+    struct state_log *state_log;
     struct offsets *offsets;
     /* Complete a waiting JoinGroup or SyncGroup request; see struct group_ops. */
     void (*joined)(

@@ -8,33 +8,16 @@
 #include "base/list.h"
 #include "coordinator/offsets/offsets_internal.h"
 #include "coordinator/offsets/record.h"
-#include "coordinator/offsets/snapshot.h"
 
 #include <stdlib.h>
 #include <string.h>
 
-enum {
-    ENTRY_OVERHEAD_BYTES = 80, /* key, fixed fields and B-tree overhead */
-    PAGE_BYTES = 4096,
-    PAGE_HEAD_BYTES = 64, /* page header plus the fields before the text */
-};
-
 /* ---- size estimates for LMDB ----------------------------------------------------------------- */
-
-size_t
-offsets_stored_bytes(size_t text_bytes)
-{
-    /* LMDB stores a value larger than half a page in overflow pages. */
-    if (ENTRY_OVERHEAD_BYTES + text_bytes <= PAGE_BYTES / 2)
-        return ENTRY_OVERHEAD_BYTES + text_bytes;
-    size_t pages = (PAGE_HEAD_BYTES + text_bytes + PAGE_BYTES - 1) / PAGE_BYTES;
-    return ENTRY_OVERHEAD_BYTES + pages * PAGE_BYTES;
-}
 
 size_t
 offsets_charged_bytes(const char *group, const char *metadata)
 {
-    size_t stored = offsets_stored_bytes(metadata ? strlen(metadata) : 0), name = strlen(group);
+    size_t stored = snapshot_stored_bytes(metadata ? strlen(metadata) : 0), name = strlen(group);
     return stored > name ? stored : name;
 }
 
@@ -72,11 +55,11 @@ offsets_group_get(struct offsets *o, const char *name)
         err_no_memory();
         return NULL;
     }
-    group->node.kind = OFFSETS_GROUP;
+    group->node.kind = SNAPSHOT_GROUP;
     group->number = o->next_number++;
-    group->partition = offsets_partition_for(o, name);
+    group->partition = state_log_partition_for(o->log, name);
     group->simple = true;
-    offsets_mark_dirty(o, &group->node);
+    snapshot_mark_dirty(o->log, &group->node);
     return group;
 }
 
@@ -91,7 +74,7 @@ classify_group(struct offsets_group *group)
         return;
     struct arena arena;
     arena_init(&arena, OFFSETS_ARENA_BYTES_MAX);
-    if (offsets_metadata_read(group->metadata, group->metadata_bytes, &value, &arena) == 0) {
+    if (offsets_metadata_read(group, &value, &arena) == 0) {
         group->simple = value.protocol_type[0] == '\0';
         group->has_members = value.members_count > 0;
     }
@@ -114,7 +97,7 @@ offsets_group_set_metadata(struct offsets *o, struct offsets_group *group, const
     group->metadata_bytes = value ? n : 0;
     group->metadata_uptime_ms = uptime_ms;
     classify_group(group);
-    offsets_mark_dirty(o, &group->node);
+    snapshot_mark_dirty(o->log, &group->node);
     return 0;
 }
 
@@ -125,7 +108,7 @@ offsets_group_drop(struct offsets *o, struct offsets_group *group)
         return false;
     MUST(group->entry_count == 0);
     HASH_DEL(o->groups, group);
-    offsets_mark_deleted(o, &group->node);
+    snapshot_mark_deleted(o->log, &group->node);
     free(group->name);
     free(group);
     return true;
@@ -175,9 +158,9 @@ offsets_topic_add(struct offsets *o, const char *name, const struct uuid *id, ui
         err_no_memory();
         return NULL;
     }
-    topic->node.kind = OFFSETS_TOPIC_NAME;
+    topic->node.kind = SNAPSHOT_TOPIC;
     topic->number = number;
-    const struct topic_image *current = image_find_topic(&o->options.controller->image, name);
+    const struct topic_image *current = image_find_topic(o->image, name);
     topic->dead = !current || !uuid_equal(&current->id, id);
     o->has_dead_topics = o->has_dead_topics || topic->dead;
     return topic;
@@ -187,7 +170,7 @@ offsets_topic_add(struct offsets *o, const char *name, const struct uuid *id, ui
 struct offsets_topic *
 offsets_topic_find(const struct offsets *o, const char *name)
 {
-    const struct topic_image *current = image_find_topic(&o->options.controller->image, name);
+    const struct topic_image *current = image_find_topic(o->image, name);
     struct offsets_topic *topic;
     if (current)
         HASH_FIND(hh, o->topics, &current->id, sizeof current->id, topic);
@@ -199,7 +182,7 @@ offsets_topic_find(const struct offsets *o, const char *name)
 struct offsets_topic *
 offsets_topic_get(struct offsets *o, const char *name, const struct uuid *id)
 {
-    const struct topic_image *current = image_find_topic(&o->options.controller->image, name);
+    const struct topic_image *current = image_find_topic(o->image, name);
     struct offsets_topic *topic;
     if (is_zero_id(id) && current)
         id = &current->id;
@@ -212,7 +195,7 @@ offsets_topic_get(struct offsets *o, const char *name, const struct uuid *id)
     topic = offsets_topic_add(o, name, id, o->next_number);
     if (topic) {
         o->next_number++;
-        offsets_mark_dirty(o, &topic->node);
+        snapshot_mark_dirty(o->log, &topic->node);
     }
     return topic;
 }
@@ -222,7 +205,7 @@ offsets_topics_refresh(struct offsets *o)
 {
     o->has_dead_topics = o->unknown_topics != NULL;
     for (struct offsets_topic *topic = o->topics; topic; topic = topic->hh.next) {
-        topic->dead = !image_find_topic_by_id(&o->options.controller->image, &topic->id);
+        topic->dead = !image_find_topic_by_id(o->image, &topic->id);
         o->has_dead_topics = o->has_dead_topics || topic->dead;
     }
 }
@@ -232,7 +215,7 @@ offsets_topic_drop(struct offsets *o, struct offsets_topic *topic)
 {
     if (topic->entry_count > 0)
         return;
-    offsets_mark_deleted(o, &topic->node);
+    snapshot_mark_deleted(o->log, &topic->node);
     free_topic(o, topic);
 }
 
@@ -274,7 +257,7 @@ offsets_entry_get(
         err_no_memory();
         return NULL;
     }
-    entry->node.kind = OFFSETS_ENTRY;
+    entry->node.kind = SNAPSHOT_OFFSET;
     entry->group = group;
     entry->topic = topic;
     entry->partition = partition;
@@ -295,10 +278,10 @@ void
 offsets_entry_charge(struct offsets *o, struct offsets_entry *entry, const char *user)
 {
     struct offsets_group *group = entry->group;
-    fair_share_charge(&o->space, &entry->space, user, (int64_t)entry_bytes(entry));
+    fair_share_charge(state_log_space(o->log), &entry->space, user, (int64_t)entry_bytes(entry));
     if (!fair_share_user(&group->space))
-        fair_share_charge(
-            &o->space, &group->space, user, (int64_t)offsets_stored_bytes(strlen(group->name)));
+        fair_share_charge(state_log_space(o->log), &group->space, user,
+            (int64_t)snapshot_stored_bytes(strlen(group->name)));
 }
 
 int
@@ -310,7 +293,8 @@ offsets_entry_set_metadata(
         return err_no_memory();
     free(entry->metadata);
     entry->metadata = copy;
-    fair_share_adjust(&o->space, &entry->space, (int64_t)entry_bytes(entry) - entry->space.amount);
+    fair_share_adjust(
+        state_log_space(o->log), &entry->space, (int64_t)entry_bytes(entry) - entry->space.amount);
     return 0;
 }
 
@@ -321,9 +305,9 @@ offsets_entry_drop(struct offsets *o, struct offsets_entry *entry)
     HASH_DEL(o->entries, entry);
     DL_DELETE(entry->group->entries, entry);
     if (--entry->group->entry_count == 0)
-        fair_share_release(&o->space, &entry->group->space);
-    fair_share_release(&o->space, &entry->space);
-    offsets_mark_deleted(o, &entry->node);
+        fair_share_release(state_log_space(o->log), &entry->group->space);
+    fair_share_release(state_log_space(o->log), &entry->space);
+    snapshot_mark_deleted(o->log, &entry->node);
     if (--entry->topic->entry_count == 0)
         offsets_topic_drop(o, entry->topic);
     free(entry->metadata);
@@ -355,25 +339,41 @@ offsets_entry_lookup(
     return topic ? offsets_entry_find(o, group, topic, partition) : NULL;
 }
 
+void
+offsets_discard_partition(void *context, int32_t partition)
+{
+    struct offsets *o = context;
+    for (struct offsets_group *group = o->groups, *next; group; group = next) {
+        next = group->hh.next;
+        if (group->partition != partition)
+            continue;
+        while (group->entries)
+            offsets_entry_drop(o, group->entries);
+        offsets_group_set_metadata(o, group, NULL, 0, 0);
+        offsets_group_drop(o, group);
+    }
+}
+
 static void
 free_group(struct offsets *o, struct offsets_group *group)
 {
     while (group->entries) {
         struct offsets_entry *entry = group->entries;
         group->entries = entry->next;
-        fair_share_release(&o->space, &entry->space);
+        fair_share_release(state_log_space(o->log), &entry->space);
         free(entry->metadata);
         free(entry);
     }
-    fair_share_release(&o->space, &group->space);
+    fair_share_release(state_log_space(o->log), &group->space);
     free(group->metadata);
     free(group->name);
     free(group);
 }
 
 void
-offsets_cache_clear(struct offsets *o)
+offsets_cache_clear(void *context)
 {
+    struct offsets *o = context;
     HASH_CLEAR(hh, o->entries);
     while (o->groups) {
         struct offsets_group *group = o->groups;
@@ -384,6 +384,4 @@ offsets_cache_clear(struct offsets *o)
         free_topic(o, o->topics);
     while (o->unknown_topics)
         free_topic(o, o->unknown_topics);
-    o->dirty_head = NULL;
-    o->dirty_count = 0;
 }

@@ -7,17 +7,17 @@
 
 #include "coordinator/offsets/offsets_internal.h"
 
-/** Returns the estimated size in LMDB of an entry with `text_bytes` of variable-length data. */
-size_t offsets_stored_bytes(size_t text_bytes);
-
 /**
  * Returns the space that an offset is charged, given its metadata, which may be NULL. That is at
  * least the length of the group id, which each tombstone repeats: a deletion builds them at once.
  */
 size_t offsets_charged_bytes(const char *group, const char *metadata);
 
-/** Frees all groups, topics and entries. */
-void offsets_cache_clear(struct offsets *offsets);
+/** Implements state_log_cache_ops.clear; `context` is the struct offsets. */
+void offsets_cache_clear(void *context);
+
+/** Implements state_log_cache_ops.discard_partition; `context` is the struct offsets. */
+void offsets_discard_partition(void *context, int32_t partition);
 
 /** Returns the group with this name, or NULL. */
 struct offsets_group *offsets_group_find(const struct offsets *offsets, const char *name);

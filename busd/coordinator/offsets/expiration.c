@@ -5,81 +5,43 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "base/math.h"
 #include "base/trace.h"
 #include "coordinator/offsets/cache.h"
-#include "coordinator/offsets/log_writer.h"
 #include "coordinator/offsets/offsets_internal.h"
 #include "coordinator/offsets/record.h"
 #include "runtime/clock_source.h"
-#include "storage/log/log.h"
 
 #include <string.h>
 
 enum { MS_PER_MINUTE = 60000 };
 
-/** Queues the tombstones collected for a partition, a few hundred at a time. */
 static void
-queue_tombstones(struct offsets_partition *partition)
+queue_tombstones(struct offsets *o)
 {
-    if (partition->tombstones)
-        offsets_job_queue(partition->tombstones);
-    partition->tombstones = NULL;
+    if (o->tombstones)
+        state_log_job_queue(o->tombstones, NULL);
+    o->tombstones = NULL;
 }
 
-static void
-queue_all_tombstones(struct offsets *o)
+/** Returns a job that can take more tombstones for a partition, or NULL if out of memory. */
+static struct state_log_job *
+tombstone_job(struct offsets *o, int32_t partition)
 {
-    for (int32_t i = 0; i < o->partition_count; i++)
-        queue_tombstones(&o->partitions[i]);
-}
-
-/** Returns a job that can take more tombstones, or NULL if out of memory. */
-static struct offsets_job *
-tombstone_job(struct offsets_partition *partition)
-{
-    if (partition->tombstones && offsets_job_is_full(partition->tombstones))
-        queue_tombstones(partition);
-    if (!partition->tombstones)
-        partition->tombstones = offsets_job_new(partition, NULL);
-    return partition->tombstones;
+    if (o->tombstones && (state_log_job_partition(o->tombstones) != partition ||
+                             state_log_job_is_full(o->tombstones)))
+        queue_tombstones(o);
+    if (!o->tombstones)
+        o->tombstones = state_log_job_new(o->log, partition);
+    return o->tombstones;
 }
 
 /** Adds a tombstone for one offset. If memory runs out, the next expiration check retries. */
 static void
-remove_offset(
-    struct offsets_partition *partition, const char *group, const char *topic, int32_t index)
+remove_offset(struct offsets *o, const char *group, const char *topic, int32_t index)
 {
-    struct offsets_job *job = tombstone_job(partition);
+    struct state_log_job *job = tombstone_job(o, state_log_partition_for(o->log, group));
     if (!job || offsets_put_tombstone(job, group, topic, index) < 0)
         trace(TRACE_WARNING, "cannot remove an offset of group %s: %s", group, err_text());
-}
-
-/* ---- pending commits ------------------------------------------------------------------------- */
-
-static void
-visit_job(
-    struct offsets *o, const struct offsets_job *job, offsets_record_visit *visit, void *context)
-{
-    struct offsets_raw_record raw;
-    struct offsets_record record;
-    for (size_t at = 0; job->has_commits && offsets_next_record(job, &at, &raw);) {
-        arena_reset(&o->arena);
-        if (offsets_record_read(&raw, &record, &o->arena) == 0 && !record.is_tombstone &&
-            record.type == OFFSETS_RECORD_COMMIT)
-            visit(context, &record);
-    }
-}
-
-void
-offsets_each_pending(
-    struct offsets_partition *partition, offsets_record_visit *visit, void *context)
-{
-    for (struct pending_batch *batch = partition->pending; batch; batch = batch->next)
-        for (struct offsets_job *job = batch->jobs; job; job = job->next)
-            visit_job(partition->offsets, job, visit, context);
-    for (struct offsets_job *job = partition->jobs; job; job = job->next)
-        visit_job(partition->offsets, job, visit, context);
 }
 
 /* ---- expiration ------------------------------------------------------------------------------ */
@@ -150,20 +112,19 @@ static void
 expire_group(const struct expiration_context *expiration, struct offsets_group *group)
 {
     struct offsets *o = expiration->offsets;
-    struct offsets_partition *partition = &o->partitions[group->partition];
-    MUST(partition->ready);
+    MUST(state_log_partition_is_ready(o->log, group->partition));
     enum offsets_usage usage = scan_subscriptions(o, group);
     size_t expired = 0;
     for (struct offsets_entry *entry = group->entries; entry; entry = entry->next)
         if (has_expired(expiration, entry, usage)) {
             expired++;
-            remove_offset(partition, group->name, entry->topic->name, entry->partition);
+            remove_offset(o, group->name, entry->topic->name, entry->partition);
         }
     bool idle = group->metadata && !group->has_members && usage == OFFSETS_UNUSED;
     if (!idle || expired < group->entry_count)
         return;
-    struct offsets_job *job = tombstone_job(partition);
-    if (!job || offsets_put_group(job, group->name, NULL) < 0)
+    struct state_log_job *job = tombstone_job(o, group->partition);
+    if (!job || offsets_put_group(o, job, group->name, NULL) < 0)
         trace(TRACE_WARNING, "cannot remove group %s: %s", group->name, err_text());
 }
 
@@ -181,32 +142,32 @@ refresh_entry(void *context, const struct offsets_record *record)
 void
 offsets_expire_run(struct offsets *o)
 {
-    int64_t now = clock_source_mono_ms(o->options.clock);
+    int64_t now = clock_source_mono_ms(o->clock);
     if (now < o->expiration_check_ms)
         return;
-    /* Every save stores the uptime, so make sure that one happens. */
-    if (o->snapshot.due_ms < 0 && o->groups)
-        o->snapshot.due_ms = now;
+    if (o->groups)
+        snapshot_save_uptime(o->log);
     struct expiration_context expiration = {.offsets = o,
-        .uptime_ms = offsets_uptime_ms(o),
-        .retention_ms = offsets_setting(o, BROKER_OFFSETS_RETENTION_MINUTES) * MS_PER_MINUTE};
-    for (int32_t i = 0; i < o->partition_count; i++)
-        offsets_each_pending(&o->partitions[i], refresh_entry, &expiration);
+        .uptime_ms = state_log_uptime_ms(o->log),
+        .retention_ms =
+            settings_int(&o->image->settings, BROKER_OFFSETS_RETENTION_MINUTES) * MS_PER_MINUTE};
+    offsets_each_pending(o, -1, refresh_entry, &expiration);
     bool has_time = true;
     struct offsets_group *group = o->groups;
     for (; group && has_time; group = group->hh.next) {
         if (group->expiration_passes > o->expiration_passes ||
-            !o->partitions[group->partition].ready)
+            !state_log_partition_is_ready(o->log, group->partition))
             continue;
         group->expiration_passes = o->expiration_passes + 1;
         expire_group(&expiration, group);
-        has_time = clock_source_mono_ms(o->options.clock) - now < EXPIRATION_SLICE_MS;
+        has_time = clock_source_mono_ms(o->clock) - now < EXPIRATION_SLICE_MS;
     }
-    queue_all_tombstones(o);
+    queue_tombstones(o);
     if (group)
         return; /* the check is still due, and continues after other work */
     o->expiration_passes++;
-    int64_t interval_ms = offsets_setting(o, BROKER_OFFSETS_RETENTION_CHECK_INTERVAL_MS);
+    int64_t interval_ms =
+        settings_int(&o->image->settings, BROKER_OFFSETS_RETENTION_CHECK_INTERVAL_MS);
     if (__builtin_add_overflow(now, interval_ms, &o->expiration_check_ms))
         o->expiration_check_ms = INT64_MAX;
 }
@@ -220,7 +181,7 @@ offsets_expire_run(struct offsets *o)
 static void
 purge_dead_entries(struct offsets *o, struct offsets_group *group)
 {
-    MUST(o->partitions[group->partition].ready);
+    MUST(state_log_partition_is_ready(o->log, group->partition));
     for (struct offsets_entry *entry = group->entries, *next; entry; entry = next) {
         next = entry->next;
         if (!entry->topic->dead)
@@ -228,8 +189,7 @@ purge_dead_entries(struct offsets *o, struct offsets_group *group)
         struct offsets_entry *current =
             offsets_entry_lookup(o, group->name, entry->topic->name, entry->partition);
         if (!current || current == entry)
-            remove_offset(&o->partitions[group->partition], group->name, entry->topic->name,
-                entry->partition);
+            remove_offset(o, group->name, entry->topic->name, entry->partition);
         offsets_entry_drop(o, entry);
     }
 }
@@ -242,18 +202,18 @@ offsets_purge_dead_topics(struct offsets *o)
         return;
     for (struct offsets_group *group = o->groups, *next; group; group = next) {
         next = group->hh.next;
-        if (!o->partitions[group->partition].ready)
+        if (!state_log_partition_is_ready(o->log, group->partition))
             continue;
         purge_dead_entries(o, group);
         offsets_group_drop(o, group);
     }
-    queue_all_tombstones(o);
+    queue_tombstones(o);
     offsets_topics_refresh(o);
 }
 
 /** The context of tombstone_pending_commit(). */
 struct deleted_topic {
-    struct offsets_partition *partition;
+    struct offsets *offsets;
     const char *topic;
 };
 
@@ -263,34 +223,23 @@ tombstone_pending_commit(void *context, const struct offsets_record *record)
 {
     const struct deleted_topic *deleted = context;
     if (strcmp(record->topic, deleted->topic) == 0)
-        remove_offset(deleted->partition, record->group, record->topic, record->partition);
+        remove_offset(deleted->offsets, record->group, record->topic, record->partition);
 }
 
 void
 offsets_topic_deleted(struct offsets *o, const struct topic_image *deleted_topic)
 {
-    for (int32_t i = 0; i < o->partition_count; i++) {
-        struct deleted_topic deleted = {&o->partitions[i], deleted_topic->name};
-        offsets_each_pending(deleted.partition, tombstone_pending_commit, &deleted);
-        queue_tombstones(deleted.partition);
-    }
+    struct deleted_topic deleted = {o, deleted_topic->name};
+    offsets_each_pending(o, -1, tombstone_pending_commit, &deleted);
+    queue_tombstones(o);
     offsets_purge_dead_topics(o);
     /* In a cluster, commits carry the topic's id instead. */
-    for (int32_t i = 0; i < o->partition_count && offsets_is_single_broker(o); i++)
-        if (o->partitions[i].jobs)
-            offsets_partition_append_tombstones(&o->partitions[i]);
+    if (state_log_is_single_broker(o->log))
+        state_log_append_now(o->log);
 }
 
 bool
 offsets_has_unflushed_tombstones(const struct offsets *o)
 {
-    for (int32_t i = 0; i < o->partition_count; i++) {
-        const struct offsets_partition *partition = &o->partitions[i];
-        struct log_bounds bounds;
-        if (partition->log && partition->epoch < 0 && log_bounds(partition->log, &bounds) == 0 &&
-            bounds.state == SHM_STATE_OPEN &&
-            bounds.durable_offset < min_i64(partition->tombstones_end, bounds.end_offset))
-            return true;
-    }
-    return false;
+    return state_log_is_flushing(o->log);
 }

@@ -6,17 +6,6 @@
 #define COORDINATOR_OFFSETS_EXPIRATION_H
 
 #include "coordinator/offsets/offsets_internal.h"
-#include "coordinator/offsets/record.h"
-
-/** Receives a pending commit record, which is valid during the call. */
-typedef void offsets_record_visit(void *context, const struct offsets_record *record);
-
-/**
- * Calls `visit` for each commit that is queued or unflushed, oldest first. `visit` may queue
- * tombstones.
- */
-void offsets_each_pending(
-    struct offsets_partition *partition, offsets_record_visit *visit, void *context);
 
 /** Queues tombstones for expired offsets and groups, if a check is due. */
 void offsets_expire_run(struct offsets *offsets);

@@ -1,16 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Committed offsets and group metadata. They are stored in the internal topic __consumer_offsets,
- * in Kafka's record formats. The resulting state is cached in memory and, with a short delay, saved
- * to LMDB as a snapshot together with the log positions it covers. Start-up therefore loads the
- * snapshot and replays only the last few records.
- *
- * Changes are queued. At the end of a loop iteration, offsets_run() appends them as one batch per
- * partition. A change becomes visible, and its waiter is notified, only when the batch is durable,
- * so a power loss never undoes anything that a client has seen.
- *
- * In a cluster, the leader of a partition is the coordinator of its groups, and a change is durable
- * when it is committed (replication/replica.h). Followers cache committed records too, so that a
- * new coordinator has little to replay.
+ * Committed offsets and group metadata. They are stored in the state log, in Kafka's record
+ * formats, and cached on every replica. A change becomes visible, and its callback runs, only when
+ * it is committed; see coordinator/state_log/state_log.h.
  *
  * Callers are responsible for checking membership, generations and authorization.
  *
@@ -20,21 +11,10 @@
 #ifndef COORDINATOR_OFFSETS_OFFSETS_H
 #define COORDINATOR_OFFSETS_OFFSETS_H
 
-#include <stdbool.h>
-#include <stddef.h>
-#include <stdint.h>
+#include "coordinator/state_log/job.h"
 
 struct group_metadata_value;
-struct clock_source;
-struct controller;
-struct log_cache;
-struct task_queue;
-struct worker;
-
-#define OFFSETS_TOPIC "__consumer_offsets"
-
 struct offsets;
-struct offsets_job;
 
 /** The current use of a group, which determines which of its offsets can expire. */
 enum offsets_usage {
@@ -61,7 +41,7 @@ struct offsets_ops {
     void (*on_group_removed)(void *context, const char *group);
     /**
      * Called when this broker has become the coordinator of some groups, or has ceased to be; see
-     * offsets_ready(). May be NULL.
+     * state_log_ready(). May be NULL.
      */
     void (*on_groups_moved)(void *context);
 };
@@ -69,64 +49,20 @@ struct offsets_ops {
 struct offsets_options {
     const struct offsets_ops *ops; /* borrowed, like all pointers here */
     void *context;
-    const struct clock_source *clock;
-    struct task_queue *tasks;
-    struct controller *controller;
-    struct log_cache *cache;
-    struct worker *worker; /* does the LMDB transactions */
+    struct state_log *state_log;
 };
 
-/**
- * Loads the snapshot and replays the rest of the topic. A partition that cannot be read is retried
- * later; see offsets_ready(). Sets `*offsets`. Returns 0, NO_MEMORY or an LMDB error. Blocks on
- * disk I/O.
- */
+/** Creates the cache in `*offsets`, and starts the state log; see state_log_start(). */
 int offsets_open(const struct offsets_options *options, struct offsets **offsets);
 
-/**
- * Appends the queued changes, saves the snapshot, fails any remaining waiters with
- * COORDINATOR_NOT_AVAILABLE, and frees `*offsets`. Blocks on disk I/O.
- */
+/** Stops the state log, see state_log_stop(), and frees `*offsets`, which may be NULL. */
 void offsets_close(struct offsets **offsets);
-
-/**
- * Does the work that is due: appends, completed flushes, retries and expiration. The offsets
- * schedule this themselves, as a task; only tests and benchmarks call it directly.
- */
-void offsets_run(struct offsets *offsets);
 
 /**
  * Returns true while the tombstones for a deleted topic are being flushed. Its name must not be
  * reused until then, or the new topic could inherit the offsets after a power loss.
  */
 bool offsets_has_unflushed_tombstones(const struct offsets *offsets);
-
-/** Returns the monotonic time by which offsets_run() must be called, or -1 if nothing is due. */
-int64_t offsets_deadline_ms(const struct offsets *offsets);
-
-/** Returns the partition of __consumer_offsets for a group, or 0 if the topic does not exist. */
-int32_t offsets_partition_for(const struct offsets *offsets, const char *group);
-
-/**
- * Returns 0 if the group can be served, or else NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS or
- * COORDINATOR_NOT_AVAILABLE.
- */
-int offsets_ready(const struct offsets *offsets, const char *group);
-
-/**
- * Returns the node id of a group's coordinator, or COORDINATOR_NOT_AVAILABLE if it has none. In a
- * cluster without __consumer_offsets, proposes that topic and returns COORDINATOR_LOAD_IN_PROGRESS.
- */
-int32_t offsets_find_coordinator(struct offsets *offsets, const char *group);
-
-/**
- * Returns true if a partition that this broker leads is not loaded yet, so that the set of groups
- * may be incomplete. Partitions that are offline until the next start do not count.
- */
-bool offsets_is_loading(const struct offsets *offsets);
-
-/** Returns true if the last attempt to load a partition of __consumer_offsets has failed. */
-bool offsets_is_unreadable(const struct offsets *offsets, int32_t partition);
 
 /* ---- reading -------------------------------------------------------------------------------- */
 
@@ -183,21 +119,6 @@ int offsets_each_name(
 
 /* ---- changes -------------------------------------------------------------------------------- */
 
-/**
- * The completion callback of a change. `done` is called once, from offsets_run() or
- * offsets_close(), never from the call that queues the change. An `rc` of 0 means that the change
- * is durable and visible. Otherwise `rc` is a Kafka error, with details in err_text():
- * - REQUEST_TIMED_OUT: the outcome is unknown; the change may still take effect.
- * - NOT_COORDINATOR: the same, and another broker may now be the coordinator.
- * - INVALID_COMMIT_OFFSET_SIZE: the change exceeds the topic's batch size; nothing has changed.
- * - COORDINATOR_NOT_AVAILABLE, COORDINATOR_LOAD_IN_PROGRESS or UNKNOWN_SERVER_ERROR: nothing has
- *   changed.
- */
-struct offsets_waiter {
-    void (*done)(void *context, int rc); /* may be NULL */
-    void *context;
-};
-
 /** One partition of a commit. The strings are borrowed for the duration of the call. */
 struct offsets_item {
     const char *topic; /* the caller has checked that it exists */
@@ -216,29 +137,29 @@ struct offsets_commit {
 };
 
 /**
- * Queues an atomic commit of offsets, creating __consumer_offsets on first use. `waiter` is copied
- * and notified later. If `job` is not NULL, it receives a handle for offsets_cancel_wait().
+ * Queues an atomic commit of offsets, creating __consumer_offsets on first use. `callback` is
+ * copied. If `job` is not NULL, it receives a handle for state_log_job_cancel_callback().
  *
- * Returns 0, NO_MEMORY, an error of offsets_ready(),
+ * Returns 0, NO_MEMORY, an error of state_log_ready(),
  * UNKNOWN_TOPIC_OR_PARTITION, or INVALID_COMMIT_OFFSET_SIZE if the user has no space for more
  * offsets or the commit clearly exceeds a batch.
  */
 int offsets_commit(struct offsets *offsets, const struct offsets_commit *commit,
-    const struct offsets_waiter *waiter, struct offsets_job **job);
+    const struct state_log_callback *callback, struct state_log_job **job);
 
 /**
  * Queues the deletion of offsets, for OffsetDelete. Only the topic and partition of each item are
  * used, and missing offsets are ignored. Otherwise like offsets_commit().
  */
 int offsets_delete(struct offsets *offsets, const struct offsets_commit *request,
-    const struct offsets_waiter *waiter, struct offsets_job **job);
+    const struct state_log_callback *callback, struct state_log_job **job);
 
 /**
  * Queues the deletion of a group's offsets and metadata. A large group takes several batches, so a
  * failure may leave it partly deleted. Otherwise like offsets_commit().
  */
 int offsets_delete_group(struct offsets *offsets, const char *group,
-    const struct offsets_waiter *waiter, struct offsets_job **job);
+    const struct state_log_callback *callback, struct state_log_job **job);
 
 /**
  * Queues a write of a group's metadata. This happens after the leader's SyncGroup, when the group
@@ -247,15 +168,14 @@ int offsets_delete_group(struct offsets *offsets, const char *group,
  * replaced by the current time. Otherwise like offsets_commit().
  */
 int offsets_store_group(struct offsets *offsets, const char *group,
-    const struct group_metadata_value *metadata, const struct offsets_waiter *waiter,
-    struct offsets_job **job);
+    const struct group_metadata_value *metadata, const struct state_log_callback *callback,
+    struct state_log_job **job);
 
-/** Cancels the completion callback of a job. The change itself still takes place. */
-void offsets_cancel_wait(struct offsets_job *job);
-
-struct limit_visitor;
-
-/** Reports the use of the space for committed offsets, in total and by user. */
-void offsets_report_limits(const struct offsets *offsets, const struct limit_visitor *visitor);
+/**
+ * Adds a group's metadata to a job, or its tombstone if `metadata` is NULL; see
+ * offsets_store_group(). Returns 0 or a negative error.
+ */
+int offsets_put_group(const struct offsets *offsets, struct state_log_job *job, const char *group,
+    const struct group_metadata_value *metadata);
 
 #endif

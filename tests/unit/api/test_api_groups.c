@@ -7,7 +7,8 @@
 #include "api/status/health.h"
 #include "base/bytes.h"
 #include "base/err.h"
-#include "coordinator/offsets/offsets_internal.h"
+#include "coordinator/offsets/offsets.h"
+#include "coordinator/state_log/state_log_internal.h"
 #include "unit/fixture/api.h"
 #include "unit/fixture/storage.h"
 
@@ -679,7 +680,7 @@ hide_offsets(const char *group)
     struct stat status;
     char path[200];
     snprintf(path, sizeof path, "%s/topics/" OFFSETS_TOPIC "-%d/00000000000000000000.log", f.dir,
-        (int)offsets_partition_for(f.broker.offsets, group));
+        (int)state_log_partition_for(f.broker.state_log, group));
     CU_ASSERT_EQUAL_FATAL(stat(path, &status), 0);
     fixture_disk.bad_inode = status.st_ino;
 }
@@ -702,7 +703,7 @@ test_read_later(void)
 {
     for (int first = 0; first < 2; first++) {
         set_up();
-        f.broker.offsets->snapshot.broken = true; /* so LMDB has no copy */
+        f.broker.state_log->snapshot.broken = true; /* so LMDB has no copy */
         make_stable(1);
         hide_offsets("g");
         api_fixture_restart(&f);

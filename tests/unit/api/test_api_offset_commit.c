@@ -528,7 +528,7 @@ test_delete_groups_yields(void)
     f.mono_step_ms = REQUEST_TIME_SLICE_MS;
     CU_ASSERT_EQUAL_FATAL(api_fixture_send(&f, 1, API_DELETE_GROUPS, 2, &request), API_PARKED);
     f.mono_step_ms = 0;
-    offsets_run(f.broker.offsets);
+    state_log_run(f.broker.state_log);
     CU_ASSERT_TRUE(offsets_has_group(f.broker.offsets, "h"));
     api_fixture_advance(&f, 0);
     api_fixture_advance(&f, 0);

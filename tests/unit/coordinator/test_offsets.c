@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "coordinator/offsets/offsets_internal.h"
 #include "coordinator/offsets/record.h"
+#include "coordinator/state_log/state_log_internal.h"
 #include "lib/offsets_count.h"
 #include "protocol/wire.h"
 #include "record/batch_iter.h"
@@ -27,7 +28,7 @@ test_commit(void)
     CU_ASSERT_FALSE(offsets_has_group(offsets_fx_offsets(), "g"));
     CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 0, 7, "note"), 0);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 7);
     struct offsets_position position;
@@ -48,11 +49,11 @@ test_cancel_wait(void)
     offsets_fx_set_up();
     struct offsets_item item = {"t", 0, 5, 9, NULL};
     struct offsets_commit one = {"g", &item, 1, -1, NULL};
-    struct offsets_job *job;
+    struct state_log_job *job;
     offsets_fx_calls = 0;
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &one, &offsets_fx_waiter, &job), 0);
-    offsets_cancel_wait(job);
-    offsets_run(offsets_fx_offsets());
+    state_log_job_cancel_callback(job);
+    state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_calls, 0);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 9);
     offsets_fx_tear_down();
@@ -94,11 +95,13 @@ test_one_batch(void)
         CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", i % 4, i, NULL), 0);
     offsets_fx_result = 99;
     offsets_fx_calls = 0;
-    struct offsets_job *job =
-        offsets_fx_offsets()->partitions[offsets_partition_for(offsets_fx_offsets(), "g")].jobs;
+    struct state_log_job *job =
+        offsets_fx_state_log()
+            ->partitions[state_log_partition_for(offsets_fx_state_log(), "g")]
+            .jobs;
     for (; job->next; job = job->next)
-        job->waiter.done = NULL;
-    offsets_run(offsets_fx_offsets());
+        job->callback.done = NULL;
+    state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_calls, 1);
     CU_ASSERT_EQUAL(offsets_fx_end_of("g"), before + 50);
     buf_init(&bytes);
@@ -140,7 +143,7 @@ test_kafka_records(void)
     offsets_fx_set_up();
     buf_init(&bytes);
     CU_ASSERT_EQUAL(offsets_fx_submit("gg", "t", 3, 258, "x"), 0);
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     one_record("gg", 0, &bytes, &record);
     CU_ASSERT_EQUAL(record.key_bytes, sizeof key);
     CU_ASSERT_EQUAL(memcmp(record.key, key, sizeof key), 0);
@@ -171,7 +174,7 @@ test_partition(void)
     for (size_t i = 0; i < sizeof known / sizeof known[0]; i++)
         if (strcmp(known[i].group, "group-1") != 0)
             CU_ASSERT_EQUAL(
-                offsets_partition_for(offsets_fx_offsets(), known[i].group), known[i].hash % 3);
+                state_log_partition_for(offsets_fx_state_log(), known[i].group), known[i].hash % 3);
     offsets_fx_tear_down();
 }
 
@@ -201,10 +204,10 @@ fill_up(bool at_once)
             break;
         added++;
         if (!at_once)
-            offsets_run(offsets_fx_offsets());
+            state_log_run(offsets_fx_state_log());
     }
     CU_ASSERT_EQUAL(rc, -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     return added;
 }
 
@@ -225,7 +228,7 @@ test_no_space(void)
     for (int i = 0; i < count; i++) {
         CU_ASSERT_EQUAL(
             offsets_delete_group(offsets_fx_offsets(), unused_group_name(i), NULL, NULL), 0);
-        offsets_run(offsets_fx_offsets());
+        state_log_run(offsets_fx_state_log());
     }
     /* Pending commits count too. */
     CU_ASSERT_EQUAL(fill_up(true), count);
@@ -251,20 +254,20 @@ test_too_large(void)
     large.count = 348; /* too large only once the record overhead is included */
     offsets_fx_result = 99;
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, &offsets_fx_waiter, NULL), 0);
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
     large.count = 300;
     offsets_fx_result = 99;
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, &offsets_fx_waiter, NULL), 0);
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 296);
     large.count = 0;
     offsets_fx_result = 99;
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, &offsets_fx_waiter, NULL), 0);
     CU_ASSERT_EQUAL(offsets_fx_result, 99);
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
     offsets_fx_tear_down();
     free(items);
@@ -283,7 +286,7 @@ test_nul_is_one_byte(void)
     offsets_fx_set_up();
     struct offsets_commit large = {"g", items, 200, -1, NULL};
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, NULL, NULL), 0);
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 3), 199);
     offsets_fx_tear_down();
 }
@@ -300,7 +303,7 @@ test_delete(void)
     struct offsets_commit request = {"g", items, 2, -1, NULL};
     offsets_fx_result = 99;
     CU_ASSERT_EQUAL(offsets_delete(offsets_fx_offsets(), &request, &offsets_fx_waiter, NULL), 0);
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), -1);
@@ -384,12 +387,12 @@ test_delete_group_fails_early(void)
     offsets_fx_result = 99;
     CU_ASSERT_EQUAL(offsets_delete_group(offsets_fx_offsets(), name, &offsets_fx_waiter, NULL), 0);
     limit_batches("400000");
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
     CU_ASSERT_EQUAL(offsets_count(offsets_fx_offsets(), name), LONG_NAME_OFFSETS);
     offsets_fx_result = 99;
     CU_ASSERT_EQUAL(offsets_delete_group(offsets_fx_offsets(), name, &offsets_fx_waiter, NULL), 0);
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
     CU_ASSERT_FALSE(offsets_has_group(offsets_fx_offsets(), name));
     offsets_fx_tear_down();
@@ -405,7 +408,7 @@ test_delete_group(void)
     offsets_fx_commit("h", "t", 0, 5);
     offsets_fx_result = 99;
     CU_ASSERT_EQUAL(offsets_delete_group(offsets_fx_offsets(), "g", &offsets_fx_waiter, NULL), 0);
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
     CU_ASSERT_FALSE(offsets_has_group(offsets_fx_offsets(), "g"));
     CU_ASSERT_TRUE(offsets_has_group(offsets_fx_offsets(), "h"));
@@ -424,7 +427,7 @@ test_delete_group_with_commits(void)
     offsets_fx_commit("g", "t", 0, 1);
     CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 1, 2, NULL), 0);
     CU_ASSERT_EQUAL(offsets_delete_group(offsets_fx_offsets(), "g", NULL, NULL), 0);
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
     CU_ASSERT_FALSE(offsets_has_group(offsets_fx_offsets(), "g"));
     offsets_fx_tear_down();
@@ -440,7 +443,7 @@ test_topic_deleted(void)
     offsets_fx_delete_topic("t");
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
     api_fixture_create_topic(&offsets_fx, "t", 4, NULL);
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), -1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "u", 0), 2);
@@ -462,12 +465,12 @@ test_topic_deleted_unseen(void)
     offsets_fx_commit("g", "u", 0, 2);
     offsets_fx_freeze_lmdb();
     offsets_fx_commit("g", "t", 1, 3);
-    offsets_fx_offsets()->listening = false;
+    offsets_fx_state_log()->started = false;
     offsets_fx_delete_topic("t");
     api_fixture_restart(&offsets_fx);
     CU_ASSERT_EQUAL(offsets_count(offsets_fx_offsets(), "g"), 1);
     api_fixture_create_topic(&offsets_fx, "t", 4, NULL);
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
     offsets_fx_lose_lmdb();
     api_fixture_restart(&offsets_fx);
@@ -522,13 +525,14 @@ test_lock_held(void)
     CU_ASSERT_PTR_NOT_EQUAL_FATAL(control, MAP_FAILED);
     lock_holder_start(&holder, control);
     CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 0, 2, NULL), 0);
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, 99);
-    CU_ASSERT_TRUE(offsets_deadline_ms(offsets_fx_offsets()) <= offsets_fx.mono_ms + LOG_RETRY_MS);
+    CU_ASSERT_TRUE(
+        state_log_deadline_ms(offsets_fx_state_log()) <= offsets_fx.mono_ms + LOG_RETRY_MS);
     offsets_fx_advance(5000);
     CU_ASSERT_EQUAL(offsets_fx_result, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
     CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 0, 3, NULL), 0);
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     lock_holder_release(&holder);
     offsets_fx_advance(LOG_RETRY_MS);
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
@@ -565,13 +569,13 @@ test_offline(void)
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, &offsets_fx_waiter, NULL), 0);
     pthread_mutex_lock(&log->maintenance_lock); /* as the maintenance thread does at times */
     fixture_disk.flush_fails = true;
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     fixture_disk.flush_fails = false;
     pthread_mutex_unlock(&log->maintenance_lock);
-    CU_ASSERT_TRUE(offsets_fx_offsets()->partitions[index].failed);
+    CU_ASSERT_TRUE(offsets_fx_state_log()->partitions[index].failed);
     offsets_fx_advance(5001);
     CU_ASSERT_EQUAL(offsets_fx_result, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
-    CU_ASSERT_TRUE(offsets_deadline_ms(offsets_fx_offsets()) > offsets_fx.mono_ms);
+    CU_ASSERT_TRUE(state_log_deadline_ms(offsets_fx_state_log()) > offsets_fx.mono_ms);
     offsets_fx_tear_down();
 }
 
@@ -588,7 +592,7 @@ test_small_batches(void)
     struct offsets_item item = {"t", 2, 5, 3, text};
     struct offsets_commit other = {"g", &item, 1, -1, NULL};
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &other, NULL, NULL), 0);
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), 2);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 2), 3);
@@ -605,17 +609,17 @@ test_invalid_records(void)
     for (int version = -1; version < 20; version++)
         for (int32_t n = 0; n <= (int32_t)sizeof key; n++) {
             bytes_put_i16(key, (int16_t)version);
-            struct offsets_raw_record raw = {key, value, n, (int32_t)sizeof value};
+            struct state_log_record raw = {{key, n}, {value, (int32_t)sizeof value}};
             if (n < (int32_t)sizeof key || version > 1 || version < 0)
                 CU_ASSERT_EQUAL(offsets_apply(offsets_fx_offsets(), &raw, NULL), 0);
         }
     bytes_put_i16(key, 1);
     for (int32_t n = 0; n < (int32_t)sizeof value; n++) {
-        struct offsets_raw_record raw = {key, value, sizeof key, n};
+        struct state_log_record raw = {{key, sizeof key}, {value, n}};
         CU_ASSERT_EQUAL(offsets_apply(offsets_fx_offsets(), &raw, NULL), 0);
     }
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 1);
-    struct offsets_raw_record raw = {key, value, sizeof key, sizeof value};
+    struct state_log_record raw = {{key, sizeof key}, {value, sizeof value}};
     CU_ASSERT_EQUAL(offsets_apply(offsets_fx_offsets(), &raw, NULL), 0);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 9);
     offsets_fx_tear_down();

@@ -2,6 +2,7 @@
  * Tests of the expiration of committed offsets.
  */
 #include "coordinator/offsets/offsets_internal.h"
+#include "coordinator/state_log/state_log_internal.h"
 #include "lib/offsets_count.h"
 #include "unit/fixture/offsets.h"
 
@@ -76,7 +77,7 @@ test_commit_at_the_last_moment(void)
     lock_holder_start(&holder, control);
     offsets_fx.mono_ms += WEEK_MS;
     CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 0, 2, NULL), 0);
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     CU_ASSERT_EQUAL(offsets_fx_result, 99);
     lock_holder_release(&holder);
     offsets_fx_advance(LOG_RETRY_MS);
@@ -138,7 +139,7 @@ test_requested_retention(void)
     struct offsets_item item = {"t", 0, 5, 3, NULL};
     struct offsets_commit brief = {"g", &item, 1, 5000, NULL};
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &brief, NULL, NULL), 0);
-    offsets_run(offsets_fx_offsets());
+    state_log_run(offsets_fx_state_log());
     CU_ASSERT_TRUE(offsets_find(offsets_fx_offsets(), "g", "t", 0, &position));
     api_fixture_restart(&offsets_fx);
     CU_ASSERT_TRUE(offsets_find(offsets_fx_offsets(), "g", "t", 0, &position));

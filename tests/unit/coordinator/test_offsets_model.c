@@ -2,6 +2,7 @@
  * Compares committed offsets with a simple model under random histories.
  */
 #include "coordinator/offsets/offsets_internal.h"
+#include "coordinator/state_log/state_log_internal.h"
 #include "unit/fixture/offsets.h"
 
 #include <string.h>
@@ -80,7 +81,7 @@ static void
 model_group(struct model *model)
 {
     int g = pick(GROUPS);
-    offsets_run(offsets_fx_offsets()); /* apply pending changes before the group operation */
+    state_log_run(offsets_fx_state_log()); /* apply pending changes before the group operation */
     if (pick(2)) {
         offsets_fx_store_group(group_names[g], pick(2));
         model->metadata[g] = true;
@@ -101,7 +102,7 @@ model_restart(void)
     if (how == 2)
         offsets_fx_lose_lmdb();
     if (how == 3)
-        offsets_fx_offsets()->snapshot.broken = true;
+        offsets_fx_state_log()->snapshot.broken = true;
     api_fixture_restart(&offsets_fx);
 }
 
@@ -129,7 +130,7 @@ test_model(void)
             else
                 offsets_fx_advance(pick(3) * 600);
             if (pick(3) == 0) {
-                offsets_run(offsets_fx_offsets());
+                state_log_run(offsets_fx_state_log());
                 compare(&model);
             }
         }

@@ -4,6 +4,7 @@
  */
 #include "base/bytes.h"
 #include "coordinator/offsets/offsets_internal.h"
+#include "coordinator/state_log/state_log_internal.h"
 #include "metastore/metastore.h"
 #include "storage/log/log_internal.h"
 #include "unit/fixture/offsets.h"
@@ -111,7 +112,7 @@ commit_many(int64_t offset)
         offsets_fx_result = 99;
         CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &commit, &offsets_fx_waiter, NULL), 0);
         while (offsets_fx_result == 99)
-            offsets_run(offsets_fx_offsets());
+            state_log_run(offsets_fx_state_log());
     }
 }
 
@@ -135,7 +136,7 @@ test_commits_never_end(void)
         commit_many(round);
         offsets_fx_advance(1000);
     }
-    offsets_fx_offsets()->snapshot.broken = true;
+    offsets_fx_state_log()->snapshot.broken = true;
     CU_ASSERT_EQUAL(
         metastore_table_each(offsets_fx.metastore, METASTORE_OFFSETS, add_applied, &applied), 0);
     CU_ASSERT(applied >= (rounds - 1) * each);
@@ -204,7 +205,7 @@ test_snapshot_ahead(void)
 {
     offsets_fx_set_up();
     offsets_fx_commit("g", "t", 0, 1);
-    int32_t index = offsets_partition_for(offsets_fx_offsets(), "g");
+    int32_t index = state_log_partition_for(offsets_fx_state_log(), "g");
     uint8_t key[5] = {'1', 0, 0, 0, (uint8_t)index};
     uint8_t value[24];
     struct uuid id = api_fixture_topic_id(&offsets_fx, OFFSETS_TOPIC);
@@ -216,7 +217,7 @@ test_snapshot_ahead(void)
     CU_ASSERT_EQUAL(metastore_table_save(offsets_fx.metastore, METASTORE_OFFSETS, &stored, 1), 0);
     api_fixture_restart(&offsets_fx);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 2);
-    CU_ASSERT_EQUAL(offsets_fx_offsets()->partitions[index].applied, 2);
+    CU_ASSERT_EQUAL(offsets_fx_state_log()->partitions[index].applied, 2);
     offsets_fx_tear_down();
 }
 

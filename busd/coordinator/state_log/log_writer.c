@@ -1,18 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The partitions of __consumer_offsets: appending, waiting for flushes, and replaying the log.
  */
-#include "coordinator/offsets/log_writer.h"
+#include "coordinator/state_log/log_writer.h"
 
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "base/trace.h"
-#include "coordinator/offsets/expiration.h"
-#include "coordinator/offsets/failover.h"
-#include "coordinator/offsets/offsets_internal.h"
-#include "coordinator/offsets/record.h"
-#include "coordinator/offsets/snapshot.h"
+#include "coordinator/state_log/entry.h"
+#include "coordinator/state_log/failover.h"
+#include "coordinator/state_log/object_internal.h"
+#include "coordinator/state_log/state_log_internal.h"
 #include "partition/log_cache.h"
 #include "record/batch_header.h"
 #include "record/batch_iter.h"
@@ -35,113 +35,146 @@ enum {
 };
 
 static const struct metadata_image *
-image_of(const struct offsets_partition *partition)
+image_of(const struct state_log_partition *partition)
 {
-    return &partition->offsets->options.controller->image;
+    return &partition->state_log->options.controller->image;
 }
 
 const struct partition_info *
-offsets_partition_info(const struct offsets_partition *partition)
+state_log_partition_info(const struct state_log_partition *partition)
 {
     const struct topic_image *topic =
-        image_find_topic_by_id(image_of(partition), &partition->offsets->topic_id);
+        image_find_topic_by_id(image_of(partition), &partition->state_log->topic_id);
     return topic ? image_find_partition(topic, partition->index) : NULL;
 }
 
 static int64_t
-now_ms(const struct offsets_partition *partition)
+now_ms(const struct state_log_partition *partition)
 {
-    const struct offsets_options *options = &partition->offsets->options;
+    const struct state_log_options *options = &partition->state_log->options;
     return clock_source_mono_ms(options->clock);
 }
 
 static void
-retry_in(struct offsets_partition *partition, int64_t ms)
+retry_in(struct state_log_partition *partition, int64_t ms)
 {
     partition->retry_ms = now_ms(partition) + ms;
 }
 
 /* ---- job lists ------------------------------------------------------------------------------- */
 
-static struct offsets_job *
-jobs_pop(struct offsets_job **jobs)
+static struct state_log_job *
+jobs_pop(struct state_log_job **jobs)
 {
-    struct offsets_job *job = *jobs;
+    struct state_log_job *job = *jobs;
     if (job)
         DL_DELETE(*jobs, job);
     return job;
 }
 
 static void
-notify_waiter(struct offsets_job *job, int rc)
+run_callback(struct state_log_job *job, int rc)
 {
-    struct offsets_waiter waiter = job->waiter;
-    job->waiter.done = NULL;
-    if (waiter.done)
-        waiter.done(waiter.context, rc);
+    struct state_log_callback callback = job->callback;
+    job->callback.done = NULL;
+    if (callback.done)
+        callback.done(callback.context, rc);
 }
 
 /** Completes all jobs of a list with the error `rc` and frees them. */
 static void
-fail_jobs(struct offsets_job **jobs, int rc)
+fail_jobs(struct state_log_job **jobs, int rc)
 {
     MUST(rc < 0);
-    for (struct offsets_job *job; (job = jobs_pop(jobs));) {
-        notify_waiter(job, rc);
-        offsets_job_free(job);
+    for (struct state_log_job *job; (job = jobs_pop(jobs));) {
+        run_callback(job, rc);
+        state_log_job_free(job);
     }
 }
 
 size_t
-offsets_partition_bytes_max(const struct offsets_partition *partition)
+state_log_batch_bytes_max(const struct state_log *log, int32_t index)
 {
+    const struct state_log_partition *partition = &log->partitions[index];
     return partition->log ? log_options(partition->log)->max_message_bytes : BATCH_BYTES_TARGET;
 }
 
-/* Stop at half the limit, to leave space for the record that crosses it. */
-bool
-offsets_job_is_full(const struct offsets_job *job)
-{
-    return job->count >= OFFSETS_JOB_RECORDS_MAX ||
-           job->bytes_max >= offsets_partition_bytes_max(job->partition) / 2;
-}
-
 void
-offsets_job_queue(struct offsets_job *job)
+state_log_job_queue(struct state_log_job *job, const struct state_log_callback *callback)
 {
-    struct offsets_partition *partition = job->partition;
-    struct offsets *o = partition->offsets;
-    int64_t timeout_ms = offsets_setting(o, BROKER_OFFSETS_COMMIT_TIMEOUT_MS);
+    struct state_log_partition *partition = job->partition;
+    struct state_log *log = partition->state_log;
+    int64_t timeout_ms = state_log_setting(log, BROKER_OFFSETS_COMMIT_TIMEOUT_MS);
     job->deadline_ms = now_ms(partition) + timeout_ms;
+    if (callback)
+        job->callback = *callback;
     if (job->count > 0)
         DL_APPEND(partition->jobs, job);
     else
         DL_APPEND(partition->finished, job);
-    task_wake(&o->task);
+    task_wake(&log->task);
+}
+
+static void
+visit_jobs(const struct state_log_job *job, state_log_record_visit *visit, void *context)
+{
+    struct state_log_record record;
+    for (; job; job = job->next)
+        for (size_t at = 0; state_log_job_next_record(job, &at, &record);)
+            visit(context, &record);
+}
+
+void
+state_log_each_pending(
+    struct state_log *log, int32_t partition, state_log_record_visit *visit, void *context)
+{
+    for (int32_t i = 0; i < log->partition_count; i++) {
+        if (partition >= 0 && i != partition)
+            continue;
+        for (struct pending_batch *batch = log->partitions[i].pending; batch; batch = batch->next)
+            visit_jobs(batch->jobs, visit, context);
+        visit_jobs(log->partitions[i].jobs, visit, context);
+    }
 }
 
 /* ---- replay ---------------------------------------------------------------------------------- */
 
 static int
-apply_batch(
-    struct offsets *o, const uint8_t *batch, const struct batch_header *header, int64_t from_offset)
+apply_record(struct state_log *log, const struct state_log_record *record, const char *user)
+{
+    return state_log_version_of(record->key) >= STATE_LOG_TYPE_FIRST
+               ? state_log_entry_apply(log, record, user)
+               : log->cache->apply(log->cache_context, record, user);
+}
+
+void
+state_log_partition_discard(struct state_log_partition *partition)
+{
+    struct state_log *log = partition->state_log;
+    log->cache->discard_partition(log->cache_context, partition->index);
+    state_log_entries_discard(partition);
+}
+
+static int
+apply_batch(struct state_log *log, const uint8_t *batch, const struct batch_header *header,
+    int64_t from_offset)
 {
     struct batch_iter it;
     struct record record;
     if (header->attributes & BATCH_ATTR_CONTROL)
         return 0;
-    int rc = batch_iter_init(&it, batch, batch_bytes(header), header, &o->scratch, INT32_MAX);
+    int rc = batch_iter_init(&it, batch, batch_bytes(header), header, &log->scratch, INT32_MAX);
     while (rc == 0 && (rc = batch_iter_next(&it, &record)) > 0) {
-        struct offsets_raw_record raw = {
-            record.key, record.value, record.key_bytes, record.value_bytes};
-        rc = record.offset >= from_offset ? offsets_apply(o, &raw, NULL) : 0;
+        struct state_log_record raw = {
+            {record.key, record.key_bytes}, {record.value, record.value_bytes}};
+        rc = record.offset >= from_offset ? apply_record(log, &raw, NULL) : 0;
     }
     return rc;
 }
 
 /** Applies the batches in `bytes` that precede `end_offset`, and advances partition->applied. */
 static int
-apply_bytes(struct offsets_partition *partition, const struct buf *bytes, int64_t end_offset)
+apply_bytes(struct state_log_partition *partition, const struct buf *bytes, int64_t end_offset)
 {
     struct batch_header header;
     for (size_t at = 0; at < bytes->length; at += batch_bytes(&header)) {
@@ -153,7 +186,7 @@ apply_bytes(struct offsets_partition *partition, const struct buf *bytes, int64_
             partition->applied = end_offset;
             break;
         }
-        rc = apply_batch(partition->offsets, batch, &header, partition->applied);
+        rc = apply_batch(partition->state_log, batch, &header, partition->applied);
         if (rc == -BUS_ERR_CORRUPT_MESSAGE)
             trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 ": offset %" PRId64 ": %s",
                 partition->index, header.base_offset, err_text());
@@ -165,7 +198,7 @@ apply_bytes(struct offsets_partition *partition, const struct buf *bytes, int64_
 }
 
 static int
-replay_chunk(struct offsets_partition *partition, int64_t end_offset)
+replay_chunk(struct state_log_partition *partition, int64_t end_offset)
 {
     struct log_read_options options = {.offset = partition->applied,
         .max_bytes = READ_BYTES,
@@ -189,7 +222,7 @@ replay_chunk(struct offsets_partition *partition, int64_t end_offset)
 
 /** Skips a corrupt batch by probing the following offsets for a readable one. */
 static int
-skip_corrupt_batch(struct offsets_partition *partition, int64_t end_offset)
+skip_corrupt_batch(struct state_log_partition *partition, int64_t end_offset)
 {
     int64_t from = partition->applied;
     trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 ": %s: the commits in this batch are lost",
@@ -205,7 +238,7 @@ skip_corrupt_batch(struct offsets_partition *partition, int64_t end_offset)
 }
 
 int
-offsets_partition_replay(struct offsets_partition *partition, int64_t end_offset)
+state_log_partition_replay(struct state_log_partition *partition, int64_t end_offset)
 {
     struct log_bounds bounds;
     int rc = log_bounds(partition->log, &bounds);
@@ -222,7 +255,7 @@ offsets_partition_replay(struct offsets_partition *partition, int64_t end_offset
                           ", but the snapshot covers it up to %" PRId64
                           ": replaying it from the start",
             partition->index, valid_offset, partition->applied);
-        offsets_discard_partition(partition->offsets, partition->index);
+        state_log_partition_discard(partition);
         partition->applied = partition->round_applied = -1;
     }
     if (partition->applied < bounds.start_offset)
@@ -234,7 +267,7 @@ offsets_partition_replay(struct offsets_partition *partition, int64_t end_offset
         rc = replay_chunk(partition, end_offset);
         if (rc == -BUS_ERR_CORRUPT_MESSAGE &&
             replica_expects_repair(partition->handle, partition->applied))
-            return OFFSETS_AWAITS_REPAIR;
+            return STATE_LOG_AWAITS_REPAIR;
         if (rc == -BUS_ERR_CORRUPT_MESSAGE)
             rc = skip_corrupt_batch(partition, end_offset);
     }
@@ -243,13 +276,13 @@ offsets_partition_replay(struct offsets_partition *partition, int64_t end_offset
 
 /** Replays an unreplicated log to its end. */
 static int
-replay_log(struct offsets_partition *partition)
+replay_log(struct state_log_partition *partition)
 {
     struct log_bounds bounds;
     int rc = log_bounds(partition->log, &bounds);
     if (rc == 0)
-        rc = offsets_partition_replay(partition, bounds.end_offset);
-    if (rc == OFFSETS_AWAITS_REPAIR) /* the log is about to become unreplicated */
+        rc = state_log_partition_replay(partition, bounds.end_offset);
+    if (rc == STATE_LOG_AWAITS_REPAIR) /* the log is about to become unreplicated */
         rc = -BUS_ERR_CORRUPT_MESSAGE;
     /* A crash may have left unflushed records. They must not be visible before they are durable. */
     if (rc == 0 && bounds.durable_offset < bounds.end_offset)
@@ -260,7 +293,7 @@ replay_log(struct offsets_partition *partition)
 }
 
 void
-offsets_partition_close_log(struct offsets_partition *partition)
+state_log_partition_close_log(struct state_log_partition *partition)
 {
     wait_list_remove(&partition->flush_waiter);
     if (partition->log)
@@ -270,10 +303,10 @@ offsets_partition_close_log(struct offsets_partition *partition)
 }
 
 static int
-pin_log(struct offsets_partition *partition, const struct topic_image *topic)
+pin_log(struct state_log_partition *partition, const struct topic_image *topic)
 {
     int rc = log_cache_get(
-        partition->offsets->options.cache, topic, partition->index, &partition->handle);
+        partition->state_log->options.cache, topic, partition->index, &partition->handle);
     if (rc < 0)
         return rc;
     log_cache_pin(partition->handle);
@@ -283,7 +316,7 @@ pin_log(struct offsets_partition *partition, const struct topic_image *topic)
 
 /** Opens the log and replays the records that are not in the cache yet. */
 static int
-load_partition(struct offsets_partition *partition, const struct topic_image *topic)
+load_partition(struct state_log_partition *partition, const struct topic_image *topic)
 {
     MUST(!partition->ready && !partition->pending);
     int rc = partition->log ? 0 : pin_log(partition, topic);
@@ -295,34 +328,34 @@ load_partition(struct offsets_partition *partition, const struct topic_image *to
         log_cache_count_loss(partition->handle);
         rc = replay_log(partition);
     }
+    if (rc == 0)
+        rc = state_log_partition_load(partition, -1);
     if ((partition->load_error = rc) < 0) {
         trace(TRACE_ERROR,
             OFFSETS_TOPIC "-%" PRId32
                           " cannot be read; its groups are unavailable until it can: %s",
             partition->index, err_text());
-        offsets_partition_close_log(partition);
+        state_log_partition_close_log(partition);
         retry_in(partition, RETRY_MS);
         return rc;
     }
-    partition->ready = true;
-    partition->epoch = -1;
     partition->retry_ms = -1;
     return 0;
 }
 
 int
-offsets_partitions_open(struct offsets *o, const struct topic_image *topic)
+state_log_partitions_open(struct state_log *log, const struct topic_image *topic)
 {
-    MUST(!o->partitions && topic->partition_count > 0);
-    o->partitions = calloc((size_t)topic->partition_count, sizeof *o->partitions);
-    if (!o->partitions)
+    MUST(!log->partitions && topic->partition_count > 0);
+    log->partitions = calloc((size_t)topic->partition_count, sizeof *log->partitions);
+    if (!log->partitions)
         return err_no_memory();
-    o->partition_count = topic->partition_count;
-    o->topic_id = topic->id;
-    for (int32_t i = 0; i < o->partition_count; i++) {
-        struct offsets_partition *partition = &o->partitions[i];
-        *partition = (struct offsets_partition){
-            .offsets = o, .index = i, .applied = -1, .round_applied = -1, .retry_ms = -1};
+    log->partition_count = topic->partition_count;
+    log->topic_id = topic->id;
+    for (int32_t i = 0; i < log->partition_count; i++) {
+        struct state_log_partition *partition = &log->partitions[i];
+        *partition = (struct state_log_partition){
+            .state_log = log, .index = i, .applied = -1, .round_applied = -1, .retry_ms = -1};
     }
     return 0;
 }
@@ -330,23 +363,23 @@ offsets_partitions_open(struct offsets *o, const struct topic_image *topic)
 /* ---- appending ------------------------------------------------------------------------------ */
 
 static bool
-waits_for_flush(const struct offsets_partition *partition)
+waits_for_flush(const struct state_log_partition *partition)
 {
     uint32_t flags = log_options(partition->log)->flags;
     return (flags & SHM_FLAG_FLUSH_ON_ACK) && !(flags & SHM_FLAG_MEMORY);
 }
 
 static int
-put_records(struct batch_builder *builder, const struct offsets_job *job, int64_t wall_ms)
+put_records(struct batch_builder *builder, const struct state_log_job *job, int64_t wall_ms)
 {
-    struct offsets_raw_record raw;
+    struct state_log_record raw;
     int rc = 0;
-    for (size_t at = 0; rc == 0 && offsets_next_record(job, &at, &raw);) {
+    for (size_t at = 0; rc == 0 && state_log_job_next_record(job, &at, &raw);) {
         struct builder_record record = {.ts = wall_ms,
-            .key = raw.key,
-            .key_bytes = raw.key_bytes,
-            .value = raw.value,
-            .value_bytes = raw.value_bytes};
+            .key = raw.key.data,
+            .key_bytes = raw.key.len,
+            .value = raw.value.data,
+            .value_bytes = raw.value.len};
         rc = builder_append(builder, &record);
     }
     return rc == BUILDER_FULL
@@ -356,10 +389,10 @@ put_records(struct batch_builder *builder, const struct offsets_job *job, int64_
 
 /** Selects the jobs before `*end` for the next batch, at least one. Returns their maximum size. */
 static size_t
-select_jobs(const struct offsets_partition *partition, const struct offsets_job **end)
+select_jobs(const struct state_log_partition *partition, const struct state_log_job **end)
 {
     MUST(partition->jobs);
-    const struct offsets_job *job = partition->jobs;
+    const struct state_log_job *job = partition->jobs;
     size_t bytes = BATCH_HEADER_BYTES + job->bytes_max;
     size_t target = log_options(partition->log)->max_message_bytes;
     if (target > BATCH_BYTES_TARGET)
@@ -371,15 +404,16 @@ select_jobs(const struct offsets_partition *partition, const struct offsets_job 
 }
 
 static int
-build_batch(const struct offsets_partition *partition, struct batch_builder *builder,
-    uint32_t *offsets, const struct offsets_job **end)
+build_batch(const struct state_log_partition *partition, struct batch_builder *builder,
+    uint32_t *offsets, const struct state_log_job **end)
 {
-    const struct offsets_options *options = &partition->offsets->options;
+    const struct state_log_options *options = &partition->state_log->options;
     int64_t wall_ms = clock_source_wall_ms(options->clock);
     size_t bytes = select_jobs(partition, end);
     int rc = builder_init(builder, bytes, bytes);
     *offsets = 0;
-    for (const struct offsets_job *job = partition->jobs; rc == 0 && job != *end; job = job->next) {
+    for (const struct state_log_job *job = partition->jobs; rc == 0 && job != *end;
+         job = job->next) {
         rc = put_records(builder, job, wall_ms);
         *offsets += (uint32_t)job->count;
     }
@@ -388,13 +422,13 @@ build_batch(const struct offsets_partition *partition, struct batch_builder *bui
 
 /** Moves the jobs before `end` into a new pending batch. */
 static void
-add_pending_batch(struct offsets_partition *partition, const struct offsets_job *end,
+add_pending_batch(struct state_log_partition *partition, const struct state_log_job *end,
     int64_t end_offset, struct pending_batch *pending)
 {
     MUST(partition->jobs != end);
     *pending = (struct pending_batch){.end_offset = end_offset};
     while (partition->jobs != end) {
-        struct offsets_job *job = jobs_pop(&partition->jobs);
+        struct state_log_job *job = jobs_pop(&partition->jobs);
         DL_APPEND(pending->jobs, job);
     }
     DL_APPEND(partition->pending, pending);
@@ -402,7 +436,7 @@ add_pending_batch(struct offsets_partition *partition, const struct offsets_job 
 
 /** Appends one batch. Returns 0, LOG_APPEND_BUSY, or an error for the jobs before `*end`. */
 static int
-append_batch(struct offsets_partition *partition, const struct offsets_job **end)
+append_batch(struct state_log_partition *partition, const struct state_log_job **end)
 {
     struct batch_builder builder = {0};
     struct append_batch batch = {.flush = true};
@@ -448,7 +482,7 @@ map_append_error(int rc)
 
 /** Fails the jobs before `end`, which could not be appended, and any jobs that continue them. */
 static void
-reject_jobs(struct offsets_partition *partition, const struct offsets_job *end, int rc)
+reject_jobs(struct state_log_partition *partition, const struct state_log_job *end, int rc)
 {
     MUST(rc < 0);
     /* The loss of leaders and replicas is logged where it is noticed. */
@@ -459,44 +493,44 @@ reject_jobs(struct offsets_partition *partition, const struct offsets_job *end, 
     while (end && end->continues)
         end = end->next;
     while (partition->jobs != end) {
-        struct offsets_job *job = jobs_pop(&partition->jobs);
+        struct state_log_job *job = jobs_pop(&partition->jobs);
         job->rc = map_append_error(rc);
         DL_APPEND(partition->finished, job);
     }
 }
 
 static void
-notify_finished(struct offsets_partition *partition)
+notify_finished(struct state_log_partition *partition)
 {
-    struct offsets_job *job;
+    struct state_log_job *job;
     while ((job = jobs_pop(&partition->finished))) {
         if (job->rc < 0)
             err_set((enum bus_err) - job->rc,
                 OFFSETS_TOPIC "-%" PRId32 " rejected the append: it has too few in-sync replicas, "
                               "has another leader, or the busd log shows an error",
                 partition->index);
-        notify_waiter(job, job->rc);
-        offsets_job_free(job);
+        run_callback(job, job->rc);
+        state_log_job_free(job);
     }
 }
 
-/** Requests a flush of all records below `offset`; offsets_run() is called when it has ended. */
+/** Requests a flush of all records below `offset`; state_log_run() is called when it has ended. */
 static void
-request_flush(struct offsets_partition *partition, int64_t offset)
+request_flush(struct state_log_partition *partition, int64_t offset)
 {
     /* Wait first, because the flush may end inside log_cache_request_flush(). */
     wait_list_add(
-        &partition->handle->flush_waiters, &partition->flush_waiter, &partition->offsets->task);
+        &partition->handle->flush_waiters, &partition->flush_waiter, &partition->state_log->task);
     log_cache_request_flush(partition->handle, offset);
 }
 
 static void
-append_all(struct offsets_partition *partition)
+append_all(struct state_log_partition *partition)
 {
     MUST(partition->ready && partition->log);
     bool appended = false;
     while (partition->jobs) {
-        const struct offsets_job *end;
+        const struct state_log_job *end;
         int rc = append_batch(partition, &end);
         if (rc == LOG_APPEND_BUSY) {
             retry_in(partition, LOG_RETRY_MS);
@@ -518,25 +552,25 @@ append_all(struct offsets_partition *partition)
 /* ---- pending batches ------------------------------------------------------------------------- */
 
 static void
-complete_batch(struct offsets_partition *partition, struct pending_batch *pending)
+complete_batch(struct state_log_partition *partition, struct pending_batch *pending)
 {
-    struct offsets_job *job;
+    struct state_log_job *job;
     while ((job = jobs_pop(&pending->jobs))) {
-        struct offsets_raw_record raw;
+        struct state_log_record raw;
         int rc = 0;
-        for (size_t at = 0; rc == 0 && offsets_next_record(job, &at, &raw);)
-            rc = offsets_apply(partition->offsets, &raw, fair_share_user(&job->space));
+        for (size_t at = 0; rc == 0 && state_log_job_next_record(job, &at, &raw);)
+            rc = apply_record(partition->state_log, &raw, fair_share_user(&job->space));
         if (rc < 0)
-            partition->ready = false; /* the cache is now behind the log: replay it */
-        notify_waiter(job, rc);
-        offsets_job_free(job);
+            state_log_partition_unload(partition); /* the cache is now behind the log: replay it */
+        run_callback(job, rc);
+        state_log_job_free(job);
     }
     if (partition->ready)
         partition->applied = pending->end_offset;
 }
 
 static struct pending_batch *
-pending_pop(struct offsets_partition *partition)
+pending_pop(struct state_log_partition *partition)
 {
     MUST(partition->pending);
     struct pending_batch *pending = partition->pending;
@@ -545,7 +579,7 @@ pending_pop(struct offsets_partition *partition)
 }
 
 void
-offsets_partition_fail_jobs(struct offsets_partition *partition, int rc)
+state_log_partition_fail_jobs(struct state_log_partition *partition, int rc)
 {
     while (partition->pending) {
         struct pending_batch *pending = pending_pop(partition);
@@ -557,26 +591,26 @@ offsets_partition_fail_jobs(struct offsets_partition *partition, int rc)
 
 /** Takes the partition offline after a permanent flush failure, and fails all its jobs. */
 static void
-go_offline(struct offsets_partition *partition)
+go_offline(struct state_log_partition *partition)
 {
     partition->failed = true;
-    partition->ready = false;
+    state_log_partition_unload(partition);
     partition->retry_ms = -1;
     err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE,
         OFFSETS_TOPIC "-%" PRId32 " could not be flushed and is offline: see the busd log",
         partition->index);
-    offsets_partition_fail_jobs(partition, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+    state_log_partition_fail_jobs(partition, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
 }
 
-/** After any other result than 0, the batch stays pending until its waiters time out. */
+/** After any other result than 0, the batch stays pending while its callbacks time out. */
 static void
-complete_committed_batches(struct offsets_partition *partition)
+complete_committed_batches(struct state_log_partition *partition)
 {
     if (!partition->pending)
         return;
     /* Wait first, because a flush may end inside replica_check_commit(). */
     wait_list_add(
-        &partition->handle->commit_waiters, &partition->flush_waiter, &partition->offsets->task);
+        &partition->handle->commit_waiters, &partition->flush_waiter, &partition->state_log->task);
     while (partition->ready && partition->pending &&
            replica_check_commit(
                partition->handle, partition->epoch, partition->pending->end_offset) == 0) {
@@ -588,7 +622,7 @@ complete_committed_batches(struct offsets_partition *partition)
 }
 
 static void
-complete_flushed_batches(struct offsets_partition *partition)
+complete_flushed_batches(struct state_log_partition *partition)
 {
     struct log_bounds bounds;
     if (!partition->pending || log_bounds(partition->log, &bounds) < 0)
@@ -609,11 +643,11 @@ complete_flushed_batches(struct offsets_partition *partition)
 
 /* ---- running a partition --------------------------------------------------------------------- */
 
-/** Fails queued jobs that are past their deadline, and notifies waiters of overdue flushes. */
+/** Fails queued jobs that are past their deadline, and runs the callbacks of overdue flushes. */
 static void
-time_out_jobs(struct offsets_partition *partition)
+time_out_jobs(struct state_log_partition *partition)
 {
-    struct offsets_job *remaining = NULL, *job;
+    struct state_log_job *remaining = NULL, *job;
     int64_t now = now_ms(partition);
     for (bool late = false; (job = jobs_pop(&partition->jobs));) {
         late = now >= job->deadline_ms || (late && job->continues);
@@ -623,32 +657,33 @@ time_out_jobs(struct offsets_partition *partition)
         }
         err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE,
             OFFSETS_TOPIC "-%" PRId32 ": the append timed out", partition->index);
-        notify_waiter(job, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
-        offsets_job_free(job);
+        run_callback(job, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+        state_log_job_free(job);
     }
-    /* A waiter's callback may have queued more jobs; keep those after the remaining ones. */
+    /* A callback may have queued more jobs; keep those after the remaining ones. */
     DL_CONCAT(remaining, partition->jobs);
     partition->jobs = remaining;
     for (struct pending_batch *pending = partition->pending; pending; pending = pending->next)
         for (job = pending->jobs; job; job = job->next)
-            if (job->waiter.done && now >= job->deadline_ms) {
+            if (job->callback.done && now >= job->deadline_ms) {
                 err_set(BUS_ERR_REQUEST_TIMED_OUT,
                     OFFSETS_TOPIC "-%" PRId32 ": the flush or the replication timed out",
                     partition->index);
-                notify_waiter(job, -BUS_ERR_REQUEST_TIMED_OUT);
+                run_callback(job, -BUS_ERR_REQUEST_TIMED_OUT);
             }
 }
 
 static void
-run_unreplicated(struct offsets_partition *partition)
+run_unreplicated(struct state_log_partition *partition)
 {
+    struct state_log *log = partition->state_log;
     const struct topic_image *topic = image_find_topic(image_of(partition), OFFSETS_TOPIC);
     bool due = partition->retry_ms >= 0 && now_ms(partition) >= partition->retry_ms;
     if (!partition->ready && !partition->pending && (partition->retry_ms < 0 || due) &&
         load_partition(partition, topic) == 0) {
-        offsets_purge_dead_topics(partition->offsets);
-        if (!offsets_is_single_broker(partition->offsets))
-            offsets_groups_moved(partition->offsets);
+        log->cache->on_ready(log->cache_context);
+        if (!state_log_is_single_broker(log))
+            log->cache->on_names_moved(log->cache_context);
     }
     if (partition->ready) {
         if (due)
@@ -661,15 +696,15 @@ run_unreplicated(struct offsets_partition *partition)
 }
 
 void
-offsets_partition_run(struct offsets_partition *partition)
+state_log_partition_run(struct state_log_partition *partition)
 {
-    const struct partition_info *info = offsets_partition_info(partition);
+    const struct partition_info *info = state_log_partition_info(partition);
     if (!info || partition->failed)
         return;
     if (!image_has_local_replica(image_of(partition), info)) {
-        offsets_follow_assignment(partition);
+        state_log_follow_assignment(partition);
     } else if (info->replica_count > 1) {
-        offsets_follow_role(partition);
+        state_log_follow_role(partition);
         if (partition->ready && partition->jobs)
             append_all(partition);
         complete_committed_batches(partition);
@@ -682,7 +717,7 @@ offsets_partition_run(struct offsets_partition *partition)
 }
 
 int64_t
-offsets_partition_deadline_ms(const struct offsets_partition *partition)
+state_log_partition_deadline_ms(const struct state_log_partition *partition)
 {
     int64_t deadline = partition->retry_ms;
     if (partition->jobs && (deadline < 0 || partition->jobs->deadline_ms < deadline))
@@ -693,20 +728,37 @@ offsets_partition_deadline_ms(const struct offsets_partition *partition)
 }
 
 void
-offsets_partition_append_tombstones(struct offsets_partition *partition)
+state_log_append_now(struct state_log *log)
 {
-    struct log_bounds bounds;
-    if (!partition->ready)
-        return;
-    partition->retry_ms = -1;
-    append_all(partition);
-    if (waits_for_flush(partition) && log_bounds(partition->log, &bounds) == 0)
-        partition->tombstones_end = bounds.end_offset;
+    for (int32_t i = 0; i < log->partition_count; i++) {
+        struct state_log_partition *partition = &log->partitions[i];
+        struct log_bounds bounds;
+        if (!partition->ready || !partition->jobs)
+            continue;
+        partition->retry_ms = -1;
+        append_all(partition);
+        if (waits_for_flush(partition) && log_bounds(partition->log, &bounds) == 0)
+            partition->urgent_end = bounds.end_offset;
+    }
+}
+
+bool
+state_log_is_flushing(const struct state_log *log)
+{
+    for (int32_t i = 0; i < log->partition_count; i++) {
+        const struct state_log_partition *partition = &log->partitions[i];
+        struct log_bounds bounds;
+        if (partition->log && partition->epoch < 0 && log_bounds(partition->log, &bounds) == 0 &&
+            bounds.state == SHM_STATE_OPEN &&
+            bounds.durable_offset < min_i64(partition->urgent_end, bounds.end_offset))
+            return true;
+    }
+    return false;
 }
 
 /** Appends the queued jobs and waits for the flush. Returns 0 or a negative error. */
 static int
-flush_jobs(struct offsets_partition *partition)
+flush_jobs(struct state_log_partition *partition)
 {
     struct log_bounds bounds;
     if (!partition->ready)
@@ -726,26 +778,29 @@ flush_jobs(struct offsets_partition *partition)
 }
 
 void
-offsets_partition_drain(struct offsets_partition *partition)
+state_log_partition_drain(struct state_log_partition *partition)
 {
-    const struct partition_info *info = offsets_partition_info(partition);
+    const struct partition_info *info = state_log_partition_info(partition);
     if (info && info->replica_count == 1 && flush_jobs(partition) == 0)
         complete_flushed_batches(partition);
     notify_finished(partition);
 }
 
 void
-offsets_partitions_close(struct offsets *o, int rc)
+state_log_partitions_close(struct state_log *log, int rc)
 {
-    struct offsets_partition *partitions = o->partitions;
-    int32_t count = o->partition_count;
-    o->partitions = NULL;
-    o->partition_count = 0;
+    struct state_log_partition *partitions = log->partitions;
+    int32_t count = log->partition_count;
+    for (int32_t i = 0; i < count; i++)
+        state_log_partition_unload(&partitions[i]);
+    log->partitions = NULL;
+    log->partition_count = 0;
     for (int32_t i = 0; i < count; i++) {
-        struct offsets_partition *partition = &partitions[i];
-        offsets_partition_fail_jobs(partition, rc);
+        struct state_log_partition *partition = &partitions[i];
+        state_log_partition_fail_jobs(partition, rc);
         fail_jobs(&partition->finished, rc);
-        offsets_partition_close_log(partition);
+        state_log_partition_close_log(partition);
+        state_log_entries_free(partition);
     }
     free(partitions);
 }

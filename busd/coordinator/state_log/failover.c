@@ -2,17 +2,16 @@
  * The coordinator's role in a replicated partition of __consumer_offsets.
  *
  * Every replica applies committed records only, so a clean election never takes anything back from
- * the cache. A leader serves its groups once its whole log is committed and applied. It gives them
+ * the cache. A leader serves its names once its whole log is committed and applied. It gives them
  * up when its epoch or its lease ends, since another broker may then serve them.
  */
-#include "coordinator/offsets/failover.h"
+#include "coordinator/state_log/failover.h"
 
 #include "base/err.h"
 #include "base/trace.h"
-#include "coordinator/offsets/expiration.h"
-#include "coordinator/offsets/log_writer.h"
-#include "coordinator/offsets/offsets_internal.h"
-#include "coordinator/offsets/snapshot.h"
+#include "coordinator/state_log/log_writer.h"
+#include "coordinator/state_log/object_internal.h"
+#include "coordinator/state_log/state_log_internal.h"
 #include "partition/log_cache.h"
 #include "replication/replica.h"
 #include "runtime/clock_source.h"
@@ -26,7 +25,7 @@ enum {
 };
 
 static int
-not_coordinator(const struct offsets_partition *partition)
+not_coordinator(const struct state_log_partition *partition)
 {
     return err_set(BUS_ERR_NOT_COORDINATOR,
         "this broker does not lead " OFFSETS_TOPIC "-%" PRId32 ": find the coordinator again",
@@ -34,10 +33,10 @@ not_coordinator(const struct offsets_partition *partition)
 }
 
 int
-offsets_check_leader(const struct offsets_partition *partition)
+state_log_check_leader(const struct state_log_partition *partition)
 {
-    const struct metadata_image *image = &partition->offsets->options.controller->image;
-    const struct partition_info *info = offsets_partition_info(partition);
+    const struct metadata_image *image = &partition->state_log->options.controller->image;
+    const struct partition_info *info = state_log_partition_info(partition);
     if (!info || info->leader != image->local_node)
         return not_coordinator(partition);
     if (info->replica_count == 1)
@@ -51,20 +50,21 @@ offsets_check_leader(const struct offsets_partition *partition)
 
 /** Batches that were appended may still be committed. They are then replayed like any other. */
 static void
-resign(struct offsets_partition *partition)
+resign(struct state_log_partition *partition)
 {
-    partition->ready = false;
-    offsets_groups_moved(partition->offsets);
-    offsets_partition_fail_jobs(partition, not_coordinator(partition));
+    struct state_log *log = partition->state_log;
+    state_log_partition_unload(partition);
+    log->cache->on_names_moved(log->cache_context);
+    state_log_partition_fail_jobs(partition, not_coordinator(partition));
 }
 
 /** Returns true once the replication layer has opened the log. */
 static bool
-find_log(struct offsets_partition *partition)
+find_log(struct state_log_partition *partition)
 {
-    struct offsets *o = partition->offsets;
+    struct state_log *log = partition->state_log;
     if (!partition->handle) {
-        partition->handle = log_cache_find(o->options.cache, o->topic_id.b, partition->index);
+        partition->handle = log_cache_find(log->options.cache, log->topic_id.b, partition->index);
         if (!partition->handle)
             return false;
         log_cache_pin(partition->handle);
@@ -74,9 +74,9 @@ find_log(struct offsets_partition *partition)
 }
 
 static int
-replay_committed(struct offsets_partition *partition, int64_t end_offset)
+replay_committed(struct state_log_partition *partition, int64_t end_offset)
 {
-    int rc = partition->load_error = offsets_partition_replay(partition, end_offset);
+    int rc = partition->load_error = state_log_partition_replay(partition, end_offset);
     if (rc < 0)
         trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 " cannot be read: %s", partition->index,
             err_text());
@@ -85,31 +85,32 @@ replay_committed(struct offsets_partition *partition, int64_t end_offset)
 
 /** Makes the partition ready if its log is committed to the end. Returns when to run again. */
 static int64_t
-take_over(struct offsets_partition *partition, int32_t epoch)
+take_over(struct state_log_partition *partition, int32_t epoch)
 {
-    struct offsets *o = partition->offsets;
+    struct state_log *log = partition->state_log;
     struct log_bounds bounds;
-    wait_list_add(&partition->handle->commit_waiters, &partition->flush_waiter, &o->task);
-    if (offsets_check_leader(partition) < 0 || log_bounds(partition->log, &bounds) < 0)
+    wait_list_add(&partition->handle->commit_waiters, &partition->flush_waiter, &log->task);
+    if (state_log_check_leader(partition) < 0 || log_bounds(partition->log, &bounds) < 0)
         return TAKEOVER_INTERVAL_MS;
     if (replica_committed_offset(partition->handle) < bounds.end_offset &&
         replica_check_commit(partition->handle, epoch, bounds.end_offset) != 0)
         return TAKEOVER_INTERVAL_MS;
     int rc = replay_committed(partition, bounds.end_offset);
+    if (rc == 0 && (rc = partition->load_error = state_log_partition_load(partition, epoch)) < 0)
+        trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 " cannot be loaded: %s", partition->index,
+            err_text());
     if (rc == 0) {
-        partition->ready = true;
-        partition->epoch = epoch;
-        offsets_purge_dead_topics(o);
-        offsets_groups_moved(o);
+        log->cache->on_ready(log->cache_context);
+        log->cache->on_names_moved(log->cache_context);
     }
-    return rc == OFFSETS_AWAITS_REPAIR ? TAKEOVER_INTERVAL_MS : FOLLOW_INTERVAL_MS;
+    return rc == STATE_LOG_AWAITS_REPAIR ? TAKEOVER_INTERVAL_MS : FOLLOW_INTERVAL_MS;
 }
 
 void
-offsets_follow_assignment(struct offsets_partition *partition)
+state_log_follow_assignment(struct state_log_partition *partition)
 {
-    const struct metadata_image *image = &partition->offsets->options.controller->image;
-    const struct partition_info *info = offsets_partition_info(partition);
+    const struct metadata_image *image = &partition->state_log->options.controller->image;
+    const struct partition_info *info = state_log_partition_info(partition);
     bool is_here = !info || image_has_local_replica(image, info);
     if (partition->ready &&
         (!is_here || (info && info->replica_count == 1 && partition->epoch >= 0))) {
@@ -119,20 +120,20 @@ offsets_follow_assignment(struct offsets_partition *partition)
     if (is_here)
         return;
     if (partition->applied >= 0)
-        offsets_discard_partition(partition->offsets, partition->index);
-    offsets_partition_close_log(partition);
+        state_log_partition_discard(partition);
+    state_log_partition_close_log(partition);
     partition->applied = partition->round_applied = partition->retry_ms = -1;
     partition->failed = false;
 }
 
 void
-offsets_follow_role(struct offsets_partition *partition)
+state_log_follow_role(struct state_log_partition *partition)
 {
-    const struct offsets_options *options = &partition->offsets->options;
+    const struct state_log_options *options = &partition->state_log->options;
     const struct metadata_image *image = &options->controller->image;
-    const struct partition_info *info = offsets_partition_info(partition);
+    const struct partition_info *info = state_log_partition_info(partition);
     int64_t now_ms = clock_source_mono_ms(options->clock);
-    if (partition->ready ? offsets_check_leader(partition) < 0
+    if (partition->ready ? state_log_check_leader(partition) < 0
                          : partition->pending || partition->jobs)
         resign(partition);
     bool has_log = find_log(partition);

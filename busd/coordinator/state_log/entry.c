@@ -1,0 +1,196 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The cache of entries. In the snapshot, an entry is `key length:u32 key value`.
+ */
+#include "coordinator/state_log/entry.h"
+
+#include "base/bytes.h"
+#include "base/check.h"
+#include "base/err.h"
+#include "base/trace.h"
+#include "metastore/metastore.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    KEY_HEAD_BYTES = 2 + 2, /* the type and the length of the name */
+    PACKED_HEAD_BYTES = 4,
+};
+
+void
+state_log_key_encode(const struct state_log_key *key, struct buf *out)
+{
+    uint8_t head[KEY_HEAD_BYTES];
+    size_t name_bytes = strlen(key->name);
+    MUST(key->type >= STATE_LOG_TYPE_FIRST && name_bytes <= INT16_MAX);
+    bytes_put_i16(head, key->type);
+    bytes_put_i16(head + 2, (int16_t)name_bytes);
+    buf_put(out, head, sizeof head);
+    buf_put(out, key->name, name_bytes);
+    if (key->suffix.len > 0)
+        buf_put(out, key->suffix.data, (size_t)key->suffix.len);
+}
+
+/** Allocates an entry without a value. Returns 0, NO_MEMORY or CORRUPT_MESSAGE. */
+static int
+new_entry(struct bytes key, struct state_log_entry **out)
+{
+    int32_t name_bytes = key.len >= KEY_HEAD_BYTES ? bytes_get_i16(key.data + 2) : -1;
+    if (name_bytes < 0 || name_bytes > key.len - KEY_HEAD_BYTES ||
+        memchr(key.data + KEY_HEAD_BYTES, '\0', (size_t)name_bytes))
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "an entry of " OFFSETS_TOPIC " has an invalid key");
+    struct state_log_entry *entry =
+        calloc(1, sizeof *entry + (size_t)key.len + (size_t)name_bytes + 1);
+    if (!entry)
+        return err_no_memory();
+    char *name = (char *)entry->bytes + key.len;
+    int32_t suffix_at = KEY_HEAD_BYTES + name_bytes;
+    memcpy(entry->bytes, key.data, (size_t)key.len);
+    memcpy(name, key.data + KEY_HEAD_BYTES, (size_t)name_bytes);
+    entry->node.kind = SNAPSHOT_ENTRY;
+    entry->encoded_key = (struct bytes){entry->bytes, key.len};
+    entry->key = (struct state_log_key){
+        bytes_get_i16(key.data), name, {entry->bytes + suffix_at, key.len - suffix_at}};
+    *out = entry;
+    return 0;
+}
+
+static struct state_log_partition *
+partition_of(const struct state_log *log, const struct state_log_entry *entry)
+{
+    return &log->partitions[state_log_partition_for(log, entry->key.name)];
+}
+
+struct state_log_entry *
+state_log_entry_find(const struct state_log_partition *partition, struct bytes key)
+{
+    struct state_log_entry *entry;
+    HASH_FIND(hh, partition->entries, key.data, (size_t)key.len, entry);
+    return entry;
+}
+
+static void
+free_entry(struct state_log_partition *partition, struct state_log_entry *entry)
+{
+    HASH_DEL(partition->entries, entry);
+    fair_share_release(&partition->state_log->space, &entry->space);
+    free((void *)entry->value.data);
+    free(entry);
+}
+
+static void
+drop_entry(struct state_log_partition *partition, struct state_log_entry *entry)
+{
+    snapshot_mark_deleted(partition->state_log, &entry->node);
+    free_entry(partition, entry);
+}
+
+static int
+set_value(
+    struct state_log *log, struct state_log_entry *entry, struct bytes value, const char *user)
+{
+    uint8_t *copy = malloc((size_t)value.len + 1);
+    if (!copy)
+        return err_no_memory();
+    if (value.len > 0)
+        memcpy(copy, value.data, (size_t)value.len);
+    free((void *)entry->value.data);
+    entry->value = (struct bytes){copy, value.len};
+    size_t bytes = snapshot_stored_bytes((size_t)entry->encoded_key.len + (size_t)value.len);
+    fair_share_charge(
+        &log->space, &entry->space, user ? user : fair_share_user(&entry->space), (int64_t)bytes);
+    snapshot_mark_dirty(log, &entry->node);
+    return 0;
+}
+
+/** Adds the result of new_entry() to the cache, or frees it and returns NO_MEMORY. */
+static int
+add_entry(
+    struct state_log *log, struct state_log_entry *entry, struct bytes value, const char *user)
+{
+    struct state_log_partition *partition = partition_of(log, entry);
+    HASH_ADD_KEYPTR(hh, partition->entries, entry->bytes, (size_t)entry->encoded_key.len, entry);
+    if (!hash_added(&entry->hh)) {
+        free(entry);
+        return err_no_memory();
+    }
+    if (entry->number >= log->next_entry_number)
+        log->next_entry_number = entry->number + 1;
+    int rc = set_value(log, entry, value, user);
+    if (rc < 0)
+        free_entry(partition, entry);
+    return rc;
+}
+
+int
+state_log_entry_apply(
+    struct state_log *log, const struct state_log_record *record, const char *user)
+{
+    struct state_log_entry *added = NULL;
+    int rc = new_entry(record->key, &added);
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE)
+        trace(TRACE_WARNING, "%s: skipping the record", err_text());
+    if (!added)
+        return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
+    struct state_log_partition *partition = partition_of(log, added);
+    struct state_log_entry *entry = state_log_entry_find(partition, record->key);
+    if (!entry && record->value.len >= 0) {
+        added->number = log->next_entry_number;
+        return add_entry(log, added, record->value, user);
+    }
+    free(added);
+    if (record->value.len >= 0)
+        return set_value(log, entry, record->value, user);
+    if (entry)
+        drop_entry(partition, entry);
+    return 0;
+}
+
+void
+state_log_entry_pack(const struct state_log_entry *entry, struct buf *out)
+{
+    uint8_t head[PACKED_HEAD_BYTES];
+    bytes_put_i32(head, entry->encoded_key.len);
+    buf_put(out, head, sizeof head);
+    buf_put(out, entry->encoded_key.data, (size_t)entry->encoded_key.len);
+    buf_put(out, entry->value.data, (size_t)entry->value.len);
+}
+
+int
+state_log_entry_unpack(struct state_log *log, const struct metastore_entry *stored)
+{
+    if (stored->value_bytes < PACKED_HEAD_BYTES)
+        return snapshot_fail_malformed(stored);
+    const uint8_t *packed = stored->value;
+    int32_t remaining = (int32_t)(stored->value_bytes - PACKED_HEAD_BYTES);
+    struct bytes key = {packed + PACKED_HEAD_BYTES, bytes_get_i32(packed)};
+    if (key.len > remaining)
+        return snapshot_fail_malformed(stored);
+    struct state_log_entry *entry = NULL;
+    int rc = new_entry(key, &entry);
+    if (!entry)
+        return rc;
+    if (state_log_entry_find(partition_of(log, entry), key)) {
+        free(entry);
+        return snapshot_fail_malformed(stored);
+    }
+    entry->number = bytes_get_u32((const uint8_t *)stored->key + 1);
+    rc = add_entry(log, entry, (struct bytes){key.data + key.len, remaining - key.len}, NULL);
+    if (rc == 0)
+        snapshot_mark_loaded(log, &entry->node);
+    return rc;
+}
+
+void
+state_log_entries_discard(struct state_log_partition *partition)
+{
+    while (partition->entries)
+        drop_entry(partition, partition->entries);
+}
+
+void
+state_log_entries_free(struct state_log_partition *partition)
+{
+    while (partition->entries)
+        free_entry(partition, partition->entries);
+}

@@ -1,0 +1,25 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Loads and saves the snapshot in LMDB. The functions for its nodes are in cache.h.
+ * Private to coordinator/state_log.
+ */
+#ifndef COORDINATOR_STATE_LOG_SNAPSHOT_H
+#define COORDINATOR_STATE_LOG_SNAPSHOT_H
+
+struct state_log;
+
+/**
+ * Loads the snapshot. A corrupt one is discarded, so that the whole topic is replayed. Returns 0,
+ * NO_MEMORY or an LMDB error.
+ */
+int snapshot_load(struct state_log *log);
+
+/** Processes the result of a finished save, and starts the next one if it is due. */
+void snapshot_run(struct state_log *log);
+
+/** Saves all changes synchronously. Blocks on disk I/O. */
+void snapshot_flush(struct state_log *log);
+
+/** Frees all nodes without changing LMDB. */
+void snapshot_clear_nodes(struct state_log *log);
+
+#endif
