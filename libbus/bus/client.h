@@ -17,6 +17,7 @@ extern "C" {
 #define BUS_OFFSET_BEGINNING INT64_C(-2)     /* the oldest retained record */
 #define BUS_OFFSET_END INT64_C(-1)           /* just past the newest record */
 #define BUS_OFFSET_MAX_TIMESTAMP INT64_C(-3) /* the first record with the largest timestamp */
+#define BUS_OFFSET_LAST INT64_C(-4)          /* the newest record, or the end if there is none */
 
 /** Returns the library version as a static string, such as "0.1.0". Thread: any. Blocks: no. */
 const char *bus_version(void);

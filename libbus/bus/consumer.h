@@ -95,9 +95,9 @@ void bus_hold_release(struct bus_hold **hold);
 
 /** A partition and a position in it. */
 struct bus_assignment {
-    const char *topic; /* borrowed for the call */
+    const char *topic; /* or, for bus_assign(), a pattern; borrowed for the call */
     int32_t partition; /* or, for bus_assign(), BUS_PARTITION_ALL */
-    int64_t offset;    /* or BUS_OFFSET_BEGINNING, BUS_OFFSET_END */
+    int64_t offset;    /* or BUS_OFFSET_BEGINNING, BUS_OFFSET_END, BUS_OFFSET_LAST */
     uint64_t reserved[2];
 };
 
@@ -122,6 +122,12 @@ void bus_consumer_close(struct bus_consumer **consumer);
  * an entry of their own. Partitions that are added to the topic later are assigned by bus_poll()
  * within about a second, and are read from their beginning.
  *
+ * A name that starts with ^ is a pattern: a POSIX extended regular expression, which must match the
+ * start of a topic's name. It stands for the topics that the client may read, except internal ones
+ * and the partitions that another entry names. Topics that are created later are assigned like new
+ * partitions. Neither a pattern that matches nothing nor the deletion of a match is an error. With
+ * `allow.missing.topics`, each name behaves like a pattern that matches only that name.
+ *
  * Fails with UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED, LIMIT_REACHED (file
  * descriptors), LAYOUT_VERSION (busd and the library are incompatible) or DAEMON_UNAVAILABLE, and
  * then leaves the assignment unchanged. With auto.offset.reset=none, an offset outside the log
@@ -142,6 +148,9 @@ int bus_assign(
  * available, even if `records` has space for more. If no records are available,
  * waits up to `timeout_ms`, first spinning (adaptively, up to `spin.us`) and then sleeping. Returns
  * the number of records, or 0 on timeout.
+ *
+ * With consume.mode=latest, a call skips to the last offset of a partition and returns only that
+ * record. For a fetched partition, that is the last offset of the leader's last response.
  *
  * A failure in one partition does not affect the others:
  * - A position that is out of range is reset according to `auto.offset.reset`; see
@@ -165,10 +174,11 @@ int bus_poll(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms);
 
 /**
- * Sets the position of an assigned partition to `offset`, BUS_OFFSET_BEGINNING or BUS_OFFSET_END.
- * The next poll locates the offset through busd's index or, if busd is unreachable, in the mapped
- * segments. Thread: owner. Blocks: no, except that BUS_OFFSET_END blocks like bus_end_offset(),
- * and BUS_OFFSET_BEGINNING of a fetched partition up to `request.timeout.ms`.
+ * Sets the position of an assigned partition to `offset`, BUS_OFFSET_BEGINNING, BUS_OFFSET_END or
+ * BUS_OFFSET_LAST. The next poll locates the offset through busd's index or, if busd is
+ * unreachable, in the mapped segments. Thread: owner. Blocks: not for an offset; like
+ * bus_end_offset() for the end and the last record; and up to `request.timeout.ms` for the
+ * beginning or the last record of a fetched partition.
  */
 int bus_seek(struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t offset);
 
@@ -261,7 +271,8 @@ struct bus_consumer_counters {
     uint64_t lost_partitions; /* see BUS_LOST */
     uint64_t commits;         /* successful commits, including automatic ones */
     uint64_t failed_commits;
-    uint64_t reserved[13];
+    uint64_t superseded_records; /* offsets that consume.mode=latest skipped */
+    uint64_t reserved[12];
 };
 
 /** Gets the consumer's counters. Thread: any. Blocks: no. */

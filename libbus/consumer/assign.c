@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * bus_assign(), and the partitions that are later added to a topic that was assigned as a whole.
+ *
+ * A selector is a pattern or, with allow.missing.topics, a name. It stands for whatever topics
+ * match it at the moment, so its readers come and go with their topics.
  */
 #include "consumer/assign.h"
 
@@ -16,15 +19,25 @@
 #include "reader/context.h"
 #include "reader/partition_reader.h"
 #include "reader/reader_source.h"
+#include "text/topic_pattern.h"
 
 #include <stdlib.h>
 #include <string.h>
 
-/** A topic that was assigned with BUS_PARTITION_ALL. */
+/** A topic that was assigned with BUS_PARTITION_ALL, or a selector. */
 struct whole_topic {
     struct whole_topic *next;
-    struct uuid id;
-    int32_t partitions; /* those below this number have a reader */
+    enum { WHOLE_TOPIC, SELECTOR_NAME, SELECTOR_PATTERN } kind;
+    union {
+        struct { /* WHOLE_TOPIC */
+            struct uuid id;
+            int32_t partitions; /* those below this number have a reader */
+        };
+        struct {               /* a selector */
+            int32_t partition; /* of each match, or BUS_PARTITION_ALL */
+            regex_t pattern;   /* if SELECTOR_PATTERN */
+        };
+    };
     char name[];
 };
 
@@ -43,6 +56,8 @@ assignment_free(struct partition_reader **readers, size_t count, struct whole_to
     free(readers);
     for (struct whole_topic *next; topics; topics = next) {
         next = topics->next;
+        if (topics->kind == SELECTOR_PATTERN)
+            regfree(&topics->pattern);
         free(topics);
     }
 }
@@ -52,6 +67,51 @@ too_many_partitions(void)
 {
     return err_set(BUS_ERR_LIMIT_REACHED, "a consumer can have at most %d partitions",
         CONSUMER_PARTITIONS_MAX);
+}
+
+/* ---- selectors ------------------------------------------------------------------------------- */
+
+static bool
+is_selector(const struct bus_consumer *consumer, const struct bus_assignment *entry)
+{
+    return consumer->settings.allow_missing_topics || topic_is_pattern(entry->topic);
+}
+
+static bool
+selector_matches(const struct whole_topic *selector, const struct metadata_response_topic *topic)
+{
+    if (!topic->name || selector->kind == SELECTOR_NAME)
+        return topic->name && strcmp(selector->name, topic->name) == 0;
+    return !topic->is_internal && regexec(&selector->pattern, topic->name, 0, NULL, 0) == 0;
+}
+
+/* Opens the reader of a partition that a selector matches, unless it has one. */
+typedef int match_visitor(void *context, const char *topic, int32_t partition);
+
+/*
+ * Visits the partitions that a selector matches. `*all` is the metadata of all topics; it is
+ * requested if it is NULL, and the caller frees it.
+ */
+static int
+visit_matches(struct bus *bus, const struct whole_topic *selector, int64_t deadline_ns,
+    struct conn_response **all, match_visitor *visit, void *context)
+{
+    const struct metadata_request request = {.topics_count = -1};
+    int rc = *all ? 0
+                  : conn_call(bus->conn, API_METADATA, &request, CONN_WAIT | CONN_RETRY,
+                        deadline_ns, all);
+    const struct metadata_response *body = rc == 0 ? (*all)->message : NULL;
+    for (int32_t i = 0; rc == 0 && i < body->topics_count; i++) {
+        const struct metadata_response_topic *topic = &body->topics[i];
+        int32_t count = selector_matches(selector, topic) ? metadata_partition_count(topic) : 0;
+        for (int32_t partition = 0; rc == 0 && partition < count; partition++)
+            if (selector->partition == BUS_PARTITION_ALL || selector->partition == partition)
+                rc = visit(context, topic->name, partition);
+        if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION ||
+            (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED && selector->kind == SELECTOR_PATTERN))
+            rc = 0;
+    }
+    return rc;
 }
 
 /* ---- bus_assign() ---------------------------------------------------------------------------- */
@@ -91,7 +151,8 @@ check_assignments(const struct bus_assignment *assignments, size_t count)
         if (!assignment->topic)
             return err_set(BUS_ERR_INVALID_ARGUMENT, "assignment %zu has no topic", i);
         bool is_whole = assignment->partition == BUS_PARTITION_ALL;
-        if ((assignment->partition < 0 && !is_whole) || assignment->offset < BUS_OFFSET_BEGINNING)
+        if ((assignment->partition < 0 && !is_whole) ||
+            (assignment->offset < BUS_OFFSET_BEGINNING && assignment->offset != BUS_OFFSET_LAST))
             return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid assignment: %s-%d at offset %lld",
                 assignment->topic, assignment->partition, (long long)assignment->offset);
     }
@@ -140,6 +201,18 @@ add_partition(const struct bus_consumer *consumer, struct new_assignment *to,
     return rc;
 }
 
+/* Puts a zeroed entry first in the list of whole topics. Returns NULL if out of memory. */
+static struct whole_topic *
+prepend_whole_topic(struct new_assignment *to, const char *name)
+{
+    struct whole_topic *topic = calloc(1, sizeof *topic + strlen(name) + 1);
+    if (!topic)
+        return NULL;
+    topic->next = to->whole_topics;
+    memcpy(topic->name, name, strlen(name) + 1);
+    return to->whole_topics = topic;
+}
+
 /* Looks a topic up, and puts it first in the list of whole topics. */
 static int
 add_whole_topic(struct bus *bus, struct new_assignment *to, const char *name, int64_t deadline_ns)
@@ -148,15 +221,68 @@ add_whole_topic(struct bus *bus, struct new_assignment *to, const char *name, in
     int rc = metadata_find(bus, name, false, deadline_ns, &found);
     if (rc < 0)
         return rc;
-    struct whole_topic *topic = malloc(sizeof *topic + strlen(name) + 1);
+    struct whole_topic *topic = prepend_whole_topic(to, name);
     if (!topic)
         return err_no_memory();
-    topic->next = to->whole_topics;
     topic->id = found.id;
     topic->partitions = found.partitions;
-    memcpy(topic->name, name, strlen(name) + 1);
-    to->whole_topics = topic;
     return 0;
+}
+
+/** The context of add_match(). */
+struct first_matches {
+    const struct bus_consumer *consumer;
+    struct new_assignment *to;
+    int64_t offset;
+};
+
+static int
+add_match(void *context, const char *topic, int32_t partition)
+{
+    const struct first_matches *matches = context;
+    struct new_assignment *to = matches->to;
+    for (size_t i = 0; i < to->count; i++)
+        if (to->readers[i]->partition == partition && strcmp(to->readers[i]->topic, topic) == 0)
+            return 0;
+    const struct bus_assignment entry = {.topic = topic, .offset = matches->offset};
+    int rc = add_partition(matches->consumer, to, &entry, partition);
+    if (rc == 0)
+        to->readers[to->count - 1]->is_match = true;
+    return rc;
+}
+
+static int
+add_selector(const struct bus_consumer *consumer, struct new_assignment *to,
+    const struct bus_assignment *entry, struct conn_response **all)
+{
+    struct whole_topic *selector = prepend_whole_topic(to, entry->topic);
+    if (!selector)
+        return err_no_memory();
+    bool is_pattern = topic_is_pattern(entry->topic);
+    int rc = is_pattern ? topic_pattern_compile(&selector->pattern, entry->topic) : 0;
+    if (rc < 0)
+        return rc;
+    selector->kind = is_pattern ? SELECTOR_PATTERN : SELECTOR_NAME;
+    selector->partition = entry->partition;
+    struct first_matches matches = {consumer, to, entry->offset};
+    return visit_matches(
+        consumer->bus, selector, consumer_deadline_ns(consumer), all, add_match, &matches);
+}
+
+/* Names come before patterns, and single partitions before all. The first to match one wins. */
+static int
+add_selectors(const struct bus_consumer *consumer, const struct bus_assignment *list, size_t count,
+    struct new_assignment *to)
+{
+    struct conn_response *all = NULL;
+    int rc = 0;
+    for (int rank = 0; rank < 4; rank++)
+        for (size_t i = 0; rc == 0 && i < count; i++)
+            if (is_selector(consumer, &list[i]) &&
+                rank == 2 * topic_is_pattern(list[i].topic) + (list[i].partition < 0))
+                rc = add_selector(consumer, to, &list[i], &all);
+    conn_response_free(&all);
+    return rc;
 }
 
 static int
@@ -171,6 +297,8 @@ open_all(const struct bus_consumer *consumer, const struct bus_assignment *list,
     qsort(sorted, count, sizeof *sorted, compare_assignments);
     int rc = check_duplicates(sorted, count);
     for (size_t i = 0; rc == 0 && i < count; i++) {
+        if (is_selector(consumer, &list[i]))
+            continue;
         if (list[i].partition != BUS_PARTITION_ALL) {
             rc = add_partition(consumer, to, &list[i], list[i].partition);
             continue;
@@ -182,7 +310,7 @@ open_all(const struct bus_consumer *consumer, const struct bus_assignment *list,
                 rc = add_partition(consumer, to, &list[i], partition);
     }
     free(sorted);
-    return rc;
+    return rc < 0 ? rc : add_selectors(consumer, list, count, to);
 }
 
 int
@@ -219,7 +347,8 @@ bus_assign(struct bus_consumer *consumer, const struct bus_assignment *assignmen
 
 /* Starts reading a new partition at its beginning, so that no record is missed. */
 static int
-assign_new_partition(struct bus_consumer *consumer, const char *topic, int32_t partition)
+assign_new_partition(
+    struct bus_consumer *consumer, const char *topic, int32_t partition, bool is_match)
 {
     struct partition_reader *reader;
     if (consumer_find_reader(consumer, topic, partition, &reader) == 0)
@@ -228,6 +357,7 @@ assign_new_partition(struct bus_consumer *consumer, const char *topic, int32_t p
         consumer, topic, partition, BUS_OFFSET_BEGINNING, reader_deadline_ns(), &reader);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", topic, partition);
+    reader->is_match = is_match;
     fd_watcher_lock(&consumer->watcher);
     rc = grow_readers(&consumer->readers, consumer->count);
     if (rc == 0)
@@ -251,11 +381,47 @@ follow_topic(struct bus_consumer *consumer, struct whole_topic *topic)
         (rc == 0 && !uuid_equal(&found.id, &topic->id)))
         return 0;
     while (rc == 0 && topic->partitions < found.partitions) {
-        rc = assign_new_partition(consumer, topic->name, topic->partitions);
+        rc = assign_new_partition(consumer, topic->name, topic->partitions, false);
         if (rc == 0)
             topic->partitions++;
     }
     return rc;
+}
+
+static int
+assign_new_match(void *consumer, const char *topic, int32_t partition)
+{
+    return assign_new_partition(consumer, topic, partition, true);
+}
+
+int
+assignment_drop_match(struct bus_consumer *consumer, const struct partition_reader *deleted)
+{
+    struct partition_reader **old = consumer->readers,
+                            **kept = calloc(consumer->count, sizeof *kept);
+    struct partition_reader **dropped = calloc(consumer->count, sizeof *dropped);
+    size_t kept_count = 0, dropped_count = 0;
+    if (!kept || !dropped) {
+        free(kept);
+        free(dropped);
+        return err_no_memory();
+    }
+    for (size_t i = 0; i < consumer->count; i++) {
+        if (old[i]->is_match && uuid_equal(&old[i]->topic_id, &deleted->topic_id))
+            dropped[dropped_count++] = old[i];
+        else
+            kept[kept_count++] = old[i];
+    }
+    client_log(consumer->bus, BUS_LOG_INFO, "%s: no longer reading this topic: it was deleted",
+        deleted->topic);
+    fd_watcher_lock(&consumer->watcher);
+    consumer_set_readers(consumer, kept, kept_count);
+    /* The last check may have passed over a new topic of the same name. */
+    consumer->whole_topics.version = (struct metadata_version){0};
+    consumer_unlock_changed(consumer);
+    free(old);
+    assignment_free(dropped, dropped_count, NULL);
+    return 0;
 }
 
 bool
@@ -270,10 +436,14 @@ static int
 check_topics(struct bus_consumer *consumer)
 {
     struct metadata_version version = local_broker_get_version(consumer->bus, reader_deadline_ns());
+    struct conn_response *all = NULL;
     int rc = 0;
     for (struct whole_topic *topic = consumer->whole_topics.first; topic && rc == 0;
          topic = topic->next)
-        rc = follow_topic(consumer, topic);
+        rc = topic->kind == WHOLE_TOPIC ? follow_topic(consumer, topic)
+                                        : visit_matches(consumer->bus, topic, reader_deadline_ns(),
+                                              &all, assign_new_match, consumer);
+    conn_response_free(&all);
     fd_watcher_lock(&consumer->watcher);
     if (rc == 0)
         consumer->whole_topics.version = version;

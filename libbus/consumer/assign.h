@@ -10,7 +10,7 @@ struct bus_consumer;
 struct partition_reader;
 struct whole_topic;
 
-/** The topics that were assigned with BUS_PARTITION_ALL. Empty when zeroed. */
+/** The topics that were assigned with BUS_PARTITION_ALL, and the patterns. Empty when zeroed. */
 struct whole_topics {
     struct whole_topic *first;       /* owned */
     struct metadata_version version; /* all their partitions in it are assigned */
@@ -24,10 +24,16 @@ void assignment_free(struct partition_reader **readers, size_t count, struct who
 bool assignment_needs_check(const struct bus_consumer *consumer, int64_t now_ns);
 
 /**
- * Assigns the new partitions of whole topics, and lowers `until_ns` to when it must be called
- * again. Returns 0, or the error of a partition that cannot be opened. Thread: owner. Blocks: for
+ * Assigns the new partitions of whole topics and patterns, and lowers `until_ns` to when it is next
+ * due. Returns 0, or the error of a partition that cannot be opened. Thread: owner. Blocks: for
  * busd, if the metadata has changed.
  */
 int assignment_poll(struct bus_consumer *consumer, int64_t *until_ns);
+
+/**
+ * Frees `deleted`, a reader with `is_match` whose topic was deleted, and the other such readers of
+ * that topic. Returns 0 or NO_MEMORY. Thread: owner. Blocks: no.
+ */
+int assignment_drop_match(struct bus_consumer *consumer, const struct partition_reader *deleted);
 
 #endif

@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "client/bus.h"
 #include "client/list_offsets.h"
 #include "consumer/assign.h"
@@ -47,6 +48,12 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
     new_consumer->context.isolation = new_consumer->settings.isolation_level == SETTING_READ_DURABLE
                                           ? CURSOR_DURABLE
                                           : CURSOR_UNCOMMITTED;
+    bool is_latest = new_consumer->settings.consume_mode == SETTING_CONSUME_LATEST;
+    new_consumer->read = is_latest ? reader_read_latest : reader_read;
+    new_consumer->short_path_records_max =
+        is_latest
+            ? 0
+            : (unsigned)min_i64(new_consumer->settings.max_poll_records, CONSUMER_RECORDS_MAX);
     /* On a single CPU, the producer cannot run while we spin. */
     if (sysconf(_SC_NPROCESSORS_ONLN) < 2)
         new_consumer->settings.spin_us = 0;
@@ -93,7 +100,7 @@ bus_seek(struct bus_consumer *consumer, const char *topic, int32_t partition, in
     int rc = consumer_find_reader(consumer, topic, partition, &reader);
     if (rc == 0 && offset == BUS_OFFSET_END)
         rc = reader_find_end(reader, &consumer->context, &offset);
-    else if (rc == 0 && offset == BUS_OFFSET_BEGINNING)
+    else if (rc == 0 && (offset == BUS_OFFSET_BEGINNING || offset == BUS_OFFSET_LAST))
         rc = reader_resolve(reader, &consumer->context, consumer_deadline_ns(consumer), &offset);
     if (rc < 0)
         return rc;
@@ -253,16 +260,18 @@ poll_group(struct bus_consumer *consumer, int64_t *until_ns)
 }
 
 /*
- * A member reports a deleted topic once; the group then revokes the partition. Returns true if the
- * topic only matched a pattern, in which case its deletion is no error.
+ * A member reports a deleted topic once; the group then revokes the partition. Returns the error to
+ * report, or 0 if the topic only matched a pattern, in which case its deletion is no error.
  */
-static bool
-check_topic_deleted(struct bus_consumer *consumer, int rc)
+static int
+handle_deleted_topic(struct bus_consumer *consumer, int rc)
 {
-    if (!consumer->membership || rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
-        return false;
+    if (!consumer->membership)
+        return consumer->last_failed->is_match
+                   ? assignment_drop_match(consumer, consumer->last_failed)
+                   : rc;
     membership_on_topic_deleted(consumer->membership);
-    return membership_is_pattern_match(consumer->membership, consumer->last_failed->topic);
+    return membership_is_pattern_match(consumer->membership, consumer->last_failed->topic) ? 0 : rc;
 }
 
 /*
@@ -303,7 +312,8 @@ poll_with_group(struct bus_consumer *consumer, struct bus_record *records, int m
             return 0;
         }
         rc = poll_readers(consumer, records, max, wait, until_ns);
-        if (check_topic_deleted(consumer, rc))
+        if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION &&
+            (rc = handle_deleted_topic(consumer, rc)) == 0)
             continue;
         if (rc != 0 || !wait || consumer_is_woken(consumer) || clock_mono_ns() >= deadline_ns)
             return rc;
@@ -359,10 +369,10 @@ bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max_reco
     /* A consumer of one partition tries the short path first, except when periodic work is due.
      * With more partitions, the cache misses cost more than the general path. */
     if (!fork_is_inherited(consumer->fork_depth) && consumer->count == 1 &&
-        (unsigned)max_records - 1 < CONSUMER_RECORDS_MAX &&
-        max_records <= consumer->settings.max_poll_records && has_no_group_work(consumer) &&
-        !consumer->watcher.is_started && !consumer->context.fetcher.is_active &&
-        !consumer->readers[0]->paused && (consumer->polls + 1) % POLLS_PER_RELEASE != 0) {
+        (unsigned)max_records - 1 < consumer->short_path_records_max &&
+        has_no_group_work(consumer) && !consumer->watcher.is_started &&
+        !consumer->context.fetcher.is_active && !consumer->readers[0]->paused &&
+        (consumer->polls + 1) % POLLS_PER_RELEASE != 0) {
         int count =
             reader_read_simple(consumer->readers[0], &consumer->context, records, max_records);
         if (count > 0) {

@@ -36,6 +36,10 @@ struct bus_consumer {
     struct reader_context context;
     struct partition_reader **readers; /* owned, as is each reader; see reader_array.h */
     size_t count;
+    /* What consume.mode and max.poll.records select, so that a poll need not test them. */
+    int (*read)(struct partition_reader *reader, struct reader_context *context,
+        struct bus_record *records, int max);
+    unsigned short_path_records_max;
     struct whole_topics whole_topics;
     struct consumer_wait wait;
     struct fd_watcher watcher;

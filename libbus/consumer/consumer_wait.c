@@ -163,7 +163,7 @@ read_round(struct bus_consumer *consumer, struct bus_record *records, int max)
         struct partition_reader *reader = consumer->wait.awake;
         consumer->wait.awake = reader->next;
         int rc = reader->paused ? reader_refresh(reader, &consumer->context)
-                                : reader_read(reader, &consumer->context, records, max);
+                                : consumer->read(reader, &consumer->context, records, max);
         if (rc > 0) {
             consumer->last_read = reader;
         } else if (rc < 0) {

@@ -17,7 +17,7 @@ enum { READER_BUSD_WAIT_MS = 500 }; /* for a response, inside a poll */
 /** The readers' part of struct bus_consumer_counters. Only the owner's thread writes them. */
 struct reader_counters {
     _Atomic uint64_t bytes, direct_records, broker_records, copied_values;
-    _Atomic uint64_t offset_resets, skipped_records;
+    _Atomic uint64_t offset_resets, skipped_records, superseded_records;
 };
 
 /** Starts zeroed, except for the first three fields. It must outlive the readers. */

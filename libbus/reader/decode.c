@@ -504,6 +504,70 @@ reader_read(struct partition_reader *reader, struct reader_context *context,
     return rc != 0 ? rc : read_one_batch(reader, context, records, max);
 }
 
+/* ---- consume.mode=latest --------------------------------------------------------------------- */
+
+/* Moves a fetching reader to the last of its buffered batches, which must end after the current. */
+static void
+skip_fetched_batches(struct fetch_state *fetch)
+{
+    const uint8_t *bytes;
+    struct batch_header header;
+    size_t last = fetch->at;
+    while (fetch_state_next(fetch, &bytes, &header) && fetch->at < fetch->size)
+        last = fetch->at;
+    fetch->at = last;
+}
+
+/* Moves the position to the last offset that the reader knows of. Reads only batch headers. */
+static void
+skip_superseded(struct partition_reader *reader, struct reader_context *context)
+{
+    struct fetch_state *fetch = &reader->fetch;
+    bool is_fetching = reader->source == SOURCE_LEADER;
+    int64_t from = reader->position, end = fetch->offset;
+    if (needs_seek(reader) ||
+        (is_fetching ? !fetch->batches : reader_page_end(reader, context, &end) < 0))
+        return;
+    /* A reader returns a record between two jumps, or else a fast writer could starve it. */
+    if (is_fetching && reader->known_end > end && from != reader->jumped_to) {
+        reader->jumped_to = reader->known_end - 1;
+        (void)reader_seek(reader, context, reader->jumped_to); /* only a bound can fail */
+    } else if (end > 0 && end - 1 > from) {
+        if (from == reader->jumped_to)
+            reader->jumped_to = end - 1;
+        reader_move(reader, end - 1);
+        if (reader->iter_state == ITER_BETWEEN_BATCHES || reader->batch_next < end) {
+            reader->iter_state = ITER_BETWEEN_BATCHES;
+            if (is_fetching)
+                skip_fetched_batches(fetch);
+            else
+                cursor_skip_to(&reader->cursor, end - 1);
+        }
+    }
+    if (reader->position > from)
+        counter_add(&context->counters.superseded_records, (uint64_t)(reader->position - from));
+}
+
+int
+reader_read_latest(struct partition_reader *reader, struct reader_context *context,
+    struct bus_record *records, int max)
+{
+    (void)max;
+    if (reader->deletion_reported)
+        return 0;
+    skip_superseded(reader, context);
+    while (reader->iter_state == ITER_BETWEEN_BATCHES) {
+        int rc = advance(reader, context);
+        if (rc != 0)
+            reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+        if (rc <= 0)
+            return rc;
+    }
+    /* The batch may have arrived since, or may be from another control page than the end was. */
+    skip_superseded(reader, context);
+    return read_one_batch(reader, context, records, 1);
+}
+
 bool
 reader_ready(const struct partition_reader *reader, int64_t now_ns)
 {

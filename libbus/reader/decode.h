@@ -16,6 +16,10 @@
 int reader_read(struct partition_reader *reader, struct reader_context *context,
     struct bus_record *records, int max);
 
+/** Like reader_read(), but skips to the last offset, and so returns at most one record. */
+int reader_read_latest(struct partition_reader *reader, struct reader_context *context,
+    struct bus_record *records, int max);
+
 /**
  * Reads up to `max` records that batch_read_simple() accepts from the mapped log. Returns the
  * count, or 0 if reader_read() is needed. Makes no system call.

@@ -31,7 +31,7 @@ reader_new(struct bus *bus, const char *topic, int32_t partition)
     reader->topic = name;
     reader->partition = partition;
     reader->committed = reader->sent = reader->truncated_at = reader->known_end = -1;
-    reader->reset_from = -1;
+    reader->reset_from = reader->jumped_to = -1;
     reader->epoch = reader->route.leader = -1;
     attachment_init(&reader->attachment, bus, name, partition, ATTACH_READ);
     positions_add(&bus->positions, &reader->reported, name, partition);

@@ -67,6 +67,7 @@ struct partition_reader {
     int64_t next_attach_ns;    /* while fetching: when to try the local replica again */
     int64_t next_mirror_ns;    /* while fetching: when to request a mirror again */
     int64_t mirror_retry_ms;   /* the last such delay */
+    int64_t jumped_to;         /* the position while a jump of consume.mode=latest is under way */
     int64_t known_end;         /* the end that the leader reported last, or -1 */
     struct fetch_state fetch;
     struct position_entry reported; /* a copy of `position` for the connection's thread */
@@ -78,6 +79,7 @@ struct partition_reader {
     int64_t sent;                         /* offset in the latest commit while in flight, or -1 */
     uint64_t commit_seq;                  /* sequence number of that commit */
     bool is_parked;
+    bool is_match;            /* it is assigned only while its topic exists; see assign.c */
     bool is_kept;             /* during a rebalance: it stays in the assignment */
     int64_t checked_position; /* at the last consumer_check_readers() */
 };

@@ -270,8 +270,8 @@ reader_find_end(struct partition_reader *reader, const struct reader_context *co
     return 0;
 }
 
-int
-reader_resolve(struct partition_reader *reader, const struct reader_context *context,
+static int
+resolve_bound(struct partition_reader *reader, const struct reader_context *context,
     int64_t deadline_ns, int64_t *offset)
 {
     if (*offset != BUS_OFFSET_BEGINNING && *offset != BUS_OFFSET_END)
@@ -283,6 +283,23 @@ reader_resolve(struct partition_reader *reader, const struct reader_context *con
         reader, *offset, context->isolation == CURSOR_DURABLE, deadline_ns, &found);
     if (rc == 0)
         *offset = found.offset;
+    return rc;
+}
+
+int
+reader_resolve(struct partition_reader *reader, const struct reader_context *context,
+    int64_t deadline_ns, int64_t *offset)
+{
+    if (*offset != BUS_OFFSET_LAST)
+        return resolve_bound(reader, context, deadline_ns, offset);
+    int64_t end = BUS_OFFSET_END;
+    int64_t start =
+        reader_maps_whole_log(reader) ? reader_page_start(reader) : BUS_OFFSET_BEGINNING;
+    int rc = resolve_bound(reader, context, deadline_ns, &start);
+    if (rc == 0)
+        rc = resolve_bound(reader, context, deadline_ns, &end);
+    if (rc == 0)
+        *offset = end > start ? end - 1 : end;
     return rc;
 }
 

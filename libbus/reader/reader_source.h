@@ -14,10 +14,10 @@
 #include "reader/partition_reader.h"
 
 /**
- * Attaches or finds the leader, and seeks to `offset`, which may be BUS_OFFSET_BEGINNING or
- * BUS_OFFSET_END. `epoch` is the leader epoch that was committed with the offset, or -1. Fails as
- * attachment_attach() or list_offsets() does or, if `strict`, with OFFSET_OUT_OF_RANGE. Blocks:
- * until `deadline_ns`.
+ * Attaches or finds the leader, and seeks to `offset`, which may be BUS_OFFSET_BEGINNING,
+ * BUS_OFFSET_END or BUS_OFFSET_LAST. `epoch` is the leader epoch that was committed with the
+ * offset, or -1. Fails as attachment_attach() or list_offsets() does or, if `strict`, with
+ * OFFSET_OUT_OF_RANGE. Blocks: until `deadline_ns`.
  */
 int reader_open(struct partition_reader *reader, const struct reader_context *context,
     int64_t offset, int32_t epoch, bool strict, int64_t deadline_ns);
@@ -69,8 +69,9 @@ int reader_find_end(
     struct partition_reader *reader, const struct reader_context *context, int64_t *end);
 
 /**
- * Replaces BUS_OFFSET_BEGINNING or BUS_OFFSET_END with an offset, if reader_seek() could not take
- * it from the control page. Fails as list_offsets() does. Blocks: until `deadline_ns`.
+ * Replaces BUS_OFFSET_BEGINNING, BUS_OFFSET_END or BUS_OFFSET_LAST with an offset, if reader_seek()
+ * could not take it from the control page. Fails as list_offsets() does. Blocks: until
+ * `deadline_ns`.
  */
 int reader_resolve(struct partition_reader *reader, const struct reader_context *context,
     int64_t deadline_ns, int64_t *offset);

@@ -44,6 +44,17 @@ void cursor_fini(struct cursor *cursor);
 void cursor_seek(struct cursor *cursor, int64_t offset);
 
 /**
+ * Moves forward to `offset`, which must not be past the published end. Unlike cursor_seek(), it
+ * keeps the segment: the next read passes over the headers of the batches in between.
+ */
+static inline void
+cursor_skip_to(struct cursor *cursor, int64_t offset)
+{
+    if (offset > cursor->offset)
+        cursor->offset = offset;
+}
+
+/**
  * Gets the batch that contains `cursor->offset`, or the next batch if compaction removed that
  * offset, and advances past it. `*bytes` points into the mapping and is valid until the next call
  * on this cursor. The batch may begin with records before the requested offset, which the caller

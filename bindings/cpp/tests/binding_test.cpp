@@ -468,6 +468,16 @@ TEST_F(Binding, ResetAndLogCallbacks)
     FAILS(WRONG_STATE, records[0].value());
 }
 
+TEST_F(Binding, LatestValue)
+{
+    send_three();
+    Consumer consumer(bus, {{"consume.mode", "latest"}});
+    consumer.assign({{"^Latest", all_partitions, offset_last}});
+    CHECK(first(consumer).offset == 2);
+    send_three();
+    CHECK(first(consumer).offset == 5 && consumer.counters().superseded_records == 2);
+}
+
 TEST_F(Binding, Administration)
 {
     send_three();

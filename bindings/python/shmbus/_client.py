@@ -19,9 +19,10 @@ from . import _native
 
 T = TypeVar("T")
 
-# The offsets and timestamp types have the values of confluent-kafka.
+# Except for OFFSET_LAST, the offsets and timestamp types have the values of confluent-kafka.
 OFFSET_END = -1
 OFFSET_BEGINNING = -2
+OFFSET_LAST = -4
 OFFSET_STORED = -1000
 OFFSET_INVALID = -1001
 PARTITION_ANY = -1
@@ -52,8 +53,9 @@ else:
 class TopicPartition:
     """A partition and an offset in it.
 
-    The offset may also be OFFSET_BEGINNING, OFFSET_END or, in Consumer.assign(), OFFSET_STORED.
-    OFFSET_INVALID means that there is none. Consumer.assign() also takes PARTITION_ALL.
+    The offset may also be OFFSET_BEGINNING, OFFSET_END, OFFSET_LAST (the newest record) or, in
+    Consumer.assign(), OFFSET_STORED. OFFSET_INVALID means that there is none. Consumer.assign()
+    also takes PARTITION_ALL.
     """
 
     topic: str

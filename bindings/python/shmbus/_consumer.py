@@ -39,6 +39,11 @@ RebalanceCallback = Callable[["Consumer", list[TopicPartition]], object]
 YIELD_INTERVAL = 0.001  # how long a consumer with a backlog keeps the event loop to itself
 
 
+def _is_selector(connection: _native.Connection, name: str) -> bool:
+    """Returns whether a name in an assignment stands for whatever topics match it."""
+    return name.startswith("^") or connection.setting("allow.missing.topics") == "true"
+
+
 class Consumer:
     """Reads records, from assigned partitions or as a member of a group.
 
@@ -259,6 +264,9 @@ class Consumer:
         offset, a partition starts at the committed offset of `group.id` if there is one, and
         otherwise according to `auto.offset.reset`.
 
+        A name that starts with ^ is a POSIX extended regular expression, which also stands for
+        topics that are created later. With a `group.id`, it needs an offset.
+
         Within `on_assign`, this seeks to those partitions that have an offset.
         """
         wanted = to_tuples(partitions)
@@ -276,10 +284,18 @@ class Consumer:
     def assignment(self) -> list[TopicPartition]:
         """Returns the partitions that the consumer reads."""
         connection = self._open_connection()
-        found = {each for each in self._assignment if each[1] != PARTITION_ALL}
-        for topic, _ in self._assignment - found:
-            count = len(self._request(_native.fetch_topics, connection, topic)[0][1])
-            found.update((topic, i) for i in range(count) if self._is_assigned(topic, i))
+        found = set()
+        queries: set[str | None] = set()
+        for topic, partition in self._assignment:
+            if _is_selector(connection, topic):
+                queries.add(None)  # all topics
+            elif partition == PARTITION_ALL:
+                queries.add(topic)
+            else:
+                found.add((topic, partition))
+        for query in queries:
+            for topic, partitions in self._request(_native.fetch_topics, connection, query):
+                found |= {(topic, i) for i in range(len(partitions)) if self._is_assigned(topic, i)}
         return [TopicPartition(*each) for each in sorted(found)]
 
     def pause(self, partitions: Iterable[TopicPartition]) -> None:
@@ -295,7 +311,7 @@ class Consumer:
     # ---- offsets --------------------------------------------------------------------------------
 
     def seek(self, partition: TopicPartition) -> None:
-        """Continues an assigned partition at its offset, OFFSET_BEGINNING or OFFSET_END."""
+        """Continues an assigned partition at its offset, which may be a constant like OFFSET_END."""
         self._request(self._native.seek, *to_tuples([partition])[0])
 
     def seek_time(self, partition: TopicPartition, timestamp: int) -> None:
@@ -416,7 +432,12 @@ class Consumer:
         stored = {(topic, partition): offset for topic, partition, offset, *_ in commits}
         named = {each[:2] for each in wanted}
         for topic, partition in list(missing):
-            if partition == PARTITION_ALL:
+            is_selector = _is_selector(connection, topic)
+            if (is_selector and reset == "none") or (group and topic.startswith("^")):
+                raise ValueError(f"cannot look up the offsets of {topic}: assign it with an offset")
+            if partition == PARTITION_ALL and is_selector:
+                missing += [each for each in stored if each[0] == topic and each not in named]
+            elif partition == PARTITION_ALL:
                 count = len(_native.fetch_topics(connection, topic)[0][1])
                 missing += [(topic, i) for i in range(count) if (topic, i) not in named]
         for topic, partition in missing:

@@ -9,6 +9,29 @@ from support import TIMEOUT, BusTest, harness, in_thread, shmbus
 
 
 class ConsumerTest(BusTest):
+    def test_latest_value_by_pattern(self):
+        self.fill(b"a", b"b")
+        consumer = self.consumer({"consume.mode": "latest"})
+        consumer.assign([shmbus.TopicPartition(f"^{self.topic}$", offset=shmbus.OFFSET_LAST)])
+        self.assertEqual(consumer.assignment(), [self.at()])
+        self.assertEqual(consumer.poll(TIMEOUT).value(), b"b")
+        self.fill(b"c", b"d", b"e")
+        self.assertEqual(consumer.poll(TIMEOUT).value(), b"e")
+        self.assertEqual(consumer.counters()["superseded_records"], 2)
+        with self.assertRaisesRegex(ValueError, "with an offset"):
+            self.consumer({"group.id": self.topic}).assign([shmbus.TopicPartition("^t")])
+
+    def test_a_missing_topic_is_awaited(self):
+        self.fill(b"a", b"b")
+        consumer = self.consumer({"allow.missing.topics": True, "group.id": self.topic})
+        consumer.commit(offsets=[self.at(1)])
+        consumer.assign([shmbus.TopicPartition("awaited"), shmbus.TopicPartition(self.topic)])
+        self.assertEqual(consumer.assignment(), [self.at()])
+        self.assertEqual(consumer.poll(TIMEOUT).value(), b"b")
+        self.admin.create_topic("awaited", 1)
+        self.producer().send("awaited", b"new")
+        self.assertEqual(consumer.poll(TIMEOUT).value(), b"new")
+
     def test_seek_and_position(self):
         producer = self.producer()
         for n in range(5):

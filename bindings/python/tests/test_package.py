@@ -66,7 +66,7 @@ class PackageTest(BusTest):
         need("numpy")
         blocks = re.findall(r"```python\n(.*?)```", (PROJECT / "README.md").read_text(), re.S)
         output = self.run_program(sys.executable, "-c", "\n".join(blocks)).stdout
-        self.assertEqual(output, "0 b'python' b'hello'\n7.0\nb'hello'\n")
+        self.assertEqual(output, "0 b'python' b'hello'\n7.0\ngreetings\nb'hello'\n")
 
     def test_example_of_the_latest_values(self):
         self.assertEqual(self.example("latest/latest.py", "a=1", "b=2", "c=3"), "a=1\nb=2\nc=3\n")

@@ -860,7 +860,7 @@ def completion():
         (("consume", "-X", "storage.type", "=", ""), []),
         (("topic", "alter", "-c", "retention.ms", "=", ""), []),
         (("group", "reset", "--to", ""), "beginning earliest end latest offset time shift".split()),
-        (("consume", "-o", "l"), ["latest"]),
+        (("consume", "-o", "l"), ["latest", "last"]),
         (("--socket", str(bus.socket), "topic", "rm", "complete"), ["complete-me"]),
     ):
         assert candidates("busctl", *words) == expected, (words, candidates("busctl", *words))

@@ -3,6 +3,7 @@
 
 CLIENT_TESTS = \
 	tests/system/client/embedding.py \
+	tests/system/client/latest.py \
 	tests/system/client/many_partitions.py \
 	tests/system/client/producer_api.py
 TESTS += $(CLIENT_TESTS)
@@ -11,6 +12,10 @@ EXTRA_DIST += $(CLIENT_TESTS)
 check_PROGRAMS += tests/system/client/host
 tests_system_client_host_LDADD = libbus.la
 tests_system_client_host_SOURCES = tests/system/client/host.c
+
+check_PROGRAMS += tests/system/client/latest
+tests_system_client_latest_LDADD = libbus.la
+tests_system_client_latest_SOURCES = tests/system/client/latest.c
 
 check_PROGRAMS += tests/system/client/many_partitions
 tests_system_client_many_partitions_LDADD = libbus.la

@@ -103,6 +103,7 @@ static const struct {
     AT(bus_consumer_counters, skipped_records, 48), AT(bus_consumer_counters, rebalances, 56),
     AT(bus_consumer_counters, lost_partitions, 64), AT(bus_consumer_counters, commits, 72),
     AT(bus_consumer_counters, failed_commits, 80),
+    AT(bus_consumer_counters, superseded_records, 88),
     SIZE(bus_group_state, 72),
     AT(bus_group_state, group, 0), AT(bus_group_state, state, 8),
     AT(bus_group_state, protocol_type, 16), AT(bus_group_state, protocol, 24),

@@ -209,6 +209,8 @@ start_parse(const char *text, int64_t now_ms, struct start_spec *start)
         *start = (struct start_spec){.kind = START_BEGINNING};
     else if (strcmp(text, "end") == 0 || strcmp(text, "latest") == 0)
         *start = (struct start_spec){.kind = START_END};
+    else if (strcmp(text, "last") == 0)
+        *start = (struct start_spec){.kind = START_TAIL, .value = 1};
     else if (number_parse(text, -INT64_MAX, INT64_MAX, &number) < 0)
         return err_set(BUS_ERR_INVALID_FORMAT,
             "invalid position '%s': expected beginning, end, N, -N, @TIME or @-1h", text);

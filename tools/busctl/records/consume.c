@@ -32,6 +32,7 @@ struct consume {
     struct range_spec spec;
     int64_t count; /* records to print; -1: no limit */
     bool exit_at_end;
+    bool is_latest; /* consume.mode=latest */
     struct consume_topics topics;
     int64_t update_ms; /* when the patterns are expanded again, on the monotonic clock */
     struct bus *bus;
@@ -39,11 +40,12 @@ struct consume {
 };
 
 static const char reset_name[] = "auto.offset.reset";
+static const char missing_name[] = "allow.missing.topics";
 
 static const struct opt_def options[] = {
     {'G', "group", "GROUP", "join this consumer group and commit the offsets of printed records",
         OPT_GROUP},
-    {'o', "offset", "beginning|earliest|end|latest|N|-N|@TIME|FROM:TO",
+    {'o', "offset", "beginning|earliest|end|latest|last|N|-N|@TIME|FROM:TO",
         "where to start: an offset, N records before the end, or a time such as @14:00, @-1h or "
         "@2026-08-01T14:00:00Z; default: beginning. A range such as 10:20 or @-1h:@-30m stops "
         "before TO",
@@ -51,6 +53,10 @@ static const struct opt_def options[] = {
     {'p', "partition", "LIST", "read these partitions, as in 0,2-5; default: all", OPT_NOTHING},
     {'c', "count", "COUNT", "exit after COUNT records", OPT_NOTHING},
     {'e', "exit", NULL, "exit at the current end of the partitions", OPT_NOTHING},
+    {'l', "latest", NULL,
+        "print only the newest record of a partition that has new ones; implies -o last",
+        OPT_NOTHING},
+    {'w', "wait", NULL, "wait for a topic that does not exist, as for a pattern", OPT_NOTHING},
     {'f', "format", "FORMAT",
         "output format: %t topic %p partition %o offset %k key %s value %h headers %T timestamp %K "
         "%S sizes %% \\n \\t \\xNN; also %{hex}s, %{base64}s (or k, h), %{date}T and %{%H:%M:%S}T; "
@@ -70,6 +76,7 @@ static const char *const examples[] = {
     "$0 consume -o -5 -p 0 -e orders",
     "$0 consume -o @-1h:@-30m logs",
     "$0 consume -e -f '%{date}T %t %{hex}k %{base64}s\\n' users '^greet'",
+    "$0 consume --latest -e users",
     "$0 consume -G billing orders payments",
     "$0 consume -G audit '^orders|^payments'",
     NULL,
@@ -94,6 +101,10 @@ parse_option(struct opts *opts, struct consume *consume, int key)
     case 'e':
         consume->exit_at_end = true;
         return CTL_OK;
+    case 'l':
+        return opts_config(opts, consume->config, "consume.mode", "latest");
+    case 'w':
+        return opts_config(opts, consume->config, missing_name, "true");
     case 'f':
         consume->format_text = opts->value;
         return CTL_OK;
@@ -129,9 +140,14 @@ static int
 parse_topics(struct opts *opts, struct consume *consume)
 {
     int code = opts_expect(opts, 1, -1, consume->group ? "topic names" : "topic name");
+    bool waits = strcmp(bus_config_get(consume->config, missing_name), "true") == 0;
+    if (code == CTL_OK && waits && (consume->group || consume->partitions))
+        return ctl_usage(opts->ctl, "-w cannot be used with -G or -p");
     if (code != CTL_OK || consume->group)
         return code;
-    if (consume_topics_init(&consume->topics, opts_arguments(opts)) < 0)
+    /* The command follows the topics itself, because it finds the offsets of each. */
+    if (bus_config_set(consume->config, missing_name, "false") < 0 ||
+        consume_topics_init(&consume->topics, opts_arguments(opts), waits) < 0)
         return ctl_usage(opts->ctl, "%s", bus_error());
     if (consume->partitions && consume->topics.pattern_count > 0)
         return ctl_usage(opts->ctl, "-p cannot be used with a pattern: name the topics");
@@ -154,8 +170,13 @@ parse(struct opts *opts, struct consume *consume)
     if (format_init(&consume->format, consume->format_text) < 0)
         return ctl_usage(opts->ctl, "-f: %s", bus_error());
     consume->format.for_terminal = isatty(STDOUT_FILENO);
+    consume->is_latest = strcmp(bus_config_get(consume->config, "consume.mode"), "latest") == 0;
+    if (consume->is_latest && !consume->has_start && !consume->group)
+        consume->start_text = "last";
     if (range_parse(consume->start_text, clock_wall_ms(), &consume->spec) < 0)
         return ctl_usage(opts->ctl, "-o: %s", bus_error());
+    if (consume->is_latest && (consume->spec.has_end || (consume->group && consume->exit_at_end)))
+        return ctl_usage(opts->ctl, "-l cannot be used with a range, or with both -G and -e");
     /* A range covers only the records that exist now. */
     consume->exit_at_end |= consume->spec.has_end;
     if (consume->group)
@@ -173,7 +194,7 @@ print_records(struct ctl *ctl, struct consume *consume, const struct bus_record 
     struct consume_range *range = topic ? consume_ranges_find(topic, records[0].partition) : NULL;
     for (int i = 0; i < count && consume->count != 0; i++) {
         /* Ignore records that were appended after the command started. */
-        if (range && records[i].offset >= range->end)
+        if (range && records[i].offset >= range->end && !consume->is_latest)
             break;
         if (consume_print(ctl, &consume->format, &records[i]) != CTL_OK)
             return CTL_FAILED;

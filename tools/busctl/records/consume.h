@@ -64,12 +64,16 @@ struct consume_topics {
     char **arguments;  /* the names and patterns; NULL-terminated; borrowed */
     regex_t *patterns; /* owned */
     size_t pattern_count;
+    bool has_only_patterns;       /* each name stands for a pattern that matches only that name */
     struct consume_ranges *items; /* owned, including their topic names; sorted by those */
     size_t count;
 };
 
-/** Compiles the patterns among `arguments`. Returns 0, INVALID_ARGUMENT or NO_MEMORY. */
-int consume_topics_init(struct consume_topics *topics, char **arguments);
+/**
+ * Compiles the patterns among `arguments` or, with `has_only_patterns`, all of them. Returns 0,
+ * INVALID_ARGUMENT or NO_MEMORY.
+ */
+int consume_topics_init(struct consume_topics *topics, char **arguments, bool has_only_patterns);
 
 /**
  * Expands the patterns, resolves `list` and `spec` in each topic like

@@ -22,20 +22,45 @@ struct expansion {
     size_t count;
 };
 
+static bool
+is_pattern(const struct consume_topics *topics, const char *argument)
+{
+    return topics->has_only_patterns || topic_is_pattern(argument);
+}
+
+/** Compiles a pattern, or a name as the pattern that matches only that name. */
+static int
+compile(regex_t *pattern, const char *argument)
+{
+    if (topic_is_pattern(argument))
+        return topic_pattern_compile(pattern, argument);
+    char *text = malloc(2 * strlen(argument) + sizeof "^$"), *at = text;
+    if (!text)
+        return err_no_memory();
+    for (*at++ = '^'; *argument; *at++ = *argument++)
+        if (strchr(".[\\()*+?{|^$", *argument))
+            *at++ = '\\';
+    memcpy(at, "$", sizeof "$");
+    int rc = topic_pattern_compile(pattern, text);
+    free(text);
+    return rc;
+}
+
 int
-consume_topics_init(struct consume_topics *topics, char **arguments)
+consume_topics_init(struct consume_topics *topics, char **arguments, bool has_only_patterns)
 {
     size_t count = 0;
     while (arguments[count])
         count++;
-    *topics = (struct consume_topics){
-        .arguments = arguments, .patterns = calloc(count + 1, sizeof(regex_t))};
+    *topics = (struct consume_topics){.arguments = arguments,
+        .has_only_patterns = has_only_patterns,
+        .patterns = calloc(count + 1, sizeof(regex_t))};
     if (!topics->patterns)
         return err_no_memory();
     for (; *arguments; arguments++) {
-        if (!topic_is_pattern(*arguments))
+        if (!is_pattern(topics, *arguments))
             continue;
-        int rc = topic_pattern_compile(&topics->patterns[topics->pattern_count], *arguments);
+        int rc = compile(&topics->patterns[topics->pattern_count], *arguments);
         if (rc < 0)
             return rc;
         topics->pattern_count++;
@@ -116,7 +141,7 @@ expand(struct bus *bus, const struct consume_topics *topics, struct expansion *t
     if (!choices)
         return err_no_memory();
     for (size_t i = 0; i < arguments; i++)
-        if (!topic_is_pattern(topics->arguments[i]))
+        if (!is_pattern(topics, topics->arguments[i]))
             choices[total++] = (struct choice){.name = topics->arguments[i], .is_named = true};
     for (size_t i = 0; i < existing; i++)
         if (matches(topics, bus_topics_name(to->all, i)))
@@ -212,8 +237,8 @@ check_named(struct bus *bus, const struct consume_topics *topics)
     for (char **name = topics->arguments; *name; name++) {
         const struct consume_ranges *old = consume_topics_find(topics, *name);
         struct bus_topics *now = NULL;
-        if (!old)
-            continue; /* a pattern */
+        if (!old || is_pattern(topics, *name))
+            continue;
         int rc = bus_topics_fetch(bus, *name, &now);
         bool is_deleted = rc == 0 ? memcmp(old->id, bus_topics_id(now, 0), sizeof old->id) != 0
                                   : rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;

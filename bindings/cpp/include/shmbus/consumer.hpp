@@ -334,7 +334,8 @@ public:
 
     /**
      * Replaces the assignment. `{{"orders"}}` assigns all partitions of a topic from the beginning,
-     * including those that are added later. Invalidates all records.
+     * including those that are added later. A name that starts with ^ is a POSIX extended regular
+     * expression, which also stands for topics that are created later. Invalidates all records.
      */
     void assign(const std::vector<TopicPartition> &partitions)
     {
@@ -398,7 +399,10 @@ public:
         return {self->raw, *polled};
     }
 
-    /** Sets a position to an offset, offset_beginning or offset_end. Invalidates all records. */
+    /**
+     * Sets a position to an offset, offset_beginning, offset_end or offset_last. Invalidates all
+     * records.
+     */
     void seek(const std::string &topic, std::int32_t partition, std::int64_t offset)
     {
         detail::ConsumerCall self(state_);

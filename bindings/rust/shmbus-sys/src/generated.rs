@@ -26,6 +26,7 @@ pub const BUS_TIME_NOW: i64 = -1;
 pub const BUS_OFFSET_BEGINNING: i64 = -2;
 pub const BUS_OFFSET_END: i64 = -1;
 pub const BUS_OFFSET_MAX_TIMESTAMP: i64 = -3;
+pub const BUS_OFFSET_LAST: i64 = -4;
 pub const BUS_PATH_UNKNOWN: bus_path = 0;
 pub const BUS_PATH_DIRECT: bus_path = 1;
 pub const BUS_PATH_BROKER: bus_path = 2;
@@ -537,7 +538,8 @@ pub struct bus_consumer_counters {
     pub lost_partitions: u64,
     pub commits: u64,
     pub failed_commits: u64,
-    pub reserved: [u64; 13],
+    pub superseded_records: u64,
+    pub reserved: [u64; 12],
 }
 zero_default!(bus_consumer_counters);
 

@@ -13,6 +13,8 @@ use std::time::Duration;
 pub const OFFSET_BEGINNING: i64 = sys::BUS_OFFSET_BEGINNING;
 /// As an offset: just past the newest record.
 pub const OFFSET_END: i64 = sys::BUS_OFFSET_END;
+/// As an offset: the newest record, or the end if there is none.
+pub const OFFSET_LAST: i64 = sys::BUS_OFFSET_LAST;
 /// As the partition in [`Consumer::assign`](crate::Consumer::assign): every partition of the topic.
 pub const ALL_PARTITIONS: i32 = sys::BUS_PARTITION_ALL;
 
@@ -85,7 +87,8 @@ pub struct TopicPartition {
     pub topic: String,
     /// The partition.
     pub partition: i32,
-    /// The offset of the next record to read, or [`OFFSET_BEGINNING`] or [`OFFSET_END`].
+    /// The offset of the next record to read, [`OFFSET_BEGINNING`], [`OFFSET_END`] or
+    /// [`OFFSET_LAST`].
     pub offset: i64,
 }
 

@@ -361,7 +361,9 @@ impl Consumer {
         Ok(raw)
     }
 
-    /// Replaces the assignment. [`TopicPartition::all`] includes partitions added later.
+    /// Replaces the assignment. [`TopicPartition::all`] includes partitions added later. A name
+    /// that starts with `^` is a POSIX extended regular expression, which also stands for topics
+    /// that are created later.
     pub fn assign(&mut self, partitions: &[TopicPartition]) -> Result<()> {
         let partitions = Assignments::new(partitions)?;
         let raw = self.invalidate()?;
@@ -404,7 +406,8 @@ impl Consumer {
     }
 
     /// Sets the position in an assigned partition to an offset,
-    /// [`OFFSET_BEGINNING`](crate::OFFSET_BEGINNING) or [`OFFSET_END`](crate::OFFSET_END).
+    /// [`OFFSET_BEGINNING`](crate::OFFSET_BEGINNING), [`OFFSET_END`](crate::OFFSET_END) or
+    /// [`OFFSET_LAST`](crate::OFFSET_LAST).
     pub fn seek(&mut self, topic: &str, partition: i32, offset: i64) -> Result<()> {
         Raw(self.invalidate()?).seek(sys::bus_seek, topic, partition, offset)
     }

@@ -18,6 +18,7 @@ pub use admin::{
 };
 pub use client::{
     Bus, Config, LogLevel, Path, TopicPartition, ALL_PARTITIONS, OFFSET_BEGINNING, OFFSET_END,
+    OFFSET_LAST,
 };
 pub use consumer::{Consumer, Rebalance, RebalanceEvent, Waker};
 pub use error::{Error, ErrorCode, Result};

@@ -425,3 +425,17 @@ fn administration() -> Result<()> {
     fails(ErrorCode::GROUP_ID_NOT_FOUND, admin.describe_group(name));
     Ok(())
 }
+
+#[test]
+fn latest_value() -> Result<()> {
+    let fixture = Fixture::with_three("latest_value")?;
+    let mut consumer = Consumer::new(&fixture.bus, &Config::new().set("consume.mode", "latest"))?;
+    consumer.assign(&[TopicPartition::new("^latest", ALL_PARTITIONS, OFFSET_LAST)])?;
+    assert_eq!(first(&mut consumer)?, "c");
+    for value in ["d", "e"] {
+        fixture.topic.send(&Message::new().value(value))?;
+    }
+    assert_eq!(first(&mut consumer)?, "e");
+    assert_eq!(consumer.counters()?.superseded_records, 1);
+    Ok(())
+}
