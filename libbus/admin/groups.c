@@ -16,30 +16,41 @@
 
 enum {
     ASSIGNMENT_VERSION_BYTES = 2,
-    ASSIGNMENTS_MEMORY_MAX = 64 << 20, /* for all assignments in one snapshot */
+    MEMBER_TYPE_CLASSIC = 0,
+    ASSIGNMENTS_MEMORY_MAX = 64 << 20, /* for all members in one snapshot */
 };
 
-/* A member's assignment. The group's leader wrote it, so it may be malformed. */
-struct member_assignment {
+struct member {
+    struct bus_member_state state;
     struct bus_topic_partition *partitions; /* in the arena; sorted */
-    int32_t count;                          /* -1: could not be decoded */
 };
 
+/* A group of any type. */
 struct group {
-    const char *name;
-    const struct describe_groups_response_group *description; /* NULL after an error */
-    struct member_assignment *assignments;                    /* in the arena; one per member */
-    int16_t error;
+    struct bus_group_state state;
+    struct member *members; /* in the arena */
 };
 
 struct bus_groups {
-    struct response_list responses; /* names and members point into these */
+    struct response_list responses; /* all strings point into these */
     struct arena arena;
     struct group *items; /* owned */
     size_t count, capacity;
 };
 
-/* ---- assignments ---------------------------------------------------------------------------- */
+/* ---- members -------------------------------------------------------------------------------- */
+
+static struct group
+undescribed_group(const char *name)
+{
+    return (struct group){.state = {.group = name,
+                              .type = "",
+                              .state = "",
+                              .protocol_type = "",
+                              .protocol = "",
+                              .members = -1,
+                              .epoch = -1}};
+}
 
 static int
 by_partition(const void *a, const void *b)
@@ -52,32 +63,34 @@ by_partition(const void *a, const void *b)
 }
 
 static int
-fill_assignment(struct arena *arena, const struct consumer_protocol_assignment *from,
-    struct member_assignment *assignment)
+set_assignment(
+    struct arena *arena, struct member *member, const struct consumer_protocol_assignment *from)
 {
     size_t total = 0;
     for (int32_t i = 0; i < from->assigned_partitions_count; i++)
         total += (size_t)from->assigned_partitions[i].partitions_count;
-    assignment->partitions = arena_array(arena, total, sizeof *assignment->partitions);
-    if (!assignment->partitions)
+    member->partitions = arena_array(arena, total, sizeof *member->partitions);
+    if (!member->partitions)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < from->assigned_partitions_count; i++) {
         const struct consumer_protocol_assignment_assigned_partition *topic =
             &from->assigned_partitions[i];
         for (int32_t j = 0; j < topic->partitions_count; j++)
-            assignment->partitions[assignment->count++] = (struct bus_topic_partition){
+            member->partitions[member->state.partitions++] = (struct bus_topic_partition){
                 .topic = topic->topic, .partition = topic->partitions[j]};
     }
-    qsort(assignment->partitions, total, sizeof *assignment->partitions, by_partition);
+    qsort(member->partitions, total, sizeof *member->partitions, by_partition);
     return 0;
 }
 
+/* ---- classic groups ------------------------------------------------------------------------- */
+
+/* The group's leader wrote the assignment, so it may be malformed. */
 static int
-read_assignment(struct arena *arena, const char *protocol_type, struct bytes from,
-    struct member_assignment *assignment)
+read_classic_assignment(
+    struct arena *arena, struct member *member, const char *protocol_type, struct bytes from)
 {
     struct consumer_protocol_assignment decoded;
-    *assignment = (struct member_assignment){0};
     if (from.len <= 0)
         return 0;
     int rc = -BUS_ERR_INVALID_REQUEST;
@@ -86,25 +99,114 @@ read_assignment(struct arena *arena, const char *protocol_type, struct bytes fro
             from.data + ASSIGNMENT_VERSION_BYTES, (size_t)from.len - ASSIGNMENT_VERSION_BYTES,
             &decoded, arena);
     if (rc == 0)
-        return fill_assignment(arena, &decoded, assignment);
-    assignment->count = -1;
+        return set_assignment(arena, member, &decoded);
+    member->state.partitions = -1;
     return rc == -BUS_ERR_NO_MEMORY ? rc : 0;
 }
 
 static int
-read_assignments(struct arena *arena, struct group *group)
+read_classic_group(struct arena *arena, const void *message, int32_t index, struct group *group)
 {
-    const struct describe_groups_response_group *description = group->description;
-    group->assignments =
-        arena_array(arena, (size_t)description->members_count, sizeof *group->assignments);
-    int rc = group->assignments ? 0 : -BUS_ERR_NO_MEMORY;
-    for (int32_t i = 0; rc == 0 && i < description->members_count; i++)
-        rc = read_assignment(arena, description->protocol_type,
-            description->members[i].member_assignment, &group->assignments[i]);
+    const struct describe_groups_response *response = message;
+    const struct describe_groups_response_group *from =
+        index < response->groups_count ? &response->groups[index] : NULL;
+    if (!from || strcmp(from->group_id, group->state.group) != 0)
+        return group_missing_result(group->state.group);
+    /* Before version 6, the state is all that shows a missing group. */
+    bool is_dead = from->error_code == 0 && strcmp(from->group_state, "Dead") == 0;
+    group->state.error = is_dead ? BUS_ERR_GROUP_ID_NOT_FOUND : -err_from_wire(from->error_code);
+    if (group->state.error)
+        return 0;
+    group->state = (struct bus_group_state){.group = from->group_id,
+        .type = "classic",
+        .state = from->group_state,
+        .protocol_type = from->protocol_type,
+        .protocol = from->protocol_data,
+        .members = from->members_count,
+        .epoch = -1};
+    group->members = arena_array(arena, (size_t)from->members_count, sizeof *group->members);
+    int rc = group->members ? 0 : -BUS_ERR_NO_MEMORY;
+    for (int32_t i = 0; rc == 0 && i < from->members_count; i++) {
+        const struct describe_groups_response_group_member *member = &from->members[i];
+        group->members[i].state = (struct bus_member_state){.member_id = member->member_id,
+            .instance_id = member->group_instance_id,
+            .client_id = member->client_id,
+            .host = member->client_host,
+            .epoch = -1,
+            .type = "classic"};
+        rc = read_classic_assignment(
+            arena, &group->members[i], from->protocol_type, member->member_assignment);
+    }
+    return rc;
+}
+
+/* ---- consumer groups ------------------------------------------------------------------------ */
+
+static int
+read_consumer_assignment(struct arena *arena, struct member *member,
+    const struct consumer_group_describe_response_group_member_assignment *from)
+{
+    struct consumer_protocol_assignment topics = {
+        .assigned_partitions = arena_array(
+            arena, (size_t)from->topic_partitions_count, sizeof *topics.assigned_partitions),
+        .assigned_partitions_count = from->topic_partitions_count};
+    if (!topics.assigned_partitions)
+        return -BUS_ERR_NO_MEMORY;
+    for (int32_t i = 0; i < from->topic_partitions_count; i++)
+        topics.assigned_partitions[i] = (struct consumer_protocol_assignment_assigned_partition){
+            .topic = from->topic_partitions[i].topic_name,
+            .partitions = from->topic_partitions[i].partitions,
+            .partitions_count = from->topic_partitions[i].partitions_count};
+    return set_assignment(arena, member, &topics);
+}
+
+static int
+read_consumer_group(struct arena *arena, const void *message, int32_t index, struct group *group)
+{
+    const struct consumer_group_describe_response *response = message;
+    const struct consumer_group_describe_response_group *from =
+        index < response->groups_count ? &response->groups[index] : NULL;
+    if (!from || strcmp(from->group_id, group->state.group) != 0)
+        return group_missing_result(group->state.group);
+    group->state.error = -err_from_wire(from->error_code);
+    if (group->state.error)
+        return 0;
+    group->state = (struct bus_group_state){.group = from->group_id,
+        .type = "consumer",
+        .state = from->group_state,
+        .protocol_type = "consumer",
+        .protocol = from->assignor_name,
+        .members = from->members_count,
+        .epoch = from->group_epoch};
+    group->members = arena_array(arena, (size_t)from->members_count, sizeof *group->members);
+    int rc = group->members ? 0 : -BUS_ERR_NO_MEMORY;
+    for (int32_t i = 0; rc == 0 && i < from->members_count; i++) {
+        const struct consumer_group_describe_response_group_member *member = &from->members[i];
+        group->members[i].state = (struct bus_member_state){.member_id = member->member_id,
+            .instance_id = member->instance_id,
+            .client_id = member->client_id,
+            .host = member->client_host,
+            .epoch = member->member_epoch,
+            .type = member->member_type == MEMBER_TYPE_CLASSIC ? "classic" : "consumer"};
+        rc = read_consumer_assignment(arena, &group->members[i], member->assignment);
+    }
     return rc;
 }
 
 /* ---- describing ----------------------------------------------------------------------------- */
+
+/*
+ * Each type of group has its own request, which fails with GROUP_ID_NOT_FOUND for the other types.
+ * A classic group with members may become a consumer group at any time, so it comes first.
+ */
+static const struct group_type {
+    int16_t api_key;
+    /* Reads result `index` into the group, or sets its error. Fails if that is another group's. */
+    int (*read)(struct arena *arena, const void *response, int32_t index, struct group *group);
+} group_types[] = {
+    {API_DESCRIBE_GROUPS, read_classic_group},
+    {API_CONSUMER_GROUP_DESCRIBE, read_consumer_group},
+};
 
 struct describing {
     struct bus *bus;
@@ -117,35 +219,52 @@ name_of(void *context, size_t item, int32_t *partition)
 {
     const struct describing *describing = context;
     (void)partition;
-    return describing->groups->items[item].name;
+    return describing->groups->items[item].state.group;
 }
 
-/* The results must be in the order of the request; anything else counts as missing. */
+/* Describes those of the items that have not been found yet, if they have this type. */
+static int
+describe_type(const struct describing *describing, const struct group_type *type, int32_t node,
+    const size_t *items, size_t count)
+{
+    struct bus_groups *groups = describing->groups;
+    struct group *missing[GROUPS_PER_REQUEST];
+    const char *names[GROUPS_PER_REQUEST];
+    int32_t n = 0;
+    for (size_t i = 0; i < count; i++) {
+        missing[n] = &groups->items[items[i]];
+        names[n] = missing[n]->state.group;
+        /* Only a classic group can have the empty name; the other requests reject it. */
+        n += missing[n]->state.error == BUS_ERR_GROUP_ID_NOT_FOUND &&
+             (names[n][0] || type->api_key == API_DESCRIBE_GROUPS);
+    }
+    if (n == 0)
+        return 0;
+    const struct describe_groups_request classic = {.groups = names, .groups_count = n};
+    const struct consumer_group_describe_request consumer = {
+        .group_ids = names, .group_ids_count = n};
+    const void *request = type->api_key == API_DESCRIBE_GROUPS ? (const void *)&classic : &consumer;
+    void *response = NULL;
+    int rc = response_list_call(&groups->responses, describing->bus, node, type->api_key, request,
+        describing->deadline_ns, &response);
+    for (int32_t i = 0; rc == 0 && i < n; i++)
+        rc = type->read(&groups->arena, response, i, missing[i]);
+    /* An older broker has no groups of a type that it cannot describe. */
+    return rc == -BUS_ERR_UNSUPPORTED_VERSION ? 0 : rc;
+}
+
 static int
 describe_chunk(void *context, int32_t node, const size_t *items, size_t count, int *errors)
 {
     const struct describing *describing = context;
-    struct bus_groups *groups = describing->groups;
-    const char *names[GROUPS_PER_REQUEST];
+    struct group *groups = describing->groups->items;
     for (size_t i = 0; i < count; i++)
-        names[i] = groups->items[items[i]].name;
-    struct describe_groups_request request = {.groups = names, .groups_count = (int32_t)count};
-    void *message = NULL;
-    int rc = response_list_call(&groups->responses, describing->bus, node, API_DESCRIBE_GROUPS,
-        &request, describing->deadline_ns, &message);
-    const struct describe_groups_response *response = message;
-    for (size_t i = 0; rc == 0 && i < count; i++) {
-        struct group *group = &groups->items[items[i]];
-        const struct describe_groups_response_group *description =
-            i < (size_t)response->groups_count ? &response->groups[i] : NULL;
-        if (!description || strcmp(description->group_id, group->name) != 0)
-            return group_missing_result(group->name);
-        errors[items[i]] = err_from_wire(description->error_code);
-        if (description->error_code != 0)
-            continue;
-        group->description = description;
-        rc = read_assignments(&groups->arena, group);
-    }
+        groups[items[i]].state.error = BUS_ERR_GROUP_ID_NOT_FOUND;
+    int rc = 0;
+    for (size_t i = 0; rc == 0 && i < sizeof group_types / sizeof *group_types; i++)
+        rc = describe_type(describing, &group_types[i], node, items, count);
+    for (size_t i = 0; rc == 0 && i < count; i++)
+        errors[items[i]] = -groups[items[i]].state.error;
     return rc;
 }
 
@@ -163,8 +282,12 @@ describe_all(struct bus *bus, struct bus_groups *groups, int64_t deadline_ns)
         .by_group = true};
     int *errors = calloc(groups->count + 1, sizeof *errors);
     int rc = errors ? fan_out_run(&fan_out, errors) : err_no_memory();
-    for (size_t i = 0; rc == 0 && i < groups->count; i++)
-        groups->items[i].error = err_to_wire(errors[i]);
+    for (size_t i = 0; rc == 0 && i < groups->count; i++) {
+        if (errors[i] == 0)
+            continue;
+        groups->items[i] = undescribed_group(groups->items[i].state.group);
+        groups->items[i].state.error = -errors[i];
+    }
     free(errors);
     return rc;
 }
@@ -175,7 +298,7 @@ static int
 by_name(const void *a, const void *b)
 {
     const struct group *left = a, *right = b;
-    return strcmp(left->name, right->name);
+    return strcmp(left->state.group, right->state.group);
 }
 
 /* Adds the groups that one broker coordinates. */
@@ -193,7 +316,7 @@ list_broker(struct bus *bus, int32_t node, struct bus_groups *groups, int64_t de
     for (int32_t i = 0; rc == 0 && i < response->groups_count; i++) {
         if (!ARRAY_RESERVE(groups->items, groups->capacity, groups->count + 1))
             return -BUS_ERR_NO_MEMORY;
-        groups->items[groups->count++] = (struct group){.name = response->groups[i].group_id};
+        groups->items[groups->count++] = undescribed_group(response->groups[i].group_id);
     }
     return rc;
 }
@@ -243,18 +366,10 @@ describe_one(struct bus *bus, const char *name, struct bus_groups *groups, int64
     groups->items = calloc(1, sizeof *groups->items);
     if (!groups->items)
         return err_no_memory();
-    groups->items[0].name = name;
+    groups->items[0] = undescribed_group(name);
     groups->count = 1;
     int rc = describe_all(bus, groups, deadline_ns);
-    if (rc < 0)
-        return rc;
-    struct group *group = &groups->items[0];
-    rc = group_error(name, group->error);
-    if (rc == 0 && strcmp(group->description->group_state, "Dead") == 0)
-        rc = group_error(name, BUS_ERR_GROUP_ID_NOT_FOUND);
-    if (rc == 0)
-        group->name = group->description->group_id;
-    return rc;
+    return rc < 0 ? rc : group_error(name, err_to_wire(groups->items[0].state.error));
 }
 
 int
@@ -307,22 +422,15 @@ bus_groups_get(const struct bus_groups *groups, size_t index, struct bus_group_s
     if (index >= groups->count)
         return err_set(
             BUS_ERR_INVALID_ARGUMENT, "index out of range: there are %zu groups", groups->count);
-    const struct group *group = &groups->items[index];
-    const struct describe_groups_response_group *description = group->description;
-    *state = (struct bus_group_state){.group = group->name,
-        .state = description ? description->group_state : "",
-        .protocol_type = description ? description->protocol_type : "",
-        .protocol = description ? description->protocol_data : "",
-        .members = description ? description->members_count : -1,
-        .error = -err_from_wire(group->error)};
+    *state = groups->items[index].state;
     return 0;
 }
 
 static int32_t
 members_of(const struct bus_groups *groups, size_t group)
 {
-    bool is_known = group < groups->count && groups->items[group].description;
-    return is_known ? groups->items[group].description->members_count : 0;
+    bool is_known = group < groups->count && !groups->items[group].state.error;
+    return is_known ? groups->items[group].state.members : 0;
 }
 
 int
@@ -333,13 +441,7 @@ bus_groups_member(
     if (index >= (size_t)members)
         return err_set(
             BUS_ERR_INVALID_ARGUMENT, "index out of range: there are %d members", members);
-    const struct describe_groups_response_group_member *from =
-        &groups->items[group].description->members[index];
-    *member = (struct bus_member_state){.member_id = from->member_id,
-        .instance_id = from->group_instance_id,
-        .client_id = from->client_id,
-        .host = from->client_host,
-        .partitions = groups->items[group].assignments[index].count};
+    *member = groups->items[group].members[index].state;
     return 0;
 }
 
@@ -347,13 +449,12 @@ int
 bus_groups_assigned(const struct bus_groups *groups, size_t group, size_t member, size_t index,
     struct bus_topic_partition *partition)
 {
-    const struct member_assignment *assignment = member < (size_t)members_of(groups, group)
-                                                     ? &groups->items[group].assignments[member]
-                                                     : &(struct member_assignment){0};
-    if (assignment->count < 0 || index >= (size_t)assignment->count)
+    const struct member *owner =
+        member < (size_t)members_of(groups, group) ? &groups->items[group].members[member] : NULL;
+    if (!owner || owner->state.partitions < 0 || index >= (size_t)owner->state.partitions)
         return err_set(
             BUS_ERR_INVALID_ARGUMENT, "index out of range: the member has fewer partitions");
-    *partition = assignment->partitions[index];
+    *partition = owner->partitions[index];
     return 0;
 }
 
@@ -364,10 +465,10 @@ bus_groups_owner(
     const struct bus_topic_partition key = {.topic = topic, .partition = partition};
     int32_t members = members_of(groups, group);
     for (int32_t i = 0; i < members; i++) {
-        const struct member_assignment *assignment = &groups->items[group].assignments[i];
-        if (assignment->count > 0 &&
-            bsearch(&key, assignment->partitions, (size_t)assignment->count,
-                sizeof *assignment->partitions, by_partition))
+        const struct member *member = &groups->items[group].members[i];
+        if (member->state.partitions > 0 &&
+            bsearch(&key, member->partitions, (size_t)member->state.partitions,
+                sizeof *member->partitions, by_partition))
             return i;
     }
     return -1;

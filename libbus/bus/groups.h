@@ -34,12 +34,16 @@ size_t bus_groups_count(const struct bus_groups *groups);
 /** One group in a snapshot. The strings are borrowed from the snapshot and never NULL. */
 struct bus_group_state {
     const char *group;
-    const char *state; /* "Empty", "PreparingRebalance", "CompletingRebalance", "Stable", "Dead" */
+    /* "Empty" or "Stable". During a rebalance, "Assigning" or "Reconciling" for a consumer group,
+     * and "PreparingRebalance" or "CompletingRebalance" for a classic one. */
+    const char *state;
     const char *protocol_type; /* "consumer", or "" if the group has only ever stored offsets */
-    const char *protocol;      /* the assignor in use; "" unless Stable */
+    const char *protocol;      /* the assignor; "" for a classic group that is not Stable */
     int32_t members;           /* -1 if `error` is set */
-    int32_t error;             /* 0, or the `enum bus_err` that hides the members */
-    uint64_t reserved[4];
+    int32_t error;             /* 0, or the `enum bus_err` that hides all but the name */
+    const char *type;          /* "consumer" (KIP-848) or "classic" */
+    int32_t epoch;             /* rises with each rebalance; -1 for a classic group */
+    uint64_t reserved[2];
 };
 
 /** Reads group `index`. Fails with INVALID_ARGUMENT if the index is out of range. */
@@ -51,10 +55,14 @@ struct bus_member_state {
     const char *instance_id; /* NULL unless it is a static member */
     const char *client_id;
     const char *host;
-    /* The number of assigned partitions: 0 during a rebalance, and -1 if the member does not use
-     * Kafka's consumer protocol. */
+    /* The number of assigned partitions: 0 while a classic group rebalances, and -1 if the
+     * assignment is not in the format of Kafka's consumers. */
     int32_t partitions;
-    uint64_t reserved[4];
+    /* The last epoch of the group that the member has reached. -1 in a classic group, and -2 for a
+     * static member that has stopped. */
+    int32_t epoch;
+    const char *type; /* the protocol that it uses: "consumer" or "classic" */
+    uint64_t reserved[3];
 };
 
 /**

@@ -45,6 +45,8 @@ class MemberInfo(NamedTuple):
     instance_id: str | None
     client_id: str
     host: str
+    type: str  # the protocol that it uses: "consumer" or "classic"
+    epoch: int  # -1 in a classic group; -2 if it is static and has stopped
     assignment: list[TopicPartition]
 
 
@@ -52,7 +54,9 @@ class GroupInfo(NamedTuple):
     """A group and its members."""
 
     name: str
-    state: str  # "Empty", "PreparingRebalance", "CompletingRebalance", "Stable" or "Dead"
+    type: str  # "consumer" (KIP-848) or "classic"
+    state: str  # "Empty", "Stable", or a stage of a rebalance
+    epoch: int  # rises with each rebalance; -1 for a classic group
     assignor: str
     members: list[MemberInfo]
 
@@ -230,10 +234,10 @@ class AdminClient:
 
     def _groups(self, group: str | None) -> list[GroupInfo]:
         groups = []
-        for name, state, assignor, members in self._call(_native.fetch_groups, group):
+        for fields, members in self._call(_native.fetch_groups, group):
             infos = [
-                MemberInfo(member, instance, client, host, [TopicPartition(*p) for p in assigned])
-                for member, instance, client, host, assigned in members
+                MemberInfo._make((*member, [TopicPartition(*p) for p in assigned]))
+                for member, assigned in members
             ]
-            groups.append(GroupInfo(name, state, assignor, infos))
+            groups.append(GroupInfo._make((*fields, infos)))
         return groups

@@ -6,7 +6,7 @@ from typing import Any, Callable, Iterable, NoReturn, Optional, final
 _Offsets = tuple[tuple[str, int, int], ...]
 _Settings = tuple[tuple[str, Optional[str]], ...]
 _Report = tuple[int, Optional[Error], int, int, int]
-_Member = tuple[str, Optional[str], str, str, list[tuple[str, int]]]
+_Member = tuple[tuple[str, Optional[str], str, str, str, int], list[tuple[str, int]]]
 _Listener = Callable[..., None]
 
 class Error(Exception):
@@ -139,7 +139,7 @@ def find_offset(connection: Connection, topic: str, partition: int, timestamp: i
 def delete_records(connection: Connection, topic: str, partition: int, offset: int, /) -> int: ...
 def fetch_groups(
     connection: Connection, group: str | None, /
-) -> list[tuple[str, str, str, list[_Member]]]: ...
+) -> list[tuple[tuple[str, str, str, int, str], list[_Member]]]: ...
 def delete_group(connection: Connection, group: str, /) -> None: ...
 def remove_member(connection: Connection, group: str, member: str, /) -> None: ...
 def fetch_commits(

@@ -240,21 +240,22 @@ assigned_new(const struct bus_groups *groups, size_t group, size_t member)
     return list;
 }
 
-/* Returns a list of (member id, instance id, client id, host, assignment). */
+/* Returns a list of ((member id, instance id, client id, host, type, epoch), assignment). */
 static PyObject *
 members_new(const struct bus_groups *groups, size_t group)
 {
     PyObject *list = PyList_New(0);
     struct bus_member_state member;
     for (size_t i = 0; list && bus_groups_member(groups, group, i, &member) == 0; i++)
-        if (!list_append_new(list, Py_BuildValue("NNNNN", text_new(member.member_id),
-                                       text_new(member.instance_id), text_new(member.client_id),
-                                       text_new(member.host), assigned_new(groups, group, i))))
+        if (!list_append_new(list,
+                Py_BuildValue("(NNNNsi)N", text_new(member.member_id), text_new(member.instance_id),
+                    text_new(member.client_id), text_new(member.host), member.type, member.epoch,
+                    assigned_new(groups, group, i))))
             Py_CLEAR(list);
     return list;
 }
 
-/* Returns a list of (name, state, assignor, members), for one group or for all. */
+/* Returns a list of ((name, type, state, epoch, assignor), members), for one group or for all. */
 static PyObject *
 fetch_groups(PyObject *Py_UNUSED(module), PyObject *args)
 {
@@ -270,9 +271,9 @@ fetch_groups(PyObject *Py_UNUSED(module), PyObject *args)
     PyObject *list = PyList_New(0);
     struct bus_group_state state;
     for (size_t i = 0; list && bus_groups_get(groups, i, &state) == 0; i++)
-        if (!list_append_new(
-                list, Py_BuildValue("NNNN", text_new(state.group), text_new(state.state),
-                          text_new(state.protocol), members_new(groups, i))))
+        if (!list_append_new(list,
+                Py_BuildValue("(NsNiN)N", text_new(state.group), state.type, text_new(state.state),
+                    state.epoch, text_new(state.protocol), members_new(groups, i))))
             Py_CLEAR(list);
     bus_groups_free(&groups);
     return list;

@@ -93,6 +93,7 @@ def group_list():
     row = groups()["lister"]
     expected = {
         "group": "lister",
+        "type": "classic",
         "state": "Empty",
         "members": 0,
         "lag": 12,
@@ -120,6 +121,7 @@ def group_describe():
         and description["member_count"] == 1
         and description["lag"] == 3
     )
+    assert (description["type"], description["epoch"]) == ("classic", None), description
     first, second = description["partitions"]
     assert first["topic"] == "shown" and first["partition"] == 0, first
     assert (first["committed"], first["log_start"], first["log_end"], first["lag"]) == (
@@ -139,6 +141,7 @@ def group_describe():
     (info,) = description["members"]
     assert info["member"] == one.id and info["assignment"] == "shown:0,1", info
     assert info["partitions"] == 2 and info["lag"] == 3 and info["instance"] is None, info
+    assert (info["type"], info["epoch"]) == ("classic", None), info
     assert "members" not in describe("shower")
     text = bus.busctl("group", "describe", "--members", "shower").stdout
     assert "COMMITTED" in text and one.id in text and "shown:0,1" in text, text

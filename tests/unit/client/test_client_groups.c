@@ -41,6 +41,33 @@ static int32_t assignment_count;
 static const char *protocol_type = "consumer";
 static int loading; /* remaining responses that report loading */
 
+static const char *consumer_group = ""; /* the name of the group that is not classic */
+
+static bool
+describe_consumer_group(const struct fake_request *request)
+{
+    const struct consumer_group_describe_request *body = request->message;
+    struct consumer_group_describe_response_group_member_assignment_topic topics[] = {
+        {.topic_name = "u", .partitions = (int32_t[]){7, 3}, .partitions_count = 2},
+        {.topic_name = "t", .partitions = (int32_t[]){1}, .partitions_count = 1}};
+    struct consumer_group_describe_response_group_member_assignment assignment = {topics, 2};
+    struct consumer_group_describe_response_group_member members[] = {
+        {.member_id = "m0", .member_epoch = 4, .member_type = 0},
+        {.member_id = "m1", .member_epoch = 5, .member_type = 1, .assignment = &assignment}};
+    CU_ASSERT_EQUAL(body->group_ids_count, 1);
+    struct consumer_group_describe_response_group item = {.group_id = body->group_ids[0],
+        .group_state = "Reconciling",
+        .group_epoch = 5,
+        .assignor_name = "uniform",
+        .members = members,
+        .members_count = 2};
+    if (strcmp(item.group_id, consumer_group) != 0)
+        item.error_code = BUS_ERR_GROUP_ID_NOT_FOUND;
+    struct consumer_group_describe_response response = {.groups = &item, .groups_count = 1};
+    fake_respond(request, &response, NULL, 0);
+    return true;
+}
+
 static bool
 handle_groups(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -53,6 +80,8 @@ handle_groups(struct fake_busd *busd, const struct fake_request *request)
         fake_respond(request, &response, NULL, 0);
         return true;
     }
+    if (request->api->key == API_CONSUMER_GROUP_DESCRIBE)
+        return describe_consumer_group(request);
     if (request->api->key != API_DESCRIBE_GROUPS)
         return false;
     const struct describe_groups_request *body = request->message;
@@ -66,6 +95,7 @@ handle_groups(struct fake_busd *busd, const struct fake_request *request)
             .member_assignment = assignments[i]};
     for (int32_t i = 0; i < body->groups_count; i++)
         items[i] = (struct describe_groups_response_group){.group_id = body->groups[i],
+            .error_code = strcmp(body->groups[i], consumer_group) ? 0 : BUS_ERR_GROUP_ID_NOT_FOUND,
             .group_state = "Stable",
             .protocol_type = protocol_type,
             .protocol_data = "range",
@@ -128,6 +158,32 @@ test_members(void)
     CU_ASSERT_EQUAL(bus_groups_assigned(groups, 0, 0, 3, &assigned), -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_EQUAL(bus_groups_assigned(groups, 0, 7, 0, &assigned), -BUS_ERR_INVALID_ARGUMENT);
     bus_groups_free(&groups);
+    tear_down();
+}
+
+static void
+test_both_types(void)
+{
+    set_up(handle_groups);
+    set_assignment(0, good_assignment, sizeof good_assignment);
+    consumer_group = "b";
+    struct bus_groups *groups;
+    struct bus_group_state state;
+    struct bus_member_state member;
+    CU_ASSERT_EQUAL_FATAL(bus_groups_fetch(bus, NULL, &groups), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_groups_get(groups, 0, &state), 0);
+    CU_ASSERT(strcmp(state.type, "classic") == 0 && state.epoch == -1 && state.members == 1);
+    CU_ASSERT_EQUAL_FATAL(bus_groups_get(groups, 1, &state), 0);
+    CU_ASSERT(strcmp(state.type, "consumer") == 0 && state.epoch == 5 && state.error == 0);
+    CU_ASSERT(strcmp(state.state, "Reconciling") == 0 && strcmp(state.protocol, "uniform") == 0);
+    CU_ASSERT_EQUAL_FATAL(bus_groups_member(groups, 1, 0, &member), 0);
+    CU_ASSERT(strcmp(member.type, "classic") == 0 && member.epoch == 4 && member.partitions == 0);
+    CU_ASSERT_EQUAL_FATAL(bus_groups_member(groups, 1, 1, &member), 0);
+    CU_ASSERT(strcmp(member.type, "consumer") == 0 && member.epoch == 5 && member.partitions == 3);
+    CU_ASSERT_EQUAL(bus_groups_owner(groups, 1, "t", 1), 1);
+    CU_ASSERT_EQUAL(bus_groups_owner(groups, 1, "u", 7), 1);
+    bus_groups_free(&groups);
+    consumer_group = "";
     tear_down();
 }
 
@@ -315,6 +371,8 @@ faulty_busd(struct fake_busd *busd, const struct fake_request *request)
     switch (request->api->key) {
     case API_DESCRIBE_GROUPS:
         return faulty_describe(request);
+    case API_CONSUMER_GROUP_DESCRIBE:
+        return describe_consumer_group(request);
     case API_OFFSET_FETCH:
         return faulty_fetch(request);
     case API_LIST_OFFSETS:
@@ -510,6 +568,7 @@ test_many_partitions(void)
 
 static const struct unit_case cases[] = {
     {"lists groups, members and assignments", test_members},
+    {"classic and consumer groups have the same form", test_both_types},
     {"malformed assignments are reported as unreadable", test_bad_assignments},
     {"retries while busd is loading", test_loading},
     {"rejects responses that do not match the request", test_mismatched_responses},

@@ -89,6 +89,11 @@ put_members(struct ctl *ctl, const struct group_view *view)
         out_text(ctl->out, "instance", member.instance_id);
         out_text(ctl->out, "client", member.client_id);
         out_text(ctl->out, "host", member.host);
+        out_text(ctl->out, "type", member.type);
+        if (member.epoch == -1)
+            out_text(ctl->out, "epoch", NULL);
+        else
+            out_integer(ctl->out, "epoch", member.epoch);
         out_offset(ctl->out, "partitions", member.partitions);
         out_offset(ctl->out, "lag", lag_of(view, (int32_t)i));
         put_assignment(ctl, view, i, &line);
@@ -107,7 +112,9 @@ put_view(struct ctl *ctl, const struct group_view *view, bool members)
     bus_groups_get(view->groups, 0, &state);
     out_object(ctl->out, NULL);
     out_text(ctl->out, "group", state.group);
+    out_text(ctl->out, "type", state.type);
     out_text(ctl->out, "state", state.state);
+    out_offset(ctl->out, "epoch", state.epoch);
     out_text(ctl->out, "protocol", *state.protocol_type ? state.protocol_type : NULL);
     out_text(ctl->out, "assignor", *state.protocol ? state.protocol : NULL);
     out_integer(ctl->out, "member_count", state.members);

@@ -111,6 +111,7 @@ put_group(struct ctl *ctl, struct listing *listing, size_t index)
         return ctl_no_memory(ctl);
     out_object(ctl->out, NULL);
     out_text(ctl->out, "group", state.group);
+    out_text(ctl->out, "type", state.error ? NULL : state.type);
     out_text(ctl->out, "state", state.error ? bus_err_name(state.error) : state.state);
     out_offset(ctl->out, "members", state.members);
     out_offset(ctl->out, "lag", lag);
@@ -176,7 +177,7 @@ const struct command command_group_list = {
     .group = "group",
     .name = "list",
     .arguments = "",
-    .text = "List the consumer groups with their state, lag and topics.",
+    .text = "List the consumer groups with their type, state, lag and topics.",
     .examples = examples,
     .run = run,
 };

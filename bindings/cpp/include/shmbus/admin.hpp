@@ -39,10 +39,12 @@ struct PartitionOffsets {
 
 /** A member of a consumer group. */
 struct MemberInfo {
-    std::string member_id;   ///< Assigned by the coordinator.
+    std::string member_id;   ///< Unique in its group.
     std::string instance_id; ///< Empty unless it is a static member.
     std::string client_id;   ///< The member's `client.id`.
     std::string host;        ///< The address from which it connects.
+    std::string type;        ///< The protocol that it uses: "consumer" or "classic".
+    std::int32_t epoch;      ///< -1 in a classic group; -2 if it is static and has stopped.
     /** Its partitions, each with the offset -1. */
     std::vector<TopicPartition> assignment;
 };
@@ -50,8 +52,10 @@ struct MemberInfo {
 /** A consumer group. */
 struct GroupInfo {
     std::string name;                ///< The `group.id`.
+    std::string type;                ///< "consumer" (KIP-848) or "classic".
     std::string state;               ///< Such as "Empty" or "Stable".
-    std::string protocol;            ///< The assignor in use; empty unless the group is stable.
+    std::int32_t epoch;              ///< Rises with each rebalance; -1 for a classic group.
+    std::string protocol;            ///< The assignor; a classic group has one only if stable.
     std::vector<MemberInfo> members; ///< Empty if `error` is set.
     bus_err error;                   ///< Why the members are hidden, or BUS_ERR_NONE.
 };
@@ -271,9 +275,9 @@ private:
         std::vector<MemberInfo> result;
         bus_member_state member;
         for (std::size_t i = 0; bus_groups_member(groups, group, i, &member) == 0; i++) {
-            result.push_back(
-                {detail::to_string(member.member_id), detail::to_string(member.instance_id),
-                    detail::to_string(member.client_id), detail::to_string(member.host), {}});
+            result.push_back({detail::to_string(member.member_id),
+                detail::to_string(member.instance_id), detail::to_string(member.client_id),
+                detail::to_string(member.host), member.type, member.epoch, {}});
             bus_topic_partition owned;
             for (std::size_t j = 0; bus_groups_assigned(groups, group, i, j, &owned) == 0; j++)
                 result.back().assignment.push_back({owned.topic, owned.partition, -1});
@@ -289,8 +293,8 @@ private:
         std::vector<GroupInfo> result;
         bus_group_state group;
         for (std::size_t i = 0; bus_groups_get(groups.raw, i, &group) == 0; i++)
-            result.push_back({group.group, group.state, group.protocol, members(groups.raw, i),
-                static_cast<bus_err>(group.error)});
+            result.push_back({group.group, group.type, group.state, group.epoch, group.protocol,
+                members(groups.raw, i), static_cast<bus_err>(group.error)});
         return result;
     }
 

@@ -554,7 +554,9 @@ pub struct bus_group_state {
     pub protocol: *const c_char,
     pub members: i32,
     pub error: i32,
-    pub reserved: [u64; 4],
+    pub r#type: *const c_char,
+    pub epoch: i32,
+    pub reserved: [u64; 2],
 }
 zero_default!(bus_group_state);
 
@@ -566,7 +568,9 @@ pub struct bus_member_state {
     pub client_id: *const c_char,
     pub host: *const c_char,
     pub partitions: i32,
-    pub reserved: [u64; 4],
+    pub epoch: i32,
+    pub r#type: *const c_char,
+    pub reserved: [u64; 3],
 }
 zero_default!(bus_member_state);
 

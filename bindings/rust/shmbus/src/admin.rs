@@ -62,7 +62,7 @@ pub struct PartitionOffsets {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemberInfo {
-    /// The id that the coordinator assigned.
+    /// The id, which is unique in its group.
     pub member_id: String,
     /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
@@ -70,6 +70,10 @@ pub struct MemberInfo {
     pub client_id: String,
     /// The address from which it connects.
     pub host: String,
+    /// The protocol that it uses: `consumer` or `classic`.
+    pub member_type: String,
+    /// Its epoch: -1 in a classic group, and -2 if it is static and has stopped.
+    pub epoch: i32,
     /// Its topics and partitions.
     pub assignment: Vec<(String, i32)>,
 }
@@ -80,9 +84,13 @@ pub struct MemberInfo {
 pub struct GroupInfo {
     /// The `group.id`.
     pub name: String,
+    /// `consumer` (KIP-848) or `classic`.
+    pub group_type: String,
     /// Such as `Empty` or `Stable`.
     pub state: String,
-    /// The assignor in use; empty unless the group is stable.
+    /// Rises with each rebalance; -1 for a classic group.
+    pub epoch: i32,
+    /// The assignor; a classic group has one only if it is stable.
     pub protocol: String,
     /// The members, or why they are hidden.
     pub members: Result<Vec<MemberInfo>, ErrorCode>,
@@ -307,7 +315,9 @@ impl Admin {
             check(sys::bus_groups_fetch(self.raw()?, name, &mut groups.raw))?;
             let describe = |(index, found): (usize, sys::bus_group_state)| GroupInfo {
                 name: to_string(found.group),
+                group_type: to_string(found.r#type),
                 state: to_string(found.state),
+                epoch: found.epoch,
                 protocol: to_string(found.protocol),
                 members: match found.error {
                     0 => Ok(Self::members(&groups, index)),
@@ -326,6 +336,8 @@ impl Admin {
                 instance_id: (!found.instance_id.is_null()).then(|| to_string(found.instance_id)),
                 client_id: to_string(found.client_id),
                 host: to_string(found.host),
+                member_type: to_string(found.r#type),
+                epoch: found.epoch,
                 assignment: entries(|index, out| {
                     sys::bus_groups_assigned(groups.raw, group, member, index, out)
                 })
