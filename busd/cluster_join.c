@@ -267,7 +267,7 @@ cluster_join_open(const struct config *config, const char *data_dir, struct cont
 void
 cluster_join_warn_ignored(const struct config *config, const struct metadata_image *image)
 {
-    for (unsigned id = 0; image->settings.ends_shared && id < BROKER_SETTINGS; id++) {
+    for (unsigned id = 0; image->cluster_settings.ends_shared && id < BROKER_SETTINGS; id++) {
         if (!setting_is_shared(id) || !settings_is_set(&config->settings, id))
             continue;
         char own_buffer[SETTING_FORMAT_BYTES], shared_buffer[SETTING_FORMAT_BYTES];

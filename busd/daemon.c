@@ -327,7 +327,7 @@ compare_config(struct daemon *d)
 {
     if (!d->is_config_compared)
         cluster_join_warn_ignored(d->config, &d->controller.image);
-    d->is_config_compared = d->controller.image.settings.ends_shared;
+    d->is_config_compared = d->controller.image.cluster_settings.ends_shared;
 }
 
 static void

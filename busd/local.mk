@@ -49,6 +49,7 @@ libbusd_la_SOURCES += \
 	busd/config/config_file.h \
 	busd/config/endpoint.c \
 	busd/config/endpoint.h \
+	busd/config/group.def \
 	busd/config/setting_changes.c \
 	busd/config/setting_value.c \
 	busd/config/setting_value.h \
@@ -231,6 +232,8 @@ libbusd_la_SOURCES += \
 	busd/metadata/comparison.h \
 	busd/metadata/election.c \
 	busd/metadata/election.h \
+	busd/metadata/group_settings.c \
+	busd/metadata/group_settings.h \
 	busd/metadata/image.c \
 	busd/metadata/image.h \
 	busd/metadata/image_codec.c \
@@ -249,7 +252,9 @@ libbusd_la_SOURCES += \
 	busd/metadata/reassignment.h \
 	busd/metadata/record.c \
 	busd/metadata/record.h \
-	busd/metadata/replica_set.h
+	busd/metadata/replica_set.h \
+	busd/metadata/settings_map.c \
+	busd/metadata/settings_map.h
 
 libbusd_la_SOURCES += \
 	busd/storage/recovery/partition_metadata.c \
@@ -490,6 +495,7 @@ libbusd_la_SOURCES += \
 	busd/api/admin/describe_topic_partitions.c \
 	busd/api/admin/export_metadata.c \
 	busd/api/admin/invite_broker.c \
+	busd/api/admin/list_config_resources.c \
 	busd/api/admin/metadata.c \
 	busd/api/admin/partition_info.c \
 	busd/api/admin/partition_info.h \

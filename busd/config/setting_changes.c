@@ -33,6 +33,32 @@ settings_check_topic(const struct settings *settings)
 }
 
 static int
+check_heartbeat(const struct settings *settings, unsigned interval, unsigned session)
+{
+    if (settings_int(settings, interval) < settings_int(settings, session))
+        return 0;
+    return err_set(BUS_ERR_INVALID_CONFIG,
+        "%s=%" PRId64 " is not less than %s=%" PRId64 ": change one of them",
+        settings->table->defs[interval].name, settings_int(settings, interval),
+        settings->table->defs[session].name, settings_int(settings, session));
+}
+
+static int
+check_group(const struct settings *settings)
+{
+    const unsigned id = GROUP_CONSUMER_SESSION_TIMEOUT_MS;
+    int64_t session_ms = settings_int(settings, id);
+    int64_t min_ms = settings_int(settings->parent, BROKER_GROUP_MIN_SESSION_TIMEOUT_MS);
+    int64_t max_ms = settings_int(settings->parent, BROKER_GROUP_MAX_SESSION_TIMEOUT_MS);
+    if (settings_is_set(settings, id) && (session_ms < min_ms || session_ms > max_ms))
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "%s=%" PRId64 ": expected %" PRId64 " to %" PRId64
+            ", which are group.min.session.timeout.ms and group.max.session.timeout.ms",
+            settings->table->defs[id].name, session_ms, min_ms, max_ms);
+    return check_heartbeat(settings, GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS, id);
+}
+
+static int
 check_replicas(const struct settings *settings, unsigned id)
 {
     if (settings_int(settings, id) <= 1 || *settings_text(settings, BROKER_CLUSTER_LISTENER))
@@ -93,6 +119,9 @@ settings_check_broker(const struct settings *settings)
     for (size_t i = 0; rc == 0 && i < sizeof ordered / sizeof ordered[0]; i++)
         rc = check_order(settings, ordered[i][0], ordered[i][1]);
     if (rc == 0)
+        rc = check_heartbeat(settings, BROKER_GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS,
+            BROKER_GROUP_CONSUMER_SESSION_TIMEOUT_MS);
+    if (rc == 0)
         rc = check_advertised_listeners(settings);
     if (rc == 0)
         rc = check_mechanisms(settings);
@@ -121,11 +150,13 @@ int
 settings_check_change(const struct settings *current, const struct settings *next)
 {
     struct settings changed = preview(current, next);
-    return settings_check_broker(current) < 0 ? 0 : settings_check_broker(&changed);
+    int (*check)(const struct settings *) =
+        current->table == &setting_table_group ? check_group : settings_check_broker;
+    return check(current) < 0 ? 0 : check(&changed);
 }
 
 void
-settings_log_changes(const char *topic, const struct settings *current, const struct settings *next)
+settings_log_changes(const char *owner, const struct settings *current, const struct settings *next)
 {
     struct settings changed = preview(current, next);
     for (unsigned id = 0; id < current->table->count; id++) {
@@ -135,30 +166,30 @@ settings_log_changes(const char *topic, const struct settings *current, const st
         bool is_set = settings_is_set(&changed, id);
         if (is_set == settings_is_set(current, id) && strcmp(old, new) == 0)
             continue;
-        trace(TRACE_NOTICE, "%s%s: %s=%.300s (was %.300s): %s at run time",
-            topic ? "topic " : "broker settings", topic ? topic : "", current->table->defs[id].name,
-            units_display(new), units_display(old), is_set ? "set" : "unset");
+        trace(TRACE_NOTICE, "%s: %s=%.300s (was %.300s): %s at run time", owner,
+            current->table->defs[id].name, units_display(new), units_display(old),
+            is_set ? "set" : "unset");
     }
 }
 
 void
-settings_log_overrides(const struct settings *dynamic)
+settings_log_overrides(const struct settings *broker)
 {
+    const struct settings *cluster = broker->parent, *file = cluster->parent;
     for (unsigned id = 0; id < BROKER_SETTINGS; id++) {
         /* membership_warn_ignored() reports the shared settings of a cluster. */
-        if (!settings_is_set(dynamic, id) || !settings_is_set(dynamic->parent, id) ||
-            (dynamic->ends_shared && setting_is_shared(id)))
+        if (!settings_is_set(file, id) || (cluster->ends_shared && setting_is_shared(id)))
             continue;
         char own_buffer[SETTING_FORMAT_BYTES], effective_buffer[SETTING_FORMAT_BYTES];
-        const char *name = dynamic->table->defs[id].name;
-        const char *own = settings_format(dynamic->parent, id, own_buffer);
-        const char *effective = settings_format(dynamic, id, effective_buffer);
+        const char *name = broker->table->defs[id].name;
+        const char *own = settings_format(file, id, own_buffer);
+        const char *effective = settings_format(broker, id, effective_buffer);
         if (strcmp(own, effective) != 0)
             trace(TRACE_WARNING,
                 "ignoring %s=%.200s: it was set to \"%.200s\" at run time; undo that with `" BUSCTL
-                " config unset %s`",
-                name, own, effective, name);
+                " config unset %s%s`",
+                name, own, effective, settings_is_set(broker, id) ? "--broker ID " : "", name);
     }
-    if (settings_check_broker(dynamic) < 0)
+    if (settings_check_broker(broker) < 0)
         trace(TRACE_WARNING, "with the settings made at run time, %s", err_text());
 }

@@ -212,24 +212,23 @@ setting_list_has(const char *list, const char *word, size_t n)
     return false;
 }
 
-/** Appends an item unless it is a duplicate; `list` must be large enough. Returns 1 if added. */
-static int64_t
-list_add(char *list, const char *word, size_t n)
+/** Appends an item to a list of `*used` bytes, which must be zeroed and large enough. */
+static void
+list_add(char *list, size_t *used, const char *word, size_t n)
 {
-    if (setting_list_has(list, word, n))
-        return 0;
-    size_t used = strlen(list);
-    if (used > 0)
-        list[used++] = ',';
-    memcpy(list + used, word, n);
-    list[used + n] = '\0';
-    return 1;
+    if (*used > 0)
+        list[(*used)++] = ',';
+    memcpy(list + *used, word, n);
+    *used += n;
 }
 
 static int
 parse_items(const struct setting_def *def, const char *text, char *list)
 {
+    /* The search for duplicates takes quadratic time, and a list has thousands of replicas. */
+    bool keeps_duplicates = strcmp(def->unit, "replica") == 0;
     int64_t count = 0;
+    size_t used = 0;
     while (*text) {
         text += strspn(text, " \t");
         size_t length = strcspn(text, ",");
@@ -240,8 +239,11 @@ parse_items(const struct setting_def *def, const char *text, char *list)
             return reject_item(def, text, n);
         /* Choices may be given in any case, but settings_list_has() compares exactly. */
         int64_t choice = strchr(def->unit, '|') ? find_choice(def->unit, text, n) : -1;
-        if (n > 0)
-            count += list_add(list, choice >= 0 ? choice_at(def->unit, choice) : text, n);
+        const char *item = choice >= 0 ? choice_at(def->unit, choice) : text;
+        if (n > 0 && (keeps_duplicates || !setting_list_has(list, item, n))) {
+            list_add(list, &used, item, n);
+            count++;
+        }
         text += length + (text[length] == ',');
     }
     if (count < def->min || count > def->max)
@@ -292,11 +294,13 @@ setting_value_parse(const struct setting_def *def, const char *text, struct sett
     *value = (struct setting_value){0};
     if (!text)
         return err_set(BUS_ERR_INVALID_CONFIG, "%s: missing value", def->name);
-    if (strnlen(text, SETTING_TEXT_BYTES_MAX) == SETTING_TEXT_BYTES_MAX)
-        return err_set(BUS_ERR_INVALID_CONFIG, "%s: the value is longer than %d bytes", def->name,
-            SETTING_TEXT_BYTES_MAX - 1);
+    size_t bytes_max =
+        strcmp(def->unit, "replica") == 0 ? SETTING_REPLICAS_BYTES_MAX : SETTING_TEXT_BYTES_MAX;
+    if (strnlen(text, bytes_max) == bytes_max)
+        return err_set(BUS_ERR_INVALID_CONFIG, "%s: the value is longer than %zu bytes", def->name,
+            bytes_max - 1);
     /* As in Kafka, spaces around a value are ignored, except that a string may need them. */
-    char trimmed[SETTING_TEXT_BYTES_MAX];
+    char trimmed[SETTING_REPLICAS_BYTES_MAX];
     const char *start = text + strspn(text, " \t\r\n");
     size_t n = strlen(start);
     while (n > 0 && strchr(" \t\r\n", start[n - 1]))

@@ -26,6 +26,13 @@ static const struct setting_def topic_defs[] = {
 #undef X
 };
 
+static const struct setting_def group_defs[] = {
+#define X(name, row, type, standard, min, max, unit, broker_name, since, text)                     \
+    SETTING_DEF(name, type, standard, min, max, unit, DYNAMIC, since, text),
+#include "config/group.def"
+#undef X
+};
+
 static const struct setting_def broker_defs[] = {
 #define X(name, row, type, standard, min, max, unit, when, since, text)                            \
     SETTING_DEF(name, type, standard, min, max, unit, when, since, text),
@@ -33,12 +40,15 @@ static const struct setting_def broker_defs[] = {
 #undef X
 #define X(name, row, type, standard, min, max, unit, broker_name, since, text)                     \
     SETTING_DEF(broker_name, type, standard, min, max, unit, DYNAMIC, since, text),
+#include "config/group.def"
 #include "config/topic.def"
 #undef X
 };
 
 const struct setting_table setting_table_topic = {
     "topic", topic_defs, TOPIC_SETTINGS, BROKER_SETTINGS - TOPIC_SETTINGS};
+const struct setting_table setting_table_group = {
+    "group", group_defs, GROUP_SETTINGS, BROKER_SETTINGS - TOPIC_SETTINGS - GROUP_SETTINGS};
 const struct setting_table setting_table_broker = {"busd", broker_defs, BROKER_SETTINGS, 0};
 
 bool
@@ -174,40 +184,28 @@ settings_unset(struct settings *settings, unsigned id)
         setting_value_fini(&settings->table->defs[id], &settings->values[id]);
 }
 
+/** Sets a list to `head`, followed by those of `items` that are not in `excluded`. */
 static int
-append_items(struct settings *settings, unsigned id, const char *text)
+set_joined(struct settings *settings, unsigned id, const char *head, const char *items,
+    const char *excluded)
 {
-    const char *old = settings_text(settings, id);
-    size_t n = strlen(old) + strlen(text) + 2;
-    char *joined = malloc(n);
+    size_t used = strlen(head);
+    char *joined = calloc(used + strlen(items) + 2, 1);
     if (!joined)
         return err_no_memory();
-    snprintf(joined, n, "%s,%s", old, text);
-    int rc = settings_set(settings, id, joined);
-    free(joined);
-    return rc;
-}
-
-static int
-subtract_items(struct settings *settings, unsigned id, const char *text)
-{
-    const char *old = settings_text(settings, id);
-    char *remaining = calloc(strlen(old) + 1, 1);
-    if (!remaining)
-        return err_no_memory();
-    size_t used = 0;
-    while (*old) {
-        size_t n = strcspn(old, ",");
-        if (!setting_list_has(text, old, n)) {
+    memcpy(joined, head, used);
+    while (*items) {
+        size_t n = strcspn(items, ",");
+        if (!setting_list_has(excluded, items, n)) {
             if (used > 0)
-                remaining[used++] = ',';
-            memcpy(remaining + used, old, n);
+                joined[used++] = ',';
+            memcpy(joined + used, items, n);
             used += n;
         }
-        old += n + (old[n] == ',');
+        items += n + (items[n] == ',');
     }
-    int rc = settings_set(settings, id, remaining);
-    free(remaining);
+    int rc = settings_set(settings, id, joined);
+    free(joined);
     return rc;
 }
 
@@ -227,10 +225,12 @@ settings_alter(struct settings *settings, unsigned id, enum setting_op op, const
     if (def->type != SETTING_LIST)
         return err_set(
             BUS_ERR_INVALID_CONFIG, "%s is not a list: cannot append or subtract items", def->name);
+    /* This also applies to a list of replicas, since the time is the product of both lengths. */
     if (!text || strlen(text) >= SETTING_TEXT_BYTES_MAX)
         return err_set(BUS_ERR_INVALID_CONFIG, "%s: the value is missing or too long", def->name);
-    return op == SETTING_OP_APPEND ? append_items(settings, id, text)
-                                   : subtract_items(settings, id, text);
+    const char *old = settings_text(settings, id);
+    return op == SETTING_OP_APPEND ? set_joined(settings, id, old, text, old)
+                                   : set_joined(settings, id, "", old, text);
 }
 
 /**
@@ -258,6 +258,15 @@ settings_is_set(const struct settings *settings, unsigned id)
 {
     MUST(id < settings->table->count);
     return settings->values && settings->values[id].set;
+}
+
+bool
+settings_is_empty(const struct settings *settings)
+{
+    for (unsigned id = 0; id < settings->table->count; id++)
+        if (settings_is_set(settings, id))
+            return false;
+    return true;
 }
 
 enum setting_source

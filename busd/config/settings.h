@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Settings: the broker and topic tables, and layers of values on top of them.
+ * Settings: the broker, topic and group tables, and layers of values on top of them.
  *
- * The columns of topic.def and broker.def are:
+ * The columns of broker.def, topic.def and group.def are:
  * - the name, the C name, the type, and the default as text;
  * - the minimum and maximum of a number, of the length of a STRING, or of the item count of a LIST;
  * - the unit: "bytes" (accepts 64k, 1m, 1g), "ms" (10ms, 5s, 2m, 1h, 7d), "octal", "access" (a list
@@ -11,7 +11,7 @@
  *
  * A layer holds the values that were set in one place and inherits all others from its parent:
  *
- *     topic -> broker, dynamic -> broker, static (file and flags) -> default
+ *     topic or group -> one broker -> all brokers -> static (file and flags) -> default
  *
  * Thread: event loop. No function blocks.
  */
@@ -36,9 +36,11 @@ enum setting_type {
 /** Where a value comes from. The values match ConfigSource in DescribeConfigs. */
 enum setting_source {
     SETTING_FROM_TOPIC = 1,   /* set on the topic */
-    SETTING_FROM_DYNAMIC = 2, /* set on the broker at run time */
+    SETTING_FROM_BROKER = 2,  /* set on one broker at run time */
+    SETTING_FROM_DYNAMIC = 3, /* set on all brokers at run time */
     SETTING_FROM_STATIC = 4,  /* set by the configuration file or a flag */
     SETTING_FROM_DEFAULT = 5, /* the default in the table */
+    SETTING_FROM_GROUP = 8,   /* set on the group */
 };
 
 /** When a changed value takes effect. */
@@ -60,7 +62,7 @@ struct setting_def {
 };
 
 struct setting_table {
-    const char *owner; /* "topic" or "busd", for error messages */
+    const char *owner; /* "topic", "group" or "busd", for error messages */
     const struct setting_def *defs;
     unsigned count;
     unsigned parent_first; /* id of this table's first setting in the parent's table */
@@ -74,10 +76,21 @@ enum topic_setting {
     TOPIC_SETTINGS
 };
 
-/** Ids of the broker settings: BROKER_NUM_PARTITIONS, …, then BROKER_TOPIC_RETENTION_MS, … */
+/** Ids of the group settings: GROUP_CONSUMER_SESSION_TIMEOUT_MS, … */
+enum group_setting {
+#define X(name, row, type, standard, min, max, unit, broker_name, since, text) GROUP_##row,
+#include "config/group.def"
+#undef X
+    GROUP_SETTINGS
+};
+
+/** Ids of the broker settings: BROKER_NUM_PARTITIONS, …, BROKER_GROUP_…, then BROKER_TOPIC_… */
 enum broker_setting {
 #define X(name, row, type, standard, min, max, unit, when, since, text) BROKER_##row,
 #include "config/broker.def"
+#undef X
+#define X(name, row, type, standard, min, max, unit, broker_name, since, text) BROKER_GROUP_##row,
+#include "config/group.def"
 #undef X
 #define X(name, row, type, standard, min, max, unit, broker_name, since, text) BROKER_TOPIC_##row,
 #include "config/topic.def"
@@ -97,9 +110,11 @@ enum topic_storage_type {
 };
 
 extern const struct setting_table setting_table_topic;
+extern const struct setting_table setting_table_group;
 extern const struct setting_table setting_table_broker;
 
-enum { SETTING_TEXT_BYTES_MAX = 4096 }; /* longest value, including the NUL */
+/* The longest values, including the NUL. A list of replicas has the limit of Kafka's strings. */
+enum { SETTING_TEXT_BYTES_MAX = 4096, SETTING_REPLICAS_BYTES_MAX = 32768 };
 
 /** One layer of values. */
 struct settings {
@@ -164,6 +179,9 @@ void settings_unset(struct settings *settings, unsigned id);
 /** Returns true if the setting has a value in this layer itself. */
 bool settings_is_set(const struct settings *settings, unsigned id);
 
+/** Returns true if no setting has a value in this layer itself. */
+bool settings_is_empty(const struct settings *settings);
+
 /** Returns the source of the effective value. */
 enum setting_source settings_source(const struct settings *settings, unsigned id);
 
@@ -201,19 +219,19 @@ int settings_check_topic(const struct settings *settings);
 int settings_check_broker(const struct settings *settings);
 
 /**
- * Checks the broker settings that result if the layer `current` gets the values of `next`. A
- * conflict that exists already does not prevent changes. Returns 0 or INVALID_CONFIG.
+ * Checks the broker or group settings that result if the layer `current` gets the values of `next`.
+ * A conflict that exists already does not prevent changes. Returns 0 or INVALID_CONFIG.
  */
 int settings_check_change(const struct settings *current, const struct settings *next);
 
 /**
  * Logs the differences between the layer `current` and the values of `next`, which are about to
- * replace its own. `topic` is NULL for broker settings.
+ * replace its own. `owner` begins each line, as in "topic orders".
  */
 void settings_log_changes(
-    const char *topic, const struct settings *current, const struct settings *next);
+    const char *owner, const struct settings *current, const struct settings *next);
 
-/** Warns about the dynamic broker settings that hide a static one or conflict with one. */
-void settings_log_overrides(const struct settings *dynamic);
+/** Warns about the dynamic settings that hide a static one, or conflict with one, on a broker. */
+void settings_log_overrides(const struct settings *broker);
 
 #endif

@@ -5,10 +5,12 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "controller/controller_internal.h"
+#include "metadata/group_settings.h"
 #include "protocol/arena.h"
 #include "raft/consensus.h"
 
 #include <inttypes.h>
+#include <stdio.h>
 #include <string.h>
 
 enum { RECORD_ARENA_BYTES = 16 * METADATA_RECORD_BYTES_MAX };
@@ -29,14 +31,29 @@ prepare_deletion(struct controller *controller, const struct topic_image *topic)
     return rc < 0 ? rc : image_store_add_deletion(&controller->store, topic);
 }
 
+static void
+trace_layer(
+    const char *kind, const char *name, struct settings current, const struct settings *next)
+{
+    char owner[16 + SETTINGS_NAME_BYTES_MAX];
+    snprintf(owner, sizeof owner, "%s %s", kind, name);
+    settings_log_changes(owner, &current, next);
+}
+
 /** Logs the settings that an uncommitted delta changes. */
 static void
-trace_settings(const struct metadata_delta *delta)
+trace_settings(const struct metadata_record *record, const struct metadata_delta *delta)
 {
+    const struct metadata_image *image = delta->image;
+    const struct named_settings *named = delta->named;
     if (delta->type == METADATA_BROKER_ALTER)
-        settings_log_changes(NULL, &delta->image->settings, &delta->settings);
+        settings_log_changes("broker settings", &image->cluster_settings, &delta->settings);
+    if (delta->type == METADATA_BROKER_ALTER && named)
+        trace_layer("broker", named->name, image_node_layer(image, record->node), &named->settings);
+    if (delta->type == METADATA_GROUP_ALTER)
+        trace_layer("group", named->name, image_group_layer(image, named->name), &named->settings);
     if (delta->type == METADATA_TOPIC_ALTER)
-        settings_log_changes(delta->topic->name, &delta->topic->settings, &delta->next->settings);
+        trace_layer("topic", delta->topic->name, delta->topic->settings, &delta->next->settings);
     if (delta->type != METADATA_TOPIC_ALTER && delta->type != METADATA_TOPIC_CREATE)
         return;
     /* Kafka accepts this too, and the topic may get more replicas later. */
@@ -122,7 +139,7 @@ apply_record(struct controller *controller, const struct quorum_item *item,
     bool saves_now = must_save_first(&delta) || (is_deletion && !controller->saver);
     rc = is_deletion ? prepare_deletion(controller, delta.topic) : 0;
     if (rc == 0) {
-        trace_settings(&delta);
+        trace_settings(record, &delta);
         trace_revoked_tokens(&delta);
         image_store_add_delta(&controller->store, &delta);
         image_commit(&controller->image, &delta);

@@ -39,6 +39,7 @@ static const char *const type_names[METADATA_TYPE_LAST + 1] = {
     NAME(UPGRADE),
     NAME(TOKEN_REVOKE),
     NAME(REPLICA_REPORT),
+    NAME(GROUP_ALTER),
 #undef NAME
 };
 
@@ -139,7 +140,13 @@ put_event(
         buf_printf(text, "user %s: %s password removed", record->name,
             scram_name((enum scram_mechanism)record->user.mechanism));
     } else if (record->type == METADATA_BROKER_ALTER && record->setting_count > 0) {
-        buf_printf(text, "broker settings altered");
+        if (record->node == -1)
+            buf_printf(text, "broker settings altered");
+        else
+            buf_printf(text, "settings of broker %d altered", record->node);
+        put_settings(text, record);
+    } else if (record->type == METADATA_GROUP_ALTER) {
+        buf_printf(text, "settings of group %s altered", record->name);
         put_settings(text, record);
     } else if (record->type == METADATA_NODE_INVITE && record->replicas.count > 0) {
         buf_printf(text, "token issued to replace broker %d", record->replicas.nodes[0]);

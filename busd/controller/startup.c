@@ -104,7 +104,7 @@ open_all(struct controller *controller, const struct settings *static_settings)
     int rc = image_store_load(&controller->store, controller->metastore, &controller->image);
     if (rc < 0)
         return err_prefix(rc, "metadata in %s", metastore_dir(controller->metastore));
-    controller->image.local_node = controller_node_id(controller);
+    image_set_local_node(&controller->image, controller_node_id(controller));
     controller->applied_index = controller->store.tried_index = controller->store.saved_index;
 
     rc = raft_store_open(controller->metastore, &controller->raft_store);

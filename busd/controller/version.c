@@ -38,7 +38,10 @@ static const uint8_t type_since[METADATA_TYPE_LAST + 1] = {
     [METADATA_REPLICA_REPORT] = 1,
     [METADATA_NODE_FAULT] = 1,
     [METADATA_NODE_DEPOSE] = 1,
+    [METADATA_GROUP_ALTER] = 3,
 };
+
+enum { NODE_SETTINGS_SINCE = 3 };
 
 int32_t
 version_max(const struct metadata_image *image)
@@ -62,7 +65,10 @@ static int32_t
 setting_since(const struct metadata_record *record, const char *name)
 {
     bool is_topic = record->type == METADATA_TOPIC_CREATE || record->type == METADATA_TOPIC_ALTER;
-    const struct setting_table *table = is_topic ? &setting_table_topic : &setting_table_broker;
+    const struct setting_table *table = is_topic ? &setting_table_topic
+                                        : record->type == METADATA_GROUP_ALTER
+                                            ? &setting_table_group
+                                            : &setting_table_broker;
     for (unsigned id = 0; id < table->count; id++)
         if (strcmp(table->defs[id].name, name) == 0)
             return table->defs[id].since;
@@ -86,6 +92,8 @@ version_check_record(const struct metadata_image *image, const struct metadata_r
     if (record->type > METADATA_TYPE_LAST) /* image_prepare() rejects it */
         return 0;
     int rc = version_require(image, "this operation", type_since[record->type]);
+    if (rc == 0 && record->type == METADATA_BROKER_ALTER && record->node != -1)
+        rc = version_require(image, "a setting of one broker", NODE_SETTINGS_SINCE);
     for (size_t i = 0; rc == 0 && i < record->setting_count; i++) {
         const char *name = record->settings[i].name;
         rc = version_require(image, name, setting_since(record, name));

@@ -8,6 +8,7 @@
 #include "metadata/apply_node.h"
 #include "metadata/apply_security.h"
 #include "metadata/election.h"
+#include "metadata/group_settings.h"
 #include "metadata/image_internal.h"
 #include "metadata/placement.h"
 #include "metadata/reassignment.h"
@@ -142,26 +143,29 @@ check_partition_limit(
 }
 
 static int
+apply_setting_change(struct settings *settings, const struct setting_change *change, bool is_create)
+{
+    int id = settings_find(settings->table, change->name);
+    if (id < 0)
+        return id;
+    if (!is_create && settings->table == &setting_table_topic && id == TOPIC_STORAGE_TYPE)
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "storage.type cannot be changed after a topic is created: create a new topic");
+    if (settings->table->defs[id].when == SETTING_RESTART)
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "%s cannot be changed while busd is running: set it in busd.conf and restart",
+            change->name);
+    return settings_alter(settings, (unsigned)id, change->op, change->value);
+}
+
+static int
 apply_setting_changes(
     struct settings *settings, const struct metadata_record *record, bool is_create)
 {
-    for (size_t i = 0; i < record->setting_count; i++) {
-        const struct setting_change *change = &record->settings[i];
-        int id = settings_find(settings->table, change->name);
-        if (id < 0)
-            return id;
-        if (!is_create && settings->table == &setting_table_topic && id == TOPIC_STORAGE_TYPE)
-            return err_set(BUS_ERR_INVALID_CONFIG,
-                "storage.type cannot be changed after a topic is created: create a new topic");
-        if (settings->table->defs[id].when == SETTING_RESTART)
-            return err_set(BUS_ERR_INVALID_CONFIG,
-                "%s cannot be changed while busd is running: set it in busd.conf and restart",
-                change->name);
-        int rc = settings_alter(settings, (unsigned)id, change->op, change->value);
-        if (rc < 0)
-            return rc;
-    }
-    return settings->table == &setting_table_topic ? settings_check_topic(settings) : 0;
+    int rc = 0;
+    for (size_t i = 0; rc == 0 && i < record->setting_count; i++)
+        rc = apply_setting_change(settings, &record->settings[i], is_create);
+    return rc == 0 && settings->table == &setting_table_topic ? settings_check_topic(settings) : rc;
 }
 
 /** Gives the partitions from `first` on the replicas that the record lists. */
@@ -346,15 +350,62 @@ prepare_alter(struct metadata_image *image, const struct metadata_record *record
 }
 
 static int
+prepare_group(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
+{
+    struct settings_map *groups = &image->group_settings;
+    int rc = group_settings_check_id(record->name);
+    if (rc < 0)
+        return rc;
+    if (!(delta->named = settings_map_edit(groups, record->name, &setting_table_group, NULL)))
+        return err_no_memory();
+    rc = apply_setting_changes(&delta->named->settings, record, false);
+    bool is_added =
+        !settings_map_find(groups, record->name) && !settings_is_empty(&delta->named->settings);
+    if (rc == 0 && is_added && record->limit > 0 && (int64_t)groups->count + 1 >= record->limit)
+        return err_set(BUS_ERR_POLICY_VIOLATION,
+            "%zu groups have settings already, the maximum that groups.max allows: unset those "
+            "of a group that is no longer used",
+            groups->count);
+    return rc;
+}
+
+static int
+apply_node_changes(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
+{
+    if (!(delta->named = image_edit_node_settings(image, record->node, &delta->settings)))
+        return err_no_memory();
+    int rc = 0;
+    for (size_t i = 0; rc == 0 && i < record->setting_count; i++) {
+        const struct setting_change *change = &record->settings[i];
+        int id = settings_find(&setting_table_broker, change->name);
+        if (id < 0)
+            rc = id;
+        else if (image_alters_all_brokers(image, (unsigned)id))
+            rc = apply_setting_change(&delta->settings, change, false);
+        else if (setting_is_shared((unsigned)id) && change->op != SETTING_OP_DELETE)
+            rc = err_set(BUS_ERR_INVALID_CONFIG,
+                "%s cannot be set for broker %" PRId32 " alone, because all brokers must agree on "
+                "it: set it without naming a broker (--entity-default in Kafka's tools)",
+                change->name, record->node);
+        else
+            rc = apply_setting_change(&delta->named->settings, change, false);
+    }
+    return rc;
+}
+
+static int
 prepare_broker(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
 {
     if (record->node != -1 && !image_find_node(image, record->node))
         return err_set(
             BUS_ERR_INVALID_REQUEST, "broker %" PRId32 " is not part of the cluster", record->node);
-    int rc = settings_copy(&delta->settings, &image->settings);
+    int rc = settings_copy(&delta->settings, &image->cluster_settings);
     if (rc == 0)
-        rc = apply_setting_changes(&delta->settings, record, false);
+        rc = record->node == -1 ? apply_setting_changes(&delta->settings, record, false)
+                                : apply_node_changes(image, record, delta);
     if (rc == 0)
         rc = node_revoke_tokens_of_former_admins(image, delta);
     return rc < 0 ? rc : election_settle(image, delta);
@@ -365,8 +416,9 @@ static int
 prepare_invite(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta)
 {
-    int rc = settings_copy(&delta->settings, &image->settings);
-    for (size_t i = 0; rc == 0 && !image->settings.ends_shared && i < record->setting_count; i++) {
+    int rc = settings_copy(&delta->settings, &image->cluster_settings);
+    bool is_first = !image->cluster_settings.ends_shared;
+    for (size_t i = 0; rc == 0 && is_first && i < record->setting_count; i++) {
         int id = settings_find(&setting_table_broker, record->settings[i].name);
         if (id < 0)
             return id;
@@ -404,6 +456,8 @@ prepare_record(struct metadata_image *image, const struct metadata_record *recor
         return prepare_alter(image, record, delta);
     case METADATA_BROKER_ALTER:
         return prepare_broker(image, record, delta);
+    case METADATA_GROUP_ALTER:
+        return prepare_group(image, record, delta);
     case METADATA_PARTITION_REASSIGN:
         return prepare_reassign(image, record, delta);
     case METADATA_PARTITION_ELECT:
@@ -448,7 +502,7 @@ image_prepare(struct metadata_image *image, const struct metadata_record *record
     *delta = (struct metadata_delta){.type = record->type, .image = image};
     /* In a cluster, not even appending to a list may depend on this broker's static settings. */
     settings_init(&delta->settings, &setting_table_broker, SETTING_FROM_DYNAMIC,
-        image->settings.ends_shared ? NULL : image->settings.parent);
+        image->cluster_settings.ends_shared ? NULL : image->cluster_settings.parent);
     int rc = prepare_record(image, record, delta);
     if (rc < 0)
         metadata_delta_fini(delta);
@@ -491,7 +545,7 @@ image_commit(struct metadata_image *image, struct metadata_delta *delta)
         break;
     case METADATA_BROKER_ALTER:
     case METADATA_NODE_INVITE:
-        settings_swap(&image->settings, &delta->settings);
+        settings_swap(&image->cluster_settings, &delta->settings);
         break;
     case METADATA_ACL_ADD:
     case METADATA_ACL_REMOVE:
@@ -508,6 +562,8 @@ image_commit(struct metadata_image *image, struct metadata_delta *delta)
         change->topic->partitions = change->partitions;
         change->partitions = old;
     }
+    if (delta->named)
+        image_put_settings(image, &delta->named);
     if (delta->removes_node)
         image_remove_node(image, delta->node->id);
     else if (delta->node)
@@ -527,6 +583,7 @@ metadata_delta_fini(struct metadata_delta *delta)
     if (delta->committed && delta->type == METADATA_TOPIC_DELETE)
         topic_image_free(&delta->topic);
     settings_fini(&delta->settings);
+    named_settings_free(&delta->named);
     security_delta_fini(delta);
     for (size_t i = 0; i < delta->change_count; i++)
         free(delta->changes[i].partitions);

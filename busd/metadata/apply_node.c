@@ -234,6 +234,9 @@ prepare_remove(struct metadata_image *image, const struct node_info *old, int32_
     if (!old->is_removing || image_count_replicas(image, old->id) > 0)
         return err_set(BUS_ERR_INVALID_REQUEST, "broker %" PRId32 " cannot leave yet", old->id);
     delta->removes_node = true;
+    if (!(delta->named = image_edit_node_settings(image, old->id, NULL)))
+        return err_no_memory();
+    settings_fini(&delta->named->settings);
     rc = revoke_key(image, delta, old, REVOKED_BY_REMOVAL);
     if (rc == 0 && delta->admission->next_node_id <= old->id)
         delta->admission->next_node_id = old->id + 1;

@@ -10,14 +10,20 @@
 #include "metadata/image_internal.h"
 #include "metadata/replica_set.h"
 
+#include <inttypes.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+
+enum { NODE_NAME_BYTES = 12 }; /* an int32_t in decimal */
 
 void
 image_init(struct metadata_image *image, const struct settings *static_settings)
 {
-    *image = (struct metadata_image){.version = METADATA_VERSION_FIRST, .local_node = -1};
-    settings_init(&image->settings, &setting_table_broker, SETTING_FROM_DYNAMIC, static_settings);
+    *image = (struct metadata_image){.version = METADATA_VERSION_FIRST};
+    settings_init(
+        &image->cluster_settings, &setting_table_broker, SETTING_FROM_DYNAMIC, static_settings);
+    image_set_local_node(image, -1);
 }
 
 void
@@ -28,10 +34,50 @@ image_fini(struct metadata_image *image)
     free(image->by_name);
     free(image->by_id);
     free(image->nodes);
-    settings_fini(&image->settings);
+    settings_fini(&image->cluster_settings);
+    settings_map_fini(&image->node_settings);
+    settings_map_fini(&image->group_settings);
     acl_set_fini(&image->acls);
     user_set_fini(&image->users);
     *image = (struct metadata_image){0};
+}
+
+void
+image_set_local_node(struct metadata_image *image, int32_t node)
+{
+    image->local_node = node;
+    image->settings = image_node_layer(image, node);
+}
+
+struct settings
+image_node_layer(const struct metadata_image *image, int32_t node)
+{
+    char name[NODE_NAME_BYTES];
+    snprintf(name, sizeof name, "%" PRId32, node);
+    return settings_map_layer(
+        &image->node_settings, name, &setting_table_broker, &image->cluster_settings);
+}
+
+struct named_settings *
+image_edit_node_settings(struct metadata_image *image, int32_t node, const struct settings *parent)
+{
+    char name[NODE_NAME_BYTES];
+    snprintf(name, sizeof name, "%" PRId32, node);
+    return settings_map_edit(&image->node_settings, name, &setting_table_broker, parent);
+}
+
+void
+image_put_settings(struct metadata_image *image, struct named_settings **edited)
+{
+    bool is_group = (*edited)->settings.table == &setting_table_group;
+    settings_map_put(is_group ? &image->group_settings : &image->node_settings, edited);
+    image_set_local_node(image, image->local_node);
+}
+
+bool
+image_alters_all_brokers(const struct metadata_image *image, unsigned broker_id)
+{
+    return image->node_count == 1 && setting_is_shared(broker_id);
 }
 
 struct topic_image *
@@ -332,7 +378,7 @@ void
 image_set_admission(struct metadata_image *image, const struct admission *admission)
 {
     image->admission = *admission;
-    image->settings.ends_shared = admission->invitation_count > 0;
+    image->cluster_settings.ends_shared = admission->invitation_count > 0;
 }
 
 void
@@ -395,10 +441,10 @@ image_install(struct metadata_image *image, struct metadata_image *snapshot,
     for (size_t i = 0; i < image->topic_count; i++)
         keep_address(snapshot, image->by_name[i]);
     image->topic_count = 0;
-    snapshot->local_node = image->local_node;
     snapshot->local_boot = image->local_boot;
     snapshot->local_boots = image->local_boots;
     SWAP(struct metadata_image, *image, *snapshot);
+    image_set_local_node(image, snapshot->local_node);
     for (size_t i = 0; i < image->topic_count; i++)
         image->by_name[i]->settings.parent = &image->settings;
     struct metadata_delta delta = {.type = METADATA_SNAPSHOT, .image = image, .committed = true};

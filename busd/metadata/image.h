@@ -16,6 +16,7 @@
 #define METADATA_IMAGE_H
 
 #include "metadata/record.h"
+#include "metadata/settings_map.h"
 #include "raft/broker_fault.h"
 #include "security/acl.h"
 #include "security/credentials.h"
@@ -143,9 +144,11 @@ struct metadata_image {
     int64_t partition_total; /* sum over all topics */
     int32_t version;         /* metadata.version; it never falls */
     struct admission admission;
-    /* Dynamic broker settings. From the first invitation on, the shared ones no longer inherit from
-     * the static settings; see setting_is_shared(). */
-    struct settings settings;
+    /* The dynamic settings of all brokers. From the first invitation on, the shared ones no longer
+     * inherit from the static settings; see setting_is_shared(). */
+    struct settings cluster_settings;
+    struct settings_map node_settings; /* of individual brokers; never a shared setting */
+    struct settings_map group_settings;
     struct acl_set acls;
     struct user_set users;
     /* The number of records that may have taken a right from a client. Brokers with the same epoch
@@ -155,8 +158,9 @@ struct metadata_image {
     /* This broker's own state, which the controller sets. It is not replicated, and not used to
      * apply records. */
     int32_t local_node;
-    struct uuid local_boot; /* boot id of the machine when busd last started; zero if unknown */
-    int32_t local_boots;    /* ahead of node_info.boots until the broker has registered */
+    struct settings settings; /* the effective ones: image_node_layer() of local_node */
+    struct uuid local_boot;   /* boot id of the machine when busd last started; zero if unknown */
+    int32_t local_boots;      /* ahead of node_info.boots until the broker has registered */
 };
 
 /**
@@ -167,6 +171,18 @@ void image_init(struct metadata_image *image, const struct settings *static_sett
 
 /** Frees the contents of the image. */
 void image_fini(struct metadata_image *image);
+
+/** Sets local_node, and with it the effective settings. */
+void image_set_local_node(struct metadata_image *image, int32_t node);
+
+/** Returns the layer of one broker on top of cluster_settings; see settings_map_layer(). */
+struct settings image_node_layer(const struct metadata_image *image, int32_t node);
+
+/**
+ * Returns true if a change of a setting that names one broker is made in cluster_settings. That is
+ * so for a shared setting while there is only one broker.
+ */
+bool image_alters_all_brokers(const struct metadata_image *image, unsigned broker_id);
 
 /** Returns the topic with this name (borrowed), or NULL. */
 struct topic_image *image_find_topic(const struct metadata_image *image, const char *name);
@@ -264,7 +280,10 @@ struct metadata_delta {
     struct admission *admission; /* owned; the new state, if it changes */
     int32_t version;             /* the new metadata.version, or 0 */
     bool changes_rights;         /* the record raises rights_epoch */
-    struct settings settings;    /* BROKER_ALTER, NODE_INVITE: the new settings */
+    struct settings settings;    /* BROKER_ALTER, NODE_INVITE: the new cluster_settings */
+    /* The new settings of the group of a GROUP_ALTER, or of the broker that a BROKER_ALTER names or
+     * a NODE_REMOVE removes. Owned; NULL after the commit. */
+    struct named_settings *named;
     /* ACL_ADD: the new ACL, owned until the commit. ACL_REMOVE: the old ACL, owned after the
      * commit. */
     struct acl *acl;
@@ -283,11 +302,11 @@ struct metadata_delta {
  *
  * Returns 0, TOPIC_ALREADY_EXISTS, INVALID_TOPIC_EXCEPTION, INVALID_PARTITIONS,
  * INVALID_REPLICATION_FACTOR, INVALID_REPLICA_ASSIGNMENT, INVALID_CONFIG, UNKNOWN_TOPIC_ID,
- * POLICY_VIOLATION (partitions.max, acls.max, users.max), INVALID_REQUEST, UNACCEPTABLE_CREDENTIAL,
- * RESOURCE_NOT_FOUND, DUPLICATE_RESOURCE, CLUSTER_AUTHORIZATION_FAILED (a used or expired
- * invitation), BROKER_ID_NOT_REGISTERED, ELIGIBLE_LEADERS_NOT_AVAILABLE (records would be lost with
- * a broker), UNKNOWN_TOPIC_OR_PARTITION or NO_MEMORY. All but the last depend only on the record
- * and the replicated state.
+ * POLICY_VIOLATION (see metadata_record_limit()), INVALID_GROUP_ID, INVALID_REQUEST,
+ * UNACCEPTABLE_CREDENTIAL, RESOURCE_NOT_FOUND, DUPLICATE_RESOURCE, CLUSTER_AUTHORIZATION_FAILED (a
+ * used or expired invitation), BROKER_ID_NOT_REGISTERED, ELIGIBLE_LEADERS_NOT_AVAILABLE (records
+ * would be lost with a broker), UNKNOWN_TOPIC_OR_PARTITION or NO_MEMORY. All but the last depend
+ * only on the record and the replicated state.
  */
 int image_prepare(struct metadata_image *image, const struct metadata_record *record,
     struct metadata_delta *delta);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The stored form of the metadata image: one entry per topic, node, ACL and credential, one
- * for the broker settings, one for the invitations, and two for the state of this broker.
+ * The stored form of the metadata image: one entry per topic, node, ACL and credential, one for
+ * each group or broker with its own settings, one for the settings of all brokers, one for the
+ * invitations, and two for the state of this broker.
  */
 #include "base/buf.h"
 #include "base/bytes.h"
@@ -16,16 +17,21 @@
 
 /** The first byte of a key. These values are stored on disk. */
 enum entry_kind {
-    ENTRY_VERSION = 'V',   /* absent for version 1; sorts first, so an older busd stops here */
-    ENTRY_ACL = 'a',       /* followed by the ACL id */
-    ENTRY_RIGHTS = 'e',    /* the rights epoch; absent while that is 0 */
-    ENTRY_ADMISSION = 'i', /* the invitations */
-    ENTRY_LOCAL = 'l',     /* not replicated: the boot id and the count of reboots */
-    ENTRY_NODE = 'n',      /* followed by the node id */
-    ENTRY_SETTINGS = 's',  /* dynamic broker settings */
-    ENTRY_TOPIC = 't',     /* followed by the topic id */
-    ENTRY_USER = 'u',      /* followed by the mechanism (one byte) and the name */
+    ENTRY_VERSION = 'V',        /* absent for version 1; sorts first, so an older busd stops here */
+    ENTRY_ACL = 'a',            /* followed by the ACL id */
+    ENTRY_NODE_SETTINGS = 'b',  /* followed by the node id in decimal */
+    ENTRY_RIGHTS = 'e',         /* the rights epoch; absent while that is 0 */
+    ENTRY_GROUP_SETTINGS = 'g', /* followed by the group id */
+    ENTRY_ADMISSION = 'i',      /* the invitations */
+    ENTRY_LOCAL = 'l',          /* not replicated: the boot id and the count of reboots */
+    ENTRY_NODE = 'n',           /* followed by the node id */
+    ENTRY_SETTINGS = 's',       /* the dynamic settings of all brokers */
+    ENTRY_TOPIC = 't',          /* followed by the topic id */
+    ENTRY_USER = 'u',           /* followed by the mechanism (one byte) and the name */
 };
+
+_Static_assert(
+    (int)SETTINGS_NAME_BYTES_MAX < (int)IMAGE_KEY_BYTES_MAX, "a key has room for the name");
 
 enum { ENTRY_ARENA_BYTES_MAX = 1 << 20 };
 
@@ -140,6 +146,16 @@ emit_settings(struct encoder *e, const struct settings *settings)
 {
     put_settings(begin(e), settings);
     emit(e, ENTRY_SETTINGS, NULL, 0);
+}
+
+static void
+emit_named_settings(struct encoder *e, const struct named_settings *named)
+{
+    bool is_group = named->settings.table == &setting_table_group;
+    if (!settings_is_empty(&named->settings))
+        put_settings(begin(e), &named->settings);
+    emit(
+        e, is_group ? ENTRY_GROUP_SETTINGS : ENTRY_NODE_SETTINGS, named->name, strlen(named->name));
 }
 
 static void
@@ -267,6 +283,8 @@ image_encode_delta(const struct metadata_delta *delta, image_entry_visitor *each
         emit(&e, ENTRY_TOPIC, &delta->topic->id, sizeof delta->topic->id);
     if (delta->type == METADATA_BROKER_ALTER || delta->type == METADATA_NODE_INVITE)
         emit_settings(&e, &delta->settings);
+    if (delta->named)
+        emit_named_settings(&e, delta->named);
     if (delta->removes_node)
         emit_node_key(&e, delta->node);
     else if (delta->node)
@@ -291,7 +309,11 @@ image_encode(const struct metadata_image *image, image_entry_visitor *each, void
     emit_version(&e, image->version);
     emit_admission(&e, &image->admission);
     emit_rights_epoch(&e, image->rights_epoch);
-    emit_settings(&e, &image->settings);
+    emit_settings(&e, &image->cluster_settings);
+    for (size_t i = 0; i < image->node_settings.count; i++)
+        emit_named_settings(&e, image->node_settings.items[i]);
+    for (size_t i = 0; i < image->group_settings.count; i++)
+        emit_named_settings(&e, image->group_settings.items[i]);
     for (size_t i = 0; i < image->node_count; i++)
         emit_node(&e, &image->nodes[i]);
     for (size_t i = 0; i < image->topic_count; i++)
@@ -334,6 +356,26 @@ get_settings(struct unpack *in, struct settings *settings, struct arena *arena)
                 name, value);
     }
     return 0;
+}
+
+static int
+load_named_settings(struct metadata_image *image, const struct image_entry *entry,
+    struct unpack *in, struct arena *arena)
+{
+    char name[SETTINGS_NAME_BYTES_MAX + 1] = "";
+    size_t n = entry->key_bytes - 1;
+    if (n == 0 || n >= sizeof name || memchr(entry->key + 1, 0, n))
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt key of a settings entry");
+    memcpy(name, entry->key + 1, n);
+    struct named_settings *named =
+        entry->key[0] == ENTRY_GROUP_SETTINGS
+            ? settings_map_edit(&image->group_settings, name, &setting_table_group, NULL)
+            : settings_map_edit(&image->node_settings, name, &setting_table_broker, NULL);
+    int rc = named ? get_settings(in, &named->settings, arena) : err_no_memory();
+    if (rc == 0)
+        image_put_settings(image, &named);
+    named_settings_free(&named);
+    return rc;
 }
 
 /** Returns true if `nodes` are replicas of the partition, in their order and without repetition. */
@@ -630,7 +672,10 @@ load_entry(struct metadata_image *image, const struct image_entry *entry, struct
     case ENTRY_TOPIC:
         return load_topic(image, entry, in, arena);
     case ENTRY_SETTINGS:
-        return get_settings(in, &image->settings, arena);
+        return get_settings(in, &image->cluster_settings, arena);
+    case ENTRY_NODE_SETTINGS:
+    case ENTRY_GROUP_SETTINGS:
+        return load_named_settings(image, entry, in, arena);
     case ENTRY_NODE:
         return load_node(image, entry, in, arena);
     case ENTRY_ADMISSION:

@@ -35,6 +35,13 @@ void image_set_node(struct metadata_image *image, const struct node_info *node);
 /** Removes a node, which must exist. */
 void image_remove_node(struct metadata_image *image, int32_t id);
 
+/** Returns settings_map_edit() for a broker, on top of `parent`. */
+struct named_settings *image_edit_node_settings(
+    struct metadata_image *image, int32_t node, const struct settings *parent);
+
+/** Replaces the settings of a group or a broker, as settings_map_put() does. */
+void image_put_settings(struct metadata_image *image, struct named_settings **edited);
+
 /** Replaces the admission state, which also decides where shared settings come from. */
 void image_set_admission(struct metadata_image *image, const struct admission *admission);
 

@@ -27,6 +27,8 @@ metadata_record_limit(enum metadata_record_type type, const struct settings *set
         return settings_int(settings, BROKER_ACLS_MAX) + 1;
     case METADATA_USER_SET:
         return settings_int(settings, BROKER_USERS_MAX) + 1;
+    case METADATA_GROUP_ALTER:
+        return settings_int(settings, BROKER_GROUPS_MAX) + 1;
     default:
         return 0;
     }

@@ -41,7 +41,8 @@ enum metadata_record_type {
     METADATA_REPLICA_REPORT = 28, /* replicas describe their logs for a comparison */
     METADATA_NODE_FAULT = 31,     /* a running broker cannot do its work, or can again */
     METADATA_NODE_DEPOSE = 32,    /* healthy brokers take over from a faulty one */
-    METADATA_TYPE_LAST = METADATA_NODE_DEPOSE,
+    METADATA_GROUP_ALTER = 33,    /* the settings of a group */
+    METADATA_TYPE_LAST = METADATA_GROUP_ALTER,
     /* Not a record. Listeners get it after a snapshot was installed: anything may have changed. */
     METADATA_SNAPSHOT = 255,
 };
@@ -162,10 +163,12 @@ struct replica_report {
 /** A metadata record. Which members are valid depends on `type`. All pointers are borrowed. */
 struct metadata_record {
     enum metadata_record_type type;
-    const char *name; /* TOPIC_CREATE: the topic. USER_*: the user. NODE_INVITE: the issuer. */
-    struct uuid id;   /* TOPIC_*: topic id. ACL_*: ACL id. NODE_REGISTER: boot id. */
+    /* TOPIC_CREATE: the topic. GROUP_ALTER: the group. USER_*: the user.
+     * NODE_INVITE: the issuer. */
+    const char *name;
+    struct uuid id; /* TOPIC_*: topic id. ACL_*: ACL id. NODE_REGISTER: boot id. */
     /* NODE_* other than NODE_JOIN, PARTITION_CHANGE, REPLICA_*: the broker.
-     * BROKER_ALTER: -1 for all brokers. */
+     * BROKER_ALTER: the broker, or -1 for all. */
     int32_t node;
     union {
         struct {
@@ -206,8 +209,8 @@ struct metadata_record {
         } upgrade;        /* UPGRADE */
         int32_t argument; /* any of these, for the encoding; so each must be one int32_t */
     };
-    /* One more than the proposer's partitions.max, acls.max or users.max, since applying a record
-     * must not depend on local settings. 0: no limit. */
+    /* One more than the proposer's partitions.max, acls.max, users.max or groups.max, since
+     * applying a record must not depend on local settings. 0: no limit. */
     int64_t limit;
 
     /* TOPIC_CREATE, TOPIC_ADD_PARTITIONS: the first of these three that is set places the new

@@ -555,7 +555,7 @@ read_batches(struct replica_stream *stream, size_t turn_bytes, struct log_bounds
         .isolation = LOG_READ_END,
         .at_least_one = before == 0};
     if (throttle_applies(stream))
-        options.max_bytes = throttle_turn_bytes(replica->owner, options.max_bytes);
+        options.max_bytes = throttle_turn_bytes(stream, options.max_bytes);
     if (!role_is(replica, REPLICA_LEADING))
         return -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
     int status = awaits_retry(stream) ? LOG_READ_OK : copy_batches(stream, &options);

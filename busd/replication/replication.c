@@ -138,9 +138,12 @@ replication_on_metadata_change(struct replication *r, const struct metadata_delt
                 role_remove_replica(replica);
         }
         break;
+    case METADATA_TOPIC_ALTER:
+        scan_topic(r, delta->topic);
+        throttle_on_configure(r);
+        break;
     case METADATA_TOPIC_CREATE:
     case METADATA_TOPIC_ADD_PARTITIONS:
-    case METADATA_TOPIC_ALTER:
     case METADATA_PARTITION_REASSIGN:
         scan_topic(r, delta->topic);
         break;
@@ -153,13 +156,14 @@ replication_on_metadata_change(struct replication *r, const struct metadata_delt
     case METADATA_ACL_REMOVE:
     case METADATA_USER_SET:
     case METADATA_USER_REMOVE:
+    case METADATA_GROUP_ALTER:
         break;
     default: /* settings and the state of nodes concern all replicas */
         r->may_have_strays = r->may_have_strays || delta->type == METADATA_SNAPSHOT;
-        throttle_on_configure(r);
         if (r->transport)
             task_wake(&r->self_check.task);
         scan_all_topics(r);
+        throttle_on_configure(r);
         break;
     }
 }

@@ -6,6 +6,7 @@
 #ifndef REPLICATION_THROTTLE_H
 #define REPLICATION_THROTTLE_H
 
+#include "metadata/record.h"
 #include "quota/token_bucket.h"
 #include "replication/stream.h"
 
@@ -18,10 +19,12 @@ struct replication;
 struct throttle {
     struct replica_stream *waiting; /* queue; the first is served until it is no longer throttled */
     struct token_bucket bucket;
-    int64_t rate;          /* the setting, as last seen */
-    int64_t resume_ms;     /* nothing is sent before this time */
-    int sender_count;      /* the brokers that share the cluster's rate */
-    int64_t counted_index; /* of the image in which they were counted */
+    int64_t charged_window_bytes; /* the rate at which the bucket was last charged */
+    int64_t resume_ms;            /* nothing is sent before this time */
+    /* The brokers that share the cluster's rate, and each broker's rate as a follower. Indexes and
+     * bits are positions in the image's nodes. */
+    uint64_t senders, senders_to[CLUSTER_NODES_MAX];
+    int64_t counted_index; /* of the image in which they were found */
 };
 
 /** Decides whether a stream that starts with the leader's log at `end_offset` is throttled. */
@@ -31,12 +34,12 @@ void throttle_start(struct replica_stream *stream, int64_t end_offset);
 bool throttle_applies(const struct replica_stream *stream);
 
 /** Returns how many bytes a throttled stream may send in one turn, at most `bytes_max`. */
-size_t throttle_turn_bytes(struct replication *r, size_t bytes_max);
+size_t throttle_turn_bytes(const struct replica_stream *stream, size_t bytes_max);
 
 /** Counts the bytes that a throttled stream has sent while the log ended at `end_offset`. */
 void throttle_charge(struct replica_stream *stream, size_t bytes, int64_t end_offset);
 
-/** Forgives the debt if the rate has changed, so that a higher one takes effect at once. */
+/** Forgives the debt unless the rate is unchanged, so that a higher one takes effect at once. */
 void throttle_on_configure(struct replication *r);
 
 /** Gives a waiting stream its turn, or has send_task run when one is due. */

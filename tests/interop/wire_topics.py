@@ -463,10 +463,36 @@ def alters_incrementally(bus, own):
         expect_equal(request("retention.ms", drop, None), (0, "604800000"))
         expect_equal(request("cleanup.policy", append, "compact"), (0, "delete,compact"))
         expect_equal(request("cleanup.policy", subtract, "compact"), (0, "delete"))
+        throttled = "leader.replication.throttled.replicas"
+        many = ",".join(f"{i}:1" for i in range(4000))
+        expect_equal(request(throttled, put, many), (0, many))
+        expect_equal(request(throttled, append, "7:1,7:2"), (0, many + ",7:2"))
         expect_equal(request("retention.ms", append, "7")[0], 40)
         expect_equal(request("retention.ms", put, None)[0], 42)
         expect_equal(request("retention.ms", 9, "1")[0], 42)
         expect_equal(request("retention.ms", put, "1", name="no")[0], 3)
+
+
+@with_bus()
+def lists_config_resources(bus, own):
+    fixture.create(own, "t")
+    configs = [{"Name": "consumer.session.timeout.ms", "Value": "60000"}]
+    group = {"ResourceType": 32, "ResourceName": "g", "Configs": configs}
+    assert own.call("AlterConfigs", 2, Resources=[group])["Responses"][0]["ErrorCode"] == 0
+    for version, client in each_version(bus, "ListConfigResources"):
+
+        def request(*types):
+            values = since(version, 1, ResourceTypes=list(types))
+            response = client.call("ListConfigResources", version, **values)
+            rows = response["ConfigResources"]
+            return response["ErrorCode"], {(r["ResourceType"], r["ResourceName"]) for r in rows}
+
+        if version == 0:  # only subscriptions to client metrics
+            expect_equal(request(), (0, set()))
+            continue
+        expect_equal(request(32, 4, 16), (0, {(32, "g"), (4, str(NODE))}))
+        assert request()[1] >= {(2, "t"), (32, "g"), (4, str(NODE))}
+        expect_equal([request(kind) for kind in (0, 6, 64, -128)], [(35, set())] * 4)
 
 
 fixture.run("CreateTopics: every version", creates)
@@ -478,4 +504,5 @@ fixture.run("DescribeTopicPartitions: pagination", topic_pages)
 fixture.run("DescribeConfigs: every version", describes_configs)
 fixture.run("AlterConfigs: every version", alters_configs)
 fixture.run("IncrementalAlterConfigs: every version", alters_incrementally)
+fixture.run("ListConfigResources: every version", lists_config_resources)
 fixture.done(wire_client.TOPICS)

@@ -68,7 +68,7 @@ done
 
 # X(…, "text"): the last argument of a definition must be a non-empty string.
 mapfile -t tables < <(files 'libbus/bus/errors.def' 'busd/*/broker.def' 'busd/*/topic.def' \
-    'busd/*/metrics.def')
+    'busd/*/group.def' 'busd/*/metrics.def')
 for table in "${tables[@]}"; do
     awk '
         function check_definition() {

@@ -45,7 +45,10 @@ make_record(struct api_request *r, const struct resource *resource,
     const struct change_list *changes, struct metadata_record *record)
 {
     *record = (struct metadata_record){
-        .type = resource->topic ? METADATA_TOPIC_ALTER : METADATA_BROKER_ALTER,
+        .type = resource->type == RESOURCE_TOPIC   ? METADATA_TOPIC_ALTER
+                : resource->type == RESOURCE_GROUP ? METADATA_GROUP_ALTER
+                                                   : METADATA_BROKER_ALTER,
+        .name = resource->type == RESOURCE_GROUP ? resource->name : NULL,
         .node = resource->node,
         .settings = changes->items,
         .setting_count = changes->count,
@@ -53,18 +56,21 @@ make_record(struct api_request *r, const struct resource *resource,
     if (resource->topic)
         record->id = resource->topic->id;
     int rc = check_access_settings(r, changes->items, changes->count);
-    return rc < 0 || resource->topic ? rc : check_no_paths(changes);
+    return rc < 0 || resource->type != RESOURCE_BROKER ? rc : check_no_paths(changes);
 }
 
 /** Logs the client that has made a change. Every broker logs the values when it applies them. */
 static void
-trace_client(const struct api_request *r, const struct metadata_delta *delta)
+trace_client(const struct api_request *r, const char *name, const struct metadata_delta *delta)
 {
-    if (delta && delta->committed)
-        trace(TRACE_NOTICE, "%s%s: changed by %s (%s), client id \"%.100s\"",
-            delta->topic ? "topic " : "broker settings", delta->topic ? delta->topic->name : "",
-            r->session->name, authorize_principal(r->api, r->session),
-            r->header.client_id ? r->header.client_id : "");
+    if (!delta || !delta->committed)
+        return;
+    const char *kind = delta->type == METADATA_TOPIC_ALTER   ? "topic"
+                       : delta->type == METADATA_GROUP_ALTER ? "group"
+                                                             : "broker";
+    trace(TRACE_NOTICE, "%s %s: changed by %s (%s), client id \"%.100s\"", kind,
+        name[0] ? name : "settings", r->session->name, authorize_principal(r->api, r->session),
+        r->header.client_id ? r->header.client_id : "");
 }
 
 /** Returns the error code for an outcome. The client named a topic that was deleted meanwhile. */
@@ -131,27 +137,13 @@ check_not_duplicate(struct api_request *r, int8_t type, const char *name)
     return err_set(BUS_ERR_INVALID_REQUEST, "the request lists resource \"%s\" twice", name);
 }
 
-static int
-check_change(const struct api_request *r, int8_t type, const char *name)
-{
-    return type == RESOURCE_TOPIC
-               ? check_topic_acl(r, ACL_ALTER_CONFIGS, name, "change the settings of", false)
-               : check_cluster_acl(r, ACL_ALTER_CONFIGS, "change broker settings", false);
-}
-
 /** Authorizes a change of a resource, rejects duplicates and looks the resource up. */
 static int
 resolve_resource(struct api_request *r, int8_t type, const char *name, struct resource *resource)
 {
-    int rc = check_change(r, type, name);
+    int rc = resource_authorize(r, ACL_ALTER_CONFIGS, type, name);
     if (rc == 0)
         rc = check_not_duplicate(r, type, name);
-    if (rc == 0 && type == RESOURCE_BROKER && name[0] && request_cluster(r)->node_count > 1)
-        rc = err_set(BUS_ERR_INVALID_REQUEST,
-            "cannot change the settings of broker %.20s alone: dynamic settings apply to all "
-            "brokers of a cluster; use the broker name \"\" (--entity-default), or that broker's "
-            "busd.conf",
-            name);
     return rc < 0 ? rc : resource_find(r, type, name, resource);
 }
 
@@ -210,7 +202,7 @@ prepare_increments(struct api_request *r, int32_t index, struct metadata_record 
     struct change_list changes;
     int rc = resolve_resource(r, requested->resource_type, requested->resource_name, &resource);
     if (rc == 0)
-        rc = list_increments(r, resource.settings->table, requested, &changes);
+        rc = list_increments(r, resource.settings.table, requested, &changes);
     return rc < 0 ? rc : make_record(r, &resource, &changes, record);
 }
 
@@ -221,7 +213,7 @@ finish_increments(struct api_request *r, int32_t index, int rc, const struct met
     struct incremental_alter_configs_response *response = r->response;
     struct incremental_alter_configs_response_response *out =
         &response->responses[response->responses_count++];
-    trace_client(r, delta);
+    trace_client(r, request->resources[index].resource_name, delta);
     out->resource_type = request->resources[index].resource_type;
     out->resource_name = request->resources[index].resource_name;
     out->error_code = error_code_of(r, rc, out->resource_name);
@@ -282,12 +274,14 @@ repeats_fixed(const struct settings *settings, const char *name, const char *val
 
 /** Resets every override that the request does not list. */
 static int
-list_others(const struct settings *settings, struct change_list *changes)
+list_others(
+    const struct api_request *r, const struct resource *resource, struct change_list *changes)
 {
+    const struct settings *settings = &resource->settings;
     int rc = 0;
     for (unsigned index = 0; index < settings->table->count && rc == 0; index++) {
         const char *name = settings->table->defs[index].name;
-        if (settings_is_set(settings, index) && !is_fixed(settings, index) &&
+        if (resource_has_value(r, resource, index) && !is_fixed(settings, index) &&
             !is_listed(changes, name))
             rc = add_change(changes, name, NULL, SETTING_OP_DELETE);
     }
@@ -295,16 +289,16 @@ list_others(const struct settings *settings, struct change_list *changes)
 }
 
 static int
-list_replacement(struct api_request *r, const struct settings *settings,
+list_replacement(struct api_request *r, const struct resource *resource,
     const struct alter_configs_request_resource *requested, struct change_list *changes)
 {
     int rc = alloc_changes(r, changes, METADATA_SETTINGS_MAX);
     for (int32_t i = 0; i < requested->configs_count && rc == 0; i++) {
         const struct alter_configs_request_resource_config *config = &requested->configs[i];
-        if (config->value && !repeats_fixed(settings, config->name, config->value))
+        if (config->value && !repeats_fixed(&resource->settings, config->name, config->value))
             rc = add_change(changes, config->name, config->value, SETTING_OP_SET);
     }
-    return rc < 0 ? rc : list_others(settings, changes);
+    return rc < 0 ? rc : list_others(r, resource, changes);
 }
 
 static int
@@ -316,7 +310,7 @@ prepare_replacement(struct api_request *r, int32_t index, struct metadata_record
     struct change_list changes;
     int rc = resolve_resource(r, requested->resource_type, requested->resource_name, &resource);
     if (rc == 0)
-        rc = list_replacement(r, resource.settings, requested, &changes);
+        rc = list_replacement(r, &resource, requested, &changes);
     return rc < 0 ? rc : make_record(r, &resource, &changes, record);
 }
 
@@ -326,7 +320,7 @@ finish_replacement(struct api_request *r, int32_t index, int rc, const struct me
     const struct alter_configs_request *request = r->message;
     struct alter_configs_response *response = r->response;
     struct alter_configs_response_response *out = &response->responses[response->responses_count++];
-    trace_client(r, delta);
+    trace_client(r, request->resources[index].resource_name, delta);
     out->resource_type = request->resources[index].resource_type;
     out->resource_name = request->resources[index].resource_name;
     out->error_code = error_code_of(r, rc, out->resource_name);

@@ -66,7 +66,7 @@ static int
 add_entry(struct api_request *r)
 {
     struct describe_client_quotas_response *out = r->response;
-    const struct settings *settings = &request_cluster(r)->settings;
+    const struct settings *settings = &request_cluster(r)->cluster_settings;
     struct describe_client_quotas_response_entry *entry = out->entries;
     entry->entity = wire_array(&describe_client_quotas_response_entry_entity_schema, &r->arena, 1);
     entry->values =

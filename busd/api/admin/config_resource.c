@@ -2,57 +2,102 @@
  * Lookup of configuration resources.
  */
 #include "api/admin/config_resource.h"
+#include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/request.h"
 #include "base/err.h"
-#include "controller/controller.h"
+#include "metadata/group_settings.h"
 #include "metadata/image.h"
 
+#include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
 
-static int
-find_topic(const struct api_request *r, const char *name, struct resource *resource)
+int
+resource_authorize(
+    const struct api_request *r, enum acl_operation operation, int8_t type, const char *name)
 {
-    const struct topic_image *topic = request_find_topic(r, name);
-    if (!topic)
-        return request_missing_topic(r, name);
-    if (!request_may_describe(r, topic))
-        return check_topic_describe(r, topic);
-    *resource = (struct resource){.topic = topic, .settings = &topic->settings};
-    return 0;
+    bool is_describe = operation == ACL_DESCRIBE_CONFIGS;
+    const char *what = is_describe ? "describe the settings of" : "change the settings of";
+    if (type == RESOURCE_TOPIC)
+        return check_topic_acl(r, operation, name, what, is_describe);
+    if (type != RESOURCE_GROUP)
+        return check_cluster_acl(r, operation,
+            is_describe ? "describe broker settings" : "change broker settings", is_describe);
+    if (authorize(r, operation, ACL_GROUP, name, is_describe))
+        return 0;
+    return err_set(BUS_ERR_GROUP_AUTHORIZATION_FAILED,
+        "%s (%s) is not authorized to %s group %.100s: requires an ACL for %s on the group, or "
+        "being a super user",
+        r->session->name, authorize_principal(r->api, r->session), what, name,
+        acl_operation_name(operation));
 }
 
 static int
-find_busd(const struct api_request *r, const char *name, struct resource *resource)
+find_topic(const struct api_request *r, struct resource *resource)
 {
-    int32_t own = controller_node_id(r->api->deps.controller);
-    char own_name[16];
-    snprintf(own_name, sizeof own_name, "%d", own);
-    bool everywhere = name[0] == '\0';
-    if (!everywhere && strcmp(name, own_name) != 0)
+    resource->topic = request_find_topic(r, resource->name);
+    if (!resource->topic)
+        return request_missing_topic(r, resource->name);
+    resource->settings = resource->topic->settings;
+    return request_may_describe(r, resource->topic) ? 0 : check_topic_describe(r, resource->topic);
+}
+
+static bool
+names_node(const char *name, int32_t node)
+{
+    char text[16];
+    snprintf(text, sizeof text, "%" PRId32, node);
+    return strcmp(name, text) == 0;
+}
+
+static int
+find_broker(const struct metadata_image *image, struct resource *resource)
+{
+    if (resource->name[0] == '\0') {
+        resource->settings = image->cluster_settings;
+        return 0;
+    }
+    /* A broker that has just joined is not in its own image yet. */
+    if (names_node(resource->name, image->local_node))
+        resource->node = image->local_node;
+    for (size_t i = 0; i < image->node_count; i++)
+        if (names_node(resource->name, image->nodes[i].id))
+            resource->node = image->nodes[i].id;
+    if (resource->node < 0)
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "broker \"%s\" is not this broker: send the request to that broker, or use %d for this "
-            "broker or \"\" for all brokers",
-            name, own);
-    *resource = (struct resource){
-        .settings = &request_cluster(r)->settings,
-        .node = everywhere ? -1 : own,
-    };
+            "broker \"%.100s\" is not part of the cluster: use %" PRId32
+            " for this broker, or \"\" for all brokers",
+            resource->name, image->local_node);
+    resource->settings = image_node_layer(image, resource->node);
     return 0;
 }
 
 int
 resource_find(const struct api_request *r, int8_t type, const char *name, struct resource *resource)
 {
+    *resource = (struct resource){.type = (enum resource_type)type, .name = name, .node = -1};
     switch (type) {
     case RESOURCE_TOPIC:
-        return find_topic(r, name, resource);
+        return find_topic(r, resource);
     case RESOURCE_BROKER:
-        return find_busd(r, name, resource);
+        return find_broker(request_cluster(r), resource);
+    case RESOURCE_GROUP:
+        resource->settings = image_group_layer(request_cluster(r), name);
+        return group_settings_check_id(name);
     default:
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "unsupported resource type %d: only topics (2) and brokers (4) have a configuration",
+            "unsupported resource type %d: only topics (2), brokers (4) and groups (32) have a "
+            "configuration",
             type);
     }
+}
+
+bool
+resource_has_value(const struct api_request *r, const struct resource *resource, unsigned id)
+{
+    const struct metadata_image *image = request_cluster(r);
+    bool is_in_cluster_layer = resource->node >= 0 && image_alters_all_brokers(image, id);
+    return settings_is_set(
+        is_in_cluster_layer ? &image->cluster_settings : &resource->settings, id);
 }

@@ -16,9 +16,8 @@
 #include <string.h>
 
 enum {
-    KEYS_MAX = 1000,            /* setting names per resource */
-    NAMES_BASE_LIMIT = 100,     /* resources allowed in a request regardless of how many exist */
-    SOURCE_CLUSTER_DEFAULT = 3, /* Kafka's DYNAMIC_DEFAULT_BROKER_CONFIG */
+    KEYS_MAX = 1000,        /* setting names per resource */
+    NAMES_BASE_LIMIT = 100, /* resources allowed in a request regardless of how many exist */
 };
 
 static const char *
@@ -31,7 +30,8 @@ format_value(struct api_request *r, const struct settings *settings, unsigned in
 
 /* ---- synonyms: a setting's value in each layer, the effective one first ---------------------- */
 
-enum { SYNONYMS_MAX = 4 }; /* topic, dynamic, configuration file, default */
+/* Topic or group, one broker, all brokers, configuration file, default. */
+enum { SYNONYMS_MAX = 5 };
 
 static void
 add_synonym(struct describe_configs_response_result_config *out, const char *name,
@@ -54,6 +54,8 @@ add_synonyms(struct api_request *r, const struct settings *settings, unsigned in
         lowest = &layer->table->defs[index];
         if (settings_is_set(layer, index) && out->synonyms_count < SYNONYMS_MAX - 1)
             add_synonym(out, lowest->name, format_value(r, layer, index), layer->source);
+        if (layer->ends_shared && setting_is_shared(index))
+            break;
         if (layer->parent && layer->parent->table != layer->table)
             index += layer->table->parent_first;
     }
@@ -128,42 +130,32 @@ is_requested(const struct describe_configs_request_resource *requested, const ch
 }
 
 /**
- * Returns true if the request is for the cluster-wide dynamic defaults, which is what broker ""
- * means in Kafka; its tools write back whatever they read there. On the Unix socket "" means this
- * broker's effective settings, so that clients need not know the node id.
+ * For Kafka's tools, broker "" means only the values that are set for all brokers, and a value that
+ * they have set for one broker has that as its source; they write back what they read. On the Unix
+ * socket "" means this broker's effective settings, so that clients need not know the node id.
  */
-static bool
-is_cluster_default(
-    const struct api_request *r, const struct describe_configs_request_resource *requested)
-{
-    return requested->resource_type == RESOURCE_BROKER && requested->resource_name[0] == '\0' &&
-           r->session->listener_kind != API_LISTENER_UNIX;
-}
-
-static void
-mark_cluster_default(struct describe_configs_response_result_config *config)
-{
-    config->config_source = SOURCE_CLUSTER_DEFAULT;
-    if (config->synonyms_count > 0)
-        config->synonyms[0].source = SOURCE_CLUSTER_DEFAULT;
-}
-
 static int
 fill_configs(struct api_request *r, const struct describe_configs_request_resource *requested,
-    const struct settings *settings, struct describe_configs_response_result *out)
+    const struct resource *resource, struct describe_configs_response_result *out)
 {
-    const struct setting_table *table = settings->table;
-    bool cluster_default = is_cluster_default(r, requested);
+    bool is_broker = resource->type == RESOURCE_BROKER;
+    bool is_unix = r->session->listener_kind == API_LISTENER_UNIX;
+    const struct settings *settings =
+        is_broker && is_unix ? &request_cluster(r)->settings : &resource->settings;
     int rc = 0;
-    for (unsigned index = 0; index < table->count && rc == 0; index++) {
-        if (!is_requested(requested, table->defs[index].name) ||
-            (cluster_default && !settings_is_set(settings, index)))
+    for (unsigned index = 0; index < settings->table->count && rc == 0; index++) {
+        bool has_value = resource_has_value(r, resource, index);
+        if (!is_requested(requested, settings->table->defs[index].name) ||
+            (is_broker && !is_unix && resource->node < 0 && !has_value))
             continue;
         struct describe_configs_response_result_config *config =
             &out->configs[out->configs_count++];
         rc = fill_config(r, settings, index, config);
-        if (cluster_default)
-            mark_cluster_default(config);
+        if (is_unix || !has_value)
+            continue;
+        config->config_source = (int8_t)settings->source;
+        if (config->synonyms_count > 0)
+            config->synonyms[0].source = config->config_source;
     }
     return rc;
 }
@@ -215,21 +207,24 @@ fill_resource(struct api_request *r, const struct describe_configs_request_resou
     if (rc == 0)
         rc = resource_find(r, requested->resource_type, requested->resource_name, &resource);
     if (rc == 0)
-        rc = resource.topic
-                 ? check_topic_acl(r, ACL_DESCRIBE_CONFIGS, resource.topic->name,
-                       "describe the settings of", true)
-                 : check_cluster_acl(r, ACL_DESCRIBE_CONFIGS, "describe broker settings", true);
+        rc = resource_authorize(r, ACL_DESCRIBE_CONFIGS, requested->resource_type, resource.name);
     if (rc < 0)
         return rc;
+    /* Only that broker knows its static settings. */
+    if (resource.node >= 0 && resource.node != request_cluster(r)->local_node)
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "broker \"%s\" is not this broker: send the request to that broker, or use %" PRId32
+            " for this broker or \"\" for all brokers",
+            resource.name, request_cluster(r)->local_node);
     out->configs = wire_array(&describe_configs_response_result_config_schema, &r->arena,
-        resource.settings->table->count + ALIASES);
+        resource.settings.table->count + ALIASES);
     if (!out->configs)
         return -BUS_ERR_NO_MEMORY;
-    rc = fill_configs(r, requested, resource.settings, out);
-    bool is_one_broker = !resource.topic && resource.node >= 0;
-    for (size_t i = 0; is_one_broker && i < ALIASES && rc == 0; i++)
+    rc = fill_configs(r, requested, &resource, out);
+    for (size_t i = 0; resource.node >= 0 && i < ALIASES && rc == 0; i++)
         if (is_requested(requested, aliases[i].name))
-            rc = fill_alias(r, resource.settings, &aliases[i], &out->configs[out->configs_count++]);
+            rc =
+                fill_alias(r, &resource.settings, &aliases[i], &out->configs[out->configs_count++]);
     return rc;
 }
 
@@ -262,11 +257,20 @@ handle_describe_configs(struct api_request *r)
 {
     const struct describe_configs_request *request = r->message;
     struct describe_configs_response *out = r->response;
-    size_t max = NAMES_BASE_LIMIT + 2 * request_cluster(r)->topic_count;
-    if ((size_t)request->resources_count > max)
+    const struct metadata_image *image = request_cluster(r);
+    /* Kafka's tools describe all groups in one request, also those without settings. */
+    size_t max = NAMES_BASE_LIMIT + 2 * image->topic_count;
+    size_t group_count = 0;
+    for (int32_t i = 0; i < request->resources_count; i++)
+        group_count += request->resources[i].resource_type == RESOURCE_GROUP;
+    if (group_count > (size_t)settings_int(&image->settings, BROKER_GROUPS_MAX) + NAMES_BASE_LIMIT)
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "the request lists %zu groups, more than groups.max allows: list each resource once",
+            group_count);
+    if ((size_t)request->resources_count - group_count > max)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "the request lists %d resources, but only %zu topics exist: list each resource once",
-            request->resources_count, request_cluster(r)->topic_count);
+            request->resources_count, image->topic_count);
     out->results = wire_array(
         &describe_configs_response_result_schema, &r->arena, (size_t)request->resources_count);
     if (!out->results)

@@ -109,22 +109,23 @@ export_image(struct api_request *r, struct buf *entries)
         .node_count = 1,
         .version = from->version,
         .admission.last_raft_id = node.raft_id,
+        .group_settings = from->group_settings,
         .acls = from->acls,
         .users = from->users};
     size_t count = (size_t)request->copied_count + 1;
     struct topic_image *topics = calloc(count, sizeof *topics);
     image.by_id = calloc(count, sizeof(struct topic_image *));
-    settings_init(&image.settings, &setting_table_broker, SETTING_FROM_DYNAMIC, NULL);
+    settings_init(&image.cluster_settings, &setting_table_broker, SETTING_FROM_DYNAMIC, NULL);
     int rc = topics && image.by_id ? export_topics(r, &image, topics) : err_no_memory();
     if (rc == 0)
-        rc = export_settings(&from->settings, &image.settings);
+        rc = export_settings(&from->cluster_settings, &image.cluster_settings);
     if (rc == 0)
         rc = image_store_export(&image, entries);
     for (size_t i = 0; i < image.topic_count; i++) {
         settings_fini(&image.by_id[i]->settings);
         free(image.by_id[i]->partitions);
     }
-    settings_fini(&image.settings);
+    settings_fini(&image.cluster_settings);
     free(image.by_id);
     free(topics);
     return rc;

@@ -50,7 +50,7 @@ check_request(struct api_request *r)
 static int
 add_shared_settings(struct api_request *r, struct metadata_record *record)
 {
-    const struct settings *settings = request_cluster(r)->settings.parent;
+    const struct settings *settings = request_cluster(r)->cluster_settings.parent;
     if (!settings || request_cluster(r)->admission.invitation_count > 0)
         return 0;
     struct setting_change *changes = arena_array(&r->arena, BROKER_SETTINGS, sizeof *changes);

@@ -27,7 +27,7 @@ static bool
 may_be_idempotent(const struct api_request *r)
 {
     return authorize(r, ACL_IDEMPOTENT_WRITE, ACL_CLUSTER, ACL_CLUSTER_NAME, true) ||
-           authorize_any_topic(r, ACL_WRITE, true);
+           authorize_any(r, ACL_WRITE, ACL_TOPIC, true);
 }
 
 /**

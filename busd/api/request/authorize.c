@@ -208,13 +208,14 @@ authorize(const struct api_request *r, enum acl_operation operation, enum acl_re
 }
 
 bool
-authorize_any_topic(const struct api_request *r, enum acl_operation operation, bool by_default)
+authorize_any(const struct api_request *r, enum acl_operation operation, enum acl_resource resource,
+    bool by_default)
 {
     const struct acl_set *acls = &r->api->deps.controller->image.acls;
     struct acl_action action = {
-        authorize_principal(r->api, r->session), host_of(r->session), operation, ACL_TOPIC, ""};
-    /* No topic has the empty name, so the result for it says nothing about specific topics. */
-    enum acl_result result = authorize_query(r->api, r->session, operation, ACL_TOPIC, "");
+        authorize_principal(r->api, r->session), host_of(r->session), operation, resource, ""};
+    /* The result for the empty name says nothing about specific resources. */
+    enum acl_result result = authorize_query(r->api, r->session, operation, resource, "");
     return result == ACL_ALLOWED || (result == ACL_NO_MATCH && by_default) ||
            acl_authorize_any(acls, &action);
 }

@@ -77,11 +77,11 @@ bool authorize(const struct api_request *r, enum acl_operation operation,
     enum acl_resource resource, const char *name, bool by_default);
 
 /**
- * Returns true if the operation is allowed on at least one topic; `by_default` applies if there are
- * no ACLs.
+ * Returns true if the operation is allowed on at least one topic or group; `by_default` applies if
+ * there are no ACLs.
  */
-bool authorize_any_topic(
-    const struct api_request *r, enum acl_operation operation, bool by_default);
+bool authorize_any(const struct api_request *r, enum acl_operation operation,
+    enum acl_resource resource, bool by_default);
 
 /** Returns the access to a topic's records that its access.* settings allow, ignoring ACLs. */
 struct topic_access authorize_by_settings(

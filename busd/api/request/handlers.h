@@ -59,6 +59,7 @@ request_handler handle_heartbeat;
 request_handler handle_incremental_alter_configs;
 request_handler handle_init_producer_id;
 request_handler handle_invite_broker;
+request_handler handle_list_config_resources;
 request_handler handle_list_tokens;
 request_handler handle_revoke_token;
 request_handler handle_join_group;

@@ -8,6 +8,7 @@
 #include "base/err.h"
 #include "base/programs.h"
 #include "controller/controller.h"
+#include "metadata/group_settings.h"
 
 enum { PENDING_MAX = 128 }; /* of independent items */
 
@@ -80,6 +81,24 @@ propose(struct api_request *r, int32_t index, const struct metadata_record *reco
     return rc;
 }
 
+/** Makes the checks that depend on static settings, which applying a record must not. */
+static int
+check_settings(const struct metadata_record *record, const struct metadata_delta *delta)
+{
+    const struct metadata_image *image = delta->image;
+    if (record->type == METADATA_GROUP_ALTER) {
+        struct settings group = image_group_layer(image, record->name);
+        return settings_check_change(&group, &delta->named->settings);
+    }
+    if (record->type != METADATA_BROKER_ALTER)
+        return 0;
+    int rc = settings_check_change(&image->cluster_settings, &delta->settings);
+    if (rc < 0 || record->node == -1)
+        return rc;
+    struct settings node = image_node_layer(image, record->node);
+    return settings_check_change(&node, &delta->named->settings);
+}
+
 /** Validates a record, to keep it out of the metadata log if it is invalid, and proposes it. */
 static int
 submit(struct api_request *r, int32_t index, struct metadata_record *record)
@@ -92,9 +111,7 @@ submit(struct api_request *r, int32_t index, struct metadata_record *record)
     int rc = image_prepare(image, record, &delta);
     if (rc < 0)
         return rc;
-    /* This depends on the static settings of this broker, so applying a record cannot check it. */
-    if (record->type == METADATA_BROKER_ALTER)
-        rc = settings_check_change(&image->settings, &delta.settings);
+    rc = check_settings(record, &delta);
     if (rc == 0 && iter->validate_only)
         finish_item(r, index, 0, &delta);
     metadata_delta_fini(&delta);
@@ -153,10 +170,10 @@ may_change_anything(const struct api_request *r)
     for (size_t i = 0; i < sizeof changes / sizeof changes[0]; i++) {
         if ((changes[i] != ACL_DELETE &&
                 authorize(r, changes[i], ACL_CLUSTER, ACL_CLUSTER_NAME, false)) ||
-            authorize_any_topic(r, changes[i], is_tcp))
+            authorize_any(r, changes[i], ACL_TOPIC, is_tcp))
             return true;
     }
-    return false;
+    return authorize_any(r, ACL_ALTER_CONFIGS, ACL_GROUP, is_tcp);
 }
 
 int

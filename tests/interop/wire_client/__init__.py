@@ -9,7 +9,7 @@ GROUPS = (
 )  # fmt: skip
 TOPICS = (
     "CreateTopics", "CreatePartitions", "DeleteTopics", "DeleteRecords", "DescribeTopicPartitions",
-    "DescribeConfigs", "AlterConfigs", "IncrementalAlterConfigs",
+    "DescribeConfigs", "AlterConfigs", "IncrementalAlterConfigs", "ListConfigResources",
 )  # fmt: skip
 CLUSTER = (
     "DescribeCluster", "DescribeLogDirs", "ElectLeaders", "AlterPartitionReassignments",

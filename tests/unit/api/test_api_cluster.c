@@ -232,14 +232,14 @@ test_unauthorized(void)
 static void
 test_broker_settings(void)
 {
-    struct incremental_alter_configs_request_resource_config config = {"num.partitions", 0, "4"};
+    struct incremental_alter_configs_request_resource_config config = {"log.retention.ms", 0, "4"};
     struct incremental_alter_configs_request_resource resources[] = {
         {BROKER_RESOURCE, "7", &config, 1}, {BROKER_RESOURCE, "", &config, 1}};
     struct incremental_alter_configs_request alter = {resources, 2, false};
     set_up();
     struct incremental_alter_configs_response *altered =
         api_fixture_call(&f, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &alter);
-    CU_ASSERT_EQUAL_FATAL(altered->responses[0].error_code, BUS_ERR_INVALID_REQUEST);
+    CU_ASSERT_EQUAL_FATAL(altered->responses[0].error_code, BUS_ERR_INVALID_CONFIG);
     CU_ASSERT_PTR_NOT_NULL(strstr(altered->responses[0].error_message, "all brokers"));
     CU_ASSERT_EQUAL(altered->responses[1].error_code, 0);
 
@@ -399,7 +399,7 @@ static const struct unit_case cases[] = {
     {"of two racing requests, the later gets the outcome of its record", test_races},
     {"applies earlier changes before it looks at a request", test_catches_up},
     {"a client that may change nothing adds nothing to the metadata log", test_unauthorized},
-    {"broker settings are cluster-wide", test_broker_settings},
+    {"shared settings are cluster-wide", test_broker_settings},
     {"reports live brokers, leaders, and offline and eligible replicas", test_metadata},
     {"ClusterStatus counts partitions and replicas", test_status},
     {"DescribeLogDirs lists the local replicas", test_log_dirs},

@@ -54,7 +54,8 @@ test_rejected(void)
     /* With the cleaner disabled, the client would wait forever. */
     static const char *const settings[] = {"cleanup.policy=compact", NULL};
     api_fixture_create_topic(&f, "t", 1, settings);
-    CU_ASSERT_EQUAL(settings_set(&f.controller.image.settings, BROKER_LOG_CLEANER_THREADS, "0"), 0);
+    CU_ASSERT_EQUAL(
+        settings_set(&f.controller.image.cluster_settings, BROKER_LOG_CLEANER_THREADS, "0"), 0);
     response = compact(0, "t", true);
     CU_ASSERT_EQUAL_FATAL(response->error_code, BUS_ERR_INVALID_CONFIG);
     CU_ASSERT_PTR_NOT_NULL(strstr(response->error_message, "log.cleaner.threads"));

@@ -2,11 +2,12 @@
  * DescribeConfigs, IncrementalAlterConfigs, AlterConfigs.
  */
 #include "base/err.h"
+#include "metadata/group_settings.h"
 #include "unit/fixture/api.h"
 
 #include <string.h>
 
-enum { TOPIC = 2, BROKER = 4 };
+enum { TOPIC = 2, BROKER = 4, GROUP = 32 };
 
 static struct api_fixture f;
 
@@ -159,7 +160,171 @@ test_cluster_default(void)
     CU_ASSERT_EQUAL(all->configs[0].config_source, 3);
     CU_ASSERT_EQUAL(all->configs[0].synonyms[0].source, 3);
     CU_ASSERT_EQUAL(describe(0, 4, BROKER, "", "log.retention.ms")->configs_count, 0);
-    CU_ASSERT_EQUAL(describe_one(4, BROKER, "7", "num.partitions")->config_source, 2);
+    CU_ASSERT_EQUAL(describe_one(4, BROKER, "7", "num.partitions")->config_source, 3);
+    api_fixture_fini(&f);
+}
+
+static int16_t
+set(int8_t type, const char *resource, const char *name, const char *value)
+{
+    int8_t op = value ? SETTING_OP_SET : SETTING_OP_DELETE;
+    return alter(1, &(struct change){0, type, resource, name, value, op, false});
+}
+
+static void
+test_one_broker(void)
+{
+    static const char name[] = "num.partitions";
+    const struct settings *effective = &f.controller.image.settings;
+    api_fixture_init(&f);
+    CU_ASSERT_EQUAL(set(BROKER, "7", name, NULL), 0);
+    CU_ASSERT_EQUAL(set(BROKER, "7", name, "2"), 0);
+    CU_ASSERT_EQUAL(set(BROKER, "", name, "3"), 0);
+    CU_ASSERT_EQUAL(set(BROKER, "7", "partitions.max", "1"), BUS_ERR_INVALID_CONFIG);
+    api_fixture_restart(&f);
+    CU_ASSERT_EQUAL(settings_set_named(&f.static_settings, name, "4"), 0);
+    CU_ASSERT_EQUAL(settings_int(effective, BROKER_NUM_PARTITIONS), 2);
+    const struct describe_configs_response_result_config *entry =
+        describe_one(4, BROKER, "7", name);
+    CU_ASSERT_EQUAL_FATAL(entry->synonyms_count, 4);
+    for (int i = 0; i < 4; i++)
+        CU_ASSERT(entry->synonyms[i].source == 2 + i && entry->synonyms[i].value[0] == "2341"[i]);
+    CU_ASSERT_EQUAL(set(BROKER, "7", name, NULL), 0);
+    CU_ASSERT_EQUAL(settings_int(effective, BROKER_NUM_PARTITIONS), 3);
+
+    /* A single broker is all brokers, so it accepts a shared setting under its own name. */
+    CU_ASSERT_EQUAL(set(BROKER, "7", "log.retention.ms", "5"), 0);
+    CU_ASSERT_EQUAL(settings_source(effective, BROKER_TOPIC_RETENTION_MS), SETTING_FROM_DYNAMIC);
+    f.clients[0].session.listener_kind = API_LISTENER_TCP;
+    CU_ASSERT_EQUAL(describe_one(4, BROKER, "7", "log.retention.ms")->config_source, 2);
+    api_fixture_fini(&f);
+}
+
+static const char session_name[] = "consumer.session.timeout.ms";
+static const char interval_name[] = "consumer.heartbeat.interval.ms";
+
+static bool
+group_has(const char *group, int64_t session_ms, int64_t interval_ms)
+{
+    const struct metadata_image *image = &f.controller.image;
+    return image_group_setting(image, group, GROUP_CONSUMER_SESSION_TIMEOUT_MS) == session_ms &&
+           image_group_setting(image, group, GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS) == interval_ms;
+}
+
+static void
+test_group_values(void)
+{
+    api_fixture_init(&f);
+    CU_ASSERT(group_has("g", 45000, 500));
+    CU_ASSERT_EQUAL(set(GROUP, "g", session_name, "5999"), BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_EQUAL(set(GROUP, "g", session_name, "31m"), BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_EQUAL(set(GROUP, "g", interval_name, "45s"), BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_EQUAL(
+        set(BROKER, "", "group.consumer.heartbeat.interval.ms", "45s"), BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_EQUAL(set(GROUP, "g", session_name, "1m"), 0);
+    CU_ASSERT_EQUAL(set(GROUP, "g", interval_name, "30s"), 0);
+    CU_ASSERT_EQUAL(set(BROKER, "", "group.consumer.session.timeout.ms", "7s"), 0);
+    api_fixture_restart(&f);
+    CU_ASSERT(group_has("g", 60000, 30000) && group_has("other", 7000, 500));
+    CU_ASSERT_EQUAL(describe_one(4, GROUP, "g", session_name)->config_source, 8);
+    CU_ASSERT_EQUAL(set(BROKER, "", "group.max.session.timeout.ms", "9s"), 0);
+    CU_ASSERT(group_has("g", 9000, 3000));
+    CU_ASSERT_EQUAL(set(GROUP, "g", session_name, NULL), 0);
+    CU_ASSERT_EQUAL(set(GROUP, "g", interval_name, NULL), 0);
+    api_fixture_restart(&f);
+    CU_ASSERT(group_has("g", 7000, 500) && f.controller.image.group_settings.count == 0);
+    api_fixture_fini(&f);
+}
+
+static int
+load_entry(void *snapshot, const struct image_entry *entry)
+{
+    return image_load_entry(snapshot, entry);
+}
+
+static void
+ignore_delta(void *context, const struct metadata_delta *delta)
+{
+    (void)context;
+    (void)delta;
+}
+
+static void
+test_snapshot(void)
+{
+    struct metadata_image *image = &f.controller.image, snapshot;
+    api_fixture_init(&f);
+    CU_ASSERT_EQUAL(set(GROUP, "g", session_name, "1m"), 0);
+    CU_ASSERT_EQUAL(set(BROKER, "7", "num.partitions", "2"), 0);
+    image_init(&snapshot, &f.static_settings);
+    CU_ASSERT_EQUAL(image_encode(image, load_entry, &snapshot), 0);
+    CU_ASSERT_EQUAL(set(GROUP, "g", session_name, NULL), 0);
+    CU_ASSERT_EQUAL(set(GROUP, "later", session_name, "1m"), 0);
+    CU_ASSERT_EQUAL(set(BROKER, "7", "num.partitions", "3"), 0);
+    image_install(image, &snapshot, ignore_delta, NULL);
+    image_fini(&snapshot);
+    CU_ASSERT(group_has("g", 60000, 500) && group_has("later", 45000, 500));
+    CU_ASSERT_EQUAL(settings_int(&image->settings, BROKER_NUM_PARTITIONS), 2);
+    api_fixture_fini(&f);
+}
+
+static void
+test_group_limits(void)
+{
+    char id[SETTINGS_NAME_BYTES_MAX + 2] = "";
+    api_fixture_init(&f);
+    CU_ASSERT_EQUAL(set(GROUP, id, session_name, "1m"), BUS_ERR_INVALID_GROUP_ID);
+    memset(id, 'x', sizeof id - 1);
+    CU_ASSERT_EQUAL(set(GROUP, id, session_name, "1m"), BUS_ERR_INVALID_GROUP_ID);
+    CU_ASSERT_EQUAL(set(BROKER, "", "groups.max", "1"), 0);
+    CU_ASSERT_EQUAL(set(GROUP, id + 1, session_name, "1m"), 0);
+    CU_ASSERT_EQUAL(set(GROUP, "g", session_name, "1m"), BUS_ERR_POLICY_VIOLATION);
+    CU_ASSERT_EQUAL(set(GROUP, "g", session_name, NULL), 0);
+    CU_ASSERT_EQUAL(set(GROUP, id + 1, interval_name, "1s"), 0);
+    api_fixture_restart(&f);
+    CU_ASSERT(group_has(id + 1, 60000, 1000));
+    api_fixture_fini(&f);
+}
+
+static void
+grant_on_group(const char *group, enum acl_operation operation, const char *principal)
+{
+    const struct acl_binding acl = {.resource = ACL_GROUP,
+        .name = group,
+        .pattern = ACL_LITERAL,
+        .principal = principal,
+        .host = "*",
+        .operation = operation,
+        .permission = ACL_ALLOW};
+    const struct metadata_record record = {
+        .type = METADATA_ACL_ADD, .id = {{(uint8_t)group[0]}}, .acl = &acl};
+    CU_ASSERT_EQUAL(controller_propose_and_wait(&f.controller, &record), 0);
+}
+
+static void
+test_group_rights(void)
+{
+    struct change c = {1, GROUP, "mine", session_name, "1m", SETTING_OP_SET, false};
+    api_fixture_init(&f);
+    CU_ASSERT_EQUAL(alter(1, &c), BUS_ERR_GROUP_AUTHORIZATION_FAILED);
+    CU_ASSERT_EQUAL(describe(1, 4, GROUP, "theirs", NULL)->configs_count, GROUP_SETTINGS);
+    grant_on_group("mine", ACL_ALTER_CONFIGS, "User:*");
+    grant_on_group("theirs", ACL_ALL, "User:another");
+    CU_ASSERT_EQUAL(alter(1, &c), 0);
+    CU_ASSERT_EQUAL(describe(1, 4, GROUP, "mine", NULL)->error_code, 0);
+    CU_ASSERT_EQUAL(
+        describe(1, 4, GROUP, "theirs", NULL)->error_code, BUS_ERR_GROUP_AUTHORIZATION_FAILED);
+    c = (struct change){1, GROUP, "theirs", session_name, "1m", SETTING_OP_SET, false};
+    CU_ASSERT_EQUAL(alter(1, &c), BUS_ERR_GROUP_AUTHORIZATION_FAILED);
+    c = (struct change){1, BROKER, "7", "num.partitions", "2", SETTING_OP_SET, false};
+    CU_ASSERT_EQUAL(alter(1, &c), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
+    CU_ASSERT(group_has("theirs", 45000, 500) && f.controller.image.node_settings.count == 0);
+    CU_ASSERT_EQUAL(set(GROUP, "theirs", session_name, "1m"), 0);
+    int8_t type = GROUP;
+    const struct list_config_resources_response *listed = api_fixture_call(
+        &f, 1, API_LIST_CONFIG_RESOURCES, 1, &(struct list_config_resources_request){&type, 1});
+    CU_ASSERT_EQUAL_FATAL(listed->config_resources_count, 1);
+    CU_ASSERT_STRING_EQUAL(listed->config_resources[0].resource_name, "mine");
     api_fixture_fini(&f);
 }
 
@@ -279,7 +444,8 @@ test_alter_rejects(void)
         {{0, BROKER, "8", "num.partitions", "2", 0, false}, BUS_ERR_INVALID_REQUEST},
         {{0, BROKER, "7", "socket.path", "/x", 0, false}, BUS_ERR_INVALID_CONFIG},
         {{0, BROKER, "7", "num.partitions", "0", 0, false}, BUS_ERR_INVALID_CONFIG},
-        {{0, 32, "g", "a", "b", 0, false}, BUS_ERR_INVALID_REQUEST},
+        {{0, GROUP, "g", "a", "b", 0, false}, BUS_ERR_INVALID_CONFIG},
+        {{0, 16, "m", "a", "b", 0, false}, BUS_ERR_INVALID_REQUEST},
     };
     for (size_t i = 0; i < sizeof entries / sizeof entries[0]; i++)
         CU_ASSERT_EQUAL(alter(1, &entries[i].change), entries[i].code);
@@ -537,6 +703,11 @@ static const struct unit_case cases[] = {
     {"reports the source of each value", test_layers},
     {"describes the broker by node id and by the empty name", test_describes_busd},
     {"Kafka clients get the cluster-wide defaults for the empty name", test_cluster_default},
+    {"a value for one broker overrides that for all", test_one_broker},
+    {"group settings are checked, stored and limited by the broker's", test_group_values},
+    {"a snapshot carries the settings of groups and of one broker", test_snapshot},
+    {"the ids and the number of groups with settings are limited", test_group_limits},
+    {"group settings need the ACLs of their group", test_group_rights},
     {"deleting an unknown setting is ignored for Kafka clients", test_delete_unknown_setting},
     {"rejects unknown and unauthorized resources", test_describe_rejects},
     {"alters a topic with each operation", test_alters_topic},

@@ -624,7 +624,8 @@ test_snapshot(void)
     CU_ASSERT_PTR_EQUAL(image_find_topic(&image, "t"), topic);
     CU_ASSERT_PTR_EQUAL(topic->settings.parent, &image.settings);
     EXPECT("2@1 2/3");
-    CU_ASSERT(image.partition_total == 3 && image.local_boots == 9 && image.settings.ends_shared);
+    CU_ASSERT(
+        image.partition_total == 3 && image.local_boots == 9 && image.cluster_settings.ends_shared);
     stop_cluster();
 }
 

@@ -95,7 +95,7 @@ sim_metadata_init(const struct controller *first)
     MUST(snapshot_encode(&first->image, &bytes) == 0);
     MUST(snapshot_decode(bytes.data, bytes.length, &image) == 0);
     buf_fini(&bytes);
-    image.local_node = -1;
+    image_set_local_node(&image, -1);
     MUST((last_index = first->applied_index) == 1);
     add_entry((struct committed_entry){0});
 }
