@@ -1,12 +1,28 @@
 /* SPDX-License-Identifier: Apache-2.0
- * ApiVersions: lists the APIs and versions that the client's listener supports.
+ * ApiVersions: lists the APIs and versions that the client's listener supports, and the features
+ * (KIP-584).
  */
 #include "api/request/handlers.h"
 #include "base/err.h"
 #include "controller/controller.h"
+#include "controller/version.h"
 #include "protocol/wire.h"
 
 #include <string.h>
+
+/** Kafka's features. Each has level 1 from a metadata.version on, and level 0 before. */
+static const struct feature {
+    const char *name;
+    int32_t since;
+    int16_t api_key; /* not listed at level 0, because clients choose their protocol by it */
+} features[] = {
+    {"group.version", METADATA_VERSION_STATE_LOG, API_CONSUMER_GROUP_HEARTBEAT},
+};
+
+enum {
+    FEATURE_COUNT = sizeof features / sizeof features[0],
+    LEVEL_ZERO_FROM_VERSION = 4, /* older clients reject a supported range that starts at 0 */
+};
 
 /**
  * Applies Kafka's rule for client software names and versions: alphanumeric, with dots and dashes
@@ -27,6 +43,37 @@ is_valid_software_name(const char *text)
 }
 
 static int
+list_features(struct api_request *r, struct api_versions_response *response)
+{
+    const struct metadata_image *image = request_cluster(r);
+    response->supported_features =
+        wire_array(&api_versions_response_supported_feature_schema, &r->arena, FEATURE_COUNT);
+    response->finalized_features =
+        wire_array(&api_versions_response_finalized_feature_schema, &r->arena, FEATURE_COUNT);
+    if (!response->supported_features || !response->finalized_features)
+        return -BUS_ERR_NO_MEMORY;
+    response->finalized_features_epoch = image->version;
+    for (const struct feature *f = features; f < features + FEATURE_COUNT; f++) {
+        if (f->since <= version_max(image) && r->header.api_version >= LEVEL_ZERO_FROM_VERSION)
+            response->supported_features[response->supported_features_count++] =
+                (struct api_versions_response_supported_feature){.name = f->name, .max_version = 1};
+        if (f->since <= image->version)
+            response->finalized_features[response->finalized_features_count++] =
+                (struct api_versions_response_finalized_feature){f->name, 1, 1};
+    }
+    return 0;
+}
+
+static bool
+awaits_upgrade(const struct metadata_image *image, int16_t api_key)
+{
+    for (const struct feature *f = features; f < features + FEATURE_COUNT; f++)
+        if (f->api_key == api_key && f->since > image->version)
+            return true;
+    return false;
+}
+
+static int
 list_api_versions(struct api_request *r, struct api_versions_response *response)
 {
     const struct schema *schema = &api_versions_response_api_key_schema;
@@ -35,7 +82,8 @@ list_api_versions(struct api_request *r, struct api_versions_response *response)
         return -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; i < handler_table_count; i++) {
         const struct api_info *info = api_find(handler_table[i].key);
-        if (!info || !session_offers(r->session, info))
+        if (!info || !session_offers(r->session, info) ||
+            awaits_upgrade(request_cluster(r), info->key))
             continue;
         response->api_keys[response->api_keys_count++] = (struct api_versions_response_api_key){
             .api_key = info->key,
@@ -66,5 +114,6 @@ handle_api_versions(struct api_request *r)
         response->node_id = controller_node_id(r->api->deps.controller);
         response->is_cluster = *settings_text(&image->settings, BROKER_CLUSTER_LISTENER) != '\0';
     }
-    return list_api_versions(r, response);
+    int rc = list_features(r, response);
+    return rc < 0 ? rc : list_api_versions(r, response);
 }

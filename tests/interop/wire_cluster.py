@@ -170,16 +170,11 @@ def features(bus, _):
     for version, client in each_version(bus, "UpdateFeatures"):
         requested = [{"Feature": "metadata.version", "MaxVersionLevel": 20}]
         response = client.call("UpdateFeatures", version, FeatureUpdates=requested)
-        if version < 2:
-            assert response["Results"][0].pop("ErrorMessage")
-            rows = [{"Feature": "metadata.version", "ErrorCode": 95}]
-            expect_equal(
-                response,
-                {"ThrottleTimeMs": 0, "ErrorCode": 0, "ErrorMessage": None, "Results": rows},
-            )
-        else:
-            assert response.pop("ErrorMessage")
-            expect_equal(response, {"ThrottleTimeMs": 0, "ErrorCode": 95})
+        message = response.pop("ErrorMessage")
+        assert "cluster upgrade" in message, message
+        rows = [{"Feature": "metadata.version", "ErrorCode": 95, "ErrorMessage": message}]
+        results = {"Results": rows} if version < 2 else {}
+        expect_equal(response, {"ThrottleTimeMs": 0, "ErrorCode": 95, **results})
         response = client.call("UpdateFeatures", version, FeatureUpdates=[])
         nothing = {"Results": []} if version < 2 else {}
         expect_equal(

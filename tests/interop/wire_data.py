@@ -38,7 +38,18 @@ def api_versions(bus, _):
         )
         rows = response.pop("ApiKeys")
         own = since(version, 3, NodeId=1) if bus.transport == "unix" else {}
-        expect_equal(response, {"ErrorCode": 0, **since(version, 1, ThrottleTimeMs=0), **own})
+        supported = [{"Name": "group.version", "MinVersion": 0, "MaxVersion": 1}]
+        finalized = [{"Name": "group.version", "MaxVersionLevel": 1, "MinVersionLevel": 1}]
+        expect_equal(
+            response,
+            {
+                "ErrorCode": 0,
+                **since(version, 1, ThrottleTimeMs=0),
+                **since(version, 3, FinalizedFeaturesEpoch=3, FinalizedFeatures=finalized),
+                **since(version, 4, SupportedFeatures=supported),
+                **own,
+            },
+        )
         keys = [row["ApiKey"] for row in rows]
         assert keys == sorted(set(keys)), keys
         for row in rows:

@@ -153,7 +153,8 @@ static int
 reject_feature(const char *name)
 {
     return err_set(BUS_ERR_INVALID_UPDATE_VERSION,
-        "cannot update feature \"%s\": busd has none of Kafka's; use `" BUSCTL " cluster upgrade`",
+        "cannot update feature \"%s\": features follow from busd's own metadata.version; use "
+        "`" BUSCTL " cluster upgrade`",
         name);
 }
 
@@ -172,7 +173,7 @@ reject_each(struct api_request *r)
         out->results[out->results_count++] = (struct update_features_response_result){
             name, request_error_code(r, rc), request_error_text(r)};
     }
-    return HANDLED_DONE;
+    return 0;
 }
 
 int
@@ -181,8 +182,8 @@ handle_update_features(struct api_request *r)
     const struct update_features_request *request = r->message;
     struct update_features_response *out = r->response;
     int rc = check_cluster_admin(r, "update features");
-    if (rc == 0 && r->header.api_version <= RESULTS_UNTIL_VERSION)
-        return reject_each(r);
+    if (rc == 0 && r->header.api_version <= RESULTS_UNTIL_VERSION && reject_each(r) < 0)
+        return -BUS_ERR_NO_MEMORY;
     if (rc == 0 && request->feature_updates_count > 0)
         rc = reject_feature(request->feature_updates[0].feature);
     out->error_code = request_error_code(r, rc);

@@ -44,7 +44,7 @@ EXPECTED_ERRORS = {
     "RecoverCluster": {42},  # INVALID_REQUEST
     "ReplaceBroker": {42},
     "UnregisterBroker": {42},
-    "UpdateFeatures": {95},  # INVALID_UPDATE_VERSION: there are no features
+    "UpdateFeatures": {95},  # INVALID_UPDATE_VERSION: no feature can be set
 }
 
 # ---- encoding -----------------------------------------------------------------------------------
