@@ -391,6 +391,8 @@ libbusd_la_SOURCES += \
 	busd/coordinator/state_log/object.c \
 	busd/coordinator/state_log/object.h \
 	busd/coordinator/state_log/object_internal.h \
+	busd/coordinator/state_log/replay.c \
+	busd/coordinator/state_log/replay.h \
 	busd/coordinator/state_log/snapshot.c \
 	busd/coordinator/state_log/snapshot.h \
 	busd/coordinator/state_log/state_log.c \

@@ -107,6 +107,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/coordinator/test_offsets_age.c \
 	tests/unit/coordinator/test_offsets_model.c \
 	tests/unit/coordinator/test_offsets_restart.c \
+	tests/unit/coordinator/test_state_log.c \
 	tests/unit/coordinator/test_takeover.c
 
 tests_unit_unit_SOURCES += \

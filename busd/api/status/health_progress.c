@@ -5,7 +5,7 @@
 #include "api/status/health_survey.h"
 #include "base/clock.h"
 #include "base/programs.h"
-#include "coordinator/offsets/offsets.h"
+#include "coordinator/state_log/object.h"
 #include "partition/log_cache.h"
 #include "replication/replication.h"
 #include "replication/stall.h"
@@ -19,7 +19,7 @@ static_assert(COMMIT_STALL_MS == 10000, "the message names this time");
 struct findings {
     bool lacks_quorum;        /* which is reported, and stops every replicated partition */
     int64_t flush_started_ms; /* see log_manager_flush_started_ms() */
-    struct subjects stalled, unreachable, unreadable;
+    struct subjects stalled, unreachable, unreadable, unwritable;
 };
 
 /** Adds "TOPIC-PARTITION RELATION broker ID (HOST)". The host is part of the cluster's status. */
@@ -73,6 +73,8 @@ survey_topic(const struct survey *s, struct findings *found, const struct topic_
         if (has_offsets && leader == s->image->local_node &&
             state_log_is_unreadable(s->api->deps.state_log, i))
             subjects_add(&found->unreadable, "%s-%d", topic->name, i);
+        if (has_offsets && state_log_is_unwritable(s->api->deps.state_log, i))
+            subjects_add(&found->unwritable, "%s-%d", topic->name, i);
         if (waits_for_disk(s, found, topic, i))
             add_with_broker(
                 s, &found->stalled, topic, i, "waits for the disk of", s->image->local_node);
@@ -108,4 +110,9 @@ health_check_progress(struct survey *s)
         "partitions that cannot be read, so that their groups cannot commit offsets",
         health_critical("offsets_unreadable",
             "see the log of busd for the cause, and check the files with '" BUSCTL " log verify'"));
+    survey_add_subjects(s, &found.unwritable,
+        "partitions that cannot store a change of a group, so that its members wait",
+        health_critical("offsets_unwritable",
+            "check the in-sync replicas and max.message.bytes of " OFFSETS_TOPIC
+            ", and see the log of busd"));
 }

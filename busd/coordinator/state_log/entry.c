@@ -15,6 +15,7 @@
 enum {
     KEY_HEAD_BYTES = 2 + 2, /* the type and the length of the name */
     PACKED_HEAD_BYTES = 4,
+    SNAPSHOT_KEY_BYTES = 1 + 8,
 };
 
 void
@@ -146,6 +147,14 @@ state_log_entry_apply(
     return 0;
 }
 
+struct snapshot_key
+state_log_entry_snapshot_key(const struct state_log_entry *entry)
+{
+    struct snapshot_key key = {.bytes = {SNAPSHOT_ENTRY}, .n = SNAPSHOT_KEY_BYTES};
+    bytes_put_u64(key.bytes + 1, entry->number);
+    return key;
+}
+
 void
 state_log_entry_pack(const struct state_log_entry *entry, struct buf *out)
 {
@@ -159,7 +168,7 @@ state_log_entry_pack(const struct state_log_entry *entry, struct buf *out)
 int
 state_log_entry_unpack(struct state_log *log, const struct metastore_entry *stored)
 {
-    if (stored->value_bytes < PACKED_HEAD_BYTES)
+    if (stored->key_bytes != SNAPSHOT_KEY_BYTES || stored->value_bytes < PACKED_HEAD_BYTES)
         return snapshot_fail_malformed(stored);
     const uint8_t *packed = stored->value;
     int32_t remaining = (int32_t)(stored->value_bytes - PACKED_HEAD_BYTES);
@@ -174,7 +183,7 @@ state_log_entry_unpack(struct state_log *log, const struct metastore_entry *stor
         free(entry);
         return snapshot_fail_malformed(stored);
     }
-    entry->number = bytes_get_u32((const uint8_t *)stored->key + 1);
+    entry->number = bytes_get_u64((const uint8_t *)stored->key + 1);
     rc = add_entry(log, entry, (struct bytes){key.data + key.len, remaining - key.len}, NULL);
     if (rc == 0)
         snapshot_mark_loaded(log, &entry->node);

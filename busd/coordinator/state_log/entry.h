@@ -13,7 +13,7 @@
 struct state_log_entry {
     struct snapshot_node node;
     UT_hash_handle hh;        /* in state_log_partition.entries, by `encoded_key` */
-    uint32_t number;          /* its key in the snapshot, where a name may be too long for one */
+    uint64_t number;          /* its key in the snapshot, where a name may be too long for one */
     struct state_log_key key; /* points into `bytes` */
     struct bytes encoded_key; /* points into `bytes` */
     struct bytes value;       /* owned */
@@ -35,6 +35,9 @@ struct state_log_entry *state_log_entry_find(
  */
 int state_log_entry_apply(
     struct state_log *log, const struct state_log_record *record, const char *user);
+
+/** Returns an entry's key in the snapshot. */
+struct snapshot_key state_log_entry_snapshot_key(const struct state_log_entry *entry);
 
 /** Appends an entry's value in the snapshot. The caller checks buf_failed(). */
 void state_log_entry_pack(const struct state_log_entry *entry, struct buf *out);

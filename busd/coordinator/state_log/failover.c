@@ -11,6 +11,7 @@
 #include "base/trace.h"
 #include "coordinator/state_log/log_writer.h"
 #include "coordinator/state_log/object_internal.h"
+#include "coordinator/state_log/replay.h"
 #include "coordinator/state_log/state_log_internal.h"
 #include "partition/log_cache.h"
 #include "replication/replica.h"

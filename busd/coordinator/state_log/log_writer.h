@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Appends to the partitions of __consumer_offsets, and replays them.
+ * Loads the partitions of __consumer_offsets, and appends to them.
  * Private to coordinator/state_log.
  */
 #ifndef COORDINATOR_STATE_LOG_LOG_WRITER_H
@@ -33,18 +33,6 @@ int64_t state_log_partition_deadline_ms(const struct state_log_partition *partit
 
 /** Fails the jobs of a partition, whether they are queued or appended, with `rc`. */
 void state_log_partition_fail_jobs(struct state_log_partition *partition, int rc);
-
-enum { STATE_LOG_AWAITS_REPAIR = 1 };
-
-/**
- * Applies the records from `applied` up to `end_offset` to the cache. The log must be open. Returns
- * 0, STATE_LOG_AWAITS_REPAIR if it has stopped at a corrupt batch that another replica may have, or
- * a negative error. Blocks on disk I/O.
- */
-int state_log_partition_replay(struct state_log_partition *partition, int64_t end_offset);
-
-/** Drops what a partition has put in the caches. The next save deletes it from LMDB. */
-void state_log_partition_discard(struct state_log_partition *partition);
 
 /** Releases the log of a partition, if it is open. */
 void state_log_partition_close_log(struct state_log_partition *partition);

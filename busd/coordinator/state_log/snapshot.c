@@ -14,7 +14,7 @@
 #include "base/list.h"
 #include "base/trace.h"
 #include "coordinator/state_log/entry.h"
-#include "coordinator/state_log/log_writer.h"
+#include "coordinator/state_log/replay.h"
 #include "coordinator/state_log/state_log_internal.h"
 #include "metastore/metastore.h"
 #include "runtime/clock_source.h"
@@ -61,7 +61,7 @@ static struct snapshot_key
 key_of_node(const struct state_log *log, const struct snapshot_node *node)
 {
     if (node->kind == SNAPSHOT_ENTRY)
-        return snapshot_key_of(SNAPSHOT_ENTRY, ((const struct state_log_entry *)node)->number);
+        return state_log_entry_snapshot_key((const struct state_log_entry *)node);
     return log->cache->key_of(node);
 }
 

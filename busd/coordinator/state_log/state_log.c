@@ -9,6 +9,7 @@
 #include "coordinator/state_log/failover.h"
 #include "coordinator/state_log/log_writer.h"
 #include "coordinator/state_log/object_internal.h"
+#include "coordinator/state_log/replay.h"
 #include "coordinator/state_log/snapshot.h"
 #include "coordinator/state_log/state_log_internal.h"
 #include "runtime/clock_source.h"

@@ -89,7 +89,7 @@ struct state_log {
     struct controller_listener listener;
     struct buf scratch; /* for decompressing batches */
 
-    uint32_t next_entry_number;
+    uint64_t next_entry_number;
     struct fair_share space; /* estimated size in LMDB of what is stored or pending, by user */
     bool logged_full;        /* the out-of-space warning was logged */
 
