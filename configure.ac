@@ -204,6 +204,7 @@ container image, and build only the client library with --disable-daemon; see do
 SHMBUS_NEED([LMDB], [lmdb], [LMDB], [liblmdb-dev])
 SHMBUS_NEED([UV], [libuv >= 1.40], [libuv], [libuv1-dev])
 SHMBUS_NEED([JANSSON], [jansson >= 2.10], [jansson], [libjansson-dev])
+SHMBUS_NEED([PCRE2], [libpcre2-8 >= 10.30], [PCRE2], [libpcre2-dev])
 SHMBUS_NEED([INIH], [inih], [inih], [libinih-dev])
 SHMBUS_NEED([CRYPTO], [libcrypto >= 3.0], [libcrypto of OpenSSL], [libssl-dev])
 SHMBUS_NEED([NCURSES], [ncursesw], [ncurses], [libncurses-dev])

@@ -189,11 +189,12 @@ open_coordinators(struct broker *broker, const struct broker_options *options)
     const struct coordinator_options groups = {
         .clock = deps->clock,
         .tasks = broker->tasks,
-        .image = &deps->controller->image,
+        .controller = deps->controller,
         .state_log = broker->state_log,
         .offsets = broker->offsets,
         .joined = membership_on_joined,
         .synced = membership_on_synced,
+        .answered = membership_on_answered,
     };
     return coordinator_new(&groups, &broker->coordinator);
 }

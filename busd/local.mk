@@ -3,8 +3,9 @@
 
 noinst_LTLIBRARIES += libbusd.la
 libbusd_la_CFLAGS = $(AM_CFLAGS) $(LMDB_CFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS) $(OPENSSL_CFLAGS) \
-	$(RAFT_CFLAGS)
-libbusd_la_LIBADD = $(LMDB_LIBS) $(UV_LIBS) $(INIH_LIBS) $(OPENSSL_LIBS) $(RAFT_LIBS) $(NNG_LIBS)
+	$(RAFT_CFLAGS) $(PCRE2_CFLAGS)
+libbusd_la_LIBADD = $(LMDB_LIBS) $(UV_LIBS) $(INIH_LIBS) $(OPENSSL_LIBS) $(RAFT_LIBS) $(NNG_LIBS) \
+	$(PCRE2_LIBS)
 libbusd_la_SOURCES =
 
 libbusd_la_SOURCES += \
@@ -402,6 +403,15 @@ libbusd_la_SOURCES += \
 libbusd_la_SOURCES += \
 	busd/coordinator/group/assignment_check.c \
 	busd/coordinator/group/assignment_check.h \
+	busd/coordinator/group/assignor.c \
+	busd/coordinator/group/classic_member.c \
+	busd/coordinator/group/consumer.c \
+	busd/coordinator/group/consumer.h \
+	busd/coordinator/group/consumer_entry.c \
+	busd/coordinator/group/consumer_internal.h \
+	busd/coordinator/group/consumer_table.c \
+	busd/coordinator/group/consumer_view.c \
+	busd/coordinator/group/consumer_view.h \
 	busd/coordinator/group/coordinator.c \
 	busd/coordinator/group/coordinator.h \
 	busd/coordinator/group/group.c \
@@ -412,7 +422,9 @@ libbusd_la_SOURCES += \
 	busd/coordinator/group/member_index.c \
 	busd/coordinator/group/protocol_vote.c \
 	busd/coordinator/group/rebalance.c \
+	busd/coordinator/group/reconcile.c \
 	busd/coordinator/group/restore.c \
+	busd/coordinator/group/session_timer.h \
 	busd/coordinator/group/subscription.c \
 	busd/coordinator/group/subscription.h \
 	busd/coordinator/group/sync.c
@@ -469,13 +481,16 @@ libbusd_la_SOURCES += \
 libbusd_la_SOURCES += \
 	busd/api/group/committed_offset.c \
 	busd/api/group/committed_offset.h \
+	busd/api/group/consumer_heartbeat.c \
 	busd/api/group/group_admin.c \
 	busd/api/group/group_authorize.c \
 	busd/api/group/group_authorize.h \
 	busd/api/group/membership.c \
 	busd/api/group/membership.h \
 	busd/api/group/offset_commit.c \
-	busd/api/group/offset_fetch.c
+	busd/api/group/offset_fetch.c \
+	busd/api/group/pattern.c \
+	busd/api/group/pattern.h
 
 libbusd_la_SOURCES += \
 	busd/api/admin/alter_configs.c \

@@ -51,6 +51,8 @@ const struct handler_entry handler_table[] = {
     {API_UNREGISTER_BROKER, handle_unregister_broker},
     {API_DESCRIBE_TRANSACTIONS, handle_describe_transactions},
     {API_LIST_TRANSACTIONS, handle_list_transactions},
+    {API_CONSUMER_GROUP_HEARTBEAT, handle_consumer_group_heartbeat},
+    {API_CONSUMER_GROUP_DESCRIBE, handle_consumer_group_describe},
     {API_LIST_CONFIG_RESOURCES, handle_list_config_resources},
     {API_DESCRIBE_TOPIC_PARTITIONS, handle_describe_topic_partitions},
     {API_ATTACH_PARTITION, handle_attach_partition},

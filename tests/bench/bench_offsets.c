@@ -131,7 +131,7 @@ start(struct bench *b)
     b->cache = (struct log_cache){.tasks = b->tasks,
         .manager = b->manager,
         .flusher = worker_inline(),
-        .image = &b->controller.image,
+        .controller = &b->controller,
         .deletions = {.clock = &clock_source_system,
             .manager = b->manager,
             .controller = &b->controller,

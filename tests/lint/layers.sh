@@ -63,6 +63,7 @@ awk '
         allowed["isa-l.h"] = allowed["isa-l/crc.h"] = "^libbus/record/crc32c\\.c"
         allowed["ini.h"] = "^busd/config/config_file\\.c"
         allowed["jansson.h"] = "^busd/console/|^tools/busctl/(output/out_json|records/produce_json)\\.c"
+        allowed["pcre2.h"] = "^busd/api/group/pattern\\.c"
         allowed["ncurses.h"] = "^tools/busctl/top/(screen|terminfo)\\.c"
         allowed["uthash.h"] = "^libbus/base/hash\\.h"
         allowed["utlist.h"] = "^libbus/base/list\\.h"
@@ -74,7 +75,8 @@ awk '
             "busd/replication/(isr|divergence)|busd/controller/quorum_view|" \
             "busd/raft/(decisions|diagnosis|heartbeat|metadata_log|proposals|quorum|raft_node|rollback)|" \
             "busd/storage/cleaner/(compaction_policy|retention_policy|arrivals)|busd/raft/wall_clocks|" \
-            "busd/coordinator/group/(group|restore|member_index|join|rebalance|sync|protocol_vote))"
+            "busd/coordinator/group/(assignor|classic_member|consumer|reconcile|session_timer|" \
+            "group|restore|member_index|join|rebalance|sync|protocol_vote))"
         io = "^(unistd\\.h|fcntl\\.h|pthread\\.h|sys/socket\\.h|base/clock\\.h|runtime/|" \
             "metastore/|shm/|storage/(segment|log|recovery|manager)/)"
     }

@@ -324,7 +324,7 @@ static const struct group_config config = {
 static void
 start_coordinator(struct gs *gs)
 {
-    struct group_ops ops = {joined, synced, save_group, NULL, gs};
+    struct group_ops ops = {.joined = joined, .synced = synced, .save = save_group, .context = gs};
     groups_init(&gs->groups, &ops, &config);
     gs->up = true;
     gs->late_ms = 0;

@@ -169,7 +169,7 @@ run_group(struct groups *groups, struct client *clients)
 int
 scenario_groups(void *unused)
 {
-    static const struct group_ops ops = {joined, synced, save, NULL, NULL};
+    static const struct group_ops ops = {.joined = joined, .synced = synced, .save = save};
     static const struct group_config config = {3000, 6000, 60000, 10, 10, 1 << 20};
     struct client clients[MEMBERS] = {0};
     struct groups groups;

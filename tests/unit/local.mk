@@ -23,6 +23,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/api/test_api_cluster.c \
 	tests/unit/api/test_api_compact.c \
 	tests/unit/api/test_api_configs.c \
+	tests/unit/api/test_api_consumer_groups.c \
 	tests/unit/api/test_api_fetch.c \
 	tests/unit/api/test_api_groups.c \
 	tests/unit/api/test_api_hidden.c \
@@ -99,6 +100,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/config/test_settings.c
 
 tests_unit_unit_SOURCES += \
+	tests/unit/coordinator/test_group_assignor.c \
 	tests/unit/coordinator/test_group_join.c \
 	tests/unit/coordinator/test_group_sim.c \
 	tests/unit/coordinator/test_group_sync.c \

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * ListGroups, DescribeGroups and DeleteGroups.
+ * ListGroups, DescribeGroups, ConsumerGroupDescribe and DeleteGroups.
  */
 #include "api/group/group_authorize.h"
 #include "api/request/authorize.h"
@@ -7,8 +7,9 @@
 #include "api/request/handlers.h"
 #include "api/request/request.h"
 #include "api/request/request_job.h"
+#include "coordinator/group/consumer.h"
+#include "coordinator/group/consumer_view.h"
 #include "coordinator/group/coordinator.h"
-#include "coordinator/group/group.h"
 #include "protocol/wire.h"
 
 #include <bus/errors.h>
@@ -17,9 +18,6 @@
 #include <strings.h>
 
 enum { NOT_FOUND_FROM_VERSION = 6 }; /* since then DescribeGroups fails for an unknown group */
-
-/** The only supported group type. Kafka calls the groups of its newer protocol "consumer". */
-static const char *const group_type = "classic";
 
 static enum bus_err
 check_describe(const struct api_request *r, const char *id)
@@ -35,28 +33,26 @@ struct listing {
     int32_t capacity;      /* entries allocated */
     int32_t checked, kept; /* leading entries that were authorized, and those that passed */
     bool sees_all;         /* may Describe the cluster, and so all groups */
-    bool requested[GROUP_STABLE + 1]; /* whether to list groups in each state */
 };
+
+static int
+compare_words(const void *a, const void *b)
+{
+    return strcasecmp(*(const char *const *)a, *(const char *const *)b);
+}
+
+/** Sorts a filter, because both its words and the groups may be numerous. */
+static void
+sort_filter(const char **words, int32_t count)
+{
+    if (count > 1)
+        qsort(words, (size_t)count, sizeof *words, compare_words);
+}
 
 static bool
 matches_filter(const char *const *words, int32_t count, const char *word)
 {
-    for (int32_t i = 0; i < count; i++)
-        if (strcasecmp(words[i], word) == 0)
-            return true;
-    return count == 0;
-}
-
-/** Evaluates the filters once rather than per group, because both may be numerous. */
-static void
-read_filters(struct listing *l)
-{
-    const struct list_groups_request *request = l->r->message;
-    bool type = matches_filter(request->types_filter, request->types_filter_count, group_type);
-    for (int state = 0; state <= GROUP_STABLE; state++)
-        l->requested[state] =
-            type && matches_filter(request->states_filter, request->states_filter_count,
-                        group_state_name((enum group_state)state));
+    return count == 0 || bsearch(&word, words, (size_t)count, sizeof *words, compare_words);
 }
 
 /** Doubles the result array. The old one stays in the arena until the response is sent. */
@@ -77,10 +73,17 @@ grow_list(struct listing *l)
 }
 
 static int
-list_group(struct listing *l, const char *id, const char *protocol_type, enum group_state state)
+list_group(struct listing *l, const char *id, const struct group *group)
 {
+    const struct list_groups_request *request = l->r->message;
     struct list_groups_response *out = l->r->response;
-    if (!l->requested[state])
+    const char *state = group ? group_state_text(group) : group_state_name(GROUP_EMPTY);
+    const char *group_type = group ? group_type_name(group) : "classic";
+    const char *protocol_type = group && group->protocol_type ? group->protocol_type : "";
+    if (group && group->consumer)
+        protocol_type = SUBSCRIPTION_CONSUMER;
+    if (!matches_filter(request->states_filter, request->states_filter_count, state) ||
+        !matches_filter(request->types_filter, request->types_filter_count, group_type))
         return 0;
     if (out->groups_count == l->capacity && grow_list(l) < 0)
         return -BUS_ERR_NO_MEMORY;
@@ -88,10 +91,8 @@ list_group(struct listing *l, const char *id, const char *protocol_type, enum gr
     char *copy = arena_string(&l->r->arena, id, strlen(id));
     if (!type || !copy)
         return -BUS_ERR_NO_MEMORY;
-    out->groups[out->groups_count++] = (struct list_groups_response_group){.group_id = copy,
-        .protocol_type = type,
-        .group_state = group_state_name(state),
-        .group_type = group_type};
+    out->groups[out->groups_count++] = (struct list_groups_response_group){
+        .group_id = copy, .protocol_type = type, .group_state = state, .group_type = group_type};
     return 0;
 }
 
@@ -100,7 +101,7 @@ static int
 list_simple(void *context, const char *id)
 {
     struct listing *l = context;
-    return coordinator_find(l->r, id) ? 0 : list_group(l, id, "", GROUP_EMPTY);
+    return coordinator_find(l->r, id) ? 0 : list_group(l, id, NULL);
 }
 
 /** Removes the groups that the client may not see, in time slices; each has its subscriptions. */
@@ -125,12 +126,14 @@ continue_list(struct api_request *r)
 int
 handle_list_groups(struct api_request *r)
 {
+    const struct list_groups_request *request = r->message;
     struct list_groups_response *out = r->response;
     struct listing *l = r->state = arena_alloc(&r->arena, sizeof *l);
     if (!l)
         return -BUS_ERR_NO_MEMORY;
     l->r = r;
-    read_filters(l);
+    sort_filter(request->states_filter, request->states_filter_count);
+    sort_filter(request->types_filter, request->types_filter_count);
     l->sees_all = authorize_query(r->api, r->session, ACL_DESCRIBE, ACL_CLUSTER,
                       ACL_CLUSTER_NAME) == ACL_ALLOWED;
     if (coordinator_is_loading(r->api->deps.coordinator))
@@ -139,7 +142,7 @@ handle_list_groups(struct api_request *r)
     int rc = 0;
     for (const struct group *g = groups_next(groups, NULL); g && rc == 0;
          g = groups_next(groups, g))
-        rc = list_group(l, g->id, g->protocol_type ? g->protocol_type : "", g->state);
+        rc = list_group(l, g->id, g);
     if (rc == 0)
         rc = offsets_each_name(r->api->deps.offsets, list_simple, l);
     r->wake = continue_list;
@@ -206,6 +209,44 @@ describe_members(
 }
 
 /**
+ * Describes a consumer group as a classic one, for tools that predate ConsumerGroupDescribe. Kafka
+ * tells those that the group is dead.
+ */
+static int
+describe_as_classic(
+    struct api_request *r, const struct group *group, struct describe_groups_response_group *out)
+{
+    struct copier copier = {.arena = &r->arena}, *c = &copier;
+    const struct consumer_group *consumer = group->consumer;
+    bool shows_topics = coordinator_allows_topics(r, group, ACL_DESCRIBE);
+    out->group_state = group_state_text(group);
+    if (consumer->first && strcmp(out->group_state, group_state_name(GROUP_STABLE)) != 0)
+        out->group_state = group_state_name(GROUP_COMPLETING);
+    out->protocol_type = SUBSCRIPTION_CONSUMER;
+    out->protocol_data = consumer->first ? consumer_assignor_name(consumer->assignor) : "";
+    out->members = wire_array(
+        &describe_groups_response_group_member_schema, &r->arena, (size_t)consumer->member_count);
+    if (!out->members)
+        return -BUS_ERR_NO_MEMORY;
+    for (const struct consumer_member *m = consumer->first; m && !copier.failed; m = m->next) {
+        struct describe_groups_response_group_member *item = &out->members[out->members_count++];
+        item->member_id = copy_text(c, m->identity.id);
+        item->group_instance_id = copy_text(c, m->identity.instance_id);
+        item->client_id = copy_text(c, m->identity.client_id);
+        item->client_host = copy_text(c, m->identity.client_host);
+        if (!shows_topics)
+            continue;
+        if (m != consumer->first && m->subscription == m->prev->subscription)
+            item->member_metadata = item[-1].member_metadata;
+        else
+            copier.failed |=
+                consumer_classic_subscription(m, &r->arena, &item->member_metadata) < 0;
+        copier.failed |= consumer_classic_assignment(m, &r->arena, &item->member_assignment) < 0;
+    }
+    return copier.failed ? -BUS_ERR_NO_MEMORY : 0;
+}
+
+/**
  * Describes a group that has only offsets or does not exist; newer clients get an error for the
  * latter.
  */
@@ -240,7 +281,14 @@ describe_group(struct api_request *r, const char *id, struct describe_groups_res
         describe_simple(r, id, out);
         return 0;
     }
-    return describe_members(r, group, out);
+    if (!group->consumer)
+        return describe_members(r, group, out);
+    if (r->header.api_version < NOT_FOUND_FROM_VERSION)
+        return describe_as_classic(r, group, out);
+    out->group_state = "Dead";
+    out->error_code = BUS_ERR_GROUP_ID_NOT_FOUND;
+    out->error_message = "the group is not a classic group: use ConsumerGroupDescribe";
+    return 0;
 }
 
 /** Describes groups in time slices, because each may have long subscriptions to authorize. */
@@ -272,6 +320,132 @@ handle_describe_groups(struct api_request *r)
     return out->groups ? continue_describe(r) : -BUS_ERR_NO_MEMORY;
 }
 
+/* ---- ConsumerGroupDescribe ------------------------------------------------------------------- */
+
+static void
+describe_partitions(struct copier *c, const struct consumer_member *member,
+    struct consumer_group_describe_response_group_member *out)
+{
+    struct consumer_topic_view *assigned, *target;
+    int32_t assigned_count = consumer_list_topics(member, CONSUMER_ASSIGNMENT, c->arena, &assigned);
+    int32_t target_count = consumer_list_topics(member, CONSUMER_TARGET, c->arena, &target);
+    struct consumer_group_describe_response_group_member_assignment *a =
+        arena_alloc(c->arena, sizeof *a);
+    struct consumer_group_describe_response_group_member_target *t =
+        arena_alloc(c->arena, sizeof *t);
+    c->failed |= assigned_count < 0 || target_count < 0 || !a || !t;
+    if (c->failed)
+        return;
+    a->topic_partitions =
+        arena_array(c->arena, (size_t)assigned_count, sizeof *a->topic_partitions);
+    t->topic_partitions = arena_array(c->arena, (size_t)target_count, sizeof *t->topic_partitions);
+    c->failed |= !a->topic_partitions || !t->topic_partitions;
+    for (; !c->failed && a->topic_partitions_count < assigned_count; assigned++)
+        a->topic_partitions[a->topic_partitions_count++] =
+            (struct consumer_group_describe_response_group_member_assignment_topic){
+                assigned->id, assigned->name, assigned->partitions, assigned->partition_count};
+    for (; !c->failed && t->topic_partitions_count < target_count; target++)
+        t->topic_partitions[t->topic_partitions_count++] =
+            (struct consumer_group_describe_response_group_member_target_topic){
+                target->id, target->name, target->partitions, target->partition_count};
+    out->assignment = a;
+    out->target_assignment = t;
+}
+
+static void
+describe_subscription(struct copier *c, const struct consumer_interest *interest,
+    struct consumer_group_describe_response_group_member *out)
+{
+    const char **names = arena_array(c->arena, (size_t)interest->named.count, sizeof *names);
+    c->failed |= !names;
+    for (int32_t i = 0; names && i < interest->named.count; i++)
+        names[out->subscribed_topic_names_count++] = copy_text(c, interest->named.items[i]);
+    out->subscribed_topic_names = names;
+    out->subscribed_topic_regex = copy_text(c, interest->pattern);
+}
+
+/** Shows the subscriptions and assignments only if describe_members() would. */
+static int
+describe_consumers(struct api_request *r, const struct consumer_group *group,
+    struct consumer_group_describe_response_group *out)
+{
+    struct copier copier = {.arena = &r->arena}, *c = &copier;
+    bool shows_topics = coordinator_allows_topics(r, group->base, ACL_DESCRIBE);
+    out->group_state = group_state_text(group->base);
+    out->group_epoch = out->assignment_epoch = group->epoch;
+    out->assignor_name = consumer_assignor_name(group->assignor);
+    out->members = arena_array(&r->arena, (size_t)group->member_count, sizeof *out->members);
+    if (!out->members)
+        return -BUS_ERR_NO_MEMORY;
+    for (const struct consumer_member *m = group->first; m && !copier.failed; m = m->next) {
+        struct consumer_group_describe_response_group_member *item =
+            &out->members[out->members_count++];
+        *item = (struct consumer_group_describe_response_group_member){
+            .member_id = copy_text(c, m->identity.id),
+            .instance_id = copy_text(c, m->identity.instance_id),
+            .rack_id = copy_text(c, m->identity.rack_id),
+            .member_epoch = m->has_left ? CONSUMER_EPOCH_STATIC_LEAVE : m->epoch,
+            .client_id = copy_text(c, m->identity.client_id),
+            .client_host = copy_text(c, m->identity.client_host),
+            .member_type = !m->identity.classic_protocol,
+        };
+        if (shows_topics) {
+            describe_subscription(c, &m->subscription->interest, item);
+            describe_partitions(c, m, item);
+        }
+    }
+    return copier.failed ? -BUS_ERR_NO_MEMORY : 0;
+}
+
+static int
+describe_consumer_group(
+    struct api_request *r, const char *id, struct consumer_group_describe_response_group *out)
+{
+    const struct consumer_group_describe_request *request = r->message;
+    enum bus_err error = id[0] ? check_describe(r, id) : BUS_ERR_INVALID_GROUP_ID;
+    const struct group *group = error ? NULL : coordinator_find(r, id);
+    out->group_id = id;
+    if (!error && (!group || !group->consumer)) {
+        /* Clients try DescribeGroups next, which logs a group that is missing. */
+        error = BUS_ERR_GROUP_ID_NOT_FOUND;
+        out->error_message = "there is no consumer group with this id";
+    }
+    out->error_code = coordinator_error_code(r, error);
+    if (error)
+        return 0;
+    if (request->include_authorized_operations)
+        out->authorized_operations = authorized_group_operations(r, id);
+    return describe_consumers(r, group->consumer, out);
+}
+
+static int
+continue_consumer_describe(struct api_request *r)
+{
+    const struct consumer_group_describe_request *request = r->message;
+    struct consumer_group_describe_response *out = r->response;
+    int64_t since_ms = request_now_ms(r);
+    r->wake = continue_consumer_describe;
+    while (out->groups_count < request->group_ids_count) {
+        int32_t i = out->groups_count++;
+        int rc = describe_consumer_group(r, request->group_ids[i], &out->groups[i]);
+        if (rc < 0)
+            return rc;
+        if (out->groups_count < request->group_ids_count && request_yields(r, since_ms))
+            return HANDLED_PARKED;
+    }
+    return request_job_respond(r);
+}
+
+int
+handle_consumer_group_describe(struct api_request *r)
+{
+    const struct consumer_group_describe_request *request = r->message;
+    struct consumer_group_describe_response *out = r->response;
+    out->groups = wire_array(&consumer_group_describe_response_group_schema, &r->arena,
+        (size_t)request->group_ids_count);
+    return out->groups ? continue_consumer_describe(r) : -BUS_ERR_NO_MEMORY;
+}
+
 /* ---- DeleteGroups --------------------------------------------------------------------------- */
 
 /** The deletion of one group. */
@@ -298,7 +472,11 @@ check_delete(const struct api_request *r, const char *id)
     const struct group *group = coordinator_find(r, id);
     if (!group && !offsets_has_group(r->api->deps.offsets, id))
         return coordinator_missing(r, id);
-    return group && group->state != GROUP_EMPTY ? BUS_ERR_NON_EMPTY_GROUP : BUS_ERR_NONE;
+    if (group && (group->state != GROUP_EMPTY || group_member_count(group) > 0))
+        return BUS_ERR_NON_EMPTY_GROUP;
+    /* The record of the empty group would follow the deletion. */
+    bool is_storing = group && group->consumer && !consumer_is_stored_empty(group->consumer);
+    return is_storing ? BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS : BUS_ERR_NONE;
 }
 
 static void

@@ -11,8 +11,8 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "controller/controller.h"
+#include "coordinator/group/consumer.h"
 #include "coordinator/group/coordinator.h"
-#include "coordinator/group/group.h"
 #include "coordinator/group/subscription.h"
 #include "metadata/image.h"
 #include "security/topic_access.h"
@@ -88,6 +88,36 @@ allows_subscription(const struct api_request *r, struct bytes metadata)
     return subscription_each_topic_in(metadata, is_forbidden, &check) != SUBSCRIPTION_FOUND;
 }
 
+static bool
+allows_member(const struct api_request *r, const struct group_member *member)
+{
+    return strcmp(member->group->protocol_type, SUBSCRIPTION_CONSUMER) != 0 ||
+           allows_subscription(r, member->protocols[0].metadata);
+}
+
+static bool
+allows_interest(const struct api_request *r, const struct consumer_member *member)
+{
+    struct topic_check check = {r, ACL_READ};
+    return subscription_each_topic_of(&member->subscription->interest, is_forbidden, &check) !=
+           SUBSCRIPTION_FOUND;
+}
+
+int
+coordinator_check_topics(
+    const struct api_request *r, const char *id, const struct consumer_names *topics)
+{
+    bool has_acl = authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, id) == ACL_ALLOWED;
+    struct topic_check check = {r, has_acl ? ACL_DESCRIBE : ACL_READ};
+    for (int32_t i = 0; i < topics->count; i++)
+        if (is_forbidden(&check, topics->items[i], strlen(topics->items[i])))
+            return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+                "%s is not authorized to subscribe to topic %s: check the topic's access.read and "
+                "the ACLs",
+                authorize_principal(r->api, r->session), topics->items[i]);
+    return 0;
+}
+
 bool
 coordinator_allows_topics(
     const struct api_request *r, const struct group *group, enum acl_operation operation)
@@ -122,7 +152,7 @@ coordinator_check_access(const struct api_request *r, const char *id, enum acl_o
     if (result != ACL_NO_MATCH)
         return error_unless(result == ACL_ALLOWED);
     const struct group *group = coordinator_find(r, id);
-    if (group && group->first)
+    if (group && group_member_count(group) > 0)
         return error_unless(coordinator_allows_topics(r, group, operation));
     return error_unless(
         operation != ACL_DESCRIBE || !offsets_all_topics(r->api->deps.offsets, id, is_hidden, r));
@@ -150,9 +180,15 @@ coordinator_principal_hash(const struct api_request *r)
 static bool
 may_act_for(const struct api_request *r, const struct group_member *member)
 {
-    return !member || member->principal_hash == coordinator_principal_hash(r) ||
-           strcmp(member->group->protocol_type, SUBSCRIPTION_CONSUMER) != 0 ||
-           allows_subscription(r, member->protocols[0].metadata);
+    return !member || member->credentials.principal_hash == coordinator_principal_hash(r) ||
+           allows_member(r, member);
+}
+
+static bool
+may_act_for_consumer(const struct api_request *r, const struct consumer_member *member)
+{
+    return !member || member->credentials.principal_hash == coordinator_principal_hash(r) ||
+           allows_interest(r, member);
 }
 
 enum bus_err
@@ -165,27 +201,42 @@ coordinator_check_member(const struct api_request *r, const struct group_member_
     const struct group *group = coordinator_find(r, ref->group_id);
     if (!group)
         return BUS_ERR_NONE;
+    if (group->consumer) {
+        const struct consumer_member *instance =
+            ref->instance_id ? consumer_find_instance(group->consumer, ref->instance_id) : NULL;
+        return error_unless(may_act_for_consumer(
+            r, instance ? instance : consumer_find(group->consumer, ref->member_id)));
+    }
     const struct group_member *member = group_member_find(group, ref->member_id);
     if (!member && ref->instance_id)
         member = group_instance_find(group, ref->instance_id);
     return error_unless(may_act_for(r, member));
 }
 
+uint64_t
+coordinator_rights_version(const struct api_request *r)
+{
+    return (uint64_t)r->api->deps.controller->applied_index + r->api->reauthorize_pass + 1;
+}
+
 bool
 coordinator_keeps_access(const struct api_request *r, const char *id, const char *member_id)
 {
-    const struct group *group = coordinator_find(r, id);
-    struct group_member *member = group && member_id ? group_member_find(group, member_id) : NULL;
-    /* A subscription can be long, so it is checked again only after a change or a reload. */
-    uint64_t changes = (uint64_t)r->api->deps.controller->applied_index + r->api->reauthorize_pass;
-    if (!member || member->authorized_as_of == changes)
+    const struct group *group = member_id ? coordinator_find(r, id) : NULL;
+    struct group_member *member = group ? group_member_find(group, member_id) : NULL;
+    struct consumer_member *converted =
+        group && group->consumer ? consumer_find(group->consumer, member_id) : NULL;
+    if (!member && !(converted && converted->identity.classic_protocol))
         return true;
-    if (group->protocol_type && strcmp(group->protocol_type, SUBSCRIPTION_CONSUMER) == 0 &&
-        authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, id) != ACL_ALLOWED &&
-        !allows_subscription(r, member->protocols[0].metadata))
-        return false;
-    member->authorized_as_of = changes;
-    return true;
+    /* A subscription can be long, so it is checked again only after a change or a reload. */
+    struct group_credentials *credentials = member ? &member->credentials : &converted->credentials;
+    if (credentials->authorized_as_of == coordinator_rights_version(r))
+        return true;
+    bool is_allowed = authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, id) == ACL_ALLOWED ||
+                      (member ? allows_member(r, member) : allows_interest(r, converted));
+    if (is_allowed)
+        credentials->authorized_as_of = coordinator_rights_version(r);
+    return is_allowed;
 }
 
 static int

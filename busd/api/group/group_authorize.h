@@ -7,6 +7,7 @@
 #include "security/acl.h"
 
 struct api_request;
+struct consumer_names;
 struct group;
 struct group_member_ref;
 
@@ -56,6 +57,17 @@ enum bus_err coordinator_check_offsets(
 enum bus_err coordinator_check_member(
     const struct api_request *r, const struct group_member_ref *ref);
 
+/**
+ * Checks that a member of a consumer group may subscribe to these topics. It must be allowed to
+ * describe them, and to read them unless an ACL lets it use the group. Returns 0 or
+ * -BUS_ERR_TOPIC_AUTHORIZATION_FAILED.
+ */
+int coordinator_check_topics(
+    const struct api_request *r, const char *group, const struct consumer_names *topics);
+
+/** Returns a number above 0 that changes whenever the topics or the rights of a client may have. */
+uint64_t coordinator_rights_version(const struct api_request *r);
+
 /** Returns the client's value for group_join.principal_hash, which is never 0. */
 uint64_t coordinator_principal_hash(const struct api_request *r);
 
@@ -74,8 +86,9 @@ enum bus_err coordinator_check_acls(
     const struct api_request *r, const char *group, enum acl_operation operation);
 
 /**
- * Returns false if a member subscribes to a topic that the client could no longer join with. Its
- * request must then not extend its session, or it would keep partitions that it cannot read.
+ * Returns false if a classic member subscribes to a topic that the client could no longer join
+ * with. Its request must then not extend its session, or it would keep partitions that it cannot
+ * read.
  */
 bool coordinator_keeps_access(
     const struct api_request *r, const char *group, const char *member_id);

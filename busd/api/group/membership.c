@@ -10,6 +10,7 @@
 #include "api/request/unsupported.h"
 #include "base/err.h"
 #include "controller/controller.h"
+#include "coordinator/group/consumer_view.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
 #include "coordinator/group/subscription.h"
@@ -31,8 +32,6 @@ enum {
     SKIP_FROM_VERSION = 9,
     ONE_MEMBER_UNTIL_VERSION = 2,
     ID_NAME_BYTES_MAX = 255, /* bytes of the client id used in a member id */
-    ID_BYTES_MAX = 512,
-    HOST_BYTES = 32,
     CREATION_WAIT_MS = 1000,
     GROUP_TOPICS_BASE = 65536, /* see check_subscriptions() */
     GROUP_TOPICS_PER_TOPIC = 8,
@@ -197,6 +196,19 @@ complete_wait(struct group_wait *wait, int result)
         request_wake(wait->request);
 }
 
+void
+membership_on_answered(
+    void *context, struct consumer_waiter *waiter, const struct consumer_result *result)
+{
+    struct member_wait *wait = (struct member_wait *)(void *)waiter;
+    (void)context;
+    wait->result = wait->respond(wait->request, result);
+    /* One write can complete the heartbeats of all members. As tasks, they take turns with others.
+     */
+    if (wait->request->parked)
+        task_wake(&wait->request->task);
+}
+
 /* ---- JoinGroup ------------------------------------------------------------------------------ */
 
 static int
@@ -261,9 +273,8 @@ fitting_bytes(const char *name)
     return (int)n;
 }
 
-/** Generates a member id from the instance id or client id and an unguessable random suffix. */
-static char *
-new_member_id(struct api_request *r, const char *instance_id)
+char *
+membership_new_id(struct api_request *r, const char *instance_id)
 {
     const char *name = instance_id ? instance_id : r->header.client_id ? r->header.client_id : "";
     struct uuid id;
@@ -287,18 +298,14 @@ copy_protocols(struct api_request *r)
     return protocols;
 }
 
-/**
- * Returns the client host in Kafka's format ("/address"), or "unix:pid" on the Unix socket, or
- * "unix:pid@broker" on that of another broker.
- */
-static const char *
-host_of(const struct api_request *r, char buffer[HOST_BYTES])
+const char *
+membership_client_host(const struct api_request *r, char buffer[MEMBERSHIP_HOST_BYTES])
 {
     const struct remote_client *remote = r->session->remote;
     if (remote)
-        snprintf(buffer, HOST_BYTES, "unix:%d@%d", (int)r->session->pid, remote->node);
+        snprintf(buffer, MEMBERSHIP_HOST_BYTES, "unix:%d@%d", (int)r->session->pid, remote->node);
     else
-        snprintf(buffer, HOST_BYTES, "unix:%d", (int)r->session->pid);
+        snprintf(buffer, MEMBERSHIP_HOST_BYTES, "unix:%d", (int)r->session->pid);
     return r->session->listener_kind == API_LISTENER_UNIX ? buffer : r->session->address;
 }
 
@@ -346,21 +353,72 @@ drop_member(const struct api_request *r)
         group_leave(all_groups(r), request_now_ms(r), &ref);
 }
 
+/** Responds to a classic member of a consumer group. Without a leader, no client assigns. */
+static int
+respond_to_classic_join(struct api_request *r, const struct consumer_result *result)
+{
+    const struct member_wait *wait = r->state;
+    const struct consumer_identity *identity = &wait->waiter.request.identity;
+    struct join_group_response *out = r->response;
+    set_join_status(r, result->error, identity->id);
+    if (!result->error) {
+        out->generation_id = result->member->epoch;
+        out->protocol_type = SUBSCRIPTION_CONSUMER;
+        out->protocol_name = identity->classic_protocol;
+    }
+    return HANDLED_DONE;
+}
+
+static int
+poll_classic_join(struct api_request *r)
+{
+    const struct member_wait *wait = r->state;
+    return wait->result;
+}
+
+static void
+end_classic_join(struct api_request *r)
+{
+    struct member_wait *wait = r->state;
+    consumer_cancel(&wait->waiter);
+}
+
+static int
+join_consumer_group(
+    struct api_request *r, struct consumer_group *group, const struct group_join *join)
+{
+    struct member_wait *wait = r->state = arena_alloc(&r->arena, sizeof *wait);
+    if (!wait)
+        return -BUS_ERR_NO_MEMORY;
+    *wait = (struct member_wait){
+        .request = r, .respond = respond_to_classic_join, .result = HANDLED_PARKED};
+    r->wake = poll_classic_join;
+    r->end = end_classic_join;
+    int rc = consumer_join_classic(group, request_now_ms(r), join, &wait->waiter, &r->arena);
+    if (rc == 0)
+        return wait->result;
+    if (rc == -BUS_ERR_INCONSISTENT_GROUP_PROTOCOL)
+        request_log_bad_data(r); /* the response has no message */
+    set_join_status(r, coordinator_error(rc),
+        rc == -BUS_ERR_MEMBER_ID_REQUIRED ? join->new_id : join->member_id);
+    return HANDLED_DONE;
+}
+
 int
 handle_join_group(struct api_request *r)
 {
     const struct join_group_request *request = r->message;
-    char host[HOST_BYTES];
+    char host[MEMBERSHIP_HOST_BYTES];
     struct group_join join = {
         .group_id = request->group_id,
         .member_id = request->member_id,
         .instance_id = request->group_instance_id,
-        .new_id = new_member_id(r, request->group_instance_id),
+        .new_id = membership_new_id(r, request->group_instance_id),
         .pending_ids = &r->session->pending_ids,
         .user = r->session->account,
         .principal_hash = coordinator_principal_hash(r),
         .client_id = r->header.client_id ? r->header.client_id : "",
-        .client_host = host_of(r, host),
+        .client_host = membership_client_host(r, host),
         .protocol_type = request->protocol_type,
         .protocols = copy_protocols(r),
         .protocol_count = request->protocols_count,
@@ -379,6 +437,9 @@ handle_join_group(struct api_request *r)
         set_join_status(r, error, request->member_id);
         return HANDLED_DONE;
     }
+    struct group *group = coordinator_find(r, request->group_id);
+    if (consumer_takes_join(group))
+        return join_consumer_group(r, group->consumer, &join);
     struct group_wait *wait = start_waiting(r);
     if (!wait)
         return -BUS_ERR_NO_MEMORY;
@@ -406,6 +467,22 @@ membership_on_synced(
     complete_wait(wait, HANDLED_DONE);
 }
 
+static int
+sync_consumer_group(
+    struct api_request *r, struct consumer_group *group, const struct group_sync *sync)
+{
+    const struct sync_group_request *request = r->message;
+    struct sync_group_response *out = r->response;
+    const struct consumer_member *member;
+    int rc = consumer_sync_classic(group, request_now_ms(r), sync, &member);
+    out->error_code = member_code(r, request->group_id, coordinator_error(rc));
+    if (rc < 0)
+        return HANDLED_DONE;
+    out->protocol_type = SUBSCRIPTION_CONSUMER;
+    out->protocol_name = member->identity.classic_protocol;
+    return consumer_classic_assignment(member, &r->arena, &out->assignment);
+}
+
 int
 handle_sync_group(struct api_request *r)
 {
@@ -430,6 +507,9 @@ handle_sync_group(struct api_request *r)
         out->error_code = coordinator_error_code(r, error);
         return HANDLED_DONE;
     }
+    const struct group *group = coordinator_find(r, request->group_id);
+    if (group && group->consumer)
+        return sync_consumer_group(r, group->consumer, &sync);
     struct group_wait *wait = start_waiting(r);
     if (!wait || !assignments)
         return -BUS_ERR_NO_MEMORY;
@@ -531,33 +611,46 @@ handle_leave_group(struct api_request *r)
 
 /** The member that leaves its group when the client disconnects. It need not exist. */
 struct session_member {
-    char group_id[ID_BYTES_MAX];
-    char member_id[ID_BYTES_MAX];
+    const char *member_id; /* follows the group id */
+    char group_id[];
 };
+
+int
+membership_leave_on_disconnect(struct session *session, const char *group, const char *id)
+{
+    struct session_member *member = malloc(sizeof *member + strlen(group) + strlen(id) + 2);
+    if (!member)
+        return err_no_memory();
+    char *end = stpcpy(member->group_id, group);
+    member->member_id = memcpy(end + 1, id, strlen(id) + 1);
+    membership_stay_on_disconnect(session);
+    session->member = member;
+    return 0;
+}
+
+void
+membership_stay_on_disconnect(struct session *session)
+{
+    free(session->member);
+    session->member = NULL;
+}
 
 int
 handle_leave_on_disconnect(struct api_request *r)
 {
     const struct leave_on_disconnect_request *request = r->message;
     struct leave_on_disconnect_response *out = r->response;
-    free(r->session->member);
-    r->session->member = NULL;
+    membership_stay_on_disconnect(r->session);
     if (request->member_id[0] == '\0')
         return HANDLED_DONE;
     const struct group_member_ref ref = {request->group_id, request->member_id, NULL, -1};
     enum bus_err error = coordinator_check_member(r, &ref);
-    if (strlen(request->group_id) >= ID_BYTES_MAX || strlen(request->member_id) >= ID_BYTES_MAX)
+    if (strlen(request->group_id) >= 512 || strlen(request->member_id) >= 512)
         error = BUS_ERR_INVALID_REQUEST;
     out->error_code = coordinator_error_code(r, error);
-    if (error)
-        return HANDLED_DONE;
-    struct session_member *member = malloc(sizeof *member);
-    if (!member)
-        return err_no_memory();
-    snprintf(member->group_id, sizeof member->group_id, "%s", request->group_id);
-    snprintf(member->member_id, sizeof member->member_id, "%s", request->member_id);
-    r->session->member = member;
-    return HANDLED_DONE;
+    return error
+               ? HANDLED_DONE
+               : membership_leave_on_disconnect(r->session, request->group_id, request->member_id);
 }
 
 void

@@ -5,8 +5,8 @@
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/request.h"
+#include "coordinator/group/consumer.h"
 #include "coordinator/group/coordinator.h"
-#include "coordinator/group/group.h"
 #include "coordinator/group/subscription.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
@@ -20,6 +20,7 @@
 
 enum {
     NOT_FOUND_FROM_VERSION = 9,
+    MEMBER_EPOCH_FROM_VERSION = 9,
     TOPIC_IDS_FROM_VERSION = 10,
     FLUSH_POLL_MS = 100, /* fallback in case a flush notification is missed */
 };
@@ -133,8 +134,24 @@ check_partition(const struct api_request *r, const char *name, int32_t partition
 
 /* ---- OffsetCommit --------------------------------------------------------------------------- */
 
+/** Finds the member of a consumer group that commits. Its epoch is checked for each partition. */
 static enum bus_err
-check_commit(const struct api_request *r)
+find_committer(const struct api_request *r, const struct consumer_group *group,
+    const struct group_member_ref *claim, struct consumer_member **member)
+{
+    int rc = consumer_identify(group, claim->member_id, claim->instance_id, member);
+    if (rc < 0)
+        return coordinator_error(rc);
+    if ((*member)->has_left)
+        return BUS_ERR_STALE_MEMBER_EPOCH;
+    bool is_too_old =
+        !(*member)->identity.classic_protocol && r->header.api_version < MEMBER_EPOCH_FROM_VERSION;
+    return is_too_old ? BUS_ERR_UNSUPPORTED_VERSION : BUS_ERR_NONE;
+}
+
+/** Checks the group and the member. Sets `*member` if that belongs to a consumer group. */
+static enum bus_err
+check_commit(const struct api_request *r, struct consumer_member **member)
 {
     const struct offset_commit_request *request = r->message;
     const struct group_member_ref claim = {request->group_id, request->member_id,
@@ -144,6 +161,9 @@ check_commit(const struct api_request *r)
         error = coordinator_check_member(r, &claim);
     if (!error && !coordinator_keeps_access(r, request->group_id, request->member_id))
         error = BUS_ERR_GROUP_AUTHORIZATION_FAILED;
+    const struct group *group = error ? NULL : coordinator_find(r, request->group_id);
+    if (group && group->consumer && group->consumer->first)
+        return find_committer(r, group->consumer, &claim, member);
     if (!error)
         error = group_check_commit(
             coordinator_groups(r->api->deps.coordinator), request_now_ms(r), &claim);
@@ -236,18 +256,37 @@ check_commit_topic(const struct api_request *r, const struct offset_commit_respo
     return check_topic(r, topic->name);
 }
 
+static int
+check_epoch(const struct api_request *r, const struct consumer_member *member, const char *topic,
+    int32_t partition)
+{
+    const struct offset_commit_request *request = r->message;
+    if (consumer_may_commit(member, request->generation_id_or_member_epoch,
+            &request_find_topic(r, topic)->id, partition))
+        return 0;
+    return member->identity.classic_protocol ? -BUS_ERR_ILLEGAL_GENERATION
+                                             : -BUS_ERR_STALE_MEMBER_EPOCH;
+}
+
 static void
-add_commit_partitions(struct api_request *r, enum bus_err rejected)
+add_commit_partitions(struct api_request *r)
 {
     const struct offset_commit_request *request = r->message;
     const struct offset_commit_response *out = r->response;
     struct offset_change *change = r->state;
+    struct consumer_member *member = NULL;
+    enum bus_err rejected = check_commit(r, &member);
     change->count = 0;
     for (int32_t i = 0; i < request->topics_count; i++) {
         int rc = rejected ? -(int)rejected : check_commit_topic(r, &out->topics[i]);
-        for (int32_t j = 0; j < request->topics[i].partitions_count; j++)
-            add_commit_partition(r, out->topics[i].name, &request->topics[i].partitions[j], rc,
+        const char *name = out->topics[i].name;
+        for (int32_t j = 0; j < request->topics[i].partitions_count; j++) {
+            const struct offset_commit_request_topic_partition *entry =
+                &request->topics[i].partitions[j];
+            add_commit_partition(r, name, entry,
+                rc == 0 && member ? check_epoch(r, member, name, entry->partition_index) : rc,
                 &out->topics[i].partitions[j]);
+        }
     }
 }
 
@@ -305,7 +344,7 @@ commit(struct api_request *r)
         }
     }
     if (change->waited)
-        add_commit_partitions(r, check_commit(r));
+        add_commit_partitions(r);
     return submit_change(r, request->group_id, request->retention_time_ms, offsets_commit);
 }
 
@@ -322,7 +361,7 @@ handle_offset_commit(struct api_request *r)
         return rc;
     change->expires_ms = request_now_ms(r) + settings_int(&request_cluster(r)->settings,
                                                  BROKER_OFFSETS_COMMIT_TIMEOUT_MS);
-    add_commit_partitions(r, check_commit(r));
+    add_commit_partitions(r);
     return commit(r);
 }
 

@@ -7,6 +7,7 @@
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/request_job.h"
+#include "coordinator/group/consumer.h"
 #include "coordinator/group/coordinator.h"
 #include "metadata/image.h"
 #include "protocol/messages.h"
@@ -260,6 +261,19 @@ resolve_offsets(struct api_request *r)
 
 /* ---- the request ---------------------------------------------------------------------------- */
 
+/** Checks the member of a consumer group that a request names, if it names one. */
+static enum bus_err
+check_member(const struct api_request *r, const struct offset_fetch_request_group *requested)
+{
+    const struct group *group = coordinator_find(r, requested->group_id);
+    if (!group || !group->consumer || !requested->member_id || requested->member_epoch < 0)
+        return BUS_ERR_NONE;
+    const struct consumer_member *member = consumer_find(group->consumer, requested->member_id);
+    if (!member)
+        return BUS_ERR_UNKNOWN_MEMBER_ID;
+    return member->epoch == requested->member_epoch ? BUS_ERR_NONE : BUS_ERR_STALE_MEMBER_EPOCH;
+}
+
 /** Each time slice checks the group again: on a former coordinator, it seems to have no offsets. */
 static int
 fill_group(struct api_request *r, const struct offset_fetch_request_group *requested,
@@ -268,6 +282,8 @@ fill_group(struct api_request *r, const struct offset_fetch_request_group *reque
     enum bus_err error = coordinator_check_group(r, requested->group_id);
     if (!error)
         error = coordinator_check_acls(r, requested->group_id, ACL_DESCRIBE);
+    if (!error)
+        error = check_member(r, requested);
     if (out->error_code == 0)
         out->error_code = coordinator_error_code(r, error);
     if (requested->topics_count >= 0)

@@ -28,6 +28,8 @@ request_handler handle_attach_broker;
 request_handler handle_attach_partition;
 request_handler handle_cluster_status;
 request_handler handle_compact_topic;
+request_handler handle_consumer_group_describe;
+request_handler handle_consumer_group_heartbeat;
 request_handler handle_create_acls;
 request_handler handle_create_partitions;
 request_handler handle_create_topics;

@@ -143,6 +143,10 @@ activity_note_request(const struct api_request *r)
     case API_HEARTBEAT:
         set_name(&activity->group, ((const struct heartbeat_request *)r->message)->group_id);
         return;
+    case API_CONSUMER_GROUP_HEARTBEAT:
+        set_name(&activity->group,
+            ((const struct consumer_group_heartbeat_request *)r->message)->group_id);
+        return;
     default:
         return;
     }

@@ -5,11 +5,14 @@
 
 #include "base/err.h"
 #include "base/trace.h"
+#include "controller/controller.h"
 #include "coordinator/group/assignment_check.h"
-#include "coordinator/group/group.h"
+#include "coordinator/group/consumer.h"
 #include "coordinator/group/subscription.h"
+#include "coordinator/state_log/object.h"
 #include "metadata/image.h"
 #include "metadata/record.h"
+#include "protocol/arena.h"
 #include "protocol/messages.h"
 #include "runtime/clock_source.h"
 #include "runtime/task.h"
@@ -20,14 +23,21 @@
 struct coordinator {
     struct coordinator_options options;
     struct groups groups;
-    struct task task; /* handles the time-outs of the groups */
-    bool is_loading;  /* some stored groups are not loaded yet */
+    struct state_log_owner owner; /* of the entries of consumer groups */
+    struct task task;             /* handles the time-outs of the groups */
+    bool is_loading;              /* some stored groups are not loaded yet */
 };
 
 static int64_t
 now_ms(const struct coordinator *c)
 {
     return clock_source_mono_ms(c->options.clock);
+}
+
+static const struct metadata_image *
+image_of(const struct coordinator *c)
+{
+    return &c->options.controller->image;
 }
 
 /* ---- saving --------------------------------------------------------------------------------- */
@@ -115,7 +125,7 @@ partitions_of(void *context, const char *topic, size_t n)
         return 0;
     memcpy(name, topic, n);
     name[n] = '\0';
-    const struct topic_image *found = image_find_topic(c->options.image, name);
+    const struct topic_image *found = image_find_topic(image_of(c), name);
     return found ? found->partition_count : 0;
 }
 
@@ -123,6 +133,146 @@ static bool
 is_assignment_complete(void *context, const struct group *group)
 {
     return assignment_is_complete(group, partitions_of, context);
+}
+
+/* ---- the entries of consumer groups ---------------------------------------------------------- */
+
+enum { ENTRY_ARENA_BYTES_MAX = 256 << 20 }; /* far more than the decoded form of a full batch */
+
+struct group_entry {
+    struct consumer_group *group;
+    struct state_log_object *object;
+    uint64_t encoded_version; /* of the group, in the last write */
+};
+
+static bool
+find_topic(void *context, const char *name, struct group_topic *out)
+{
+    const struct topic_image *topic = image_find_topic(image_of(context), name);
+    if (topic)
+        *out = (struct group_topic){topic->id, topic->partition_count};
+    return topic != NULL;
+}
+
+static uint64_t
+metadata_version(void *context)
+{
+    const struct coordinator *c = context;
+    return (uint64_t)c->options.controller->applied_index;
+}
+
+static int
+open_entry(void *context, struct consumer_group *group)
+{
+    const struct coordinator *c = context;
+    const struct state_log_key key = {.type = STATE_LOG_GROUP, .name = group->base->id};
+    struct group_entry *entry = calloc(1, sizeof *entry);
+    if (!entry)
+        return err_no_memory();
+    entry->group = group;
+    int rc = state_log_open(c->options.state_log, &key, entry, &entry->object);
+    if (rc < 0)
+        free(entry);
+    else
+        group->entry = entry;
+    return rc;
+}
+
+static void
+touch_entry(void *entry)
+{
+    state_log_touch(((struct group_entry *)entry)->object);
+}
+
+static void
+close_entry(void *entry)
+{
+    state_log_close(&((struct group_entry *)entry)->object);
+    free(entry);
+}
+
+static int
+reserve_entry(void *entry, const char *user, size_t bytes)
+{
+    return state_log_reserve(((struct group_entry *)entry)->object, user, bytes);
+}
+
+/**
+ * A group with members is stored as an entry, and an empty one as a classic record, so that it
+ * expires and is deleted like a classic group. Each write removes the other form.
+ */
+static int
+encode_entry(void *context, void *state, struct buf *out, struct state_log_job *job)
+{
+    const struct coordinator *c = context;
+    struct group_entry *entry = state;
+    struct consumer_group *group = entry->group;
+    const struct group_metadata_value empty = {
+        .protocol_type = SUBSCRIPTION_CONSUMER,
+        .generation = group->epoch,
+        .current_state_timestamp = -1,
+        .is_consumer_group = true,
+    };
+    entry->encoded_version = group->version;
+    int rc =
+        offsets_put_group(c->options.offsets, job, group->base->id, group->first ? NULL : &empty);
+    if (rc < 0 || !group->first)
+        return rc < 0 ? rc : STATE_LOG_TOMBSTONE;
+    struct consumer_group_value value;
+    struct arena arena;
+    arena_init(&arena, ENTRY_ARENA_BYTES_MAX);
+    if ((rc = consumer_encode(group, &arena, &value)) == 0)
+        rc = state_log_encode(
+            &(struct state_log_message){&consumer_group_value_schema, 0, &value}, out);
+    arena_fini(&arena);
+    return rc;
+}
+
+static void
+on_entry_stored(void *context, void *state)
+{
+    const struct group_entry *entry = state;
+    consumer_stored(entry->group, now_ms(context), entry->encoded_version);
+    coordinator_schedule(context);
+}
+
+static int
+load_entry(void *context, const struct state_log_key *key, struct bytes encoded)
+{
+    struct coordinator *c = context;
+    const struct metadata_image *image = image_of(c);
+    /* A deposed coordinator extends the sessions of its members until its lease ends. */
+    int64_t grace_ms = image->node_count > 1
+                           ? 2 * settings_int(&image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS)
+                           : 0;
+    struct consumer_group_value value;
+    struct arena arena;
+    arena_init(&arena, ENTRY_ARENA_BYTES_MAX);
+    int rc = state_log_decode(&consumer_group_value_schema, encoded, &value, &arena);
+    if (rc == 0 && groups_find(&c->groups, key->name))
+        rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "a classic group has taken its place");
+    if (rc == 0)
+        rc = consumer_restore(&c->groups, now_ms(c), grace_ms, key->name, &value);
+    arena_fini(&arena);
+    coordinator_schedule(c);
+    if (rc != -BUS_ERR_CORRUPT_MESSAGE)
+        return rc;
+    trace(TRACE_ERROR, "cannot load group %s: %s; its members must rejoin", key->name, err_text());
+    return 0;
+}
+
+static void
+unload_groups(void *context, int32_t partition)
+{
+    struct coordinator *c = context;
+    for (struct group *group = groups_next(&c->groups, NULL), *next; group; group = next) {
+        next = groups_next(&c->groups, group);
+        if (group->consumer &&
+            state_log_partition_for(c->options.state_log, group->id) == partition)
+            groups_unload(&c->groups, group);
+    }
+    c->is_loading = true; /* the empty ones have no entry that would bring them back */
+    coordinator_schedule(c);
 }
 
 /* ---- loading -------------------------------------------------------------------------------- */
@@ -137,6 +287,7 @@ restore_group(struct coordinator *c, const char *id, const struct group_metadata
         .leader = value->leader,
         .generation = value->generation,
         .member_count = value->members_count,
+        .is_consumer_group = value->is_consumer_group,
     };
     struct group_image_member *members = calloc((size_t)value->members_count + 1, sizeof *members);
     if (!members)
@@ -212,7 +363,7 @@ coordinator_ready(struct coordinator *c, const char *group)
 static struct group_config
 effective_config(const struct coordinator *c)
 {
-    const struct settings *s = &c->options.image->settings;
+    const struct settings *s = &image_of(c)->settings;
     return (struct group_config){
         .initial_delay_ms = settings_int(s, BROKER_GROUP_INITIAL_REBALANCE_DELAY_MS),
         .session_min_ms = settings_int(s, BROKER_GROUP_MIN_SESSION_TIMEOUT_MS),
@@ -239,10 +390,32 @@ coordinator_new(const struct coordinator_options *options, struct coordinator **
         return err_no_memory();
     c->options = *options;
     const struct group_ops ops = {
-        options->joined, options->synced, save_group, is_assignment_complete, c};
+        .joined = options->joined,
+        .synced = options->synced,
+        .save = save_group,
+        .is_assignment_complete = is_assignment_complete,
+        .answered = options->answered,
+        .find_topic = find_topic,
+        .metadata_version = metadata_version,
+        .open_entry = open_entry,
+        .touch_entry = touch_entry,
+        .close_entry = close_entry,
+        .reserve_entry = reserve_entry,
+        .context = c,
+    };
+    c->owner = (struct state_log_owner){
+        .type = STATE_LOG_GROUP,
+        .load = load_entry,
+        .unload = unload_groups,
+        .encode = encode_entry,
+        .stored = on_entry_stored,
+        .context = c,
+    };
     const struct group_config config = effective_config(c);
     groups_init(&c->groups, &ops, &config);
     int rc = task_init(&c->task, options->tasks, TASK_SYSTEM, coordinator_tick, c);
+    if (rc == 0)
+        rc = state_log_add_owner(options->state_log, &c->owner);
     if (rc == 0)
         rc = restore_all(c);
     if (rc < 0) {
@@ -260,6 +433,7 @@ coordinator_free(struct coordinator **c)
     if (!*c)
         return;
     groups_fini(&(*c)->groups);
+    state_log_remove_owner((*c)->options.state_log, &(*c)->owner);
     task_fini(&(*c)->task);
     free(*c);
     *c = NULL;
@@ -312,10 +486,11 @@ coordinator_usage(struct coordinator *c, const char *id, offsets_topic_read *eac
     const struct group *group = groups_find(&c->groups, id);
     if (!group)
         return stored_usage(c, id);
-    if (group->state == GROUP_EMPTY)
+    if (group->consumer ? consumer_is_stored_empty(group->consumer) : group->state == GROUP_EMPTY)
         return OFFSETS_UNUSED;
-    if (group->state != GROUP_STABLE ||
-        subscription_each_topic(group, each, context) != SUBSCRIPTION_ALL)
+    bool has_subscriptions =
+        group->consumer ? group->consumer->first != NULL : group->state == GROUP_STABLE;
+    if (!has_subscriptions || subscription_each_topic(group, each, context) != SUBSCRIPTION_ALL)
         return OFFSETS_READS_ANY;
     return OFFSETS_READS_LISTED;
 }

@@ -11,7 +11,9 @@ struct group_sync_result;
 struct group_waiter;
 struct group_join_result;
 struct clock_source;
-struct metadata_image;
+struct consumer_result;
+struct consumer_waiter;
+struct controller;
 struct coordinator;
 struct task_queue;
 
@@ -19,14 +21,16 @@ struct task_queue;
 struct coordinator_options {
     const struct clock_source *clock;
     struct task_queue *tasks;
-    const struct metadata_image *image;
+    const struct controller *controller;
     struct state_log *state_log;
     struct offsets *offsets;
-    /* Complete a waiting JoinGroup or SyncGroup request; see struct group_ops. */
+    /* Complete a waiting JoinGroup, SyncGroup or heartbeat; see struct group_ops. */
     void (*joined)(
         void *context, struct group_waiter *waiter, const struct group_join_result *result);
     void (*synced)(
         void *context, struct group_waiter *waiter, const struct group_sync_result *result);
+    void (*answered)(
+        void *context, struct consumer_waiter *waiter, const struct consumer_result *result);
 };
 
 /**

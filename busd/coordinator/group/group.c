@@ -49,9 +49,8 @@ copy_protocols(const struct group_join *join)
     return copy;
 }
 
-/** Returns the rebalance timeout of a join. It is at least 1 ms, so that a timer can be set. */
-static int32_t
-rebalance_timeout_ms(const struct group_join *join)
+int32_t
+group_rebalance_timeout_ms(const struct group_join *join)
 {
     int32_t ms = join->rebalance_timeout_ms;
     if (ms < 0)
@@ -62,11 +61,11 @@ rebalance_timeout_ms(const struct group_join *join)
 static void
 apply_join_params(struct group_member *member, const struct group_join *join)
 {
-    member->principal_hash = join->principal_hash;
+    member->credentials.principal_hash = join->principal_hash;
     member->protocol_count = join->protocol_count;
     member->subscription = subscription_digest(join->protocols[0].metadata);
     member->session_timeout_ms = join->session_timeout_ms;
-    member->rebalance_timeout_ms = rebalance_timeout_ms(join);
+    member->rebalance_timeout_ms = group_rebalance_timeout_ms(join);
     member->skips_assignment = join->skips_assignment;
 }
 
@@ -95,7 +94,7 @@ member_new(const struct group_join *join, const char *id)
         return NULL;
     }
     apply_join_params(member, join);
-    member->deadline_ms = INT64_MAX;
+    member->session.deadline_ms = INT64_MAX;
     return member;
 }
 
@@ -299,43 +298,18 @@ member_park_sync(struct groups *groups, struct group_member *member, struct grou
 void
 member_touch(struct group_member *member, int64_t time_ms)
 {
-    member_set_deadline(member, time_ms, member->session_timeout_ms);
+    session_timer_start(&member->session, time_ms, member->session_timeout_ms);
 }
-
-void
-member_set_deadline(struct group_member *member, int64_t time_ms, int64_t span_ms)
-{
-    member->deadline_ms = time_ms + span_ms;
-    member->expiry_checks = span_ms < GROUP_PRECHECK_MS;
-}
-
-/*
- * The heartbeat of a live member may be waiting in its socket because busd or the whole machine
- * stalled. Two checks therefore precede the one that expires the session. If there was a stall, the
- * first one runs late and the group clock is adjusted (see group_table.c). After the second one,
- * the event loop reads the sockets.
- */
-enum { LAST_CHECK = 2 };
-static const int64_t check_lead_ms[LAST_CHECK + 1] = {GROUP_PRECHECK_MS, GROUP_READ_MS, 0};
 
 int64_t
 member_deadline_ms(const struct group_member *member)
 {
     bool awaits_response = member->sync || (member->join && !member->is_new);
-    if (awaits_response || member->deadline_ms == INT64_MAX)
-        return INT64_MAX;
-    return member->deadline_ms - check_lead_ms[member->expiry_checks];
+    return awaits_response ? INT64_MAX : session_timer_next_ms(&member->session);
 }
 
 bool
 member_check_expired(struct group_member *member, int64_t time_ms)
 {
-    if (member_deadline_ms(member) > time_ms)
-        return false;
-    if (member->expiry_checks == LAST_CHECK)
-        return true;
-    member->expiry_checks++;
-    if (member->expiry_checks == LAST_CHECK && member->deadline_ms < time_ms + GROUP_READ_MS)
-        member->deadline_ms = time_ms + GROUP_READ_MS;
-    return false;
+    return member_deadline_ms(member) <= time_ms && session_timer_check(&member->session, time_ms);
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Consumer groups with Kafka's classic protocol, as a pure state machine without I/O, clock,
- * threads or randomness: (state, now, event) -> effects.
+ * The table of groups, and groups with Kafka's classic protocol, as a pure state machine without
+ * I/O, clock, threads or randomness: (state, now, event) -> effects.
  *
  * Events are the functions that take a monotonic `now_ms`. Effects are calls through struct
  * group_ops, made before the event returns; they may read the group but must not reenter this
@@ -13,6 +13,7 @@
 
 #include "base/hash.h"
 #include "base/heap.h"
+#include "coordinator/group/session_timer.h"
 #include "coordinator/group/subscription.h"
 #include "protocol/schema.h"
 #include "quota/fair_share.h"
@@ -27,8 +28,6 @@ enum {
     GROUP_PENDING_IDS_MAX = 8, /* member ids issued to a connection but not yet used to join */
     GROUP_NEW_MEMBER_TIMEOUT_MS = 300000, /* how long a new member's join may stay parked */
     GROUP_LOCAL_DELAY_MS = 50,            /* limit of the initial delay if all members are local */
-    GROUP_PRECHECK_MS = 500, /* first expiry check, this long before the session ends */
-    GROUP_READ_MS = 2,       /* second check; allows one loop iteration to read all sockets */
     GROUP_STALL_MS = 100, /* a tick this late means that busd stalled; the delay is not counted */
     GROUP_LONG_STALL_MS = 1000,  /* after a stall this long, clients have to reconnect */
     GROUP_GRACE_MS = 1000,       /* extra time for clients after a long stall */
@@ -53,8 +52,17 @@ struct group_protocol {
     struct bytes metadata; /* opaque */
 };
 
+struct consumer_group;
+struct consumer_result;
+struct consumer_waiter;
 struct group;
 struct group_member;
+
+/** What the API remembers about the client of a member; see api/group/group_authorize.h. */
+struct group_credentials {
+    uint64_t principal_hash;   /* 0 if the member was restored */
+    uint64_t authorized_as_of; /* the version of the rights that its subscription has passed */
+};
 
 /** A parked JoinGroup or SyncGroup request. Owned by the caller, and initially zeroed. */
 struct group_waiter {
@@ -69,18 +77,16 @@ struct group_member {
     char *id;                          /* owned, like the pointers below */
     char *instance_id;                 /* NULL for a dynamic member */
     char *client_id, *client_host;
-    uint64_t principal_hash;          /* from its last JoinGroup; 0 if the member was restored */
+    struct group_credentials credentials;
     char *replaced_id;                /* previous id of a replaced static member, or NULL */
     struct group_protocol *protocols; /* in order of preference */
     int32_t protocol_count;
     struct subscription_digest subscription; /* of the first protocol */
     struct bytes assignment;                 /* for this generation; len is 0 if none */
     int32_t session_timeout_ms, rebalance_timeout_ms;
-    int64_t deadline_ms;              /* end of the session */
-    uint8_t expiry_checks;            /* checks since the last contact; see group.c */
+    struct session_timer session;
     struct group_waiter *join, *sync; /* parked requests; borrowed */
     uint64_t save;                    /* number of the save that its join waits for, or 0 */
-    uint64_t authorized_as_of;        /* for the API; see coordinator_keeps_access() */
     struct share_charge memory;       /* without the assignment; charged to the user that joined */
     struct share_charge assignment_memory; /* charged to the leader's user */
     bool is_new;                           /* has not yet received a JoinGroup response */
@@ -107,6 +113,8 @@ struct group_pending_id {
 struct group {
     UT_hash_handle hh; /* in groups.by_id */
     char *id;
+    /* Owned. If it is not NULL, the group is a consumer group, and its classic state is empty. */
+    struct consumer_group *consumer;
     enum group_state state;
     int32_t generation;
     char *protocol_type; /* NULL until the first member joins; kept when empty */
@@ -132,6 +140,15 @@ struct group {
     bool is_local;            /* all members that joined since it was empty are local */
     struct heap_node timer;   /* in groups.timers while it has a deadline, which is the key */
 };
+
+/** Returns Kafka's name of the group's type, "classic" or "consumer". The string is static. */
+const char *group_type_name(const struct group *group);
+
+/** Returns Kafka's name of the state of a group of either type. The string is static. */
+const char *group_state_text(const struct group *group);
+
+/** Returns the number of members in a group of either type. */
+int32_t group_member_count(const struct group *group);
 
 /** Limits and delays, from the broker settings. */
 struct group_config {
@@ -161,6 +178,12 @@ struct group_sync_result {
 
 enum { GROUP_SAVED = 1 }; /* result of group_ops.save: already durable */
 
+/** A topic in the metadata. */
+struct group_topic {
+    struct uuid id;
+    int32_t partition_count;
+};
+
 /** The effects of the state machine, implemented by the caller. */
 struct group_ops {
     /** Completes a JoinGroup. The waiter is no longer parked. */
@@ -179,6 +202,23 @@ struct group_ops {
      * matches the subscriptions. If NULL, it is assumed to match.
      */
     bool (*is_assignment_complete)(void *context, const struct group *group);
+
+    /* Only consumer groups use the rest; see consumer.h. */
+    /** Completes a heartbeat. The waiter is no longer parked. */
+    void (*answered)(
+        void *context, struct consumer_waiter *waiter, const struct consumer_result *result);
+    /** Looks up a topic. Returns false if it does not exist. */
+    bool (*find_topic)(void *context, const char *name, struct group_topic *topic);
+    /** Returns a number that changes whenever a result of find_topic does. */
+    uint64_t (*metadata_version)(void *context);
+    /** Sets group->entry to a handle through which the group is stored. Returns 0 or an error. */
+    int (*open_entry)(void *context, struct consumer_group *group);
+    /** Requests a call of consumer_encode(), and one of consumer_stored() when that is durable. */
+    void (*touch_entry)(void *entry);
+    /** Frees the handle. What is stored remains. */
+    void (*close_entry)(void *entry);
+    /** Admits a size of the encoded group, at the cost of `user`. Returns 0 or an error. */
+    int (*reserve_entry)(void *entry, const char *user, size_t bytes);
     void *context;
 };
 
@@ -329,11 +369,13 @@ struct group_image {
     int32_t generation;
     const struct group_image_member *members;
     int32_t member_count;
+    bool is_consumer_group; /* without members; one with members has an entry instead */
 };
 
 /**
  * Restores a saved group. Each member starts with a full session timeout. Returns 0,
- * -BUS_ERR_CORRUPT_MESSAGE if the image is invalid or the group exists, or -BUS_ERR_NO_MEMORY.
+ * CORRUPT_MESSAGE if the image is invalid or the group exists, NO_MEMORY, or an error of
+ * group_ops.open_entry.
  */
 int groups_restore(struct groups *groups, int64_t now_ms, const struct group_image *image);
 

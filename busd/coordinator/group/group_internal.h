@@ -14,6 +14,9 @@ struct group *groups_add(struct groups *groups, const char *id, const char *user
 /** Removes and frees a group, which must have no members. */
 void groups_remove(struct groups *groups, struct group *group);
 
+/** Removes the classic members, none of which has a parked request, and saves nothing. */
+void group_clear(struct groups *groups, struct group *group);
+
 /** Replaces a string of the group with `value`, which may be NULL. Takes ownership of it. */
 void groups_set_string(struct groups *groups, struct group *group, char **text, char *value);
 
@@ -27,6 +30,9 @@ void groups_arm(struct groups *groups, struct group *group);
 
 /** Returns the memory charged for a list of protocols. */
 size_t group_protocols_bytes(const struct group_protocol *protocols, int32_t count);
+
+/** Returns the rebalance timeout of a join. It is at least 1 ms, so that a timer can be set. */
+int32_t group_rebalance_timeout_ms(const struct group_join *join);
 
 /** Returns the memory charged for a member with this id that is created from `join`. */
 size_t member_bytes(const struct group_join *join, const char *id);
@@ -86,9 +92,6 @@ void member_respond_sync(struct groups *groups, struct group_member *member, enu
 
 /** Restarts the member's session timeout. */
 void member_touch(struct group_member *member, int64_t time_ms);
-
-/** Makes the member's session expire `span_ms` after `time_ms`. */
-void member_set_deadline(struct group_member *member, int64_t time_ms, int64_t span_ms);
 
 /** Returns the time of the member's next expiry check, or INT64_MAX while it awaits a response. */
 int64_t member_deadline_ms(const struct group_member *member);
@@ -172,6 +175,20 @@ void group_assignment_saved(
 /** Handles the end of the save that recorded the replacement of a static member. */
 void group_replacement_saved(
     struct groups *groups, struct group_member *member, int64_t time_ms, enum bus_err error);
+
+/**
+ * Makes room for a pending id on the connection, which may free unused groups, and validates a
+ * join. Returns the error code for the response.
+ */
+enum bus_err group_prepare_join(
+    struct groups *groups, int64_t now_ms, const struct group_join *join);
+
+/**
+ * Issues join->new_id, with which the client must join again, so that retries do not create extra
+ * members. Returns MEMBER_ID_REQUIRED, or COORDINATOR_NOT_AVAILABLE if out of memory.
+ */
+enum bus_err group_issue_id(
+    struct groups *groups, struct group *group, int64_t time_ms, const struct group_join *join);
 
 /** Returns GROUP_MAX_SIZE_REACHED, and sets err_text() to name the exceeded setting. */
 enum bus_err group_limit_error(const char *setting);

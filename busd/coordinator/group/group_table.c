@@ -4,7 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "config/settings.h"
-#include "coordinator/group/group_internal.h"
+#include "coordinator/group/consumer_internal.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -83,6 +83,8 @@ void
 groups_remove(struct groups *groups, struct group *group)
 {
     MUST(!group->first);
+    if (group->consumer)
+        consumer_detach(group->consumer);
     while (group->pending)
         group_pending_drop(groups, group->pending);
     group->save_retry_ms = INT64_MAX;
@@ -106,10 +108,22 @@ groups_delete(struct groups *groups, const char *id)
     struct group *group = groups_find(groups, id);
     if (!group)
         return BUS_ERR_GROUP_ID_NOT_FOUND;
-    if (group->state != GROUP_EMPTY)
+    if (group->state != GROUP_EMPTY ||
+        (group->consumer && !consumer_is_stored_empty(group->consumer)))
         return BUS_ERR_NON_EMPTY_GROUP;
     groups_remove(groups, group);
     return BUS_ERR_NONE;
+}
+
+void
+group_clear(struct groups *groups, struct group *group)
+{
+    while (group->first)
+        member_remove(groups, group->first);
+    group_mark_saved(groups, group);
+    groups_set_string(groups, group, &group->protocol, NULL);
+    group->state = GROUP_EMPTY;
+    group->sync_ms = group->save_retry_ms = INT64_MAX;
 }
 
 void
@@ -124,8 +138,7 @@ groups_unload(struct groups *groups, struct group *group)
         member_respond_sync(groups, member, BUS_ERR_NOT_COORDINATOR);
         member_remove(groups, member);
     }
-    group->state = GROUP_EMPTY;
-    group->sync_ms = INT64_MAX;
+    group_clear(groups, group);
     groups_remove(groups, group);
 }
 
@@ -136,6 +149,26 @@ groups_fini(struct groups *groups)
         groups_unload(groups, groups->by_id);
     MUST(groups->memory.total == 0);
     heap_fini(&groups->timers);
+}
+
+/* ---- groups of either type ------------------------------------------------------------------- */
+
+const char *
+group_type_name(const struct group *group)
+{
+    return group->consumer ? "consumer" : "classic";
+}
+
+const char *
+group_state_text(const struct group *group)
+{
+    return group->consumer ? consumer_state_name(group->consumer) : group_state_name(group->state);
+}
+
+int32_t
+group_member_count(const struct group *group)
+{
+    return group->consumer ? group->consumer->member_count : group->member_count;
 }
 
 /* ---- the timer heap -------------------------------------------------------------------------- */
@@ -248,8 +281,9 @@ groups_report_limits(const struct groups *groups, const struct limit_visitor *vi
     if (config->size_max == INT32_MAX)
         return; /* the default; there may be 100 000 groups */
     for (const struct group *group = groups->by_id; group; group = group->hh.next)
-        visitor->visit(visitor->context, &(struct limit_usage){BROKER_GROUP_MAX_SIZE, "members",
-                                             group->id, group->member_count, config->size_max});
+        visitor->visit(
+            visitor->context, &(struct limit_usage){BROKER_GROUP_MAX_SIZE, "members", group->id,
+                                  group_member_count(group), config->size_max});
 }
 
 enum bus_err

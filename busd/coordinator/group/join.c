@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * JoinGroup: admitting members, issuing member ids, and deciding whether to rebalance.
  */
+#include "base/check.h"
 #include "base/list.h"
 #include "coordinator/group/group_internal.h"
 
@@ -93,32 +94,36 @@ static void
 park_join(const struct join_context *j, struct group_member *member)
 {
     if (member->is_new)
-        member_set_deadline(member, j->time_ms, GROUP_NEW_MEMBER_TIMEOUT_MS);
+        session_timer_start(&member->session, j->time_ms, GROUP_NEW_MEMBER_TIMEOUT_MS);
     member_park_join(j->groups, member, j->waiter);
 }
 
 /* ---- new members ---------------------------------------------------------------------------- */
 
-/** Issues an id that the client must rejoin with, so that retries do not create extra members. */
+enum bus_err
+group_issue_id(
+    struct groups *groups, struct group *group, int64_t time_ms, const struct group_join *join)
+{
+    size_t bytes = strlen(join->new_id) + 1;
+    struct group_pending_id *pending = calloc(1, sizeof *pending + bytes);
+    if (!pending)
+        return BUS_ERR_COORDINATOR_NOT_AVAILABLE;
+    memcpy(pending->id, join->new_id, bytes);
+    pending->deadline_ms = time_ms + join->session_timeout_ms;
+    pending->pending_ids = join->pending_ids;
+    LL_PREPEND2(*pending->pending_ids, pending, older);
+    pending->group = group;
+    DL_PREPEND(group->pending, pending);
+    fair_share_charge(
+        &groups->memory, &pending->memory, join->user, (int64_t)(sizeof *pending + bytes));
+    return BUS_ERR_MEMBER_ID_REQUIRED;
+}
+
 static void
 issue_member_id(const struct join_context *j)
 {
-    const char *id = j->join->new_id;
-    size_t bytes = strlen(id) + 1;
-    struct group_pending_id *pending = calloc(1, sizeof *pending + bytes);
-    if (!pending) {
-        reject_join(j, BUS_ERR_COORDINATOR_NOT_AVAILABLE, "");
-        return;
-    }
-    memcpy(pending->id, id, bytes);
-    pending->deadline_ms = j->time_ms + j->join->session_timeout_ms;
-    pending->pending_ids = j->join->pending_ids;
-    LL_PREPEND2(*pending->pending_ids, pending, older);
-    pending->group = j->group;
-    DL_PREPEND(j->group->pending, pending);
-    fair_share_charge(
-        &j->groups->memory, &pending->memory, j->join->user, (int64_t)(sizeof *pending + bytes));
-    reject_join(j, BUS_ERR_MEMBER_ID_REQUIRED, id);
+    enum bus_err error = group_issue_id(j->groups, j->group, j->time_ms, j->join);
+    reject_join(j, error, error == BUS_ERR_MEMBER_ID_REQUIRED ? j->join->new_id : "");
 }
 
 /** Sets the group's protocol type from its first member. Returns false if out of memory. */
@@ -323,26 +328,12 @@ join_known(const struct join_context *j)
 
 /* ---- the request ----------------------------------------------------------------------------- */
 
-static enum bus_err
-validate_join(const struct join_context *j)
-{
-    const struct group_config *config = &j->groups->config;
-    const struct group_join *join = j->join;
-    if (join->group_id[0] == '\0')
-        return BUS_ERR_INVALID_GROUP_ID;
-    if (join->session_timeout_ms < config->session_min_ms ||
-        join->session_timeout_ms > config->session_max_ms)
-        return BUS_ERR_INVALID_SESSION_TIMEOUT;
-    if (join->protocol_count > GROUP_PROTOCOLS_MAX)
-        return BUS_ERR_INCONSISTENT_GROUP_PROTOCOL;
-    return fits_memory(j) ? BUS_ERR_NONE : group_limit_error("groups.max.bytes");
-}
-
 /** Finds the group, or creates it for a client that has no member id yet. */
 static enum bus_err
 find_group(struct join_context *j)
 {
     j->group = groups_find(j->groups, j->join->group_id);
+    MUST(!j->group || !j->group->consumer);
     if (j->group)
         return fits_group_size(j) ? BUS_ERR_NONE : group_limit_error("group.max.size");
     if (j->join->member_id[0] != '\0')
@@ -387,15 +378,29 @@ group_drop_pending_ids(struct groups *groups, int64_t now_ms, struct group_pendi
     trim_pending_ids(groups, now_ms, pending_ids, 0);
 }
 
+enum bus_err
+group_prepare_join(struct groups *groups, int64_t now_ms, const struct group_join *join)
+{
+    if (join->member_id[0] == '\0')
+        trim_pending_ids(groups, now_ms, join->pending_ids, GROUP_PENDING_IDS_MAX - 1);
+    if (join->group_id[0] == '\0')
+        return BUS_ERR_INVALID_GROUP_ID;
+    if (join->session_timeout_ms < groups->config.session_min_ms ||
+        join->session_timeout_ms > groups->config.session_max_ms)
+        return BUS_ERR_INVALID_SESSION_TIMEOUT;
+    return join->protocol_count > GROUP_PROTOCOLS_MAX ? BUS_ERR_INCONSISTENT_GROUP_PROTOCOL
+                                                      : BUS_ERR_NONE;
+}
+
 void
 group_join(struct groups *groups, int64_t now_ms, const struct group_join *join,
     struct group_waiter *waiter)
 {
     struct join_context j = {
         .groups = groups, .join = join, .waiter = waiter, .time_ms = groups_time(groups, now_ms)};
-    if (join->member_id[0] == '\0')
-        trim_pending_ids(groups, now_ms, join->pending_ids, GROUP_PENDING_IDS_MAX - 1);
-    enum bus_err error = validate_join(&j);
+    enum bus_err error = group_prepare_join(groups, now_ms, join);
+    if (!error && !fits_memory(&j))
+        error = group_limit_error("groups.max.bytes");
     if (!error)
         error = find_group(&j);
     if (error) {

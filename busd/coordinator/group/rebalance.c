@@ -2,7 +2,7 @@
  * The join phase of a rebalance, up to the new generation, and the timers of a group.
  */
 #include "base/math.h"
-#include "coordinator/group/group_internal.h"
+#include "coordinator/group/consumer_internal.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -122,7 +122,7 @@ void
 group_empty_saved(struct group *group, int64_t time_ms, int rc)
 {
     group->empty_save = 0;
-    if (rc < 0 && group->state == GROUP_EMPTY)
+    if (rc < 0 && group->state == GROUP_EMPTY && !group->consumer)
         group->save_retry_ms = time_ms + GROUP_SAVE_RETRY_MS;
 }
 
@@ -218,7 +218,8 @@ extend_initial_delay(const struct groups *groups, struct group *group)
 static bool
 is_unused(const struct group *group)
 {
-    return group->state == GROUP_EMPTY && group->generation == 0 && !group->pending;
+    return group->state == GROUP_EMPTY && group->generation == 0 && !group->pending &&
+           !group->consumer;
 }
 
 void
@@ -250,6 +251,8 @@ int64_t
 group_deadline_ms(const struct group *group)
 {
     int64_t ms = min_i64(group->sync_ms, group->save_retry_ms);
+    if (group->consumer)
+        ms = min_i64(ms, consumer_deadline_ms(group->consumer));
     if (group->state == GROUP_PREPARING)
         ms = min_i64(ms, group->rebalance_ms);
     for (const struct group_pending_id *p = group->pending; p; p = p->next)
@@ -291,6 +294,10 @@ void
 group_expire(struct groups *groups, struct group *group, int64_t time_ms)
 {
     expire_pending(groups, group, time_ms);
+    if (group->consumer) {
+        consumer_expire(group->consumer, time_ms);
+        return;
+    }
     if (expire_members(groups, group, time_ms))
         group_on_member_left(groups, group, time_ms);
     if (group->save_retry_ms <= time_ms)

@@ -2,7 +2,7 @@
  * Restores a saved group. Its members continue in the saved generation.
  */
 #include "base/err.h"
-#include "coordinator/group/group_internal.h"
+#include "coordinator/group/consumer_internal.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -22,7 +22,8 @@ image_is_valid(const struct group_image *image)
 {
     if (!image->id || image->id[0] == '\0' || image->generation < 0 || image->member_count < 0)
         return false;
-    if (image->member_count > 0 && (!image->protocol_type || !image->protocol))
+    if (image->member_count > 0 &&
+        (!image->protocol_type || !image->protocol || image->is_consumer_group))
         return false;
     for (int32_t i = 0; i < image->member_count; i++) {
         const struct group_image_member *m = &image->members[i];
@@ -86,12 +87,14 @@ groups_restore(struct groups *groups, int64_t now_ms, const struct group_image *
     if (!group)
         return err_no_memory();
     group->generation = image->generation;
-    bool filled = fill_group(groups, group, time_ms, image);
-    if (!filled) {
+    int rc = fill_group(groups, group, time_ms, image) ? 0 : err_no_memory();
+    if (rc == 0 && image->is_consumer_group)
+        rc = consumer_attach(groups, group);
+    if (rc < 0) {
         while (group->first)
             member_remove(groups, group->first);
         groups_remove(groups, group);
-        return err_no_memory();
+        return rc;
     }
     group->state = group->first ? GROUP_STABLE : GROUP_EMPTY;
     group_mark_saved(groups, group);

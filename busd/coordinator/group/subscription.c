@@ -4,7 +4,7 @@
 #include "coordinator/group/subscription.h"
 
 #include "base/bytes.h"
-#include "coordinator/group/group_internal.h"
+#include "coordinator/group/consumer_internal.h"
 #include "protocol/schema.h"
 
 #include <stdint.h>
@@ -101,12 +101,27 @@ subscription_count_topics(const struct group *group, const struct group_join *jo
 }
 
 enum subscription_status
+subscription_each_topic_of(const struct consumer_interest *interest,
+    bool (*each)(void *context, const char *topic, size_t n), void *context)
+{
+    for (int32_t i = 0; i < consumer_interest_count(interest); i++) {
+        const char *name = consumer_interest_name(interest, i);
+        if (each(context, name, strlen(name)))
+            return SUBSCRIPTION_FOUND;
+    }
+    return SUBSCRIPTION_ALL;
+}
+
+enum subscription_status
 subscription_each_topic(const struct group *group,
     bool (*each)(void *context, const char *topic, size_t n), void *context)
 {
     enum subscription_status end = SUBSCRIPTION_ALL;
+    const struct consumer_subscription *s = group->consumer ? group->consumer->subscriptions : NULL;
+    for (; s && end == SUBSCRIPTION_ALL; s = s->next)
+        end = subscription_each_topic_of(&s->interest, each, context);
     if (!group->first)
-        return SUBSCRIPTION_ALL;
+        return end;
     if (!group->protocol_type || strcmp(group->protocol_type, SUBSCRIPTION_CONSUMER) != 0)
         return SUBSCRIPTION_UNREADABLE;
     struct digest_set seen = digest_set_for(group);

@@ -10,6 +10,7 @@
 #include <stdint.h>
 
 struct bytes;
+struct consumer_interest;
 struct group;
 struct group_join;
 
@@ -53,6 +54,10 @@ enum subscription_status subscription_each_topic(const struct group *group,
 /** Like subscription_each_topic(), for the metadata of a single member or join. */
 enum subscription_status subscription_each_topic_in(
     struct bytes metadata, bool (*each)(void *context, const char *topic, size_t n), void *context);
+
+/** Like subscription_each_topic(), for a single member of a consumer group. */
+enum subscription_status subscription_each_topic_of(const struct consumer_interest *interest,
+    bool (*each)(void *context, const char *topic, size_t n), void *context);
 
 /** A query whether a group subscribes to a topic. */
 struct subscription_query {

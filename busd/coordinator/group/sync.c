@@ -2,7 +2,7 @@
  * SyncGroup, Heartbeat, LeaveGroup and the validation of OffsetCommit: the requests that members
  * send between rebalances.
  */
-#include "coordinator/group/group_internal.h"
+#include "coordinator/group/consumer_internal.h"
 
 #include <string.h>
 
@@ -168,6 +168,8 @@ enum bus_err
 group_heartbeat(struct groups *groups, int64_t now_ms, const struct group_member_ref *ref)
 {
     struct group *group = groups_find(groups, ref->group_id);
+    if (group && group->consumer)
+        return consumer_heartbeat_classic(group->consumer, groups_time(groups, now_ms), ref);
     enum bus_err error = group ? check_member_ref(group, ref) : BUS_ERR_UNKNOWN_MEMBER_ID;
     if (error)
         return error;
@@ -180,7 +182,8 @@ enum bus_err
 group_check_commit(struct groups *groups, int64_t now_ms, const struct group_member_ref *ref)
 {
     struct group *group = groups_find(groups, ref->group_id);
-    if (ref->generation < 0 && (!group || group->state == GROUP_EMPTY))
+    if (ref->generation < 0 &&
+        (!group || (group->state == GROUP_EMPTY && group_member_count(group) == 0)))
         return BUS_ERR_NONE;
     if (!group)
         return BUS_ERR_GROUP_ID_NOT_FOUND;
@@ -206,6 +209,8 @@ group_leave(struct groups *groups, int64_t now_ms, const struct group_member_ref
         return BUS_ERR_UNKNOWN_MEMBER_ID;
     if (ref->member_id[0] != '\0' && (pending = group_pending_find(group, ref->member_id))) {
         group_pending_drop(groups, pending);
+    } else if (group->consumer) {
+        return consumer_leave_classic(group->consumer, time_ms, ref);
     } else {
         /* An administrator can remove a static member by its instance id alone. */
         if (ref->member_id[0] == '\0' && ref->instance_id)

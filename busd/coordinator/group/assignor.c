@@ -1,0 +1,411 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The assignors, which compute the target of a consumer group. The target depends only on what is
+ * stored and on the topics, so a new coordinator finds the one of its predecessor.
+ *
+ * Topics with the same subscribers form a pool, whose partitions are interchangeable. Most groups
+ * have a single pool, which takes O(n log n) for n members and partitions.
+ */
+#include "coordinator/group/consumer_internal.h"
+#include "protocol/arena.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+/** The members with one subscription. */
+struct subscribers {
+    struct candidate *members; /* list */
+};
+
+/**
+ * The topics of exactly these subscriptions: `subscribers`, and those of `parent`. Pool 0, of the
+ * topics without a subscriber, has none.
+ */
+struct pool {
+    const struct subscribers *subscribers;
+    int32_t parent;
+    int32_t child; /* the last pool whose parent this is, or 0 */
+    int32_t member_count;
+    struct consumer_partition **partitions;
+    int32_t partition_count;
+};
+
+/** A member while the target is computed. */
+struct candidate {
+    struct consumer_member *member;
+    struct candidate *next; /* with the same subscription */
+    int32_t load;           /* partitions in its target */
+    struct heap_node taker, giver;
+    struct consumer_partition *movable; /* its target in the current pool, through next_target */
+};
+
+struct work {
+    struct consumer_group *group;
+    struct arena arena;
+    struct subscribers *subscribers; /* by the index of the subscription */
+    struct candidate *candidates;    /* by the index of the member */
+    struct candidate **selected;     /* the members of the current pool */
+    struct pool *pools;
+    int32_t pool_count;
+    struct pool **used; /* those with partitions; the ones with the fewest members first */
+    int32_t used_count;
+    struct heap takers, givers; /* the least and the most loaded member first */
+};
+
+const char *
+consumer_assignor_name(enum consumer_assignor assignor)
+{
+    static const char *const names[CONSUMER_ASSIGNORS] = {"", "uniform", "range"};
+    return names[assignor];
+}
+
+uint64_t
+assignor_hash_topics(const struct consumer_group *group)
+{
+    const struct group_ops *ops = &group->groups->ops;
+    struct group_topic found;
+    uint64_t hash = 0;
+    for (const struct consumer_subscription *s = group->subscriptions; s; s = s->next)
+        for (int32_t i = 0; i < consumer_interest_count(&s->interest); i++)
+            if (ops->find_topic(ops->context, consumer_interest_name(&s->interest, i), &found))
+                hash +=
+                    (hash_bytes(&found.id, sizeof found.id) | 1) * (uint64_t)found.partition_count;
+    return hash;
+}
+
+/* ---- pools ----------------------------------------------------------------------------------- */
+
+/** Moves a topic to the pool that has one more subscription, unless its pool has that already. */
+static void
+join_pool(struct work *w, struct consumer_topic *topic, const struct subscribers *subscribers)
+{
+    struct pool *pool = &w->pools[topic->pool];
+    if (pool->subscribers == subscribers)
+        return;
+    if (w->pools[pool->child].subscribers != subscribers) {
+        pool->child = w->pool_count++;
+        w->pools[pool->child] = (struct pool){.subscribers = subscribers, .parent = topic->pool};
+    }
+    topic->pool = pool->child;
+}
+
+static bool
+resolve_subscription(struct work *w, const struct consumer_subscription *s)
+{
+    const struct group_ops *ops = &w->group->groups->ops;
+    for (int32_t i = 0; i < consumer_interest_count(&s->interest); i++) {
+        const char *name = consumer_interest_name(&s->interest, i);
+        struct group_topic found;
+        if (!ops->find_topic(ops->context, name, &found))
+            continue;
+        struct consumer_topic *topic =
+            consumer_add_topic(w->group, name, &found, fair_share_user(&s->memory));
+        if (!topic)
+            return false;
+        join_pool(w, topic, &w->subscribers[s->index]);
+    }
+    return true;
+}
+
+static bool
+has_owner(const struct consumer_topic *topic)
+{
+    for (int32_t i = 0; i < topic->partition_count; i++)
+        if (topic->partitions[i].owner)
+            return true;
+    return false;
+}
+
+/** Updates the topics of the group, and divides them into pools. */
+static bool
+resolve_topics(struct work *w)
+{
+    size_t names = 0;
+    int32_t subscriptions = 0;
+    for (struct consumer_subscription *s = w->group->subscriptions; s; s = s->next) {
+        s->index = subscriptions++;
+        names += (size_t)consumer_interest_count(&s->interest);
+    }
+    w->subscribers = arena_array(&w->arena, (size_t)subscriptions, sizeof *w->subscribers);
+    w->pools = arena_array(&w->arena, names + 1, sizeof *w->pools);
+    if (!w->subscribers || !w->pools)
+        return false;
+    w->pool_count = 1;
+    for (const struct consumer_subscription *s = w->group->subscriptions; s; s = s->next)
+        if (!resolve_subscription(w, s))
+            return false;
+    for (struct consumer_topic *topic = w->group->topics, *next; topic; topic = next) {
+        next = topic->hh.next;
+        if (topic->pool == 0 && !has_owner(topic))
+            consumer_drop_topic(w->group, topic);
+    }
+    return true;
+}
+
+/** Puts the members of a pool into w->selected, in no particular order. */
+static void
+select_members(struct work *w, struct pool *pool)
+{
+    pool->member_count = 0;
+    for (const struct pool *p = pool; p->subscribers; p = &w->pools[p->parent])
+        for (struct candidate *c = p->subscribers->members; c; c = c->next)
+            w->selected[pool->member_count++] = c;
+}
+
+static int
+compare_pools(const void *a, const void *b)
+{
+    const struct pool *x = *(struct pool *const *)a, *y = *(struct pool *const *)b;
+    if (x->member_count != y->member_count)
+        return x->member_count < y->member_count ? -1 : 1;
+    return (x > y) - (x < y);
+}
+
+static bool
+fill_pools(struct work *w)
+{
+    w->used = arena_array(&w->arena, (size_t)w->pool_count, sizeof(struct pool *));
+    if (!w->used)
+        return false;
+    for (const struct consumer_topic *topic = w->group->topics; topic; topic = topic->hh.next)
+        w->pools[topic->pool].partition_count += topic->partition_count;
+    for (struct pool *pool = w->pools + 1; pool < w->pools + w->pool_count; pool++) {
+        if (pool->partition_count == 0)
+            continue;
+        pool->partitions = arena_array(
+            &w->arena, (size_t)pool->partition_count, sizeof(struct consumer_partition *));
+        if (!pool->partitions)
+            return false;
+        pool->partition_count = 0;
+        select_members(w, pool);
+        w->used[w->used_count++] = pool;
+    }
+    for (struct consumer_topic *topic = w->group->topics; topic; topic = topic->hh.next) {
+        struct pool *pool = &w->pools[topic->pool];
+        for (int32_t i = 0; topic->pool != 0 && i < topic->partition_count; i++)
+            pool->partitions[pool->partition_count++] = &topic->partitions[i];
+    }
+    qsort(w->used, (size_t)w->used_count, sizeof(struct pool *), compare_pools);
+    return true;
+}
+
+static bool
+list_candidates(struct work *w)
+{
+    size_t count = (size_t)w->group->member_count;
+    w->candidates = arena_array(&w->arena, count, sizeof *w->candidates);
+    w->selected = arena_array(&w->arena, count, sizeof(struct candidate *));
+    if (!w->candidates || !w->selected || !heap_reserve(&w->takers, count) ||
+        !heap_reserve(&w->givers, count))
+        return false;
+    int32_t index = 0;
+    for (struct consumer_member *m = w->group->first; m; m = m->next) {
+        struct subscribers *subscribers = &w->subscribers[m->subscription->index];
+        struct candidate *c = &w->candidates[index];
+        *c = (struct candidate){.member = m, .next = subscribers->members};
+        c->taker.order = c->giver.order = (uint64_t)index;
+        subscribers->members = c;
+        m->index = index++;
+    }
+    return true;
+}
+
+/* ---- range ----------------------------------------------------------------------------------- */
+
+static int
+compare_candidates(const void *a, const void *b)
+{
+    const struct candidate *x = *(struct candidate *const *)a, *y = *(struct candidate *const *)b;
+    return (x > y) - (x < y);
+}
+
+/** Gives each member of a pool, in join order, a contiguous range of each topic. */
+static void
+assign_range(struct work *w, struct pool *pool)
+{
+    select_members(w, pool);
+    qsort(w->selected, (size_t)pool->member_count, sizeof(struct candidate *), compare_candidates);
+    for (int32_t i = 0; i < pool->partition_count; i++) {
+        struct consumer_partition *p = pool->partitions[i];
+        int32_t each = p->topic->partition_count / pool->member_count;
+        int32_t larger = p->topic->partition_count % pool->member_count; /* have one more */
+        bool is_in_larger = p->index < larger * (each + 1);
+        p->target =
+            w->selected[is_in_larger ? p->index / (each + 1) : (p->index - larger) / each]->member;
+    }
+}
+
+/* ---- uniform --------------------------------------------------------------------------------- */
+
+static void
+set_target(struct consumer_partition *p, struct candidate *c)
+{
+    p->target = c->member;
+    c->load++;
+}
+
+static void
+open_pool(struct work *w, struct pool *pool)
+{
+    select_members(w, pool);
+    for (int32_t i = 0; i < pool->member_count; i++) {
+        w->selected[i]->movable = NULL;
+        heap_set(&w->takers, &w->selected[i]->taker, w->selected[i]->load);
+    }
+}
+
+static void
+close_pool(struct work *w, const struct pool *pool)
+{
+    for (int32_t i = 0; i < pool->member_count; i++) {
+        heap_remove(&w->takers, &w->selected[i]->taker);
+        heap_remove(&w->givers, &w->selected[i]->giver);
+    }
+}
+
+static struct candidate *
+least_loaded(const struct work *w)
+{
+    return HEAP_OWNER(heap_first(&w->takers), struct candidate, taker);
+}
+
+static void
+keep_assigned(struct work *w, struct pool *pool)
+{
+    open_pool(w, pool);
+    for (int32_t i = 0; i < pool->partition_count; i++) {
+        struct consumer_partition *p = pool->partitions[i];
+        struct candidate *owner = p->owner ? &w->candidates[p->owner->index] : NULL;
+        if (owner && !p->is_revoking && heap_node_is_queued(&owner->taker))
+            set_target(p, owner);
+    }
+    close_pool(w, pool);
+}
+
+static void
+assign_remaining(struct work *w, struct pool *pool)
+{
+    open_pool(w, pool);
+    for (int32_t i = 0; i < pool->partition_count; i++) {
+        if (pool->partitions[i]->target)
+            continue;
+        struct candidate *taker = least_loaded(w);
+        set_target(pool->partitions[i], taker);
+        heap_set(&w->takers, &taker->taker, taker->load);
+    }
+    close_pool(w, pool);
+}
+
+/**
+ * Orders partitions by their cost of moving, highest first. Those that the member is reading
+ * already move last. Going by the index makes a member give up some of each topic, not all of one.
+ */
+static int
+compare_cost(const void *a, const void *b)
+{
+    const struct consumer_partition *x = *(struct consumer_partition *const *)a;
+    const struct consumer_partition *y = *(struct consumer_partition *const *)b;
+    bool reads_x = x->owner == x->target && !x->is_revoking;
+    bool reads_y = y->owner == y->target && !y->is_revoking;
+    if (reads_x != reads_y)
+        return reads_x ? -1 : 1;
+    if (x->index != y->index)
+        return x->index < y->index ? -1 : 1;
+    return strcmp(x->topic->name, y->topic->name);
+}
+
+static void
+push_movable(struct candidate *c, struct consumer_partition *p)
+{
+    p->next_target = c->movable;
+    c->movable = p;
+}
+
+static void
+update_heaps(struct work *w, struct candidate *c)
+{
+    heap_set(&w->takers, &c->taker, c->load);
+    if (c->movable)
+        heap_set(&w->givers, &c->giver, -c->load);
+    else
+        heap_remove(&w->givers, &c->giver);
+}
+
+/** Moves partitions to members that have at least two fewer. Returns true if any has moved. */
+static bool
+balance(struct work *w, struct pool *pool)
+{
+    bool moved = false;
+    open_pool(w, pool);
+    qsort(pool->partitions, (size_t)pool->partition_count, sizeof(struct consumer_partition *),
+        compare_cost);
+    for (int32_t i = 0; i < pool->partition_count; i++)
+        push_movable(&w->candidates[pool->partitions[i]->target->index], pool->partitions[i]);
+    for (int32_t i = 0; i < pool->member_count; i++)
+        update_heaps(w, w->selected[i]);
+    for (;; moved = true) {
+        struct candidate *giver = HEAP_OWNER(heap_first(&w->givers), struct candidate, giver);
+        struct candidate *taker = least_loaded(w);
+        if (giver->load - taker->load < 2)
+            break;
+        struct consumer_partition *p = giver->movable;
+        giver->movable = p->next_target;
+        giver->load--;
+        set_target(p, taker);
+        push_movable(taker, p);
+        update_heaps(w, giver);
+        update_heaps(w, taker);
+    }
+    close_pool(w, pool);
+    return moved;
+}
+
+static void
+assign_uniform(struct work *w)
+{
+    for (int32_t i = 0; i < w->used_count; i++)
+        keep_assigned(w, w->used[i]);
+    for (int32_t i = 0; i < w->used_count; i++)
+        assign_remaining(w, w->used[i]);
+    /* A move in one pool can unbalance another. Each lowers the sum of the squared loads. */
+    for (int32_t i = 0, balanced = 0; balanced < w->used_count; i = (i + 1) % w->used_count)
+        balanced = balance(w, w->used[i]) ? 1 : balanced + 1;
+}
+
+/* ---- the target ------------------------------------------------------------------------------ */
+
+/** Returns the assignor that most members prefer. */
+static enum consumer_assignor
+vote(const struct consumer_group *group)
+{
+    int32_t votes[CONSUMER_ASSIGNORS] = {0};
+    for (const struct consumer_member *m = group->first; m; m = m->next)
+        votes[m->assignor]++;
+    return votes[CONSUMER_ASSIGNOR_RANGE] > votes[CONSUMER_ASSIGNOR_UNIFORM]
+               ? CONSUMER_ASSIGNOR_RANGE
+               : CONSUMER_ASSIGNOR_UNIFORM;
+}
+
+bool
+assignor_run(struct consumer_group *group)
+{
+    struct work w = {.group = group};
+    arena_init(&w.arena, SIZE_MAX / 2); /* the limits of the group bound it */
+    for (struct consumer_topic *topic = group->topics; topic; topic = topic->hh.next) {
+        topic->pool = 0;
+        for (int32_t i = 0; i < topic->partition_count; i++)
+            topic->partitions[i].target = NULL;
+    }
+    group->assignor = vote(group);
+    group->topics_hash = assignor_hash_topics(group);
+    bool is_ready = resolve_topics(&w) && list_candidates(&w) && fill_pools(&w);
+    if (is_ready && group->assignor == CONSUMER_ASSIGNOR_UNIFORM)
+        assign_uniform(&w);
+    else if (is_ready)
+        for (int32_t i = 0; i < w.used_count; i++)
+            assign_range(&w, w.used[i]);
+    consumer_link_partitions(group);
+    heap_fini(&w.takers);
+    heap_fini(&w.givers);
+    arena_fini(&w.arena);
+    return is_ready;
+}

@@ -1,0 +1,293 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * ConsumerGroupHeartbeat: joining, leaving, and the checks of a member's epoch.
+ */
+#include "base/err.h"
+#include "base/list.h"
+#include "coordinator/group/consumer_internal.h"
+
+#include <inttypes.h>
+#include <string.h>
+
+static int
+fail_fenced_instance(const char *id, const char *instance_id)
+{
+    return err_set(BUS_ERR_FENCED_INSTANCE_ID,
+        "member %.200s does not hold the instance id %.200s: give each running consumer its own "
+        "group.instance.id",
+        id, instance_id ? instance_id : "(none)");
+}
+
+int
+consumer_identify(const struct consumer_group *group, const char *id, const char *instance_id,
+    struct consumer_member **member)
+{
+    *member = instance_id ? consumer_find_instance(group, instance_id) : consumer_find(group, id);
+    if (!*member)
+        return err_set(BUS_ERR_UNKNOWN_MEMBER_ID, "%.200s is not a member of group %.200s", id,
+            group->base->id);
+    return strcmp((*member)->identity.id, id) == 0 ? 0 : fail_fenced_instance(id, instance_id);
+}
+
+/** Parks a heartbeat, for `member` or for one that has left, and serves it. */
+static void
+park(struct consumer_group *group, struct consumer_member *member, struct consumer_waiter *waiter,
+    int64_t time_ms)
+{
+    waiter->group = group;
+    waiter->member = member;
+    DL_APPEND(group->waiters, waiter);
+    if (member)
+        member->waiter = waiter;
+    consumer_serve(waiter, time_ms);
+}
+
+/** Ends a heartbeat that the member has given up for one on another connection. */
+static void
+supersede_heartbeat(struct consumer_member *member)
+{
+    if (member->waiter)
+        consumer_answer(member->waiter, BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS);
+}
+
+/** Applies the settings in a heartbeat, and restarts the session. */
+static void
+update_member(
+    struct consumer_member *member, const struct consumer_heartbeat *request, int64_t time_ms)
+{
+    if (request->assignor != CONSUMER_ASSIGNOR_ANY && request->assignor != member->assignor) {
+        member->assignor = request->assignor;
+        consumer_mark_stale(member->group, time_ms);
+        consumer_mark_changed(member);
+    }
+    int32_t rebalance_ms = request->rebalance_timeout_ms >= 0 ? request->rebalance_timeout_ms
+                                                              : member->rebalance_timeout_ms;
+    if (rebalance_ms != member->rebalance_timeout_ms ||
+        request->session_timeout_ms != member->session_timeout_ms)
+        consumer_mark_changed(member);
+    member->rebalance_timeout_ms = rebalance_ms;
+    member->session_timeout_ms = request->session_timeout_ms;
+    member->credentials = request->credentials;
+    session_timer_start(&member->session, time_ms, member->session_timeout_ms);
+}
+
+/* ---- joining --------------------------------------------------------------------------------- */
+
+/** Finds the member whose place a join takes: itself, or the last one of its instance. */
+static int
+find_predecessor(const struct consumer_group *group, const struct consumer_heartbeat *request,
+    struct consumer_member **out)
+{
+    const struct consumer_identity *identity = &request->identity;
+    struct consumer_member *same = consumer_find(group, identity->id);
+    struct consumer_member *old =
+        identity->instance_id ? consumer_find_instance(group, identity->instance_id) : same;
+    *out = old;
+    if (same && (same != old || (same->identity.instance_id && !identity->instance_id)))
+        return fail_fenced_instance(identity->id, identity->instance_id);
+    /* A classic static member does not leave when it stops. */
+    if (!old || old == same || old->has_left || old->identity.classic_protocol || request->replaces)
+        return 0;
+    return err_set(BUS_ERR_UNRELEASED_INSTANCE_ID,
+        "another member of group %.200s holds the instance id %.200s: stop it, or wait until its "
+        "session has expired",
+        group->base->id, identity->instance_id);
+}
+
+/** Gives a new member the position, epoch and partitions of `old`, and frees that. */
+static void
+inherit(struct consumer_member *member, struct consumer_member *old, int64_t time_ms)
+{
+    struct consumer_group *group = member->group;
+    if (member->subscription != old->subscription || member->assignor != old->assignor)
+        consumer_mark_stale(group, time_ms);
+    member->epoch = old->epoch;
+    member->revoke_by_ms = old->revoke_by_ms;
+    member->owned = old->owned;
+    member->target = old->target;
+    old->owned = old->target = NULL;
+    for (struct consumer_partition *p = member->owned; p; p = p->next_owned)
+        p->owner = member;
+    for (struct consumer_partition *p = member->target; p; p = p->next_target)
+        p->target = member;
+    DL_DELETE(group->first, member);
+    DL_PREPEND_ELEM(group->first, old, member);
+    if (strcmp(member->identity.id, old->identity.id) == 0)
+        supersede_heartbeat(old);
+    consumer_drop(old, BUS_ERR_FENCED_INSTANCE_ID);
+}
+
+int
+consumer_join(struct consumer_group *group, int64_t time_ms, struct consumer_waiter *waiter)
+{
+    const struct consumer_heartbeat *request = &waiter->request;
+    struct consumer_member *old;
+    int rc = find_predecessor(group, request, &old);
+    if (rc < 0)
+        return rc;
+    if (!old && group->member_count >= group->groups->config.size_max)
+        return -(int)group_limit_error("group.max.size");
+    if ((rc = consumer_check_limits(group, request, old)) < 0)
+        return rc;
+    struct consumer_member *member =
+        consumer_add(group, &request->identity, request->interest, request->user);
+    if (!member)
+        return err_no_memory();
+    member->assignor = request->assignor;
+    if (old)
+        inherit(member, old, time_ms);
+    else
+        consumer_mark_stale(group, time_ms);
+    update_member(member, request, time_ms);
+    consumer_mark_changed(member);
+    consumer_check_topics(group, time_ms);
+    park(group, member, waiter, time_ms);
+    consumer_finish(group);
+    return 0;
+}
+
+/** Joins a group that is missing or classic. A join that fails leaves an empty one as it was. */
+static int
+join_first(
+    struct groups *groups, struct group *base, int64_t time_ms, struct consumer_waiter *waiter)
+{
+    const struct consumer_heartbeat *request = &waiter->request;
+    if (!base && !fair_share_allows(&groups->slots, request->user, 1, groups->config.groups_max))
+        return -(int)group_limit_error("groups.max");
+    if (base && base->member_count >= groups->config.size_max && !request->identity.instance_id)
+        return -(int)group_limit_error("group.max.size");
+    if (!base && !(base = groups_add(groups, request->group_id, request->user)))
+        return err_no_memory();
+    int rc = consumer_convert(groups, base, time_ms, request->user);
+    if (rc == 0)
+        rc = consumer_join(base->consumer, time_ms, waiter);
+    if (base->consumer && !base->consumer->first)
+        consumer_detach(base->consumer);
+    group_try_complete_join(groups, base, time_ms);
+    return rc;
+}
+
+/* ---- members --------------------------------------------------------------------------------- */
+
+static void
+leave(struct consumer_member *member, int64_t time_ms, struct consumer_waiter *waiter)
+{
+    struct consumer_group *group = member->group;
+    if (waiter->request.epoch == CONSUMER_EPOCH_LEAVE) {
+        consumer_remove(member, time_ms);
+    } else {
+        supersede_heartbeat(member);
+        member->has_left = true;
+        session_timer_start(&member->session, time_ms, member->session_timeout_ms);
+        consumer_mark_changed(member);
+        if (consumer_release_revoked(member))
+            consumer_serve_all(group, time_ms);
+    }
+    waiter->stage = CONSUMER_STORING;
+    waiter->version = group->version;
+    park(group, NULL, waiter, time_ms);
+}
+
+static int
+check_epoch(const struct consumer_member *member, const struct consumer_heartbeat *request)
+{
+    bool missed_response = request->epoch == member->previous_epoch && request->owned &&
+                           consumer_owns_all(member, request->owned);
+    if (!member->has_left && (request->epoch == member->epoch || missed_response))
+        return 0;
+    return err_set(BUS_ERR_FENCED_MEMBER_EPOCH,
+        "member %.200s has the epoch %" PRId32 ", not %" PRId32
+        ": it must give up its partitions and join again",
+        member->identity.id, member->has_left ? CONSUMER_EPOCH_STATIC_LEAVE : member->epoch,
+        request->epoch);
+}
+
+static int
+change_subscription(
+    struct consumer_member *member, const struct consumer_heartbeat *request, int64_t time_ms)
+{
+    if (consumer_find_subscription(member->group, request->interest) == member->subscription)
+        return 0;
+    int rc = consumer_check_limits(member->group, request, member);
+    if (rc < 0)
+        return rc;
+    if (!consumer_subscribe(member, request->interest, request->user))
+        return err_no_memory();
+    consumer_mark_stale(member->group, time_ms);
+    consumer_mark_changed(member);
+    return 0;
+}
+
+static int
+continue_session(struct consumer_member *member, int64_t time_ms, struct consumer_waiter *waiter)
+{
+    struct consumer_heartbeat *request = &waiter->request;
+    uint64_t changed_in = member->changed_in;
+    int rc = check_epoch(member, request);
+    if (rc == 0 && request->interest)
+        rc = change_subscription(member, request, time_ms);
+    if (rc < 0)
+        return rc;
+    supersede_heartbeat(member);
+    update_member(member, request, time_ms);
+    /* The member will not send its change again, so the response must wait until it is stored. */
+    if (member->changed_in != changed_in) {
+        request->is_full = true;
+        request->may_wait = false;
+    }
+    consumer_check_topics(member->group, time_ms);
+    park(member->group, member, waiter, time_ms);
+    return 0;
+}
+
+int
+consumer_heartbeat(struct groups *groups, int64_t now_ms, struct consumer_waiter *waiter)
+{
+    const struct consumer_heartbeat *request = &waiter->request;
+    int64_t time_ms = groups_time(groups, now_ms);
+    struct group *base = groups_find(groups, request->group_id);
+    struct consumer_group *group = base ? base->consumer : NULL;
+    if (request->epoch == CONSUMER_EPOCH_JOIN)
+        return group ? consumer_join(group, time_ms, waiter)
+                     : join_first(groups, base, time_ms, waiter);
+    if (!group)
+        return err_set(BUS_ERR_GROUP_ID_NOT_FOUND,
+            base ? "group %.200s is not a consumer group" : "group %.200s does not exist",
+            request->group_id);
+    struct consumer_member *member;
+    int rc = consumer_identify(group, request->identity.id, request->identity.instance_id, &member);
+    if (rc < 0)
+        return rc;
+    if (member->identity.classic_protocol)
+        return err_set(BUS_ERR_UNKNOWN_MEMBER_ID, "member %.200s uses the classic protocol",
+            request->identity.id);
+    uint64_t version = group->version;
+    if (request->epoch < 0)
+        leave(member, time_ms, waiter);
+    else
+        rc = continue_session(member, time_ms, waiter);
+    /* A longer session needs no new timer: when that fires, it finds the later deadline. */
+    if (group->version != version)
+        consumer_finish(group);
+    return rc;
+}
+
+void
+consumer_end_wait(struct consumer_waiter *waiter)
+{
+    waiter->request.may_wait = false;
+    if (waiter->group && waiter->stage == CONSUMER_IDLE)
+        consumer_answer(waiter, BUS_ERR_NONE);
+}
+
+bool
+consumer_may_commit(const struct consumer_member *member, int32_t epoch,
+    const struct uuid *topic_id, int32_t partition)
+{
+    if (epoch >= member->epoch)
+        return epoch == member->epoch;
+    const struct consumer_topic *topic = consumer_find_topic(member->group, topic_id);
+    if (!topic || partition < 0 || partition >= topic->partition_count)
+        return false;
+    const struct consumer_partition *p = &topic->partitions[partition];
+    return p->owner == member && p->epoch <= epoch;
+}

@@ -1,0 +1,282 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The stored form of a consumer group, which is a single entry of the state log, and its size.
+ */
+#include "base/err.h"
+#include "coordinator/group/consumer_internal.h"
+#include "protocol/arena.h"
+#include "protocol/messages.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+/* Upper bounds of the encoded sizes, without the strings. */
+enum {
+    GROUP_BYTES = 32,
+    MEMBER_BYTES = 40,
+    TOPIC_BYTES = 32,
+    PARTITION_BYTES = 12,
+};
+
+/* ---- limits ---------------------------------------------------------------------------------- */
+
+/** What an object needs in memory, and at most in the entry. */
+struct footprint {
+    int64_t memory, entry;
+};
+
+static int64_t
+member_entry_bytes(int64_t memory)
+{
+    return memory - (int64_t)sizeof(struct consumer_member) + MEMBER_BYTES;
+}
+
+static int64_t
+topic_entry_bytes(const char *name, int32_t partition_count)
+{
+    return TOPIC_BYTES + (int64_t)strlen(name) + (int64_t)partition_count * PARTITION_BYTES;
+}
+
+/** Adds a new subscription, and those of its topics that the group does not have. */
+static void
+add_subscription(const struct consumer_group *group, const struct consumer_interest *interest,
+    struct footprint *growth)
+{
+    const struct group_ops *ops = &group->groups->ops;
+    int64_t bytes = (int64_t)consumer_subscription_bytes(interest);
+    growth->memory += bytes;
+    growth->entry += bytes;
+    for (int32_t i = 0; i < consumer_interest_count(interest); i++) {
+        const char *name = consumer_interest_name(interest, i);
+        struct group_topic found;
+        if (!ops->find_topic(ops->context, name, &found) || consumer_find_topic(group, &found.id))
+            continue;
+        growth->memory += (int64_t)(sizeof(struct consumer_topic) + strlen(name)) +
+                          found.partition_count * (int64_t)sizeof(struct consumer_partition);
+        growth->entry += topic_entry_bytes(name, found.partition_count);
+    }
+}
+
+int
+consumer_reserve_entry(const struct consumer_group *group, const char *user, int64_t growth)
+{
+    const struct group_ops *ops = &group->groups->ops;
+    int64_t bytes = GROUP_BYTES + growth;
+    for (const struct consumer_member *m = group->first; m; m = m->next)
+        bytes += member_entry_bytes(m->memory.amount);
+    for (const struct consumer_subscription *s = group->subscriptions; s; s = s->next)
+        bytes += s->memory.amount;
+    for (const struct consumer_topic *topic = group->topics; topic; topic = topic->hh.next)
+        bytes += topic_entry_bytes(topic->name, topic->partition_count);
+    if (ops->reserve_entry(group->entry, user, (size_t)bytes) == 0)
+        return 0;
+    return err_prefix(-BUS_ERR_GROUP_MAX_SIZE_REACHED,
+        "cannot store the members, subscriptions and partitions of group %.200s", group->base->id);
+}
+
+int
+consumer_check_limits(const struct consumer_group *group, const struct consumer_heartbeat *request,
+    const struct consumer_member *old)
+{
+    const struct groups *groups = group->groups;
+    struct footprint growth = {0, 0};
+    if (request->epoch == CONSUMER_EPOCH_JOIN) {
+        growth.memory = (int64_t)consumer_member_bytes(&request->identity);
+        growth.entry = old ? growth.memory - old->memory.amount : member_entry_bytes(growth.memory);
+        growth.memory -= old ? old->memory.amount : 0;
+    }
+    const struct consumer_subscription *same = consumer_find_subscription(group, request->interest);
+    if (!same)
+        add_subscription(group, request->interest, &growth);
+    if (old && old->subscription != same && old->subscription->member_count == 1) {
+        growth.memory -= old->subscription->memory.amount;
+        growth.entry -= old->subscription->memory.amount;
+    }
+    if (growth.memory > 0 &&
+        !fair_share_allows(&groups->memory, request->user, growth.memory, groups->config.bytes_max))
+        return -(int)group_limit_error("groups.max.bytes");
+    return growth.entry > 0 ? consumer_reserve_entry(group, request->user, growth.entry) : 0;
+}
+
+/* ---- encoding -------------------------------------------------------------------------------- */
+
+static struct consumer_group_value_member
+encode_member(const struct consumer_member *m)
+{
+    return (struct consumer_group_value_member){
+        .member_id = m->identity.id,
+        .instance_id = m->identity.instance_id,
+        .rack_id = m->identity.rack_id,
+        .client_id = m->identity.client_id,
+        .client_host = m->identity.client_host,
+        .classic_protocol = m->identity.classic_protocol,
+        .assignor = (int8_t)m->assignor,
+        .subscription = m->subscription->index,
+        .epoch = m->epoch,
+        .previous_epoch = m->previous_epoch,
+        .session_timeout_ms = m->session_timeout_ms,
+        .rebalance_timeout_ms = m->rebalance_timeout_ms,
+        .has_left = m->has_left,
+    };
+}
+
+static bool
+encode_topic(
+    const struct consumer_topic *topic, struct arena *arena, struct consumer_group_value_topic *out)
+{
+    int32_t count = topic->partition_count;
+    int32_t *columns = arena_array(arena, (size_t)count, 3 * sizeof *columns);
+    if (!columns)
+        return false;
+    *out = (struct consumer_group_value_topic){.topic_id = topic->id,
+        .name = topic->name,
+        .owners = columns,
+        .owners_count = count,
+        .epochs = columns + count,
+        .epochs_count = count,
+        .revoking = columns + 2 * (size_t)count};
+    for (int32_t i = 0; i < count; i++) {
+        const struct consumer_partition *p = &topic->partitions[i];
+        out->owners[i] = p->owner ? p->owner->index : -1;
+        out->epochs[i] = p->epoch;
+        if (p->is_revoking)
+            out->revoking[out->revoking_count++] = i;
+    }
+    return true;
+}
+
+int
+consumer_encode(
+    struct consumer_group *group, struct arena *arena, struct consumer_group_value *value)
+{
+    size_t members = (size_t)group->member_count; /* no group has more subscriptions */
+    *value = (struct consumer_group_value){
+        .epoch = group->epoch,
+        .subscriptions = arena_array(arena, members, sizeof *value->subscriptions),
+        .members = arena_array(arena, members, sizeof *value->members),
+        .topics = arena_array(arena, HASH_COUNT(group->topics), sizeof *value->topics),
+    };
+    if (!value->subscriptions || !value->members || !value->topics)
+        return -BUS_ERR_NO_MEMORY;
+    for (struct consumer_subscription *s = group->subscriptions; s; s = s->next) {
+        s->index = value->subscriptions_count++;
+        value->subscriptions[s->index] = (struct consumer_group_value_subscription){
+            .topics = s->interest.named.items,
+            .topics_count = s->interest.named.count,
+            .pattern = s->interest.pattern,
+            .matched_topics = s->interest.matched.items,
+            .matched_topics_count = s->interest.matched.count,
+        };
+    }
+    for (struct consumer_member *m = group->first; m; m = m->next) {
+        m->index = value->members_count++;
+        value->members[m->index] = encode_member(m);
+    }
+    for (const struct consumer_topic *topic = group->topics; topic; topic = topic->hh.next)
+        if (!encode_topic(topic, arena, &value->topics[value->topics_count++]))
+            return -BUS_ERR_NO_MEMORY;
+    return 0;
+}
+
+/* ---- restoring ------------------------------------------------------------------------------- */
+
+static int
+fail_corrupt(const struct consumer_group *group, const char *what)
+{
+    return err_set(BUS_ERR_CORRUPT_MESSAGE, "the stored state of group %.200s has an invalid %s",
+        group->base->id, what);
+}
+
+static int
+restore_member(struct consumer_group *group, const struct consumer_group_value *value,
+    const struct consumer_group_value_member *from, struct consumer_member **out)
+{
+    if (from->subscription < 0 || from->subscription >= value->subscriptions_count ||
+        from->assignor < 0 || from->assignor >= CONSUMER_ASSIGNORS || from->epoch < 0 ||
+        from->epoch > group->epoch || from->session_timeout_ms < 0 ||
+        from->rebalance_timeout_ms < 0 || consumer_find(group, from->member_id) ||
+        (from->instance_id && consumer_find_instance(group, from->instance_id)))
+        return fail_corrupt(group, "member");
+    const struct consumer_group_value_subscription *s = &value->subscriptions[from->subscription];
+    const struct consumer_interest interest = {
+        {s->topics, s->topics_count}, s->pattern, {s->matched_topics, s->matched_topics_count}};
+    const struct consumer_identity identity = {from->member_id, from->instance_id, from->rack_id,
+        from->client_id, from->client_host, from->classic_protocol};
+    struct consumer_member *member = *out = consumer_add(group, &identity, &interest, NULL);
+    if (!member)
+        return err_no_memory();
+    member->assignor = (enum consumer_assignor)from->assignor;
+    member->epoch = from->epoch;
+    member->previous_epoch = from->previous_epoch;
+    member->session_timeout_ms = from->session_timeout_ms;
+    member->rebalance_timeout_ms = from->rebalance_timeout_ms;
+    member->has_left = from->has_left;
+    return 0;
+}
+
+static int
+restore_topic(struct consumer_group *group, const struct consumer_group_value_topic *from,
+    struct consumer_member *const *members)
+{
+    const struct group_topic found = {from->topic_id, from->owners_count};
+    if (from->epochs_count != from->owners_count || consumer_find_topic(group, &found.id))
+        return fail_corrupt(group, "topic");
+    struct consumer_topic *topic = consumer_add_topic(group, from->name, &found, NULL);
+    if (!topic)
+        return err_no_memory();
+    for (int32_t i = 0; i < from->owners_count; i++) {
+        if (from->owners[i] >= group->member_count)
+            return fail_corrupt(group, "owner");
+        topic->partitions[i].owner = from->owners[i] < 0 ? NULL : members[from->owners[i]];
+        topic->partitions[i].epoch = from->epochs[i];
+    }
+    for (int32_t i = 0; i < from->revoking_count; i++) {
+        int32_t index = from->revoking[i];
+        if (index < 0 || index >= from->owners_count || !topic->partitions[index].owner)
+            return fail_corrupt(group, "revocation");
+        topic->partitions[index].is_revoking = true;
+    }
+    return 0;
+}
+
+static int
+restore_objects(struct consumer_group *group, const struct consumer_group_value *value)
+{
+    if (value->epoch < 0 || value->members_count == 0)
+        return fail_corrupt(group, "epoch or member count");
+    struct consumer_member **members =
+        calloc((size_t)value->members_count, sizeof(struct consumer_member *));
+    int rc = members ? 0 : err_no_memory();
+    group->epoch = value->epoch;
+    for (int32_t i = 0; rc == 0 && i < value->members_count; i++)
+        rc = restore_member(group, value, &value->members[i], &members[i]);
+    for (int32_t i = 0; rc == 0 && i < value->topics_count; i++)
+        rc = restore_topic(group, &value->topics[i], members);
+    free(members);
+    return rc == 0 && !assignor_run(group) ? err_no_memory() : rc;
+}
+
+int
+consumer_restore(struct groups *groups, int64_t now_ms, int64_t grace_ms, const char *id,
+    const struct consumer_group_value *value)
+{
+    int64_t time_ms = groups_time(groups, now_ms);
+    struct group *base = groups_add(groups, id, NULL);
+    if (!base)
+        return err_no_memory();
+    int rc = consumer_attach(groups, base);
+    struct consumer_group *group = base->consumer;
+    if (rc == 0)
+        rc = restore_objects(group, value);
+    if (rc < 0) {
+        groups_unload(groups, base);
+        return rc;
+    }
+    for (struct consumer_member *m = group->first; m; m = m->next) {
+        session_timer_start(&m->session, time_ms, m->session_timeout_ms + grace_ms);
+        /* A member without an epoch was stored before the target that includes it. */
+        if (m->epoch == 0 || consumer_has_work(m) || consumer_awaits_partition(m))
+            consumer_mark_stale(group, time_ms);
+    }
+    consumer_finish(group);
+    return 0;
+}

@@ -1,0 +1,346 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Moves the members of a consumer group towards their targets, and runs the group's timers.
+ */
+#include "base/list.h"
+#include "base/math.h"
+#include "coordinator/group/consumer_internal.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum { ASSIGN_RETRY_MS = 1000 }; /* after memory has run out */
+
+/* ---- reports --------------------------------------------------------------------------------- */
+
+static int
+compare_items(const void *a, const void *b)
+{
+    const struct consumer_report_item *x = a, *y = b;
+    int order =
+        x->name && y->name ? strcmp(x->name, y->name) : memcmp(&x->id, &y->id, sizeof x->id);
+    return order != 0 ? order : (x->index > y->index) - (x->index < y->index);
+}
+
+void
+consumer_sort_report(struct consumer_report *report)
+{
+    size_t kept = 0;
+    if (report->count > 1)
+        qsort(report->items, report->count, sizeof *report->items, compare_items);
+    for (size_t i = 0; i < report->count; i++)
+        if (kept == 0 || compare_items(&report->items[kept - 1], &report->items[i]) != 0)
+            report->items[kept++] = report->items[i];
+    report->count = kept;
+}
+
+static bool
+is_reported(const struct consumer_report *report, const struct consumer_partition *p)
+{
+    const struct consumer_report_item key = {p->topic->name, p->topic->id, p->index};
+    return report->count > 0 &&
+           bsearch(&key, report->items, report->count, sizeof key, compare_items);
+}
+
+bool
+consumer_owns_all(const struct consumer_member *member, const struct consumer_report *report)
+{
+    size_t count = 0;
+    for (const struct consumer_partition *p = member->owned; p; p = p->next_owned)
+        count += is_reported(report, p);
+    return count >= report->count;
+}
+
+/** Returns true if a report lists exactly the member's assignment. */
+static bool
+reports_assignment(const struct consumer_member *member, const struct consumer_report *report)
+{
+    size_t count = 0;
+    for (const struct consumer_partition *p = member->owned; p; p = p->next_owned) {
+        if (!p->is_revoking && !is_reported(report, p))
+            return false;
+        count += !p->is_revoking;
+    }
+    return count == report->count;
+}
+
+static bool
+reports_revoking(const struct consumer_member *member, const struct consumer_report *report)
+{
+    for (const struct consumer_partition *p = member->owned; p; p = p->next_owned)
+        if (p->is_revoking && is_reported(report, p))
+            return true;
+    return false;
+}
+
+/* ---- one member ------------------------------------------------------------------------------ */
+
+void
+consumer_mark_changed(struct consumer_member *member)
+{
+    member->changed_in = ++member->group->version;
+}
+
+static bool
+must_revoke(const struct consumer_member *member)
+{
+    for (const struct consumer_partition *p = member->owned; p; p = p->next_owned)
+        if (p->is_revoking || p->target != member)
+            return true;
+    return false;
+}
+
+bool
+consumer_awaits_partition(const struct consumer_member *member)
+{
+    for (const struct consumer_partition *p = member->target; p; p = p->next_target)
+        if (p->owner != member)
+            return true;
+    return false;
+}
+
+bool
+consumer_has_work(const struct consumer_member *member)
+{
+    for (const struct consumer_partition *p = member->target; p; p = p->next_target)
+        if (!p->owner)
+            return true;
+    return must_revoke(member);
+}
+
+static void
+start_revoking(struct consumer_member *member)
+{
+    for (struct consumer_partition *p = member->owned; p; p = p->next_owned)
+        if (p->target != member && !p->is_revoking) {
+            p->is_revoking = true;
+            consumer_mark_changed(member);
+        }
+}
+
+bool
+consumer_release_revoked(struct consumer_member *member)
+{
+    bool released = false;
+    for (struct consumer_partition **link = &member->owned, *p; (p = *link);) {
+        if (!p->is_revoking) {
+            link = &p->next_owned;
+            continue;
+        }
+        *link = p->next_owned;
+        p->owner = NULL;
+        p->is_revoking = false;
+        released = true;
+    }
+    member->revoke_by_ms = INT64_MAX;
+    if (released)
+        consumer_mark_changed(member);
+    return released;
+}
+
+static void
+set_epoch(struct consumer_waiter *waiter, int32_t epoch)
+{
+    struct consumer_member *member = waiter->member;
+    if (member->epoch == epoch)
+        return;
+    member->previous_epoch = waiter->request.epoch;
+    member->epoch = epoch;
+    consumer_mark_changed(member);
+}
+
+static void
+grant_free_partitions(struct consumer_member *member)
+{
+    for (struct consumer_partition *p = member->target; p; p = p->next_target) {
+        if (p->owner)
+            continue;
+        p->owner = member;
+        p->epoch = member->epoch;
+        LL_PREPEND2(member->owned, p, next_owned);
+        consumer_mark_changed(member);
+    }
+}
+
+/** Takes the member's next step. Returns true if that has freed a partition. */
+static bool
+reconcile(struct consumer_waiter *waiter, int64_t time_ms)
+{
+    struct consumer_member *member = waiter->member;
+    const struct consumer_report *owned = waiter->request.owned;
+    /* A report counts only for the revocations that were requested before it was sent, since it
+     * may have crossed the response that granted a partition. That cannot happen to a join. */
+    if (waiter->request.epoch == CONSUMER_EPOCH_JOIN)
+        start_revoking(member);
+    bool released = waiter->stage == CONSUMER_ARRIVED && owned &&
+                    !reports_revoking(member, owned) && consumer_release_revoked(member);
+    start_revoking(member);
+    if (!must_revoke(member)) {
+        set_epoch(waiter, member->group->epoch);
+        grant_free_partitions(member);
+        return released;
+    }
+    /* The old epoch must not remain valid for commits to the partitions that it has freed. */
+    if (released && member->epoch < member->group->epoch)
+        set_epoch(waiter, member->epoch + 1);
+    if (member->revoke_by_ms == INT64_MAX)
+        member->revoke_by_ms = time_ms + member->rebalance_timeout_ms;
+    return released;
+}
+
+/* ---- parked heartbeats ----------------------------------------------------------------------- */
+
+/** Returns true if the heartbeat shows that the member lacks its current epoch or assignment. */
+static bool
+is_behind(const struct consumer_waiter *waiter)
+{
+    const struct consumer_heartbeat *request = &waiter->request;
+    if (request->epoch != waiter->member->epoch)
+        return true;
+    return request->is_full &&
+           (!request->may_wait || waiter->member->changed_in > waiter->group->stored_version ||
+               !reports_assignment(waiter->member, request->owned));
+}
+
+/** Implements consumer_serve(). Returns true if a partition has become free. */
+static bool
+serve(struct consumer_waiter *waiter, int64_t time_ms)
+{
+    struct consumer_group *group = waiter->group;
+    bool released = false;
+    if (waiter->stage != CONSUMER_STORING) {
+        if (group->assign_ms != INT64_MAX)
+            return false;
+        uint64_t version = group->version;
+        released = reconcile(waiter, time_ms);
+        bool has_news = group->version != version || is_behind(waiter);
+        waiter->stage = has_news ? CONSUMER_STORING : CONSUMER_IDLE;
+        waiter->version = waiter->member->changed_in;
+    }
+    if (waiter->stage == CONSUMER_STORING ? waiter->version <= group->stored_version
+                                          : !waiter->request.may_wait)
+        consumer_answer(waiter, BUS_ERR_NONE);
+    return released;
+}
+
+void
+consumer_serve_all(struct consumer_group *group, int64_t time_ms)
+{
+    for (bool released = true; released;) {
+        released = false;
+        for (struct consumer_waiter *waiter = group->waiters, *next; waiter; waiter = next) {
+            next = waiter->next;
+            released |= serve(waiter, time_ms);
+        }
+    }
+}
+
+void
+consumer_serve(struct consumer_waiter *waiter, int64_t time_ms)
+{
+    struct consumer_group *group = waiter->group;
+    if (serve(waiter, time_ms))
+        consumer_serve_all(group, time_ms);
+}
+
+void
+consumer_finish(struct consumer_group *group)
+{
+    /* Waiting for the target lets one write carry a join and the revocations that follow. */
+    if (group->assign_ms == INT64_MAX && group->touched_version != group->version) {
+        group->touched_version = group->version;
+        group->groups->ops.touch_entry(group->entry);
+    }
+    groups_arm(group->groups, group->base);
+}
+
+void
+consumer_stored(struct consumer_group *group, int64_t now_ms, uint64_t version)
+{
+    group->stored_version = version;
+    consumer_serve_all(group, groups_time(group->groups, now_ms));
+    consumer_finish(group);
+}
+
+/* ---- the target ------------------------------------------------------------------------------ */
+
+void
+consumer_mark_stale(struct consumer_group *group, int64_t time_ms)
+{
+    group->version++;
+    if (group->assign_ms == INT64_MAX)
+        group->assign_ms = time_ms;
+}
+
+void
+consumer_check_topics(struct consumer_group *group, int64_t time_ms)
+{
+    const struct group_ops *ops = &group->groups->ops;
+    uint64_t version = ops->metadata_version(ops->context);
+    if (version != group->topics_version && assignor_hash_topics(group) != group->topics_hash)
+        consumer_mark_stale(group, time_ms);
+    group->topics_version = version;
+}
+
+void
+consumer_remove(struct consumer_member *member, int64_t time_ms)
+{
+    struct consumer_group *group = member->group;
+    consumer_drop(member, BUS_ERR_UNKNOWN_MEMBER_ID);
+    consumer_mark_stale(group, time_ms);
+}
+
+static void
+assign(struct consumer_group *group, int64_t time_ms)
+{
+    if (group->epoch == INT32_MAX) { /* the members join again, and the epochs start again */
+        while (group->first)
+            consumer_remove(group->first, time_ms);
+        group->epoch = 0;
+    }
+    if (!assignor_run(group)) {
+        group->assign_ms = time_ms + ASSIGN_RETRY_MS;
+        return;
+    }
+    group->assign_ms = INT64_MAX;
+    group->epoch++;
+    group->version++;
+    consumer_serve_all(group, time_ms);
+}
+
+const char *
+consumer_state_name(const struct consumer_group *group)
+{
+    if (!group->first)
+        return "Empty";
+    if (group->assign_ms != INT64_MAX)
+        return "Assigning";
+    for (const struct consumer_member *m = group->first; m; m = m->next)
+        if (must_revoke(m) || consumer_awaits_partition(m) ||
+            (m->epoch != group->epoch && !m->identity.classic_protocol))
+            return "Reconciling";
+    return "Stable";
+}
+
+/* ---- timers ---------------------------------------------------------------------------------- */
+
+int64_t
+consumer_deadline_ms(const struct consumer_group *group)
+{
+    int64_t ms = group->assign_ms;
+    for (const struct consumer_member *m = group->first; m; m = m->next)
+        ms = min_i64(ms, min_i64(m->revoke_by_ms, session_timer_next_ms(&m->session)));
+    return ms;
+}
+
+void
+consumer_expire(struct consumer_group *group, int64_t time_ms)
+{
+    for (struct consumer_member *m = group->first, *next; m; m = next) {
+        next = m->next;
+        if (m->revoke_by_ms <= time_ms || session_timer_check(&m->session, time_ms))
+            consumer_remove(m, time_ms);
+    }
+    if (group->assign_ms <= time_ms)
+        assign(group, time_ms);
+    consumer_finish(group);
+}
