@@ -182,7 +182,7 @@ step_scrub(int32_t node)
 {
     struct sim_settings s = {0};
     sim_settings_add(&s, "log.scrub.interval.ms", SCRUB_INTERVAL_MS);
-    if (!settings_is_set(&sim_metadata()->settings, BROKER_LOG_SCRUB_INTERVAL_MS))
+    if (!settings_is_set(&sim_metadata()->cluster_settings, BROKER_LOG_SCRUB_INTERVAL_MS))
         propose(&(struct metadata_record){.type = METADATA_BROKER_ALTER,
             .node = -1,
             .settings = s.changes,

@@ -54,7 +54,7 @@ sim_operator_step(void)
     if (!random_chance(40) || !sim_broker_is_serving(via) ||
         !controller_is_registered(sim_broker(via)->controller))
         return;
-    if (!settings_is_set(&sim_metadata()->settings, BROKER_CLUSTER_VOTERS))
+    if (!settings_is_set(&sim_metadata()->cluster_settings, BROKER_CLUSTER_VOTERS))
         configure(via);
     else if (random_chance(40) || (cluster.has_one_bad_host && !sim_members_have_joined()))
         sim_members_operate(via);
