@@ -13,6 +13,7 @@ businclude_HEADERS = \
 	libbus/bus/errors.h \
 	libbus/bus/groups.h \
 	libbus/bus/producer.h \
+	libbus/bus/reqrep.h \
 	libbus/bus/security.h
 
 # ---- base and process ---------------------------------------------------------------------------
@@ -344,6 +345,14 @@ libclient_la_SOURCES += \
 	libbus/admin/restore.c \
 	libbus/admin/topics.c \
 	libbus/admin/users.c
+
+libclient_la_SOURCES += \
+	libbus/reqrep/envelope.c \
+	libbus/reqrep/envelope.h \
+	libbus/reqrep/find_readers.c \
+	libbus/reqrep/find_readers.h \
+	libbus/reqrep/requester.c \
+	libbus/reqrep/responder.c
 
 # ---- libbus.so; libbus.map selects the exported symbols -----------------------------------------
 

@@ -87,7 +87,9 @@ libbusctl_la_SOURCES += \
 	tools/busctl/records/replay_pace.c \
 	tools/busctl/records/replay_pace.h \
 	tools/busctl/records/replay_read.c \
-	tools/busctl/records/replay_run.c
+	tools/busctl/records/replay_run.c \
+	tools/busctl/records/reply.c \
+	tools/busctl/records/request.c
 
 libbusctl_la_SOURCES += \
 	tools/busctl/log/cleaner_checkpoint.c \
@@ -145,6 +147,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/bench/durable.c \
 	tools/busctl/bench/idle.c \
 	tools/busctl/bench/latency.c \
+	tools/busctl/bench/request.c \
 	tools/busctl/bench/suite.c \
 	tools/busctl/bench/throughput.c \
 	tools/busctl/bench/workers.c \

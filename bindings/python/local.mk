@@ -10,6 +10,7 @@ PYTHON_PACKAGE = \
 	bindings/python/shmbus/_consumer.py \
 	bindings/python/shmbus/_native.pyi \
 	bindings/python/shmbus/_producer.py \
+	bindings/python/shmbus/_reqrep.py \
 	bindings/python/shmbus/py.typed
 
 EXTRA_DIST += \
@@ -28,7 +29,8 @@ EXTRA_DIST += \
 	bindings/python/tests/test_memory.py \
 	bindings/python/tests/test_package.py \
 	bindings/python/tests/test_process.py \
-	bindings/python/tests/test_producer.py
+	bindings/python/tests/test_producer.py \
+	bindings/python/tests/test_reqrep.py
 
 EXTRA_DIST += \
 	examples/frames/viewer.py \
@@ -55,7 +57,8 @@ bindings_python__native_la_SOURCES = \
 	bindings/python/src/native.h \
 	bindings/python/src/outgoing.c \
 	bindings/python/src/producer.c \
-	bindings/python/src/producer.h
+	bindings/python/src/producer.h \
+	bindings/python/src/reqrep.c
 bindings_python__native_la_CPPFLAGS = -I$(srcdir)/libbus $(PYTHON_CPPFLAGS)
 bindings_python__native_la_LIBADD = libbus.la
 bindings_python__native_la_LDFLAGS = $(AM_LDFLAGS) -module -shared -avoid-version -shrext .abi3.so \

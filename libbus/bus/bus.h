@@ -38,6 +38,7 @@
 #include <bus/errors.h>
 #include <bus/groups.h>
 #include <bus/producer.h>
+#include <bus/reqrep.h>
 #include <bus/security.h>
 
 #endif

@@ -3,6 +3,7 @@
  */
 #include "client/positions.h"
 
+#include "base/err.h"
 #include "base/list.h"
 
 #include <stdlib.h>
@@ -18,7 +19,7 @@ on_response(void *context, int rc, struct conn_response *response)
 
 /** Sends the collected values. Returns true on success. The caller holds the lock. */
 static bool
-send_report(struct positions *positions)
+send_report(struct positions *positions, conn_callback *callback)
 {
     struct report_positions_request request = {
         .readers = calloc(positions->count + 1, sizeof *request.readers)};
@@ -32,20 +33,15 @@ send_report(struct positions *positions)
                 .is_fetching = entry->sent_fetching,
                 .held_bytes = entry->sent_held.bytes,
                 .is_hold_limited = entry->sent_held.is_limited};
-    int rc =
-        conn_start(positions->conn, API_REPORT_POSITIONS, &request, on_response, positions, NULL);
+    int rc = conn_start(positions->conn, API_REPORT_POSITIONS, &request, callback, positions, NULL);
     free(request.readers);
     return rc == 0;
 }
 
-/** Runs on the connection's thread. */
-static void
-report(void *context)
+/** Collects the entries, and sends them if any has changed. Returns true if it has sent them. */
+static bool
+report_changes(struct positions *positions, conn_callback *callback)
 {
-    struct positions *positions = context;
-    /* Reports must not pile up for a busd that is stopped. */
-    if (positions->is_in_flight)
-        return;
     uint32_t epoch = conn_epoch(positions->conn);
     pthread_mutex_lock(&positions->lock);
     for (struct position_entry *entry = positions->entries; entry; entry = entry->next) {
@@ -62,11 +58,37 @@ report(void *context)
         entry->sent_fetching = is_fetching;
     }
     positions->epoch = epoch;
-    if (positions->has_changed && send_report(positions)) {
+    bool is_sent = positions->has_changed && send_report(positions, callback);
+    if (is_sent)
         positions->has_changed = false;
-        positions->is_in_flight = true;
-    }
     pthread_mutex_unlock(&positions->lock);
+    return is_sent;
+}
+
+/** Runs on the connection's thread. */
+static void
+report(void *context)
+{
+    struct positions *positions = context;
+    /* Reports must not pile up for a busd that is stopped. */
+    if (!positions->is_in_flight)
+        positions->is_in_flight = report_changes(positions, on_response);
+}
+
+static void
+discard_response(void *context, int rc, struct conn_response *response)
+{
+    (void)context, (void)rc;
+    conn_response_free(&response);
+}
+
+void
+positions_report_now(struct positions *positions)
+{
+    char text[ERR_TEXT_BYTES_MAX]; /* a failure is left to the next periodic report */
+    err_save(text, sizeof text);
+    report_changes(positions, discard_response);
+    err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "%s", text);
 }
 
 void

@@ -46,6 +46,12 @@ void positions_fini(struct positions *positions);
 /** Starts the reports, unless they are running. Thread: any, with no lock held. */
 void positions_start(struct positions *positions);
 
+/**
+ * Sends a report at once. Call it after readers have been opened, so that FindReaders knows them.
+ * Thread: any, without the connection's lock. Blocks: no.
+ */
+void positions_report_now(struct positions *positions);
+
 /** Initializes and adds an entry, which is borrowed until positions_remove(). Thread: any. */
 void positions_add(struct positions *positions, struct position_entry *entry, const char *topic,
     int32_t partition);

@@ -227,6 +227,15 @@ bus_config_new(void)
     return config;
 }
 
+struct bus_config *
+settings_copy_config(const struct bus_config *config)
+{
+    struct bus_config *copy = bus_config_new();
+    if (copy && config)
+        *copy = *config;
+    return copy;
+}
+
 void
 bus_config_free(struct bus_config **config)
 {

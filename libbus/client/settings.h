@@ -40,4 +40,7 @@ struct settings {
 /** Copies the settings of `config`, or the defaults if it is NULL. Thread: any. Blocks: no. */
 void settings_from_config(const struct bus_config *config, struct settings *settings);
 
+/** Like bus_config_new(), but starts with the values of `config` unless that is NULL. */
+struct bus_config *settings_copy_config(const struct bus_config *config);
+
 #endif

@@ -437,6 +437,7 @@ check_topics(struct bus_consumer *consumer)
 {
     struct metadata_version version = local_broker_get_version(consumer->bus, reader_deadline_ns());
     struct conn_response *all = NULL;
+    size_t count = consumer->count;
     int rc = 0;
     for (struct whole_topic *topic = consumer->whole_topics.first; topic && rc == 0;
          topic = topic->next)
@@ -444,6 +445,8 @@ check_topics(struct bus_consumer *consumer)
                                         : visit_matches(consumer->bus, topic, reader_deadline_ns(),
                                               &all, assign_new_match, consumer);
     conn_response_free(&all);
+    if (consumer->count > count)
+        positions_report_now(&consumer->bus->positions);
     fd_watcher_lock(&consumer->watcher);
     if (rc == 0)
         consumer->whole_topics.version = version;

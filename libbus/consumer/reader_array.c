@@ -79,6 +79,8 @@ consumer_set_readers(struct bus_consumer *consumer, struct partition_reader **re
         qsort(readers, count, sizeof *readers, compare_readers);
     consumer->readers = readers;
     consumer->count = count;
+    if (count > 0)
+        positions_report_now(&consumer->bus->positions);
 }
 
 void

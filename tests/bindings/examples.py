@@ -63,7 +63,9 @@ def frames():
 
 
 def request_reply():
-    tools.spawn(tools.directory / "target/debug/server")
+    assert b"NO_RESPONDERS" in tools.attempt("target/debug/client", "early").stderr
+    server = tools.spawn(tools.directory / "target/debug/server")
+    server.until(lambda _: tools.attempt("target/debug/client", "ready").returncode == 0, "a reply")
     assert tools.run("target/debug/client", "ping", "pong") == "PING\nPONG\n"
     assert tools.run("target/debug/client", "again") == "AGAIN\n"
 

@@ -23,6 +23,7 @@ awk '
         layer_of(3, "libbus/client")
         layer_of(4, "libbus/reader")
         layer_of(5, "libbus/producer libbus/consumer libbus/admin")
+        layer_of(6, "libbus/reqrep")
         layer_of(5, "busd/runtime busd/metastore busd/metrics")
         layer_of(6, "busd/config busd/storage/segment busd/transport")
         layer_of(7, "busd/quota busd/storage/cleaner busd/storage/shm busd/raft")
@@ -113,7 +114,7 @@ awk '
             next
         else if (layer[other] >= layer[own])
             report(own " (layer " layer[own] ") includes " header " (layer " layer[other] ")")
-        else if (own ~ /^busd/ && other ~ /^libbus\/(group|client|reader|producer|consumer|admin)$/)
+        else if (own ~ /^busd/ && other ~ /^libbus\/(group|client|reader|producer|consumer|admin|reqrep)$/)
             report("busd must not use the client library: " header)
         else if (own ~ /^tools/ && other !~ /^(tools\/|libbus\/(base|process|record|shm|text)$)/)
             report("a tool may use only <bus/...>, base, process, record, shm and text: " header)

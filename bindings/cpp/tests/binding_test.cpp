@@ -480,6 +480,45 @@ TEST_F(Binding, LatestValue)
     CHECK(first(consumer).offset == 5 && consumer.counters().superseded_records == 2);
 }
 
+TEST_F(Binding, RequestAndReply)
+{
+    FAILS(NO_RESPONDERS, Requester(bus, "absent"));
+    Server server(bus, name);
+    std::binary_semaphore is_assigned(0);
+    server.consumer().on_rebalance([&](Rebalance &change) {
+        if (change.event() == BUS_ASSIGNED)
+            is_assigned.release();
+    });
+    Waker waker = server.consumer().waker();
+    std::thread thread([&] {
+        server.run([](const Record &request) {
+            if (request.value().is_null())
+                throw std::runtime_error("no value");
+            return std::string(request.value().text()) + "!";
+        });
+    });
+    is_assigned.acquire();
+    topic.send({}); // not a request
+    Requester requester(bus, name);
+    Record reply = requester.request({.value = "a"}, patience);
+    CHECK(reply.value().text() == "a!");
+    FAILS(REMOTE_ERROR, requester.request({}, patience));
+    FAILS(WRONG_STATE, reply.value());
+    requester.cancel(requester.start({.value = "b"}, patience));
+    std::int64_t bad = requester.start({}, patience),
+                 good = requester.start({.value = ""}, forever);
+    RequestResult failed = requester.poll().value();
+    CHECK(failed.id() == bad && failed.error()->what() == std::string("no value"));
+    FAILS(REMOTE_ERROR, failed.reply());
+    RequestResult result = requester.poll().value();
+    CHECK(result.id() == good && result.reply().value().text() == "!");
+    waker.wake();
+    thread.join();
+    FAILS(TIMED_OUT, requester.request({}, 1ms));
+    CHECK(!requester.poll(0s));
+    server.consumer().on_rebalance({});
+}
+
 TEST_F(Binding, Administration)
 {
     send_three();

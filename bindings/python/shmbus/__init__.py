@@ -52,6 +52,7 @@ from ._client import (
 )
 from ._consumer import Consumer
 from ._producer import Delivery, Loan, Producer
+from ._reqrep import Requester, Responder, Server
 
 _check_library_version(__version__, library_version())
 
@@ -76,6 +77,9 @@ __all__ = [
     "PartitionInfo",
     "Path",
     "Producer",
+    "Requester",
+    "Responder",
+    "Server",
     "TIMESTAMP_CREATE_TIME",
     "TIMESTAMP_NOT_AVAILABLE",
     "TopicInfo",

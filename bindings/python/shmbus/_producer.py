@@ -54,7 +54,7 @@ class Delivery(NamedTuple):
     timestamp: int
 
 
-def _header_pairs(headers: Headers) -> tuple[tuple[str, Data], ...] | None:
+def header_pairs(headers: Headers) -> tuple[tuple[str, Data], ...] | None:
     if headers is None:
         return None
     pairs = headers.items() if isinstance(headers, Mapping) else headers
@@ -146,7 +146,7 @@ class Producer:
         """
         if topic not in self._topics:
             self.partitions(topic)
-        pairs = None if headers is None else _header_pairs(headers)
+        pairs = None if headers is None else header_pairs(headers)
         callback = on_delivery or callback or self._on_delivery
         if callback is None:
             self._native.produce(topic, value, key, partition, timestamp, pairs, NO_REPORT)
@@ -201,7 +201,7 @@ class Producer:
         if topic not in self._topics:
             self.partitions(topic)
         report = self._native.produce(
-            topic, value, key, partition, timestamp, _header_pairs(headers), AWAIT_REPORT
+            topic, value, key, partition, timestamp, header_pairs(headers), AWAIT_REPORT
         )
         assert report is not None
         forward_logs(self._connection)
@@ -227,7 +227,7 @@ class Producer:
         """
         if topic not in self._topics:
             self.partitions(topic)
-        native = self._native.loan(topic, size, key, partition, timestamp, _header_pairs(headers))
+        native = self._native.loan(topic, size, key, partition, timestamp, header_pairs(headers))
         return Loan(native, size)
 
     def poll(self, timeout: float | None = 0) -> int:

@@ -10,7 +10,7 @@ enum { YIELD_NS = 200 * 1000 };
 
 unsigned fork_count;
 PyObject *connection_type, *message_type, *held_value_type, *loan_type, *loan_value_type;
-static PyObject *consumer_type, *producer_type, *error_type;
+static PyObject *consumer_type, *producer_type, *requester_type, *responder_type, *error_type;
 
 PyObject *
 new_reference(PyObject *object)
@@ -206,6 +206,8 @@ add_types(PyObject *module)
            add_type(module, "Message", message_type = PyType_FromSpec(&message_spec)) &&
            add_type(module, "Consumer", consumer_type = PyType_FromSpec(&consumer_spec)) &&
            add_type(module, "Producer", producer_type = PyType_FromSpec(&producer_spec)) &&
+           add_type(module, "Requester", requester_type = PyType_FromSpec(&requester_spec)) &&
+           add_type(module, "Responder", responder_type = PyType_FromSpec(&responder_spec)) &&
            add_type(module, "Loan", loan_type = PyType_FromSpec(&loan_spec)) &&
            (held_value_type = PyType_FromSpec(&held_value_spec)) &&
            (loan_value_type = PyType_FromSpec(&loan_value_spec));

@@ -200,6 +200,9 @@ struct bench_producer_options {
 int bench_client_open(struct bench_client *client, struct bench_worker *worker,
     const struct bench_producer_options *producer_options, const char *consume_topic);
 
+/** Opens only the connection. `socket` may be NULL. Returns 0 or an error of bus_open(). */
+int bench_client_connect(struct bench_client *client, const char *socket);
+
 /** Closes the consumer, the producer and the connection. */
 void bench_client_close(struct bench_client *client);
 

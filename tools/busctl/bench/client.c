@@ -37,8 +37,8 @@ consumer_open(struct bench_client *client, const char *topic, int64_t partitions
     return rc == 0 ? bus_assign(client->consumer, &assignment, 1) : rc;
 }
 
-static int
-connect_bus(struct bench_client *client, const char *socket)
+int
+bench_client_connect(struct bench_client *client, const char *socket)
 {
     struct bus_config *config = bus_config_new();
     if (!config)
@@ -56,7 +56,7 @@ bench_client_open(struct bench_client *client, struct bench_worker *worker,
 {
     const struct bench *bench = worker->context;
     *client = (struct bench_client){.report = worker->report};
-    int rc = connect_bus(client, bench->ctl->socket);
+    int rc = bench_client_connect(client, bench->ctl->socket);
     if (rc == 0 && producer_options)
         rc = producer_open(client, producer_options);
     if (rc == 0 && consume_topic)

@@ -136,6 +136,8 @@ private:
     friend class Admin;
     friend class Consumer;
     friend class Producer;
+    friend class Requester;
+    friend class Responder;
 
     const std::shared_ptr<detail::BusState> &state() const
     {

@@ -179,6 +179,12 @@ public:
         return std::nullopt;
     }
 
+    /** Returns true for a request whose timeout has passed, so that a server can skip it. */
+    bool has_expired() const
+    {
+        return bus_request_has_expired(record_.operator->());
+    }
+
     /** Returns a copy that stays valid. */
     OwnedRecord copy() const
     {
@@ -193,6 +199,9 @@ private:
     friend class Consumer;
     friend class HeldRecord;
     friend class Records;
+    friend class Requester;
+    friend class Responder;
+    friend class RequestResult;
 
     explicit Record(detail::RecordPointer record) noexcept : record_(record)
     {

@@ -7,6 +7,7 @@
 #include <shmbus/client.hpp>
 #include <shmbus/consumer.hpp>
 #include <shmbus/producer.hpp>
+#include <shmbus/reqrep.hpp>
 
 /**
  * The C++20 binding of libbus, the client library of shmbus.

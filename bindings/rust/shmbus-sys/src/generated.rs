@@ -693,6 +693,20 @@ pub struct bus_loan {
 }
 zero_default!(bus_loan);
 
+opaque!(bus_requester);
+
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct bus_request_result {
+    pub id: i64,
+    pub error: c_int,
+    pub reply: bus_record,
+    pub reserved: [u64; 4],
+}
+zero_default!(bus_request_result);
+
+opaque!(bus_responder);
+
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct bus_password {
@@ -870,6 +884,19 @@ extern "C" {
     pub fn bus_loan(topic: *mut bus_topic, message: *const bus_message, loan: *mut bus_loan) -> c_int;
     pub fn bus_loan_commit(loan: *mut bus_loan, delivery: *mut bus_delivery) -> c_int;
     pub fn bus_loan_abort(loan: *mut bus_loan);
+    pub fn bus_requester_open(bus: *mut bus, config: *const bus_config, service: *const c_char, requester: *mut *mut bus_requester) -> c_int;
+    pub fn bus_requester_close(requester: *mut *mut bus_requester);
+    pub fn bus_request(requester: *mut bus_requester, request: *const bus_message, reply: *mut bus_record, timeout_ms: c_int) -> c_int;
+    pub fn bus_request_start(requester: *mut bus_requester, request: *const bus_message, timeout_ms: c_int) -> i64;
+    pub fn bus_request_poll(requester: *mut bus_requester, result: *mut bus_request_result, timeout_ms: c_int) -> c_int;
+    pub fn bus_requester_wakeup(requester: *mut bus_requester);
+    pub fn bus_request_cancel(requester: *mut bus_requester, id: i64);
+    pub fn bus_responder_open(bus: *mut bus, config: *const bus_config, service: *const c_char, responder: *mut *mut bus_responder) -> c_int;
+    pub fn bus_responder_close(responder: *mut *mut bus_responder, timeout_ms: c_int) -> c_int;
+    pub fn bus_reply(responder: *mut bus_responder, request: *const bus_record, reply: *const bus_message) -> c_int;
+    pub fn bus_reply_error(responder: *mut bus_responder, request: *const bus_record, text: *const c_char) -> c_int;
+    pub fn bus_reply_to(responder: *mut bus_responder, request_headers: *const bus_header, header_count: usize, reply: *const bus_message, error: *const c_char) -> c_int;
+    pub fn bus_request_has_expired(request: *const bus_record) -> bool;
     pub fn bus_user_set(bus: *mut bus, user: *const c_char, passwords: *const bus_password, count: usize) -> c_int;
     pub fn bus_user_remove(bus: *mut bus, user: *const c_char, mechanism: bus_mechanism) -> c_int;
     pub fn bus_users_fetch(bus: *mut bus, user: *const c_char, users: *mut *mut bus_users) -> c_int;

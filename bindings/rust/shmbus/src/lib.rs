@@ -11,6 +11,7 @@ mod loan;
 mod message;
 mod producer;
 mod record;
+mod reqrep;
 
 pub use admin::{
     Admin, CommittedOffset, GroupInfo, MemberInfo, PartitionInfo, PartitionOffsets, TopicInfo,
@@ -26,6 +27,7 @@ pub use loan::Loan;
 pub use message::{Delivery, Headers, Message};
 pub use producer::{Producer, Topic};
 pub use record::{Header, HeldRecord, OwnedRecord, Record, Records};
+pub use reqrep::{Requester, Responder, Server};
 
 /// The C interface, for the functions that this crate omits; see [`Bus::as_raw`].
 pub use shmbus_sys as sys;

@@ -442,3 +442,37 @@ fn latest_value() -> Result<()> {
     assert_eq!(consumer.counters()?.superseded_records, 1);
     Ok(())
 }
+
+#[test]
+fn request_and_reply() -> Result<()> {
+    let Fixture { name, bus, topic, producer: _producer } = Fixture::new("request_and_reply")?;
+    let absent = Requester::new(&bus, "absent", &Config::new());
+    assert_eq!(absent.unwrap_err().code(), ErrorCode::NO_RESPONDERS);
+    let mut server = Server::new(&bus, name, &Config::new())?;
+    let (events, assigned) = mpsc::channel();
+    server.consumer().on_rebalance(move |_| events.send(()).unwrap());
+    let waker = server.consumer().waker();
+    let thread = thread::spawn(move || {
+        let echo = |request: &Record| Ok(request.value().ok_or("no\0value")?.repeat(2));
+        server.run(echo).map(|()| server)
+    });
+    assigned.recv_timeout(PATIENCE).unwrap();
+    topic.send(&Message::new())?; // not a request
+    let mut requester = Requester::new(&bus, name, &Config::new())?;
+    assert_eq!(requester.request(&Message::new().value("a"), PATIENCE)?.value().unwrap(), b"aa");
+    let cancelled = requester.start(&Message::new(), None)?;
+    requester.cancel(cancelled)?;
+    let bad = requester.start(&Message::new(), PATIENCE)?;
+    let good = requester.start(&Message::new().value("b"), PATIENCE)?;
+    let (id, result) = requester.poll(None)?.unwrap();
+    let error = result.unwrap_err();
+    assert_eq!((id, error.code(), error.message()), (bad, ErrorCode::REMOTE_ERROR, "no value"));
+    let (id, result) = requester.poll(None)?.unwrap();
+    assert_eq!((id, result?.value()), (good, Some(&b"bb"[..])));
+    waker.wake();
+    let _server = thread.join().unwrap()?;
+    let late = requester.request(&Message::new(), Duration::from_millis(1));
+    assert_eq!(late.unwrap_err().code(), ErrorCode::TIMED_OUT);
+    assert!(requester.poll(Duration::ZERO)?.is_none());
+    Ok(())
+}

@@ -1,0 +1,286 @@
+// SPDX-License-Identifier: Apache-2.0
+/** @file
+ * Request/reply; see that section of libbus(3). */
+#pragma once
+
+#include <shmbus/consumer.hpp>
+#include <shmbus/producer.hpp>
+
+namespace shmbus {
+
+/// @cond
+namespace detail {
+
+struct RequesterState : Resource {
+    std::shared_ptr<BusState> bus;
+    bus_requester *raw = nullptr;
+    std::atomic<bool> busy = false; // see RequesterCall
+    Generation generation;
+    bus_request_result result{};
+
+    ~RequesterState() override
+    {
+        Call call;
+        bus_requester_close(&raw);
+    }
+
+    RecordPointer reply() const noexcept
+    {
+        return {&result.reply, &generation.value(), generation.value()};
+    }
+};
+
+// The scope of a call on a requester. It excludes other threads, and invalidates the last reply.
+class RequesterCall {
+public:
+    explicit RequesterCall(const std::shared_ptr<RequesterState> &state) : state_(state)
+    {
+        if (!state_) [[unlikely]]
+            fail(BUS_ERR_WRONG_STATE, "the requester was moved from");
+        // Acquire: pairs with the release in the destructor of the previous call.
+        if (state_->busy.exchange(true, std::memory_order_acquire)) [[unlikely]]
+            fail(BUS_ERR_WRONG_STATE, "the requester must not be used by two threads at once");
+    }
+    ~RequesterCall()
+    {
+        state_->busy.store(false, std::memory_order_release);
+    }
+
+    RequesterState *operator->() const noexcept
+    {
+        return state_.get();
+    }
+
+private:
+    Call call_{Context::ready};
+    std::shared_ptr<RequesterState> state_;
+};
+
+struct ResponderState : Resource {
+    std::shared_ptr<BusState> bus;
+    bus_responder *raw = nullptr;
+
+    ~ResponderState() override
+    {
+        Call call;
+        bus_responder_close(&raw, -1);
+    }
+};
+
+} // namespace detail
+/// @endcond
+
+/** The result of Requester::start(). */
+class RequestResult {
+public:
+    /** Returns the id of the request. */
+    std::int64_t id() const noexcept
+    {
+        return id_;
+    }
+
+    /** Returns the error, if the request has failed; see Requester::request(). */
+    const std::optional<Error> &error() const noexcept SHMBUS_LIFETIMEBOUND
+    {
+        return error_;
+    }
+
+    /** Returns the reply, which is valid until the next call on the requester, or throws error().
+     */
+    Record reply() const
+    {
+        if (error_)
+            throw *error_;
+        return Record(reply_);
+    }
+
+private:
+    friend class Requester;
+
+    RequestResult(const bus_request_result &raw, detail::RecordPointer reply)
+        : id_(raw.id), reply_(reply)
+    {
+        if (raw.error < 0)
+            error_ = detail::last_error(raw.error);
+    }
+
+    std::int64_t id_;
+    detail::RecordPointer reply_;
+    std::optional<Error> error_;
+};
+
+/**
+ * The client of one service. One thread may use it at a time; a concurrent call throws. Each call
+ * invalidates the last reply, and the destructor abandons the requests in flight.
+ */
+class Requester {
+public:
+    /** Opens a requester. Throws BUS_ERR_NO_RESPONDERS if the service does not exist. */
+    Requester(const Bus &bus, const std::string &service, const Config &config = {})
+    {
+        detail::Call call(detail::Context::ready);
+        state_ = detail::make_resource<detail::RequesterState>();
+        state_->bus = bus.state();
+        detail::check(bus_requester_open(
+            state_->bus->raw, detail::to_c(config).raw, detail::c_str(service), &state_->raw));
+    }
+
+    Requester(Requester &&) noexcept = default;            ///< Takes over a requester.
+    Requester &operator=(Requester &&) noexcept = default; ///< Closes this one first.
+
+    /**
+     * Sends a request and returns its reply. Throws BUS_ERR_REMOTE_ERROR with the server's message,
+     * BUS_ERR_NO_RESPONDERS or BUS_ERR_TIMED_OUT, and BUS_ERR_WRONG_STATE while requests of start()
+     * are in flight.
+     */
+    Record request(const Message &message, Timeout timeout) SHMBUS_LIFETIMEBOUND
+    {
+        detail::RequesterCall self(state_);
+        self->generation.advance();
+        bus_message raw = detail::to_c(message);
+        detail::with_headers(message.headers, raw, [&](const bus_message *converted) {
+            return bus_request(self->raw, converted, &self->result.reply, timeout.milliseconds());
+        });
+        return Record(self->reply());
+    }
+
+    /** Sends a request without waiting. Returns the id with which poll() returns its result. */
+    std::int64_t start(const Message &message, Timeout timeout)
+    {
+        detail::RequesterCall self(state_);
+        self->generation.advance();
+        bus_message raw = detail::to_c(message);
+        std::int64_t id = 0;
+        detail::with_headers(message.headers, raw, [&](const bus_message *converted) {
+            id = bus_request_start(self->raw, converted, timeout.milliseconds());
+            return id < 0 ? static_cast<int>(id) : 0;
+        });
+        return id;
+    }
+
+    /** Returns the result of any request in flight, or nothing after the timeout. */
+    [[nodiscard]] std::optional<RequestResult> poll(Timeout timeout = forever)
+    {
+        detail::RequesterCall self(state_);
+        self->generation.advance();
+        if (detail::check(bus_request_poll(self->raw, &self->result, timeout.milliseconds())) == 0)
+            return std::nullopt;
+        return RequestResult(self->result, self->reply());
+    }
+
+    /** Abandons a request, so that it has no result. A server may still process it. */
+    void cancel(std::int64_t id)
+    {
+        detail::RequesterCall self(state_);
+        self->generation.advance();
+        bus_request_cancel(self->raw, id);
+    }
+
+private:
+    std::shared_ptr<detail::RequesterState> state_;
+};
+
+/**
+ * Replies to the requests that any Consumer of a service has polled or holds. Thread-safe. The
+ * destructor waits until the replies are delivered.
+ */
+class Responder {
+public:
+    /** Opens a responder, and creates the topics of the service unless they exist. */
+    Responder(const Bus &bus, const std::string &service, const Config &config = {})
+    {
+        detail::Call call(detail::Context::ready);
+        state_ = detail::make_resource<detail::ResponderState>();
+        state_->bus = bus.state();
+        detail::check(bus_responder_open(
+            state_->bus->raw, detail::to_c(config).raw, detail::c_str(service), &state_->raw));
+    }
+
+    Responder(Responder &&) noexcept = default;            ///< Takes over a responder.
+    Responder &operator=(Responder &&) noexcept = default; ///< Closes this one first.
+
+    /** Queues a reply. Throws BUS_ERR_INVALID_RECORD if the record is not a request. */
+    void reply(const Record &request, const Message &message) const
+    {
+        detail::Call call(detail::Context::ready);
+        bus_message converted = detail::to_c(message);
+        detail::with_headers(message.headers, converted, [&](const bus_message *sent) {
+            return bus_reply(raw(), request.record_.operator->(), sent);
+        });
+    }
+
+    /** Like reply(), but makes the request fail with BUS_ERR_REMOTE_ERROR and this message. */
+    void reply_error(const Record &request, const std::string &text) const
+    {
+        detail::Call call(detail::Context::ready);
+        detail::check(bus_reply_error(raw(), request.record_.operator->(), text.c_str()));
+    }
+
+private:
+    bus_responder *raw() const
+    {
+        if (!state_)
+            detail::fail(BUS_ERR_WRONG_STATE, "the responder was moved from");
+        return state_->raw;
+    }
+
+    std::shared_ptr<detail::ResponderState> state_;
+};
+
+/** A Responder and a member of the group that shares the requests of a service. */
+class Server {
+public:
+    /** Opens both. `group.id` defaults to the name of the service, and `max.poll.records` to 1. */
+    Server(const Bus &bus, const std::string &service, const Config &config = {})
+        : consumer_(bus, with_defaults(service, config)), responder_(bus, service, config)
+    {
+        consumer_.subscribe({service});
+    }
+
+    /**
+     * Replies to each request with `handler(request)`, which returns a std::string or anything else
+     * that converts to Bytes. If it throws a std::exception, the requester gets what() as an error.
+     * Skips expired requests. Returns after Waker::wake(), and throws the errors of a poll.
+     */
+    template <class Handler>
+    void run(Handler &&handler)
+    {
+        for (Records records; !(records = consumer_.poll()).empty();)
+            for (const Record &request : records)
+                if (!request.has_expired())
+                    serve(request, handler);
+    }
+
+    /** Returns the consumer, for example for its waker(). */
+    Consumer &consumer() noexcept SHMBUS_LIFETIMEBOUND
+    {
+        return consumer_;
+    }
+
+private:
+    static Config with_defaults(const std::string &service, const Config &config)
+    {
+        Config result{{"group.id", service}, {"max.poll.records", "1"}};
+        for (const auto &[name, value] : config.entries())
+            result.set(name, value);
+        return result;
+    }
+
+    template <class Handler>
+    void serve(const Record &request, Handler &handler)
+    {
+        try {
+            responder_.reply(request, {.value = handler(request)});
+        } catch (const std::exception &error) {
+            try {
+                responder_.reply_error(request, error.what());
+            } catch (const Error &) { // a malformed request must not end the server
+            }
+        }
+    }
+
+    Consumer consumer_; // closes last, so that it commits after the replies have been delivered
+    Responder responder_;
+};
+
+} // namespace shmbus

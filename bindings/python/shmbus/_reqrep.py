@@ -1,0 +1,251 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Request/reply; see that section of libbus(3)."""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from typing import TYPE_CHECKING, Any, Callable, Mapping
+
+from . import _native
+from ._asyncio import Worker, new_future
+from ._client import WAIT_SLICE_MS, connect, forward_logs, interruptible, logger
+from ._consumer import Consumer
+from ._native import Error, Message
+from ._producer import header_pairs
+
+if TYPE_CHECKING:
+    from concurrent.futures import Future
+
+    from ._producer import Data, Headers
+
+TIMEOUT_MS_MAX = 2**31 - 1
+
+
+class Requester:
+    """The client of one service. Any number of threads and tasks may have requests in flight.
+
+    `config` holds the settings of libbus(3). Raises NO_RESPONDERS if the service does not exist.
+    """
+
+    def __init__(self, service: str, config: Mapping[str, Any] | None = None) -> None:
+        connection = connect(config or {})
+        self._connection: _native.Connection | None = connection
+        self._native = interruptible(_native.Requester, connection, service)
+        self._results: dict[int, Message | Error] = {}  # polled, and not yet taken
+        self._poller = threading.Lock()  # held by the one waiting thread that polls for all
+        self._changed = threading.Condition()  # notified after a poll; protects the fields below
+        self._futures: dict[int, Future[Message]] = {}
+        self._is_completing = False
+        self._worker = Worker()
+
+    def __enter__(self) -> Requester:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Closes the requester. Its requests in flight fail with WRONG_STATE."""
+        self._native.close()
+        connection, self._connection = self._connection, None
+        forward_logs(connection)
+
+    def request(
+        self,
+        value: Data = None,
+        key: Data = None,
+        *,
+        headers: Headers = None,
+        timeout: float | None = 5,
+    ) -> Message:
+        """Sends a request and returns its reply. Requests with the same key go to one server.
+
+        Raises REMOTE_ERROR with the server's message, NO_RESPONDERS or TIMED_OUT.
+        """
+        number = self._start(value, key, headers, timeout)
+        try:
+            self._poll_until(lambda: number in self._results)
+        except BaseException:
+            self._native.cancel(number)
+            self._results.pop(number, None)
+            raise
+        result = self._results.pop(number)
+        if isinstance(result, Error):
+            raise result
+        return result
+
+    def submit(
+        self,
+        value: Data = None,
+        key: Data = None,
+        *,
+        headers: Headers = None,
+        timeout: float | None = 5,
+    ) -> Future[Message]:
+        """Like request(), but returns a concurrent.futures.Future, which a thread completes."""
+        future = new_future()
+        number = self._start(value, key, headers, timeout)
+        with self._changed:
+            self._futures[number] = future
+            was_completing, self._is_completing = self._is_completing, True
+            self._changed.notify_all()
+        if not was_completing:
+            self._worker.submit(self._complete_futures)
+        elif (result := self._results.get(number)) is not None:
+            self._complete(number, result)  # the thread has passed over it, and is polling again
+        return future
+
+    async def request_async(
+        self,
+        value: Data = None,
+        key: Data = None,
+        *,
+        headers: Headers = None,
+        timeout: float | None = 5,
+    ) -> Message:
+        """Like request(), but waits in the asyncio event loop. Cancelling it withdraws nothing."""
+        import asyncio
+
+        return await asyncio.wrap_future(self.submit(value, key, headers=headers, timeout=timeout))
+
+    def _start(self, value: Data, key: Data, headers: Headers, timeout: float | None) -> int:
+        timeout_ms = -1
+        if timeout is not None and 0 <= timeout * 1000 < TIMEOUT_MS_MAX:
+            timeout_ms = math.ceil(timeout * 1000)
+        return self._native.start(value, key, header_pairs(headers), timeout_ms)
+
+    def _poll_until(self, is_done: Callable[[], object]) -> None:
+        while True:
+            forward_logs(self._connection)
+            with self._changed:
+                if is_done():
+                    return
+                if self._poller.locked():
+                    self._changed.wait(WAIT_SLICE_MS / 1000)
+                    continue
+            try:
+                with self._poller:
+                    if not is_done():
+                        self._native.poll(self._results, WAIT_SLICE_MS)
+            finally:
+                with self._changed:
+                    self._changed.notify_all()
+
+    def _complete(self, number: int, result: Message | Error) -> None:
+        """Completes a future, unless another thread has."""
+        with self._changed:
+            future = self._futures.pop(number, None)
+            self._results.pop(number, None)
+        if future is None:
+            return
+        if isinstance(result, Error):
+            future.set_exception(result)
+        else:
+            future.set_result(result)
+
+    def _complete_futures(self) -> None:
+        def finished() -> list[tuple[int, Message | Error]]:
+            return [each for each in self._results.copy().items() if each[0] in self._futures]
+
+        while True:
+            with self._changed:
+                self._is_completing = bool(self._futures)
+                if not self._is_completing:
+                    return
+            try:
+                self._poll_until(lambda: finished() or not self._futures)
+            except Error as error:
+                for number in list(self._futures):
+                    self._native.cancel(number)
+                    self._complete(number, error)
+            for number, result in finished():
+                self._complete(number, result)
+
+
+class Responder:
+    """Replies to the requests that any Consumer of a service has read, in any order.
+
+    Creates the topics of the service unless they exist. `config` holds the settings of libbus(3).
+    """
+
+    def __init__(self, service: str, config: Mapping[str, Any] | None = None) -> None:
+        connection = connect(config or {})
+        self._connection: _native.Connection | None = connection
+        self._native = interruptible(_native.Responder, connection, service)
+
+    def __enter__(self) -> Responder:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Waits up to 10 seconds for the queued replies, and raises if one was not delivered."""
+        connection, self._connection = self._connection, None
+        try:
+            self._native.close()
+        finally:
+            forward_logs(connection)
+
+    def reply(
+        self, request: Message, value: Data = None, key: Data = None, *, headers: Headers = None
+    ) -> None:
+        """Queues a reply. Raises INVALID_RECORD if the message is not a request."""
+        forward_logs(self._connection)
+        self._native.reply(_envelope(request), value, key, header_pairs(headers), None)
+
+    def reply_error(self, request: Message, text: str) -> None:
+        """Like reply(), but makes the request fail with REMOTE_ERROR and this text."""
+        text = text.replace("\0", " ").encode(errors="replace").decode()
+        self._native.reply(_envelope(request), None, None, None, text)
+
+    @staticmethod
+    def has_expired(request: Message) -> bool:
+        """Returns whether the timeout of a request has passed, so that a server can skip it."""
+        deadline = dict(request.headers() or ()).get("bus_deadline") or b""
+        return len(deadline) == 8 and int.from_bytes(deadline, "big", signed=True) < (
+            time.time_ns() // 1_000_000
+        )
+
+
+def _envelope(request: Message) -> tuple[tuple[str, bytes | None], ...]:
+    return tuple(header for header in request.headers() or () if "\0" not in header[0])
+
+
+class Server:
+    """A Responder and a member of the group that shares the requests of a service.
+
+    `config` holds the settings of libbus(3). `group.id` defaults to the name of the service.
+    """
+
+    def __init__(self, service: str, config: Mapping[str, Any] | None = None) -> None:
+        self._responder = Responder(service, config)
+        self._consumer = Consumer({"group.id": service, **(config or {})})
+        self._consumer.subscribe([service])
+
+    def run(self, handler: Callable[[Message], Data]) -> None:
+        """Replies to each request with handler(request), and closes the server when it returns.
+
+        An Exception of the handler is logged, and reaches the requester as REMOTE_ERROR. Expired
+        requests are skipped. Returns after close(), and raises the errors of Consumer.poll().
+        """
+        with self._consumer, self._responder:
+            for request in self._consumer:
+                if not self._responder.has_expired(request):
+                    self._serve(request, handler)
+
+    def close(self) -> None:
+        """Leaves the group, and ends run() after the request that it is serving."""
+        self._consumer.close()
+
+    def _serve(self, request: Message, handler: Callable[[Message], Data]) -> None:
+        try:
+            self._responder.reply(request, handler(request))
+        except Exception as error:
+            logger.exception("cannot serve %r", request)
+            try:
+                self._responder.reply_error(request, f"{type(error).__name__}: {error}")
+            except Error:  # a malformed request must not end the server
+                pass

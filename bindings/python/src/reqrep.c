@@ -1,0 +1,283 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The native Requester and Responder types.
+ */
+#include "producer.h"
+
+/* What the two types share. */
+struct endpoint {
+    PyObject ob_base;
+    unsigned forks;
+    PyObject *connection;
+    union { /* NULL once closed */
+        struct bus_requester *requester;
+        struct bus_responder *responder;
+    };
+    int users;   /* threads that use the handle without the GIL; at most one for a requester */
+    int waiters; /* threads that wait to use a requester */
+};
+
+/* Parses (connection, service). */
+static struct endpoint *
+endpoint_new(PyTypeObject *type, PyObject *args, bool is_requester)
+{
+    struct connection *connection;
+    const char *service;
+    if (!PyArg_ParseTuple(args, "O!s", connection_type, &connection, &service))
+        return NULL;
+    struct endpoint *self = object_new((PyObject *)type);
+    if (!self)
+        return NULL;
+    self->forks = fork_count;
+    self->connection = new_reference(&connection->ob_base);
+    struct bus *bus = connection->bus;
+    PyThreadState *thread = PyEval_SaveThread();
+    int rc = is_requester ? bus_requester_open(bus, connection->config, service, &self->requester)
+                          : bus_responder_open(bus, connection->config, service, &self->responder);
+    PyEval_RestoreThread(thread);
+    if (rc == 0)
+        return self;
+    error_raise(rc, bus_error());
+    Py_DECREF(&self->ob_base);
+    return NULL;
+}
+
+/* Releases the GIL for a call on the handle. */
+static PyThreadState *
+begin_use(struct endpoint *self)
+{
+    self->users++;
+    return PyEval_SaveThread();
+}
+
+static void
+end_use(struct endpoint *self, PyThreadState *thread)
+{
+    PyEval_RestoreThread(thread);
+    self->users--;
+}
+
+/* ---- requesters ------------------------------------------------------------------------------ */
+
+/* Waits until no other thread uses the requester. Fails if a signal handler raises an exception. */
+static bool
+await_turn(struct endpoint *self)
+{
+    while (check_not_inherited(self->forks)) {
+        if (self->users == 0)
+            return true;
+        bus_requester_wakeup(self->requester);
+        self->waiters++;
+        yield_briefly();
+        self->waiters--;
+        if (PyErr_CheckSignals() < 0)
+            break;
+    }
+    return false;
+}
+
+static bool
+await_open_requester(struct endpoint *self)
+{
+    return await_turn(self) &&
+           (self->requester || error_raise(BUS_ERR_WRONG_STATE, "the requester is closed"));
+}
+
+/* start(value, key, headers, timeout_ms): returns the id. */
+static PyObject *
+requester_start(struct endpoint *self, PyObject *args)
+{
+    PyObject *value, *key, *headers, *result = NULL;
+    int timeout_ms;
+    struct outgoing request = {0};
+    if (PyArg_ParseTuple(args, "OOOi", &value, &key, &headers, &timeout_ms) &&
+        outgoing_init(&request, key, value, BUS_PARTITION_ANY, Py_None, headers) &&
+        await_open_requester(self)) {
+        PyThreadState *thread = begin_use(self);
+        int64_t id = bus_request_start(self->requester, &request.message, timeout_ms);
+        end_use(self, thread);
+        result = id < 0 ? none_or_error((int)id) : PyLong_FromLongLong(id);
+    }
+    outgoing_fini(&request);
+    return result;
+}
+
+/* Returns the Message or the Error of a result. */
+static PyObject *
+result_new(const struct bus_request_result *result)
+{
+    if (result->error < 0)
+        return error_new(result->error, bus_error());
+    PyObject *list = messages_new(NULL, &result->reply, 1, false);
+    PyObject *message = list ? new_reference(PyList_GetItem(list, 0)) : NULL;
+    Py_XDECREF(list);
+    return message;
+}
+
+/*
+ * poll(results, timeout_ms): adds at most one result to a dict by id. If it returned the result,
+ * the exception of a signal handler could lose that.
+ */
+static PyObject *
+requester_poll(struct endpoint *self, PyObject *args)
+{
+    PyObject *results;
+    int timeout_ms;
+    if (!PyArg_ParseTuple(args, "O!i", &PyDict_Type, &results, &timeout_ms))
+        return NULL;
+    /* Without this, a thread that polls in a loop would never let the others in. */
+    for (int i = 0; i < 10 && self->waiters > 0; i++)
+        yield_briefly();
+    if (!await_open_requester(self))
+        return NULL;
+    struct bus_request_result result;
+    PyThreadState *thread = begin_use(self);
+    int rc = bus_request_poll(self->requester, &result, timeout_ms);
+    PyEval_RestoreThread(thread);
+    /* The use lasts until the reply is copied, because a finalizer may release the GIL. */
+    PyObject *object = rc > 0 ? result_new(&result) : NULL;
+    self->users--;
+    if (rc <= 0)
+        return none_or_error(rc);
+    PyObject *id = object ? PyLong_FromLongLong(result.id) : NULL;
+    bool is_added = id && PyDict_SetItem(results, id, object) == 0;
+    Py_XDECREF(id);
+    Py_XDECREF(object);
+    return is_added ? new_reference(Py_None) : NULL;
+}
+
+static PyObject *
+requester_cancel(struct endpoint *self, PyObject *args)
+{
+    long long id;
+    if (!PyArg_ParseTuple(args, "L", &id) || !await_turn(self))
+        return NULL;
+    if (self->requester)
+        bus_request_cancel(self->requester, id);
+    return new_reference(Py_None);
+}
+
+static void
+close_requester(struct endpoint *self)
+{
+    struct bus_requester *handle = self->requester;
+    self->requester = NULL;
+    PyThreadState *thread = PyEval_SaveThread();
+    bus_requester_close(&handle);
+    PyEval_RestoreThread(thread);
+}
+
+static PyObject *
+requester_close(struct endpoint *self, PyObject *Py_UNUSED(args))
+{
+    if (self->forks == fork_count && !await_turn(self))
+        return NULL;
+    close_requester(self);
+    return new_reference(Py_None);
+}
+
+static PyObject *
+requester_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords))
+{
+    return (PyObject *)endpoint_new(type, args, true);
+}
+
+static void
+requester_dealloc(struct endpoint *self)
+{
+    close_requester(self);
+    Py_DECREF(self->connection);
+    object_free(self);
+}
+
+static PyMethodDef requester_methods[] = {
+    METHOD("start", requester_start, METH_VARARGS, NULL),
+    METHOD("poll", requester_poll, METH_VARARGS, NULL),
+    METHOD("cancel", requester_cancel, METH_VARARGS, NULL),
+    METHOD("close", requester_close, METH_NOARGS, NULL),
+    {0},
+};
+
+static PyType_Slot requester_slots[] = {
+    SLOT(Py_tp_new, requester_new),
+    SLOT(Py_tp_dealloc, requester_dealloc),
+    SLOT(Py_tp_methods, requester_methods),
+    {0},
+};
+
+PyType_Spec requester_spec = {
+    "shmbus._native.Requester", sizeof(struct endpoint), 0, Py_TPFLAGS_DEFAULT, requester_slots};
+
+/* ---- responders ------------------------------------------------------------------------------ */
+
+/* reply(request_headers, value, key, headers, error), where `error` is a str or None. */
+static PyObject *
+responder_reply(struct endpoint *self, PyObject *args)
+{
+    PyObject *request_headers, *value, *key, *headers, *result = NULL;
+    const char *error;
+    struct outgoing request = {0}, reply = {0};
+    if (PyArg_ParseTuple(args, "OOOOz", &request_headers, &value, &key, &headers, &error) &&
+        outgoing_init(&request, Py_None, Py_None, BUS_PARTITION_ANY, Py_None, request_headers) &&
+        outgoing_init(&reply, key, value, BUS_PARTITION_ANY, Py_None, headers) &&
+        check_not_inherited(self->forks) &&
+        (self->responder || error_raise(BUS_ERR_WRONG_STATE, "the responder is closed"))) {
+        struct bus_responder *handle = self->responder;
+        PyThreadState *thread = begin_use(self);
+        int rc = bus_reply_to(
+            handle, request.headers, request.message.header_count, &reply.message, error);
+        end_use(self, thread);
+        result = none_or_error(rc);
+    }
+    outgoing_fini(&request);
+    outgoing_fini(&reply);
+    return result;
+}
+
+static int
+close_responder(struct endpoint *self)
+{
+    struct bus_responder *handle = self->responder;
+    self->responder = NULL;
+    while (self->forks == fork_count && self->users > 0)
+        yield_briefly();
+    PyThreadState *thread = PyEval_SaveThread();
+    int rc = bus_responder_close(&handle, UNCLOSED_TIMEOUT_MS);
+    PyEval_RestoreThread(thread);
+    return rc;
+}
+
+static PyObject *
+responder_close(struct endpoint *self, PyObject *Py_UNUSED(args))
+{
+    return none_or_error(close_responder(self));
+}
+
+static PyObject *
+responder_new(PyTypeObject *type, PyObject *args, PyObject *Py_UNUSED(keywords))
+{
+    return (PyObject *)endpoint_new(type, args, false);
+}
+
+static void
+responder_dealloc(struct endpoint *self)
+{
+    close_responder(self);
+    Py_DECREF(self->connection);
+    object_free(self);
+}
+
+static PyMethodDef responder_methods[] = {
+    METHOD("reply", responder_reply, METH_VARARGS, NULL),
+    METHOD("close", responder_close, METH_NOARGS, NULL),
+    {0},
+};
+
+static PyType_Slot responder_slots[] = {
+    SLOT(Py_tp_new, responder_new),
+    SLOT(Py_tp_dealloc, responder_dealloc),
+    SLOT(Py_tp_methods, responder_methods),
+    {0},
+};
+
+PyType_Spec responder_spec = {
+    "shmbus._native.Responder", sizeof(struct endpoint), 0, Py_TPFLAGS_DEFAULT, responder_slots};

@@ -1,0 +1,97 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests request/reply: servers, futures, threads, asyncio and closing."""
+
+import asyncio
+
+from support import TIMEOUT, BusTest, harness, in_thread, shmbus
+
+
+class RequestTest(BusTest):
+    def requester(self):
+        requester = shmbus.Requester(self.topic, self.config())
+        self.addCleanup(requester.close)
+        return requester
+
+    def responder(self):
+        responder = shmbus.Responder(self.topic, self.config())
+        self.addCleanup(responder.close)
+        return responder
+
+    def serve(self, handler):
+        """Returns a requester, once a server has its partition."""
+        server = shmbus.Server(self.topic, self.config())
+        running = in_thread(server.run, handler)
+        self.addCleanup(running.result, TIMEOUT)
+        self.addCleanup(server.close)
+        harness.until(server._consumer.assignment, "the assignment")
+        return self.requester()
+
+    def test_a_server_survives_errors_and_malformed_requests(self):
+        with self.raises("NO_RESPONDERS"):
+            shmbus.Requester("absent", self.config())
+        requester = self.serve(lambda request: b"%d" % (6 // int(request.value())))
+        with self.assertLogs("shmbus", "ERROR") as logs:
+            self.fill(b"1")
+            with self.raises("REMOTE_ERROR", "^ZeroDivisionError"):
+                requester.request("0", timeout=TIMEOUT)
+        self.assertIn("not a request", logs.output[0])
+        self.assertEqual(requester.request("2", timeout=None).value(), b"3")
+
+    def test_threads_and_tasks_share_a_requester(self):
+        requester = self.serve(shmbus.Message.value)
+
+        def call(values):
+            return [requester.request(value, timeout=TIMEOUT).value() for value in values]
+
+        async def call_async(values):
+            calls = (requester.request_async(value, timeout=TIMEOUT) for value in values)
+            return [reply.value() for reply in await asyncio.gather(*calls)]
+
+        values = [[b"%d.%d" % (i, j) for j in range(100)] for i in range(4)]
+        threads = [in_thread(call, each) for each in values[1:]]
+        first = asyncio.run(call_async(values[0]))
+        self.assertEqual([first] + [thread.result(TIMEOUT) for thread in threads], values)
+
+    def test_replies_in_any_order(self):
+        responder, consumer, requester = self.responder(), self.reader(), self.requester()
+        with self.raises("TIMED_OUT"):
+            requester.request("late", timeout=0.01)
+        futures = [requester.submit("v", "k", headers={"h": "1"}, timeout=None) for _ in range(3)]
+        late, *requests = self.read(consumer, 4)
+        harness.until(lambda: responder.has_expired(late), "the deadline")
+        self.assertFalse(responder.has_expired(requests[0]))
+        self.assertEqual((requests[0].key(), requests[0].headers()[0]), (b"k", ("h", b"1")))
+        responder.reply(late, "ignored")
+        responder.reply(requests[2], "third", headers={"h": "2"})
+        reply = futures[2].result(TIMEOUT)
+        self.assertEqual((reply.value(), reply.headers()[0]), (b"third", ("h", b"2")))
+        responder.reply_error(requests[1], "a\0b\udc80")
+        with self.raises("REMOTE_ERROR", r"^a b\?$"):
+            futures[1].result(TIMEOUT)
+        requester.close()
+        responder.close()
+        for call in futures[0].result, requester.request, lambda: responder.reply(late):
+            with self.raises("WRONG_STATE", "closed"):
+                call()
+
+    def test_a_forked_child_cannot_use_them(self):
+        self.run_program(
+            *self.script(
+                """
+                import os
+                responder, requester = shmbus.Responder(topic), shmbus.Requester(topic)
+                if os.fork() == 0:
+                    for call in requester.request, lambda: responder.reply(shmbus.Message(topic)):
+                        try:
+                            call()
+                        except shmbus.Error as error:
+                            assert error.name == "WRONG_STATE"
+                        else:
+                            raise AssertionError(call)
+                    requester.close()
+                    responder.close()
+                else:
+                    assert os.wait()[1] == 0
+                """
+            )
+        )

@@ -1,0 +1,196 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Request/reply; see that section of `libbus(3)`.
+
+use crate::client::{timeout_ms, Owned};
+use crate::context::{debug_as_name, Context, Resource};
+use crate::error::{c_string, check, check_unit};
+use crate::{sys, Bus, Config, Consumer, Message, Record, Result};
+use std::fmt::Display;
+use std::os::raw::c_int;
+use std::ptr::null_mut;
+use std::time::Duration;
+
+struct RequesterState {
+    handle: Owned<sys::bus_requester>,
+    reply: Record,
+    _bus: Bus, // dropped after the handle
+}
+
+// SAFETY: Any thread may use a requester, one at a time.
+unsafe impl Send for RequesterState {}
+
+/// The client of one service. Dropping it abandons the requests in flight.
+///
+/// A reply borrows the requester, so it cannot be used after the next call:
+///
+/// ```compile_fail,E0499
+/// # fn f(mut requester: shmbus::Requester) -> shmbus::Result<()> {
+/// let reply = requester.request(&shmbus::Message::new(), None)?;
+/// requester.poll(None)?;
+/// println!("{reply:?}");
+/// # Ok(()) }
+/// ```
+pub struct Requester(Resource<RequesterState>);
+
+impl Requester {
+    /// Opens a requester. Fails with `NO_RESPONDERS` if the service does not exist.
+    pub fn new(bus: &Bus, service: &str, config: &Config) -> Result<Self> {
+        Context::Ready.permit()?;
+        let (service, config) = (c_string(service)?, config.to_c()?);
+        let mut handle = Owned { raw: null_mut(), free: sys::bus_requester_close };
+        // SAFETY: The state keeps the connection open. The other arguments are copied.
+        check(unsafe {
+            sys::bus_requester_open(bus.as_raw(), config.raw, service.as_ptr(), &mut handle.raw)
+        })?;
+        let reply = Record(Default::default());
+        Ok(Self(Resource::new(RequesterState { handle, reply, _bus: bus.clone() })))
+    }
+
+    fn raw(&mut self) -> Result<*mut sys::bus_requester> {
+        Context::Ready.permit().map(|()| self.0.handle.raw)
+    }
+
+    /// Sends a request and returns its reply. Fails with `REMOTE_ERROR` and the server's message,
+    /// with `NO_RESPONDERS` or `TIMED_OUT`, and with `WRONG_STATE` while requests of
+    /// [`start`](Self::start) are in flight.
+    pub fn request(
+        &mut self,
+        message: &Message<'_>,
+        timeout: impl Into<Option<Duration>>,
+    ) -> Result<&Record> {
+        let (raw, timeout) = (self.raw()?, timeout_ms(timeout.into()));
+        // SAFETY: Here and below, the requester is open, and no reply is borrowed.
+        check(unsafe { sys::bus_request(raw, &message.0, &mut self.0.reply.0, timeout) })?;
+        Ok(&self.0.reply)
+    }
+
+    /// Sends a request without waiting. Returns the id with which [`poll`](Self::poll) returns its
+    /// result.
+    pub fn start(
+        &mut self,
+        message: &Message<'_>,
+        timeout: impl Into<Option<Duration>>,
+    ) -> Result<i64> {
+        let (raw, timeout) = (self.raw()?, timeout_ms(timeout.into()));
+        // SAFETY: See `request`.
+        let id = unsafe { sys::bus_request_start(raw, &message.0, timeout) };
+        check(id.min(0) as c_int).map(|_| id)
+    }
+
+    /// Returns the id and the result of any request in flight, or `None` after the timeout.
+    pub fn poll(
+        &mut self,
+        timeout: impl Into<Option<Duration>>,
+    ) -> Result<Option<(i64, Result<&Record>)>> {
+        let (raw, timeout) = (self.raw()?, timeout_ms(timeout.into()));
+        let mut result = sys::bus_request_result::default();
+        // SAFETY: See `request`.
+        if check(unsafe { sys::bus_request_poll(raw, &mut result, timeout) })? == 0 {
+            return Ok(None);
+        }
+        self.0.reply = Record(result.reply);
+        Ok(Some((result.id, check(result.error).map(|_| &self.0.reply))))
+    }
+
+    /// Abandons a request, so that it has no result. A server may still process it.
+    pub fn cancel(&mut self, id: i64) -> Result<()> {
+        // SAFETY: See `request`.
+        unsafe { sys::bus_request_cancel(self.raw()?, id) };
+        Ok(())
+    }
+}
+
+struct ResponderState {
+    raw: *mut sys::bus_responder,
+    _bus: Bus,
+}
+
+// SAFETY: Any thread may use a responder, also concurrently. Only `drop` needs exclusive access.
+unsafe impl Send for ResponderState {}
+// SAFETY: As above.
+unsafe impl Sync for ResponderState {}
+
+impl Drop for ResponderState {
+    fn drop(&mut self) {
+        // SAFETY: `Resource` runs this outside of callbacks and loans.
+        unsafe { sys::bus_responder_close(&mut self.raw, -1) };
+    }
+}
+
+/// Replies to the requests that any [`Consumer`] of a service has polled or holds. Threads may
+/// share it. Dropping it waits until the replies are delivered.
+pub struct Responder(Resource<ResponderState>);
+
+impl Responder {
+    /// Opens a responder, and creates the topics of the service unless they exist.
+    pub fn new(bus: &Bus, service: &str, config: &Config) -> Result<Self> {
+        Context::Ready.permit()?;
+        let (service, config, mut raw) = (c_string(service)?, config.to_c()?, null_mut());
+        // SAFETY: The state keeps the connection open. The other arguments are copied.
+        check(unsafe {
+            sys::bus_responder_open(bus.as_raw(), config.raw, service.as_ptr(), &mut raw)
+        })?;
+        Ok(Self(Resource::new(ResponderState { raw, _bus: bus.clone() })))
+    }
+
+    /// Queues a reply. Fails with `INVALID_RECORD` if the record is not a request.
+    pub fn reply(&self, request: &Record, message: &Message<'_>) -> Result<()> {
+        Context::Ready.permit()?;
+        // SAFETY: The responder is open, and the arguments are borrowed.
+        check_unit(unsafe { sys::bus_reply(self.0.raw, &request.0, &message.0) })
+    }
+
+    /// Like [`reply`](Self::reply), but makes the request fail with `REMOTE_ERROR` and this text.
+    pub fn reply_error(&self, request: &Record, error: impl Display) -> Result<()> {
+        let text = c_string(&error.to_string().replace('\0', " "))?;
+        Context::Ready.permit()?;
+        // SAFETY: See `reply`.
+        check_unit(unsafe { sys::bus_reply_error(self.0.raw, &request.0, text.as_ptr()) })
+    }
+}
+
+/// A [`Responder`] and a member of the group that shares the requests of a service.
+pub struct Server {
+    responder: Responder, // dropped first, so that the replies are delivered before the commit
+    consumer: Consumer,
+}
+
+debug_as_name!(Requester, Responder, Server);
+
+impl Server {
+    /// Opens both. `group.id` defaults to the name of the service, and `max.poll.records` to 1.
+    pub fn new(bus: &Bus, service: &str, config: &Config) -> Result<Self> {
+        let responder = Responder::new(bus, service, config)?;
+        let mut settings = Config::new().set("group.id", service).set("max.poll.records", 1);
+        settings.0.extend_from_slice(&config.0);
+        let mut consumer = Consumer::new(bus, &settings)?;
+        consumer.subscribe(&[service])?;
+        Ok(Self { responder, consumer })
+    }
+
+    /// Replies to each request with the value or the error that `handler` returns. Skips expired
+    /// requests. Returns after [`Waker::wake`](crate::Waker::wake), or when a poll fails.
+    pub fn run<T: AsRef<[u8]>>(
+        &mut self,
+        mut handler: impl FnMut(&Record) -> Result<T, Box<dyn std::error::Error>>,
+    ) -> Result<()> {
+        loop {
+            let requests = self.consumer.poll(None)?;
+            if requests.is_empty() {
+                return Ok(());
+            }
+            for request in requests.iter().filter(|request| !request.has_expired()) {
+                let reply = |value| self.responder.reply(request, &Message::new().value(&value));
+                if let Err(error) = handler(request).and_then(|value: T| Ok(reply(value)?)) {
+                    // A malformed request must not end the server.
+                    drop(self.responder.reply_error(request, error));
+                }
+            }
+        }
+    }
+
+    /// Returns the consumer, for example for its [`waker`](Consumer::waker).
+    pub fn consumer(&mut self) -> &mut Consumer {
+        &mut self.consumer
+    }
+}

@@ -1,0 +1,149 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * libbus: request/reply.
+ *
+ *     bus_requester_open(bus, NULL, "resize", &requester);
+ *     bus_request(requester, &request, &reply, 1000);
+ *
+ *     bus_responder_open(bus, NULL, "resize", &responder);
+ *     while (bus_poll(consumer, &request, 1, -1) > 0)
+ *         bus_reply(responder, &request, &reply);
+ *
+ * A service S is two topics: S for the requests, and S.replies. A server is any consumer of S that
+ * replies through a responder. Requests and replies are ordinary records with the headers that
+ * libbus(3) lists under "Request/reply"; an application's headers with those names are left out.
+ *
+ * A request gets at most one result, and never the reply to another request. A server may process
+ * it more than once, as after the failure of a group member. After TIMED_OUT or NO_RESPONDERS, a
+ * server may have processed the request, or may still do so.
+ */
+#ifndef BUS_REQREP_H
+#define BUS_REQREP_H
+
+#include <bus/consumer.h>
+#include <bus/producer.h>
+
+#ifdef __cplusplus
+extern "C" {
+#endif
+
+/** The client of one service. Only one thread may use it at a time. */
+struct bus_requester;
+
+/**
+ * Opens a requester. `config` may be NULL and is copied; it holds `reply.topic`, and the settings
+ * of a producer and of a consumer without a group.
+ *
+ * Fails with NO_RESPONDERS if the service does not exist, INVALID_ARGUMENT (its name),
+ * INVALID_CONFIG, or as bus_producer_topic() and bus_assign() do. Thread: any. Blocks: like those.
+ */
+int bus_requester_open(struct bus *bus, const struct bus_config *config, const char *service,
+    struct bus_requester **requester);
+
+/** Closes a requester, and abandons its requests in flight. Thread: owner. Blocks: briefly. */
+void bus_requester_close(struct bus_requester **requester);
+
+/**
+ * Sends a request and waits for its reply, which is valid until the next call on the requester.
+ *
+ * Fails with one of the errors of struct bus_request_result, with WRONG_STATE while requests of
+ * bus_request_start() are in flight, or as bus_send_async() and bus_poll() do. `reply` is also set
+ * for REMOTE_ERROR. Thread: owner. Blocks: up to `timeout_ms`, plus as bus_request_start() and
+ * bus_request_poll() may.
+ */
+int bus_request(struct bus_requester *requester, const struct bus_message *request,
+    struct bus_record *reply, int timeout_ms);
+
+/**
+ * Sends a request without waiting for its reply. bus_request_poll() returns its result once, with
+ * the id that this function returns. Ids count up from 1. Fails as bus_send_async() does, and the
+ * request then has no result. Thread: owner. Blocks: like bus_send_async().
+ */
+int64_t bus_request_start(
+    struct bus_requester *requester, const struct bus_message *request, int timeout_ms);
+
+/** The result of a request. */
+struct bus_request_result {
+    int64_t id; /* from bus_request_start() */
+    /* 0, or negated: REMOTE_ERROR (the server called bus_reply_error(), and bus_error() is its
+     * text), TIMED_OUT, or NO_RESPONDERS (no consumer has read the service for about 200 ms). */
+    int error;
+    struct bus_record reply; /* valid until the next call on the requester; zeroed if none */
+    uint64_t reserved[4];
+};
+
+/**
+ * Waits up to `timeout_ms` for the result of any request in flight. Returns 1, or 0 on timeout
+ * or after bus_requester_wakeup(). Results come in no particular order. Fails as bus_poll() does;
+ * the requests then stay in flight. After UNKNOWN_TOPIC_OR_PARTITION, the reply topic was deleted,
+ * and the requester must be reopened. Thread: owner. Blocks: like bus_poll(), plus up to 100 ms if
+ * a broker does not respond.
+ */
+int bus_request_poll(
+    struct bus_requester *requester, struct bus_request_result *result, int timeout_ms);
+
+/**
+ * Makes the current bus_request_poll(), or else the next one, return without waiting. Does not
+ * interrupt bus_request(). Thread: any, also a signal handler. Blocks: no.
+ */
+void bus_requester_wakeup(struct bus_requester *requester);
+
+/**
+ * Abandons a request, so that it has no result. A server may still process it. Does nothing if the
+ * request is not in flight. Thread: owner. Blocks: no.
+ */
+void bus_request_cancel(struct bus_requester *requester, int64_t id);
+
+/** Sends the replies of one service. Any number of threads may reply through it. */
+struct bus_responder;
+
+/**
+ * Opens a responder, and creates those of the service's topics that do not exist, as memory topics
+ * on the local broker. `config` may be NULL and is copied; it holds the settings of a producer.
+ *
+ * Fails with INVALID_ARGUMENT (the name), or as bus_topic_create() and bus_producer_topic() do.
+ * Thread: any. Blocks: like those.
+ */
+int bus_responder_open(struct bus *bus, const struct bus_config *config, const char *service,
+    struct bus_responder **responder);
+
+/**
+ * Delivers the queued replies and closes the responder, like bus_producer_close(). Thread: owner.
+ * Blocks: up to `timeout_ms`.
+ */
+int bus_responder_close(struct bus_responder **responder, int timeout_ms);
+
+/**
+ * Queues the reply to a request, which must be valid or held. The partition of `reply` is ignored.
+ *
+ * Fails with INVALID_RECORD if the record is not a well-formed request, or asks for a reply to a
+ * topic other than S.replies and S.replies.NAME. Otherwise fails as bus_producer_topic() and
+ * bus_send_async() do. Any requester can cause a failure, so a server should log it and continue.
+ * Thread: any. Blocks: like those two functions.
+ */
+int bus_reply(struct bus_responder *responder, const struct bus_record *request,
+    const struct bus_message *reply);
+
+/**
+ * Like bus_reply(), but makes the request fail with REMOTE_ERROR and the message `text`. Only its
+ * first 500 bytes are sent. Thread: any. Blocks: like bus_reply().
+ */
+int bus_reply_error(
+    struct bus_responder *responder, const struct bus_record *request, const char *text);
+
+/**
+ * Replies to a request of which only a copy of the headers remains: like bus_reply() if `error` is
+ * NULL, and otherwise like bus_reply_error(). Thread: any. Blocks: like bus_reply().
+ */
+int bus_reply_to(struct bus_responder *responder, const struct bus_header *request_headers,
+    size_t header_count, const struct bus_message *reply, const char *error);
+
+/**
+ * Returns true if the request's timeout has passed, so that a server can skip it. Compares the
+ * wall clocks of the two hosts. Thread: any. Blocks: no.
+ */
+bool bus_request_has_expired(const struct bus_record *request);
+
+#ifdef __cplusplus
+}
+#endif
+#endif

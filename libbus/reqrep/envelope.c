@@ -1,0 +1,127 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The headers of requests and replies, and the names of reply topics; see envelope.h.
+ */
+#include "reqrep/envelope.h"
+
+#include "base/err.h"
+#include "record/batch_iter.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum { HEADERS_ON_STACK = 16 };
+
+/* The first three are those of Spring for Apache Kafka. */
+static const char *const keys[ENVELOPE_FIELDS] = {
+    [ENVELOPE_CORRELATION_ID] = "kafka_correlationId",
+    [ENVELOPE_REPLY_TOPIC] = "kafka_replyTopic",
+    [ENVELOPE_REPLY_PARTITION] = "kafka_replyPartition",
+    [ENVELOPE_DEADLINE] = "bus_deadline",
+    [ENVELOPE_ERROR] = "bus_error",
+};
+
+/* Returns the field that a header's key stands for, or -1. */
+static int
+find_field(const void *key, size_t size)
+{
+    for (int field = 0; field < ENVELOPE_FIELDS; field++)
+        if (strlen(keys[field]) == size && memcmp(keys[field], key, size) == 0)
+            return field;
+    return -1;
+}
+
+static int
+find_header_field(const struct bus_header *header)
+{
+    return header->key ? find_field(header->key, strlen(header->key)) : -1;
+}
+
+void
+envelope_from_record(struct envelope *envelope, const struct bus_record *record)
+{
+    const struct record encoded = {.headers = record->headers,
+        .headers_bytes = record->headers_size,
+        .header_count = record->header_count};
+    struct record_header_cursor cursor = {0};
+    struct record_header header;
+    *envelope = (struct envelope){0};
+    while (record_header_next(&encoded, &cursor, &header) > 0) {
+        int field = find_field(header.key, (size_t)header.key_bytes);
+        if (field >= 0 && header.value_bytes < 0)
+            envelope->fields[field] = (struct envelope_value){0};
+        else if (field >= 0)
+            envelope->fields[field] =
+                (struct envelope_value){header.value, (size_t)header.value_bytes};
+    }
+}
+
+void
+envelope_from_headers(struct envelope *envelope, const struct bus_header *headers, size_t count)
+{
+    *envelope = (struct envelope){0};
+    for (const struct bus_header *header = headers; count > 0; header++, count--) {
+        int field = find_header_field(header);
+        if (field >= 0)
+            envelope->fields[field] =
+                (struct envelope_value){header->value, header->value ? header->value_size : 0};
+    }
+}
+
+int
+envelope_send(
+    const struct envelope *envelope, struct bus_topic *topic, const struct bus_message *message)
+{
+    if (message->header_count > (message->headers ? INT32_MAX : 0))
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid header_count %zu: %s",
+            message->header_count, message->headers ? "too many" : "headers is NULL");
+    struct bus_header few[HEADERS_ON_STACK];
+    size_t max = message->header_count + ENVELOPE_FIELDS, count = 0;
+    struct bus_header *headers = max > HEADERS_ON_STACK ? calloc(max, sizeof *headers) : few;
+    if (!headers)
+        return err_no_memory();
+    for (size_t i = 0; i < message->header_count; i++)
+        if (find_header_field(&message->headers[i]) < 0)
+            headers[count++] = message->headers[i];
+    for (int field = 0; field < ENVELOPE_FIELDS; field++) {
+        const struct envelope_value *value = &envelope->fields[field];
+        if (value->bytes)
+            headers[count++] = (struct bus_header){keys[field], value->bytes, value->size};
+    }
+    struct bus_message enveloped = *message;
+    enveloped.headers = headers;
+    enveloped.header_count = count;
+    int rc = bus_send_async(topic, &enveloped);
+    if (headers != few)
+        free(headers);
+    return rc;
+}
+
+static bool
+has_legal_characters(const char *topic)
+{
+    static const char legal[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-";
+    return topic[strspn(topic, legal)] == '\0';
+}
+
+int
+service_get_reply_topic(const char *service, char topic[REPLY_TOPIC_BYTES_MAX])
+{
+    int length = snprintf(topic, REPLY_TOPIC_BYTES_MAX, "%s" REPLIES_SUFFIX, service);
+    /* The requests of one service must not be in a reply topic of another. */
+    if (!*service || length >= REPLY_TOPIC_BYTES_MAX || !has_legal_characters(topic) ||
+        strstr(topic, REPLIES_SUFFIX "."))
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "invalid service name '%.60s': expected a topic name of at most %zu characters "
+            "without the component " REPLIES_SUFFIX,
+            service, REPLY_TOPIC_BYTES_MAX - sizeof REPLIES_SUFFIX);
+    return 0;
+}
+
+bool
+service_has_reply_topic(const char *default_topic, const char *topic)
+{
+    size_t length = strlen(default_topic);
+    return strncmp(topic, default_topic, length) == 0 &&
+           (topic[length] == '\0' || (topic[length] == '.' && has_legal_characters(topic)));
+}

@@ -1,0 +1,252 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Scenarios for request/reply, for reqrep.py. One thread plays both sides.
+ *
+ * Usage: reqrep SCENARIO SERVICE SERVER_SOCKET CLIENT_SOCKET
+ */
+#include <bus/bus.h>
+
+#include <err.h>
+#include <pthread.h>
+#include <stdio.h>
+#include <string.h>
+
+#define CHECK(condition)                                                                           \
+    ((condition) ? (void)0 : errx(1, "line %d: %s (%s)", __LINE__, #condition, bus_error()))
+
+enum { WAIT_MS = 60000, IN_FLIGHT = 300, REQUESTERS = 9 /* more than the reply partitions */ };
+
+static const char *service;
+static struct bus *server, *client;
+static struct bus_responder *responder;
+static struct bus_consumer *consumer;
+static struct bus_requester *requester;
+static const struct bus_message hello = {.value = "hello", .value_size = 5};
+
+static struct bus_config *
+config_new(const char *name, const char *value)
+{
+    struct bus_config *config = bus_config_new();
+    CHECK(bus_config_set(config, name, value) == 0);
+    return config;
+}
+
+static struct bus *
+open_bus(const char *socket)
+{
+    struct bus_config *config = config_new("socket.path", socket);
+    struct bus *bus;
+    CHECK(bus_open(config, &bus) == 0);
+    bus_config_free(&config);
+    return bus;
+}
+
+/* Waits until the client's broker knows all that the server's broker has created. */
+static void
+await_metadata(void)
+{
+    CHECK(
+        bus_topic_alter(client, service, &(struct bus_setting){"retention.ms", "3600000"}, 1) == 0);
+}
+
+static void
+start_reading(void)
+{
+    const struct bus_assignment all = {
+        .topic = service, .partition = BUS_PARTITION_ALL, .offset = BUS_OFFSET_END};
+    CHECK(bus_consumer_open(server, NULL, &consumer) == 0 && bus_assign(consumer, &all, 1) == 0);
+}
+
+static struct bus_record
+next_request(void)
+{
+    struct bus_record request;
+    CHECK(bus_poll(consumer, &request, 1, WAIT_MS) == 1);
+    return request;
+}
+
+static struct bus_request_result
+next_result(struct bus_requester *from)
+{
+    struct bus_request_result result;
+    CHECK(bus_request_poll(from, &result, WAIT_MS) == 1);
+    return result;
+}
+
+static void
+echo(const struct bus_record *request)
+{
+    const struct bus_message reply = {.value = request->value, .value_size = request->value_size};
+    CHECK(bus_reply(responder, request, &reply) == 0);
+}
+
+/* All requesters use the same ids, and the server replies in reverse and twice. */
+static void
+many_in_flight(void)
+{
+    static struct bus_record requests[REQUESTERS * IN_FLIGHT];
+    static struct bus_hold *holds[REQUESTERS * IN_FLIGHT];
+    struct bus_requester *requesters[REQUESTERS];
+    for (int64_t i = 0; i < REQUESTERS; i++)
+        CHECK(bus_requester_open(client, NULL, service, &requesters[i]) == 0);
+    for (int64_t id = 1; id <= IN_FLIGHT; id++) {
+        for (int64_t i = 0; i < REQUESTERS; i++) {
+            const int64_t value[] = {i, id};
+            const struct bus_message request = {.value = value, .value_size = sizeof value};
+            CHECK(bus_request_start(requesters[i], &request, -1) == id);
+        }
+    }
+    for (int i = 0; i < REQUESTERS * IN_FLIGHT; i++) {
+        requests[i] = next_request();
+        CHECK(bus_record_hold(consumer, &requests[i], &holds[i]) == 0);
+    }
+    for (int i = REQUESTERS * IN_FLIGHT - 1; i >= 0; i--) {
+        echo(&requests[i]);
+        echo(&requests[i]);
+        bus_hold_release(&holds[i]);
+    }
+    for (int64_t i = 0; i < REQUESTERS; i++) {
+        bool seen[IN_FLIGHT + 1] = {0};
+        struct bus_request_result result;
+        for (int count = 0; count < IN_FLIGHT; count++) {
+            result = next_result(requesters[i]);
+            const int64_t value[] = {i, result.id};
+            CHECK(result.error == 0 && result.reply.value_size == sizeof value);
+            CHECK(memcmp(result.reply.value, value, sizeof value) == 0 && !seen[result.id]);
+            seen[result.id] = true;
+        }
+        CHECK(bus_request_poll(requesters[i], &result, 10) == 0);
+        bus_requester_close(&requesters[i]);
+    }
+}
+
+static void *
+wake(void *unused)
+{
+    bus_requester_wakeup(requester);
+    return unused;
+}
+
+static void
+failures(void)
+{
+    struct bus_record reply;
+    CHECK(bus_request(requester, &hello, &reply, 1) == -BUS_ERR_TIMED_OUT);
+    struct bus_record request = next_request();
+    while (!bus_request_has_expired(&request))
+        continue;
+    echo(&request);
+    bus_request_cancel(requester, bus_request_start(requester, &hello, WAIT_MS));
+    request = next_request();
+    CHECK(!bus_request_has_expired(&request));
+    echo(&request);
+
+    /* A slow server is not a missing one. */
+    int64_t id = bus_request_start(requester, &hello, -1);
+    struct bus_request_result result;
+    CHECK(bus_request(requester, &hello, &reply, 1) == -BUS_ERR_WRONG_STATE);
+    CHECK(bus_request_poll(requester, &result, 400) == 0);
+    pthread_t thread;
+    CHECK(pthread_create(&thread, NULL, wake, NULL) == 0);
+    CHECK(bus_request_poll(requester, &result, -1) == 0);
+    pthread_join(thread, NULL);
+    request = next_request();
+    CHECK(bus_reply_error(responder, &request, "too\033large") == 0);
+    result = next_result(requester);
+    CHECK(result.id == id && result.error == -BUS_ERR_REMOTE_ERROR);
+    CHECK(strcmp(bus_error(), "too large") == 0);
+}
+
+static void
+no_responders(void)
+{
+    struct bus_requester *other;
+    CHECK(bus_requester_open(client, NULL, "absent", &other) == -BUS_ERR_NO_RESPONDERS && !other);
+    bus_consumer_close(&consumer);
+    struct bus_record reply;
+    CHECK(bus_request(requester, &hello, &reply, WAIT_MS) == -BUS_ERR_NO_RESPONDERS);
+    start_reading();
+    struct bus_request_result result;
+    CHECK(bus_request_start(requester, &hello, -1) > 0);
+    CHECK(bus_request_poll(requester, &result, 400) == 0);
+    struct bus_record request = next_request();
+    echo(&request);
+    CHECK(next_result(requester).error == 0);
+}
+
+static int
+reply_to(const char *topic, const void *partition, size_t partition_size)
+{
+    const struct bus_header headers[] = {{"kafka_correlationId", "1", 1},
+        {"kafka_replyTopic", topic, topic ? strlen(topic) : 0},
+        {"kafka_replyPartition", partition, partition_size}};
+    return bus_reply_to(responder, headers, sizeof headers / sizeof *headers, &hello, NULL);
+}
+
+static void
+reply_topics(void)
+{
+    char shared[100], own[100], similar[100];
+    snprintf(shared, sizeof shared, "%s.replies", service);
+    snprintf(own, sizeof own, "%s.replies.anna", service);
+    snprintf(similar, sizeof similar, "%s.replies-2", service);
+    CHECK(reply_to(shared, NULL, 0) == 0);
+    CHECK(reply_to(NULL, NULL, 0) == -BUS_ERR_INVALID_RECORD);
+    CHECK(reply_to(service, NULL, 0) == -BUS_ERR_INVALID_RECORD);
+    CHECK(reply_to(similar, NULL, 0) == -BUS_ERR_INVALID_RECORD);
+    CHECK(reply_to(shared, "\0", 1) == -BUS_ERR_INVALID_RECORD);
+    CHECK(reply_to(shared, "\377\377\377\377", 4) == -BUS_ERR_INVALID_RECORD);
+    CHECK(reply_to(shared, "\0\1\0\0", 4) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CHECK(reply_to(own, NULL, 0) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CHECK(bus_reply_to(responder, NULL, 0, &hello, NULL) == -BUS_ERR_INVALID_RECORD);
+    struct bus_responder *other;
+    CHECK(bus_responder_open(server, NULL, shared, &other) == -BUS_ERR_INVALID_ARGUMENT);
+
+    bus_requester_close(&requester);
+    struct bus_config *config = config_new("reply.topic", similar);
+    CHECK(bus_requester_open(client, config, service, &requester) == -BUS_ERR_INVALID_CONFIG);
+    CHECK(bus_topic_create(server, own, 1, NULL, 0) == 0);
+    await_metadata();
+    CHECK(bus_config_set(config, "reply.topic", own) == 0);
+    CHECK(bus_requester_open(client, config, service, &requester) == 0);
+    bus_config_free(&config);
+    /* The application cannot redirect a reply, as when it forwards the headers of a request. */
+    const struct bus_header forwarded = {"kafka_replyTopic", shared, strlen(shared)};
+    const struct bus_message message = {.headers = &forwarded, .header_count = 1};
+    CHECK(bus_request_start(requester, &message, WAIT_MS) > 0);
+    struct bus_record request = next_request();
+    echo(&request);
+    struct bus_request_result result = next_result(requester);
+    CHECK(result.error == 0 && strcmp(result.reply.topic, own) == 0);
+}
+
+int
+main(int argc, char **argv)
+{
+    static const struct {
+        const char *name;
+        void (*run)(void);
+    } scenarios[] = {
+        {"many_in_flight", many_in_flight},
+        {"failures", failures},
+        {"no_responders", no_responders},
+        {"reply_topics", reply_topics},
+    };
+    size_t i = 0;
+    CHECK(argc == 5);
+    while (strcmp(argv[1], scenarios[i].name) != 0)
+        CHECK(++i < sizeof scenarios / sizeof *scenarios);
+    service = argv[2];
+    server = open_bus(argv[3]);
+    client = open_bus(argv[4]);
+    CHECK(bus_responder_open(server, NULL, service, &responder) == 0);
+    start_reading();
+    await_metadata();
+    CHECK(bus_requester_open(client, NULL, service, &requester) == 0);
+    scenarios[i].run();
+    bus_requester_close(&requester);
+    bus_consumer_close(&consumer);
+    CHECK(bus_responder_close(&responder, WAIT_MS) == 0);
+    bus_close(&client);
+    bus_close(&server);
+    return 0;
+}

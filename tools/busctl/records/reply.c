@@ -1,0 +1,241 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * `reply`: serves a service as a member of a group, by echoing or by running a command.
+ */
+#include "base/err.h"
+#include "busctl/cli/command.h"
+#include "busctl/cli/interrupt.h"
+
+#include <errno.h>
+#include <signal.h>
+#include <spawn.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+enum { CLOSE_MS = 10000 };
+
+struct server {
+    struct bus_config *config; /* owned */
+    int64_t count;             /* requests to serve; -1: no limit */
+    const char *service;
+    char **command; /* NULL-terminated; empty: echo */
+    struct bus_responder *responder;
+    struct bus_consumer *consumer;
+};
+
+static const struct opt_def options[] = {
+    {'G', "group", "GROUP", "share the requests with this group; default: the service's name",
+        OPT_GROUP},
+    {'c', "count", "COUNT", "exit after COUNT requests", OPT_NOTHING},
+    {'X', "set", "NAME=VALUE", "set a client setting; may be repeated", OPT_CLIENT_SETTING},
+    {0},
+};
+
+static const char *const examples[] = {
+    "$0 reply echo",
+    "$0 reply shout -- tr a-z A-Z",
+    NULL,
+};
+
+static int
+parse(struct opts *opts, struct server *server)
+{
+    int code = CTL_OK;
+    for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
+        if (key == OPTS_EXIT)
+            return -1;
+        if (key == 'G')
+            code = opts_config(opts, server->config, "group.id", opts->value);
+        else if (key == 'c')
+            code = opts_number(opts, "-c", 0, INT64_MAX, &server->count);
+        else
+            code = opts_config_pair(opts, server->config);
+    }
+    if (code == CTL_OK)
+        code = opts_expect(opts, 1, -1, "service name");
+    if (code != CTL_OK)
+        return code;
+    server->service = opts_arguments(opts)[0];
+    server->command = opts_arguments(opts) + 1;
+    if (*bus_config_get(server->config, "group.id"))
+        return CTL_OK;
+    return opts_config(opts, server->config, "group.id", server->service);
+}
+
+/* ---- running the command --------------------------------------------------------------------- */
+
+static int
+fill_input(int fd, const struct bus_record *request)
+{
+    for (size_t at = 0; at < request->value_size;) {
+        ssize_t n =
+            pwrite(fd, (const char *)request->value + at, request->value_size - at, (off_t)at);
+        if (n < 0)
+            return err_sys(errno, "cannot pass the request to the command");
+        at += (size_t)n;
+    }
+    return 0;
+}
+
+/** Runs the command to its end. Returns 0 if it has succeeded. */
+static int
+run_command(char **command, int input, int output)
+{
+    posix_spawn_file_actions_t actions;
+    posix_spawnattr_t attributes;
+    sigset_t ignored; /* by busctl, which the command must not inherit */
+    pid_t pid;
+    int status;
+    sigemptyset(&ignored);
+    sigaddset(&ignored, SIGPIPE);
+    posix_spawnattr_init(&attributes);
+    posix_spawnattr_setsigdefault(&attributes, &ignored);
+    posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETSIGDEF);
+    posix_spawn_file_actions_init(&actions);
+    int errnum = posix_spawn_file_actions_adddup2(&actions, input, STDIN_FILENO);
+    if (errnum == 0)
+        errnum = posix_spawn_file_actions_adddup2(&actions, output, STDOUT_FILENO);
+    if (errnum == 0)
+        errnum = posix_spawnp(&pid, command[0], &actions, &attributes, command, environ);
+    posix_spawn_file_actions_destroy(&actions);
+    posix_spawnattr_destroy(&attributes);
+    if (errnum != 0)
+        return err_sys(errnum, "cannot run %s", command[0]);
+    while (waitpid(pid, &status, 0) < 0)
+        if (errno != EINTR)
+            return err_sys(errno, "cannot wait for %s", command[0]);
+    if (WIFSIGNALED(status))
+        return err_set(BUS_ERR_SYSTEM, "%s was killed by signal %d", command[0], WTERMSIG(status));
+    if (WEXITSTATUS(status) != 0)
+        return err_set(
+            BUS_ERR_SYSTEM, "%s has exited with status %d", command[0], WEXITSTATUS(status));
+    return 0;
+}
+
+static int
+reply_with_file(const struct server *server, const struct bus_record *request, int fd)
+{
+    off_t end = lseek(fd, 0, SEEK_END);
+    size_t size = end > 0 ? (size_t)end : 0;
+    void *bytes = size > 0 ? mmap(NULL, size, PROT_READ, MAP_PRIVATE, fd, 0) : NULL;
+    if (end < 0 || bytes == MAP_FAILED)
+        return err_sys(errno, "cannot read the output of %s", server->command[0]);
+    int rc = bus_reply(server->responder, request,
+        &(struct bus_message){.value = bytes ? bytes : "", .value_size = size});
+    if (bytes)
+        munmap(bytes, size);
+    return rc;
+}
+
+/* With files instead of pipes, neither process can wait for the other. */
+static int
+reply_by_command(const struct server *server, const struct bus_record *request)
+{
+    int input = memfd_create("request", MFD_CLOEXEC);
+    int output = input < 0 ? -1 : memfd_create("reply", MFD_CLOEXEC);
+    int rc = output < 0 ? err_sys(errno, "memfd_create") : fill_input(input, request);
+    if (rc == 0)
+        rc = run_command(server->command, input, output);
+    if (rc == 0)
+        rc = reply_with_file(server, request, output);
+    if (input >= 0)
+        close(input);
+    if (output >= 0)
+        close(output);
+    return rc;
+}
+
+/* ---- serving --------------------------------------------------------------------------------- */
+
+static void
+serve_one(const struct ctl *ctl, const struct server *server, const struct bus_record *request)
+{
+    const struct bus_message echo = {.value = request->value, .value_size = request->value_size};
+    int rc = *server->command ? reply_by_command(server, request)
+                              : bus_reply(server->responder, request, &echo);
+    if (rc == 0)
+        return;
+    char text[ERR_TEXT_BYTES_MAX];
+    err_save(text, sizeof text);
+    ctl_note(ctl, "%s-%d at offset %lld: %s", request->topic, (int)request->partition,
+        (long long)request->offset, text);
+    (void)bus_reply_error(server->responder, request, text); /* fails if the reply has no address */
+}
+
+static void
+report_assignment(void *ctl, struct bus_consumer *consumer, enum bus_rebalance event,
+    const struct bus_assignment *assignments, size_t count)
+{
+    (void)consumer;
+    if (event == BUS_ASSIGNED && count > 0)
+        ctl_note(ctl, "serving %zu more partition%s of %s", count, count == 1 ? "" : "s",
+            assignments[0].topic);
+}
+
+static int
+serve(struct ctl *ctl, struct server *server)
+{
+    int rc = 0;
+    bus_on_rebalance(server->consumer, report_assignment, ctl);
+    interrupt_catch(server->consumer);
+    while (rc >= 0 && server->count != 0 && !interrupted()) {
+        struct bus_record request;
+        rc = bus_poll(server->consumer, &request, 1, -1);
+        if (rc <= 0 || bus_request_has_expired(&request))
+            continue;
+        serve_one(ctl, server, &request);
+        server->count -= server->count > 0;
+    }
+    interrupt_release();
+    return rc;
+}
+
+static int
+open_and_serve(struct ctl *ctl, struct server *server)
+{
+    struct bus *bus;
+    int code = ctl_connect(ctl, &bus);
+    if (code != CTL_OK)
+        return code;
+    int rc = bus_responder_open(bus, server->config, server->service, &server->responder);
+    if (rc == 0)
+        rc = bus_consumer_open(bus, server->config, &server->consumer);
+    if (rc == 0)
+        rc = bus_subscribe(server->consumer, &server->service, 1);
+    if (rc == 0)
+        rc = serve(ctl, server);
+    if (rc < 0)
+        code = ctl_fail_bus(ctl, rc, server->service);
+    /* The replies leave before the consumer commits their requests. */
+    rc = bus_responder_close(&server->responder, CLOSE_MS);
+    if (rc < 0 && code == CTL_OK)
+        code = ctl_fail_bus(ctl, rc, server->service);
+    bus_consumer_close(&server->consumer);
+    bus_close(&bus);
+    return code;
+}
+
+static int
+run(struct ctl *ctl, struct opts *opts)
+{
+    struct server server = {.config = bus_config_new(), .count = -1};
+    if (!server.config)
+        return ctl_no_memory(ctl);
+    int code = parse(opts, &server);
+    if (code == CTL_OK)
+        code = open_and_serve(ctl, &server);
+    bus_config_free(&server.config);
+    return code < 0 ? opts->exit_code : code;
+}
+
+const struct command command_reply = {
+    .name = "reply",
+    .arguments = "SERVICE [-- COMMAND [ARGUMENT]...]",
+    .text = "Reply to each request with the output of a command, or else with its own value.",
+    .options = options,
+    .examples = examples,
+    .first = OPT_TOPIC,
+    .others = OPT_FILE,
+    .run = run,
+};
