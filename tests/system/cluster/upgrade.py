@@ -11,6 +11,7 @@ LIMIT = "metadata.version.max"
 NEWEST = 3
 RAISED = f"raised to {NEWEST}"
 TOPIC = cluster_load.TOPIC
+LOADING, NOT_AVAILABLE, NOT_COORDINATOR, UNSUPPORTED_VERSION = 14, 15, 16, 35
 
 
 def fails(broker, words, *arguments):
@@ -121,6 +122,56 @@ def forced():
         brokers.until(lambda: versions(c) == (NEWEST, [NEWEST] * 3), "broker 3 to catch up")
 
 
+def offers_consumer_groups(broker):
+    software = {"ClientSoftwareName": "wire", "ClientSoftwareVersion": "1"}
+    response = cluster_load.call(broker, "ApiVersions", 4, **software)
+    is_listed = any(row["ApiKey"] == 68 for row in response["ApiKeys"])
+    features = [row["Name"] for row in response.get("FinalizedFeatures", [])]
+    assert ("group.version" in features) == is_listed, response
+    return is_listed
+
+
+def heartbeat(brokers, epoch, **values):
+    """Returns the coordinator's response to a member of a consumer group."""
+
+    def attempt():
+        for broker in brokers:
+            cluster_load.call(broker, "FindCoordinator", 0, Key="g")
+            member = {"GroupId": "g", "MemberId": "m", "MemberEpoch": epoch, **values}
+            response = cluster_load.call(broker, "ConsumerGroupHeartbeat", 1, **member)
+            if response["ErrorCode"] not in (LOADING, NOT_AVAILABLE, NOT_COORDINATOR):
+                return response
+        return None
+
+    return harness.until(attempt, "a coordinator")
+
+
+def consumer_groups():
+    join = {"RebalanceTimeoutMs": 60000, "SubscribedTopicNames": [TOPIC], "TopicPartitions": []}
+    with cluster.Cluster(2, settings={LIMIT: 2}) as brokers:
+        a = brokers.node(1)
+        a.busctl("topic", "create", TOPIC)
+        for broker in brokers:
+            assert broker.stop() == 0, broker.busd.tail()
+            broker.settings[LIMIT] = None
+            broker.start()
+            brokers.wait_healthy()
+        assert not any(map(offers_consumer_groups, brokers))
+        response = heartbeat(brokers, 0, **join)
+        assert response["ErrorCode"] == UNSUPPORTED_VERSION, response
+        assert "cluster upgrade" in response["ErrorMessage"], response
+        a.busctl("cluster", "upgrade")
+        brokers.until(lambda: all(map(offers_consumer_groups, brokers)), "the new request")
+        joined = heartbeat(brokers, 0, **join)
+        assert joined["ErrorCode"] == 0 and joined["Assignment"]["TopicPartitions"], joined
+        a.busctl("backup", a.directory / "backup")
+        with harness.Bus() as new:
+            new.busctl("restore", a.directory / "backup", new.data)
+            new.start()
+            response = heartbeat([new], joined["MemberEpoch"])
+            assert response["ErrorCode"] == 0, response
+
+
 def single():
     with harness.Bus(settings={LIMIT: 1}) as bus:
         bus.start()
@@ -143,5 +194,6 @@ with cluster.Cluster(3, settings={**cluster_load.SETTINGS, LIMIT: 1}) as three:
     tap.run("no record is lost, duplicated or reordered", clients.finish)
     tap.run("an older broker can neither start nor join", too_old, three)
 tap.run("--force excludes a broker that is down until it is upgraded", forced)
+tap.run("consumer groups work after the upgrade, and after a restore", consumer_groups)
 tap.run("a single broker upgrades itself", single)
 tap.done()
