@@ -131,7 +131,7 @@ start(struct bench *b)
     b->cache = (struct log_cache){.tasks = b->tasks,
         .manager = b->manager,
         .flusher = worker_inline(),
-        .controller = &b->controller,
+        .image = &b->controller.image,
         .deletions = {.clock = &clock_source_system,
             .manager = b->manager,
             .controller = &b->controller,
@@ -142,7 +142,7 @@ start(struct bench *b)
     must(offsets_open(&options, &b->offsets), "offsets");
     times[3] = clock_mono_ns();
     struct coordinator_options groups = {.clock = &clock_source_system,
-        .image = &b->controller.image,
+        .controller = &b->controller,
         .tasks = b->tasks,
         .state_log = b->state_log,
         .offsets = b->offsets};
