@@ -187,9 +187,6 @@ noinst_LTLIBRARIES += libclient.la
 libclient_la_SOURCES =
 
 libclient_la_SOURCES += \
-	libbus/group/assignor.c \
-	libbus/group/assignor.h \
-	libbus/group/consumer_protocol.c \
 	libbus/group/member.c \
 	libbus/group/member.h \
 	libbus/group/subscribed_topics.c \
@@ -307,10 +304,6 @@ libclient_la_SOURCES += \
 	libbus/consumer/hold.c \
 	libbus/consumer/membership.c \
 	libbus/consumer/membership.h \
-	libbus/consumer/membership_leader.c \
-	libbus/consumer/membership_leader.h \
-	libbus/consumer/membership_patterns.c \
-	libbus/consumer/membership_patterns.h \
 	libbus/consumer/membership_poll.c \
 	libbus/consumer/membership_poll.h \
 	libbus/consumer/reader_array.c \

@@ -287,9 +287,10 @@ enum bus_rebalance {
 };
 
 /**
- * Called on a rebalance, from within bus_poll() or bus_unsubscribe(). The only consumer functions
- * that it may call are bus_commit_sync(), bus_commit_offsets(), bus_committed(), bus_position()
- * and, for BUS_ASSIGNED, the seek functions. `assignments` is borrowed for the call.
+ * Called on a rebalance, from within bus_poll() or bus_unsubscribe(), with only the partitions that
+ * the member gains or loses. The only consumer functions that it may call are bus_commit_sync(),
+ * bus_commit_offsets(), bus_committed(), bus_position() and, for BUS_ASSIGNED, the seek functions.
+ * `assignments` is borrowed for the call.
  */
 typedef void bus_rebalance_callback(void *context, struct bus_consumer *consumer,
     enum bus_rebalance event, const struct bus_assignment *assignments, size_t count);
@@ -302,18 +303,20 @@ void bus_on_rebalance(
  * Subscribes to `topics` as a member of the group `group.id`, or changes the subscription. The
  * group distributes the partitions among its members.
  *
- * A name that starts with ^ is a pattern: a POSIX extended regular expression, which must match the
- * start of a topic's name; end it with $ to match the whole name. It stands for the topics that the
- * client may describe, except internal ones. The member notices new and deleted topics within about
- * a second. Neither a pattern that matches nothing nor the deletion of a topic that matched is an
- * error.
+ * A name that starts with ^ is a pattern: a regular expression in the syntax of PCRE2, which must
+ * match the start of a topic's name; end it with $ to match the whole name. It stands for the
+ * topics that the client may read, except internal ones. Neither a pattern that matches nothing nor
+ * the deletion of a topic that matched is an error.
  *
- * The member has its own connection and a thread that sends heartbeats. It leaves the group if
- * bus_poll() is not called for `max.poll.interval.ms`, or if a callback takes that long. Partitions
- * are assigned and revoked within bus_poll(). They start at the group's committed offset or, if
- * there is none, according to `auto.offset.reset`. bus_poll() fails if an assigned partition cannot
- * be opened or if the group rejects the member (INCONSISTENT_GROUP_PROTOCOL,
- * INVALID_SESSION_TIMEOUT, GROUP_MAX_SIZE_REACHED, FENCED_INSTANCE_ID, GROUP_AUTHORIZATION_FAILED).
+ * The member has its own connection and a thread that sends heartbeats (KIP-848). It leaves the
+ * group if bus_poll() is not called for `max.poll.interval.ms`, or if a callback takes that long.
+ * Partitions are assigned and revoked within bus_poll(), and a rebalance affects only those that
+ * move. They start at the group's committed offset or, if there is none, according to
+ * `auto.offset.reset`. bus_poll() fails if an assigned partition cannot be opened or if the group
+ * rejects the member: with INVALID_REGULAR_EXPRESSION, UNSUPPORTED_ASSIGNOR,
+ * INVALID_SESSION_TIMEOUT, GROUP_MAX_SIZE_REACHED, FENCED_INSTANCE_ID, GROUP_AUTHORIZATION_FAILED,
+ * TOPIC_AUTHORIZATION_FAILED, GROUP_ID_NOT_FOUND (its members use a custom assignor or protocol) or
+ * UNSUPPORTED_VERSION (the cluster has yet to be upgraded).
  *
  * With `enable.auto.commit`, positions are committed every `auto.commit.interval.ms` and before a
  * partition is revoked. Records returned by bus_poll() count as processed when it is next called.
@@ -321,11 +324,9 @@ void bus_on_rebalance(
  * If the process ends without closing the consumer, its partitions are reassigned at once, unless
  * it is a static member (`group.instance.id`).
  *
- * Fails with INVALID_GROUP_ID (no group.id), INVALID_ARGUMENT (such as a malformed pattern),
- * INVALID_CONFIG
- * (`heartbeat.interval.ms` is not below `session.timeout.ms`, or `partition.assignment.strategy` is
- * unknown), WRONG_STATE (after bus_assign()), or any error of bus_open(). Thread: owner. Blocks: to
- * connect, up to `socket.connection.setup.timeout.ms`.
+ * Fails with INVALID_GROUP_ID (no group.id), INVALID_ARGUMENT (not 1 to 1000 topics), WRONG_STATE
+ * (after bus_assign()), or any error of bus_open(). Thread: owner. Blocks: to connect, up to
+ * `socket.connection.setup.timeout.ms`.
  */
 int bus_subscribe(struct bus_consumer *consumer, const char *const *topics, size_t count);
 
@@ -341,7 +342,7 @@ int bus_unsubscribe(struct bus_consumer *consumer);
  * when the offsets are on stable storage. Also works after bus_assign(), provided that the group
  * has no members.
  *
- * Fails with REBALANCE_IN_PROGRESS (poll, then commit again); with ILLEGAL_GENERATION,
+ * Fails with REBALANCE_IN_PROGRESS (the member's epoch was stale: poll, then commit again); with
  * UNKNOWN_MEMBER_ID or FENCED_INSTANCE_ID (the partitions are lost); or with another error from
  * busd. Thread: owner. Blocks: up to `request.timeout.ms`.
  */
@@ -388,9 +389,9 @@ int bus_committed(
     struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t *offset);
 
 /**
- * Returns the group generation of the consumer's current assignment, or -1 if it has none. Copies
- * the member id into `member_id`, at most `size` bytes including the NUL. The id is "" until busd
- * has assigned one. `member_id` may be NULL if `size` is 0. Thread: owner. Blocks: no.
+ * Returns the member epoch of the consumer's current assignment, or -1 if it has none. Copies the
+ * member id into `member_id`, at most `size` bytes including the NUL. The id is "" without a
+ * subscription. `member_id` may be NULL if `size` is 0. Thread: owner. Blocks: no.
  */
 int32_t bus_group_member(struct bus_consumer *consumer, char *member_id, size_t size);
 

@@ -5,7 +5,6 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "group/assignor.h"
 #include "record/codec.h"
 #include "text/units.h"
 
@@ -160,9 +159,7 @@ validate_settings(const struct settings *settings)
             "compression.type: this build of libbus does not support %s; none and zstd are always "
             "available",
             codec_name(settings->compression_type));
-    enum assign_strategy strategies[ASSIGN_STRATEGIES];
-    int rc = assign_parse(settings->partition_assignment_strategy, strategies);
-    return rc < 0 ? rc : 0;
+    return 0;
 }
 
 static void

@@ -48,8 +48,8 @@ autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns
 }
 
 /*
- * Returns true for errors that clear by themselves: busd rejects commits between JoinGroup and
- * SyncGroup, while the coordinator moves or loads offsets, and when the disk exceeds
+ * Returns true for errors that clear by themselves: busd rejects commits whose epoch has just been
+ * replaced, while the coordinator moves or loads offsets, and when the disk exceeds
  * offsets.commit.timeout.ms.
  */
 static bool

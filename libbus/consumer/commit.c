@@ -31,14 +31,14 @@ enum {
 struct commit_request {
     struct offset_commit_request request;
     struct arena arena;
-    char id[MEMBER_ID_BYTES_MAX];
+    char id[MEMBER_ID_BYTES];
 };
 
 /* An asynchronous commit that is unsent, in flight or waiting for its callback. */
 struct commit {
     struct commit *prev, *next;
     struct bus_consumer *consumer;
-    /* Built once: a commit of an earlier generation must not be resent as one of the current. */
+    /* Built once: a commit of an earlier epoch must not be resent as one of the current. */
     struct commit_request commit_req;
     struct conn *conn; /* borrowed: on which `call` was started; NULL if there is no call */
     uint64_t call;
@@ -124,11 +124,10 @@ commit_request_init(struct commit_request *commit_req, const struct bus_consumer
         .member_id = commit_req->id,
         .retention_time_ms = -1};
     if (consumer->membership) {
-        membership_identity(consumer->membership, commit_req->id,
-            &commit_req->request.generation_id_or_member_epoch);
+        memcpy(commit_req->id, consumer->membership->id, sizeof commit_req->id);
+        commit_req->request.generation_id_or_member_epoch = membership_epoch(consumer->membership);
         commit_req->request.group_instance_id = *instance ? instance : NULL;
-        /* Without a generation, busd would treat the commit as coming from a non-member. */
-        if (commit_req->request.generation_id_or_member_epoch < 0)
+        if (commit_req->request.generation_id_or_member_epoch == 0)
             return err_set(BUS_ERR_UNKNOWN_MEMBER_ID,
                 "the consumer is not currently a member of group %s: call bus_poll() to rejoin",
                 commit_req->request.group_id);
@@ -181,16 +180,16 @@ response_error(const void *response)
     return first_error(response, &topic, &partition);
 }
 
-/* Converts the response to a commit made in `generation` into 0 or a negative error. */
+/* Converts the response to a commit made in `epoch` into 0 or a negative error. */
 static int
-check_response(struct bus_consumer *consumer, int32_t generation,
-    const struct offset_commit_response *response)
+check_response(
+    struct bus_consumer *consumer, int32_t epoch, const struct offset_commit_response *response)
 {
     const char *topic = "", *group = consumer->settings.group_id;
     int32_t partition = -1;
     int16_t error = first_error(response, &topic, &partition);
     if (consumer->membership)
-        error = membership_on_commit_response(consumer->membership, generation, error);
+        error = membership_on_commit_response(consumer->membership, epoch, error);
     if (error == BUS_ERR_REBALANCE_IN_PROGRESS)
         return err_set(BUS_ERR_REBALANCE_IN_PROGRESS,
             "group %s is rebalancing: call bus_poll(), then commit again", group);

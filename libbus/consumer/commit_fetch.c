@@ -7,6 +7,7 @@
 #include "client/bus.h"
 #include "client/router.h"
 #include "consumer/consumer.h"
+#include "consumer/membership.h"
 #include "process/fork.h"
 #include "reader/reader_source.h"
 
@@ -81,11 +82,12 @@ group_error(const void *response)
 }
 
 int
-commit_fetch(struct bus_consumer *consumer, struct bus_assignment *offsets, int32_t *epochs,
-    size_t count, int64_t deadline_ns)
+commit_fetch(struct bus_consumer *consumer, int32_t member_epoch, struct bus_assignment *offsets,
+    int32_t *epochs, size_t count, int64_t deadline_ns)
 {
-    struct offset_fetch_request_group group = {
-        .group_id = consumer->settings.group_id, .member_epoch = -1};
+    struct offset_fetch_request_group group = {.group_id = consumer->settings.group_id,
+        .member_id = member_epoch < 0 ? NULL : consumer->membership->id,
+        .member_epoch = member_epoch};
     struct offset_fetch_request request = {.groups = &group, .groups_count = 1};
     struct routed_call call = {
         API_OFFSET_FETCH, &request, CONN_WAIT_RESTART | CONN_RETRY, group_error};
@@ -116,7 +118,7 @@ bus_committed(struct bus_consumer *consumer, const char *topic, int32_t partitio
     int64_t epoch_end = -1, deadline_ns = consumer_deadline_ns(consumer);
     int rc;
     do
-        rc = commit_fetch(consumer, &committed, &epoch, 1, deadline_ns);
+        rc = commit_fetch(consumer, -1, &committed, &epoch, 1, deadline_ns);
     while (rc == 0 && committed.offset == COMMIT_UNSTABLE && router_pause(deadline_ns));
     if (rc == 0 && committed.offset == COMMIT_UNSTABLE)
         return err_set(BUS_ERR_LEADER_NOT_AVAILABLE,

@@ -11,11 +11,11 @@
 
 /**
  * Fetches the committed offsets of `count` partitions into `offsets[].offset`, and their leader
- * epochs into `epochs` (each -1 if there is none). An offset may be COMMIT_UNSTABLE. Fails with the
- * coordinator's error, or as router_call_coordinator() does. Thread: owner. Blocks: until
- * `deadline_ns`.
+ * epochs into `epochs` (each -1 if there is none). An offset may be COMMIT_UNSTABLE. The
+ * coordinator validates `member_epoch`, unless it is -1. Fails with the coordinator's error, or as
+ * router_call_coordinator() does. Thread: owner. Blocks: until `deadline_ns`.
  */
-int commit_fetch(struct bus_consumer *consumer, struct bus_assignment *offsets, int32_t *epochs,
-    size_t count, int64_t deadline_ns);
+int commit_fetch(struct bus_consumer *consumer, int32_t member_epoch,
+    struct bus_assignment *offsets, int32_t *epochs, size_t count, int64_t deadline_ns);
 
 #endif

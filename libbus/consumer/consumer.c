@@ -15,7 +15,6 @@
 #include "consumer/consumer_eventfd.h"
 #include "consumer/consumer_wait.h"
 #include "consumer/membership.h"
-#include "consumer/membership_patterns.h"
 #include "consumer/membership_poll.h"
 #include "consumer/reader_array.h"
 #include "process/fork.h"
@@ -270,8 +269,7 @@ handle_deleted_topic(struct bus_consumer *consumer, int rc)
         return consumer->last_failed->is_match
                    ? assignment_drop_match(consumer, consumer->last_failed)
                    : rc;
-    membership_on_topic_deleted(consumer->membership);
-    return membership_is_pattern_match(consumer->membership, consumer->last_failed->topic) ? 0 : rc;
+    return membership_names_topic(consumer->membership, consumer->last_failed->topic) ? rc : 0;
 }
 
 /*

@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "base/programs.h"
 #include "client/bus.h"
 #include "consumer/autocommit.h"
@@ -14,7 +15,9 @@
 
 #include <stdio.h>
 
-enum { RETRY_MS = 1000 }; /* between attempts to open a partition */
+/* Between attempts to open a partition. The first ones are early, because the local broker may
+ * learn of a new topic just after the coordinator. */
+enum { BACKOFF_MS_MIN = 10, BACKOFF_MS_MAX = 1000 };
 
 /* Formats the subscribed topics, truncating the list to `size` bytes. */
 static const char *
@@ -22,7 +25,7 @@ list_topics(const struct membership *membership, char *text, size_t size)
 {
     size_t n = 0;
     text[0] = '\0';
-    const struct subscribed_topics *subscribed = &membership->subscribed;
+    const struct subscribed_topics *subscribed = &membership->member.subscribed;
     for (size_t i = 0; i < subscribed->entry_count && n < size; i++)
         n +=
             (size_t)snprintf(text + n, size - n, "%s%s", i > 0 ? ", " : "", subscribed->entries[i]);
@@ -30,17 +33,17 @@ list_topics(const struct membership *membership, char *text, size_t size)
 }
 
 static int
-rejection_error(const struct membership *membership, int rc)
+rejection_error(struct membership *membership, int rc)
 {
     char topics[200];
     const struct settings *settings = &membership->settings;
     const char *group = settings->group_id;
     switch (-rc) {
-    case BUS_ERR_INCONSISTENT_GROUP_PROTOCOL:
-        return err_set(BUS_ERR_INCONSISTENT_GROUP_PROTOCOL,
-            "group %s: the other members support none of partition.assignment.strategy=%s: "
-            "configure a strategy that all members have in common",
-            group, settings->partition_assignment_strategy);
+    case BUS_ERR_UNSUPPORTED_VERSION:
+        return err_set(BUS_ERR_UNSUPPORTED_VERSION,
+            "cannot join group %s: the cluster's metadata.version is too old for the consumer "
+            "group protocol: upgrade all brokers, then run " BUSCTL " cluster upgrade",
+            group);
     case BUS_ERR_INVALID_SESSION_TIMEOUT:
         return err_set(BUS_ERR_INVALID_SESSION_TIMEOUT,
             "group %s: session.timeout.ms=%lld must be between busd's group.min.session.timeout.ms "
@@ -62,22 +65,25 @@ rejection_error(const struct membership *membership, int rc)
             "that it consumes, such as %s",
             group, list_topics(membership, topics, sizeof topics));
     default:
-        return err_set(
-            (enum bus_err) - rc, "group %s rejected this member: %s", group, bus_err_text(rc));
+        pthread_mutex_lock(&membership->lock);
+        err_set((enum bus_err) - rc, "group %s rejected this member: %s", group,
+            *membership->failure_text ? membership->failure_text : bus_err_text(rc));
+        pthread_mutex_unlock(&membership->lock);
+        return rc;
     }
 }
 
-/* If `rejoin`, rejoins after revoking partitions, since another member may be waiting for them. */
 static int
-apply_assignment(struct membership *membership, bool rejoin)
+apply_assignment(struct membership *membership, int64_t backoff_ms)
 {
-    bool revoked, missing;
-    int rc = membership_apply_assignment(membership, &revoked, &missing);
-    membership_retry_at(membership, missing ? clock_mono_ms() + RETRY_MS : INT64_MAX);
-    pthread_mutex_lock(&membership->lock);
-    member_on_assigned(&membership->member, clock_mono_ms(), revoked && rejoin);
-    pthread_cond_signal(&membership->changed);
-    pthread_mutex_unlock(&membership->lock);
+    bool missing;
+    int rc = membership_apply_assignment(membership, &missing);
+    membership->backoff_ms = backoff_ms;
+    membership_retry_at(membership, missing ? clock_mono_ms() + backoff_ms : INT64_MAX);
+    if (missing) { /* the membership thread reminds the application */
+        pthread_mutex_lock(&membership->lock);
+        membership_unlock_changed(membership);
+    }
     return rc;
 }
 
@@ -85,65 +91,27 @@ apply_assignment(struct membership *membership, bool rejoin)
 static void
 retry_missing(struct membership *membership, int64_t now_ms)
 {
-    if (now_ms < membership_retry_ms(membership))
-        return;
-    membership_retry_at(membership, now_ms + RETRY_MS);
-    pthread_mutex_lock(&membership->lock);
-    bool again = member_retry_assign(&membership->member);
-    pthread_mutex_unlock(&membership->lock);
-    if (again)
-        apply_assignment(membership, false);
-}
-
-/* Updates the member for this poll and returns the action that the application must perform. */
-static enum member_action
-get_pending_action(struct membership *membership, int64_t now_ms)
-{
-    struct member *member = &membership->member;
-    pthread_mutex_lock(&membership->lock);
-    enum member_state before = member->state;
-    member_on_poll(member, now_ms, INT64_MAX);
-    if (member->state != before)
-        pthread_cond_signal(&membership->changed);
-    /* Lost partitions need no lease, and the membership thread may be busy for a long time. */
-    if (member->generation < 0)
-        atomic_store_explicit(&membership->lease_ms, INT64_MAX, memory_order_relaxed);
-    membership->notified = false;
-    membership->failure = member->state == MEMBER_FAILED ? member->failure : 0;
-    enum member_action action = member->pending_action;
-    pthread_mutex_unlock(&membership->lock);
-    return action;
-}
-
-/*
- * If the lost partitions cannot be released for lack of memory, they must still not be read.
- * Expiring the lease makes the next poll try again first.
- */
-static int
-drop_lost_partitions(struct membership *membership)
-{
-    int rc = membership_revoke_all(membership, BUS_LOST);
-    if (rc < 0)
-        atomic_store_explicit(&membership->lease_ms, 0, memory_order_relaxed);
-    return rc;
+    if (now_ms >= membership_retry_ms(membership))
+        apply_assignment(membership, min_i64(2 * membership->backoff_ms, BACKOFF_MS_MAX));
 }
 
 static int
 run_pending_action(struct membership *membership, int64_t now_ms)
 {
-    enum member_action action = get_pending_action(membership, now_ms);
-    int rc = 0;
-    if (action == MEMBER_ACTION_ASSIGN) {
-        counter_add(&membership->consumer->counters.rebalances, 1);
-        rc = apply_assignment(membership, true);
-        action =
-            get_pending_action(membership, now_ms); /* an outdated assignment is revoked at once */
-    }
-    if (rc == 0 && action == MEMBER_ACTION_REVOKE)
-        rc = membership_revoke_all(membership, BUS_REVOKED);
-    else if (rc == 0 && action == MEMBER_ACTION_LOST)
-        rc = drop_lost_partitions(membership);
-    return rc;
+    struct member *member = &membership->member;
+    pthread_mutex_lock(&membership->lock);
+    member_on_poll(member, now_ms, INT64_MAX);
+    membership->notified = false;
+    membership->failure = member->failure;
+    enum member_action action = member_pending_action(member);
+    pthread_cond_signal(&membership->changed);
+    pthread_mutex_unlock(&membership->lock);
+    if (action == MEMBER_ACTION_LOST)
+        return membership_revoke_all(membership, BUS_LOST);
+    if (action == MEMBER_ACTION_NONE)
+        return 0;
+    counter_add(&membership->consumer->counters.rebalances, 1);
+    return apply_assignment(membership, BACKOFF_MS_MIN);
 }
 
 static void
@@ -175,15 +143,4 @@ membership_poll(struct membership *membership, int64_t *until_ns)
     lower_ms(until_ns, lease_ms);
     lower_ms(until_ns, membership_retry_ms(membership));
     return now_ms >= lease_ms;
-}
-
-void
-membership_on_topic_deleted(struct membership *membership)
-{
-    int64_t now_ms = clock_mono_ms();
-    membership_retry_at(membership, now_ms + RETRY_MS);
-    pthread_mutex_lock(&membership->lock);
-    member_check_topics_now(&membership->member, now_ms);
-    pthread_cond_signal(&membership->changed);
-    pthread_mutex_unlock(&membership->lock);
 }

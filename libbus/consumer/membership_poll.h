@@ -13,7 +13,4 @@
  */
 int membership_poll(struct membership *membership, int64_t *until_ns);
 
-/** Makes the group recheck its topics after a reader found one deleted. Thread: owner. */
-void membership_on_topic_deleted(struct membership *membership);
-
 #endif

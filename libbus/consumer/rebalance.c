@@ -5,13 +5,13 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "client/bus.h"
 #include "consumer/autocommit.h"
 #include "consumer/commit.h"
 #include "consumer/commit_fetch.h"
 #include "consumer/consumer.h"
 #include "consumer/consumer_eventfd.h"
 #include "consumer/membership.h"
-#include "consumer/membership_patterns.h"
 #include "consumer/reader_array.h"
 #include "reader/context.h"
 #include "reader/partition_reader.h"
@@ -29,7 +29,9 @@ struct reader_list {
 };
 
 struct assignment_change {
-    struct reader_list kept, revoked, added;
+    struct member_partition *assignment; /* sorted; later only those that are not open */
+    size_t count;
+    struct reader_list kept, revoked, added, all;
     int32_t *epochs; /* of the commits of the partitions to add */
     int failure;     /* the first non-transient error; see `text` */
     char text[ERR_TEXT_BYTES_MAX];
@@ -115,8 +117,8 @@ install_readers(
 }
 
 /*
- * Commits, runs the callback and waits for asynchronous commits, which busd would reject once this
- * member has rejoined.
+ * Commits, runs the callback and waits for asynchronous commits, which must reach busd before the
+ * partitions have a new owner.
  */
 static void
 revoke_readers(struct membership *membership, const struct reader_list *list)
@@ -146,36 +148,20 @@ membership_revoke_all(struct membership *membership, enum bus_rebalance what)
             run_callback(consumer, what, &all);
         install_readers(consumer, &none, &all);
         membership_retry_at(membership, INT64_MAX);
-        membership->applied_generation = -1;
+        membership->applied_epoch = -1;
         pthread_mutex_lock(&membership->lock);
-        if (what == BUS_REVOKED) {
-            member_on_revoked(&membership->member, clock_mono_ms());
-        } else {
-            member_on_lost(&membership->member);
-            membership->assignment.count = membership->owned.count = 0;
-            membership->assignment_generation = -1;
-        }
-        pthread_cond_signal(&membership->changed);
-        pthread_mutex_unlock(&membership->lock);
+        member_on_lost(&membership->member);
+        membership_unlock_changed(membership);
     }
     reader_list_fini(&all);
     reader_list_fini(&none);
     return rc;
 }
 
-/* A reader whose topic was deleted does not count: the topic may have been recreated. */
-static bool
-has_reader(const struct bus_consumer *consumer, const struct assign_partition *entry)
-{
-    struct partition_reader *reader;
-    return consumer_find_reader(consumer, entry->topic, entry->partition, &reader) == 0 &&
-           !reader->deletion_reported;
-}
-
 /* Opens a partition at the group's committed offset. */
 static int
-open_reader(struct bus_consumer *consumer, const struct bus_assignment *entry, int32_t epoch,
-    struct partition_reader **reader)
+open_reader(struct bus_consumer *consumer, const struct bus_assignment *entry,
+    const struct uuid *topic_id, int32_t epoch, struct partition_reader **reader)
 {
     int reset = consumer->settings.auto_offset_reset;
     int64_t offset = entry->offset >= 0                ? entry->offset
@@ -185,6 +171,8 @@ open_reader(struct bus_consumer *consumer, const struct bus_assignment *entry, i
     if (!*reader)
         return -BUS_ERR_NO_MEMORY;
     int rc = reader_open(*reader, &consumer->context, offset, epoch, false, reader_deadline_ns());
+    if (rc == 0 && !uuid_equal(&(*reader)->topic_id, topic_id))
+        rc = err_set(BUS_ERR_UNKNOWN_TOPIC_ID, "the topic was deleted and recreated");
     if (rc < 0) {
         reader_free(reader);
         return err_prefix(rc, "%s-%d", entry->topic, entry->partition);
@@ -197,143 +185,221 @@ open_reader(struct bus_consumer *consumer, const struct bus_assignment *entry, i
 static void
 record_failure(struct assignment_change *change, int rc)
 {
-    change->missing = true;
-    if (change->failure < 0 || reader_is_transient(rc))
+    if (change->failure < 0)
         return;
     change->failure = rc;
     memcpy(change->text, err_text(), sizeof change->text);
 }
 
-/* Opens the newly assigned partitions, skipping those that fail. */
+/*
+ * Records that a partition must be opened later. If the local broker does not know it, either that
+ * broker is behind the coordinator, or the coordinator is about to revoke it. If the member's epoch
+ * is not current, the member is about to get a new one.
+ */
 static void
-open_added(struct membership *membership, struct assignment_change *change)
+record_missing(struct assignment_change *change, int rc)
+{
+    change->missing = true;
+    if (!reader_is_transient(rc) && rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION &&
+        rc != -BUS_ERR_UNKNOWN_TOPIC_ID && rc != -BUS_ERR_STALE_MEMBER_EPOCH &&
+        rc != -BUS_ERR_UNKNOWN_MEMBER_ID)
+        record_failure(change, rc);
+}
+
+/* Sorts the readers into kept and revoked ones, and leaves only new partitions in the change. */
+static void
+compare_readers(const struct bus_consumer *consumer, struct assignment_change *change)
+{
+    for (size_t i = 0; i < consumer->count; i++) {
+        struct partition_reader *reader = consumer->readers[i];
+        struct member_partition key = {
+            .topic_id = reader->topic_id, .partition = reader->partition};
+        struct member_partition *found =
+            bsearch(&key, change->assignment, change->count, sizeof key, member_partition_compare);
+        reader_list_add(found ? &change->kept : &change->revoked, reader);
+        if (found)
+            found->is_assigned = false;
+    }
+    size_t count = 0;
+    for (size_t i = 0; i < change->count; i++)
+        if (change->assignment[i].is_assigned)
+            change->assignment[count++] = change->assignment[i];
+    change->count = count;
+}
+
+/* The coordinator may revoke the partitions of a deleted topic before their readers report it. */
+static void
+report_deletion(const struct membership *membership, struct assignment_change *change)
+{
+    reader_detect_deletions(change->revoked.items, change->revoked.count, reader_deadline_ns());
+    for (size_t i = 0; i < change->revoked.count; i++) {
+        const struct partition_reader *reader = change->revoked.items[i];
+        if (reader_is_deleted(reader) && !reader->deletion_reported &&
+            membership_names_topic(membership, reader->topic))
+            record_failure(
+                change, err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "%s-%d: the topic was deleted",
+                            reader->topic, reader->partition));
+    }
+}
+
+static bool
+starts_topic(const struct assignment_change *change, size_t i)
+{
+    return i == 0 ||
+           !uuid_equal(&change->assignment[i].topic_id, &change->assignment[i - 1].topic_id);
+}
+
+/* Requests the metadata of the topics of the new partitions, in their order. */
+static int
+describe_topics(
+    struct bus *bus, const struct assignment_change *change, struct conn_response **response)
+{
+    struct metadata_request request = {.topics = calloc(change->count, sizeof *request.topics)};
+    if (!request.topics)
+        return err_no_memory();
+    for (size_t i = 0; i < change->count; i++)
+        if (starts_topic(change, i))
+            request.topics[request.topics_count++].topic_id = change->assignment[i].topic_id;
+    int rc = conn_call(bus->conn, API_METADATA, &request, CONN_WAIT_RESTART | CONN_RETRY,
+        reader_deadline_ns(), response);
+    free(request.topics);
+    if (rc == 0 && ((const struct metadata_response *)(*response)->message)->topics_count !=
+                       request.topics_count)
+        return err_set(
+            BUS_ERR_UNKNOWN_SERVER_ERROR, "the response from busd does not match the request");
+    return rc;
+}
+
+/* Lists the new partitions by name in `offsets`, and drops those that cannot be opened yet. */
+static void
+name_partitions(const struct bus_consumer *consumer, struct assignment_change *change,
+    const struct metadata_response *metadata, struct bus_assignment *offsets)
+{
+    size_t count = 0;
+    const struct metadata_response_topic *topic = NULL;
+    for (size_t i = 0; i < change->count; i++) {
+        struct partition_reader *reader;
+        if (starts_topic(change, i))
+            topic = topic ? topic + 1 : metadata->topics;
+        int32_t partition = change->assignment[i].partition;
+        if (topic->error_code != 0)
+            record_missing(change, err_prefix(conn_server_error(topic->error_code, NULL),
+                                       "a topic of group %s", consumer->settings.group_id));
+        else if (!topic->name ||
+                 consumer_find_reader(consumer, topic->name, partition, &reader) == 0)
+            change->missing = true; /* its deleted predecessor has yet to be revoked */
+        else
+            offsets[count++] = (struct bus_assignment){
+                .topic = topic->name, .partition = partition, .offset = BUS_OFFSET_END};
+    }
+    change->count = count;
+}
+
+/* Opens the newly assigned partitions, skipping those that fail. */
+static int
+open_added(struct membership *membership, struct assignment_change *change, int32_t epoch,
+    const struct metadata_response *metadata)
 {
     struct bus_consumer *consumer = membership->consumer;
-    const struct assign_list *assignment = &membership->assignment;
     struct bus_assignment *offsets = change->added.callback_args;
-    size_t count = 0;
-    for (size_t i = 0; i < assignment->count; i++)
-        if (!has_reader(consumer, &assignment->items[i]))
-            offsets[count++] = (struct bus_assignment){.topic = assignment->items[i].topic,
-                .partition = assignment->items[i].partition,
-                .offset = BUS_OFFSET_END};
-    int rc = commit_fetch(consumer, offsets, change->epochs, count, reader_deadline_ns());
-    if (rc < 0) {
-        record_failure(change, rc);
-        return;
-    }
-    for (size_t i = 0; i < count; i++) {
+    name_partitions(consumer, change, metadata, offsets);
+    int rc =
+        commit_fetch(consumer, epoch, offsets, change->epochs, change->count, reader_deadline_ns());
+    const struct metadata_response_topic *topic = metadata->topics;
+    for (size_t i = 0; rc == 0 && i < change->count; i++) {
         struct partition_reader *reader;
-        const char *topic = offsets[i].topic;
+        while (topic->name != offsets[i].topic)
+            topic++;
         if (offsets[i].offset == COMMIT_UNSTABLE) {
             change->missing = true;
             continue;
         }
-        rc = open_reader(consumer, &offsets[i], change->epochs[i], &reader);
-        if (rc == 0)
+        int opened =
+            open_reader(consumer, &offsets[i], &topic->topic_id, change->epochs[i], &reader);
+        if (opened == 0)
             reader_list_add(&change->added, reader);
-        else if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION &&
-                 membership_is_pattern_match(membership, topic))
-            change->missing = true; /* just deleted, which is no error */
         else
-            record_failure(change, rc);
+            record_missing(change, opened);
     }
-}
-
-static int
-change_init(struct assignment_change *change, const struct membership *membership)
-{
-    size_t have = membership->consumer->count, get = membership->assignment.count;
-    *change = (struct assignment_change){.epochs = calloc(get + 1, sizeof *change->epochs)};
-    int rc = change->epochs ? reader_list_init(&change->kept, have + get) : err_no_memory();
-    if (rc == 0)
-        rc = reader_list_init(&change->revoked, have);
-    return rc < 0 ? rc : reader_list_init(&change->added, get);
-}
-
-/* Marks the readers that are still assigned, unless their partition was opened again. */
-static void
-mark_kept(const struct membership *membership, const struct reader_list *added)
-{
-    const struct bus_consumer *consumer = membership->consumer;
-    const struct assign_list *assignment = &membership->assignment;
-    struct partition_reader *reader;
-    for (size_t i = 0; i < consumer->count; i++)
-        consumer->readers[i]->is_kept = false;
-    for (size_t i = 0; i < assignment->count; i++) {
-        const struct assign_partition *entry = &assignment->items[i];
-        if (consumer_find_reader(consumer, entry->topic, entry->partition, &reader) == 0)
-            reader->is_kept = true;
-    }
-    for (size_t i = 0; i < added->count; i++) {
-        const struct partition_reader *opened = added->items[i];
-        if (consumer_find_reader(consumer, opened->topic, opened->partition, &reader) == 0)
-            reader->is_kept = false;
-    }
+    return rc;
 }
 
 static void
-apply_change(struct membership *membership, struct assignment_change *change)
+add_partitions(struct membership *membership, struct assignment_change *change, int32_t epoch)
 {
+    static const struct reader_list none;
     struct bus_consumer *consumer = membership->consumer;
-    mark_kept(membership, &change->added);
-    for (size_t i = 0; i < consumer->count; i++) {
-        struct partition_reader *reader = consumer->readers[i];
-        reader_list_add(reader->is_kept ? &change->kept : &change->revoked, reader);
-    }
-    if (change->revoked.count == 0 && change->added.count == 0)
+    struct conn_response *metadata = NULL;
+    int rc = describe_topics(consumer->bus, change, &metadata);
+    if (rc == 0)
+        rc = open_added(membership, change, epoch, metadata->message);
+    if (rc < 0)
+        record_missing(change, rc);
+    conn_response_free(&metadata);
+    if (change->added.count == 0)
         return;
-    revoke_readers(membership, &change->revoked);
+    for (size_t i = 0; i < consumer->count; i++)
+        reader_list_add(&change->all, consumer->readers[i]);
     for (size_t i = 0; i < change->added.count; i++)
-        reader_list_add(&change->kept, change->added.items[i]);
-    install_readers(consumer, &change->kept, &change->revoked);
+        reader_list_add(&change->all, change->added.items[i]);
+    install_readers(consumer, &change->all, &none);
     run_callback(consumer, BUS_ASSIGNED, &change->added);
 }
 
-/*
- * Records the partitions that are actually open. Claiming others would make the leader wait for
- * this member to revoke them.
- */
-static int
-record_owned(struct membership *membership)
+static void
+apply_change(struct membership *membership, struct assignment_change *change, int32_t epoch)
 {
-    const struct assign_list *assignment = &membership->assignment;
-    struct assign_partition *items = membership->owned.items;
-    size_t count = 0;
-    if (!items) /* allocated once per assignment */
-        items = arena_array(&membership->assignment_arena, assignment->count, sizeof *items);
-    if (!items)
-        return -BUS_ERR_NO_MEMORY;
-    for (size_t i = 0; i < assignment->count; i++)
-        if (has_reader(membership->consumer, &assignment->items[i]))
-            items[count++] = assignment->items[i];
-    membership->owned = (struct assign_list){.items = items, .count = count};
-    return 0;
+    struct bus_consumer *consumer = membership->consumer;
+    membership->applied_epoch = epoch;
+    compare_readers(consumer, change);
+    if (change->revoked.count > 0) {
+        report_deletion(membership, change);
+        revoke_readers(membership, &change->revoked);
+        install_readers(consumer, &change->kept, &change->revoked);
+    }
+    pthread_mutex_lock(&membership->lock);
+    member_on_revoked(&membership->member);
+    membership_unlock_changed(membership);
+    if (change->count > 0)
+        add_partitions(membership, change, epoch);
+    if (change->missing && consumer->count == 0)
+        membership->applied_epoch = -1;
 }
 
-/* The membership thread does not touch the assignment while MEMBER_ACTION_ASSIGN is pending. */
-int
-membership_apply_assignment(struct membership *membership, bool *revoked, bool *missing)
+static int
+change_init(struct assignment_change *change, size_t have)
 {
-    struct assignment_change change;
-    *revoked = false;
-    *missing = true;
-    int rc = change_init(&change, membership);
-    if (rc == 0) {
-        open_added(membership, &change);
-        membership->applied_generation = membership->assignment_generation;
-        apply_change(membership, &change);
-        if (change.missing && membership->consumer->count == 0)
-            membership->applied_generation = -1;
-        rc = record_owned(membership);
-        *revoked = change.revoked.count > 0;
-        *missing = change.missing;
-        if (change.failure < 0)
-            rc = err_set((enum bus_err) - change.failure, "%s", change.text);
-    }
+    change->epochs = calloc(change->count + 1, sizeof *change->epochs);
+    int rc = change->epochs ? reader_list_init(&change->kept, have) : err_no_memory();
+    if (rc == 0)
+        rc = reader_list_init(&change->revoked, have);
+    if (rc == 0)
+        rc = reader_list_init(&change->all, have + change->count);
+    return rc < 0 ? rc : reader_list_init(&change->added, change->count);
+}
+
+int
+membership_apply_assignment(struct membership *membership, bool *missing)
+{
+    struct assignment_change change = {0};
+    pthread_mutex_lock(&membership->lock);
+    int32_t epoch = membership->member.epoch;
+    int rc = epoch > 0
+                 ? member_take_assignment(&membership->member, &change.assignment, &change.count)
+                 : 0;
+    pthread_mutex_unlock(&membership->lock);
+    if (rc == 0)
+        rc = change_init(&change, membership->consumer->count);
+    if (rc == 0 && epoch > 0)
+        apply_change(membership, &change, epoch);
+    *missing = rc < 0 || change.missing;
+    if (change.failure < 0)
+        rc = err_set((enum bus_err) - change.failure, "%s", change.text);
     reader_list_fini(&change.kept);
     reader_list_fini(&change.revoked);
     reader_list_fini(&change.added);
+    reader_list_fini(&change.all);
     free(change.epochs);
+    free(change.assignment);
     return rc;
 }

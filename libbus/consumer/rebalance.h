@@ -13,10 +13,10 @@
 int membership_revoke_all(struct membership *membership, enum bus_rebalance what);
 
 /**
- * Opens and closes readers to match the assignment. Sets `revoked` if any partition was revoked.
- * Partitions that cannot be opened are skipped and `missing` is set; the error is returned unless
- * it is transient. Thread: owner. Blocks: for busd, up to 500 ms per partition.
+ * Closes and opens readers to match the member's assignment. Partitions that cannot be opened are
+ * skipped and `missing` is set; the error is returned unless it is transient. The deletion of a
+ * topic is also returned, once. Thread: owner. Blocks: for busd, up to 500 ms per partition.
  */
-int membership_apply_assignment(struct membership *membership, bool *revoked, bool *missing);
+int membership_apply_assignment(struct membership *membership, bool *missing);
 
 #endif

@@ -59,12 +59,8 @@ bus_unsubscribe(struct bus_consumer *consumer)
 int32_t
 bus_group_member(struct bus_consumer *consumer, char *member_id, size_t size)
 {
-    char id[MEMBER_ID_BYTES_MAX] = "";
-    int32_t generation;
     bool is_member = consumer->membership && !fork_is_inherited(consumer->fork_depth);
-    if (is_member)
-        membership_identity(consumer->membership, id, &generation);
     if (size > 0)
-        snprintf(member_id, size, "%s", id);
-    return is_member ? consumer->membership->applied_generation : -1;
+        snprintf(member_id, size, "%s", is_member ? consumer->membership->id : "");
+    return is_member ? consumer->membership->applied_epoch : -1;
 }

@@ -3,219 +3,191 @@
  */
 #include "group/member.h"
 
+#include "base/check.h"
 #include "base/err.h"
 #include "base/math.h"
 
+#include <stdlib.h>
 #include <string.h>
 
-enum { MISSING_TOPIC_CHECK_MS = 1000 };
+enum {
+    EPOCH_LEAVE = -1,
+    EPOCH_LEAVE_STATIC = -2, /* the partitions stay with the instance until its session ends */
+    /* A heartbeat is parked for this fraction of the remaining session. The session then survives
+     * a fail-over that takes four fifths of session.timeout.ms. */
+    WAIT_DIVISOR = 10,
+    RESPONSE_TIMEOUT_MS = 10000, /* in addition to the time for which it may be parked */
+    RESPONSE_TIMEOUT_MS_MIN = 100,
+};
+
+/* ---- partitions ------------------------------------------------------------------------------ */
+
+int
+member_partition_compare(const void *a, const void *b)
+{
+    const struct member_partition *x = a, *y = b;
+    int order = memcmp(&x->topic_id, &y->topic_id, sizeof x->topic_id);
+    return order != 0 ? order : (x->partition > y->partition) - (x->partition < y->partition);
+}
+
+/* Removes the partitions that are neither assigned nor in use. */
+static void
+remove_released(struct member *member)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < member->partition_count; i++)
+        if (member->partitions[i].is_assigned || member->partitions[i].use != MEMBER_UNUSED)
+            member->partitions[count++] = member->partitions[i];
+    member->needs_full_heartbeat |= count < member->partition_count;
+    member->partition_count = count;
+}
+
+/* Appends the partitions of an assignment to `list`, if that is not NULL. Returns their number. */
+static size_t
+list_assigned(const struct consumer_group_heartbeat_response_assignment *assignment,
+    struct member_partition *list)
+{
+    size_t count = 0;
+    for (int32_t i = 0; i < assignment->topic_partitions_count; i++)
+        for (int32_t j = 0; j < assignment->topic_partitions[i].partitions_count; j++, count++)
+            if (list)
+                list[count] =
+                    (struct member_partition){.topic_id = assignment->topic_partitions[i].topic_id,
+                        .partition = assignment->topic_partitions[i].partitions[j],
+                        .is_assigned = true};
+    return count;
+}
+
+/* Returns 0, or NO_MEMORY without having changed anything. */
+static int
+set_assignment(
+    struct member *member, const struct consumer_group_heartbeat_response_assignment *assignment)
+{
+    size_t assigned = list_assigned(assignment, NULL), count = assigned, kept = 0;
+    struct member_partition *list = calloc(assigned + member->partition_count + 1, sizeof *list);
+    if (!list)
+        return err_no_memory();
+    list_assigned(assignment, list);
+    qsort(list, assigned, sizeof *list, member_partition_compare);
+    for (size_t i = 0; i < member->partition_count; i++) {
+        const struct member_partition *old = &member->partitions[i];
+        struct member_partition *found =
+            bsearch(old, list, assigned, sizeof *list, member_partition_compare);
+        if (found) {
+            found->use = old->use;
+            kept += old->is_assigned;
+        } else {
+            list[count] = *old;
+            list[count++].is_assigned = false;
+            member->has_new_assignment |= old->is_assigned;
+        }
+    }
+    member->has_new_assignment |= kept < assigned;
+    qsort(list, count, sizeof *list, member_partition_compare);
+    free(member->partitions);
+    member->partitions = list;
+    member->partition_count = count;
+    remove_released(member);
+    return 0;
+}
+
+/* The partitions have been, or will be, reassigned. */
+static void
+lose_partitions(struct member *member)
+{
+    member->epoch = 0;
+    member->has_new_assignment = false;
+    member->needs_full_heartbeat = true;
+    for (size_t i = 0; i < member->partition_count; i++)
+        member->partitions[i].is_assigned = false;
+    remove_released(member);
+}
+
+enum member_action
+member_pending_action(const struct member *member)
+{
+    if (member->epoch == 0 && member->partition_count > 0)
+        return MEMBER_ACTION_LOST;
+    return member->has_new_assignment ? MEMBER_ACTION_ASSIGN : MEMBER_ACTION_NONE;
+}
+
+int
+member_take_assignment(struct member *member, struct member_partition **partitions, size_t *count)
+{
+    MUST(member->epoch > 0);
+    *count = 0;
+    *partitions = calloc(member->partition_count + 1, sizeof **partitions);
+    if (!*partitions)
+        return err_no_memory();
+    for (size_t i = 0; i < member->partition_count; i++) {
+        struct member_partition *entry = &member->partitions[i];
+        entry->use = entry->is_assigned ? MEMBER_READING : MEMBER_REVOKING;
+        if (entry->is_assigned)
+            (*partitions)[(*count)++] = *entry;
+    }
+    member->has_new_assignment = false;
+    return 0;
+}
+
+void
+member_on_revoked(struct member *member)
+{
+    for (size_t i = 0; i < member->partition_count; i++)
+        if (member->partitions[i].use == MEMBER_REVOKING)
+            member->partitions[i].use = MEMBER_UNUSED;
+    remove_released(member);
+}
+
+void
+member_on_lost(struct member *member)
+{
+    if (member->epoch == 0)
+        member->partition_count = 0;
+}
+
+/* ---- the session ----------------------------------------------------------------------------- */
 
 void
 member_init(struct member *member, const struct member_config *config)
 {
-    *member = (struct member){.config = *config, .state = MEMBER_OUT, .generation = -1};
+    *member = (struct member){.config = *config, .state = MEMBER_IDLE};
 }
 
-static void
-forget_id(struct member *member)
+void
+member_fini(struct member *member)
 {
-    member->id[0] = '\0';
-    member->id_state = MEMBER_ID_PENDING;
+    subscribed_topics_fini(&member->subscribed);
+    free(member->partitions);
 }
 
-static void
-schedule_join(struct member *member, int64_t at_ms)
+int
+member_subscribe(struct member *member, int64_t now_ms, const char *const *topics, size_t count)
 {
-    member->state = MEMBER_JOIN;
-    member->needs_rebalance = false;
-    member->next_ms = at_ms;
-}
-
-/* The member's partitions have been, or will be, reassigned. */
-static void
-lose_partitions(struct member *member)
-{
-    member->generation = -1;
-    member->is_leader = false;
-    member->pending_action = member->owns_partitions ? MEMBER_ACTION_LOST : MEMBER_ACTION_NONE;
-}
-
-static void
-fail(struct member *member, int16_t error)
-{
-    lose_partitions(member);
-    member->state = MEMBER_FAILED;
-    member->failure = err_from_wire(error);
-}
-
-/* Returns true if the coordinator may have the request parked, which keeps the session alive. */
-static bool
-is_parked(const struct member *member)
-{
-    return member->in_flight == MEMBER_SEND_JOIN || member->in_flight == MEMBER_SEND_SYNC;
+    struct subscribed_topics subscribed;
+    int rc = subscribed_topics_init(&subscribed, topics, count);
+    if (rc < 0)
+        return rc;
+    subscribed_topics_fini(&member->subscribed);
+    member->subscribed = subscribed;
+    member->needs_full_heartbeat = true;
+    member->failure = 0;
+    member_on_poll(member, now_ms, now_ms);
+    return 0;
 }
 
 int64_t
 member_lease_ms(const struct member *member)
 {
-    if (!member->owns_partitions || member->generation < 0 || is_parked(member))
-        return INT64_MAX;
+    if (member->epoch == 0)
+        return member->partition_count > 0 ? 0 : INT64_MAX;
     return member->session_start_ms + member->config.session_ms;
 }
 
-/* Rejoins if the session may have expired, since the partitions may have been reassigned. */
 static void
 check_session(struct member *member, int64_t now_ms)
 {
-    if (now_ms < member_lease_ms(member))
-        return;
-    lose_partitions(member);
-    schedule_join(member, now_ms);
-}
-
-/* Starts a rebalance. An eager member first revokes its partitions. */
-static void
-rebalance(struct member *member, int64_t now_ms)
-{
-    if (member->pending_action == MEMBER_ACTION_ASSIGN ||
-        member->pending_action == MEMBER_ACTION_LOST) {
-        member->needs_rebalance = true; /* finish the pending action first */
-        return;
-    }
-    if (!member->config.is_cooperative && member->owns_partitions) {
-        member->state = MEMBER_REVOKE;
-        member->pending_action = MEMBER_ACTION_REVOKE;
-        return;
-    }
-    schedule_join(member, now_ms);
-}
-
-void
-member_subscribe(struct member *member, int64_t now_ms)
-{
-    member->polled_ms = now_ms;
-    if (member->state == MEMBER_STABLE) {
-        rebalance(member, now_ms);
-    } else if (member->state == MEMBER_OUT || member->state == MEMBER_FAILED) {
-        forget_id(member);
-        member->generation = -1;
-        schedule_join(member, now_ms);
-    } else {
-        member->needs_rebalance = true;
-    }
-}
-
-bool
-member_leave(struct member *member)
-{
-    bool send_leave = member->id[0] != '\0' && !member->config.is_static &&
-                      member->state != MEMBER_OUT && member->state != MEMBER_IDLE &&
-                      member->state != MEMBER_FAILED;
-    member->state = MEMBER_OUT;
-    member->in_flight = MEMBER_SEND_NOTHING;
-    member->pending_action = MEMBER_ACTION_NONE;
-    member->owns_partitions = false;
-    member->needs_rebalance = false;
-    member->is_leader = false;
-    member->generation = -1;
-    return send_leave;
-}
-
-/* Heartbeats run while the application works. In other states, requests renew the session. */
-static bool
-sends_heartbeats(const struct member *member)
-{
-    return member->state == MEMBER_STABLE || member->state == MEMBER_REVOKE;
-}
-
-static bool
-checks_topics(const struct member *member)
-{
-    return member->state == MEMBER_STABLE && member->is_leader &&
-           member->pending_action == MEMBER_ACTION_NONE;
-}
-
-static enum member_request
-due_request(struct member *member, int64_t now_ms)
-{
-    switch (member->state) {
-    case MEMBER_JOIN:
-        /* The application must drop lost partitions before it gets new ones. */
-        return member->pending_action == MEMBER_ACTION_NONE ? MEMBER_SEND_JOIN
-                                                            : MEMBER_SEND_NOTHING;
-    case MEMBER_METADATA:
-        return MEMBER_SEND_METADATA;
-    case MEMBER_SYNC:
-        return MEMBER_SEND_SYNC;
-    default:
-        if (sends_heartbeats(member) && now_ms >= member->next_heartbeat_ms)
-            return MEMBER_SEND_HEARTBEAT;
-        return checks_topics(member) && now_ms >= member->next_topic_check_ms
-                   ? MEMBER_SEND_TOPIC_CHECK
-                   : MEMBER_SEND_NOTHING;
-    }
-}
-
-/* Leaves the group because max.poll.interval.ms expired, so that the partitions are reassigned. */
-static enum member_request
-on_poll_timeout(struct member *member)
-{
-    bool send_leave = member->id[0] != '\0' && !member->config.is_static;
-    lose_partitions(member);
-    member->state = MEMBER_IDLE;
-    return send_leave ? MEMBER_SEND_LEAVE : MEMBER_SEND_NOTHING;
-}
-
-static bool
-must_poll(const struct member *member)
-{
-    return sends_heartbeats(member) ||
-           (member->state == MEMBER_JOIN && member->pending_action != MEMBER_ACTION_NONE);
-}
-
-static bool
-poll_timed_out(const struct member *member, int64_t now_ms)
-{
-    return must_poll(member) && member->polled_ms != INT64_MAX &&
-           now_ms - member->polled_ms >= member->config.poll_ms;
-}
-
-/* Returns when member_next() must run again if no event occurs. */
-static int64_t
-wake_ms(const struct member *member, int64_t now_ms)
-{
-    int64_t send_ms = INT64_MAX;
-    bool waits = member->state == MEMBER_JOIN && member->pending_action != MEMBER_ACTION_NONE;
-    if (sends_heartbeats(member))
-        send_ms = member->next_heartbeat_ms;
-    else if (!waits && (member->state == MEMBER_JOIN || member->state == MEMBER_METADATA ||
-                           member->state == MEMBER_SYNC))
-        send_ms = member->next_ms;
-    if (checks_topics(member))
-        send_ms = min_i64(send_ms, member->next_topic_check_ms);
-    if (send_ms < member->next_ms)
-        send_ms = member->next_ms;
-    int64_t idle_ms = INT64_MAX;
-    if (must_poll(member))
-        idle_ms = min_i64(member->polled_ms, now_ms) + member->config.poll_ms;
-    return min_i64(send_ms, min_i64(idle_ms, member_lease_ms(member)));
-}
-
-enum member_request
-member_next(struct member *member, int64_t now_ms, int64_t *until_ms)
-{
-    *until_ms = INT64_MAX;
-    if (member->in_flight != MEMBER_SEND_NOTHING)
-        return MEMBER_SEND_NOTHING;
-    check_session(member, now_ms);
-    if (poll_timed_out(member, now_ms))
-        member->in_flight = on_poll_timeout(member);
-    else if (now_ms >= member->next_ms)
-        member->in_flight = due_request(member, now_ms);
-    member->sent_ms = now_ms;
-    if (member->in_flight == MEMBER_SEND_NOTHING)
-        *until_ms = wake_ms(member, now_ms);
-    return member->in_flight;
+    if (member->epoch > 0 && now_ms >= member_lease_ms(member))
+        lose_partitions(member);
 }
 
 void
@@ -223,196 +195,8 @@ member_on_poll(struct member *member, int64_t now_ms, int64_t polled_ms)
 {
     member->polled_ms = polled_ms;
     check_session(member, now_ms);
-    if (member->state == MEMBER_IDLE && member->in_flight == MEMBER_SEND_NOTHING) {
-        if (!member->config.is_static)
-            forget_id(member);
-        schedule_join(member, now_ms);
-    }
-}
-
-/* Handles the errors common to all coordinator responses. Returns true if `error` was handled. */
-static bool
-handle_common_error(struct member *member, int64_t now_ms, int16_t error)
-{
-    /* In that case the instance id is still registered to our predecessor process. */
-    if (error == BUS_ERR_FENCED_INSTANCE_ID && member->id_state == MEMBER_ID_IN_DOUBT)
-        error = BUS_ERR_UNKNOWN_MEMBER_ID;
-    switch (error) {
-    case BUS_ERR_NONE:
-        return false;
-    case BUS_ERR_NOT_COORDINATOR:
-        /* As after a restart, the next coordinator knows only what this one has stored. */
-        if (member->id_state == MEMBER_ID_PENDING && member->id[0] != '\0')
-            member->id_state = MEMBER_ID_IN_DOUBT;
-        member->next_ms = member->next_heartbeat_ms = now_ms + member->config.retry_ms;
-        return true;
-    case BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS:
-    case BUS_ERR_COORDINATOR_NOT_AVAILABLE:
-        member->next_ms = now_ms + member->config.retry_ms;
-        return true;
-    case BUS_ERR_UNKNOWN_MEMBER_ID:
-        forget_id(member);
-        lose_partitions(member);
-        schedule_join(member, now_ms + member->config.retry_ms);
-        return true;
-    case BUS_ERR_ILLEGAL_GENERATION:
-        lose_partitions(member);
-        schedule_join(member, now_ms + member->config.retry_ms);
-        return true;
-    case BUS_ERR_REBALANCE_IN_PROGRESS:
-        return false;
-    default:
-        fail(member, error);
-        return true;
-    }
-}
-
-void
-member_on_join_response(struct member *member, int64_t now_ms, int16_t error, const char *id,
-    int32_t generation, bool is_leader)
-{
-    member->in_flight = MEMBER_SEND_NOTHING;
-    if (member->state != MEMBER_JOIN)
-        return;
-    if (error == BUS_ERR_NONE || error == BUS_ERR_MEMBER_ID_REQUIRED) {
-        size_t n = strlen(id);
-        if (n >= sizeof member->id) {
-            fail(member, BUS_ERR_INVALID_REQUEST);
-            return;
-        }
-        memcpy(member->id, id, n + 1);
-    }
-    if (error == BUS_ERR_MEMBER_ID_REQUIRED || error == BUS_ERR_REBALANCE_IN_PROGRESS) {
-        member->next_ms =
-            error == BUS_ERR_MEMBER_ID_REQUIRED ? now_ms : now_ms + member->config.retry_ms;
-        return;
-    }
-    if (handle_common_error(member, now_ms, error))
-        return;
-    if (member->id_state == MEMBER_ID_IN_DOUBT)
-        member->id_state = MEMBER_ID_PENDING;
-    member->generation = generation;
-    member->session_start_ms = now_ms;
-    member->is_leader = is_leader;
-    member->state = is_leader ? MEMBER_METADATA : MEMBER_SYNC;
-    member->next_ms = now_ms;
-}
-
-/* Returns the time of the leader's next topic check. */
-static int64_t
-topic_check_due_ms(const struct member *member, int64_t now_ms)
-{
-    bool soon = member->topic_missing && member->config.topic_check_ms > MISSING_TOPIC_CHECK_MS;
-    return now_ms + (soon ? MISSING_TOPIC_CHECK_MS : member->config.topic_check_ms);
-}
-
-void
-member_set_topic_missing(struct member *member, bool topic_missing)
-{
-    member->topic_missing = topic_missing;
-}
-
-void
-member_on_metadata(struct member *member, int64_t now_ms, bool ok)
-{
-    member->in_flight = MEMBER_SEND_NOTHING;
-    if (member->state != MEMBER_METADATA)
-        return;
-    member->next_ms = ok ? now_ms : now_ms + member->config.retry_ms;
-    if (ok)
-        member->state = MEMBER_SYNC;
-    else if (now_ms - member->session_start_ms >= member->config.session_ms)
-        schedule_join(member, member->next_ms);
-}
-
-void
-member_check_topics_now(struct member *member, int64_t now_ms)
-{
-    member->next_topic_check_ms = now_ms;
-}
-
-void
-member_on_topic_check(struct member *member, int64_t now_ms, bool changed)
-{
-    member->in_flight = MEMBER_SEND_NOTHING;
-    member->next_topic_check_ms = topic_check_due_ms(member, now_ms);
-    if (member->state == MEMBER_STABLE && member->is_leader && changed)
-        rebalance(member, now_ms);
-}
-
-void
-member_on_sync_response(struct member *member, int64_t now_ms, int16_t error)
-{
-    member->in_flight = MEMBER_SEND_NOTHING;
-    if (member->state != MEMBER_SYNC)
-        return;
-    if (error == BUS_ERR_REBALANCE_IN_PROGRESS) {
-        /* Time spent parked does not count against the session; it can be as long as a dead
-         * leader's entire session. An immediate rejection renews nothing. */
-        if (now_ms > member->sent_ms)
-            member->session_start_ms += now_ms - member->sent_ms;
-        schedule_join(member, now_ms);
-        return;
-    }
-    if (handle_common_error(member, now_ms, error))
-        return;
-    member->state = MEMBER_STABLE;
-    member->pending_action = MEMBER_ACTION_ASSIGN;
-    member->id_state = MEMBER_ID_STORED;
-    member->owns_partitions = true;
-    member->session_start_ms = now_ms;
-    member->next_heartbeat_ms = now_ms + member->config.heartbeat_ms;
-    member->next_topic_check_ms = topic_check_due_ms(member, now_ms);
-}
-
-void
-member_on_commit_response(struct member *member, int64_t now_ms, int32_t generation, int16_t error)
-{
-    if (!sends_heartbeats(member) || error == BUS_ERR_NONE || generation != member->generation)
-        return;
-    /* Ignore REBALANCE_IN_PROGRESS. A commit gets it only between join and sync, and we may see it
-     * much later, so reacting could trigger another rebalance. Heartbeats report new rebalances. */
-    if (error == BUS_ERR_UNKNOWN_MEMBER_ID || error == BUS_ERR_ILLEGAL_GENERATION ||
-        error == BUS_ERR_FENCED_INSTANCE_ID)
-        handle_common_error(member, now_ms, error);
-}
-
-void
-member_on_heartbeat_response(struct member *member, int64_t now_ms, int16_t error)
-{
-    member->in_flight = MEMBER_SEND_NOTHING;
-    member->next_heartbeat_ms = now_ms + member->config.heartbeat_ms;
-    if (!sends_heartbeats(member))
-        return;
-    if (error == BUS_ERR_NONE || error == BUS_ERR_REBALANCE_IN_PROGRESS)
-        member->session_start_ms = member->sent_ms;
-    if (error == BUS_ERR_REBALANCE_IN_PROGRESS) {
-        if (member->state == MEMBER_STABLE)
-            rebalance(member, now_ms);
-        return;
-    }
-    handle_common_error(member, now_ms, error);
-}
-
-void
-member_on_leave_response(struct member *member)
-{
-    member->in_flight = MEMBER_SEND_NOTHING;
-}
-
-void
-member_on_disconnect(struct member *member, int64_t now_ms, int64_t held_ms)
-{
-    if (member->in_flight == MEMBER_SEND_HEARTBEAT)
-        member->next_heartbeat_ms = now_ms;
-    if (is_parked(member) && held_ms > member->session_start_ms)
-        member->session_start_ms = held_ms;
-    if (member->id_state == MEMBER_ID_PENDING && member->id[0] != '\0')
-        member->id_state = MEMBER_ID_IN_DOUBT;
-    member->in_flight = MEMBER_SEND_NOTHING;
-    member->next_ms = now_ms + member->config.retry_ms;
-    /* If a JoinGroup took effect, repeating it with the same id is harmless. A SyncGroup for a past
-     * generation is rejected. */
+    if (member->state == MEMBER_IDLE && member->failure == 0)
+        member->state = MEMBER_ACTIVE;
 }
 
 void
@@ -422,40 +206,221 @@ member_on_coordinator_down(struct member *member, int64_t down_ms)
         member->session_start_ms = down_ms;
 }
 
-void
-member_on_revoked(struct member *member, int64_t now_ms)
+/* Leaves the group, so that the other members need not wait for the session to expire. */
+static void
+leave(struct member *member)
 {
-    if (member->pending_action != MEMBER_ACTION_REVOKE)
-        return;
-    member->pending_action = MEMBER_ACTION_NONE;
-    member->owns_partitions = false;
-    schedule_join(member, now_ms);
+    member->state = member->epoch > 0 ? MEMBER_LEAVING : MEMBER_IDLE;
+    lose_partitions(member);
 }
 
-void
-member_on_assigned(struct member *member, int64_t now_ms, bool revoked)
+/* ---- requests -------------------------------------------------------------------------------- */
+
+static int32_t
+leave_epoch(const struct member *member)
 {
-    if (member->pending_action != MEMBER_ACTION_ASSIGN)
-        return;
-    member->pending_action = MEMBER_ACTION_NONE;
-    if (revoked || member->needs_rebalance)
-        rebalance(member, now_ms);
+    return member->config.instance_id ? EPOCH_LEAVE_STATIC : EPOCH_LEAVE;
+}
+
+/* Returns when max.poll.interval.ms expires, if the application polls no more after `now_ms`. */
+static int64_t
+poll_deadline_ms(const struct member *member, int64_t now_ms)
+{
+    return member->epoch > 0 ? min_i64(member->polled_ms, now_ms) + member->config.poll_ms
+                             : INT64_MAX;
+}
+
+/* The application must drop lost partitions before the member joins again. */
+static bool
+sends_heartbeats(const struct member *member)
+{
+    return member->state == MEMBER_LEAVING ||
+           (member->state == MEMBER_ACTIVE && member_pending_action(member) != MEMBER_ACTION_LOST);
+}
+
+static void
+start_heartbeat(struct member *member, int64_t now_ms)
+{
+    bool leaves = member->state == MEMBER_LEAVING;
+    int64_t timeout_ms = RESPONSE_TIMEOUT_MS, wait_ms = 0;
+    if (member->epoch > 0) {
+        int64_t left_ms = member_lease_ms(member) - now_ms;
+        wait_ms = left_ms / WAIT_DIVISOR;
+        timeout_ms = min_i64(wait_ms + timeout_ms, max_i64(left_ms, RESPONSE_TIMEOUT_MS_MIN));
+    }
+    member->heartbeat = (struct member_heartbeat){.state = HEARTBEAT_SENT,
+        .epoch = leaves ? leave_epoch(member) : member->epoch,
+        .is_full = !leaves && (member->needs_full_heartbeat || member->epoch == 0),
+        .wait_ms = (int32_t)wait_ms,
+        .sent_ms = now_ms,
+        .timeout_at_ms = now_ms + timeout_ms};
+    member->needs_full_heartbeat = false;
+}
+
+enum member_step
+member_next(struct member *member, int64_t now_ms, int64_t *until_ms)
+{
+    struct member_heartbeat *heartbeat = &member->heartbeat;
+    check_session(member, now_ms);
+    if (now_ms >= poll_deadline_ms(member, now_ms))
+        leave(member);
+    *until_ms = member->epoch > 0
+                    ? min_i64(member_lease_ms(member), poll_deadline_ms(member, now_ms))
+                    : INT64_MAX;
+    if (heartbeat->state != HEARTBEAT_NONE) {
+        if (now_ms >= heartbeat->timeout_at_ms)
+            return MEMBER_DISCONNECT;
+        if (heartbeat->state == HEARTBEAT_SENT && heartbeat->wait_ms > 0 &&
+            member->needs_full_heartbeat) {
+            heartbeat->state = HEARTBEAT_ENDING;
+            return MEMBER_END_WAIT;
+        }
+        *until_ms = min_i64(*until_ms, heartbeat->timeout_at_ms);
+    } else if (sends_heartbeats(member)) {
+        if (now_ms >= member->next_ms) {
+            start_heartbeat(member, now_ms);
+            return MEMBER_SEND_HEARTBEAT;
+        }
+        *until_ms = min_i64(*until_ms, member->next_ms);
+    }
+    return MEMBER_WAIT;
+}
+
+/* Fills in a heartbeat that reports no change. */
+static void
+init_request(
+    const struct member *member, int32_t epoch, struct consumer_group_heartbeat_request *request)
+{
+    *request = (struct consumer_group_heartbeat_request){.group_id = member->config.group_id,
+        .member_id = member->config.member_id,
+        .member_epoch = epoch,
+        .instance_id = member->config.instance_id,
+        .rebalance_timeout_ms = -1,
+        .subscribed_topic_names_count = -1,
+        .topic_partitions_count = -1,
+        .session_timeout_ms = member->config.session_ms};
+}
+
+static int
+put_partitions(const struct member *member, struct arena *arena,
+    struct consumer_group_heartbeat_request *request)
+{
+    struct consumer_group_heartbeat_request_topic *topics =
+        arena_array(arena, member->partition_count, sizeof *topics);
+    int32_t *numbers = arena_array(arena, member->partition_count, sizeof *numbers);
+    if (!topics || !numbers)
+        return -BUS_ERR_NO_MEMORY;
+    int32_t count = 0;
+    for (size_t i = 0; i < member->partition_count; i++) {
+        const struct member_partition *entry = &member->partitions[i];
+        numbers[i] = entry->partition;
+        if (i == 0 || !uuid_equal(&entry->topic_id, &entry[-1].topic_id))
+            topics[count++] = (struct consumer_group_heartbeat_request_topic){
+                .topic_id = entry->topic_id, .partitions = &numbers[i]};
+        topics[count - 1].partitions_count++;
+    }
+    request->topic_partitions = topics;
+    request->topic_partitions_count = count;
+    return 0;
+}
+
+int
+member_build_heartbeat(const struct member *member, struct arena *arena,
+    struct consumer_group_heartbeat_request *request)
+{
+    init_request(member, member->heartbeat.epoch, request);
+    request->wait_ms = member->heartbeat.wait_ms;
+    request->leave_on_disconnect = !member->config.instance_id;
+    /* A member that was replaced while it was stopped must not replace its successor. */
+    request->replaces = member->config.instance_id && !member->has_joined;
+    int rc = member->heartbeat.epoch < 0 ? 0 : put_partitions(member, arena, request);
+    if (rc < 0 || !member->heartbeat.is_full)
+        return rc;
+    request->rebalance_timeout_ms = member->config.poll_ms;
+    request->server_assignor = member->config.assignor;
+    return subscribed_topics_put(&member->subscribed, arena, request);
 }
 
 bool
-member_retry_assign(struct member *member)
+member_build_leave(const struct member *member, struct consumer_group_heartbeat_request *request)
 {
-    if (member->state != MEMBER_STABLE || member->pending_action != MEMBER_ACTION_NONE)
-        return false;
-    member->pending_action = MEMBER_ACTION_ASSIGN;
-    return true;
+    init_request(member, leave_epoch(member), request);
+    return member->state != MEMBER_IDLE;
+}
+
+/* ---- responses ------------------------------------------------------------------------------- */
+
+void
+member_on_disconnect(struct member *member, int64_t now_ms)
+{
+    member->heartbeat.state = HEARTBEAT_NONE;
+    member->needs_full_heartbeat = true;
+    member->next_ms = now_ms + member->config.retry_ms;
+    if (member->heartbeat.epoch < 0)
+        member->state = MEMBER_IDLE; /* the session expires instead */
+}
+
+static void
+fail(struct member *member, int16_t error)
+{
+    leave(member);
+    member->failure = err_from_wire(error);
+    member->has_joined = false;
+}
+
+/* Returns true if `error` means that the coordinator has removed the member. */
+static bool
+is_removed(const struct member *member, int16_t error)
+{
+    /* To a member that joins, GROUP_ID_NOT_FOUND means that the group is of another type. */
+    return error == BUS_ERR_UNKNOWN_MEMBER_ID || error == BUS_ERR_FENCED_MEMBER_EPOCH ||
+           (error == BUS_ERR_GROUP_ID_NOT_FOUND && member->epoch > 0);
+}
+
+static bool
+is_retriable(int16_t error)
+{
+    return error == BUS_ERR_NOT_COORDINATOR || error == BUS_ERR_COORDINATOR_NOT_AVAILABLE ||
+           error == BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
 }
 
 void
-member_on_lost(struct member *member)
+member_on_response(
+    struct member *member, int64_t now_ms, const struct consumer_group_heartbeat_response *response)
 {
-    if (member->pending_action != MEMBER_ACTION_LOST)
+    struct member_heartbeat *heartbeat = &member->heartbeat;
+    int16_t error = response->error_code;
+    heartbeat->state = HEARTBEAT_NONE;
+    if (heartbeat->epoch < 0)
+        member->state = MEMBER_IDLE;
+    if (heartbeat->epoch != member->epoch)
+        return; /* it has left, or lost its partitions, since it sent the heartbeat */
+    if (error == BUS_ERR_NONE && response->member_epoch < max_i64(member->epoch, 1))
+        error = BUS_ERR_UNKNOWN_SERVER_ERROR;
+    if (error == BUS_ERR_UNRELEASED_INSTANCE_ID)
+        error = BUS_ERR_FENCED_INSTANCE_ID;
+    if (error == BUS_ERR_NONE &&
+        (!response->assignment || set_assignment(member, response->assignment) == 0)) {
+        member->has_new_assignment |= response->member_epoch != member->epoch;
+        member->epoch = response->member_epoch;
+        member->session_start_ms = max_i64(member->session_start_ms, heartbeat->sent_ms);
+        member->has_joined = true;
         return;
-    member->pending_action = MEMBER_ACTION_NONE;
-    member->owns_partitions = false;
+    }
+    if (is_removed(member, error))
+        lose_partitions(member);
+    else if (error != BUS_ERR_NONE && !is_retriable(error))
+        fail(member, error);
+    member_on_disconnect(member, now_ms);
+}
+
+void
+member_on_commit_response(struct member *member, int32_t epoch, int16_t error)
+{
+    if (epoch != member->epoch || epoch == 0)
+        return;
+    if (error == BUS_ERR_FENCED_INSTANCE_ID)
+        fail(member, error);
+    else if (is_removed(member, error))
+        lose_partitions(member);
 }

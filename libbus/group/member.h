@@ -1,151 +1,135 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A consumer group member, as a state machine with no connection, clock or thread.
+ * A member of a consumer group (KIP-848), as a state machine with no connection, clock or thread.
  *
- * Events carry the current time. The outputs are the request that member_next() returns, and
- * `pending_action`, which the application's thread must perform before it continues. At most one
- * request is in flight.
+ * Events carry the current time. The outputs are the step that member_next() returns, and the
+ * action that member_pending_action() returns, which the application's thread performs in a poll.
  *
- *     OUT -- subscribe --> JOIN -> (METADATA, leader only) -> SYNC -> STABLE
- *                           ^                                           |
- *                           +---- (eager: REVOKE first) <---- rebalance +
+ * A heartbeat is nearly always in flight, because the coordinator parks it until it has a new
+ * assignment. There is never more than one, so a heartbeat always reflects all earlier responses.
+ * To report a change, the member first makes the coordinator answer the parked heartbeat.
+ *
+ * Thread: one at a time. No function blocks.
  */
 #ifndef GROUP_MEMBER_H
 #define GROUP_MEMBER_H
 
-#include <stdbool.h>
-#include <stdint.h>
-
-enum { MEMBER_ID_BYTES_MAX = 512 }; /* client.id or instance id, a UUID, and the NUL */
+#include "group/subscribed_topics.h"
+#include "protocol/messages.h"
 
 enum member_state {
-    MEMBER_OUT,      /* not subscribed */
-    MEMBER_JOIN,     /* JoinGroup is due or in flight */
-    MEMBER_METADATA, /* the leader is fetching topic metadata */
-    MEMBER_SYNC,
-    MEMBER_STABLE,
-    MEMBER_REVOKE, /* waiting for the application to revoke its partitions */
-    MEMBER_IDLE,   /* left because the application did not poll */
-    MEMBER_FAILED, /* permanently; see `failure` */
+    MEMBER_IDLE,    /* not in the group; joins at the next poll, unless it has failed */
+    MEMBER_ACTIVE,  /* in the group, or joining it if the epoch is 0 */
+    MEMBER_LEAVING, /* after a failure, or because the application did not poll */
 };
 
-/** The request to send next. */
-enum member_request {
-    MEMBER_SEND_NOTHING,
-    MEMBER_SEND_JOIN,
-    MEMBER_SEND_METADATA,
-    MEMBER_SEND_SYNC,
-    MEMBER_SEND_HEARTBEAT,
-    MEMBER_SEND_TOPIC_CHECK, /* leader only: check whether the topics changed */
-    MEMBER_SEND_LEAVE,
+/** What the member's connection must do next. */
+enum member_step {
+    MEMBER_WAIT,
+    MEMBER_SEND_HEARTBEAT, /* see member_build_heartbeat() */
+    MEMBER_END_WAIT,       /* send any other request, which ends the parked heartbeat */
+    MEMBER_DISCONNECT,     /* the heartbeat has timed out: close, then member_on_disconnect() */
 };
 
 /** What the application's thread must do in its next poll. */
 enum member_action {
     MEMBER_ACTION_NONE,
-    MEMBER_ACTION_REVOKE, /* commit and revoke all, then call member_on_revoked() */
-    MEMBER_ACTION_ASSIGN, /* apply the assignment, then call member_on_assigned() */
+    MEMBER_ACTION_ASSIGN, /* see member_take_assignment() */
     MEMBER_ACTION_LOST,   /* drop all partitions, then call member_on_lost() */
 };
 
-/** Whether busd will know the member id after a restart. It is stored with the assignment. */
-enum member_id_state {
-    MEMBER_ID_STORED,
-    MEMBER_ID_PENDING,
-    MEMBER_ID_IN_DOUBT, /* it was pending when the connection broke or the coordinator moved */
+/** The application's use of a partition. */
+enum member_use { MEMBER_UNUSED, MEMBER_READING, MEMBER_REVOKING };
+
+struct member_partition {
+    struct uuid topic_id;
+    int32_t partition;
+    bool is_assigned; /* in the coordinator's last assignment */
+    enum member_use use;
 };
 
+/** The strings are borrowed for the life of the member. */
 struct member_config {
-    int64_t session_ms, heartbeat_ms, poll_ms, retry_ms;
-    int64_t topic_check_ms; /* interval between the leader's topic checks */
-    bool is_cooperative;    /* keeps its partitions during a rebalance */
-    bool is_static;         /* has an instance id, and never sends LeaveGroup */
+    const char *group_id;
+    const char *member_id;   /* unique; the client chooses it (KIP-1082) */
+    const char *instance_id; /* NULL: a dynamic member */
+    const char *assignor;    /* NULL: no preference */
+    int32_t session_ms, poll_ms;
+    int64_t retry_ms;
+};
+
+enum member_heartbeat_state { HEARTBEAT_NONE, HEARTBEAT_SENT, HEARTBEAT_ENDING };
+
+/** The heartbeat that is in flight, or the last one. */
+struct member_heartbeat {
+    enum member_heartbeat_state state;
+    int32_t epoch;
+    bool is_full; /* it has the subscription, and its response has the assignment */
+    int32_t wait_ms;
+    int64_t sent_ms, timeout_at_ms;
 };
 
 struct member {
     struct member_config config;
+    struct subscribed_topics subscribed;
     enum member_state state;
-    enum member_request in_flight;
-    enum member_action pending_action;
-    enum member_id_state id_state;
-    char id[MEMBER_ID_BYTES_MAX]; /* "": none yet */
-    int32_t generation;           /* -1: none */
-    int failure;                  /* MEMBER_FAILED: a negated enum bus_err */
-    bool owns_partitions;         /* the application owns, or may own, partitions */
-    bool needs_rebalance;         /* rebalance once the current step is done */
-    bool is_leader;               /* in this generation */
-    bool topic_missing;           /* leader only: a subscribed topic does not exist */
-    int64_t next_ms;              /* send nothing before this time */
-    int64_t next_heartbeat_ms;
-    int64_t next_topic_check_ms; /* leader only */
-    int64_t polled_ms;           /* end of the last poll; INT64_MAX: inside a poll */
-    int64_t sent_ms;             /* when the request in flight was sent */
-    int64_t session_start_ms;    /* the coordinator last renewed the session no earlier than this */
+    int32_t epoch; /* 0: not in the group */
+    int failure;   /* a negated enum bus_err that lasts until the next subscription, or 0 */
+    /* Owned: those that are assigned or in use, which the member reports as its own. Sorted by
+     * member_partition_compare(). */
+    struct member_partition *partitions;
+    size_t partition_count;
+    struct member_heartbeat heartbeat;
+    bool has_joined;           /* at least once, since a failure */
+    bool has_new_assignment;   /* or epoch, which the application has not taken */
+    bool needs_full_heartbeat; /* the coordinator may not know the subscription or the partitions */
+    int64_t next_ms;           /* send no heartbeat before this time */
+    int64_t polled_ms;         /* end of the last poll; INT64_MAX: inside a poll */
+    int64_t session_start_ms;  /* the coordinator last renewed the session no earlier than this */
 };
 
-/** Initializes a member in state MEMBER_OUT. */
+/** Orders two struct member_partition by topic id and number, for qsort() and bsearch(). */
+int member_partition_compare(const void *a, const void *b);
+
+/** Initializes an idle member. Call member_subscribe() next. */
 void member_init(struct member *member, const struct member_config *config);
 
-/** Handles a new or changed subscription. */
-void member_subscribe(struct member *member, int64_t now_ms);
+/** Frees the member's memory. */
+void member_fini(struct member *member);
 
 /**
- * Leaves the group. Returns true if LeaveGroup must be sent. The id is kept until the next
- * subscription.
+ * Sets the subscription to a copy of the names and patterns, clears a failure, and joins if the
+ * member is idle. Returns 0, or NO_MEMORY without having changed anything.
  */
-bool member_leave(struct member *member);
+int member_subscribe(
+    struct member *member, int64_t now_ms, const char *const *topics, size_t count);
 
 /**
- * Returns the request to send now, and marks it as in flight. With MEMBER_SEND_NOTHING, `until_ms`
- * is when to call again (INT64_MAX: only after an event).
+ * Returns the next step, and records it as taken. With MEMBER_WAIT, `until_ms` is when to call
+ * again (INT64_MAX: only after an event).
  */
-enum member_request member_next(struct member *member, int64_t now_ms, int64_t *until_ms);
+enum member_step member_next(struct member *member, int64_t now_ms, int64_t *until_ms);
 
 /**
- * Handles a poll by the application. `polled_ms` is when it ended, or INT64_MAX if it is in
- * progress. If the session has expired unnoticed, the partitions are lost here.
+ * Fills in the request for MEMBER_SEND_HEARTBEAT, before any other event. It points only to `arena`
+ * and to the configuration. Returns 0 or NO_MEMORY. The heartbeat ends with member_on_response()
+ * or member_on_disconnect().
  */
-void member_on_poll(struct member *member, int64_t now_ms, int64_t polled_ms);
+int member_build_heartbeat(const struct member *member, struct arena *arena,
+    struct consumer_group_heartbeat_request *request);
 
 /**
- * Returns when the partitions are lost unless the session is renewed, or INT64_MAX if there is
- * nothing to lose.
+ * Fills in the request with which the member leaves for good, once the application has released its
+ * partitions. Returns false if there is no need to send it.
  */
-int64_t member_lease_ms(const struct member *member);
+bool member_build_leave(
+    const struct member *member, struct consumer_group_heartbeat_request *request);
 
-/** Handles a JoinGroup response. `error` is Kafka's error code. */
-void member_on_join_response(struct member *member, int64_t now_ms, int16_t error, const char *id,
-    int32_t generation, bool is_leader);
+/** Handles the response to the heartbeat in flight. */
+void member_on_response(struct member *member, int64_t now_ms,
+    const struct consumer_group_heartbeat_response *response);
 
-/**
- * Handles the leader's Metadata result. If not `ok`, the member retries, or rejoins if its session
- * has expired meanwhile.
- */
-void member_on_metadata(struct member *member, int64_t now_ms, bool ok);
-
-/** Records whether the leader found a subscribed topic missing. If so, it checks more often. */
-void member_set_topic_missing(struct member *member, bool topic_missing);
-
-/** Handles a topic check. `changed` is true if the topics differ from the last assignment's. */
-void member_on_topic_check(struct member *member, int64_t now_ms, bool changed);
-
-/** Makes the member check the topics now, if it is the leader. */
-void member_check_topics_now(struct member *member, int64_t now_ms);
-
-/** Handles a SyncGroup response. */
-void member_on_sync_response(struct member *member, int64_t now_ms, int16_t error);
-
-/** Handles a Heartbeat response. */
-void member_on_heartbeat_response(struct member *member, int64_t now_ms, int16_t error);
-
-/** Handles a LeaveGroup response, or the lack of one. */
-void member_on_leave_response(struct member *member);
-
-/**
- * Handles a disconnect or timeout of the request in flight. `held_ms` is the last time at which the
- * coordinator may have had the request and this process was running, or -1 if the request was never
- * sent.
- */
-void member_on_disconnect(struct member *member, int64_t now_ms, int64_t held_ms);
+/** Handles a heartbeat that could not be sent, or whose response will not arrive. */
+void member_on_disconnect(struct member *member, int64_t now_ms);
 
 /**
  * Records that no coordinator was running at `down_ms`. The partitions cannot have been reassigned
@@ -155,23 +139,37 @@ void member_on_disconnect(struct member *member, int64_t now_ms, int64_t held_ms
 void member_on_coordinator_down(struct member *member, int64_t down_ms);
 
 /**
- * Handles the response to a commit made in `generation`, independently of the request in flight.
- * Only membership errors for the current generation have an effect, the same as in a heartbeat.
+ * Handles Kafka's error code for a commit made in `epoch`. An error that ends the membership has
+ * the same effect as in a heartbeat, unless the epoch has changed since.
  */
-void member_on_commit_response(
-    struct member *member, int64_t now_ms, int32_t generation, int16_t error);
-
-/** Completes MEMBER_ACTION_REVOKE: all partitions were revoked. */
-void member_on_revoked(struct member *member, int64_t now_ms);
-
-/** Completes MEMBER_ACTION_ASSIGN. If partitions were `revoked`, the member rejoins. */
-void member_on_assigned(struct member *member, int64_t now_ms, bool revoked);
+void member_on_commit_response(struct member *member, int32_t epoch, int16_t error);
 
 /**
- * Requests MEMBER_ACTION_ASSIGN again for the same assignment. Returns false if the member is not
- * stable or has an action pending.
+ * Handles a poll by the application. `polled_ms` is when it ended, or INT64_MAX if it is in
+ * progress. If the session has expired unnoticed, the partitions are lost here.
  */
-bool member_retry_assign(struct member *member);
+void member_on_poll(struct member *member, int64_t now_ms, int64_t polled_ms);
+
+/**
+ * Returns the time from which the application must not read: the end of the session, 0 if the
+ * partitions are lost, or INT64_MAX if the member is not in the group and has none.
+ */
+int64_t member_lease_ms(const struct member *member);
+
+/** Returns what the application's thread has to do. */
+enum member_action member_pending_action(const struct member *member);
+
+/**
+ * Hands the assignment to the application, which may read these partitions from now on. It must
+ * commit and release all others, and then call member_on_revoked(). Stores a sorted array, which
+ * the caller frees, in `partitions`. May be called again at any time while the epoch is not 0.
+ * Returns 0, or NO_MEMORY without having changed anything.
+ */
+int member_take_assignment(
+    struct member *member, struct member_partition **partitions, size_t *count);
+
+/** Records that the application has released the partitions outside the assignment that it took. */
+void member_on_revoked(struct member *member);
 
 /** Completes MEMBER_ACTION_LOST. */
 void member_on_lost(struct member *member);

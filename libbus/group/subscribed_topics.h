@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The topics that a member subscribes to, by name or by pattern. As in Kafka's classic protocol,
- * the member expands its patterns itself, and the group sees only names.
+ * The topics that a member subscribes to, by name or by pattern. The coordinator matches the
+ * patterns.
  *
  * Thread: one at a time. No function blocks.
  */
@@ -10,24 +10,14 @@
 #include "protocol/arena.h"
 #include "protocol/messages.h"
 
-#include <regex.h>
-
 /** Empty when zeroed. */
 struct subscribed_topics {
-    struct arena arena;   /* holds `entries` and `patterns` */
-    const char **entries; /* the names and patterns, as the application gave them */
+    struct arena arena;
+    const char **entries; /* the names and patterns, as the application gave them; in `arena` */
     size_t entry_count;
-    regex_t *patterns;
-    size_t pattern_count;
-    struct arena topics_arena;
-    const char **topics; /* the names and the topics that match; sorted, without duplicates */
-    size_t topic_count;
 };
 
-/**
- * Copies the entries and compiles those that start with ^. No topic matches yet. Returns 0,
- * INVALID_ARGUMENT or NO_MEMORY; after a failure, there is nothing to free.
- */
+/** Copies the entries. Returns 0 or NO_MEMORY; after a failure, there is nothing to free. */
 int subscribed_topics_init(
     struct subscribed_topics *subscribed, const char *const *entries, size_t count);
 
@@ -35,11 +25,11 @@ int subscribed_topics_init(
 void subscribed_topics_fini(struct subscribed_topics *subscribed);
 
 /**
- * Matches the patterns against a list of all topics. Returns 1 if `topics` has changed, 0 if not,
- * or NO_MEMORY, which changes nothing.
+ * Sets the names and the regular expression of a heartbeat, to copies in `arena`. Returns 0 or
+ * NO_MEMORY.
  */
-int subscribed_topics_expand(
-    struct subscribed_topics *subscribed, const struct metadata_response *all);
+int subscribed_topics_put(const struct subscribed_topics *subscribed, struct arena *arena,
+    struct consumer_group_heartbeat_request *request);
 
 /** Returns true if the application has listed the topic by name. */
 bool subscribed_topics_has_name(const struct subscribed_topics *subscribed, const char *topic);

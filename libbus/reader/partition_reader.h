@@ -80,7 +80,6 @@ struct partition_reader {
     uint64_t commit_seq;                  /* sequence number of that commit */
     bool is_parked;
     bool is_match;            /* it is assigned only while its topic exists; see assign.c */
-    bool is_kept;             /* during a rebalance: it stays in the assignment */
     int64_t checked_position; /* at the last consumer_check_readers() */
 };
 

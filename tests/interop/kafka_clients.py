@@ -52,19 +52,13 @@ class Broker(kafka_bus.Broker):
     def start(self, client, op, **work):
         """Starts a client on a job."""
         if client == "libbus":
-            return self.local_member(work["group"], work["topics"], work["assignor"])
+            return self.local_member(work["group"], work["topics"])
         return jobs.start(self.bus, client, op, **{"servers": self.address, **work})
 
-    def local_member(self, group, topics, assignor):
+    def local_member(self, group, topics):
         """Starts a libbus group member, which reads through shared memory."""
         busctl = harness.BUILD / "tools/busctl/busctl"
-        settings = [
-            "-X",
-            f"partition.assignment.strategy={assignor}",
-            "-X",
-            "heartbeat.interval.ms=100",
-        ]
-        settings += ["-X", "session.timeout.ms=6000"]
+        settings = ["-X", "session.timeout.ms=6000"]
         return self.bus.spawn(
             [busctl, "--socket", self.bus.socket, "consume", "-J", *settings, "-G", group, *topics],
             "libbus",
@@ -601,8 +595,7 @@ def check_offset_before_log_start(broker, client, trimmer):
 
 
 def check_sticky(broker, clients):
-    """The first member leads. With the sticky assignor, existing members of any client type only
-    lose partitions when another member joins."""
+    """Existing members of any client type only lose partitions when another member joins."""
     topic = group = "sticky-" + "-".join(clients)
     broker.bus.busctl("topic", "create", topic, "-p", 4)
     members = []
@@ -700,10 +693,8 @@ def main():
         )
         if "kafka-python" in installed:  # librdkafka and kafkajs have no sticky assignor
             kinds = ("kafka-python", "libbus")
-            for leader, other in (kinds, kinds[::-1]):
-                tap.run(
-                    f"sticky: {leader} leads", check_sticky, broker, [leader, other, other, other]
-                )
+            for first, other in (kinds, kinds[::-1]):
+                tap.run(f"sticky: {first} joins first", check_sticky, broker, [first] + [other] * 3)
     for client in installed:
         tap.run(f"{client}: automatic topic creation", check_auto_create, client)
         tap.run(f"{client}: TLS and SCRAM", check_security, client)

@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests a group with two kinds of members: kcat (librdkafka) over TCP, and libbus.
-
-With either as the leader, the partitions are distributed, every record is printed, and the
-remaining member gets all partitions."""
+"""Tests a group with two kinds of members: kcat (librdkafka) with the classic protocol over TCP, and
+libbus. Whichever joins first, the partitions are distributed, every record is printed, and
+the remaining member gets all partitions."""
 
 import re
 
@@ -18,14 +17,14 @@ class Group:
     def __init__(self, broker, name, strategy):
         self.broker, self.name, self.sent = broker, name, 0
         self.subscription = name
-        self.settings = []
-        for setting in (f"partition.assignment.strategy={strategy}", "heartbeat.interval.ms=100"):
-            self.settings += ["-X", setting]
-        self.settings += ["-X", "auto.offset.reset=earliest"]
+        self.strategy = strategy
+        self.settings = ["-X", "auto.offset.reset=earliest"]
         broker.bus.busctl("topic", "create", name, "-p", str(PARTITIONS))
 
     def kcat(self):
         command = ["kcat", "-u", "-b", self.broker.address, "-G", self.name, "-f", FORMAT]
+        command += ["-X", f"partition.assignment.strategy={self.strategy}"]
+        command += ["-X", "heartbeat.interval.ms=100"]
         return self.broker.spawn([*command, *self.settings, self.subscription])
 
     def busctl(self):
@@ -68,39 +67,39 @@ class Group:
         )
 
 
-def kcat_leads(broker, strategy):
+def kcat_first(broker, strategy):
     group = Group(broker, f"kcat-{strategy}", strategy)
-    leader = group.kcat()
-    group.produce_and_read(leader)
+    first = group.kcat()
+    group.produce_and_read(first)
     local = group.busctl()
     group.wait_assigned(local, PARTITIONS // 2)
-    group.produce_and_read(leader, local)
-    assert leader.stop() == 0, leader.tail()
+    group.produce_and_read(first, local)
+    assert first.stop() == 0, first.tail()
     group.wait_assigned(local, PARTITIONS)
-    group.produce_and_read(leader, local)
+    group.produce_and_read(first, local)
     assert local.stop() == 0, local.tail()
 
 
-def libbus_leads(broker, strategy):
+def libbus_first(broker, strategy):
     group = Group(broker, f"libbus-{strategy}", strategy)
-    leader = group.busctl()
-    group.wait_assigned(leader, PARTITIONS)
-    group.produce_and_read(leader)
+    first = group.busctl()
+    group.wait_assigned(first, PARTITIONS)
+    group.produce_and_read(first)
     other = group.kcat()
-    group.wait_assigned(leader, PARTITIONS // 2)
-    group.produce_and_read(leader, other)
-    assert leader.stop() == 0, leader.tail()
-    group.produce_and_read(leader, other)
+    group.wait_assigned(first, PARTITIONS // 2)
+    group.produce_and_read(first, other)
+    assert first.stop() == 0, first.tail()
+    group.produce_and_read(first, other)
     assert other.stop() == 0, other.tail()
 
 
-def patterns(broker, leader_kind):
+def patterns(broker, first_kind):
     """Both members subscribe by pattern, and a second topic comes and goes."""
-    group = Group(broker, f"pattern-{leader_kind}", "range")
+    group = Group(broker, f"pattern-{first_kind}", "range")
     group.subscription = f"^{group.name}.*"
-    first = getattr(group, leader_kind)()
+    first = getattr(group, first_kind)()
     group.produce_and_read(first)
-    local, other = (first, group.kcat()) if leader_kind == "busctl" else (group.busctl(), first)
+    local, other = (first, group.kcat()) if first_kind == "busctl" else (group.busctl(), first)
     group.wait_assigned(local, PARTITIONS // 2)
     broker.bus.busctl("topic", "create", f"{group.name}-new")
     broker.bus.busctl("produce", f"{group.name}-new", stdin="x\n")
@@ -114,8 +113,8 @@ def patterns(broker, leader_kind):
 kafka_bus.needs("kcat")
 with kafka_bus.Broker() as shared:
     for name in ("range", "roundrobin", "cooperative-sticky"):
-        tap.run(f"{name}: kcat leads", kcat_leads, shared, name)
-        tap.run(f"{name}: libbus leads", libbus_leads, shared, name)
+        tap.run(f"{name}: kcat joins first", kcat_first, shared, name)
+        tap.run(f"{name}: libbus joins first", libbus_first, shared, name)
     for kind in ("kcat", "busctl"):
-        tap.run(f"patterns: {kind} leads", patterns, shared, kind)
+        tap.run(f"patterns: {kind} joins first", patterns, shared, kind)
 tap.done()

@@ -22,7 +22,7 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-enum { ARENA_BYTES = 16 << 20, FRAME_MAX = 16 << 20 };
+enum { ARENA_BYTES = 16 << 20, FRAME_MAX = 16 << 20, HEARTBEAT_WAIT_MS = 2 };
 
 void
 fake_send(int fd, const void *bytes, size_t size)
@@ -118,7 +118,8 @@ static void
 handle_metadata(struct fake_busd *fake, const struct fake_request *request)
 {
     const struct metadata_request *body = request->message;
-    const char *name = body->topics_count == 1 ? body->topics[0].name : "t";
+    bool is_named = body->topics_count == 1 && body->topics[0].name;
+    const char *name = is_named ? body->topics[0].name : "t";
     bool known = strcmp(name, "t") == 0;
     struct metadata_response_topic_partition partitions[1 + FAKE_OTHERS_MAX] = {0};
     int count = 1 + fake->other_count;
@@ -226,6 +227,22 @@ handle_open_segment(struct fake_busd *fake, const struct fake_request *request)
     fake_respond(request, &response, &fd, response.error_code == 0 ? 1 : 0);
     if (fd >= 0)
         close(fd);
+}
+
+void
+fake_respond_heartbeat(struct fake_busd *fake, const struct fake_request *request, int code)
+{
+    const struct consumer_group_heartbeat_request *body = request->message;
+    int32_t partition = 0;
+    struct consumer_group_heartbeat_response_assignment_topic topic = {
+        .partitions = &partition, .partitions_count = 1};
+    memcpy(topic.topic_id.b, fake->topic_id, sizeof fake->topic_id);
+    struct consumer_group_heartbeat_response_assignment assignment = {&topic, 1};
+    struct consumer_group_heartbeat_response response = {
+        .error_code = (int16_t)code, .member_epoch = 1, .assignment = &assignment};
+    if (body->wait_ms > 0) /* the member sends the next one at once */
+        poll(&(struct pollfd){.fd = request->fd, .events = POLLIN}, 1, HEARTBEAT_WAIT_MS);
+    fake_respond(request, &response, NULL, 0);
 }
 
 void

@@ -97,6 +97,9 @@ void fake_respond(
 /** Sends a Produce response for partition 0 from a hook. `code` is an enum bus_err. */
 void fake_respond_produce(const struct fake_request *request, int code, int64_t offset);
 
+/** Answers a ConsumerGroupHeartbeat from a hook, with epoch 1 and partition 0, or with `code`. */
+void fake_respond_heartbeat(struct fake_busd *fake, const struct fake_request *request, int code);
+
 /** Sends raw bytes from a hook. */
 void fake_send(int fd, const void *bytes, size_t size);
 

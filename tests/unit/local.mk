@@ -76,7 +76,6 @@ tests_unit_unit_SOURCES += \
 	tests/unit/cleaner/test_throttler.c
 
 tests_unit_unit_SOURCES += \
-	tests/unit/client/test_assignor.c \
 	tests/unit/client/test_client_abi.c \
 	tests/unit/client/test_client_conn.c \
 	tests/unit/client/test_client_consumer.c \
@@ -109,8 +108,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/coordinator/test_offsets_age.c \
 	tests/unit/coordinator/test_offsets_model.c \
 	tests/unit/coordinator/test_offsets_restart.c \
-	tests/unit/coordinator/test_state_log.c \
-	tests/unit/coordinator/test_takeover.c
+	tests/unit/coordinator/test_state_log.c
 
 tests_unit_unit_SOURCES += \
 	tests/unit/fixture/api.c \

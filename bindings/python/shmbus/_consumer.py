@@ -237,10 +237,10 @@ class Consumer:
     ) -> None:
         """Joins the group `group.id`, which distributes the partitions of `topics` to its members.
 
-        A name that starts with ^ is a POSIX extended regular expression. A callback is called with
-        the consumer and a list of TopicPartitions. `on_lost` reports partitions that may already
-        have a new owner, and defaults to `on_revoke`. Callbacks may commit and ask for offsets, and
-        `on_assign` may also seek.
+        A name that starts with ^ is a PCRE2 regular expression. A callback is called with the
+        consumer and a list of the TopicPartitions that move, not with the whole assignment.
+        `on_lost` reports partitions that may already have a new owner, and defaults to `on_revoke`.
+        Callbacks may commit and ask for offsets, and `on_assign` may also seek.
         """
         if isinstance(topics, str):
             raise TypeError("topics must be a list of str, not a single str")

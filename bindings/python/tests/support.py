@@ -22,7 +22,7 @@ import harness
 import shmbus
 
 TIMEOUT = harness.TIMEOUT_S
-SETTINGS = {**harness.SMALL_SEGMENTS, "group.initial.rebalance.delay.ms": 0}
+SETTINGS = harness.SMALL_SEGMENTS
 
 _numbers = itertools.count()
 
@@ -83,7 +83,7 @@ class BusTest(unittest.TestCase):
 
     def member(self, settings=None, **callbacks):
         """Returns a member of the group that has the topic's name."""
-        defaults = {"group.id": self.topic, "heartbeat.interval.ms": 50}
+        defaults = {"group.id": self.topic}
         consumer = self.consumer({**defaults, **(settings or {})})
         consumer.subscribe([self.topic], **callbacks)
         return consumer

@@ -8,8 +8,7 @@ import subprocess
 import harness
 import tap
 
-SETTINGS = {"group.min.session.timeout.ms": 200, "group.initial.rebalance.delay.ms": 0}
-QUICK = ("-X", "heartbeat.interval.ms=50", "-X", "metadata.max.age.ms=100")
+SETTINGS = {"group.min.session.timeout.ms": 200}
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
 
 
@@ -26,12 +25,12 @@ def send(bus, topic, texts, partition=0):
 
 def consumed(bus, *arguments):
     """Consumes and returns the records that group g has not committed yet."""
-    return bus.busctl("consume", "-G", "g", "-e", *QUICK, *arguments).stdout.split()
+    return bus.busctl("consume", "-G", "g", "-e", *arguments).stdout.split()
 
 
 def member(bus, *arguments, group="g"):
     """Starts a member that runs until it is stopped."""
-    command = [BUSCTL, "--socket", bus.socket, "consume", "-G", group, *QUICK, *arguments]
+    command = [BUSCTL, "--socket", bus.socket, "consume", "-G", group, *arguments]
     return bus.spawn(command, "consume", env=bus.environment())
 
 
@@ -53,7 +52,7 @@ def resumes_from_commit():
         assert consumed(bus, "-c", "2", "t") == ["d", "e"]
         rows = [json.loads(row) for row in consumed(bus, "-J", "t")]
         assert [(row["topic"], row["offset"], row["value"]) for row in rows] == [("t", 5, "f")]
-        assert bus.busctl("consume", "-G", "h", "-o", "end", "-e", *QUICK, "t").stdout == ""
+        assert bus.busctl("consume", "-G", "h", "-o", "end", "-e", "t").stdout == ""
 
 
 def exits_without_assignment():
@@ -66,26 +65,21 @@ def exits_without_assignment():
         assert consumed(bus, "t") == []
         assert one.stop() == 0, one.tail()
         latest = ["-X", "auto.offset.reset=latest"]
-        assert bus.busctl("consume", "-G", "k", "-e", *QUICK, *latest, "t").stdout == ""
-        assert (
-            bus.busctl("consume", "-G", "l", "-e", *QUICK, *latest, "-o", "beginning", "t").stdout
-            == "a\n"
-        )
+        assert bus.busctl("consume", "-G", "k", "-e", *latest, "t").stdout == ""
+        assert bus.busctl("consume", "-G", "l", "-e", *latest, "-o", "beginning", "t").stdout == "a\n"
 
 
 def reports_rebalances():
     with harness.Bus() as bus:
         start_bus(bus, "t", partitions=2)
         one = member(bus, "t")
-        one.wait_for_line(r"^busctl: consume: group g, generation 1: assigned t-0@0 t-1@0$")
+        one.wait_for_line(r"^busctl: consume: group g, epoch \d+: assigned t-0@0 t-1@0$")
         two = member(bus, "t")
         two.wait_for_line(r"assigned t-[01]@0$")
-        one.wait_for_line(r"revoked t-0@0 t-1@0$")
+        one.wait_for_line(r"revoked t-[01]@0$")
         assert two.stop() == 0, two.tail()
         two.wait_for_line(r"revoked t-[01]@0$")
-        one.until(
-            lambda p: p.err().count("assigned t-0@0 t-1@0") == 2, "both partitions to be reassigned"
-        )
+        one.wait_for_line(r"assigned t-[01]@0$")
         assert one.stop() == 0 and one.out() == "", one.tail()
 
 
@@ -94,13 +88,10 @@ def crash():
     printed."""
     with harness.Bus() as bus:
         start_bus(bus, "t", partitions=2)
-        quick = ("-X", "session.timeout.ms=1000", "-X", "partition.assignment.strategy=range")
-        members = [member(bus, *quick, "t") for _ in range(2)]
-        for one in members:
-            one.until(
-                lambda p: p.err().rsplit("assigned", 1)[-1].count("t-") == 1,
-                "one partition per member",
-            )
+        members = []
+        for _ in range(2):
+            members.append(member(bus, "t"))
+            members[-1].wait_for_line("assigned")
         for partition in (0, 1):
             send(bus, "t", [f"{partition}-{n}" for n in range(100)], partition)
         harness.until(
@@ -122,7 +113,7 @@ def count_commits(bus, group):
     """Counts the group's offset commits: records whose key has version 1 and the group's name."""
     start = f"\0\1\0{chr(len(group))}{group}"
     return sum(
-        (row["key"] or "").startswith(start)
+        isinstance(row["key"], str) and row["key"].startswith(start)
         for row in bus.json("consume", "-e", "__consumer_offsets")
     )
 
@@ -146,9 +137,7 @@ def idle():
         # After a crash, no record past the start position is skipped.
         members[0].kill()
         send(bus, "quiet", ["a"])
-        assert (
-            bus.busctl("consume", "-G", "quiet", "-o", "end", "-e", *QUICK, "quiet").stdout == "a\n"
-        )
+        assert bus.busctl("consume", "-G", "quiet", "-o", "end", "-e", "quiet").stdout == "a\n"
         assert members[1].stop() == 0, members[1].tail()
 
 
@@ -176,7 +165,6 @@ def output_fails():
                 "consume",
                 "-G",
                 "g",
-                *QUICK,
                 *arguments,
                 "t",
             ]
@@ -195,8 +183,7 @@ def output_fails():
 def topics_created_and_deleted():
     with harness.Bus() as bus:
         start_bus(bus, "t")
-        # a poll must discover the deletion
-        one = member(bus, "-X", "metadata.max.age.ms=3600000", "t", "later")
+        one = member(bus, "t", "later")
         one.wait_for_line(r"topic later does not exist.*waiting for it")
         one.wait_for_line(r"assigned t-0@0$")
         started_later = bus.busctl("topic", "create", "later")
@@ -222,15 +209,13 @@ def invalid_arguments():
         expect_failure(bus, 2, "-G", "g", words=["missing topic names"])
         expect_failure(bus, 1, "t", "u", words=["topic u does not exist"])
         expect_failure(bus, 1, "-G", "g", "-e", "t", "nowhere", words=["nowhere"])
-        one = member(bus, "-X", "partition.assignment.strategy=sticky", "t")
-        one.wait_for_line(r"assigned t-0@0$")
-        expect_failure(bus, 1, "-G", "g", "t", words=["group g", "partition.assignment.strategy"])
+        sticky = ("-X", "group.remote.assignor=sticky")
+        expect_failure(bus, 1, "-G", "g", *sticky, "t", words=["group g", "uniform or range"])
         expect_failure(
             bus,
             1,
             "-G",
             "h",
-            *QUICK,
             "-X",
             "session.timeout.ms=100",
             "t",

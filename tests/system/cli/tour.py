@@ -14,7 +14,7 @@ import tap
 
 PROMPT = b"tour> "
 BENCH_TIMEOUT_S = 300.0
-NOTES = "busctl: (consume: group billing, generation|group reset: dry run)"
+NOTES = "busctl: (consume: group billing, epoch|group reset: dry run)"
 
 
 class Shell:

@@ -55,9 +55,8 @@ def group_of_servers(first, second):
         assert done.returncode == 0 or "no responders" in done.stderr, done
         return set(done.stdout.split())
 
-    heartbeat = ("-X", "heartbeat.interval.ms=100")
-    doomed = serve(first, *heartbeat, "who", "--", "echo", "first")
-    survivor = serve(second, *heartbeat, "who", "--", "echo", "second")
+    doomed = serve(first, "who", "--", "echo", "first")
+    survivor = serve(second, "who", "--", "echo", "second")
     harness.until(lambda: servers() == {"first", "second"}, "replies from both servers")
     doomed.kill()
     assert second.busctl(*PATIENT, "-f", "%s", "who", stdin="?\n" * 8).stdout == "second\n" * 8

@@ -245,7 +245,8 @@ def group_on_all_brokers(brokers):
     create(brokers, "shared", 2, partitions=3)
     members = {broker: group_member.subscribed(broker, topics="shared") for broker in brokers}
     poll_until(lambda: all(len(m.owned) == 1 for m in members.values()), *members.values())
-    generation = members[brokers.node(1)].generation()
+    poll_until(lambda: len({m.epoch() for m in members.values()}) == 1, *members.values())
+    epoch = members[brokers.node(1)].epoch()
     for offset, victim in enumerate(brokers):
         for partition in range(3):
             send(victim, "shared", 1, partition)
@@ -263,7 +264,7 @@ def group_on_all_brokers(brokers):
         brokers.wait_healthy()
     for member in members.values():
         member.do("commit")
-        assert member.generation() == generation, member.events
+        assert member.epoch() == epoch, member.events
     leaver, *others = members.values()
     leaver.end()
     poll_until(lambda: sum(len(member.owned) for member in others) == 3, *others)

@@ -44,6 +44,8 @@ def mixed(brokers, load):
         ("config", "set", "cluster.auto.rebalance=false"),
     ):
         fails(a, "needs metadata.version 2", *arguments)
+    for broker in (a, b):
+        fails(broker, "busctl cluster upgrade", "consume", "-G", "early", TOPIC)
 
 
 def rolling(brokers, load):
@@ -62,6 +64,9 @@ def rolling(brokers, load):
         assert broker.json("cluster", "upgrade") == [{"metadata_version": NEWEST}]
     a.busctl("config", "set", "cluster.auto.rebalance=false")
     assert versions(a) == (NEWEST, [NEWEST] * 3)
+    for broker in brokers:
+        load.start_member(broker)
+    load.wait_recovered()
 
 
 def history(brokers):
@@ -185,7 +190,7 @@ def single():
 with cluster.Cluster(3, settings={**cluster_load.SETTINGS, LIMIT: 1}) as three:
     clients = cluster_load.Load(three)
     for host in three:
-        clients.start_clients(host)
+        clients.start_clients(host, member=False)
     clients.wait_recovered()
     tap.run("mixed versions use only what the oldest knows", mixed, three, clients)
     tap.run("the version rises once all brokers support it", rolling, three, clients)

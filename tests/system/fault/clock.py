@@ -103,7 +103,6 @@ def nothing_rebalances():
                 0,
                 "group.id=g",
                 "session.timeout.ms=10000",
-                "heartbeat.interval.ms=100",
                 "auto.commit.interval.ms=100",
                 "auto.offset.reset=earliest",
                 env=env,

@@ -2,8 +2,8 @@
 """Tests libbus consumer groups on four partitions, growing from one to six members and back.
 
 Members join, leave, and are killed or stopped, and busd is killed. Every record is processed, no
-record is processed by two members of one generation, and a cooperative rebalance revokes only
-the partitions that move."""
+partition is read by two members in one epoch, and a rebalance revokes only the partitions that
+move."""
 
 import collections
 import signal
@@ -14,11 +14,10 @@ import tap
 
 PARTITIONS = 4
 SESSION_MS = 2000
-SETTINGS = {"group.min.session.timeout.ms": 500, "group.initial.rebalance.delay.ms": 0}
+SETTINGS = {"group.min.session.timeout.ms": 500}
 MEMBER = (
     "auto.offset.reset=earliest",
     f"session.timeout.ms={SESSION_MS}",
-    "heartbeat.interval.ms=200",
     "auto.commit.interval.ms=200",
 )
 
@@ -26,8 +25,8 @@ MEMBER = (
 class Group:
     """A consumer group on a topic with a running producer."""
 
-    def __init__(self, bus, producer, strategy, name="g"):
-        self.bus, self.producer, self.strategy, self.name = bus, producer, strategy, name
+    def __init__(self, bus, producer, assignor, name="g"):
+        self.bus, self.producer, self.assignor, self.name = bus, producer, assignor, name
         self.live, self.all = [], []
 
     def join(self, *settings):
@@ -38,7 +37,7 @@ class Group:
             0,
             *MEMBER,
             f"group.id={self.name}",
-            f"partition.assignment.strategy={self.strategy}",
+            f"group.remote.assignor={self.assignor}",
             *settings,
         )
         self.live.append(member)
@@ -89,7 +88,7 @@ class Group:
         for member in self.all:
             assert not lines(member, "torn") and not lines(member, "error"), member.tail()
             expect_consecutive_reads(member)
-        expect_one_reader_per_generation(self.all)
+        expect_one_reader_per_epoch(self.all)
         violations = checker.check(history(self), complete=["the group"])
         assert not violations, violations[:9]
 
@@ -158,18 +157,18 @@ def history(group):
     return result
 
 
-def expect_one_reader_per_generation(members):
-    """Asserts that a partition has at most one reader in each generation."""
+def expect_one_reader_per_epoch(members):
+    """Asserts that a partition has at most one reader in each epoch."""
     readers = collections.defaultdict(set)
     for member in members:
-        generation = None
+        epoch = None
         for line in member.lines():
             word, *rest = line.split()
-            if word == "generation":
-                generation = int(rest[0])
+            if word == "epoch":
+                epoch = int(rest[0])
             elif word == "read":
-                readers[generation, int(rest[0])].add(member.name)
-    assert None not in [generation for generation, _ in readers] and readers
+                readers[epoch, int(rest[0])].add(member.name)
+    assert None not in [epoch for epoch, _ in readers] and readers
     doubled = {key: names for key, names in readers.items() if len(names) > 1}
     assert not doubled, doubled
 
@@ -226,19 +225,19 @@ def grow_and_shrink(group):
         group.wait_balanced()
 
 
-def one_to_six_and_back(strategy):
+def one_to_six_and_back(assignor):
     with harness.Bus() as bus:
         producer = start(bus)
-        group = Group(bus, producer, strategy)
+        group = Group(bus, producer, assignor)
         grow_and_shrink(group)
         finish(bus, producer, group)
         expect_no_duplicates(group)
 
 
-def cooperative_revokes_only_moved():
+def revokes_only_moved():
     with harness.Bus() as bus:
         producer = start(bus)
-        group = Group(bus, producer, "cooperative-sticky")
+        group = Group(bus, producer, "uniform")
         group.moved = group.kept = 0
         for _ in range(5):
             with ExpectMinimalRevocation(group):
@@ -260,7 +259,7 @@ def two_groups():
         producer = start(bus)
         groups = [
             Group(bus, producer, "range", "g"),
-            Group(bus, producer, "cooperative-sticky", "h"),
+            Group(bus, producer, "uniform", "h"),
         ]
         for _ in range(3):
             for group in groups:
@@ -274,12 +273,12 @@ def two_groups():
         finish(bus, producer, *groups)
 
 
-def killed_and_stopped(strategy):
+def killed_and_stopped(assignor):
     """Shrinks from six members to one, two at a time. A stopped member resumes after its
     partitions were reassigned."""
     with harness.Bus() as bus:
         producer = start(bus)
-        group = Group(bus, producer, strategy)
+        group = Group(bus, producer, assignor)
         for _ in range(6):
             group.join()
         harness.until(group.is_stable, "all members to join")
@@ -319,12 +318,10 @@ def busd_restarts():
         finish(bus, producer, group)
 
 
-for name in ("range", "roundrobin", "sticky", "cooperative-sticky"):
+for name in ("uniform", "range"):
     tap.run(f"{name}: 1 to 6 and back to 1, every record once", one_to_six_and_back, name)
     tap.run(f"{name}: from 6 to 1 by kills and stops", killed_and_stopped, name)
-tap.run(
-    "a cooperative rebalance revokes only the partitions that move", cooperative_revokes_only_moved
-)
+tap.run("a rebalance revokes only the partitions that move", revokes_only_moved)
 tap.run("two groups are independent", two_groups)
 tap.run("members keep their partitions when busd is killed", busd_restarts)
 tap.done()

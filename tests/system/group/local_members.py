@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests that members on the Unix socket neither wait for the initial delay nor outlive their
-process. The delay and the sessions are far longer than the test."""
+"""Tests that members on the Unix socket wait for no timer and for no busy member, and do not outlive
+their process. The initial delay and the sessions are far longer than the test."""
 
 import os
 import pathlib
 
 import harness
 import tap
-from group_member import create_topic, poll_until, start_bus, subscribed
+from group_member import create_topic, poll_until, send, start_bus, subscribed
 
 SESSION = "session.timeout.ms=1800000"
 
@@ -33,7 +33,7 @@ def killed(bus):
 
 
 def killed_in_join(bus):
-    """The join waits for the first member, which does not poll."""
+    """The second member waits for a partition of the first, which does not poll."""
     one = subscribed(bus, SESSION, "group.id=joining")
     poll_until(lambda: one.owned, one)
     two = subscribed(bus, SESSION, "group.id=joining")
@@ -45,28 +45,29 @@ def killed_in_join(bus):
 
 def static_member_stays(bus):
     one, two = start_pair(bus, "static", "group.instance.id=two")
-    generation = one.generation()
+    events, partitions = list(one.events), two.partitions()
     two.process.kill()
     again = subscribed(bus, SESSION, "group.id=static", "group.instance.id=two")
     poll_until(lambda: again.owned, one, again)
-    assert one.generation() == again.generation() == generation
+    assert (one.events, again.partitions()) == (events, partitions)
     one.end()
     again.end()
 
 
 def restart_is_no_death(bus):
     one, two = start_pair(bus, "restart")
-    generation = one.generation()
+    poll_until(lambda: one.epoch() == two.epoch(), one, two)
+    epoch = one.epoch()
     for stop in (bus.stop, bus.kill):
         stop()
         bus.start()
         assert len(describe(bus, "restart")["members"]) == 2
         one.do("commit")
         two.do("commit")
-        assert one.generation() == two.generation() == generation
+        assert one.epoch() == two.epoch() == epoch
     # After a rebalance, both members have certainly reached the new busd.
-    two.do("subscribe t t")
-    poll_until(lambda: one.generation() == two.generation() > generation, one, two)
+    two.do("subscribe t absent")
+    poll_until(lambda: one.epoch() == two.epoch() > epoch, one, two)
     two.process.kill()
     poll_until(lambda: one.partitions() == [0, 1], one)
     one.end()
@@ -83,9 +84,8 @@ def sockets_of(member):
 
 
 def timeout_is_no_death(bus):
-    """The leader's check of its topics times out, so it closes its connection."""
-    settings = ("group.id=timeout", "request.timeout.ms=1000", "heartbeat.interval.ms=600000")
-    one = subscribed(bus, SESSION, *settings)
+    """A heartbeat times out after 13 s, so the member closes its connection."""
+    one = subscribed(bus, "group.id=timeout", "session.timeout.ms=30000")
     poll_until(lambda: one.owned, one)
     before = sockets_of(one)
     with bus.paused():
@@ -93,6 +93,26 @@ def timeout_is_no_death(bus):
     for _ in range(2):
         assert len(describe(bus, "timeout")["members"]) == 1
     one.end()
+
+
+def busy_member_stops_no_other(bus):
+    """One member does not poll while two more join, and keeps the partition that it must revoke."""
+    create_topic(bus, "jobs", partitions=4)
+    settings = (SESSION, "group.id=workers")
+    busy, other = (subscribed(bus, *settings, topics="jobs") for _ in range(2))
+    poll_until(lambda: len(busy.owned) == len(other.owned) == 2, busy, other)
+    before, seen = other.partitions("jobs"), len(other.events)
+    new = [subscribed(bus, *settings, topics="jobs") for _ in range(2)]
+    poll_until(lambda: new[0].owned or new[1].owned, other, *new)
+    for partition in before:
+        send(bus, "jobs", 1, partition)
+    poll_until(lambda: sum(len(one.read) for one in (other, *new)) == 2, other, *new)
+    other.do("commit")
+    assert len(other.read) == len(other.events[seen:]) == 1, other.events
+    assert len(new[0].owned) + len(new[1].owned) == 1
+    poll_until(lambda: new[0].owned and new[1].owned, busy, *new)
+    for one in (busy, other, *new):
+        one.end()
 
 
 with harness.Bus() as shared:
@@ -103,4 +123,5 @@ with harness.Bus() as shared:
     tap.run("a killed static member keeps its partitions", static_member_stays, shared)
     tap.run("a restart of busd removes no member", restart_is_no_death, shared)
     tap.run("a member that closes its connection after a timeout stays", timeout_is_no_death, shared)
+    tap.run("a busy member stops no other in a rebalance", busy_member_stops_no_other, shared)
 tap.done()

@@ -7,7 +7,6 @@ import os
 import pathlib
 import signal
 import socket
-import struct
 
 import wire_member
 import harness
@@ -44,10 +43,9 @@ def max_poll_interval():
         poll_until_event(lazy, "lost")
         poll_until(lambda: lazy.partitions() and busy.partitions(), lazy, busy)
         # Time spent blocked in a poll does not count against max.poll.interval.ms.
-        generation = lazy.generation()
+        events = list(lazy.events)
         lazy.do("poll 2500")
-        assert lazy.generation() == generation
-        assert busy.generation() == generation
+        assert lazy.events == events
 
 
 def callback_hangs(word):
@@ -106,7 +104,7 @@ def stopped_member(command):
         one.process.signal(signal.SIGCONT)
         lines = one.receive()
         if command.startswith("commit"):
-            assert lines[-1].startswith(("= UNKNOWN_MEMBER_ID", "= ILLEGAL_GENERATION")), lines
+            assert lines[-1].startswith("= UNKNOWN_MEMBER_ID"), lines
         assert len(one.read) == 5, lines
         poll_until_event(one, "lost")
         assert successor.offset("committed t 0") == 4
@@ -160,37 +158,6 @@ def stopped_in_poll():
         successor.end()  # the poll returns once the member owns the partition again
         lines = one.receive()
         assert lines[:3] == ["lost t 0 5", "assigned t 0 2", "read t 0 2"], lines
-
-
-def stopped_in_join(strategy="cooperative-sticky"):
-    """A member keeps its partitions while its JoinGroup is pending, unless it is stopped for the
-    whole rebalance."""
-    with harness.Bus() as bus:
-        start_bus(bus)
-        create_topic(bus, partitions=2, records=5)
-        settings = [f"partition.assignment.strategy={strategy}"]
-        one = subscribed(bus, SHORT_SESSION, *settings)
-        silent = subscribed(bus, f"session.timeout.ms={3 * SHORT_SESSION_MS}", *settings)
-        poll_until(
-            lambda: one.partitions()
-            and silent.partitions()
-            and len(one.read) + len(silent.read) == 5,
-            one,
-            silent,
-        )
-        (kept,), read = one.partitions(), len(one.read)
-        silent.process.signal(signal.SIGSTOP)
-        successor = subscribed(bus, *settings)
-        one.do("poll 300")  # the join waits for the stopped member
-        one.process.signal(signal.SIGSTOP)
-        one.process.wait_stopped()
-        poll_until(lambda: successor.partitions() == [0, 1], successor)
-        send(bus, "t", 1, kept)
-        one.send("poll 0")
-        one.process.signal(signal.SIGCONT)
-        one.receive()
-        assert len(one.read) == read, one.read
-        poll_until_event(one, "lost")
 
 
 def connections_rejected():
@@ -281,7 +248,8 @@ def busd_restarts():
         poll_until(lambda: one.partitions() and two.partitions(), one, two)
         send(bus, "t", 3)
         poll_until(lambda: len(one.read) + len(two.read) == 3, one, two)
-        before = one.generation(), list(one.events), list(two.events)
+        poll_until(lambda: one.epoch() == two.epoch(), one, two)
+        before = one.epoch(), list(one.events), list(two.events)
         bus.kill()
         poll_until(lambda: one.do("link") == ["disconnected"], one)
         one.expect_error("async", "DAEMON_UNAVAILABLE")
@@ -290,8 +258,8 @@ def busd_restarts():
         poll_until(lambda: len(one.read) + len(two.read) == 6, one, two)
         for member in (one, two):
             member.do("commit")
-        assert (one.generation(), one.events, two.events) == before
-        assert two.generation() == before[0]
+        assert (one.epoch(), one.events, two.events) == before
+        assert two.epoch() == before[0]
 
 
 # ---- topics --------------------------------------------------------------------------------------
@@ -312,12 +280,8 @@ def topics_change():
         poll_until(lambda: len(one.read) + len(two.read) == 2, one, two)
         bus.busctl("topic", "delete", "--yes", "later")
         for member in (one, two):
-            # The group may revoke the partition before a poll discovers the deletion.
             if member.partitions("later"):
-                poll_until_error(
-                    member, "UNKNOWN_TOPIC_OR_PARTITION", "later",
-                    unless=lambda m=member: not m.partitions("later"),
-                )  # fmt: skip
+                poll_until_error(member, "UNKNOWN_TOPIC_OR_PARTITION", "later")
         poll_until(lambda: len(one.owned) == len(two.owned) == 1, one, two)
         send(bus, "t", 3)
         poll_until(lambda: len(one.read) + len(two.read) == 5, one, two)
@@ -340,23 +304,18 @@ def commit_with_deleted_topic():
 
 
 def deleted_topic_does_not_spin():
-    """Until the group revokes a deleted topic, the member only checks periodically and does not
-    spin."""
     with harness.Bus() as bus:
         start_bus(bus)
-        create_topic(bus, "u")
         create_topic(bus)
-        infrequent = "metadata.max.age.ms=1000000"
-        leader = subscribed(bus, infrequent, topics="u")
-        poll_until(lambda: leader.owned, leader)
-        one = subscribed(bus, infrequent)
-        poll_until(lambda: leader.owned and one.owned, leader, one)
+        one = subscribed(bus)
+        poll_until(lambda: one.owned, one)
         bus.busctl("topic", "delete", "--yes", "t")
         poll_until_error(one, "UNKNOWN_TOPIC_OR_PARTITION", "t-0")
         before = cpu_time_s(one)
         one.do("poll 1000")
         assert cpu_time_s(one) - before < 0.5
         one.do("poll 0")
+        create_topic(bus)
         assert one.do(f"wait {LONG_MS}") == ["readable"]
 
 
@@ -391,30 +350,21 @@ def end_offset_in_new_generation():
 
 
 def topic_recreated():
-    """A topic is deleted and recreated between two polls, and the leader does not subscribe to
-    it."""
+    """A topic is deleted and recreated between two polls."""
     with harness.Bus() as bus:
         start_bus(bus)
-        create_topic(bus, "u")
         create_topic(bus, records=3)
-        infrequent = "metadata.max.age.ms=1000000"
-        leader = subscribed(bus, infrequent, topics="u")
-        poll_until(lambda: leader.owned, leader)
-        one = subscribed(bus, infrequent)
-        poll_until(lambda: leader.owned and len(one.read) == 3, leader, one)
-        generation = one.generation()
+        one = subscribed(bus)
+        poll_until(lambda: len(one.read) == 3, one)
         bus.busctl("topic", "delete", "--yes", "t")
         create_topic(bus, records=4)
         one.do("commit")  # belongs to the deleted log and must not affect the new one
         one.expect_error("commit t 0 3", "UNKNOWN_TOPIC_OR_PARTITION", "deleted")
         harness.until(
-            lambda: one.request("poll 10")
-            and leader.do("poll 0") is not None
-            and len(one.read) == 7,
+            lambda: one.request("poll 10") and len(one.read) == 7,
             "the new topic to be read",
             detail=lambda: one.events,
         )
-        assert one.generation() == generation
         assert one.events[1:] == ["revoked t 0 3", "assigned t 0 0"], one.events
 
 
@@ -423,25 +373,18 @@ def subscription_changes():
         start_bus(bus)
         for name in ("a", "b"):
             create_topic(bus, name, records=1)
-        for strategy in ("range", "cooperative-sticky"):
-            one = subscribed(bus, f"partition.assignment.strategy={strategy}", topics="a")
-            poll_until(lambda one=one: one.partitions("a") == [0], one)
-            one.do("subscribe a b")
-            poll_until(lambda one=one: len(one.owned) == 2, one)
-            one.do("subscribe b")
-            poll_until(lambda one=one: one.partitions("b") == [0] and len(one.owned) == 1, one)
-            if strategy == "range":
-                one.send("subscribe a")
-                one.send("poll 0")  # returns at once and revokes b
-                assert any(line.startswith("revoked b") for line in one.receive())
-                one.send("subscribe b")
-                one.send("poll 0")
-                assert not any(line.startswith("read a") for line in one.receive())
-            one.do("unsubscribe")
-            assert not one.owned
-            one.do("assign a 0 0")
-            one.expect_error("subscribe a", "WRONG_STATE", "bus_assign")
-            one.end()
+        one = subscribed(bus, topics="a")
+        poll_until(lambda: one.owned, one)
+        one.do("subscribe a b")
+        poll_until(lambda: len(one.owned) == 2, one)
+        one.do("subscribe b")
+        poll_until(lambda: len(one.owned) == 1, one)
+        assert one.events == ["assigned a 0 0", "assigned b 0 0", "revoked a 0 1"], one.events
+        one.do("unsubscribe")
+        assert not one.owned
+        one.do("assign a 0 0")
+        one.expect_error("subscribe a", "WRONG_STATE", "bus_assign")
+        one.end()
 
 
 def event_loop():
@@ -490,12 +433,13 @@ def static_members():
         names = "group.instance.id=a", "group.instance.id=b"
         one, two = (subscribed(bus, name) for name in names)
         poll_until(lambda: one.partitions() and two.partitions(), one, two)
-        mine, generation = one.partitions(), one.generation()
+        poll_until(lambda: one.epoch() == two.epoch(), one, two)
+        mine, epoch = one.partitions(), one.epoch()
         one.end()
         restarted = subscribed(bus, names[0])
         poll_until(lambda: restarted.owned, restarted, two)
-        assert (restarted.partitions(), restarted.generation()) == (mine, generation)
-        assert two.generation() == generation
+        assert (restarted.partitions(), restarted.epoch()) == (mine, epoch)
+        assert two.epoch() == epoch
         duplicate = subscribed(bus, names[0])
         poll_until(lambda: duplicate.owned, duplicate, two)
         poll_until_error(restarted, "FENCED_INSTANCE_ID", "group g", "group.instance.id=a")
@@ -527,19 +471,6 @@ def static_members_see_changes():
         poll_until(lambda: other.read == [("u", 0, 0)], other)
 
 
-def static_leader_watches_metadata():
-    with harness.Bus() as bus:
-        start_bus(bus)
-        create_topic(bus)
-        one = subscribed(bus, "group.instance.id=a")
-        poll_until(lambda: one.owned, one)
-        one.end()
-        restarted = subscribed(bus, "group.instance.id=a")
-        poll_until(lambda: restarted.owned, restarted)
-        bus.busctl("topic", "alter", "t", "-p", "2")
-        poll_until(lambda: restarted.partitions() == [0, 1], restarted)
-
-
 # ---- errors -------------------------------------------------------------------------------------
 
 
@@ -547,15 +478,13 @@ def rejected_members():
     with harness.Bus() as bus:
         start_bus(bus, group_max_size=2, group_max_session_timeout_ms=600000)
         create_topic(bus)
-        members = [subscribed(bus, "partition.assignment.strategy=range") for _ in range(2)]
-        poll_until(lambda: members[0].generation() == members[1].generation() > 0, *members)
+        members = [subscribed(bus) for _ in range(2)]
+        poll_until(lambda: members[0].epoch() == members[1].epoch() > 0, *members)
         full = subscribed(bus)
         poll_until_error(full, "GROUP_MAX_SIZE_REACHED", "group g is full", "group.max.size")
         members.pop().end()
-        mixed = subscribed(bus, "partition.assignment.strategy=sticky,roundrobin")
-        poll_until_error(
-            mixed, "INCONSISTENT_GROUP_PROTOCOL", "partition.assignment.strategy=sticky,roundrobin"
-        )
+        sticky = subscribed(bus, "group.remote.assignor=sticky")
+        poll_until_error(sticky, "UNSUPPORTED_ASSIGNOR", "sticky", "group.remote.assignor")
         short_session = subscribed(bus, "session.timeout.ms=100", "group.id=h")
         poll_until_error(
             short_session,
@@ -565,28 +494,22 @@ def rejected_members():
         )
         lazy = subscribed(bus, "session.timeout.ms=600001", "group.id=l")
         poll_until_error(lazy, "INVALID_SESSION_TIMEOUT", "group.max.session.timeout.ms")
-        silent = Member(bus, "session.timeout.ms=500", "heartbeat.interval.ms=500")
-        silent.expect_error(
-            "subscribe t", "INVALID_CONFIG", "heartbeat.interval.ms=500", "session.timeout.ms=500"
-        )
         poll_until(lambda: members[0].owned, *members)
-        for member in (full, mixed, short_session, lazy):
+        for member in (full, sticky, short_session, lazy):
             member.end()
 
 
-def with_foreign_member(subscription, partitions):
-    """A libbus leader computes an assignment whatever subscription another member sends."""
+def with_foreign_member(subscription):
+    """A classic member with an unusual subscription gets its share."""
     with harness.Bus() as bus:
-        start_bus(bus, message_max_bytes=4 << 20)
+        start_bus(bus)
         create_topic(bus, partitions=2)
-        leader = subscribed(bus, "partition.assignment.strategy=range")
-        poll_until(lambda: leader.partitions() == [0, 1], leader)
-        before = leader.generation()
+        one = subscribed(bus)
+        poll_until(lambda: one.partitions() == [0, 1], one)
         foreign = wire_member.Member(bus, "foreign", session_ms=1800000)
         foreign.subscription = subscription
         foreign.start_join()
-        poll_until(lambda: leader.generation() > before and leader.owned, leader)
-        assert len(leader.owned) == partitions, leader.owned
+        poll_until(lambda: len(one.owned) == 1, one)
 
 
 def rejected_calls():
@@ -672,10 +595,9 @@ tap.run(
 tap.run("a stopped member cannot commit after its session expired", stopped_member, "commit t 0 5")
 tap.run("a stopped member does not read after its session expired", stopped_member, "poll 0")
 tap.run("a member stopped in a poll does not read after its session expired", stopped_in_poll)
-tap.run("a member stopped in a join does not read after its session expired", stopped_in_join)
 tap.run("a member whose connections are rejected loses its session", connections_rejected)
 tap.run("a session expires while the member thread is blocked", session_in_poll)
-tap.run("the generation survives a kill and restart of busd", busd_restarts)
+tap.run("the epoch survives a kill and restart of busd", busd_restarts)
 tap.run("topics are created, get more partitions and are deleted", topics_change)
 tap.run("a topic is deleted and recreated", topic_recreated)
 tap.run("a deleted topic does not prevent commits for other topics", commit_with_deleted_topic)
@@ -689,19 +611,11 @@ tap.run("the consumer's fd signals a rebalance", event_loop)
 tap.run("an application with an event loop stays in its group", event_loop_keeps_membership)
 tap.run("static members regain their partitions, and duplicates are fenced", static_members)
 tap.run("static members get new partitions and new subscriptions", static_members_see_changes)
-tap.run("a restarted static leader detects new partitions", static_leader_watches_metadata)
 tap.run("rejected members get the reason", rejected_members)
 MANY_TOPICS = wire_member.subscription([f"a{n}" for n in range(11000)] + ["t"])
-tap.run(
-    "a member subscribes to more topics than one request may name",
-    with_foreign_member,
-    MANY_TOPICS,
-    1,
-)
+tap.run("a classic member subscribes to 11000 topics", with_foreign_member, MANY_TOPICS)
 LIKE_KAFKA_GO = wire_member.subscription(["t"], version=1)
-tap.run("a member declares version 1 but sends version 0", with_foreign_member, LIKE_KAFKA_GO, 1)
-HUGE = LIKE_KAFKA_GO + struct.pack(">i", 2900000) + bytes(2900000)
-tap.run("a member declares more data than the leader has memory for", with_foreign_member, HUGE, 2)
+tap.run("a classic member declares version 1 but sends 0", with_foreign_member, LIKE_KAFKA_GO)
 tap.run("invalid calls are rejected", rejected_calls)
 tap.run("committed offsets that are out of range or missing", offsets_out_of_range)
 tap.run("a paused partition without a committed offset", paused_without_a_position)

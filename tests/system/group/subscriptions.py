@@ -17,14 +17,13 @@ def topics_of(*members):
     return sorted(topic for member in members for topic, _ in member.owned)
 
 
-def follows_topics(bus, strategy):
+def follows_topics(bus, name):
     """Every poll must succeed, also when a topic is deleted."""
-    name = strategy[:5]
     a, b, c = (f"{name}.{n}" for n in range(3))
-    settings = (RARELY, f"group.id={name}", f"partition.assignment.strategy={strategy}")
+    settings = (RARELY, f"group.id={name}", f"group.remote.assignor={name}")
     settings += ("allow.auto.create.topics=true",)
     one, two = (subscribed(bus, *settings, topics=f"^{name}\\.[0-9]+$") for _ in range(2))
-    poll_until(lambda: one.generation() == two.generation() > 0, one, two)
+    poll_until(lambda: one.epoch() == two.epoch() > 0, one, two)
     for topic in (f"x{a}", f"{a}x", a, b):
         create_topic(bus, topic, records=1)
     poll_until(lambda: {r[0] for r in one.read + two.read} == {a, b}, one, two)
@@ -46,12 +45,14 @@ def names_and_patterns(bus):
         create_topic(bus, topic)
     one = subscribed(bus, RARELY, "group.id=mixed", topics="^__ named both ^both")
     poll_until(lambda: one.owned, one)
-    assert topics_of(one) == ["both", "bother", "named"] and one.generation() == 1
-    one.expect_error("subscribe ^a(", "INVALID_ARGUMENT", "^a(", "POSIX")
-    one.expect_error("subscribe ^a\\d+", "INVALID_ARGUMENT", "[0-9]")
-    one.do("subscribe ^bother")
+    assert topics_of(one) == ["both", "bother", "named"]
+    one.do("subscribe ^both\\w")
     poll_until(lambda: topics_of(one) == ["bother"], one)
-    assert one.counters()["rebalances"] == 2
+    assert sum(event.startswith("assigned") for event in one.events) == 3, one.events
+    one.do("subscribe ^a(")
+    poll_until_error(one, "INVALID_REGULAR_EXPRESSION", "group mixed", "^a(")
+    one.do("subscribe named")
+    poll_until(lambda: topics_of(one) == ["named"], one)
     one.end()
 
 
@@ -142,7 +143,7 @@ def logs_failed_commits(bus):
 
 with harness.Bus() as shared:
     start_bus(shared)
-    for each in ("range", "cooperative-sticky"):
+    for each in ("uniform", "range"):
         tap.run(f"{each}: a pattern follows new and deleted topics", follows_topics, shared, each)
     tap.run("a subscription mixes names and patterns", names_and_patterns, shared)
     tap.run("busctl consume -G takes patterns", busctl_takes_patterns, shared)

@@ -47,7 +47,6 @@ MEMBER = (
     "auto.offset.reset=earliest",
     "enable.auto.commit=false",
     f"session.timeout.ms={2500 * SLOWDOWN}",
-    "heartbeat.interval.ms=100",
 )
 
 
@@ -148,16 +147,20 @@ class Load:
 
     # ---- clients ----
 
-    def start_clients(self, broker):
+    def start_clients(self, broker, member=True):
         for kind, *settings in (
             ("produce", *PRODUCER, f"worker.pause_us={100000 * SLOWDOWN}"),
             ("stream", *PRODUCER, f"worker.pause_us={60000 * SLOWDOWN}"),
             ("consume", "auto.offset.reset=none"),
-            ("group", *MEMBER, "worker.commit_ms=300"),
         ):
             self.start_libbus(broker, kind, *settings)
+        if member:
+            self.start_member(broker)
         if self.librdkafka and broker.node <= 3:
             self.start_librdkafka(broker, LIBRDKAFKA_KINDS[broker.node - 1])
+
+    def start_member(self, broker):
+        return self.start_libbus(broker, "group", *MEMBER, "worker.commit_ms=300")
 
     def start_libbus(self, broker, kind, *settings):
         env = self.environment(broker)
@@ -167,7 +170,7 @@ class Load:
     def start_librdkafka(self, broker, kind):
         command = [PYTHON, harness.SOURCE / "tests/system/lib/rdkafka_worker.py", kind]
         command += ["127.0.0.1:9092", TOPIC, next(self._numbers)]
-        command += MEMBER if kind == "group" else []
+        command += [*MEMBER, "heartbeat.interval.ms=100"] if kind == "group" else []
         return self._add(Client(broker, kind, broker.spawn(command, f"rdkafka-{kind}")))
 
     def _add(self, client):

@@ -8,7 +8,6 @@ import harness
 SETTINGS = {"group.min.session.timeout.ms": 200, "group.initial.rebalance.delay.ms": 0}
 MEMBER = (
     "group.id=g",
-    "heartbeat.interval.ms=50",
     "enable.auto.commit=false",
     "metadata.max.age.ms=100",
 )
@@ -73,7 +72,7 @@ class Member:
         (line,) = self.do(command)
         return int(line.split()[1])
 
-    def generation(self):
+    def epoch(self):
         (line,) = self.do("member")
         return int(line.split()[1])
 
@@ -105,17 +104,15 @@ def poll_until_event(member, word):
     poll_until(lambda: any(line.startswith(word) for line in member.events), member)
 
 
-def poll_until_error(member, error, *words, unless=lambda: False):
-    """Polls until a poll fails with `error` and `words`, or until unless() is true."""
+def poll_until_error(member, error, *words):
+    """Polls until a poll fails with `error` and `words`."""
     lines = []
 
     def step():
         lines[:] = member.request("poll 10")
-        return not lines[-1].startswith("= NONE") or unless()
+        return not lines[-1].startswith("= NONE")
 
     harness.until(step, f"{error} from poll", detail=lambda: (lines, member.events))
-    if lines[-1].startswith("= NONE"):
-        return
     assert lines[-1].startswith(f"= {error} "), lines
     for word in words:
         assert word in lines[-1], (word, lines)

@@ -16,7 +16,7 @@
  *   committed TOPIC PARTITION  position TOPIC PARTITION          end TOPIC PARTITION
  *                              each prints "offset OFFSET"
  *   seek TOPIC PARTITION OFFSET          pause TOPIC PARTITION   resume TOPIC PARTITION
- *   member                     prints "member GENERATION ID"
+ *   member                     prints "member EPOCH ID"
  *   link                       prints "connected" or "disconnected"
  *   path TOPIC PARTITION       prints "path direct|broker REASON"
  *   counters                   prints "counters NAME=VALUE…"
@@ -192,8 +192,8 @@ static int
 do_member(void)
 {
     char id[600];
-    int32_t generation = bus_group_member(consumer, id, sizeof id);
-    printf("member %d %s\n", (int)generation, id);
+    int32_t epoch = bus_group_member(consumer, id, sizeof id);
+    printf("member %d %s\n", (int)epoch, id);
     return 0;
 }
 

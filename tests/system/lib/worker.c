@@ -7,8 +7,8 @@
  *   worker consume SOCKET TOPIC ID COUNT [name=value…]   consumes with manual assignment
  *   worker group   SOCKET TOPIC ID COUNT [name=value…]   consumes as a member of group.id; prints
  *                                                        "assigned|revoked|lost PARTITION OFFSET",
- *                                                        and "generation NUMBER" before the first
- *                                                        record of each generation
+ *                                                        and "epoch NUMBER" before the first
+ *                                                        record of each member epoch
  *   worker loan    SOCKET TOPIC ID 1     [name=value…]   takes a loan, prints "lent", and commits
  *                                                        it after reading an input line
  *   worker script  SOCKET TOPIC ID 0     [name=value…]   sends the records described by its input
@@ -469,13 +469,13 @@ print_rebalance(void *context, struct bus_consumer *consumer, enum bus_rebalance
 }
 
 static void
-print_generation(struct bus_consumer *consumer)
+print_epoch(struct bus_consumer *consumer)
 {
-    static int32_t last_generation = -1;
-    int32_t generation = bus_group_member(consumer, NULL, 0);
-    if (generation != last_generation)
-        printf("generation %d\n", (int)generation);
-    last_generation = generation;
+    static int32_t last_epoch = -1;
+    int32_t epoch = bus_group_member(consumer, NULL, 0);
+    if (epoch != last_epoch)
+        printf("epoch %d\n", (int)epoch);
+    last_epoch = epoch;
 }
 
 static void
@@ -516,7 +516,7 @@ consume(struct bus *bus, bool in_group)
         if (got < 0 && !handle_poll_error(consumer, got))
             break;
         if (got > 0 && in_group)
-            print_generation(consumer);
+            print_epoch(consumer);
         for (int i = 0; i < got; i++)
             print_record(&records[i]);
         if (got > 0 && in_group)

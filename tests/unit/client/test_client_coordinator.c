@@ -2,9 +2,7 @@
  * Tests for a group member whose coordinator is another broker, and moves. The fake busd plays
  * three brokers.
  */
-#include "base/buf.h"
 #include "base/clock.h"
-#include "group/assignor.h"
 #include "lib/fake_busd.h"
 #include "unit/unit.h"
 
@@ -57,17 +55,15 @@ handle_commit(const struct fake_request *request, int16_t error)
 }
 
 static void
-handle_sync(const struct fake_request *request, int16_t error)
+handle_heartbeat(const struct fake_request *request, int16_t error)
 {
-    struct assign_partition mine = {.topic = "t"};
-    const struct assign_list assignment = {.items = &mine, .count = 1};
-    struct buf buf;
-    buf_init(&buf);
-    assign_encode_assignment(&assignment, &buf);
-    struct sync_group_response response = {
-        .error_code = error, .assignment = {buf.data, (int32_t)buf.length}};
-    fake_respond(request, &response, NULL, 0);
-    buf_fini(&buf);
+    const struct consumer_group_heartbeat_request *body = request->message;
+    if (error == 0 && *body->group_id) {
+        state.joins += body->member_epoch == 0;
+        state.heartbeats += body->member_epoch > 0;
+        state.leaves += body->member_epoch < 0;
+    }
+    fake_respond_heartbeat(&fake, request, error);
 }
 
 static void
@@ -87,26 +83,9 @@ static bool
 coordinate(struct fake_busd *busd, const struct fake_request *request)
 {
     int16_t error = request->node == busd->coordinator ? 0 : BUS_ERR_NOT_COORDINATOR;
-    struct join_group_response joined = {.error_code = error,
-        .generation_id = 1,
-        .protocol_name = "range",
-        .leader = "another member",
-        .member_id = "me"};
     switch (request->api->key) {
-    case API_JOIN_GROUP:
-        state.joins += error == 0;
-        fake_respond(request, &joined, NULL, 0);
-        return true;
-    case API_SYNC_GROUP:
-        handle_sync(request, error);
-        return true;
-    case API_HEARTBEAT:
-        state.heartbeats += error == 0;
-        fake_respond(request, &(struct heartbeat_response){.error_code = error}, NULL, 0);
-        return true;
-    case API_LEAVE_GROUP:
-        state.leaves += error == 0;
-        fake_respond(request, &(struct leave_group_response){.error_code = error}, NULL, 0);
+    case API_CONSUMER_GROUP_HEARTBEAT:
+        handle_heartbeat(request, error);
         return true;
     case API_OFFSET_FETCH:
         handle_offset_fetch(request, error);
@@ -154,7 +133,6 @@ set_up(const char *session_ms)
     bus_config_set(config, "socket.path", fake.path);
     bus_config_set(config, "group.id", "g");
     bus_config_set(config, "enable.auto.commit", "false");
-    bus_config_set(config, "heartbeat.interval.ms", "10");
     bus_config_set(config, "session.timeout.ms", session_ms);
     CU_ASSERT_EQUAL_FATAL(bus_open(config, &bus), 0);
     CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, config, &consumer), 0);
@@ -244,7 +222,7 @@ test_session_ends_without_busd(void)
 }
 
 static const struct unit_case cases[] = {
-    {"keeps its generation and its commits when the coordinator moves", test_coordinator_moves},
+    {"keeps its epoch and its commits when the coordinator moves", test_coordinator_moves},
     {"resends commits in their order", test_commits_keep_their_order},
     {"loses its partitions while the local broker is down", test_session_ends_without_busd},
     {NULL, NULL},

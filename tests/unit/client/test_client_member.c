@@ -1,10 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Tests for a consumer in a rebalancing group: it keeps reading, and commits on leaving even if the
- * coordinator rejects that at first.
+ * Tests for a group member whose coordinator rejects its requests for a while: it keeps reading,
+ * and still commits on leaving.
  */
-#include "base/buf.h"
 #include "consumer/commit.h"
-#include "group/assignor.h"
 #include "lib/fake_busd.h"
 #include "unit/unit.h"
 
@@ -24,42 +22,18 @@ static _Atomic int rejections; /* remaining */
 static _Atomic int commits;
 static _Atomic int64_t committed;
 static _Atomic bool left;
-static _Atomic bool rebalancing; /* no member gets an assignment */
-static _Atomic int joins;
-
-static void
-handle_join(const struct fake_request *request)
-{
-    const struct join_group_request *body = request->message;
-    struct join_group_response response = {.generation_id = 1,
-        .protocol_type = "consumer",
-        .protocol_name = body->protocols[0].name,
-        .leader = "another member",
-        .member_id = "me"};
-    CU_ASSERT_EQUAL(body->rebalance_timeout_ms, 300000); /* max.poll.interval.ms (KIP-62) */
-    fake_respond(request, &response, NULL, 0);
-}
-
-static void
-handle_sync(const struct fake_request *request)
-{
-    struct assign_partition mine = {.topic = "t"};
-    const struct assign_list assignment = {.items = &mine, .count = 1};
-    struct buf buf;
-    buf_init(&buf);
-    CU_ASSERT_EQUAL(assign_encode_assignment(&assignment, &buf), 0);
-    struct sync_group_response response = {.assignment = {buf.data, (int32_t)buf.length},
-        .error_code = rebalancing ? BUS_ERR_REBALANCE_IN_PROGRESS : 0};
-    fake_respond(request, &response, NULL, 0);
-    buf_fini(&buf);
-}
+static _Atomic bool is_loading; /* heartbeats are rejected */
+static _Atomic int retries;     /* of those */
 
 static void
 handle_heartbeat(const struct fake_request *request)
 {
-    struct heartbeat_response response = {
-        .error_code = rebalancing ? BUS_ERR_REBALANCE_IN_PROGRESS : 0};
-    fake_respond(request, &response, NULL, 0);
+    const struct consumer_group_heartbeat_request *body = request->message;
+    int error = is_loading ? BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS : 0;
+    retries += error != 0;
+    if (body->member_epoch < 0)
+        left = true;
+    fake_respond_heartbeat(&fake, request, error);
 }
 
 static void
@@ -98,14 +72,7 @@ coordinate(struct fake_busd *busd, const struct fake_request *request)
 {
     (void)busd;
     switch (request->api->key) {
-    case API_JOIN_GROUP:
-        joins++;
-        handle_join(request);
-        return true;
-    case API_SYNC_GROUP:
-        handle_sync(request);
-        return true;
-    case API_HEARTBEAT:
+    case API_CONSUMER_GROUP_HEARTBEAT:
         handle_heartbeat(request);
         return true;
     case API_OFFSET_FETCH:
@@ -114,9 +81,6 @@ coordinate(struct fake_busd *busd, const struct fake_request *request)
     case API_OFFSET_COMMIT:
         handle_commit(request);
         return true;
-    case API_LEAVE_GROUP:
-        left = true;
-        return false;
     default:
         return false;
     }
@@ -152,17 +116,15 @@ static void
 set_up(void)
 {
     const char *const topics[] = {"t"};
-    rejections = commits = joins = 0;
+    rejections = commits = retries = 0;
     committed = -1;
-    left = rebalancing = false;
+    left = is_loading = false;
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, NULL), 0);
     fake.hook = coordinate;
     struct bus_config *config = bus_config_new();
     bus_config_set(config, "socket.path", fake.path);
     bus_config_set(config, "group.id", "g");
     bus_config_set(config, "auto.offset.reset", "earliest");
-    bus_config_set(config, "heartbeat.interval.ms", "50");
-    bus_config_set(config, "partition.assignment.strategy", "cooperative-sticky");
     CU_ASSERT_EQUAL_FATAL(bus_open(config, &bus), 0);
     CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, config, &consumer), 0);
     bus_config_free(&config);
@@ -190,32 +152,30 @@ leave_rejected(int16_t error, int count)
     tear_down();
 }
 
-/* With a cooperative strategy, only partitions that move are temporarily unread. */
 static void
 test_reads_on(void)
 {
     struct bus_record record;
     set_up();
-    rebalancing = true;
-    for (int i = 0; joins < 3 && i < 6000; i++)
+    is_loading = true;
+    for (int i = 0; retries < 3 && i < 6000; i++)
         CU_ASSERT_EQUAL_FATAL(bus_poll(consumer, &record, 1, 10), 0);
-    CU_ASSERT_FATAL(joins >= 3);
+    CU_ASSERT_FATAL(retries >= 3);
     write_records();
     read_records();
-    CU_ASSERT(rebalancing);
-    rebalancing = false;
+    is_loading = false;
     bus_consumer_close(&consumer);
     tear_down();
 }
 
 /*
- * busd rejects commits between JoinGroup and SyncGroup, while it loads offsets, and while the disk
- * is slow. A member that leaves at such a time retries.
+ * busd rejects commits whose epoch has just been replaced, while it loads offsets, and while the
+ * disk is slow. A member that leaves at such a time retries.
  */
 static void
 test_rejected_temporarily(void)
 {
-    static const int16_t errors[] = {BUS_ERR_REBALANCE_IN_PROGRESS,
+    static const int16_t errors[] = {BUS_ERR_STALE_MEMBER_EPOCH,
         BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, BUS_ERR_COORDINATOR_NOT_AVAILABLE};
     for (size_t i = 0; i < sizeof errors / sizeof errors[0]; i++) {
         leave_rejected(errors[i], 3);
@@ -288,7 +248,7 @@ test_in_flight_with_each_poll(void)
 }
 
 static const struct unit_case cases[] = {
-    {"keeps reading retained partitions during a rebalance", test_reads_on},
+    {"keeps reading while its coordinator loads the group", test_reads_on},
     {"retries the final commit until the group accepts it", test_rejected_temporarily},
     {"does not retry a final commit that fails permanently", test_rejected_permanently},
     {"backs off after a rejected automatic commit", test_rejected_with_each_poll},

@@ -135,7 +135,7 @@ test_promised_defaults(void)
         {"auto.commit.interval.ms", "5000"},
         {"session.timeout.ms", "45000"},
         {"max.poll.interval.ms", "300000"},
-        {"partition.assignment.strategy", "range,cooperative-sticky"},
+        {"group.remote.assignor", ""},
         {"fetch.min.bytes", "1"},
         {"fetch.max.wait.ms", "500"},
         {"fetch.max.bytes", "52428800"},

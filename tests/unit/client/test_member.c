@@ -1,527 +1,440 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Tests for the group member state machine, with scripted responses and a simulated clock.
+ *
+ * A set of partitions of the only topic is written as a string of digits, such as "02".
  */
 #include "base/err.h"
 #include "group/member.h"
 #include "unit/unit.h"
 
-static const struct member_config eager = {.session_ms = 10000,
-    .heartbeat_ms = 1000,
-    .poll_ms = 30000,
-    .retry_ms = 100,
-    .topic_check_ms = 5000};
+#include <stdlib.h>
 
-static enum member_request
-next(struct member *member, int64_t now_ms)
+enum { SESSION_MS = 10000, POLL_MS = 30000, RETRY_MS = 100, DIGITS = 10, ARENA_BYTES = 1 << 20 };
+
+static struct member member;
+static struct arena arena;
+static struct consumer_group_heartbeat_request sent; /* the last heartbeat */
+static int64_t now_ms, until_ms;
+
+static enum member_step
+next(void)
 {
-    int64_t until_ms;
-    return member_next(member, now_ms, &until_ms);
+    return member_next(&member, now_ms, &until_ms);
 }
 
-/* Joins generation 1 and applies the assignment, all at time 0. */
+/* Expects a heartbeat with this epoch, which reports these partitions. */
 static void
-join_group(struct member *member, const struct member_config *config)
+expect_heartbeat(int32_t epoch, const char *owned)
 {
-    member_init(member, config);
-    CU_ASSERT_EQUAL(next(member, 0), MEMBER_SEND_NOTHING);
-    member_subscribe(member, 0);
-    CU_ASSERT_EQUAL(next(member, 0), MEMBER_SEND_JOIN);
-    CU_ASSERT_EQUAL(next(member, 0), MEMBER_SEND_NOTHING);
-    member_on_join_response(member, 0, BUS_ERR_MEMBER_ID_REQUIRED, "m-1", -1, false);
-    CU_ASSERT_EQUAL(next(member, 0), MEMBER_SEND_JOIN);
-    CU_ASSERT_STRING_EQUAL(member->id, "m-1");
-    member_on_join_response(member, 0, 0, "m-1", 1, false);
-    CU_ASSERT_EQUAL(next(member, 0), MEMBER_SEND_SYNC);
-    member_on_sync_response(member, 0, 0);
-    CU_ASSERT_EQUAL(member->pending_action, MEMBER_ACTION_ASSIGN);
-    member_on_assigned(member, 0, false);
-    CU_ASSERT_EQUAL(next(member, 0), MEMBER_SEND_NOTHING);
+    char digits[DIGITS + 1] = "";
+    CU_ASSERT_EQUAL_FATAL(next(), MEMBER_SEND_HEARTBEAT);
+    CU_ASSERT_EQUAL_FATAL(member_build_heartbeat(&member, &arena, &sent), 0);
+    CU_ASSERT_EQUAL(sent.member_epoch, epoch);
+    CU_ASSERT_EQUAL(sent.topic_partitions_count, epoch < 0 ? -1 : *owned != '\0');
+    for (int32_t i = 0; *owned && i < sent.topic_partitions[0].partitions_count; i++)
+        digits[i] = (char)('0' + sent.topic_partitions[0].partitions[i]);
+    CU_ASSERT_STRING_EQUAL(digits, owned);
+}
+
+static bool
+is_full(void)
+{
+    return sent.subscribed_topic_names_count >= 0 && sent.rebalance_timeout_ms == POLL_MS;
+}
+
+/* `assigned` is NULL for a response without an assignment. */
+static void
+respond(int32_t epoch, const char *assigned)
+{
+    int32_t numbers[DIGITS];
+    struct consumer_group_heartbeat_response_assignment_topic topic = {.partitions = numbers};
+    struct consumer_group_heartbeat_response_assignment assignment = {&topic, 1};
+    for (const char *digit = assigned; digit && *digit; digit++)
+        numbers[topic.partitions_count++] = *digit - '0';
+    struct consumer_group_heartbeat_response response = {
+        .member_epoch = epoch, .assignment = assigned ? &assignment : NULL};
+    member_on_response(&member, now_ms, &response);
 }
 
 static void
-heartbeat(struct member *member, int64_t now_ms, int16_t error)
+reject(int16_t error)
 {
-    CU_ASSERT_EQUAL(next(member, now_ms), MEMBER_SEND_HEARTBEAT);
-    member_on_heartbeat_response(member, now_ms, error);
+    struct consumer_group_heartbeat_response response = {.error_code = error};
+    member_on_response(&member, now_ms, &response);
+}
+
+/* Expects that the application is handed these partitions. */
+static void
+expect_assignment(const char *expected)
+{
+    struct member_partition *partitions;
+    size_t count;
+    char digits[DIGITS + 1] = "";
+    CU_ASSERT_EQUAL_FATAL(member_pending_action(&member), MEMBER_ACTION_ASSIGN);
+    CU_ASSERT_EQUAL_FATAL(member_take_assignment(&member, &partitions, &count), 0);
+    for (size_t i = 0; i < count; i++)
+        digits[i] = (char)('0' + partitions[i].partition);
+    free(partitions);
+    CU_ASSERT_STRING_EQUAL(digits, expected);
+    CU_ASSERT_EQUAL(member_pending_action(&member), MEMBER_ACTION_NONE);
+}
+
+/* Expects that the member neither reads nor joins until the application has dropped everything. */
+static void
+expect_lost(void)
+{
+    CU_ASSERT_EQUAL(member_pending_action(&member), MEMBER_ACTION_LOST);
+    CU_ASSERT_EQUAL(member_lease_ms(&member), 0);
+    now_ms += RETRY_MS;
+    CU_ASSERT_EQUAL(next(), MEMBER_WAIT);
+    member_on_poll(&member, now_ms, now_ms);
+    member_on_lost(&member);
+    CU_ASSERT_EQUAL(member_pending_action(&member), MEMBER_ACTION_NONE);
+}
+
+static void
+subscribe(const char *topic)
+{
+    CU_ASSERT_EQUAL_FATAL(member_subscribe(&member, now_ms, &topic, 1), 0);
+}
+
+/* Starts a member at time 0, whose join is in flight. */
+static void
+start(const char *instance_id)
+{
+    now_ms = 0;
+    arena_init(&arena, ARENA_BYTES);
+    member_init(&member, &(struct member_config){.group_id = "g",
+                             .member_id = "m",
+                             .instance_id = instance_id,
+                             .session_ms = SESSION_MS,
+                             .poll_ms = POLL_MS,
+                             .retry_ms = RETRY_MS});
+    CU_ASSERT_EQUAL(next(), MEMBER_WAIT);
+    subscribe("t");
+    expect_heartbeat(0, "");
+}
+
+/* Starts a member that reads the partitions 0 and 1 in epoch 1, with a heartbeat in flight. */
+static void
+join(const char *instance_id)
+{
+    start(instance_id);
+    respond(1, "10");
+    expect_assignment("01");
+    member_on_revoked(&member);
+    expect_heartbeat(1, "01");
+}
+
+static void
+finish(void)
+{
+    member_fini(&member);
+    arena_fini(&arena);
 }
 
 static void
 test_heartbeats(void)
 {
-    struct member member;
-    int64_t until_ms;
-    join_group(&member, &eager);
-    CU_ASSERT_EQUAL(member_next(&member, 999, &until_ms), MEMBER_SEND_NOTHING);
-    CU_ASSERT_EQUAL(until_ms, 1000);
-    heartbeat(&member, 1000, 0);
-    CU_ASSERT_EQUAL(next(&member, 1999), MEMBER_SEND_NOTHING);
-    heartbeat(&member, 2000, 0);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_NONE);
+    start(NULL);
+    CU_ASSERT(is_full() && sent.wait_ms == 0 && sent.leave_on_disconnect && !sent.replaces);
+    CU_ASSERT_EQUAL(sent.session_timeout_ms, SESSION_MS);
+    CU_ASSERT_EQUAL(next(), MEMBER_WAIT);
+    respond(1, "0");
+    expect_heartbeat(1, "0"); /* although the application has not seen the partition */
+    CU_ASSERT(!is_full() && sent.wait_ms > 0 && sent.leave_on_disconnect);
+    expect_assignment("0");
+    CU_ASSERT_EQUAL(next(), MEMBER_WAIT);
+    respond(1, NULL);
+    expect_heartbeat(1, "0");
+    respond(1, "0");
+    CU_ASSERT_EQUAL(member_pending_action(&member), MEMBER_ACTION_NONE);
+    finish();
 }
 
 static void
-test_leader(void)
+test_revocation(void)
 {
-    struct member member;
-    member_init(&member, &eager);
-    member_subscribe(&member, 0);
-    CU_ASSERT_EQUAL(next(&member, 0), MEMBER_SEND_JOIN);
-    member_on_join_response(&member, 0, 0, "m", 1, true);
-    CU_ASSERT_EQUAL(next(&member, 0), MEMBER_SEND_METADATA);
-    member_on_metadata(&member, 0, false);
-    CU_ASSERT_EQUAL(next(&member, 99), MEMBER_SEND_NOTHING);
-    CU_ASSERT_EQUAL(next(&member, 100), MEMBER_SEND_METADATA);
-    member_on_metadata(&member, 100, true);
-    CU_ASSERT_EQUAL(next(&member, 100), MEMBER_SEND_SYNC);
-    member_on_sync_response(&member, 100, BUS_ERR_REBALANCE_IN_PROGRESS);
-    CU_ASSERT_EQUAL(next(&member, 100), MEMBER_SEND_JOIN);
-}
-
-/* By then the coordinator has removed it, and the member that broke the request may have left. */
-static void
-test_leader_gives_up(void)
-{
-    struct member member;
-    member_init(&member, &eager);
-    member_subscribe(&member, 0);
-    CU_ASSERT_EQUAL(next(&member, 0), MEMBER_SEND_JOIN);
-    member_on_join_response(&member, 0, 0, "m", 1, true);
-    for (int64_t now_ms = 0; now_ms <= eager.session_ms; now_ms += eager.retry_ms) {
-        CU_ASSERT_EQUAL(next(&member, now_ms), MEMBER_SEND_METADATA);
-        member_on_metadata(&member, now_ms, false);
-    }
-    CU_ASSERT_EQUAL(next(&member, eager.session_ms + eager.retry_ms), MEMBER_SEND_JOIN);
+    join(NULL);
+    respond(1, "0");
+    expect_heartbeat(1, "01");
+    expect_assignment("0");
+    CU_ASSERT_EQUAL(next(), MEMBER_WAIT);
+    member_on_revoked(&member);
+    CU_ASSERT_EQUAL(next(), MEMBER_END_WAIT);
+    CU_ASSERT_EQUAL(next(), MEMBER_WAIT);
+    respond(1, NULL);
+    expect_heartbeat(1, "0");
+    respond(2, "02");
+    expect_assignment("02");
+    CU_ASSERT_EQUAL(member_lease_ms(&member), SESSION_MS);
+    finish();
 }
 
 static void
-test_eager(void)
+test_unseen_partition(void)
 {
-    struct member member;
-    join_group(&member, &eager);
-    heartbeat(&member, 1000, BUS_ERR_REBALANCE_IN_PROGRESS);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_REVOKE);
-    heartbeat(&member, 2000, BUS_ERR_REBALANCE_IN_PROGRESS); /* the application is slow */
-    CU_ASSERT_EQUAL(next(&member, 2500), MEMBER_SEND_NOTHING);
-    member_on_revoked(&member, 2500);
-    CU_ASSERT_EQUAL(next(&member, 2500), MEMBER_SEND_JOIN);
-    CU_ASSERT_STRING_EQUAL(member.id, "m-1");
+    join(NULL);
+    respond(2, "012");
+    expect_heartbeat(2, "012");
+    respond(2, "01");
+    expect_heartbeat(2, "01");
+    finish();
+}
+
+/* The application is still releasing partition 1 when the coordinator changes its mind twice. */
+static void
+test_assignment_during_revocation(void)
+{
+    join(NULL);
+    respond(1, "0");
+    expect_assignment("0");
+    expect_heartbeat(1, "01");
+    respond(2, "1");
+    member_on_revoked(&member);
+    expect_heartbeat(2, "01");
+    expect_assignment("1");
+    member_on_revoked(&member);
+    respond(2, NULL);
+    expect_heartbeat(2, "1");
+    finish();
 }
 
 static void
-test_cooperative(void)
+test_subscription(void)
 {
-    struct member_config config = eager;
-    struct member member;
-    config.is_cooperative = true;
-    join_group(&member, &config);
-    heartbeat(&member, 1000, BUS_ERR_REBALANCE_IN_PROGRESS);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_NONE);
-    CU_ASSERT_EQUAL(next(&member, 1000), MEMBER_SEND_JOIN);
-    member_on_join_response(&member, 1000, 0, "m-1", 2, false);
-    CU_ASSERT_EQUAL(next(&member, 1000), MEMBER_SEND_SYNC);
-    member_on_sync_response(&member, 1000, 0);
-    member_on_assigned(&member, 1000, true);
-    CU_ASSERT_EQUAL(next(&member, 1000), MEMBER_SEND_JOIN);
+    const char *const topics[] = {"^a", "t", "^b$"};
+    join(NULL);
+    CU_ASSERT_EQUAL(member_subscribe(&member, now_ms, topics, 3), 0);
+    CU_ASSERT_EQUAL(next(), MEMBER_END_WAIT);
+    respond(1, NULL);
+    expect_heartbeat(1, "01");
+    CU_ASSERT_EQUAL_FATAL(sent.subscribed_topic_names_count, 1);
+    CU_ASSERT_STRING_EQUAL(sent.subscribed_topic_names[0], "t");
+    CU_ASSERT_STRING_EQUAL(sent.subscribed_topic_regex, "(?:^a).*|(?:^b$).*");
+    respond(1, NULL);
+    subscribe("u");
+    expect_heartbeat(1, "01");
+    CU_ASSERT_STRING_EQUAL(sent.subscribed_topic_regex, "");
+    finish();
 }
 
 static void
-test_unknown(void)
+test_retries(void)
 {
-    struct member member;
-    join_group(&member, &eager);
-    heartbeat(&member, 1000, BUS_ERR_UNKNOWN_MEMBER_ID);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_LOST);
-    CU_ASSERT_EQUAL(next(&member, 1200), MEMBER_SEND_NOTHING);
-    member_on_lost(&member);
-    CU_ASSERT_EQUAL(next(&member, 1200), MEMBER_SEND_JOIN);
-    CU_ASSERT_STRING_EQUAL(member.id, "");
-    join_group(&member, &eager);
-    heartbeat(&member, 1000, BUS_ERR_ILLEGAL_GENERATION);
-    member_on_lost(&member);
-    CU_ASSERT_EQUAL(next(&member, 1200), MEMBER_SEND_JOIN);
-    CU_ASSERT_STRING_EQUAL(member.id, "m-1");
-}
-
-static void
-test_fatal(void)
-{
-    static const int16_t errors[] = {BUS_ERR_FENCED_INSTANCE_ID, BUS_ERR_GROUP_MAX_SIZE_REACHED,
-        BUS_ERR_INCONSISTENT_GROUP_PROTOCOL, BUS_ERR_INVALID_SESSION_TIMEOUT,
-        BUS_ERR_GROUP_AUTHORIZATION_FAILED, BUS_ERR_INVALID_GROUP_ID};
+    static const int16_t errors[] = {BUS_ERR_NOT_COORDINATOR, BUS_ERR_COORDINATOR_NOT_AVAILABLE,
+        BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, BUS_ERR_NONE};
+    join(NULL);
     for (size_t i = 0; i < sizeof errors / sizeof errors[0]; i++) {
-        struct member member;
-        join_group(&member, &eager);
-        heartbeat(&member, 1000, errors[i]);
-        CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_LOST);
-        CU_ASSERT_EQUAL(member.failure, -errors[i]);
-        CU_ASSERT_EQUAL(next(&member, 100000), MEMBER_SEND_NOTHING);
-        CU_ASSERT_FALSE(member_leave(&member));
+        if (errors[i] == BUS_ERR_NONE)
+            member_on_disconnect(&member, now_ms);
+        else
+            reject(errors[i]);
+        CU_ASSERT_EQUAL(next(), MEMBER_WAIT);
+        CU_ASSERT_EQUAL(until_ms, now_ms + RETRY_MS);
+        now_ms = until_ms;
+        expect_heartbeat(1, "01");
+        CU_ASSERT(is_full());
+    }
+    CU_ASSERT_EQUAL(member_pending_action(&member), MEMBER_ACTION_NONE);
+    CU_ASSERT_EQUAL(member_lease_ms(&member), SESSION_MS);
+    finish();
+}
+
+static void
+test_removed(void)
+{
+    static const int16_t errors[] = {
+        BUS_ERR_UNKNOWN_MEMBER_ID, BUS_ERR_FENCED_MEMBER_EPOCH, BUS_ERR_GROUP_ID_NOT_FOUND};
+    for (size_t i = 0; i < sizeof errors / sizeof errors[0]; i++) {
+        join(NULL);
+        reject(errors[i]);
+        expect_lost();
+        expect_heartbeat(0, "");
+        CU_ASSERT(is_full() && member.failure == 0);
+        finish();
     }
 }
 
 static void
-test_later(void)
+test_rejected_join(void)
 {
-    struct member member;
-    member_init(&member, &eager);
-    member_subscribe(&member, 0);
-    CU_ASSERT_EQUAL(next(&member, 0), MEMBER_SEND_JOIN);
-    member_on_join_response(&member, 0, BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, "", -1, false);
-    CU_ASSERT_EQUAL(next(&member, 99), MEMBER_SEND_NOTHING);
-    CU_ASSERT_EQUAL(next(&member, 100), MEMBER_SEND_JOIN);
+    static const int16_t errors[] = {BUS_ERR_GROUP_ID_NOT_FOUND, BUS_ERR_UNSUPPORTED_VERSION,
+        BUS_ERR_GROUP_MAX_SIZE_REACHED, BUS_ERR_INVALID_REGULAR_EXPRESSION};
+    for (size_t i = 0; i < sizeof errors / sizeof errors[0]; i++) {
+        start(NULL);
+        reject(errors[i]);
+        now_ms += SESSION_MS;
+        member_on_poll(&member, now_ms, now_ms);
+        CU_ASSERT(next() == MEMBER_WAIT && until_ms == INT64_MAX);
+        CU_ASSERT_EQUAL(member.failure, -errors[i]);
+        CU_ASSERT_FALSE(member_build_leave(&member, &sent));
+        subscribe("t");
+        expect_heartbeat(0, "");
+        finish();
+    }
 }
 
 static void
-test_restart(void)
+test_failure_leaves(void)
 {
-    struct member member;
-    join_group(&member, &eager);
-    CU_ASSERT_EQUAL(next(&member, 1000), MEMBER_SEND_HEARTBEAT);
-    member_on_disconnect(&member, 1000, 1000);
-    CU_ASSERT_EQUAL(next(&member, 1050), MEMBER_SEND_NOTHING);
-    heartbeat(&member, 1100, 0);
-    CU_ASSERT_EQUAL(member.generation, 1);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_NONE);
+    join(NULL);
+    reject(BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+    now_ms += RETRY_MS;
+    expect_heartbeat(-1, "");
+    respond(-1, NULL);
+    expect_lost();
+    CU_ASSERT_EQUAL(next(), MEMBER_WAIT);
+    CU_ASSERT_EQUAL(member.failure, -BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+    finish();
 }
 
 static void
-test_no_poll(void)
+test_falling_epoch(void)
 {
-    struct member member;
-    join_group(&member, &eager);
-    for (int64_t now_ms = 1000; now_ms < 30000; now_ms += 1000)
-        heartbeat(&member, now_ms, 0);
-    CU_ASSERT_EQUAL(next(&member, 30000), MEMBER_SEND_LEAVE);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_LOST);
-    member_on_leave_response(&member);
-    CU_ASSERT_EQUAL(next(&member, 50000), MEMBER_SEND_NOTHING);
-    member_on_poll(&member, 50000, 50000);
-    member_on_lost(&member);
-    CU_ASSERT_EQUAL(next(&member, 50000), MEMBER_SEND_JOIN);
-    CU_ASSERT_STRING_EQUAL(member.id, "");
-}
-
-static void
-test_static(void)
-{
-    struct member_config config = eager;
-    struct member member;
-    config.is_static = true;
-    join_group(&member, &config);
-    member_on_poll(&member, 0, 0);
-    for (int64_t now_ms = 1000; now_ms < 30000; now_ms += 1000)
-        heartbeat(&member, now_ms, 0);
-    CU_ASSERT_EQUAL(next(&member, 30000), MEMBER_SEND_NOTHING);
-    CU_ASSERT_EQUAL(member.state, MEMBER_IDLE);
-    join_group(&member, &config);
-    CU_ASSERT_FALSE(member_leave(&member));
-    join_group(&member, &eager);
-    CU_ASSERT_TRUE(member_leave(&member));
+    start(NULL);
+    respond(5, "");
+    expect_heartbeat(5, "");
+    respond(4, "0");
+    CU_ASSERT_EQUAL(member.failure, -BUS_ERR_UNKNOWN_SERVER_ERROR);
+    CU_ASSERT_EQUAL(member_pending_action(&member), MEMBER_ACTION_NONE);
+    finish();
 }
 
 static void
 test_session(void)
 {
-    struct member member;
-    int64_t until_ms;
-    join_group(&member, &eager);
-    CU_ASSERT_EQUAL(member_lease_ms(&member), 10000);
-    heartbeat(&member, 1000, BUS_ERR_NONE);
-    CU_ASSERT_EQUAL(member_lease_ms(&member), 11000);
-    for (int64_t now_ms = 2000; now_ms < 11000; now_ms += 100) {
-        if (next(&member, now_ms) == MEMBER_SEND_HEARTBEAT)
-            member_on_disconnect(&member, now_ms, now_ms);
-        CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_NONE);
-    }
-    CU_ASSERT_EQUAL(member_next(&member, 10999, &until_ms), MEMBER_SEND_NOTHING);
-    CU_ASSERT_EQUAL(until_ms, 11000);
-    CU_ASSERT_EQUAL(next(&member, 11000), MEMBER_SEND_NOTHING);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_LOST);
-    CU_ASSERT_EQUAL(member_lease_ms(&member), INT64_MAX);
-    member_on_lost(&member);
-    CU_ASSERT_EQUAL(next(&member, 11100), MEMBER_SEND_JOIN);
-    CU_ASSERT_STRING_EQUAL(member.id, "m-1");
+    join(NULL);
+    now_ms = 900;
+    respond(1, NULL);
+    CU_ASSERT_EQUAL(member_lease_ms(&member), SESSION_MS);
+    expect_heartbeat(1, "01");
+    now_ms = 1800;
+    respond(1, NULL);
+    CU_ASSERT_EQUAL(member_lease_ms(&member), 900 + SESSION_MS);
+    expect_heartbeat(1, "01");
+    CU_ASSERT(next() == MEMBER_WAIT && until_ms == 900 + SESSION_MS);
+    now_ms = until_ms;
+    CU_ASSERT_EQUAL(next(), MEMBER_DISCONNECT);
+    member_on_disconnect(&member, now_ms);
+    expect_lost();
+    expect_heartbeat(0, "");
+    finish();
 }
 
-/* After a suspension, the application may resume before the thread does, or while it waits. */
+/* The process was stopped, and its application runs before the response is handled. */
 static void
 test_session_in_poll(void)
 {
-    struct member member;
-    join_group(&member, &eager);
-    member_on_poll(&member, 9999, INT64_MAX);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_NONE);
-    CU_ASSERT_EQUAL(next(&member, 9999), MEMBER_SEND_HEARTBEAT);
-    member_on_poll(&member, 10000, INT64_MAX);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_LOST);
-    member_on_heartbeat_response(&member, 10000, BUS_ERR_NONE);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_LOST);
-    CU_ASSERT_EQUAL(member.state, MEMBER_JOIN);
+    join(NULL);
+    now_ms = SESSION_MS;
+    member_on_poll(&member, now_ms, INT64_MAX);
+    respond(2, "012");
+    expect_lost();
+    expect_heartbeat(0, "");
+    finish();
 }
 
-/* The session stays alive while busd has the JoinGroup parked, but not after a disconnect. */
 static void
-test_session_in_join(void)
+test_coordinator_down(void)
 {
-    struct member_config config = eager;
-    struct member member;
-    config.is_cooperative = true;
-    join_group(&member, &config);
-    heartbeat(&member, 1000, BUS_ERR_REBALANCE_IN_PROGRESS);
-    CU_ASSERT_EQUAL(next(&member, 1000), MEMBER_SEND_JOIN);
-    CU_ASSERT_EQUAL(member_lease_ms(&member), INT64_MAX);
-    member_on_poll(&member, 20000, 20000);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_NONE);
-    member_on_disconnect(&member, 20000, 20000);
-    CU_ASSERT_EQUAL(member_lease_ms(&member), 30000);
-    CU_ASSERT_EQUAL(next(&member, 20100), MEMBER_SEND_JOIN);
-    member_on_disconnect(&member, 29000, -1);
-    CU_ASSERT_EQUAL(member_lease_ms(&member), 30000);
-    CU_ASSERT_EQUAL(next(&member, 30000), MEMBER_SEND_NOTHING);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_LOST);
+    join(NULL);
+    member_on_coordinator_down(&member, SESSION_MS - 1);
+    CU_ASSERT_EQUAL(member_lease_ms(&member), 2 * SESSION_MS - 1);
+    member_on_coordinator_down(&member, 2 * SESSION_MS - 1); /* too late */
+    CU_ASSERT_EQUAL(member_lease_ms(&member), 2 * SESSION_MS - 1);
+    finish();
 }
 
-/* The leader stops before its SyncGroup, and is removed when its session expires. */
+/* Answers heartbeats until just before `end_ms`, and leaves one in flight. */
 static void
-test_session_in_sync(void)
+stay_until(int64_t end_ms)
 {
-    struct member_config config = eager;
-    struct member member;
-    config.is_cooperative = true;
-    join_group(&member, &config);
-    heartbeat(&member, 1000, BUS_ERR_REBALANCE_IN_PROGRESS);
-    CU_ASSERT_EQUAL(next(&member, 1000), MEMBER_SEND_JOIN);
-    member_on_join_response(&member, 1000, 0, "m-1", 2, false);
-    CU_ASSERT_EQUAL(next(&member, 1000), MEMBER_SEND_SYNC);
-    member_on_sync_response(&member, 11000, BUS_ERR_REBALANCE_IN_PROGRESS);
-    CU_ASSERT_EQUAL(next(&member, 11000), MEMBER_SEND_JOIN);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_NONE);
-    member_on_join_response(&member, 11000, 0, "m-1", 3, false);
-    CU_ASSERT_EQUAL(next(&member, 15000), MEMBER_SEND_SYNC);
-    member_on_sync_response(&member, 15000, BUS_ERR_REBALANCE_IN_PROGRESS);
-    CU_ASSERT_EQUAL(member_lease_ms(&member), 21000);
-}
-
-/* Joins as a static member with a new id, leaving the SyncGroup in flight. */
-static void
-begin_static(struct member *member, const char *id, int64_t now_ms)
-{
-    CU_ASSERT_EQUAL(next(member, now_ms), MEMBER_SEND_JOIN);
-    CU_ASSERT_STRING_EQUAL(member->id, "");
-    member_on_join_response(member, now_ms, 0, id, 1, false);
-    CU_ASSERT_EQUAL(next(member, now_ms), MEMBER_SEND_SYNC);
-}
-
-/* The restarted busd still maps the instance id to the previous process's member id. */
-static void
-test_static_id_is_forgotten(void)
-{
-    struct member_config config = eager;
-    config.is_static = true;
-    for (int was_stored = 0; was_stored < 2; was_stored++) {
-        struct member member;
-        member_init(&member, &config);
-        member_subscribe(&member, 0);
-        begin_static(&member, "second", 0);
-        member_on_disconnect(&member, 0, 0);
-        CU_ASSERT_EQUAL(next(&member, 100), MEMBER_SEND_SYNC);
-        member_on_sync_response(&member, 100, was_stored ? 0 : BUS_ERR_FENCED_INSTANCE_ID);
-        if (was_stored) {
-            heartbeat(&member, 1100, BUS_ERR_FENCED_INSTANCE_ID);
-        } else {
-            begin_static(&member, "third", 200);
-            member_on_sync_response(&member, 200, BUS_ERR_FENCED_INSTANCE_ID);
-        }
-        CU_ASSERT_EQUAL(member.state, MEMBER_FAILED); /* now it really was replaced */
+    while (now_ms + 1000 < end_ms) {
+        now_ms += 1000;
+        respond(1, NULL);
+        expect_heartbeat(1, "01");
     }
+    now_ms = end_ms;
 }
 
-/* busd recognized the id after the disconnect, so any later fencing is real. */
 static void
-test_static_id_is_known(void)
+test_no_poll(void)
 {
-    struct member_config config = eager;
-    struct member member;
-    config.is_static = true;
-    member_init(&member, &config);
-    member_subscribe(&member, 0);
-    begin_static(&member, "second", 0);
-    member_on_disconnect(&member, 0, 0);
-    CU_ASSERT_EQUAL(next(&member, 100), MEMBER_SEND_SYNC);
-    member_on_sync_response(&member, 100, BUS_ERR_REBALANCE_IN_PROGRESS);
-    CU_ASSERT_EQUAL(next(&member, 100), MEMBER_SEND_JOIN);
-    member_on_join_response(&member, 100, 0, "second", 2, false);
-    CU_ASSERT_EQUAL(next(&member, 100), MEMBER_SEND_SYNC);
-    member_on_sync_response(&member, 100, BUS_ERR_FENCED_INSTANCE_ID);
-    CU_ASSERT_EQUAL(member.state, MEMBER_FAILED);
+    for (int32_t epoch = -1; epoch >= -2; epoch--) {
+        join(epoch == -2 ? "instance" : NULL);
+        stay_until(POLL_MS);
+        CU_ASSERT_EQUAL(next(), MEMBER_END_WAIT);
+        respond(1, NULL);
+        expect_heartbeat(epoch, "");
+        respond(epoch, NULL);
+        expect_lost();
+        expect_heartbeat(0, "");
+        finish();
+    }
 }
 
 static void
 test_long_poll(void)
 {
-    struct member member;
-    int64_t until_ms, now_ms;
-    join_group(&member, &eager);
-    member_on_poll(&member, 0, INT64_MAX);
-    for (now_ms = 1000; now_ms < 100000; now_ms += 1000)
-        heartbeat(&member, now_ms, 0);
-    CU_ASSERT_EQUAL(member_next(&member, 99000, &until_ms), MEMBER_SEND_NOTHING);
-    member.polled_ms = 99000; /* the poll ended */
-    for (; now_ms < 129000; now_ms += 1000)
-        heartbeat(&member, now_ms, 0);
-    CU_ASSERT_EQUAL(next(&member, 129000), MEMBER_SEND_LEAVE);
+    join(NULL);
+    member_on_poll(&member, now_ms, INT64_MAX);
+    stay_until(2 * POLL_MS);
+    CU_ASSERT_EQUAL(next(), MEMBER_WAIT);
+    CU_ASSERT_EQUAL(member_pending_action(&member), MEMBER_ACTION_NONE);
+    finish();
 }
 
 static void
-test_topic_check(void)
+test_static(void)
 {
-    struct member member;
-    int64_t until_ms;
-    join_group(&member, &eager);
-    CU_ASSERT_EQUAL(next(&member, 5000), MEMBER_SEND_HEARTBEAT); /* only leaders check topics */
-    member_on_heartbeat_response(&member, 5000, 0);
-    CU_ASSERT_EQUAL(next(&member, 5000), MEMBER_SEND_NOTHING);
-    member_init(&member, &eager);
-    member_subscribe(&member, 0);
-    next(&member, 0);
-    member_on_join_response(&member, 0, 0, "m", 1, true);
-    next(&member, 0);
-    member_on_metadata(&member, 0, true);
-    next(&member, 0);
-    member_on_sync_response(&member, 0, 0);
-    member_on_assigned(&member, 0, false);
-    for (int64_t now_ms = 1000; now_ms <= 5000; now_ms += 1000)
-        heartbeat(&member, now_ms, 0);
-    CU_ASSERT_EQUAL(next(&member, 5000), MEMBER_SEND_TOPIC_CHECK);
-    member_on_topic_check(&member, 5000, false);
-    CU_ASSERT_EQUAL(member_next(&member, 5000, &until_ms), MEMBER_SEND_NOTHING);
-    CU_ASSERT_EQUAL(until_ms, 6000);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_NONE);
-    member_check_topics_now(&member, 5500);
-    CU_ASSERT_EQUAL(next(&member, 5500), MEMBER_SEND_TOPIC_CHECK);
-    member_on_topic_check(&member, 5500, true);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_REVOKE);
-}
-
-/* Becomes the leader at time 0 and applies the assignment. */
-static void
-lead(struct member *member, bool topic_missing)
-{
-    member_init(member, &eager);
-    member_subscribe(member, 0);
-    next(member, 0);
-    member_on_join_response(member, 0, 0, "m", 1, true);
-    next(member, 0);
-    member_set_topic_missing(member, topic_missing);
-    member_on_metadata(member, 0, true);
-    next(member, 0);
-    member_on_sync_response(member, 0, 0);
-    member_on_assigned(member, 0, false);
-}
-
-/** A subscription to a topic that does not exist yet picks it up promptly. */
-static void
-test_missing_topic(void)
-{
-    struct member member;
-    lead(&member, true);
-    heartbeat(&member, 1000, 0);
-    CU_ASSERT_EQUAL(next(&member, 1000), MEMBER_SEND_TOPIC_CHECK);
-    member_set_topic_missing(&member, false);
-    member_on_topic_check(&member, 1000, false);
-    for (int64_t now_ms = 2000; now_ms <= 5000; now_ms += 1000)
-        heartbeat(&member, now_ms, 0);
-    CU_ASSERT_EQUAL(next(&member, 5999), MEMBER_SEND_NOTHING);
-}
-
-/** Without a coordinator, the partitions cannot be reassigned. */
-static void
-test_coordinator_down(void)
-{
-    struct member member;
-    join_group(&member, &eager);
-    member_on_coordinator_down(&member, 9000);
-    CU_ASSERT_EQUAL(member_lease_ms(&member), 19000);
-    member_on_coordinator_down(&member, 8000);
-    CU_ASSERT_EQUAL(member_lease_ms(&member), 19000);
-    member_on_coordinator_down(&member, 19000); /* too late */
-    CU_ASSERT_EQUAL(member_lease_ms(&member), 19000);
-}
-
-static void
-test_retry_assign(void)
-{
-    struct member member;
-    join_group(&member, &eager);
-    CU_ASSERT_TRUE(member_retry_assign(&member));
-    CU_ASSERT_FALSE(member_retry_assign(&member));
-    heartbeat(&member, 1000, BUS_ERR_REBALANCE_IN_PROGRESS);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_ASSIGN);
-    member_on_assigned(&member, 1000, false);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_REVOKE);
-    CU_ASSERT_FALSE(member_retry_assign(&member));
+    start("instance");
+    CU_ASSERT(sent.replaces && !sent.leave_on_disconnect);
+    respond(1, "");
+    expect_heartbeat(1, "");
+    CU_ASSERT(member_build_leave(&member, &sent) && sent.member_epoch == -2);
+    reject(BUS_ERR_UNKNOWN_MEMBER_ID);
+    now_ms += RETRY_MS;
+    expect_heartbeat(0, "");
+    CU_ASSERT_FALSE(sent.replaces);
+    reject(BUS_ERR_UNRELEASED_INSTANCE_ID);
+    CU_ASSERT_EQUAL(member.failure, -BUS_ERR_FENCED_INSTANCE_ID);
+    finish();
 }
 
 static void
 test_commits(void)
 {
-    struct member member;
-    join_group(&member, &eager);
-    member_on_commit_response(&member, 10, 1, 0);
-    CU_ASSERT_EQUAL(member.state, MEMBER_STABLE);
-    member_on_commit_response(
-        &member, 10, 0, BUS_ERR_ILLEGAL_GENERATION); /* from a past generation */
-    CU_ASSERT_EQUAL(member.state, MEMBER_STABLE);
-    member_on_commit_response(
-        &member, 10, 1, BUS_ERR_REBALANCE_IN_PROGRESS); /* that rebalance has ended */
-    CU_ASSERT_EQUAL(member.state, MEMBER_STABLE);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_NONE);
-    member_on_commit_response(&member, 10, 1, BUS_ERR_UNKNOWN_MEMBER_ID);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_LOST);
-}
-
-static void
-test_resubscribe(void)
-{
-    struct member member;
-    join_group(&member, &eager);
-    member_subscribe(&member, 10);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_REVOKE);
-    member_on_revoked(&member, 10);
-    CU_ASSERT_EQUAL(next(&member, 10), MEMBER_SEND_JOIN);
-    member_subscribe(&member, 11); /* the JoinGroup in flight has the old topics */
-    member_on_join_response(&member, 12, 0, "m-1", 2, false);
-    CU_ASSERT_EQUAL(next(&member, 12), MEMBER_SEND_SYNC);
-    member_on_sync_response(&member, 12, 0);
-    member_on_assigned(&member, 12, false);
-    CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_REVOKE);
+    join(NULL);
+    respond(2, "01");
+    expect_assignment("01");
+    member_on_commit_response(&member, 1, BUS_ERR_UNKNOWN_MEMBER_ID);
+    member_on_commit_response(&member, 2, BUS_ERR_STALE_MEMBER_EPOCH);
+    member_on_commit_response(&member, 2, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+    CU_ASSERT_EQUAL(member_pending_action(&member), MEMBER_ACTION_NONE);
+    member_on_commit_response(&member, 2, BUS_ERR_UNKNOWN_MEMBER_ID);
+    expect_lost();
+    finish();
 }
 
 static const struct unit_case cases[] = {
-    {"joins with the assigned id and sends heartbeats", test_heartbeats},
-    {"the leader checks more often for a missing topic", test_missing_topic},
+    {"joins, and then always has one heartbeat in flight", test_heartbeats},
+    {"reports a revocation once the application has finished it", test_revocation},
+    {"releases a partition at once if the application has not seen it", test_unseen_partition},
+    {"an assignment arrives during a revocation", test_assignment_during_revocation},
+    {"sends a new subscription at once, with its patterns as one", test_subscription},
+    {"keeps its partitions and sends a full heartbeat after a transient error", test_retries},
+    {"a removed member drops its partitions before it rejoins", test_removed},
+    {"a rejected join is not repeated until the next subscription", test_rejected_join},
+    {"leaves the group after a fatal error", test_failure_leaves},
+    {"rejects an epoch that falls", test_falling_epoch},
+    {"counts its session from the sending of a heartbeat", test_session},
+    {"a late response does not renew an expired session", test_session_in_poll},
     {"keeps its partitions while there is no coordinator", test_coordinator_down},
-    {"the leader fetches metadata before SyncGroup", test_leader},
-    {"the leader rejoins if metadata fails for a whole session", test_leader_gives_up},
-    {"an eager member revokes before it rejoins", test_eager},
-    {"a cooperative member keeps its partitions, and rejoins after revoking", test_cooperative},
-    {"an unknown member or generation loses its partitions and rejoins", test_unknown},
-    {"fatal errors end the membership", test_fatal},
-    {"retries when the coordinator is not ready", test_later},
-    {"a restart of busd keeps the generation", test_restart},
     {"leaves when the application does not poll, and rejoins when it does", test_no_poll},
-    {"a static member does not leave", test_static},
-    {"loses its partitions when the session expires", test_session},
-    {"a poll detects an expired session", test_session_in_poll},
-    {"a parked JoinGroup keeps the session alive", test_session_in_join},
-    {"a parked SyncGroup keeps the session alive", test_session_in_sync},
-    {"a static member whose id was not stored gets a new one", test_static_id_is_forgotten},
-    {"a static member is fenced once busd has recognized its id", test_static_id_is_known},
     {"a long poll does not exceed max.poll.interval.ms", test_long_poll},
-    {"the leader checks for topic changes", test_topic_check},
-    {"a rebalance waits for a retried assignment", test_retry_assign},
+    {"a static member replaces a predecessor, but never a successor", test_static},
     {"a commit response can reveal lost membership", test_commits},
-    {"a new subscription triggers a rejoin", test_resubscribe},
     {NULL, NULL},
 };
 

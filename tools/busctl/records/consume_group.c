@@ -15,7 +15,7 @@ enum {
     POLL_RECORDS_MAX = 1000,
     WAIT_MS = 500,
     COMMIT_MS = 1000, /* commit interval while records are arriving */
-    EMPTY_MS = 1000,  /* how long -e waits for an assignment in one generation */
+    EMPTY_MS = 1000,  /* how long -e waits for an assignment in one member epoch */
     LINE_BYTES_MAX = 1000,
 };
 
@@ -34,16 +34,16 @@ struct group_consumer {
     struct bus_consumer *consumer;
     struct assigned_partition *assigned; /* owned */
     size_t assigned_count, held_capacity;
-    size_t ended_count; /* this many of the first assigned partitions have reached their end */
-    int64_t remaining;  /* records to print; -1: no limit */
-    int64_t commit_ms;  /* time of the next periodic commit */
-    int32_t empty_generation; /* generation with an empty assignment; -1: not empty */
-    int64_t empty_ms;         /* when the assignment became empty */
-    bool reported_empty;      /* see report_no_assignment() */
-    bool needs_commit;        /* records printed or partitions assigned since the last commit */
-    bool partly_printed;      /* printing failed in the middle of a poll's records */
-    bool stdout_closed;       /* buffered output will never be read */
-    int code;                 /* exit code of a failed callback */
+    size_t ended_count;  /* this many of the first assigned partitions have reached their end */
+    int64_t remaining;   /* records to print; -1: no limit */
+    int64_t commit_ms;   /* time of the next periodic commit */
+    int32_t empty_epoch; /* member epoch with an empty assignment; -1: not empty */
+    int64_t empty_ms;    /* when the assignment became empty */
+    bool reported_empty; /* see report_no_assignment() */
+    bool needs_commit;   /* records printed or partitions assigned since the last commit */
+    bool partly_printed; /* printing failed in the middle of a poll's records */
+    bool stdout_closed;  /* buffered output will never be read */
+    int code;            /* exit code of a failed callback */
 };
 
 /* ---- Assignment ------------------------------------------------------------------------------ */
@@ -59,7 +59,7 @@ report_rebalance(const struct group_consumer *g, enum bus_rebalance event,
     for (size_t i = 0; i < count && used < sizeof line; i++)
         used += (size_t)snprintf(line + used, sizeof line - used, " %s-%d@%lld", list[i].topic,
             (int)list[i].partition, (long long)list[i].offset);
-    ctl_note(g->ctl, "group %s, generation %d: %s%s%s", g->request->group,
+    ctl_note(g->ctl, "group %s, epoch %d: %s%s%s", g->request->group,
         (int)bus_group_member(g->consumer, NULL, 0), words[event], line,
         used < sizeof line ? "" : "...");
 }
@@ -129,7 +129,7 @@ commit(struct group_consumer *g, bool last)
     /* During a rebalance or while busd is unavailable, the next commit retries. A member that has
      * lost its partitions has nothing to commit. */
     if (rc == 0 || (bus_err_retriable(rc) && !last) || rc == -BUS_ERR_REBALANCE_IN_PROGRESS ||
-        rc == -BUS_ERR_UNKNOWN_MEMBER_ID || rc == -BUS_ERR_ILLEGAL_GENERATION)
+        rc == -BUS_ERR_UNKNOWN_MEMBER_ID)
         return CTL_OK;
     return ctl_fail_bus(g->ctl, rc, NULL);
 }
@@ -154,18 +154,18 @@ on_rebalance(void *context, struct bus_consumer *consumer, enum bus_rebalance ev
 
 /**
  * Returns true if other members hold all partitions, so that there is nothing to wait for. This is
- * assumed only after a delay, because a new member may receive its partitions one generation later,
- * once the others have revoked them.
+ * assumed only after a delay, because a new member receives its partitions only once the others
+ * have revoked them.
  */
 static bool
 has_no_assignment(struct group_consumer *g)
 {
-    int32_t generation = g->assigned_count > 0 ? -1 : bus_group_member(g->consumer, NULL, 0);
-    if (generation != g->empty_generation) {
-        g->empty_generation = generation;
+    int32_t epoch = g->assigned_count > 0 ? -1 : bus_group_member(g->consumer, NULL, 0);
+    if (epoch != g->empty_epoch) {
+        g->empty_epoch = epoch;
         g->empty_ms = clock_mono_ms();
     }
-    return generation >= 0 && clock_mono_ms() - g->empty_ms >= EMPTY_MS;
+    return epoch >= 0 && clock_mono_ms() - g->empty_ms >= EMPTY_MS;
 }
 
 /** Says once that the member has nothing to read: a mistyped pattern should not hang silently. */
@@ -304,7 +304,7 @@ consume_group(struct ctl *ctl, struct bus *bus, struct bus_config *config,
         .request = request,
         .remaining = request->count,
         .commit_ms = clock_mono_ms() + COMMIT_MS,
-        .empty_generation = -1};
+        .empty_epoch = -1};
     int code = check_topics(ctl, bus, request);
     if (code != CTL_OK)
         return code;

@@ -13,7 +13,7 @@ namespace shmbus {
 
 class Rebalance;
 
-/** Receives a change to a group member's assignment; see Consumer::on_rebalance(). */
+/** Receives the partitions that a group member gains or loses; see Consumer::on_rebalance(). */
 using RebalanceCallback = std::function<void(Rebalance &)>;
 
 /** Receives the outcome of Consumer::commit_async(). `error` is set if the commit failed. */
@@ -346,8 +346,8 @@ public:
     }
 
     /**
-     * Joins the group `group.id`, or changes the subscription. A name that starts with ^ is a POSIX
-     * extended regular expression. Partitions are assigned within poll().
+     * Joins the group `group.id`, or changes the subscription. A name that starts with ^ is a PCRE2
+     * regular expression. Partitions are assigned within poll().
      */
     void subscribe(const std::vector<std::string> &topics)
     {

@@ -372,7 +372,7 @@ impl Consumer {
     }
 
     /// Joins the group `group.id`, or changes the subscription. A name that starts with `^` is a
-    /// POSIX extended regular expression. Partitions are assigned within [`poll`](Self::poll).
+    /// PCRE2 regular expression. Partitions are assigned within [`poll`](Self::poll).
     pub fn subscribe(&mut self, topics: &[&str]) -> Result<()> {
         let names = topics.iter().map(|topic| c_string(topic)).collect::<Result<Vec<_>>>()?;
         let pointers: Vec<_> = names.iter().map(|name| name.as_ptr()).collect();
