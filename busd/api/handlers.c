@@ -74,7 +74,6 @@ const struct handler_entry handler_table[] = {
     {API_REVOKE_TOKEN, handle_revoke_token},
     {API_EXPORT_METADATA, handle_export_metadata},
     {API_UPGRADE_CLUSTER, handle_upgrade_cluster},
-    {API_LEAVE_ON_DISCONNECT, handle_leave_on_disconnect},
     {API_DESCRIBE_HEALTH, handle_describe_health},
     {API_LIST_CLIENTS, handle_list_clients},
     {API_REPORT_POSITIONS, handle_report_positions},

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * FindCoordinator, JoinGroup, SyncGroup, Heartbeat, LeaveGroup and LeaveOnDisconnect.
+ * FindCoordinator, JoinGroup, SyncGroup, Heartbeat and LeaveGroup, and members that leave when
+ * their client disconnects.
  */
 #include "api/group/membership.h"
 #include "api/group/group_authorize.h"
@@ -426,7 +427,6 @@ handle_join_group(struct api_request *r)
         .rebalance_timeout_ms = request->rebalance_timeout_ms,
         .needs_known_id = r->header.api_version >= KNOWN_ID_FROM_VERSION,
         .skips_assignment = r->header.api_version >= SKIP_FROM_VERSION,
-        .is_local = r->session->listener_kind == API_LISTENER_UNIX,
     };
     if (!join.new_id || !join.protocols)
         return -BUS_ERR_NO_MEMORY;
@@ -633,24 +633,6 @@ membership_stay_on_disconnect(struct session *session)
 {
     free(session->member);
     session->member = NULL;
-}
-
-int
-handle_leave_on_disconnect(struct api_request *r)
-{
-    const struct leave_on_disconnect_request *request = r->message;
-    struct leave_on_disconnect_response *out = r->response;
-    membership_stay_on_disconnect(r->session);
-    if (request->member_id[0] == '\0')
-        return HANDLED_DONE;
-    const struct group_member_ref ref = {request->group_id, request->member_id, NULL, -1};
-    enum bus_err error = coordinator_check_member(r, &ref);
-    if (strlen(request->group_id) >= 512 || strlen(request->member_id) >= 512)
-        error = BUS_ERR_INVALID_REQUEST;
-    out->error_code = coordinator_error_code(r, error);
-    return error
-               ? HANDLED_DONE
-               : membership_leave_on_disconnect(r->session, request->group_id, request->member_id);
 }
 
 void

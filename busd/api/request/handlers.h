@@ -66,7 +66,6 @@ request_handler handle_list_tokens;
 request_handler handle_revoke_token;
 request_handler handle_join_group;
 request_handler handle_leave_group;
-request_handler handle_leave_on_disconnect;
 request_handler handle_list_clients;
 request_handler handle_list_groups;
 request_handler handle_list_offsets;

@@ -27,7 +27,6 @@ enum {
     GROUP_PROTOCOLS_MAX = 16,  /* per member; each join compares all pairs, for all members */
     GROUP_PENDING_IDS_MAX = 8, /* member ids issued to a connection but not yet used to join */
     GROUP_NEW_MEMBER_TIMEOUT_MS = 300000, /* how long a new member's join may stay parked */
-    GROUP_LOCAL_DELAY_MS = 50,            /* limit of the initial delay if all members are local */
     GROUP_STALL_MS = 100, /* a tick this late means that busd stalled; the delay is not counted */
     GROUP_LONG_STALL_MS = 1000,  /* after a stall this long, clients have to reconnect */
     GROUP_GRACE_MS = 1000,       /* extra time for clients after a long stall */
@@ -137,7 +136,6 @@ struct group {
     int64_t save_retry_ms;    /* EMPTY: when to retry that save, or INT64_MAX */
     bool is_initial;          /* PREPARING after EMPTY: the initial delay applies */
     bool has_new_member;      /* a member joined during the initial delay */
-    bool is_local;            /* all members that joined since it was empty are local */
     struct heap_node timer;   /* in groups.timers while it has a deadline, which is the key */
 };
 
@@ -283,7 +281,6 @@ struct group_join {
     int32_t rebalance_timeout_ms; /* if negative, the session timeout is used */
     bool needs_known_id;          /* v4 and later: a new dynamic member first receives its id */
     bool skips_assignment;        /* v9 and later */
-    bool is_local;                /* the client uses the Unix socket of a broker */
 };
 
 /** Handles a JoinGroup. Calls ops.joined exactly once, now or later, unless it is cancelled. */

@@ -130,12 +130,6 @@ const char *group_vote(const struct group *group);
 
 /* ---- rebalance.c ----------------------------------------------------------------------------- */
 
-/**
- * Starts the initial delay, or starts it again. It is short if all members are local, since their
- * rebalances are cheap; otherwise it is Kafka's (KIP-134).
- */
-void group_start_initial_delay(const struct groups *groups, struct group *group, int64_t time_ms);
-
 /** Starts a rebalance, unless one is already being prepared. */
 void group_prepare_rebalance(struct groups *groups, struct group *group, int64_t time_ms);
 

@@ -157,14 +157,9 @@ add_member(const struct join_context *j, const char *id, struct group_pending_id
     member->knows_id = pending != NULL;
     if (pending)
         group_pending_drop(j->groups, pending);
-    bool is_delayed = j->group->state == GROUP_PREPARING && j->group->is_initial;
-    bool was_local = j->group->state == GROUP_EMPTY || j->group->is_local;
-    j->group->has_new_member = is_delayed;
-    j->group->is_local = was_local && j->join->is_local;
+    j->group->has_new_member = j->group->state == GROUP_PREPARING && j->group->is_initial;
     member_add(j->groups, j->group, member, j->join->user, member_bytes(j->join, member->id));
     park_join(j, member);
-    if (is_delayed && was_local && !j->join->is_local)
-        group_start_initial_delay(j->groups, j->group, j->time_ms);
     group_prepare_rebalance(j->groups, j->group, j->time_ms);
 }
 

@@ -42,14 +42,12 @@ stop_sync_timer(struct group *group)
         m->is_unsynced = false;
 }
 
-void
-group_start_initial_delay(const struct groups *groups, struct group *group, int64_t time_ms)
+/** Starts the wait for more members of a group that was empty (KIP-134). */
+static void
+start_initial_delay(const struct groups *groups, struct group *group, int64_t time_ms)
 {
     int64_t delay_ms = groups->config.initial_delay_ms;
     int64_t limit_ms = max_rebalance_timeout_ms(group);
-    if (group->is_local)
-        limit_ms = delay_ms = min_i64(delay_ms, GROUP_LOCAL_DELAY_MS);
-    group->has_new_member = false;
     group->wait_left_ms = limit_ms > delay_ms ? limit_ms - delay_ms : 0;
     group->rebalance_ms = time_ms + delay_ms;
 }
@@ -65,7 +63,7 @@ group_prepare_rebalance(struct groups *groups, struct group *group, int64_t time
     group->is_initial = group->state == GROUP_EMPTY;
     group->has_new_member = false;
     if (group->is_initial)
-        group_start_initial_delay(groups, group, time_ms);
+        start_initial_delay(groups, group, time_ms);
     else
         group->rebalance_ms = time_ms + max_rebalance_timeout_ms(group);
     /* A static member that waits for its replacement to be saved now counts as having joined. */

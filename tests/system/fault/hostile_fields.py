@@ -322,7 +322,7 @@ class Fixture:
 
     def prepare(self, name, version, client):
         """Creates what one request needs or uses up. Returns the values that refer to it."""
-        if name in ("JoinGroup", "SyncGroup", "LeaveGroup", "LeaveOnDisconnect"):
+        if name in ("JoinGroup", "SyncGroup", "LeaveGroup"):
             return self.try_join()
         if name in ("DeleteGroups", "OffsetDelete"):
             group = next(self.names)

@@ -444,9 +444,6 @@ expect_member_is_protected(void)
     CU_ASSERT_EQUAL(leave(OUTSIDER, "guess", INSTANCE), denied);
     CU_ASSERT_EQUAL(join(OUTSIDER, member_id)->error_code, denied);
     CU_ASSERT_EQUAL(join(OUTSIDER, "")->error_code, denied);
-    const struct leave_on_disconnect_response *response = call(OUTSIDER, API_LEAVE_ON_DISCONNECT, 0,
-        &(struct leave_on_disconnect_request){GROUP, member_id});
-    CU_ASSERT_EQUAL(response->error_code, denied);
     CU_ASSERT_EQUAL(heartbeat(OWNER), 0);
 }
 

@@ -139,38 +139,6 @@ test_initial_wait_grows_again(void)
 }
 
 static void
-test_local_initial_wait(void)
-{
-    group_fx_init(&fx);
-    fx.clients[0].is_local = fx.clients[1].is_local = true;
-    group_fx_join_with_id(&fx, 0, "range");
-    group_fx_advance(&fx, GROUP_LOCAL_DELAY_MS - 1);
-    group_fx_join_with_id(&fx, 1, "range");
-    CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_PREPARING);
-    group_fx_advance(&fx, 1);
-    CU_ASSERT_EQUAL(fx.clients[0].generation, 1);
-    CU_ASSERT_EQUAL(fx.clients[1].generation, 1);
-    group_fx_fini(&fx);
-}
-
-static void
-test_mixed_initial_wait(void)
-{
-    for (int local = 0; local < 2; local++) {
-        group_fx_init(&fx);
-        fx.clients[local].is_local = true;
-        group_fx_join_with_id(&fx, 0, "range");
-        group_fx_join_with_id(&fx, 1, "range");
-        group_fx_advance(&fx, 2999);
-        CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_PREPARING);
-        group_fx_advance(&fx, 1);
-        group_fx_advance(&fx, 3000);
-        CU_ASSERT_EQUAL(fx.clients[local].generation, 1);
-        group_fx_fini(&fx);
-    }
-}
-
-static void
 test_no_initial_wait(void)
 {
     group_fx_init(&fx);
@@ -569,8 +537,6 @@ static const struct unit_case cases[] = {
         test_initial_wait_grows_again},
     {"without an initial delay the first member proceeds alone", test_no_initial_wait},
     {"members vote for a protocol that all support", test_vote},
-    {"the initial delay of local members is short and does not grow", test_local_initial_wait},
-    {"a group with a Kafka client has the full initial delay", test_mixed_initial_wait},
     {"a client without a common protocol is rejected", test_protocols_disagree},
     {"a client with another protocol type is rejected", test_types_disagree},
     {"an empty group accepts a new protocol type", test_empty_group_takes_another_type},
