@@ -427,6 +427,8 @@ libbusd_la_SOURCES += \
 	busd/coordinator/group/session_timer.h \
 	busd/coordinator/group/subscription.c \
 	busd/coordinator/group/subscription.h \
+	busd/coordinator/group/summary.c \
+	busd/coordinator/group/summary.h \
 	busd/coordinator/group/sync.c
 
 libbusd_la_SOURCES += \
@@ -537,6 +539,7 @@ libbusd_la_SOURCES += \
 	busd/api/status/health_addresses.c \
 	busd/api/status/health_clocks.c \
 	busd/api/status/health_cluster.c \
+	busd/api/status/health_groups.c \
 	busd/api/status/health_partitions.c \
 	busd/api/status/health_progress.c \
 	busd/api/status/health_resources.c \

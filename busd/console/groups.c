@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The view of the consumer groups. It follows the rules of DescribeGroups and OffsetFetch.
+ * The view of the consumer groups. It follows the rules of the requests that describe them.
  */
 #include "api/group/committed_offset.h"
 #include "api/group/group_authorize.h"
 #include "base/err.h"
 #include "console/view.h"
+#include "coordinator/group/consumer.h"
+#include "coordinator/group/consumer_view.h"
 #include "coordinator/group/coordinator.h"
-#include "coordinator/group/group.h"
-#include "coordinator/group/subscription.h"
+#include "coordinator/group/summary.h"
 #include "protocol/wire.h"
 
 #include <string.h>
@@ -20,9 +21,29 @@ struct listing {
     json_t *offsets; /* of the current group */
 };
 
+/** Appends a member without its assignment, and returns it. */
+static json_t *
+add_member(struct view *view, json_t *members, const struct consumer_identity *identity)
+{
+    return view_append(view, members,
+        json_pack("{so so so so ss}", "member_id", view_text(identity->id), "instance_id",
+            view_text(identity->instance_id), "client_id", view_text(identity->client_id), "host",
+            view_text(identity->client_host), "type",
+            identity->classic_protocol ? "classic" : "consumer"));
+}
+
+static void
+add_topic(
+    struct view *view, json_t *topics, const char *name, const int32_t *partitions, int32_t count)
+{
+    view_append(view, topics,
+        json_pack(
+            "{so so}", "topic", view_text(name), "partitions", view_integers(partitions, count)));
+}
+
 /** Adds the member's partitions, if the bytes from the group's leader can be read. */
 static void
-describe_assignment(struct view *view, json_t *member, struct bytes bytes)
+add_classic_assignment(struct view *view, json_t *member, struct bytes bytes)
 {
     struct consumer_protocol_assignment assignment;
     struct arena arena;
@@ -32,17 +53,28 @@ describe_assignment(struct view *view, json_t *member, struct bytes bytes)
                               bytes.data + 2, (size_t)bytes.len - 2, &assignment, &arena) == 0) {
         json_t *topics = view_set(view, member, "assignment", json_array());
         for (int32_t i = 0; i < assignment.assigned_partitions_count; i++)
-            view_append(view, topics,
-                json_pack("{so so}", "topic", view_text(assignment.assigned_partitions[i].topic),
-                    "partitions",
-                    view_integers(assignment.assigned_partitions[i].partitions,
-                        assignment.assigned_partitions[i].partitions_count)));
+            add_topic(view, topics, assignment.assigned_partitions[i].topic,
+                assignment.assigned_partitions[i].partitions,
+                assignment.assigned_partitions[i].partitions_count);
     }
     arena_fini(&arena);
 }
 
 static void
-describe_members(struct view *view, json_t *members, const struct group *group)
+add_consumer_assignment(struct view *view, json_t *member, const struct consumer_member *m)
+{
+    struct consumer_topic_view *list;
+    struct arena arena;
+    arena_init(&arena, ASSIGNMENT_BYTES_MAX);
+    int32_t count = consumer_list_topics(m, CONSUMER_ASSIGNMENT, &arena, &list);
+    json_t *topics = count < 0 ? NULL : view_set(view, member, "assignment", json_array());
+    for (int32_t i = 0; i < count; i++)
+        add_topic(view, topics, list[i].name, list[i].partitions, list[i].partition_count);
+    arena_fini(&arena);
+}
+
+static void
+describe_classic_members(struct view *view, json_t *members, const struct group *group)
 {
     bool shows_topics = group->state == GROUP_STABLE &&
                         strcmp(group->protocol_type, SUBSCRIPTION_CONSUMER) == 0 &&
@@ -50,12 +82,29 @@ describe_members(struct view *view, json_t *members, const struct group *group)
     for (const struct group_member *m = group->first; m && !view->is_full; m = m->next) {
         if (!view_next_item(view))
             continue;
-        json_t *member = view_append(view, members,
-            json_pack("{so so so so}", "member_id", view_text(m->id), "instance_id",
-                view_text(m->instance_id), "client_id", view_text(m->client_id), "host",
-                view_text(m->client_host)));
+        json_t *member = add_member(view, members,
+            &(struct consumer_identity){.id = m->id,
+                .instance_id = m->instance_id,
+                .client_id = m->client_id,
+                .client_host = m->client_host,
+                .classic_protocol = m->protocols[0].name});
         if (shows_topics)
-            describe_assignment(view, member, m->assignment);
+            add_classic_assignment(view, member, m->assignment);
+    }
+}
+
+static void
+describe_consumer_members(struct view *view, json_t *members, const struct consumer_group *group)
+{
+    bool shows_topics = coordinator_allows_topics(&view->request, group->base, ACL_DESCRIBE);
+    for (const struct consumer_member *m = group->first; m && !view->is_full; m = m->next) {
+        if (!view_next_item(view))
+            continue;
+        json_t *member = add_member(view, members, &m->identity);
+        view_set(view, member, "epoch",
+            json_integer(m->has_left ? CONSUMER_EPOCH_STATIC_LEAVE : m->epoch));
+        if (shows_topics)
+            add_consumer_assignment(view, member, m);
     }
 }
 
@@ -74,31 +123,26 @@ describe_offset(
     return 0;
 }
 
-/** Describes a group. `group` is NULL if it has only committed offsets. */
 static int
-describe_group(struct listing *l, const char *id, const struct group *group)
+describe_group(void *context, const char *id, const struct group *group)
 {
+    struct listing *l = context;
     struct view *view = l->view;
     /* Hidden groups count as entries, so that a page authorizes only the groups within it. */
     if (view->is_full || !view_next_entry(view) ||
         coordinator_check_access(&view->request, id, ACL_DESCRIBE))
         return 0;
+    struct group_summary summary = group_summarize(group);
     json_t *entry = view_append(view, l->groups,
-        json_pack("{so ss so}", "name", view_text(id), "state",
-            group_state_name(group ? group->state : GROUP_EMPTY), "protocol",
-            view_text(group ? group->protocol : NULL)));
+        json_pack("{so ss ss si so}", "name", view_text(id), "type", summary.type, "state",
+            summary.state, "epoch", summary.epoch, "assignor", view_text(summary.assignor)));
     json_t *members = view_set(view, entry, "members", json_array());
     l->offsets = view_set(view, entry, "offsets", json_array());
-    if (group)
-        describe_members(view, members, group);
+    if (group && group->consumer)
+        describe_consumer_members(view, members, group->consumer);
+    else if (group)
+        describe_classic_members(view, members, group);
     return offsets_each(view->request.api->deps.offsets, id, describe_offset, l);
-}
-
-static int
-describe_if_simple(void *context, const char *id)
-{
-    struct listing *l = context;
-    return coordinator_find(&l->view->request, id) ? 0 : describe_group(l, id, NULL);
 }
 
 int
@@ -108,10 +152,5 @@ view_groups(struct view *view)
     if (coordinator_is_loading(deps->coordinator))
         return err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, "the broker is loading its groups");
     struct listing l = {.view = view, .groups = view_set(view, view->page, "groups", json_array())};
-    const struct groups *groups = coordinator_groups(deps->coordinator);
-    int rc = 0;
-    for (const struct group *g = groups_next(groups, NULL); g && rc == 0;
-         g = groups_next(groups, g))
-        rc = describe_group(&l, g->id, g);
-    return rc < 0 ? rc : offsets_each_name(deps->offsets, describe_if_simple, &l);
+    return coordinator_each_group(deps->coordinator, describe_group, &l);
 }

@@ -11,6 +11,7 @@
 #include "base/err.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
+#include "coordinator/group/summary.h"
 #include "coordinator/offsets/offsets.h"
 #include "metadata/image.h"
 #include "partition/topic_stats.h"
@@ -189,11 +190,17 @@ put_group(struct http_request *r, const char *name)
     escape_label(&s->label, name);
     if (buf_failed(&s->label))
         return err_no_memory();
-    if (s->metric != METRIC_GROUP_MEMBERS)
+    if (s->metric == METRIC_GROUP_OFFSET || s->metric == METRIC_GROUP_LAG)
         return offsets_each(deps->offsets, name, put_offset, &(struct group_pass){.r = r});
-    const struct group *group = groups_find(coordinator_groups(deps->coordinator), name);
-    buf_printf(&r->body, "%s{group=\"%s\"} %" PRId32 "\n", metric_defs[s->metric].name,
-        (const char *)s->label.data, group ? group->member_count : 0);
+    struct group_summary group =
+        group_summarize(groups_find(coordinator_groups(deps->coordinator), name));
+    buf_printf(
+        &r->body, "%s{group=\"%s\"", metric_defs[s->metric].name, (const char *)s->label.data);
+    if (s->metric == METRIC_GROUP_INFO)
+        buf_printf(&r->body, ",type=\"%s\",state=\"%s\"} 1\n", group.type, group.state);
+    else
+        buf_printf(&r->body, "} %" PRId32 "\n",
+            s->metric == METRIC_GROUP_MEMBERS ? group.member_count : group.epoch);
     return 0;
 }
 
@@ -213,9 +220,10 @@ put_groups(struct http_request *r)
 }
 
 static int
-add_group_name(void *context, const char *name)
+add_group_name(void *context, const char *name, const struct group *group)
 {
     struct scrape *s = context;
+    (void)group;
     size_t bytes = strlen(name) + 1;
     if (s->groups.length + bytes > GROUP_NAMES_BYTES_MAX)
         s->omitted_groups++;
@@ -253,7 +261,7 @@ begin_scrape(struct http_request *r)
         return err_no_memory();
     r->end = end_scrape;
     r->content_type = "text/plain; version=0.0.4; charset=utf-8";
-    int rc = offsets_each_name(r->api->deps.offsets, add_group_name, s);
+    int rc = coordinator_each_group(r->api->deps.coordinator, add_group_name, s);
     r->state_bytes = s->groups.capacity;
     if (rc == 0)
         rc = metrics_put_broker(r);

@@ -25,6 +25,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/api/test_api_configs.c \
 	tests/unit/api/test_api_consumer_groups.c \
 	tests/unit/api/test_api_fetch.c \
+	tests/unit/api/test_api_group_health.c \
 	tests/unit/api/test_api_groups.c \
 	tests/unit/api/test_api_hidden.c \
 	tests/unit/api/test_api_hostile.c \

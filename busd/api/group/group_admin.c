@@ -10,6 +10,7 @@
 #include "coordinator/group/consumer.h"
 #include "coordinator/group/consumer_view.h"
 #include "coordinator/group/coordinator.h"
+#include "coordinator/group/summary.h"
 #include "protocol/wire.h"
 
 #include <bus/errors.h>
@@ -73,35 +74,26 @@ grow_list(struct listing *l)
 }
 
 static int
-list_group(struct listing *l, const char *id, const struct group *group)
+list_group(void *context, const char *id, const struct group *group)
 {
+    struct listing *l = context;
     const struct list_groups_request *request = l->r->message;
     struct list_groups_response *out = l->r->response;
-    const char *state = group ? group_state_text(group) : group_state_name(GROUP_EMPTY);
-    const char *group_type = group ? group_type_name(group) : "classic";
-    const char *protocol_type = group && group->protocol_type ? group->protocol_type : "";
-    if (group && group->consumer)
-        protocol_type = SUBSCRIPTION_CONSUMER;
-    if (!matches_filter(request->states_filter, request->states_filter_count, state) ||
-        !matches_filter(request->types_filter, request->types_filter_count, group_type))
+    struct group_summary summary = group_summarize(group);
+    if (!matches_filter(request->states_filter, request->states_filter_count, summary.state) ||
+        !matches_filter(request->types_filter, request->types_filter_count, summary.type))
         return 0;
     if (out->groups_count == l->capacity && grow_list(l) < 0)
         return -BUS_ERR_NO_MEMORY;
-    char *type = arena_string(&l->r->arena, protocol_type, strlen(protocol_type));
+    char *type = arena_string(&l->r->arena, summary.protocol_type, strlen(summary.protocol_type));
     char *copy = arena_string(&l->r->arena, id, strlen(id));
     if (!type || !copy)
         return -BUS_ERR_NO_MEMORY;
-    out->groups[out->groups_count++] = (struct list_groups_response_group){
-        .group_id = copy, .protocol_type = type, .group_state = state, .group_type = group_type};
+    out->groups[out->groups_count++] = (struct list_groups_response_group){.group_id = copy,
+        .protocol_type = type,
+        .group_state = summary.state,
+        .group_type = summary.type};
     return 0;
-}
-
-/** Lists a group that has only committed offsets and is therefore unknown to the coordinator. */
-static int
-list_simple(void *context, const char *id)
-{
-    struct listing *l = context;
-    return coordinator_find(l->r, id) ? 0 : list_group(l, id, NULL);
 }
 
 /** Removes the groups that the client may not see, in time slices; each has its subscriptions. */
@@ -138,13 +130,7 @@ handle_list_groups(struct api_request *r)
                       ACL_CLUSTER_NAME) == ACL_ALLOWED;
     if (coordinator_is_loading(r->api->deps.coordinator))
         out->error_code = coordinator_error_code(r, BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS);
-    const struct groups *groups = coordinator_groups(r->api->deps.coordinator);
-    int rc = 0;
-    for (const struct group *g = groups_next(groups, NULL); g && rc == 0;
-         g = groups_next(groups, g))
-        rc = list_group(l, g->id, g);
-    if (rc == 0)
-        rc = offsets_each_name(r->api->deps.offsets, list_simple, l);
+    int rc = coordinator_each_group(r->api->deps.coordinator, list_group, l);
     r->wake = continue_list;
     return rc < 0 ? rc : continue_list(r);
 }
@@ -219,7 +205,7 @@ describe_as_classic(
     struct copier copier = {.arena = &r->arena}, *c = &copier;
     const struct consumer_group *consumer = group->consumer;
     bool shows_topics = coordinator_allows_topics(r, group, ACL_DESCRIBE);
-    out->group_state = group_state_text(group);
+    out->group_state = group_summarize(group).state;
     if (consumer->first && strcmp(out->group_state, group_state_name(GROUP_STABLE)) != 0)
         out->group_state = group_state_name(GROUP_COMPLETING);
     out->protocol_type = SUBSCRIPTION_CONSUMER;
@@ -371,7 +357,7 @@ describe_consumers(struct api_request *r, const struct consumer_group *group,
 {
     struct copier copier = {.arena = &r->arena}, *c = &copier;
     bool shows_topics = coordinator_allows_topics(r, group->base, ACL_DESCRIBE);
-    out->group_state = group_state_text(group->base);
+    out->group_state = group_summarize(group->base).state;
     out->group_epoch = out->assignment_epoch = group->epoch;
     out->assignor_name = consumer_assignor_name(group->assignor);
     out->members = arena_array(&r->arena, (size_t)group->member_count, sizeof *out->members);

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 
+#include <ctype.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
@@ -41,6 +42,10 @@ survey_add_problem(struct survey *s, struct health_problem kind, const char *for
     va_start(args, format);
     vsnprintf(message, sizeof message, format, args);
     va_end(args);
+    /* Clients choose the names of groups and members, which must not start a line of their own. */
+    for (char *c = message; *c; c++)
+        if (iscntrl((unsigned char)*c))
+            *c = '?';
     kind.message = arena_string(s->arena, message, strlen(message));
     s->is_out_of_memory |= !kind.message;
 

@@ -20,7 +20,7 @@ enum {
     SUBJECT_BYTES = 320,         /* of each */
 };
 
-/** The partitions or brokers that have one kind of problem. Empty when zeroed. */
+/** The partitions, brokers or groups that have one kind of problem. Empty when zeroed. */
 struct subjects {
     int count;
     char names[SUBJECTS_NAMED_MAX * (SUBJECT_BYTES + 2) + 32];
@@ -76,6 +76,9 @@ void health_check_partitions(struct survey *s);
 
 /** Checks that those partitions commit, and that their leaders can be reached from this host. */
 void health_check_progress(struct survey *s);
+
+/** Checks that the rebalances of this broker's groups end. */
+void health_check_groups(struct survey *s);
 
 /** Checks this broker's space, files and limits. Requires s->blocked. */
 void health_check_resources(struct survey *s);

@@ -263,10 +263,13 @@ export function topicPage(parameters) {
 
 // ---- groups ------------------------------------------------------------------------------------
 
+const STATIC_LEAVE = -2; // the epoch of a static member that has stopped
+
 const groupState = ({ state }) => badge(state, { Stable: "good", Empty: "" }[state] ?? "warn");
 
 const groupColumns = () => [
   { title: "Group", order: (g) => g.name, cell: (g) => link("group", g.name) },
+  textColumn("Type", (g) => g.type, true),
   { title: "State", order: (g) => g.state, cell: groupState },
   { title: "Topics", cell: (g) => h("div.list", g.topics.map((name) => link("topic", name))),
     isMinor: true },
@@ -295,6 +298,8 @@ export function groupPage(parameters) {
     textColumn("Client", (m) => m.client_id),
     textColumn("Member", (m) => m.instance_id ?? m.member_id, true),
     textColumn("Host", (m) => m.host.replace(/^\//, ""), true),
+    textColumn("Type", (m) => m.type, true),
+    numberColumn("Epoch", (m) => m.epoch, (n) => (n === STATIC_LEAVE ? "stopped" : count(n)), true),
     { title: "Partitions", cell: assignment },
   ];
   const next = ({ topic, partition, offset }) =>
@@ -309,10 +314,11 @@ export function groupPage(parameters) {
     textColumn("Client", (o) => o.owner?.client_id, true),
   ];
   return [
-    h("div.title", h("h1.name", group.name), groupState(group)),
+    h("div.title", h("h1.name", group.name), groupState(group),
+      muted(`${group.type} group, epoch ${count(group.epoch)}`)),
     h("div.tiles",
       tile("Lag", total(group.lag, count), "records not yet committed"),
-      tile("Members", count(group.members.length), group.protocol && `assignor: ${group.protocol}`),
+      tile("Members", count(group.members.length), group.assignor && `assignor: ${group.assignor}`),
       tile("Partitions", count(group.offsets.length), `in ${plural(group.topics.length, "topic")}`),
       tile("Coordinator", `broker ${group.coordinator}`)),
     lagChart([group]),

@@ -126,6 +126,9 @@ void consumer_expire(struct consumer_group *group, int64_t time_ms);
 /** Returns Kafka's name of the state: "Empty", "Assigning", "Reconciling" or "Stable". */
 const char *consumer_state_name(const struct consumer_group *group);
 
+/** Returns a member that has not reached its target, preferably one that must revoke, or NULL. */
+const struct consumer_member *consumer_find_blocker(const struct consumer_group *group);
+
 /* ---- consumer_entry.c ------------------------------------------------------------------------ */
 
 /** Reserves space for the entry, and `growth` more bytes. Returns 0 or GROUP_MAX_SIZE_REACHED. */

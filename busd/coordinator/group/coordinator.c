@@ -445,6 +445,32 @@ coordinator_groups(struct coordinator *c)
     return &c->groups;
 }
 
+struct group_visit {
+    const struct groups *groups;
+    coordinator_visitor *each;
+    void *context;
+};
+
+static int
+visit_if_only_offsets(void *context, const char *id)
+{
+    const struct group_visit *visit = context;
+    return groups_find(visit->groups, id) ? 0 : visit->each(visit->context, id, NULL);
+}
+
+int
+coordinator_each_group(
+    const struct coordinator *coordinator, coordinator_visitor *each, void *context)
+{
+    struct group_visit visit = {&coordinator->groups, each, context};
+    int rc = 0;
+    for (const struct group *g = groups_next(visit.groups, NULL); g && rc == 0;
+         g = groups_next(visit.groups, g))
+        rc = each(context, g->id, g);
+    return rc < 0 ? rc
+                  : offsets_each_name(coordinator->options.offsets, visit_if_only_offsets, &visit);
+}
+
 void
 coordinator_configure(struct coordinator *c)
 {

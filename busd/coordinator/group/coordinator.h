@@ -7,6 +7,7 @@
 
 #include "coordinator/offsets/offsets.h"
 
+struct group;
 struct group_sync_result;
 struct group_waiter;
 struct group_join_result;
@@ -47,6 +48,13 @@ void coordinator_free(struct coordinator **coordinator);
 
 /** Returns the group table (borrowed). Modify it only through coordinator/group/group.h. */
 struct groups *coordinator_groups(struct coordinator *coordinator);
+
+/** Visits a group. `group` is NULL if it has only committed offsets. Returns 0 or an error. */
+typedef int coordinator_visitor(void *context, const char *id, const struct group *group);
+
+/** Calls `each`, which must change no group, for all groups of this broker. Returns its error. */
+int coordinator_each_group(
+    const struct coordinator *coordinator, coordinator_visitor *each, void *context);
 
 /** Applies changed broker settings. */
 void coordinator_configure(struct coordinator *coordinator);

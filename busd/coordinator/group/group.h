@@ -127,23 +127,18 @@ struct group {
     struct share_charge released_memory;
     int64_t unsaved_bytes; /* growth of the members since the last save; may be negative */
     int32_t member_count;
-    int32_t joined_count;     /* members with a parked join */
-    int64_t rebalance_ms;     /* PREPARING: deadline for members to join */
-    int64_t wait_left_ms;     /* how much the initial delay may still be extended */
-    int64_t sync_ms;          /* deadline for SyncGroup, or INT64_MAX */
-    uint64_t assignment_save; /* pending save of the leader's assignment, or 0 */
-    uint64_t empty_save;      /* pending save of the empty state, or 0 */
-    int64_t save_retry_ms;    /* EMPTY: when to retry that save, or INT64_MAX */
-    bool is_initial;          /* PREPARING after EMPTY: the initial delay applies */
-    bool has_new_member;      /* a member joined during the initial delay */
-    struct heap_node timer;   /* in groups.timers while it has a deadline, which is the key */
+    int32_t joined_count;      /* members with a parked join */
+    int64_t rebalance_ms;      /* PREPARING: deadline for members to join */
+    int64_t unstable_since_ms; /* of any type; INT64_MAX while it is stable or empty */
+    int64_t wait_left_ms;      /* how much the initial delay may still be extended */
+    int64_t sync_ms;           /* deadline for SyncGroup, or INT64_MAX */
+    uint64_t assignment_save;  /* pending save of the leader's assignment, or 0 */
+    uint64_t empty_save;       /* pending save of the empty state, or 0 */
+    int64_t save_retry_ms;     /* EMPTY: when to retry that save, or INT64_MAX */
+    bool is_initial;           /* PREPARING after EMPTY: the initial delay applies */
+    bool has_new_member;       /* a member joined during the initial delay */
+    struct heap_node timer;    /* in groups.timers while it has a deadline, which is the key */
 };
-
-/** Returns Kafka's name of the group's type, "classic" or "consumer". The string is static. */
-const char *group_type_name(const struct group *group);
-
-/** Returns Kafka's name of the state of a group of either type. The string is static. */
-const char *group_state_text(const struct group *group);
 
 /** Returns the number of members in a group of either type. */
 int32_t group_member_count(const struct group *group);

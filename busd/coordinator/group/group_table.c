@@ -72,7 +72,7 @@ groups_add(struct groups *groups, const char *id, const char *user)
         return NULL;
     }
     group->id = copy;
-    group->sync_ms = group->save_retry_ms = INT64_MAX;
+    group->sync_ms = group->save_retry_ms = group->unstable_since_ms = INT64_MAX;
     groups->count++;
     fair_share_charge(&groups->memory, &group->memory, user, own_bytes(group));
     fair_share_charge(&groups->slots, &group->slot, user, 1);
@@ -152,18 +152,6 @@ groups_fini(struct groups *groups)
 }
 
 /* ---- groups of either type ------------------------------------------------------------------- */
-
-const char *
-group_type_name(const struct group *group)
-{
-    return group->consumer ? "consumer" : "classic";
-}
-
-const char *
-group_state_text(const struct group *group)
-{
-    return group->consumer ? consumer_state_name(group->consumer) : group_state_name(group->state);
-}
 
 int32_t
 group_member_count(const struct group *group)

@@ -70,6 +70,7 @@ group_prepare_rebalance(struct groups *groups, struct group *group, int64_t time
     for (struct group_member *m = group->first; m; m = m->next)
         m->save = 0;
     group->state = GROUP_PREPARING;
+    group->unstable_since_ms = min_i64(group->unstable_since_ms, time_ms);
     group->save_retry_ms = INT64_MAX;
 }
 
@@ -140,6 +141,7 @@ become_empty(struct groups *groups, struct group *group, int64_t time_ms)
 {
     next_generation(groups, group, NULL);
     group->state = GROUP_EMPTY;
+    group->unstable_since_ms = INT64_MAX;
     save_empty(groups, group, time_ms);
 }
 

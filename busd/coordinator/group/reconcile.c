@@ -258,6 +258,8 @@ consumer_stored(struct consumer_group *group, int64_t now_ms, uint64_t version)
 {
     group->stored_version = version;
     consumer_serve_all(group, groups_time(group->groups, now_ms));
+    if (group->version == version && group->assign_ms == INT64_MAX && !consumer_find_blocker(group))
+        group->base->unstable_since_ms = INT64_MAX;
     consumer_finish(group);
 }
 
@@ -269,6 +271,7 @@ consumer_mark_stale(struct consumer_group *group, int64_t time_ms)
     group->version++;
     if (group->assign_ms == INT64_MAX)
         group->assign_ms = time_ms;
+    group->base->unstable_since_ms = min_i64(group->base->unstable_since_ms, time_ms);
 }
 
 void
@@ -307,6 +310,20 @@ assign(struct consumer_group *group, int64_t time_ms)
     consumer_serve_all(group, time_ms);
 }
 
+const struct consumer_member *
+consumer_find_blocker(const struct consumer_group *group)
+{
+    const struct consumer_member *unfinished = NULL;
+    for (const struct consumer_member *m = group->first; m; m = m->next) {
+        if (must_revoke(m))
+            return m;
+        if (consumer_awaits_partition(m) ||
+            (m->epoch != group->epoch && !m->identity.classic_protocol))
+            unfinished = m;
+    }
+    return unfinished;
+}
+
 const char *
 consumer_state_name(const struct consumer_group *group)
 {
@@ -314,11 +331,7 @@ consumer_state_name(const struct consumer_group *group)
         return "Empty";
     if (group->assign_ms != INT64_MAX)
         return "Assigning";
-    for (const struct consumer_member *m = group->first; m; m = m->next)
-        if (must_revoke(m) || consumer_awaits_partition(m) ||
-            (m->epoch != group->epoch && !m->identity.classic_protocol))
-            return "Reconciling";
-    return "Stable";
+    return consumer_find_blocker(group) ? "Reconciling" : "Stable";
 }
 
 /* ---- timers ---------------------------------------------------------------------------------- */

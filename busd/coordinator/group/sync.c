@@ -86,8 +86,10 @@ group_assignment_saved(
     struct groups *groups, struct group *group, int64_t time_ms, enum bus_err error)
 {
     group->assignment_save = 0;
-    if (!error)
+    if (!error) {
         group->state = GROUP_STABLE;
+        group->unstable_since_ms = INT64_MAX;
+    }
     for (struct group_member *m = group->first; m; m = m->next) {
         if (error)
             member_assign(groups, m, (struct bytes){NULL, 0});

@@ -3,12 +3,16 @@
 delete-records."""
 
 import struct
+import sys
 import time
 
 import wire_member
 import harness
 import tap
 from harness import expect_failure
+
+sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
+from wire_client import connection  # noqa: E402
 
 HOUR_MS = 3600 * 1000
 LONG_SESSION_MS = 60000
@@ -151,6 +155,53 @@ def group_describe():
     done = bus.busctl("group", "describe", "no-such", "shower", check=False)
     expect_failure(done, 1, "group no-such does not exist", "group list")
     assert "shower" in done.stdout, "the other group must still be shown"
+
+
+def consumer_group():
+    """A classic group is converted, shown in mid-rebalance, emptied, reset and deleted."""
+    create("modern")
+    old = member("mixed", "modern", 0, 1)
+    assert old.commit(7) == 0
+    with connection.Client(bus.socket, "newcomer") as client:
+
+        def heartbeat(epoch, **fields):
+            ids = {"GroupId": "mixed", "MemberId": "new", "InstanceId": "till-1"}
+            response = client.call("ConsumerGroupHeartbeat", 1, **ids, MemberEpoch=epoch, **fields)
+            assert response["ErrorCode"] == 0, response
+            return response["MemberEpoch"]
+
+        def members():
+            rows = describe("mixed", "-m")["members"]
+            return [(m["member"], m["type"], m["epoch"], m["partitions"]) for m in rows]
+
+        first = {"RebalanceTimeoutMs": LONG_SESSION_MS, "TopicPartitions": []}
+        epoch = heartbeat(0, SubscribedTopicNames=["modern"], **first)
+        shown = describe("mixed")
+        fields = [shown[key] for key in ("type", "state", "epoch", "assignor", "lag")]
+        assert fields == ["consumer", "Reconciling", epoch, "uniform", 3], shown
+        assert members() == [(old.id, "classic", old.generation, 2), ("new", "consumer", epoch, 0)]
+        row = groups()["mixed"]
+        assert (row["type"], row["members"], row["topics"]) == ("consumer", 2, "modern"), row
+        listed = {row["client_id"]: row["group"] for row in bus.json("client", "list")}
+        assert listed["newcomer"] == "mixed", listed
+
+        bus.busctl("group", "remove-member", "mixed", old.id)
+        heartbeat(epoch)
+        shown = describe("mixed", "-m")
+        assert shown["state"] == "Stable" and shown["members"][0]["assignment"] == "modern:0,1"
+        assert [row["client"] for row in shown["partitions"]] == ["newcomer"] * 2, shown
+        heartbeat(-2)
+        assert members() == [("new", "consumer", -2, 2)]
+    for command in ("delete", "mixed"), ("reset", "mixed", "--to", "end"):
+        expect_failure(bus.busctl("group", *command, check=False), 1, "1 member: new (client")
+    done = bus.busctl("group", "delete-offsets", "mixed", "modern", check=False)
+    expect_failure(done, 1, "members subscribed to topic modern")
+    bus.busctl("group", "remove-member", "mixed", "till-1")
+    reset("mixed", "--to", "end")
+    assert committed("mixed") == {("modern", 0): 10, ("modern", 1): 10}
+    assert (groups()["mixed"]["type"], groups()["mixed"]["state"]) == ("consumer", "Empty")
+    bus.busctl("group", "delete", "mixed")
+    assert "mixed" not in groups()
 
 
 def custom_assignment_format():
@@ -559,6 +610,7 @@ with bus:
     for name, function in (
         ("group list", group_list),
         ("group describe", group_describe),
+        ("every command works on a consumer group", consumer_group),
         ("group describe with an unknown assignment format", custom_assignment_format),
         ("group reset --to each kind of target", reset_targets),
         ("group reset of partitions, topics or all topics", reset_scope),

@@ -190,6 +190,22 @@ def groups_and_clients(brokers):
     consumer.stop()
 
 
+def classic_group():
+    with harness.Bus(settings={**web.LISTENER, **wire_member.SETTINGS}) as bus:
+        bus.start()
+        member = wire_member.Member(bus, "old", session_ms=60000)
+        member.start_join()
+        assert member.read_join()[0] == 0
+        # Version 0, partition 1 of the topic t, and no user data.
+        member.send_sync({member.id: "\0\0\0\0\0\1\0\1t\0\0\0\1\0\0\0\1\0\0\0\0"})
+        assert member.read_sync() == 0
+        (group,) = listed(bus, "groups")
+        assert (group["type"], group["epoch"], group["assignor"]) == ("classic", 1, "range"), group
+        (shown,) = group["members"]
+        assert shown["type"] == "classic" and "epoch" not in shown, shown
+        assert shown["assignment"] == [{"topic": "t", "partitions": [1]}], shown
+
+
 def acls(brokers):
     first = brokers.node(1)
     first.busctl("user", "add", ANNA[0], stdin=ANNA[1] + "\n")
@@ -324,4 +340,5 @@ with cluster.Cluster(0, settings=SETTINGS) as three:
     tap.run("bad requests get clear errors", bad_requests, three)
     tap.run("long views come in pages", paging, three)
     tap.run("a broker that is stopped or killed", failed_broker, three)
+tap.run("a classic group", classic_group)
 tap.done()
