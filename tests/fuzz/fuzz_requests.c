@@ -47,6 +47,12 @@ learn(struct fuzzer *f, int16_t key, const void *response)
             snprintf(maker->member_id, sizeof maker->member_id, "%s", joined->member_id);
         if (joined->error_code == 0)
             maker->generation = joined->generation_id;
+    } else if (key == API_CONSUMER_GROUP_HEARTBEAT) {
+        const struct consumer_group_heartbeat_response *answer = response;
+        if (answer->error_code == 0) {
+            snprintf(maker->member_id, sizeof maker->member_id, "%s", answer->member_id);
+            maker->generation = answer->member_epoch;
+        }
     } else if (key == API_INIT_PRODUCER_ID) {
         const struct init_producer_id_response *assigned = response;
         if (assigned->error_code == 0)

@@ -199,6 +199,7 @@ static const struct field_hint {
     {"leader_epoch", NULL, -1, 0},
     {"max_bytes", NULL, 1, 100000},
     {"max_wait_ms", NULL, 0, 2000},
+    {"member_epoch", NULL, -2, 0},
     {"min_bytes", NULL, 0, 100},
     {"name", "t", 0, 0},
     {"num_partitions", NULL, -1, 3},
@@ -219,9 +220,12 @@ static const struct field_hint {
     {"resource_pattern_type", NULL, 3, 4},
     {"resource_type", NULL, 2, 4},
     {"seq", NULL, -1, 1},
+    {"server_assignor", "range", 0, 0},
     {"session_epoch", NULL, -1, 0},
     {"session_id", NULL, 0, 0},
     {"session_timeout_ms", NULL, 6000, 30000},
+    {"subscribed_topic_names", "t", 0, 0},
+    {"subscribed_topic_regex", "t.*", 0, 0},
     {"topic", "t", 0, 0},
     {"topic_name", "t", 0, 0},
 };
@@ -240,6 +244,8 @@ static int64_t
 plausible_number(struct request_maker *maker, const struct field *field)
 {
     if (strncmp(field->name, "generation_id", 13) == 0 && maker_below(maker, 4) != 0)
+        return maker->generation;
+    if (strcmp(field->name, "member_epoch") == 0 && maker_below(maker, 2) != 0)
         return maker->generation;
     const struct field_hint *hint = find_hint(maker, field);
     if (!hint || hint->text)

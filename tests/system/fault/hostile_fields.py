@@ -61,6 +61,10 @@ def uvarint(n):
     return bytes([n]) if n < 0x80 else bytes([n & 0x7F | 0x80]) + uvarint(n >> 7)
 
 
+def is_nullable_struct(field):
+    return not field.array and field.null[0] == 0
+
+
 class Codec:
     """Encodes and decodes one version of an API. A struct is a dict, and None is null."""
 
@@ -80,7 +84,7 @@ class Codec:
         if not is_array and field.type == "struct":
             if value is None:
                 return b"\xff"
-            marker = b"" if field.array or field.tag >= 0 else b"\1"
+            marker = b"\1" if is_nullable_struct(field) else b""
             return marker + self.put_struct(field.fields, value)
         fmt = ">h" if field.type == "str" and not is_array else ">i"
         if value is None or isinstance(value, Length):
@@ -118,7 +122,7 @@ class Codec:
         if not is_array and field.type in FORMATS:
             return self.get_fixed(FORMATS[field.type])
         if not is_array and field.type == "struct":
-            is_null = not field.array and self.get_fixed("b") < 0
+            is_null = is_nullable_struct(field) and self.get_fixed("b") < 0
             return None if is_null else self.get_struct(field.fields)
         fmt = "h" if field.type == "str" and not is_array else "i"
         n = self.get_uvarint() - 1 if self.flexible else self.get_fixed(fmt)
@@ -234,11 +238,16 @@ def valid_struct(fields, values, parent=""):
 
 COMPACTED = {"configs.name": "cleanup.policy", "configs.value": "compact"}
 BROKER_SETTING = {"resource_type": 4, "resource_name": "", "configs.name": "log.retention.ms"}
+JOINING = {"member_epoch": 0, "topic_partitions": []}
 
 # Further valid requests, which take other paths through their handlers.
 VARIANTS = {
     "AlterConfigs": [BROKER_SETTING],
     "AttachPartition": [{"access": 2}],
+    "ConsumerGroupHeartbeat": [
+        {**JOINING, "member_id": "second", "instance_id": None},
+        {"member_epoch": -2},
+    ],
     "CreateTopics": [{"assignments": [], "num_partitions": 1, "replication_factor": 1}],
     "DescribeConfigs": [BROKER_SETTING],
     "IncrementalAlterConfigs": [BROKER_SETTING],
@@ -302,6 +311,7 @@ class Fixture:
             "configs.name": "retention.ms",
             "configs.value": "86400000000000",
             "configuration_keys": ["retention.ms"],
+            "resource_types": [2],
             "iterations": 4096,
             "salted_password": bytes(32),
             "entity_type": "user",
@@ -324,6 +334,10 @@ class Fixture:
         """Creates what one request needs or uses up. Returns the values that refer to it."""
         if name in ("JoinGroup", "SyncGroup", "LeaveGroup"):
             return self.try_join()
+        if name == "ConsumerGroupHeartbeat":
+            return self.join_consumer_group()
+        if name == "ConsumerGroupDescribe":
+            return {"group_ids": [self.join_consumer_group()["group_id"]]}
         if name in ("DeleteGroups", "OffsetDelete"):
             group = next(self.names)
             self.call("OffsetCommit", 0, group_id=group)
@@ -396,6 +410,13 @@ class Fixture:
             "member_id": joined["member_id"],
         }
 
+    def join_consumer_group(self):
+        """Creates a consumer group with one member. Returns its values."""
+        values = {"group_id": next(self.names), "server_assignor": "range"}
+        values["subscribed_topic_names"] = [self.state["topic"]]
+        joined = self.call("ConsumerGroupHeartbeat", **values, **JOINING)
+        return {**values, "member_epoch": joined["member_epoch"]}
+
     def append(self):
         response = self.brokers.until(lambda: self.try_call("Produce", acks=-1), "a leader")
         offset = response["responses"][0]["partition_responses"][0]["base_offset"]
@@ -409,6 +430,8 @@ def may_wait(api, request):
     """Returns true if no response is a correct result."""
     if api.name == "JoinGroup":
         return request["member_id"] == ""  # the first member has yet to rejoin
+    if api.name == "ConsumerGroupHeartbeat":
+        return request["wait_ms"] == 2**31 - 1
     return api.name == "Produce" and request["acks"] == 0
 
 
