@@ -115,7 +115,7 @@ become_member(const void *subscription, size_t n)
         .protocols = &range,
         .protocols_count = 1};
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_JOIN_GROUP, 3, &join), API_PARKED);
-    api_fixture_advance(&f, GROUP_LOCAL_DELAY_MS);
+    api_fixture_advance(&f, 3000); /* group.initial.rebalance.delay.ms */
     const struct join_group_response *joined = api_fixture_response(&f, 0);
     CU_ASSERT_PTR_NOT_NULL_FATAL(joined);
     snprintf(id, sizeof id, "%s", joined->member_id);
