@@ -404,7 +404,7 @@ TEST_F(Binding, GroupsRebalanceAndCommit)
     GroupInfo group = admin.describe_group(name);
     CHECK(group.state == "Stable" && group.members.at(0).assignment.at(0).topic == name);
     CHECK(group.members.at(0).type == group.type && group.members.at(0).epoch == group.epoch);
-    CHECK(group.type == (group.epoch > 0 ? "consumer" : "classic"));
+    CHECK(group.type == "consumer" && group.epoch > 0);
     consumer.commit({{name, 0, 1}});
     CHECK(consumer.committed(name, 0) == 1);
     consumer.commit_async({{name, 0, 2}}, [](const auto &error, const auto &offsets) {

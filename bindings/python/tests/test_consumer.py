@@ -137,7 +137,7 @@ class ConsumerTest(BusTest):
         shares = lambda: [m.poll(0.01) or len(m.assignment()) for m in members]
         harness.until(lambda: shares() == [2, 2], "the rebalance")
         group = self.admin.describe_group(self.topic)
-        self.assertEqual(group.type, "consumer" if group.epoch > 0 else "classic")
+        self.assertEqual((group.type, group.assignor), ("consumer", "uniform"))
         self.assertEqual({(m.type, m.epoch) for m in group.members}, {(group.type, group.epoch)})
         described = sorted(member.assignment for member in group.members)
         self.assertEqual(described, sorted(member.assignment() for member in members))

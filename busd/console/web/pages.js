@@ -313,9 +313,10 @@ export function groupPage(parameters) {
     numberColumn("Lag", (o) => o.lag, count),
     textColumn("Client", (o) => o.owner?.client_id, true),
   ];
+  const epoch = group.type === "classic" ? "generation" : "epoch";
   return [
     h("div.title", h("h1.name", group.name), groupState(group),
-      muted(`${group.type} group, epoch ${count(group.epoch)}`)),
+      muted(`${group.type} group, ${epoch} ${count(group.epoch)}`)),
     h("div.tiles",
       tile("Lag", total(group.lag, count), "records not yet committed"),
       tile("Members", count(group.members.length), group.assignor && `assignor: ${group.assignor}`),

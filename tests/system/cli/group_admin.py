@@ -193,7 +193,7 @@ def consumer_group():
         heartbeat(-2)
         assert members() == [("new", "consumer", -2, 2)]
     for command in ("delete", "mixed"), ("reset", "mixed", "--to", "end"):
-        expect_failure(bus.busctl("group", *command, check=False), 1, "1 member: new (client")
+        expect_failure(bus.busctl("group", *command, check=False), 1, "1 member: till-1 (client")
     done = bus.busctl("group", "delete-offsets", "mixed", "modern", check=False)
     expect_failure(done, 1, "members subscribed to topic modern")
     bus.busctl("group", "remove-member", "mixed", "till-1")
@@ -385,7 +385,7 @@ def static_member():
     (one,) = describe("fixer", "--members")["members"]
     assert one["instance"] == "me" and one["client"] == "busctl", one
     done = bus.busctl("group", "reset", "fixer", "--to", "end", check=False)
-    expect_failure(done, 1, "1 member: me-", "session.timeout.ms", "group remove-member")
+    expect_failure(done, 1, "1 member: me (client", "session.timeout.ms", "group remove-member")
     bus.busctl("group", "remove-member", "fixer", "me")
     reset("fixer", "--to", "end")
 

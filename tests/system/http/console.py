@@ -101,6 +101,7 @@ def groups_and_clients(page, brokers):
     page.click("#groups a")
     page.until(lambda: "t 0–2" in row(page, "members", HOSTILE), "the member")
     assert page.texts("h1") == [HOSTILE]
+    assert "consumer group, epoch 1" in page.text(), page.text()
     assert_inert(page)
     page.click("nav a[href='#/clients']")
     page.wait_for_text(HOSTILE, f"pid {member.pid}", "direct")

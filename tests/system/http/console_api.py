@@ -182,6 +182,8 @@ def groups_and_clients(brokers):
     group = harness.until(find_group, "the commits", detail=consumer.tail)
     assert group["name"] == '"quoted" \\xff' and group["state"] == "Stable", group
     (member,) = group["members"]
+    assert (group["type"], group["assignor"]) == ("consumer", "uniform"), group
+    assert (member["type"], member["epoch"]) == ("consumer", group["epoch"]), group
     assert member["client_id"] == "busctl", member
     assert member["assignment"] == [{"topic": "t", "partitions": [0, 1, 2]}], member
     clients = listed(brokers.node(1), "clients", broker=2)

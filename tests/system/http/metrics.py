@@ -119,10 +119,17 @@ def reports_groups(bus):
         assert scrape("group_committed_offset", group=label, topic="t", partition=0) == 100
         assert scrape("group_lag_records", group=label) == 202
         assert scrape("group_members", group=label) == 0
+        assert scrape("group_info", group=label, type="classic", state="Empty") == 1
     command = [harness.BUILD / "tools/busctl/busctl", "--socket", bus.socket, "consume", "t"]
-    member = bus.spawn([*command, "-G", "live"], "consume", env=bus.environment())
-    member.until(lambda _: Scrape(bus).values("group_members", group="live") == [1], "a member")
+    command += ["-G", "live", "-X", "enable.auto.commit=false"]
+    member = bus.spawn(command, "consume", env=bus.environment())
+    stable = {"group": "live", "type": "consumer", "state": "Stable"}
+    member.until(lambda _: Scrape(bus).values("group_info", **stable) == [1], "a member")
+    scrape = Scrape(bus)
+    assert scrape("group_members", group="live") == 1
+    assert scrape("group_rebalances_total", group="live") == 1
     member.stop()
+    harness.until(lambda: Scrape(bus)("group_rebalances_total", group="live") == 2, "the leave")
 
 
 def counts_errors(bus):

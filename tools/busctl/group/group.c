@@ -155,7 +155,8 @@ put_names(struct buf *names, const struct bus_groups *groups)
     size_t count = 0;
     for (; count < MEMBERS_NAMED && bus_groups_member(groups, 0, count, &member) == 0; count++) {
         buf_put(names, ", ", count > 0 ? 2 : 0);
-        buf_put(names, member.member_id, strnlen(member.member_id, NAME_BYTES_MAX));
+        const char *name = member.instance_id ? member.instance_id : member.member_id;
+        buf_put(names, name, strnlen(name, NAME_BYTES_MAX));
         buf_put(names, " (client ", 9);
         buf_put(names, member.client_id, strnlen(member.client_id, NAME_BYTES_MAX));
         buf_put(names, " at ", 4);

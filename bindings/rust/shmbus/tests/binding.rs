@@ -318,7 +318,7 @@ fn groups_rebalance_and_commit() -> Result<()> {
     assert_eq!(first(&mut consumer)?, "b");
     let group = bus.admin().describe_group(name)?;
     let members = group.members.unwrap();
-    assert_eq!(group.group_type, if group.epoch > 0 { "consumer" } else { "classic" });
+    assert!(group.group_type == "consumer" && group.epoch > 0);
     assert_eq!((&members[0].member_type, members[0].epoch), (&group.group_type, group.epoch));
     assert_eq!(members[0].assignment, [(name.to_owned(), 0)]);
     consumer.commit_offsets(&[TopicPartition::new(name, 0, 1)])?;
