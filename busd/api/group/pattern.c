@@ -23,7 +23,17 @@ struct pattern {
     pcre2_code *code;
     pcre2_match_context *limits;
     pcre2_match_data *match;
+    int32_t steps_left; /* for the current name */
 };
+
+/** Runs before each item of a pattern. PCRE2's own limit counts only the points of backtracking. */
+static int
+count_step(pcre2_callout_block *unused, void *context)
+{
+    struct pattern *pattern = context;
+    (void)unused;
+    return --pattern->steps_left < 0 ? PCRE2_ERROR_MATCHLIMIT : 0;
+}
 
 static int
 compile(const char *text, pcre2_code **code)
@@ -31,7 +41,7 @@ compile(const char *text, pcre2_code **code)
     /* The two optimizations can take long to analyze a pattern, and gain nothing on short names. */
     uint32_t options = PCRE2_ANCHORED | PCRE2_ENDANCHORED | PCRE2_NO_AUTO_CAPTURE |
                        PCRE2_NEVER_UTF | PCRE2_NEVER_UCP | PCRE2_NO_AUTO_POSSESS |
-                       PCRE2_NO_START_OPTIMIZE;
+                       PCRE2_NO_START_OPTIMIZE | PCRE2_AUTO_CALLOUT;
     size_t bytes = strlen(text), at;
     int error;
     uint32_t captures;
@@ -64,7 +74,7 @@ pattern_new(const char *text, struct pattern **out)
         pattern_free(&pattern);
         return rc;
     }
-    pcre2_set_match_limit(pattern->limits, MATCH_STEPS_MAX);
+    pcre2_set_callout(pattern->limits, count_step, pattern);
     pcre2_set_heap_limit(pattern->limits, HEAP_KIB_MAX);
     *out = pattern;
     return 0;
@@ -85,6 +95,7 @@ pattern_free(struct pattern **pattern)
 int
 pattern_match(struct pattern *pattern, const char *name)
 {
+    pattern->steps_left = MATCH_STEPS_MAX;
     int rc = pcre2_match(
         pattern->code, (PCRE2_SPTR)name, strlen(name), 0, 0, pattern->match, pattern->limits);
     if (rc >= 0 || rc == PCRE2_ERROR_NOMATCH)

@@ -417,7 +417,8 @@ test_hostile_patterns(void)
 {
     static char too_long[5000];
     const char *patterns[] = {"(", "(a+)+\\1b", "(?:a|a)*(?:a|a)*b", "(?:(?:.*){1,300}){1,300}",
-        "(*UTF)a", "(?R)", memset(too_long, 'a', sizeof too_long - 1)};
+        "(*UTF)a", "(?:|){10}(?:^^^^^^^^^^){20}x", "(?R)",
+        memset(too_long, 'a', sizeof too_long - 1)};
     set_up();
     api_fixture_create_topic(&f, "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa", 1, NULL);
     make_stable();
