@@ -89,19 +89,22 @@ join_pool(struct work *w, struct consumer_topic *topic, const struct subscribers
 }
 
 static bool
-resolve_subscription(struct work *w, const struct consumer_subscription *s)
+resolve_subscription(struct work *w, struct consumer_subscription *s)
 {
     const struct group_ops *ops = &w->group->groups->ops;
+    s->is_oversized = !consumer_admits_topics(w->group, s);
     for (int32_t i = 0; i < consumer_interest_count(&s->interest); i++) {
         const char *name = consumer_interest_name(&s->interest, i);
         struct group_topic found;
         if (!ops->find_topic(ops->context, name, &found))
             continue;
-        struct consumer_topic *topic =
-            consumer_add_topic(w->group, name, &found, fair_share_user(&s->memory));
-        if (!topic)
+        struct consumer_topic *topic = s->is_oversized ? consumer_find_topic(w->group, &found.id)
+                                                       : consumer_add_topic(w->group, name, &found,
+                                                             fair_share_user(&s->memory));
+        if (topic)
+            join_pool(w, topic, &w->subscribers[s->index]);
+        else if (!s->is_oversized)
             return false;
-        join_pool(w, topic, &w->subscribers[s->index]);
     }
     return true;
 }
@@ -130,7 +133,7 @@ resolve_topics(struct work *w)
     if (!w->subscribers || !w->pools)
         return false;
     w->pool_count = 1;
-    for (const struct consumer_subscription *s = w->group->subscriptions; s; s = s->next)
+    for (struct consumer_subscription *s = w->group->subscriptions; s; s = s->next)
         if (!resolve_subscription(w, s))
             return false;
     for (struct consumer_topic *topic = w->group->topics, *next; topic; topic = next) {

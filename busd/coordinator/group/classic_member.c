@@ -334,7 +334,7 @@ consumer_heartbeat_classic(
         consumer_finish(group);
     if (group->assign_ms != INT64_MAX)
         return BUS_ERR_NONE;
-    if (!consumer_has_work(member)) {
+    if (!consumer_has_work(member) && !member->subscription->is_oversized) {
         member->revoke_by_ms = INT64_MAX;
         return BUS_ERR_NONE;
     }

@@ -98,7 +98,8 @@ static void
 inherit(struct consumer_member *member, struct consumer_member *old, int64_t time_ms)
 {
     struct consumer_group *group = member->group;
-    if (member->subscription != old->subscription || member->assignor != old->assignor)
+    if (member->subscription != old->subscription || member->assignor != old->assignor ||
+        member->subscription->is_oversized)
         consumer_mark_stale(group, time_ms);
     member->epoch = old->epoch;
     member->revoke_by_ms = old->revoke_by_ms;
@@ -227,6 +228,12 @@ continue_session(struct consumer_member *member, int64_t time_ms, struct consume
         rc = change_subscription(member, request, time_ms);
     if (rc < 0)
         return rc;
+    if (member->subscription->is_oversized)
+        return err_set(BUS_ERR_GROUP_MAX_SIZE_REACHED,
+            "the topics of member %.200s have more partitions than groups.max.bytes, or the "
+            "max.message.bytes of __consumer_offsets, allows for group %.200s: raise that limit, "
+            "or subscribe to fewer topics",
+            member->identity.id, request->group_id);
     supersede_heartbeat(member);
     update_member(member, request, time_ms);
     /* The member will not send its change again, so the response must wait until it is stored. */

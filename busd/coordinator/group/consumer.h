@@ -80,6 +80,9 @@ struct consumer_subscription {
     struct consumer_subscription *prev, *next; /* in the group's list */
     struct consumer_interest interest;
     int32_t member_count;
+    /* Its topics have grown beyond the limits, so some partitions are in no target. The heartbeats
+     * of its members fail, and their sessions expire. */
+    bool is_oversized;
     int32_t index; /* its position in the list, while the group is assigned or encoded */
     struct share_charge memory;
 };

@@ -2,6 +2,7 @@
  * The stored form of a consumer group, which is a single entry of the state log, and its size.
  */
 #include "base/err.h"
+#include "base/math.h"
 #include "coordinator/group/consumer_internal.h"
 #include "protocol/arena.h"
 #include "protocol/messages.h"
@@ -36,23 +37,25 @@ topic_entry_bytes(const char *name, int32_t partition_count)
     return TOPIC_BYTES + (int64_t)strlen(name) + (int64_t)partition_count * PARTITION_BYTES;
 }
 
-/** Adds a new subscription, and those of its topics that the group does not have. */
+/** Adds the topics and partitions of an interest that the group does not have. */
 static void
-add_subscription(const struct consumer_group *group, const struct consumer_interest *interest,
+add_topics(const struct consumer_group *group, const struct consumer_interest *interest,
     struct footprint *growth)
 {
     const struct group_ops *ops = &group->groups->ops;
-    int64_t bytes = (int64_t)consumer_subscription_bytes(interest);
-    growth->memory += bytes;
-    growth->entry += bytes;
     for (int32_t i = 0; i < consumer_interest_count(interest); i++) {
         const char *name = consumer_interest_name(interest, i);
         struct group_topic found;
-        if (!ops->find_topic(ops->context, name, &found) || consumer_find_topic(group, &found.id))
+        if (!ops->find_topic(ops->context, name, &found))
             continue;
-        growth->memory += (int64_t)(sizeof(struct consumer_topic) + strlen(name)) +
-                          found.partition_count * (int64_t)sizeof(struct consumer_partition);
-        growth->entry += topic_entry_bytes(name, found.partition_count);
+        const struct consumer_topic *topic = consumer_find_topic(group, &found.id);
+        int64_t added = max_i64(found.partition_count - (topic ? topic->partition_count : 0), 0);
+        growth->memory += added * (int64_t)sizeof(struct consumer_partition);
+        growth->entry += added * PARTITION_BYTES;
+        if (!topic) {
+            growth->memory += (int64_t)(sizeof *topic + strlen(name));
+            growth->entry += topic_entry_bytes(name, 0);
+        }
     }
 }
 
@@ -73,11 +76,20 @@ consumer_reserve_entry(const struct consumer_group *group, const char *user, int
         "cannot store the members, subscriptions and partitions of group %.200s", group->base->id);
 }
 
+static int
+admit(const struct consumer_group *group, const char *user, const struct footprint *growth)
+{
+    const struct groups *groups = group->groups;
+    if (growth->memory > 0 &&
+        !fair_share_allows(&groups->memory, user, growth->memory, groups->config.bytes_max))
+        return -(int)group_limit_error("groups.max.bytes");
+    return growth->entry > 0 ? consumer_reserve_entry(group, user, growth->entry) : 0;
+}
+
 int
 consumer_check_limits(const struct consumer_group *group, const struct consumer_heartbeat *request,
     const struct consumer_member *old)
 {
-    const struct groups *groups = group->groups;
     struct footprint growth = {0, 0};
     if (request->epoch == CONSUMER_EPOCH_JOIN) {
         growth.memory = (int64_t)consumer_member_bytes(&request->identity);
@@ -85,16 +97,25 @@ consumer_check_limits(const struct consumer_group *group, const struct consumer_
         growth.memory -= old ? old->memory.amount : 0;
     }
     const struct consumer_subscription *same = consumer_find_subscription(group, request->interest);
-    if (!same)
-        add_subscription(group, request->interest, &growth);
+    if (!same) {
+        growth.memory += (int64_t)consumer_subscription_bytes(request->interest);
+        growth.entry += (int64_t)consumer_subscription_bytes(request->interest);
+    }
+    if (!same || same->is_oversized)
+        add_topics(group, request->interest, &growth);
     if (old && old->subscription != same && old->subscription->member_count == 1) {
         growth.memory -= old->subscription->memory.amount;
         growth.entry -= old->subscription->memory.amount;
     }
-    if (growth.memory > 0 &&
-        !fair_share_allows(&groups->memory, request->user, growth.memory, groups->config.bytes_max))
-        return -(int)group_limit_error("groups.max.bytes");
-    return growth.entry > 0 ? consumer_reserve_entry(group, request->user, growth.entry) : 0;
+    return admit(group, request->user, &growth);
+}
+
+bool
+consumer_admits_topics(const struct consumer_group *group, const struct consumer_subscription *s)
+{
+    struct footprint growth = {0, 0};
+    add_topics(group, &s->interest, &growth);
+    return admit(group, fair_share_user(&s->memory), &growth) == 0;
 }
 
 /* ---- encoding -------------------------------------------------------------------------------- */

@@ -142,6 +142,10 @@ int consumer_reserve_entry(const struct consumer_group *group, const char *user,
 int consumer_check_limits(const struct consumer_group *group,
     const struct consumer_heartbeat *request, const struct consumer_member *old);
 
+/** Returns true if those limits allow the partitions of a subscription that the group lacks. */
+bool consumer_admits_topics(
+    const struct consumer_group *group, const struct consumer_subscription *subscription);
+
 /* ---- consumer.c ------------------------------------------------------------------------------ */
 
 /** Handles a heartbeat at CONSUMER_EPOCH_JOIN. Returns like consumer_heartbeat(). */

@@ -385,6 +385,28 @@ test_oversized(void)
     api_fixture_fini(&f);
 }
 
+static void
+test_outgrown(void)
+{
+    static const char *late[] = {"late"};
+    set_up();
+    make_stable();
+    struct consumer_group_heartbeat_request request = joining(2);
+    request.subscribed_topic_names = late;
+    CU_ASSERT_EQUAL(beat(2, request), 0);
+    set_config(RESOURCE_TOPIC, "__consumer_offsets", "max.message.bytes", "2000");
+    api_fixture_create_topic(&f, "late", 300, NULL);
+    CU_ASSERT_EQUAL(beat(2, plain(2)), 0);
+    CU_ASSERT_EQUAL(members[2].topic_count, 0);
+    CU_ASSERT_EQUAL(beat(2, plain(2)), BUS_ERR_GROUP_MAX_SIZE_REACHED);
+    CU_ASSERT_EQUAL(beat(2, request), BUS_ERR_GROUP_MAX_SIZE_REACHED);
+    CU_ASSERT(beat(0, plain(0)) == 0 && members[0].assigned == 0x3);
+    set_config(RESOURCE_TOPIC, "__consumer_offsets", "max.message.bytes", "20000");
+    CU_ASSERT_EQUAL(beat(2, request), 0);
+    CU_ASSERT(beat(2, plain(2)) == 0 && members[2].topic_count == 1);
+    api_fixture_fini(&f);
+}
+
 static int16_t
 join_by_pattern(int client, const char *pattern)
 {
@@ -613,6 +635,7 @@ static const struct unit_case cases[] = {
     {"accepts a commit at any epoch since the partition was assigned", test_commits},
     {"rejects an invalid heartbeat and an unknown assignor", test_invalid},
     {"rejects a member that makes the group too large", test_oversized},
+    {"rejects only the members whose topics outgrow the limits", test_outgrown},
     {"a pattern matches whole names of readable topics, also of new ones", test_patterns},
     {"rejects a pattern that is invalid or takes too much work", test_hostile_patterns},
     {"a member that loses access to its topic loses its partitions", test_access},

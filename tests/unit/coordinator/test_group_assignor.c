@@ -37,13 +37,24 @@ close_entry(void *entry)
     (void)entry;
 }
 
+static int
+reserve_entry(void *entry, const char *user, size_t bytes)
+{
+    (void)entry;
+    (void)user;
+    (void)bytes;
+    return 0;
+}
+
 static void
 set_up(void)
 {
-    const struct group_ops ops = {
-        .find_topic = find_topic, .open_entry = open_entry, .close_entry = close_entry};
+    const struct group_ops ops = {.find_topic = find_topic,
+        .open_entry = open_entry,
+        .close_entry = close_entry,
+        .reserve_entry = reserve_entry};
     memset(partition_counts, 0, sizeof partition_counts);
-    groups_init(&groups, &ops, &(struct group_config){0});
+    groups_init(&groups, &ops, &(struct group_config){.bytes_max = INT32_MAX});
     struct group *base = groups_add(&groups, "g", NULL);
     CU_ASSERT_FATAL(base && consumer_attach(&groups, base) == 0);
     group = base->consumer;
