@@ -303,7 +303,7 @@ void bus_on_rebalance(
  * Subscribes to `topics` as a member of the group `group.id`, or changes the subscription. The
  * group distributes the partitions among its members.
  *
- * A name that starts with ^ is a pattern: a regular expression in the syntax of PCRE2, which must
+ * A name that starts with ^ is a pattern: a regular expression in the syntax of RE2, which must
  * match the start of a topic's name; end it with $ to match the whole name. It stands for the
  * topics that the client may read, except internal ones. Neither a pattern that matches nothing nor
  * the deletion of a topic that matched is an error.

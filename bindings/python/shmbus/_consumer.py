@@ -237,7 +237,7 @@ class Consumer:
     ) -> None:
         """Joins the group `group.id`, which distributes the partitions of `topics` to its members.
 
-        A name that starts with ^ is a PCRE2 regular expression. A callback is called with the
+        A name that starts with ^ is an RE2 regular expression. A callback is called with the
         consumer and a list of the TopicPartitions that move, not with the whole assignment.
         `on_lost` reports partitions that may already have a new owner, and defaults to `on_revoke`.
         Callbacks may commit and ask for offsets, and `on_assign` may also seek.

@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The patterns of subscriptions, with PCRE2.
+ * The patterns of subscriptions, with PCRE2's DFA algorithm; see pcre2matching(3). It reads a name
+ * once, so the size of its workspace bounds its time. Backtracking would need a limit on its steps,
+ * which an ordinary pattern reaches on a name such as "a.....", and any user can create that topic.
  */
 #include "api/group/pattern.h"
 
@@ -13,9 +15,8 @@
 
 enum {
     TEXT_BYTES_MAX = 4096,
-    MATCH_STEPS_MAX = 100000, /* for one name; about a millisecond */
-    HEAP_KIB_MAX = 1024,
-    CAPTURES_MAX = 16, /* each step copies them all; only named groups capture */
+    STATES_MAX = 512,   /* at one position of a name; the time grows with the square */
+    INTS_PER_STATE = 6, /* in the workspace */
     REASON_BYTES = 128,
 };
 
@@ -23,42 +24,26 @@ struct pattern {
     pcre2_code *code;
     pcre2_match_context *limits;
     pcre2_match_data *match;
-    int32_t steps_left; /* for the current name */
+    int workspace[STATES_MAX * INTS_PER_STATE];
 };
-
-/** Runs before each item of a pattern. PCRE2's own limit counts only the points of backtracking. */
-static int
-count_step(pcre2_callout_block *unused, void *context)
-{
-    struct pattern *pattern = context;
-    (void)unused;
-    return --pattern->steps_left < 0 ? PCRE2_ERROR_MATCHLIMIT : 0;
-}
 
 static int
 compile(const char *text, pcre2_code **code)
 {
     /* The two optimizations can take long to analyze a pattern, and gain nothing on short names. */
-    uint32_t options = PCRE2_ANCHORED | PCRE2_ENDANCHORED | PCRE2_NO_AUTO_CAPTURE |
-                       PCRE2_NEVER_UTF | PCRE2_NEVER_UCP | PCRE2_NO_AUTO_POSSESS |
-                       PCRE2_NO_START_OPTIMIZE | PCRE2_AUTO_CALLOUT;
+    uint32_t options = PCRE2_ANCHORED | PCRE2_NO_AUTO_CAPTURE | PCRE2_NEVER_UTF | PCRE2_NEVER_UCP |
+                       PCRE2_NO_AUTO_POSSESS | PCRE2_NO_START_OPTIMIZE;
     size_t bytes = strlen(text), at;
     int error;
-    uint32_t captures;
     if (bytes > TEXT_BYTES_MAX)
         return err_set(BUS_ERR_INVALID_REGULAR_EXPRESSION,
             "a topic pattern of %zu bytes exceeds the limit of %d bytes", bytes, TEXT_BYTES_MAX);
-    if (!(*code = pcre2_compile((PCRE2_SPTR)text, bytes, options, &error, &at, NULL))) {
-        PCRE2_UCHAR reason[REASON_BYTES];
-        pcre2_get_error_message(error, reason, sizeof reason);
-        return err_set(BUS_ERR_INVALID_REGULAR_EXPRESSION,
-            "invalid topic pattern \"%.200s\": %s, at byte %zu", text, (const char *)reason, at);
-    }
-    if (pcre2_pattern_info(*code, PCRE2_INFO_CAPTURECOUNT, &captures) < 0 ||
-        captures > CAPTURES_MAX)
-        return err_set(BUS_ERR_INVALID_REGULAR_EXPRESSION,
-            "topic pattern \"%.200s\" has more than %d named groups", text, CAPTURES_MAX);
-    return 0;
+    if ((*code = pcre2_compile((PCRE2_SPTR)text, bytes, options, &error, &at, NULL)))
+        return 0;
+    PCRE2_UCHAR reason[REASON_BYTES];
+    pcre2_get_error_message(error, reason, sizeof reason);
+    return err_set(BUS_ERR_INVALID_REGULAR_EXPRESSION,
+        "invalid topic pattern \"%.200s\": %s, at byte %zu", text, (const char *)reason, at);
 }
 
 int
@@ -74,8 +59,8 @@ pattern_new(const char *text, struct pattern **out)
         pattern_free(&pattern);
         return rc;
     }
-    pcre2_set_callout(pattern->limits, count_step, pattern);
-    pcre2_set_heap_limit(pattern->limits, HEAP_KIB_MAX);
+    /* Only what RE2 lacks, such as an assertion or a recursion, needs a further pass. */
+    pcre2_set_match_limit(pattern->limits, 1);
     *out = pattern;
     return 0;
 }
@@ -95,11 +80,19 @@ pattern_free(struct pattern **pattern)
 int
 pattern_match(struct pattern *pattern, const char *name)
 {
-    pattern->steps_left = MATCH_STEPS_MAX;
-    int rc = pcre2_match(
-        pattern->code, (PCRE2_SPTR)name, strlen(name), 0, 0, pattern->match, pattern->limits);
-    if (rc >= 0 || rc == PCRE2_ERROR_NOMATCH)
-        return rc >= 0;
+    size_t bytes = strlen(name);
+    int rc = pcre2_dfa_match(pattern->code, (PCRE2_SPTR)name, bytes, 0, 0, pattern->match,
+        pattern->limits, pattern->workspace, sizeof pattern->workspace / sizeof(int));
+    if (rc >= 0) /* the longest match is the first */
+        return pcre2_get_ovector_pointer(pattern->match)[1] == bytes;
+    if (rc == PCRE2_ERROR_NOMATCH)
+        return 0;
+    if (rc == PCRE2_ERROR_DFA_WSSIZE)
+        return err_set(BUS_ERR_INVALID_REGULAR_EXPRESSION,
+            "the topic pattern has too many alternatives and repetitions for the name %s: "
+            "simplify it",
+            name);
     return err_set(BUS_ERR_INVALID_REGULAR_EXPRESSION,
-        "the topic pattern takes too many steps for the name %s: simplify its repetitions", name);
+        "a topic pattern must not have lookaround assertions, backreferences, atomic groups or "
+        "recursion: use the syntax of RE2");
 }

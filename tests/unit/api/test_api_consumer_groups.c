@@ -424,7 +424,10 @@ test_patterns(void)
     api_fixture_create_topic(&f, "t1", 1, NULL);
     api_fixture_create_topic(&f, "t2", 1, closed);
     api_fixture_create_topic(&f, "t3x", 1, NULL);
-    CU_ASSERT_EQUAL(join_by_pattern(1, "(?:t)\\d|__.*"), 0);
+    char dots[200] = "a";
+    memset(dots + 1, '.', sizeof dots - 2);
+    api_fixture_create_topic(&f, dots, 1, NULL);
+    CU_ASSERT_EQUAL(join_by_pattern(1, "^(?:t)\\d$|__.*|t3|t3xy|.*\\..*\\..*\\..*\\.events"), 0);
     CU_ASSERT_EQUAL(members[1].topic_count, 1);
     park(1);
     api_fixture_create_topic(&f, "t4", 1, NULL);
@@ -438,9 +441,8 @@ static void
 test_hostile_patterns(void)
 {
     static char too_long[5000];
-    const char *patterns[] = {"(", "(a+)+\\1b", "(?:a|a)*(?:a|a)*b", "(?:(?:.*){1,300}){1,300}",
-        "(*UTF)a", "(?:|){10}(?:^^^^^^^^^^){20}x", "(?R)",
-        memset(too_long, 'a', sizeof too_long - 1)};
+    const char *patterns[] = {"(", "(?<x>a+)+\\1b", "(?:(?:.*){1,30}){1,30}", "(*UTF)a", "(?R)",
+        "(?!b).*", "(?:|){17}(?:^^^^^^^^^^){900}x", memset(too_long, 'a', sizeof too_long - 1)};
     set_up();
     api_fixture_create_topic(&f, "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa", 1, NULL);
     make_stable();

@@ -346,7 +346,7 @@ public:
     }
 
     /**
-     * Joins the group `group.id`, or changes the subscription. A name that starts with ^ is a PCRE2
+     * Joins the group `group.id`, or changes the subscription. A name that starts with ^ is an RE2
      * regular expression. Partitions are assigned within poll().
      */
     void subscribe(const std::vector<std::string> &topics)

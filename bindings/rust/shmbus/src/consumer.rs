@@ -371,8 +371,8 @@ impl Consumer {
         check_unit(unsafe { sys::bus_assign(raw, partitions.0.as_ptr(), partitions.0.len()) })
     }
 
-    /// Joins the group `group.id`, or changes the subscription. A name that starts with `^` is a
-    /// PCRE2 regular expression. Partitions are assigned within [`poll`](Self::poll).
+    /// Joins the group `group.id`, or changes the subscription. A name that starts with `^` is an
+    /// RE2 regular expression. Partitions are assigned within [`poll`](Self::poll).
     pub fn subscribe(&mut self, topics: &[&str]) -> Result<()> {
         let names = topics.iter().map(|topic| c_string(topic)).collect::<Result<Vec<_>>>()?;
         let pointers: Vec<_> = names.iter().map(|name| name.as_ptr()).collect();
