@@ -170,11 +170,10 @@ park(struct api_request *r)
     int rc = charge_memory(r);
     /* Ignore the memory limit for a pipelined request. It holds at most 64 KiB, and failing it
      * would leave a gap before the responses that are queued after it. */
-    if (r->pipelined)
-        return 0;
-    if (rc < 0 || r->parked)
+    if (rc < 0 && !r->pipelined)
         return rc;
-    enqueue_request(r);
+    if (!r->queued)
+        enqueue_request(r);
     r->parked = true;
     return 0;
 }
@@ -311,7 +310,6 @@ request_handle_result(struct api_request *r, int rc)
     bool last = rc == HANDLED_LAST;
     if ((rc == HANDLED_DONE || last) && !r->raw)
         rc = response_encode(r->info, &r->header, r->response, &r->encoded);
-    r->parked = false;
     if (rc < 0 && !r->queued) {
         request_free(r);
         return rc;
@@ -324,6 +322,7 @@ void
 request_wake(struct api_request *r)
 {
     struct coordinator *coordinator = r->api->deps.coordinator;
+    r->parked = false;
     throttle_begin(r);
     int rc = r->outlives_login ? 0 : authorize_check_login(r->api, r->session);
     request_handle_result(r, rc < 0 ? rc : r->wake(r));

@@ -84,7 +84,7 @@ struct api_request {
     /* Set during dispatch: the next request, or the end of the input, clears this flag, sets
      * deadline_ms to the current time and calls `wake`. */
     bool ends_on_input;
-    bool parked;
+    bool parked;          /* false while its handler or `wake` runs, which must not wake it */
     bool raw;             /* the handler builds the frame, as for a bare SASL token */
     bool outlives_login;  /* it logs in again, or changes the session's own password */
     int64_t charged;      /* bytes charged to the session while waiting */

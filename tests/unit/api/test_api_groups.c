@@ -724,6 +724,21 @@ test_read_later(void)
     }
 }
 
+/* The coordinator completes this join while its handler runs, in a wake-up of the request. */
+static void
+test_postponed_join(void)
+{
+    set_up();
+    f.controller.image.node_count = 0;
+    CU_ASSERT_EQUAL(send_join_to(0, "g", "t"), API_PARKED);
+    f.controller.image.node_count = 1;
+    wait_list_wake(&f.controller.apply_waiters);
+    advance(0);
+    CU_ASSERT_EQUAL(f.clients[0].response_count, 1);
+    CU_ASSERT_EQUAL(take_join(0)->error_code, BUS_ERR_MEMBER_ID_REQUIRED);
+    api_fixture_fini(&f);
+}
+
 static const struct unit_case cases[] = {
     {"FindCoordinator returns this node in every version", test_find},
     {"two members get a generation and their assignments", test_generation},
@@ -746,6 +761,7 @@ static const struct unit_case cases[] = {
     {"lists groups by state and type", test_list},
     {"deletes an empty group", test_delete},
     {"groups that were unreadable at startup recover", test_read_later},
+    {"a join that has waited for the first metadata is answered once", test_postponed_join},
     {NULL, NULL},
 };
 
