@@ -618,11 +618,12 @@ struct session_member {
 int
 membership_leave_on_disconnect(struct session *session, const char *group, const char *id)
 {
-    struct session_member *member = malloc(sizeof *member + strlen(group) + strlen(id) + 2);
+    size_t group_bytes = strlen(group) + 1, id_bytes = strlen(id) + 1;
+    struct session_member *member = malloc(sizeof *member + group_bytes + id_bytes);
     if (!member)
         return err_no_memory();
-    char *end = stpcpy(member->group_id, group);
-    member->member_id = memcpy(end + 1, id, strlen(id) + 1);
+    memcpy(member->group_id, group, group_bytes);
+    member->member_id = memcpy(member->group_id + group_bytes, id, id_bytes);
     membership_stay_on_disconnect(session);
     session->member = member;
     return 0;
