@@ -18,12 +18,16 @@ def on_assign(consumer, partitions):
     print("assigned partitions", [each.partition for each in partitions], file=sys.stderr)
 
 
+def on_revoke(consumer, partitions):
+    print("revoked partitions", [each.partition for each in partitions], file=sys.stderr)
+
+
 with shmbus.AdminClient() as admin:
     admin.create_topic("jobs", partitions=4, exist_ok=True)
 
 # A job is committed only after it is done. If a worker dies in between, another one repeats it.
 with shmbus.Consumer({"group.id": "workers", "enable.auto.commit": False}) as consumer:
-    consumer.subscribe(["jobs"], on_assign=on_assign)
+    consumer.subscribe(["jobs"], on_assign=on_assign, on_revoke=on_revoke)
     while job := consumer.poll(idle_seconds):
         print(f"{job.key().decode()}: {int(job.value()) ** 2}", flush=True)
         try:

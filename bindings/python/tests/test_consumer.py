@@ -142,7 +142,7 @@ class ConsumerTest(BusTest):
         described = sorted(member.assignment for member in group.members)
         self.assertEqual(described, sorted(member.assignment() for member in members))
         first.unsubscribe()
-        self.assertEqual(events, [("assign", 4), ("revoke", 4), ("assign", 2), ("revoke", 2)])
+        self.assertEqual(events, [("assign", 4), ("revoke", 2), ("revoke", 2)])
         self.assertEqual(first.assignment(), [])
 
     def test_calls_from_callbacks(self):

@@ -75,9 +75,11 @@ class PackageTest(BusTest):
 
     def test_example_of_a_worker_group(self):
         command = [sys.executable, SOURCE / "examples/workers/worker.py", 600]
-        workers = [self.bus.spawn(command, "worker", env=self.environment()) for _ in "ab"]
-        for worker in workers:
-            worker.wait_for_line(r"^assigned partitions \[\d, \d\]$")
+        workers = []
+        for _ in range(2):
+            workers.append(self.bus.spawn(command, "worker", env=self.environment()))
+            workers[-1].wait_for_line("^assigned partitions")
+        workers[0].wait_for_line(r"^revoked partitions \[\d, \d\]$")
         self.example("workers/submit.py", 20)
         results = lambda: {line for worker in workers for line in worker.lines()}
         harness.until(lambda: len(results()) == 20, "the results")

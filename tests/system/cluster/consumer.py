@@ -268,7 +268,7 @@ def group_on_all_brokers(brokers):
     leaver, *others = members.values()
     leaver.end()
     poll_until(lambda: sum(len(member.owned) for member in others) == 3, *others)
-    assert [start for member in others for start in member.owned.values()] == [3, 3, 3]
+    assert [start for member in others for start in member.owned.values() if start] == [3]
     end(*others)
 
 

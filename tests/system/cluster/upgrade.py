@@ -191,6 +191,7 @@ with cluster.Cluster(3, settings={**cluster_load.SETTINGS, LIMIT: 1}) as three:
     clients = cluster_load.Load(three)
     for host in three:
         clients.start_clients(host, member=False)
+    cluster_load.call(three.node(1), "FindCoordinator", 0, Key="g")  # creates __consumer_offsets
     clients.wait_recovered()
     tap.run("mixed versions use only what the oldest knows", mixed, three, clients)
     tap.run("the version rises once all brokers support it", rolling, three, clients)
