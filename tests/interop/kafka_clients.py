@@ -400,7 +400,7 @@ def check_group_admin(broker, client):
     topic, group, bus = f"watched-{client}", f"group-of-{client}", broker.bus
     bus.busctl("topic", "create", topic)
     bus.busctl("produce", topic, stdin="a\nb\nc\n")
-    member = broker.local_member(group, [topic], "range")
+    member = broker.local_member(group, [topic])
     harness.until(lambda: len(member.lines()) == 3, "three records", detail=member.tail)
     if client != "platformatic":  # it misparses an assignment without user data
         results = run_steps(broker, client, ["group", group, topic])["group"]
@@ -500,12 +500,11 @@ def events(process):
     """Returns the events of a member of any client type."""
     if not process.name.startswith("libbus"):
         return [json.loads(line) for line in process.lines()]
-    rebalances = [
-        {"event": what, "partitions": sorted(int(n) for n in re.findall(r"-(\d+)@", rest))}
-        for what, rest in re.findall(
-            r"generation -?\d+: (assigned|revoked|lost)(.*)", process.err()
-        )
-    ]
+    rebalances, mine = [], set()
+    for what, rest in re.findall(r"epoch -?\d+: (assigned|revoked|lost)(.*)", process.err()):
+        moved = {int(n) for n in re.findall(r"-(\d+)@", rest)}
+        mine = mine | moved if what == "assigned" else mine - moved
+        rebalances.append({"event": "assigned", "partitions": sorted(mine)})
     records = [
         {"event": "record", "value": bytes_of(json.loads(line)["value"])}
         for line in process.lines()
