@@ -103,6 +103,19 @@ alter_topic(struct metadata_image *image)
     return rc;
 }
 
+static int
+alter_group(struct metadata_image *image)
+{
+    struct metadata_delta delta;
+    struct setting_change change = {.name = "consumer.session.timeout.ms", .value = "1m"};
+    struct metadata_record alter = {
+        .type = METADATA_GROUP_ALTER, .name = "g", .settings = &change, .setting_count = 1};
+    int rc = image_apply(image, &alter, &delta);
+    if (rc == 0)
+        metadata_delta_fini(&delta);
+    return rc;
+}
+
 /** Exercises metadata records, stored entries and layered settings. */
 int
 scenario_metadata_image(void *unused)
@@ -115,13 +128,15 @@ scenario_metadata_image(void *unused)
     if (rc == 0)
         rc = alter_topic(&image);
     if (rc == 0)
-        rc = settings_alter(
-            &image.settings, BROKER_TOPIC_ACCESS_READ, SETTING_OP_APPEND, "user:bert");
+        rc = alter_group(&image);
     if (rc == 0)
         rc = settings_alter(
-            &image.settings, BROKER_TOPIC_ACCESS_READ, SETTING_OP_SUBTRACT, "user:bert");
+            &image.cluster_settings, BROKER_TOPIC_ACCESS_READ, SETTING_OP_APPEND, "user:bert");
     if (rc == 0)
-        rc = settings_copy(&copy.settings, &image.settings);
+        rc = settings_alter(
+            &image.cluster_settings, BROKER_TOPIC_ACCESS_READ, SETTING_OP_SUBTRACT, "user:bert");
+    if (rc == 0)
+        rc = settings_copy(&copy.cluster_settings, &image.cluster_settings);
     image_fini(&image);
     image_fini(&copy);
     return rc;
