@@ -7,6 +7,7 @@
  *
  *     @TABLE config@    the settings in busd/config/broker.def
  *     @TABLE topic@     the settings in busd/config/topic.def
+ *     @TABLE group@     the settings in busd/config/group.def
  *     @TABLE client@    the settings in libbus/client/client.def
  *     @TABLE errors@    the errors in libbus/bus/errors.def
  *     @TABLE metrics@   the metrics in busd/metrics/metrics.def
@@ -16,6 +17,7 @@
  *
  *     @TABLE config-file@   the settings in busd/config/broker.def
  *     @TABLE topic-file@    the daemon's defaults for those in busd/config/topic.def
+ *     @TABLE group-file@    the daemon's defaults for those in busd/config/group.def
  *
  * An unknown table name makes mangen exit with status 1. The other placeholders (@VERSION@,
  * @BUSCTL@ …) are replaced by sed; see SUBSTITUTE in Makefile.am.
@@ -216,27 +218,45 @@ put_config_file(void)
     put_broker_settings(put_file_setting);
 }
 
+/* A row of topic.def or group.def, under one of its two names. */
+#define INHERITED(name, remark, type, standard, min, max, unit, text)                              \
+    (&(const struct option){(name), (standard), (unit), (text), (remark), (double)(min),           \
+        (double)(max), (int64_t)(min), (int64_t)(max), (type)})
+
+#define X(name, row, type, standard, min, max, unit, broker_name, since, text)                     \
+    put_file_setting(                                                                              \
+        INHERITED(broker_name, "Default of " name ".", type, standard, min, max, unit, text));
+
 static void
 put_topic_file(void)
 {
-#define X(name, row, type, standard, min, max, unit, broker_name, since, text)                     \
-    put_file_setting(&(const struct option){(broker_name), (standard), (unit), (text),             \
-        "Topic setting: " name ".", (double)(min), (double)(max), (int64_t)(min), (int64_t)(max),  \
-        (type)});
 #include "config/topic.def"
-#undef X
 }
+
+static void
+put_group_file(void)
+{
+#include "config/group.def"
+}
+
+#undef X
+#define X(name, row, type, standard, min, max, unit, broker_name, since, text)                     \
+    put_option(INHERITED(                                                                          \
+        name, "Server default property: " broker_name ".", type, standard, min, max, unit, text));
 
 static void
 put_topic(void)
 {
-#define X(name, row, type, standard, min, max, unit, broker_name, since, text)                     \
-    put_option(&(const struct option){(name), (standard), (unit), (text),                          \
-        "Server default property: " broker_name ".", (double)(min), (double)(max), (int64_t)(min), \
-        (int64_t)(max), (type)});
 #include "config/topic.def"
-#undef X
 }
+
+static void
+put_group(void)
+{
+#include "config/group.def"
+}
+
+#undef X
 
 static void
 put_client(void)
@@ -312,6 +332,8 @@ static const struct {
     {"@TABLE config@\n", put_config},
     {"@TABLE config-file@\n", put_config_file},
     {"@TABLE errors@\n", put_errors},
+    {"@TABLE group@\n", put_group},
+    {"@TABLE group-file@\n", put_group_file},
     {"@TABLE metrics@\n", put_metrics},
     {"@TABLE requests@\n", put_requests},
     {"@TABLE topic@\n", put_topic},

@@ -119,6 +119,8 @@ libbusctl_la_SOURCES += \
 libbusctl_la_SOURCES += \
 	tools/busctl/config/explain.c \
 	tools/busctl/config/list.c \
+	tools/busctl/config/resource.c \
+	tools/busctl/config/resource.h \
 	tools/busctl/config/set.c \
 	tools/busctl/config/settings.c \
 	tools/busctl/config/settings.h

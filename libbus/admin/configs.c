@@ -1,19 +1,29 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Admin API: topic and broker settings, and busd's status.
+ * Admin API: topic, group and broker settings, and busd's status.
  */
 #include "base/err.h"
 #include "client/bus.h"
 #include "client/metadata.h"
+#include "client/router.h"
 
 #include <bus/admin.h>
+#include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 /* Values from the Kafka protocol. */
-enum { RESOURCE_TOPIC = 2, RESOURCE_BROKER = 4 };
+enum { RESOURCE_TOPIC = 2, RESOURCE_BROKER = 4, RESOURCE_GROUP = 32 };
 enum { OPERATION_SET = 0, OPERATION_DELETE = 1 };
-enum { SOURCE_TOPIC = 1, SOURCE_STATIC = 4, SOURCE_DEFAULT = 5 };
+enum {
+    SOURCE_TOPIC = 1,
+    SOURCE_BROKER = 2,
+    SOURCE_STATIC = 4,
+    SOURCE_DEFAULT = 5,
+    SOURCE_GROUP = 8
+};
+
+enum { NODE_NAME_BYTES = 12 };
 
 static int
 alter(struct bus *bus, int8_t type, const char *name, const struct bus_setting *settings,
@@ -63,16 +73,38 @@ bus_settings_alter(struct bus *bus, const struct bus_setting *settings, size_t s
     return alter(bus, RESOURCE_BROKER, "", settings, setting_count);
 }
 
+int
+bus_group_settings_alter(
+    struct bus *bus, const char *group, const struct bus_setting *settings, size_t setting_count)
+{
+    int rc = alter(bus, RESOURCE_GROUP, group, settings, setting_count);
+    return err_prefix(rc, "group %.100s", group);
+}
+
+/* Returns the resource name of a broker, which is empty for -1. */
+static const char *
+broker_name(int32_t node, char buffer[NODE_NAME_BYTES])
+{
+    snprintf(buffer, NODE_NAME_BYTES, "%" PRId32, node);
+    return node == -1 ? "" : buffer;
+}
+
+int
+bus_broker_settings_alter(
+    struct bus *bus, int32_t node, const struct bus_setting *settings, size_t setting_count)
+{
+    char buffer[NODE_NAME_BYTES];
+    return alter(bus, RESOURCE_BROKER, broker_name(node, buffer), settings, setting_count);
+}
+
 struct bus_settings {
     struct conn_response *response; /* owned */
     const struct describe_configs_response_result *result;
-    bool of_topic;
 };
 
 /* Takes ownership of the response. */
 static int
-settings_from_response(
-    struct conn_response *response, const char *topic, struct bus_settings **settings)
+settings_from_response(struct conn_response *response, struct bus_settings **settings)
 {
     const struct describe_configs_response *body = response->message;
     struct bus_settings *snapshot = calloc(1, sizeof *snapshot);
@@ -84,28 +116,54 @@ settings_from_response(
     if (rc < 0) {
         conn_response_free(&response);
         free(snapshot);
-        return topic ? err_prefix(rc, "topic %.100s", topic) : rc;
+        return rc;
     }
-    *snapshot = (struct bus_settings){
-        .response = response, .result = &body->results[0], .of_topic = topic != NULL};
+    *snapshot = (struct bus_settings){.response = response, .result = &body->results[0]};
     *settings = snapshot;
     return 0;
+}
+
+/* Queries broker `node`, or with -1 the local one. */
+static int
+fetch(struct bus *bus, int32_t node, int8_t type, const char *name, struct bus_settings **settings)
+{
+    struct describe_configs_request_resource resource = {
+        .resource_type = type, .resource_name = name, .configuration_keys_count = -1};
+    struct describe_configs_request request = {
+        .resources = &resource, .resources_count = 1, .include_documentation = true};
+    const struct routed_call call = {.api_key = API_DESCRIBE_CONFIGS,
+        .request = &request,
+        .flags = CONN_WAIT_RESTART | CONN_RETRY};
+    int64_t deadline_ns = bus_request_deadline_ns(bus);
+    struct conn_response *response;
+    *settings = NULL;
+    int rc = node < 0
+                 ? conn_call(bus->conn, call.api_key, &request, call.flags, deadline_ns, &response)
+                 : router_call_node(bus, node, &call, deadline_ns, &response);
+    return rc < 0 ? rc : settings_from_response(response, settings);
 }
 
 int
 bus_settings_fetch(struct bus *bus, const char *topic, struct bus_settings **settings)
 {
-    struct describe_configs_request_resource resource = {
-        .resource_type = topic ? RESOURCE_TOPIC : RESOURCE_BROKER,
-        .resource_name = topic ? topic : "",
-        .configuration_keys_count = -1};
-    struct describe_configs_request request = {
-        .resources = &resource, .resources_count = 1, .include_documentation = true};
-    struct conn_response *response;
-    *settings = NULL;
-    int rc = conn_call(bus->conn, API_DESCRIBE_CONFIGS, &request, CONN_WAIT_RESTART | CONN_RETRY,
-        bus_request_deadline_ns(bus), &response);
-    return rc < 0 ? rc : settings_from_response(response, topic, settings);
+    if (!topic)
+        return bus_broker_settings_fetch(bus, -1, settings);
+    int rc = fetch(bus, -1, RESOURCE_TOPIC, topic, settings);
+    return err_prefix(rc, "topic %.100s", topic);
+}
+
+int
+bus_group_settings_fetch(struct bus *bus, const char *group, struct bus_settings **settings)
+{
+    int rc = fetch(bus, -1, RESOURCE_GROUP, group, settings);
+    return err_prefix(rc, "group %.100s", group);
+}
+
+int
+bus_broker_settings_fetch(struct bus *bus, int32_t node, struct bus_settings **settings)
+{
+    char buffer[NODE_NAME_BYTES];
+    return fetch(bus, node, RESOURCE_BROKER, broker_name(node, buffer), settings);
 }
 
 void
@@ -124,6 +182,10 @@ source_of(int8_t config_source)
     switch (config_source) {
     case SOURCE_TOPIC:
         return BUS_SETTING_TOPIC;
+    case SOURCE_GROUP:
+        return BUS_SETTING_GROUP;
+    case SOURCE_BROKER:
+        return BUS_SETTING_BROKER;
     case SOURCE_STATIC:
         return BUS_SETTING_STATIC;
     case SOURCE_DEFAULT:
@@ -143,8 +205,10 @@ bus_settings_get(const struct bus_settings *settings, size_t index, struct bus_s
     *state = (struct bus_setting_state){.name = from->name,
         .value = from->value ? from->value : "",
         .description = from->documentation ? from->documentation : "",
-        .is_default = settings->of_topic ? from->config_source != SOURCE_TOPIC
-                                         : from->config_source == SOURCE_DEFAULT,
+        .is_default =
+            settings->result->resource_type == RESOURCE_BROKER
+                ? from->config_source == SOURCE_DEFAULT
+                : from->config_source != SOURCE_TOPIC && from->config_source != SOURCE_GROUP,
         .read_only = from->read_only,
         .source = source_of(from->config_source)};
     return 0;

@@ -132,7 +132,7 @@ struct bus_partition_state {
 int bus_partition_state(
     struct bus *bus, const char *topic, int32_t partition, struct bus_partition_state *state);
 
-/** A snapshot of the settings of a topic or of busd. */
+/** A snapshot of the settings of a topic, a group or busd. */
 struct bus_settings;
 
 /**
@@ -140,6 +140,15 @@ struct bus_settings;
  * them. The caller frees the result.
  */
 int bus_settings_fetch(struct bus *bus, const char *topic, struct bus_settings **settings);
+
+/** Like bus_settings_fetch(), for a group, which need not exist. Fails with INVALID_GROUP_ID. */
+int bus_group_settings_fetch(struct bus *bus, const char *group, struct bus_settings **settings);
+
+/**
+ * Like bus_settings_fetch(), for the broker with the id `node`, which must be running, or with -1
+ * for the local one.
+ */
+int bus_broker_settings_fetch(struct bus *bus, int32_t node, struct bus_settings **settings);
 
 /** Frees a snapshot and its strings. Thread: owner. */
 void bus_settings_free(struct bus_settings **settings);
@@ -149,7 +158,9 @@ enum bus_setting_source {
     BUS_SETTING_DEFAULT = 0, /* built in */
     BUS_SETTING_STATIC = 1,  /* busd's configuration file, environment or command line */
     BUS_SETTING_DYNAMIC = 2, /* set at run time for all brokers; see bus_settings_alter() */
-    BUS_SETTING_TOPIC = 3,   /* set on the topic */
+    BUS_SETTING_BROKER = 3,  /* set at run time for one broker; see bus_broker_settings_alter() */
+    BUS_SETTING_TOPIC = 4,   /* set on the topic */
+    BUS_SETTING_GROUP = 5,   /* set on the group */
 };
 
 /** One setting in a snapshot. The strings are borrowed from the snapshot. */
@@ -173,6 +184,23 @@ int bus_settings_get(
  * INVALID_CONFIG or CLUSTER_AUTHORIZATION_FAILED.
  */
 int bus_settings_alter(struct bus *bus, const struct bus_setting *settings, size_t setting_count);
+
+/**
+ * Like bus_settings_alter(), for the broker with the id `node`, or with -1 for all. That broker
+ * need not be running. Its values override those for all brokers, and are deleted when it is
+ * removed. In a cluster, a shared setting (see busd.conf(5)) fails with INVALID_CONFIG. An unknown
+ * broker fails with INVALID_REQUEST.
+ */
+int bus_broker_settings_alter(
+    struct bus *bus, int32_t node, const struct bus_setting *settings, size_t setting_count);
+
+/**
+ * Changes the settings of a group atomically; a NULL value restores the default. The group need not
+ * exist, and deleting it does not remove them. Fails with INVALID_CONFIG, INVALID_GROUP_ID (more
+ * than 255 bytes), POLICY_VIOLATION (groups.max) or GROUP_AUTHORIZATION_FAILED.
+ */
+int bus_group_settings_alter(
+    struct bus *bus, const char *group, const struct bus_setting *settings, size_t setting_count);
 
 /**
  * Finds the offset of the first record whose timestamp is at or after `timestamp_ms`.

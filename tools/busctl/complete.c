@@ -94,7 +94,7 @@ static bool
 is_of_kind(const struct setting *setting, enum opt_complete kind)
 {
     bool is_topic = strcmp(setting->scope, "topic") == 0;
-    bool is_busd = strcmp(setting->scope, "busd") == 0;
+    bool is_busd = strcmp(setting->scope, "busd") == 0 || strcmp(setting->scope, "group") == 0;
     if (kind == OPT_ANY_SETTING)
         return true;
     return kind == OPT_TOPIC_SETTING ? is_topic : !is_topic && !is_busd;

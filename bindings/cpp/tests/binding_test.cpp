@@ -531,6 +531,12 @@ TEST_F(Binding, Administration)
     CHECK(admin.topic_settings(name).at("retention.bytes") == "12345678");
     admin.alter_topic(name, {{"retention.bytes", std::nullopt}});
     CHECK(admin.topic_settings(name).at("retention.bytes") != "12345678");
+    admin.alter_group(name, {{"consumer.session.timeout.ms", "1m"}});
+    CHECK(admin.group_settings(name).at("consumer.session.timeout.ms") == "60000");
+    int broker = std::stoi(admin.broker_settings().at("node.id"));
+    admin.alter_broker(broker, {{"acls.max", "77"}});
+    admin.alter_broker(std::nullopt, {{"acls.max", "88"}});
+    CHECK(admin.broker_settings(broker).at("acls.max") == "77");
     CHECK(admin.find_offset(name, 0, at(1500)) == 1 && !admin.find_offset(name, 0, at(4000)));
     CHECK(admin.delete_records(name, 0, 1) == 1 && admin.offsets(name, 0).end == 3);
     FAILS(POLICY_VIOLATION, admin.compact(name));

@@ -153,19 +153,29 @@ class AdminClient:
 
     def topic_config(self, topic: str) -> dict[str, str | None]:
         """Returns the settings of a topic, including the defaults."""
-        return dict(self._call(_native.fetch_settings, _name(topic)))
+        return dict(self._call(_native.fetch_settings, _name(topic), None, -1))
 
     def alter_topic(self, topic: str, config: Mapping[str, object]) -> None:
         """Changes settings of a topic atomically. None restores a default."""
-        self._call(_native.alter_settings, _name(topic), _settings(config))
+        self._call(_native.alter_settings, _name(topic), None, -1, _settings(config))
 
-    def broker_config(self) -> dict[str, str | None]:
-        """Returns the settings of busd, including the defaults."""
-        return dict(self._call(_native.fetch_settings, None))
+    def group_config(self, group: str) -> dict[str, str | None]:
+        """Returns the settings of a group, which need not exist, including the defaults."""
+        return dict(self._call(_native.fetch_settings, None, _name(group), -1))
 
-    def alter_broker(self, config: Mapping[str, object]) -> None:
-        """Changes dynamic settings of all brokers atomically. None removes a value."""
-        self._call(_native.alter_settings, None, _settings(config))
+    def alter_group(self, group: str, config: Mapping[str, object]) -> None:
+        """Changes settings of a group atomically. None restores a default."""
+        self._call(_native.alter_settings, None, _name(group), -1, _settings(config))
+
+    def broker_config(self, *, broker: int | None = None) -> dict[str, str | None]:
+        """Returns the settings of a broker, by default the local one, including the defaults."""
+        node = -1 if broker is None else broker
+        return dict(self._call(_native.fetch_settings, None, None, node))
+
+    def alter_broker(self, config: Mapping[str, object], *, broker: int | None = None) -> None:
+        """Changes dynamic settings of one broker or of all atomically. None removes a value."""
+        node = -1 if broker is None else broker
+        self._call(_native.alter_settings, None, None, node, _settings(config))
 
     def watermarks(self, topic: str, partition: int) -> tuple[int, int]:
         """Returns the offset of a partition's oldest record, and the offset after its newest."""

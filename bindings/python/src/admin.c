@@ -156,17 +156,19 @@ fetch_topics(PyObject *Py_UNUSED(module), PyObject *args)
     return list;
 }
 
-/* Returns a list of (name, value), for a topic or for busd. */
+/* Returns a list of (name, value), for a topic, or else a group, or else a broker. */
 static PyObject *
 fetch_settings(PyObject *Py_UNUSED(module), PyObject *args)
 {
     struct bus *bus;
-    const char *topic;
+    const char *topic, *group;
     struct bus_settings *settings;
-    int rc;
-    if (!PyArg_ParseTuple(args, "O&z", to_bus, &bus, &topic))
+    int node, rc;
+    if (!PyArg_ParseTuple(args, "O&zzi", to_bus, &bus, &topic, &group, &node))
         return NULL;
-    WITHOUT_GIL(rc, bus_settings_fetch(bus, topic, &settings));
+    WITHOUT_GIL(rc, topic   ? bus_settings_fetch(bus, topic, &settings)
+                    : group ? bus_group_settings_fetch(bus, group, &settings)
+                            : bus_broker_settings_fetch(bus, node, &settings));
     if (rc < 0)
         return none_or_error(rc);
     PyObject *list = PyList_New(0);
@@ -182,16 +184,17 @@ static PyObject *
 alter_settings(PyObject *Py_UNUSED(module), PyObject *args)
 {
     struct bus *bus;
-    const char *topic;
+    const char *topic, *group;
     PyObject *tuple;
     struct bus_setting *settings;
     size_t count;
-    int rc;
-    if (!PyArg_ParseTuple(args, "O&zO", to_bus, &bus, &topic, &tuple) ||
+    int node, rc;
+    if (!PyArg_ParseTuple(args, "O&zziO", to_bus, &bus, &topic, &group, &node, &tuple) ||
         !(settings = settings_parse(tuple, &count)))
         return NULL;
-    WITHOUT_GIL(rc, topic ? bus_topic_alter(bus, topic, settings, count)
-                          : bus_settings_alter(bus, settings, count));
+    WITHOUT_GIL(rc, topic   ? bus_topic_alter(bus, topic, settings, count)
+                    : group ? bus_group_settings_alter(bus, group, settings, count)
+                            : bus_broker_settings_alter(bus, node, settings, count));
     free(settings);
     return none_or_error(rc);
 }

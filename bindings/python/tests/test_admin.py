@@ -29,6 +29,12 @@ class AdminTest(BusTest):
     def test_broker_settings(self):
         self.admin.alter_broker({"replica.lag.time.max.ms": 12345})
         self.assertEqual(self.admin.broker_config()["replica.lag.time.max.ms"], "12345")
+        broker = int(self.admin.broker_config()["node.id"])
+        self.admin.alter_broker({"acls.max": 77}, broker=broker)
+        self.admin.alter_broker({"acls.max": 88})
+        self.assertEqual(self.admin.broker_config(broker=broker)["acls.max"], "77")
+        self.admin.alter_group("g", {"consumer.session.timeout.ms": "1m"})
+        self.assertEqual(self.admin.group_config("g")["consumer.session.timeout.ms"], "60000")
 
     def test_offsets(self):
         self.fill(b"0", b"1", b"2")

@@ -327,6 +327,59 @@ class Scenario:
         move(self.brokers, "flipped", [1, 2, 3])
         assert cluster_load.stored_batches(self.brokers.node(3), "flipped", 0) == batches
 
+    def kafka_throttles(self):
+        """Sets and deletes what kafka-reassign-partitions does for --throttle and --verify."""
+        a = self.a
+        a.busctl("topic", "create", "slow", "-r", 1)
+        move(self.brokers, "slow", [1])
+        for _ in range(3):
+            a.busctl("produce", "slow", stdin="v" * 1000 + "\n")
+
+        def alter(kind, name, setting, value):
+            config = {"Name": setting, "ConfigOperation": int(value is None), "Value": value}
+            resource = {"ResourceType": kind, "ResourceName": name, "Configs": [config]}
+            (row,) = call(a, "IncrementalAlterConfigs", 1, Resources=[resource])["Responses"]
+            assert row["ErrorCode"] == 0, row
+
+        for side, node in (("leader", 1), ("follower", 2)):
+            rate, replica_list = (f"{side}.replication.throttled.{s}" for s in ("rate", "replicas"))
+            alter(4, str(node), rate, None)
+            alter(4, str(node), rate, "1")
+            move(self.brokers, "slow", [1, 2])  # not listed
+            move(self.brokers, "slow", [1])
+            alter(2, "slow", replica_list, f"0:{node}")
+            assert reassign(a, "slow", [1, 2]) == 0
+            a.busctl("topic", "create", side, "-r", 3)  # an unthrottled copy takes less than this
+            a.busctl("produce", side, stdin="v\n")
+            assert listed(a), side
+            alter(4, str(node), rate, None)
+            wait_settled(self.brokers)
+            move(self.brokers, "slow", [1])
+            alter(2, "slow", replica_list, None)
+
+        # A throttle also replaces a lower rate of the cluster.
+        a.busctl("config", "set", f"{RATE}=1")
+        alter(4, "1", "leader.replication.throttled.rate", "1000000000")
+        alter(2, "slow", "leader.replication.throttled.replicas", "*")
+        move(self.brokers, "slow", [1, 2])
+
+    def one_broker(self):
+        a, b = self.a, self.brokers.node(2)
+
+        def state(node):
+            rows = a.json("config", "list", "--broker", node)
+            return next((r["value"], r["source"]) for r in rows if r["name"] == "num.partitions")
+
+        assert b.busd.stop() == 0
+        a.busctl("config", "set", "--broker", 2, "num.partitions=5")
+        a.busctl("config", "set", "num.partitions=2")
+        b.start()
+        self.brokers.wait_healthy()
+        assert [state(1), state(2)] == [("2", "dynamic"), ("5", "broker")]
+        b.busctl("topic", "create", "five")
+        assert len(rows(b, "five")) == 5
+        a.busctl("config", "unset", "num.partitions")
+
     def fast_retention(self):
         a = self.a
         a.busctl("topic", "create", "brief", "-r", 1)
@@ -363,6 +416,8 @@ def main():
             ("a replica that moved while its broker was down is deleted", s.strays),
             ("a log with a trailing gap or a stale epoch can be moved", s.irregular_logs),
             ("a new replica gets a batch that is intact only on a follower", s.corrupt_leader),
+            ("a setting of one broker overrides that of all", s.one_broker),
+            ("Kafka's throttles apply to the replicas that they list", s.kafka_throttles),
             ("a move ends although records are deleted faster than the rate", s.fast_retention),
         ):
             tap.run(name, case)

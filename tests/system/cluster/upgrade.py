@@ -12,6 +12,11 @@ NEWEST = 3
 RAISED = f"raised to {NEWEST}"
 TOPIC = cluster_load.TOPIC
 LOADING, NOT_AVAILABLE, NOT_COORDINATOR, UNSUPPORTED_VERSION = 14, 15, 16, 35
+SINCE_3 = (
+    ("config", "set", "--group", "g", "consumer.session.timeout.ms=1m"),
+    ("config", "set", "--broker", 2, "num.partitions=2"),
+    ("config", "set", "leader.replication.throttled.rate=1g"),
+)
 
 
 def fails(broker, words, *arguments):
@@ -46,6 +51,8 @@ def mixed(brokers, load):
         fails(a, "needs metadata.version 2", *arguments)
     for broker in (a, b):
         fails(broker, "busctl cluster upgrade", "consume", "-G", "early", TOPIC)
+    for arguments in SINCE_3:
+        fails(a, "needs metadata.version 3", *arguments)
 
 
 def rolling(brokers, load):
@@ -63,6 +70,8 @@ def rolling(brokers, load):
     for broker in (b, c):
         assert broker.json("cluster", "upgrade") == [{"metadata_version": NEWEST}]
     a.busctl("config", "set", "cluster.auto.rebalance=false")
+    for arguments in SINCE_3:
+        a.busctl(*arguments)
     assert versions(a) == (NEWEST, [NEWEST] * 3)
     for broker in brokers:
         load.start_member(broker)
@@ -83,6 +92,7 @@ def backup(brokers, load):
     with harness.Bus() as new:
         new.busctl("restore", b.directory / "backup", new.data)
         new.start()
+        assert "60000" in str(new.json("config", "list", "--group", "g"))
         ends = [row["end_offset"] for row in new.partitions(TOPIC)]
         assert all(end >= acknowledged[i] for i, end in enumerate(ends)), (ends, acknowledged)
         (group,) = new.json("group", "describe", cluster_load.GROUP)

@@ -239,18 +239,23 @@ def valid_struct(fields, values, parent=""):
 COMPACTED = {"configs.name": "cleanup.policy", "configs.value": "compact"}
 BROKER_SETTING = {"resource_type": 4, "resource_name": "", "configs.name": "log.retention.ms"}
 JOINING = {"member_epoch": 0, "topic_partitions": []}
+GROUP_SETTING = {
+    "resource_type": 32,
+    "configs.name": "consumer.session.timeout.ms",
+    "configs.value": "60000",
+}
 
 # Further valid requests, which take other paths through their handlers.
 VARIANTS = {
-    "AlterConfigs": [BROKER_SETTING],
+    "AlterConfigs": [BROKER_SETTING, GROUP_SETTING],
     "AttachPartition": [{"access": 2}],
     "ConsumerGroupHeartbeat": [
         {**JOINING, "member_id": "second", "instance_id": None},
         {"member_epoch": -2},
     ],
     "CreateTopics": [{"assignments": [], "num_partitions": 1, "replication_factor": 1}],
-    "DescribeConfigs": [BROKER_SETTING],
-    "IncrementalAlterConfigs": [BROKER_SETTING],
+    "DescribeConfigs": [BROKER_SETTING, GROUP_SETTING],
+    "IncrementalAlterConfigs": [BROKER_SETTING, GROUP_SETTING],
     "Produce": [{"acks": -1}],
     "Rebalance": [{"action": 1, "factor": 1}],
 }

@@ -16,6 +16,7 @@ enum {
     REBALANCE_MS = 20000,
     RESOURCE_TOPIC = 2,
     RESOURCE_BROKER = 4,
+    RESOURCE_GROUP = 32,
 };
 
 /** The member on one of the fixture's clients. */
@@ -295,6 +296,22 @@ test_time_outs(void)
     CU_ASSERT_EQUAL(beat(0, owning(0, ALL)), BUS_ERR_UNKNOWN_MEMBER_ID);
     CU_ASSERT_EQUAL(beat(1, plain(1)), 0);
     CU_ASSERT_EQUAL(members[1].assigned, ALL);
+    api_fixture_fini(&f);
+}
+
+static void
+test_group_settings(void)
+{
+    set_up();
+    make_stable();
+    set_config(RESOURCE_GROUP, "g", "consumer.session.timeout.ms", "7s");
+    set_config(RESOURCE_GROUP, "g", "consumer.heartbeat.interval.ms", "2s");
+    struct consumer_group_heartbeat_request request = plain(1);
+    const struct consumer_group_heartbeat_response *response =
+        call(1, API_CONSUMER_GROUP_HEARTBEAT, 1, &request);
+    CU_ASSERT_EQUAL(response->heartbeat_interval_ms, 2000);
+    advance(7000);
+    CU_ASSERT_EQUAL(beat(1, plain(1)), BUS_ERR_UNKNOWN_MEMBER_ID);
     api_fixture_fini(&f);
 }
 
@@ -633,6 +650,7 @@ static const struct unit_case cases[] = {
     {"a partition moves only after its owner has revoked it", test_revokes_first},
     {"a heartbeat waits for a change, and a member leaves with its connection", test_parked},
     {"removes a member that is silent, or does not revoke in time", test_time_outs},
+    {"the group's settings apply from a member's next heartbeat", test_group_settings},
     {"fences a wrong epoch", test_epochs},
     {"accepts a commit at any epoch since the partition was assigned", test_commits},
     {"rejects an invalid heartbeat and an unknown assignor", test_invalid},

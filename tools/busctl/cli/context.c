@@ -162,16 +162,16 @@ ctl_done(const struct ctl *ctl, const char *kind, const char *name, const char *
 }
 
 int
-ctl_done_settings(
-    const struct ctl *ctl, const char *topic, const struct bus_setting *settings, size_t count)
+ctl_done_settings(const struct ctl *ctl, const char *kind, const char *owner,
+    const struct bus_setting *settings, size_t count)
 {
     int code = CTL_OK;
     for (size_t i = 0; i < count && code == CTL_OK; i++) {
         const char *name = settings[i].name, *value = settings[i].value;
-        if (topic && value)
-            code = ctl_done(ctl, "topic", topic, "%s set to %s", name, *value ? value : "''");
-        else if (topic)
-            code = ctl_done(ctl, "topic", topic, "%s unset", name);
+        if (owner && value)
+            code = ctl_done(ctl, kind, owner, "%s set to %s", name, *value ? value : "''");
+        else if (owner)
+            code = ctl_done(ctl, kind, owner, "%s unset", name);
         else if (value)
             code = ctl_done(ctl, "setting", name, "set to %s", *value ? value : "''");
         else

@@ -62,11 +62,11 @@ int ctl_done(const struct ctl *ctl, const char *kind, const char *name, const ch
     __attribute__((format(printf, 4, 5)));
 
 /**
- * Confirms, with a line each, that settings of `topic` have been changed, or those of busd if it is
- * NULL. Returns an exit code.
+ * Confirms, with a line each, that the settings of `owner` have been changed, or those of all
+ * brokers if it is NULL. `kind` is "topic", "group" or "broker". Returns an exit code.
  */
-int ctl_done_settings(
-    const struct ctl *ctl, const char *topic, const struct bus_setting *settings, size_t count);
+int ctl_done_settings(const struct ctl *ctl, const char *kind, const char *owner,
+    const struct bus_setting *settings, size_t count);
 
 /** Connects to busd. Reports errors and returns an exit code. */
 int ctl_connect(const struct ctl *ctl, struct bus **bus);

@@ -28,12 +28,12 @@ print_setting(struct ctl *ctl, const struct setting *setting, bool *first)
     out_text(ctl->out, "default", ctl_setting_value(ctl, setting->default_value));
     out_text(ctl->out, "range", setting->range);
     out_text(ctl->out, "unit", *setting->unit ? setting->unit : NULL);
-    if (strcmp(setting->scope, "topic") == 0)
+    if (strcmp(setting->scope, "topic") == 0 || strcmp(setting->scope, "group") == 0)
         out_text(ctl->out, "busd_setting", setting->remark);
     else if (setting->remark)
         out_text(ctl->out, "change", setting->remark);
-    if (setting->topic_setting)
-        out_text(ctl->out, "default_of", setting->topic_setting);
+    if (setting->default_of)
+        out_text(ctl->out, "default_of", setting->default_of);
     out_end(ctl->out);
 }
 
@@ -82,7 +82,7 @@ const struct command command_config_explain = {
     .group = "config",
     .name = "explain",
     .arguments = "[NAME]...",
-    .text = "Explain topic, busd and client settings.",
+    .text = "Explain topic, group, busd and client settings.",
     .examples = examples,
     .first = OPT_ANY_SETTING,
     .others = OPT_ANY_SETTING,

@@ -1,23 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0
- * `config list`: lists the available settings, or the effective values for a topic or busd.
+ * `config list`: lists the available settings, or the effective values for a topic, a group or
+ * busd.
  */
 #include "busctl/cli/command.h"
+#include "busctl/config/resource.h"
 #include "busctl/config/settings.h"
 
 #include <string.h>
 
 struct list_args {
-    const char *scope; /* list only the settings of this scope */
-    const char *topic; /* list the effective values of this topic */
-    bool busd;         /* list the effective values of busd */
+    const char *scope;        /* list only the settings of this scope */
+    struct resource resource; /* list its effective values */
+    bool busd;                /* list the effective values of busd */
 };
 
 static const struct opt_def options[] = {
-    {'t', "topic", "TOPIC", "show the effective values for this topic, and their sources",
-        OPT_TOPIC},
+    {RESOURCE_TOPIC, "topic", "TOPIC",
+        "show the effective values for this topic, and their sources", OPT_TOPIC},
+    {RESOURCE_GROUP, "group", "GROUP", "show them for this group", OPT_GROUP},
+    {RESOURCE_BROKER, "broker", "ID", "show them for this broker", OPT_NOTHING},
     {'b', "busd", NULL, "show the effective values for busd, and their sources", OPT_NOTHING},
-    {'s', "scope", "topic|busd|client|producer|consumer", "list only the settings of this scope",
-        OPT_NOTHING},
+    {'s', "scope", "topic|group|busd|client|producer|consumer",
+        "list only the settings of this scope", OPT_NOTHING},
     {0},
 };
 
@@ -56,7 +60,9 @@ print_values(const struct ctl *ctl, const struct bus_settings *settings)
     static const char *const sources[] = {[BUS_SETTING_DEFAULT] = "default",
         [BUS_SETTING_STATIC] = "static",
         [BUS_SETTING_DYNAMIC] = "dynamic",
-        [BUS_SETTING_TOPIC] = "topic"};
+        [BUS_SETTING_BROKER] = "broker",
+        [BUS_SETTING_TOPIC] = "topic",
+        [BUS_SETTING_GROUP] = "group"};
     struct out *out = ctl->out;
     struct bus_setting_state state;
     out_list(out, NULL);
@@ -73,17 +79,15 @@ print_values(const struct ctl *ctl, const struct bus_settings *settings)
 }
 
 static int
-list_values(struct ctl *ctl, const char *topic)
+list_values(struct ctl *ctl, const struct resource *resource)
 {
     struct bus *bus;
     struct bus_settings *settings;
     int code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
         return code;
-    int rc = bus_settings_fetch(bus, topic, &settings);
-    if (rc < 0) {
-        code = ctl_fail_bus(ctl, rc, topic);
-    } else {
+    code = resource_fetch(ctl, bus, resource, &settings);
+    if (code == CTL_OK) {
         print_values(ctl, settings);
         bus_settings_free(&settings);
     }
@@ -107,18 +111,19 @@ parse(struct opts *opts, struct list_args *args)
     for (int key; (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return -1;
-        if (key == 't')
-            args->topic = opts->value;
-        else if (key == 's')
+        if (key == 's')
             args->scope = opts->value;
-        else
+        else if (key == 'b')
             args->busd = true;
+        else if (resource_parse(opts, key, &args->resource) != CTL_OK)
+            return CTL_USAGE;
     }
     if (args->scope && !scope_exists(args->scope))
         return ctl_usage(
-            opts->ctl, "invalid -s '%s': expected one of %s", args->scope, options[2].value);
-    if ((args->topic != NULL) + args->busd + (args->scope != NULL) > 1)
-        return ctl_usage(opts->ctl, "--topic, --busd and --scope are mutually exclusive");
+            opts->ctl, "invalid -s '%s': expected one of %s", args->scope, options[4].value);
+    if ((args->resource.name != NULL) + args->busd + (args->scope != NULL) > 1)
+        return ctl_usage(
+            opts->ctl, "--topic, --group, --broker, --busd and --scope are mutually exclusive");
     return opts_expect(opts, 0, 0, "");
 }
 
@@ -133,8 +138,8 @@ run(struct ctl *ctl, struct opts *opts)
         code = ctl_out(ctl);
     if (code != CTL_OK)
         return code;
-    if (args.topic || args.busd)
-        return list_values(ctl, args.topic);
+    if (args.resource.name || args.busd)
+        return list_values(ctl, &args.resource);
     print_table(ctl, args.scope);
     return CTL_OK;
 }
@@ -143,7 +148,7 @@ const struct command command_config_list = {
     .group = "config",
     .name = "list",
     .arguments = "",
-    .text = "List the available settings, or the effective values for a topic or for busd.",
+    .text = "List the available settings, or the effective values for a topic, a group or busd.",
     .options = options,
     .examples = examples,
     .run = run,

@@ -1,18 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0
- * `config set` and `config unset`: change the dynamic settings of all brokers, or of a topic.
+ * `config set` and `config unset`: change the dynamic settings of all brokers, or of one broker,
+ * topic or group.
  */
 #include "busctl/cli/command.h"
+#include "busctl/config/resource.h"
 
 #include <string.h>
 
 static const struct opt_def options[] = {
-    {'t', "topic", "TOPIC", "change the settings of this topic instead", OPT_TOPIC},
+    {RESOURCE_TOPIC, "topic", "TOPIC", "change the settings of this topic instead", OPT_TOPIC},
+    {RESOURCE_GROUP, "group", "GROUP", "change the settings of this group instead", OPT_GROUP},
+    {RESOURCE_BROKER, "broker", "ID", "change the settings of this broker only", OPT_NOTHING},
     {0},
 };
 
 static const char *const set_examples[] = {
     "$0 config set log.retention.ms=3d num.partitions=4",
     "$0 config set --topic orders retention.ms=1d",
+    "$0 config set --group billing consumer.session.timeout.ms=10s",
+    "$0 config set --broker 1 max.connections=4000",
     NULL,
 };
 
@@ -22,16 +28,13 @@ static const char *const unset_examples[] = {
 };
 
 static int
-alter(struct ctl *ctl, const char *topic, const struct opt_settings *settings)
+alter(struct ctl *ctl, const struct resource *resource, const struct opt_settings *settings)
 {
     struct bus *bus;
     int code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
         return code;
-    int rc = topic ? bus_topic_alter(bus, topic, settings->items, settings->count)
-                   : bus_settings_alter(bus, settings->items, settings->count);
-    code = rc < 0 ? ctl_fail_bus(ctl, rc, topic)
-                  : ctl_done_settings(ctl, topic, settings->items, settings->count);
+    code = resource_alter(ctl, bus, resource, settings);
     bus_close(&bus);
     return code;
 }
@@ -40,10 +43,13 @@ static int
 run(struct ctl *ctl, struct opts *opts, bool is_unset)
 {
     struct opt_settings settings = {0};
-    const char *topic = NULL;
-    for (int key; (key = opts_next(opts)) != OPTS_END; topic = opts->value)
+    struct resource resource = {0};
+    for (int key; (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return opts->exit_code;
+        if (resource_parse(opts, key, &resource) != CTL_OK)
+            return CTL_USAGE;
+    }
     int code = opts_expect(opts, 1, -1, "setting");
     for (char **word = opts_arguments(opts); code == CTL_OK && *word; word++) {
         if (is_unset && strchr(*word, '='))
@@ -52,7 +58,7 @@ run(struct ctl *ctl, struct opts *opts, bool is_unset)
             code = opts_setting(opts, *word, is_unset, &settings);
     }
     if (code == CTL_OK)
-        code = alter(ctl, topic, &settings);
+        code = alter(ctl, &resource, &settings);
     opts_settings_fini(&settings);
     return code;
 }

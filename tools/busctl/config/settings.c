@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Builds the catalog of settings from topic.def, broker.def and libbus's table.
+ * Builds the catalog of settings from topic.def, group.def, broker.def and libbus's table.
  */
 #include "busctl/config/settings.h"
 
@@ -31,10 +31,18 @@ static const struct setting_def topic_defs[] = {
 #undef X
 };
 
-/* The busd settings that provide topic defaults: the topic definitions under their broker names. */
-static const struct setting_def topic_default_defs[] = {
+static const struct setting_def group_defs[] = {
+#define X(name, row, type, standard, min, max, unit, broker_name, since, text)                     \
+    {name, type, standard, (double)(min), (double)(max), unit, broker_name, text},
+#include "config/group.def"
+#undef X
+};
+
+/* The busd settings that provide defaults: the same definitions under their broker names. */
+static const struct setting_def default_defs[] = {
 #define X(name, row, type, standard, min, max, unit, broker_name, since, text)                     \
     {broker_name, type, standard, (double)(min), (double)(max), unit, name, text},
+#include "config/group.def"
 #include "config/topic.def"
 #undef X
 };
@@ -51,6 +59,8 @@ static const struct setting_def busd_defs[] = {
 
 enum {
     TOPIC_DEF_COUNT = sizeof topic_defs / sizeof topic_defs[0],
+    GROUP_DEF_COUNT = sizeof group_defs / sizeof group_defs[0],
+    DEFAULT_DEF_COUNT = TOPIC_DEF_COUNT + GROUP_DEF_COUNT,
     BUSD_DEF_COUNT = sizeof busd_defs / sizeof busd_defs[0],
 };
 
@@ -112,18 +122,23 @@ settings_at(size_t index, struct setting *setting)
         return true;
     }
     index -= TOPIC_DEF_COUNT;
+    if (index < GROUP_DEF_COUNT) {
+        describe_setting(&group_defs[index], "group", setting);
+        return true;
+    }
+    index -= GROUP_DEF_COUNT;
     if (index < BUSD_DEF_COUNT) {
         describe_setting(&busd_defs[index], "busd", setting);
         return true;
     }
     index -= BUSD_DEF_COUNT;
-    if (index < TOPIC_DEF_COUNT) {
-        describe_setting(&topic_default_defs[index], "busd", setting);
-        setting->topic_setting = setting->remark;
+    if (index < DEFAULT_DEF_COUNT) {
+        describe_setting(&default_defs[index], "busd", setting);
+        setting->default_of = setting->remark;
         setting->remark = DYNAMIC;
         return true;
     }
-    if (bus_config_info(index - TOPIC_DEF_COUNT, &def) < 0)
+    if (bus_config_info(index - DEFAULT_DEF_COUNT, &def) < 0)
         return false;
     *setting = (struct setting){.name = def.name,
         .scope = def.scope,

@@ -85,7 +85,7 @@ alter(struct ctl *ctl, const char *topic, const struct changes *changes)
     if (settings->count > 0) {
         int rc = bus_topic_alter(bus, topic, settings->items, settings->count);
         code = rc < 0 ? ctl_fail_bus(ctl, rc, topic)
-                      : ctl_done_settings(ctl, topic, settings->items, settings->count);
+                      : ctl_done_settings(ctl, "topic", topic, settings->items, settings->count);
     }
     if (code == CTL_OK && changes->partitions > 0) {
         int partitions = (int)changes->partitions;

@@ -66,6 +66,9 @@ struct CommittedOffset {
     std::int64_t lag;        ///< The distance to the end offset, or -1 if that is unknown.
 };
 
+/** New values of settings, by name. std::nullopt restores a default. */
+using SettingChanges = std::map<std::string, std::optional<std::string>>;
+
 /** Administers topics and groups. Each call blocks for up to `request.timeout.ms`. Thread-safe. */
 class Admin {
 public:
@@ -97,15 +100,21 @@ public:
     }
 
     /** Changes a topic's settings atomically. A value of std::nullopt restores the default. */
-    void alter_topic(const std::string &topic,
-        const std::map<std::string, std::optional<std::string>> &changes) const
+    void alter_topic(const std::string &topic, const SettingChanges &changes) const
     {
-        detail::Call call;
-        std::vector<bus_setting> settings;
-        for (const auto &[name, value] : changes)
-            settings.push_back({detail::c_str(name), value ? detail::c_str(*value) : nullptr});
-        detail::check(
-            bus_topic_alter(raw(), detail::c_str(topic), settings.data(), settings.size()));
+        alter_with(bus_topic_alter, detail::c_str(topic), changes);
+    }
+
+    /** Like alter_topic(), for a group, which need not exist. */
+    void alter_group(const std::string &group, const SettingChanges &changes) const
+    {
+        alter_with(bus_group_settings_alter, detail::c_str(group), changes);
+    }
+
+    /** Like alter_topic(), for the dynamic settings of one broker, or with std::nullopt of all. */
+    void alter_broker(std::optional<std::int32_t> broker, const SettingChanges &changes) const
+    {
+        alter_with(bus_broker_settings_alter, broker.value_or(-1), changes);
     }
 
     /** Increases the number of partitions of a topic to `total`. */
@@ -130,14 +139,20 @@ public:
     /** Returns the effective value of every setting of a topic. */
     std::map<std::string, std::string> topic_settings(const std::string &topic) const
     {
-        detail::Call call;
-        detail::Owned<bus_settings, bus_settings_free> settings;
-        detail::check(bus_settings_fetch(raw(), detail::c_str(topic), &settings.raw));
-        std::map<std::string, std::string> result;
-        bus_setting_state setting;
-        for (std::size_t i = 0; bus_settings_get(settings.raw, i, &setting) == 0; i++)
-            result[setting.name] = detail::to_string(setting.value);
-        return result;
+        return settings_with(bus_settings_fetch, detail::c_str(topic));
+    }
+
+    /** Returns the effective value of every setting of a group, which need not exist. */
+    std::map<std::string, std::string> group_settings(const std::string &group) const
+    {
+        return settings_with(bus_group_settings_fetch, detail::c_str(group));
+    }
+
+    /** Returns the effective value of every setting of a broker, by default of the local one. */
+    std::map<std::string, std::string> broker_settings(
+        std::optional<std::int32_t> broker = {}) const
+    {
+        return settings_with(bus_broker_settings_fetch, broker.value_or(-1));
     }
 
     /** Returns the offsets of a partition. */
@@ -232,6 +247,29 @@ public:
     }
 
 private:
+    template <typename Alter, typename Resource>
+    void alter_with(Alter alter, Resource resource, const SettingChanges &changes) const
+    {
+        detail::Call call;
+        std::vector<bus_setting> settings;
+        for (const auto &[name, value] : changes)
+            settings.push_back({detail::c_str(name), value ? detail::c_str(*value) : nullptr});
+        detail::check(alter(raw(), resource, settings.data(), settings.size()));
+    }
+
+    template <typename Fetch, typename Resource>
+    std::map<std::string, std::string> settings_with(Fetch fetch, Resource resource) const
+    {
+        detail::Call call;
+        detail::Owned<bus_settings, bus_settings_free> settings;
+        detail::check(fetch(raw(), resource, &settings.raw));
+        std::map<std::string, std::string> result;
+        bus_setting_state setting;
+        for (std::size_t i = 0; bus_settings_get(settings.raw, i, &setting) == 0; i++)
+            result[setting.name] = detail::to_string(setting.value);
+        return result;
+    }
+
     int create_with(decltype(bus_topic_ensure) *create, const std::string &topic,
         const TopicOptions &options) const
     {

@@ -208,6 +208,26 @@ impl Admin {
         })
     }
 
+    /// Like [`alter_topic`](Self::alter_topic), for a group, which need not exist.
+    pub fn alter_group(&self, group: &str, changes: &[(&str, Option<&str>)]) -> Result<()> {
+        let mut strings = Strings::default();
+        let (group, changes) =
+            (strings.add(group)?, strings.add_settings(changes.iter().copied())?);
+        check_unit(unsafe {
+            sys::bus_group_settings_alter(self.raw()?, group, changes.as_ptr(), changes.len())
+        })
+    }
+
+    /// Like [`alter_topic`](Self::alter_topic), for the dynamic settings of one broker, or with
+    /// `None` of all.
+    pub fn alter_broker(&self, id: Option<i32>, changes: &[(&str, Option<&str>)]) -> Result<()> {
+        let mut strings = Strings::default();
+        let (id, changes) = (id.unwrap_or(-1), strings.add_settings(changes.iter().copied())?);
+        check_unit(unsafe {
+            sys::bus_broker_settings_alter(self.raw()?, id, changes.as_ptr(), changes.len())
+        })
+    }
+
     /// Increases the number of partitions of a topic to `total`.
     pub fn add_partitions(&self, topic: &str, total: i32) -> Result<()> {
         let topic = c_string(topic)?;
@@ -249,10 +269,28 @@ impl Admin {
 
     /// Returns the effective value of every setting of a topic.
     pub fn topic_settings(&self, topic: &str) -> Result<BTreeMap<String, String>> {
-        let topic = c_string(topic)?;
+        let (raw, topic) = (self.raw()?, c_string(topic)?);
+        Self::fetch_settings(|out| unsafe { sys::bus_settings_fetch(raw, topic.as_ptr(), out) })
+    }
+
+    /// Returns the effective value of every setting of a group, which need not exist.
+    pub fn group_settings(&self, group: &str) -> Result<BTreeMap<String, String>> {
+        let (raw, id) = (self.raw()?, c_string(group)?);
+        Self::fetch_settings(|out| unsafe { sys::bus_group_settings_fetch(raw, id.as_ptr(), out) })
+    }
+
+    /// Returns the effective value of every setting of a broker, or with `None` of the local one.
+    pub fn broker_settings(&self, id: Option<i32>) -> Result<BTreeMap<String, String>> {
+        let (raw, id) = (self.raw()?, id.unwrap_or(-1));
+        Self::fetch_settings(|out| unsafe { sys::bus_broker_settings_fetch(raw, id, out) })
+    }
+
+    fn fetch_settings(
+        fetch: impl FnOnce(&mut *mut sys::bus_settings) -> i32,
+    ) -> Result<BTreeMap<String, String>> {
         let mut settings = Owned { raw: null_mut(), free: sys::bus_settings_free };
+        check(fetch(&mut settings.raw))?;
         unsafe {
-            check(sys::bus_settings_fetch(self.raw()?, topic.as_ptr(), &mut settings.raw))?;
             Ok(entries(|index, out| sys::bus_settings_get(settings.raw, index, out))
                 .map(|found: sys::bus_setting_state| {
                     (to_string(found.name), to_string(found.value))

@@ -412,6 +412,12 @@ fn administration() -> Result<()> {
     assert_eq!(admin.topic_settings(name)?["retention.bytes"], "12345678");
     admin.alter_topic(name, &[("retention.bytes", None)])?;
     assert_ne!(admin.topic_settings(name)?["retention.bytes"], "12345678");
+    admin.alter_group(name, &[("consumer.session.timeout.ms", Some("1m"))])?;
+    assert_eq!(admin.group_settings(name)?["consumer.session.timeout.ms"], "60000");
+    let broker = admin.broker_settings(None)?["node.id"].parse().ok();
+    admin.alter_broker(broker, &[("acls.max", Some("77"))])?;
+    admin.alter_broker(None, &[("acls.max", Some("88"))])?;
+    assert_eq!(admin.broker_settings(broker)?["acls.max"], "77");
     assert_eq!(
         (admin.find_offset(name, 0, 1500)?, admin.find_offset(name, 0, 4000)?),
         (Some(1), None)
