@@ -87,6 +87,12 @@ def history(brokers):
 def backup(brokers, load):
     """The clients keep producing and committing, and other brokers lead most partitions."""
     b = brokers.node(2)
+
+    def has_all_commits():
+        (group,) = b.json("group", "describe", cluster_load.GROUP)
+        return sum(row["committed"] is not None for row in group["partitions"]) == load.partitions
+
+    load.until(has_all_commits, "a commit for each partition")
     acknowledged = load.acked_ends()
     b.busctl("backup", b.directory / "backup")
     with harness.Bus() as new:
