@@ -16,6 +16,8 @@ tests_sim_sim_LDFLAGS = $(AM_LDFLAGS) \
 	-Wl,--wrap=log_evict,--wrap=log_truncate,--wrap=log_restart_at,--wrap=controller_save
 tests_sim_sim_LDADD = $(BUSD_LAYERS)
 tests_sim_sim_SOURCES = \
+	libbus/group/member.c \
+	libbus/group/subscribed_topics.c \
 	libbus/producer/append_outcome.c \
 	tests/sim/cluster/bad_host/bad_host.c \
 	tests/sim/cluster/bad_host/clocks.c \
@@ -46,6 +48,20 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/clients/producer.c \
 	tests/sim/cluster/cluster.c \
 	tests/sim/cluster/cluster.h \
+	tests/sim/cluster/consumer_group/application.c \
+	tests/sim/cluster/consumer_group/application.h \
+	tests/sim/cluster/consumer_group/checks.c \
+	tests/sim/cluster/consumer_group/checks.h \
+	tests/sim/cluster/consumer_group/classic.c \
+	tests/sim/cluster/consumer_group/consumer_group.c \
+	tests/sim/cluster/consumer_group/entries.c \
+	tests/sim/cluster/consumer_group/entries.h \
+	tests/sim/cluster/consumer_group/kafka.c \
+	tests/sim/cluster/consumer_group/libbus.c \
+	tests/sim/cluster/consumer_group/member.c \
+	tests/sim/cluster/consumer_group/member.h \
+	tests/sim/cluster/consumer_group/partitions.c \
+	tests/sim/cluster/consumer_group/partitions.h \
 	tests/sim/cluster/faults.c \
 	tests/sim/cluster/faults.h \
 	tests/sim/cluster/machine/disk.c \

@@ -12,7 +12,7 @@
 #include <string.h>
 
 static const struct sim_model *const models[] = {
-    &sim_groups, &sim_producers, &sim_cluster, &sim_bad_host};
+    &sim_groups, &sim_producers, &sim_cluster, &sim_bad_host, &sim_consumer_group};
 
 enum {
     MODELS = sizeof models / sizeof models[0],
@@ -220,7 +220,7 @@ usage(void)
            "Without options, runs every model with its default seeds, then the regression\n"
            "seeds in tests/sim/seeds. Models:\n\n");
     for (size_t i = 0; i < MODELS; i++)
-        printf("  %-10s %s\n", models[i]->name, models[i]->invariant);
+        printf("  %-14s %s\n", models[i]->name, models[i]->invariant);
     printf("\nThe faults of %s:\n\n", sim_bad_host.name);
     for (size_t i = 0; sim_bad_host.fault_name(i); i++)
         printf("  %s\n", sim_bad_host.fault_name(i));

@@ -10,12 +10,13 @@ seeds_max=500
 work=$(mktemp -d planted.XXXXXX)
 trap 'rm -rf "$work"' EXIT
 bad=0
+default_model=cluster
 
 # plant NAME FILE OLD NEW FAILURE [FAULT]: replaces OLD, which must occur once, and requires a seed
 # that passes without the bug and fails with it, with a message that matches FAILURE. With a FAULT,
-# the seeds are those of the model bad-host with that fault, and otherwise of the model cluster.
+# the seeds are those of the model bad-host with that fault, and otherwise of default_model.
 plant() {
-    local name=$1 file=$2 old=$3 new=$4 failure=$5 text seed model=(--model cluster)
+    local name=$1 file=$2 old=$3 new=$4 failure=$5 text seed model=(--model "$default_model")
     [ $# -lt 6 ] || model=(--model bad-host --fault "$6")
     [[ "$name $file" =~ ${BUGS:-.} ]] || return 0
     text=$(<"$srcdir/$file")
@@ -26,7 +27,7 @@ plant() {
     fi
     printf '%s\n' "${text%%"$old"*}$new${text#*"$old"}" >"$work/bug.c"
     eval "$COMPILE -c -o $work/bug.o $work/bug.c"
-    eval "$LINK -o $work/sim $work/bug.o $INPUTS"
+    eval "$LINK -Wl,--allow-multiple-definition -o $work/sim $work/bug.o $INPUTS"
     for ((seed = 1; seed <= seeds_max; seed++)); do
         if ! "$work/sim" "${model[@]}" --seed "$seed" >"$work/out" 2>&1 &&
             grep -qE "$failure" "$work/out" &&
@@ -247,4 +248,43 @@ plant "rollback: go on behind the revision that another broker has seen" busd/ra
 plant "rollback: forget the revisions of the other brokers in a restart" busd/raft/metadata_log.c \
     'log->peer_count = count;' 'log->peer_count = 0;' \
     'was rolled back' rollback
+
+default_model=consumer-group
+plant "groups: assign a partition that is still being revoked" busd/coordinator/group/reconcile.c \
+    '!reports_revoking(member, owned)' 'true' \
+    'G1: '
+plant "groups: respond before the entry is stored" busd/coordinator/group/reconcile.c \
+    'waiter->version <= group->stored_version' 'true' \
+    'G2: '
+plant "groups: accept the previous epoch with any partitions" busd/coordinator/group/consumer.c \
+    'consumer_owns_all(member, request->owned)' 'true' \
+    'G1: '
+plant "groups: convert a group during a rebalance" busd/coordinator/group/classic_member.c \
+    'base->state != GROUP_STABLE || base->joined_count > 0' '!base->protocol' \
+    'G[14]: '
+plant "groups: convert without what a member is revoking" busd/coordinator/group/classic_member.c \
+    'rc == 0 && j < owned->count' 'false' \
+    'G1: '
+plant "groups: start the session of libbus at the response" libbus/group/member.c \
+    'member->session_start_ms, heartbeat->sent_ms' 'member->session_start_ms, now_ms' \
+    'G1: |G2: node . does not know member'
+plant "groups: accept any older epoch in a commit" busd/coordinator/group/consumer.c \
+    'p->owner == member && p->epoch <= epoch' 'true' \
+    'G3: '
+plant "groups: leave a heartbeat parked when a partition is free" busd/coordinator/group/reconcile.c \
+    'if (waiter->stage != CONSUMER_STORING) {' \
+    'if (waiter->stage == CONSUMER_ARRIVED ||
+        (waiter->stage == CONSUMER_IDLE && waiter->member->epoch != group->epoch)) {' \
+    'G4: '
+plant "groups: revoke all partitions in a new epoch" busd/coordinator/group/reconcile.c \
+    'p->target != member && !p->is_revoking' \
+    '(p->target != member || member->epoch != member->group->epoch) && !p->is_revoking' \
+    'G5: '
+plant "groups: forget a change during a write" busd/coordinator/state_log/object.c \
+    'bool has_changed = object->has_changed;' 'bool has_changed = false;' \
+    'G4: '
+plant "groups: keep a deleted entry in the snapshot" busd/coordinator/state_log/entry.c \
+    'snapshot_mark_deleted(partition->state_log, &entry->node);' \
+    'entry->node.stored = false; snapshot_mark_deleted(partition->state_log, &entry->node);' \
+    'G6: '
 exit "$bad"

@@ -4,3 +4,4 @@
 set -e
 "${top_builddir:-.}/tests/sim/sim" --model cluster
 "${top_builddir:-.}/tests/sim/sim" --model bad-host
+"${top_builddir:-.}/tests/sim/sim" --model consumer-group --seeds 10

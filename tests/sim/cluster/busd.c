@@ -30,6 +30,7 @@
 
 enum {
     JOBS_MAX = 65536,
+    LOGS_MAX = 128,
     MAINTENANCE_TICK_MS = 1000,
     MAINTENANCE_RETRY_MS = 5,
     HANDOVER_TIMEOUT_MS = 5000,
@@ -93,7 +94,7 @@ static int
 save_checkpoints(void *context, const struct log_checkpoint *checkpoints, size_t count)
 {
     struct process *p = context;
-    struct metastore_checkpoint entries[2 * TOPICS];
+    struct metastore_checkpoint entries[LOGS_MAX];
     MUST(count <= sizeof entries / sizeof entries[0]);
     for (size_t i = 0; i < count; i++) {
         entries[i] = (struct metastore_checkpoint){.bytes = &checkpoints[i],

@@ -9,7 +9,11 @@
  *     operator/  changes the members and the topics
  *     faults.c   chooses the faults
  *     checks/    Raft, R1 to R4 and the history of the clients
- *     bad_host/  a second model, with one faulty host in a calm cluster
+ *
+ * Two more models use these parts:
+ *
+ *     bad_host/        one faulty host in a calm cluster
+ *     consumer_group/  consumer groups with members of every protocol
  */
 #include "sim/cluster/cluster.h"
 
@@ -56,7 +60,7 @@ sim_cluster_init(void)
 }
 
 void
-sim_cluster_step(void)
+sim_cluster_step_brokers(void)
 {
     for (int32_t i = 0, first = random_node(); i < cluster.size; i++) {
         int32_t node = 1 + (first + i) % cluster.size;
@@ -65,6 +69,12 @@ sim_cluster_step(void)
             sim_metadata_check_image(node, sim_broker(node)->controller);
     }
     sim_history_step();
+}
+
+void
+sim_cluster_step(void)
+{
+    sim_cluster_step_brokers();
     for (int topic = 0; topic < TOPICS; topic++)
         for (size_t i = 0; i < CLIENTS && sim_partition(sim_topic_name(topic)); i++)
             clients[i]->step(topic);

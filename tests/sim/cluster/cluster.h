@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The parts of a run that the models "cluster" and "bad-host" share.
+ * The parts of a run that the models with real brokers share.
  */
 #ifndef SIM_CLUSTER_CLUSTER_H
 #define SIM_CLUSTER_CLUSTER_H
@@ -7,7 +7,10 @@
 /** Chooses the number of hosts, and starts the first broker. Set the other parameters first. */
 void sim_cluster_init(void);
 
-/** Runs each broker, the checks and each client once. The caller advances the clock. */
+/** Runs each broker and the checks once. The caller advances the clock. */
+void sim_cluster_step_brokers(void);
+
+/** Works like sim_cluster_step_brokers(), then runs each client once, and counts the step. */
 void sim_cluster_step(void);
 
 /** Returns what the cluster or a client still lacks for a full recovery, or NULL. */

@@ -56,44 +56,56 @@ find_leader(const struct sim_connection *c)
     return topic ? image_leader(image, topic->partitions) : -1;
 }
 
-/** Sets c->node. Returns false if that broker is not running. */
-static bool
+static int32_t
 choose_broker(struct sim_connection *c)
 {
-    c->node = random_node();
-    if (cluster.has_one_bad_host && c->topic) {
-        c->home = c->node == cluster.bad_host ? c->node % cluster.size + 1 : c->node;
-        c->node = find_leader(c);
-    }
-    return c->node > 0 && sim_broker(c->node);
+    int32_t node = random_node();
+    if (!cluster.has_one_bad_host || !c->topic)
+        return node;
+    c->home = node == cluster.bad_host ? node % cluster.size + 1 : node;
+    return find_leader(c);
+}
+
+bool
+sim_connect(struct sim_connection *c, int32_t node)
+{
+    static const struct session_ops ops = {.respond = on_response, .kick_fd = get_kick_fd};
+    if (c->session.node != 0)
+        return true;
+    c->node = node;
+    if (node > 0 && sim_broker(node))
+        sim_session_open(&c->session, node, &ops);
+    return c->session.node != 0;
 }
 
 void
 sim_send(struct sim_connection *c, int16_t key, int16_t version, const void *request)
 {
-    static const struct session_ops ops = {.respond = on_response, .kick_fd = get_kick_fd};
     const struct api_info *api = api_find(key);
     MUST(c->state == REQUEST_NONE);
     while (c->fd_count > 0)
         if (c->fds[--c->fd_count] >= 0)
             close(c->fds[c->fd_count]);
-    if (c->session.node == 0 && !choose_broker(c))
+    if (c->session.node == 0 && !sim_connect(c, choose_broker(c)))
         return;
-    if (c->session.node == 0)
-        sim_session_open(&c->session, c->node, &ops);
     buf_clear(&c->frame);
     request_header_encode(&c->frame, api,
         &(struct request_header){.api_key = key, .api_version = version, .client_id = "sim"});
     MUST(wire_encode(api->request, version, request, &c->frame) == 0);
     c->key = key;
     c->version = version;
-    c->deadline_ms = sim_now() + TIMEOUT_SESSIONS * cluster.session_ms;
+    c->deadline_ms =
+        sim_now() + (c->timeout_ms > 0 ? c->timeout_ms : TIMEOUT_SESSIONS * cluster.session_ms);
+    c->ends_wait = false;
     c->state = REQUEST_QUEUED;
 }
 
-static void
-dispatch(struct sim_connection *c)
+void
+sim_deliver(struct sim_connection *c)
 {
+    bool has_input = c->state == REQUEST_QUEUED || c->is_kicked || c->ends_wait;
+    if (!has_input || c->session.node == 0 || !sim_broker_is_serving(c->node))
+        return;
     struct broker *broker = sim_broker_enter(c->node);
     if (c->is_kicked)
         api_kicked(broker->api, &c->session.session);
@@ -106,6 +118,9 @@ dispatch(struct sim_connection *c)
         SIM_MUST(rc >= 0, "node %d rejects a request: %s", c->node, err_text());
         buf_fini(&request);
     }
+    if (c->ends_wait && api_awaits_input(&c->session.session))
+        api_end_wait(&c->session.session);
+    c->ends_wait = false;
     sim_broker_leave();
 }
 
@@ -128,9 +143,7 @@ decode_response(struct sim_connection *c)
 const void *
 sim_receive(struct sim_connection *c)
 {
-    if ((c->state == REQUEST_QUEUED || c->is_kicked) && c->session.node != 0 &&
-        sim_broker_is_serving(c->node))
-        dispatch(c);
+    sim_deliver(c);
     if (c->state == REQUEST_ANSWERED)
         return decode_response(c);
     /* The client may have connected before the bad host was chosen. */
@@ -160,6 +173,12 @@ void
 sim_kick(struct sim_connection *c)
 {
     c->is_kicked = true;
+}
+
+void
+sim_end_wait(struct sim_connection *c)
+{
+    c->ends_wait = true;
 }
 
 void

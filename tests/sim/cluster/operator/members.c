@@ -173,8 +173,9 @@ needs_force(const struct node_info *node)
 {
     const struct topic_image *topic;
     for (size_t t = 0; !node->is_lost && (topic = image_topic_at(sim_metadata(), t)); t++)
-        if (partition_depends_on(topic->partitions, node->id))
-            return true;
+        for (int32_t i = 0; i < topic->partition_count; i++)
+            if (partition_depends_on(&topic->partitions[i], node->id))
+                return true;
     return false;
 }
 

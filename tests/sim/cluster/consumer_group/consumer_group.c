@@ -1,0 +1,401 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A run of the model "consumer-group". The cluster has the operator and the faults of the model
+ * "cluster". Members of every protocol join, leave and fail, and their groups change between the
+ * classic type and the new one. When the faults have ended, the groups must become stable. Then
+ * they get one change at a time, whose duration and effects are checked.
+ *
+ *     member.c       what the protocols share
+ *     classic.c, kafka.c, libbus.c   the protocols
+ *     application.c  revokes, commits and fetches offsets
+ *     partitions.c   the subscribed topics
+ *     checks.c       checks what the members receive; checks.h lists the rules
+ *     entries.c      checks what the brokers store
+ */
+#include "base/trace.h"
+#include "coordinator/state_log/state_log.h"
+#include "sim/cluster/checks/history.h"
+#include "sim/cluster/checks/metadata.h"
+#include "sim/cluster/cluster.h"
+#include "sim/cluster/consumer_group/application.h"
+#include "sim/cluster/consumer_group/checks.h"
+#include "sim/cluster/consumer_group/entries.h"
+#include "sim/cluster/faults.h"
+#include "sim/cluster/operator/operator.h"
+#include "sim/cluster/operator/proposal.h"
+
+#include <inttypes.h>
+
+enum {
+    RECOVERY_MS = 40000,
+    CALM_SESSION_MS = 90000, /* outlasts a takeover; a parked heartbeat waits for 9 s */
+    ROUND_STEPS = 15,        /* a round is a heartbeat interval, and a write of this length */
+    CHANGES = 4,
+};
+
+static struct group_plan {
+    const char *assignor;
+    unsigned subscription;    /* of all members; 0 if each has its own */
+    int64_t classic_until_ms; /* only classic members start */
+} plans[GROUPS];
+
+static uint32_t steps_per_event; /* for each member */
+static uint32_t strike_percent;  /* of the new epochs, after which the coordinator fails */
+
+/* ---- processes ------------------------------------------------------------------------------- */
+
+static unsigned
+choose_subscription(int group)
+{
+    return plans[group].subscription ? plans[group].subscription
+                                     : (unsigned)random_between(1, ALL_TOPIC_NAMES);
+}
+
+/** Returns true if another process has the instance id, and if `must_replace`, can take it over. */
+static bool
+has_twin(const struct sim_member *m, const char *instance_id, bool must_replace)
+{
+    EACH_MEMBER(other, sim_member_group(m))
+    if (other != m && other->protocol && instance_id && other->instance_id == instance_id &&
+        (!must_replace || other->protocol->replaces || m->protocol->is_classic))
+        return true;
+    return false;
+}
+
+static const char *
+choose_instance_id(const struct sim_member *m)
+{
+    static const char *const ids[] = {"one", "two"};
+    const char *id = !cluster.is_calm && random_chance(35) ? ids[random_below(2)] : NULL;
+    return has_twin(m, id, false) && random_chance(80) ? NULL : id;
+}
+
+static const struct sim_protocol *
+choose_protocol(uint32_t classic_percent)
+{
+    if (random_chance(classic_percent))
+        return random_chance(30) ? &sim_eager_protocol : &sim_cooperative_protocol;
+    return random_chance(50) ? &sim_kafka_protocol : &sim_libbus_protocol;
+}
+
+static void
+start_member(struct sim_member *m, uint32_t classic_percent)
+{
+    static int32_t last_process;
+    int group = sim_member_group(m);
+    *m = (struct sim_member){.index = m->index,
+        .protocol = choose_protocol(classic_percent),
+        .process = ++last_process,
+        .assignor = plans[group].assignor,
+        .renewed_ms = sim_now(),
+        .rebalance_end_ms = INT64_MAX,
+        .connection = m->connection};
+    m->instance_id = choose_instance_id(m);
+    m->subscription = choose_subscription(group);
+    m->uses_pattern = random_chance(30);
+    m->session_ms =
+        cluster.is_calm ? CALM_SESSION_MS : (int32_t)(cluster.step_ms * random_between(40, 120));
+    m->rebalance_ms = m->session_ms * (int32_t)random_between(2, 3);
+    SIM_TRACE("member %d starts process %d: %s, instance %s, subscription %u, session %d ms",
+        m->index, m->process, m->protocol->name, m->instance_id ? m->instance_id : "none",
+        m->subscription, m->session_ms);
+    m->protocol->start(m);
+}
+
+static void
+close_member(struct sim_member *m)
+{
+    if (m->protocol)
+        SIM_TRACE("member %d closes", m->index);
+    m->is_closing = true;
+}
+
+/* ---- faults ---------------------------------------------------------------------------------- */
+
+static void
+disturb_member(struct sim_member *m)
+{
+    int64_t until_ms = sim_now() + random_between(1, 2 * m->session_ms);
+    switch (random_below(7)) {
+    case 0:
+        sim_member_end(m);
+        break;
+    case 1:
+        close_member(m);
+        break;
+    case 2:
+        SIM_TRACE("member %d is paused until %" PRId64, m->index, until_ms);
+        m->paused_until_ms = until_ms;
+        break;
+    case 3:
+        SIM_TRACE("member %d is unreachable until %" PRId64, m->index, until_ms);
+        m->unreachable_until_ms = until_ms;
+        break;
+    case 4:
+        m->subscription = choose_subscription(sim_member_group(m));
+        SIM_TRACE("member %d has subscription %u", m->index, m->subscription);
+        break;
+    case 5:
+        m->delayed_until_ms = sim_now() + random_between(1, m->session_ms);
+        SIM_TRACE("member %d receives nothing until %" PRId64, m->index, m->delayed_until_ms);
+        break;
+    default:
+        SIM_TRACE("member %d loses its connection", m->index);
+        sim_disconnect(&m->connection);
+    }
+}
+
+/** Only an empty group can become a classic one again. */
+static void
+return_to_classic(int group)
+{
+    SIM_TRACE("group %s starts again with classic members", sim_group_id(group));
+    plans[group].classic_until_ms = sim_now() + cluster.step_ms * random_between(50, 300);
+    EACH_MEMBER(m, group)
+    close_member(m);
+}
+
+static bool
+has_new_protocol(int group)
+{
+    EACH_MEMBER(m, group)
+    if (m->protocol && !m->protocol->is_classic)
+        return true;
+    return false;
+}
+
+static void
+disturb_group(int group)
+{
+    bool is_classic = sim_now() < plans[group].classic_until_ms;
+    if (random_below(4 * steps_per_event) == 0 && !is_classic)
+        return_to_classic(group);
+    EACH_MEMBER(m, group)
+    {
+        if (m->protocol && random_below(steps_per_event) == 0)
+            disturb_member(m);
+        else if (!m->protocol && random_below(steps_per_event / 2) == 0 &&
+                 !(is_classic && has_new_protocol(group)))
+            start_member(m, is_classic ? 100 : 30);
+    }
+}
+
+/** Random faults would rarely strike between a response and the next write. */
+static void
+strike_coordinator(const struct sim_member *m)
+{
+    if (cluster.is_calm || m->assigned_step != cluster.sim->step || !random_chance(strike_percent))
+        return;
+    SIM_TRACE("fault: power loss at node %d, after its response", m->connection.node);
+    sim_broker_crash(m->connection.node, CRASH_POWER_LOSS, random_between(1, cluster.session_ms));
+}
+
+/* ---- steps ----------------------------------------------------------------------------------- */
+
+static void
+step_member(struct sim_member *m)
+{
+    if (sim_fault_lasts(m->paused_until_ms))
+        return;
+    if (m->protocol)
+        m->protocol->step(m);
+    check_owners(sim_member_group(m));
+    application_step(m);
+    strike_coordinator(m);
+}
+
+static void
+step(void)
+{
+    cluster.sim->now_ms += random_between(1, cluster.step_ms);
+    cluster.sim->step++;
+    sim_faults_step();
+    sim_operator_step();
+    sim_cluster_step_brokers();
+    partitions_step();
+    entries_step();
+    for (int group = 0; group < GROUPS; group++)
+        if (!cluster.is_calm && sim_partition(OFFSETS_TOPIC))
+            disturb_group(group);
+    /* A deposed coordinator may still answer a member that has been replaced. */
+    for (struct sim_member *m = sim_members; m < sim_members + MEMBERS; m++)
+        if (m->protocol && has_twin(m, m->instance_id, true))
+            m->replaced_until_ms = sim_now() + m->session_ms + 3 * cluster.session_ms;
+    check_stored();
+    for (uint32_t i = 0, first = random_below(MEMBERS); i < MEMBERS; i++)
+        step_member(&sim_members[(first + i) % MEMBERS]);
+}
+
+/** Runs until `find_problem` returns NULL. Fails the run if that takes over `limit_ms`. */
+static void
+run_until_solved(const char *(*find_problem)(void), const char *rule, int64_t limit_ms)
+{
+    const char *problem = "";
+    for (int64_t end_ms = sim_now() + limit_ms; problem && !cluster.sim->failed;) {
+        SIM_MUST(sim_now() < end_ms, "%s: after %" PRId64 " ms, %s", rule, limit_ms, problem);
+        step();
+        problem = find_problem();
+    }
+}
+
+/* ---- after the faults ------------------------------------------------------------------------ */
+
+/** Keeps the coordinator from moving to the preferred leader while a rebalance is timed. */
+static const char *
+imbalance_problem(void)
+{
+    struct sim_settings s = {0};
+    int32_t via = random_node();
+    if (settings_int(&sim_metadata()->settings, BROKER_LEADER_IMBALANCE_CHECK_INTERVAL_MS) == 0)
+        return NULL;
+    sim_settings_add(&s, "leader.imbalance.check.interval.ms", 0);
+    if (sim_broker_is_serving(via) && controller_is_registered(sim_broker(via)->controller))
+        sim_propose(via, &(struct metadata_record){.type = METADATA_BROKER_ALTER,
+                             .node = -1,
+                             .settings = s.changes,
+                             .setting_count = s.count});
+    return "leaders are still being balanced";
+}
+
+static const char *
+cluster_problem(void)
+{
+    const char *problem = sim_operator_problem();
+    const struct partition_info *p = sim_partition(OFFSETS_TOPIC);
+    if (!problem && (!p || p->leader < 0 || p->isr_count < p->replica_count || p->target.count > 0))
+        return OFFSETS_TOPIC " has not recovered";
+    return problem ? problem : imbalance_problem();
+}
+
+static const char *
+calm_problem(void)
+{
+    return cluster_problem() ? cluster_problem() : check_stable();
+}
+
+/** Also gives each group a member of the new protocol, which converts it. */
+static const char *
+recovery_problem(void)
+{
+    for (int group = 0; group < GROUPS; group++) {
+        struct sim_member *first = &sim_members[group * GROUP_MEMBERS];
+        if (!has_new_protocol(group) && first->protocol)
+            first->is_closing = true;
+        else if (!has_new_protocol(group))
+            start_member(first, 0);
+    }
+    return calm_problem();
+}
+
+static bool
+has_short_session(const struct sim_member *m)
+{
+    return m->protocol && m->session_ms < CALM_SESSION_MS;
+}
+
+/** Replaces the members by ones with long sessions. */
+static const char *
+restart_problem(void)
+{
+    for (struct sim_member *m = sim_members; m < sim_members + MEMBERS; m++)
+        if (has_short_session(m))
+            m->is_closing = true;
+        else if (!m->protocol && m->index % GROUP_MEMBERS < 3)
+            start_member(m, m->index % GROUP_MEMBERS == 0 ? 0 : 30);
+    return recovery_problem();
+}
+
+/** Starts or ends one member of each group, other than its first. */
+static void
+change_members(void)
+{
+    for (int group = 0; group < GROUPS; group++) {
+        struct sim_member *m =
+            &sim_members[group * GROUP_MEMBERS + random_between(1, GROUP_MEMBERS - 1)];
+        if (!m->protocol)
+            start_member(m, 30);
+        else if (m->protocol == &sim_libbus_protocol && random_chance(50))
+            sim_member_end(m);
+        else
+            close_member(m);
+    }
+}
+
+static void
+run_change(bool is_takeover)
+{
+    int64_t rounds_ms = 3 * (HEARTBEAT_MS_MAX + ROUND_STEPS * cluster.step_ms);
+    int32_t coordinator = sim_partition(OFFSETS_TOPIC)->leader;
+    for (struct sim_member *m = sim_members; m < sim_members + MEMBERS; m++)
+        m->withdrawn = 0;
+    if (is_takeover) {
+        SIM_TRACE("node %d loses power while the groups are stable", coordinator);
+        sim_broker_crash(coordinator, (enum sim_crash)random_below(CRASH_KINDS), 0);
+        run_until_solved(calm_problem, "no recovery", RECOVERY_MS);
+        for (int64_t end_ms = sim_now() + 2 * HEARTBEAT_MS_MAX; sim_now() < end_ms;)
+            step();
+        run_until_solved(calm_problem, "no recovery", RECOVERY_MS);
+    } else {
+        change_members();
+        run_until_solved(check_stable, "G4", rounds_ms);
+    }
+    if (cluster.sim->failed || (is_takeover && sim_history_may_lose(TOPIC_OFFSETS)))
+        return;
+    check_balance();
+    check_withdrawn(is_takeover);
+}
+
+static void
+choose_parameters(void)
+{
+    cluster.step_ms = 10 << random_below(3);
+    cluster.session_ms = 300 + cluster.step_ms * random_between(10, 40);
+    steps_per_event = 100U << random_below(3);
+    strike_percent = random_chance(50) ? 0 : 1U << random_below(3);
+    for (int group = 0; group < GROUPS; group++) {
+        plans[group].assignor = random_chance(25) ? "range" : NULL;
+        plans[group].subscription = random_chance(50) ? ALL_TOPIC_NAMES : 0;
+    }
+}
+
+static void
+run_groups(void)
+{
+    struct sim *sim = cluster.sim;
+    if (sim->verbose)
+        trace_open(TRACE_INFO);
+    for (int i = 0; i < MEMBERS; i++)
+        sim_members[i].index = i;
+    choose_parameters();
+    sim_faults_init();
+    sim_cluster_init();
+    for (int group = 0; group < GROUPS; group++)
+        return_to_classic(group);
+    while (sim->step < sim->steps && !sim->failed)
+        step();
+    SIM_TRACE("the faults end");
+    cluster.is_calm = true;
+    run_until_solved(cluster_problem, "no recovery", RECOVERY_MS);
+    run_until_solved(recovery_problem, "G4", RECOVERY_MS);
+    if (!sim->failed)
+        check_balance();
+    SIM_TRACE("all members restart");
+    run_until_solved(restart_problem, "G4", RECOVERY_MS);
+    for (uint32_t i = 0, takeover = random_below(CHANGES); i < CHANGES && !sim->failed; i++)
+        run_change(i == takeover);
+    if (!sim->failed)
+        sim_brokers_close();
+}
+
+static void
+run(struct sim *sim)
+{
+    sim_run_in_child(sim, run_groups);
+}
+
+const struct sim_model sim_consumer_group = {
+    .name = "consumer-group",
+    .invariant = "a partition has one owner, which reads its last commit, with every protocol",
+    .steps = 2000,
+    .seeds = 20,
+    .run = run,
+};
