@@ -2,6 +2,7 @@
 # Tests with Kafka clients, and with independent implementations of the protocol and file formats.
 
 INTEROP_TESTS = \
+	tests/interop/consumer_protocol.py \
 	tests/interop/follower_fetch.py \
 	tests/interop/kafka_clients.py \
 	tests/interop/kcat.py \

@@ -12,6 +12,7 @@ import job
 
 TopicPartition = confluent_kafka.TopicPartition
 MAX_IN_FLIGHT, REPORT_EVERY = 1000, 100  # in records, for the stream job
+REBALANCE = (22, 27)  # ILLEGAL_GENERATION, REBALANCE_IN_PROGRESS
 
 
 def settings(work, **more):
@@ -145,19 +146,14 @@ def time(work):
 def group(work):
     ended = []
     signal.signal(signal.SIGTERM, lambda *_: ended.append(True))
-    consumer = confluent_kafka.Consumer(
-        settings(
-            work,
-            **{
-                "group.id": work["group"],
-                "auto.offset.reset": "earliest",
-                "session.timeout.ms": work.get("session_ms", 6000),
-                "heartbeat.interval.ms": 500,
-                "enable.auto.commit": False,
-                "partition.assignment.strategy": work.get("assignor", "range"),
-            },
-        )
-    )
+    own = {"group.id": work["group"], "auto.offset.reset": "earliest", "enable.auto.commit": False}
+    if work.get("protocol") == "consumer":
+        own["group.protocol"] = "consumer"
+    else:
+        own["session.timeout.ms"] = work.get("session_ms", 6000)
+        own["heartbeat.interval.ms"] = 500
+        own["partition.assignment.strategy"] = work.get("assignor", "range")
+    consumer = confluent_kafka.Consumer(settings(work, **own))
 
     def assigned(_, partitions):
         job.emit({"event": "assigned", "partitions": sorted(p.partition for p in partitions)})
@@ -171,8 +167,14 @@ def group(work):
         if message is None:
             continue
         raise_for(message.error())
-        job.emit({"event": "record", **to_record(message)})
-        consumer.commit(message, asynchronous=False)
+        job.emit({"event": "record", "topic": message.topic(), **to_record(message)})
+        try:
+            consumer.commit(message, asynchronous=False)
+        except confluent_kafka.KafkaException as error:
+            # A cooperative classic member reads during a rebalance, when its commits are rejected.
+            is_cooperative = work.get("assignor") == "cooperative-sticky"
+            if not is_cooperative or error.args[0].code() not in REBALANCE:
+                raise
     consumer.close()
 
 

@@ -7,7 +7,8 @@ const fs = require('fs');
 const decode = (text) => (text === null || text === undefined ? null : Buffer.from(text, 'base64'));
 const encode = (data) =>
   data === null || data === undefined ? null : Buffer.from(data).toString('base64');
-const emit = (line) => fs.writeSync(1, `${JSON.stringify(line)}\n`);
+const stamp = (line) => (line.event ? { ...line, time_ns: Number(process.hrtime.bigint()) } : line);
+const emit = (line) => fs.writeSync(1, `${JSON.stringify(stamp(line))}\n`);
 
 // Runs the job in the file named by the first argument.
 async function run(operations) {

@@ -6,6 +6,7 @@ import json
 import os
 import pathlib
 import sys
+import time
 
 
 def decode(text):
@@ -17,6 +18,8 @@ def encode(data):
 
 
 def emit(line):
+    if "event" in line:
+        line = {**line, "time_ns": time.monotonic_ns()}
     print(json.dumps(line), flush=True)
 
 

@@ -114,6 +114,7 @@ async function consume(work) {
     groupId: `interop-kafkajs-${process.pid}`,
     sessionTimeout: 6000,
     heartbeatInterval: 500,
+    maxWaitTimeInMs: 500, // it sends no heartbeat while it waits for records
     maxBytes: 50000000,
   });
   await consumer.connect();
@@ -156,6 +157,7 @@ async function group(work) {
     groupId: work.group,
     sessionTimeout: work.session_ms || 6000,
     heartbeatInterval: 500,
+    maxWaitTimeInMs: 500, // it sends no heartbeat while it waits for records
     rebalanceTimeout: 10000,
     ...(work.assignor === 'range' ? { partitionAssigners: [rangeAssigner] } : {}),
   });
@@ -170,9 +172,10 @@ async function group(work) {
   await consumer.subscribe({ topics: work.topics, fromBeginning: true });
   const ended = new Promise((resolve) => process.once('SIGTERM', resolve));
   await consumer.run({
-    autoCommit: false,
+    autoCommit: Boolean(work.auto_commit),
     eachMessage: async ({ topic, partition, message }) => {
       emit({ event: 'record', ...toRecord(partition, message) });
+      if (work.auto_commit) return;
       await consumer.commitOffsets([
         { topic, partition, offset: String(Number(message.offset) + 1) },
       ]);
