@@ -191,7 +191,7 @@ async function step(admin, name, ...args) {
       );
     }
     case 'groups':
-      return [...(await admin.listGroups()).keys()].sort();
+      return [...(await admin.listGroups({ types: ['classic', 'consumer'] })).keys()].sort();
     case 'trim': {
       const partitions = [{ partition: args[1], offset: BigInt(args[2]) }];
       const [result] = await admin.deleteRecords({ topics: [{ name: args[0], partitions }] });
