@@ -251,7 +251,7 @@ plant "rollback: forget the revisions of the other brokers in a restart" busd/ra
 
 default_model=consumer-group
 plant "groups: assign a partition that is still being revoked" busd/coordinator/group/reconcile.c \
-    '!reports_revoking(member, owned)' 'true' \
+    '!reports_revoking(member, owned)' '(owned = &(struct consumer_report){0})' \
     'G1: '
 plant "groups: respond before the entry is stored" busd/coordinator/group/reconcile.c \
     'waiter->version <= group->stored_version' 'true' \

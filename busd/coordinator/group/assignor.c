@@ -2,8 +2,8 @@
  * The assignors, which compute the target of a consumer group. The target depends only on what is
  * stored and on the topics, so a new coordinator finds the one of its predecessor.
  *
- * Topics with the same subscribers form a pool, whose partitions are interchangeable. Most groups
- * have a single pool, which takes O(n log n) for n members and partitions.
+ * Topics with the same subscribers form a pool, whose partitions are interchangeable. A pass over
+ * all pools takes O(n log n) for n partitions and subscribed names, and most groups need one.
  */
 #include "coordinator/group/consumer_internal.h"
 #include "protocol/arena.h"
@@ -13,7 +13,10 @@
 
 /** The members with one subscription. */
 struct subscribers {
-    struct candidate *members; /* list */
+    struct candidate *members; /* list, in join order */
+    int32_t member_count;
+    struct heap by_load;    /* of the members */
+    struct heap_node taker; /* queued while the current pool has this subscription */
 };
 
 /**
@@ -21,7 +24,7 @@ struct subscribers {
  * topics without a subscriber, has none.
  */
 struct pool {
-    const struct subscribers *subscribers;
+    struct subscribers *subscribers;
     int32_t parent;
     int32_t child; /* the last pool whose parent this is, or 0 */
     int32_t member_count;
@@ -32,9 +35,10 @@ struct pool {
 /** A member while the target is computed. */
 struct candidate {
     struct consumer_member *member;
+    struct subscribers *subscribers;
     struct candidate *next; /* with the same subscription */
     int32_t load;           /* partitions in its target */
-    struct heap_node taker, giver;
+    struct heap_node by_load, giver;
     struct consumer_partition *movable; /* its target in the current pool, through next_target */
 };
 
@@ -42,13 +46,15 @@ struct work {
     struct consumer_group *group;
     struct arena arena;
     struct subscribers *subscribers; /* by the index of the subscription */
-    struct candidate *candidates;    /* by the index of the member */
-    struct candidate **selected;     /* the members of the current pool */
+    int32_t subscription_count;
+    struct candidate *candidates; /* by the index of the member */
+    struct candidate **selected;  /* the members of the current pool */
     struct pool *pools;
     int32_t pool_count;
     struct pool **used; /* those with partitions; the ones with the fewest members first */
     int32_t used_count;
-    struct heap takers, givers; /* the least and the most loaded member first */
+    struct heap takers; /* the subscription with the least loaded member first */
+    struct heap givers; /* the most loaded member first */
 };
 
 const char *
@@ -76,7 +82,7 @@ assignor_hash_topics(const struct consumer_group *group)
 
 /** Moves a topic to the pool that has one more subscription, unless its pool has that already. */
 static void
-join_pool(struct work *w, struct consumer_topic *topic, const struct subscribers *subscribers)
+join_pool(struct work *w, struct consumer_topic *topic, struct subscribers *subscribers)
 {
     struct pool *pool = &w->pools[topic->pool];
     if (pool->subscribers == subscribers)
@@ -123,35 +129,30 @@ static bool
 resolve_topics(struct work *w)
 {
     size_t names = 0;
-    int32_t subscriptions = 0;
     for (struct consumer_subscription *s = w->group->subscriptions; s; s = s->next) {
-        s->index = subscriptions++;
+        s->index = -1;
         names += (size_t)consumer_interest_count(&s->interest);
     }
-    w->subscribers = arena_array(&w->arena, (size_t)subscriptions, sizeof *w->subscribers);
+    w->subscribers = arena_array(&w->arena, (size_t)w->group->member_count, sizeof *w->subscribers);
     w->pools = arena_array(&w->arena, names + 1, sizeof *w->pools);
     if (!w->subscribers || !w->pools)
         return false;
     w->pool_count = 1;
-    for (struct consumer_subscription *s = w->group->subscriptions; s; s = s->next)
-        if (!resolve_subscription(w, s))
+    /* Unlike the order of the subscriptions, that of the members survives a takeover. */
+    for (const struct consumer_member *m = w->group->first; m; m = m->next) {
+        if (m->subscription->index >= 0)
+            continue;
+        m->subscription->index = w->subscription_count++;
+        w->subscribers[m->subscription->index].member_count = m->subscription->member_count;
+        if (!resolve_subscription(w, m->subscription))
             return false;
+    }
     for (struct consumer_topic *topic = w->group->topics, *next; topic; topic = next) {
         next = topic->hh.next;
         if (topic->pool == 0 && !has_owner(topic))
             consumer_drop_topic(w->group, topic);
     }
     return true;
-}
-
-/** Puts the members of a pool into w->selected, in no particular order. */
-static void
-select_members(struct work *w, struct pool *pool)
-{
-    pool->member_count = 0;
-    for (const struct pool *p = pool; p->subscribers; p = &w->pools[p->parent])
-        for (struct candidate *c = p->subscribers->members; c; c = c->next)
-            w->selected[pool->member_count++] = c;
 }
 
 static int
@@ -179,7 +180,8 @@ fill_pools(struct work *w)
         if (!pool->partitions)
             return false;
         pool->partition_count = 0;
-        select_members(w, pool);
+        for (const struct pool *p = pool; p->subscribers; p = &w->pools[p->parent])
+            pool->member_count += p->subscribers->member_count;
         w->used[w->used_count++] = pool;
     }
     for (struct consumer_topic *topic = w->group->topics; topic; topic = topic->hh.next) {
@@ -200,33 +202,33 @@ list_candidates(struct work *w)
     if (!w->candidates || !w->selected || !heap_reserve(&w->takers, count) ||
         !heap_reserve(&w->givers, count))
         return false;
-    int32_t index = 0;
-    for (struct consumer_member *m = w->group->first; m; m = m->next) {
-        struct subscribers *subscribers = &w->subscribers[m->subscription->index];
+    struct consumer_member *m = w->group->first;
+    for (int32_t index = w->group->member_count - 1; index >= 0; index--) {
+        m = m->prev; /* that of the first member is the last one */
+        m->index = index;
+        struct subscribers *s = &w->subscribers[m->subscription->index];
         struct candidate *c = &w->candidates[index];
-        *c = (struct candidate){.member = m, .next = subscribers->members};
-        c->taker.order = c->giver.order = (uint64_t)index;
-        subscribers->members = c;
-        m->index = index++;
+        *c = (struct candidate){.member = m, .subscribers = s, .next = s->members};
+        c->by_load.order = c->giver.order = s->taker.order = (uint64_t)index;
+        s->members = c;
+        if (!heap_reserve(&s->by_load, (size_t)s->member_count))
+            return false;
+        heap_set(&s->by_load, &c->by_load, 0);
     }
     return true;
 }
 
 /* ---- range ----------------------------------------------------------------------------------- */
 
-static int
-compare_candidates(const void *a, const void *b)
-{
-    const struct candidate *x = *(struct candidate *const *)a, *y = *(struct candidate *const *)b;
-    return (x > y) - (x < y);
-}
-
-/** Gives each member of a pool, in join order, a contiguous range of each topic. */
+/** Gives each member of a pool a contiguous range of each topic. */
 static void
 assign_range(struct work *w, struct pool *pool)
 {
-    select_members(w, pool);
-    qsort(w->selected, (size_t)pool->member_count, sizeof(struct candidate *), compare_candidates);
+    int32_t count = 0; /* further members would get nothing */
+    for (const struct pool *p = pool; p->subscribers; p = &w->pools[p->parent])
+        for (struct candidate *c = p->subscribers->members; c && count < pool->partition_count;
+             c = c->next)
+            w->selected[count++] = c;
     for (int32_t i = 0; i < pool->partition_count; i++) {
         struct consumer_partition *p = pool->partitions[i];
         int32_t each = p->topic->partition_count / pool->member_count;
@@ -240,35 +242,42 @@ assign_range(struct work *w, struct pool *pool)
 /* ---- uniform --------------------------------------------------------------------------------- */
 
 static void
-set_target(struct consumer_partition *p, struct candidate *c)
+queue_taker(struct work *w, struct subscribers *subscribers)
+{
+    heap_set(&w->takers, &subscribers->taker, heap_first(&subscribers->by_load)->key);
+}
+
+/** Changes the load of a member of the current pool. */
+static void
+add_load(struct work *w, struct candidate *c, int32_t partitions)
+{
+    c->load += partitions;
+    heap_set(&c->subscribers->by_load, &c->by_load, c->load);
+    queue_taker(w, c->subscribers);
+}
+
+static void
+set_target(struct work *w, struct consumer_partition *p, struct candidate *c)
 {
     p->target = c->member;
-    c->load++;
+    add_load(w, c, 1);
 }
 
+/** Makes a pool the current one. */
 static void
-open_pool(struct work *w, struct pool *pool)
+open_pool(struct work *w, const struct pool *pool)
 {
-    select_members(w, pool);
-    for (int32_t i = 0; i < pool->member_count; i++) {
-        w->selected[i]->movable = NULL;
-        heap_set(&w->takers, &w->selected[i]->taker, w->selected[i]->load);
-    }
-}
-
-static void
-close_pool(struct work *w, const struct pool *pool)
-{
-    for (int32_t i = 0; i < pool->member_count; i++) {
-        heap_remove(&w->takers, &w->selected[i]->taker);
-        heap_remove(&w->givers, &w->selected[i]->giver);
-    }
+    while (heap_first(&w->takers))
+        heap_remove(&w->takers, heap_first(&w->takers));
+    for (; pool->subscribers; pool = &w->pools[pool->parent])
+        queue_taker(w, pool->subscribers);
 }
 
 static struct candidate *
 least_loaded(const struct work *w)
 {
-    return HEAP_OWNER(heap_first(&w->takers), struct candidate, taker);
+    struct subscribers *s = HEAP_OWNER(heap_first(&w->takers), struct subscribers, taker);
+    return HEAP_OWNER(heap_first(&s->by_load), struct candidate, by_load);
 }
 
 static void
@@ -278,24 +287,18 @@ keep_assigned(struct work *w, struct pool *pool)
     for (int32_t i = 0; i < pool->partition_count; i++) {
         struct consumer_partition *p = pool->partitions[i];
         struct candidate *owner = p->owner ? &w->candidates[p->owner->index] : NULL;
-        if (owner && !p->is_revoking && heap_node_is_queued(&owner->taker))
-            set_target(p, owner);
+        if (owner && !p->is_revoking && heap_node_is_queued(&owner->subscribers->taker))
+            set_target(w, p, owner);
     }
-    close_pool(w, pool);
 }
 
 static void
 assign_remaining(struct work *w, struct pool *pool)
 {
     open_pool(w, pool);
-    for (int32_t i = 0; i < pool->partition_count; i++) {
-        if (pool->partitions[i]->target)
-            continue;
-        struct candidate *taker = least_loaded(w);
-        set_target(pool->partitions[i], taker);
-        heap_set(&w->takers, &taker->taker, taker->load);
-    }
-    close_pool(w, pool);
+    for (int32_t i = 0; i < pool->partition_count; i++)
+        if (!pool->partitions[i]->target)
+            set_target(w, pool->partitions[i], least_loaded(w));
 }
 
 /**
@@ -317,20 +320,21 @@ compare_cost(const void *a, const void *b)
 }
 
 static void
-push_movable(struct candidate *c, struct consumer_partition *p)
+queue_giver(struct work *w, struct candidate *c)
 {
-    p->next_target = c->movable;
-    c->movable = p;
-}
-
-static void
-update_heaps(struct work *w, struct candidate *c)
-{
-    heap_set(&w->takers, &c->taker, c->load);
     if (c->movable)
         heap_set(&w->givers, &c->giver, -c->load);
     else
         heap_remove(&w->givers, &c->giver);
+}
+
+static void
+push_movable(struct work *w, struct consumer_partition *p)
+{
+    struct candidate *c = &w->candidates[p->target->index];
+    p->next_target = c->movable;
+    c->movable = p;
+    queue_giver(w, c);
 }
 
 /** Moves partitions to members that have at least two fewer. Returns true if any has moved. */
@@ -342,23 +346,22 @@ balance(struct work *w, struct pool *pool)
     qsort(pool->partitions, (size_t)pool->partition_count, sizeof(struct consumer_partition *),
         compare_cost);
     for (int32_t i = 0; i < pool->partition_count; i++)
-        push_movable(&w->candidates[pool->partitions[i]->target->index], pool->partitions[i]);
-    for (int32_t i = 0; i < pool->member_count; i++)
-        update_heaps(w, w->selected[i]);
-    for (;; moved = true) {
+        push_movable(w, pool->partitions[i]);
+    while (heap_first(&w->givers)) {
         struct candidate *giver = HEAP_OWNER(heap_first(&w->givers), struct candidate, giver);
         struct candidate *taker = least_loaded(w);
-        if (giver->load - taker->load < 2)
-            break;
         struct consumer_partition *p = giver->movable;
-        giver->movable = p->next_target;
-        giver->load--;
-        set_target(p, taker);
-        push_movable(taker, p);
-        update_heaps(w, giver);
-        update_heaps(w, taker);
+        if (giver->load - taker->load < 2) {
+            giver->movable = NULL;
+        } else {
+            giver->movable = p->next_target;
+            add_load(w, giver, -1);
+            set_target(w, p, taker);
+            push_movable(w, p);
+            moved = true;
+        }
+        queue_giver(w, giver);
     }
-    close_pool(w, pool);
     return moved;
 }
 
@@ -407,6 +410,8 @@ assignor_run(struct consumer_group *group)
         for (int32_t i = 0; i < w.used_count; i++)
             assign_range(&w, w.used[i]);
     consumer_link_partitions(group);
+    for (int32_t i = 0; i < w.subscription_count; i++)
+        heap_fini(&w.subscribers[i].by_load);
     heap_fini(&w.takers);
     heap_fini(&w.givers);
     arena_fini(&w.arena);

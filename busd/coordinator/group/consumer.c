@@ -180,7 +180,7 @@ leave(struct consumer_member *member, int64_t time_ms, struct consumer_waiter *w
         member->has_left = true;
         session_timer_start(&member->session, time_ms, member->session_timeout_ms);
         consumer_mark_changed(member);
-        if (consumer_release_revoked(member))
+        if (consumer_release_revoked(member, &(struct consumer_report){0}))
             consumer_serve_all(group, time_ms);
     }
     waiter->stage = CONSUMER_STORING;

@@ -102,8 +102,8 @@ bool consumer_has_work(const struct consumer_member *member);
 /** Returns true if the member owns each partition in the report, if only to revoke it. */
 bool consumer_owns_all(const struct consumer_member *member, const struct consumer_report *report);
 
-/** Frees the partitions that a member is revoking. Returns true if there were any. */
-bool consumer_release_revoked(struct consumer_member *member);
+/** Frees what a member is revoking, except for `kept`. Returns true if that is any partition. */
+bool consumer_release_revoked(struct consumer_member *member, const struct consumer_report *kept);
 
 /** Reconciles the member of a parked heartbeat, and answers the heartbeat if possible. */
 void consumer_serve(struct consumer_waiter *waiter, int64_t time_ms);

@@ -107,22 +107,33 @@ consumer_has_work(const struct consumer_member *member)
     return must_revoke(member);
 }
 
+static bool
+is_revoking(const struct consumer_member *member)
+{
+    for (const struct consumer_partition *p = member->owned; p; p = p->next_owned)
+        if (p->is_revoking)
+            return true;
+    return false;
+}
+
+/** Takes what is not in a member's target out of its assignment, and starts the time-out. */
 static void
-start_revoking(struct consumer_member *member)
+start_revoking(struct consumer_member *member, int64_t time_ms)
 {
     for (struct consumer_partition *p = member->owned; p; p = p->next_owned)
         if (p->target != member && !p->is_revoking) {
             p->is_revoking = true;
+            member->revoke_by_ms = time_ms + member->rebalance_timeout_ms;
             consumer_mark_changed(member);
         }
 }
 
 bool
-consumer_release_revoked(struct consumer_member *member)
+consumer_release_revoked(struct consumer_member *member, const struct consumer_report *kept)
 {
     bool released = false;
     for (struct consumer_partition **link = &member->owned, *p; (p = *link);) {
-        if (!p->is_revoking) {
+        if (!p->is_revoking || is_reported(kept, p)) {
             link = &p->next_owned;
             continue;
         }
@@ -131,7 +142,8 @@ consumer_release_revoked(struct consumer_member *member)
         p->is_revoking = false;
         released = true;
     }
-    member->revoke_by_ms = INT64_MAX;
+    if (!is_revoking(member))
+        member->revoke_by_ms = INT64_MAX;
     if (released)
         consumer_mark_changed(member);
     return released;
@@ -169,11 +181,15 @@ reconcile(struct consumer_waiter *waiter, int64_t time_ms)
     const struct consumer_report *owned = waiter->request.owned;
     /* A report counts only for the revocations that were requested before it was sent, since it
      * may have crossed the response that granted a partition. That cannot happen to a join. */
-    if (waiter->request.epoch == CONSUMER_EPOCH_JOIN)
-        start_revoking(member);
+    bool joins = waiter->request.epoch == CONSUMER_EPOCH_JOIN;
+    if (joins)
+        start_revoking(member, time_ms);
     bool released = waiter->stage == CONSUMER_ARRIVED && owned &&
-                    !reports_revoking(member, owned) && consumer_release_revoked(member);
-    start_revoking(member);
+                    (joins || !reports_revoking(member, owned)) &&
+                    consumer_release_revoked(member, owned);
+    /* As in Kafka, a revocation starts after the last one, so that each has the whole time-out. */
+    if (!is_revoking(member))
+        start_revoking(member, time_ms);
     if (!must_revoke(member)) {
         set_epoch(waiter, member->group->epoch);
         grant_free_partitions(member);
@@ -182,7 +198,7 @@ reconcile(struct consumer_waiter *waiter, int64_t time_ms)
     /* The old epoch must not remain valid for commits to the partitions that it has freed. */
     if (released && member->epoch < member->group->epoch)
         set_epoch(waiter, member->epoch + 1);
-    if (member->revoke_by_ms == INT64_MAX)
+    if (member->revoke_by_ms == INT64_MAX) /* it was restored or converted */
         member->revoke_by_ms = time_ms + member->rebalance_timeout_ms;
     return released;
 }

@@ -316,6 +316,24 @@ test_group_settings(void)
 }
 
 static void
+test_two_revocations(void)
+{
+    set_up();
+    CU_ASSERT(beat(0, joining(0)) == 0 && beat(1, joining(1)) == 0);
+    CU_ASSERT(beat(0, owning(0, ALL)) == 0 && members[0].assigned == 0x3);
+    struct consumer_group_heartbeat_request request = owning(0, ALL);
+    request.subscribed_topic_names_count = 0;
+    CU_ASSERT(beat(0, request) == 0 && members[0].assigned == 0x3);
+    advance(REBALANCE_MS - 1);
+    CU_ASSERT(beat(0, owning(0, 0x3)) == 0 && members[0].assigned == 0);
+    CU_ASSERT(beat(1, plain(1)) == 0 && members[1].assigned == 0xc);
+    advance(REBALANCE_MS - 1);
+    CU_ASSERT_EQUAL(beat(0, owning(0, 0)), 0);
+    CU_ASSERT(beat(1, plain(1)) == 0 && members[1].assigned == ALL);
+    api_fixture_fini(&f);
+}
+
+static void
 test_epochs(void)
 {
     set_up();
@@ -651,6 +669,7 @@ static const struct unit_case cases[] = {
     {"a heartbeat waits for a change, and a member leaves with its connection", test_parked},
     {"removes a member that is silent, or does not revoke in time", test_time_outs},
     {"the group's settings apply from a member's next heartbeat", test_group_settings},
+    {"each revocation has the whole time-out", test_two_revocations},
     {"fences a wrong epoch", test_epochs},
     {"accepts a commit at any epoch since the partition was assigned", test_commits},
     {"rejects an invalid heartbeat and an unknown assignor", test_invalid},
