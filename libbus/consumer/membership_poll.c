@@ -54,11 +54,6 @@ rejection_error(struct membership *membership, int rc)
             "group %s: another member with group.instance.id=%s has replaced this one: give each "
             "member a unique id",
             group, settings->group_instance_id);
-    case BUS_ERR_GROUP_MAX_SIZE_REACHED:
-        return err_set(BUS_ERR_GROUP_MAX_SIZE_REACHED,
-            "group %s is full, or busd has reached its group limits: stop a member, or raise "
-            "busd's group.max.size, groups.max or groups.max.bytes",
-            group);
     case BUS_ERR_GROUP_AUTHORIZATION_FAILED:
         return err_set(BUS_ERR_GROUP_AUTHORIZATION_FAILED,
             "group %s rejected this member: not authorized to read the group, or one of the topics "

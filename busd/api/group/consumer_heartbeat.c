@@ -8,6 +8,7 @@
 #include "api/group/group_authorize.h"
 #include "api/group/membership.h"
 #include "api/group/pattern.h"
+#include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "api/request/request.h"
@@ -210,7 +211,8 @@ read_request(struct api_request *r, struct heartbeat *h)
             .instance_id = request->instance_id,
             .rack_id = request->rack_id,
             .client_id = r->header.client_id ? r->header.client_id : "",
-            .client_host = membership_client_host(r, h->host)},
+            .client_host = membership_client_host(r, h->host),
+            .principal = authorize_principal(r->api, r->session)},
         .epoch = request->member_epoch,
         .owned = has_owned ? &h->owned : NULL,
         .rebalance_timeout_ms = request->rebalance_timeout_ms,

@@ -261,7 +261,7 @@ check_epoch(const struct api_request *r, const struct consumer_member *member, c
     int32_t partition)
 {
     const struct offset_commit_request *request = r->message;
-    if (consumer_may_commit(member, request->generation_id_or_member_epoch,
+    if (consumer_owns_since(member, request->generation_id_or_member_epoch,
             &request_find_topic(r, topic)->id, partition))
         return 0;
     return member->identity.classic_protocol ? -BUS_ERR_ILLEGAL_GENERATION
@@ -276,6 +276,9 @@ add_commit_partitions(struct api_request *r)
     struct offset_change *change = r->state;
     struct consumer_member *member = NULL;
     enum bus_err rejected = check_commit(r, &member);
+    if (!rejected && member && member->epoch == request->generation_id_or_member_epoch &&
+        consumer_is_up_to_date(member, request_now_ms(r)))
+        member = NULL; /* no partition needs a check */
     change->count = 0;
     for (int32_t i = 0; i < request->topics_count; i++) {
         int rc = rejected ? -(int)rejected : check_commit_topic(r, &out->topics[i]);

@@ -267,6 +267,11 @@ consumer_heartbeat(struct groups *groups, int64_t now_ms, struct consumer_waiter
     if (member->identity.classic_protocol)
         return err_set(BUS_ERR_UNKNOWN_MEMBER_ID, "member %.200s uses the classic protocol",
             request->identity.id);
+    /* Another client could change the subscription, which the member's rights would then resolve.
+     */
+    if (strcmp(member->identity.principal, request->identity.principal) != 0)
+        return err_set(BUS_ERR_UNKNOWN_MEMBER_ID, "member %.200s has joined as another user",
+            request->identity.id);
     uint64_t version = group->version;
     if (request->epoch < 0)
         leave(member, time_ms, waiter);
@@ -287,13 +292,11 @@ consumer_end_wait(struct consumer_waiter *waiter)
 }
 
 bool
-consumer_may_commit(const struct consumer_member *member, int32_t epoch,
+consumer_owns_since(const struct consumer_member *member, int32_t epoch,
     const struct uuid *topic_id, int32_t partition)
 {
-    if (epoch >= member->epoch)
-        return epoch == member->epoch;
     const struct consumer_topic *topic = consumer_find_topic(member->group, topic_id);
-    if (!topic || partition < 0 || partition >= topic->partition_count)
+    if (epoch > member->epoch || !topic || partition < 0 || partition >= topic->partition_count)
         return false;
     const struct consumer_partition *p = &topic->partitions[partition];
     return p->owner == member && p->epoch <= epoch;

@@ -94,6 +94,7 @@ struct consumer_identity {
     const char *rack_id;     /* may be NULL; only shown */
     const char *client_id, *client_host;
     const char *classic_protocol; /* of a member that sends JoinGroup; otherwise NULL */
+    const char *principal;        /* of the client of any other member; otherwise NULL */
 };
 
 /** A member and the strings of its identity, in a single allocation. */
@@ -229,10 +230,14 @@ int consumer_identify(const struct consumer_group *group, const char *id, const 
     struct consumer_member **member);
 
 /**
- * Returns true if a member may commit an offset with this epoch: if that is its current one, or if
- * it has owned the partition since then (KIP-1251).
+ * Returns true if the group has its target for the current topics, and the member has nothing to
+ * revoke. As in Kafka, it may then commit to any partition with its current epoch. Otherwise it
+ * could mean a deleted topic whose name has been used again.
  */
-bool consumer_may_commit(const struct consumer_member *member, int32_t epoch,
+bool consumer_is_up_to_date(struct consumer_member *member, int64_t now_ms);
+
+/** Returns true if a member has owned a partition since one of its epochs (KIP-1251). */
+bool consumer_owns_since(const struct consumer_member *member, int32_t epoch,
     const struct uuid *topic_id, int32_t partition);
 
 /* ---- classic members ------------------------------------------------------------------------- */

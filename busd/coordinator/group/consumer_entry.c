@@ -130,6 +130,7 @@ encode_member(const struct consumer_member *m)
         .client_id = m->identity.client_id,
         .client_host = m->identity.client_host,
         .classic_protocol = m->identity.classic_protocol,
+        .principal = m->identity.principal,
         .assignor = (int8_t)m->assignor,
         .subscription = m->subscription->index,
         .epoch = m->epoch,
@@ -214,14 +215,15 @@ restore_member(struct consumer_group *group, const struct consumer_group_value *
     if (from->subscription < 0 || from->subscription >= value->subscriptions_count ||
         from->assignor < 0 || from->assignor >= CONSUMER_ASSIGNORS || from->epoch < 0 ||
         from->epoch > group->epoch || from->session_timeout_ms < 0 ||
-        from->rebalance_timeout_ms < 0 || consumer_find(group, from->member_id) ||
+        from->rebalance_timeout_ms < 0 || !from->classic_protocol == !from->principal ||
+        consumer_find(group, from->member_id) ||
         (from->instance_id && consumer_find_instance(group, from->instance_id)))
         return fail_corrupt(group, "member");
     const struct consumer_group_value_subscription *s = &value->subscriptions[from->subscription];
     const struct consumer_interest interest = {
         {s->topics, s->topics_count}, s->pattern, {s->matched_topics, s->matched_topics_count}};
     const struct consumer_identity identity = {from->member_id, from->instance_id, from->rack_id,
-        from->client_id, from->client_host, from->classic_protocol};
+        from->client_id, from->client_host, from->classic_protocol, from->principal};
     struct consumer_member *member = *out = consumer_add(group, &identity, &interest, NULL);
     if (!member)
         return err_no_memory();

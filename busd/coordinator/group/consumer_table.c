@@ -235,7 +235,7 @@ consumer_member_bytes(const struct consumer_identity *identity)
     return sizeof(struct consumer_member) + text_bytes(identity->id) +
            text_bytes(identity->instance_id) + text_bytes(identity->rack_id) +
            text_bytes(identity->client_id) + text_bytes(identity->client_host) +
-           text_bytes(identity->classic_protocol);
+           text_bytes(identity->classic_protocol) + text_bytes(identity->principal);
 }
 
 static bool
@@ -264,6 +264,7 @@ consumer_add(struct consumer_group *group, const struct consumer_identity *ident
     member->identity.client_id = put_text(&at, identity->client_id);
     member->identity.client_host = put_text(&at, identity->client_host);
     member->identity.classic_protocol = put_text(&at, identity->classic_protocol);
+    member->identity.principal = put_text(&at, identity->principal);
     member->group = group;
     member->session.deadline_ms = member->revoke_by_ms = INT64_MAX;
     DL_APPEND(group->first, member);

@@ -371,6 +371,37 @@ test_commits(void)
 }
 
 static void
+test_recreated_topic(void)
+{
+    set_up();
+    make_stable();
+    struct delete_topics_request_topic topic = {.name = "t"};
+    call(2, API_DELETE_TOPICS, 6,
+        &(struct delete_topics_request){.topics = &topic, .topics_count = 1});
+    advance(0);
+    api_fixture_create_topic(&f, "t", PARTITIONS, NULL);
+    CU_ASSERT_EQUAL(commit(0, members[0].epoch, 0), BUS_ERR_STALE_MEMBER_EPOCH);
+    CU_ASSERT(beat(0, plain(0)) == 0 && members[0].topic_count == 0);
+    CU_ASSERT_EQUAL(commit(0, members[0].epoch, 0), BUS_ERR_STALE_MEMBER_EPOCH);
+    CU_ASSERT(beat(0, owning(0, 0)) == 0 && members[0].assigned != 0);
+    CU_ASSERT_EQUAL(commit(0, members[0].epoch, 0), 0);
+    api_fixture_fini(&f);
+}
+
+static void
+test_other_user(void)
+{
+    set_up();
+    make_stable();
+    api_fixture_restart(&f);
+    struct consumer_group_heartbeat_request request = plain(0);
+    request.subscribed_topic_regex = ".*";
+    CU_ASSERT_EQUAL(beat(1, request), BUS_ERR_UNKNOWN_MEMBER_ID);
+    expect_undisturbed();
+    api_fixture_fini(&f);
+}
+
+static void
 test_invalid(void)
 {
     struct consumer_group_heartbeat_request requests[9];
@@ -672,6 +703,8 @@ static const struct unit_case cases[] = {
     {"each revocation has the whole time-out", test_two_revocations},
     {"fences a wrong epoch", test_epochs},
     {"accepts a commit at any epoch since the partition was assigned", test_commits},
+    {"rejects a commit for a deleted topic whose name is in use again", test_recreated_topic},
+    {"only its own user can change the subscription of a member", test_other_user},
     {"rejects an invalid heartbeat and an unknown assignor", test_invalid},
     {"rejects a member that makes the group too large", test_oversized},
     {"rejects only the members whose topics outgrow the limits", test_outgrown},
