@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the consumer group APIs in every version that busd advertises."""
 
+import struct
+
 import wire_client
 from wire_client import fixture
 from wire_client.fixture import (
@@ -163,6 +165,31 @@ def static_members(bus, _):
         expect_fields(
             client.call("Heartbeat", 4, **fields, GroupInstanceId="i1"), {"ErrorCode": 82}
         )
+
+
+@with_bus(**FAST)
+def outdated_assignment(bus, client):
+    """A static member that returns causes a rebalance if its assignment is not what it reads."""
+
+    def encode(topic, *numbers):
+        return struct.pack(f">hih1s{len(numbers)}ii", 0, 1, 1, topic, *numbers, -1)
+
+    def restart(topic, partitions):
+        protocols = [{"Name": "range", "Metadata": encode(topic)}]
+        joined = join(client, 9, "g", instance="i", Protocols=protocols)
+        fields = {"GroupId": "g", "GroupInstanceId": "i", "MemberId": joined["MemberId"]}
+        assignment = encode(topic, partitions, *range(partitions))
+        mine = {"MemberId": joined["MemberId"], "Assignment": assignment}
+        generation = joined["GenerationId"]
+        synced = client.call("SyncGroup", 3, **fields, GenerationId=generation, Assignments=[mine])
+        expect_fields(synced, {"ErrorCode": 0})
+        return generation
+
+    for topic in "tu":
+        bus.busctl("topic", "create", topic, "-p", "1")
+    assert [restart(b"t", 1), restart(b"t", 1)] == [1, 1]
+    bus.busctl("topic", "alter", "t", "-p", "2")
+    assert [restart(b"t", 2), restart(b"t", 2), restart(b"u", 1)] == [2, 2, 3]
 
 
 @with_bus(**FAST)
@@ -484,9 +511,62 @@ def deletes(bus, own):
         expect_equal(response, {"ThrottleTimeMs": 0, "Results": rows})
 
 
+# ---- KIP-848 ------------------------------------------------------------------------------------
+
+JOINING = {"MemberEpoch": 0, "InstanceId": None, "RackId": "rack", "RebalanceTimeoutMs": 60000,
+           "SubscribedTopicNames": ["t"], "SubscribedTopicRegex": None, "ServerAssignor": "range",
+           "TopicPartitions": []}  # fmt: skip
+
+
+@with_bus(**FAST)
+def consumer_heartbeats(bus, client):
+    bus.busctl("topic", "create", "t", "-p", "2")
+    owned = [{**fixture.named(client, "t", True), "Partitions": [0, 1]}]
+    for version, client in each_version(bus, "ConsumerGroupHeartbeat"):
+        fields = {**JOINING, "GroupId": f"g{version}{client.unknown_tags}"}
+
+        def heartbeat(**values):
+            return client.call("ConsumerGroupHeartbeat", version, **{**fields, **values})
+
+        joined = heartbeat(MemberId="m" if version >= 1 else "")
+        member = fields["MemberId"] = joined["MemberId"]
+        assert member == "m" if version >= 1 else len(member) > 16, member
+        good = {"ThrottleTimeMs": 0, "ErrorCode": 0, "ErrorMessage": None, "MemberId": member,
+                "MemberEpoch": 1, "HeartbeatIntervalMs": 500, "Assignment": None}  # fmt: skip
+        expect_equal(joined, {**good, "Assignment": {"TopicPartitions": owned}})
+        fields.update(RebalanceTimeoutMs=-1, SubscribedTopicNames=None, TopicPartitions=owned)
+        expect_equal(heartbeat(MemberEpoch=1), good)
+        expect_fields(heartbeat(MemberEpoch=2), {"ErrorCode": 110})
+        expect_fields(heartbeat(MemberEpoch=1, ServerAssignor="mine"), {"ErrorCode": 112})
+        expect_fields(heartbeat(MemberEpoch=-1), {"ErrorCode": 0, "MemberEpoch": -1})
+        expect_fields(heartbeat(MemberEpoch=1), {"ErrorCode": 25})
+
+
+@with_bus(**FAST)
+def consumer_describe(bus, client):
+    bus.busctl("topic", "create", "t", "-p", "2")
+    topic = {**fixture.named(client, "t", True), "TopicName": "t", "Partitions": [0, 1]}
+    client.call("ConsumerGroupHeartbeat", 1, **JOINING, GroupId="g", MemberId="m")
+    join_and_sync(client, "classic")
+    for version, client in each_version(bus, "ConsumerGroupDescribe"):
+        response = client.call("ConsumerGroupDescribe", version, GroupIds=["g", "classic", "none"])
+        group, *others = response["Groups"]
+        assert [other["ErrorCode"] for other in others] == [69, 69], others
+        (member,) = group.pop("Members")
+        expect_equal(group, {"ErrorCode": 0, "ErrorMessage": None, "GroupId": "g",
+            "GroupState": "Stable", "GroupEpoch": 1, "AssignmentEpoch": 1, "AssignorName": "range",
+            "AuthorizedOperations": NO_OPERATIONS})  # fmt: skip
+        expect_fields(member, {"MemberId": "m", "InstanceId": None, "RackId": "rack",
+            "MemberEpoch": 1, "SubscribedTopicNames": ["t"], "SubscribedTopicRegex": None,
+            "Assignment": {"TopicPartitions": [topic]},
+            "TargetAssignment": {"TopicPartitions": [topic]},
+            **since(version, 1, MemberType=1)})  # fmt: skip
+
+
 fixture.run("FindCoordinator: every version", coordinator)
 fixture.run("JoinGroup: every version", joins)
 fixture.run("JoinGroup: static members", static_members)
+fixture.run("JoinGroup: a static member with an outdated assignment", outdated_assignment)
 fixture.run("SyncGroup: every version", syncs)
 fixture.run("Heartbeat: every version", heartbeats)
 fixture.run("LeaveGroup: every version", leaves)
@@ -497,4 +577,6 @@ fixture.run("OffsetDelete: every version", offset_delete)
 fixture.run("DescribeGroups: every version", describe)
 fixture.run("ListGroups: every version", lists)
 fixture.run("DeleteGroups: every version", deletes)
+fixture.run("ConsumerGroupHeartbeat: every version", consumer_heartbeats)
+fixture.run("ConsumerGroupDescribe: every version", consumer_describe)
 fixture.done(wire_client.GROUPS)

@@ -6,6 +6,7 @@ READING = ("Fetch", "ListOffsets", "OffsetForLeaderEpoch")
 GROUPS = (
     "OffsetCommit", "OffsetFetch", "FindCoordinator", "JoinGroup", "Heartbeat", "LeaveGroup",
     "SyncGroup", "DescribeGroups", "ListGroups", "DeleteGroups", "OffsetDelete",
+    "ConsumerGroupHeartbeat", "ConsumerGroupDescribe",
 )  # fmt: skip
 TOPICS = (
     "CreateTopics", "CreatePartitions", "DeleteTopics", "DeleteRecords", "DescribeTopicPartitions",
