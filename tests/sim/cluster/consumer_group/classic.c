@@ -22,10 +22,11 @@ enum {
 
 static struct classic_member {
     enum { CLASSIC_JOINING, CLASSIC_SYNCING, CLASSIC_STABLE, CLASSIC_LEAVING } state;
-    int32_t generation;    /* of the last JoinGroup response */
-    bool has_leader;       /* in that response; a consumer group has none */
-    unsigned subscription; /* in the last JoinGroup */
-    partition_set claimed; /* listed there as owned */
+    int32_t generation;      /* of the last JoinGroup response */
+    bool has_leader;         /* in that response; a consumer group has none */
+    unsigned subscription;   /* in the last JoinGroup */
+    partition_set claimed;   /* listed there as owned */
+    partition_set recreated; /* recreated_partitions() at that time */
     int64_t sent_ms, next_ms;
 } members[MEMBERS];
 
@@ -151,6 +152,13 @@ send_request(struct sim_member *m, int16_t key, int16_t version, const void *req
     members[m->index].next_ms = sim_now() + RETRY_MS;
 }
 
+/** An assignment by name means other partitions when these change, so the member joins again. */
+static partition_set
+recreated_partitions(void)
+{
+    return partitions_existing(ALL_TOPIC_NAMES) & partitions_ambiguous();
+}
+
 static void
 send_join(struct sim_member *m)
 {
@@ -160,6 +168,7 @@ send_join(struct sim_member *m)
         {"cooperative-sticky", subscription}, {"range", subscription}};
     members[m->index].subscription = m->subscription;
     members[m->index].claimed = m->owned;
+    members[m->index].recreated = recreated_partitions();
     sim_member_expect_rebalance(m);
     send_request(m, API_JOIN_GROUP, 9,
         &(struct join_group_request){.group_id = sim_group_id(sim_member_group(m)),
@@ -347,7 +356,8 @@ step(struct sim_member *m)
         sim_member_end(m);
     if (!m->protocol)
         return;
-    bool has_changed = m->is_closing || c->subscription != m->subscription;
+    bool has_changed = m->is_closing || c->subscription != m->subscription ||
+                       c->recreated != recreated_partitions();
     if (c->state == CLASSIC_STABLE ? has_changed : c->state == CLASSIC_SYNCING && is_idle)
         c->state = CLASSIC_JOINING;
     if (c->state == CLASSIC_STABLE)
