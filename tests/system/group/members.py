@@ -481,7 +481,7 @@ def rejected_members():
         members = [subscribed(bus) for _ in range(2)]
         poll_until(lambda: members[0].epoch() == members[1].epoch() > 0, *members)
         full = subscribed(bus)
-        poll_until_error(full, "GROUP_MAX_SIZE_REACHED", "group g is full", "group.max.size")
+        poll_until_error(full, "GROUP_MAX_SIZE_REACHED", "group g rejected", "group.max.size")
         members.pop().end()
         sticky = subscribed(bus, "group.remote.assignor=sticky")
         poll_until_error(sticky, "UNSUPPORTED_ASSIGNOR", "sticky", "group.remote.assignor")
