@@ -177,14 +177,39 @@ pin_log(struct state_log_partition *partition, const struct topic_image *topic)
     return 0;
 }
 
+static bool
+waits_for_flush(const struct state_log_partition *partition)
+{
+    uint32_t flags = log_options(partition->log)->flags;
+    return (flags & SHM_FLAG_FLUSH_ON_ACK) && !(flags & SHM_FLAG_MEMORY);
+}
+
+/**
+ * Requests the flush for which replay_log() would block, and returns true until it has ended. A log
+ * that has lost its other replicas in a reassignment may end with unflushed records.
+ */
+static bool
+awaits_flush(struct state_log_partition *partition)
+{
+    struct log_bounds bounds;
+    if (!partition->state_log->started || !waits_for_flush(partition) ||
+        log_bounds(partition->log, &bounds) < 0 || bounds.state != SHM_STATE_OPEN ||
+        bounds.durable_offset >= bounds.end_offset)
+        return false;
+    log_cache_request_flush(partition->handle, bounds.end_offset);
+    return true;
+}
+
 /** Opens the log and replays the records that are not in the cache yet. */
 static int
 load_partition(struct state_log_partition *partition, const struct topic_image *topic)
 {
     MUST(!partition->ready && !partition->pending);
     int rc = partition->log ? 0 : pin_log(partition, topic);
-    if (rc == 0 && (log_options(partition->log)->flags & SHM_FLAG_REPLICATED)) {
-        retry_in(partition, LOG_RETRY_MS); /* the replication layer has yet to release the log */
+    /* With that flag, the replication layer has yet to release the log. */
+    if (rc == 0 &&
+        (log_options(partition->log)->flags & SHM_FLAG_REPLICATED || awaits_flush(partition))) {
+        retry_in(partition, LOG_RETRY_MS);
         return -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
     }
     if (rc == 0) {
@@ -224,13 +249,6 @@ state_log_partitions_open(struct state_log *log, const struct topic_image *topic
 }
 
 /* ---- appending ------------------------------------------------------------------------------ */
-
-static bool
-waits_for_flush(const struct state_log_partition *partition)
-{
-    uint32_t flags = log_options(partition->log)->flags;
-    return (flags & SHM_FLAG_FLUSH_ON_ACK) && !(flags & SHM_FLAG_MEMORY);
-}
 
 static int
 put_records(struct batch_builder *builder, const struct state_log_job *job, int64_t wall_ms)
