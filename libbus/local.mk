@@ -130,6 +130,7 @@ libprotocol_la_SOURCES = \
 	libbus/protocol/frame_reader.c \
 	libbus/protocol/via_broker.h \
 	libbus/protocol/schema.h \
+	libbus/protocol/share.h \
 	libbus/protocol/uvarint.h \
 	libbus/protocol/wire.c \
 	libbus/protocol/wire.h \

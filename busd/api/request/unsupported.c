@@ -41,10 +41,6 @@ static const char *const names[] = {
     [72] = "PushTelemetry",
     [73] = "AssignReplicasToDirs",
     [74] = "ListConfigResources",
-    [76] = "ShareGroupHeartbeat",
-    [77] = "ShareGroupDescribe",
-    [78] = "ShareFetch",
-    [79] = "ShareAcknowledge",
     [80] = "AddRaftVoter",
     [81] = "RemoveRaftVoter",
     [82] = "UpdateRaftVoter",
@@ -55,9 +51,6 @@ static const char *const names[] = {
     [87] = "ReadShareGroupStateSummary",
     [88] = "StreamsGroupHeartbeat",
     [89] = "StreamsGroupDescribe",
-    [90] = "DescribeShareGroupOffsets",
-    [91] = "AlterShareGroupOffsets",
-    [92] = "DeleteShareGroupOffsets",
 };
 
 int

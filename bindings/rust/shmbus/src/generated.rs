@@ -230,8 +230,18 @@ impl ErrorCode {
     pub const INVALID_REGISTRATION: Self = Self(sys::BUS_ERR_INVALID_REGISTRATION);
     /// `the transaction must be aborted`
     pub const TRANSACTION_ABORTABLE: Self = Self(sys::BUS_ERR_TRANSACTION_ABORTABLE);
+    /// `the record is not acquired by this member`
+    pub const INVALID_RECORD_STATE: Self = Self(sys::BUS_ERR_INVALID_RECORD_STATE);
+    /// `the share session does not exist`
+    pub const SHARE_SESSION_NOT_FOUND: Self = Self(sys::BUS_ERR_SHARE_SESSION_NOT_FOUND);
+    /// `the share session has another epoch`
+    pub const INVALID_SHARE_SESSION_EPOCH: Self = Self(sys::BUS_ERR_INVALID_SHARE_SESSION_EPOCH);
+    /// `the share-partition was loaded again, reset or deleted`
+    pub const FENCED_STATE_EPOCH: Self = Self(sys::BUS_ERR_FENCED_STATE_EPOCH);
     /// `the regular expression is invalid`
     pub const INVALID_REGULAR_EXPRESSION: Self = Self(sys::BUS_ERR_INVALID_REGULAR_EXPRESSION);
+    /// `the broker has too many share sessions`
+    pub const SHARE_SESSION_LIMIT_REACHED: Self = Self(sys::BUS_ERR_SHARE_SESSION_LIMIT_REACHED);
     /// `busd cannot be reached`
     pub const DAEMON_UNAVAILABLE: Self = Self(sys::BUS_ERR_DAEMON_UNAVAILABLE);
     /// `a system call failed`

@@ -1,0 +1,28 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The values of fields in the requests of share groups (KIP-932).
+ */
+#ifndef PROTOCOL_SHARE_H
+#define PROTOCOL_SHARE_H
+
+/** MemberEpoch of ShareGroupHeartbeat, and ShareSessionEpoch. After INT32_MAX comes 1. */
+enum { SHARE_EPOCH_OPEN = 0, SHARE_EPOCH_CLOSE = -1 };
+
+/** ShareAcquireMode (KIP-1206). */
+enum share_acquire_mode {
+    SHARE_BATCH_OPTIMIZED = 0, /* may exceed MaxRecords to reach the end of a batch */
+    SHARE_RECORD_LIMIT = 1,
+};
+
+/** AcknowledgeTypes. */
+enum share_ack_type {
+    SHARE_ACK_GAP = 0, /* there is no record at the offset */
+    SHARE_ACK_ACCEPT = 1,
+    SHARE_ACK_RELEASE = 2,
+    SHARE_ACK_REJECT = 3,
+    SHARE_ACK_RENEW = 4, /* restarts the lock (KIP-1222) */
+};
+
+/** StartAt, in the order of the choices of share.auto.offset.reset. */
+enum share_start { SHARE_START_LATEST = 0, SHARE_START_EARLIEST = 1 };
+
+#endif
