@@ -432,6 +432,10 @@ libbusd_la_SOURCES += \
 	busd/coordinator/group/sync.c
 
 libbusd_la_SOURCES += \
+	busd/share/partition.c \
+	busd/share/partition.h
+
+libbusd_la_SOURCES += \
 	busd/api/request/attachments.c \
 	busd/api/request/attachments.h \
 	busd/api/request/authorize.c \

@@ -88,6 +88,7 @@ tests_sim_sim_SOURCES = \
 	tests/sim/groups.c \
 	tests/sim/main.c \
 	tests/sim/producers.c \
+	tests/sim/share_partition.c \
 	tests/sim/sim.h
 EXTRA_DIST += tests/sim/planted_bugs.sh tests/sim/seeds tests/sim/short.sh
 

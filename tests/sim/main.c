@@ -11,8 +11,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-static const struct sim_model *const models[] = {
-    &sim_groups, &sim_producers, &sim_cluster, &sim_bad_host, &sim_consumer_group};
+static const struct sim_model *const models[] = {&sim_groups, &sim_producers, &sim_share_partition,
+    &sim_cluster, &sim_bad_host, &sim_consumer_group};
 
 enum {
     MODELS = sizeof models / sizeof models[0],

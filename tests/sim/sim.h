@@ -35,6 +35,7 @@ struct sim_model {
 
 extern const struct sim_model sim_groups;
 extern const struct sim_model sim_producers;
+extern const struct sim_model sim_share_partition;
 extern const struct sim_model sim_cluster;
 extern const struct sim_model sim_bad_host;
 extern const struct sim_model sim_consumer_group;

@@ -1,0 +1,471 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The state machine of a share-partition. Each change splits ranges at its boundaries, changes
+ * whole ranges, and ends with normalize(). A finished range is one that has been made empty.
+ */
+#include "share/partition.h"
+
+#include "base/array.h"
+#include "base/check.h"
+#include "base/err.h"
+#include "base/math.h"
+#include "protocol/arena.h"
+#include "protocol/messages.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum { ALONE_AFTER_FAILURES = 2 };
+
+void
+share_partition_fini(struct share_partition *p)
+{
+    free(p->ranges);
+    *p = (struct share_partition){0};
+}
+
+int64_t
+share_partition_start(const struct share_partition *p)
+{
+    return p->range_count > 0 ? p->ranges[0].first : p->next;
+}
+
+int64_t
+share_partition_unfinished(const struct share_partition *p)
+{
+    int64_t sum = 0;
+    for (int state = 0; state < SHARE_STATES; state++)
+        sum += p->counts[state];
+    return sum;
+}
+
+bool
+share_range_is_dead(const struct share_range *range)
+{
+    return range->state == SHARE_REJECTED || range->state == SHARE_EXHAUSTED;
+}
+
+/* ---- ranges ---------------------------------------------------------------------------------- */
+
+static bool
+reserve(struct share_partition *p, size_t extra)
+{
+    return ARRAY_RESERVE(p->ranges, p->range_capacity, p->range_count + extra);
+}
+
+static int
+compare_end(const void *offset, const void *range)
+{
+    return *(const int64_t *)offset >= ((const struct share_range *)range)->end;
+}
+
+/** Returns the index of the first range that ends after `offset`. */
+static size_t
+find(const struct share_partition *p, int64_t offset)
+{
+    return array_lower_bound(&offset, p->ranges, p->range_count, sizeof *p->ranges, compare_end);
+}
+
+/** Splits the range that spans `offset`. Returns the index of the first range from there on. */
+static size_t
+split(struct share_partition *p, int64_t offset)
+{
+    size_t i = find(p, offset);
+    if (i == p->range_count || p->ranges[i].first >= offset)
+        return i;
+    MUST(p->range_count < p->range_capacity);
+    memmove(&p->ranges[i + 1], &p->ranges[i], (p->range_count++ - i) * sizeof *p->ranges);
+    p->ranges[i].end = p->ranges[i + 1].first = offset;
+    return i + 1;
+}
+
+static bool
+continues(const struct share_range *a, const struct share_range *b)
+{
+    return a->end == b->first && a->state == b->state && a->deliveries == b->deliveries &&
+           a->holder == b->holder && a->deadline_ms == b->deadline_ms;
+}
+
+/** Removes the empty ranges, merges equal neighbours, and counts the records. */
+static void
+normalize(struct share_partition *p)
+{
+    size_t kept = 0;
+    memset(p->counts, 0, sizeof p->counts);
+    for (size_t i = 0; i < p->range_count; i++) {
+        const struct share_range *range = &p->ranges[i];
+        if (range->first >= range->end)
+            continue;
+        p->counts[range->state] += range->end - range->first;
+        if (kept > 0 && continues(&p->ranges[kept - 1], range))
+            p->ranges[kept - 1].end = range->end;
+        else
+            p->ranges[kept++] = *range;
+    }
+    p->range_count = kept;
+}
+
+static void
+finish(struct share_partition *p, struct share_range *range)
+{
+    range->first = range->end;
+    p->has_changed = true;
+}
+
+static void
+set_state(struct share_range *range, enum share_state state, int64_t deadline_ms)
+{
+    range->state = state;
+    range->deadline_ms = deadline_ms;
+    range->holder = 0;
+}
+
+/* ---- acquiring ------------------------------------------------------------------------------- */
+
+int64_t
+share_partition_peek(const struct share_partition *p, const struct share_config *config)
+{
+    for (size_t i = 0; p->counts[SHARE_AVAILABLE] > 0; i++)
+        if (p->ranges[i].state == SHARE_AVAILABLE)
+            return p->ranges[i].first;
+    return share_partition_unfinished(p) < config->unfinished_max ? p->next : INT64_MAX;
+}
+
+/** Finishes the available offsets below `offset`, at which the log has no records. */
+static void
+skip_to(struct share_partition *p, int64_t offset)
+{
+    for (size_t i = 0; i < p->range_count && p->ranges[i].first < offset; i++)
+        if (p->ranges[i].state == SHARE_AVAILABLE)
+            p->ranges[i].first = min_i64(offset, p->ranges[i].end);
+    p->next = max_i64(p->next, offset);
+    p->has_changed = true;
+    normalize(p);
+}
+
+static void
+add_delivery(struct share_acquisition *a, const struct share_range *range)
+{
+    struct share_delivery *last = a->item_count > 0 ? &a->items[a->item_count - 1] : NULL;
+    if (last && last->end == range->first && last->deliveries == range->deliveries)
+        last->end = range->end;
+    else
+        a->items[a->item_count++] =
+            (struct share_delivery){range->first, range->end, range->deliveries};
+    a->record_count += range->end - range->first;
+    a->remaining -= range->end - range->first;
+}
+
+/** Acquires from the available range, or the new records, at `offset`; at most up to `end`. */
+static void
+acquire_range(struct share_partition *p, const struct share_config *config,
+    struct share_acquisition *a, int64_t offset, int64_t end)
+{
+    bool is_new = offset == p->next;
+    size_t i = find(p, offset);
+    int32_t failures = is_new ? 0 : p->ranges[i].deliveries;
+    bool is_alone = failures > 0 &&
+                    (failures >= ALONE_AFTER_FAILURES || failures + 1 >= config->deliveries_max);
+    int64_t count = is_new ? config->unfinished_max - share_partition_unfinished(p)
+                           : p->ranges[i].end - offset;
+    count = min_i64(count, end - offset);
+    if (a->mode == SHARE_RECORD_LIMIT)
+        count = min_i64(count, a->remaining);
+    if (is_alone) {
+        a->remaining = 0;
+        if (a->record_count > 0)
+            return;
+        count = 1;
+    }
+    if (is_new) {
+        p->next += count;
+        p->ranges[p->range_count++] = (struct share_range){.first = offset, .end = p->next};
+    } else {
+        split(p, offset + count);
+    }
+    set_state(&p->ranges[i], SHARE_ACQUIRED, a->now_ms + config->lock_ms);
+    p->ranges[i].holder = a->holder;
+    p->ranges[i].deliveries++;
+    add_delivery(a, &p->ranges[i]);
+    normalize(p);
+}
+
+int
+share_partition_acquire(struct share_partition *p, const struct share_config *config,
+    struct share_acquisition *a, int64_t first, int64_t end)
+{
+    MUST(a->holder != 0 && first <= end);
+    for (int64_t offset; a->remaining > 0 && (offset = share_partition_peek(p, config)) < end;) {
+        if (!reserve(p, 1) || !ARRAY_RESERVE(a->items, a->item_capacity, a->item_count + 1))
+            return -BUS_ERR_NO_MEMORY;
+        if (offset < first)
+            skip_to(p, first);
+        else
+            acquire_range(p, config, a, offset, end);
+    }
+    return 0;
+}
+
+/* ---- acknowledging --------------------------------------------------------------------------- */
+
+static void
+drop_if_dead(
+    struct share_partition *p, const struct share_config *config, struct share_range *range)
+{
+    if (config->keeps_dead || !share_range_is_dead(range))
+        return;
+    p->dropped += range->end - range->first;
+    finish(p, range);
+}
+
+static int64_t
+backoff_ms(const struct share_config *config, int32_t deliveries)
+{
+    int64_t ms = config->backoff_ms;
+    for (int32_t i = 1; i < deliveries && ms > 0 && ms < config->backoff_max_ms; i++)
+        ms = min_i64(2 * ms, config->backoff_max_ms);
+    return ms;
+}
+
+/** Ends a delivery that has failed. `delay_ms` is 0 for the backoff of the group. */
+static void
+release(struct share_partition *p, const struct share_config *config, struct share_range *range,
+    int64_t now_ms, int64_t delay_ms)
+{
+    if (delay_ms == 0)
+        delay_ms = backoff_ms(config, range->deliveries);
+    if (range->deliveries >= config->deliveries_max)
+        set_state(range, SHARE_EXHAUSTED, 0);
+    else if (delay_ms > 0)
+        set_state(range, SHARE_DELAYED, now_ms + delay_ms);
+    else
+        set_state(range, SHARE_AVAILABLE, 0);
+    p->has_changed = true;
+    drop_if_dead(p, config, range);
+}
+
+static int
+check_ack(const struct share_partition *p, int64_t now_ms, const struct share_acks *acks,
+    const struct share_ack *ack)
+{
+    if (ack->end > p->next)
+        return err_set(
+            BUS_ERR_INVALID_REQUEST, "offset %" PRId64 " was never acquired", ack->end - 1);
+    int64_t offset = max_i64(ack->first, acks->log_start_offset);
+    for (size_t i = find(p, offset); offset < ack->end; offset = p->ranges[i++].end)
+        if (i == p->range_count || p->ranges[i].first > offset ||
+            p->ranges[i].holder != acks->holder || p->ranges[i].deadline_ms <= now_ms)
+            return err_set(BUS_ERR_INVALID_RECORD_STATE,
+                "this member does not hold offset %" PRId64 ": it was acknowledged before, or its "
+                "lock has ended (share.record.lock.duration.ms)",
+                offset);
+    return 0;
+}
+
+static void
+apply_ack(struct share_partition *p, const struct share_config *config, int64_t now_ms,
+    const struct share_ack *ack, struct share_range *range)
+{
+    if (ack->type == SHARE_ACK_RENEW) {
+        range->deadline_ms = now_ms + config->lock_ms;
+    } else if (ack->type == SHARE_ACK_RELEASE && ack->is_unseen) {
+        set_state(range, SHARE_AVAILABLE, 0);
+        range->deliveries--;
+    } else if (ack->type == SHARE_ACK_RELEASE) {
+        release(p, config, range, now_ms, ack->delay_ms);
+    } else if (ack->type == SHARE_ACK_REJECT) {
+        set_state(range, SHARE_REJECTED, 0);
+        p->has_changed = true;
+        drop_if_dead(p, config, range);
+    } else {
+        finish(p, range);
+    }
+}
+
+int
+share_partition_acknowledge(struct share_partition *p, const struct share_config *config,
+    int64_t now_ms, const struct share_acks *acks)
+{
+    MUST(acks->holder != 0);
+    for (size_t k = 0; k < acks->count; k++) {
+        int rc = check_ack(p, now_ms, acks, &acks->items[k]);
+        if (rc < 0)
+            return rc;
+    }
+    if (!reserve(p, min_size(2 * acks->count, (size_t)p->counts[SHARE_ACQUIRED] + 2)))
+        return -BUS_ERR_NO_MEMORY;
+    for (size_t k = 0; k < acks->count; k++) {
+        const struct share_ack *ack = &acks->items[k];
+        if (ack->end <= acks->log_start_offset)
+            continue;
+        size_t i = split(p, max_i64(ack->first, acks->log_start_offset));
+        for (size_t end = split(p, ack->end); i < end; i++)
+            apply_ack(p, config, now_ms, ack, &p->ranges[i]);
+    }
+    normalize(p);
+    return 0;
+}
+
+void
+share_partition_release(
+    struct share_partition *p, const struct share_config *config, int64_t now_ms, uint64_t holder)
+{
+    MUST(holder != 0);
+    for (size_t i = 0; i < p->range_count; i++)
+        if (p->ranges[i].holder == holder)
+            release(p, config, &p->ranges[i], now_ms, 0);
+    normalize(p);
+}
+
+bool
+share_partition_is_held(const struct share_partition *p, uint64_t holder)
+{
+    for (size_t i = 0; i < p->range_count; i++)
+        if (p->ranges[i].holder == holder)
+            return true;
+    return false;
+}
+
+int
+share_partition_finish_dead(struct share_partition *p, int64_t first, int64_t end)
+{
+    if (!reserve(p, 2))
+        return -BUS_ERR_NO_MEMORY;
+    size_t i = split(p, first);
+    for (size_t last = split(p, end); i < last; i++)
+        if (share_range_is_dead(&p->ranges[i]))
+            finish(p, &p->ranges[i]);
+    normalize(p);
+    return 0;
+}
+
+/* ---- time, and the ends of the log ----------------------------------------------------------- */
+
+static bool
+has_deadline(const struct share_range *range)
+{
+    return range->state == SHARE_ACQUIRED || range->state == SHARE_DELAYED;
+}
+
+int64_t
+share_partition_deadline_ms(const struct share_partition *p)
+{
+    int64_t ms = INT64_MAX;
+    for (size_t i = 0; i < p->range_count; i++)
+        if (has_deadline(&p->ranges[i]))
+            ms = min_i64(ms, p->ranges[i].deadline_ms);
+    return ms;
+}
+
+void
+share_partition_tick(struct share_partition *p, const struct share_config *config, int64_t now_ms)
+{
+    for (size_t i = 0; i < p->range_count; i++) {
+        struct share_range *range = &p->ranges[i];
+        if (!has_deadline(range) || range->deadline_ms > now_ms)
+            drop_if_dead(p, config, range);
+        else if (range->state == SHARE_ACQUIRED)
+            release(p, config, range, now_ms, 0);
+        else
+            set_state(range, SHARE_AVAILABLE, 0);
+    }
+    normalize(p);
+}
+
+void
+share_partition_trim(struct share_partition *p, int64_t log_start_offset)
+{
+    int64_t count = max_i64(log_start_offset - p->next, 0);
+    p->next += count;
+    for (size_t i = 0; i < p->range_count && p->ranges[i].first < log_start_offset; i++) {
+        struct share_range *range = &p->ranges[i];
+        int64_t first = share_range_is_dead(range) ? range->first
+                                                   : min_i64(log_start_offset, range->end);
+        count += first - range->first;
+        range->first = first;
+    }
+    if (count == 0)
+        return;
+    p->expired += count;
+    p->has_changed = true;
+    normalize(p);
+}
+
+void
+share_partition_truncate(struct share_partition *p, int64_t offset)
+{
+    for (size_t i = find(p, offset); i < p->range_count; i++)
+        p->ranges[i].end = offset;
+    p->next = min_i64(p->next, offset);
+    normalize(p);
+}
+
+/* ---- the stored state ------------------------------------------------------------------------ */
+
+int
+share_partition_encode(const struct share_partition *p, struct share_time now, struct arena *arena,
+    struct share_partition_state *state)
+{
+    *state = (struct share_partition_state){.leader_epoch = -1,
+        .timestamp = now.wall_ms,
+        .next_offset = p->next,
+        .ranges = arena_array(arena, p->range_count, sizeof *state->ranges)};
+    if (!state->ranges)
+        return -BUS_ERR_NO_MEMORY;
+    for (size_t i = 0; i < p->range_count; i++) {
+        const struct share_range *range = &p->ranges[i];
+        bool is_acquired = range->state == SHARE_ACQUIRED;
+        int64_t delay_ms = range->state == SHARE_DELAYED ? range->deadline_ms - now.mono_ms : 0;
+        state->ranges[state->ranges_count++] = (struct share_partition_state_range){
+            .first_offset = range->first,
+            .count = (int32_t)(range->end - range->first),
+            .state = (int8_t)(is_acquired ? SHARE_AVAILABLE : range->state),
+            .delivery_count = (int16_t)(range->deliveries - is_acquired),
+            .delay_ms = (int32_t)max_i64(delay_ms, 0)};
+    }
+    return 0;
+}
+
+static bool
+is_valid(const struct share_partition_state *state)
+{
+    int64_t offset = 0;
+    if (state->next_offset < 0)
+        return false;
+    for (int32_t i = 0; i < state->ranges_count; i++) {
+        const struct share_partition_state_range *range = &state->ranges[i];
+        if (range->first_offset < offset || range->count <= 0 ||
+            range->first_offset > state->next_offset - range->count || range->state < 0 ||
+            range->state >= SHARE_STATES || range->state == SHARE_ACQUIRED ||
+            range->delivery_count < 0 || range->delivery_count == INT16_MAX)
+            return false;
+        offset = range->first_offset + range->count;
+    }
+    return true;
+}
+
+int
+share_partition_decode(
+    struct share_partition *p, struct share_time now, const struct share_partition_state *state)
+{
+    if (!is_valid(state))
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the state of the share-partition is invalid");
+    if (state->ranges_count > 0 && !reserve(p, (size_t)state->ranges_count))
+        return -BUS_ERR_NO_MEMORY;
+    int64_t elapsed_ms = now.wall_ms - min_i64(max_i64(state->timestamp, 0), now.wall_ms);
+    p->next = state->next_offset;
+    for (int32_t i = 0; i < state->ranges_count; i++) {
+        const struct share_partition_state_range *from = &state->ranges[i];
+        struct share_range *range = &p->ranges[p->range_count++];
+        *range = (struct share_range){.first = from->first_offset,
+            .end = from->first_offset + from->count,
+            .deliveries = from->delivery_count,
+            .state = (enum share_state)from->state};
+        if (range->state == SHARE_DELAYED && from->delay_ms > elapsed_ms)
+            range->deadline_ms = now.mono_ms + from->delay_ms - elapsed_ms;
+        else if (range->state == SHARE_DELAYED)
+            range->state = SHARE_AVAILABLE;
+    }
+    normalize(p);
+    return 0;
+}

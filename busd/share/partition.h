@@ -1,0 +1,194 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A share-partition: the state of one share group in one partition (KIP-932). This is a pure state
+ * machine, without I/O, clock or randomness.
+ *
+ * It keeps `next`, the first offset that was never acquired, and the unfinished records below that.
+ * All other offsets below `next` are finished.
+ *
+ *     available --acquire--> acquired --accept or gap--> finished
+ *         ^                   |   |                         ^
+ *         +---- delayed <-----+   +--> dead --dead letter---+
+ *                  release, lock       reject, or a release
+ *                  expired, or         at the delivery limit
+ *                  session closed
+ *
+ * Every offset counts as a record, since batch headers do not say which ones compaction removed.
+ * Functions that return an int return 0 or a negative error, after which nothing has changed.
+ * Thread: event loop. No function blocks.
+ */
+#ifndef SHARE_PARTITION_H
+#define SHARE_PARTITION_H
+
+#include "protocol/share.h"
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+struct arena;
+struct share_partition_state;
+
+/** These values are stored on disk. */
+enum share_state {
+    SHARE_AVAILABLE = 0,
+    SHARE_ACQUIRED = 1, /* is stored as available */
+    SHARE_DELAYED = 2,
+    SHARE_REJECTED = 3,  /* dead */
+    SHARE_EXHAUSTED = 4, /* dead, because it has reached the delivery limit */
+    SHARE_STATES
+};
+
+/** Consecutive unfinished records that have the same state. */
+struct share_range {
+    int64_t first, end;  /* `end` is exclusive */
+    int64_t deadline_ms; /* the end of the lock or of the delay; otherwise 0 */
+    uint64_t holder;     /* of acquired records; otherwise 0 */
+    int32_t deliveries;
+    enum share_state state;
+};
+
+/** The settings of the group. They may change between two calls. */
+struct share_config {
+    int64_t unfinished_max; /* share.partition.max.record.locks */
+    int32_t deliveries_max;
+    int64_t lock_ms;
+    int64_t backoff_ms, backoff_max_ms;
+    bool keeps_dead; /* there is a dead-letter topic; otherwise dead records are dropped */
+};
+
+/** A zeroed share-partition starts at offset 0. Callers may read all members. */
+struct share_partition {
+    int64_t next;
+    struct share_range *ranges; /* owned; ascending */
+    size_t range_count, range_capacity;
+    int64_t counts[SHARE_STATES]; /* of records */
+    /* The caller resets these when it has acted on them. */
+    bool has_changed; /* in a way that should be stored */
+    int64_t dropped;  /* dead records that were finished without a dead letter */
+    int64_t expired;  /* records that the log deleted before they were finished */
+};
+
+/** Frees the ranges, and zeroes the share-partition. */
+void share_partition_fini(struct share_partition *p);
+
+/** Returns the lowest offset that is not finished: Kafka's share-partition start offset. */
+int64_t share_partition_start(const struct share_partition *p);
+
+/** Returns the number of unfinished records below `next`. */
+int64_t share_partition_unfinished(const struct share_partition *p);
+
+/** Returns true if the records of a range wait for their dead letters. */
+bool share_range_is_dead(const struct share_range *range);
+
+/* ---- acquiring ------------------------------------------------------------------------------- */
+
+/** Consecutive records that were acquired with the same delivery count. */
+struct share_delivery {
+    int64_t first, end;
+    int32_t deliveries;
+};
+
+/** What one request acquires, from any number of share-partitions. */
+struct share_acquisition {
+    /* The caller sets these, and zeroes the rest. */
+    uint64_t holder; /* not 0 */
+    int64_t now_ms;
+    int64_t remaining; /* records; the acquisition is complete once this is not positive */
+    enum share_acquire_mode mode;
+
+    int64_t record_count;
+    struct share_delivery *items; /* the caller frees them, and may reset `item_count` */
+    size_t item_count, item_capacity;
+};
+
+/**
+ * Returns the offset that would be acquired first, whether or not the log has it yet. Returns
+ * INT64_MAX if no record is available and the limit of unfinished records is reached.
+ */
+int64_t share_partition_peek(const struct share_partition *p, const struct share_config *config);
+
+/**
+ * Acquires records of the batch with the offsets [first, end). That must be the batch that contains
+ * the result of share_partition_peek(), or else the next one in the log; the offsets before it are
+ * finished. For a batch without records to deliver, pass its end as both `first` and `end`.
+ *
+ * A record that has failed twice, or that has one delivery left, is acquired alone. Otherwise one
+ * record that crashes its worker would take its neighbours to the dead-letter topic.
+ *
+ * Returns 0, or NO_MEMORY with some of the records acquired.
+ */
+int share_partition_acquire(struct share_partition *p, const struct share_config *config,
+    struct share_acquisition *acquisition, int64_t first, int64_t end);
+
+/* ---- acknowledging --------------------------------------------------------------------------- */
+
+/** The acknowledgement of the offsets [first, end). */
+struct share_ack {
+    int64_t first, end;
+    enum share_ack_type type;
+    int32_t delay_ms; /* of a release; 0 for the backoff of the group */
+    bool is_unseen;   /* a release that does not count as a delivery */
+};
+
+/** The acknowledgements of one request. They are not empty, ascend, and do not overlap. */
+struct share_acks {
+    struct share_ack *items;
+    size_t count;
+    uint64_t holder;
+    int64_t log_start_offset; /* acknowledgements below it succeed even if the lock has ended */
+};
+
+/**
+ * Applies all acknowledgements or none. Fails with INVALID_RECORD_STATE if the holder does not hold
+ * one of the records, INVALID_REQUEST if one was never acquired, or NO_MEMORY.
+ */
+int share_partition_acknowledge(struct share_partition *p, const struct share_config *config,
+    int64_t now_ms, const struct share_acks *acks);
+
+/** Releases all records of a holder. */
+void share_partition_release(
+    struct share_partition *p, const struct share_config *config, int64_t now_ms, uint64_t holder);
+
+/** Returns true if a holder has acquired records. */
+bool share_partition_is_held(const struct share_partition *p, uint64_t holder);
+
+/** Finishes the offsets [first, end), whose dead letters are committed. Fails with NO_MEMORY. */
+int share_partition_finish_dead(struct share_partition *p, int64_t first, int64_t end);
+
+/* ---- time, and the ends of the log ----------------------------------------------------------- */
+
+/** Returns when share_partition_tick() is next due, or INT64_MAX. */
+int64_t share_partition_deadline_ms(const struct share_partition *p);
+
+/** Ends the locks and delays that are due. Drops the dead records unless the group keeps them. */
+void share_partition_tick(
+    struct share_partition *p, const struct share_config *config, int64_t now_ms);
+
+/** Finishes the records below the start of the log, except for dead ones. */
+void share_partition_trim(struct share_partition *p, int64_t log_start_offset);
+
+/** Forgets all offsets from `offset` on, at which the log may now have other records. */
+void share_partition_truncate(struct share_partition *p, int64_t offset);
+
+/* ---- the stored state ------------------------------------------------------------------------ */
+
+/** One moment on both clocks. */
+struct share_time {
+    int64_t mono_ms, wall_ms;
+};
+
+/**
+ * Describes the share-partition in `state`, with ranges from `arena`, and without a leader epoch.
+ * Acquired records are described as they were before. Fails with NO_MEMORY.
+ */
+int share_partition_encode(const struct share_partition *p, struct share_time now,
+    struct arena *arena, struct share_partition_state *state);
+
+/**
+ * Restores a zeroed share-partition. A wall clock that has gone back extends no delay beyond what
+ * remained of it. Fails with CORRUPT_MESSAGE or NO_MEMORY.
+ */
+int share_partition_decode(
+    struct share_partition *p, struct share_time now, const struct share_partition_state *state);
+
+#endif

@@ -1,0 +1,189 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of a share-partition's exact results. tests/sim/share_partition.c checks its invariants.
+ */
+#include "share/partition.h"
+
+#include "protocol/arena.h"
+#include "protocol/messages.h"
+#include "unit/unit.h"
+
+#include <bus/errors.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+enum { ANNA = 1, BEN = 2, LOCK_MS = 1000 };
+
+static struct share_partition p;
+static struct share_config config;
+static int64_t now_ms;
+
+static void
+reset(void)
+{
+    share_partition_fini(&p);
+    config = (struct share_config){.unfinished_max = 10, .deliveries_max = 5, .lock_ms = LOCK_MS};
+    now_ms = 0;
+}
+
+/** Acquires from one batch. Returns the deliveries as "FIRST-LASTxCOUNT ". */
+static const char *
+acquire_as(uint64_t holder, enum share_acquire_mode mode, int64_t max, int64_t first, int64_t end)
+{
+    static char text[256];
+    struct share_acquisition a = {.holder = holder, .now_ms = now_ms, .remaining = max, .mode = mode};
+    int at = text[0] = 0;
+    CU_ASSERT_EQUAL(share_partition_acquire(&p, &config, &a, first, end), 0);
+    for (size_t i = 0; i < a.item_count; i++)
+        at += snprintf(text + at, sizeof text - (size_t)at, "%" PRId64 "-%" PRId64 "x%d ",
+            a.items[i].first, a.items[i].end - 1, a.items[i].deliveries);
+    free(a.items);
+    return text;
+}
+
+#define ASSERT_ACQUIRES(holder, max, expected)                                                     \
+    CU_ASSERT_STRING_EQUAL(acquire_as(holder, SHARE_RECORD_LIMIT, max, 0, 100), expected)
+
+static int
+ack(uint64_t holder, int64_t first, int64_t end, enum share_ack_type type)
+{
+    struct share_ack item = {.first = first, .end = end, .type = type};
+    return share_partition_acknowledge(
+        &p, &config, now_ms, &(struct share_acks){&item, 1, holder, 0});
+}
+
+static void
+tick(int64_t ms)
+{
+    now_ms = ms;
+    share_partition_tick(&p, &config, now_ms);
+}
+
+static void
+test_modes(void)
+{
+    reset();
+    CU_ASSERT_STRING_EQUAL(acquire_as(ANNA, SHARE_RECORD_LIMIT, 2, 0, 6), "0-1x1 ");
+    CU_ASSERT_STRING_EQUAL(acquire_as(BEN, SHARE_BATCH_OPTIMIZED, 2, 0, 6), "2-5x1 ");
+    CU_ASSERT_STRING_EQUAL(acquire_as(BEN, SHARE_BATCH_OPTIMIZED, 2, 6, 50), "6-9x1 ");
+    CU_ASSERT_EQUAL(share_partition_peek(&p, &config), INT64_MAX);
+}
+
+static void
+test_slow_record(void)
+{
+    reset();
+    ASSERT_ACQUIRES(ANNA, 1, "0-0x1 ");
+    ASSERT_ACQUIRES(BEN, 50, "1-9x1 ");
+    CU_ASSERT_EQUAL(ack(BEN, 1, 10, SHARE_ACK_ACCEPT), 0);
+    ASSERT_ACQUIRES(BEN, 50, "10-18x1 ");
+    CU_ASSERT_EQUAL(share_partition_start(&p), 0);
+    CU_ASSERT_EQUAL(ack(ANNA, 0, 1, SHARE_ACK_ACCEPT), 0);
+    CU_ASSERT_EQUAL(share_partition_start(&p), 10);
+}
+
+static void
+test_invalid_acks(void)
+{
+    reset();
+    ASSERT_ACQUIRES(ANNA, 3, "0-2x1 ");
+    ASSERT_ACQUIRES(BEN, 1, "3-3x1 ");
+    struct share_ack items[] = {{.first = 0, .end = 1, .type = SHARE_ACK_ACCEPT},
+        {.first = 2, .end = 4, .type = SHARE_ACK_ACCEPT}};
+    struct share_acks acks = {items, 2, ANNA, 0};
+    CU_ASSERT_EQUAL(
+        share_partition_acknowledge(&p, &config, 0, &acks), -BUS_ERR_INVALID_RECORD_STATE);
+    CU_ASSERT_EQUAL(ack(BEN, 3, 5, SHARE_ACK_ACCEPT), -BUS_ERR_INVALID_REQUEST);
+    CU_ASSERT_FALSE(p.has_changed);
+    CU_ASSERT_EQUAL(ack(ANNA, 0, 1, SHARE_ACK_ACCEPT), 0);
+    CU_ASSERT_EQUAL(ack(ANNA, 0, 1, SHARE_ACK_ACCEPT), -BUS_ERR_INVALID_RECORD_STATE);
+    now_ms = LOCK_MS; /* before the tick */
+    CU_ASSERT_EQUAL(ack(ANNA, 1, 2, SHARE_ACK_RENEW), -BUS_ERR_INVALID_RECORD_STATE);
+}
+
+static void
+test_poison_record(void)
+{
+    reset();
+    config.deliveries_max = 3;
+    ASSERT_ACQUIRES(ANNA, 3, "0-2x1 ");
+    share_partition_release(&p, &config, 0, ANNA);
+    ASSERT_ACQUIRES(ANNA, 4, "0-2x2 3-3x1 ");
+    share_partition_release(&p, &config, 0, ANNA);
+    ASSERT_ACQUIRES(ANNA, 4, "0-0x3 ");
+    share_partition_release(&p, &config, 0, ANNA);
+    CU_ASSERT_EQUAL(p.dropped, 1);
+    ASSERT_ACQUIRES(ANNA, 4, "1-1x3 ");
+}
+
+static void
+test_backoff(void)
+{
+    static const int64_t delays_ms[] = {100, 200, 250, 250};
+    reset();
+    config.backoff_ms = 100;
+    config.backoff_max_ms = 250;
+    for (size_t i = 0; i < sizeof delays_ms / sizeof *delays_ms; i++) {
+        CU_ASSERT_STRING_NOT_EQUAL(acquire_as(ANNA, SHARE_RECORD_LIMIT, 1, 0, 1), "");
+        CU_ASSERT_EQUAL(ack(ANNA, 0, 1, SHARE_ACK_RELEASE), 0);
+        CU_ASSERT_EQUAL(share_partition_deadline_ms(&p), now_ms + delays_ms[i]);
+        tick(now_ms + delays_ms[i]);
+    }
+}
+
+static void
+test_retention(void)
+{
+    reset();
+    config.keeps_dead = true;
+    ASSERT_ACQUIRES(ANNA, 4, "0-3x1 ");
+    CU_ASSERT_EQUAL(ack(ANNA, 0, 1, SHARE_ACK_REJECT), 0);
+    CU_ASSERT_EQUAL(ack(ANNA, 1, 2, SHARE_ACK_ACCEPT), 0);
+    share_partition_trim(&p, 7);
+    CU_ASSERT(p.expired == 5 && p.next == 7 && p.counts[SHARE_REJECTED] == 1);
+    config.keeps_dead = false;
+    tick(0);
+    CU_ASSERT(p.dropped == 1 && share_partition_start(&p) == 7);
+}
+
+static void
+test_stored_state(void)
+{
+    struct arena arena;
+    struct share_partition_state state;
+    reset();
+    arena_init(&arena, 1 << 16);
+    config.backoff_ms = 500;
+    ASSERT_ACQUIRES(ANNA, 2, "0-1x1 ");
+    CU_ASSERT_EQUAL(ack(ANNA, 1, 2, SHARE_ACK_RELEASE), 0);
+    CU_ASSERT_FATAL(share_partition_encode(&p, (struct share_time){100, 9000}, &arena, &state) == 0);
+    static const int64_t walls_ms[][2] = {{9100, 307}, {5, 407}, {99999, INT64_MAX}};
+    for (size_t i = 0; i < sizeof walls_ms / sizeof *walls_ms; i++) {
+        share_partition_fini(&p);
+        CU_ASSERT(share_partition_decode(&p, (struct share_time){7, walls_ms[i][0]}, &state) == 0);
+        CU_ASSERT_EQUAL(share_partition_deadline_ms(&p), walls_ms[i][1]);
+    }
+    ASSERT_ACQUIRES(BEN, 2, "0-0x1 1-1x2 ");
+    share_partition_fini(&p);
+    state.ranges[1].count = 2;
+    CU_ASSERT_EQUAL(
+        share_partition_decode(&p, (struct share_time){0, 0}, &state), -BUS_ERR_CORRUPT_MESSAGE);
+    arena_fini(&arena);
+}
+
+static const struct unit_case cases[] = {
+    {"batch_optimized ends at a batch, but not beyond the limit", test_modes},
+    {"a slow record does not stop its partition", test_slow_record},
+    {"an invalid acknowledgement changes nothing", test_invalid_acks},
+    {"a record that has failed twice is acquired alone", test_poison_record},
+    {"the backoff doubles up to its maximum", test_backoff},
+    {"retention finishes all but dead records, and counts them", test_retention},
+    {"the stored state has no locks, and no clock extends its delays", test_stored_state},
+    {NULL, NULL},
+};
+
+void
+register_share_partition(void)
+{
+    unit_register("share_partition", cases);
+}
