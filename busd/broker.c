@@ -13,6 +13,7 @@
 #include "partition/producer_tracker.h"
 #include "replication/replica.h"
 #include "replication/replication.h"
+#include "share/share.h"
 
 static int
 count_missing(const struct partition_info *of, const struct partition_info *in)
@@ -53,6 +54,7 @@ on_metadata_change(void *context, const struct metadata_delta *delta)
     case METADATA_TOPIC_DELETE:
         log_cache_delete_topic(&broker->cache, delta->topic);
         trackers_delete(broker->trackers, delta->topic, 0, delta->topic->partition_count);
+        share_entries_on_topic_deleted(&broker->shares->entries, &delta->topic->id);
         return;
     case METADATA_TOPIC_ALTER:
     case METADATA_PARTITION_REASSIGN:
@@ -200,6 +202,21 @@ open_coordinators(struct broker *broker, const struct broker_options *options)
 }
 
 static int
+open_shares(struct broker *broker, const struct broker_options *options)
+{
+    const struct share_deps deps = {
+        .clock = options->api.clock,
+        .tasks = broker->tasks,
+        .controller = options->api.controller,
+        .replication = broker->replication,
+        .state_log = broker->state_log,
+        .groups = coordinator_groups(broker->coordinator),
+        .worker = options->api.validator,
+    };
+    return shares_new(&deps, &broker->shares);
+}
+
+static int
 open_api(struct broker *broker, const struct broker_options *options)
 {
     struct api_deps deps = options->api;
@@ -210,6 +227,7 @@ open_api(struct broker *broker, const struct broker_options *options)
     deps.state_log = broker->state_log;
     deps.offsets = broker->offsets;
     deps.coordinator = broker->coordinator;
+    deps.shares = broker->shares;
     return api_new(&deps, &broker->api);
 }
 
@@ -237,6 +255,8 @@ broker_open(struct broker *broker, const struct broker_options *options)
     if (rc == 0)
         rc = open_coordinators(broker, options);
     if (rc == 0)
+        rc = open_shares(broker, options);
+    if (rc == 0)
         rc = open_api(broker, options);
     if (rc < 0) {
         broker_close(broker);
@@ -251,6 +271,7 @@ void
 broker_close(struct broker *broker)
 {
     api_free(&broker->api);
+    shares_free(&broker->shares);
     offsets_close(&broker->offsets);
     coordinator_free(&broker->coordinator);
     state_log_free(&broker->state_log);

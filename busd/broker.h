@@ -35,6 +35,7 @@ struct broker {
     struct state_log *state_log;        /* owned; the store of all coordinators */
     struct offsets *offsets;            /* owned; committed offsets and stored groups */
     struct coordinator *coordinator;    /* owned; the group coordinator */
+    struct shares *shares;              /* owned; share groups */
     struct api *api;                    /* owned */
     struct controller_listener listener;
 };

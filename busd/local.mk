@@ -432,8 +432,24 @@ libbusd_la_SOURCES += \
 	busd/coordinator/group/sync.c
 
 libbusd_la_SOURCES += \
+	busd/share/append.c \
+	busd/share/append.h \
+	busd/share/call.c \
+	busd/share/call.h \
+	busd/share/dead_letter.c \
+	busd/share/dead_letter.h \
+	busd/share/deps.c \
+	busd/share/deps.h \
+	busd/share/entry.c \
+	busd/share/entry.h \
+	busd/share/group.c \
+	busd/share/group.h \
+	busd/share/leader.c \
+	busd/share/leader.h \
 	busd/share/partition.c \
-	busd/share/partition.h
+	busd/share/partition.h \
+	busd/share/share.c \
+	busd/share/share.h
 
 libbusd_la_SOURCES += \
 	busd/api/request/attachments.c \
@@ -485,6 +501,14 @@ libbusd_la_SOURCES += \
 	busd/api/data/shm_attach.c
 
 libbusd_la_SOURCES += \
+	busd/api/share/share_acknowledge.c \
+	busd/api/share/share_fetch.c \
+	busd/api/share/share_request.c \
+	busd/api/share/share_request.h \
+	busd/api/share/share_session.c \
+	busd/api/share/share_session.h
+
+libbusd_la_SOURCES += \
 	busd/api/group/committed_offset.c \
 	busd/api/group/committed_offset.h \
 	busd/api/group/consumer_heartbeat.c \
@@ -496,7 +520,10 @@ libbusd_la_SOURCES += \
 	busd/api/group/offset_commit.c \
 	busd/api/group/offset_fetch.c \
 	busd/api/group/pattern.c \
-	busd/api/group/pattern.h
+	busd/api/group/pattern.h \
+	busd/api/group/share_membership.c \
+	busd/api/group/share_offset_alter.c \
+	busd/api/group/share_offset_describe.c
 
 libbusd_la_SOURCES += \
 	busd/api/admin/alter_configs.c \
@@ -546,6 +573,7 @@ libbusd_la_SOURCES += \
 	busd/api/status/health_groups.c \
 	busd/api/status/health_partitions.c \
 	busd/api/status/health_progress.c \
+	busd/api/status/health_queues.c \
 	busd/api/status/health_resources.c \
 	busd/api/status/health_survey.c \
 	busd/api/status/health_survey.h \

@@ -58,8 +58,9 @@ int api_check_service_member(const struct api *api, struct session *session);
 void api_kicked(struct api *api, struct session *session);
 
 /**
- * Cancels the session's parked request, without a response, if it is a long poll: Fetch, JoinGroup
- * or SyncGroup. Returns true if it was; the next frame may then be dispatched.
+ * Cancels the session's parked request, without a response, if it is a long poll: Fetch,
+ * ShareFetch, JoinGroup or SyncGroup. Returns true if it was; the next frame may then be
+ * dispatched.
  */
 bool api_cancel_long_poll(struct api *api, struct session *session);
 

@@ -17,6 +17,7 @@ static const struct feature {
     int16_t api_key; /* not listed at level 0, because clients choose their protocol by it */
 } features[] = {
     {"group.version", METADATA_VERSION_STATE_LOG, API_CONSUMER_GROUP_HEARTBEAT},
+    {"share.version", METADATA_VERSION_SHARE, API_SHARE_GROUP_HEARTBEAT},
 };
 
 enum {

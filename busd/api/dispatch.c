@@ -10,6 +10,7 @@
 #include "api/request/throttle.h"
 #include "api/request/unsupported.h"
 #include "api/security/sasl.h"
+#include "api/share/share_session.h"
 #include "api/status/activity.h"
 #include "base/err.h"
 #include "controller/controller.h"
@@ -207,7 +208,8 @@ api_passes_fds(int key)
 static bool
 is_long_poll(int key)
 {
-    return key == API_FETCH || key == API_JOIN_GROUP || key == API_SYNC_GROUP;
+    return key == API_FETCH || key == API_SHARE_FETCH || key == API_JOIN_GROUP ||
+           key == API_SYNC_GROUP;
 }
 
 bool
@@ -246,6 +248,7 @@ api_session_closed(struct api *api, struct session *session)
     group_drop_pending_ids(coordinator_groups(api->deps.coordinator),
         clock_source_mono_ms(api->deps.clock), &session->pending_ids);
     membership_end_session(api, session);
+    share_sessions_end(api, session);
     attach_end_all(session);
     mirrors_detach_all(api->deps.replication, session);
     rejected_batches_clear(session);

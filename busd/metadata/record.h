@@ -54,7 +54,8 @@ enum metadata_record_type {
 enum {
     METADATA_VERSION_FIRST = 1,
     METADATA_VERSION_STATE_LOG = 3, /* entries in __consumer_offsets, and KIP-848 */
-    METADATA_VERSION_NEWEST = 3,
+    METADATA_VERSION_SHARE = 4,     /* share groups */
+    METADATA_VERSION_NEWEST = 4,
 };
 
 enum {

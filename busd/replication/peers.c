@@ -105,6 +105,9 @@ on_message(struct replication *r, struct replication_peer *peer, const struct tr
         epoch_ends_on_request(r, e->connection, e->message);
     else if (e->message_type == PEER_EPOCH_END_RESPONSE && e->connection == peer->outbound)
         epoch_ends_on_response(r, e->message);
+    else if ((e->message_type == PEER_SHARE_REQUEST || e->message_type == PEER_SHARE_RESPONSE) &&
+             r->receive_share)
+        r->receive_share(r->share_context, e);
     else
         transport_close(r->transport, e->connection, "unexpected replication message");
 }

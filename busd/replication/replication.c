@@ -192,11 +192,19 @@ replication_get_leader_log(struct replication *r, const struct topic_image *topi
     return rc < 0 ? rc : replica_check_leader(*log);
 }
 
-bool
-replication_reaches(struct replication *r, int32_t node)
+uint64_t
+replication_connection(struct replication *r, int32_t node)
 {
     const struct replication_peer *peer = replication_find_peer(r, node);
-    return peer && peer->outbound;
+    return peer ? peer->outbound : 0;
+}
+
+void
+replication_subscribe_shares(struct replication *r,
+    void (*receive)(void *context, const struct transport_event *event), void *context)
+{
+    r->receive_share = receive;
+    r->share_context = context;
 }
 
 /* ---- the sweep ------------------------------------------------------------------------------- */

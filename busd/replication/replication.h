@@ -21,6 +21,7 @@ struct producer_trackers;
 struct replication;
 struct task_queue;
 struct topic_image;
+struct transport_event;
 
 /** What replication uses. Everything is borrowed and must outlive it, also the transport. */
 struct replication_options {
@@ -58,8 +59,12 @@ void replication_set_revoking(struct replication *replication, bool is_revoking)
 int replication_get_leader_log(struct replication *replication, const struct topic_image *topic,
     int32_t partition, struct cached_log **log);
 
-/** Returns true if this broker has the connection on which it fetches from `node`. */
-bool replication_reaches(struct replication *replication, int32_t node);
+/** Returns the connection on which this broker fetches from `node`, or 0 if there is none. */
+uint64_t replication_connection(struct replication *replication, int32_t node);
+
+/** Sets the receiver of the messages of share groups, which use the same connections, or NULL. */
+void replication_subscribe_shares(struct replication *replication,
+    void (*receive)(void *context, const struct transport_event *event), void *context);
 
 /** Returns the descriptor of the broker page (borrowed), creating it on first use, or an error. */
 int replication_broker_page_fd(struct replication *replication);

@@ -166,8 +166,8 @@ acquire_range(struct share_partition *p, const struct share_config *config,
     int32_t failures = is_new ? 0 : p->ranges[i].deliveries;
     bool is_alone = failures > 0 &&
                     (failures >= ALONE_AFTER_FAILURES || failures + 1 >= config->deliveries_max);
-    int64_t count = is_new ? config->unfinished_max - share_partition_unfinished(p)
-                           : p->ranges[i].end - offset;
+    int64_t count =
+        is_new ? config->unfinished_max - share_partition_unfinished(p) : p->ranges[i].end - offset;
     count = min_i64(count, end - offset);
     if (a->mode == SHARE_RECORD_LIMIT)
         count = min_i64(count, a->remaining);
@@ -379,8 +379,8 @@ share_partition_trim(struct share_partition *p, int64_t log_start_offset)
     p->next += count;
     for (size_t i = 0; i < p->range_count && p->ranges[i].first < log_start_offset; i++) {
         struct share_range *range = &p->ranges[i];
-        int64_t first = share_range_is_dead(range) ? range->first
-                                                   : min_i64(log_start_offset, range->end);
+        int64_t first =
+            share_range_is_dead(range) ? range->first : min_i64(log_start_offset, range->end);
         count += first - range->first;
         range->first = first;
     }
@@ -416,12 +416,12 @@ share_partition_encode(const struct share_partition *p, struct share_time now, s
         const struct share_range *range = &p->ranges[i];
         bool is_acquired = range->state == SHARE_ACQUIRED;
         int64_t delay_ms = range->state == SHARE_DELAYED ? range->deadline_ms - now.mono_ms : 0;
-        state->ranges[state->ranges_count++] = (struct share_partition_state_range){
-            .first_offset = range->first,
-            .count = (int32_t)(range->end - range->first),
-            .state = (int8_t)(is_acquired ? SHARE_AVAILABLE : range->state),
-            .delivery_count = (int16_t)(range->deliveries - is_acquired),
-            .delay_ms = (int32_t)max_i64(delay_ms, 0)};
+        state->ranges[state->ranges_count++] =
+            (struct share_partition_state_range){.first_offset = range->first,
+                .count = (int32_t)(range->end - range->first),
+                .state = (int8_t)(is_acquired ? SHARE_AVAILABLE : range->state),
+                .delivery_count = (int16_t)(range->deliveries - is_acquired),
+                .delay_ms = (int32_t)max_i64(delay_ms, 0)};
     }
     return 0;
 }

@@ -172,6 +172,8 @@ void share_partition_truncate(struct share_partition *p, int64_t offset);
 
 /* ---- the stored state ------------------------------------------------------------------------ */
 
+enum { SHARE_STATE_ARENA_BYTES = 16 << 20 }; /* enough for any state */
+
 /** One moment on both clocks. */
 struct share_time {
     int64_t mono_ms, wall_ms;

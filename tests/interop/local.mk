@@ -19,6 +19,8 @@ INTEROP_TESTS = \
 	tests/interop/wire_layout.py \
 	tests/interop/wire_read.py \
 	tests/interop/wire_security.py \
+	tests/interop/wire_share.py \
+	tests/interop/wire_share_cluster.py \
 	tests/interop/wire_topics.py
 TESTS += $(INTEROP_TESTS)
 EXTRA_DIST += $(INTEROP_TESTS)

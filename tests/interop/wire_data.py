@@ -38,14 +38,15 @@ def api_versions(bus, _):
         )
         rows = response.pop("ApiKeys")
         own = since(version, 3, NodeId=1) if bus.transport == "unix" else {}
-        supported = [{"Name": "group.version", "MinVersion": 0, "MaxVersion": 1}]
-        finalized = [{"Name": "group.version", "MaxVersionLevel": 1, "MinVersionLevel": 1}]
+        features = ("group.version", "share.version")
+        supported = [{"Name": f, "MinVersion": 0, "MaxVersion": 1} for f in features]
+        finalized = [{"Name": f, "MaxVersionLevel": 1, "MinVersionLevel": 1} for f in features]
         expect_equal(
             response,
             {
                 "ErrorCode": 0,
                 **since(version, 1, ThrottleTimeMs=0),
-                **since(version, 3, FinalizedFeaturesEpoch=3, FinalizedFeatures=finalized),
+                **since(version, 3, FinalizedFeaturesEpoch=4, FinalizedFeatures=finalized),
                 **since(version, 4, SupportedFeatures=supported),
                 **own,
             },

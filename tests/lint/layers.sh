@@ -35,22 +35,23 @@ awk '
         layer_of(13, "busd/coordinator/state_log")
         layer_of(14, "busd/coordinator/offsets")
         layer_of(15, "busd/coordinator/group busd/coordinator/txn")
-        layer_of(16, "busd/api/request")
-        layer_of(17, "busd/api/data busd/api/group busd/api/admin busd/api/security " \
-            "busd/api/status")
-        layer_of(18, "busd/api")
-        layer_of(19, "busd/network/socket")
-        layer_of(20, "busd/network")
-        layer_of(21, "busd/http")
-        layer_of(22, "busd/console")
-        layer_of(23, "busd")
-        layer_of(24, "tools/busctl/output")
-        layer_of(25, "tools/busctl/cli")
-        layer_of(26, "tools/busctl/topic tools/busctl/group tools/busctl/records " \
+        layer_of(16, "busd/share")
+        layer_of(17, "busd/api/request")
+        layer_of(18, "busd/api/data busd/api/group busd/api/admin busd/api/security " \
+            "busd/api/share busd/api/status")
+        layer_of(19, "busd/api")
+        layer_of(20, "busd/network/socket")
+        layer_of(21, "busd/network")
+        layer_of(22, "busd/http")
+        layer_of(23, "busd/console")
+        layer_of(24, "busd")
+        layer_of(25, "tools/busctl/output")
+        layer_of(26, "tools/busctl/cli")
+        layer_of(27, "tools/busctl/topic tools/busctl/group tools/busctl/records " \
             "tools/busctl/log tools/busctl/security tools/busctl/config tools/busctl/cluster " \
             "tools/busctl/bench")
-        layer_of(27, "tools/busctl/top")
-        layer_of(28, "tools/busctl tools/demo")
+        layer_of(28, "tools/busctl/top")
+        layer_of(29, "tools/busctl tools/demo")
 
         # A part and its component may include each other, but two parts may not.
         part_of["busd/replication/mirror"] = part_of["busd/replication/scrub"] = "busd/replication"
@@ -72,7 +73,7 @@ awk '
 
         # State machines, which the simulator runs, and the headers that would give them I/O.
         pure = "^(libbus/group/|libbus/producer/append_outcome|" \
-            "busd/(metadata|quota)/|busd/partition/producer_state|" \
+            "busd/(metadata|quota)/|busd/partition/producer_state|busd/share/partition|" \
             "busd/replication/(isr|divergence)|busd/controller/quorum_view|" \
             "busd/raft/(decisions|diagnosis|heartbeat|metadata_log|proposals|quorum|raft_node|rollback)|" \
             "busd/storage/cleaner/(compaction_policy|retention_policy|arrivals)|busd/raft/wall_clocks|" \

@@ -3,11 +3,11 @@
  * through restarts and power losses. The model keeps what it expects of each record, and checks
  * every delivery and acknowledgement against that; Q1 to Q5 are in docs/design/queues.md.
  */
-#include "share/partition.h"
 #include "base/check.h"
 #include "base/math.h"
 #include "protocol/arena.h"
 #include "protocol/messages.h"
+#include "share/partition.h"
 #include "sim/sim.h"
 
 #include <bus/errors.h>
@@ -182,12 +182,14 @@ submit(struct model *m, const struct share_acks *acks)
 {
     bool is_valid = true;
     for (size_t i = 0; i < acks->count; i++)
-        for (int64_t o = max_i64(acks->items[i].first, m->start_offset); o < acks->items[i].end; o++)
+        for (int64_t o = max_i64(acks->items[i].first, m->start_offset); o < acks->items[i].end;
+             o++)
             is_valid = is_valid && m->jobs[o].holder == acks->holder;
     int rc = share_partition_acknowledge(&m->partition, &m->config, m->sim->now_ms, acks);
     sim_must(m->sim, (rc == 0) == is_valid, "Q3: an acknowledgement returns %d", rc);
     for (size_t i = 0; rc == 0 && i < acks->count; i++)
-        for (int64_t o = max_i64(acks->items[i].first, m->start_offset); o < acks->items[i].end; o++)
+        for (int64_t o = max_i64(acks->items[i].first, m->start_offset); o < acks->items[i].end;
+             o++)
             expect_ack(m, &acks->items[i], &m->jobs[o]);
 }
 
@@ -315,8 +317,9 @@ drain(struct model *m)
         fetch(m, 1);
         for (int64_t o = 0; o < m->end_offset; o++)
             if (m->jobs[o].holder == 1)
-                submit(m, &(struct share_acks){&(struct share_ack){o, o + 1, SHARE_ACK_ACCEPT, 0, false},
-                              1, 1, m->start_offset});
+                submit(m,
+                    &(struct share_acks){&(struct share_ack){o, o + 1, SHARE_ACK_ACCEPT, 0, false},
+                        1, 1, m->start_offset});
         if (share_partition_start(&m->partition) == m->end_offset)
             break;
     }

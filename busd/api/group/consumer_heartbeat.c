@@ -374,6 +374,8 @@ continue_heartbeat(struct api_request *r)
 {
     struct heartbeat *h = r->state;
     enum bus_err error = check_group(r, &h->wait.waiter.request);
+    if (error == BUS_ERR_GROUP_ID_NOT_FOUND)
+        return reject(r, err_set(error, "the group is a share group: use another group.id"));
     if (error)
         return reject_for_group(r, error);
     int rc = submit(r, h);

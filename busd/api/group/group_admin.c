@@ -11,7 +11,9 @@
 #include "coordinator/group/consumer_view.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/summary.h"
+#include "metadata/image.h"
 #include "protocol/wire.h"
+#include "share/share.h"
 
 #include <bus/errors.h>
 #include <stdlib.h>
@@ -23,7 +25,7 @@ enum { NOT_FOUND_FROM_VERSION = 6 }; /* since then DescribeGroups fails for an u
 static enum bus_err
 check_describe(const struct api_request *r, const char *id)
 {
-    enum bus_err error = coordinator_check_group(r, id);
+    enum bus_err error = coordinator_check_any_group(r, id);
     return error ? error : coordinator_check_access(r, id, ACL_DESCRIBE);
 }
 
@@ -74,12 +76,10 @@ grow_list(struct listing *l)
 }
 
 static int
-list_group(void *context, const char *id, const struct group *group)
+list_summary(struct listing *l, const char *id, struct group_summary summary)
 {
-    struct listing *l = context;
     const struct list_groups_request *request = l->r->message;
     struct list_groups_response *out = l->r->response;
-    struct group_summary summary = group_summarize(group);
     if (!matches_filter(request->states_filter, request->states_filter_count, summary.state) ||
         !matches_filter(request->types_filter, request->types_filter_count, summary.type))
         return 0;
@@ -94,6 +94,20 @@ list_group(void *context, const char *id, const struct group *group)
         .group_state = summary.state,
         .group_type = summary.type};
     return 0;
+}
+
+static int
+list_group(void *context, const char *id, const struct group *group)
+{
+    return list_summary(context, id, group_summarize(group));
+}
+
+static int
+list_share_group(struct listing *l, const struct share_group *group)
+{
+    const struct group_summary summary = {
+        .type = "share", .protocol_type = "share", .state = share_group_state_name(group)};
+    return group->is_deleted ? 0 : list_summary(l, group->id, summary);
 }
 
 /** Removes the groups that the client may not see, in time slices; each has its subscriptions. */
@@ -131,6 +145,9 @@ handle_list_groups(struct api_request *r)
     if (coordinator_is_loading(r->api->deps.coordinator))
         out->error_code = coordinator_error_code(r, BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS);
     int rc = coordinator_each_group(r->api->deps.coordinator, list_group, l);
+    for (const struct share_group *g = r->api->deps.shares->groups.by_id; g && rc == 0;
+         g = g->hh.next)
+        rc = list_share_group(l, g);
     r->wake = continue_list;
     return rc < 0 ? rc : continue_list(r);
 }
@@ -439,22 +456,27 @@ struct group_delete_item {
     struct group_delete_state *all;
     struct delete_groups_response_result *result;
     struct state_log_job *job; /* NULL once completed or rejected */
+    struct share_wait wait;    /* instead, for a share group */
 };
 
 struct group_delete_state {
     struct api_request *r;
     struct group_delete_item *entries;
     int32_t count, left;
+    int64_t expires_ms; /* of the waits for share groups */
 };
 
 static enum bus_err
 check_delete(const struct api_request *r, const char *id)
 {
-    enum bus_err error = coordinator_check_group(r, id);
+    enum bus_err error = coordinator_check_any_group(r, id);
     if (!error)
         error = coordinator_check_offsets(r, id, ACL_DELETE);
     if (error)
         return error;
+    const struct share_group *share_group = coordinator_find_share(r, id);
+    if (share_group)
+        return share_group->members ? BUS_ERR_NON_EMPTY_GROUP : BUS_ERR_NONE;
     const struct group *group = coordinator_find(r, id);
     if (!group && !offsets_has_group(r->api->deps.offsets, id))
         return coordinator_missing(r, id);
@@ -469,9 +491,11 @@ static void
 end_deletions(struct api_request *r)
 {
     const struct group_delete_state *all = r->state;
-    for (int32_t i = 0; i < all->count; i++)
+    for (int32_t i = 0; i < all->count; i++) {
+        share_wait_cancel(&all->entries[i].wait);
         if (all->entries[i].job)
             state_log_job_cancel_callback(all->entries[i].job);
+    }
 }
 
 /** Completes the deletion of a group. If a member has joined meanwhile, the group starts afresh. */
@@ -496,6 +520,14 @@ start_deletion(struct group_delete_state *all, struct group_delete_item *entry, 
     enum bus_err error = check_delete(r, id);
     int rc = 0;
     entry->result->group_id = id;
+    struct share_group *share_group = error ? NULL : coordinator_find_share(r, id);
+    if (share_group) {
+        for (struct share_topic *t = share_group->topics; t; t = t->hh.next)
+            share_entries_delete(&r->api->deps.shares->entries, t);
+        share_group_delete(share_group);
+        share_wait_begin(&entry->wait, share_group, &r->task);
+        return;
+    }
     if (!error)
         rc = offsets_delete_group(r->api->deps.offsets, id, &waiter, &entry->job);
     if (rc != 0)
@@ -503,6 +535,21 @@ start_deletion(struct group_delete_state *all, struct group_delete_item *entry, 
     entry->result->error_code = coordinator_error_code(r, error);
     if (!error)
         all->left++;
+}
+
+/** Returns true, with their results set, once the deletions of share groups have ended. */
+static bool
+complete_share_deletions(struct group_delete_state *all)
+{
+    for (struct group_delete_item *entry = all->entries; entry < all->entries + all->count;
+         entry++) {
+        if (entry->wait.group && request_now_ms(all->r) < all->expires_ms)
+            return false;
+        if (entry->wait.group || entry->wait.result < 0)
+            entry->result->error_code =
+                entry->wait.group ? BUS_ERR_COORDINATOR_NOT_AVAILABLE : BUS_ERR_NOT_COORDINATOR;
+    }
+    return true;
 }
 
 static int
@@ -520,8 +567,8 @@ continue_delete(struct api_request *r)
         if (request_yields(r, since_ms))
             return HANDLED_PARKED;
     }
-    r->deadline_ms = -1;
-    return all->left > 0 ? HANDLED_PARKED : HANDLED_DONE;
+    r->deadline_ms = all->left > 0 ? -1 : all->expires_ms;
+    return all->left == 0 && complete_share_deletions(all) ? HANDLED_DONE : HANDLED_PARKED;
 }
 
 int
@@ -535,6 +582,8 @@ handle_delete_groups(struct api_request *r)
     if (!all || !out->results)
         return -BUS_ERR_NO_MEMORY;
     all->r = r;
+    all->expires_ms =
+        request_now_ms(r) + settings_int(&request_cluster(r)->settings, BROKER_REQUEST_TIMEOUT_MS);
     all->entries = arena_array(&r->arena, count, sizeof *all->entries);
     if (!all->entries)
         return -BUS_ERR_NO_MEMORY;

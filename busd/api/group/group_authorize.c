@@ -16,6 +16,7 @@
 #include "coordinator/group/subscription.h"
 #include "metadata/image.h"
 #include "security/topic_access.h"
+#include "share/share.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -27,7 +28,7 @@ enum { JOINING_BYTES_MAX = 1 << 20 };
 enum { GROUP_ID_BYTES_MAX = 1024 };
 
 enum bus_err
-coordinator_check_group(const struct api_request *r, const char *group)
+coordinator_check_any_group(const struct api_request *r, const char *group)
 {
     size_t bytes = strlen(group);
     if (bytes <= GROUP_ID_BYTES_MAX)
@@ -36,6 +37,31 @@ coordinator_check_group(const struct api_request *r, const char *group)
         bytes, GROUP_ID_BYTES_MAX);
     request_log_bad_data(r);
     return BUS_ERR_INVALID_GROUP_ID;
+}
+
+struct share_group *
+coordinator_find_share(const struct api_request *r, const char *id)
+{
+    struct share_group *group = share_groups_find(&r->api->deps.shares->groups, id);
+    return group && !group->is_deleted ? group : NULL;
+}
+
+enum bus_err
+coordinator_check_group(const struct api_request *r, const char *id)
+{
+    enum bus_err error = coordinator_check_any_group(r, id);
+    return !error && coordinator_find_share(r, id) ? BUS_ERR_GROUP_ID_NOT_FOUND : error;
+}
+
+enum bus_err
+coordinator_check_share_group(const struct api_request *r, const char *id)
+{
+    enum bus_err error = coordinator_check_any_group(r, id);
+    if (error || coordinator_find_share(r, id))
+        return error;
+    return coordinator_find(r, id) || offsets_has_group(r->api->deps.offsets, id)
+               ? BUS_ERR_GROUP_ID_NOT_FOUND
+               : BUS_ERR_NONE;
 }
 
 struct group *
@@ -127,6 +153,44 @@ coordinator_allows_topics(
            subscription_each_topic(group, is_forbidden, &check) != SUBSCRIPTION_FOUND;
 }
 
+bool
+coordinator_allows_share_topics(
+    const struct api_request *r, const struct share_group *group, enum acl_operation operation)
+{
+    struct topic_check check = {r, operation};
+    if (request_is_admin(r))
+        return true;
+    for (const struct share_member *m = group->members; m; m = m->hh.next)
+        for (int32_t i = 0; i < m->identity.topic_count; i++)
+            if (is_forbidden(&check, m->identity.topics[i], strlen(m->identity.topics[i])))
+                return false;
+    return true;
+}
+
+/** Returns the number of topics that a share group has read, and that forbid the operation. */
+static size_t
+count_forbidden_topics(
+    const struct api_request *r, const struct share_group *group, enum acl_operation operation)
+{
+    struct topic_check check = {r, operation};
+    size_t count = 0;
+    for (const struct share_topic *t = group->topics; t; t = t->hh.next) {
+        const struct topic_image *topic = image_find_topic_by_id(request_cluster(r), &t->id);
+        count += topic && is_forbidden(&check, topic->name, strlen(topic->name));
+    }
+    return count;
+}
+
+static bool
+allows_share_group(
+    const struct api_request *r, const struct share_group *group, enum acl_operation operation)
+{
+    if (group->members)
+        return coordinator_allows_share_topics(r, group, operation);
+    return operation != ACL_DESCRIBE || !group->topics ||
+           count_forbidden_topics(r, group, operation) < HASH_COUNT(group->topics);
+}
+
 static bool
 is_hidden(const void *r, const char *topic)
 {
@@ -151,6 +215,9 @@ coordinator_check_access(const struct api_request *r, const char *id, enum acl_o
     enum acl_result result = authorize_query(r->api, r->session, operation, ACL_GROUP, id);
     if (result != ACL_NO_MATCH)
         return error_unless(result == ACL_ALLOWED);
+    const struct share_group *share_group = coordinator_find_share(r, id);
+    if (share_group)
+        return error_unless(allows_share_group(r, share_group, operation));
     const struct group *group = coordinator_find(r, id);
     if (group && group_member_count(group) > 0)
         return error_unless(coordinator_allows_topics(r, group, operation));
@@ -254,6 +321,9 @@ coordinator_check_offsets(const struct api_request *r, const char *id, enum acl_
     enum bus_err error = coordinator_check_access(r, id, operation);
     if (error || authorize_query(r->api, r->session, operation, ACL_GROUP, id) == ACL_ALLOWED)
         return error;
+    const struct share_group *share_group = coordinator_find_share(r, id);
+    if (share_group)
+        return error_unless(count_forbidden_topics(r, share_group, operation) == 0);
     int rc =
         offsets_each(r->api->deps.offsets, id, check_position, &(struct topic_check){r, operation});
     return rc == 0 ? BUS_ERR_NONE : (enum bus_err) - rc;

@@ -10,15 +10,26 @@ struct api_request;
 struct consumer_names;
 struct group;
 struct group_member_ref;
+struct share_group;
 
 /** Returns the group (borrowed) if it has or has had members, or else NULL. */
 struct group *coordinator_find(const struct api_request *r, const char *group);
+
+/** Returns the share group (borrowed) unless it is missing or being deleted, or else NULL. */
+struct share_group *coordinator_find_share(const struct api_request *r, const char *group);
 
 /**
  * The first check of every request for a group. Returns NONE if the group can be served,
  * INVALID_GROUP_ID, which it logs, if the id is too long, or else the error of coordinator_ready().
  */
+enum bus_err coordinator_check_any_group(const struct api_request *r, const char *group);
+
+/** Like coordinator_check_any_group(), but returns GROUP_ID_NOT_FOUND for a share group. */
 enum bus_err coordinator_check_group(const struct api_request *r, const char *group);
+
+/** Like coordinator_check_any_group(), but returns GROUP_ID_NOT_FOUND for a group of another type.
+ */
+enum bus_err coordinator_check_share_group(const struct api_request *r, const char *group);
 
 /**
  * Sets the error text for an unknown group, logs it (see api/request/missing_log.h), and returns
@@ -77,6 +88,10 @@ uint64_t coordinator_principal_hash(const struct api_request *r);
  */
 bool coordinator_allows_topics(
     const struct api_request *r, const struct group *group, enum acl_operation operation);
+
+/** Like coordinator_allows_topics(), for a share group. */
+bool coordinator_allows_share_topics(
+    const struct api_request *r, const struct share_group *group, enum acl_operation operation);
 
 /**
  * Authorizes an operation by ACLs alone, for a response that has nothing about the members. Returns

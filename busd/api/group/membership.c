@@ -18,6 +18,7 @@
 #include "metadata/image.h"
 #include "protocol/wire.h"
 #include "runtime/clock_source.h"
+#include "share/share.h"
 
 #include <bus/errors.h>
 #include <inttypes.h>
@@ -644,7 +645,11 @@ membership_end_session(struct api *api, struct session *session)
     if (member && session->is_closed_by_client) {
         const struct group_member_ref ref = {member->group_id, member->member_id, NULL, -1};
         struct groups *groups = coordinator_groups(api->deps.coordinator);
-        if (group_leave(groups, clock_source_mono_ms(api->deps.clock), &ref) == BUS_ERR_NONE)
+        struct share_group *share_group =
+            share_groups_find(&api->deps.shares->groups, ref.group_id);
+        if (share_group
+                ? share_group_leave(share_group, ref.member_id) == 0
+                : group_leave(groups, clock_source_mono_ms(api->deps.clock), &ref) == BUS_ERR_NONE)
             trace(TRACE_INFO, "group %s: removed a member whose process has ended (%s)",
                 member->group_id, session->name);
     }

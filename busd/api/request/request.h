@@ -40,6 +40,8 @@ struct api {
     struct task reauthorize_task;       /* retries revocations that had to be postponed */
     struct wait_list validator_waiters; /* requests that wait for a slot at the validator */
     struct partition_limits partition_limits;
+    struct share_session *share_sessions; /* hash table; see api/share/share_session.h */
+    struct fair_share share_session_slots;
 
     /* Rate limits for log lines. */
     struct log_limit server_error_limit; /* errors that the operator has to fix */

@@ -36,6 +36,8 @@ struct resource_limit;
 struct scram_credential;
 struct log_manager;
 struct session_member;
+struct share_session;
+struct shares;
 struct task_queue;
 struct client_quota;
 struct worker;
@@ -181,6 +183,7 @@ struct session {
     const struct scram_credential *credential; /* in `sasl`; NULL until the login */
     struct group_pending_id *pending_ids;      /* list of member ids issued but not yet joined */
     struct session_member *member;             /* owned; from LeaveOnDisconnect; may be NULL */
+    struct share_session *share_sessions;      /* list of those that it has opened */
     struct client_quota *client_quota;         /* usage of its user; NULL if no quota has applied */
 
     struct rejected_batch *rejected_batches; /* hash table; see api/data/rejected_batches.h */
@@ -240,6 +243,7 @@ struct api_deps {
     struct state_log *state_log;        /* the store of all coordinators */
     struct offsets *offsets;            /* committed offsets and stored group metadata */
     struct coordinator *coordinator;
+    struct shares *shares;
     struct worker *validator;          /* see api/request/request_job.h */
     struct worker *auth_worker;        /* compares passwords */
     const struct user_resolver *names; /* resolves users and groups in access lists */

@@ -200,7 +200,7 @@ throttle_end(struct api_request *r, bool done)
         return;
     if (r->info->key == API_PRODUCE)
         bytes_ms = record_usage(r, USAGE_PRODUCED, (int64_t)r->bytes);
-    else if (r->info->key == API_FETCH)
+    else if (r->info->key == API_FETCH || r->info->key == API_SHARE_FETCH)
         bytes_ms = record_usage(r, USAGE_FETCHED, (int64_t)r->bytes);
     r->encoded.mute_ms = bytes_ms > pause_ms ? bytes_ms : pause_ms;
     if (r->encoded.mute_ms > 0)

@@ -115,6 +115,21 @@ note_fetch(const struct api_request *r)
     }
 }
 
+/** A share session lists each partition once, so its usages do not age. */
+static void
+note_share_fetch(const struct api_request *r)
+{
+    const struct share_fetch_request *request = r->message;
+    set_name(&r->session->activity->group, request->group_id);
+    for (int32_t i = 0; i < request->topics_count; i++) {
+        const struct share_fetch_request_topic *requested = &request->topics[i];
+        const struct topic_image *topic =
+            image_find_topic_by_id(request_cluster(r), &requested->topic_id);
+        for (int32_t j = 0; j < requested->partitions_count; j++)
+            get_usage(r, topic, requested->partitions[j].partition_index, USAGE_FETCH);
+    }
+}
+
 void
 activity_note_request(const struct api_request *r)
 {
@@ -136,6 +151,9 @@ activity_note_request(const struct api_request *r)
     case API_FETCH:
         if (session->listener_kind == API_LISTENER_TCP)
             note_fetch(r);
+        return;
+    case API_SHARE_FETCH:
+        note_share_fetch(r);
         return;
     case API_JOIN_GROUP:
         set_name(&activity->group, ((const struct join_group_request *)r->message)->group_id);

@@ -36,6 +36,7 @@ health_check(
     health_check_partitions(&s);
     health_check_progress(&s);
     health_check_groups(&s);
+    health_check_queues(&s);
     health_check_resources(&s);
     return s.is_out_of_memory ? -BUS_ERR_NO_MEMORY : 0;
 }

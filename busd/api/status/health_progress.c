@@ -41,7 +41,7 @@ is_reachable(const struct survey *s, int32_t node)
 {
     const struct api_deps *deps = &s->api->deps;
     return node == s->image->local_node ||
-           (replication_reaches(deps->replication, node) &&
+           (replication_connection(deps->replication, node) &&
                (!deps->ops->can_tunnel || deps->ops->can_tunnel(deps->context, node)));
 }
 

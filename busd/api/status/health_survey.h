@@ -80,6 +80,9 @@ void health_check_progress(struct survey *s);
 /** Checks that the rebalances of this broker's groups end. */
 void health_check_groups(struct survey *s);
 
+/** Checks the share-partitions that this broker leads. */
+void health_check_queues(struct survey *s);
+
 /** Checks this broker's space, files and limits. Requires s->blocked. */
 void health_check_resources(struct survey *s);
 

@@ -28,7 +28,9 @@ struct state_log_object;
 /** The types of entries. Kafka's key versions are lower. A released value must never change. */
 enum state_log_type {
     STATE_LOG_TYPE_FIRST = 1000,
-    STATE_LOG_GROUP = 1000, /* a consumer group; the name is its id, and there is no suffix */
+    STATE_LOG_GROUP = 1000,       /* a consumer group; the name is its id, and there is no suffix */
+    STATE_LOG_SHARE_GROUP = 1002, /* the same for a share group */
+    STATE_LOG_SHARE_PARTITION = 1003, /* the name is the group's id; see share/entry.c */
 };
 
 /** The key of an entry. Everything is borrowed. */

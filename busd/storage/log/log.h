@@ -21,6 +21,7 @@ struct wait_set;
 struct buf;
 struct append_batch;
 struct append_result;
+struct batch_header;
 struct log_file;
 struct log_watch;
 
@@ -118,12 +119,17 @@ struct log_read_options {
     /* Budget for reading unverified batches to check their CRC, in bytes. It is decremented, and is
      * 0 if it ended the slice. at_least_one takes precedence. Borrowed; NULL means unlimited. */
     size_t *verify_budget;
+    /* Called for each batch that has joined the slice, which ends there if it returns false. It
+     * must not call into the log. May be NULL. */
+    bool (*on_batch)(void *context, const struct batch_header *batch);
+    void *context;
 };
 
 /** A run of whole batches in one segment file, for sendfile() or log_slice_copy(). */
 struct log_slice {
     struct log_file *file;      /* holds a reference; NULL if the slice is empty */
     int fd;                     /* descriptor of `file`; borrowed */
+    int64_t segment_offset;     /* base offset of the segment */
     int64_t position;           /* file position */
     size_t bytes;               /* 0 if the slice is empty */
     int64_t first_offset;       /* base offset of the first batch; may precede the requested one */

@@ -79,7 +79,7 @@ may_verify(const struct read_state *state, size_t bytes, bool first)
     return fits || needed;
 }
 
-/* Adds the current batch to the slice. Returns 1, 0 if the slice ends before it, or an error. */
+/* Adds the current batch to the slice. Returns 1, 0 if the slice has ended, or an error. */
 static int
 add_batch(struct read_state *state)
 {
@@ -107,7 +107,8 @@ add_batch(struct read_state *state)
         slice->has_unsupported_codec = true;
     slice->has_records = slice->has_records || reader->batch.count > 0;
     slice->next_offset = batch_next_offset(&reader->batch);
-    return 1;
+    return !state->options->on_batch ||
+           state->options->on_batch(state->options->context, &reader->batch);
 }
 
 static bool
@@ -181,8 +182,8 @@ static bool
 may_skip(const struct read_state *state)
 {
     const struct batch_reader *reader = &state->reader;
-    return !state->skip_tried && state->slice->has_records && reader->position < reader->end &&
-           reader->batch.length < READER_LARGE_BATCH_BYTES &&
+    return !state->skip_tried && !state->options->on_batch && state->slice->has_records &&
+           reader->position < reader->end && reader->batch.length < READER_LARGE_BATCH_BYTES &&
            !(state->segment->codecs & state->options->unsupported_codecs);
 }
 
@@ -203,6 +204,7 @@ fill_slice(struct read_state *state)
     MUST(state->segment->file);
     slice->file = log_file_ref(state->segment->file);
     slice->fd = slice->file->fd;
+    slice->segment_offset = state->segment->base_offset;
     slice->is_recyclable = state->segment->file_id > 0;
     log_add_hint(
         state->log, state->segment, slice->next_offset, slice->position + (int64_t)slice->bytes);

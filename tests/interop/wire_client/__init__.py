@@ -22,6 +22,10 @@ SECURITY = (
     "DescribeUserScramCredentials", "AlterUserScramCredentials", "DescribeClientQuotas",
     "AlterClientQuotas",
 )  # fmt: skip
+SHARE = (
+    "ShareGroupHeartbeat", "ShareGroupDescribe", "ShareFetch", "ShareAcknowledge",
+    "DescribeShareGroupOffsets", "AlterShareGroupOffsets", "DeleteShareGroupOffsets",
+)  # fmt: skip
 
 # The APIs that each test covers. Every test finally checks that it omitted no version.
-DRIVEN = DATA + READING + GROUPS + TOPICS + CLUSTER + SECURITY
+DRIVEN = DATA + READING + GROUPS + TOPICS + CLUSTER + SECURITY + SHARE

@@ -31,7 +31,8 @@ static const char *
 acquire_as(uint64_t holder, enum share_acquire_mode mode, int64_t max, int64_t first, int64_t end)
 {
     static char text[256];
-    struct share_acquisition a = {.holder = holder, .now_ms = now_ms, .remaining = max, .mode = mode};
+    struct share_acquisition a = {
+        .holder = holder, .now_ms = now_ms, .remaining = max, .mode = mode};
     int at = text[0] = 0;
     CU_ASSERT_EQUAL(share_partition_acquire(&p, &config, &a, first, end), 0);
     for (size_t i = 0; i < a.item_count; i++)
@@ -156,7 +157,8 @@ test_stored_state(void)
     config.backoff_ms = 500;
     ASSERT_ACQUIRES(ANNA, 2, "0-1x1 ");
     CU_ASSERT_EQUAL(ack(ANNA, 1, 2, SHARE_ACK_RELEASE), 0);
-    CU_ASSERT_FATAL(share_partition_encode(&p, (struct share_time){100, 9000}, &arena, &state) == 0);
+    CU_ASSERT_FATAL(
+        share_partition_encode(&p, (struct share_time){100, 9000}, &arena, &state) == 0);
     static const int64_t walls_ms[][2] = {{9100, 307}, {5, 407}, {99999, INT64_MAX}};
     for (size_t i = 0; i < sizeof walls_ms / sizeof *walls_ms; i++) {
         share_partition_fini(&p);

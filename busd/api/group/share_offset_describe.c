@@ -1,0 +1,241 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * DescribeShareGroupOffsets (KIP-932, KIP-1226). The request first lists the partitions of its
+ * groups. It then describes a few at a time from their stored states, and from what their leaders
+ * say about their logs. The lag of a partition whose leader does not respond in time is -1.
+ */
+#include "api/group/group_authorize.h"
+#include "api/request/checks.h"
+#include "api/request/handlers.h"
+#include "base/array.h"
+#include "base/err.h"
+#include "base/math.h"
+#include "metadata/image.h"
+#include "protocol/wire.h"
+#include "share/share.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum { CALLS_MAX = 64, CALL_TIMEOUT_MS = 1000 };
+
+/** A partition of the response that has an entry. */
+struct query {
+    struct share_key key;
+    struct describe_share_group_offsets_response_group_topic_partition *out;
+};
+
+struct description {
+    struct query *queries; /* owned */
+    size_t count, capacity;
+    size_t done, started; /* of the queries; query i has the call i % CALLS_MAX */
+    struct share_call calls[CALLS_MAX];
+    int64_t expires_ms[CALLS_MAX];
+};
+
+static const struct share_entry *
+find_entry(const struct api_request *r, const struct share_key *key)
+{
+    const struct share_group *group = coordinator_find_share(r, key->group);
+    const struct share_entry *entry =
+        group ? share_entry_find(share_topic_find(group, &key->topic_id), key->partition) : NULL;
+    return entry && entry->state.length > 0 ? entry : NULL;
+}
+
+/* ---- listing the partitions ------------------------------------------------------------------ */
+
+static void
+fail_partition(struct api_request *r, int rc,
+    struct describe_share_group_offsets_response_group_topic_partition *out)
+{
+    out->error_code = request_error_code(r, rc);
+    out->error_message = request_error_text(r);
+}
+
+/** Lists the partitions `requested`, or with NULL those that have started. */
+static int
+list_topic(struct api_request *r, const char *group, const struct topic_image *topic,
+    const struct describe_share_group_offsets_request_group_topic *requested,
+    struct describe_share_group_offsets_response_group_topic *out)
+{
+    struct description *d = r->state;
+    size_t count = (size_t)(requested ? requested->partitions_count : topic->partition_count);
+    int rc =
+        topic ? check_topic_describe(r, topic) : request_missing_topic(r, requested->topic_name);
+    out->topic_name = requested ? requested->topic_name
+                                : arena_string(&r->arena, topic->name, strlen(topic->name));
+    out->topic_id = rc == 0 ? topic->id : out->topic_id;
+    out->partitions = arena_array(&r->arena, count, sizeof *out->partitions);
+    if (!out->topic_name || !out->partitions ||
+        !ARRAY_RESERVE(d->queries, d->capacity, d->count + count))
+        return -BUS_ERR_NO_MEMORY;
+    for (size_t i = 0; i < count; i++) {
+        const struct share_key key = {
+            group, out->topic_id, requested ? requested->partitions[i] : (int32_t)i};
+        bool has_started = rc == 0 && find_entry(r, &key);
+        if (!requested && !has_started)
+            continue;
+        struct describe_share_group_offsets_response_group_topic_partition *p =
+            &out->partitions[out->partitions_count++];
+        p->partition_index = key.partition;
+        p->start_offset = p->lag = p->leader_epoch = -1;
+        if (has_started)
+            d->queries[d->count++] = (struct query){key, p};
+        else if (rc < 0)
+            fail_partition(r, rc, p);
+    }
+    return 0;
+}
+
+static int
+list_all_topics(struct api_request *r, struct describe_share_group_offsets_response_group *out)
+{
+    const struct share_group *group = coordinator_find_share(r, out->group_id);
+    if (!group)
+        return 0;
+    out->topics = arena_array(&r->arena, HASH_COUNT(group->topics), sizeof *out->topics);
+    int rc = out->topics ? 0 : -BUS_ERR_NO_MEMORY;
+    for (const struct share_topic *t = group->topics; t && rc == 0; t = t->hh.next) {
+        const struct topic_image *topic = image_find_topic_by_id(request_cluster(r), &t->id);
+        if (topic && check_topic_describe(r, topic) == 0)
+            rc = list_topic(r, out->group_id, topic, NULL, &out->topics[out->topics_count++]);
+    }
+    return rc;
+}
+
+static int
+list_group(struct api_request *r,
+    const struct describe_share_group_offsets_request_group *requested,
+    struct describe_share_group_offsets_response_group *out)
+{
+    const char *id = out->group_id = requested->group_id;
+    enum bus_err error = id[0] ? coordinator_check_share_group(r, id) : BUS_ERR_INVALID_GROUP_ID;
+    if (!error)
+        error = coordinator_check_access(r, id, ACL_DESCRIBE);
+    out->error_code = coordinator_error_code(r, error);
+    if (error)
+        return 0;
+    if (requested->topics_count < 0)
+        return list_all_topics(r, out);
+    out->topics = arena_array(&r->arena, (size_t)requested->topics_count, sizeof *out->topics);
+    int rc = out->topics ? 0 : -BUS_ERR_NO_MEMORY;
+    for (int32_t i = 0; i < requested->topics_count && rc == 0; i++)
+        rc = list_topic(r, id, request_find_topic(r, requested->topics[i].topic_name),
+            &requested->topics[i], &out->topics[out->topics_count++]);
+    return rc;
+}
+
+/* ---- describing them ------------------------------------------------------------------------- */
+
+static int32_t
+find_leader(const struct api_request *r, const struct share_key *key)
+{
+    const struct topic_image *topic = image_find_topic_by_id(request_cluster(r), &key->topic_id);
+    const struct partition_info *p = topic ? image_find_partition(topic, key->partition) : NULL;
+    return p ? image_leader(request_cluster(r), p) : -1;
+}
+
+/** `log` is the leader's response, or NULL. */
+static void
+describe(struct api_request *r, const struct query *query, const struct peer_share_response *log)
+{
+    struct describe_share_group_offsets_response_group_topic_partition *out = query->out;
+    const struct share_entry *entry = find_entry(r, &query->key);
+    struct share_partition p = {0};
+    int rc = -(int)coordinator_check_any_group(r, query->key.group);
+    if (rc == 0 && entry)
+        rc = share_entry_decode(entry, &p);
+    if (rc < 0)
+        fail_partition(r, rc, out);
+    if (rc < 0 || !entry)
+        return;
+    if (log) {
+        share_partition_trim(&p, log->start_offset);
+        out->lag = share_partition_unfinished(&p) + max_i64(log->end_offset - p.next, 0);
+    }
+    out->start_offset = share_partition_start(&p);
+    out->leader_epoch = entry->leader_epoch;
+    if (r->session->listener_kind == API_LISTENER_UNIX) {
+        out->acquired = log ? log->acquired : 0;
+        out->delayed = p.counts[SHARE_DELAYED];
+        out->dead = p.counts[SHARE_REJECTED] + p.counts[SHARE_EXHAUSTED];
+    }
+    share_partition_fini(&p);
+}
+
+static void
+start_call(struct api_request *r)
+{
+    struct description *d = r->state;
+    size_t slot = d->started % CALLS_MAX;
+    const struct share_key *key = &d->queries[d->started++].key;
+    struct peer_share_request request = {.call = SHARE_CALL_DESCRIBE,
+        .group_id = key->group,
+        .topic_id = key->topic_id,
+        .partition = key->partition};
+    d->expires_ms[slot] = request_now_ms(r) + CALL_TIMEOUT_MS;
+    (void)share_call_start(
+        &r->api->deps.shares->calls, &d->calls[slot], find_leader(r, key), &request, &r->task);
+}
+
+/** Describes the oldest query. Returns false if it has to wait for its call. */
+static bool
+complete_call(struct api_request *r)
+{
+    struct description *d = r->state;
+    const struct query *query = &d->queries[d->done];
+    struct share_call *call = &d->calls[d->done % CALLS_MAX];
+    int rc = call->calls ? share_call_check(call, find_leader(r, &query->key)) : -1;
+    r->deadline_ms = d->expires_ms[d->done % CALLS_MAX];
+    if (rc == SHARE_PENDING && request_now_ms(r) < r->deadline_ms)
+        return false;
+    describe(r, query, rc == 0 ? &call->response : NULL);
+    share_call_end(call);
+    d->done++;
+    return true;
+}
+
+static int
+continue_describe(struct api_request *r)
+{
+    const struct describe_share_group_offsets_request *request = r->message;
+    struct describe_share_group_offsets_response *out = r->response;
+    struct description *d = r->state;
+    int64_t since_ms = request_now_ms(r);
+    while (out->groups_count < request->groups_count || d->done < d->count) {
+        if (request_yields(r, since_ms))
+            return HANDLED_PARKED;
+        if (out->groups_count < request->groups_count) {
+            int32_t i = out->groups_count++;
+            if (list_group(r, &request->groups[i], &out->groups[i]) < 0)
+                return -BUS_ERR_NO_MEMORY;
+        } else if (d->started < min_size(d->count, d->done + CALLS_MAX)) {
+            start_call(r);
+        } else if (!complete_call(r)) {
+            return HANDLED_PARKED;
+        }
+    }
+    return HANDLED_DONE;
+}
+
+static void
+end_describe(struct api_request *r)
+{
+    struct description *d = r->state;
+    for (size_t i = 0; i < CALLS_MAX; i++)
+        share_call_end(&d->calls[i]);
+    free(d->queries);
+}
+
+int
+handle_describe_share_group_offsets(struct api_request *r)
+{
+    const struct describe_share_group_offsets_request *request = r->message;
+    struct describe_share_group_offsets_response *out = r->response;
+    out->groups = arena_array(&r->arena, (size_t)request->groups_count, sizeof *out->groups);
+    if (!out->groups || !(r->state = arena_alloc(&r->arena, sizeof(struct description))))
+        return -BUS_ERR_NO_MEMORY;
+    r->wake = continue_describe;
+    r->end = end_describe;
+    return continue_describe(r);
+}

@@ -1,0 +1,400 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * ShareFetch (KIP-932). The request first waits until its acknowledgements are stored, so that no
+ * lock runs meanwhile. It then scans the partitions of its session until it has acquired a record.
+ * MinBytes is ignored, since waiting for more would keep those records from other workers.
+ */
+#include "api/request/checks.h"
+#include "api/request/handlers.h"
+#include "api/share/share_request.h"
+#include "base/err.h"
+#include "base/math.h"
+#include "metadata/image.h"
+#include "partition/log_cache.h"
+#include "share/share.h"
+
+#include <stdlib.h>
+
+enum {
+    FETCH_BYTES_MAX = 57671680, /* record bytes per response; Kafka's fetch.max.bytes */
+    CHECK_BYTES_MAX = 2 << 20,  /* directly appended bytes verified per scan */
+    POLL_MS = 10,               /* between scans if a log cannot be watched */
+    RECHECK_MS = 250,           /* otherwise */
+};
+
+/** What the request has found in the share_item with the same index. */
+struct fetch_item {
+    struct share_error error;
+    struct log_slice slice;
+    struct share_fetch_response_topic_partition_range *ranges;
+    int32_t range_count;
+    struct share_fetch_response_topic_partition_location *location;
+    bool awaits_records;
+    struct cached_log *watched; /* pinned; NULL until the request waits for it */
+};
+
+struct share_fetch {
+    struct share_request request; /* must be first */
+    struct fetch_item *items;
+    struct share_acquisition acquisition;
+    size_t first, scanned; /* where the scan has begun, and the items that it has passed */
+    size_t bytes_left, check_bytes;
+    int64_t expires_ms;
+    bool has_failed; /* a partition has an error */
+    bool has_more;   /* a partition has so far found only offsets without records */
+};
+
+/* ---- one partition --------------------------------------------------------------------------- */
+
+static bool
+reads_in_place(const struct api_request *r)
+{
+    const struct share_fetch_request *request = r->message;
+    return request->in_place && r->session->listener_kind == API_LISTENER_UNIX &&
+           !r->session->remote;
+}
+
+/** Replaces the slice with its location. `generation` was read before the slice. */
+static int
+locate(struct api_request *r, const struct topic_image *topic, uint32_t generation,
+    struct fetch_item *found)
+{
+    bool may_move = settings_list_has(&topic->settings, TOPIC_CLEANUP_POLICY, "compact");
+    if (!(found->location = arena_alloc(&r->arena, sizeof *found->location)))
+        return -BUS_ERR_NO_MEMORY;
+    *found->location =
+        (struct share_fetch_response_topic_partition_location){.generation = (int32_t)generation,
+            .segment_offset = found->slice.segment_offset,
+            .position = may_move ? -1 : found->slice.position,
+            .batch_offset = found->slice.first_offset};
+    log_slice_release(&found->slice);
+    return 0;
+}
+
+static int
+acquire(struct api_request *r, struct share_handle *handle, const struct topic_image *topic,
+    struct cached_log *log, struct fetch_item *found)
+{
+    struct share_fetch *f = r->state;
+    struct share_acquisition *a = &f->acquisition;
+    const struct log_read_options limits = {.max_bytes = f->bytes_left,
+        .at_least_one = a->record_count == 0,
+        .verify_budget = &f->check_bytes};
+    struct log_bounds bounds;
+    a->now_ms = request_now_ms(r);
+    a->item_count = 0;
+    int rc = log_bounds(log->log, &bounds);
+    if (rc == 0)
+        rc = share_acquire(handle, log, a, &limits, &found->slice);
+    f->has_more = f->has_more || rc == SHARE_PENDING;
+    found->awaits_records = a->item_count == 0;
+    if (a->item_count == 0)
+        return rc < 0 ? rc : 0;
+    f->bytes_left -= min_size(found->slice.bytes, f->bytes_left);
+    if (!(found->ranges = arena_array(&r->arena, a->item_count, sizeof *found->ranges)))
+        return -BUS_ERR_NO_MEMORY;
+    for (const struct share_delivery *d = a->items; d < a->items + a->item_count; d++)
+        found->ranges[found->range_count++] = (struct share_fetch_response_topic_partition_range){
+            d->first, d->end - 1, (int16_t)d->deliveries};
+    return reads_in_place(r) ? locate(r, topic, bounds.generation, found) : 0;
+}
+
+static int
+fetch_partition(struct api_request *r, struct share_item *item, struct fetch_item *found)
+{
+    const struct share_fetch_request *request = r->message;
+    const struct share_fetch *f = r->state;
+    struct session_partition *p = item->partition;
+    const struct share_key key = {f->request.session->group, p->key.topic_id, p->key.index};
+    bool is_earliest =
+        r->session->listener_kind == API_LISTENER_UNIX && request->start_at == SHARE_START_EARLIEST;
+    const struct share_origin origin = {
+        is_earliest ? SHARE_START_EARLIEST : SHARE_START_LATEST, r->session->account};
+    const struct topic_image *topic;
+    struct cached_log *log;
+    found->awaits_records = false;
+    int rc = share_request_find_topic(r, p, &topic);
+    if (rc == 0)
+        rc = request_get_log(r, topic, p->key.index, &log);
+    if (rc == 0)
+        rc = share_handle_open(&r->api->deps.shares->leaders, &key, &p->handle);
+    if (rc == 0)
+        rc = share_prepare(&p->handle, log, &origin);
+    if (rc == SHARE_PENDING)
+        share_await_store(&p->handle, &item->waiter, &r->task);
+    return rc == 0 ? acquire(r, &p->handle, topic, log, found) : rc;
+}
+
+/** Kafka's Java client fails on any error of a partition that it does not expect from Fetch. */
+static struct share_error
+fetch_error(struct api_request *r, int rc)
+{
+    struct share_error error = share_request_error(r, rc);
+    if (error.code == BUS_ERR_LEADER_NOT_AVAILABLE)
+        error.code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+    else if (error.code == BUS_ERR_GROUP_ID_NOT_FOUND)
+        error.code = BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+    else if (error.code == BUS_ERR_INVALID_COMMIT_OFFSET_SIZE)
+        error.code = BUS_ERR_KAFKA_STORAGE_ERROR;
+    return error;
+}
+
+/* ---- the response ---------------------------------------------------------------------------- */
+
+static int
+reject(struct api_request *r, int rc)
+{
+    struct share_fetch_response *out = r->response;
+    out->error_code = request_error_code(r, rc);
+    out->error_message = request_error_text(r);
+    return HANDLED_DONE;
+}
+
+static int
+fill_partition(struct api_request *r, size_t i, struct share_acknowledge_response *hints,
+    struct share_fetch_response_topic_partition *out)
+{
+    const struct share_fetch *f = r->state;
+    const struct share_item *item = &f->request.items[i];
+    const struct fetch_item *found = &f->items[i];
+    *out = (struct share_fetch_response_topic_partition){
+        .partition_index = item->partition->key.index,
+        .error_code = found->error.code,
+        .error_message = found->error.message,
+        .acknowledge_error_code = item->ack_error.code,
+        .acknowledge_error_message = item->ack_error.message,
+        .current_leader = arena_alloc(&r->arena, sizeof *out->current_leader),
+        .records = {(const uint8_t *)&found->slice, (int32_t)found->slice.bytes},
+        .acquired_records = found->ranges,
+        .acquired_records_count = found->range_count,
+        .location = found->location,
+    };
+    if (!out->current_leader)
+        return -BUS_ERR_NO_MEMORY;
+    struct share_acknowledge_response_topic_partition_current_leader leader = share_request_leader(
+        r, item->partition, found->error.code ? found->error.code : item->ack_error.code, hints);
+    out->current_leader->leader_id = leader.leader_id;
+    out->current_leader->leader_epoch = leader.leader_epoch;
+    r->bytes += found->slice.bytes;
+    return 0;
+}
+
+static int
+respond(struct api_request *r)
+{
+    const struct share_fetch *f = r->state;
+    const struct share_request *s = &f->request;
+    struct share_fetch_response *out = r->response;
+    struct share_acknowledge_response hints = {0};
+    struct share_fetch_response_topic_partition *entry =
+        arena_array(&r->arena, s->count, sizeof *entry);
+    struct share_fetch_response_topic *topic = NULL;
+    if (!entry || !(out->responses = arena_array(&r->arena, s->count, sizeof *topic)))
+        return -BUS_ERR_NO_MEMORY;
+    r->bytes = 0;
+    out->acquisition_lock_timeout_ms = share_request_lock_ms(r);
+    for (size_t i = 0; i < s->count; i++) {
+        const struct uuid *id = &s->items[i].partition->key.topic_id;
+        if (!s->items[i].is_listed && !f->items[i].error.code && f->items[i].range_count == 0)
+            continue;
+        if (!topic || !uuid_equal(&topic->topic_id, id)) {
+            topic = &out->responses[out->responses_count++];
+            *topic = (struct share_fetch_response_topic){*id, entry, 0};
+        }
+        topic->partitions_count++;
+        if (fill_partition(r, i, &hints, entry++) < 0)
+            return -BUS_ERR_NO_MEMORY;
+    }
+    out->node_endpoints =
+        arena_array(&r->arena, (size_t)hints.node_endpoints_count, sizeof *out->node_endpoints);
+    for (int32_t i = 0; out->node_endpoints && i < hints.node_endpoints_count; i++) {
+        const struct share_acknowledge_response_node_endpoint *e = &hints.node_endpoints[i];
+        out->node_endpoints[out->node_endpoints_count++] =
+            (struct share_fetch_response_node_endpoint){e->node_id, e->host, e->port, e->rack};
+    }
+    return HANDLED_DONE;
+}
+
+/* ---- scanning and waiting -------------------------------------------------------------------- */
+
+/** Begins or continues a scan. Returns false if the request has to yield first. */
+static bool
+scan_partitions(struct api_request *r)
+{
+    struct share_fetch *f = r->state;
+    struct share_request *s = &f->request;
+    int64_t since_ms = request_now_ms(r);
+    if (f->scanned == 0) {
+        f->first = s->session->first_position;
+        f->check_bytes = CHECK_BYTES_MAX;
+        f->has_more = false;
+    }
+    while (f->scanned < s->count && f->acquisition.remaining > 0 && f->bytes_left > 0) {
+        size_t i = (f->first + f->scanned++) % s->count;
+        if (!s->items[i].partition->is_fetched)
+            continue;
+        bool is_first = f->acquisition.record_count == 0;
+        int rc = fetch_partition(r, &s->items[i], &f->items[i]);
+        if (rc < 0)
+            f->items[i].error = fetch_error(r, rc);
+        f->has_failed = f->has_failed || rc < 0;
+        if (is_first && f->acquisition.record_count > 0)
+            s->session->first_position = i + 1;
+        if (request_yields(r, since_ms))
+            return f->acquisition.record_count > 0;
+    }
+    f->scanned = 0;
+    return true;
+}
+
+/** Returns false if a log cannot be watched. */
+static bool
+await_records(struct api_request *r, struct share_item *item, struct fetch_item *found)
+{
+    const struct session_partition_key *key = &item->partition->key;
+    struct cached_log *log = log_cache_find(r->api->deps.cache, key->topic_id.b, key->index);
+    if (!found->watched && log && partition_limits_charge_pin(r->api, r->session, log) == 0)
+        log_cache_wait_begin(found->watched = log);
+    share_await_records(&item->partition->handle, &item->waiter, &r->task);
+    return !found->watched || log_cache_ensure_watched(found->watched);
+}
+
+static int
+continue_fetch(struct api_request *r)
+{
+    struct share_fetch *f = r->state;
+    struct share_request *s = &f->request;
+    if (!share_request_confirm(r))
+        return HANDLED_PARKED;
+    /* The end of the input may be the death of the client, which must not count as a delivery. */
+    if (!s->session->owner || !r->ends_on_input || f->acquisition.remaining <= 0)
+        return respond(r);
+    if (!scan_partitions(r))
+        return HANDLED_PARKED;
+    int64_t now_ms = request_now_ms(r);
+    if (f->acquisition.record_count > 0 || f->has_failed || s->has_ack_error ||
+        now_ms >= f->expires_ms)
+        return respond(r);
+    int64_t pause_ms = f->has_more || f->check_bytes == 0 ? 0 : RECHECK_MS;
+    for (size_t i = 0; i < s->count; i++)
+        if (f->items[i].awaits_records && !await_records(r, &s->items[i], &f->items[i]))
+            pause_ms = min_i64(pause_ms, POLL_MS);
+    request_wait(r, &s->session->close_waiters);
+    r->deadline_ms = min_i64(f->expires_ms, now_ms + pause_ms);
+    return HANDLED_PARKED;
+}
+
+/* ---- the request ----------------------------------------------------------------------------- */
+
+static void
+end_fetch(struct api_request *r)
+{
+    struct share_fetch *f = r->state;
+    for (size_t i = 0; f->items && i < f->request.count; i++) {
+        log_slice_release(&f->items[i].slice);
+        if (f->items[i].watched) {
+            log_cache_wait_end(f->items[i].watched);
+            partition_limits_release_pin(r->api, r->session);
+        }
+    }
+    free(f->acquisition.items);
+    share_request_end(r);
+}
+
+static bool
+copy_partition(struct arena *arena, const struct share_fetch_request_topic_partition *from,
+    struct share_acknowledge_request_topic_partition *to)
+{
+    struct share_acknowledge_request_topic_partition_batch *batches =
+        arena_array(arena, (size_t)from->acknowledgement_batches_count, sizeof *batches);
+    *to = (struct share_acknowledge_request_topic_partition){
+        from->partition_index, batches, from->acknowledgement_batches_count};
+    for (int32_t i = 0; batches && i < from->acknowledgement_batches_count; i++) {
+        const struct share_fetch_request_topic_partition_batch *b =
+            &from->acknowledgement_batches[i];
+        batches[i] = (struct share_acknowledge_request_topic_partition_batch){b->first_offset,
+            b->last_offset, b->acknowledge_types, b->acknowledge_types_count, b->delay_ms,
+            b->unseen};
+    }
+    return batches != NULL;
+}
+
+/** Applies the part of the request that a ShareAcknowledge has too. */
+static int
+begin_request(struct api_request *r)
+{
+    const struct share_fetch_request *request = r->message;
+    struct share_acknowledge_request common = {.group_id = request->group_id,
+        .member_id = request->member_id,
+        .share_session_epoch = request->share_session_epoch,
+        .is_renew_ack = request->is_renew_ack,
+        .topics = arena_array(&r->arena, (size_t)request->topics_count, sizeof *common.topics),
+        .topics_count = request->topics_count,
+        .no_wait = request->no_wait};
+    if (!common.topics)
+        return -BUS_ERR_NO_MEMORY;
+    for (int32_t i = 0; i < request->topics_count; i++) {
+        const struct share_fetch_request_topic *from = &request->topics[i];
+        struct share_acknowledge_request_topic *to = &common.topics[i];
+        *to = (struct share_acknowledge_request_topic){from->topic_id,
+            arena_array(&r->arena, (size_t)from->partitions_count, sizeof *to->partitions),
+            from->partitions_count};
+        for (int32_t j = 0; j < from->partitions_count; j++)
+            if (!to->partitions ||
+                !copy_partition(&r->arena, &from->partitions[j], &to->partitions[j]))
+                return -BUS_ERR_NO_MEMORY;
+    }
+    return share_request_begin(r, &common, true);
+}
+
+static void
+forget_partitions(const struct share_fetch_request *request, const struct share_session *session)
+{
+    for (int32_t i = 0; i < request->forgotten_topics_data_count; i++) {
+        const struct share_fetch_request_forgotten_topic *topic =
+            &request->forgotten_topics_data[i];
+        for (int32_t j = 0; j < topic->partitions_count; j++) {
+            struct session_partition *p = share_session_find(
+                session, &(struct session_partition_key){topic->topic_id, topic->partitions[j]});
+            if (p)
+                p->is_fetched = false;
+        }
+    }
+}
+
+static int
+check_request(const struct share_fetch_request *request)
+{
+    if (request->share_acquire_mode != SHARE_BATCH_OPTIMIZED &&
+        request->share_acquire_mode != SHARE_RECORD_LIMIT)
+        return err_set(
+            BUS_ERR_INVALID_REQUEST, "invalid ShareAcquireMode %d", request->share_acquire_mode);
+    if (request->is_renew_ack &&
+        (request->max_wait_ms || request->min_bytes || request->max_bytes || request->max_records))
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "with IsRenewAck, MaxWaitMs, MinBytes, MaxBytes and MaxRecords must be 0");
+    return 0;
+}
+
+int
+handle_share_fetch(struct api_request *r)
+{
+    const struct share_fetch_request *request = r->message;
+    struct share_fetch *f = r->state = arena_alloc(&r->arena, sizeof *f);
+    if (!f)
+        return -BUS_ERR_NO_MEMORY;
+    r->wake = continue_fetch;
+    r->end = end_fetch;
+    int rc = check_request(request);
+    if (rc < 0 || (rc = begin_request(r)) < 0)
+        return reject(r, rc);
+    if (!(f->items = arena_array(&r->arena, f->request.count, sizeof *f->items)))
+        return -BUS_ERR_NO_MEMORY;
+    forget_partitions(request, f->request.session);
+    int64_t wait_ms_max = settings_int(&request_cluster(r)->settings, BROKER_FETCH_MAX_WAIT_MS);
+    f->expires_ms = request_now_ms(r) + min_i64(request->max_wait_ms, wait_ms_max);
+    f->bytes_left = (size_t)min_i64(max_i64(request->max_bytes, 1), FETCH_BYTES_MAX);
+    f->acquisition.remaining = request->max_records;
+    f->acquisition.mode = (enum share_acquire_mode)request->share_acquire_mode;
+    r->ends_on_input = true;
+    return continue_fetch(r);
+}

@@ -1,0 +1,136 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The server of SHARE_CALL_APPEND. The caller repeats a call that fails, so only the commit waits.
+ */
+#include "share/append.h"
+
+#include "base/err.h"
+#include "base/list.h"
+#include "controller/controller.h"
+#include "partition/log_cache.h"
+#include "record/batch_header.h"
+#include "replication/replica.h"
+#include "runtime/clock_source.h"
+#include "share/dead_letter.h"
+#include "share/deps.h"
+#include "shm/append.h"
+#include "storage/log/log.h"
+
+#include <stdlib.h>
+
+enum { LOCK_TIMEOUT_MS = 2 };
+
+struct share_append {
+    struct share_appends *table;
+    struct share_append *prev, *next;
+    struct share_caller caller;
+    struct cached_log *log; /* pinned */
+    int32_t leader_epoch;
+    int64_t end_offset;
+    int64_t expires_ms;
+    struct task task;
+    struct waiter waiter; /* in log->commit_waiters */
+};
+
+static void
+free_append(struct share_append *a)
+{
+    DL_DELETE(a->table->uncommitted, a);
+    wait_list_remove(&a->waiter);
+    task_fini(&a->task);
+    if (a->log)
+        log_cache_unpin(a->log);
+    free(a);
+}
+
+static int
+check_commit(struct share_append *a, int64_t now_ms)
+{
+    if (!log_cache_is_live(a->log))
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the partition was deleted or has moved");
+    int rc = replica_check_not_lost(a->log, a->end_offset);
+    if (rc == 0)
+        rc = replica_check_commit(a->log, a->leader_epoch, a->end_offset);
+    if (rc == REPLICA_PENDING && now_ms >= a->expires_ms)
+        return err_set(BUS_ERR_REQUEST_TIMED_OUT, "their flush or replication timed out");
+    return rc;
+}
+
+static void
+await_commit(void *context)
+{
+    struct share_append *a = context;
+    int64_t now_ms = clock_source_mono_ms(a->table->deps->clock);
+    int rc = check_commit(a, now_ms);
+    if (rc == REPLICA_PENDING) {
+        wait_list_add(&a->log->commit_waiters, &a->waiter, &a->task);
+        task_set_deadline(&a->task, now_ms + SHARE_CALL_POLL_MS);
+        return;
+    }
+    share_respond(a->table->calls, a->caller, rc, NULL);
+    free_append(a);
+}
+
+static int
+append_batch(struct share_append *a, const struct peer_share_request *request)
+{
+    const struct share_deps *deps = a->table->deps;
+    const struct share_key key = {.topic_id = request->topic_id, .partition = request->partition};
+    size_t bytes = request->data.len > 0 ? (size_t)request->data.len : 0;
+    struct batch_header header;
+    struct cached_log *log;
+    struct log_bounds bounds;
+    struct append_result result;
+    if (batch_header_read(request->data.data, bytes, &header) != BATCH_OK ||
+        batch_bytes(&header) != bytes || !batch_crc_ok(request->data.data, bytes))
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the batch of dead letters is corrupt");
+    int rc = share_open_log(deps, &key, &log, &bounds);
+    if (rc == 0)
+        rc = dead_letters_check_topic(
+            image_find_topic_by_id(&deps->controller->image, &key.topic_id));
+    if (rc == 0)
+        rc = replica_check_append(log, true);
+    const struct append_batch batch = {
+        request->data.data, bytes, (uint32_t)header.last_offset_delta + 1, true};
+    if (rc == 0)
+        rc = log_append(log->log, &batch, LOCK_TIMEOUT_MS, &result);
+    if (rc != LOG_APPENDED)
+        return rc < 0 ? rc : err_set(BUS_ERR_REQUEST_TIMED_OUT, "the append lock is busy");
+    replica_on_append(log);
+    log_cache_pin(a->log = log);
+    a->leader_epoch = result.leader_epoch;
+    a->end_offset = result.base_offset + batch.offset_count;
+    return 0;
+}
+
+void
+share_appends_serve(struct share_appends *appends, struct share_caller caller,
+    const struct peer_share_request *request)
+{
+    const struct share_deps *deps = appends->deps;
+    struct share_append *a = calloc(1, sizeof *a);
+    if (!a) {
+        share_respond(appends->calls, caller, err_no_memory(), NULL);
+        return;
+    }
+    DL_APPEND(appends->uncommitted, a);
+    a->table = appends;
+    a->caller = caller;
+    a->expires_ms = clock_source_mono_ms(deps->clock) +
+                    settings_int(&deps->controller->image.settings, BROKER_REQUEST_TIMEOUT_MS);
+    int rc = task_init(&a->task, deps->tasks, TASK_REQUEST, await_commit, a);
+    if (rc == 0)
+        rc = append_batch(a, request);
+    if (rc == 0) {
+        await_commit(a);
+        return;
+    }
+    share_respond(appends->calls, caller, rc, NULL);
+    free_append(a);
+}
+
+void
+share_appends_fini(struct share_appends *appends)
+{
+    while (appends->uncommitted)
+        free_append(appends->uncommitted);
+}

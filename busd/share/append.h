@@ -1,0 +1,28 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Appends batches of dead letters to the partitions that this broker leads, as with acks=all.
+ *
+ * Thread: event loop. Blocks: like log_append().
+ */
+#ifndef SHARE_APPEND_H
+#define SHARE_APPEND_H
+
+#include "share/call.h"
+
+struct share_append;
+struct share_deps;
+
+/** The appends of a broker. The owner sets the borrowed members, and zeroes the rest. */
+struct share_appends {
+    const struct share_deps *deps;
+    struct share_calls *calls;
+    struct share_append *uncommitted; /* owned; list */
+};
+
+/** Serves SHARE_CALL_APPEND. */
+void share_appends_serve(struct share_appends *appends, struct share_caller caller,
+    const struct peer_share_request *request);
+
+/** Frees the appends that still wait for their commit, without responses. */
+void share_appends_fini(struct share_appends *appends);
+
+#endif

@@ -1,0 +1,116 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Sends the calls of share groups on the connections of replication, and matches their responses.
+ */
+#include "share/call.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "controller/controller.h"
+#include "replication/replication.h"
+#include "runtime/task.h"
+#include "transport/transport.h"
+
+#include <inttypes.h>
+#include <string.h>
+
+static int
+fail_unreachable(int32_t node)
+{
+    return node < 0 ? err_set(BUS_ERR_BROKER_NOT_AVAILABLE, "the partition has no leader")
+                    : err_set(BUS_ERR_BROKER_NOT_AVAILABLE, "cannot reach broker %" PRId32, node);
+}
+
+int
+share_call_start(struct share_calls *calls, struct share_call *call, int32_t node,
+    struct peer_share_request *request, struct task *task)
+{
+    MUST(!call->calls);
+    bool is_local = node == calls->controller->image.local_node;
+    uint64_t connection = is_local ? 0 : replication_connection(calls->replication, node);
+    if (!is_local && !connection)
+        return fail_unreachable(node);
+    request->id = ++calls->last_id;
+    *call = (struct share_call){.task = task, .node = node, .caller = {connection, request->id}};
+    HASH_ADD(hh, calls->pending, caller.id, sizeof call->caller.id, call);
+    if (!hash_added(&call->hh))
+        return err_no_memory();
+    call->calls = calls;
+    if (is_local)
+        calls->serve(calls->context, call->caller, request);
+    else
+        transport_send(calls->controller->transport, connection, PEER_SHARE_REQUEST, request);
+    return 0;
+}
+
+int
+share_call_check(const struct share_call *call, int32_t node)
+{
+    if (call->has_response && buf_failed(&call->copy))
+        return err_no_memory();
+    if (call->has_response) {
+        int rc = err_from_wire(call->response.error_code);
+        return rc < 0 ? err_set((enum bus_err) - rc, "%s", call->response.error_message) : 0;
+    }
+    uint64_t connection = call->caller.connection;
+    if (node != call->node ||
+        (connection && connection != replication_connection(call->calls->replication, node)))
+        return fail_unreachable(call->node);
+    return SHARE_PENDING;
+}
+
+void
+share_call_end(struct share_call *call)
+{
+    if (call->calls)
+        HASH_DEL(call->calls->pending, call);
+    buf_fini(&call->copy);
+    *call = (struct share_call){0};
+}
+
+static void
+complete(struct share_calls *calls, uint64_t connection, const struct peer_share_response *response)
+{
+    struct share_call *call;
+    HASH_FIND(hh, calls->pending, &response->id, sizeof response->id, call);
+    if (!call || call->caller.connection != connection || call->has_response)
+        return;
+    size_t data_bytes = response->data.len > 0 ? (size_t)response->data.len : 0;
+    if (data_bytes > 0)
+        buf_put(&call->copy, response->data.data, data_bytes);
+    buf_put(&call->copy, response->error_message, strlen(response->error_message) + 1);
+    call->has_response = true;
+    task_wake(call->task);
+    if (buf_failed(&call->copy))
+        return;
+    call->response = *response;
+    call->response.data.data = call->copy.data;
+    call->response.error_message = (const char *)call->copy.data + data_bytes;
+}
+
+void
+share_respond(struct share_calls *calls, struct share_caller caller, int rc,
+    const struct peer_share_response *response)
+{
+    struct peer_share_response out = {0};
+    if (response && rc == 0)
+        out = *response;
+    out.id = caller.id;
+    out.error_code = err_to_wire(rc);
+    out.error_message = rc < 0 ? err_text() : "";
+    if (caller.connection)
+        transport_send(calls->controller->transport, caller.connection, PEER_SHARE_RESPONSE, &out);
+    else
+        complete(calls, 0, &out);
+}
+
+void
+share_calls_on_message(void *context, const struct transport_event *event)
+{
+    struct share_calls *calls = context;
+    const struct peer_share_request *request = event->message;
+    if (event->message_type == PEER_SHARE_RESPONSE)
+        complete(calls, event->connection, event->message);
+    else if (request->id != 0)
+        calls->serve(
+            calls->context, (struct share_caller){event->connection, request->id}, request);
+}

@@ -1,0 +1,91 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Calls between the leaders of partitions and the coordinators of share groups. A call to this
+ * broker takes the same path without a message.
+ *
+ * A call has no time-out. Its server always responds, so it ends with the response, with its
+ * connection, or when the caller has found another server.
+ *
+ * Thread: event loop. No function blocks, except in the server's handler.
+ */
+#ifndef SHARE_CALL_H
+#define SHARE_CALL_H
+
+#include "base/buf.h"
+#include "base/hash.h"
+#include "protocol/messages.h"
+
+struct controller;
+struct replication;
+struct task;
+struct transport_event;
+
+/** PeerShareRequest.Call; kafka.messages describes each. */
+enum share_call_type {
+    SHARE_CALL_LOAD = 1,
+    SHARE_CALL_STORE = 2,
+    SHARE_CALL_APPEND = 3,
+    SHARE_CALL_DESCRIBE = 4,
+};
+
+enum {
+    SHARE_PENDING = 1,
+    SHARE_CALL_POLL_MS = 100, /* nothing announces the end of a call's connection */
+};
+
+/** Where a server sends its response. */
+struct share_caller {
+    uint64_t connection; /* 0 for this broker */
+    int64_t id;          /* never 0 */
+};
+
+/** Serves a request, which is valid during the call. Must call share_respond(), now or later. */
+typedef void share_call_handler(
+    void *context, struct share_caller caller, const struct peer_share_request *request);
+
+/** The calls of a broker. The owner sets the borrowed members, and zeroes the rest. */
+struct share_calls {
+    const struct controller *controller;
+    struct replication *replication;
+    share_call_handler *serve;
+    void *context;
+    struct share_call *pending; /* hash table by id */
+    int64_t last_id;
+};
+
+/** A call. It is idle when zeroed, and must not move until share_call_end(). */
+struct share_call {
+    struct share_calls *calls; /* NULL if it is idle */
+    struct task *task;
+    int32_t node;
+    struct share_caller caller;
+    bool has_response;
+    struct peer_share_response response; /* points into `copy` */
+    struct buf copy;
+    UT_hash_handle hh;
+};
+
+/**
+ * Starts an idle call to broker `node`, and sets request->id. `task` is woken by the response.
+ * Returns 0, NO_MEMORY, or BROKER_NOT_AVAILABLE if there is no connection.
+ */
+int share_call_start(struct share_calls *calls, struct share_call *call, int32_t node,
+    struct peer_share_request *request, struct task *task);
+
+/**
+ * Checks a call whose server should now be `node`. Returns SHARE_PENDING, after which the caller
+ * checks again within SHARE_CALL_POLL_MS; 0 with call->response set; the server's error; or
+ * BROKER_NOT_AVAILABLE, with which the call may or may not have taken effect.
+ */
+int share_call_check(const struct share_call *call, int32_t node);
+
+/** Makes a call idle. A response that is still to come is ignored. */
+void share_call_end(struct share_call *call);
+
+/** Sends `response`, which may be NULL, or else the error `rc` with this thread's error text. */
+void share_respond(struct share_calls *calls, struct share_caller caller, int rc,
+    const struct peer_share_response *response);
+
+/** Handles a PEER_SHARE_REQUEST or PEER_SHARE_RESPONSE. The context is the struct share_calls. */
+void share_calls_on_message(void *context, const struct transport_event *event);
+
+#endif

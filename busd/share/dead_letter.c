@@ -1,0 +1,397 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Builds the dead letters of a share-partition, and has the leader of their partition append them.
+ */
+#include "share/dead_letter.h"
+
+#include "base/array.h"
+#include "base/backoff.h"
+#include "base/err.h"
+#include "base/trace.h"
+#include "controller/controller.h"
+#include "metadata/group_settings.h"
+#include "metrics/metrics.h"
+#include "partition/log_cache.h"
+#include "record/batch_iter.h"
+#include "record/builder.h"
+#include "replication/replica.h"
+#include "runtime/async_job.h"
+#include "runtime/clock_source.h"
+#include "share/deps.h"
+#include "storage/log/log.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+enum {
+    RANGES_MAX = 32, /* of one write */
+    BATCH_BYTES = 256 << 10,
+    DECOMPRESSED_BYTES_MAX = 256 << 20,
+    RETRY_MS_MIN = 10,
+    RETRY_MS_MAX = 1000,
+    OWN_HEADERS = 6,
+    NUMBER_BYTES = 24,
+};
+
+/** Dead records, and the batches that have them. */
+struct letter_source {
+    struct share_range range;
+    struct log_slice slice; /* empty if the letters get only headers */
+    int64_t written_end;    /* the offsets below this have a letter in the batch */
+};
+
+struct letter_job {
+    struct async_job job; /* must be first */
+    char topic[CLUSTER_TOPIC_NAME_MAX + 1], partition[NUMBER_BYTES];
+    char group[SHARE_GROUP_ID_BYTES_MAX + 1];
+    int64_t wall_ms;
+    struct letter_source sources[RANGES_MAX];
+    size_t source_count;
+    struct uuid target_id;
+    int32_t target_partition;
+
+    struct batch_builder builder;
+    struct builder_header *headers; /* of the letter that is being built */
+    size_t header_capacity;
+    struct buf batches, scratch;
+    int rc;
+    char error[ERR_TEXT_BYTES_MAX];
+};
+
+/* ---- building the batch. Thread: worker ------------------------------------------------------ */
+
+static struct builder_header
+text_header(const char *key, const char *value)
+{
+    return (struct builder_header){key, (int32_t)strlen(key), value, (int32_t)strlen(value)};
+}
+
+static void
+copy_record(struct letter_job *job, const struct record *from, struct builder_record *letter)
+{
+    struct record_header_cursor cursor = {0};
+    struct record_header h;
+    letter->key = from->key;
+    letter->key_bytes = from->key_bytes;
+    letter->value = from->value;
+    letter->value_bytes = from->value_bytes;
+    while (cursor.index < from->header_count && record_header_next(from, &cursor, &h) == 1)
+        job->headers[letter->header_count++] =
+            (struct builder_header){h.key, h.key_bytes, h.value, h.value_bytes};
+}
+
+/** Adds the source's next letter, with a copy of `record` unless that is NULL or too large. */
+static int
+add_letter(struct letter_job *job, struct letter_source *source, const struct record *record)
+{
+    char offset[NUMBER_BYTES], count[NUMBER_BYTES];
+    size_t copied = record ? (size_t)record->header_count : 0;
+    if (!ARRAY_RESERVE(job->headers, job->header_capacity, OWN_HEADERS + copied))
+        return -BUS_ERR_NO_MEMORY;
+    snprintf(offset, sizeof offset, "%" PRId64, source->written_end);
+    snprintf(count, sizeof count, "%" PRId32, source->range.deliveries);
+    const struct builder_header own[OWN_HEADERS] = {
+        text_header("__dlq.errors.topic", job->topic),
+        text_header("__dlq.errors.partition", job->partition),
+        text_header("__dlq.errors.offset", offset),
+        text_header("__dlq.errors.group", job->group),
+        text_header("__dlq.errors.delivery.count", count),
+        text_header("__dlq.errors.message", source->range.state == SHARE_REJECTED
+                                                ? "the record was rejected"
+                                                : "the record has reached the delivery limit"),
+    };
+    memcpy(job->headers, own, sizeof own);
+    const struct builder_record bare = {
+        job->wall_ms, NULL, -1, NULL, -1, job->headers, OWN_HEADERS};
+    struct builder_record letter = bare;
+    if (record)
+        copy_record(job, record, &letter);
+    int rc = builder_append(&job->builder, &letter);
+    if (rc == -BUS_ERR_MESSAGE_TOO_LARGE)
+        rc = builder_append(&job->builder, &bare);
+    source->written_end += rc == BUILDER_OK;
+    return rc;
+}
+
+/** Adds the letters below `end`, whose records cannot be read. Returns like builder_append(). */
+static int
+add_bare_letters(struct letter_job *job, struct letter_source *source, int64_t end)
+{
+    int rc = BUILDER_OK;
+    while (rc == BUILDER_OK && source->written_end < end)
+        rc = add_letter(job, source, NULL);
+    return rc;
+}
+
+static int
+copy_batch(struct letter_job *job, struct letter_source *source, const uint8_t *batch,
+    const struct batch_header *header)
+{
+    struct batch_iter iter;
+    struct record record;
+    int rc = batch_iter_init(
+        &iter, batch, batch_bytes(header), header, &job->scratch, DECOMPRESSED_BYTES_MAX);
+    if (rc < 0)
+        return rc == -BUS_ERR_NO_MEMORY ? rc : BUILDER_OK;
+    while (rc == BUILDER_OK && batch_iter_next(&iter, &record) == 1 &&
+           record.offset < source->range.end) {
+        rc = add_bare_letters(job, source, record.offset);
+        if (rc == BUILDER_OK && record.offset == source->written_end)
+            rc = add_letter(job, source, &record);
+    }
+    return rc;
+}
+
+static int
+add_source(struct letter_job *job, struct letter_source *source)
+{
+    struct buf *batches = &job->batches;
+    struct batch_header header;
+    buf_clear(batches);
+    int rc = source->slice.bytes > 0 ? log_slice_copy(&source->slice, batches) : 0;
+    for (size_t at = 0; rc == BUILDER_OK && at < batches->length; at += batch_bytes(&header)) {
+        if (batch_header_read(batches->data + at, batches->length - at, &header) != BATCH_OK)
+            break;
+        rc = copy_batch(job, source, batches->data + at, &header);
+    }
+    return rc == BUILDER_OK ? add_bare_letters(job, source, source->range.end) : rc;
+}
+
+static void
+build_batch(struct async_job *base)
+{
+    struct letter_job *job = (struct letter_job *)base;
+    for (size_t i = 0; i < job->source_count && job->rc == BUILDER_OK; i++)
+        job->rc = add_source(job, &job->sources[i]);
+    if (job->rc < 0)
+        err_save(job->error, sizeof job->error);
+}
+
+static void
+free_job(struct async_job *base)
+{
+    struct letter_job *job = (struct letter_job *)base;
+    for (size_t i = 0; i < job->source_count; i++)
+        log_slice_release(&job->sources[i].slice);
+    builder_fini(&job->builder);
+    buf_fini(&job->batches);
+    buf_fini(&job->scratch);
+    free(job->headers);
+    free(job);
+}
+
+/* ---- preparing the job ----------------------------------------------------------------------- */
+
+int
+dead_letters_check_topic(const struct topic_image *topic)
+{
+    if (!settings_bool(&topic->settings, TOPIC_DEAD_LETTER_ENABLE) ||
+        topic_name_is_internal(topic->name))
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "topic %s accepts no dead letters: set its errors.deadletterqueue.group.enable",
+            topic->name);
+    if (settings_list_has(&topic->settings, TOPIC_CLEANUP_POLICY, "compact"))
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "compaction would remove dead letters from topic %s: set its cleanup.policy to delete",
+            topic->name);
+    return 0;
+}
+
+static int
+choose_target(const struct dead_letters *letters, const char *name, struct letter_job *job)
+{
+    const struct topic_image *topic = image_find_topic(&letters->deps->controller->image, name);
+    if (!topic)
+        return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
+            "topic %s does not exist: create it, or change errors.deadletterqueue.topic.name",
+            name);
+    if (uuid_equal(&topic->id, &letters->source->topic_id))
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "the group reads its own dead-letter topic: change errors.deadletterqueue.topic.name");
+    job->target_id = topic->id;
+    job->target_partition = letters->source->partition % topic->partition_count;
+    size_t max_bytes = (size_t)min_i64(settings_int(&topic->settings, TOPIC_MAX_MESSAGE_BYTES),
+        settings_int(&topic->settings, TOPIC_SEGMENT_BYTES));
+    int rc = dead_letters_check_topic(topic);
+    return rc < 0 ? rc : builder_init(&job->builder, min_size(BATCH_BYTES, max_bytes), max_bytes);
+}
+
+static bool
+is_before_end(void *context, const struct batch_header *batch)
+{
+    return batch_next_offset(batch) < ((const struct share_range *)context)->end;
+}
+
+/** Finds the batches of a source, and shortens its range to what one slice has. */
+static int
+read_source(struct cached_log *log, const struct log_bounds *bounds, struct letter_source *source)
+{
+    struct share_range *range = &source->range;
+    if (range->first < bounds->start_offset) {
+        range->end = min_i64(range->end, bounds->start_offset);
+        return 0;
+    }
+    const struct log_read_options options = {.offset = range->first,
+        .max_bytes = BATCH_BYTES,
+        .isolation = LOG_READ_END,
+        .at_least_one = true,
+        .on_batch = is_before_end,
+        .context = range};
+    int rc = log_read(log->log, &options, &source->slice);
+    if (rc < 0 && (rc != -BUS_ERR_CORRUPT_MESSAGE || replica_expects_repair(log, range->first)))
+        return rc;
+    if (source->slice.next_offset > range->first)
+        range->end = min_i64(range->end, source->slice.next_offset);
+    return 0;
+}
+
+static int
+start_job(struct dead_letters *letters)
+{
+    const struct share_deps *deps = letters->deps;
+    const struct share_key *key = letters->source;
+    struct settings group = image_group_layer(&deps->controller->image, key->group);
+    struct cached_log *log;
+    struct log_bounds bounds;
+    int rc = share_open_log(deps, key, &log, &bounds);
+    if (rc < 0)
+        return rc;
+    struct letter_job *job = calloc(1, sizeof *job);
+    if (!job)
+        return err_no_memory();
+    job->job = (struct async_job){.run = build_batch, .free = free_job};
+    job->wall_ms = clock_source_wall_ms(deps->clock);
+    snprintf(job->topic, sizeof job->topic, "%s", log_options(log->log)->topic);
+    snprintf(job->partition, sizeof job->partition, "%" PRId32, key->partition);
+    snprintf(job->group, sizeof job->group, "%s", key->group);
+    rc = choose_target(letters, settings_text(&group, GROUP_DEAD_LETTER_TOPIC_NAME), job);
+    while (rc == 0 && job->source_count < letters->selected_count) {
+        const struct share_range *range = &letters->selected[job->source_count];
+        struct letter_source *source = &job->sources[job->source_count++];
+        *source = (struct letter_source){*range, {.fd = -1}, range->first};
+        if (settings_bool(&group, GROUP_DEAD_LETTER_COPY_RECORD_ENABLE))
+            rc = read_source(log, &bounds, source);
+    }
+    if (rc == 0 && (rc = async_job_start(&job->job, letters->task, deps->worker)) == 0)
+        letters->job = job;
+    else
+        free_job(&job->job);
+    return rc;
+}
+
+/* ---- the write ------------------------------------------------------------------------------- */
+
+bool
+dead_letters_select(struct dead_letters *letters, const struct share_partition *p)
+{
+    if (p->counts[SHARE_REJECTED] + p->counts[SHARE_EXHAUSTED] == 0 ||
+        !(letters->selected = calloc(RANGES_MAX, sizeof *letters->selected)))
+        return false;
+    for (size_t i = 0; i < p->range_count && letters->selected_count < RANGES_MAX; i++)
+        if (share_range_is_dead(&p->ranges[i]))
+            letters->selected[letters->selected_count++] = p->ranges[i];
+    return true;
+}
+
+bool
+dead_letters_are_selected(const struct dead_letters *letters)
+{
+    return letters->selected != NULL;
+}
+
+static int32_t
+target_leader(const struct dead_letters *letters)
+{
+    const struct metadata_image *image = &letters->deps->controller->image;
+    const struct topic_image *topic = image_find_topic_by_id(image, &letters->job->target_id);
+    return topic ? image_leader(image, &topic->partitions[letters->job->target_partition]) : -1;
+}
+
+static int
+start_append(struct dead_letters *letters)
+{
+    struct letter_job *job = letters->job;
+    const void *batch;
+    size_t bytes;
+    int rc = job->rc < 0 ? err_set((enum bus_err) - job->rc, "%s", job->error)
+                         : builder_finish(&job->builder, &batch, &bytes);
+    if (job->rc < 0 || rc < 0)
+        return rc;
+    struct peer_share_request request = {.call = SHARE_CALL_APPEND,
+        .group_id = letters->source->group,
+        .topic_id = job->target_id,
+        .partition = job->target_partition,
+        .data = {batch, (int32_t)bytes}};
+    return share_call_start(
+        letters->calls, &letters->call, target_leader(letters), &request, letters->task);
+}
+
+/** Returns 0 once the batch is committed, SHARE_PENDING, or an error. */
+static int
+write_batch(struct dead_letters *letters)
+{
+    int rc = letters->job ? 0 : start_job(letters);
+    if (rc < 0 || !async_job_is_done(&letters->job->job))
+        return rc < 0 ? rc : SHARE_PENDING;
+    if (!letters->call.calls && (rc = start_append(letters)) < 0)
+        return rc;
+    return share_call_check(&letters->call, target_leader(letters));
+}
+
+static void
+end_attempt(struct dead_letters *letters)
+{
+    share_call_end(&letters->call);
+    async_job_release(letters->job ? &letters->job->job : NULL);
+    letters->job = NULL;
+}
+
+static void
+record_failure(struct dead_letters *letters, int64_t now_ms)
+{
+    letters->backoff_ms = backoff_next(letters->backoff_ms, RETRY_MS_MIN, RETRY_MS_MAX);
+    letters->retry_ms = now_ms + letters->backoff_ms;
+    if (letters->backoff_ms < RETRY_MS_MAX) /* an election or a busy lock is no failure */
+        return;
+    if (!letters->failure)
+        trace(TRACE_WARNING, "share group %s cannot write dead letters; retrying: %s",
+            letters->source->group, err_text());
+    free(letters->failure);
+    letters->failure = strdup(err_text());
+}
+
+int64_t
+dead_letters_run(struct dead_letters *letters, struct share_partition *p)
+{
+    int64_t now_ms = clock_source_mono_ms(letters->deps->clock);
+    if (now_ms < letters->retry_ms)
+        return letters->retry_ms;
+    int rc = write_batch(letters);
+    if (rc == SHARE_PENDING)
+        return now_ms + SHARE_CALL_POLL_MS;
+    if (rc < 0) {
+        record_failure(letters, now_ms);
+        end_attempt(letters);
+        return letters->retry_ms;
+    }
+    metrics_add(METRIC_SHARE_DEAD_LETTERS, builder_count(&letters->job->builder));
+    for (size_t i = 0; i < letters->job->source_count; i++) {
+        const struct letter_source *source = &letters->job->sources[i];
+        /* Without memory, the records get another letter. */
+        (void)share_partition_finish_dead(p, source->range.first, source->written_end);
+    }
+    dead_letters_cancel(letters);
+    return INT64_MAX;
+}
+
+void
+dead_letters_cancel(struct dead_letters *letters)
+{
+    end_attempt(letters);
+    free(letters->selected);
+    free(letters->failure);
+    letters->selected = NULL;
+    letters->failure = NULL;
+    letters->selected_count = 0;
+    letters->retry_ms = letters->backoff_ms = 0;
+}

@@ -1,0 +1,50 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * What the modules of share groups have in common: the components that they use, and the name of a
+ * share-partition.
+ *
+ * Thread: event loop.
+ */
+#ifndef SHARE_DEPS_H
+#define SHARE_DEPS_H
+
+#include "protocol/schema.h"
+
+struct cached_log;
+struct clock_source;
+struct controller;
+struct groups;
+struct log_bounds;
+struct replication;
+struct state_log;
+struct task_queue;
+struct worker;
+
+enum { SHARE_GROUP_ID_BYTES_MAX = 1024 };
+
+/** Everything is borrowed. */
+struct share_deps {
+    const struct clock_source *clock;
+    struct task_queue *tasks;
+    struct controller *controller;
+    struct replication *replication;
+    struct state_log *state_log;
+    struct groups *groups; /* the other groups, whose limits apply to both kinds together */
+    struct worker *worker; /* builds dead letters */
+};
+
+/** Names a share-partition. */
+struct share_key {
+    const char *group; /* borrowed; at most SHARE_GROUP_ID_BYTES_MAX bytes */
+    struct uuid topic_id;
+    int32_t partition;
+};
+
+/**
+ * Finds the log of the key's partition, which this broker must lead, and reads its bounds. Returns
+ * 0, UNKNOWN_TOPIC_OR_PARTITION, or an error of replication_get_leader_log() or log_bounds().
+ * Blocks: to open the log.
+ */
+int share_open_log(const struct share_deps *deps, const struct share_key *key,
+    struct cached_log **log, struct log_bounds *bounds);
+
+#endif

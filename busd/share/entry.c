@@ -1,0 +1,415 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Serves Load and Store, and keeps the entries of share-partitions in the state log. The key's
+ * suffix is the topic id and the partition.
+ */
+#include "share/entry.h"
+
+#include "base/bytes.h"
+#include "base/err.h"
+#include "base/math.h"
+#include "base/trace.h"
+#include "controller/controller.h"
+#include "coordinator/state_log/job.h"
+#include "protocol/arena.h"
+#include "runtime/clock_source.h"
+#include "share/deps.h"
+#include "share/partition.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/random.h>
+
+enum {
+    SUFFIX_BYTES = sizeof(struct uuid) + sizeof(int32_t),
+    VALUE_BYTES = 64, /* at most, with a state without ranges */
+};
+
+static const struct metadata_image *
+image_of(const struct share_group *group)
+{
+    return &group->table->deps->controller->image;
+}
+
+/* ---- the table ------------------------------------------------------------------------------- */
+
+struct share_topic *
+share_topic_find(const struct share_group *group, const struct uuid *id)
+{
+    struct share_topic *topic;
+    HASH_FIND(hh, group->topics, id, sizeof *id, topic);
+    return topic;
+}
+
+struct share_entry *
+share_entry_find(const struct share_topic *topic, int32_t partition)
+{
+    struct share_entry *entry = NULL;
+    if (topic)
+        HASH_FIND(hh, topic->entries, &partition, sizeof partition, entry);
+    return entry;
+}
+
+/** Fails the call that waits for the entry's write, if there is one. */
+static void
+fail_caller(struct share_entries *entries, struct share_entry *entry, enum bus_err error)
+{
+    if (entry->caller.id != 0)
+        share_respond(
+            entries->calls, entry->caller, err_set(error, "%s", bus_err_text((int)error)), NULL);
+    entry->caller.id = 0;
+}
+
+static void
+free_topic_if_empty(struct share_topic *topic)
+{
+    if (topic->entries)
+        return;
+    HASH_DEL(topic->group->topics, topic);
+    free(topic);
+}
+
+static void
+free_entry(struct share_entry *entry)
+{
+    state_log_close(&entry->object);
+    HASH_DEL(entry->topic->entries, entry);
+    free_topic_if_empty(entry->topic);
+    buf_fini(&entry->state);
+    free(entry);
+}
+
+static struct share_topic *
+add_topic(struct share_group *group, const struct uuid *id)
+{
+    const struct topic_image *of = image_find_topic_by_id(image_of(group), id);
+    struct share_topic *topic = malloc(sizeof *topic);
+    if (!topic)
+        return NULL;
+    *topic = (struct share_topic){
+        .group = group, .id = *id, .first_count = of ? of->partition_count : 0};
+    HASH_ADD(hh, group->topics, id, sizeof topic->id, topic);
+    if (hash_added(&topic->hh))
+        return topic;
+    free(topic);
+    return NULL;
+}
+
+static struct share_entry *
+add_entry(struct share_topic *topic, int32_t partition)
+{
+    struct share_entry *entry = malloc(sizeof *entry);
+    if (entry) {
+        *entry = (struct share_entry){.topic = topic, .partition = partition, .leader_epoch = -1};
+        HASH_ADD(hh, topic->entries, partition, sizeof partition, entry);
+    }
+    if (entry && hash_added(&entry->hh))
+        return entry;
+    free(entry);
+    free_topic_if_empty(topic);
+    return NULL;
+}
+
+/** Finds an entry, or adds it. `user` is NULL for one that is being loaded from the state log. */
+static int
+open_entry(struct share_group *group, const struct uuid *id, int32_t partition, const char *user,
+    struct share_entry **entry)
+{
+    struct share_topic *topic = share_topic_find(group, id);
+    if ((*entry = share_entry_find(topic, partition)))
+        return 0;
+    if (!topic)
+        topic = add_topic(group, id);
+    if (!topic || !(*entry = add_entry(topic, partition)))
+        return err_no_memory();
+    uint8_t suffix[SUFFIX_BYTES];
+    memcpy(suffix, id, sizeof *id);
+    bytes_put_i32(suffix + sizeof *id, partition);
+    const struct state_log_key key = {
+        STATE_LOG_SHARE_PARTITION, group->id, {suffix, sizeof suffix}};
+    int rc = state_log_open(group->table->deps->state_log, &key, *entry, &(*entry)->object);
+    if (rc == 0 && user)
+        rc = state_log_reserve((*entry)->object, user, VALUE_BYTES);
+    if (rc < 0)
+        free_entry(*entry);
+    return rc;
+}
+
+/** Replaces the state. Returns 0, or NO_MEMORY with nothing changed. */
+static int
+set_state(struct share_entry *entry, struct bytes state)
+{
+    struct buf copy = {0};
+    if (state.len > 0)
+        buf_put(&copy, state.data, (size_t)state.len);
+    if (buf_failed(&copy))
+        return err_no_memory();
+    buf_fini(&entry->state);
+    entry->state = copy;
+    return 0;
+}
+
+/* ---- calls ----------------------------------------------------------------------------------- */
+
+static int
+serve_load(
+    struct share_group *group, const struct peer_share_request *request, struct share_entry **out)
+{
+    const struct topic_image *topic = image_find_topic_by_id(image_of(group), &request->topic_id);
+    if (!topic || !image_find_partition(topic, request->partition))
+        return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the coordinator lacks the partition");
+    int64_t token;
+    if (getrandom(&token, sizeof token, 0) != (ssize_t)sizeof token)
+        return err_sys(errno, "getrandom");
+    int rc = open_entry(group, &topic->id, request->partition, request->user, out);
+    if (rc < 0)
+        return rc;
+    struct share_entry *entry = *out;
+    if (request->leader_epoch < entry->leader_epoch)
+        return err_set(BUS_ERR_FENCED_STATE_EPOCH,
+            "leader epoch %" PRId32 " has loaded the share-partition", entry->leader_epoch);
+    entry->is_deleted = false;
+    entry->leader_epoch = request->leader_epoch;
+    entry->token = token | 1;
+    entry->serial = 0;
+    return 0;
+}
+
+static int
+serve_store(
+    struct share_group *group, const struct peer_share_request *request, struct share_entry **out)
+{
+    struct share_entry *entry = *out =
+        share_entry_find(share_topic_find(group, &request->topic_id), request->partition);
+    if (!entry || entry->token == 0 || request->token != entry->token ||
+        request->serial <= entry->serial)
+        return err_set(BUS_ERR_FENCED_STATE_EPOCH, "%s", bus_err_text(BUS_ERR_FENCED_STATE_EPOCH));
+    size_t bytes = (size_t)max_i64(request->data.len, 0);
+    int rc = bytes > entry->state.length
+                 ? state_log_reserve(entry->object, request->user, VALUE_BYTES + bytes)
+                 : 0;
+    if (rc == 0 && (rc = set_state(entry, request->data)) == 0)
+        entry->serial = request->serial;
+    return rc;
+}
+
+void
+share_entries_serve(struct share_entries *entries, struct share_caller caller,
+    const struct peer_share_request *request)
+{
+    bool is_load = request->call == SHARE_CALL_LOAD;
+    struct share_entry *entry = NULL;
+    int rc = state_log_ready(entries->groups->deps->state_log, request->group_id);
+    struct share_group *group = share_groups_find(entries->groups, request->group_id);
+    if (rc == 0 && (!group || group->is_deleted))
+        rc = err_set(is_load ? BUS_ERR_GROUP_ID_NOT_FOUND : BUS_ERR_FENCED_STATE_EPOCH,
+            "share group %.200s does not exist: join it first", request->group_id);
+    else if (rc == 0)
+        rc = is_load ? serve_load(group, request, &entry) : serve_store(group, request, &entry);
+    if (rc < 0) {
+        share_respond(entries->calls, caller, rc, NULL);
+        return;
+    }
+    fail_caller(entries, entry, BUS_ERR_FENCED_STATE_EPOCH);
+    entry->caller = caller;
+    state_log_touch(entry->object);
+}
+
+/* ---- changes by administrators --------------------------------------------------------------- */
+
+/** Fences the leader, and has the entry stored for share_wait_begin(). */
+static void
+revoke(struct share_entries *entries, struct share_entry *entry)
+{
+    fail_caller(entries, entry, BUS_ERR_FENCED_STATE_EPOCH);
+    entry->token = 0;
+    entry->topic->group->awaited_count += !entry->is_awaited;
+    entry->is_awaited = true;
+    state_log_touch(entry->object);
+}
+
+void
+share_entries_delete(struct share_entries *entries, struct share_topic *topic)
+{
+    for (struct share_entry *entry = topic->entries; entry; entry = entry->hh.next) {
+        entry->is_deleted = true;
+        buf_fini(&entry->state);
+        revoke(entries, entry);
+    }
+}
+
+void
+share_entries_on_topic_deleted(struct share_entries *entries, const struct uuid *topic_id)
+{
+    for (struct share_group *group = entries->groups->by_id; group; group = group->hh.next) {
+        struct share_topic *topic = share_topic_find(group, topic_id);
+        if (topic)
+            share_entries_delete(entries, topic);
+    }
+}
+
+int
+share_entries_reset(
+    struct share_entries *entries, struct share_group *group, const struct share_reset *reset)
+{
+    const struct share_partition_state state = {.leader_epoch = -1, .next_offset = reset->offset};
+    struct share_entry *entry = NULL;
+    struct buf encoded = {0};
+    int rc = state_log_encode(
+        &(struct state_log_message){&share_partition_state_schema, 0, &state}, &encoded);
+    if (rc == 0)
+        rc = open_entry(group, &reset->topic_id, reset->partition, reset->user, &entry);
+    if (rc < 0) {
+        buf_fini(&encoded);
+        return rc;
+    }
+    buf_fini(&entry->state);
+    entry->state = encoded;
+    entry->is_deleted = false;
+    revoke(entries, entry);
+    return 0;
+}
+
+/* ---- the state log --------------------------------------------------------------------------- */
+
+static struct bytes
+state_of(const struct share_entry *entry)
+{
+    return (struct bytes){entry->state.data, (int32_t)entry->state.length};
+}
+
+int
+share_entry_decode(const struct share_entry *entry, struct share_partition *p)
+{
+    const struct clock_source *clock = entry->topic->group->table->deps->clock;
+    const struct share_time now = {clock_source_mono_ms(clock), clock_source_wall_ms(clock)};
+    struct share_partition_state state;
+    struct arena arena;
+    arena_init(&arena, SHARE_STATE_ARENA_BYTES);
+    int rc = state_log_decode(&share_partition_state_schema, state_of(entry), &state, &arena);
+    if (rc == 0)
+        rc = share_partition_decode(p, now, &state);
+    arena_fini(&arena);
+    return rc;
+}
+
+static int
+encode_entry(void *context, void *state, struct buf *out, struct state_log_job *job)
+{
+    const struct share_entry *entry = state;
+    const struct share_partition_value value = {entry->token, entry->serial, entry->leader_epoch,
+        entry->topic->first_count, state_of(entry)};
+    (void)context;
+    (void)job;
+    return entry->is_deleted
+               ? STATE_LOG_TOMBSTONE
+               : state_log_encode(
+                     &(struct state_log_message){&share_partition_value_schema, 0, &value}, out);
+}
+
+static void
+on_entry_stored(void *context, void *state)
+{
+    struct share_entries *entries = context;
+    struct share_entry *entry = state;
+    struct share_group *group = entry->topic->group;
+    if (!state_log_is_stored(entry->object))
+        return;
+    const struct peer_share_response loaded = {.token = entry->token,
+        .is_added = entry->partition >= entry->topic->first_count,
+        .data = state_of(entry)};
+    if (entry->caller.id != 0)
+        share_respond(entries->calls, entry->caller, 0, entry->serial == 0 ? &loaded : NULL);
+    entry->caller.id = 0;
+    bool was_awaited = entry->is_awaited;
+    entry->is_awaited = false;
+    if (entry->is_deleted)
+        free_entry(entry);
+    if (was_awaited)
+        share_group_on_stored(group);
+}
+
+/** An entry that cannot be decoded becomes an invalid state, which stays until a reset. */
+static int
+restore_entry(struct share_entry *entry, struct bytes encoded)
+{
+    struct share_partition_value value;
+    struct arena arena;
+    arena_init(&arena, VALUE_BYTES);
+    int rc = state_log_decode(&share_partition_value_schema, encoded, &value, &arena);
+    arena_fini(&arena);
+    if (rc < 0)
+        return set_state(entry, (struct bytes){(const uint8_t *)"", 1});
+    entry->token = value.token;
+    entry->serial = value.serial;
+    entry->leader_epoch = value.leader_epoch;
+    entry->topic->first_count = min_i32(entry->topic->first_count, value.first_count);
+    return set_state(entry, value.state);
+}
+
+static int
+load_entry(void *context, const struct state_log_key *key, struct bytes encoded)
+{
+    struct share_entries *entries = context;
+    if (key->suffix.len != SUFFIX_BYTES) {
+        trace(TRACE_ERROR, "share group %s: skipping an entry with an invalid key", key->name);
+        return 0;
+    }
+    struct uuid id;
+    struct share_group *group;
+    struct share_entry *entry;
+    memcpy(&id, key->suffix.data, sizeof id);
+    int rc = share_groups_restore(entries->groups, key->name, &group);
+    if (rc == 0)
+        rc = open_entry(group, &id, bytes_get_i32(key->suffix.data + sizeof id), NULL, &entry);
+    if (rc < 0)
+        return rc;
+    if (image_find_topic_by_id(image_of(group), &id))
+        return restore_entry(entry, encoded);
+    entry->is_deleted = true;
+    revoke(entries, entry);
+    return 0;
+}
+
+static void
+unload_group(struct share_entries *entries, struct share_group *group)
+{
+    while (group->topics) {
+        fail_caller(entries, group->topics->entries, BUS_ERR_NOT_COORDINATOR);
+        free_entry(group->topics->entries);
+    }
+    share_group_free(group);
+}
+
+static void
+unload_entries(void *context, int32_t partition)
+{
+    struct share_entries *entries = context;
+    for (struct share_group *group = entries->groups->by_id, *next; group; group = next) {
+        next = group->hh.next;
+        if (state_log_partition_for(entries->groups->deps->state_log, group->id) == partition)
+            unload_group(entries, group);
+    }
+}
+
+void
+share_entries_init(
+    struct share_entries *entries, struct share_groups *groups, struct share_calls *calls)
+{
+    *entries = (struct share_entries){.groups = groups,
+        .calls = calls,
+        .owner = {.type = STATE_LOG_SHARE_PARTITION,
+            .load = load_entry,
+            .unload = unload_entries,
+            .encode = encode_entry,
+            .stored = on_entry_stored,
+            .context = entries}};
+}
+
+void
+share_entries_fini(struct share_entries *entries)
+{
+    while (entries->groups->by_id)
+        unload_group(entries, entries->groups->by_id);
+}

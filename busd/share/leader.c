@@ -1,0 +1,724 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The leader's side of a share-partition. Requests change the state and wake its task, which makes
+ * the calls to the coordinator, runs the timers, and wakes the next request.
+ */
+#include "share/leader.h"
+
+#include "base/backoff.h"
+#include "base/check.h"
+#include "base/err.h"
+#include "base/list.h"
+#include "base/trace.h"
+#include "controller/controller.h"
+#include "coordinator/state_log/job.h"
+#include "metadata/group_settings.h"
+#include "metrics/metrics.h"
+#include "partition/log_cache.h"
+#include "protocol/arena.h"
+#include "record/batch_header.h"
+#include "replication/replica.h"
+#include "runtime/clock_source.h"
+#include "share/dead_letter.h"
+#include "storage/log/log.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    STORE_DELAY_MS = 100, /* of changes for which no request waits */
+    RETRY_MS_MIN = 10,
+    RETRY_MS_MAX = 500,
+    STALL_MS = 10000,
+    EXPIRY_REPORT_MS = 3600000,
+    KEY_BYTES_MAX = PARTITION_KEY_BYTES + SHARE_GROUP_ID_BYTES_MAX,
+};
+
+enum phase { UNLOADED, LOADING, LOADED };
+
+struct share_leader {
+    struct share_leaders *table;
+    struct share_key key; /* the group points into `hash_key` */
+    struct share_handle *handles;
+    struct task task;
+    struct waiter apply_waiter, append_waiter;
+    struct wait_list record_waiters, store_waiters;
+
+    enum phase phase;
+    int32_t leader_epoch;   /* unless it is UNLOADED */
+    enum share_start start; /* LOADING */
+    char *user;             /* owned; of the last request that has started a load */
+    int refusal;            /* the error of the last call, until retry_ms */
+    char *refusal_text;     /* owned; may be NULL */
+
+    struct share_partition state; /* empty unless it is LOADED */
+    int64_t log_start_offset;
+    int64_t report_expiry_until_ms;
+    struct dead_letters dead_letters;
+    int64_t dead_serial; /* of the Store that shows the selected records as dead */
+
+    struct share_call call; /* the Load or the Store */
+    int64_t token;
+    int64_t sent_serial, stored_serial;
+    int64_t store_ms; /* when the next Store is due; INT64_MAX if there is no need */
+    int64_t retry_ms, backoff_ms;
+    int64_t calling_since_ms; /* the first call since the last success; INT64_MAX if none */
+
+    UT_hash_handle hh;
+    uint8_t hash_key[]; /* the partition's key, then the group id with a NUL */
+};
+
+static int64_t
+now_ms(const struct share_leader *l)
+{
+    return clock_source_mono_ms(l->table->deps->clock);
+}
+
+static struct share_time
+now(const struct share_leader *l)
+{
+    return (struct share_time){now_ms(l), clock_source_wall_ms(l->table->deps->clock)};
+}
+
+static const struct metadata_image *
+image_of(const struct share_leader *l)
+{
+    return &l->table->deps->controller->image;
+}
+
+static struct share_config
+config_of(const struct share_leader *l)
+{
+    struct settings s = image_group_layer(image_of(l), l->key.group);
+    return (struct share_config){
+        .unfinished_max = settings_int(&s, GROUP_SHARE_PARTITION_MAX_RECORD_LOCKS),
+        .deliveries_max = (int32_t)settings_int(&s, GROUP_SHARE_DELIVERY_COUNT_LIMIT),
+        .lock_ms = settings_int(&s, GROUP_SHARE_RECORD_LOCK_DURATION_MS),
+        .backoff_ms = settings_int(&s, GROUP_SHARE_RETRY_BACKOFF_MS),
+        .backoff_max_ms = settings_int(&s, GROUP_SHARE_RETRY_BACKOFF_MAX_MS),
+        .keeps_dead = *settings_text(&s, GROUP_DEAD_LETTER_TOPIC_NAME) != '\0',
+    };
+}
+
+/** Returns the epoch in which this broker leads the partition, or -1. */
+static int32_t
+current_epoch(const struct share_leader *l)
+{
+    const struct topic_image *topic = image_find_topic_by_id(image_of(l), &l->key.topic_id);
+    const struct partition_info *p = topic ? image_find_partition(topic, l->key.partition) : NULL;
+    return p && p->leader == image_of(l)->local_node ? image_leader_epoch(image_of(l), p) : -1;
+}
+
+/* ---- loading and storing --------------------------------------------------------------------- */
+
+static void
+unload(struct share_leader *l)
+{
+    for (struct share_handle *h = l->handles; h; h = h->next) {
+        h->losses += h->ack_serial > l->stored_serial;
+        h->first_serial = h->ack_serial = 0;
+    }
+    share_call_end(&l->call);
+    dead_letters_cancel(&l->dead_letters);
+    share_partition_fini(&l->state);
+    l->phase = UNLOADED;
+    l->store_ms = l->calling_since_ms = INT64_MAX;
+    wait_list_wake(&l->record_waiters);
+    wait_list_wake(&l->store_waiters);
+    task_wake(&l->task);
+}
+
+static void
+unload_if_deposed(struct share_leader *l)
+{
+    if (l->phase != UNLOADED && current_epoch(l) != l->leader_epoch)
+        unload(l);
+}
+
+/** Makes the next Store start as soon as possible, unless `serial` is already on its way. */
+static void
+hasten_store(struct share_leader *l, int64_t serial)
+{
+    if (serial <= l->sent_serial || l->store_ms == 0)
+        return;
+    l->store_ms = 0;
+    task_wake(&l->task);
+}
+
+/** S4. */
+static int64_t
+first_offset(const struct share_leader *l, const struct log_bounds *bounds)
+{
+    struct settings s = image_group_layer(image_of(l), l->key.group);
+    int64_t start = settings_source(&s, GROUP_SHARE_AUTO_OFFSET_RESET) == SETTING_FROM_DEFAULT
+                        ? l->start
+                        : settings_int(&s, GROUP_SHARE_AUTO_OFFSET_RESET);
+    return start == SHARE_START_EARLIEST || l->call.response.is_added ? bounds->start_offset
+                                                                      : bounds->visible_offset;
+}
+
+/** S2: from the end of the epoch in which the state was written, the log may have new records. */
+static int
+restore(struct share_leader *l, struct log *log, const struct log_bounds *bounds)
+{
+    struct share_partition_state state;
+    struct log_epoch_end end = {.end_offset = bounds->end_offset};
+    struct arena arena;
+    arena_init(&arena, SHARE_STATE_ARENA_BYTES);
+    int rc = state_log_decode(&share_partition_state_schema, l->call.response.data, &state, &arena);
+    if (rc == 0 && state.leader_epoch >= 0)
+        rc = log_find_epoch_end(log, state.leader_epoch, &end);
+    if (rc == 0)
+        rc = share_partition_decode(&l->state, now(l), &state);
+    if (rc == 0)
+        share_partition_truncate(
+            &l->state, end.end_offset >= 0 ? end.end_offset : bounds->start_offset);
+    arena_fini(&arena);
+    return rc;
+}
+
+static int
+complete_load(struct share_leader *l)
+{
+    struct cached_log *log;
+    struct log_bounds bounds;
+    int rc = share_open_log(l->table->deps, &l->key, &log, &bounds);
+    if (rc < 0)
+        return rc;
+    if (l->call.response.data.len <= 0)
+        l->state.next = first_offset(l, &bounds);
+    else if ((rc = restore(l, log->log, &bounds)) < 0)
+        return rc;
+    l->token = l->call.response.token;
+    l->log_start_offset = bounds.start_offset;
+    return 0;
+}
+
+static int
+encode_state(const struct share_leader *l, struct buf *out)
+{
+    struct share_partition_state state;
+    struct arena arena;
+    arena_init(&arena, SHARE_STATE_ARENA_BYTES);
+    int rc = share_partition_encode(&l->state, now(l), &arena, &state);
+    state.leader_epoch = l->leader_epoch;
+    if (rc == 0)
+        rc = state_log_encode(
+            &(struct state_log_message){&share_partition_state_schema, 0, &state}, out);
+    arena_fini(&arena);
+    return rc;
+}
+
+static int32_t
+find_coordinator(const struct share_leader *l)
+{
+    return state_log_find_coordinator(l->table->deps->state_log, l->key.group);
+}
+
+static int
+start_call(struct share_leader *l)
+{
+    struct peer_share_request request = {
+        .call = l->phase == LOADED ? SHARE_CALL_STORE : SHARE_CALL_LOAD,
+        .group_id = l->key.group,
+        .topic_id = l->key.topic_id,
+        .partition = l->key.partition,
+        .leader_epoch = l->leader_epoch,
+        .user = l->user,
+    };
+    struct buf state = {0};
+    l->calling_since_ms = min_i64(l->calling_since_ms, now_ms(l));
+    int32_t node = find_coordinator(l);
+    int rc = node < 0 ? node : l->phase == LOADED ? encode_state(l, &state) : 0;
+    if (rc == 0 && l->phase == LOADED) {
+        request.token = l->token;
+        request.serial = ++l->sent_serial;
+        request.data = (struct bytes){state.data, (int32_t)state.length};
+        l->store_ms = INT64_MAX;
+    }
+    if (rc == 0)
+        rc = share_call_start(l->table->calls, &l->call, node, &request, &l->task);
+    buf_fini(&state);
+    return rc;
+}
+
+/**
+ * Returns true for the errors that a client should see, since they may last. A state that the
+ * coordinator has no space for is dropped, because nothing else limits the memory of all states.
+ */
+static bool
+is_refusal(int rc)
+{
+    return rc == -BUS_ERR_GROUP_ID_NOT_FOUND || rc == -BUS_ERR_CORRUPT_MESSAGE ||
+           rc == -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE;
+}
+
+static void
+fail_call(struct share_leader *l, int rc)
+{
+    trace(TRACE_DEBUG, "share group %s: cannot load or store partition %" PRId32 ": %s",
+        l->key.group, l->key.partition, err_text());
+    share_call_end(&l->call);
+    l->backoff_ms = backoff_next(l->backoff_ms, RETRY_MS_MIN, RETRY_MS_MAX);
+    l->retry_ms = now_ms(l) + l->backoff_ms;
+    if (is_refusal(rc)) {
+        l->refusal = rc;
+        free(l->refusal_text);
+        l->refusal_text = strdup(err_text());
+        unload(l);
+    } else if (l->phase == LOADED && rc == -BUS_ERR_FENCED_STATE_EPOCH) {
+        unload(l);
+    } else if (l->phase == LOADED) {
+        l->store_ms = 0;
+    }
+}
+
+static int
+complete_call(struct share_leader *l)
+{
+    int rc = l->phase == LOADING ? complete_load(l) : 0;
+    if (rc < 0)
+        return rc;
+    if (l->phase == LOADED)
+        l->stored_serial = l->sent_serial;
+    l->phase = LOADED;
+    l->backoff_ms = 0;
+    l->calling_since_ms = INT64_MAX;
+    share_call_end(&l->call);
+    wait_list_wake(&l->store_waiters);
+    if (dead_letters_are_selected(&l->dead_letters))
+        task_wake(&l->task);
+    return 0;
+}
+
+/** Advances the Load or the Store. Returns when to do so again, or INT64_MAX. */
+static int64_t
+run_call(struct share_leader *l)
+{
+    int rc = l->call.calls ? share_call_check(&l->call, find_coordinator(l)) : 0;
+    if (rc == 0 && l->call.calls)
+        rc = complete_call(l);
+    if (rc < 0)
+        fail_call(l, rc);
+    int64_t due_ms = max_i64(l->phase == LOADING ? 0 : l->store_ms, l->retry_ms);
+    if (!l->call.calls && due_ms > now_ms(l))
+        return due_ms;
+    if (!l->call.calls && (rc = start_call(l)) < 0)
+        fail_call(l, rc);
+    return l->call.calls ? now_ms(l) + SHARE_CALL_POLL_MS : l->retry_ms;
+}
+
+/* ---- the task -------------------------------------------------------------------------------- */
+
+/** Writes dead records once they are stored as such. Returns when to continue, or INT64_MAX. */
+static int64_t
+run_dead_letters(struct share_leader *l, const struct share_config *config)
+{
+    struct dead_letters *letters = &l->dead_letters;
+    if (!config->keeps_dead) {
+        dead_letters_cancel(letters);
+        return INT64_MAX;
+    }
+    int64_t due_ms = INT64_MAX;
+    if (dead_letters_are_selected(letters) && l->stored_serial >= l->dead_serial)
+        due_ms = dead_letters_run(letters, &l->state);
+    if (!dead_letters_are_selected(letters) && dead_letters_select(letters, &l->state)) {
+        l->dead_serial = l->sent_serial + 1;
+        hasten_store(l, l->dead_serial);
+    }
+    return due_ms;
+}
+
+static void
+trim(struct share_leader *l, const struct log_bounds *bounds)
+{
+    l->log_start_offset = bounds->start_offset;
+    share_partition_trim(&l->state, bounds->start_offset);
+}
+
+static void
+wake_next_request(struct share_leader *l, const struct share_config *config)
+{
+    struct cached_log *log;
+    struct log_bounds bounds;
+    if (share_open_log(l->table->deps, &l->key, &log, &bounds) < 0) {
+        wait_list_wake(&l->record_waiters);
+        return;
+    }
+    trim(l, &bounds);
+    if (share_partition_peek(&l->state, config) < bounds.visible_offset)
+        task_wake(l->record_waiters.head->task);
+    else if (log->readers > 0)
+        (void)log_cache_ensure_watched(log);
+    wait_list_add(&log->append_waiters, &l->append_waiter, &l->task);
+}
+
+/** Runs a loaded share-partition. Returns when to continue, or INT64_MAX. */
+static int64_t
+run_state(struct share_leader *l)
+{
+    struct share_partition *p = &l->state;
+    const struct share_config config = config_of(l);
+    share_partition_tick(p, &config, now_ms(l));
+    int64_t due_ms = run_dead_letters(l, &config);
+    if (l->record_waiters.head)
+        wake_next_request(l, &config);
+    metrics_add(METRIC_SHARE_DROPPED, p->dropped);
+    metrics_add(METRIC_SHARE_EXPIRED, p->expired);
+    if (p->expired > 0)
+        l->report_expiry_until_ms = now_ms(l) + EXPIRY_REPORT_MS;
+    if (p->has_changed)
+        l->store_ms = min_i64(l->store_ms, now_ms(l) + STORE_DELAY_MS);
+    p->dropped = p->expired = 0;
+    p->has_changed = false;
+    return min_i64(due_ms, share_partition_deadline_ms(p));
+}
+
+static void
+free_leader(struct share_leader *l)
+{
+    MUST(!l->handles);
+    unload(l);
+    wait_list_remove(&l->apply_waiter);
+    wait_list_remove(&l->append_waiter);
+    task_fini(&l->task);
+    HASH_DEL(l->table->by_key, l);
+    free(l->user);
+    free(l->refusal_text);
+    free(l);
+}
+
+static void
+run_leader(void *context)
+{
+    struct share_leader *l = context;
+    unload_if_deposed(l);
+    int64_t due_ms = l->phase == LOADED ? run_state(l) : INT64_MAX;
+    if (l->phase != UNLOADED)
+        due_ms = min_i64(due_ms, run_call(l));
+    bool has_work = l->phase == LOADED && (l->call.calls || l->store_ms != INT64_MAX ||
+                                              dead_letters_are_selected(&l->dead_letters));
+    if (!l->handles && !has_work) {
+        free_leader(l);
+        return;
+    }
+    task_set_deadline(&l->task, due_ms == INT64_MAX ? -1 : due_ms);
+    if (l->phase != UNLOADED)
+        wait_list_add(&l->table->deps->controller->apply_waiters, &l->apply_waiter, &l->task);
+}
+
+/* ---- the table ------------------------------------------------------------------------------- */
+
+/** Builds the key of the hash table in `out`, without the NUL. Returns its length. */
+static size_t
+make_hash_key(const struct share_key *key, uint8_t *out)
+{
+    size_t group_bytes = strlen(key->group);
+    MUST(group_bytes <= SHARE_GROUP_ID_BYTES_MAX);
+    partition_key(key->topic_id.b, key->partition, out);
+    memcpy(out + PARTITION_KEY_BYTES, key->group, group_bytes);
+    return PARTITION_KEY_BYTES + group_bytes;
+}
+
+static struct share_leader *
+find_leader(const struct share_leaders *leaders, const struct share_key *key)
+{
+    uint8_t bytes[KEY_BYTES_MAX];
+    size_t count = make_hash_key(key, bytes);
+    struct share_leader *l;
+    HASH_FIND(hh, leaders->by_key, bytes, count, l);
+    return l;
+}
+
+size_t
+share_handle_bytes(const struct share_key *key)
+{
+    return sizeof(struct share_leader) + PARTITION_KEY_BYTES + strlen(key->group) + 1;
+}
+
+static struct share_leader *
+add_leader(struct share_leaders *leaders, const struct share_key *key)
+{
+    struct share_leader *l = calloc(1, share_handle_bytes(key));
+    if (!l)
+        return NULL;
+    size_t key_bytes = make_hash_key(key, l->hash_key);
+    l->table = leaders;
+    l->key = *key;
+    l->key.group = (const char *)l->hash_key + PARTITION_KEY_BYTES;
+    l->store_ms = l->calling_since_ms = INT64_MAX;
+    l->dead_letters = (struct dead_letters){
+        .deps = leaders->deps, .calls = leaders->calls, .source = &l->key, .task = &l->task};
+    if (task_init(&l->task, leaders->deps->tasks, TASK_REQUEST, run_leader, l) == 0)
+        HASH_ADD_KEYPTR(hh, leaders->by_key, l->hash_key, key_bytes, l);
+    if (hash_added(&l->hh))
+        return l;
+    task_fini(&l->task);
+    free(l);
+    return NULL;
+}
+
+void
+share_leaders_fini(struct share_leaders *leaders)
+{
+    while (leaders->by_key)
+        free_leader(leaders->by_key);
+}
+
+void
+share_leaders_describe(struct share_leaders *leaders, struct share_caller caller,
+    const struct peer_share_request *request)
+{
+    const struct share_key key = {request->group_id, request->topic_id, request->partition};
+    struct peer_share_response response = {0};
+    struct cached_log *log;
+    struct log_bounds bounds;
+    int rc = share_open_log(leaders->deps, &key, &log, &bounds);
+    if (rc == 0) {
+        const struct share_leader *l = find_leader(leaders, &key);
+        response.start_offset = bounds.start_offset;
+        response.end_offset = bounds.visible_offset;
+        response.acquired = l ? l->state.counts[SHARE_ACQUIRED] : 0;
+    }
+    share_respond(leaders->calls, caller, rc, &response);
+}
+
+void
+share_leaders_each_problem(
+    const struct share_leaders *leaders, share_problem_visitor *each, void *context)
+{
+    for (const struct share_leader *l = leaders->by_key; l; l = l->hh.next) {
+        if (l->calling_since_ms <= now_ms(l) - STALL_MS)
+            each(context, &l->key, SHARE_PROBLEM_UNSTORED, NULL);
+        if (l->dead_letters.failure)
+            each(context, &l->key, SHARE_PROBLEM_DEAD_LETTERS, l->dead_letters.failure);
+        if (now_ms(l) < l->report_expiry_until_ms)
+            each(context, &l->key, SHARE_PROBLEM_EXPIRED, NULL);
+    }
+}
+
+/* ---- handles --------------------------------------------------------------------------------- */
+
+int
+share_handle_open(
+    struct share_leaders *leaders, const struct share_key *key, struct share_handle *handle)
+{
+    if (handle->leader)
+        return 0;
+    struct share_leader *l = find_leader(leaders, key);
+    if (!l && !(l = add_leader(leaders, key)))
+        return err_no_memory();
+    *handle = (struct share_handle){.leader = l, .holder = ++leaders->last_holder};
+    DL_APPEND(l->handles, handle);
+    return 0;
+}
+
+void
+share_release(struct share_handle *handle)
+{
+    struct share_leader *l = handle->leader;
+    if (!l)
+        return;
+    const struct share_config config = config_of(l);
+    share_partition_release(&l->state, &config, now_ms(l), handle->holder);
+    task_wake(&l->task);
+}
+
+void
+share_handle_close(struct share_handle *handle)
+{
+    share_release(handle);
+    if (handle->leader)
+        DL_DELETE(handle->leader->handles, handle);
+    *handle = (struct share_handle){0};
+}
+
+bool
+share_handle_is_idle(const struct share_handle *handle)
+{
+    const struct share_leader *l = handle->leader;
+    return !l ||
+           (handle->ack_serial <= l->stored_serial && handle->losses == handle->reported_losses &&
+               !share_partition_is_held(&l->state, handle->holder));
+}
+
+/* ---- acquiring ------------------------------------------------------------------------------- */
+
+static int
+start_load(struct share_leader *l, const struct share_origin *origin)
+{
+    if (l->refusal && now_ms(l) < l->retry_ms)
+        return err_set((enum bus_err) - l->refusal, "%s", l->refusal_text ? l->refusal_text : "");
+    free(l->user);
+    if (!(l->user = strdup(origin->user)))
+        return err_no_memory();
+    l->refusal = 0;
+    l->start = origin->start;
+    l->leader_epoch = current_epoch(l);
+    l->phase = LOADING;
+    task_wake(&l->task);
+    return SHARE_PENDING;
+}
+
+int
+share_prepare(
+    struct share_handle *handle, struct cached_log *log, const struct share_origin *origin)
+{
+    struct share_leader *l = handle->leader;
+    int rc = replica_check_append(log, false);
+    if (rc < 0)
+        return rc;
+    unload_if_deposed(l);
+    if (l->phase != LOADED)
+        return l->phase == LOADING ? SHARE_PENDING : start_load(l, origin);
+    /* S3 and S4: only a Store shows that the group has not been reset since the load. */
+    if (handle->first_serial == 0)
+        handle->first_serial = l->sent_serial + 1;
+    hasten_store(l, handle->first_serial);
+    return l->stored_serial >= handle->first_serial ? 0 : SHARE_PENDING;
+}
+
+/** The context of acquire_batch(). */
+struct scan {
+    struct share_partition *state;
+    struct share_config config;
+    struct share_acquisition *acquisition;
+};
+
+static bool
+acquire_batch(void *context, const struct batch_header *batch)
+{
+    struct scan *scan = context;
+    int64_t end = batch_next_offset(batch);
+    bool has_records = batch->count > 0 && !(batch->attributes & BATCH_ATTR_CONTROL);
+    return share_partition_acquire(scan->state, &scan->config, scan->acquisition,
+               has_records ? batch->base_offset : end, end) == 0 &&
+           scan->acquisition->remaining > 0 &&
+           share_partition_peek(scan->state, &scan->config) == end;
+}
+
+/** Rejects the records of a corrupt range, which would otherwise stop the partition for good. */
+static void
+reject_corrupt(struct share_leader *l, const struct share_config *config, int64_t end)
+{
+    struct share_acquisition a = {
+        .holder = ++l->table->last_holder, .now_ms = now_ms(l), .remaining = INT64_MAX};
+    (void)share_partition_acquire(&l->state, config, &a, 0, end);
+    if (a.item_count > 0)
+        trace(
+            TRACE_WARNING, "share group %s rejects corrupt records: %s", l->key.group, err_text());
+    for (size_t i = 0; i < a.item_count; i++) {
+        struct share_ack ack = {a.items[i].first, a.items[i].end, SHARE_ACK_REJECT, 0, false};
+        (void)share_partition_acknowledge(
+            &l->state, config, a.now_ms, &(struct share_acks){&ack, 1, a.holder, 0});
+    }
+    free(a.items);
+}
+
+int
+share_acquire(struct share_handle *handle, struct cached_log *log,
+    struct share_acquisition *acquisition, const struct log_read_options *limits,
+    struct log_slice *slice)
+{
+    struct share_leader *l = handle->leader;
+    struct scan scan = {&l->state, config_of(l), acquisition};
+    struct log_bounds bounds;
+    MUST(l->phase == LOADED);
+    *slice = (struct log_slice){.fd = -1};
+    int rc = log_bounds(log->log, &bounds);
+    if (rc < 0)
+        return rc;
+    trim(l, &bounds);
+    struct log_read_options options = *limits;
+    options.offset = share_partition_peek(&l->state, &scan.config);
+    options.on_batch = acquire_batch;
+    options.context = &scan;
+    int64_t record_count = acquisition->record_count;
+    acquisition->holder = handle->holder;
+    if (options.offset < bounds.visible_offset)
+        rc = log_read(log->log, &options, slice);
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE && replica_expects_repair(log, options.offset))
+        rc = err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "the batch is being repaired");
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE)
+        reject_corrupt(l, &scan.config, slice->next_offset);
+    if (acquisition->record_count > record_count || l->state.has_changed)
+        task_wake(&l->task);
+    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE) /* retention has just deleted it */
+        return SHARE_PENDING;
+    if (rc < 0 || acquisition->record_count > record_count)
+        return rc < 0 ? rc : 0;
+    log_slice_release(slice);
+    return share_partition_peek(&l->state, &scan.config) > options.offset ? SHARE_PENDING : 0;
+}
+
+void
+share_await_records(struct share_handle *handle, struct waiter *waiter, struct task *task)
+{
+    struct share_leader *l = handle->leader;
+    if (!l->record_waiters.head)
+        task_wake(&l->task);
+    wait_list_add(&l->record_waiters, waiter, task);
+}
+
+void
+share_await_store(struct share_handle *handle, struct waiter *waiter, struct task *task)
+{
+    share_end_wait(handle, waiter);
+    wait_list_add(&handle->leader->store_waiters, waiter, task);
+}
+
+void
+share_end_wait(struct share_handle *handle, struct waiter *waiter)
+{
+    struct share_leader *l = handle->leader;
+    if (l && l->record_waiters.head == waiter)
+        task_wake(&l->task);
+    wait_list_remove(waiter);
+}
+
+/* ---- acknowledging --------------------------------------------------------------------------- */
+
+int
+share_acknowledge(struct share_handle *handle, struct share_ack *items, size_t count)
+{
+    struct share_leader *l = handle->leader;
+    if (l)
+        unload_if_deposed(l);
+    if (handle->first_serial == 0)
+        return err_set(BUS_ERR_INVALID_RECORD_STATE,
+            "this session holds no records of the partition; a new leader epoch ends all locks");
+    const struct share_config config = config_of(l);
+    const struct share_acks acks = {items, count, handle->holder, l->log_start_offset};
+    int rc = share_partition_acknowledge(&l->state, &config, now_ms(l), &acks);
+    if (rc < 0)
+        return rc;
+    for (size_t i = 0; i < count; i++)
+        if (items[i].type != SHARE_ACK_RENEW) {
+            handle->ack_serial = l->sent_serial + 1;
+            l->state.has_changed = true;
+        }
+    task_wake(&l->task);
+    return 0;
+}
+
+uint64_t
+share_begin_confirm(const struct share_handle *handle)
+{
+    return handle->reported_losses;
+}
+
+int
+share_confirm(struct share_handle *handle, uint64_t begun)
+{
+    struct share_leader *l = handle->leader;
+    if (handle->losses != begun) {
+        handle->reported_losses = handle->losses;
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
+            "the share-partition has moved or was reset before the acknowledgements were stored; "
+            "the records may be delivered again");
+    }
+    if (!l || handle->ack_serial <= l->stored_serial)
+        return 0;
+    hasten_store(l, handle->ack_serial);
+    return SHARE_PENDING;
+}

@@ -1,0 +1,136 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The share-partitions that this broker leads. Each is loaded from the coordinator of its group on
+ * first use, changes in memory, and is stored there again; docs/design/queues.md has the rules S1
+ * to S4. It is unloaded when its leader epoch ends, and freed once it is unused and stored.
+ *
+ * Thread: event loop. No function blocks, except to open and read a log.
+ */
+#ifndef SHARE_LEADER_H
+#define SHARE_LEADER_H
+
+#include "share/call.h"
+#include "share/deps.h"
+#include "share/partition.h"
+
+struct log_read_options;
+struct log_slice;
+struct share_leader;
+struct waiter;
+
+/** The table of a broker. The owner sets the borrowed members, and zeroes the rest. */
+struct share_leaders {
+    const struct share_deps *deps;
+    struct share_calls *calls;
+    struct share_leader *by_key; /* owned; hash table */
+    uint64_t last_holder;
+};
+
+/** One session's use of a share-partition. It is closed when zeroed. All members are private. */
+struct share_handle {
+    struct share_leader *leader;
+    struct share_handle *prev, *next; /* in the leader's list */
+    uint64_t holder;
+    int64_t first_serial; /* of the Store that its first acquisition awaits; 0: not yet known */
+    int64_t ack_serial;   /* of the Store that includes its acknowledgements */
+    uint64_t losses, reported_losses; /* times that an unload has dropped some of those */
+};
+
+/** Frees all share-partitions without storing them. All handles must be closed. */
+void share_leaders_fini(struct share_leaders *leaders);
+
+/** Serves SHARE_CALL_DESCRIBE. */
+void share_leaders_describe(struct share_leaders *leaders, struct share_caller caller,
+    const struct peer_share_request *request);
+
+enum share_problem {
+    SHARE_PROBLEM_UNSTORED,     /* a Load or a Store has not succeeded for 10 s */
+    SHARE_PROBLEM_DEAD_LETTERS, /* they cannot be written */
+    SHARE_PROBLEM_EXPIRED,      /* unfinished records were deleted within the last hour */
+    SHARE_PROBLEMS
+};
+
+/** Receives a problem of a share-partition, and its cause or NULL. The arguments are borrowed. */
+typedef void share_problem_visitor(
+    void *context, const struct share_key *key, enum share_problem problem, const char *why);
+
+/** Calls `each` for the problems of all share-partitions that are in use. */
+void share_leaders_each_problem(
+    const struct share_leaders *leaders, share_problem_visitor *each, void *context);
+
+/** Returns the memory that a handle may keep in use, without the state of its records. */
+size_t share_handle_bytes(const struct share_key *key);
+
+/** Opens a handle unless it is open. It must not move from then on. Returns 0 or NO_MEMORY. */
+int share_handle_open(
+    struct share_leaders *leaders, const struct share_key *key, struct share_handle *handle);
+
+/** Releases the handle's records and closes it. Does nothing if it is closed. */
+void share_handle_close(struct share_handle *handle);
+
+/** Returns true if the handle has neither records nor unconfirmed acknowledgements. */
+bool share_handle_is_idle(const struct share_handle *handle);
+
+/* ---- acquiring ------------------------------------------------------------------------------- */
+
+/** What a request says about a share-partition that may be new. */
+struct share_origin {
+    enum share_start start; /* unless share.auto.offset.reset is set */
+    const char *user;       /* charged for the stored state; see quota/fair_share.h */
+};
+
+/**
+ * Loads the share-partition if necessary. `log` is the partition's, and this broker leads it.
+ * Returns 0 if the handle may acquire; SHARE_PENDING, see share_await_store(); or the error with
+ * which the coordinator has recently refused to load or store it.
+ */
+int share_prepare(
+    struct share_handle *handle, struct cached_log *log, const struct share_origin *origin);
+
+/**
+ * Acquires records after share_prepare(), and sets `*slice` to their batches, which the caller must
+ * release. Of `limits`, only max_bytes, at_least_one and verify_budget are used. Sets the holder of
+ * `acquisition`.
+ *
+ * Returns 0; SHARE_PENDING if it has found only offsets without records, and should be called
+ * again; or an error of log_read(), with nothing acquired. The records of a batch that is corrupt
+ * and cannot be repaired are rejected, so CORRUPT_MESSAGE does not persist.
+ */
+int share_acquire(struct share_handle *handle, struct cached_log *log,
+    struct share_acquisition *acquisition, const struct log_read_options *limits,
+    struct log_slice *slice);
+
+/**
+ * Makes `task` wait for records. Only the task that has waited longest is woken, and it keeps its
+ * place until share_end_wait(). The caller must have the log watched; see partition/log_cache.h.
+ */
+void share_await_records(struct share_handle *handle, struct waiter *waiter, struct task *task);
+
+/** Makes `task` wait for the end of a call to the coordinator. */
+void share_await_store(struct share_handle *handle, struct waiter *waiter, struct task *task);
+
+/** Ends either wait, if there is one, and lets the next task have its turn. */
+void share_end_wait(struct share_handle *handle, struct waiter *waiter);
+
+/* ---- acknowledging --------------------------------------------------------------------------- */
+
+/**
+ * Applies acknowledgements, which ascend and do not overlap. Returns like
+ * share_partition_acknowledge().
+ */
+int share_acknowledge(struct share_handle *handle, struct share_ack *acks, size_t count);
+
+/** Releases the handle's records. Does nothing if it is closed. */
+void share_release(struct share_handle *handle);
+
+/** Returns the argument for share_confirm(). Call it before applying a request's acknowledgements.
+ */
+uint64_t share_begin_confirm(const struct share_handle *handle);
+
+/**
+ * Returns 0 if the handle's acknowledgements are stored; SHARE_PENDING after starting to store
+ * them, see share_await_store(); or NOT_LEADER_OR_FOLLOWER if some may be lost, which no request
+ * had reported at the time of share_begin_confirm().
+ */
+int share_confirm(struct share_handle *handle, uint64_t begun);
+
+#endif

@@ -1,0 +1,62 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The life cycle of the component of share groups, and the dispatch of calls.
+ */
+#include "share/share.h"
+
+#include "base/err.h"
+#include "replication/replication.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+static void
+serve(void *context, struct share_caller caller, const struct peer_share_request *request)
+{
+    struct shares *s = context;
+    bool is_valid = strlen(request->group_id) <= SHARE_GROUP_ID_BYTES_MAX;
+    if (is_valid && (request->call == SHARE_CALL_LOAD || request->call == SHARE_CALL_STORE))
+        share_entries_serve(&s->entries, caller, request);
+    else if (is_valid && request->call == SHARE_CALL_APPEND)
+        share_appends_serve(&s->appends, caller, request);
+    else if (is_valid && request->call == SHARE_CALL_DESCRIBE)
+        share_leaders_describe(&s->leaders, caller, request);
+    else
+        share_respond(&s->calls, caller, err_set(BUS_ERR_INVALID_REQUEST, "invalid call"), NULL);
+}
+
+int
+shares_new(const struct share_deps *deps, struct shares **shares)
+{
+    struct shares *s = *shares = calloc(1, sizeof *s);
+    if (!s)
+        return err_no_memory();
+    s->deps = *deps;
+    s->calls = (struct share_calls){deps->controller, deps->replication, serve, s, NULL, 0};
+    s->leaders = (struct share_leaders){.deps = &s->deps, .calls = &s->calls};
+    s->appends = (struct share_appends){.deps = &s->deps, .calls = &s->calls};
+    share_groups_init(&s->groups, &s->deps);
+    share_entries_init(&s->entries, &s->groups, &s->calls);
+    replication_subscribe_shares(deps->replication, share_calls_on_message, &s->calls);
+    int rc = state_log_add_owner(deps->state_log, &s->groups.owner);
+    if (rc == 0)
+        rc = state_log_add_owner(deps->state_log, &s->entries.owner);
+    if (rc < 0)
+        shares_free(shares);
+    return err_prefix(rc, "cannot load share groups");
+}
+
+void
+shares_free(struct shares **shares)
+{
+    struct shares *s = *shares;
+    if (!s)
+        return;
+    replication_subscribe_shares(s->deps.replication, NULL, NULL);
+    share_leaders_fini(&s->leaders);
+    share_appends_fini(&s->appends);
+    share_entries_fini(&s->entries);
+    state_log_remove_owner(s->deps.state_log, &s->entries.owner);
+    state_log_remove_owner(s->deps.state_log, &s->groups.owner);
+    free(s);
+    *shares = NULL;
+}

@@ -1,0 +1,493 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests share groups on one broker, in every version that busd advertises."""
+
+import harness
+import tap
+
+import wire_client
+from wire_client import batches, fixture, share
+from wire_client.fixture import connect, each_version, expect_equal, expect_fields, with_bus
+from wire_client.share import ACCEPT, CLOSE, GAP, REJECT, RELEASE, RENEW, batch, heartbeat
+
+UNKNOWN_TOPIC_OR_PARTITION, CORRUPT_MESSAGE, UNKNOWN_MEMBER_ID, INVALID_REQUEST = 3, 2, 25, 42
+TOPIC_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED = 29, 30
+NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND, GROUP_MAX_SIZE_REACHED = 68, 69, 81
+UNKNOWN_TOPIC_ID, FENCED_MEMBER_EPOCH, INVALID_RECORD_STATE = 100, 110, 121
+SESSION_NOT_FOUND, INVALID_SESSION_EPOCH, SESSION_LIMIT_REACHED = 122, 123, 133
+
+
+class Queue:
+    """A topic and an empty share group of the same name, which starts at offset 0."""
+
+    def __init__(self, bus, client, name, partitions=1, **settings):
+        self.bus, self.client, self.name = bus, client, name
+        self.id = fixture.create(client, name, partitions)
+        self.partitions = range(partitions)
+        share.configure(client, name, **{"share_auto_offset_reset": "earliest", **settings})
+        expect_fields(heartbeat(client, name, "m", topics=[name]), {"ErrorCode": 0})
+        expect_fields(heartbeat(client, name, "m", CLOSE), {"ErrorCode": 0, "MemberEpoch": CLOSE})
+
+    def send(self, *values, **options):
+        return share.send(self.client, self.name, *values, **options)
+
+    def worker(self, **options):
+        return share.Worker(connect(self.bus), self.name, self.id, self.partitions, **options)
+
+    def offsets(self, partition=0):
+        return share.offsets(self.client, self.name, self.name, partition)
+
+    def wait_start(self, offset, partition=0):
+        def has_it():
+            return self.offsets(partition)["StartOffset"] == offset
+
+        harness.until(has_it, f"the start offset {offset}", detail=lambda: str(self.offsets()))
+
+
+def describe(client, group):
+    return client.call("ShareGroupDescribe", 1, GroupIds=[group])["Groups"][0]
+
+
+def delete_group(client, group):
+    return client.call("DeleteGroups", 2, GroupsNames=[group])["Results"][0]["ErrorCode"]
+
+
+def restart(bus, client, **options):
+    bus.kill()
+    bus.start(**options)
+    bus.address = bus.socket
+    client.close()
+    client.__init__(bus.address)
+
+
+# ---- members ------------------------------------------------------------------------------------
+
+
+@with_bus(**{"group.max.size": 2})
+def members(bus, client):
+    topic_id = fixture.create(client, "t", 2)
+    assigned = {"TopicPartitions": [{"TopicId": topic_id, "Partitions": [0, 1]}]}
+    for _, own in each_version(bus, "ShareGroupHeartbeat"):
+        first = heartbeat(own, "g", "a", topics=["t", "later", "t"], RackId="r")
+        expect_fields(first, {"ErrorCode": 0, "MemberId": "a", "Assignment": assigned})
+    expect_fields(heartbeat(client, "g", "b", topics=["t"]), {"Assignment": assigned})
+    epoch = first["MemberEpoch"]
+    expect_fields(heartbeat(client, "g", "a", epoch), {"MemberEpoch": epoch, "Assignment": None})
+    later = {"TopicId": fixture.create(client, "later"), "Partitions": [0]}
+    for _ in range(2):  # the second time, as after a lost response
+        grown = heartbeat(client, "g", "a", epoch)
+        expect_equal(grown["Assignment"]["TopicPartitions"], [later, *assigned["TopicPartitions"]])
+    assert grown["MemberEpoch"] > epoch and grown["HeartbeatIntervalMs"] > 0, grown
+    for error, *request in (
+        (FENCED_MEMBER_EPOCH, "g", "a", 99),
+        (UNKNOWN_MEMBER_ID, "g", "c", 1),
+        (UNKNOWN_MEMBER_ID, "none", "a", 1),
+        (GROUP_MAX_SIZE_REACHED, "g", "c", 0, ["t"]),
+        (INVALID_REQUEST, "g", "c", 0, []),
+        (INVALID_REQUEST, "g", "", 0, ["t"]),
+        (INVALID_REQUEST, "g", "a", -2),
+    ):
+        response = heartbeat(client, *request)
+        assert response["ErrorCode"] == error and response["ErrorMessage"], (request, response)
+    for _, own in each_version(bus, "ShareGroupDescribe"):
+        group = describe(own, "g")
+        expect_fields(group, {"ErrorCode": 0, "GroupState": "Stable", "AssignorName": "simple"})
+        member = next(m for m in group["Members"] if m["MemberId"] == "a")
+        expect_fields(member, {"RackId": "r", "SubscribedTopicNames": ["later", "t"]})
+        expect_equal(member["Assignment"]["TopicPartitions"][0], {**later, "TopicName": "later"})
+    share.configure(client, "g", share_session_timeout_ms=100)
+    heartbeat(client, "g", "a", grown["MemberEpoch"])
+    harness.until(lambda: len(describe(client, "g")["Members"]) == 1, "the session to expire")
+
+
+@with_bus()
+def group_types(_, client):
+    fixture.create(client, "t")
+    offsets = [{"Name": "t", "Partitions": [{"PartitionIndex": 0}]}]
+
+    def commit(group):
+        request = {"GroupId": group, "GenerationIdOrMemberEpoch": -1, "Topics": offsets}
+        return client.call("OffsetCommit", 9, **request)["Topics"][0]["Partitions"][0]["ErrorCode"]
+
+    assert commit("plain") == heartbeat(client, "shared", "a", topics=["t"])["ErrorCode"] == 0
+    assert heartbeat(client, "plain", "a", topics=["t"])["ErrorCode"] == GROUP_ID_NOT_FOUND
+    assert commit("shared") == describe(client, "plain")["ErrorCode"] == GROUP_ID_NOT_FOUND
+    (listed,) = client.call("ListGroups", 5, TypesFilter=["Share"])["Groups"]
+    expect_fields(listed, {"GroupId": "shared", "ProtocolType": "share", "GroupState": "Stable"})
+    assert delete_group(client, "shared") == NON_EMPTY_GROUP
+    heartbeat(client, "shared", "a", CLOSE)
+    assert delete_group(client, "shared") == commit("shared") == 0
+
+
+# ---- deliveries ---------------------------------------------------------------------------------
+
+
+@with_bus()
+def acknowledgements(bus, client):
+    for version, own in each_version(bus, "ShareFetch"):
+        queue = Queue(bus, client, f"t{version}{own.unknown_tags}")
+        queue.send(b"a", b"b", b"c", b"d", compression=batches.GZIP)
+        queue.send(b"e")
+        anna = share.Worker(own, queue.name, queue.id, version=version)
+        with queue.worker(version=version) as ben:
+            taken = anna.take(2, ShareAcquireMode=0)
+            expect_equal(taken, [(0, b"a", 1), (1, b"b", 1), (2, b"c", 1), (3, b"d", 1)])
+            expect_equal(ben.take(), [(4, b"e", 1)])
+            for error, *acks in (
+                (INVALID_RECORD_STATE, batch(0, 0, ACCEPT), batch(3, 4, ACCEPT)),
+                (INVALID_REQUEST, batch(0, 5, ACCEPT)),
+                (INVALID_REQUEST, batch(1, 1, ACCEPT), batch(0, 0, ACCEPT)),
+                (INVALID_REQUEST, batch(0, 2, ACCEPT, ACCEPT)),
+                (INVALID_REQUEST, batch(0, 0, 5)),
+                (INVALID_REQUEST, batch(0, 0, RENEW)),
+            ):
+                expect_equal(anna.ack(*acks), error)
+            ben.start_fetch()
+            assert anna.ack(batch(0, 3, ACCEPT, RELEASE, REJECT, GAP)) == 0
+            expect_equal(ben.finish_take(), [(1, b"b", 2)])
+            assert anna.ack(batch(0, 0, ACCEPT)) == INVALID_RECORD_STATE
+            expect_fields(queue.offsets(), {"StartOffset": 1, "Lag": 2})
+            queue.send(b"f")
+            expect_equal(ben.take(acks=[batch(1, 1, ACCEPT), batch(4, 4, ACCEPT)]), [(5, b"f", 1)])
+            expect_fields(queue.offsets(), {"StartOffset": 5, "Lag": 1})
+
+
+@with_bus(**{"group.share.max.share.sessions": 4})
+def sessions(bus, client):
+    queue = Queue(bus, client, "t", 2)
+    queue.send(b"a", b"b")
+    with queue.worker() as anna, queue.worker() as ben, queue.worker() as carl:
+        assert anna.fetch(ShareSessionEpoch=1)["ErrorCode"] == SESSION_NOT_FOUND
+        assert anna.acknowledge(ShareSessionEpoch=0)["ErrorCode"] == INVALID_SESSION_EPOCH
+        response = anna.fetch(acks=[batch(0, 0, ACCEPT)], ShareSessionEpoch=0)
+        assert response["ErrorCode"] == INVALID_REQUEST
+        expect_equal(anna.take(), [(0, b"a", 1), (1, b"b", 1)])
+        assert anna.fetch(ShareSessionEpoch=7)["ErrorCode"] == INVALID_SESSION_EPOCH
+        expect_fields(anna.fetch(MaxWaitMs=0), {"Responses": [], "AcquisitionLockTimeoutMs": 30000})
+
+        with queue.worker() as again:  # another connection closes the session
+            again.member = anna.member
+            assert again.ack(batch(0, 0, ACCEPT), ShareSessionEpoch=CLOSE) == 0
+        assert anna.fetch()["ErrorCode"] == SESSION_NOT_FOUND
+        expect_equal(ben.take(), [(1, b"b", 2)])
+        ben.start_fetch()
+        carl.start_fetch()
+        ben.client.close()
+        expect_equal(carl.finish_take(), [(1, b"b", 3)])
+
+        forgotten = [{"TopicId": queue.id, "Partitions": [0]}]
+        queue.send(b"c")
+        queue.send(b"d", partition=1)
+        expect_equal(carl.take(ForgottenTopicsData=forgotten), [(0, b"d", 1)])
+        assert carl.ack(batch(1, 1, ACCEPT)) == 0
+    more = [share.Worker(client, "t", queue.id) for _ in range(4)]
+    assert SESSION_LIMIT_REACHED in [worker.fetch(MaxWaitMs=0)["ErrorCode"] for worker in more]
+
+
+@with_bus()
+def partition_errors(bus, client):
+    queue = Queue(bus, client, "t")
+    for error, worker in (
+        (UNKNOWN_TOPIC_ID, share.Worker(client, "t", fixture.UNKNOWN_ID)),
+        (UNKNOWN_TOPIC_OR_PARTITION, share.Worker(client, "t", queue.id, [1])),
+        (UNKNOWN_TOPIC_OR_PARTITION, share.Worker(client, "no-group", queue.id)),
+    ):
+        (row,) = share.rows(worker.fetch())
+        no_leader = {"LeaderId": -1, "LeaderEpoch": -1}
+        expect_fields(row, {"ErrorCode": error, "CurrentLeader": no_leader})
+    queue.send(b"a")
+    with queue.worker() as anna:
+        anna.take()
+        anna.start_fetch()
+        client.call("DeleteTopics", 5, TopicNames=["t"], TimeoutMs=10000)
+        expect_fields(share.rows(anna.client.receive())[0], {"ErrorCode": UNKNOWN_TOPIC_ID})
+    response = client.call("DescribeShareGroupOffsets", 1, Groups=[{"GroupId": "t"}])
+    expect_fields(response["Groups"][0], {"ErrorCode": 0, "Topics": []})
+
+
+@with_bus()
+def locks(bus, client):
+    queue = Queue(bus, client, "t", share_delivery_count_limit=2)
+    queue.send(b"a", b"b")
+    renewal = {"IsRenewAck": True, "MaxWaitMs": 0, "MinBytes": 0, "MaxBytes": 0}
+    with queue.worker() as anna, queue.worker() as ben:
+        expect_equal(anna.take(2), [(0, b"a", 1), (1, b"b", 1)])
+        share.configure(client, "t", share_record_lock_duration_ms=100)
+        assert anna.fetch(1, **renewal, ShareSessionEpoch=1)["ErrorCode"] == INVALID_REQUEST
+        assert anna.take(0, [batch(1, 1, RENEW)], **renewal) == []
+        expect_equal(ben.take(), [(1, b"b", 2)])  # its lock was renewed with the shorter time
+        assert anna.ack(batch(1, 1, ACCEPT)) == INVALID_RECORD_STATE
+        assert anna.ack(batch(0, 0, ACCEPT)) == 0
+        queue.wait_start(2)  # the second lock has expired too, at the limit
+
+
+@with_bus()
+def limit_and_turns(bus, client):
+    queue = Queue(bus, client, "t", 2, share_partition_max_record_locks=3)
+    queue.send(*[b"x"] * 9)
+    with queue.worker() as anna:
+        expect_equal([d[0] for d in anna.take(ShareAcquireMode=0)], [0, 1, 2])
+        assert anna.take(MaxWaitMs=0) == []
+        expect_equal([d[0] for d in anna.take(acks=[batch(1, 2, ACCEPT)])], [3, 4])
+        queue.send(b"y", b"y", b"y", partition=1)
+        expect_equal(anna.take(1), [(0, b"y", 1)])
+        assert anna.ack(batch(3, 4, ACCEPT)) == 0
+        expect_equal([anna.take(1)[0][1] for _ in range(4)], [b"x", b"y", b"x", b"y"])
+
+
+@with_bus()
+def start_offsets(bus, client):
+    queue = Queue(bus, client, "t", share_auto_offset_reset="latest")
+    queue.send(b"old")
+    with queue.worker() as anna:
+        anna.start_fetch(StartAt=1)
+        queue.wait_start(1)
+        bus.busctl("produce", "t", stdin="new\n")  # directly, without a request
+        expect_equal(anna.finish_take(), [(1, b"new", 1)])
+    grow = [{"Name": "t", "Count": 2, "Assignments": None}]
+    client.call("CreatePartitions", 3, Topics=grow, TimeoutMs=10000)
+    queue.send(b"added", partition=1)
+    expect_equal(share.Worker(client, "t", queue.id, [1]).take(), [(0, b"added", 1)])
+
+
+# ---- offsets ------------------------------------------------------------------------------------
+
+
+@with_bus()
+def offset_requests(bus, client):
+    queue = Queue(bus, client, "t", 2)
+    queue.send(b"a", b"b", b"c")
+    expect_fields(queue.offsets(), {"ErrorCode": 0, "StartOffset": -1, "Lag": -1})
+    with queue.worker() as anna, queue.worker() as ben:
+        anna.take()
+        assert anna.ack(batch(0, 2, ACCEPT)) == 0
+        for version, own in each_version(bus, "DescribeShareGroupOffsets"):
+            response = own.call("DescribeShareGroupOffsets", version, Groups=[{"GroupId": "t"}])
+            (topic,) = response["Groups"][0]["Topics"]
+            expect_fields(topic, {"TopicName": "t", "TopicId": queue.id})
+            expected = {"PartitionIndex": 0, "StartOffset": 3, **fixture.since(version, 1, Lag=0)}
+            expect_fields(topic["Partitions"][0], expected)
+        heartbeat(client, "t", "m", topics=["t"])
+        assert share.reset(client, "t", "t", 1)["ErrorCode"] == NON_EMPTY_GROUP
+        heartbeat(client, "t", "m", CLOSE)
+        for error, *request in ((3, "t", 0, 2), (3, "none", 0), (42, "t", -1), (0, "t", 1)):
+            expect_fields(share.rows(share.reset(client, "t", *request))[0], {"ErrorCode": error})
+        expect_fields(queue.offsets(), {"StartOffset": 1, "Lag": 2})
+        expect_equal(ben.take(), [(1, b"b", 1), (2, b"c", 1)])  # although the leader had it loaded
+        assert ben.ack(batch(1, 1, ACCEPT)) == 0
+    topics = [{"TopicName": "t"}, {"TopicName": "none"}]
+    response = client.call("DeleteShareGroupOffsets", 0, GroupId="t", Topics=topics)
+    expect_equal([row["ErrorCode"] for row in response["Responses"]], [0, 3])
+    expect_fields(queue.offsets(), {"StartOffset": -1})
+    with queue.worker() as carl:
+        expect_equal(carl.take(1), [(0, b"a", 1)])
+        assert delete_group(client, "t") == 0
+        assert carl.ack(batch(0, 0, ACCEPT)) != 0
+    response = client.call("DeleteShareGroupOffsets", 0, GroupId="t", Topics=topics)
+    assert response["ErrorCode"] == GROUP_ID_NOT_FOUND
+
+
+# ---- libbus's tags ------------------------------------------------------------------------------
+
+
+@with_bus()
+def private_tags(bus, client):
+    topic_id = fixture.create(client, "t")
+    with connect(bus) as own:
+        heartbeat(own, "g", "a", topics=["t"], LeaveOnDisconnect=True)
+    harness.until(lambda: describe(client, "g")["GroupState"] == "Empty", "the member to leave")
+    for values in ([b"a"], [b"b", b"c"], [b"d"]):
+        share.send(client, "t", *values)
+    anna = share.Worker(client, "g", topic_id)
+    expect_equal(anna.take(2, StartAt=1), [(0, b"a", 1), (1, b"b", 1)])
+    (row,) = share.rows(anna.fetch(1, InPlace=True))
+    acquired = [{"FirstOffset": 2, "LastOffset": 2, "DeliveryCount": 1}]
+    expect_fields(row, {"Records": b"", "AcquiredRecords": acquired})
+    expect_fields(row["Location"], {"SegmentOffset": 0, "BatchOffset": 1})
+    (segment,) = bus.partition_dir("t").glob("0*0.log")
+    position = row["Location"]["Position"]
+    expect_equal(segment.read_bytes()[position : position + 8], (1).to_bytes(8, "big"))
+
+    acks = batch(0, 0, RELEASE, DelayMs=3600000), batch(1, 1, RELEASE, Unseen=True)
+    assert anna.ack(*acks, batch(2, 2, ACCEPT), NoWait=True) == anna.ack() == 0
+    expect_fields(share.offsets(client, "g", "t"), {"Lag": 3, "Delayed": 1})
+    expect_equal(anna.take(1), [(1, b"b", 1)])
+    expect_fields(share.offsets(client, "g", "t"), {"Acquired": 1})
+    expect_equal(anna.take(1), [(3, b"d", 1)])
+    expect_equal(anna.take(acks=[batch(3, 3, RELEASE, DelayMs=1)]), [(3, b"d", 2)])
+
+
+# ---- failures -----------------------------------------------------------------------------------
+
+
+@with_bus()
+def crash(bus, client):
+    queue = Queue(bus, client, "t")
+    epoch = heartbeat(client, "t", "m", topics=["t"])["MemberEpoch"]
+    queue.send(b"a", b"b", b"c", b"d", b"e")
+    with queue.worker() as anna:
+        anna.take()
+        delayed = batch(4, 4, RELEASE, DelayMs=3600000)
+        assert anna.ack(batch(1, 3, ACCEPT, RELEASE, REJECT), delayed) == 0
+        restart(bus, client)
+    assert heartbeat(client, "t", "m", epoch)["ErrorCode"] == 0
+    queue.send(b"f")
+    with queue.worker() as ben:
+        expect_equal(ben.take(), [(0, b"a", 1), (2, b"c", 2), (5, b"f", 1)])
+
+
+@with_bus()
+def power_loss(bus, client):
+    """The log loses records that the group has finished, and new ones get their offsets."""
+    if not harness.has_mount_namespaces():
+        raise tap.Skip("cannot create a mount namespace")
+    queue = Queue(bus, client, "t")
+    queue.send(b"kept")
+    (segment,) = bus.partition_dir("t").glob("0*0.log")
+    kept = segment.read_bytes()
+    queue.send(b"lost")
+    with queue.worker() as anna:
+        assert len(anna.take()) == 2 and anna.ack(batch(0, 1, ACCEPT)) == 0
+        bus.kill()
+    segment.write_bytes(kept)
+    bus.remove_shared_memory()
+    restart(bus, client, preexec=harness.fake_reboot(bus.directory))
+    assert queue.send(b"new", b"newer") == 1
+    with queue.worker() as ben:
+        expect_equal(ben.take(), [(1, b"new", 1), (2, b"newer", 1)])
+
+
+@with_bus()
+def retention(bus, client):
+    queue = Queue(bus, client, "t")
+    queue.send(b"a", b"b", b"c", b"d")
+    with queue.worker() as anna:
+        anna.take(1)
+        topics = [{"Name": "t", "Partitions": [{"PartitionIndex": 0, "Offset": 3}]}]
+        client.call("DeleteRecords", 2, Topics=topics, TimeoutMs=10000)
+        expect_equal(anna.take(), [(3, b"d", 1)])
+        assert anna.ack(batch(0, 0, ACCEPT)) == 0
+        bus.wait_problem("queue_records_expired")
+
+
+@with_bus()
+def corruption(bus, client):
+    queue = Queue(bus, client, "t")
+    queue.send(b"corrupt")
+    queue.send(b"intact")
+    assert bus.stop() == 0
+    (segment,) = bus.partition_dir("t").glob("0*0.log")
+    segment.write_bytes(segment.read_bytes().replace(b"corrupt", b"Corrupt"))
+    restart(bus, client)
+    with queue.worker() as anna:
+        expect_fields(share.rows(anna.fetch())[0], {"ErrorCode": CORRUPT_MESSAGE})
+        expect_equal(anna.take(), [(1, b"intact", 1)])
+
+
+def read_letters(client, count):
+    """Waits for the dead letters in topic dlq. Returns their keys, values and headers."""
+    found = []
+    while len(found) < count:
+        options = {"offset": len(found), "MinBytes": 1, "MaxWaitMs": share.WAIT_MS}
+        row = fixture.fetch(client, "dlq", version=12, **options)
+        assert row["Records"], row
+        found += [r[2:] for _, records in batches.read(row["Records"]) for r in records]
+    return [(key, value, dict(headers)) for key, value, headers in found]
+
+
+@with_bus()
+def dead_letters(bus, client):
+    settings = {"errors_deadletterqueue_copy_record_enable": "true"}
+    queue = Queue(bus, client, "t", errors_deadletterqueue_topic_name="dlq", **settings)
+    fixture.create(client, "dlq", errors_deadletterqueue_group_enable="true", max_message_bytes=2000)
+    jobs = [(fixture.NOW, b"k", value, [("h", b"v")]) for value in (b"a", b"poison", b"c")]
+    fixture.produce(client, "t", batches.build(jobs, batches.GZIP))
+    for _ in range(8):  # a worker accepts its records, unless they include the poison
+        with queue.worker() as worker:
+            taken = worker.take()
+            if all(value != b"poison" for _, value, _ in taken):
+                assert worker.ack(batch(taken[0][0], taken[-1][0], ACCEPT)) == 0
+        if taken[0][0] == 2:
+            break
+    ((key, value, headers),) = read_letters(client, 1)
+    assert (key, value, headers.pop("h")) == (b"k", b"poison", b"v")
+    assert b"limit" in headers.pop("__dlq.errors.message")
+    names = ["__dlq.errors." + n for n in "topic partition offset group delivery.count".split()]
+    expect_equal(list(headers.items()), list(zip(names, [b"t", b"0", b"1", b"t", b"5"])))
+    queue.wait_start(3)
+
+    queue.send(b"x" * 3000, *[b"y" * 500] * 9)  # one is too large, and the others need several batches
+    with queue.worker() as worker:
+        assert len(worker.take()) == 10 and worker.ack(batch(3, 12, REJECT)) == 0
+    found = [(int(h[names[2]]), value) for _, value, h in read_letters(client, 11)[1:]]
+    expect_equal(found, [(3, None), *((offset, b"y" * 500) for offset in range(4, 13))])
+
+
+@with_bus()
+def dead_letters_wait(bus, client):
+    settings = {"errors_deadletterqueue_topic_name": "dlq", "share_partition_max_record_locks": 2}
+    queue = Queue(bus, client, "t", **settings)
+    fixture.create(client, "dlq")  # it accepts no dead letters yet
+    queue.send(b"a", b"b", b"c")
+    with queue.worker() as anna:
+        assert len(anna.take()) == 2 and anna.ack(batch(0, 1, REJECT)) == 0
+        bus.wait_problem("dead_letters_unwritable")
+        assert anna.take(MaxWaitMs=0) == []
+        restart(bus, client)
+    expect_fields(queue.offsets(), {"StartOffset": 0, "Dead": 2})
+    with queue.worker() as ben:
+        ben.start_fetch()
+        bus.busctl("topic", "alter", "dlq", "-c", "errors.deadletterqueue.group.enable=true")
+        expect_equal(ben.finish_take(), [(2, b"c", 1)])
+    found = [(value, h["__dlq.errors.offset"]) for _, value, h in read_letters(client, 2)]
+    expect_equal(found, [(None, b"0"), (None, b"1")])
+    bus.wait_problem("dead_letters_unwritable", present=False)
+
+
+@with_bus(**{"super.users": ""})
+def rights(bus, client):
+    def deny(kind, name):
+        acl = {"ResourceType": kind, "ResourceName": name, "ResourcePatternType": 3, "Host": "*"}
+        acl.update(Principal="User:ANONYMOUS", Operation=2, PermissionType=2)
+        assert admin.call("CreateAcls", 3, Creations=[acl])["Results"][0]["ErrorCode"] == 0
+
+    with wire_client.connection.Client(bus.socket) as admin:
+        queue = Queue(bus, admin, "t")
+        queue.send(b"a")
+        anna = share.Worker(client, "t", queue.id)
+        assert anna.take() and heartbeat(admin, "t", "m", topics=["t"])["ErrorCode"] == 0
+        for epoch in (0, 1, CLOSE):  # the member belongs to another principal
+            response = heartbeat(client, "t", "m", epoch, ["other"])
+            assert response["ErrorCode"] == GROUP_AUTHORIZATION_FAILED, response
+        deny(2, "t")
+        assert anna.ack(batch(0, 0, ACCEPT)) == TOPIC_AUTHORIZATION_FAILED
+        expect_fields(share.rows(anna.fetch())[0], {"ErrorCode": TOPIC_AUTHORIZATION_FAILED})
+        assert heartbeat(client, "g", "m", topics=["t"])["ErrorCode"] == TOPIC_AUTHORIZATION_FAILED
+        for _ in range(2):  # with a member, and without
+            assert describe(client, "t")["ErrorCode"] == GROUP_AUTHORIZATION_FAILED
+            assert delete_group(client, "t") == GROUP_AUTHORIZATION_FAILED
+            assert client.call("ListGroups", 5)["Groups"] == []
+            heartbeat(admin, "t", "m", CLOSE)
+        row = share.rows(share.reset(client, "t", "t", 1))[0]
+        expect_fields(row, {"ErrorCode": TOPIC_AUTHORIZATION_FAILED})
+        deny(3, "t")
+        assert anna.fetch()["ErrorCode"] == GROUP_AUTHORIZATION_FAILED
+
+
+fixture.run("every member is assigned all partitions of its topics", members)
+fixture.run("a group id has one type", group_types)
+fixture.run("acknowledgements apply all or not at all", acknowledgements)
+fixture.run("a share session checks its epoch, and releases its records when it ends", sessions)
+fixture.run("a partition that cannot be fetched has an error", partition_errors)
+fixture.run("a lock expires, and can be renewed", locks)
+fixture.run("the limit counts unfinished records, and partitions take turns", limit_and_turns)
+fixture.run("a group starts at the end, but at the start of an added partition", start_offsets)
+fixture.run("offsets are described, reset and deleted", offset_requests)
+tap.run("libbus's tags", private_tags, "unix")
+tap.run("confirmed acknowledgements and delays survive a crash", crash, "unix")
+tap.run("new records at the offsets of lost ones are delivered", power_loss, "unix")
+tap.run("retention finishes records, and health reports it", retention, "unix")
+tap.run("a corrupt batch does not stop its partition", corruption, "unix")
+tap.run("a poison record reaches the dead-letter topic alone", dead_letters, "unix")
+tap.run("a queue waits for its dead-letter topic, and loses nothing", dead_letters_wait, "unix")
+tap.run("workers need the rights on the topic and on the group", rights, "tcp")
+fixture.done(wire_client.SHARE)
