@@ -46,6 +46,7 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/clients/direct_writer.c \
 	tests/sim/cluster/clients/group.c \
 	tests/sim/cluster/clients/producer.c \
+	tests/sim/cluster/clients/worker.c \
 	tests/sim/cluster/cluster.c \
 	tests/sim/cluster/cluster.h \
 	tests/sim/cluster/consumer_group/application.c \

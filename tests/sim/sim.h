@@ -37,6 +37,7 @@ extern const struct sim_model sim_groups;
 extern const struct sim_model sim_producers;
 extern const struct sim_model sim_share_partition;
 extern const struct sim_model sim_cluster;
+extern const struct sim_model sim_share_cluster;
 extern const struct sim_model sim_bad_host;
 extern const struct sim_model sim_consumer_group;
 

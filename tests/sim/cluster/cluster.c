@@ -30,8 +30,8 @@
 enum { START_MS = 100000, RECOVERY_MS = 20000 };
 
 static const struct sim_client *const clients[] = {&sim_idempotent_producer, &sim_acks_one_producer,
-    &sim_direct_writer, &sim_consumer, &sim_durable_consumer, &sim_group_member,
-    &sim_offset_reader};
+    &sim_direct_writer, &sim_consumer, &sim_durable_consumer, &sim_group_member, &sim_offset_reader,
+    &sim_worker};
 
 enum { CLIENTS = sizeof clients / sizeof clients[0] };
 
@@ -147,4 +147,25 @@ const struct sim_model sim_cluster = {
     .steps = 2000,
     .seeds = 30,
     .run = run,
+};
+
+static void
+run_cluster_with_workers(void)
+{
+    cluster.has_workers = true;
+    run_cluster();
+}
+
+static void
+run_with_workers(struct sim *sim)
+{
+    sim_run_in_child(sim, run_cluster_with_workers);
+}
+
+const struct sim_model sim_share_cluster = {
+    .name = "share-cluster",
+    .invariant = "a share group skips no record, and repeats none that it has confirmed",
+    .steps = 2000,
+    .seeds = 10,
+    .run = run_with_workers,
 };

@@ -23,6 +23,7 @@ struct sim_cluster {
     int64_t session_ms;     /* broker.session.timeout.ms */
     uint32_t write_percent; /* the chance that a producer has a new record in a step */
     bool has_retention;     /* the topics delete old records */
+    bool has_workers;       /* the model "share-cluster" */
     bool is_calm;           /* the faults have ended */
     /* The model "bad-host". */
     bool has_one_bad_host;
