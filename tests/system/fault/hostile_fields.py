@@ -343,6 +343,8 @@ class Fixture:
             return self.join_consumer_group()
         if name == "ConsumerGroupDescribe":
             return {"group_ids": [self.join_consumer_group()["group_id"]]}
+        if "Share" in name:
+            return self.prepare_share_group(name)
         if name in ("DeleteGroups", "OffsetDelete"):
             group = next(self.names)
             self.call("OffsetCommit", 0, group_id=group)
@@ -421,6 +423,24 @@ class Fixture:
         values["subscribed_topic_names"] = [self.state["topic"]]
         joined = self.call("ConsumerGroupHeartbeat", **values, **JOINING)
         return {**values, "member_epoch": joined["member_epoch"]}
+
+    def prepare_share_group(self, name):
+        """Creates a member, or a share session that holds a record. Returns their values."""
+        if name in ("ShareGroupHeartbeat", "ShareGroupDescribe"):
+            values = {"group_id": next(self.names), "subscribed_topic_names": [self.state["topic"]]}
+            epoch = self.call("ShareGroupHeartbeat", **values)["member_epoch"]
+            return {**values, "member_epoch": epoch, "group_ids": [values["group_id"]]}
+        self.append()
+        offsets = dict.fromkeys(["start_offset", "first_offset", "last_offset"], self.state["offset"])
+        values = {"group_id": "shared", "max_wait_ms": 1, "max_records": 1, **offsets}
+        self.call("AlterShareGroupOffsets", **values)
+        if name not in ("ShareFetch", "ShareAcknowledge"):
+            return values
+        listing = {"acknowledgement_batches": [], "forgotten_topics_data": []}
+        for epoch in itertools.count():
+            response = self.call("ShareFetch", **values, **listing, share_session_epoch=epoch)
+            if response["responses"][0]["partitions"][0]["acquired_records"]:
+                return {**values, "share_session_epoch": epoch + 1, "acknowledge_types": [2]}
 
     def append(self):
         response = self.brokers.until(lambda: self.try_call("Produce", acks=-1), "a leader")
