@@ -285,6 +285,21 @@ libclient_la_SOURCES += \
 	libbus/producer/writer_report.h
 
 libclient_la_SOURCES += \
+	libbus/worker/context.h \
+	libbus/worker/jobs.c \
+	libbus/worker/jobs.h \
+	libbus/worker/member.c \
+	libbus/worker/member.h \
+	libbus/worker/partition.c \
+	libbus/worker/partition.h \
+	libbus/worker/session.c \
+	libbus/worker/session.h \
+	libbus/worker/unread.c \
+	libbus/worker/unread.h \
+	libbus/worker/worker.c \
+	libbus/worker/worker.h
+
+libclient_la_SOURCES += \
 	libbus/consumer/assign.c \
 	libbus/consumer/assign.h \
 	libbus/consumer/autocommit.c \
@@ -312,6 +327,8 @@ libclient_la_SOURCES += \
 	libbus/consumer/rebalance.c \
 	libbus/consumer/rebalance.h \
 	libbus/consumer/report.c \
+	libbus/consumer/shared.c \
+	libbus/consumer/shared.h \
 	libbus/consumer/subscribe.c
 
 libclient_la_SOURCES += \

@@ -344,7 +344,13 @@ int bus_unsubscribe(struct bus_consumer *consumer);
  *
  * Fails with REBALANCE_IN_PROGRESS (the member's epoch was stale: poll, then commit again); with
  * UNKNOWN_MEMBER_ID or FENCED_INSTANCE_ID (the partitions are lost); or with another error from
- * busd. Thread: owner. Blocks: up to `request.timeout.ms`.
+ * busd.
+ *
+ * For a worker, it instead waits until all acknowledgements are on stable storage, so that accepted
+ * records are never delivered again. It fails if any since the last call has failed or may be lost:
+ * with INVALID_RECORD_STATE if a lock had ended, or with the error that ended the session.
+ *
+ * Thread: owner. Blocks: up to `request.timeout.ms`.
  */
 int bus_commit_sync(struct bus_consumer *consumer);
 
@@ -394,6 +400,63 @@ int bus_committed(
  * subscription. `member_id` may be NULL if `size` is 0. Thread: owner. Blocks: no.
  */
 int32_t bus_group_member(struct bus_consumer *consumer, char *member_id, size_t size);
+
+/**
+ * Makes the consumer a worker of the share group `group.id` (KIP-932). Any number of workers take
+ * records from the same partitions, at least once each and in no particular order.
+ *
+ * bus_poll() locks up to `max_records` records for this worker, which acknowledges each with
+ * bus_ack() or bus_retry(). A record is delivered again if its worker ends first, or if the group's
+ * `share.record.lock.duration.ms` passes. With `enable.auto.commit`, the next bus_poll() or
+ * bus_commit_sync() accepts the records that have no acknowledgement. Without it, they stay locked.
+ * bus_unsubscribe() and bus_consumer_close() release them, and wait like bus_commit_sync().
+ *
+ * Records are read in place if the local broker leads their partition. A new group starts according
+ * to `auto.offset.reset`, unless it has `share.auto.offset.reset`. A worker waits while a topic
+ * does not exist or busd is down. While records keep coming, a poll waits for the leader's response
+ * even beyond its timeout, for at most half a second. bus_poll() fails if the group rejects the
+ * worker: with GROUP_ID_NOT_FOUND (it is not a share group), GROUP_AUTHORIZATION_FAILED,
+ * TOPIC_AUTHORIZATION_FAILED, GROUP_MAX_SIZE_REACHED, SHARE_SESSION_LIMIT_REACHED or
+ * UNSUPPORTED_VERSION. A batch that cannot be decoded fails the poll, and counts as delivered.
+ * Functions for positions and offsets fail with WRONG_STATE.
+ *
+ * Fails with INVALID_GROUP_ID (no group.id), INVALID_ARGUMENT (not 1 to 1000 topics, or a pattern),
+ * INVALID_CONFIG, or WRONG_STATE (there is a subscription or an assignment). Thread: owner. Blocks:
+ * no.
+ */
+int bus_subscribe_shared(struct bus_consumer *consumer, const char *const *topics, size_t count);
+
+/** What a worker has done with a record. */
+enum bus_ack_type {
+    BUS_ACCEPT = 1,  /* it is finished */
+    BUS_RELEASE = 2, /* deliver it again, unless it has reached share.delivery.count.limit */
+    BUS_REJECT = 3,  /* it cannot be processed: send it to the dead-letter topic, or drop it */
+    BUS_RENEW = 4,   /* it needs more time: restart its lock (KIP-1222) */
+};
+
+/**
+ * Acknowledges a record of a worker. `record` may be a copy, and its bytes need not be valid any
+ * more. The acknowledgement is sent with the next poll or within 10 ms, and is stored soon after;
+ * bus_commit_sync() waits for that.
+ *
+ * Fails with INVALID_RECORD_STATE if the record's lock has ended or it was accepted, released or
+ * rejected before; with WRONG_STATE if the consumer is not a worker; or with INVALID_ARGUMENT.
+ * Thread: any, but not while the owner subscribes, unsubscribes or closes. Blocks: only while a
+ * poll maps a segment.
+ */
+int bus_ack(struct bus_consumer *consumer, const struct bus_record *record, enum bus_ack_type type);
+
+/**
+ * Releases a record like bus_ack(), so that it is delivered again after `delay_ms`. With 0, the
+ * group's `share.retry.backoff.ms` applies. Thread: like bus_ack(). Blocks: like bus_ack().
+ */
+int bus_retry(struct bus_consumer *consumer, const struct bus_record *record, int delay_ms);
+
+/**
+ * Returns how often a worker's record has been delivered to its group, starting at 1; or 0 for the
+ * record of another consumer. A count may repeat after a fail-over. Thread: any. Blocks: no.
+ */
+int32_t bus_record_deliveries(const struct bus_record *record);
 
 #ifdef __cplusplus
 }

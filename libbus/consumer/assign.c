@@ -319,7 +319,7 @@ bus_assign(struct bus_consumer *consumer, const struct bus_assignment *assignmen
     if (fork_is_inherited(consumer->fork_depth))
         return fork_error();
     int rc = check_assignments(assignments, count);
-    if (rc == 0 && consumer->membership)
+    if (rc == 0 && (consumer->membership || consumer->worker))
         rc = err_set(BUS_ERR_WRONG_STATE,
             "cannot assign partitions while subscribed to a group: call bus_unsubscribe() first");
     if (rc < 0)

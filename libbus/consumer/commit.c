@@ -13,6 +13,7 @@
 #include "consumer/consumer.h"
 #include "consumer/membership.h"
 #include "consumer/reader_array.h"
+#include "consumer/shared.h"
 #include "process/fork.h"
 #include "reader/context.h"
 #include "reader/partition_reader.h"
@@ -145,11 +146,14 @@ commit_request_fini(struct commit_request *commit_req)
     arena_fini(&commit_req->arena);
 }
 
-static int
-check_group(const struct bus_consumer *consumer)
+int
+commit_check_group(const struct bus_consumer *consumer)
 {
     if (fork_is_inherited(consumer->fork_depth))
         return fork_error();
+    if (consumer->worker)
+        return err_set(BUS_ERR_WRONG_STATE,
+            "a worker of a share group has no offsets: use bus_ack() and bus_commit_sync()");
     return *consumer->settings.group_id
                ? 0
                : err_set(BUS_ERR_INVALID_GROUP_ID, "the consumer has no group: set group.id");
@@ -320,7 +324,9 @@ commit_positions(struct bus_consumer *consumer, struct partition_reader *const *
 int
 bus_commit_sync(struct bus_consumer *consumer)
 {
-    int rc = check_group(consumer);
+    if (consumer->worker)
+        return shared_commit(consumer);
+    int rc = commit_check_group(consumer);
     if (rc == 0)
         rc = commit_positions(consumer, consumer->readers, consumer->count, COMMIT_ALL,
             CONN_WAIT_RESTART, consumer_deadline_ns(consumer));
@@ -332,7 +338,7 @@ bus_commit_offsets(
     struct bus_consumer *consumer, const struct bus_assignment *offsets, size_t count)
 {
     struct filtered_offsets filtered;
-    int rc = check_group(consumer);
+    int rc = commit_check_group(consumer);
     if (rc < 0)
         return rc;
     int64_t deadline_ns = consumer_deadline_ns(consumer);
@@ -602,7 +608,7 @@ bus_commit_async(struct bus_consumer *consumer, const struct bus_assignment *off
     bus_commit_callback *callback, void *context)
 {
     struct filtered_offsets filtered;
-    int rc = check_group(consumer);
+    int rc = commit_check_group(consumer);
     if (rc == 0 && !offsets)
         return commit_positions_async(consumer, COMMIT_ALL, callback, context);
     if (rc == 0)

@@ -22,6 +22,9 @@ enum commit_scope {
     COMMIT_CURRENT, /* also unchanged ones, if busd is up and the topic is known to be the same */
 };
 
+/** Returns 0 if the consumer can have committed offsets, or INVALID_GROUP_ID or WRONG_STATE. */
+int commit_check_group(const struct bus_consumer *consumer);
+
 /**
  * Commits the readers' positions. Returns 0, or fails as bus_commit_sync() does. Thread: owner.
  * Blocks: until `deadline_ns`.

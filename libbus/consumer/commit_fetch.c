@@ -6,9 +6,9 @@
 #include "base/err.h"
 #include "client/bus.h"
 #include "client/router.h"
+#include "consumer/commit.h"
 #include "consumer/consumer.h"
 #include "consumer/membership.h"
-#include "process/fork.h"
 #include "reader/reader_source.h"
 
 #include <string.h>
@@ -109,14 +109,12 @@ commit_fetch(struct bus_consumer *consumer, int32_t member_epoch, struct bus_ass
 int
 bus_committed(struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t *offset)
 {
-    if (fork_is_inherited(consumer->fork_depth))
-        return fork_error();
-    if (!*consumer->settings.group_id)
-        return err_set(BUS_ERR_INVALID_GROUP_ID, "the consumer has no group: set group.id");
+    int rc = commit_check_group(consumer);
+    if (rc < 0)
+        return rc;
     struct bus_assignment committed = {.topic = topic, .partition = partition, .offset = -1};
     int32_t epoch = -1;
     int64_t epoch_end = -1, deadline_ns = consumer_deadline_ns(consumer);
-    int rc;
     do
         rc = commit_fetch(consumer, -1, &committed, &epoch, 1, deadline_ns);
     while (rc == 0 && committed.offset == COMMIT_UNSTABLE && router_pause(deadline_ns));

@@ -49,6 +49,7 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
                                           : CURSOR_UNCOMMITTED;
     bool is_latest = new_consumer->settings.consume_mode == SETTING_CONSUME_LATEST;
     new_consumer->read = is_latest ? reader_read_latest : reader_read;
+    new_consumer->poll = consumer_poll_partitions;
     new_consumer->short_path_records_max =
         is_latest
             ? 0
@@ -77,7 +78,7 @@ bus_consumer_close(struct bus_consumer **consumer)
     }
     int64_t deadline_ns = consumer_deadline_ns(old);
     /* Clear *consumer only afterwards, since callbacks may use the caller's pointer. */
-    if (!old->membership)
+    if (!old->membership && !old->worker)
         autocommit_final(old, old->readers, old->count, deadline_ns);
     else if (bus_unsubscribe(old) < 0)
         membership_stop(&old->membership);
@@ -203,15 +204,6 @@ bus_record_header(const struct bus_record *record, int32_t index, struct bus_rec
     return 0;
 }
 
-/* Avoids reading the clock for a non-blocking poll. */
-static int64_t
-poll_deadline_ns(int timeout_ms)
-{
-    if (timeout_ms <= 0)
-        return timeout_ms < 0 ? INT64_MAX : 0;
-    return clock_mono_ns() + (int64_t)timeout_ms * NS_PER_MS;
-}
-
 static int
 poll_readers(struct bus_consumer *consumer, struct bus_record *records, int max, bool wait,
     int64_t deadline_ns)
@@ -335,18 +327,13 @@ has_no_group_work(const struct bus_consumer *consumer)
            !consumer->whole_topics.first && !consumer_is_notified(consumer);
 }
 
-static __attribute__((noinline)) int
-poll_in_full(
+int
+consumer_poll_partitions(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
 {
-    if (fork_is_inherited(consumer->fork_depth))
-        return fork_error();
-    if (max_records < 1 || max_records > CONSUMER_RECORDS_MAX)
-        return err_set(BUS_ERR_INVALID_ARGUMENT,
-            "cannot poll for %d records: the count must be between 1 and %d", max_records,
-            CONSUMER_RECORDS_MAX);
-    if (max_records > consumer->settings.max_poll_records)
-        max_records = (int)consumer->settings.max_poll_records;
+    int rc = consumer_check_poll(consumer, &max_records);
+    if (rc != 0)
+        return rc;
     bool wait = timeout_ms != 0;
     int64_t deadline_ns = poll_deadline_ns(timeout_ms);
     struct membership *membership = consumer->membership;
@@ -355,7 +342,7 @@ poll_in_full(
             consumer, wait, poll_readers(consumer, records, max_records, wait, deadline_ns));
     if (membership)
         membership_poll_begin(membership);
-    int rc = poll_with_group(consumer, records, max_records, wait, deadline_ns);
+    rc = poll_with_group(consumer, records, max_records, wait, deadline_ns);
     if (membership)
         membership_poll_end(membership);
     return consume_wakeup(consumer, wait, rc);
@@ -379,7 +366,7 @@ bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max_reco
             return count;
         }
     }
-    return poll_in_full(consumer, records, max_records, timeout_ms);
+    return consumer->poll(consumer, records, max_records, timeout_ms);
 }
 
 void

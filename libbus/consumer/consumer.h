@@ -7,11 +7,13 @@
 #ifndef CONSUMER_CONSUMER_H
 #define CONSUMER_CONSUMER_H
 
+#include "base/err.h"
 #include "consumer/assign.h"
 #include "consumer/autocommit.h"
 #include "consumer/commit_queue.h"
 #include "consumer/consumer_eventfd.h"
 #include "consumer/consumer_wait.h"
+#include "process/fork.h"
 #include "reader/context.h"
 
 #include <bus/consumer.h>
@@ -23,6 +25,7 @@ enum {
 };
 
 struct membership;
+struct worker;
 
 /** The group's part of struct bus_consumer_counters. Only the owner's thread writes them. */
 struct consumer_counters {
@@ -40,6 +43,8 @@ struct bus_consumer {
     int (*read)(struct partition_reader *reader, struct reader_context *context,
         struct bus_record *records, int max);
     unsigned short_path_records_max;
+    /* The general path of bus_poll(): consumer_poll_partitions(), or shared_poll() for a worker. */
+    int (*poll)(struct bus_consumer *consumer, struct bus_record *records, int max, int timeout_ms);
     struct whole_topics whole_topics;
     struct consumer_wait wait;
     struct fd_watcher watcher;
@@ -52,6 +57,7 @@ struct bus_consumer {
     unsigned polls;                             /* number of polls so far */
 
     struct membership *membership; /* owned; NULL: not subscribed */
+    struct worker *worker;         /* owned; NULL: not subscribed to a share group */
     struct commit_queue commits;
     struct autocommit autocommit;
     struct consumer_counters counters;
@@ -60,6 +66,34 @@ struct bus_consumer {
     bus_rebalance_callback *rebalanced;
     void *rebalanced_context;
 };
+
+/** Implements bus_poll() for a consumer that is not a worker. */
+int consumer_poll_partitions(
+    struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms);
+
+/** Checks a call of bus_poll(), and applies max.poll.records. Returns 0 or a negative error. */
+static inline int
+consumer_check_poll(const struct bus_consumer *consumer, int *max_records)
+{
+    if (fork_is_inherited(consumer->fork_depth))
+        return fork_error();
+    if (*max_records < 1 || *max_records > CONSUMER_RECORDS_MAX)
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "cannot poll for %d records: the count must be between 1 and %d", *max_records,
+            CONSUMER_RECORDS_MAX);
+    if (*max_records > consumer->settings.max_poll_records)
+        *max_records = (int)consumer->settings.max_poll_records;
+    return 0;
+}
+
+/** Returns the deadline of a poll. Avoids reading the clock for one that does not block. */
+static inline int64_t
+poll_deadline_ns(int timeout_ms)
+{
+    if (timeout_ms <= 0)
+        return timeout_ms < 0 ? INT64_MAX : 0;
+    return clock_mono_ns() + (int64_t)timeout_ms * NS_PER_MS;
+}
 
 /** Returns true if group_word has changed since the last consumer_ack_notification(). */
 static inline bool

@@ -59,6 +59,8 @@ consumer_find_reader(const struct bus_consumer *consumer, const char *topic, int
     *reader = index < consumer->count ? consumer->readers[index] : NULL;
     if (*reader && (*reader)->partition == partition && strcmp((*reader)->topic, topic) == 0)
         return 0;
+    if (consumer->worker)
+        return err_set(BUS_ERR_WRONG_STATE, "a worker of a share group has no positions");
     return err_set(BUS_ERR_WRONG_STATE, "%s-%d is not assigned to this consumer", topic, partition);
 }
 

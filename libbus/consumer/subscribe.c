@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The public calls for subscribing to topics as a group member.
+ * The public calls for subscribing to topics as a member of a consumer group or of a share group.
  */
 #include "base/err.h"
 #include "consumer/autocommit.h"
@@ -7,7 +7,9 @@
 #include "consumer/consumer.h"
 #include "consumer/membership.h"
 #include "consumer/rebalance.h"
+#include "consumer/shared.h"
 #include "process/fork.h"
+#include "worker/worker.h"
 
 #include <stdio.h>
 
@@ -20,8 +22,8 @@ bus_on_rebalance(struct bus_consumer *consumer, bus_rebalance_callback *callback
     consumer->rebalanced_context = context;
 }
 
-int
-bus_subscribe(struct bus_consumer *consumer, const char *const *topics, size_t count)
+static int
+check_subscription(const struct bus_consumer *consumer, size_t count)
 {
     if (fork_is_inherited(consumer->fork_depth))
         return fork_error();
@@ -31,6 +33,18 @@ bus_subscribe(struct bus_consumer *consumer, const char *const *topics, size_t c
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "cannot subscribe to %zu topics: the count must be between 1 and %d", count,
             TOPICS_MAX);
+    if (consumer->worker)
+        return err_set(BUS_ERR_WRONG_STATE,
+            "the consumer is subscribed to a share group: call bus_unsubscribe() first");
+    return 0;
+}
+
+int
+bus_subscribe(struct bus_consumer *consumer, const char *const *topics, size_t count)
+{
+    int rc = check_subscription(consumer, count);
+    if (rc < 0)
+        return rc;
     if (consumer->membership)
         return membership_subscribe(consumer->membership, topics, count);
     if (consumer->count > 0)
@@ -41,10 +55,27 @@ bus_subscribe(struct bus_consumer *consumer, const char *const *topics, size_t c
 }
 
 int
+bus_subscribe_shared(struct bus_consumer *consumer, const char *const *topics, size_t count)
+{
+    int rc = check_subscription(consumer, count);
+    if (rc == 0 && (consumer->membership || consumer->count > 0 || consumer->whole_topics.first))
+        rc = err_set(BUS_ERR_WRONG_STATE, "the consumer has a subscription or an assignment: clear "
+                                          "it before calling bus_subscribe_shared()");
+    if (rc == 0 && (rc = shared_start(consumer, topics, count)) == 0)
+        consumer->poll = shared_poll;
+    return rc;
+}
+
+int
 bus_unsubscribe(struct bus_consumer *consumer)
 {
     if (fork_is_inherited(consumer->fork_depth))
         return fork_error();
+    if (consumer->worker) {
+        worker_stop(&consumer->worker, consumer_deadline_ns(consumer));
+        consumer->poll = consumer_poll_partitions;
+        consumer->last_read = NULL;
+    }
     if (!consumer->membership)
         return 0;
     int rc = membership_revoke_all(
@@ -59,8 +90,16 @@ bus_unsubscribe(struct bus_consumer *consumer)
 int32_t
 bus_group_member(struct bus_consumer *consumer, char *member_id, size_t size)
 {
-    bool is_member = consumer->membership && !fork_is_inherited(consumer->fork_depth);
+    const char *id = "";
+    int32_t epoch = -1;
+    bool is_usable = !fork_is_inherited(consumer->fork_depth);
+    if (is_usable && consumer->worker) {
+        epoch = worker_member(consumer->worker, &id);
+    } else if (is_usable && consumer->membership) {
+        id = consumer->membership->id;
+        epoch = consumer->membership->applied_epoch;
+    }
     if (size > 0)
-        snprintf(member_id, size, "%s", is_member ? consumer->membership->id : "");
-    return is_member ? consumer->membership->applied_epoch : -1;
+        snprintf(member_id, size, "%s", id);
+    return epoch;
 }

@@ -160,25 +160,6 @@ advance(struct partition_reader *reader, struct reader_context *context)
 
 /* ---- decoding -------------------------------------------------------------------------------- */
 
-static inline void
-export_record(
-    const struct partition_reader *reader, const struct record *from, struct bus_record *to)
-{
-    to->topic = reader->topic;
-    to->partition = reader->partition;
-    to->header_count = from->header_count;
-    to->offset = from->offset;
-    to->timestamp_ms = from->timestamp;
-    to->key = from->key;
-    to->value = from->value;
-    to->key_size = from->key_bytes >= 0 ? (uint32_t)from->key_bytes : 0;
-    to->value_size = from->value_bytes >= 0 ? (uint32_t)from->value_bytes : 0;
-    to->headers = from->headers;
-    to->headers_size = (uint32_t)from->headers_bytes;
-    to->private_bits = 0;
-    memset(to->reserved, 0, sizeof to->reserved);
-}
-
 /*
  * Decodes up to `count` of the remaining records, and adds the sizes of their keys and values to
  * *bytes. Returns their number, which is lower only if the next record is malformed.
@@ -192,7 +173,7 @@ decode_records(const struct partition_reader *reader, struct batch_iter *iter,
     struct record record;
     uint64_t sum = 0;
     for (; to < records + count && batch_iter_decode(&it, &record); to++) {
-        export_record(reader, &record, to);
+        reader_export_record(reader, &record, to);
         sum += (uint64_t)to->key_size + to->value_size;
     }
     iter->at = it.at;
@@ -219,7 +200,7 @@ take_records(struct partition_reader *reader, struct bus_record *records, int ma
         return reader_reject_batch(reader, reader->batch_next, rc);
     int taken = rc;
     if (taken > 0) {
-        export_record(reader, &first, records);
+        reader_export_record(reader, &first, records);
         *bytes = (uint64_t)records->key_size + records->value_size;
         taken += decode_records(
             reader, it, records + 1, it->remaining < max - 1 ? it->remaining : max - 1, bytes);
@@ -271,12 +252,8 @@ align_values(struct partition_reader *reader, struct bus_record *records, int co
     return copied;
 }
 
-/*
- * Aligns and counts the records that a read is about to return, whose keys and values have `bytes`.
- * Returns `count` or an error.
- */
-static int
-finish_read(struct partition_reader *reader, struct reader_context *context,
+int
+reader_finish_read(struct partition_reader *reader, struct reader_context *context,
     struct bus_record *records, int count, uint64_t bytes)
 {
     struct reader_counters *counters = &context->counters;
@@ -395,7 +372,7 @@ reader_read_simple(struct partition_reader *reader, struct reader_context *conte
     struct record record;
     uint64_t bytes = 0;
     while ((next = batch_read_simple(range.at, range.end, range.offset, &record))) {
-        export_record(reader, &record, to);
+        reader_export_record(reader, &record, to);
         bytes += (uint64_t)to->key_size + to->value_size;
         to++;
         last = range.at;
@@ -440,7 +417,7 @@ read_mapped(struct partition_reader *reader, struct reader_context *context,
     reader->epoch = taken.epoch;
     if (taken.batches > 1)
         plan_pause(reader, context);
-    return finish_read(reader, context, records, taken.records, taken.bytes);
+    return reader_finish_read(reader, context, records, taken.records, taken.bytes);
 }
 
 /* The same for fetched batches, whose offsets the fetcher has checked. */
@@ -462,7 +439,7 @@ read_fetched(struct partition_reader *reader, struct reader_context *context,
     fetch->at = (size_t)(range.at - fetch->batches);
     reader_move(reader, range.offset);
     reader->epoch = taken.epoch;
-    return finish_read(reader, context, records, taken.records, taken.bytes);
+    return reader_finish_read(reader, context, records, taken.records, taken.bytes);
 }
 
 /* The general path: reads from one batch of any kind, and handles every event and error. */
@@ -488,7 +465,7 @@ read_one_batch(struct partition_reader *reader, struct reader_context *context,
         uint64_t bytes = 0;
         int taken = take_records(reader, records, max, &bytes);
         if (taken != 0)
-            return taken < 0 ? taken : finish_read(reader, context, records, taken, bytes);
+            return taken < 0 ? taken : reader_finish_read(reader, context, records, taken, bytes);
     }
 }
 

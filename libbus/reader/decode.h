@@ -9,6 +9,8 @@
 
 #include "reader/partition_reader.h"
 
+#include <string.h>
+
 /**
  * Reads up to `max` records from one segment, one response or one compressed batch. Returns the
  * count (0 if none is available) or a negative error.
@@ -29,5 +31,32 @@ int reader_read_simple(struct partition_reader *reader, struct reader_context *c
 
 /** Returns true if reader_read() may make progress at `now_ns`. */
 bool reader_ready(const struct partition_reader *reader, int64_t now_ns);
+
+/** Fills in a record for the application. */
+static inline void
+reader_export_record(
+    const struct partition_reader *reader, const struct record *from, struct bus_record *to)
+{
+    to->topic = reader->topic;
+    to->partition = reader->partition;
+    to->header_count = from->header_count;
+    to->offset = from->offset;
+    to->timestamp_ms = from->timestamp;
+    to->key = from->key;
+    to->value = from->value;
+    to->key_size = from->key_bytes >= 0 ? (uint32_t)from->key_bytes : 0;
+    to->value_size = from->value_bytes >= 0 ? (uint32_t)from->value_bytes : 0;
+    to->headers = from->headers;
+    to->headers_size = (uint32_t)from->headers_bytes;
+    to->private_bits = 0;
+    memset(to->reserved, 0, sizeof to->reserved);
+}
+
+/**
+ * Aligns and counts the records that a read is about to return, whose keys and values have `bytes`.
+ * Returns `count` or NO_MEMORY.
+ */
+int reader_finish_read(struct partition_reader *reader, struct reader_context *context,
+    struct bus_record *records, int count, uint64_t bytes);
 
 #endif

@@ -35,6 +35,21 @@ cursor_seek(struct cursor *cursor, int64_t offset)
     cursor->end_offset = cursor->required_offset = 0;
 }
 
+void
+cursor_move(struct cursor *cursor, int64_t offset, int64_t segment_offset, int64_t position)
+{
+    const struct shm_segment *segment = cursor->segment;
+    /* Compaction may have replaced the file since it was mapped. */
+    if (!segment || segment->base_offset != segment_offset || cursor_has_gaps(cursor) ||
+        position < 0 || (uint64_t)position >= segment->capacity) {
+        cursor_seek(cursor, offset);
+        return;
+    }
+    cursor->offset = offset;
+    cursor->position = cursor->end = (uint32_t)position;
+    cursor->required_offset = 0;
+}
+
 static int
 out_of_range(const struct cursor *cursor, int64_t start, int64_t end)
 {

@@ -44,6 +44,13 @@ void cursor_fini(struct cursor *cursor);
 void cursor_seek(struct cursor *cursor, int64_t offset);
 
 /**
+ * Moves to `offset`, whose batch busd has found at `position` of the segment that begins at
+ * `segment_offset`. That needs no lookup if the cursor is in that segment. Otherwise, or if
+ * `position` is -1, it works like cursor_seek().
+ */
+void cursor_move(struct cursor *cursor, int64_t offset, int64_t segment_offset, int64_t position);
+
+/**
  * Moves forward to `offset`, which must not be past the published end. Unlike cursor_seek(), it
  * keeps the segment: the next read passes over the headers of the batches in between.
  */

@@ -28,7 +28,7 @@ fi
 
 # No more than six files of a directory may call each other in a cycle. Not checked yet, because
 # their cycles are larger: busd/network, busd/coordinator/offsets, libbus/client.
-for directory in libbus/reader libbus/consumer libbus/producer busd/replication; do
+for directory in libbus/reader libbus/worker libbus/consumer libbus/producer busd/replication; do
     [[ $directory == busd/* ]] && prefix=libbusd_la- || prefix=
     mapfile -t objects < <(files "$directory/*.c" | sed -E "s|([^/]*)\.c\$|.libs/$prefix\1.o|")
     symbols=$(cd "$top_builddir" && nm -A -g "${objects[@]}")

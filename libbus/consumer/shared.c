@@ -1,0 +1,133 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The public calls of a worker, and its waits.
+ */
+#include "consumer/shared.h"
+
+#include "base/math.h"
+#include "worker/worker.h"
+
+enum { SLEEP_MAX_MS = 1000 }; /* so that an idle worker unmaps deleted segments */
+
+_Static_assert((int)BUS_ACCEPT == SHARE_ACK_ACCEPT && (int)BUS_RELEASE == SHARE_ACK_RELEASE &&
+                   (int)BUS_REJECT == SHARE_ACK_REJECT && (int)BUS_RENEW == SHARE_ACK_RENEW,
+    "the types of acknowledgements are Kafka's");
+
+static const char *
+find_unsupported_setting(const struct settings *settings)
+{
+    if (settings->consume_mode == SETTING_CONSUME_LATEST)
+        return "consume.mode=latest";
+    if (settings->isolation_level == SETTING_READ_DURABLE)
+        return "isolation.level=read_durable";
+    if (settings->auto_offset_reset == SETTING_RESET_NONE)
+        return "auto.offset.reset=none";
+    return *settings->group_instance_id ? "group.instance.id" : NULL;
+}
+
+int
+shared_start(struct bus_consumer *consumer, const char *const *topics, size_t count)
+{
+    const char *setting = find_unsupported_setting(&consumer->settings);
+    if (setting)
+        return err_set(
+            BUS_ERR_INVALID_CONFIG, "a share group does not support %s: remove it", setting);
+    for (size_t i = 0; i < count; i++)
+        if (topics[i][0] == '^')
+            return err_set(BUS_ERR_INVALID_ARGUMENT,
+                "a share group cannot subscribe to the pattern %s: name the topics", topics[i]);
+    return worker_start(
+        &consumer->context, &consumer->group_word, topics, count, &consumer->worker);
+}
+
+/* Ends a poll without records. `seen` is the group word from before its last step. */
+static void
+arm_fd(struct bus_consumer *consumer, uint32_t seen, int64_t due_ns)
+{
+    fd_watcher_lock(&consumer->watcher);
+    consumer->group_seen = seen;
+    if (consumer->watcher.is_started) {
+        fd_watcher_arm(consumer);
+        consumer->watcher.alarm_ns = due_ns;
+    }
+    fd_watcher_unlock_and_wake(&consumer->watcher);
+}
+
+int
+shared_poll(
+    struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
+{
+    int rc = consumer_check_poll(consumer, &max_records);
+    if (rc < 0)
+        return rc;
+    struct worker_poll poll = {records, max_records, .deadline_ns = poll_deadline_ns(timeout_ms)};
+    struct wait_set set;
+    wait_init(&set);
+    wait_add_word(&set, &consumer->group_word);
+    wait_add_word(&set, &consumer->wake);
+    set.max_sleep_ms = SLEEP_MAX_MS;
+    if (consumer->settings.enable_auto_commit)
+        worker_accept_all(consumer->worker);
+    for (;;) {
+        wait_begin(&set);
+        rc = worker_poll_step(consumer->worker, &poll);
+        consumer->last_read = poll.reader;
+        if (rc != 0)
+            return rc;
+        int64_t end_ns = max_i64(poll.deadline_ns, poll.response_ns);
+        if (timeout_ms != 0 && consumer_is_woken(consumer)) {
+            consumer->wake_seen = atomic_load_explicit(&consumer->wake, memory_order_relaxed);
+            break;
+        }
+        if (clock_mono_ns() >= end_ns)
+            break;
+        wait_sleep(&set, min_i64(end_ns, poll.due_ns));
+    }
+    arm_fd(consumer, set.entries[0].seen, poll.due_ns);
+    return 0;
+}
+
+int
+shared_commit(struct bus_consumer *consumer)
+{
+    if (fork_is_inherited(consumer->fork_depth))
+        return fork_error();
+    if (consumer->settings.enable_auto_commit)
+        worker_accept_all(consumer->worker);
+    int rc = worker_commit(consumer->worker, consumer_deadline_ns(consumer));
+    counter_add(rc == 0 ? &consumer->counters.commits : &consumer->counters.failed_commits, 1);
+    return rc;
+}
+
+static int
+acknowledge(struct bus_consumer *consumer, const struct bus_record *record, struct job_ack ack)
+{
+    if (fork_is_inherited(consumer->fork_depth))
+        return fork_error();
+    if (!consumer->worker)
+        return err_set(BUS_ERR_WRONG_STATE,
+            "cannot acknowledge the record: the consumer is not subscribed to a share group");
+    return worker_ack(consumer->worker, record, ack);
+}
+
+int
+bus_ack(struct bus_consumer *consumer, const struct bus_record *record, enum bus_ack_type type)
+{
+    if (type < BUS_ACCEPT || type > BUS_RENEW)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid type of acknowledgement %d", (int)type);
+    return acknowledge(consumer, record, (struct job_ack){.type = (enum share_ack_type)type});
+}
+
+int
+bus_retry(struct bus_consumer *consumer, const struct bus_record *record, int delay_ms)
+{
+    if (delay_ms < 0)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid delay of %d ms", delay_ms);
+    return acknowledge(
+        consumer, record, (struct job_ack){.type = SHARE_ACK_RELEASE, .delay_ms = delay_ms});
+}
+
+int32_t
+bus_record_deliveries(const struct bus_record *record)
+{
+    return (int32_t)record->private_bits;
+}

@@ -1,0 +1,72 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * What the partitions and the sessions of one worker share. The worker's lock protects it, except
+ * for the constant and the atomic fields.
+ */
+#ifndef WORKER_CONTEXT_H
+#define WORKER_CONTEXT_H
+
+#include "base/err.h"
+#include "reader/context.h"
+#include "shm/wait.h"
+
+/**
+ * How long acknowledgements and unread records wait for the next poll. The worker's thread may take
+ * as long again to act on them.
+ */
+enum { WORKER_LINGER_MS = 5 };
+
+/** An error that waits to be returned to the application. */
+struct saved_error {
+    int rc; /* 0: none */
+    char text[ERR_TEXT_BYTES_MAX];
+};
+
+struct worker_partition;
+
+struct worker_context {
+    struct reader_context *readers; /* constant; borrowed */
+    const char *member_id;          /* constant; borrowed */
+    _Atomic uint32_t *poll_word;    /* constant; bumped when a poll may make progress */
+
+    struct worker_partition **partitions; /* owned; only grows */
+    size_t count, capacity;
+    struct worker_partition *unread; /* a queue of those that have acquired records to return */
+    uint64_t last_job_id;
+    int64_t lock_ns;                 /* the duration of a lock, from the last response */
+    struct saved_error poll_error;   /* for the next poll */
+    struct saved_error commit_error; /* for the next commit */
+
+    _Atomic uint32_t thread_word; /* wakes the worker's thread */
+    _Atomic bool is_thread_woken; /* it will run without a further wake-up */
+};
+
+/** Saves `rc` and this thread's error text, unless an earlier error is there. Returns `rc`. */
+static inline int
+saved_error_set(struct saved_error *error, int rc)
+{
+    if (error->rc == 0) {
+        error->rc = rc;
+        err_save(error->text, sizeof error->text);
+    }
+    return rc;
+}
+
+/** Returns and clears the saved error, or returns 0. */
+static inline int
+saved_error_take(struct saved_error *error)
+{
+    int rc = error->rc;
+    error->rc = 0;
+    return rc < 0 ? err_set((enum bus_err) - rc, "%s", error->text) : 0;
+}
+
+/** Makes the worker's thread run within WORKER_LINGER_MS. Thread: any. Blocks: no. */
+static inline void
+worker_wake_thread(struct worker_context *context)
+{
+    /* Acq_rel: pairs with the exchange in run_thread(), which then sees the caller's stores. */
+    if (!atomic_exchange_explicit(&context->is_thread_woken, true, memory_order_acq_rel))
+        wait_word_wake(&context->thread_word);
+}
+
+#endif

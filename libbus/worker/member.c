@@ -1,0 +1,300 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A worker's membership and metadata; see member.h.
+ */
+#include "worker/member.h"
+
+#include "base/backoff.h"
+#include "base/err.h"
+#include "base/programs.h"
+#include "client/local_broker.h"
+#include "client/metadata.h"
+#include "client/router.h"
+#include "process/thread.h"
+#include "protocol/share.h"
+#include "reader/partition_reader.h"
+#include "shm/wait.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/random.h>
+
+enum {
+    CALL_TIMEOUT_MS = 2000,
+    METADATA_CHECK_MS = 100, /* a change of the metadata wakes no futex */
+    BACKOFF_MS_MIN = 10,
+    BACKOFF_MS_MAX = 500,
+    SUBSCRIPTION_BYTES_MAX = 16 << 20,
+};
+
+struct share_member {
+    struct bus *bus;
+    const struct settings *settings;
+    struct share_member_ops ops;
+    char id[33];        /* 128 random bits in hexadecimal */
+    struct arena arena; /* holds the arrays */
+    const char **topics;
+    struct metadata_request_topic *queries;
+    bool *is_missing; /* that was logged */
+    /* They make FindReaders count the worker even before it has joined and fetched. */
+    struct position_entry *positions;
+    int32_t topic_count;
+
+    pthread_t thread;
+    bool is_running;
+    _Atomic uint32_t stop_word; /* not 0: the thread must end */
+    _Atomic int32_t epoch;      /* relaxed: it publishes no other data */
+
+    /* Owned by the thread while it runs. */
+    struct conn *conn; /* its own, because the member leaves when it closes; NULL: must be opened */
+    int32_t coordinator;
+    bool has_joined; /* once, so the group exists */
+    int64_t backoff_ms;
+    struct metadata_version version; /* that on_topic() has been given */
+};
+
+const char *
+share_member_id(const struct share_member *member)
+{
+    return member->id;
+}
+
+int32_t
+share_member_epoch(const struct share_member *member)
+{
+    return atomic_load_explicit(&member->epoch, memory_order_relaxed);
+}
+
+static int64_t
+call_deadline_ns(void)
+{
+    return clock_mono_ns() + CALL_TIMEOUT_MS * NS_PER_MS;
+}
+
+/* ---- heartbeats ------------------------------------------------------------------------------ */
+
+static int
+connect_to_coordinator(struct share_member *member)
+{
+    int32_t node;
+    int rc =
+        router_find_coordinator(member->bus, member->settings->group_id, call_deadline_ns(), &node);
+    if (rc < 0)
+        return rc;
+    if (node != member->coordinator)
+        conn_close(&member->conn);
+    member->coordinator = node;
+    rc = member->conn ? 0 : conn_open_routed(&member->bus->settings, node, &member->conn);
+    return rc < 0 ? rc : conn_await_attempt(member->conn, call_deadline_ns());
+}
+
+/* Returns the time until the next heartbeat in ms, or an error. */
+static int
+call_coordinator(struct share_member *member, int32_t epoch)
+{
+    bool joins = epoch == SHARE_EPOCH_OPEN;
+    struct share_group_heartbeat_request request = {.group_id = member->settings->group_id,
+        .member_id = member->id,
+        .member_epoch = epoch,
+        .subscribed_topic_names = joins ? member->topics : NULL,
+        .subscribed_topic_names_count = joins ? member->topic_count : -1,
+        .leave_on_disconnect = true};
+    struct conn_response *response;
+    int rc = conn_call(
+        member->conn, API_SHARE_GROUP_HEARTBEAT, &request, 0, call_deadline_ns(), &response);
+    if (rc < 0)
+        return rc;
+    const struct share_group_heartbeat_response *body = response->message;
+    rc = conn_server_error(body->error_code, body->error_message);
+    if (rc == 0) {
+        atomic_store_explicit(&member->epoch, body->member_epoch, memory_order_relaxed);
+        rc = (int)max_i64(body->heartbeat_interval_ms, 1);
+    }
+    conn_response_free(&response);
+    return rc;
+}
+
+static void
+report_rejection(struct share_member *member, int rc)
+{
+    if (rc == -BUS_ERR_UNSUPPORTED_VERSION) {
+        conn_close(&member->conn); /* it learns of an upgrade only from a new handshake */
+        err_set(BUS_ERR_UNSUPPORTED_VERSION,
+            "the cluster's metadata.version is too old: upgrade all brokers, then run " BUSCTL
+            " cluster upgrade");
+    }
+    member->ops.on_error(member->ops.context,
+        err_prefix(rc, "cannot join share group %s", member->settings->group_id));
+}
+
+/* Sends a heartbeat. After any failure the member joins again. Returns the pause in ms. */
+static int64_t
+send_heartbeat(struct share_member *member)
+{
+    int32_t epoch = share_member_epoch(member);
+    int rc = epoch == SHARE_EPOCH_OPEN ? connect_to_coordinator(member) : 0;
+    if (rc == 0)
+        rc = call_coordinator(member, epoch);
+    if (rc > 0) {
+        member->has_joined = true;
+        member->backoff_ms = 0;
+        return rc;
+    }
+    atomic_store_explicit(&member->epoch, SHARE_EPOCH_OPEN, memory_order_relaxed);
+    if (epoch == SHARE_EPOCH_OPEN && !reader_is_transient(rc))
+        report_rejection(member, rc);
+    return member->backoff_ms = backoff_next(member->backoff_ms, BACKOFF_MS_MIN, BACKOFF_MS_MAX);
+}
+
+/* ---- metadata -------------------------------------------------------------------------------- */
+
+static int
+pass_topic(struct share_member *member, int32_t i, const struct metadata_response_topic *found)
+{
+    const char *topic = member->topics[i];
+    int rc = conn_server_error(found->error_code, NULL);
+    bool is_missing = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+    if (is_missing && !member->is_missing[i]) {
+        metadata_unknown_topic_error(topic);
+        client_log(member->bus, BUS_LOG_WARNING, "the worker waits, because %s", err_text());
+    }
+    member->is_missing[i] = is_missing;
+    if (rc == 0 || is_missing)
+        return member->ops.on_topic(member->ops.context, topic, is_missing ? NULL : found);
+    if (reader_is_transient(rc))
+        return rc;
+    member->ops.on_error(member->ops.context, err_prefix(rc, "topic %s", topic));
+    return 0;
+}
+
+static void
+update_metadata(struct share_member *member)
+{
+    struct metadata_version version = local_broker_get_version(member->bus, call_deadline_ns());
+    struct metadata_request request = {.topics = member->queries,
+        .topics_count = member->topic_count,
+        .allow_auto_topic_creation = member->settings->allow_auto_create_topics};
+    struct conn_response *response;
+    if (conn_call(member->bus->conn, API_METADATA, &request, 0, call_deadline_ns(), &response) < 0)
+        return;
+    const struct metadata_response *body = response->message;
+    for (int32_t i = 0; i < member->topic_count; i++) {
+        const struct metadata_response_topic *found = body->topics;
+        while (found < body->topics + body->topics_count &&
+               (!found->name || strcmp(found->name, member->topics[i]) != 0))
+            found++;
+        if (found == body->topics + body->topics_count || pass_topic(member, i, found) < 0)
+            version = (struct metadata_version){0};
+    }
+    member->version = version;
+    conn_response_free(&response);
+}
+
+/* ---- the thread ------------------------------------------------------------------------------ */
+
+static void *
+run_thread(void *arg)
+{
+    struct share_member *member = arg;
+    struct wait_set set;
+    int64_t heartbeat_ns = 0;
+    wait_init(&set);
+    wait_add_seen(&set, &member->stop_word, 0);
+    set.max_sleep_ms = METADATA_CHECK_MS;
+    /* Relaxed: the word publishes no other data. */
+    while (atomic_load_explicit(&member->stop_word, memory_order_relaxed) == 0) {
+        if (clock_mono_ns() >= heartbeat_ns) {
+            int64_t pause_ms = send_heartbeat(member);
+            heartbeat_ns = clock_mono_ns() + pause_ms * NS_PER_MS;
+        }
+        if (member->has_joined && !local_broker_has_version(member->bus, member->version))
+            update_metadata(member);
+        wait_sleep(&set, heartbeat_ns);
+    }
+    return NULL;
+}
+
+int
+share_member_start(struct share_member *member, struct share_member_ops ops)
+{
+    member->ops = ops;
+    /* The log callback runs on this thread. */
+    int errnum = thread_start(&member->thread, THREAD_STACK_DEFAULT, run_thread, member);
+    if (errnum != 0)
+        return err_sys(errnum, "start the share group's membership thread");
+    member->is_running = true;
+    for (int32_t i = 0; i < member->topic_count; i++)
+        positions_add(&member->bus->positions, &member->positions[i], member->topics[i], 0);
+    positions_report_now(&member->bus->positions);
+    return 0;
+}
+
+void
+share_member_stop(struct share_member *member)
+{
+    if (!member->is_running)
+        return;
+    wait_word_wake(&member->stop_word);
+    pthread_join(member->thread, NULL);
+    member->is_running = false;
+    for (int32_t i = 0; i < member->topic_count; i++)
+        positions_remove(&member->bus->positions, &member->positions[i]);
+    /* Closing the connection has the same effect, but the caller could not rely on it at once. */
+    if (share_member_epoch(member) > 0)
+        (void)call_coordinator(member, SHARE_EPOCH_CLOSE);
+    conn_close(&member->conn);
+}
+
+static int
+copy_topics(struct share_member *member, const char *const *topics, size_t count)
+{
+    struct arena *arena = &member->arena;
+    if (!(member->topics = arena_array(arena, count, sizeof *member->topics)) ||
+        !(member->queries = arena_array(arena, count, sizeof *member->queries)) ||
+        !(member->positions = arena_array(arena, count, sizeof *member->positions)) ||
+        !(member->is_missing = arena_array(arena, count, sizeof *member->is_missing)))
+        return -BUS_ERR_NO_MEMORY;
+    for (size_t i = 0; i < count; i++) {
+        int32_t at = 0;
+        while (at < member->topic_count && strcmp(member->topics[at], topics[i]) != 0)
+            at++;
+        member->topic_count += at == member->topic_count;
+        member->queries[at].name = member->topics[at] =
+            arena_string(arena, topics[i], strlen(topics[i]));
+        if (!member->topics[at])
+            return -BUS_ERR_NO_MEMORY;
+    }
+    return 0;
+}
+
+int
+share_member_new(struct bus *bus, const struct settings *settings, const char *const *topics,
+    size_t count, struct share_member **member)
+{
+    uint64_t random[2];
+    if (getrandom(random, sizeof random, 0) != (ssize_t)sizeof random)
+        return err_sys(errno, "choose a member id");
+    struct share_member *created = calloc(1, sizeof *created);
+    if (!created)
+        return err_no_memory();
+    created->bus = bus;
+    created->settings = settings;
+    snprintf(created->id, sizeof created->id, "%016" PRIx64 "%016" PRIx64, random[0], random[1]);
+    arena_init(&created->arena, SUBSCRIPTION_BYTES_MAX);
+    int rc = copy_topics(created, topics, count);
+    if (rc < 0)
+        share_member_free(created);
+    else
+        *member = created;
+    return rc;
+}
+
+void
+share_member_free(struct share_member *member)
+{
+    if (member)
+        arena_fini(&member->arena);
+    free(member);
+}

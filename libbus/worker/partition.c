@@ -1,0 +1,212 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A worker's state of one partition; see partition.h.
+ */
+#include "worker/partition.h"
+
+#include "base/array.h"
+#include "base/list.h"
+#include "reader/partition_reader.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+/* ---- unread records -------------------------------------------------------------------------- */
+
+static void
+drop_unread(struct worker_context *context, struct worker_partition *partition)
+{
+    if (!partition->unread.ranges)
+        return;
+    DL_DELETE(context->unread, partition);
+    free(partition->unread.ranges);
+    free(partition->unread.batches);
+    partition->unread = (struct unread){0};
+}
+
+static bool
+is_well_formed(const struct share_fetch_response_topic_partition *acquired)
+{
+    int64_t end = 0;
+    for (int32_t i = 0; i < acquired->acquired_records_count; i++) {
+        const struct share_fetch_response_topic_partition_range *range =
+            &acquired->acquired_records[i];
+        if (range->first_offset < end || range->last_offset < range->first_offset ||
+            range->last_offset == INT64_MAX || range->delivery_count < 1)
+            return false;
+        end = range->last_offset + 1;
+    }
+    return acquired->location || acquired->records.len > 0;
+}
+
+int
+worker_partition_add_unread(struct worker_context *context, struct worker_partition *partition,
+    const struct share_fetch_response_topic_partition *acquired, int64_t now_ns)
+{
+    if (partition->unread.ranges || !is_well_formed(acquired))
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "busd sent invalid ranges of acquired records");
+    struct unread unread = {.count = (size_t)acquired->acquired_records_count,
+        .lock_end_ns = now_ns + context->lock_ns,
+        .since_ns = now_ns,
+        .size = acquired->location ? 0 : (size_t)acquired->records.len};
+    unread.ranges = malloc(unread.count * sizeof *unread.ranges);
+    if (!unread.ranges || (unread.size > 0 && !(unread.batches = malloc(unread.size)))) {
+        free(unread.ranges);
+        return err_no_memory();
+    }
+    if (acquired->location)
+        unread.location = *acquired->location;
+    else
+        memcpy(unread.batches, acquired->records.data, unread.size);
+    for (size_t i = 0; i < unread.count; i++) {
+        const struct share_fetch_response_topic_partition_range *range =
+            &acquired->acquired_records[i];
+        unread.ranges[i] = (struct unread_range){
+            range->first_offset, range->last_offset + 1, range->delivery_count};
+    }
+    partition->unread = unread;
+    DL_APPEND(context->unread, partition);
+    return 0;
+}
+
+struct job *
+worker_partition_take_job(
+    struct worker_context *context, struct worker_partition *partition, int64_t end)
+{
+    struct unread *unread = &partition->unread;
+    struct unread_range *range = &unread->ranges[unread->at];
+    struct job *job = jobs_add(&partition->jobs, &(struct job){.id = ++context->last_job_id,
+                                                     .first = range->first,
+                                                     .end = end,
+                                                     .lock_end_ns = unread->lock_end_ns});
+    if (!job)
+        return NULL;
+    range->first = end;
+    if (end == range->end && ++unread->at == unread->count)
+        drop_unread(context, partition);
+    return job;
+}
+
+void
+worker_partition_release_unread(struct worker_context *context, struct worker_partition *partition,
+    bool is_unseen, int64_t now_ns)
+{
+    const struct unread *unread = &partition->unread;
+    const struct job_ack release = {.type = SHARE_ACK_RELEASE, .is_unseen = is_unseen};
+    int64_t since_ns = unread->since_ns;
+    struct job *job;
+    while (unread->ranges && now_ns < unread->lock_end_ns &&
+           (job = worker_partition_take_job(context, partition, unread->ranges[unread->at].end)))
+        jobs_set_ack(&partition->jobs, job, release, since_ns);
+    drop_unread(context, partition); /* without memory, the locks run out */
+}
+
+/* ---- failures -------------------------------------------------------------------------------- */
+
+static void
+save_ack_error(struct worker_context *context, const struct worker_partition *partition, int rc)
+{
+    saved_error_set(
+        &context->commit_error, err_prefix(rc, "%s-%d: acknowledged records may be delivered again",
+                                    partition->topic, partition->index));
+}
+
+void
+worker_partition_fail_acks(
+    struct worker_context *context, const struct worker_partition *partition, int rc)
+{
+    save_ack_error(context, partition, rc);
+    client_log(context->readers->bus, BUS_LOG_WARNING, "%s", err_text());
+}
+
+void
+worker_partition_drop_locks(
+    struct worker_context *context, struct worker_partition *partition, int rc)
+{
+    char reason[ERR_TEXT_BYTES_MAX];
+    err_save(reason, sizeof reason);
+    /* What was sent has almost always been stored, so only a commit needs to know. */
+    if (partition->jobs.ack_count > 0)
+        worker_partition_fail_acks(context, partition, rc);
+    else if (partition->is_unconfirmed)
+        save_ack_error(context, partition, rc);
+    err_set((enum bus_err) - rc, "%s", reason);
+    drop_unread(context, partition);
+    jobs_clear(&partition->jobs);
+    partition->is_listed = partition->is_unconfirmed = false;
+}
+
+/* ---- the table ------------------------------------------------------------------------------- */
+
+struct worker_partition *
+worker_partition_find(
+    const struct worker_context *context, const struct uuid *topic_id, int32_t index)
+{
+    for (size_t i = 0; i < context->count; i++) {
+        struct worker_partition *partition = context->partitions[i];
+        if (partition->index == index && uuid_equal(&partition->topic_id, topic_id))
+            return partition;
+    }
+    return NULL;
+}
+
+static int
+add_partition(struct worker_context *context, const char *topic, int32_t index)
+{
+    struct worker_partition *partition = malloc(sizeof *partition);
+    if (!partition || !ARRAY_RESERVE(context->partitions, context->capacity, context->count + 1)) {
+        free(partition);
+        return err_no_memory();
+    }
+    *partition = (struct worker_partition){
+        .slot = context->count, .topic = topic, .index = index, .leader = -1};
+    context->partitions[context->count++] = partition;
+    return 0;
+}
+
+static void
+update_partition(struct worker_context *context, struct worker_partition *partition,
+    const struct metadata_response_topic *found)
+{
+    /* busd lists the partitions in order. */
+    bool exists = found && partition->index < found->partitions_count;
+    int32_t leader = exists ? found->partitions[partition->index].leader_id : -1;
+    if (leader == partition->leader &&
+        (!exists || uuid_equal(&partition->topic_id, &found->topic_id)))
+        return;
+    worker_partition_drop_locks(context, partition,
+        err_set(
+            BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the leader has changed, or the topic was deleted"));
+    partition->leader = leader;
+    partition->backoff_ms = partition->retry_ns = 0;
+    if (exists)
+        partition->topic_id = found->topic_id;
+}
+
+int
+worker_partitions_update(
+    struct worker_context *context, const char *topic, const struct metadata_response_topic *found)
+{
+    int32_t known = 0;
+    for (size_t i = 0; i < context->count; i++)
+        known += context->partitions[i]->topic == topic;
+    int rc = 0;
+    while (rc == 0 && found && known < found->partitions_count)
+        rc = add_partition(context, topic, known++);
+    for (size_t i = 0; i < context->count; i++)
+        if (context->partitions[i]->topic == topic)
+            update_partition(context, context->partitions[i], found);
+    return rc;
+}
+
+void
+worker_partitions_free(struct worker_context *context)
+{
+    for (size_t i = 0; i < context->count; i++) {
+        struct worker_partition *partition = context->partitions[i];
+        drop_unread(context, partition);
+        jobs_clear(&partition->jobs);
+        reader_free(&partition->reader);
+        free(partition);
+    }
+    free(context->partitions);
+}

@@ -1,0 +1,89 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A worker's state of one partition. Records that a ShareFetch has acquired are *unread* until a
+ * poll returns them, and are jobs from then on.
+ *
+ * Thread: any, with the worker's lock held. No function blocks.
+ */
+#ifndef WORKER_PARTITION_H
+#define WORKER_PARTITION_H
+
+#include "worker/context.h"
+#include "worker/jobs.h"
+
+/** Consecutive unread offsets with the same delivery count. */
+struct unread_range {
+    int64_t first, end;
+    int32_t deliveries;
+};
+
+/** What remains of one response. A session does not fetch while the worker has unread records. */
+struct unread {
+    struct unread_range *ranges; /* owned; NULL if there is nothing */
+    size_t at, count;            /* the ranges from `at` on remain */
+    int64_t lock_end_ns;
+    int64_t since_ns; /* the last time that records arrived or were read */
+    bool is_begun;    /* the reader is at these records, and has taken `batches` */
+    uint8_t *batches; /* owned; NULL if the records are read in place, at `location` */
+    size_t size;
+    struct share_fetch_response_topic_partition_location location;
+};
+
+struct worker_partition {
+    size_t slot;       /* its index in the context */
+    const char *topic; /* borrowed from the subscription */
+    struct uuid topic_id;
+    int32_t index;
+    int32_t leader; /* -1: none, or the topic is deleted */
+
+    bool is_listed;      /* the leader's session is known to fetch it */
+    bool is_unconfirmed; /* acknowledgements were sent, but may not be stored */
+    int64_t backoff_ms;
+    int64_t retry_ns; /* it is not listed again before this time */
+
+    struct unread unread;
+    struct worker_partition *prev, *next; /* in the context's queue, if it has unread records */
+    struct jobs jobs;
+    struct partition_reader *reader; /* owned; only polls use it; NULL before the first records */
+};
+
+/** Returns a partition by the id of its topic, or NULL. */
+struct worker_partition *worker_partition_find(
+    const struct worker_context *context, const struct uuid *topic_id, int32_t index);
+
+/**
+ * Updates the partitions of `topic`, an entry of the subscription, from a Metadata response.
+ * `found` is NULL if the topic does not exist. Returns 0 or NO_MEMORY.
+ */
+int worker_partitions_update(
+    struct worker_context *context, const char *topic, const struct metadata_response_topic *found);
+
+/** Frees all partitions. Their records become invalid. */
+void worker_partitions_free(struct worker_context *context);
+
+/** Queues the records that a response has acquired. Returns 0, NO_MEMORY or CORRUPT_MESSAGE. */
+int worker_partition_add_unread(struct worker_context *context, struct worker_partition *partition,
+    const struct share_fetch_response_topic_partition *acquired, int64_t now_ns);
+
+/**
+ * Makes a job of the unread offsets below `end`, which must be within the first range. After the
+ * last ones, the partition leaves the queue. Returns the job, or NULL if out of memory.
+ */
+struct job *worker_partition_take_job(
+    struct worker_context *context, struct worker_partition *partition, int64_t end);
+
+/** Releases the unread records, if any. With `is_unseen`, their delivery does not count. */
+void worker_partition_release_unread(struct worker_context *context,
+    struct worker_partition *partition, bool is_unseen, int64_t now_ns);
+
+/**
+ * Forgets the unread records and the jobs, because their locks have ended for the reason `rc`,
+ * which this thread's error text describes. If acknowledgements may be lost, the next commit fails.
+ */
+void worker_partition_drop_locks(
+    struct worker_context *context, struct worker_partition *partition, int rc);
+
+/** Logs that acknowledgements have failed with `rc`, and makes the next commit fail. */
+void worker_partition_fail_acks(
+    struct worker_context *context, const struct worker_partition *partition, int rc);
+
+#endif

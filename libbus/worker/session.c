@@ -1,0 +1,318 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A worker's share session with one leader; see session.h.
+ */
+#include "worker/session.h"
+
+#include "base/array.h"
+#include "base/backoff.h"
+#include "base/check.h"
+#include "reader/partition_reader.h"
+#include "worker/partition.h"
+
+#include <stdlib.h>
+
+enum {
+    LONG_WAIT_MS = 5000,
+    SESSION_BACKOFF_MS_MAX = 100, /* the first is 1 ms, in which a new connection is established */
+    PARTITION_BACKOFF_MS_MIN = 10,
+    PARTITION_BACKOFF_MS_MAX = 1000,
+    REQUEST_BYTES_MAX = 256 << 20,
+};
+
+struct session_needs
+session_get_needs(const struct session *session)
+{
+    const struct worker_context *context = session->context;
+    struct session_needs needs = {.ack_ns = INT64_MAX, .list_ns = INT64_MAX};
+    for (size_t i = 0; i < context->count; i++) {
+        const struct worker_partition *partition = context->partitions[i];
+        const struct jobs *jobs = &partition->jobs;
+        if (partition->leader != session->node)
+            continue;
+        needs.has_partitions = true;
+        needs.has_renewal |= jobs->may_have_renewal;
+        needs.is_unconfirmed |= partition->is_unconfirmed || jobs->ack_count > 0;
+        if (jobs->ack_count > 0)
+            needs.ack_ns = min_i64(needs.ack_ns, jobs->first_ack_ns);
+        if (!partition->is_listed)
+            needs.list_ns = min_i64(needs.list_ns, partition->retry_ns);
+    }
+    return needs;
+}
+
+/* ---- failures -------------------------------------------------------------------------------- */
+
+/* Passes an error to the next poll, unless it goes away by itself or with new metadata. */
+static void
+report_error(const struct session *session, int rc)
+{
+    if (!reader_is_transient(rc) && rc != -BUS_ERR_SHARE_SESSION_NOT_FOUND &&
+        rc != -BUS_ERR_UNKNOWN_TOPIC_ID && rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION &&
+        rc != -BUS_ERR_PARTITION_OFFLINE)
+        saved_error_set(&session->context->poll_error, rc);
+}
+
+void
+session_back_off(struct session *session, int64_t now_ns)
+{
+    session->backoff_ms = backoff_next(session->backoff_ms, 1, SESSION_BACKOFF_MS_MAX);
+    session->retry_ns = now_ns + session->backoff_ms * NS_PER_MS;
+}
+
+/* Ends the session, because a request has failed with `rc`. */
+static void
+fail_session(struct session *session, enum session_request request, int rc, int64_t now_ns)
+{
+    struct worker_context *context = session->context;
+    report_error(session, rc);
+    for (size_t i = 0; i < context->count; i++)
+        if (context->partitions[i]->leader == session->node)
+            worker_partition_drop_locks(context, context->partitions[i], rc);
+    if (request == SESSION_CONFIRM)
+        saved_error_set(
+            &context->commit_error, err_prefix(rc, "acknowledged records may be delivered again"));
+    /* A connection learns of an upgrade of the cluster only from a new handshake. */
+    if (rc == -BUS_ERR_UNSUPPORTED_VERSION)
+        conn_close(&session->conn);
+    session->epoch = SHARE_EPOCH_OPEN;
+    session->failed_count = 0;
+    session->has_records = session->must_confirm = false;
+    session_back_off(session, now_ns);
+}
+
+/* ---- requests -------------------------------------------------------------------------------- */
+
+/* Runs on the connection's thread. */
+static void
+on_response(void *context, int rc, struct conn_response *response)
+{
+    struct session *session = context;
+    (void)rc; /* a NULL response is all we need to know */
+    session->response = response;
+    /* Release: pairs with the load in session_receive(). */
+    atomic_store_explicit(&session->is_complete, true, memory_order_release);
+    wait_word_wake(session->context->poll_word);
+    worker_wake_thread(session->context);
+}
+
+static bool
+is_fetch(enum session_request request)
+{
+    return request == SESSION_LONG_POLL || request == SESSION_PROBE;
+}
+
+static bool
+must_list(const struct worker_partition *partition, enum session_request kind, int64_t now_ns)
+{
+    return partition->jobs.ack_count > 0 ||
+           (kind == SESSION_CONFIRM && partition->is_unconfirmed) ||
+           (is_fetch(kind) && !partition->is_listed && now_ns >= partition->retry_ns);
+}
+
+static int
+fill_partitions(const struct session *session, enum session_request kind, int64_t now_ns,
+    struct arena *arena, struct share_fetch_request *request)
+{
+    const struct worker_context *context = session->context;
+    size_t count = 0;
+    for (size_t i = 0; i < context->count; i++)
+        count += must_list(context->partitions[i], kind, now_ns);
+    struct share_fetch_request_topic *topic = NULL;
+    struct share_fetch_request_topic_partition *entry = arena_array(arena, count, sizeof *entry);
+    if (!entry || !(request->topics = arena_array(arena, count, sizeof *topic)))
+        return -BUS_ERR_NO_MEMORY;
+    for (size_t i = 0; i < context->count; i++) {
+        struct worker_partition *partition = context->partitions[i];
+        if (partition->leader != session->node || !must_list(partition, kind, now_ns))
+            continue;
+        if (!topic || !uuid_equal(&topic->topic_id, &partition->topic_id)) {
+            topic = &request->topics[request->topics_count++];
+            *topic = (struct share_fetch_request_topic){partition->topic_id, entry, 0};
+        }
+        /* The leader removes the failed partitions after it has added these. */
+        partition->is_listed |= session->failed_count == 0;
+        partition->is_unconfirmed |= partition->jobs.ack_count > 0;
+        request->is_renew_ack |= partition->jobs.may_have_renewal;
+        entry->partition_index = partition->index;
+        topic->partitions_count++;
+        if (jobs_take_acks(&partition->jobs, now_ns, arena, entry++) < 0)
+            return -BUS_ERR_NO_MEMORY;
+    }
+    return 0;
+}
+
+/* A failed partition would otherwise end every long poll at once. */
+static int
+forget_failed(
+    const struct session *session, struct arena *arena, struct share_fetch_request *request)
+{
+    struct share_fetch_request_forgotten_topic *topics =
+        arena_array(arena, session->failed_count, sizeof *topics);
+    if (!topics)
+        return -BUS_ERR_NO_MEMORY;
+    for (size_t i = 0; i < session->failed_count; i++)
+        topics[i] = (struct share_fetch_request_forgotten_topic){
+            session->failed[i].topic_id, &session->failed[i].index, 1};
+    request->forgotten_topics_data = topics;
+    request->forgotten_topics_data_count = (int32_t)session->failed_count;
+    return 0;
+}
+
+static int
+start_request(struct session *session, enum session_request kind, int max_records, int64_t now_ns)
+{
+    const struct settings *settings = session->context->readers->settings;
+    struct share_fetch_request request = {.group_id = settings->group_id,
+        .member_id = session->context->member_id,
+        .share_session_epoch = session->epoch,
+        .max_wait_ms = kind == SESSION_LONG_POLL ? LONG_WAIT_MS : 0,
+        .max_bytes = is_fetch(kind) ? (int32_t)settings->fetch_max_bytes : 0,
+        .max_records = is_fetch(kind) ? max_records : 0,
+        .share_acquire_mode = SHARE_RECORD_LIMIT,
+        .no_wait = kind != SESSION_CONFIRM,
+        .start_at = settings->auto_offset_reset == SETTING_RESET_EARLIEST ? SHARE_START_EARLIEST
+                                                                          : SHARE_START_LATEST,
+        .in_place = true};
+    struct arena arena;
+    arena_init(&arena, REQUEST_BYTES_MAX);
+    /* Relaxed: the connection's lock orders it before the callback. */
+    atomic_store_explicit(&session->is_complete, false, memory_order_relaxed);
+    int rc = fill_partitions(session, kind, now_ns, &arena, &request);
+    if (rc == 0)
+        rc = forget_failed(session, &arena, &request);
+    if (rc == 0)
+        rc = conn_start(session->conn, API_SHARE_FETCH, &request, on_response, session, NULL);
+    arena_fini(&arena);
+    return rc;
+}
+
+void
+session_send(struct session *session, enum session_request request, int max_records, int64_t now_ns)
+{
+    struct worker_context *context = session->context;
+    MUST(session->request == SESSION_IDLE && request != SESSION_IDLE);
+    int rc = session->conn ? 0
+                           : conn_open_routed(
+                                 &context->readers->bus->settings, session->node, &session->conn);
+    if (rc == 0)
+        rc = start_request(session, request, max_records, now_ns);
+    if (rc < 0) {
+        fail_session(session, request, rc, now_ns);
+        return;
+    }
+    session->request = request;
+    session->sent_ns = now_ns;
+    session->epoch = session->epoch % INT32_MAX + 1;
+    session->failed_count = 0;
+    if (is_fetch(request))
+        session->fetched_ns = now_ns;
+    if (request == SESSION_LONG_POLL)
+        session->has_records = false;
+    if (request != SESSION_CONFIRM)
+        return;
+    session->must_confirm = false;
+    for (size_t i = 0; i < context->count; i++)
+        if (context->partitions[i]->leader == session->node)
+            context->partitions[i]->is_unconfirmed = false;
+}
+
+void
+session_end_wait(struct session *session)
+{
+    if (session->request != SESSION_LONG_POLL)
+        return;
+    /* Any request ends it. If this fails, the connection is lost, which ends it too. */
+    (void)conn_start(session->conn, API_METADATA, &(struct metadata_request){0}, NULL, NULL, NULL);
+    session->request = SESSION_PROBE;
+}
+
+/* ---- responses ------------------------------------------------------------------------------- */
+
+static int
+fail_partition(struct session *session, struct worker_partition *partition,
+    struct failed_partition failed, int64_t now_ns)
+{
+    if (!ARRAY_RESERVE(session->failed, session->failed_capacity, session->failed_count + 1))
+        return -BUS_ERR_NO_MEMORY;
+    session->failed[session->failed_count++] = failed;
+    if (partition) {
+        partition->is_listed = false;
+        partition->backoff_ms =
+            backoff_next(partition->backoff_ms, PARTITION_BACKOFF_MS_MIN, PARTITION_BACKOFF_MS_MAX);
+        partition->retry_ns = now_ns + partition->backoff_ms * NS_PER_MS;
+    }
+    return 0;
+}
+
+static int
+receive_partition(struct session *session, const struct uuid *topic_id,
+    const struct share_fetch_response_topic_partition *entry, int64_t now_ns)
+{
+    struct worker_context *context = session->context;
+    struct worker_partition *partition =
+        worker_partition_find(context, topic_id, entry->partition_index);
+    int rc = conn_server_error(entry->acknowledge_error_code, entry->acknowledge_error_message);
+    if (rc < 0 && partition)
+        worker_partition_fail_acks(context, partition, rc);
+    else if (rc < 0)
+        saved_error_set(&context->commit_error, rc);
+    /* The locks of a former leader are void. */
+    if (partition && partition->leader != session->node)
+        partition = NULL;
+    if (partition && entry->error_code != 0)
+        report_error(session, conn_partition_error(entry->error_code, entry->error_message,
+                                  partition->topic, partition->index));
+    if (!partition || entry->error_code != 0)
+        return fail_partition(session, partition,
+            (struct failed_partition){*topic_id, entry->partition_index}, now_ns);
+    if (entry->acquired_records_count <= 0)
+        return 0;
+    session->has_records = true;
+    partition->backoff_ms = 0;
+    return worker_partition_add_unread(context, partition, entry, now_ns);
+}
+
+static int
+receive_response(struct session *session, int64_t now_ns)
+{
+    if (!session->response)
+        return err_set(
+            BUS_ERR_NETWORK_EXCEPTION, "lost the connection to broker %d", session->node);
+    const struct share_fetch_response *response = session->response->message;
+    int rc = conn_server_error(response->error_code, response->error_message);
+    if (is_fetch(session->request))
+        session->has_records = false;
+    if (rc == 0)
+        session->context->lock_ns = response->acquisition_lock_timeout_ms * NS_PER_MS;
+    for (int32_t i = 0; i < response->responses_count; i++) {
+        const struct share_fetch_response_topic *topic = &response->responses[i];
+        for (int32_t j = 0; rc == 0 && j < topic->partitions_count; j++)
+            rc = receive_partition(session, &topic->topic_id, &topic->partitions[j], now_ns);
+    }
+    return rc;
+}
+
+void
+session_receive(struct session *session, int64_t now_ns)
+{
+    /* Acquire: pairs with on_response(). */
+    if (session->request == SESSION_IDLE ||
+        !atomic_load_explicit(&session->is_complete, memory_order_acquire))
+        return;
+    int rc = receive_response(session, now_ns);
+    if (rc < 0)
+        fail_session(session, session->request, rc, now_ns);
+    else if (is_fetch(session->request) && !session->has_records)
+        session->backoff_ms = 0;
+    conn_response_free(&session->response);
+    session->request = SESSION_IDLE;
+}
+
+void
+session_free(struct session *session)
+{
+    conn_close(&session->conn);
+    session_receive(session, clock_mono_ns());
+    free(session->failed);
+    free(session);
+}

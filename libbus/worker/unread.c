@@ -1,0 +1,279 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Reads the records that a worker has acquired; see unread.h.
+ */
+#include "worker/unread.h"
+
+#include "base/math.h"
+#include "reader/decode.h"
+#include "reader/held_buffer.h"
+
+/* ---- finding the batches --------------------------------------------------------------------- */
+
+static int
+fail_moved(void)
+{
+    return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the log has changed since the acquisition");
+}
+
+/* Maps the shm generation in which the records were acquired. */
+static int
+attach(struct partition_reader *reader, const struct worker_partition *partition)
+{
+    struct attachment *attachment = &reader->attachment;
+    uint32_t generation = (uint32_t)partition->unread.location.generation;
+    if (attachment->mapped && attachment->generation == generation &&
+        !attachment_is_stale(attachment) && !attachment_is_fenced(attachment))
+        return 0;
+    reader->iter_state = ITER_BETWEEN_BATCHES;
+    cursor_fini(&reader->cursor);
+    cursor_init(&reader->cursor, &attachment->mapping, 0, CURSOR_UNCOMMITTED);
+    int rc = attachment_attach(attachment, 0, reader_deadline_ns());
+    if (rc < 0)
+        return rc;
+    return attachment->generation == generation &&
+                   uuid_equal(&attachment->mapped_topic_id, &partition->topic_id)
+               ? 0
+               : fail_moved();
+}
+
+/* Returns false if the source of the records has changed, or the topic was created again. */
+static bool
+suits_unread(const struct partition_reader *reader, const struct worker_partition *partition)
+{
+    const struct attachment *attachment = &reader->attachment;
+    return (reader->source == SOURCE_LEADER) == (partition->unread.batches != NULL) &&
+           (!attachment->registered || uuid_equal(&attachment->topic_id, &partition->topic_id));
+}
+
+/* Moves the reader to the first unread record. */
+static int
+begin_unread(struct worker_context *context, struct worker_partition *partition)
+{
+    struct unread *unread = &partition->unread;
+    struct partition_reader *reader = partition->reader;
+    if (reader && !suits_unread(reader, partition))
+        reader_free(&partition->reader);
+    if (!partition->reader)
+        partition->reader = reader_new(context->readers->bus, partition->topic, partition->index);
+    if (!(reader = partition->reader))
+        return -BUS_ERR_NO_MEMORY;
+    unread->is_begun = true;
+    if (unread->batches) {
+        reader_set_source(reader, SOURCE_LEADER);
+        fetch_state_drop_batches(&reader->fetch);
+        reader->fetch.batches = unread->batches;
+        reader->fetch.size = unread->size;
+        reader->iter_state = ITER_BETWEEN_BATCHES;
+        unread->batches = NULL;
+        return 0;
+    }
+    int rc = attach(reader, partition);
+    int64_t first = unread->ranges[0].first;
+    /* A worker that takes the records of a large batch one at a time decodes it only once. */
+    if (rc < 0 || (reader->iter_state == ITER_IN_BATCH && first >= reader->position &&
+                      first < reader->batch_next))
+        return rc;
+    reader->iter_state = ITER_BETWEEN_BATCHES;
+    cursor_move(&reader->cursor, first, unread->location.segment_offset, unread->location.position);
+    return 0;
+}
+
+/* Like cursor_next(), but returns 0 if it would have to leave the segment or to report an error. */
+static int
+next_in_segment(struct cursor *cursor, const uint8_t **bytes, struct batch_header *header)
+{
+    struct batch_range range;
+    if (!cursor_peek(cursor, &range) ||
+        batch_header_read(range.at, (size_t)(range.end - range.at), header) != BATCH_OK ||
+        header->base_offset != range.offset || batch_next_offset(header) > range.end_offset)
+        return 0;
+    *bytes = range.at;
+    range.at += batch_bytes(header);
+    range.offset = batch_next_offset(header);
+    return cursor_advance(cursor, &range, (uint32_t)batch_bytes(header));
+}
+
+/* Returns 1 and a batch, an error, or 0 if that would invalidate the records read so far. */
+static int
+next_batch(struct partition_reader *reader, bool has_records, const uint8_t **bytes,
+    struct batch_header *header)
+{
+    struct fetch_state *fetch = &reader->fetch;
+    if (reader->source == SOURCE_LEADER) {
+        *bytes = fetch->batches + fetch->at;
+        if (batch_header_read(*bytes, fetch->size - fetch->at, header) != BATCH_OK)
+            return err_set(BUS_ERR_CORRUPT_MESSAGE, "the response lacks an acquired batch");
+        fetch->at += batch_bytes(header);
+        return 1;
+    }
+    if (has_records)
+        return next_in_segment(&reader->cursor, bytes, header);
+    int rc = cursor_next(&reader->cursor, bytes, header);
+    /* The leader counts the records that retention has deleted, once they are released. */
+    if (rc == CURSOR_EMPTY || rc == CURSOR_FENCED || rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
+        return fail_moved();
+    return rc;
+}
+
+/* ---- decoding -------------------------------------------------------------------------------- */
+
+static int
+begin_batch(struct partition_reader *reader, const struct settings *settings, const uint8_t *bytes,
+    const struct batch_header *header)
+{
+    size_t size = batch_bytes(header);
+    bool is_fetched = reader->source == SOURCE_LEADER;
+    reader->batch_next = batch_next_offset(header);
+    reader->position = header->base_offset;
+    if ((header->attributes & BATCH_ATTR_CONTROL) || header->count == 0) {
+        reader->iter = (struct batch_iter){0};
+        return 0;
+    }
+    held_buffer_reclaim(&reader->held_decompressed, &reader->decompressed);
+    buf_clear(&reader->decompressed);
+    if (batch_codec(header) != 0 && !is_fetched) {
+        /* Copy the batch, so that a writer cannot modify it during decompression. */
+        buf_clear(&reader->compressed);
+        buf_put(&reader->compressed, bytes, size);
+        if (buf_failed(&reader->compressed))
+            return err_no_memory();
+        bytes = reader->compressed.data;
+    }
+    /* The leader has verified the batches in its log. */
+    bool verifies = settings->check_crcs == SETTING_CRCS_AUTO
+                        ? is_fetched
+                        : settings->check_crcs == SETTING_CRCS_TRUE;
+    if (verifies && !batch_crc_ok(bytes, size))
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "CRC mismatch");
+    return batch_iter_init(&reader->iter, bytes, size, header, &reader->decompressed,
+        (size_t)settings->max_unpacked_batch_bytes);
+}
+
+/* The arguments and the result of read_batches(). */
+struct read {
+    struct worker_context *context;
+    struct worker_partition *partition;
+    struct bus_record *records;
+    int count, max;
+    uint64_t bytes; /* of the keys and values */
+    int64_t now_ns;
+};
+
+static int
+take_record(struct read *read, const struct record *record, int32_t deliveries)
+{
+    struct bus_record *to = &read->records[read->count];
+    const struct job *job =
+        worker_partition_take_job(read->context, read->partition, record->offset + 1);
+    if (!job)
+        return -BUS_ERR_NO_MEMORY;
+    reader_export_record(read->partition->reader, record, to);
+    to->private_bits = (uint32_t)deliveries;
+    to->reserved[RECORD_JOB_ID] = job->id;
+    to->reserved[RECORD_PARTITION_SLOT] = read->partition->slot;
+    read->bytes += (uint64_t)to->key_size + to->value_size;
+    read->count++;
+    return 0;
+}
+
+/* Acknowledges the unread offsets below `end`, which compaction has left without records. */
+static int
+take_gap(const struct read *read, int64_t end)
+{
+    struct job *job = worker_partition_take_job(read->context, read->partition, end);
+    if (!job)
+        return -BUS_ERR_NO_MEMORY;
+    jobs_set_ack(
+        &read->partition->jobs, job, (struct job_ack){.type = SHARE_ACK_GAP}, read->now_ns);
+    return 0;
+}
+
+/* Takes one step in the current batch. Returns 0 or an error. */
+static int
+read_record(struct read *read)
+{
+    struct partition_reader *reader = read->partition->reader;
+    const struct unread *unread = &read->partition->unread;
+    const struct unread_range *range = &unread->ranges[unread->at];
+    struct batch_iter iter = reader->iter;
+    struct record record;
+    int rc = batch_iter_next(&iter, &record);
+    if (rc < 0)
+        return rc;
+    int64_t offset = rc > 0 ? record.offset : reader->batch_next;
+    if (offset > range->first)
+        return take_gap(read, min_i64(offset, range->end));
+    if (rc == 0) {
+        reader->iter_state = ITER_BETWEEN_BATCHES;
+        return 0;
+    }
+    reader->iter = iter;
+    reader->position = offset + 1;
+    return offset == range->first ? take_record(read, &record, range->deliveries) : 0;
+}
+
+static int
+read_batches(struct read *read)
+{
+    struct partition_reader *reader = read->partition->reader;
+    int rc = 0;
+    while (rc == 0 && read->count < read->max && read->partition->unread.ranges) {
+        if (reader->iter_state == ITER_IN_BATCH) {
+            rc = read_record(read);
+            continue;
+        }
+        /* There is one buffer for decompressed records. */
+        if (read->count > 0 && reader->decompressed.length > 0)
+            return 0;
+        const uint8_t *bytes;
+        struct batch_header header;
+        if ((rc = next_batch(reader, read->count > 0, &bytes, &header)) <= 0)
+            return rc;
+        if ((rc = begin_batch(reader, read->context->readers->settings, bytes, &header)) == 0)
+            reader->iter_state = ITER_IN_BATCH;
+    }
+    return rc;
+}
+
+int
+unread_read(struct worker_context *context, struct worker_partition *partition,
+    struct bus_record *records, int max, int64_t now_ns)
+{
+    struct read read = {context, partition, records, .max = max, .now_ns = now_ns};
+    struct unread *unread = &partition->unread;
+    int rc = unread->is_begun ? 0 : begin_unread(context, partition);
+    bool is_decoding = rc == 0;
+    if (is_decoding)
+        rc = read_batches(&read);
+    if (rc < 0) {
+        bool is_undecodable = rc == -BUS_ERR_CORRUPT_MESSAGE || rc == -BUS_ERR_UNSUPPORTED_CODEC;
+        err_prefix(rc, "%s-%d: cannot read offset %lld", partition->topic, partition->index,
+            (long long)unread->ranges[unread->at].first);
+        worker_partition_release_unread(
+            context, partition, !is_decoding || !is_undecodable || read.count > 0, now_ns);
+        if (partition->reader)
+            partition->reader->iter_state = ITER_BETWEEN_BATCHES;
+    }
+    if (read.count == 0)
+        return rc;
+    rc = reader_finish_read(partition->reader, context->readers, records, read.count, read.bytes);
+    /* The application does not get these jobs, so a poll must not accept them. */
+    const struct job_ack unseen = {.type = SHARE_ACK_RELEASE, .is_unseen = true};
+    for (int i = 0; rc < 0 && i < read.count; i++)
+        jobs_set_ack(&partition->jobs,
+            jobs_find(&partition->jobs, records[i].reserved[RECORD_JOB_ID]), unseen, now_ns);
+    if (rc < 0)
+        worker_partition_release_unread(context, partition, true, now_ns);
+    return rc;
+}
+
+void
+unread_release_deleted(struct worker_partition *partition)
+{
+    if (!partition->reader || partition->unread.ranges)
+        return;
+    if (partition->leader < 0)
+        reader_free(&partition->reader);
+    else
+        reader_release_deleted(partition->reader, false);
+}

@@ -1,0 +1,493 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Decides which request each session of a worker sends, and when; see worker.h.
+ */
+#include "worker/worker.h"
+
+#include "base/list.h"
+#include "base/math.h"
+#include "process/thread.h"
+#include "reader/partition_reader.h"
+#include "worker/member.h"
+#include "worker/session.h"
+#include "worker/unread.h"
+
+#include <stdlib.h>
+
+enum { RELEASE_DELETED_MS = 1000, IDLE_SLEEP_MS = 60000 };
+
+static const int64_t linger_ns = WORKER_LINGER_MS * NS_PER_MS;
+static const int64_t response_wait_ns = READER_BUSD_WAIT_MS * NS_PER_MS;
+
+struct worker {
+    pthread_mutex_t lock;
+    struct worker_context context;
+    struct share_member *member;
+    struct session *sessions; /* one for each broker that leads a partition */
+    int64_t release_deleted_ns;
+    pthread_t thread;
+    bool is_stopping;
+};
+
+static struct session *
+find_session(const struct worker *worker, int32_t node)
+{
+    struct session *session;
+    LL_SEARCH_SCALAR(worker->sessions, session, node, node);
+    return session;
+}
+
+static void
+receive_responses(struct worker *worker, int64_t now_ns)
+{
+    for (struct session *session = worker->sessions; session; session = session->next)
+        session_receive(session, now_ns);
+}
+
+/* Sends a request without a fetch or, if a long poll is in the way, ends that. */
+static void
+send_or_end_wait(struct session *session, enum session_request request, int64_t now_ns)
+{
+    if (session->request == SESSION_IDLE)
+        session_send(session, request, 0, now_ns);
+    else
+        session_end_wait(session);
+}
+
+/* ---- the member's callbacks ------------------------------------------------------------------ */
+
+static int
+update_sessions(struct worker *worker)
+{
+    struct worker_context *context = &worker->context;
+    for (struct session *session = worker->sessions, *next; session; session = next) {
+        next = session->next;
+        if (!session_get_needs(session).has_partitions) {
+            LL_DELETE(worker->sessions, session);
+            session_free(session);
+        }
+    }
+    for (size_t i = 0; i < context->count; i++) {
+        int32_t leader = context->partitions[i]->leader;
+        if (leader < 0 || find_session(worker, leader))
+            continue;
+        struct session *session = malloc(sizeof *session);
+        if (!session)
+            return err_no_memory();
+        *session = (struct session){.context = context, .node = leader};
+        LL_PREPEND(worker->sessions, session);
+    }
+    return 0;
+}
+
+static int
+on_topic(void *context, const char *topic, const struct metadata_response_topic *found)
+{
+    struct worker *worker = context;
+    pthread_mutex_lock(&worker->lock);
+    int rc = worker_partitions_update(&worker->context, topic, found);
+    if (rc == 0)
+        rc = update_sessions(worker);
+    pthread_mutex_unlock(&worker->lock);
+    wait_word_wake(worker->context.poll_word);
+    return rc;
+}
+
+static void
+on_error(void *context, int rc)
+{
+    struct worker *worker = context;
+    pthread_mutex_lock(&worker->lock);
+    saved_error_set(&worker->context.poll_error, rc);
+    pthread_mutex_unlock(&worker->lock);
+    wait_word_wake(worker->context.poll_word);
+}
+
+/* ---- polling --------------------------------------------------------------------------------- */
+
+static int
+read_unread(struct worker *worker, struct worker_poll *poll, int64_t now_ns)
+{
+    struct worker_context *context = &worker->context;
+    int rc = 0;
+    while (rc == 0 && context->unread) {
+        struct worker_partition *partition = context->unread;
+        struct session *session = find_session(worker, partition->leader);
+        rc = unread_read(context, partition, poll->records, poll->max, now_ns);
+        poll->reader = rc > 0 ? partition->reader : NULL;
+        if (rc < 0)
+            session_back_off(session, now_ns);
+        else
+            session->backoff_ms = 0;
+        if (reader_is_transient(rc) || rc == -BUS_ERR_PARTITION_OFFLINE ||
+            rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION || rc == -BUS_ERR_UNKNOWN_TOPIC_ID)
+            rc = 0;
+        if (rc <= 0 || context->unread || partition->jobs.ack_count > 0)
+            worker_wake_thread(context);
+    }
+    for (struct worker_partition *other = context->unread; other; other = other->next)
+        other->unread.since_ns = now_ns;
+    return rc;
+}
+
+/* Returns true if the session may fetch now. Otherwise does what it needs first. */
+static bool
+prepare_session(struct session *session, struct worker_poll *poll, int64_t now_ns)
+{
+    struct session_needs needs = session_get_needs(session);
+    if (needs.ack_ns != INT64_MAX || needs.list_ns <= now_ns)
+        session_end_wait(session);
+    if (needs.has_renewal && session->request == SESSION_IDLE)
+        session_send(session, SESSION_ACKNOWLEDGE, 0, now_ns);
+    if (needs.list_ns > now_ns)
+        poll->due_ns = min_i64(poll->due_ns, needs.list_ns);
+    return session->request == SESSION_IDLE && now_ns >= session->retry_ns;
+}
+
+static bool
+is_about_to_respond(const struct session *session, int64_t now_ns)
+{
+    return session->has_records && session->request != SESSION_IDLE &&
+           now_ns < session->sent_ns + response_wait_ns;
+}
+
+/*
+ * Leaders without records get a long poll. The others take turns: if they raced, the nearest would
+ * always win, and a slow application would never get the records of the others.
+ */
+static void
+request_records(struct worker *worker, struct worker_poll *poll, int64_t now_ns)
+{
+    struct session *turn = NULL;
+    int candidates = 0;
+    bool is_waiting = false;
+    for (struct session *session = worker->sessions; session; session = session->next) {
+        bool may_fetch = prepare_session(session, poll, now_ns);
+        if (may_fetch && !session->has_records) {
+            session_send(session, SESSION_LONG_POLL, poll->max, now_ns);
+        } else if (may_fetch) {
+            candidates++;
+            turn = turn && turn->fetched_ns <= session->fetched_ns ? turn : session;
+        }
+        is_waiting |= is_about_to_respond(session, now_ns);
+    }
+    if (turn && !is_waiting) {
+        bool needs_answer = candidates > 1 || poll->deadline_ns < now_ns + response_wait_ns;
+        session_send(turn, needs_answer ? SESSION_PROBE : SESSION_LONG_POLL, poll->max, now_ns);
+    }
+    for (const struct session *session = worker->sessions; session; session = session->next) {
+        if (is_about_to_respond(session, now_ns)) {
+            poll->response_ns = session->sent_ns + response_wait_ns;
+            poll->due_ns = min_i64(poll->due_ns, poll->response_ns);
+        } else if (session->request == SESSION_IDLE && now_ns < session->retry_ns) {
+            poll->due_ns = min_i64(poll->due_ns, session->retry_ns);
+        }
+    }
+}
+
+int
+worker_poll_step(struct worker *worker, struct worker_poll *poll)
+{
+    struct worker_context *context = &worker->context;
+    poll->reader = NULL;
+    poll->due_ns = INT64_MAX;
+    poll->response_ns = 0;
+    pthread_mutex_lock(&worker->lock);
+    int64_t now_ns = clock_mono_ns();
+    receive_responses(worker, now_ns);
+    if (now_ns >= worker->release_deleted_ns) {
+        worker->release_deleted_ns = now_ns + RELEASE_DELETED_MS * NS_PER_MS;
+        for (size_t i = 0; i < context->count; i++)
+            unread_release_deleted(context->partitions[i]);
+    }
+    int rc = saved_error_take(&context->poll_error);
+    if (rc == 0)
+        rc = read_unread(worker, poll, now_ns);
+    if (rc == 0) {
+        request_records(worker, poll, now_ns);
+        rc = saved_error_take(&context->poll_error);
+    }
+    pthread_mutex_unlock(&worker->lock);
+    return rc;
+}
+
+/* ---- acknowledging --------------------------------------------------------------------------- */
+
+static int
+fail_not_locked(int64_t offset)
+{
+    return err_set(BUS_ERR_INVALID_RECORD_STATE,
+        "the worker has no lock on offset %lld: the record was acknowledged before, its leader has "
+        "restarted or changed, or share.record.lock.duration.ms has passed without a renewal",
+        (long long)offset);
+}
+
+static int
+set_ack(struct worker_context *context, const struct bus_record *record, struct job_ack ack)
+{
+    uint64_t slot = record->reserved[RECORD_PARTITION_SLOT];
+    struct worker_partition *partition = slot < context->count ? context->partitions[slot] : NULL;
+    struct job *job =
+        partition ? jobs_find(&partition->jobs, record->reserved[RECORD_JOB_ID]) : NULL;
+    int64_t now_ns = clock_mono_ns();
+    /* The leader applies all acknowledgements or none, so a late one would fail its neighbours. */
+    if (!job || job->first != record->offset || !job_is_running(job) || now_ns >= job->lock_end_ns)
+        return saved_error_set(&context->commit_error, fail_not_locked(record->offset));
+    if (ack.type == SHARE_ACK_RENEW)
+        job->lock_end_ns = now_ns + context->lock_ns;
+    if (partition->jobs.ack_count == 0)
+        worker_wake_thread(context);
+    jobs_set_ack(&partition->jobs, job, ack, now_ns);
+    return 0;
+}
+
+int
+worker_ack(struct worker *worker, const struct bus_record *record, struct job_ack ack)
+{
+    pthread_mutex_lock(&worker->lock);
+    int rc = set_ack(&worker->context, record, ack);
+    pthread_mutex_unlock(&worker->lock);
+    return rc;
+}
+
+static void
+accept_jobs(struct worker_context *context, struct worker_partition *partition, int64_t now_ns)
+{
+    struct jobs *jobs = &partition->jobs;
+    size_t kept = 0;
+    int64_t late_offset = -1;
+    for (size_t i = 0; i < jobs->count; i++) {
+        struct job job = jobs->items[i];
+        if (!job.has_ack && now_ns >= job.lock_end_ns) {
+            late_offset = job.first;
+            continue;
+        }
+        if (job_is_running(&job))
+            jobs_set_ack(jobs, &job, (struct job_ack){.type = SHARE_ACK_ACCEPT}, now_ns);
+        jobs->items[kept++] = job;
+    }
+    jobs->count = kept;
+    if (late_offset >= 0)
+        worker_partition_fail_acks(context, partition, fail_not_locked(late_offset));
+    if (kept > 0)
+        worker_wake_thread(context);
+}
+
+void
+worker_accept_all(struct worker *worker)
+{
+    pthread_mutex_lock(&worker->lock);
+    int64_t now_ns = clock_mono_ns();
+    for (size_t i = 0; i < worker->context.count; i++)
+        accept_jobs(&worker->context, worker->context.partitions[i], now_ns);
+    pthread_mutex_unlock(&worker->lock);
+}
+
+/* Returns true if the commit is complete. */
+static bool
+step_commit(struct worker *worker, int64_t now_ns)
+{
+    bool is_done = true;
+    for (struct session *session = worker->sessions; session; session = session->next) {
+        if (session->must_confirm)
+            send_or_end_wait(session, SESSION_CONFIRM, now_ns);
+        is_done &= !session->must_confirm && session->request != SESSION_CONFIRM;
+    }
+    return is_done;
+}
+
+/* Returns true if no fetch is in flight any more, and all unread records are released. */
+static bool
+step_drain(struct worker *worker, int64_t now_ns)
+{
+    bool is_done = true;
+    while (worker->context.unread)
+        worker_partition_release_unread(&worker->context, worker->context.unread, true, now_ns);
+    for (struct session *session = worker->sessions; session; session = session->next) {
+        session_end_wait(session);
+        is_done &= session->request != SESSION_PROBE;
+    }
+    return is_done;
+}
+
+/* Calls `step` after each response until it returns true. Lock held, but released meanwhile. */
+static int
+run_until_done(struct worker *worker, bool (*step)(struct worker *, int64_t), int64_t deadline_ns)
+{
+    struct wait_set set;
+    wait_init(&set);
+    wait_add_word(&set, worker->context.poll_word);
+    for (;;) {
+        wait_begin(&set);
+        int64_t now_ns = clock_mono_ns();
+        receive_responses(worker, now_ns);
+        if (step(worker, now_ns))
+            return 0;
+        if (now_ns >= deadline_ns)
+            return err_set(BUS_ERR_REQUEST_TIMED_OUT,
+                "busd did not confirm the acknowledgements in time; the records may be delivered "
+                "again");
+        pthread_mutex_unlock(&worker->lock);
+        wait_sleep(&set, deadline_ns);
+        pthread_mutex_lock(&worker->lock);
+    }
+}
+
+static int
+confirm_acks(struct worker *worker, int64_t deadline_ns)
+{
+    for (struct session *session = worker->sessions; session; session = session->next)
+        session->must_confirm = session_get_needs(session).is_unconfirmed;
+    return run_until_done(worker, step_commit, deadline_ns);
+}
+
+int
+worker_commit(struct worker *worker, int64_t deadline_ns)
+{
+    pthread_mutex_lock(&worker->lock);
+    int rc = confirm_acks(worker, deadline_ns);
+    if (rc == 0)
+        rc = saved_error_take(&worker->context.commit_error);
+    pthread_mutex_unlock(&worker->lock);
+    return rc;
+}
+
+/* ---- the thread ------------------------------------------------------------------------------ */
+
+/* Does what no poll has done in time. Returns when to run again, or INT64_MAX. */
+static int64_t
+run_overdue(struct worker *worker, int64_t now_ns)
+{
+    struct worker_context *context = &worker->context;
+    int64_t due_ns = INT64_MAX;
+    receive_responses(worker, now_ns);
+    for (struct worker_partition *partition = context->unread, *next; partition; partition = next) {
+        next = partition->next;
+        if (now_ns - partition->unread.since_ns >= linger_ns)
+            worker_partition_release_unread(context, partition, true, now_ns);
+        else
+            due_ns = min_i64(due_ns, partition->unread.since_ns + linger_ns);
+    }
+    for (struct session *session = worker->sessions; session; session = session->next) {
+        int64_t ack_ns = session_get_needs(session).ack_ns;
+        if (ack_ns <= now_ns - linger_ns)
+            send_or_end_wait(session, SESSION_ACKNOWLEDGE, now_ns);
+        else if (ack_ns != INT64_MAX)
+            due_ns = min_i64(due_ns, ack_ns + linger_ns);
+    }
+    return due_ns;
+}
+
+static void *
+run_thread(void *arg)
+{
+    struct worker *worker = arg;
+    struct worker_context *context = &worker->context;
+    struct wait_set set;
+    wait_init(&set);
+    wait_add_word(&set, &context->thread_word);
+    set.max_sleep_ms = IDLE_SLEEP_MS;
+    for (;;) {
+        wait_begin(&set);
+        /* Acq_rel: pairs with worker_wake_thread(). */
+        atomic_exchange_explicit(&context->is_thread_woken, false, memory_order_acq_rel);
+        pthread_mutex_lock(&worker->lock);
+        bool is_stopping = worker->is_stopping;
+        int64_t due_ns = run_overdue(worker, clock_mono_ns());
+        pthread_mutex_unlock(&worker->lock);
+        if (is_stopping)
+            return NULL;
+        wait_sleep(&set, due_ns);
+        /* With this pause, a busy worker wakes the thread once in a while, and not for each job. */
+        wait_begin(&set);
+        if (atomic_load_explicit(&context->is_thread_woken, memory_order_relaxed))
+            wait_sleep(&set, min_i64(due_ns, clock_mono_ns() + linger_ns));
+    }
+}
+
+static void
+stop_thread(struct worker *worker)
+{
+    pthread_mutex_lock(&worker->lock);
+    worker->is_stopping = true;
+    pthread_mutex_unlock(&worker->lock);
+    wait_word_wake(&worker->context.thread_word);
+    pthread_join(worker->thread, NULL);
+}
+
+/* ---- starting and stopping ------------------------------------------------------------------- */
+
+static void
+worker_free(struct worker *worker)
+{
+    for (struct session *session = worker->sessions, *next; session; session = next) {
+        next = session->next;
+        session_free(session);
+    }
+    worker_partitions_free(&worker->context);
+    share_member_free(worker->member);
+    pthread_mutex_destroy(&worker->lock);
+    free(worker);
+}
+
+static int
+start_threads(struct worker *worker)
+{
+    /* The log callback runs on this thread. */
+    int errnum = thread_start(&worker->thread, THREAD_STACK_DEFAULT, run_thread, worker);
+    if (errnum != 0)
+        return err_sys(errnum, "start the worker's thread");
+    int rc =
+        share_member_start(worker->member, (struct share_member_ops){on_topic, on_error, worker});
+    if (rc < 0)
+        stop_thread(worker);
+    return rc;
+}
+
+int
+worker_start(struct reader_context *readers, _Atomic uint32_t *poll_word, const char *const *topics,
+    size_t count, struct worker **worker)
+{
+    struct worker *created = calloc(1, sizeof *created);
+    if (!created)
+        return err_no_memory();
+    pthread_mutex_init(&created->lock, NULL);
+    created->context.readers = readers;
+    created->context.poll_word = poll_word;
+    /* No job takes less than a nanosecond, so the ids differ from those of an earlier worker. */
+    created->context.last_job_id = (uint64_t)clock_mono_ns();
+    int rc = share_member_new(readers->bus, readers->settings, topics, count, &created->member);
+    if (rc == 0) {
+        created->context.member_id = share_member_id(created->member);
+        rc = start_threads(created);
+    }
+    if (rc < 0)
+        worker_free(created);
+    else
+        *worker = created;
+    return rc;
+}
+
+void
+worker_stop(struct worker **worker, int64_t deadline_ns)
+{
+    struct worker *old = *worker;
+    *worker = NULL;
+    stop_thread(old);
+    pthread_mutex_lock(&old->lock);
+    int rc = run_until_done(old, step_drain, deadline_ns);
+    if (rc == 0)
+        rc = confirm_acks(old, deadline_ns);
+    if (rc < 0)
+        client_log(old->context.readers->bus, BUS_LOG_WARNING, "%s", err_text());
+    pthread_mutex_unlock(&old->lock);
+    share_member_stop(old->member);
+    worker_free(old);
+}
+
+int32_t
+worker_member(const struct worker *worker, const char **id)
+{
+    int32_t epoch = share_member_epoch(worker->member);
+    *id = worker->context.member_id;
+    return epoch > 0 ? epoch : -1;
+}

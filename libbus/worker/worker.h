@@ -1,0 +1,70 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A worker: the part of a consumer that takes jobs as a member of a share group.
+ *
+ * Only polls fetch. What a poll has not picked up within WORKER_LINGER_MS is left to the worker's
+ * thread: it sends the acknowledgements, and releases unread records as unseen. So an application
+ * that is busy or hangs keeps no records but those that it has got.
+ *
+ * One lock protects the worker. It is taken before the locks of connections.
+ */
+#ifndef WORKER_WORKER_H
+#define WORKER_WORKER_H
+
+#include "reader/context.h"
+#include "worker/jobs.h"
+
+struct worker;
+
+/**
+ * Starts a worker that is subscribed to `topics`. It bumps `poll_word` whenever a poll may make
+ * progress. That word and `readers` must outlive it. Fails with NO_MEMORY or SYSTEM. Blocks: no.
+ */
+int worker_start(struct reader_context *readers, _Atomic uint32_t *poll_word,
+    const char *const *topics, size_t count, struct worker **worker);
+
+/**
+ * Confirms the acknowledgements, releases all other records, leaves the group, and frees the
+ * worker. Logs a failure. Thread: owner. Blocks: until `deadline_ns`, and briefly for the
+ * coordinator.
+ */
+void worker_stop(struct worker **worker, int64_t deadline_ns);
+
+/** One bus_poll(), which may take several steps. */
+struct worker_poll {
+    struct bus_record *records;
+    int max;
+    int64_t deadline_ns;
+
+    /* The results of the last step. */
+    struct partition_reader *reader; /* of the records */
+    int64_t due_ns;                  /* when to step again even if the word does not change */
+    /* A leader probably has records and is about to respond, so the poll should not end before this
+     * time, even after its deadline. */
+    int64_t response_ns;
+};
+
+/**
+ * Reads acquired records or, if there are none, requests some. Returns their number or an error.
+ * Invalidates the records of earlier steps. Thread: owner. Blocks: as unread_read() does.
+ */
+int worker_poll_step(struct worker *worker, struct worker_poll *poll);
+
+/**
+ * Queues the acknowledgement of a record. Fails with INVALID_RECORD_STATE if the worker has no lock
+ * on it, and then so does the next commit. Thread: any. Blocks: for the worker's lock.
+ */
+int worker_ack(struct worker *worker, const struct bus_record *record, struct job_ack ack);
+
+/** Accepts all running jobs. Thread: owner. Blocks: for the worker's lock. */
+void worker_accept_all(struct worker *worker);
+
+/**
+ * Waits until the acknowledgements so far are stored. Returns the first failure of any since the
+ * last call, or REQUEST_TIMED_OUT. Thread: owner. Blocks: until `deadline_ns`.
+ */
+int worker_commit(struct worker *worker, int64_t deadline_ns);
+
+/** Returns the member epoch, or -1 outside the group, and gets the member id. Thread: owner. */
+int32_t worker_member(const struct worker *worker, const char **id);
+
+#endif
