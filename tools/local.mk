@@ -74,6 +74,8 @@ libbusctl_la_SOURCES += \
 	tools/busctl/records/delivery_count.h \
 	tools/busctl/records/format.c \
 	tools/busctl/records/format.h \
+	tools/busctl/records/handler.c \
+	tools/busctl/records/handler.h \
 	tools/busctl/records/input.c \
 	tools/busctl/records/input.h \
 	tools/busctl/records/produce.c \
@@ -89,7 +91,8 @@ libbusctl_la_SOURCES += \
 	tools/busctl/records/replay_read.c \
 	tools/busctl/records/replay_run.c \
 	tools/busctl/records/reply.c \
-	tools/busctl/records/request.c
+	tools/busctl/records/request.c \
+	tools/busctl/records/work.c
 
 libbusctl_la_SOURCES += \
 	tools/busctl/log/cleaner_checkpoint.c \
@@ -149,6 +152,7 @@ libbusctl_la_SOURCES += \
 	tools/busctl/bench/durable.c \
 	tools/busctl/bench/idle.c \
 	tools/busctl/bench/latency.c \
+	tools/busctl/bench/queue.c \
 	tools/busctl/bench/request.c \
 	tools/busctl/bench/suite.c \
 	tools/busctl/bench/throughput.c \

@@ -6,6 +6,7 @@ CLIENT_TESTS = \
 	tests/system/client/latest.py \
 	tests/system/client/many_partitions.py \
 	tests/system/client/producer_api.py \
+	tests/system/client/queues.py \
 	tests/system/client/reqrep.py
 TESTS += $(CLIENT_TESTS)
 EXTRA_DIST += $(CLIENT_TESTS)
@@ -25,6 +26,10 @@ tests_system_client_many_partitions_SOURCES = tests/system/client/many_partition
 check_PROGRAMS += tests/system/client/producer_api
 tests_system_client_producer_api_LDADD = libbus.la
 tests_system_client_producer_api_SOURCES = tests/system/client/producer_api.c
+
+check_PROGRAMS += tests/system/client/queues
+tests_system_client_queues_LDADD = libbus.la
+tests_system_client_queues_SOURCES = tests/system/client/queues.c
 
 check_PROGRAMS += tests/system/client/reqrep
 tests_system_client_reqrep_LDADD = libbus.la

@@ -1,16 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
- * `reply`: serves a service as a member of a group, by echoing or by running a command.
+ * `reply`: serves a service as a worker of a share group, by echoing or by running a command.
  */
 #include "base/err.h"
 #include "busctl/cli/command.h"
 #include "busctl/cli/interrupt.h"
+#include "busctl/records/handler.h"
 
 #include <errno.h>
-#include <signal.h>
-#include <spawn.h>
 #include <string.h>
 #include <sys/mman.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 enum { CLOSE_MS = 10000 };
@@ -66,54 +64,6 @@ parse(struct opts *opts, struct server *server)
 /* ---- running the command --------------------------------------------------------------------- */
 
 static int
-fill_input(int fd, const struct bus_record *request)
-{
-    for (size_t at = 0; at < request->value_size;) {
-        ssize_t n =
-            pwrite(fd, (const char *)request->value + at, request->value_size - at, (off_t)at);
-        if (n < 0)
-            return err_sys(errno, "cannot pass the request to the command");
-        at += (size_t)n;
-    }
-    return 0;
-}
-
-/** Runs the command to its end. Returns 0 if it has succeeded. */
-static int
-run_command(char **command, int input, int output)
-{
-    posix_spawn_file_actions_t actions;
-    posix_spawnattr_t attributes;
-    sigset_t ignored; /* by busctl, which the command must not inherit */
-    pid_t pid;
-    int status;
-    sigemptyset(&ignored);
-    sigaddset(&ignored, SIGPIPE);
-    posix_spawnattr_init(&attributes);
-    posix_spawnattr_setsigdefault(&attributes, &ignored);
-    posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETSIGDEF);
-    posix_spawn_file_actions_init(&actions);
-    int errnum = posix_spawn_file_actions_adddup2(&actions, input, STDIN_FILENO);
-    if (errnum == 0)
-        errnum = posix_spawn_file_actions_adddup2(&actions, output, STDOUT_FILENO);
-    if (errnum == 0)
-        errnum = posix_spawnp(&pid, command[0], &actions, &attributes, command, environ);
-    posix_spawn_file_actions_destroy(&actions);
-    posix_spawnattr_destroy(&attributes);
-    if (errnum != 0)
-        return err_sys(errnum, "cannot run %s", command[0]);
-    while (waitpid(pid, &status, 0) < 0)
-        if (errno != EINTR)
-            return err_sys(errno, "cannot wait for %s", command[0]);
-    if (WIFSIGNALED(status))
-        return err_set(BUS_ERR_SYSTEM, "%s was killed by signal %d", command[0], WTERMSIG(status));
-    if (WEXITSTATUS(status) != 0)
-        return err_set(
-            BUS_ERR_SYSTEM, "%s has exited with status %d", command[0], WEXITSTATUS(status));
-    return 0;
-}
-
-static int
 reply_with_file(const struct server *server, const struct bus_record *request, int fd)
 {
     off_t end = lseek(fd, 0, SEEK_END);
@@ -132,17 +82,13 @@ reply_with_file(const struct server *server, const struct bus_record *request, i
 static int
 reply_by_command(const struct server *server, const struct bus_record *request)
 {
-    int input = memfd_create("request", MFD_CLOEXEC);
-    int output = input < 0 ? -1 : memfd_create("reply", MFD_CLOEXEC);
-    int rc = output < 0 ? err_sys(errno, "memfd_create") : fill_input(input, request);
-    if (rc == 0)
-        rc = run_command(server->command, input, output);
+    int output = memfd_create("reply", MFD_CLOEXEC);
+    if (output < 0)
+        return err_sys(errno, "memfd_create");
+    int rc = handler_run(server->command, request, output);
     if (rc == 0)
         rc = reply_with_file(server, request, output);
-    if (input >= 0)
-        close(input);
-    if (output >= 0)
-        close(output);
+    close(output);
     return rc;
 }
 
@@ -163,29 +109,22 @@ serve_one(const struct ctl *ctl, const struct server *server, const struct bus_r
     (void)bus_reply_error(server->responder, request, text); /* fails if the reply has no address */
 }
 
-static void
-report_assignment(void *ctl, struct bus_consumer *consumer, enum bus_rebalance event,
-    const struct bus_assignment *assignments, size_t count)
-{
-    (void)consumer;
-    if (event == BUS_ASSIGNED && count > 0)
-        ctl_note(ctl, "serving %zu more partition%s of %s", count, count == 1 ? "" : "s",
-            assignments[0].topic);
-}
-
 static int
 serve(struct ctl *ctl, struct server *server)
 {
     int rc = 0;
-    bus_on_rebalance(server->consumer, report_assignment, ctl);
     interrupt_catch(server->consumer);
+    ctl_note(ctl, "serving %s", server->service);
     while (rc >= 0 && server->count != 0 && !interrupted()) {
         struct bus_record request;
         rc = bus_poll(server->consumer, &request, 1, -1);
-        if (rc <= 0 || bus_request_has_expired(&request))
+        if (rc <= 0)
             continue;
-        serve_one(ctl, server, &request);
-        server->count -= server->count > 0;
+        if (!bus_request_has_expired(&request)) {
+            serve_one(ctl, server, &request);
+            server->count -= server->count > 0;
+        }
+        (void)bus_ack(server->consumer, &request, BUS_ACCEPT); /* or else it is repeated */
     }
     interrupt_release();
     return rc;
@@ -202,12 +141,11 @@ open_and_serve(struct ctl *ctl, struct server *server)
     if (rc == 0)
         rc = bus_consumer_open(bus, server->config, &server->consumer);
     if (rc == 0)
-        rc = bus_subscribe(server->consumer, &server->service, 1);
+        rc = bus_subscribe_shared(server->consumer, &server->service, 1);
     if (rc == 0)
         rc = serve(ctl, server);
     if (rc < 0)
         code = ctl_fail_bus(ctl, rc, server->service);
-    /* The replies leave before the consumer commits their requests. */
     rc = bus_responder_close(&server->responder, CLOSE_MS);
     if (rc < 0 && code == CTL_OK)
         code = ctl_fail_bus(ctl, rc, server->service);

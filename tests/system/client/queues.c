@@ -1,0 +1,195 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A worker for the tests of share groups. It reads one command from each line of its input, and
+ * prints one line of JSON for it: the result, or the name of the error.
+ *
+ * Usage: queues SOCKET TOPIC[,TOPIC]... [SETTING=VALUE]...
+ *
+ *   poll MAX MS    a list of [job, partition, offset, deliveries, value]; jobs count from 0
+ *   watch MAX      the same, but it waits only on the consumer's descriptor
+ *   ack JOB TYPE   bus_ack(); also `retry JOB MS`
+ *   later JOB      accepts the job on another thread, and does not wait for that
+ *   held JOB       the job's value, which a hold has kept
+ *   commit, counters, misuse, close
+ */
+#include <bus/bus.h>
+
+#include <err.h>
+#include <poll.h>
+#include <pthread.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define CHECK(condition)                                                                           \
+    ((condition) ? (void)0 : errx(1, "line %d: %s (%s)", __LINE__, #condition, bus_error()))
+
+enum { JOBS_MAX = 20000, TOPICS_MAX = 8 };
+
+static struct bus_consumer *consumer;
+static const char *topics[TOPICS_MAX];
+static struct bus_record jobs[JOBS_MAX];
+static struct bus_hold *holds[JOBS_MAX];
+static int job_count;
+static pthread_t thread;
+static bool has_thread;
+
+static void
+print_log(void *context, enum bus_log_level level, const char *text)
+{
+    (void)context, (void)level;
+    fprintf(stderr, "%s\n", text);
+}
+
+static void
+print_status(int rc)
+{
+    if (rc < 0)
+        fprintf(stderr, "%s\n", bus_error());
+    printf("\"%s\"\n", rc < 0 ? bus_err_name(rc) : "OK");
+}
+
+static void
+print_value(const struct bus_record *job)
+{
+    printf("\"%.*s\"", (int)job->value_size, (const char *)job->value);
+}
+
+static void
+print_jobs(int count)
+{
+    if (count < 0) {
+        print_status(count);
+        return;
+    }
+    printf("[");
+    for (int i = 0; i < count; i++, job_count++) {
+        const struct bus_record *job = &jobs[job_count];
+        int rc = bus_record_hold(consumer, job, &holds[job_count]);
+        CHECK(rc == 0 || rc == -BUS_ERR_LIMIT_REACHED);
+        printf("%s[%d,%d,%lld,%d,", i > 0 ? "," : "", job_count, job->partition,
+            (long long)job->offset, bus_record_deliveries(job));
+        print_value(job);
+        printf("]");
+    }
+    printf("]\n");
+}
+
+static int
+take(int max, int timeout_ms)
+{
+    CHECK(job_count + max <= JOBS_MAX);
+    return bus_poll(consumer, &jobs[job_count], max, timeout_ms);
+}
+
+static int
+watch(int max)
+{
+    struct pollfd polled = {.fd = bus_consumer_fd(consumer), .events = POLLIN};
+    int rc = 0;
+    CHECK(polled.fd >= 0);
+    while (rc == 0 && poll(&polled, 1, -1) == 1)
+        rc = take(max, 0);
+    return rc;
+}
+
+static void *
+accept_job(void *job)
+{
+    CHECK(bus_ack(consumer, job, BUS_ACCEPT) == 0);
+    return NULL;
+}
+
+static void
+join_thread(void)
+{
+    if (has_thread)
+        pthread_join(thread, NULL);
+    has_thread = false;
+}
+
+static int
+misuse(void)
+{
+    int64_t offset;
+    const struct bus_assignment first = {.topic = topics[0]};
+    CHECK(bus_seek(consumer, topics[0], 0, 0) == -BUS_ERR_WRONG_STATE);
+    CHECK(bus_pause(consumer, topics[0], 0) == -BUS_ERR_WRONG_STATE);
+    CHECK(bus_assign(consumer, &first, 1) == -BUS_ERR_WRONG_STATE);
+    CHECK(bus_commit_offsets(consumer, &first, 1) == -BUS_ERR_WRONG_STATE);
+    CHECK(bus_committed(consumer, topics[0], 0, &offset) == -BUS_ERR_WRONG_STATE);
+    CHECK(bus_subscribe(consumer, topics, 1) == -BUS_ERR_WRONG_STATE);
+    CHECK(bus_subscribe_shared(consumer, topics, 1) == -BUS_ERR_WRONG_STATE);
+    CHECK(bus_ack(consumer, jobs, (enum bus_ack_type)0) == -BUS_ERR_INVALID_ARGUMENT);
+    CHECK(bus_retry(consumer, jobs, -1) == -BUS_ERR_INVALID_ARGUMENT);
+    CHECK(bus_group_member(consumer, NULL, 0) > 0);
+    CHECK(bus_unsubscribe(consumer) == 0);
+    CHECK(bus_ack(consumer, jobs, BUS_ACCEPT) == -BUS_ERR_WRONG_STATE);
+    CHECK(bus_subscribe_shared(consumer, (const char *[]){"^a"}, 1) == -BUS_ERR_INVALID_ARGUMENT);
+    return bus_subscribe_shared(consumer, topics, 1);
+}
+
+static void
+run_command(const char *name, int first, int second)
+{
+    struct bus_consumer_counters counters;
+    if (strcmp(name, "poll") == 0) {
+        print_jobs(take(first, second));
+    } else if (strcmp(name, "watch") == 0) {
+        print_jobs(watch(first));
+    } else if (strcmp(name, "ack") == 0) {
+        print_status(bus_ack(consumer, &jobs[first], (enum bus_ack_type)second));
+    } else if (strcmp(name, "retry") == 0) {
+        print_status(bus_retry(consumer, &jobs[first], second));
+    } else if (strcmp(name, "later") == 0) {
+        join_thread();
+        CHECK((has_thread = pthread_create(&thread, NULL, accept_job, &jobs[first]) == 0));
+        print_status(0);
+    } else if (strcmp(name, "held") == 0) {
+        CHECK(holds[first]);
+        print_value(&jobs[first]);
+        printf("\n");
+    } else if (strcmp(name, "commit") == 0) {
+        print_status(bus_commit_sync(consumer));
+    } else if (strcmp(name, "counters") == 0) {
+        bus_consumer_get_counters(consumer, &counters);
+        printf("[%llu,%llu]\n", (unsigned long long)counters.direct_records,
+            (unsigned long long)counters.broker_records);
+    } else if (strcmp(name, "misuse") == 0) {
+        print_status(misuse());
+    } else {
+        CHECK(strcmp(name, "close") == 0);
+        join_thread();
+        bus_consumer_close(&consumer);
+        print_status(0);
+    }
+}
+
+int
+main(int argc, char **argv)
+{
+    struct bus *bus;
+    struct bus_config *config = bus_config_new();
+    size_t count = 0;
+    CHECK(argc >= 3 && bus_config_set(config, "socket.path", argv[1]) == 0);
+    for (char *list = argv[2]; list && count < TOPICS_MAX;)
+        topics[count++] = strsep(&list, ",");
+    for (int i = 3; i < argc; i++) {
+        const char *name = strsep(&argv[i], "=");
+        CHECK(bus_config_set(config, name, argv[i]) == 0);
+    }
+    CHECK(bus_open(config, &bus) == 0 && bus_consumer_open(bus, config, &consumer) == 0);
+    bus_config_free(&config);
+    bus_on_log(bus, print_log, NULL);
+    CHECK(bus_subscribe_shared(consumer, topics, count) == 0);
+    for (char line[80]; fgets(line, sizeof line, stdin); fflush(stdout)) {
+        char *rest = line, *name = strsep(&rest, " \n");
+        int first = (int)strtol(rest, &rest, 10);
+        run_command(name, first, (int)strtol(rest, NULL, 10));
+    }
+    join_thread();
+    bus_consumer_close(&consumer);
+    for (int i = 0; i < job_count; i++)
+        bus_hold_release(&holds[i]);
+    bus_close(&bus);
+    return 0;
+}

@@ -1,0 +1,418 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Workers of share groups on one broker and on three, with queues.c and with busctl."""
+
+import collections
+import contextlib
+import itertools
+import json
+import signal
+import subprocess
+import time
+
+import cluster
+import harness
+import tap
+
+PROGRAM = harness.BUILD / "tests/system/client/queues"
+ACCEPT, RELEASE, REJECT, RENEW = 1, 2, 3, 4
+PATIENT_MS = int(harness.TIMEOUT_S * 1000)
+FOREVER = "share.record.lock.duration.ms=86400000"  # so that only the tested event ends a lock
+Job = collections.namedtuple("Job", "id partition offset deliveries value")
+numbers = itertools.count()
+
+
+class Worker:
+    def __init__(self, broker, queue, *settings):
+        settings = [f"group.id={queue}", "enable.auto.commit=false", *settings]
+        command = [PROGRAM, broker.socket, queue, *settings]
+        self.process = broker.spawn(command, "worker", stdin=subprocess.PIPE)
+        self.sent = 0
+
+    def start(self, *words):
+        self.process.popen.stdin.write(" ".join(map(str, words)).encode() + b"\n")
+        self.process.popen.stdin.flush()
+        self.sent += 1
+
+    def result(self):
+        self.process.until(lambda process: len(process.lines()) == self.sent, "a result")
+        result = json.loads(self.process.lines()[-1])
+        is_jobs = isinstance(result, list) and all(isinstance(each, list) for each in result)
+        return [Job(*each) for each in result] if is_jobs else result
+
+    def call(self, *words):
+        self.start(*words)
+        return self.result()
+
+    def take(self, count=1, at_once=None):
+        jobs = []
+        while len(jobs) < count:
+            more = self.call("poll", min(at_once or count, count - len(jobs)), PATIENT_MS)
+            assert isinstance(more, list) and more, (more, jobs, self.process.tail())
+            jobs += more
+        return jobs
+
+    def ack(self, jobs, kind=ACCEPT):
+        for job in jobs:
+            self.start("ack", job.id, kind)
+        self.result()
+        assert set(self.process.lines()[-len(jobs) :]) == {'"OK"'}, self.process.tail()
+
+    def finish(self, jobs):
+        self.ack(jobs)
+        assert self.call("commit") == "OK", self.process.tail()
+
+
+class Queue:
+    """A topic and a group of the same name. Its workers must exit cleanly, unless killed."""
+
+    def __init__(self, broker, *settings, options=()):
+        self.broker, self.name, self.workers = broker, f"queue{next(numbers)}", []
+        broker.busctl("topic", "create", self.name, *options)
+        broker.busctl("config", "set", "--group", self.name, *(settings or [FOREVER]))
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, failure, *_):
+        for worker in self.workers:
+            with contextlib.suppress(BrokenPipeError):
+                worker.process.popen.stdin.close()
+            if failure:
+                worker.process.kill()
+            assert worker.process.wait() in (0, -signal.SIGKILL) or failure, worker.process.tail()
+
+    def worker(self, *settings, via=None):
+        self.workers.append(Worker(via or self.broker, self.name, *settings))
+        return self.workers[-1]
+
+    def send(self, values, *options, via=None):
+        stdin = "".join(f"{value}\n" for value in values)
+        (via or self.broker).busctl("produce", *options, self.name, stdin=stdin)
+
+    def expect_empty(self, via=None):
+        """An available job would precede a new one in partition 0."""
+        self.send(["last"], "-p", 0, via=via)
+        worker = self.worker(via=via)
+        jobs = worker.take()
+        assert summary(jobs) == [("last", 1)], jobs
+        worker.finish(jobs)
+
+
+def summary(jobs):
+    return [(job.value, job.deliveries) for job in jobs]
+
+
+def texts(count):
+    return [f"{i:04}" for i in range(count)]
+
+
+# ---- one broker ----
+
+
+def sharing(bus):
+    with Queue(bus) as queue:
+        queue.send("abcde")
+        first, second = queue.worker(), queue.worker()
+        a, b = first.take(2)
+        c, d, e = second.take(3, at_once=1)
+        assert summary([a, b, c, d, e]) == [(value, 1) for value in "abcde"]
+        first.ack([a], RELEASE)  # no poll follows, so the worker's thread sends it
+        again = second.take()
+        assert summary(again) == [("a", 2)]
+        first.ack([b], REJECT)
+        assert first.call("commit") == "OK"
+        second.finish([e, c, *again, d])
+        assert second.call("ack", c.id, RELEASE) == "INVALID_RECORD_STATE"
+        assert [second.call("commit") for _ in "12"] == ["INVALID_RECORD_STATE", "OK"]
+        assert second.call("counters") == [4, 0] and second.call("held", c.id) == "c"
+        assert first.call("close") == second.call("close") == "OK"
+        queue.expect_empty()
+
+
+def automatic_acceptance(bus):
+    with Queue(bus) as queue:
+        queue.send("abc")
+        worker = queue.worker("enable.auto.commit=true")
+        worker.take(2, at_once=1)
+        assert worker.call("close") == "OK"
+        worker = queue.worker("enable.auto.commit=true")
+        assert summary(worker.take(2)) == [("b", 2), ("c", 1)]
+        assert worker.call("commit") == worker.call("close") == "OK"
+        queue.expect_empty()
+
+
+def killed_worker(bus):
+    with Queue(bus) as queue:
+        queue.send("a")
+        doomed, survivor = queue.worker(), queue.worker()
+        doomed.take()
+        survivor.start("watch", 1)
+        doomed.process.kill()
+        assert summary(survivor.result()) == [("a", 2)]
+
+
+def stopped_worker(bus):
+    with Queue(bus, "share.record.lock.duration.ms=100") as queue:
+        queue.send("a")
+        stopped, other = queue.worker(), queue.worker()
+        (late,) = stopped.take()
+        stopped.process.signal(signal.SIGSTOP)
+        stopped.process.wait_stopped()
+        bus.busctl("config", "set", "--group", queue.name, FOREVER)
+        jobs = other.take()
+        assert summary(jobs) == [("a", 2)]
+        stopped.process.signal(signal.SIGCONT)
+        stopped.call("ack", late.id, REJECT)  # its own clock may not show yet that it is late
+        assert stopped.call("commit") == "INVALID_RECORD_STATE"
+        assert stopped.call("held", late.id) == "a"
+        other.finish(jobs)
+
+
+def renewal(bus):
+    """A renewal gives the job the longer lock that the group has by then."""
+    with Queue(bus, "share.record.lock.duration.ms=3000") as queue:
+        queue.send("ab")
+        worker, other = queue.worker(), queue.worker()
+        a, _ = worker.take(2)
+        bus.busctl("config", "set", "--group", queue.name, FOREVER)
+        for _ in range(2):  # the first response tells the worker of the new duration
+            worker.ack([a], RENEW)
+            assert worker.call("commit") == "OK"
+        assert summary(other.call("poll", 2, PATIENT_MS)) == [("b", 2)]
+        worker.finish([a])
+
+
+def slow_job(bus):
+    with Queue(bus, FOREVER, "share.partition.max.record.locks=20") as queue:
+        queue.send(texts(100))
+        slow, fast = queue.worker(), queue.worker("enable.auto.commit=true")
+        job = slow.take()
+        assert [job.value for job in fast.take(99, at_once=19)] == texts(100)[1:]
+        slow.finish(job)
+
+
+def idle_worker(bus):
+    """A request that outlasts its poll acquires a job, which the application never gets."""
+    with Queue(bus) as queue:
+        queue.send("a")
+        idle, other = queue.worker(), queue.worker()
+        idle.finish(idle.take())
+        assert idle.call("poll", 10, 0) == []
+        queue.send("b")
+        assert summary(other.take()) == [("b", 1)]
+        queue.send("c")
+        assert summary(idle.take()) == [("c", 1)]
+
+
+def other_thread(bus):
+    """The next job cannot be acquired before the acknowledgement, and the poll does not end."""
+    with Queue(bus, FOREVER, "share.partition.max.record.locks=1") as queue:
+        queue.send("ab")
+        worker = queue.worker()
+        (job,) = worker.take()
+        assert worker.call("poll", 1, 0) == []
+        worker.call("later", job.id)
+        assert summary(worker.take()) == [("b", 1)]
+
+
+def delay(bus):
+    with Queue(bus) as queue:
+        queue.send("abc")
+        worker = queue.worker()
+        a, b = worker.take(2)
+        before = time.monotonic()
+        assert worker.call("retry", a.id, 86400000) == worker.call("retry", b.id, 300) == "OK"
+        assert sorted(summary(worker.take(2))) == [("b", 2), ("c", 1)]
+        assert time.monotonic() - before >= 0.29
+
+
+def poison_record(bus):
+    with Queue(bus) as queue:
+        dead = f"dlq.{queue.name}"
+        bus.busctl("topic", "create", dead, "-c", "errors.deadletterqueue.group.enable=true")
+        settings = [f"topic.name={dead}", "copy.record.enable=true"]
+        settings = [f"errors.deadletterqueue.{each}" for each in settings]
+        bus.busctl("config", "set", "--group", queue.name, *settings)
+        queue.send([*"abc", "poison", *"def"])
+        done, crashes = [], 0
+        while crashes < 5 or len(done) < 6:
+            worker = queue.worker()
+            jobs = worker.call("poll", 10, PATIENT_MS)
+            if "poison" in [job.value for job in jobs]:
+                crashes += 1
+                worker.process.kill()
+            else:
+                worker.finish(jobs)
+                done += [job.value for job in jobs]
+        assert sorted(done) == [*"abcdef"]
+        assert bus.busctl("consume", "-o", "beginning", "-c", 1, dead).stdout == "poison\n"
+        queue.expect_empty()
+        assert bus.busctl("consume", "-e", dead).stdout == "poison\n"
+
+
+def batches_and_segments(bus):
+    with Queue(bus) as queue:
+        worker, expected = queue.worker("check.crcs=true", "value.alignment=16"), []
+        for codec in "none", "zstd", "lz4", "none":
+            values = [f"{codec}{text}".ljust(5000, "x") for text in texts(150)]
+            queue.send(values, "-X", f"compression.type={codec}", "-X", "batch.size=30000")
+            expected += values
+        jobs = worker.take(10, at_once=1) + worker.take(590, at_once=77)
+        assert summary(jobs) == [(value, 1) for value in expected]
+        old = jobs[5::97]
+        worker.ack(old, RELEASE)
+        assert worker.call("commit") == "OK"
+        assert summary(worker.take(len(old))) == [(job.value, 2) for job in old]
+        assert [worker.call("held", job.id) for job in old] == [job.value for job in old]
+        assert len(list(bus.partition_dir(queue.name).glob("*.log"))) > 1
+
+
+def compacted_topic(bus):
+    with Queue(bus, options=["-c", "cleanup.policy=compact"]) as queue:
+        queue.send(["a:1", "b:2", "a:3", "c:4", "c:5"], "-k", ":")
+        queue.send(["b:6"], "-k", ":")
+        bus.busctl("topic", "compact", queue.name)
+        worker = queue.worker("enable.auto.commit=true")
+        assert [(job.offset, job.value) for job in worker.take(3)] == [(2, "3"), (4, "5"), (5, "6")]
+        assert worker.call("commit") == worker.call("close") == "OK"
+        queue.send(["d:7"], "-k", ":")
+        assert summary(queue.worker().take()) == [("7", 1)]
+
+
+def undecodable_batch(bus):
+    with Queue(bus, FOREVER, "share.delivery.count.limit=2") as queue:
+        queue.send(["x" * 5000], "-X", "compression.type=zstd")
+        queue.send("a")
+        worker = queue.worker("max.unpacked.batch.bytes=1024")
+        for _ in range(2):
+            assert worker.call("poll", 1, PATIENT_MS) == "CORRUPT_MESSAGE"
+        assert summary(worker.take()) == [("a", 1)]
+
+
+def changing_topic(bus):
+    with Queue(bus) as queue:
+        bus.busctl("topic", "delete", queue.name)
+        worker = queue.worker()
+        worker.process.wait_for_line("does not exist")
+        for value in "ab":
+            create = lambda: bus.busctl("topic", "create", queue.name, check=False).returncode == 0
+            harness.until(create, "the topic")
+            queue.send(value)
+            assert summary(jobs := worker.take()) == [(value, 1)]
+            worker.finish(jobs)
+            bus.busctl("topic", "alter", queue.name, "-p", 2)
+            queue.send("c", "-p", 1)
+            assert [job.partition for job in worker.take()] == [1]
+            bus.busctl("topic", "delete", queue.name)
+
+
+def mistakes(bus):
+    with Queue(bus) as queue:
+        queue.send("a")
+        worker = queue.worker()
+        (old,) = worker.take()
+        assert worker.call("misuse") == "OK", worker.process.tail()
+        assert summary(worker.take()) == [("a", 2)]
+        assert worker.call("ack", old.id, ACCEPT) == "INVALID_RECORD_STATE"
+        bus.busctl("consume", "-G", "readers", "-e", queue.name)
+        assert queue.worker("group.id=readers").call("poll", 1, PATIENT_MS) == "GROUP_ID_NOT_FOUND"
+
+
+def restart(bus):
+    with Queue(bus) as queue:
+        queue.send("abc")
+        worker = queue.worker()
+        a, b = worker.take(2)
+        worker.finish([a])
+        bus.kill()
+        worker.call("ack", b.id, ACCEPT)
+        assert worker.call("commit") != "OK"
+        worker.start("watch", 10)
+        bus.start()
+        jobs = worker.result()
+        assert [job.value for job in jobs] == ["b", "c"], jobs
+        assert worker.call("ack", b.id, ACCEPT) == "INVALID_RECORD_STATE" == worker.call("commit")
+        worker.finish(jobs)
+        bus.kill()
+        bus.start()
+        queue.expect_empty()
+
+
+def commands(bus):
+    with Queue(bus, FOREVER, "share.delivery.count.limit=2") as queue:
+        queue.send(["a", "bad", "c"])
+        done = bus.busctl("work", "-c", 4, queue.name, "--", "grep", "-v", "bad")
+        assert done.stdout == "a\nc\n" and done.stderr.count("status 1") == 2, done
+        queue.send("d")
+        assert bus.busctl("work", "-c", 1, queue.name).stdout == "d\n"
+        queue.expect_empty()
+    before = bus.json("topic", "list"), bus.json("group", "list")
+    (row,) = bus.json("bench", "queue", "--count", 20, "--runs", 1)
+    assert all(value for value in row.values()) and len(row) == 8, row
+    assert [len(each) for each in before] == [len(bus.json(of, "list")) for of in ("topic", "group")]
+
+
+# ---- three brokers ----
+
+
+def leaders_take_turns(brokers):
+    local = brokers.node(1)
+    with Queue(local, options=["-p", 3]) as queue:
+        leaders = [brokers.leader(queue.name, partition) for partition in range(3)]
+        assert len(set(leaders)) == 3, leaders
+        for partition in range(3):
+            queue.send(texts(400), "-p", partition, "-X", "compression.type=lz4")
+        worker, jobs = queue.worker(), []
+        while len({job.partition for job in jobs[-3:]}) < 3:
+            jobs += worker.take()
+        jobs += worker.take(1200 - len(jobs), at_once=50)
+        assert all(job.deliveries == 1 and job.value == f"{job.offset:04}" for job in jobs)
+        assert len({job[1:3] for job in jobs}) == 1200 and worker.call("counters") == [400, 800]
+        assert all(worker.call("held", job.id) == job.value for job in jobs[::100])
+        worker.finish(jobs)
+
+
+def fail_over(brokers):
+    with Queue(brokers.node(1)) as queue:
+        leader = brokers.leader(queue.name)
+        host, other = brokers.others(leader)
+        queue.send("abc")
+        doomed, worker = queue.worker(via=other), queue.worker(via=host)
+        doomed.take()
+        doomed.process.kill()
+        jobs = sorted(worker.take(3), key=lambda job: job.offset)
+        assert summary(jobs) == [("a", 2), ("b", 1), ("c", 1)] and worker.call("counters") == [0, 3]
+        worker.finish(jobs[:2])
+        leader.kill()
+        again = worker.take()
+        assert [job.value for job in again] == ["c"]
+        assert worker.call("ack", jobs[2].id, ACCEPT) == "INVALID_RECORD_STATE"
+        worker.call("commit")
+        worker.finish(again)
+        assert worker.call("close") == "OK"
+        queue.expect_empty(via=other)
+
+
+with harness.Bus(settings=harness.SMALL_SEGMENTS) as one:
+    one.start()
+    tap.run("workers share a partition, and read it in place", sharing, one)
+    tap.run("the next poll accepts, and closing releases", automatic_acceptance, one)
+    tap.run("the job of a killed worker is delivered again at once", killed_worker, one)
+    tap.run("a stopped worker loses its lock, and its answer changes nothing", stopped_worker, one)
+    tap.run("a renewal keeps a lock", renewal, one)
+    tap.run("a slow job does not block its partition", slow_job, one)
+    tap.run("a worker that does not poll keeps no job", idle_worker, one)
+    tap.run("another thread acknowledges during a poll", other_thread, one)
+    tap.run("a retry waits for its delay", delay, one)
+    tap.run("a poison record goes to the dead-letter topic alone", poison_record, one)
+    tap.run("compressed batches, and jobs of earlier segments", batches_and_segments, one)
+    tap.run("a compacted topic", compacted_topic, one)
+    tap.run("a batch that cannot be decoded counts as delivered", undecodable_batch, one)
+    tap.run("a topic that appears, grows and is created again", changing_topic, one)
+    tap.run("wrong calls, and a group of another type", mistakes, one)
+    tap.run("busctl work and bench queue", commands, one)
+    tap.run("a restart of busd repeats only unconfirmed jobs", restart, one)
+with cluster.Cluster(3, settings={"cluster.auto.rebalance": "false"}) as three:
+    tap.run("leaders take turns; only the local one is read in place", leaders_take_turns, three)
+    tap.run("a worker follows a fail-over", fail_over, three)
+tap.done()

@@ -1,0 +1,16 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Runs the command with which `reply` and `work` handle a record.
+ */
+#ifndef BUSCTL_RECORDS_HANDLER_H
+#define BUSCTL_RECORDS_HANDLER_H
+
+#include <bus/consumer.h>
+
+/**
+ * Runs `command`, which ends with NULL, with the record's value as its input and the descriptor
+ * `output` as its output. Returns 0 if it has exited with status 0, REMOTE_ERROR if it has ended
+ * otherwise, or another error if it could not run. Blocks: until it ends.
+ */
+int handler_run(char **command, const struct bus_record *record, int output);
+
+#endif

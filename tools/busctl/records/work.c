@@ -1,0 +1,139 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * `work`: a worker of a queue, which prints each job or runs a command for it.
+ */
+#include "base/err.h"
+#include "busctl/cli/command.h"
+#include "busctl/cli/interrupt.h"
+#include "busctl/records/handler.h"
+
+#include <errno.h>
+#include <unistd.h>
+
+struct work {
+    struct bus_config *config; /* owned */
+    int64_t count;             /* jobs to take; -1: no limit */
+    const char *queue, *topic;
+    char **command; /* NULL-terminated; empty: print the jobs */
+    struct bus_consumer *consumer;
+};
+
+static const struct opt_def options[] = {
+    {'t', "topic", "TOPIC", "the topic with the jobs; default: the queue's name", OPT_TOPIC},
+    {'c', "count", "COUNT", "exit after COUNT deliveries", OPT_NOTHING},
+    {'X', "set", "NAME=VALUE", "set a client setting; may be repeated", OPT_CLIENT_SETTING},
+    {0},
+};
+
+static const char *const examples[] = {
+    "$0 work jobs",
+    "$0 work jobs -- xargs gzip",
+    NULL,
+};
+
+static int
+parse(struct opts *opts, struct work *work)
+{
+    int code = CTL_OK;
+    for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
+        if (key == OPTS_EXIT)
+            return -1;
+        if (key == 't')
+            work->topic = opts->value;
+        else if (key == 'c')
+            code = opts_number(opts, "-c", 0, INT64_MAX, &work->count);
+        else
+            code = opts_config_pair(opts, work->config);
+    }
+    if (code == CTL_OK)
+        code = opts_expect(opts, 1, -1, "queue name");
+    if (code != CTL_OK)
+        return code;
+    work->queue = opts_arguments(opts)[0];
+    work->command = opts_arguments(opts) + 1;
+    if (!work->topic)
+        work->topic = work->queue;
+    return opts_config(opts, work->config, "group.id", work->queue);
+}
+
+static int
+print_job(const struct bus_record *job)
+{
+    if (job->value)
+        fwrite(job->value, 1, job->value_size, stdout);
+    putchar('\n');
+    return fflush(stdout) == 0 && !ferror(stdout) ? 0 : err_sys(errno, "cannot print the job");
+}
+
+/** Returns an error only if every job would fail, and so use up its deliveries. */
+static int
+run_job(const struct ctl *ctl, const struct work *work, const struct bus_record *job)
+{
+    int rc = *work->command ? handler_run(work->command, job, STDOUT_FILENO) : print_job(job);
+    if (rc < 0 && rc != -BUS_ERR_REMOTE_ERROR)
+        return rc;
+    if (rc < 0)
+        ctl_note(ctl, "%s-%d at offset %lld, delivery %d: %s", job->topic, (int)job->partition,
+            (long long)job->offset, (int)bus_record_deliveries(job), bus_error());
+    if (bus_ack(work->consumer, job, rc == 0 ? BUS_ACCEPT : BUS_RELEASE) < 0)
+        ctl_note(ctl, "%s-%d: %s", job->topic, (int)job->partition, bus_error());
+    return 0;
+}
+
+static int
+run_jobs(const struct ctl *ctl, struct work *work)
+{
+    int rc = 0;
+    interrupt_catch(work->consumer);
+    while (rc >= 0 && work->count != 0 && !interrupted()) {
+        struct bus_record job;
+        if ((rc = bus_poll(work->consumer, &job, 1, -1)) <= 0)
+            continue;
+        rc = run_job(ctl, work, &job);
+        work->count -= work->count > 0;
+    }
+    interrupt_release();
+    return rc;
+}
+
+static int
+open_and_work(struct ctl *ctl, struct work *work)
+{
+    struct bus *bus;
+    int code = ctl_connect(ctl, &bus);
+    if (code != CTL_OK)
+        return code;
+    int rc = bus_consumer_open(bus, work->config, &work->consumer);
+    if (rc == 0)
+        rc = bus_subscribe_shared(work->consumer, &work->topic, 1);
+    if (rc == 0)
+        rc = run_jobs(ctl, work);
+    if (rc < 0)
+        code = ctl_fail_bus(ctl, rc, work->queue);
+    bus_consumer_close(&work->consumer);
+    bus_close(&bus);
+    return code;
+}
+
+static int
+run(struct ctl *ctl, struct opts *opts)
+{
+    struct work work = {.config = bus_config_new(), .count = -1};
+    if (!work.config)
+        return ctl_no_memory(ctl);
+    int code = parse(opts, &work);
+    if (code == CTL_OK)
+        code = open_and_work(ctl, &work);
+    bus_config_free(&work.config);
+    return code < 0 ? opts->exit_code : code;
+}
+
+const struct command command_work = {
+    .name = "work",
+    .arguments = "QUEUE [-- COMMAND [ARGUMENT]...]",
+    .text = "Take the jobs of a queue, and run a command for each, or else print it.",
+    .options = options,
+    .examples = examples,
+    .first = OPT_GROUP,
+    .others = OPT_FILE,
+    .run = run,
+};
