@@ -10,6 +10,7 @@ PYTHON_PACKAGE = \
 	bindings/python/shmbus/_consumer.py \
 	bindings/python/shmbus/_native.pyi \
 	bindings/python/shmbus/_producer.py \
+	bindings/python/shmbus/_queue.py \
 	bindings/python/shmbus/_reqrep.py \
 	bindings/python/shmbus/py.typed
 
@@ -30,6 +31,7 @@ EXTRA_DIST += \
 	bindings/python/tests/test_package.py \
 	bindings/python/tests/test_process.py \
 	bindings/python/tests/test_producer.py \
+	bindings/python/tests/test_queue.py \
 	bindings/python/tests/test_reqrep.py
 
 EXTRA_DIST += \

@@ -1,22 +1,13 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Submits jobs for worker.py: the numbers from 1 to COUNT.
-
-usage: submit.py [COUNT]
-"""
+"""Submits each of its arguments as a job for worker.py."""
 
 import sys
 
 import shmbus
 
-count = int(sys.argv[1]) if len(sys.argv) > 1 else 20
-
-# A partition has one worker at a time, so this topic can keep four workers busy.
 with shmbus.AdminClient() as admin:
-    admin.create_topic("jobs", partitions=4, exist_ok=True)
-
+    admin.create_topic("jobs", exist_ok=True)
 with shmbus.Producer() as producer:
-    for number in range(1, count + 1):
-        producer.produce("jobs", str(number), key=f"job-{number}")
-
-print(f"submitted {count} jobs")
+    for number in sys.argv[1:]:
+        producer.produce("jobs", number, key=f"job-{number}")

@@ -480,15 +480,41 @@ TEST_F(Binding, LatestValue)
     CHECK(first(consumer).offset == 5 && consumer.counters().superseded_records == 2);
 }
 
+TEST_F(Binding, Jobs)
+{
+    send_three();
+    Queue queue(bus, name);
+    std::string seen;
+    auto handler = [&](Job &job) {
+        seen += std::to_string(job->offset()) + std::to_string(job->deliveries()) + " ";
+        job.renew();
+        if (job->offset() == 0 && job->deliveries() == 1)
+            throw_ours();
+        if (job->offset() == 1)
+            job.retry(1h);
+        if (job->offset() == 2) {
+            job.reject();
+            queue.consumer().waker().wake();
+        }
+    };
+    FAILS(INVALID_FORMAT, queue.run(handler));
+    queue.run(handler);
+    CHECK(seen == "01 02 11 21 ");
+    queue.consumer().commit();
+    queue.consumer().close();
+    send_three();
+    Consumer worker(bus, {{"group.id", name}});
+    worker.subscribe_shared({name});
+    Records jobs = worker.poll(patience);
+    CHECK(jobs.size() == 3 && jobs[0].offset() == 3);
+    worker.ack(jobs[0]);
+    FAILS(INVALID_RECORD_STATE, worker.retry(jobs[0], 1s));
+}
+
 TEST_F(Binding, RequestAndReply)
 {
     FAILS(NO_RESPONDERS, Requester(bus, "absent"));
     Server server(bus, name);
-    std::binary_semaphore is_assigned(0);
-    server.consumer().on_rebalance([&](Rebalance &change) {
-        if (change.event() == BUS_ASSIGNED)
-            is_assigned.release();
-    });
     Waker waker = server.consumer().waker();
     std::thread thread([&] {
         server.run([](const Record &request) {
@@ -497,7 +523,6 @@ TEST_F(Binding, RequestAndReply)
             return std::string(request.value().text()) + "!";
         });
     });
-    is_assigned.acquire();
     topic.send({}); // not a request
     Requester requester(bus, name);
     Record reply = requester.request({.value = "a"}, patience);
@@ -516,7 +541,6 @@ TEST_F(Binding, RequestAndReply)
     thread.join();
     FAILS(TIMED_OUT, requester.request({}, 1ms));
     CHECK(!requester.poll(0s));
-    server.consumer().on_rebalance({});
 }
 
 TEST_F(Binding, Administration)

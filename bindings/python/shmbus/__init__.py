@@ -52,6 +52,7 @@ from ._client import (
 )
 from ._consumer import Consumer
 from ._producer import Delivery, Loan, Producer
+from ._queue import Job, Queue
 from ._reqrep import Requester, Responder, Server
 
 _check_library_version(__version__, library_version())
@@ -64,6 +65,7 @@ __all__ = [
     "ErrorCode",
     "GroupInfo",
     "GroupOffset",
+    "Job",
     "Loan",
     "MemberInfo",
     "Message",
@@ -77,6 +79,7 @@ __all__ = [
     "PartitionInfo",
     "Path",
     "Producer",
+    "Queue",
     "Requester",
     "Responder",
     "Server",

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any, Callable, Mapping
 from . import _native
 from ._asyncio import Worker, new_future
 from ._client import WAIT_SLICE_MS, connect, forward_logs, interruptible, logger
-from ._consumer import Consumer
 from ._native import Error, Message
 from ._producer import header_pairs
+from ._queue import Queue
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
@@ -60,7 +60,7 @@ class Requester:
         headers: Headers = None,
         timeout: float | None = 5,
     ) -> Message:
-        """Sends a request and returns its reply. Requests with the same key go to one server.
+        """Sends a request and returns its reply.
 
         Raises REMOTE_ERROR with the server's message, NO_RESPONDERS or TIMED_OUT.
         """
@@ -215,30 +215,36 @@ def _envelope(request: Message) -> tuple[tuple[str, bytes | None], ...]:
 
 
 class Server:
-    """A Responder and a member of the group that shares the requests of a service.
+    """A Responder and a worker of the share group that shares the requests of a service.
 
     `config` holds the settings of libbus(3). `group.id` defaults to the name of the service.
     """
 
     def __init__(self, service: str, config: Mapping[str, Any] | None = None) -> None:
         self._responder = Responder(service, config)
-        self._consumer = Consumer({"group.id": service, **(config or {})})
-        self._consumer.subscribe([service])
+        self._queue = Queue(service, config=config)
+        self._is_stopping = False
+        self._is_running = False
 
     def run(self, handler: Callable[[Message], Data]) -> None:
         """Replies to each request with handler(request), and closes the server when it returns.
 
         An Exception of the handler is logged, and reaches the requester as REMOTE_ERROR. Expired
-        requests are skipped. Returns after close(), and raises the errors of Consumer.poll().
+        requests are skipped. Returns after close(), and raises the errors of Queue.poll().
         """
-        with self._consumer, self._responder:
-            for request in self._consumer:
-                if not self._responder.has_expired(request):
-                    self._serve(request, handler)
+        self._is_running = True
+        with self._queue, self._responder:
+            while not self._is_stopping:
+                for job in self._queue.consume(1, WAIT_SLICE_MS / 1000):
+                    with job:
+                        if not self._responder.has_expired(job.message):
+                            self._serve(job.message, handler)
 
     def close(self) -> None:
-        """Leaves the group, and ends run() after the request that it is serving."""
-        self._consumer.close()
+        """Ends run() after the request that it is serving. Without that, leaves the group."""
+        self._is_stopping = True
+        if not self._is_running:
+            self._queue.close()
 
     def _serve(self, request: Message, handler: Callable[[Message], Data]) -> None:
         try:

@@ -31,6 +31,7 @@ struct consumer {
     PyObject *connection;
     struct bus_consumer *handle; /* NULL once closed */
     bool is_closing;
+    bool is_worker; /* from subscribe_shared() until it is closed */
     int zero_copy;
     enum state state;
     pthread_t owner;           /* unless IDLE */
@@ -264,6 +265,8 @@ consumer_poll(struct consumer *self, PyObject *args)
     int count = 0;
     if (reserve_records(self, call.max_records) && dispatch_call(self, listener, &call, &count))
         messages = messages_new(self->handle, self->records, count, self->zero_copy);
+    if (self->is_worker && messages && !messages_keep_jobs(messages, self->records))
+        Py_CLEAR(messages);
     self->can_rewind = count > 0;
     if (!messages) /* the application gets an exception instead of the records */
         rewind_last_poll(self);
@@ -356,7 +359,8 @@ consumer_assign(struct consumer *self, PyObject *tuple)
 }
 
 static PyObject *
-consumer_subscribe(struct consumer *self, PyObject *tuple)
+subscribe(struct consumer *self, PyObject *tuple,
+    int (*function)(struct bus_consumer *, const char *const *, size_t))
 {
     Py_ssize_t count = PyTuple_Size(tuple), parsed = 0;
     if (count < 0)
@@ -370,13 +374,44 @@ consumer_subscribe(struct consumer *self, PyObject *tuple)
     PyObject *result = NULL;
     if (parsed == count && enter(self, IDLE, &outer)) {
         PyThreadState *thread = PyEval_SaveThread();
-        int rc = bus_subscribe(self->handle, topics, (size_t)count);
+        int rc = function(self->handle, topics, (size_t)count);
         PyEval_RestoreThread(thread);
         leave(self, outer);
         result = none_or_error(rc);
     }
     free(topics);
     return result;
+}
+
+static PyObject *
+consumer_subscribe(struct consumer *self, PyObject *tuple)
+{
+    return subscribe(self, tuple, bus_subscribe);
+}
+
+static PyObject *
+consumer_subscribe_shared(struct consumer *self, PyObject *tuple)
+{
+    self->is_worker = true;
+    return subscribe(self, tuple, bus_subscribe_shared);
+}
+
+/* ack(message, type, delay_ms) needs no turn. It keeps the GIL, so no close can begin meanwhile. */
+static PyObject *
+consumer_ack(struct consumer *self, PyObject *args)
+{
+    PyObject *message;
+    int type, delay_ms;
+    if (!PyArg_ParseTuple(args, "O!ii", message_type, &message, &type, &delay_ms) ||
+        !check_not_inherited(self->forks))
+        return NULL;
+    const struct bus_record *job = message_job(message);
+    if (!job)
+        return PyErr_Format(PyExc_ValueError, "the message is not a job");
+    if (self->is_closing)
+        return error_raise(BUS_ERR_WRONG_STATE, "the queue is closed");
+    return none_or_error(type == BUS_RELEASE ? bus_retry(self->handle, job, delay_ms)
+                                             : bus_ack(self->handle, job, (enum bus_ack_type)type));
 }
 
 static PyObject *
@@ -629,6 +664,8 @@ static PyMethodDef methods[] = {
     METHOD("duplicate_fd", consumer_duplicate_fd, METH_NOARGS, NULL),
     METHOD("assign", consumer_assign, METH_O, NULL),
     METHOD("subscribe", consumer_subscribe, METH_O, NULL),
+    METHOD("subscribe_shared", consumer_subscribe_shared, METH_O, NULL),
+    METHOD("ack", consumer_ack, METH_VARARGS, NULL),
     METHOD("unsubscribe", consumer_unsubscribe, METH_O, NULL),
     METHOD("commit", consumer_commit, METH_VARARGS, NULL),
     METHOD("seek", consumer_seek, METH_VARARGS, NULL),

@@ -72,7 +72,8 @@ view_new(struct bus_consumer *consumer, const struct bus_record *record)
 struct message {
     PyObject ob_base;
     PyObject *topic, *key, *value;
-    PyObject *headers; /* a tuple of pairs, or NULL */
+    PyObject *headers;      /* a tuple of pairs, or NULL */
+    struct bus_record *job; /* owned: a copy for bus_ack(), or NULL */
     int partition;
     long long offset, timestamp_ms;
 };
@@ -134,6 +135,24 @@ messages_new(
     return list;
 }
 
+bool
+messages_keep_jobs(PyObject *list, const struct bus_record *records)
+{
+    for (Py_ssize_t i = 0; i < PyList_Size(list); i++) {
+        struct message *self = (struct message *)PyList_GetItem(list, i);
+        if (!(self->job = malloc(sizeof *self->job)))
+            return PyErr_NoMemory();
+        *self->job = records[i];
+    }
+    return true;
+}
+
+const struct bus_record *
+message_job(PyObject *message)
+{
+    return ((struct message *)message)->job;
+}
+
 static PyObject *
 message_new(PyTypeObject *type, PyObject *args, PyObject *keywords)
 {
@@ -170,6 +189,7 @@ message_dealloc(struct message *self)
     Py_XDECREF(self->key);
     Py_XDECREF(self->value);
     Py_XDECREF(self->headers);
+    free(self->job);
     object_free(self);
 }
 
@@ -223,6 +243,12 @@ message_error(struct message *Py_UNUSED(self), PyObject *Py_UNUSED(args))
 }
 
 static PyObject *
+message_deliveries(struct message *self, PyObject *Py_UNUSED(args))
+{
+    return PyLong_FromLong(self->job ? bus_record_deliveries(self->job) : 0);
+}
+
+static PyObject *
 message_reduce(struct message *self, PyObject *Py_UNUSED(args))
 {
     PyObject *value = PyMemoryView_Check(self->value) ? PyBytes_FromObject(self->value)
@@ -252,6 +278,7 @@ static PyMethodDef methods[] = {
                   "From a consumer with zero_copy=True, it is a read-only memoryview."),
     GETTER(headers, "Returns a list of (str, bytes or None), or None if there are no headers."),
     GETTER(error, "Returns None. It exists for confluent-kafka programs; errors are raised."),
+    METHOD("_deliveries", message_deliveries, METH_NOARGS, NULL),
     METHOD("__reduce__", message_reduce, METH_NOARGS, "Copies the message for pickle."),
     {0},
 };

@@ -152,6 +152,12 @@ struct connection {
 PyObject *messages_new(
     struct bus_consumer *consumer, const struct bus_record *records, int count, bool zero_copy);
 
+/** Makes each Message of a list from messages_new() keep what identifies its record as a job. */
+bool messages_keep_jobs(PyObject *list, const struct bus_record *records);
+
+/** Returns the record of a Message for bus_ack(), or NULL if it is not a job. Sets no error. */
+const struct bus_record *message_job(PyObject *message);
+
 /* ---- the definitions that module.c registers ------------------------------------------------- */
 
 extern PyType_Spec connection_spec, message_spec, held_value_spec, consumer_spec, producer_spec,

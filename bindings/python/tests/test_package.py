@@ -66,22 +66,18 @@ class PackageTest(BusTest):
         need("numpy")
         blocks = re.findall(r"```python\n(.*?)```", (PROJECT / "README.md").read_text(), re.S)
         output = self.run_program(sys.executable, "-c", "\n".join(blocks)).stdout
-        self.assertEqual(output, "0 b'python' b'hello'\n7.0\ngreetings\nb'hello'\n")
+        self.assertEqual(output, "0 b'python' b'hello'\n7.0\nb'hello' 1\ngreetings\nb'hello'\n")
 
     def test_example_of_the_latest_values(self):
         self.assertEqual(self.example("latest/latest.py", "a=1", "b=2", "c=3"), "a=1\nb=2\nc=3\n")
         self.admin.compact("latest")
         self.assertEqual(self.example("latest/latest.py", "a=4", "c="), "a=4\nb=2\n")
 
-    def test_example_of_a_worker_group(self):
-        command = [sys.executable, SOURCE / "examples/workers/worker.py", 600]
-        workers = []
-        for _ in range(2):
-            workers.append(self.bus.spawn(command, "worker", env=self.environment()))
-            workers[-1].wait_for_line("^assigned partitions")
-        workers[0].wait_for_line(r"^revoked partitions \[\d, \d\]$")
-        self.example("workers/submit.py", 20)
-        results = lambda: {line for worker in workers for line in worker.lines()}
+    def test_example_of_a_queue(self):
+        command = [sys.executable, SOURCE / "examples/workers/worker.py"]
+        workers = [self.bus.spawn(command, "worker", env=self.environment()) for _ in "ab"]
+        self.example("workers/submit.py", "no number", *range(1, 21))
+        results = lambda: sorted(line for worker in workers for line in worker.lines())
         harness.until(lambda: len(results()) == 20, "the results")
-        self.assertEqual(results(), {f"job-{n}: {n * n}" for n in range(1, 21)})
-        self.assertTrue(all(worker.lines() for worker in workers))
+        self.assertEqual(results(), sorted(f"job-{n}: {n * n}" for n in range(1, 21)))
+        self.assertTrue(all(worker.alive() for worker in workers))

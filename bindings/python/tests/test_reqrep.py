@@ -18,12 +18,11 @@ class RequestTest(BusTest):
         return responder
 
     def serve(self, handler):
-        """Returns a requester, once a server has its partition."""
+        """Starts a server, and returns a requester."""
         server = shmbus.Server(self.topic, self.config())
         running = in_thread(server.run, handler)
         self.addCleanup(running.result, TIMEOUT)
         self.addCleanup(server.close)
-        harness.until(server._consumer.assignment, "the assignment")
         return self.requester()
 
     def test_a_server_survives_errors_and_malformed_requests(self):

@@ -351,11 +351,32 @@ public:
      */
     void subscribe(const std::vector<std::string> &topics)
     {
-        detail::ConsumerCall self(state_);
-        std::vector<const char *> names;
-        for (const std::string &topic : topics)
-            names.push_back(detail::c_str(topic));
-        detail::check(bus_subscribe(self->raw, names.data(), names.size()));
+        subscribe_with(bus_subscribe, topics);
+    }
+
+    /**
+     * Makes the consumer a worker of the share group `group.id`. Each poll() then locks its records
+     * until they are acknowledged; see bus_subscribe_shared(), and Queue for one job at a time.
+     */
+    void subscribe_shared(const std::vector<std::string> &topics)
+    {
+        subscribe_with(bus_subscribe_shared, topics);
+    }
+
+    /**
+     * Acknowledges a worker's record, which may be held. commit() waits until that is stored.
+     * Throws BUS_ERR_INVALID_RECORD_STATE if its lock has ended.
+     */
+    void ack(const Record &record, bus_ack_type type = BUS_ACCEPT)
+    {
+        detail::check(bus_ack(call()->raw, record.record_.operator->(), type));
+    }
+
+    /** Like ack(), but has the record delivered again after `delay`, which is at most 24 days. */
+    void retry(const Record &record, std::chrono::milliseconds delay)
+    {
+        detail::check(
+            bus_retry(call()->raw, record.record_.operator->(), Timeout(delay).milliseconds()));
     }
 
     /** Revokes all partitions and leaves the group. Invalidates all records. */
@@ -544,6 +565,15 @@ private:
     detail::ConsumerCall call() const
     {
         return detail::ConsumerCall(state_);
+    }
+
+    void subscribe_with(decltype(bus_subscribe) *function, const std::vector<std::string> &topics)
+    {
+        detail::ConsumerCall self(state_);
+        std::vector<const char *> names;
+        for (const std::string &topic : topics)
+            names.push_back(detail::c_str(topic));
+        detail::check(function(self->raw, names.data(), names.size()));
     }
 
     void start_commit(const bus_assignment *offsets, std::size_t count, CommitCallback callback)

@@ -179,6 +179,12 @@ public:
         return std::nullopt;
     }
 
+    /** Returns how often a share group has got the record, starting at 1; otherwise 0. */
+    std::int32_t deliveries() const
+    {
+        return bus_record_deliveries(record_.operator->());
+    }
+
     /** Returns true for a request whose timeout has passed, so that a server can skip it. */
     bool has_expired() const
     {

@@ -5,6 +5,7 @@
 
 #include <shmbus/consumer.hpp>
 #include <shmbus/producer.hpp>
+#include <shmbus/queue.hpp>
 
 namespace shmbus {
 
@@ -227,14 +228,13 @@ private:
     std::shared_ptr<detail::ResponderState> state_;
 };
 
-/** A Responder and a member of the group that shares the requests of a service. */
+/** A Responder and a worker of the share group that shares the requests of a service. */
 class Server {
 public:
     /** Opens both. `group.id` defaults to the name of the service, and `max.poll.records` to 1. */
     Server(const Bus &bus, const std::string &service, const Config &config = {})
-        : consumer_(bus, with_defaults(service, config)), responder_(bus, service, config)
+        : responder_(bus, service, config), queue_(bus, service, config)
     {
-        consumer_.subscribe({service});
     }
 
     /**
@@ -245,27 +245,19 @@ public:
     template <class Handler>
     void run(Handler &&handler)
     {
-        for (Records records; !(records = consumer_.poll()).empty();)
-            for (const Record &request : records)
-                if (!request.has_expired())
-                    serve(request, handler);
+        queue_.run([&](const Job &request) {
+            if (!request->has_expired())
+                serve(*request, handler);
+        });
     }
 
     /** Returns the consumer, for example for its waker(). */
     Consumer &consumer() noexcept SHMBUS_LIFETIMEBOUND
     {
-        return consumer_;
+        return queue_.consumer();
     }
 
 private:
-    static Config with_defaults(const std::string &service, const Config &config)
-    {
-        Config result{{"group.id", service}, {"max.poll.records", "1"}};
-        for (const auto &[name, value] : config.entries())
-            result.set(name, value);
-        return result;
-    }
-
     template <class Handler>
     void serve(const Record &request, Handler &handler)
     {
@@ -279,8 +271,8 @@ private:
         }
     }
 
-    Consumer consumer_; // closes last, so that it commits after the replies have been delivered
-    Responder responder_;
+    Responder responder_; // first, because it creates the topic
+    Queue queue_;
 };
 
 } // namespace shmbus

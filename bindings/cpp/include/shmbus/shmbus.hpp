@@ -7,6 +7,7 @@
 #include <shmbus/client.hpp>
 #include <shmbus/consumer.hpp>
 #include <shmbus/producer.hpp>
+#include <shmbus/queue.hpp>
 #include <shmbus/reqrep.hpp>
 
 /**

@@ -50,6 +50,8 @@ struct Raw(*mut sys::bus_consumer);
 
 type Getter = unsafe extern "C" fn(*mut sys::bus_consumer, *const c_char, i32, *mut i64) -> c_int;
 type Seeker = unsafe extern "C" fn(*mut sys::bus_consumer, *const c_char, i32, i64) -> c_int;
+type Subscriber =
+    unsafe extern "C" fn(*mut sys::bus_consumer, *const *const c_char, usize) -> c_int;
 
 impl Raw {
     #[inline]
@@ -86,6 +88,19 @@ impl Raw {
     fn committed(self, topic: &str, partition: i32) -> Result<Option<i64>> {
         Ok(Some(self.offset(sys::bus_committed, topic, partition)?).filter(|&offset| offset >= 0))
     }
+}
+
+/// What a worker has done with a record; see [`Consumer::ack`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ack {
+    /// It is finished.
+    Accept,
+    /// Deliver it again after this delay of at most 24 days or, with zero, the group's backoff.
+    Retry(Duration),
+    /// Send it to the group's dead-letter topic, or drop it if there is none.
+    Reject,
+    /// It needs more time: restart its lock.
+    Renew,
 }
 
 /// The kind of change to a group member's assignment.
@@ -374,11 +389,34 @@ impl Consumer {
     /// Joins the group `group.id`, or changes the subscription. A name that starts with `^` is an
     /// RE2 regular expression. Partitions are assigned within [`poll`](Self::poll).
     pub fn subscribe(&mut self, topics: &[&str]) -> Result<()> {
+        self.subscribe_with(sys::bus_subscribe, topics)
+    }
+
+    /// Makes the consumer a worker of the share group `group.id`. Each poll then locks its records
+    /// until they are acknowledged. A [`Queue`](crate::Queue) takes one job at a time.
+    pub fn subscribe_shared(&mut self, topics: &[&str]) -> Result<()> {
+        self.subscribe_with(sys::bus_subscribe_shared, topics)
+    }
+
+    fn subscribe_with(&mut self, subscribe: Subscriber, topics: &[&str]) -> Result<()> {
         let names = topics.iter().map(|topic| c_string(topic)).collect::<Result<Vec<_>>>()?;
         let pointers: Vec<_> = names.iter().map(|name| name.as_ptr()).collect();
         // SAFETY: The consumer is open, and the names are borrowed only for the call.
+        check_unit(unsafe { subscribe(self.0.raw.get()?, pointers.as_ptr(), topics.len()) })
+    }
+
+    /// Acknowledges a worker's record, which may be held. [`commit`](Self::commit) waits until that
+    /// is stored. Fails with `INVALID_RECORD_STATE` if its lock has ended.
+    pub fn ack(&self, record: &Record, ack: Ack) -> Result<()> {
+        let raw = self.0.raw.get()?;
+        // SAFETY: The consumer is open, and the calls keep its records valid.
         check_unit(unsafe {
-            sys::bus_subscribe(self.0.raw.get()?, pointers.as_ptr(), topics.len())
+            match ack {
+                Ack::Accept => sys::bus_ack(raw, &record.0, sys::BUS_ACCEPT),
+                Ack::Retry(delay) => sys::bus_retry(raw, &record.0, timeout_ms(Some(delay))),
+                Ack::Reject => sys::bus_ack(raw, &record.0, sys::BUS_REJECT),
+                Ack::Renew => sys::bus_ack(raw, &record.0, sys::BUS_RENEW),
+            }
         })
     }
 

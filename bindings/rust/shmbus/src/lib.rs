@@ -10,6 +10,7 @@ mod error;
 mod loan;
 mod message;
 mod producer;
+mod queue;
 mod record;
 mod reqrep;
 
@@ -21,11 +22,12 @@ pub use client::{
     Bus, Config, LogLevel, Path, TopicPartition, ALL_PARTITIONS, OFFSET_BEGINNING, OFFSET_END,
     OFFSET_LAST,
 };
-pub use consumer::{Consumer, Rebalance, RebalanceEvent, Waker};
+pub use consumer::{Ack, Consumer, Rebalance, RebalanceEvent, Waker};
 pub use error::{Error, ErrorCode, Result};
 pub use loan::Loan;
 pub use message::{Delivery, Headers, Message};
 pub use producer::{Producer, Topic};
+pub use queue::{Job, Queue};
 pub use record::{Header, HeldRecord, OwnedRecord, Record, Records};
 pub use reqrep::{Requester, Responder, Server};
 

@@ -100,6 +100,12 @@ impl Record {
         }
     }
 
+    /// Returns how often a share group has got the record, starting at 1; otherwise 0.
+    pub fn deliveries(&self) -> i32 {
+        // SAFETY: The call reads only the struct.
+        unsafe { sys::bus_record_deliveries(&self.0) }
+    }
+
     /// Returns true for a request whose timeout has passed, so that a server can skip it.
     pub fn has_expired(&self) -> bool {
         // SAFETY: See `topic`.

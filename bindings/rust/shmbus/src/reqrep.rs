@@ -149,9 +149,9 @@ impl Responder {
     }
 }
 
-/// A [`Responder`] and a member of the group that shares the requests of a service.
+/// A [`Responder`] and a worker of the share group that shares the requests of a service.
 pub struct Server {
-    responder: Responder, // dropped first, so that the replies are delivered before the commit
+    responder: Responder,
     consumer: Consumer,
 }
 
@@ -164,7 +164,7 @@ impl Server {
         let mut settings = Config::new().set("group.id", service).set("max.poll.records", 1);
         settings.0.extend_from_slice(&config.0);
         let mut consumer = Consumer::new(bus, &settings)?;
-        consumer.subscribe(&[service])?;
+        consumer.subscribe_shared(&[service])?;
         Ok(Self { responder, consumer })
     }
 

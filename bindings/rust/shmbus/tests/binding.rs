@@ -450,19 +450,39 @@ fn latest_value() -> Result<()> {
 }
 
 #[test]
+fn jobs() -> Result<()> {
+    let fixture = Fixture::with_three("jobs")?;
+    let mut queue = Queue::new(&fixture.bus, fixture.name, &Config::new())?;
+    drop(queue.poll(PATIENCE)?);
+    let job = queue.poll(PATIENCE)?.unwrap();
+    assert_eq!((job.value(), job.deliveries()), (Some(&b"a"[..]), 2));
+    job.renew()?;
+    job.accept()?;
+    queue.poll(PATIENCE)?.unwrap().retry(Duration::from_secs(3600))?;
+    queue.poll(PATIENCE)?.unwrap().reject()?;
+    queue.commit()?;
+    drop(queue);
+    fixture.topic.send(&Message::new())?;
+    let mut worker = Consumer::new(&fixture.bus, &Config::new().set("group.id", fixture.name))?;
+    worker.subscribe_shared(&[fixture.name])?;
+    let jobs = worker.poll(PATIENCE)?;
+    assert_eq!(jobs[0].offset(), 3);
+    jobs.consumer().ack(&jobs[0], Ack::Accept)?;
+    fails(ErrorCode::INVALID_RECORD_STATE, jobs.consumer().ack(&jobs[0], Ack::Reject));
+    Ok(())
+}
+
+#[test]
 fn request_and_reply() -> Result<()> {
     let Fixture { name, bus, topic, producer: _producer } = Fixture::new("request_and_reply")?;
     let absent = Requester::new(&bus, "absent", &Config::new());
     assert_eq!(absent.unwrap_err().code(), ErrorCode::NO_RESPONDERS);
     let mut server = Server::new(&bus, name, &Config::new())?;
-    let (events, assigned) = mpsc::channel();
-    server.consumer().on_rebalance(move |_| events.send(()).unwrap());
     let waker = server.consumer().waker();
     let thread = thread::spawn(move || {
         let echo = |request: &Record| Ok(request.value().ok_or("no\0value")?.repeat(2));
         server.run(echo).map(|()| server)
     });
-    assigned.recv_timeout(PATIENCE).unwrap();
     topic.send(&Message::new())?; // not a request
     let mut requester = Requester::new(&bus, name, &Config::new())?;
     assert_eq!(requester.request(&Message::new().value("a"), PATIENCE)?.value().unwrap(), b"aa");

@@ -1,0 +1,128 @@
+// SPDX-License-Identifier: Apache-2.0
+/** @file
+ * Job queues. For batches, use Consumer::subscribe_shared() instead. */
+#pragma once
+
+#include <shmbus/consumer.hpp>
+
+namespace shmbus {
+
+/**
+ * A record that is locked for this worker while a handler of Queue::run() runs. The functions throw
+ * BUS_ERR_INVALID_RECORD_STATE if the lock has ended.
+ */
+class Job {
+public:
+    Job(const Job &) = delete;
+    Job &operator=(const Job &) = delete;
+
+    /** Returns the record. */
+    const Record &operator*() const noexcept SHMBUS_LIFETIMEBOUND
+    {
+        return record_;
+    }
+
+    /** Accesses the record, for example its value() and deliveries(). */
+    const Record *operator->() const noexcept SHMBUS_LIFETIMEBOUND
+    {
+        return &record_;
+    }
+
+    /** Has the job delivered again after `delay` or, with 0, after the group's backoff. */
+    void retry(std::chrono::milliseconds delay = {})
+    {
+        is_running_ = false;
+        consumer_.retry(record_, delay);
+    }
+
+    /** Sends the job to the group's dead-letter topic, or drops it if there is none. */
+    void reject()
+    {
+        is_running_ = false;
+        consumer_.ack(record_, BUS_REJECT);
+    }
+
+    /** Restarts the lock, which lasts for the group's `share.record.lock.duration.ms`. */
+    void renew()
+    {
+        consumer_.ack(record_, BUS_RENEW);
+    }
+
+private:
+    friend class Queue;
+
+    Job(Consumer &consumer, const Record &record) noexcept : consumer_(consumer), record_(record)
+    {
+    }
+
+    void finish(bus_ack_type type)
+    {
+        try {
+            if (is_running_)
+                consumer_.ack(record_, type);
+        } catch (const Error &error) { // the job is delivered again, and a commit reports that
+            if (error.code() != BUS_ERR_INVALID_RECORD_STATE)
+                throw;
+        }
+    }
+
+    Consumer &consumer_;
+    const Record &record_;
+    bool is_running_ = true;
+};
+
+/**
+ * A worker of a share group. Any number of workers share the jobs of a topic. Each job is delivered
+ * at least once, in no particular order.
+ */
+class Queue {
+public:
+    /** Joins the group. `group.id` defaults to the topic's name, and `max.poll.records` to 1. */
+    Queue(const Bus &bus, const std::string &topic, const Config &config = {})
+        : consumer_(bus, with_defaults(topic, config))
+    {
+        consumer_.subscribe_shared({topic});
+    }
+
+    /**
+     * Calls `handler(job)` for each Job, and accepts it unless the handler has retried or rejected
+     * it. If the handler throws, this releases the job and rethrows. Returns after Waker::wake(),
+     * once there is no job. Throws the errors of a poll.
+     */
+    template <class Handler>
+    void run(Handler &&handler)
+    {
+        for (Records records; !(records = consumer_.poll()).empty();) {
+            for (const Record &record : records) {
+                Job job(consumer_, record);
+                try {
+                    handler(job);
+                } catch (...) {
+                    job.finish(BUS_RELEASE);
+                    throw;
+                }
+                job.finish(BUS_ACCEPT);
+            }
+        }
+    }
+
+    /** Returns the consumer, for example for its waker() or to commit(). */
+    Consumer &consumer() noexcept SHMBUS_LIFETIMEBOUND
+    {
+        return consumer_;
+    }
+
+private:
+    static Config with_defaults(const std::string &topic, const Config &config)
+    {
+        Config result{
+            {"group.id", topic}, {"max.poll.records", "1"}, {"enable.auto.commit", "false"}};
+        for (const auto &[name, value] : config.entries())
+            result.set(name, value);
+        return result;
+    }
+
+    Consumer consumer_;
+};
+
+} // namespace shmbus

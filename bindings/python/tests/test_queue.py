@@ -1,0 +1,64 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests queues: what a `with` statement answers, threads and asyncio."""
+
+import asyncio
+
+from support import TIMEOUT, BusTest, in_thread, shmbus
+
+
+class QueueTest(BusTest):
+    def queue(self, **options):
+        queue = shmbus.Queue(self.topic, config=self.config(), **options)
+        self.addCleanup(queue.close)
+        return queue
+
+    def test_a_with_statement_answers_unless_its_body_has(self):
+        self.fill(b"fails once", b"rejected", b"delayed")
+        queue, seen = self.queue(), []
+        while len(seen) < 4:
+            try:
+                with queue.poll(TIMEOUT) as job:
+                    seen.append((job.value(), job.deliveries))
+                    job.renew()
+                    if job.value() == b"rejected":
+                        job.reject()
+                    elif job.value() == b"delayed":
+                        job.retry(delay=3600)
+                    elif job.deliveries == 1:
+                        raise KeyError
+            except KeyError:
+                pass
+        expected = [(b"delayed", 1), (b"fails once", 1), (b"fails once", 2), (b"rejected", 1)]
+        self.assertEqual(sorted(seen), expected)
+        queue.commit()
+        with self.raises("INVALID_RECORD_STATE"):
+            job.accept()
+        self.assertRaises(ValueError, job.retry, -1)
+        queue.close()
+        self.fill(b"last")
+        self.assertEqual(self.queue().poll(TIMEOUT).value(), b"last")
+
+    def test_other_threads_answer_while_the_queue_waits(self):
+        self.fill(b"a", b"b")
+        queue = self.queue(zero_copy=True)
+        first, second = queue.consume(2, TIMEOUT)
+        waiting = in_thread(next, iter(queue))
+        second.accept()
+        first.retry()
+        again = waiting.result(TIMEOUT)
+        queue.close()
+        self.assertEqual((again.value(), again.deliveries, second.value()), (b"a", 2, b"b"))
+        with self.assertLogs("shmbus", "WARNING"), again:
+            pass
+
+    def test_asyncio(self):
+        async def work():
+            async with self.queue(group="tasks") as queue:
+                self.assertIsNone(await queue.poll_async(0.01))
+                asyncio.get_running_loop().call_soon(self.fill, b"a")
+                async for job in queue:
+                    job.accept()
+                    await queue.commit_async()
+                    return job.value()
+
+        self.assertEqual(asyncio.run(asyncio.wait_for(work(), TIMEOUT)), b"a")

@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Job queues.
+
+use crate::context::debug_as_name;
+use crate::{Ack, Bus, Config, Consumer, Record, Result, Waker};
+use std::time::Duration;
+use std::{mem, ops};
+
+/// A worker of a share group, which takes one job at a time. Any number of workers share the jobs
+/// of a topic. Each job is delivered at least once, in no particular order. For batches, use
+/// [`Consumer::subscribe_shared`].
+pub struct Queue(Consumer);
+
+debug_as_name!(Queue);
+
+impl Queue {
+    /// Joins the group `group.id`, which defaults to the name of the topic. Does not block.
+    pub fn new(bus: &Bus, topic: &str, config: &Config) -> Result<Self> {
+        let mut settings = Config::new().set("group.id", topic);
+        settings.0.extend_from_slice(&config.0);
+        let settings = settings.set("max.poll.records", 1).set("enable.auto.commit", false);
+        let mut consumer = Consumer::new(bus, &settings)?;
+        consumer.subscribe_shared(&[topic])?;
+        Ok(Self(consumer))
+    }
+
+    /// Waits up to `timeout` for a job; `None` is no limit. Returns `None` after a timeout or a
+    /// [`Waker::wake`].
+    pub fn poll(&mut self, timeout: impl Into<Option<Duration>>) -> Result<Option<Job<'_>>> {
+        let records = self.0.poll(timeout)?;
+        Ok(records.as_slice().first().map(|record| Job { consumer: records.consumer(), record }))
+    }
+
+    /// Waits until the answers so far are on stable storage. Fails if one may be lost.
+    pub fn commit(&self) -> Result<()> {
+        self.0.commit()
+    }
+
+    /// Returns a handle with which another thread or a signal handler can interrupt a poll.
+    pub fn waker(&self) -> Waker {
+        self.0.waker()
+    }
+}
+
+/// A [`Record`] that is locked for this worker. Dropping it, as after `?` or a panic, has it
+/// delivered again. The methods fail with `INVALID_RECORD_STATE` if the lock has ended.
+#[derive(Debug)]
+#[must_use = "a job that is dropped is delivered again"]
+pub struct Job<'q> {
+    consumer: &'q Consumer,
+    record: &'q Record,
+}
+
+impl Job<'_> {
+    /// Finishes the job.
+    pub fn accept(self) -> Result<()> {
+        mem::ManuallyDrop::new(self).ack(Ack::Accept)
+    }
+
+    /// Has the job delivered again after `delay` or, with zero, after the group's backoff.
+    pub fn retry(self, delay: Duration) -> Result<()> {
+        mem::ManuallyDrop::new(self).ack(Ack::Retry(delay))
+    }
+
+    /// Sends the job to the group's dead-letter topic, or drops it if there is none.
+    pub fn reject(self) -> Result<()> {
+        mem::ManuallyDrop::new(self).ack(Ack::Reject)
+    }
+
+    /// Restarts the lock, which lasts for the group's `share.record.lock.duration.ms`.
+    pub fn renew(&self) -> Result<()> {
+        self.ack(Ack::Renew)
+    }
+
+    fn ack(&self, ack: Ack) -> Result<()> {
+        self.consumer.ack(self.record, ack)
+    }
+}
+
+impl ops::Deref for Job<'_> {
+    type Target = Record;
+
+    fn deref(&self) -> &Record {
+        self.record
+    }
+}
+
+impl Drop for Job<'_> {
+    fn drop(&mut self) {
+        // It fails only if the lock has ended, which has the same effect.
+        drop(self.ack(Ack::Retry(Duration::ZERO)));
+    }
+}
