@@ -10,7 +10,7 @@ from wire_client.fixture import connect, each_version, expect_equal, expect_fiel
 from wire_client.share import ACCEPT, CLOSE, GAP, REJECT, RELEASE, RENEW, batch, heartbeat
 
 UNKNOWN_TOPIC_OR_PARTITION, CORRUPT_MESSAGE, UNKNOWN_MEMBER_ID, INVALID_REQUEST = 3, 2, 25, 42
-TOPIC_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED = 29, 30
+TOPIC_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, UNSUPPORTED_VERSION = 29, 30, 35
 NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND, GROUP_MAX_SIZE_REACHED = 68, 69, 81
 UNKNOWN_TOPIC_ID, FENCED_MEMBER_EPOCH, INVALID_RECORD_STATE = 100, 110, 121
 SESSION_NOT_FOUND, INVALID_SESSION_EPOCH, SESSION_LIMIT_REACHED = 122, 123, 133
@@ -357,6 +357,31 @@ def power_loss(bus, client):
 
 
 @with_bus()
+def backup(bus, client):
+    queue = Queue(bus, client, "t")
+    queue.send(b"a", b"b", b"c")
+    with queue.worker() as anna:
+        assert len(anna.take()) == 3 and anna.ack(batch(1, 1, ACCEPT)) == 0
+        bus.busctl("backup", bus.directory / "backup")
+    with harness.Bus() as new:
+        new.busctl("restore", bus.directory / "backup", new.data)
+        new.start()
+        with share.Worker(wire_client.connection.Client(new.socket), "t", queue.id) as ben:
+            expect_equal(ben.take(), [(0, b"a", 1), (2, b"c", 1)])
+
+
+@with_bus(**{"metadata.version.max": 3})
+def old_version(_, client):
+    """An older broker would close its connection at the first call of a share group."""
+    worker = share.Worker(client, "g", fixture.create(client, "t"))
+    join, reset = heartbeat(client, "g", "m", topics=["t"]), share.reset(client, "g", "t", 0)
+    for response in (join, reset, worker.fetch()):
+        assert response["ErrorCode"] == UNSUPPORTED_VERSION, response
+        assert "cluster upgrade" in response["ErrorMessage"], response
+    assert 76 not in [row["ApiKey"] for row in client.call("ApiVersions", 0)["ApiKeys"]]
+
+
+@with_bus()
 def retention(bus, client):
     queue = Queue(bus, client, "t")
     queue.send(b"a", b"b", b"c", b"d")
@@ -398,7 +423,8 @@ def read_letters(client, count):
 def dead_letters(bus, client):
     settings = {"errors_deadletterqueue_copy_record_enable": "true"}
     queue = Queue(bus, client, "t", errors_deadletterqueue_topic_name="dlq", **settings)
-    fixture.create(client, "dlq", errors_deadletterqueue_group_enable="true", max_message_bytes=2000)
+    target = {"errors_deadletterqueue_group_enable": "true", "max_message_bytes": 2000}
+    fixture.create(client, "dlq", **target)
     jobs = [(fixture.NOW, b"k", value, [("h", b"v")]) for value in (b"a", b"poison", b"c")]
     fixture.produce(client, "t", batches.build(jobs, batches.GZIP))
     for _ in range(8):  # a worker accepts its records, unless they include the poison
@@ -415,7 +441,7 @@ def dead_letters(bus, client):
     expect_equal(list(headers.items()), list(zip(names, [b"t", b"0", b"1", b"t", b"5"])))
     queue.wait_start(3)
 
-    queue.send(b"x" * 3000, *[b"y" * 500] * 9)  # one is too large, and the others need several batches
+    queue.send(b"x" * 3000, *[b"y" * 500] * 9)  # one is too large; the others need several batches
     with queue.worker() as worker:
         assert len(worker.take()) == 10 and worker.ack(batch(3, 12, REJECT)) == 0
     found = [(int(h[names[2]]), value) for _, value, h in read_letters(client, 11)[1:]]
@@ -485,6 +511,8 @@ fixture.run("offsets are described, reset and deleted", offset_requests)
 tap.run("libbus's tags", private_tags, "unix")
 tap.run("confirmed acknowledgements and delays survive a crash", crash, "unix")
 tap.run("new records at the offsets of lost ones are delivered", power_loss, "unix")
+tap.run("a backup has the state of a queue", backup, "unix")
+tap.run("share groups need metadata.version 4", old_version, "unix")
 tap.run("retention finishes records, and health reports it", retention, "unix")
 tap.run("a corrupt batch does not stop its partition", corruption, "unix")
 tap.run("a poison record reaches the dead-letter topic alone", dead_letters, "unix")

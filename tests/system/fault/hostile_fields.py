@@ -431,8 +431,9 @@ class Fixture:
             epoch = self.call("ShareGroupHeartbeat", **values)["member_epoch"]
             return {**values, "member_epoch": epoch, "group_ids": [values["group_id"]]}
         self.append()
-        offsets = dict.fromkeys(["start_offset", "first_offset", "last_offset"], self.state["offset"])
-        values = {"group_id": "shared", "max_wait_ms": 1, "max_records": 1, **offsets}
+        offsets = ["start_offset", "first_offset", "last_offset"]
+        values = dict.fromkeys(offsets, self.state["offset"])
+        values.update(group_id="shared", max_wait_ms=1, max_records=1)
         self.call("AlterShareGroupOffsets", **values)
         if name not in ("ShareFetch", "ShareAcknowledge"):
             return values
