@@ -46,11 +46,19 @@ coordinator_find_share(const struct api_request *r, const char *id)
     return group && !group->is_deleted ? group : NULL;
 }
 
+/** A client learns that a group has another type only if it may see that group. */
+static enum bus_err
+reject_type(const struct api_request *r, const char *id)
+{
+    enum bus_err error = coordinator_check_access(r, id, ACL_DESCRIBE);
+    return error ? error : BUS_ERR_GROUP_ID_NOT_FOUND;
+}
+
 enum bus_err
 coordinator_check_group(const struct api_request *r, const char *id)
 {
     enum bus_err error = coordinator_check_any_group(r, id);
-    return !error && coordinator_find_share(r, id) ? BUS_ERR_GROUP_ID_NOT_FOUND : error;
+    return !error && coordinator_find_share(r, id) ? reject_type(r, id) : error;
 }
 
 enum bus_err
@@ -60,7 +68,7 @@ coordinator_check_share_group(const struct api_request *r, const char *id)
     if (error || coordinator_find_share(r, id))
         return error;
     return coordinator_find(r, id) || offsets_has_group(r->api->deps.offsets, id)
-               ? BUS_ERR_GROUP_ID_NOT_FOUND
+               ? reject_type(r, id)
                : BUS_ERR_NONE;
 }
 

@@ -24,11 +24,13 @@ struct share_group *coordinator_find_share(const struct api_request *r, const ch
  */
 enum bus_err coordinator_check_any_group(const struct api_request *r, const char *group);
 
-/** Like coordinator_check_any_group(), but returns GROUP_ID_NOT_FOUND for a share group. */
+/**
+ * Like coordinator_check_any_group(), but returns GROUP_ID_NOT_FOUND for a share group, or
+ * GROUP_AUTHORIZATION_FAILED if the client may not see it.
+ */
 enum bus_err coordinator_check_group(const struct api_request *r, const char *group);
 
-/** Like coordinator_check_any_group(), but returns GROUP_ID_NOT_FOUND for a group of another type.
- */
+/** Like coordinator_check_group(), but rejects the groups of all other types instead. */
 enum bus_err coordinator_check_share_group(const struct api_request *r, const char *group);
 
 /**

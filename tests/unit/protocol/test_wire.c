@@ -435,7 +435,8 @@ check_gaps(const struct schema *schema, int16_t version)
                 (whole.length == 0 || memcmp(joined.data, whole.data, whole.length) == 0);
     holds_for(same, schema, version, "is the same with gaps");
     CU_ASSERT_EQUAL(with_gaps.length - 6 + gaps.bytes, whole.length);
-    bool has_records = schema == &produce_request_schema || schema == &fetch_response_schema;
+    bool has_records = schema == &produce_request_schema || schema == &fetch_response_schema ||
+                       schema == &share_fetch_response_schema;
     holds_for(gaps.count == (has_records ? 4 : 0), schema, version, "has a gap for each RECORDS");
     wire_gaps_fini(&gaps);
     buf_fini(&joined);
