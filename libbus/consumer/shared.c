@@ -35,8 +35,7 @@ shared_start(struct bus_consumer *consumer, const char *const *topics, size_t co
         if (topics[i][0] == '^')
             return err_set(BUS_ERR_INVALID_ARGUMENT,
                 "a share group cannot subscribe to the pattern %s: name the topics", topics[i]);
-    return worker_start(
-        &consumer->context, &consumer->group_word, topics, count, &consumer->worker);
+    return worker_open(&consumer->context, &consumer->group_word, topics, count, &consumer->worker);
 }
 
 /* Ends a poll without records. `seen` is the group word from before its last step. */

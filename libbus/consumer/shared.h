@@ -8,7 +8,7 @@
 
 /**
  * Makes a consumer without partitions a worker. Fails with INVALID_CONFIG, INVALID_ARGUMENT (a
- * pattern), or as worker_start() does. Thread: owner. Blocks: no.
+ * pattern), or as worker_open() does. Thread: owner. Blocks: no.
  */
 int shared_start(struct bus_consumer *consumer, const char *const *topics, size_t count);
 

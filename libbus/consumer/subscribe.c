@@ -72,7 +72,7 @@ bus_unsubscribe(struct bus_consumer *consumer)
     if (fork_is_inherited(consumer->fork_depth))
         return fork_error();
     if (consumer->worker) {
-        worker_stop(&consumer->worker, consumer_deadline_ns(consumer));
+        worker_close(&consumer->worker, consumer_deadline_ns(consumer));
         consumer->poll = consumer_poll_partitions;
         consumer->last_read = NULL;
     }

@@ -444,7 +444,7 @@ start_threads(struct worker *worker)
 }
 
 int
-worker_start(struct reader_context *readers, _Atomic uint32_t *poll_word, const char *const *topics,
+worker_open(struct reader_context *readers, _Atomic uint32_t *poll_word, const char *const *topics,
     size_t count, struct worker **worker)
 {
     struct worker *created = calloc(1, sizeof *created);
@@ -468,7 +468,7 @@ worker_start(struct reader_context *readers, _Atomic uint32_t *poll_word, const 
 }
 
 void
-worker_stop(struct worker **worker, int64_t deadline_ns)
+worker_close(struct worker **worker, int64_t deadline_ns)
 {
     struct worker *old = *worker;
     *worker = NULL;

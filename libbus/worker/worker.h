@@ -19,7 +19,7 @@ struct worker;
  * Starts a worker that is subscribed to `topics`. It bumps `poll_word` whenever a poll may make
  * progress. That word and `readers` must outlive it. Fails with NO_MEMORY or SYSTEM. Blocks: no.
  */
-int worker_start(struct reader_context *readers, _Atomic uint32_t *poll_word,
+int worker_open(struct reader_context *readers, _Atomic uint32_t *poll_word,
     const char *const *topics, size_t count, struct worker **worker);
 
 /**
@@ -27,7 +27,7 @@ int worker_start(struct reader_context *readers, _Atomic uint32_t *poll_word,
  * worker. Logs a failure. Thread: owner. Blocks: until `deadline_ns`, and briefly for the
  * coordinator.
  */
-void worker_stop(struct worker **worker, int64_t deadline_ns);
+void worker_close(struct worker **worker, int64_t deadline_ns);
 
 /** One bus_poll(), which may take several steps. */
 struct worker_poll {
