@@ -664,7 +664,8 @@ CONSOLE_FILES = \
 	busd/console/web/main.js \
 	busd/console/web/model.js \
 	busd/console/web/pages.js \
-	busd/console/web/records.js
+	busd/console/web/records.js \
+	busd/console/web/scan.js
 EXTRA_DIST += $(CONSOLE_FILES)
 noinst_LTLIBRARIES += libconsole.la
 libconsole_la_CPPFLAGS = $(AM_CPPFLAGS) -DWEB_DIR='"$(srcdir)/busd/console/web"' \

@@ -42,6 +42,7 @@ parse_records(struct http_request *r, struct peer_console_request *query, int32_
         return rc;
     if (query->offset >= 0 && query->timestamp >= 0)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "give either offset or timestamp, not both");
+    query->search = http_parameter(r, "search");
     if (r->only_describes)
         return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
             "reading records requires a login, or http.anonymous.access=read");

@@ -21,6 +21,7 @@
     X(model_js, "/console/model.js", WEB_DIR "/model.js", JAVASCRIPT)                              \
     X(pages_js, "/console/pages.js", WEB_DIR "/pages.js", JAVASCRIPT)                              \
     X(records_js, "/console/records.js", WEB_DIR "/records.js", JAVASCRIPT)                        \
+    X(scan_js, "/console/scan.js", WEB_DIR "/scan.js", JAVASCRIPT)                                 \
     X(chart_min_js, "/console/chart.min.js", CHART_JS, JAVASCRIPT)
 
 /* Defines a string with the contents of the file. */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The view of records. The event loop only finds the batches, as for a Fetch request. A worker
- * reads and decompresses them, and writes keys, values and headers in Base64.
+ * reads, decompresses and searches them, and writes keys, values and headers in Base64.
  */
 #include "api/request/checks.h"
 #include "base/clock.h"
@@ -12,14 +12,17 @@
 #include "text/base64.h"
 
 #include <stdlib.h>
+#include <string.h>
 
 enum {
     SLICE_BYTES = 256 << 10,           /* read per request, unless the first batch is larger */
+    SEARCH_SLICE_BYTES = 1 << 20,      /* instead, for a search */
     DECOMPRESSED_BYTES_MAX = 64 << 20, /* of one batch; the page also ends after this much */
     PAGE_BYTES = 256 << 10,            /* the page ends after the record that exceeds this */
     VALUE_BYTES_MAX = 16 << 10,        /* longer values are truncated */
     KEY_BYTES_MAX = 1 << 10,           /* the same for keys and for both parts of a header */
     HEADERS_MAX = 64,
+    SEARCH_BYTES_MAX = 256, /* of the text to search for */
 };
 
 struct records_job {
@@ -32,6 +35,8 @@ struct records_job {
     int32_t records_left;
     int64_t bytes_left;
     size_t decompressed_bytes; /* so far */
+    char search[SEARCH_BYTES_MAX];
+    size_t search_bytes; /* 0: every record matches */
 
     /* The result. */
     int rc;
@@ -83,6 +88,26 @@ add_record(struct records_job *job, json_t *records, const struct record *record
 }
 
 static bool
+field_matches(const struct records_job *job, const uint8_t *data, int32_t size)
+{
+    return size > 0 && memmem(data, (size_t)size, job->search, job->search_bytes);
+}
+
+static bool
+record_matches(const struct records_job *job, const struct record *record)
+{
+    if (job->search_bytes == 0 || field_matches(job, record->key, record->key_bytes) ||
+        field_matches(job, record->value, record->value_bytes))
+        return true;
+    struct record_header_cursor cursor = {0};
+    struct record_header header;
+    while (record_header_next(record, &cursor, &header) > 0)
+        if (field_matches(job, header.value, header.value_bytes))
+            return true;
+    return false;
+}
+
+static bool
 has_room(const struct records_job *job)
 {
     return job->records_left > 0 && job->bytes_left > 0;
@@ -99,7 +124,7 @@ add_batch(struct records_job *job, json_t *records, const uint8_t *batch,
     int rc = batch_iter_init(
         &iter, batch, batch_bytes(header), header, &scratch, DECOMPRESSED_BYTES_MAX);
     while (rc >= 0 && has_room(job) && (rc = batch_iter_next(&iter, &record)) > 0)
-        if (record.offset >= job->next_offset)
+        if (record.offset >= job->next_offset && record_matches(job, &record))
             rc = add_record(job, records, &record);
     if (rc == 0 && has_room(job))
         job->next_offset = batch_next_offset(header);
@@ -114,6 +139,7 @@ add_batches(struct records_job *job, json_t *records)
 {
     struct batch_header header;
     struct buf batches;
+    int64_t first_offset = job->next_offset;
     buf_init(&batches);
     int rc = job->slice.bytes > 0 ? log_slice_copy(&job->slice, &batches) : 0;
     for (size_t at = 0; rc == 0 && at < batches.length && has_room(job) &&
@@ -127,7 +153,7 @@ add_batches(struct records_job *job, json_t *records)
     }
     buf_fini(&batches);
     /* The records before a bad batch are shown. The request for the next ones gets the error. */
-    return json_array_size(records) > 0 ? 0 : rc;
+    return job->next_offset > first_offset ? 0 : rc;
 }
 
 static void
@@ -141,10 +167,10 @@ run_job(struct async_job *base)
     int64_t offset = job->next_offset;
     json_t *records = json_array();
     job->rc = add_batches(job, records);
-    json_t *page =
-        json_pack("{sI sI sI sI so}", "start_offset", (json_int_t)job->bounds.start_offset,
-            "end_offset", (json_int_t)job->bounds.visible_offset, "offset", (json_int_t)offset,
-            "next_offset", (json_int_t)job->next_offset, "records", records);
+    json_t *page = json_pack("{sI sI sI sI sb so}", "start_offset",
+        (json_int_t)job->bounds.start_offset, "end_offset", (json_int_t)job->bounds.visible_offset,
+        "offset", (json_int_t)offset, "next_offset", (json_int_t)job->next_offset, "is_filtered",
+        job->search_bytes > 0, "records", records);
     if (job->rc == 0)
         job->rc = view_dump(page, &job->text);
     err_save(job->error, sizeof job->error);
@@ -205,6 +231,10 @@ view_records(struct view *view)
     const struct topic_image *topic = request_find_topic(r, query->topic);
     if (query->limit < 1 || query->limit > VIEW_RECORDS_MAX)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "limit must be 1 to %d", VIEW_RECORDS_MAX);
+    size_t search_bytes = query->search ? strlen(query->search) : 0;
+    if (search_bytes > SEARCH_BYTES_MAX)
+        return err_set(
+            BUS_ERR_INVALID_ARGUMENT, "search must be at most %d bytes long", SEARCH_BYTES_MAX);
     /* The answer must not reveal whether a hidden topic exists. */
     int rc = check_topic_acl(r, ACL_DESCRIBE, query->topic, "describe", true);
     if (rc < 0)
@@ -222,7 +252,10 @@ view_records(struct view *view)
     *job = (struct records_job){.job = {.run = run_job, .free = free_job},
         .slice = {.fd = -1},
         .records_left = query->limit,
-        .bytes_left = PAGE_BYTES};
+        .bytes_left = PAGE_BYTES,
+        .search_bytes = search_bytes};
+    if (search_bytes > 0)
+        memcpy(job->search, query->search, search_bytes);
     struct records_job *previous = (struct records_job *)view->previous_job;
     if (previous) {
         job->lookup = previous->lookup;
@@ -230,7 +263,7 @@ view_records(struct view *view)
     }
     rc = seek(job, log->log, query);
     struct log_read_options options = {.offset = job->next_offset,
-        .max_bytes = SLICE_BYTES,
+        .max_bytes = search_bytes > 0 ? SEARCH_SLICE_BYTES : SLICE_BYTES,
         .isolation = LOG_READ_VISIBLE,
         .at_least_one = true,
         .skip_empty = true};

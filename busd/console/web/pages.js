@@ -249,7 +249,7 @@ export function topicPage(parameters) {
     .map((group) => ({ ...group, lag: group.offsets.length > 0 ? lagHere(group) : group.lag }));
   return [
     h("div.title", h("h1.name", topic.name), topicBadges(topic),
-      h("a.button.primary", { href: browse(0) }, "Browse records")),
+      h("a.button.primary", { href: address("records", { topic: topic.name }) }, "Browse records")),
     h("div.tiles",
       tile("Partitions", count(topic.partitions.length), ...replicationState([topic])),
       tile("Records", total(topic.records, count), retention(topic)),

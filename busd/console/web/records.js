@@ -1,46 +1,44 @@
 // SPDX-License-Identifier: Apache-2.0
-// The record browser. Its position is in the address, so that it can be bookmarked.
+// The record browser. Its query is in the address, so that it can be bookmarked.
 
 import { address, badge, card, empty, h, muted, redraw } from "./dom.js";
-import { bytes, count, dateTime } from "./format.js";
-import { get, model } from "./model.js";
+import { bytes, count, dateTime, plural, ranges } from "./format.js";
+import { model } from "./model.js";
+import { PAGE_RECORDS, fill, follow, isOpen, merge, newScan, stop } from "./scan.js";
 
-const PAGE_RECORDS = 25;
 const FORMATS = { auto: "Auto", text: "Text", json: "JSON", hex: "Hex" };
 const STARTS = { newest: "Newest", oldest: "Oldest", offset: "Offset", timestamp: "Time" };
+const ERRORS_MAX = 5;
 
-let shown = {}; // the `query`, and then its `result` or `error`
+let shown = {}; // the `query`, its `scan`, and whether it `isLive`
 let chosenStart = null; // in the form, before it is submitted
 let format = "auto";
 
-addEventListener("hashchange", () => {
+function reset() {
+  if (shown.scan) stop(shown.scan);
   shown = {};
   chosenStart = null;
-});
-
-/** Reads a page. A response can end early, for example with a segment or a large record. */
-async function read(query) {
-  const result = await get("records", { ...query, limit: PAGE_RECORDS });
-  const { topic, partition } = query;
-  for (let last = result; last.next_offset > last.offset; ) {
-    const limit = PAGE_RECORDS - result.records.length;
-    if (limit === 0 || last.next_offset >= result.end_offset) break;
-    try {
-      last = await get("records", { topic, partition, limit, offset: last.next_offset });
-    } catch (error) {
-      return { ...result, error: error.message };
-    }
-    result.records.push(...last.records);
-    result.next_offset = last.next_offset;
-  }
-  return result;
 }
 
-function load(query) {
-  const loading = (shown = { query });
-  read(query)
-    .then((result) => (loading.result = result), (error) => (loading.error = error.message))
-    .then(redraw);
+addEventListener("hashchange", reset);
+
+/** Starts the scan, again if the topic was recreated or extended, and advances a live tail. */
+function update(query) {
+  const topic = model.topics.get(query.topic);
+  const shape = `${topic?.id} ${topic?.partitions.length}`;
+  if (shown.shape !== shape) {
+    // For a topic that the model lacks, the request for partition 0 returns the reason.
+    const all = topic?.partitions.map((p) => p.partition) ?? [0];
+    const start = ["offset", "timestamp"].find((name) => name in query);
+    if (shown.scan) stop(shown.scan);
+    const scan = newScan(query.topic, query.partition ? [Number(query.partition)] : all,
+      start && { [start]: query[start] }, query.search ?? "");
+    Object.assign(shown, { query, shape, scan });
+    fill(scan).then(redraw);
+  } else if (shown.isLive && !shown.scan.isBusy && shown.followedMs !== model.updatedMs) {
+    shown.followedMs = model.updatedMs;
+    follow(shown.scan, topic?.partitions ?? []).then(redraw);
+  }
 }
 
 // ---- keys and values ---------------------------------------------------------------------------
@@ -120,13 +118,26 @@ function value(field) {
   ];
 }
 
-function record(r) {
+/** Returns a link to the record of which `r` says that it is the dead letter (KIP-1191). */
+function originLink(r) {
+  const text = (field) => field && toText(decode(field), { fatal: true });
+  const headers = new Map(r.headers.map(({ key, value }) => [text(key), text(value)]));
+  const [topic, partition, offset] =
+    ["topic", "partition", "offset"].map((name) => headers.get(`__dlq.errors.${name}`));
+  const href = address("records", { topic, partition, offset });
+  return topic && partition && offset && h("a.origin", { href }, "Original record");
+}
+
+function record(topic, r) {
+  const { partition, offset } = r;
   const header = (one) => h("span.header", shortField(one.key), ": ", shortField(one.value));
   const more = r.header_count - r.headers.length;
   return h("article.record",
-    h("div.meta", h("b", count(r.offset)), muted(dateTime(r.timestamp)),
+    h("div.meta",
+      h("b", h("a", { href: address("records", { topic, partition, offset }) }, count(offset))),
+      h("span.partition.muted", `partition ${partition}`), muted(dateTime(r.timestamp)),
       r.key && h("span", muted("key "), shortField(r.key)), r.headers.map(header),
-      more > 0 && badge(`${count(more)} more headers`),
+      more > 0 && badge(`${count(more)} more headers`), originLink(r),
       r.value && h("span.size.muted.minor", bytes(r.value.size))),
     value(r.value));
 }
@@ -135,14 +146,19 @@ function record(r) {
 
 function go(query) {
   const target = address("records", query);
-  if (location.hash !== target) location.hash = target;
-  else load(query);
+  if (location.hash !== target) {
+    location.hash = target;
+  } else {
+    reset();
+    redraw();
+  }
 }
 
 function onSubmit(event) {
   event.preventDefault();
-  const { topic, partition, start, position } = Object.fromEntries(new FormData(event.target));
-  const query = { topic, partition };
+  const { topic, partition, start, position, search } =
+    Object.fromEntries(new FormData(event.target));
+  const query = { topic, ...(partition && { partition }), ...(search && { search }) };
   if (start === "oldest" || start === "offset") query.offset = position ?? 0;
   if (start === "timestamp") query.timestamp = Math.max(0, new Date(position).getTime());
   go(query);
@@ -156,7 +172,7 @@ function form(query) {
   const input = (name, type, value, extra) =>
     h("input", { key: type, name, type, value, required: true, ...extra });
   const names = [...new Set([...model.topics.keys(), query.topic])];
-  const onTopic = (event) => go({ topic: event.target.value, partition: 0 });
+  const onTopic = (event) => go({ topic: event.target.value });
   const onStart = (event) => {
     chosenStart = event.target.value;
     redraw();
@@ -166,12 +182,15 @@ function form(query) {
   return h("form.card", { key: location.hash, onsubmit: onSubmit },
     field("Topic", h("select", { name: "topic", onchange: onTopic },
       names.map((name) => option(name, name, query.topic)))),
-    field("Partition", input("partition", "number", query.partition, { min: 0, max })),
+    field("Partition", input("partition", "number", query.partition,
+      { min: 0, max, required: false, placeholder: "all" })),
     field("Start at", h("select", { name: "start", onchange: onStart },
       Object.entries(STARTS).map(([name, text]) => option(name, text, start)))),
     start === "offset" && field("Offset", input("position", "number", query.offset, { min: 0 })),
     start === "timestamp" &&
       field("Local time", input("position", "datetime-local", time.slice(0, 19), { step: 1 })),
+    field("Key, value or header contains",
+      input("search", "search", query.search, { required: false })),
     h("button.button.primary", "Show"));
 }
 
@@ -186,28 +205,83 @@ function formatButtons() {
   return h("div.segments", Object.entries(FORMATS).map(button));
 }
 
-function results({ query, result, error }) {
-  if (!result) return h("p.empty", { class: error ? "error" : "" }, error ?? "Loading…");
-  const { topic, partition } = query;
-  const { records, offset, start_offset: start, end_offset: end } = result;
-  const step = (text, to) =>
-    h("button.button", { onclick: () => go({ topic, partition, offset: to }) }, text);
-  const extent = start < end ? `offsets ${count(start)} to ${count(end - 1)}` : "no records";
-  // Decoding is repeated only when the format changes, not at each poll.
-  if (result.format !== format) Object.assign(result, { format, elements: records.map(record) });
+/** Reads on, to show the page that ends with the record number `end` of the scan. */
+function turnTo(end, isLive = false) {
+  shown.isLive = isLive;
+  shown.scan.count = end;
+  fill(shown.scan).then(redraw);
+  redraw();
+}
+
+function toolbar({ query, scan, isLive }, hasMore) {
+  const button = (name, text, onclick, extra) =>
+    h("button.button", { name, onclick, ...extra }, text);
+  const [back, forth] = scan.position ? ["Older", "Newer"] : ["Newer", "Older"];
+  const { start, end, firstOffset } = scan.cursors.length === 1 ? scan.cursors[0] : {};
+  let onBack = scan.count > PAGE_RECORDS && (() => turnTo(scan.count - PAGE_RECORDS));
+  if (!onBack && scan.position && !scan.search && firstOffset > start) {
+    const offset = Math.max(start, firstOffset - PAGE_RECORDS);
+    onBack = () => go({ topic: query.topic, partition: scan.cursors[0].partition, offset });
+  }
+  const order = scan.position ? "Oldest first." : "Newest first.";
+  const summary = [
+    isLive ? `The newest ${PAGE_RECORDS} records, as they arrive.` : order,
+    scan.cursors.length > 1 && ` ${count(scan.cursors.length)} partitions, merged by timestamp.`,
+    start < end && ` The partition has offsets ${count(start)} to ${count(end - 1)}.`,
+    scan.isBusy && !isLive && " Reading…",
+  ];
+  return h("div.toolbar", muted(summary),
+    onBack && button("back", `← ${back}`, onBack),
+    hasMore && button("forth", `${forth} →`, () => turnTo(scan.count + PAGE_RECORDS)),
+    !scan.position && button("live", "Live", () => turnTo(PAGE_RECORDS, !isLive),
+      { "aria-pressed": String(Boolean(isLive)) }));
+}
+
+/** Describes what the list may lack: partitions that have failed, and gaps that were not read. */
+function omissions({ scan, isLive }, gaps) {
+  const failed = new Map();
+  for (const { error, partition } of scan.cursors)
+    if (error) failed.set(error, [...(failed.get(error) ?? []), partition]);
+  const errors = [...failed].slice(0, ERRORS_MAX).map(([error, partitions]) =>
+    h("div.notice.bad.name",
+      `Cannot read partition${partitions.length > 1 ? "s" : ""} ${ranges(partitions)}: ${error}.`));
+  const unread = gaps.filter(({ cursor }) => !cursor.error).map(({ gap }) => gap);
+  const partitions = unread.filter(isOpen).length;
+  const offsets = unread.reduce((n, gap) => n + (isOpen(gap) ? 0 : gap.to - gap.from), 0);
+  const amounts = [[offsets, "offset"], [partitions, "whole partition"]].filter(([n]) => n > 0);
+  const onclick = () => turnTo(scan.count, isLive);
   return [
-    h("div.toolbar", muted(`The partition has ${extent}.`),
-      offset > start && step("← Older", Math.max(start, offset - PAGE_RECORDS)),
-      step("Newer →", result.next_offset)),
-    records.length > 0 ? result.elements : empty("There are no records from this position on."),
-    result.error && h("p.empty.error", result.error),
+    errors,
+    failed.size > ERRORS_MAX && h("div.notice.bad", "Further partitions cannot be read either."),
+    amounts.length > 0 && h("div.notice.warn",
+      "Reading has stopped to limit the load on the brokers, so records may be missing. Not read: ",
+      `${amounts.map(([n, noun]) => plural(n, noun)).join(" and ")}.`,
+      h("button.button", { name: "continue", onclick }, "Continue")),
+  ];
+}
+
+function results() {
+  const { scan } = shown;
+  const { records, gaps, hasMore } = merge(scan);
+  // While requests are outstanding, their gaps are not omissions.
+  if (!scan.isBusy) shown.omissions = omissions(shown, gaps);
+  const elements = records.slice(scan.count - PAGE_RECORDS).map((r) => {
+    // Decoding is repeated only when the format changes, not at each poll.
+    if (r.format !== format) Object.assign(r, { format, element: record(scan.topic, r) });
+    return r.element;
+  });
+  const emptyText = scan.isBusy && !shown.isLive ? "Loading…" : "No records were found.";
+  return [
+    toolbar(shown, hasMore),
+    h("div.omissions", shown.omissions),
+    elements.length > 0 ? elements : empty(emptyText),
   ];
 }
 
 export function recordsPage(parameters) {
   const first = [...model.topics.values()].find((topic) => !topic.internal);
-  const query = { topic: first?.name, partition: 0, ...Object.fromEntries(parameters) };
+  const query = shown.query ?? { topic: first?.name, ...Object.fromEntries(parameters) };
   if (!query.topic) return card("Records", null, empty("There are no topics."));
-  if (!shown.query) load(query);
-  return [form(shown.query), card("Records", formatButtons(), results(shown))];
+  update(query);
+  return [form(query), card("Records", formatButtons(), results())];
 }

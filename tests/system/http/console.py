@@ -117,8 +117,8 @@ def offsets_shown(page):
 def seeking(page, brokers):
     partition = next(p for p in brokers.node(1).partitions("t") if p["end_offset"] == 100)
 
-    def expect(first, end):
-        page.until(lambda: offsets_shown(page) == list(range(first, end)), f"offset {first}")
+    def expect(*bounds):
+        page.until(lambda: offsets_shown(page) == list(range(*bounds)), f"the offsets {bounds}")
 
     def submit(start, position):
         page.fill("[name=start]", start)
@@ -126,11 +126,13 @@ def seeking(page, brokers):
         page.click("form button")
 
     go(page, "records", topic="t", partition=partition["partition"])
-    expect(75, 100)
-    page.click(".toolbar button")
-    expect(50, 75)
+    expect(99, 74, -1)
+    page.click("[name=forth]")
+    expect(74, 49, -1)
     submit("offset", 7)
     expect(7, 32)
+    page.click("[name=back]")
+    expect(0, 25)
     page.call("Emulation.setTimezoneOverride", timezoneId="Asia/Tokyo")
     tokyo = datetime.timezone(datetime.timedelta(hours=9))
     time = datetime.datetime.fromtimestamp(TIME // 1000 + 90, tokyo)
@@ -139,6 +141,65 @@ def seeking(page, brokers):
     assert f"{time:%Y-%m-%d %H:%M:%S}.000" in page.texts(".record")[0]
     go(page, "records", topic="t", partition=7)
     page.wait_for_text("has no partition 7")
+
+
+def expect_values(page, values):
+    expected = [str(value) for value in values]
+    page.until(
+        lambda: page.texts(".record pre") == expected and "Reading…" not in page.text(), expected
+    )
+
+
+def append_numbers(brokers, numbers):
+    """Distributes the numbers unevenly over the topic "all". They are also the timestamps."""
+    for partition, remainders in enumerate(((0,), (1, 2), (3, 4, 5, 6))):
+        records = [(TIME + n, None, b"%d" % n, []) for n in numbers if n % 7 in remainders]
+        if records:
+            produce(brokers, "all", partition, records)
+
+
+def all_partitions(page, brokers):
+    brokers.node(1).busctl("topic", "create", "all", "-p", 4, "-r", 3, "-c", "retention.ms=-1")
+    append_numbers(brokers, range(1000))
+    go(page, "records", topic="all")
+    for newest in (999, 974, 949):
+        expect_values(page, range(newest, newest - 25, -1))
+        page.click("[name=forth]")
+    page.fill("[name=search]", "77")
+    page.click("form button")
+    expect_values(page, [n for n in range(999, -1, -1) if "77" in str(n)])
+    assert not page.texts("[name=forth], .omissions .notice"), page.text()
+    go(page, "records", topic="all", timestamp=TIME + 500)
+    expect_values(page, range(500, 525))
+
+
+def live_tail(page, brokers):
+    go(page, "records", topic="all", search="00")
+    expect_values(page, range(900, 0, -100))
+    page.click("[name=live]")
+    for end in (1001, 1002):
+        append_numbers(brokers, [end - 1])
+        expect_values(page, [*range(end - 1, 999, -1), *range(900, 0, -100)])
+    append_numbers(brokers, range(1002, 9000))
+    expect_values(page, [n for n in range(8999, 0, -1) if "00" in str(n)][:25])
+
+
+def limited_search(page, brokers):
+    # Each partition takes a request, so this reaches the limit as a long log would.
+    brokers.node(1).busctl("topic", "create", "wide", "-p", 300, "-r", 1, "-c", "retention.ms=-1")
+    origin = {"topic": b"all", "partition": b"0", "offset": b"3", "message": HOSTILE.encode()}
+    headers = [(f"__dlq.errors.{name}", value) for name, value in origin.items()]
+    produce(brokers, "wide", 299, [(TIME, None, b"dead", headers)])
+    go(page, "records", topic="wide", search=HOSTILE)
+    page.wait_for_text("Not read: 44 whole partitions.", "No records were found.")
+    page.click("[name=continue]")
+    expect_values(page, ["dead"])
+    assert "partition 299" in page.text() and HOSTILE in page.texts(".header code"), page.text()
+    assert not page.texts(".omissions .notice"), page.text()
+    assert_inert(page)
+    page.click(".origin")
+    expect_values(page, range(21, 21 + 25 * 7, 7))
+    brokers.node(1).busctl("topic", "delete", "wide")
 
 
 def hostile_records(page, brokers):
@@ -202,6 +263,19 @@ def brokers_die(page, brokers):
     page.until(lambda: "3 of 3" in page.text() and not page.texts(".stale"), "the recovery")
 
 
+def offline_partition(page, brokers):
+    first, _, third = brokers
+    brokers.wait_healthy()
+    assignments = [{"PartitionIndex": i, "BrokerIds": [node]} for i, node in enumerate((1, 3))]
+    topic = {"Name": "lone", "NumPartitions": -1, "ReplicationFactor": -1, "Configs": []}
+    with connection.Client(first.socket) as client:
+        client.call("CreateTopics", 7, Topics=[{**topic, "Assignments": assignments}])
+    first.busctl("produce", "lone", "-p", 0, stdin="alive\n")
+    third.kill()
+    go(page, "records", topic="lone")
+    page.wait_for_text("Cannot read partition 1: ", "alive")
+
+
 def main():
     with cluster.Cluster(3, settings={**SETTINGS, **web.LISTENER}) as brokers:
         first = brokers.node(1)
@@ -218,9 +292,13 @@ def main():
                 ("throughput includes partitions that other brokers lead", throughput),
                 ("groups and clients, also with hostile names", groups_and_clients),
                 ("the record browser seeks by offset and by time", seeking),
+                ("it merges and searches all partitions", all_partitions),
+                ("it follows a topic live", live_tail),
+                ("it stops at a limit, and finds the origin of a dead letter", limited_search),
                 ("hostile records are only ever text", hostile_records),
                 ("the pages are dark on request, and fit a narrow screen", dark_and_narrow),
                 ("the page follows brokers that die, including its own", brokers_die),
+                ("the record browser names a partition that it cannot read", offline_partition),
             ):
                 tap.run(name, case, page, brokers)
             tap.case("no script has failed or violated the policy", not page.errors, page.errors)

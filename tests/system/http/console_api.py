@@ -167,6 +167,37 @@ def odd_records(brokers):
     assert [(r["offset"], content(r["key"])) for r in page["records"]] == [(52, b"late")], page
 
 
+def searches(brokers):
+    first = brokers.node(1)
+    first.busctl("topic", "create", "hay", "-p", 3, "-r", 3)
+    where = {"topic": "hay", "partition": remote_partition(brokers, "hay")}
+    needle = "n&é=%"
+    text = needle.encode()
+    records = [
+        (TIME, text, None, []),
+        (TIME, None, b"x" * 50000 + text, []),
+        (TIME, text[:2], text[2:], [(needle, None)]),
+        (TIME, None, text.upper(), []),
+        (TIME, b"", b"", [("h", b"")] * 100 + [("h", text)]),
+    ]
+    produce(brokers, *where.values(), batches.build(records, ZSTD))
+    for value in (b"x" * 600000, b"x" * 600000, text):
+        produce(brokers, *where.values(), batches.build([(TIME, None, value, [])]))
+
+    def search(**parameters):
+        page = get(first, "records", **where, search=needle, **parameters)
+        return [r["offset"] for r in page["records"]], page["next_offset"]
+
+    assert search(offset=0, limit=2) == ([0, 1], 2)
+    assert search(offset=2) == ([4], 6)
+    assert search(offset=5) == ([], 6), "the search is not limited in bytes"
+    assert search(offset=6) == ([7], 8)
+    assert get(first, "records", **where, search=b"\xff" * 256)["records"] == []
+    for length in (257, 15000):
+        response = request(first, "records", **where, search="x" * length)
+        assert response.status == 400 and "256 bytes" in response.text, response
+
+
 def groups_and_clients(brokers):
     name = os.fsdecode(b'"quoted" \xff')
     second = brokers.node(2)
@@ -238,8 +269,10 @@ def acls(brokers):
         assert "version" not in get(first, "broker", broker=broker.node, login=ANNA)
     for topic in ("t", "odd", "private"):
         for partition in range(3):
-            response = request(first, "records", topic=topic, partition=partition, login=ANNA)
-            assert response.status == 403, response
+            for search in ("", "v"):
+                where = {"topic": topic, "partition": partition, "search": search}
+                response = request(first, "records", **where, login=ANNA)
+                assert response.status == 403, response
     # A hidden topic is indistinguishable from one that does not exist.
     first.busctl("acl", "add", "bert", "-t", "absent", "-o", "read")
     assert request(first, "records", topic="absent", login=ANNA).status == 403
@@ -336,6 +369,7 @@ with cluster.Cluster(0, settings=SETTINGS) as three:
     tap.run("one broker reports on the whole cluster", whole_cluster, three)
     tap.run("records are found by offset and by time, on any leader", seeks, three)
     tap.run("null, binary and large records", odd_records, three)
+    tap.run("a search reads a limited part of keys, values and headers", searches, three)
     tap.run("groups and clients of other brokers", groups_and_clients, three)
     tap.run("every broker applies the ACLs to the HTTP client", acls, three)
     tap.run("http.anonymous.access=describe does not allow reading records", anonymous, three)

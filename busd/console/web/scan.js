@@ -1,0 +1,127 @@
+// SPDX-License-Identifier: Apache-2.0
+// Reads records of several partitions, and merges them by timestamp.
+//
+// A scan has a cursor for each partition. The `parts` of a cursor, in the order of their offsets,
+// are the records that were found, and the gaps: ranges `from` an offset `to` another, exclusive,
+// that have not been read. A gap is open if it reaches to the unknown end of the log. A request
+// replaces a gap with the records in it and with what remains of it on either side.
+
+import { get } from "./model.js";
+
+export const PAGE_RECORDS = 25;
+const REQUESTS_MAX = 256; // for one action of the user, or one poll of a live tail
+const PARALLEL_REQUESTS = 4; // busd allows a user 8
+const LIVE_PARTS_MAX = 2 * PAGE_RECORDS;
+
+const isGap = (part) => part?.to !== undefined;
+export const isOpen = (part) => part?.to === Infinity;
+const startOf = (part) => part.offset ?? part.from;
+
+/** Starts at `position`, an `offset` or a `timestamp`, or without one backwards from the end. */
+export function newScan(topic, partitions, position, search) {
+  const parts = () => [{ from: 0, to: Infinity }];
+  const cursors = partitions.map((partition) => ({ partition, parts: parts(), requests: 0 }));
+  return { topic, position, search, cursors, count: PAGE_RECORDS, isBusy: false };
+}
+
+/**
+ * Returns the first scan.count `records`, the `gaps` that could have records among them, and
+ * whether the scan `hasMore`. The records of one partition stay in the order of their offsets.
+ */
+export function merge({ cursors, position, count }) {
+  const sign = position ? -1 : 1;
+  const stacks = cursors.map(({ parts }) => (position ? [...parts].reverse() : [...parts]));
+  const records = [];
+  const gaps = [];
+  while (records.length < count) {
+    let best = null;
+    stacks.forEach((stack, i) => {
+      while (isGap(stack.at(-1))) gaps.push({ cursor: cursors[i], gap: stack.pop() });
+      if (stack.length === 0) return;
+      if (!best || sign * (stack.at(-1).timestamp - best.at(-1).timestamp) > 0) best = stack;
+    });
+    if (!best) break;
+    records.push(best.pop());
+  }
+  return { records, gaps, hasMore: stacks.some((stack) => stack.length > 0) };
+}
+
+/** A log can only be read forwards, so a backward scan starts one request's span before the end. */
+function positionIn(scan, cursor, gap) {
+  if (isOpen(gap)) return scan.position;
+  return { offset: scan.position ? gap.from : Math.max(gap.from, gap.to - cursor.span) };
+}
+
+async function readGap(scan, cursor, gap) {
+  const { topic, search } = scan;
+  const { partition } = cursor;
+  cursor.requests++;
+  const page = await get("records",
+    { topic, partition, search, limit: PAGE_RECORDS, ...positionIn(scan, cursor, gap) });
+  if (search && !page.is_filtered) throw new Error("the leader's busd is too old to search");
+  const from = Math.max(gap.from, page.start_offset);
+  const to = Math.min(gap.to, page.end_offset);
+  const covered = page.next_offset - page.offset;
+  const found = [
+    !scan.position && { from, to: Math.min(page.offset, to) },
+    ...page.records.filter((r) => r.offset >= from && r.offset < to),
+    covered > 0 && { from: Math.max(page.next_offset, from), to },
+  ].filter((part) => part && !(part.from >= part.to));
+  for (const record of page.records) record.partition = partition;
+  cursor.parts.splice(cursor.parts.indexOf(gap), 1, ...found);
+  // A little less, since a request that falls short of the gap's end costs another one.
+  cursor.span = Math.max(PAGE_RECORDS, Math.floor(0.9 * covered));
+  cursor.start = page.start_offset;
+  cursor.firstOffset ??= page.offset;
+  if (gap.to > page.end_offset) {
+    cursor.end = page.end_offset;
+    cursor.parts = cursor.parts.filter((part) => startOf(part) < cursor.end); // after a truncation
+  }
+}
+
+/** Returns the gaps to read next: one for each partition, which take turns. */
+function nextGaps(scan) {
+  const first = new Map();
+  for (const { cursor, gap } of merge(scan).gaps)
+    if (!cursor.error && gap.from >= cursor.floor && !first.has(cursor)) first.set(cursor, gap);
+  return [...first].sort(([a], [b]) => a.requests - b.requests).slice(0, PARALLEL_REQUESTS);
+}
+
+async function readGaps(scan) {
+  scan.requestsLeft = REQUESTS_MAX;
+  for (const cursor of scan.cursors) cursor.error = null;
+  if (scan.isBusy) return;
+  scan.isBusy = true;
+  for (let gaps; scan.requestsLeft > 0 && (gaps = nextGaps(scan)).length > 0; ) {
+    scan.requestsLeft -= gaps.length;
+    await Promise.all(gaps.map(([cursor, gap]) =>
+      readGap(scan, cursor, gap).catch((error) => (cursor.error = error.message))));
+  }
+  scan.isBusy = false;
+}
+
+/** Reads until the first scan.count records are known, or the limit of requests is reached. */
+export function fill(scan) {
+  for (const cursor of scan.cursors) cursor.floor = 0;
+  return readGaps(scan);
+}
+
+/**
+ * Reads what was appended to a backward scan that is not busy, and forgets old records.
+ * `partitions` are those of the model: one whose end has not moved costs no request.
+ */
+export function follow(scan, partitions) {
+  for (const cursor of scan.cursors) {
+    const { parts, end, start } = cursor;
+    cursor.floor = end ?? 0;
+    if (!isOpen(parts.at(-1)) && partitions[cursor.partition]?.log?.end_offset !== end)
+      parts.push({ from: end, to: Infinity });
+    const excess = parts.length - LIVE_PARTS_MAX;
+    if (excess > 1) parts.splice(0, excess, { from: start, to: startOf(parts[excess]) });
+  }
+  return readGaps(scan);
+}
+
+export function stop(scan) {
+  scan.requestsLeft = 0;
+}
