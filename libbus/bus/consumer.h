@@ -59,10 +59,17 @@ struct bus_record_header {
 
 /**
  * Reads header `index` of a record. Fails with INVALID_ARGUMENT if the index is out of range.
+ * Its time grows with the index; to read all headers, use bus_record_next_header().
  * Thread: any. Blocks: no.
  */
 int bus_record_header(
     const struct bus_record *record, int32_t index, struct bus_record_header *header);
+
+/**
+ * Reads the first header of `copy`, the caller's copy of a record's struct, and removes the header
+ * from that copy. Returns 1, 0 if no header is left, or CORRUPT_MESSAGE. Thread: any. Blocks: no.
+ */
+int bus_record_next_header(struct bus_record *copy, struct bus_record_header *header);
 
 /** A reference that keeps the bytes of a record. */
 struct bus_hold;

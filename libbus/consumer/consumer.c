@@ -182,26 +182,37 @@ bus_resume(struct bus_consumer *consumer, const char *topic, int32_t partition)
 }
 
 int
-bus_record_header(const struct bus_record *record, int32_t index, struct bus_record_header *header)
+bus_record_next_header(struct bus_record *copy, struct bus_record_header *header)
 {
-    struct record encoded = {.headers = record->headers,
-        .headers_bytes = record->headers_size,
-        .header_count = record->header_count};
+    struct record encoded = {.headers = copy->headers,
+        .headers_bytes = copy->headers_size,
+        .header_count = copy->header_count};
     struct record_header_cursor cursor = {0};
     struct record_header found;
-    if (index < 0 || index >= record->header_count)
-        return err_set(BUS_ERR_INVALID_ARGUMENT,
-            "header index out of range: the record has %d headers", record->header_count);
-    for (int32_t i = 0; i <= index; i++) {
-        int rc = record_header_next(&encoded, &cursor, &found);
-        if (rc <= 0)
-            return rc < 0 ? rc : err_set(BUS_ERR_CORRUPT_MESSAGE, "a header is missing");
-    }
+    int rc = record_header_next(&encoded, &cursor, &found);
+    if (rc <= 0)
+        return rc;
+    copy->headers = encoded.headers + cursor.at;
+    copy->headers_size -= (uint32_t)cursor.at;
+    copy->header_count--;
     *header = (struct bus_record_header){.key = (const char *)found.key,
         .key_size = (size_t)found.key_bytes,
         .value = found.value_bytes < 0 ? NULL : found.value,
         .value_size = found.value_bytes < 0 ? 0 : (size_t)found.value_bytes};
-    return 0;
+    return 1;
+}
+
+int
+bus_record_header(const struct bus_record *record, int32_t index, struct bus_record_header *header)
+{
+    if (index < 0 || index >= record->header_count)
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "header index out of range: the record has %d headers", record->header_count);
+    struct bus_record copy = *record;
+    int rc = 0;
+    for (int32_t i = 0; i <= index && rc >= 0; i++)
+        rc = bus_record_next_header(&copy, header);
+    return rc < 0 ? rc : 0;
 }
 
 static int

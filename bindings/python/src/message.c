@@ -88,9 +88,10 @@ static PyObject *
 headers_new(const struct bus_record *record)
 {
     PyObject *headers = PyTuple_New(record->header_count);
+    struct bus_record copy = *record;
     for (int32_t i = 0; headers && i < record->header_count; i++) {
         struct bus_record_header header;
-        int rc = bus_record_header(record, i, &header);
+        int rc = bus_record_next_header(&copy, &header);
         PyObject *pair =
             rc < 0 ? none_or_error(rc)
                    : Py_BuildValue("NN",

@@ -36,6 +36,11 @@ class RequestTest(BusTest):
         self.assertIn("not a request", logs.output[0])
         self.assertEqual(requester.request("2", timeout=None).value(), b"3")
 
+    def test_a_server_reads_many_headers_in_linear_time(self):
+        requester = self.serve(lambda request: b"%d" % request.headers().count(("", b"")))
+        reply = requester.request("v", headers=[("", b"")] * 300000, timeout=TIMEOUT)
+        self.assertEqual(reply.value(), b"300000")
+
     def test_threads_and_tasks_share_a_requester(self):
         requester = self.serve(shmbus.Message.value)
 

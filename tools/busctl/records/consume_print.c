@@ -13,11 +13,12 @@ print_json(struct out *out, const struct bus_record *record)
     struct out_pair few[8];
     size_t count = record->header_count > 0 ? (size_t)record->header_count : 0;
     struct out_pair *pairs = count > 8 ? calloc(count, sizeof *pairs) : few;
+    struct bus_record copy = *record;
     struct bus_record_header header;
     if (!pairs)
         return CTL_FAILED;
     for (size_t i = 0; i < count; i++) {
-        if (bus_record_header(record, (int32_t)i, &header) < 0)
+        if (bus_record_next_header(&copy, &header) <= 0)
             count = i;
         else
             pairs[i] =

@@ -210,10 +210,9 @@ static void
 put_headers(
     const struct format *format, FILE *to, enum format_style style, const struct bus_record *record)
 {
+    struct bus_record copy = *record;
     struct bus_record_header header;
-    for (int32_t i = 0; i < record->header_count; i++) {
-        if (bus_record_header(record, i, &header) < 0)
-            return;
+    for (int32_t i = 0; bus_record_next_header(&copy, &header) > 0; i++) {
         put(to, ",", i > 0);
         put_bytes(format, to, header.key, header.key_size);
         put(to, "=", 1);

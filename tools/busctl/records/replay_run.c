@@ -23,15 +23,15 @@ fail_record(
 }
 
 /**
- * Converts a header to the producer's format. Its name is copied to *names, which has *capacity
- * bytes left.
+ * Takes the next header from a copy of a record, and converts it to the producer's format. Its name
+ * is copied to *names, which has *capacity bytes left.
  */
 static int
-copy_header(struct ctl *ctl, struct replay *replay, const struct bus_record *record, int32_t index,
+copy_header(struct ctl *ctl, struct replay *replay, struct bus_record *record,
     struct bus_header *to, char **names, size_t *capacity)
 {
     struct bus_record_header from;
-    if (bus_record_header(record, index, &from) < 0)
+    if (bus_record_next_header(record, &from) <= 0)
         return fail_record(ctl, replay, record, bus_error());
     if (memchr(from.key, '\0', from.key_size))
         return fail_record(ctl, replay, record, "a header name contains a NUL character");
@@ -57,9 +57,10 @@ copy_headers(
     if (!headers)
         return ctl_no_memory(ctl);
     char *names = (char *)(headers + count);
+    struct bus_record copy = *record;
     int code = CTL_OK;
     for (size_t i = 0; i < count && code == CTL_OK; i++)
-        code = copy_header(ctl, replay, record, (int32_t)i, &headers[i], &names, &capacity);
+        code = copy_header(ctl, replay, &copy, &headers[i], &names, &capacity);
     to->headers = headers;
     to->header_count = count;
     return code;

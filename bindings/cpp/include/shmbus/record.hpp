@@ -165,18 +165,21 @@ public:
     std::vector<Header> headers() const
     {
         std::vector<Header> headers;
-        for (std::int32_t i = 0; i < record_->header_count; i++)
-            headers.push_back(header_at(i));
+        bus_record copy = *record_.operator->();
+        while (copy.header_count > 0)
+            headers.push_back(next_header(copy));
         return headers;
     }
 
     /** Returns the value of the last header with this key, or nothing if there is none. */
     std::optional<Bytes> header(std::string_view key) const
     {
-        for (std::int32_t i = record_->header_count - 1; i >= 0; i--)
-            if (Header header = header_at(i); header.key == key)
-                return header.value;
-        return std::nullopt;
+        std::optional<Bytes> value;
+        bus_record copy = *record_.operator->();
+        while (copy.header_count > 0)
+            if (Header header = next_header(copy); header.key == key)
+                value = header.value;
+        return value;
     }
 
     /** Returns how often a share group has got the record, starting at 1; otherwise 0. */
@@ -213,10 +216,10 @@ private:
     {
     }
 
-    Header header_at(std::int32_t index) const
+    static Header next_header(bus_record &copy)
     {
         struct bus_record_header header;
-        detail::check(bus_record_header(record_.raw, index, &header));
+        detail::check(bus_record_next_header(&copy, &header));
         return {{header.key, header.key_size}, {header.value, header.value_size}};
     }
 

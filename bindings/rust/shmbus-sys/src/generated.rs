@@ -839,6 +839,7 @@ extern "C" {
     pub fn bus_connected(bus: *const bus) -> bool;
     pub fn bus_on_log(bus: *mut bus, callback: bus_log_callback, context: *mut c_void);
     pub fn bus_record_header(record: *const bus_record, index: i32, header: *mut bus_record_header) -> c_int;
+    pub fn bus_record_next_header(copy: *mut bus_record, header: *mut bus_record_header) -> c_int;
     pub fn bus_record_hold(consumer: *mut bus_consumer, record: *const bus_record, hold: *mut *mut bus_hold) -> c_int;
     pub fn bus_hold_release(hold: *mut *mut bus_hold);
     pub fn bus_consumer_open(bus: *mut bus, config: *const bus_config, consumer: *mut *mut bus_consumer) -> c_int;

@@ -76,25 +76,20 @@ impl Record {
 
     /// Returns the headers in order. Fails if they are corrupt.
     pub fn headers(&self) -> Result<Vec<Header<'_>>> {
-        (0..self.0.header_count).map(|index| self.header_at(index)).collect()
+        let mut copy = self.0;
+        (0..self.0.header_count).map(|_| self.next_header(&mut copy)).collect()
     }
 
     /// Returns the last header with this key, if there is one. Fails if the headers are corrupt.
     pub fn header(&self, key: &str) -> Result<Option<Header<'_>>> {
-        for index in (0..self.0.header_count).rev() {
-            let header = self.header_at(index)?;
-            if header.key == key.as_bytes() {
-                return Ok(Some(header));
-            }
-        }
-        Ok(None)
+        Ok(self.headers()?.into_iter().rfind(|header| header.key == key.as_bytes()))
     }
 
-    fn header_at(&self, index: i32) -> Result<Header<'_>> {
+    fn next_header(&self, copy: &mut sys::bus_record) -> Result<Header<'_>> {
         let mut raw = sys::bus_record_header::default();
         // SAFETY: See `topic`. A header is valid as long as its record.
         unsafe {
-            check(sys::bus_record_header(&self.0, index, &mut raw))?;
+            check(sys::bus_record_next_header(copy, &mut raw))?;
             let key = to_slice(raw.key.cast(), raw.key_size).unwrap_or_default();
             Ok(Header { key, value: to_slice(raw.value.cast(), raw.value_size) })
         }
