@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The server of SHARE_CALL_APPEND. The caller repeats a call that fails, so only the commit waits.
+ * It has no time-out, after which the caller would append the same letters again.
  */
 #include "share/append.h"
 
@@ -26,7 +27,6 @@ struct share_append {
     struct cached_log *log; /* pinned */
     int32_t leader_epoch;
     int64_t end_offset;
-    int64_t expires_ms;
     struct task task;
     struct waiter waiter; /* in log->commit_waiters */
 };
@@ -43,16 +43,12 @@ free_append(struct share_append *a)
 }
 
 static int
-check_commit(struct share_append *a, int64_t now_ms)
+check_commit(struct share_append *a)
 {
     if (!log_cache_is_live(a->log))
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "the partition was deleted or has moved");
     int rc = replica_check_not_lost(a->log, a->end_offset);
-    if (rc == 0)
-        rc = replica_check_commit(a->log, a->leader_epoch, a->end_offset);
-    if (rc == REPLICA_PENDING && now_ms >= a->expires_ms)
-        return err_set(BUS_ERR_REQUEST_TIMED_OUT, "their flush or replication timed out");
-    return rc;
+    return rc < 0 ? rc : replica_check_commit(a->log, a->leader_epoch, a->end_offset);
 }
 
 static void
@@ -60,7 +56,7 @@ await_commit(void *context)
 {
     struct share_append *a = context;
     int64_t now_ms = clock_source_mono_ms(a->table->deps->clock);
-    int rc = check_commit(a, now_ms);
+    int rc = check_commit(a);
     if (rc == REPLICA_PENDING) {
         wait_list_add(&a->log->commit_waiters, &a->waiter, &a->task);
         task_set_deadline(&a->task, now_ms + SHARE_CALL_POLL_MS);
@@ -115,8 +111,6 @@ share_appends_serve(struct share_appends *appends, struct share_caller caller,
     DL_APPEND(appends->uncommitted, a);
     a->table = appends;
     a->caller = caller;
-    a->expires_ms = clock_source_mono_ms(deps->clock) +
-                    settings_int(&deps->controller->image.settings, BROKER_REQUEST_TIMEOUT_MS);
     int rc = task_init(&a->task, deps->tasks, TASK_REQUEST, await_commit, a);
     if (rc == 0)
         rc = append_batch(a, request);

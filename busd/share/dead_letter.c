@@ -29,6 +29,7 @@ enum {
     DECOMPRESSED_BYTES_MAX = 256 << 20,
     RETRY_MS_MIN = 10,
     RETRY_MS_MAX = 1000,
+    FAILURE_AFTER_MS = 3000, /* longer than an election or a busy lock */
     OWN_HEADERS = 6,
     NUMBER_BYTES = 24,
 };
@@ -38,6 +39,7 @@ struct letter_source {
     struct share_range range;
     struct log_slice slice; /* empty if the letters get only headers */
     int64_t written_end;    /* the offsets below this have a letter in the batch */
+    bool is_deleted;        /* by retention, so that the letters lack their copies */
 };
 
 struct letter_job {
@@ -229,6 +231,7 @@ read_source(struct cached_log *log, const struct log_bounds *bounds, struct lett
     struct share_range *range = &source->range;
     if (range->first < bounds->start_offset) {
         range->end = min_i64(range->end, bounds->start_offset);
+        source->is_deleted = true;
         return 0;
     }
     const struct log_read_options options = {.offset = range->first,
@@ -268,7 +271,7 @@ start_job(struct dead_letters *letters)
     while (rc == 0 && job->source_count < letters->selected_count) {
         const struct share_range *range = &letters->selected[job->source_count];
         struct letter_source *source = &job->sources[job->source_count++];
-        *source = (struct letter_source){*range, {.fd = -1}, range->first};
+        *source = (struct letter_source){*range, {.fd = -1}, range->first, false};
         if (settings_bool(&group, GROUP_DEAD_LETTER_COPY_RECORD_ENABLE))
             rc = read_source(log, &bounds, source);
     }
@@ -347,12 +350,8 @@ end_attempt(struct dead_letters *letters)
 }
 
 static void
-record_failure(struct dead_letters *letters, int64_t now_ms)
+record_failure(struct dead_letters *letters)
 {
-    letters->backoff_ms = backoff_next(letters->backoff_ms, RETRY_MS_MIN, RETRY_MS_MAX);
-    letters->retry_ms = now_ms + letters->backoff_ms;
-    if (letters->backoff_ms < RETRY_MS_MAX) /* an election or a busy lock is no failure */
-        return;
     if (!letters->failure)
         trace(TRACE_WARNING, "share group %s cannot write dead letters; retrying: %s",
             letters->source->group, err_text());
@@ -367,16 +366,26 @@ dead_letters_run(struct dead_letters *letters, struct share_partition *p)
     if (now_ms < letters->retry_ms)
         return letters->retry_ms;
     int rc = write_batch(letters);
+    if (letters->report_ms == 0)
+        letters->report_ms = now_ms + FAILURE_AFTER_MS;
+    if (rc == SHARE_PENDING && now_ms >= letters->report_ms && !letters->failure) {
+        (void)err_set(BUS_ERR_REQUEST_TIMED_OUT, "the dead-letter topic does not commit them");
+        record_failure(letters);
+    }
     if (rc == SHARE_PENDING)
         return now_ms + SHARE_CALL_POLL_MS;
     if (rc < 0) {
-        record_failure(letters, now_ms);
+        if (now_ms >= letters->report_ms)
+            record_failure(letters);
+        letters->backoff_ms = backoff_next(letters->backoff_ms, RETRY_MS_MIN, RETRY_MS_MAX);
+        letters->retry_ms = now_ms + letters->backoff_ms;
         end_attempt(letters);
         return letters->retry_ms;
     }
     metrics_add(METRIC_SHARE_DEAD_LETTERS, builder_count(&letters->job->builder));
     for (size_t i = 0; i < letters->job->source_count; i++) {
         const struct letter_source *source = &letters->job->sources[i];
+        p->expired += source->is_deleted ? source->written_end - source->range.first : 0;
         /* Without memory, the records get another letter. */
         (void)share_partition_finish_dead(p, source->range.first, source->written_end);
     }
@@ -393,5 +402,5 @@ dead_letters_cancel(struct dead_letters *letters)
     letters->selected = NULL;
     letters->failure = NULL;
     letters->selected_count = 0;
-    letters->retry_ms = letters->backoff_ms = 0;
+    letters->retry_ms = letters->backoff_ms = letters->report_ms = 0;
 }

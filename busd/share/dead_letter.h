@@ -29,6 +29,8 @@ struct dead_letters {
     struct letter_job *job; /* builds the batch, and then has it */
     struct share_call call; /* appends it */
     int64_t retry_ms, backoff_ms;
+    int64_t
+        report_ms; /* from when a write that has not succeeded is a failure; 0 before it starts */
     char *failure; /* owned; why the last write has failed, or NULL */
 };
 

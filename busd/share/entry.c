@@ -159,6 +159,12 @@ serve_load(
     const struct topic_image *topic = image_find_topic_by_id(image_of(group), &request->topic_id);
     if (!topic || !image_find_partition(topic, request->partition))
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the coordinator lacks the partition");
+    /* The leader has checked only the right on this topic. A heartbeat checks those on the group.
+     */
+    if (!share_topic_find(group, &topic->id) && !share_group_subscribes(group, topic->name))
+        return err_set(BUS_ERR_GROUP_ID_NOT_FOUND,
+            "no member of share group %.200s subscribes to topic %s: join it first", group->id,
+            topic->name);
     int64_t token;
     if (getrandom(&token, sizeof token, 0) != (ssize_t)sizeof token)
         return err_sys(errno, "getrandom");
@@ -253,7 +259,10 @@ int
 share_entries_reset(
     struct share_entries *entries, struct share_group *group, const struct share_reset *reset)
 {
-    const struct share_partition_state state = {.leader_epoch = -1, .next_offset = reset->offset};
+    const struct topic_image *topic = image_find_topic_by_id(image_of(group), &reset->topic_id);
+    const struct share_partition_state state = {
+        .leader_epoch = image_leader_epoch(image_of(group), &topic->partitions[reset->partition]),
+        .next_offset = reset->offset};
     struct share_entry *entry = NULL;
     struct buf encoded = {0};
     int rc = state_log_encode(

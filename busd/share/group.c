@@ -52,6 +52,22 @@ share_group_find_member(const struct share_group *group, const char *id)
     return member;
 }
 
+static int
+compare_name(const void *name, const void *item)
+{
+    return strcmp(name, *(const char *const *)item);
+}
+
+bool
+share_group_subscribes(const struct share_group *group, const char *topic)
+{
+    for (const struct share_member *m = group->members; m; m = m->hh.next)
+        if (bsearch(topic, m->identity.topics, (size_t)m->identity.topic_count, sizeof topic,
+                compare_name))
+            return true;
+    return false;
+}
+
 static size_t
 text_bytes(const char *text)
 {

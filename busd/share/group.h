@@ -95,6 +95,9 @@ const char *share_group_state_name(const struct share_group *group);
 /** Returns the member with this id (borrowed), or NULL. */
 struct share_member *share_group_find_member(const struct share_group *group, const char *id);
 
+/** Returns true if a member subscribes to the topic with this name. */
+bool share_group_subscribes(const struct share_group *group, const char *topic);
+
 /** A valid ShareGroupHeartbeat that does not leave. */
 struct share_heartbeat {
     struct share_identity identity; /* a negative topic_count means unchanged */

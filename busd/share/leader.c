@@ -29,6 +29,7 @@ enum {
     STORE_DELAY_MS = 100, /* of changes for which no request waits */
     RETRY_MS_MIN = 10,
     RETRY_MS_MAX = 500,
+    REFUSAL_REPORT_MS = 60000,
     STALL_MS = 10000,
     EXPIRY_REPORT_MS = 3600000,
     KEY_BYTES_MAX = PARTITION_KEY_BYTES + SHARE_GROUP_ID_BYTES_MAX,
@@ -50,6 +51,7 @@ struct share_leader {
     char *user;             /* owned; of the last request that has started a load */
     int refusal;            /* the error of the last call, until retry_ms */
     char *refusal_text;     /* owned; may be NULL */
+    int64_t report_refusal_until_ms;
 
     struct share_partition state; /* empty unless it is LOADED */
     int64_t log_start_offset;
@@ -162,11 +164,11 @@ static int
 restore(struct share_leader *l, struct log *log, const struct log_bounds *bounds)
 {
     struct share_partition_state state;
-    struct log_epoch_end end = {.end_offset = bounds->end_offset};
+    struct log_epoch_end end;
     struct arena arena;
     arena_init(&arena, SHARE_STATE_ARENA_BYTES);
     int rc = state_log_decode(&share_partition_state_schema, l->call.response.data, &state, &arena);
-    if (rc == 0 && state.leader_epoch >= 0)
+    if (rc == 0)
         rc = log_find_epoch_end(log, state.leader_epoch, &end);
     if (rc == 0)
         rc = share_partition_decode(&l->state, now(l), &state);
@@ -254,6 +256,17 @@ is_refusal(int rc)
 }
 
 static void
+report_refusal(struct share_leader *l)
+{
+    if (now_ms(l) >= l->report_refusal_until_ms)
+        trace(TRACE_WARNING,
+            "share group %s: cannot load or store partition %" PRId32 ", so its records are "
+            "delivered again: %s",
+            l->key.group, l->key.partition, err_text());
+    l->report_refusal_until_ms = now_ms(l) + REFUSAL_REPORT_MS;
+}
+
+static void
 fail_call(struct share_leader *l, int rc)
 {
     trace(TRACE_DEBUG, "share group %s: cannot load or store partition %" PRId32 ": %s",
@@ -262,6 +275,8 @@ fail_call(struct share_leader *l, int rc)
     l->backoff_ms = backoff_next(l->backoff_ms, RETRY_MS_MIN, RETRY_MS_MAX);
     l->retry_ms = now_ms(l) + l->backoff_ms;
     if (is_refusal(rc)) {
+        if (rc != -BUS_ERR_GROUP_ID_NOT_FOUND)
+            report_refusal(l);
         l->refusal = rc;
         free(l->refusal_text);
         l->refusal_text = strdup(err_text());
@@ -490,6 +505,8 @@ share_leaders_each_problem(
     for (const struct share_leader *l = leaders->by_key; l; l = l->hh.next) {
         if (l->calling_since_ms <= now_ms(l) - STALL_MS)
             each(context, &l->key, SHARE_PROBLEM_UNSTORED, NULL);
+        else if (now_ms(l) < l->report_refusal_until_ms)
+            each(context, &l->key, SHARE_PROBLEM_UNSTORED, l->refusal_text);
         if (l->dead_letters.failure)
             each(context, &l->key, SHARE_PROBLEM_DEAD_LETTERS, l->dead_letters.failure);
         if (now_ms(l) < l->report_expiry_until_ms)
@@ -713,6 +730,10 @@ share_confirm(struct share_handle *handle, uint64_t begun)
     struct share_leader *l = handle->leader;
     if (handle->losses != begun) {
         handle->reported_losses = handle->losses;
+        if (now_ms(l) < l->report_refusal_until_ms && l->refusal_text)
+            return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
+                "cannot store the acknowledgements, so the records are delivered again: %s",
+                l->refusal_text);
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
             "the share-partition has moved or was reset before the acknowledgements were stored; "
             "the records may be delivered again");

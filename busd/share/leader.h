@@ -43,7 +43,7 @@ void share_leaders_describe(struct share_leaders *leaders, struct share_caller c
     const struct peer_share_request *request);
 
 enum share_problem {
-    SHARE_PROBLEM_UNSTORED,     /* a Load or a Store has not succeeded for 10 s */
+    SHARE_PROBLEM_UNSTORED,     /* a Load or a Store has not succeeded for 10 s, or was refused */
     SHARE_PROBLEM_DEAD_LETTERS, /* they cannot be written */
     SHARE_PROBLEM_EXPIRED,      /* unfinished records were deleted within the last hour */
     SHARE_PROBLEMS
@@ -128,8 +128,8 @@ uint64_t share_begin_confirm(const struct share_handle *handle);
 
 /**
  * Returns 0 if the handle's acknowledgements are stored; SHARE_PENDING after starting to store
- * them, see share_await_store(); or NOT_LEADER_OR_FOLLOWER if some may be lost, which no request
- * had reported at the time of share_begin_confirm().
+ * them, see share_await_store(); or NOT_LEADER_OR_FOLLOWER or KAFKA_STORAGE_ERROR if some may be
+ * lost, which no request had reported at the time of share_begin_confirm().
  */
 int share_confirm(struct share_handle *handle, uint64_t begun);
 

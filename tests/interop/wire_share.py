@@ -11,13 +11,13 @@ from wire_client.share import ACCEPT, CLOSE, GAP, REJECT, RELEASE, RENEW, batch,
 
 UNKNOWN_TOPIC_OR_PARTITION, CORRUPT_MESSAGE, UNKNOWN_MEMBER_ID, INVALID_REQUEST = 3, 2, 25, 42
 TOPIC_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, UNSUPPORTED_VERSION = 29, 30, 35
-NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND, GROUP_MAX_SIZE_REACHED = 68, 69, 81
+KAFKA_STORAGE_ERROR, NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND, GROUP_MAX_SIZE_REACHED = 56, 68, 69, 81
 UNKNOWN_TOPIC_ID, FENCED_MEMBER_EPOCH, INVALID_RECORD_STATE = 100, 110, 121
 SESSION_NOT_FOUND, INVALID_SESSION_EPOCH, SESSION_LIMIT_REACHED = 122, 123, 133
 
 
 class Queue:
-    """A topic and an empty share group of the same name, which starts at offset 0."""
+    """A topic and a share group of the same name, with the member m, which starts at offset 0."""
 
     def __init__(self, bus, client, name, partitions=1, **settings):
         self.bus, self.client, self.name = bus, client, name
@@ -25,7 +25,6 @@ class Queue:
         self.partitions = range(partitions)
         share.configure(client, name, **{"share_auto_offset_reset": "earliest", **settings})
         expect_fields(heartbeat(client, name, "m", topics=[name]), {"ErrorCode": 0})
-        expect_fields(heartbeat(client, name, "m", CLOSE), {"ErrorCode": 0, "MemberEpoch": CLOSE})
 
     def send(self, *values, **options):
         return share.send(self.client, self.name, *values, **options)
@@ -190,6 +189,7 @@ def partition_errors(bus, client):
         (UNKNOWN_TOPIC_ID, share.Worker(client, "t", fixture.UNKNOWN_ID)),
         (UNKNOWN_TOPIC_OR_PARTITION, share.Worker(client, "t", queue.id, [1])),
         (UNKNOWN_TOPIC_OR_PARTITION, share.Worker(client, "no-group", queue.id)),
+        (UNKNOWN_TOPIC_OR_PARTITION, share.Worker(client, "t", fixture.create(client, "other"))),
     ):
         (row,) = share.rows(worker.fetch())
         no_leader = {"LeaderId": -1, "LeaderEpoch": -1}
@@ -266,9 +266,8 @@ def offset_requests(bus, client):
             expect_fields(topic, {"TopicName": "t", "TopicId": queue.id})
             expected = {"PartitionIndex": 0, "StartOffset": 3, **fixture.since(version, 1, Lag=0)}
             expect_fields(topic["Partitions"][0], expected)
-        heartbeat(client, "t", "m", topics=["t"])
         assert share.reset(client, "t", "t", 1)["ErrorCode"] == NON_EMPTY_GROUP
-        heartbeat(client, "t", "m", CLOSE)
+        expect_fields(heartbeat(client, "t", "m", CLOSE), {"ErrorCode": 0, "MemberEpoch": CLOSE})
         for error, *request in ((3, "t", 0, 2), (3, "none", 0), (42, "t", -1), (0, "t", 1)):
             expect_fields(share.rows(share.reset(client, "t", *request))[0], {"ErrorCode": error})
         expect_fields(queue.offsets(), {"StartOffset": 1, "Lag": 2})
@@ -279,7 +278,9 @@ def offset_requests(bus, client):
     expect_equal([row["ErrorCode"] for row in response["Responses"]], [0, 3])
     expect_fields(queue.offsets(), {"StartOffset": -1})
     with queue.worker() as carl:
+        heartbeat(client, "t", "m", topics=["t"])
         expect_equal(carl.take(1), [(0, b"a", 1)])
+        heartbeat(client, "t", "m", CLOSE)
         assert delete_group(client, "t") == 0
         assert carl.ack(batch(0, 0, ACCEPT)) != 0
     response = client.call("DeleteShareGroupOffsets", 0, GroupId="t", Topics=topics)
@@ -295,6 +296,7 @@ def private_tags(bus, client):
     with connect(bus) as own:
         heartbeat(own, "g", "a", topics=["t"], LeaveOnDisconnect=True)
     harness.until(lambda: describe(client, "g")["GroupState"] == "Empty", "the member to leave")
+    heartbeat(client, "g", "a", topics=["t"])
     for values in ([b"a"], [b"b", b"c"], [b"d"]):
         share.send(client, "t", *values)
     anna = share.Worker(client, "g", topic_id)
@@ -345,6 +347,7 @@ def power_loss(bus, client):
     (segment,) = bus.partition_dir("t").glob("0*0.log")
     kept = segment.read_bytes()
     queue.send(b"lost")
+    assert share.rows(share.reset(client, "reset", "t", 2))[0]["ErrorCode"] == 0
     with queue.worker() as anna:
         assert len(anna.take()) == 2 and anna.ack(batch(0, 1, ACCEPT)) == 0
         bus.kill()
@@ -352,8 +355,9 @@ def power_loss(bus, client):
     bus.remove_shared_memory()
     restart(bus, client, preexec=harness.fake_reboot(bus.directory))
     assert queue.send(b"new", b"newer") == 1
-    with queue.worker() as ben:
-        expect_equal(ben.take(), [(1, b"new", 1), (2, b"newer", 1)])
+    for group in ("t", "reset"):
+        taken = share.Worker(client, group, queue.id).take()
+        expect_equal(taken, [(1, b"new", 1), (2, b"newer", 1)])
 
 
 @with_bus()
@@ -406,6 +410,18 @@ def corruption(bus, client):
     with queue.worker() as anna:
         expect_fields(share.rows(anna.fetch())[0], {"ErrorCode": CORRUPT_MESSAGE})
         expect_equal(anna.take(), [(1, b"intact", 1)])
+
+
+@with_bus()
+def state_too_large(bus, client):
+    queue = Queue(bus, client, "t")
+    queue.send(*[b"x"] * 1000)
+    bus.busctl("topic", "alter", "__consumer_offsets", "-c", "max.message.bytes=4096")
+    with queue.worker() as anna:
+        anna.take(1000)
+        assert anna.ack(batch(0, 999, *[ACCEPT, RELEASE] * 500)) == KAFKA_STORAGE_ERROR
+        bus.wait_problem("queue_stalled")
+    bus.busd.wait_for_line("cannot load or store partition 0.*max.message.bytes")
 
 
 def read_letters(client, count):
@@ -493,8 +509,19 @@ def rights(bus, client):
             assert delete_group(client, "t") == GROUP_AUTHORIZATION_FAILED
             assert client.call("ListGroups", 5)["Groups"] == []
             heartbeat(admin, "t", "m", CLOSE)
-        row = share.rows(share.reset(client, "t", "t", 1))[0]
+        row = share.rows(share.reset(client, "g", "t", 1))[0]
         expect_fields(row, {"ErrorCode": TOPIC_AUTHORIZATION_FAILED})
+
+        # The client may read only topic "own", and may not write to "t".
+        fixture.create(admin, "own")
+        share.configure(admin, "letters", errors_deadletterqueue_topic_name="t")
+        for group in ("t", "letters"):
+            joined = heartbeat(client, group, "m", topics=["own"])
+            expect_fields(joined, {"ErrorCode": GROUP_AUTHORIZATION_FAILED})
+        row = share.rows(share.reset(client, "letters", "own", 0))[0]
+        expect_fields(row, {"ErrorCode": GROUP_AUTHORIZATION_FAILED})
+        share.reset(admin, "letters", "own", 0)
+        expect_fields(heartbeat(client, "letters", "m", topics=["own"]), {"ErrorCode": 0})
         deny(3, "t")
         assert anna.fetch()["ErrorCode"] == GROUP_AUTHORIZATION_FAILED
 
@@ -515,6 +542,7 @@ tap.run("a backup has the state of a queue", backup, "unix")
 tap.run("share groups need metadata.version 4", old_version, "unix")
 tap.run("retention finishes records, and health reports it", retention, "unix")
 tap.run("a corrupt batch does not stop its partition", corruption, "unix")
+tap.run("a state that cannot be stored is reported", state_too_large, "unix")
 tap.run("a poison record reaches the dead-letter topic alone", dead_letters, "unix")
 tap.run("a queue waits for its dead-letter topic, and loses nothing", dead_letters_wait, "unix")
 tap.run("workers need the rights on the topic and on the group", rights, "tcp")

@@ -14,6 +14,7 @@
 #include "coordinator/group/consumer.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/subscription.h"
+#include "metadata/group_settings.h"
 #include "metadata/image.h"
 #include "security/topic_access.h"
 #include "share/share.h"
@@ -193,10 +194,31 @@ static bool
 allows_share_group(
     const struct api_request *r, const struct share_group *group, enum acl_operation operation)
 {
-    if (group->members)
-        return coordinator_allows_share_topics(r, group, operation);
-    return operation != ACL_DESCRIBE || !group->topics ||
-           count_forbidden_topics(r, group, operation) < HASH_COUNT(group->topics);
+    if (!coordinator_allows_share_topics(r, group, operation))
+        return false;
+    size_t forbidden = count_forbidden_topics(r, group, operation);
+    return forbidden == 0 ||
+           (operation == ACL_DESCRIBE && (group->members || forbidden < HASH_COUNT(group->topics)));
+}
+
+int
+coordinator_check_share_topic(const struct api_request *r, const char *id, const char *name)
+{
+    struct settings settings = image_group_layer(request_cluster(r), id);
+    const char *target_name = settings_text(&settings, GROUP_DEAD_LETTER_TOPIC_NAME);
+    const struct topic_image *target = image_find_topic(request_cluster(r), target_name);
+    if (!target || request_access(r, target).via_broker ||
+        authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, id) == ACL_ALLOWED)
+        return 0;
+    const struct share_group *group = coordinator_find_share(r, id);
+    const struct topic_image *topic = image_find_topic(request_cluster(r), name);
+    if (group &&
+        ((topic && share_topic_find(group, &topic->id)) || share_group_subscribes(group, name)))
+        return 0;
+    return err_set(BUS_ERR_GROUP_AUTHORIZATION_FAILED,
+        "%s is not authorized to add topic %.100s to share group %.100s: that needs the right to "
+        "write to the group's dead-letter topic, or an ACL on the group",
+        authorize_principal(r->api, r->session), name, id);
 }
 
 static bool
@@ -329,9 +351,6 @@ coordinator_check_offsets(const struct api_request *r, const char *id, enum acl_
     enum bus_err error = coordinator_check_access(r, id, operation);
     if (error || authorize_query(r->api, r->session, operation, ACL_GROUP, id) == ACL_ALLOWED)
         return error;
-    const struct share_group *share_group = coordinator_find_share(r, id);
-    if (share_group)
-        return error_unless(count_forbidden_topics(r, share_group, operation) == 0);
     int rc =
         offsets_each(r->api->deps.offsets, id, check_position, &(struct topic_check){r, operation});
     return rc == 0 ? BUS_ERR_NONE : (enum bus_err) - rc;

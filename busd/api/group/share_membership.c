@@ -94,7 +94,10 @@ check_heartbeat(struct api_request *r, const struct consumer_names *topics)
     if (member && topics->count < 0 && request->member_epoch != SHARE_EPOCH_CLOSE)
         return coordinator_check_topics(
             r, id, &(struct consumer_names){member->identity.topics, member->identity.topic_count});
-    return coordinator_check_topics(r, id, topics);
+    int rc = coordinator_check_topics(r, id, topics);
+    for (int32_t i = 0; i < topics->count && rc == 0; i++)
+        rc = coordinator_check_share_topic(r, id, topics->items[i]);
+    return rc;
 }
 
 static int

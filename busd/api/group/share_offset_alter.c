@@ -114,6 +114,8 @@ reset_topic(struct api_request *r, struct share_group *group,
 {
     const struct topic_image *topic;
     int topic_rc = find_topic(r, requested->topic_name, &topic);
+    if (topic_rc == 0)
+        topic_rc = coordinator_check_share_topic(r, group->id, topic->name);
     out->topic_name = requested->topic_name;
     out->topic_id = topic_rc == 0 ? topic->id : out->topic_id;
     out->partitions =
