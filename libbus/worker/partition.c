@@ -5,6 +5,7 @@
 
 #include "base/array.h"
 #include "base/list.h"
+#include "base/math.h"
 #include "reader/partition_reader.h"
 
 #include <stdlib.h>
@@ -88,15 +89,19 @@ worker_partition_take_job(
 
 void
 worker_partition_release_unread(struct worker_context *context, struct worker_partition *partition,
-    bool is_unseen, int64_t now_ns)
+    int64_t failed_end, int64_t now_ns)
 {
     const struct unread *unread = &partition->unread;
-    const struct job_ack release = {.type = SHARE_ACK_RELEASE, .is_unseen = is_unseen};
     int64_t since_ns = unread->since_ns;
-    struct job *job;
-    while (unread->ranges && now_ns < unread->lock_end_ns &&
-           (job = worker_partition_take_job(context, partition, unread->ranges[unread->at].end)))
+    while (unread->ranges && now_ns < unread->lock_end_ns) {
+        const struct unread_range *range = &unread->ranges[unread->at];
+        const struct job_ack release = {SHARE_ACK_RELEASE, .is_unseen = range->first >= failed_end};
+        struct job *job = worker_partition_take_job(
+            context, partition, release.is_unseen ? range->end : min_i64(range->end, failed_end));
+        if (!job)
+            break;
         jobs_set_ack(&partition->jobs, job, release, since_ns);
+    }
     drop_unread(context, partition); /* without memory, the locks run out */
 }
 

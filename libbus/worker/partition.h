@@ -71,9 +71,9 @@ int worker_partition_add_unread(struct worker_context *context, struct worker_pa
 struct job *worker_partition_take_job(
     struct worker_context *context, struct worker_partition *partition, int64_t end);
 
-/** Releases the unread records, if any. With `is_unseen`, their delivery does not count. */
+/** Releases the unread records, if any. The delivery counts only for those below `failed_end`. */
 void worker_partition_release_unread(struct worker_context *context,
-    struct worker_partition *partition, bool is_unseen, int64_t now_ns);
+    struct worker_partition *partition, int64_t failed_end, int64_t now_ns);
 
 /**
  * Forgets the unread records and the jobs, because their locks have ended for the reason `rc`,

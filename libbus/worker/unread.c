@@ -227,6 +227,7 @@ read_batches(struct read *read)
             return 0;
         const uint8_t *bytes;
         struct batch_header header;
+        reader->batch_next = 0; /* unknown, if the header is corrupt */
         if ((rc = next_batch(reader, read->count > 0, &bytes, &header)) <= 0)
             return rc;
         if ((rc = begin_batch(reader, read->context->readers->settings, bytes, &header)) == 0)
@@ -242,15 +243,14 @@ unread_read(struct worker_context *context, struct worker_partition *partition,
     struct read read = {context, partition, records, .max = max, .now_ns = now_ns};
     struct unread *unread = &partition->unread;
     int rc = unread->is_begun ? 0 : begin_unread(context, partition);
-    bool is_decoding = rc == 0;
-    if (is_decoding)
-        rc = read_batches(&read);
+    int64_t failed_end = 0;
+    if (rc == 0 && (rc = read_batches(&read)) < 0 && read.count == 0 &&
+        (rc == -BUS_ERR_CORRUPT_MESSAGE || rc == -BUS_ERR_UNSUPPORTED_CODEC))
+        failed_end = max_i64(partition->reader->batch_next, unread->ranges[unread->at].first + 1);
     if (rc < 0) {
-        bool is_undecodable = rc == -BUS_ERR_CORRUPT_MESSAGE || rc == -BUS_ERR_UNSUPPORTED_CODEC;
         err_prefix(rc, "%s-%d: cannot read offset %lld", partition->topic, partition->index,
             (long long)unread->ranges[unread->at].first);
-        worker_partition_release_unread(
-            context, partition, !is_decoding || !is_undecodable || read.count > 0, now_ns);
+        worker_partition_release_unread(context, partition, failed_end, now_ns);
         if (partition->reader)
             partition->reader->iter_state = ITER_BETWEEN_BATCHES;
     }
@@ -263,7 +263,7 @@ unread_read(struct worker_context *context, struct worker_partition *partition,
         jobs_set_ack(&partition->jobs,
             jobs_find(&partition->jobs, records[i].reserved[RECORD_JOB_ID]), unseen, now_ns);
     if (rc < 0)
-        worker_partition_release_unread(context, partition, true, now_ns);
+        worker_partition_release_unread(context, partition, 0, now_ns);
     return rc;
 }
 

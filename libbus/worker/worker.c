@@ -301,7 +301,7 @@ step_drain(struct worker *worker, int64_t now_ns)
 {
     bool is_done = true;
     while (worker->context.unread)
-        worker_partition_release_unread(&worker->context, worker->context.unread, true, now_ns);
+        worker_partition_release_unread(&worker->context, worker->context.unread, 0, now_ns);
     for (struct session *session = worker->sessions; session; session = session->next) {
         session_end_wait(session);
         is_done &= session->request != SESSION_PROBE;
@@ -363,7 +363,7 @@ run_overdue(struct worker *worker, int64_t now_ns)
     for (struct worker_partition *partition = context->unread, *next; partition; partition = next) {
         next = partition->next;
         if (now_ns - partition->unread.since_ns >= linger_ns)
-            worker_partition_release_unread(context, partition, true, now_ns);
+            worker_partition_release_unread(context, partition, 0, now_ns);
         else
             due_ns = min_i64(due_ns, partition->unread.since_ns + linger_ns);
     }

@@ -280,13 +280,14 @@ def compacted_topic(bus):
 
 
 def undecodable_batch(bus):
-    with Queue(bus, FOREVER, "share.delivery.count.limit=2") as queue:
-        queue.send(["x" * 5000], "-X", "compression.type=zstd")
+    with Queue(bus, FOREVER, "share.delivery.count.limit=1") as queue:
         queue.send("a")
+        queue.send(["x" * 5000] * 2, "-X", "compression.type=zstd", "-X", "linger.ms=60000")
+        queue.send("b")
         worker = queue.worker("max.unpacked.batch.bytes=1024")
-        for _ in range(2):
-            assert worker.call("poll", 1, PATIENT_MS) == "CORRUPT_MESSAGE"
-        assert summary(worker.take()) == [("a", 1)]
+        results = [worker.call("poll", 10, PATIENT_MS) for _ in range(3)]
+        assert results.pop(1) == "CORRUPT_MESSAGE", results
+        assert [summary(jobs) for jobs in results] == [[("a", 1)], [("b", 1)]]
 
 
 def changing_topic(bus):
@@ -345,6 +346,12 @@ def commands(bus):
         assert done.stdout == "a\nc\n" and done.stderr.count("status 1") == 2, done
         queue.send("d")
         assert bus.busctl("work", "-c", 1, queue.name).stdout == "d\n"
+        queue.expect_empty()
+    with Queue(bus, "share.record.lock.duration.ms=2000") as queue:
+        queue.send("a")
+        done = bus.busctl("work", "-c", 1, queue.name, "--", "sleep", 2.5)
+        assert not done.stderr, done
+        bus.busctl("config", "set", "--group", queue.name, FOREVER)
         queue.expect_empty()
     before = bus.json("topic", "list"), bus.json("group", "list")
     (row,) = bus.json("bench", "queue", "--count", 20, "--runs", 1)
@@ -407,7 +414,7 @@ with harness.Bus(settings=harness.SMALL_SEGMENTS) as one:
     tap.run("a poison record goes to the dead-letter topic alone", poison_record, one)
     tap.run("compressed batches, and jobs of earlier segments", batches_and_segments, one)
     tap.run("a compacted topic", compacted_topic, one)
-    tap.run("a batch that cannot be decoded counts as delivered", undecodable_batch, one)
+    tap.run("only a batch that cannot be decoded counts as delivered", undecodable_batch, one)
     tap.run("a topic that appears, grows and is created again", changing_topic, one)
     tap.run("wrong calls, and a group of another type", mistakes, one)
     tap.run("busctl work and bench queue", commands, one)

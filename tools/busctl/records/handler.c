@@ -12,6 +12,8 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+enum { RENEW_NS = 250000000 };
+
 static int
 fill_input(int fd, const struct bus_record *record)
 {
@@ -25,15 +27,12 @@ fill_input(int fd, const struct bus_record *record)
     return 0;
 }
 
-/** Runs the command to its end. Returns 0 if it has succeeded. */
 static int
-run_command(char **command, int input, int output)
+start_command(char **command, int input, int output, pid_t *pid)
 {
     posix_spawn_file_actions_t actions;
     posix_spawnattr_t attributes;
     sigset_t ignored; /* by busctl, which the command must not inherit */
-    pid_t pid;
-    int status;
     sigemptyset(&ignored);
     sigaddset(&ignored, SIGPIPE);
     posix_spawnattr_init(&attributes);
@@ -44,14 +43,29 @@ run_command(char **command, int input, int output)
     if (errnum == 0)
         errnum = posix_spawn_file_actions_adddup2(&actions, output, STDOUT_FILENO);
     if (errnum == 0)
-        errnum = posix_spawnp(&pid, command[0], &actions, &attributes, command, environ);
+        errnum = posix_spawnp(pid, command[0], &actions, &attributes, command, environ);
     posix_spawn_file_actions_destroy(&actions);
     posix_spawnattr_destroy(&attributes);
-    if (errnum != 0)
-        return err_sys(errnum, "cannot run %s", command[0]);
-    while (waitpid(pid, &status, 0) < 0)
-        if (errno != EINTR)
-            return err_sys(errno, "cannot wait for %s", command[0]);
+    return errnum == 0 ? 0 : err_sys(errnum, "cannot run %s", command[0]);
+}
+
+/** Waits for the end of the command. Returns 0 if it has succeeded. */
+static int
+await_command(
+    char **command, pid_t pid, struct bus_consumer *worker, const struct bus_record *record)
+{
+    sigset_t child, old;
+    pid_t ended;
+    int status;
+    sigemptyset(&child);
+    sigaddset(&child, SIGCHLD);
+    pthread_sigmask(SIG_BLOCK, &child, &old);
+    while ((ended = waitpid(pid, &status, WNOHANG)) == 0)
+        if (sigtimedwait(&child, NULL, &(struct timespec){.tv_nsec = RENEW_NS}) < 0)
+            (void)bus_ack(worker, record, BUS_RENEW); /* the last acknowledgement then fails too */
+    pthread_sigmask(SIG_SETMASK, &old, NULL);
+    if (ended < 0)
+        return err_sys(errno, "cannot wait for %s", command[0]);
     if (WIFSIGNALED(status))
         return err_set(
             BUS_ERR_REMOTE_ERROR, "%s was killed by signal %d", command[0], WTERMSIG(status));
@@ -62,14 +76,16 @@ run_command(char **command, int input, int output)
 }
 
 int
-handler_run(char **command, const struct bus_record *record, int output)
+handler_run(
+    char **command, struct bus_consumer *worker, const struct bus_record *record, int output)
 {
     int input = memfd_create("record", MFD_CLOEXEC);
     if (input < 0)
         return err_sys(errno, "memfd_create");
+    pid_t pid = -1;
     int rc = fill_input(input, record);
     if (rc == 0)
-        rc = run_command(command, input, output);
+        rc = start_command(command, input, output, &pid);
     close(input);
-    return rc;
+    return rc < 0 ? rc : await_command(command, pid, worker, record);
 }

@@ -85,7 +85,7 @@ reply_by_command(const struct server *server, const struct bus_record *request)
     int output = memfd_create("reply", MFD_CLOEXEC);
     if (output < 0)
         return err_sys(errno, "memfd_create");
-    int rc = handler_run(server->command, request, output);
+    int rc = handler_run(server->command, server->consumer, request, output);
     if (rc == 0)
         rc = reply_with_file(server, request, output);
     close(output);

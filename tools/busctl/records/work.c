@@ -68,7 +68,8 @@ print_job(const struct bus_record *job)
 static int
 run_job(const struct ctl *ctl, const struct work *work, const struct bus_record *job)
 {
-    int rc = *work->command ? handler_run(work->command, job, STDOUT_FILENO) : print_job(job);
+    int rc = *work->command ? handler_run(work->command, work->consumer, job, STDOUT_FILENO)
+                            : print_job(job);
     if (rc < 0 && rc != -BUS_ERR_REMOTE_ERROR)
         return rc;
     if (rc < 0)
