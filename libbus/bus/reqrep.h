@@ -75,8 +75,8 @@ struct bus_request_result {
  * Waits up to `timeout_ms` for the result of any request in flight. Returns 1, or 0 on timeout
  * or after bus_requester_wakeup(). Results come in no particular order. Fails as bus_poll() does;
  * the requests then stay in flight. After UNKNOWN_TOPIC_OR_PARTITION, the reply topic was deleted,
- * and the requester must be reopened. Thread: owner. Blocks: like bus_poll(), plus up to 100 ms if
- * a broker does not respond.
+ * and the next request looks for a new one. Thread: owner. Blocks: like bus_poll(), plus up to 100
+ * ms if a broker does not respond.
  */
 int bus_request_poll(
     struct bus_requester *requester, struct bus_request_result *result, int timeout_ms);

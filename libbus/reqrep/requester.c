@@ -48,6 +48,7 @@ struct bus_requester {
     struct bus_consumer *consumer;
     char service[REPLY_TOPIC_BYTES_MAX], reply_topic[REPLY_TOPIC_BYTES_MAX];
     int32_t reply_partition;
+    bool is_reply_topic_deleted; /* the next request assigns it again */
     uint8_t id[REQUESTER_ID_BYTES];
 
     int64_t last_request_id;
@@ -106,6 +107,17 @@ choose_reply_partition(struct bus_requester *self)
 }
 
 static int
+assign_replies(struct bus_requester *self)
+{
+    int rc = choose_reply_partition(self);
+    const struct bus_assignment replies = {
+        .topic = self->reply_topic, .partition = self->reply_partition, .offset = BUS_OFFSET_END};
+    if (rc == 0 && (rc = bus_assign(self->consumer, &replies, 1)) == 0)
+        self->is_reply_topic_deleted = false;
+    return rc;
+}
+
+static int
 open_producer_and_consumer(struct bus_requester *self, struct bus_config *config)
 {
     /* The consumer must return every reply, and must leave the application's group alone. */
@@ -123,12 +135,8 @@ open_producer_and_consumer(struct bus_requester *self, struct bus_config *config
         return err_set(BUS_ERR_NO_RESPONDERS,
             "service %s does not exist: start a server, which creates its topics", self->service);
     if (rc == 0)
-        rc = choose_reply_partition(self);
-    if (rc == 0)
         rc = bus_consumer_open(self->bus, config, &self->consumer);
-    const struct bus_assignment replies = {
-        .topic = self->reply_topic, .partition = self->reply_partition, .offset = BUS_OFFSET_END};
-    return rc < 0 ? rc : bus_assign(self->consumer, &replies, 1);
+    return rc < 0 ? rc : assign_replies(self);
 }
 
 int
@@ -210,6 +218,9 @@ int64_t
 bus_request_start(
     struct bus_requester *requester, const struct bus_message *request, int timeout_ms)
 {
+    int rc = requester->is_reply_topic_deleted ? assign_replies(requester) : 0;
+    if (rc < 0)
+        return rc;
     struct pending *pending = add_pending(requester, timeout_ms);
     if (!pending)
         return err_no_memory();
@@ -224,7 +235,7 @@ bus_request_start(
         [ENVELOPE_REPLY_PARTITION] = {partition, sizeof partition},
         [ENVELOPE_DEADLINE] = {timeout_ms < 0 ? NULL : deadline, sizeof deadline},
     }};
-    int rc = envelope_send(&envelope, requester->requests, request);
+    rc = envelope_send(&envelope, requester->requests, request);
     if (rc == 0)
         return pending->id;
     remove_pending(requester, pending);
@@ -370,6 +381,8 @@ bus_request_poll(struct bus_requester *requester, struct bus_request_result *res
         if (take_wakeup(requester))
             until_ns = now_ns;
         int rc = bus_poll(requester->consumer, &record, 1, wait_ms(requester, now_ns, until_ns));
+        if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
+            requester->is_reply_topic_deleted = true;
         if (rc < 0 || (rc > 0 && take_reply(requester, &record, result)))
             return rc;
         if (rc > 0 && !is_streaming)

@@ -217,6 +217,15 @@ reply_topics(void)
     echo(&request);
     struct bus_request_result result = next_result(requester);
     CHECK(result.error == 0 && strcmp(result.reply.topic, own) == 0);
+
+    CHECK(bus_topic_delete(server, own) == 0);
+    CHECK(bus_request_poll(requester, &result, WAIT_MS) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CHECK(bus_topic_create(server, own, 1, NULL, 0) == 0);
+    await_metadata();
+    CHECK(bus_request_start(requester, &hello, WAIT_MS) > 0);
+    request = next_request();
+    echo(&request);
+    CHECK(next_result(requester).error == 0);
 }
 
 int
