@@ -17,6 +17,7 @@
 #include "consumer/membership.h"
 #include "consumer/membership_poll.h"
 #include "consumer/reader_array.h"
+#include "consumer/shared.h"
 #include "process/fork.h"
 #include "reader/decode.h"
 #include "reader/fetcher.h"
@@ -49,7 +50,7 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
                                           : CURSOR_UNCOMMITTED;
     bool is_latest = new_consumer->settings.consume_mode == SETTING_CONSUME_LATEST;
     new_consumer->read = is_latest ? reader_read_latest : reader_read;
-    new_consumer->poll = consumer_poll_partitions;
+    new_consumer->general_path_records_max = CONSUMER_RECORDS_MAX;
     new_consumer->short_path_records_max =
         is_latest
             ? 0
@@ -338,13 +339,28 @@ has_no_group_work(const struct bus_consumer *consumer)
            !consumer->whole_topics.first && !consumer_is_notified(consumer);
 }
 
-int
-consumer_poll_partitions(
+static __attribute__((noinline)) int
+poll_worker_or_fail(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
 {
-    int rc = consumer_check_poll(consumer, &max_records);
-    if (rc != 0)
-        return rc;
+    if (max_records < 1 || max_records > CONSUMER_RECORDS_MAX)
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "cannot poll for %d records: the count must be between 1 and %d", max_records,
+            CONSUMER_RECORDS_MAX);
+    return shared_poll(consumer, records,
+        (int)min_i64(max_records, consumer->settings.max_poll_records), timeout_ms);
+}
+
+static __attribute__((noinline)) int
+poll_in_full(
+    struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
+{
+    if (fork_is_inherited(consumer->fork_depth))
+        return fork_error();
+    if (__builtin_expect((unsigned)max_records - 1 >= consumer->general_path_records_max, 0))
+        return poll_worker_or_fail(consumer, records, max_records, timeout_ms);
+    if (max_records > consumer->settings.max_poll_records)
+        max_records = (int)consumer->settings.max_poll_records;
     bool wait = timeout_ms != 0;
     int64_t deadline_ns = poll_deadline_ns(timeout_ms);
     struct membership *membership = consumer->membership;
@@ -353,7 +369,7 @@ consumer_poll_partitions(
             consumer, wait, poll_readers(consumer, records, max_records, wait, deadline_ns));
     if (membership)
         membership_poll_begin(membership);
-    rc = poll_with_group(consumer, records, max_records, wait, deadline_ns);
+    int rc = poll_with_group(consumer, records, max_records, wait, deadline_ns);
     if (membership)
         membership_poll_end(membership);
     return consume_wakeup(consumer, wait, rc);
@@ -377,7 +393,7 @@ bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max_reco
             return count;
         }
     }
-    return consumer->poll(consumer, records, max_records, timeout_ms);
+    return poll_in_full(consumer, records, max_records, timeout_ms);
 }
 
 void

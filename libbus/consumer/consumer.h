@@ -7,13 +7,11 @@
 #ifndef CONSUMER_CONSUMER_H
 #define CONSUMER_CONSUMER_H
 
-#include "base/err.h"
 #include "consumer/assign.h"
 #include "consumer/autocommit.h"
 #include "consumer/commit_queue.h"
 #include "consumer/consumer_eventfd.h"
 #include "consumer/consumer_wait.h"
-#include "process/fork.h"
 #include "reader/context.h"
 
 #include <bus/consumer.h>
@@ -43,8 +41,8 @@ struct bus_consumer {
     int (*read)(struct partition_reader *reader, struct reader_context *context,
         struct bus_record *records, int max);
     unsigned short_path_records_max;
-    /* The general path of bus_poll(): consumer_poll_partitions(), or shared_poll() for a worker. */
-    int (*poll)(struct bus_consumer *consumer, struct bus_record *records, int max, int timeout_ms);
+    /* CONSUMER_RECORDS_MAX, or 0 for a worker, so that other polls need no test for one. */
+    unsigned general_path_records_max;
     struct whole_topics whole_topics;
     struct consumer_wait wait;
     struct fd_watcher watcher;
@@ -66,25 +64,6 @@ struct bus_consumer {
     bus_rebalance_callback *rebalanced;
     void *rebalanced_context;
 };
-
-/** Implements bus_poll() for a consumer that is not a worker. */
-int consumer_poll_partitions(
-    struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms);
-
-/** Checks a call of bus_poll(), and applies max.poll.records. Returns 0 or a negative error. */
-static inline int
-consumer_check_poll(const struct bus_consumer *consumer, int *max_records)
-{
-    if (fork_is_inherited(consumer->fork_depth))
-        return fork_error();
-    if (*max_records < 1 || *max_records > CONSUMER_RECORDS_MAX)
-        return err_set(BUS_ERR_INVALID_ARGUMENT,
-            "cannot poll for %d records: the count must be between 1 and %d", *max_records,
-            CONSUMER_RECORDS_MAX);
-    if (*max_records > consumer->settings.max_poll_records)
-        *max_records = (int)consumer->settings.max_poll_records;
-    return 0;
-}
 
 /** Returns the deadline of a poll. Avoids reading the clock for one that does not block. */
 static inline int64_t

@@ -3,7 +3,9 @@
  */
 #include "consumer/shared.h"
 
+#include "base/err.h"
 #include "base/math.h"
+#include "process/fork.h"
 #include "worker/worker.h"
 
 enum { SLEEP_MAX_MS = 1000 }; /* so that an idle worker unmaps deleted segments */
@@ -55,9 +57,6 @@ int
 shared_poll(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms)
 {
-    int rc = consumer_check_poll(consumer, &max_records);
-    if (rc < 0)
-        return rc;
     struct worker_poll poll = {records, max_records, .deadline_ns = poll_deadline_ns(timeout_ms)};
     struct wait_set set;
     wait_init(&set);
@@ -68,7 +67,7 @@ shared_poll(
         worker_accept_all(consumer->worker);
     for (;;) {
         wait_begin(&set);
-        rc = worker_poll_step(consumer->worker, &poll);
+        int rc = worker_poll_step(consumer->worker, &poll);
         consumer->last_read = poll.reader;
         if (rc != 0)
             return rc;

@@ -12,7 +12,7 @@
  */
 int shared_start(struct bus_consumer *consumer, const char *const *topics, size_t count);
 
-/** Implements bus_poll() for a worker. */
+/** Implements bus_poll() for a worker, whose arguments have been checked. */
 int shared_poll(
     struct bus_consumer *consumer, struct bus_record *records, int max_records, int timeout_ms);
 

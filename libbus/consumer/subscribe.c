@@ -62,7 +62,7 @@ bus_subscribe_shared(struct bus_consumer *consumer, const char *const *topics, s
         rc = err_set(BUS_ERR_WRONG_STATE, "the consumer has a subscription or an assignment: clear "
                                           "it before calling bus_subscribe_shared()");
     if (rc == 0 && (rc = shared_start(consumer, topics, count)) == 0)
-        consumer->poll = shared_poll;
+        consumer->general_path_records_max = 0;
     return rc;
 }
 
@@ -73,7 +73,7 @@ bus_unsubscribe(struct bus_consumer *consumer)
         return fork_error();
     if (consumer->worker) {
         worker_close(&consumer->worker, consumer_deadline_ns(consumer));
-        consumer->poll = consumer_poll_partitions;
+        consumer->general_path_records_max = CONSUMER_RECORDS_MAX;
         consumer->last_read = NULL;
     }
     if (!consumer->membership)
