@@ -9,7 +9,7 @@ tests_sim_sim_LDFLAGS = $(AM_LDFLAGS) \
 	-Wl,--wrap=clock_gettime,--wrap=nanosleep,--wrap=poll,--wrap=sched_yield,--wrap=getrandom \
 	-Wl,--wrap=stat,--wrap=fstat,--wrap=statx,--wrap=shm_boot_id,--wrap=shm_dir_open \
 	-Wl,--wrap=fdatasync,--wrap=fsync,--wrap=syncfs,--wrap=fallocate,--wrap=statvfs \
-	-Wl,--wrap=mdb_txn_commit,--wrap=quorum_new \
+	-Wl,--wrap=mdb_txn_commit,--wrap=quorum_new,--wrap=share_call_start \
 	-Wl,--wrap=pthread_mutex_lock,--wrap=pthread_mutex_trylock,--wrap=pthread_mutex_unlock \
 	-Wl,--wrap=pthread_mutex_destroy,--wrap=log_open,--wrap=log_verify_tail,--wrap=log_rebuild \
 	-Wl,--wrap=log_clear_loss,--wrap=controller_count_restart,--wrap=generation_roll \
@@ -46,7 +46,6 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/clients/direct_writer.c \
 	tests/sim/cluster/clients/group.c \
 	tests/sim/cluster/clients/producer.c \
-	tests/sim/cluster/clients/worker.c \
 	tests/sim/cluster/cluster.c \
 	tests/sim/cluster/cluster.h \
 	tests/sim/cluster/consumer_group/application.c \
@@ -83,6 +82,16 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/operator/topics.h \
 	tests/sim/cluster/run.c \
 	tests/sim/cluster/run.h \
+	tests/sim/cluster/share_group/admin.c \
+	tests/sim/cluster/share_group/admin.h \
+	tests/sim/cluster/share_group/calls.c \
+	tests/sim/cluster/share_group/calls.h \
+	tests/sim/cluster/share_group/plan.h \
+	tests/sim/cluster/share_group/queue.c \
+	tests/sim/cluster/share_group/queue.h \
+	tests/sim/cluster/share_group/share_group.c \
+	tests/sim/cluster/share_group/worker.c \
+	tests/sim/cluster/share_group/worker.h \
 	tests/sim/group_client.c \
 	tests/sim/group_sim.h \
 	tests/sim/group_watch.c \

@@ -12,7 +12,7 @@
 #include <string.h>
 
 static const struct sim_model *const models[] = {&sim_groups, &sim_producers, &sim_share_partition,
-    &sim_cluster, &sim_share_cluster, &sim_bad_host, &sim_consumer_group};
+    &sim_cluster, &sim_bad_host, &sim_consumer_group, &sim_share_group};
 
 enum {
     MODELS = sizeof models / sizeof models[0],

@@ -287,4 +287,57 @@ plant "groups: keep a deleted entry in the snapshot" busd/coordinator/state_log/
     'snapshot_mark_deleted(partition->state_log, &entry->node);' \
     'entry->node.stored = false; snapshot_mark_deleted(partition->state_log, &entry->node);' \
     'G6: '
+
+default_model=share-group
+plant "queues: confirm before the Store" busd/share/leader.c \
+    'if (!l || handle->ack_serial <= l->stored_serial)' 'if (true)' \
+    'Q2: '
+plant "queues: confirm what an unload has dropped" busd/share/leader.c \
+    'h->losses += h->ack_serial > l->stored_serial;' '' \
+    'Q2: '
+plant "queues: answer a Store before it is committed" busd/share/entry.c \
+    'entry->caller = caller;' \
+    'if (is_load) entry->caller = caller; else share_respond(entries->calls, caller, 0, NULL);' \
+    'Q2: '
+plant "queues: store the state without the acquired ranges" busd/share/partition.c \
+    'bool is_acquired = range->state == SHARE_ACQUIRED;' \
+    'bool is_acquired = false; if (range->state == SHARE_ACQUIRED) continue;' \
+    'Q1: '
+plant "queues: accept a Store with an old token" busd/share/entry.c \
+    'request->token != entry->token ||' '' \
+    'Q2: '
+plant "queues: accept a Store with an old serial number" busd/share/entry.c \
+    'request->serial <= entry->serial' 'false' \
+    'Q2: '
+plant "queues: keep the state of offsets that the log has lost" busd/share/leader.c \
+    'rc = log_find_epoch_end(log, state.leader_epoch, &end);' 'end.end_offset = bounds->end_offset;' \
+    'Q1: '
+plant "queues: serve a new session without a Store" busd/share/leader.c \
+    'if (handle->first_serial == 0)
+        handle->first_serial = l->sent_serial + 1;' \
+    'if (handle->first_serial == 0)
+        handle->first_serial = max_i64(l->stored_serial, 1);' \
+    'S3: |Q1: '
+plant "queues: keep the token in a reset" busd/share/entry.c \
+    'entry->token = 0;' '' \
+    'S3: |Q1: '
+plant "queues: accept an acknowledgement from a former holder" busd/share/partition.c \
+    'p->ranges[i].holder != acks->holder ||' '' \
+    'Q3: '
+plant "queues: finish a dead record before its letter is committed" busd/share/append.c \
+    'replica_check_commit(a->log, a->leader_epoch, a->end_offset)' '0' \
+    'Q1: .* no dead letter'
+plant "queues: drop dead records while their topic is unavailable" busd/share/dead_letter.c \
+    'letters->retry_ms = now_ms + letters->backoff_ms;' \
+    'share_partition_finish_dead(p, letters->selected->first, letters->selected->end);' \
+    'Q1: .* no dead letter'
+plant "queues: keep the locks of a closed session" busd/share/leader.c \
+    'share_partition_release(&l->state, &config, now_ms(l), handle->holder);' '' \
+    'Q5: '
+plant "queues: wake no worker for a released record" busd/share/leader.c \
+    'task_wake(l->record_waiters.head->task);' ';' \
+    'Q5: '
+plant "queues: name a location in the wrong segment" busd/api/share/share_fetch.c \
+    '.segment_offset = found->slice.segment_offset' '.segment_offset = 0' \
+    'Q4: '
 exit "$bad"

@@ -5,3 +5,4 @@ set -e
 "${top_builddir:-.}/tests/sim/sim" --model cluster
 "${top_builddir:-.}/tests/sim/sim" --model bad-host
 "${top_builddir:-.}/tests/sim/sim" --model consumer-group --seeds 10
+"${top_builddir:-.}/tests/sim/sim" --model share-group --seeds 5

@@ -37,9 +37,9 @@ extern const struct sim_model sim_groups;
 extern const struct sim_model sim_producers;
 extern const struct sim_model sim_share_partition;
 extern const struct sim_model sim_cluster;
-extern const struct sim_model sim_share_cluster;
 extern const struct sim_model sim_bad_host;
 extern const struct sim_model sim_consumer_group;
+extern const struct sim_model sim_share_group;
 
 /** Returns a random number in [0, below). */
 uint32_t sim_pick(struct sim *sim, uint32_t below);

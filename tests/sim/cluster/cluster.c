@@ -10,10 +10,11 @@
  *     faults.c   chooses the faults
  *     checks/    Raft, R1 to R4 and the history of the clients
  *
- * Two more models use these parts:
+ * Three more models use these parts:
  *
  *     bad_host/        one faulty host in a calm cluster
  *     consumer_group/  consumer groups with members of every protocol
+ *     share_group/     share groups and their workers
  */
 #include "sim/cluster/cluster.h"
 
@@ -30,8 +31,8 @@
 enum { START_MS = 100000, RECOVERY_MS = 20000 };
 
 static const struct sim_client *const clients[] = {&sim_idempotent_producer, &sim_acks_one_producer,
-    &sim_direct_writer, &sim_consumer, &sim_durable_consumer, &sim_group_member, &sim_offset_reader,
-    &sim_worker};
+    &sim_direct_writer, &sim_consumer, &sim_durable_consumer, &sim_group_member,
+    &sim_offset_reader};
 
 enum { CLIENTS = sizeof clients / sizeof clients[0] };
 
@@ -147,25 +148,4 @@ const struct sim_model sim_cluster = {
     .steps = 2000,
     .seeds = 30,
     .run = run,
-};
-
-static void
-run_cluster_with_workers(void)
-{
-    cluster.has_workers = true;
-    run_cluster();
-}
-
-static void
-run_with_workers(struct sim *sim)
-{
-    sim_run_in_child(sim, run_cluster_with_workers);
-}
-
-const struct sim_model sim_share_cluster = {
-    .name = "share-cluster",
-    .invariant = "a share group skips no record, and repeats none that it has confirmed",
-    .steps = 2000,
-    .seeds = 10,
-    .run = run_with_workers,
 };

@@ -16,15 +16,15 @@ enum {
 };
 
 struct sim_cluster {
-    struct sim *sim;        /* NULL outside a run */
-    const char *dir;        /* has all files of the run */
-    int32_t size;           /* the number of hosts */
-    int64_t step_ms;        /* the longest step */
-    int64_t session_ms;     /* broker.session.timeout.ms */
-    uint32_t write_percent; /* the chance that a producer has a new record in a step */
-    bool has_retention;     /* the topics delete old records */
-    bool has_workers;       /* the model "share-cluster" */
-    bool is_calm;           /* the faults have ended */
+    struct sim *sim;             /* NULL outside a run */
+    const char *dir;             /* has all files of the run */
+    int32_t size;                /* the number of hosts */
+    int64_t step_ms;             /* the longest step */
+    int64_t session_ms;          /* broker.session.timeout.ms */
+    uint32_t write_percent;      /* the chance that a producer has a new record in a step */
+    bool has_retention;          /* the topics delete old records */
+    bool has_unreplicated_topic; /* the first one has a single replica, except when it moves */
+    bool is_calm;                /* the faults have ended */
     /* The model "bad-host". */
     bool has_one_bad_host;
     int32_t bad_host;   /* its node id, once it is chosen; otherwise 0 */

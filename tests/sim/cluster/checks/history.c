@@ -100,9 +100,9 @@ flushes(const struct topic_image *image)
 
 /* ---- records --------------------------------------------------------------------------------- */
 
-/** The value is followed by the count of headers. */
-static struct sim_value
-value_of(const uint8_t *batch, size_t n)
+/* The value is followed by the count of headers. */
+struct sim_value
+sim_batch_value(const uint8_t *batch, size_t n)
 {
     struct sim_value value;
     memcpy(&value, batch + n - 1 - sizeof value, sizeof value);
@@ -120,7 +120,7 @@ add_record(struct topic *t, int32_t node, int64_t offset, const struct batch_hea
     if (!record) {
         MUST((record = malloc(sizeof *record)));
         *record = (struct record){header->leader_epoch, header->crc,
-            value_of(batch, batch_bytes(header)), t->losses, position->records};
+            sim_batch_value(batch, batch_bytes(header)), t->losses, position->records};
         position->records = record;
     }
     SIM_MUST(record->crc == header->crc,
@@ -168,8 +168,8 @@ sim_history_add_ack(int topic, int64_t offset, const struct buf *batch)
     struct batch_header header;
     MUST(batch_header_read(batch->data, batch->length, &header) == BATCH_OK);
     sim_digest(cluster.sim, (uint64_t)offset);
-    SIM_MUST(
-        add_committed(&topics[topic], offset, header.crc, value_of(batch->data, batch->length)),
+    SIM_MUST(add_committed(
+                 &topics[topic], offset, header.crc, sim_batch_value(batch->data, batch->length)),
         "R2: %s: a batch is acknowledged at offset %" PRId64 ", where another one is committed",
         topics[topic].name, offset);
 }
@@ -193,8 +193,8 @@ sim_history_add_durable_read(int topic, int32_t node, const uint8_t *batch, size
     struct batch_header header;
     sim_history_add_read(topic, node, batch, n);
     MUST(batch_header_read(batch, n, &header) == BATCH_OK);
-    SIM_MUST(
-        header.count == 0 || add_committed(t, header.base_offset, header.crc, value_of(batch, n)),
+    SIM_MUST(header.count == 0 ||
+                 add_committed(t, header.base_offset, header.crc, sim_batch_value(batch, n)),
         "R2: %s: node %d returns a durable batch at offset %" PRId64 ", where another is committed",
         t->name, node, header.base_offset);
 }

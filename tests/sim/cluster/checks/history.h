@@ -30,6 +30,9 @@ struct sim_value {
     int32_t created_ms; /* by sim_now(), unlike the timestamp of the record */
 };
 
+/** Returns that part of a producer's batch of `n` bytes. */
+struct sim_value sim_batch_value(const uint8_t *batch, size_t n);
+
 /** Starts to follow the metadata. */
 void sim_history_init(void);
 

@@ -23,7 +23,6 @@ extern const struct sim_client sim_consumer;            /* Fetch */
 extern const struct sim_client sim_durable_consumer;    /* Fetch with read_durable */
 extern const struct sim_client sim_group_member;        /* joins a group and commits offsets */
 extern const struct sim_client sim_offset_reader;       /* OffsetFetch from any broker */
-extern const struct sim_client sim_worker; /* of a share group, if cluster.has_workers */
 
 /** The wait of a client for an acknowledgement, over all its attempts. */
 struct sim_wait {

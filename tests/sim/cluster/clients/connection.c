@@ -160,15 +160,6 @@ sim_is_idle(const struct sim_connection *c)
     return c->state == REQUEST_NONE;
 }
 
-int32_t
-sim_known_epoch(const struct sim_connection *c, int topic)
-{
-    const struct broker *broker = c->node >= 0 ? sim_broker(c->node) : NULL;
-    const struct metadata_image *image = broker ? &broker->controller->image : NULL;
-    const struct topic_image *found = image ? image_find_topic(image, sim_topic_name(topic)) : NULL;
-    return found ? image_leader_epoch(image, found->partitions) : -1;
-}
-
 int
 sim_take_fd(struct sim_connection *c, int index)
 {

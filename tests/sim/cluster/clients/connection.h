@@ -53,9 +53,6 @@ const void *sim_receive(struct sim_connection *c);
 /** Returns true if no request is pending. */
 bool sim_is_idle(const struct sim_connection *c);
 
-/** Returns the leader epoch of a topic in the metadata of a connection's broker, or -1. */
-int32_t sim_known_epoch(const struct sim_connection *c, int topic);
-
 /** Returns a descriptor of the last response, which the caller must close. */
 int sim_take_fd(struct sim_connection *c, int index);
 

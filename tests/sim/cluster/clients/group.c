@@ -50,6 +50,16 @@ static struct reader {
     bool has_recovered;
 } readers[TOPICS];
 
+/** Returns the leader epoch of a topic in the metadata of a connection's broker, or -1. */
+static int32_t
+known_epoch(const struct sim_connection *c, int topic)
+{
+    const struct broker *broker = c->node >= 0 ? sim_broker(c->node) : NULL;
+    const struct metadata_image *image = broker ? &broker->controller->image : NULL;
+    const struct topic_image *found = image ? image_find_topic(image, sim_topic_name(topic)) : NULL;
+    return found ? image_leader_epoch(image, found->partitions) : -1;
+}
+
 /* ---- members --------------------------------------------------------------------------------- */
 
 static void
@@ -76,7 +86,7 @@ send_commit(struct member *m, int topic)
             .topics = &data,
             .topics_count = 1});
     commit->was_coordinator_current =
-        sim_known_epoch(&m->connection, topic) >= commit->position.leader_epoch;
+        known_epoch(&m->connection, topic) >= commit->position.leader_epoch;
 }
 
 static void
@@ -180,7 +190,7 @@ step_member(int topic)
     } else if (response && m->connection.key == API_OFFSET_COMMIT) {
         struct commit *commit = &m->commits[m->sent];
         commit->is_epoch_known |=
-            sim_known_epoch(&m->connection, topic) == commit->position.leader_epoch;
+            known_epoch(&m->connection, topic) == commit->position.leader_epoch;
         m->acknowledged = m->sent;
         m->has_recovered = m->began_when_calm;
     }
@@ -259,7 +269,7 @@ step_reader(int topic)
     r->required = members[topic].acknowledged;
     sim_send(&r->connection, API_OFFSET_FETCH, 7,
         &(struct offset_fetch_request){.group_id = group, .topics = &data, .topics_count = 1});
-    r->leader_epoch = sim_known_epoch(&r->connection, topic);
+    r->leader_epoch = known_epoch(&r->connection, topic);
 }
 
 static bool

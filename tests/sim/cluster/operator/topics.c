@@ -35,6 +35,8 @@ sim_topics_init(void)
         plan->segment_ms = cluster.has_retention || random_chance(30) ? 1500 : INT32_MAX;
         plan->flushes = random_chance(70);
         plan->allows_unclean = random_chance(10);
+        if (cluster.has_unreplicated_topic && t == 0)
+            plan->factor = plan->first_factor = plan->min_isr = 1;
         if (cluster.has_one_bad_host)
             *plan = (struct topic_plan){.first_factor = 3,
                 .factor = 3,

@@ -1,0 +1,128 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Wraps share_call_start().
+ */
+#include "sim/cluster/share_group/calls.h"
+
+#include "base/check.h"
+#include "coordinator/state_log/state_log.h"
+#include "share/share.h"
+#include "sim/cluster/busd.h"
+#include "sim/cluster/checks/metadata.h"
+#include "sim/cluster/share_group/queue.h"
+
+#include <inttypes.h>
+
+__typeof__(share_call_start) __real_share_call_start, __wrap_share_call_start;
+
+enum { COPY_PERCENT = 10, STEPS_PER_STRIKE_MIN = 100 };
+
+static struct observed_queue {
+    struct {
+        bool has_loaded, has_stored; /* in this step; the Store follows the Load */
+        int32_t leader_epoch;
+    } nodes[NODES];
+    struct peer_share_request copy; /* of an earlier Load or Store; its id is 0 if there is none */
+    struct buf state;
+} observed[SHARE_GROUPS][JOB_TOPICS];
+
+static uint32_t strike_percent, steps_per_copy;
+static int32_t victim; /* 0 if there is none */
+static int64_t strike_step;
+
+void
+calls_init(void)
+{
+    strike_percent = random_chance(40) ? 0 : 2U << random_below(3);
+    steps_per_copy = random_chance(50) ? 0 : 100U << random_below(3);
+}
+
+void
+calls_threaten(int32_t node)
+{
+    if (victim != 0 || cluster.sim->step < strike_step + STEPS_PER_STRIKE_MIN ||
+        !random_chance(strike_percent))
+        return;
+    victim = node;
+    strike_step = cluster.sim->step + random_below(4);
+}
+
+static void
+observe(int32_t node, int group, int topic, const struct peer_share_request *request)
+{
+    struct observed_queue *q = &observed[group][topic];
+    q->nodes[node].has_stored = request->call == SHARE_CALL_STORE;
+    q->nodes[node].has_loaded |= request->call == SHARE_CALL_LOAD;
+    q->nodes[node].leader_epoch = request->leader_epoch;
+    if (sim_host_current()->is_dying || !random_chance(COPY_PERCENT))
+        return;
+    buf_clear(&q->state);
+    if (request->data.len > 0)
+        buf_put(&q->state, request->data.data, (size_t)request->data.len);
+    q->copy = *request;
+    q->copy.id = -1;
+    q->copy.group_id = share_plans[group].id;
+    q->copy.user = "User:root";
+    q->copy.data.data = q->state.data;
+}
+
+int
+__wrap_share_call_start(struct share_calls *calls, struct share_call *call, int32_t node,
+    struct peer_share_request *request, struct task *task)
+{
+    int rc = __real_share_call_start(calls, call, node, request, task);
+    int topic = share_topic_index(&request->topic_id);
+    if (rc == 0 && request->call == SHARE_CALL_APPEND)
+        calls_threaten(node);
+    if (rc == 0 && (request->call == SHARE_CALL_LOAD || request->call == SHARE_CALL_STORE))
+        observe(sim_host_current()->node, share_plan_find(request->group_id), topic, request);
+    return rc;
+}
+
+void
+calls_report(void)
+{
+    for (int i = 0; i < SHARE_GROUPS * JOB_TOPICS; i++)
+        for (int32_t node = 1; node <= cluster.size; node++) {
+            int group = i / JOB_TOPICS, topic = i % JOB_TOPICS;
+            struct observed_queue *q = &observed[group][topic];
+            if (q->nodes[node].has_loaded)
+                queue_load(group, topic, node, q->nodes[node].leader_epoch);
+            if (q->nodes[node].has_stored)
+                queue_store(group, topic, node);
+            q->nodes[node].has_loaded = q->nodes[node].has_stored = false;
+        }
+}
+
+/** A Store that takes effect late does harm only if the leader fails before its next one. */
+static void
+repeat_call(struct observed_queue *q, int topic)
+{
+    int32_t coordinator = sim_partition(OFFSETS_TOPIC)->leader;
+    if (coordinator <= 0 || !sim_broker_is_serving(coordinator))
+        return;
+    SIM_TRACE("fault: node %d gets a late copy of call %d of %s/%s, serial %" PRId64, coordinator,
+        q->copy.call, q->copy.group_id, sim_topic_name(topic), q->copy.serial);
+    struct share_calls *calls = &sim_broker_enter(coordinator)->shares->calls;
+    calls->serve(calls->context, (struct share_caller){.id = q->copy.id}, &q->copy);
+    sim_broker_leave();
+    int32_t leader = sim_partition(sim_topic_name(topic))->leader;
+    if (leader > 0 && leader != coordinator && random_chance(30))
+        sim_broker_crash(leader, CRASH_KILL, 1);
+}
+
+void
+calls_inject_faults(void)
+{
+    if (cluster.is_calm)
+        return;
+    if (victim != 0 && cluster.sim->step >= strike_step) {
+        enum sim_crash crash = random_chance(70) ? CRASH_POWER_LOSS : CRASH_KILL;
+        SIM_TRACE("fault: crash %d at node %d, after a call or a response", crash, victim);
+        sim_broker_crash(victim, crash, random_between(1, cluster.session_ms));
+        victim = 0;
+    }
+    int topic = (int)random_below(JOB_TOPICS);
+    struct observed_queue *q = &observed[random_below(SHARE_GROUPS)][topic];
+    if (steps_per_copy > 0 && q->copy.id != 0 && random_below(steps_per_copy) == 0)
+        repeat_call(q, topic);
+}

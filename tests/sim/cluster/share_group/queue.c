@@ -1,0 +1,427 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The expected state of each share-partition: what is known about its records for good, and what
+ * each broker's latest load has done with them.
+ */
+#include "sim/cluster/share_group/queue.h"
+
+#include "base/array.h"
+#include "base/check.h"
+#include "base/math.h"
+#include "record/batch_header.h"
+#include "sim/cluster/busd.h"
+#include "sim/cluster/checks/history.h"
+#include "sim/cluster/checks/metadata.h"
+#include "storage/log/log.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+/** A record that was delivered. The ids are those of the last such events, or 0. */
+struct job {
+    int32_t epoch; /* with the offset, it names the record (R1) */
+    struct sim_value value;
+    int64_t accepted_id, dead_id, confirmed_id;
+    int32_t confirmed_epoch; /* of the leader */
+    int64_t confirmed_ms;
+    bool has_letter;
+    struct job *next; /* at the same offset */
+};
+
+/** What one load has done with a record. */
+struct lock {
+    struct job *job; /* NULL if the load has not delivered it */
+    int32_t deliveries;
+    int64_t holder; /* 0 once the lock has ended, unless by its time-out */
+    int64_t end_ms; /* of the lock, at the latest */
+    /* The record becomes available between these times, which may be INT64_MAX. */
+    int64_t earliest_ms, latest_ms;
+};
+
+struct load {
+    int64_t id;
+    int32_t leader_epoch;
+    int64_t stored_id; /* of its first Store; 0 before that */
+    struct lock *locks;
+    size_t count, capacity;
+};
+
+static struct queue {
+    char name[32];
+    struct job **jobs; /* lists, by offset */
+    size_t count, capacity;
+    struct load loads[NODES];
+    int64_t begun_reset_id, begun_reset_offset;
+    int64_t reset_id, reset_end_id; /* of the last reset that has succeeded */
+    int64_t reset_offset;           /* a reset may have skipped the records below this */
+    int64_t expired_offset;         /* the highest start offset of a leader's log */
+} queues[SHARE_GROUPS][JOB_TOPICS];
+
+static int64_t last_id; /* orders the events */
+static int64_t step_began_ms;
+
+static struct queue *
+queue_at(int group, int topic)
+{
+    struct queue *q = &queues[group][topic];
+    if (q->name[0] == '\0')
+        snprintf(q->name, sizeof q->name, "%s/%s", share_plans[group].id, sim_topic_name(topic));
+    return q;
+}
+
+static struct job *
+jobs_at(const struct queue *q, int64_t offset)
+{
+    return (size_t)offset < q->count ? q->jobs[offset] : NULL;
+}
+
+static struct job *
+find_job(const struct queue *q, int64_t offset, int32_t epoch)
+{
+    struct job *job = jobs_at(q, offset);
+    while (job && job->epoch != epoch)
+        job = job->next;
+    return job;
+}
+
+static struct job *
+add_job(struct queue *q, const struct batch_header *header, struct bytes batch)
+{
+    struct job *job = find_job(q, header->base_offset, header->leader_epoch);
+    if (job)
+        return job;
+    MUST(ARRAY_RESERVE(q->jobs, q->capacity, (size_t)header->base_offset + 1));
+    while (q->count <= (size_t)header->base_offset)
+        q->jobs[q->count++] = NULL;
+    MUST((job = malloc(sizeof *job)));
+    *job = (struct job){.epoch = header->leader_epoch,
+        .value = sim_batch_value(batch.data, (size_t)batch.len),
+        .next = q->jobs[header->base_offset]};
+    return q->jobs[header->base_offset] = job;
+}
+
+static struct lock *
+lock_at(struct load *load, int64_t offset)
+{
+    MUST(ARRAY_RESERVE(load->locks, load->capacity, (size_t)offset + 1));
+    while (load->count <= (size_t)offset)
+        load->locks[load->count++] = (struct lock){0};
+    return &load->locks[offset];
+}
+
+/** Returns the bounds of a broker's log as they are now, or zeroes if it is not open. */
+static struct log_bounds
+bounds_on(int32_t node, int topic)
+{
+    const struct topic_image *image = image_find_topic(sim_metadata(), sim_topic_name(topic));
+    struct broker *broker = sim_broker_enter(node);
+    struct cached_log *log =
+        broker && image ? log_cache_find(&broker->cache, image->id.b, 0) : NULL;
+    struct log_bounds bounds;
+    if (!log || !log->log || log_bounds(log->log, &bounds) < 0)
+        bounds = (struct log_bounds){0};
+    sim_broker_leave();
+    return bounds;
+}
+
+void
+queue_begin_step(void)
+{
+    step_began_ms = sim_now();
+    for (int topic = 0; cluster.has_retention && topic < JOB_TOPICS; topic++)
+        for (int32_t node = 1; node <= cluster.size; node++)
+            for (int group = 0; group < SHARE_GROUPS; group++) {
+                struct queue *q = queue_at(group, topic);
+                struct log_bounds bounds = bounds_on(node, topic);
+                if (bounds.role != LOG_ROLE_FOLLOWER)
+                    q->expired_offset = max_i64(q->expired_offset, bounds.start_offset);
+            }
+}
+
+/* ---- loads and resets ------------------------------------------------------------------------ */
+
+void
+queue_load(int group, int topic, int32_t node, int32_t leader_epoch)
+{
+    struct queue *q = queue_at(group, topic);
+    struct load *load = &q->loads[node];
+    SIM_TRACE("%s: node %d loads it in epoch %d", q->name, node, leader_epoch);
+    *load = (struct load){++last_id, leader_epoch, 0, load->locks, 0, load->capacity};
+}
+
+void
+queue_store(int group, int topic, int32_t node)
+{
+    struct load *load = &queue_at(group, topic)->loads[node];
+    if (load->stored_id == 0)
+        load->stored_id = ++last_id;
+}
+
+/** Returns true if a load certainly has the state from before a reset. */
+static bool
+precedes(const struct load *load, int64_t reset_id)
+{
+    return load->stored_id < reset_id;
+}
+
+void
+queue_begin_reset(int group, int topic, int64_t offset)
+{
+    struct queue *q = queue_at(group, topic);
+    SIM_TRACE("%s: a reset to offset %" PRId64 " begins", q->name, offset);
+    q->begun_reset_id = ++last_id;
+    q->begun_reset_offset = offset;
+    q->reset_offset = max_i64(q->reset_offset, offset);
+}
+
+void
+queue_end_reset(int group, int topic)
+{
+    struct queue *q = queue_at(group, topic);
+    SIM_TRACE("%s: the reset has succeeded", q->name);
+    q->reset_id = q->begun_reset_id;
+    q->reset_end_id = ++last_id;
+    if (!sim_history_may_lose(TOPIC_OFFSETS))
+        q->reset_offset = q->begun_reset_offset;
+}
+
+/* ---- locks ----------------------------------------------------------------------------------- */
+
+static void
+start_lock(struct lock *lock, const struct share_plan *plan)
+{
+    bool is_last = lock->deliveries >= plan->deliveries_max;
+    lock->end_ms = sim_now() + plan->lock_ms;
+    lock->earliest_ms = is_last ? INT64_MAX : step_began_ms + plan->lock_ms + plan->backoff_ms;
+    /* The backoff starts only when the broker runs again. */
+    lock->latest_ms = is_last || plan->backoff_ms > 0 ? INT64_MAX : lock->end_ms;
+}
+
+static void
+release_lock(struct lock *lock, const struct share_plan *plan, int64_t delay_ms)
+{
+    lock->holder = 0;
+    if (lock->deliveries >= plan->deliveries_max)
+        return;
+    lock->earliest_ms = min_i64(lock->earliest_ms, step_began_ms + delay_ms);
+    lock->latest_ms = min_i64(lock->latest_ms, sim_now() + delay_ms);
+}
+
+void
+queue_open(struct queue_session *session, int group, int32_t node)
+{
+    *session = (struct queue_session){.id = ++last_id, .group = group, .node = node};
+}
+
+void
+queue_close(struct queue_session *session)
+{
+    const struct share_plan *plan = &share_plans[session->group];
+    for (int topic = 0; session->id != 0 && topic < JOB_TOPICS; topic++) {
+        struct load *load = &queue_at(session->group, topic)->loads[session->node];
+        for (size_t i = 0; i < load->count; i++)
+            if (load->locks[i].holder == session->id)
+                release_lock(&load->locks[i], plan, plan->backoff_ms);
+    }
+    session->id = 0;
+}
+
+/* ---- deliveries ------------------------------------------------------------------------------ */
+
+/* The leader epoch of the load had ended before the confirmation; history.c explains the time. */
+static void
+check_not_confirmed(
+    const struct queue *q, const struct load *load, const struct job *job, int64_t offset)
+{
+    bool may_have_lease = load->leader_epoch < job->confirmed_epoch &&
+                          step_began_ms - job->confirmed_ms <= 3 * cluster.session_ms;
+    SIM_MUST(job->confirmed_id <= q->begun_reset_id || may_have_lease ||
+                 sim_history_may_lose(TOPIC_OFFSETS),
+        "Q2: %s: epoch %d delivers offset %" PRId64 ", which epoch %d confirmed at %" PRId64 " ms",
+        q->name, load->leader_epoch, offset, job->confirmed_epoch, job->confirmed_ms);
+}
+
+static void
+check_next_delivery(const struct queue *q, const struct lock *lock, int64_t offset, int32_t count)
+{
+    SIM_MUST(sim_now() >= lock->earliest_ms,
+        "Q3: %s: offset %" PRId64 " is delivered while it is %s", q->name, offset,
+        lock->earliest_ms == INT64_MAX ? "finished or dead"
+        : lock->holder                 ? "locked or delayed"
+                                       : "delayed");
+    SIM_MUST(count == lock->deliveries + 1,
+        "Q3: %s: the delivery count of offset %" PRId64 " goes from %d to %d", q->name, offset,
+        lock->deliveries, count);
+}
+
+/** Counts only the records that the load has delivered, and that cannot be dead. */
+static int32_t
+count_unfinished(const struct load *load, int64_t start_offset)
+{
+    int32_t count = 0;
+    for (size_t i = (size_t)start_offset; i < load->count; i++)
+        count += load->locks[i].job && load->locks[i].earliest_ms != INT64_MAX;
+    return count;
+}
+
+void
+queue_deliver(struct queue_session *session, int topic, struct bytes batch, int32_t count)
+{
+    const struct share_plan *plan = &share_plans[session->group];
+    struct queue *q = queue_at(session->group, topic);
+    struct load *load = &q->loads[session->node];
+    struct batch_header header;
+    MUST(batch_header_read(batch.data, (size_t)batch.len, &header) == BATCH_OK);
+    int64_t offset = header.base_offset;
+    SIM_TRACE("%s: node %d gives offset %" PRId64 " of epoch %d to session %" PRId64 ", count %d",
+        q->name, session->node, offset, header.leader_epoch, session->id, count);
+    sim_digest(cluster.sim, (uint64_t)(offset + session->id));
+    sim_history_add_read(topic, session->node, batch.data, (size_t)batch.len);
+    struct job *job = add_job(q, &header, batch);
+    struct lock *lock = lock_at(load, offset);
+    check_not_confirmed(q, load, job, offset);
+    SIM_MUST(session->id < q->reset_end_id || !precedes(load, q->reset_id) ||
+                 sim_history_may_lose(TOPIC_OFFSETS),
+        "S3: %s: node %d serves a new session from before the reset", q->name, session->node);
+    SIM_MUST(count >= 1 && count <= plan->deliveries_max,
+        "Q3: %s: offset %" PRId64 " has the delivery count %d", q->name, offset, count);
+    if (lock->job)
+        check_next_delivery(q, lock, offset, count);
+    *lock = (struct lock){.job = job, .deliveries = count, .holder = session->id};
+    start_lock(lock, plan);
+    if (count == plan->deliveries_max)
+        job->dead_id = max_i64(job->dead_id, load->stored_id);
+    session->served_by[topic] = load->id;
+    int32_t unfinished = count_unfinished(load, bounds_on(session->node, topic).start_offset);
+    SIM_MUST(unfinished <= plan->unfinished_max || !sim_broker(session->node),
+        "Q5: %s: %d records are unfinished", q->name, unfinished);
+}
+
+int64_t
+queue_find_available(const struct queue_session *session, int topic)
+{
+    const struct queue *q = queue_at(session->group, topic);
+    const struct load *load = &q->loads[session->node];
+    if (load->id == 0 || session->served_by[topic] != load->id ||
+        precedes(load, q->begun_reset_id) ||
+        load->leader_epoch != sim_partition(sim_topic_name(topic))->leader_epoch)
+        return -1;
+    struct log_bounds bounds = bounds_on(session->node, topic);
+    for (int64_t i = bounds.start_offset; i < (int64_t)load->count; i++)
+        if (load->locks[i].job && load->locks[i].latest_ms <= sim_now())
+            return i;
+    int64_t first_new = max_i64((int64_t)q->count, max_i64(q->reset_offset, bounds.start_offset));
+    return first_new < bounds.visible_offset &&
+                   bounds.visible_offset < share_plans[session->group].unfinished_max
+               ? first_new
+               : -1;
+}
+
+/* ---- acknowledgements ------------------------------------------------------------------------ */
+
+void
+queue_acknowledge(const struct queue_session *session, struct queue_ack *ack)
+{
+    const struct share_plan *plan = &share_plans[session->group];
+    struct queue *q = queue_at(session->group, ack->topic);
+    struct load *load = &q->loads[session->node];
+    struct lock *lock = lock_at(load, ack->offset);
+    SIM_TRACE("%s: session %" PRId64 " acknowledges offset %" PRId64 " with type %d", q->name,
+        session->id, ack->offset, ack->type);
+    if (ack->offset < bounds_on(session->node, ack->topic).start_offset)
+        return;
+    if (lock->holder != session->id || step_began_ms >= lock->end_ms) {
+        SIM_MUST(!sim_broker(session->node),
+            "Q3: %s: node %d takes an acknowledgement of offset %" PRId64 " without its lock",
+            q->name, session->node, ack->offset);
+        return;
+    }
+    if (ack->type == SHARE_ACK_RENEW) {
+        start_lock(lock, plan);
+        return;
+    }
+    lock->holder = 0;
+    lock->earliest_ms = lock->latest_ms = INT64_MAX;
+    if (ack->type == SHARE_ACK_RELEASE) {
+        lock->deliveries -= ack->is_unseen;
+        int64_t delay_ms = ack->delay_ms > 0 ? ack->delay_ms : plan->backoff_ms;
+        release_lock(lock, plan, ack->is_unseen ? 0 : delay_ms);
+        return;
+    }
+    /* What a load from before a reset does is lost, so the event gets the id of its load. */
+    int64_t *id = ack->type == SHARE_ACK_ACCEPT ? &lock->job->accepted_id : &lock->job->dead_id;
+    *id = max_i64(*id, load->stored_id);
+    ack->job = lock->job;
+    ack->leader_epoch = load->leader_epoch;
+    ack->id = ++last_id;
+}
+
+void
+queue_confirm(const struct queue_session *session, const struct queue_ack *ack)
+{
+    const struct queue *q = queue_at(session->group, ack->topic);
+    struct job *job = ack->job;
+    if (!job || ack->id < q->begun_reset_id || job->confirmed_id > q->begun_reset_id)
+        return;
+    SIM_TRACE("%s: offset %" PRId64 " is confirmed", q->name, ack->offset);
+    job->confirmed_id = ack->id;
+    job->confirmed_epoch = ack->leader_epoch;
+    job->confirmed_ms = sim_now();
+}
+
+/* ---- Q1 -------------------------------------------------------------------------------------- */
+
+void
+queue_add_letter(int group, int topic, int64_t offset, struct bytes value)
+{
+    const struct queue *q = queue_at(group, topic);
+    const size_t n = sizeof(struct sim_value);
+    bool is_dead = value.len < 0 && sim_history_may_lose(topic); /* it may have been corrupt */
+    for (struct job *job = jobs_at(q, offset); job; job = job->next)
+        if (job->dead_id != 0 &&
+            (value.len < 0 || memcmp(value.data + value.len - n, &job->value, n) == 0))
+            is_dead = job->has_letter = true;
+    SIM_MUST(is_dead, "Q1: %s: the dead letter of offset %" PRId64 " is for no dead record",
+        q->name, offset);
+    SIM_MUST(value.len >= 0 || cluster.has_retention || sim_history_may_lose(topic),
+        "Q4: %s: the dead letter of offset %" PRId64 " has no copy", q->name, offset);
+}
+
+/** Returns what a record lacks, or NULL. */
+static const char *
+job_problem(const struct queue *q, const struct share_plan *plan, const struct job *job)
+{
+    int64_t since_id = sim_history_may_lose(TOPIC_OFFSETS) ? 0 : q->reset_id;
+    if (!job)
+        return "was never delivered";
+    if (job->accepted_id > since_id)
+        return NULL;
+    if (job->dead_id <= since_id)
+        return "is neither accepted nor dead";
+    return job->has_letter || !plan->has_dead_letters || sim_history_may_lose(TOPIC_DEAD)
+               ? NULL
+               : "has no dead letter";
+}
+
+const char *
+queue_problem(void)
+{
+    static char text[128];
+    for (int i = 0; i < SHARE_GROUPS * JOB_TOPICS; i++) {
+        int group = i / JOB_TOPICS, topic = i % JOB_TOPICS;
+        const struct queue *q = queue_at(group, topic);
+        int64_t end = sim_history_end_offset(topic);
+        if (end < 0)
+            return "a topic has no leader";
+        for (int64_t offset = max_i64(q->reset_offset, q->expired_offset); offset < end; offset++) {
+            int32_t epoch = sim_history_epoch_at(topic, offset);
+            const char *problem = job_problem(q, &share_plans[group], find_job(q, offset, epoch));
+            if (epoch >= 0 && problem) {
+                snprintf(text, sizeof text, "%s: offset %" PRId64 " %s", q->name, offset, problem);
+                return text;
+            }
+        }
+    }
+    return NULL;
+}

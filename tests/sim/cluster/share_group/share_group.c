@@ -1,0 +1,202 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A run of the model "share-group". The cluster has the operator, the producers and the faults of
+ * the model "cluster", and the workers have faults of their own. When all have ended, the groups
+ * must finish every record. Then one group is reset, and must do so again without new records.
+ *
+ *     plan.h    the groups and their settings
+ *     worker.c  the workers
+ *     admin.c   settings, resets, and an unavailable dead-letter topic
+ *     calls.c   late copies of the calls between brokers, and crashes at the worst times
+ *     queue.c   checks all this; queue.h lists the rules
+ */
+#include "base/check.h"
+#include "base/trace.h"
+#include "coordinator/state_log/state_log.h"
+#include "metadata/group_settings.h"
+#include "sim/cluster/busd.h"
+#include "sim/cluster/checks/metadata.h"
+#include "sim/cluster/clients/client.h"
+#include "sim/cluster/cluster.h"
+#include "sim/cluster/faults.h"
+#include "sim/cluster/operator/operator.h"
+#include "sim/cluster/share_group/admin.h"
+#include "sim/cluster/share_group/calls.h"
+#include "sim/cluster/share_group/queue.h"
+#include "sim/cluster/share_group/worker.h"
+
+#include <inttypes.h>
+#include <string.h>
+
+enum { RECOVERY_MS = 40000 };
+
+static const struct sim_client *const producers[] = {
+    &sim_idempotent_producer, &sim_acks_one_producer, &sim_direct_writer};
+
+enum { PRODUCERS = sizeof producers / sizeof producers[0] };
+
+struct share_plan share_plans[SHARE_GROUPS] = {{.id = "red"}, {.id = "blue"}};
+
+static bool are_workers_faulty = true;
+
+bool
+share_plan_is_in(const struct share_plan *plan, const struct metadata_image *image)
+{
+    struct settings settings = image_group_layer(image, plan->id);
+    return settings_source(&settings, GROUP_SHARE_RECORD_LOCK_DURATION_MS) != SETTING_FROM_DEFAULT;
+}
+
+int
+share_plan_find(const char *id)
+{
+    int group = 0;
+    while (strcmp(share_plans[group].id, id) != 0)
+        MUST(++group < SHARE_GROUPS);
+    return group;
+}
+
+int
+share_topic_index(const struct uuid *id)
+{
+    const char *name = image_find_topic_by_id(sim_metadata(), id)->name;
+    int topic = 0;
+    while (strcmp(sim_topic_name(topic), name) != 0)
+        MUST(++topic < TOPICS);
+    return topic;
+}
+
+static void
+step(void)
+{
+    cluster.sim->now_ms += random_between(1, cluster.step_ms);
+    cluster.sim->step++;
+    sim_faults_step();
+    calls_inject_faults();
+    sim_operator_step();
+    queue_begin_step();
+    sim_cluster_step_brokers();
+    workers_observe();
+    calls_report();
+    admin_step();
+    workers_step(are_workers_faulty);
+    for (int topic = 0; topic < JOB_TOPICS; topic++)
+        for (size_t i = 0; i < PRODUCERS && sim_partition(sim_topic_name(topic)); i++)
+            producers[i]->step(topic);
+}
+
+/** Runs until `find_problem` returns NULL, or else fails the run. */
+static void
+run_until_solved(const char *(*find_problem)(void), const char *rule)
+{
+    const char *problem = "";
+    for (int64_t end_ms = sim_now() + RECOVERY_MS; problem && !cluster.sim->failed;) {
+        SIM_MUST(sim_now() < end_ms, "%s: %s", rule, problem);
+        step();
+        sim_history_step(); /* the producers may have appended */
+        problem = find_problem();
+    }
+}
+
+static const char *
+cluster_problem(void)
+{
+    for (int topic = 0; topic <= TOPIC_OFFSETS; topic++) {
+        const struct partition_info *p =
+            sim_partition(topic < TOPICS ? sim_topic_name(topic) : OFFSETS_TOPIC);
+        if (!p || p->leader < 0 || p->isr_count < p->replica_count || p->target.count > 0)
+            return "a partition lacks its leader or an in-sync replica, or is moving";
+        for (size_t i = 0; i < PRODUCERS && topic < JOB_TOPICS; i++)
+            if (!producers[i]->has_recovered(topic))
+                return producers[i]->problem;
+    }
+    return sim_operator_problem();
+}
+
+static const char *
+reset_problem(void)
+{
+    for (int group = 0; group < SHARE_GROUPS; group++)
+        if (share_plans[group].is_stopped)
+            return "a reset does not succeed";
+    return NULL;
+}
+
+static const char *
+record_problem(void)
+{
+    admin_read_letters();
+    return queue_problem();
+}
+
+static void
+finish_records(void)
+{
+    run_until_solved(reset_problem, "no recovery");
+    run_until_solved(record_problem, "Q1");
+    run_until_solved(admin_lag_problem, "Q1");
+}
+
+static void
+choose_plan(struct share_plan *plan)
+{
+    plan->lock_ms = 100 + cluster.step_ms * random_between(5, 40);
+    plan->session_ms = 100 + cluster.step_ms * random_between(20, 40);
+    plan->backoff_ms = random_chance(60) ? 0 : cluster.step_ms * random_between(1, 10);
+    plan->deliveries_max = (int32_t)random_between(1, 5);
+    plan->unfinished_max = random_chance(50) ? 2000 : (int32_t)random_between(4, 20);
+    plan->has_dead_letters = random_chance(70);
+    plan->steps_per_reset = random_chance(60) ? 0 : 500U << random_below(2);
+    SIM_TRACE("%s: locks of %" PRId64 " ms, a backoff of %" PRId64
+              " ms, %d deliveries, %d unfinished records, dead letters %d",
+        plan->id, plan->lock_ms, plan->backoff_ms, plan->deliveries_max, plan->unfinished_max,
+        plan->has_dead_letters);
+}
+
+static void
+choose_parameters(void)
+{
+    cluster.step_ms = 10 << random_below(3);
+    cluster.session_ms = 300 + cluster.step_ms * random_between(10, 40);
+    cluster.write_percent = 2U << random_below(3);
+    cluster.has_retention = random_chance(15);
+    cluster.has_unreplicated_topic = random_chance(50);
+    for (int group = 0; group < SHARE_GROUPS; group++)
+        choose_plan(&share_plans[group]);
+    calls_init();
+}
+
+static void
+run_groups(void)
+{
+    struct sim *sim = cluster.sim;
+    if (sim->verbose)
+        trace_open(TRACE_INFO);
+    choose_parameters();
+    sim_faults_init();
+    sim_cluster_init();
+    while (sim->step < sim->steps && !sim->failed)
+        step();
+    SIM_TRACE("the faults of the cluster end");
+    cluster.is_calm = true;
+    run_until_solved(cluster_problem, "no recovery");
+    SIM_TRACE("the faults of the workers end");
+    are_workers_faulty = false;
+    finish_records();
+    admin_reset((int)random_below(SHARE_GROUPS));
+    finish_records();
+    if (!sim->failed)
+        sim_brokers_close();
+}
+
+static void
+run(struct sim *sim)
+{
+    sim_run_in_child(sim, run_groups);
+}
+
+const struct sim_model sim_share_group = {
+    .name = "share-group",
+    .invariant = "a queue skips no record, and repeats none that it has confirmed",
+    .steps = 2000,
+    .seeds = 20,
+    .run = run,
+};
