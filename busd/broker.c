@@ -208,6 +208,7 @@ open_shares(struct broker *broker, const struct broker_options *options)
         .clock = options->api.clock,
         .tasks = broker->tasks,
         .controller = options->api.controller,
+        .cache = &broker->cache,
         .replication = broker->replication,
         .state_log = broker->state_log,
         .groups = coordinator_groups(broker->coordinator),

@@ -449,7 +449,9 @@ libbusd_la_SOURCES += \
 	busd/share/partition.c \
 	busd/share/partition.h \
 	busd/share/share.c \
-	busd/share/share.h
+	busd/share/share.h \
+	busd/share/stats.c \
+	busd/share/stats.h
 
 libbusd_la_SOURCES += \
 	busd/api/request/attachments.c \

@@ -1,15 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The view of the consumer groups. It follows the rules of the requests that describe them.
+ * The view of the groups. It follows the rules of the requests that describe them.
  */
 #include "api/group/committed_offset.h"
 #include "api/group/group_authorize.h"
+#include "api/request/checks.h"
 #include "base/err.h"
 #include "console/view.h"
 #include "coordinator/group/consumer.h"
 #include "coordinator/group/consumer_view.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/summary.h"
+#include "metadata/image.h"
 #include "protocol/wire.h"
+#include "share/share.h"
 
 #include <string.h>
 
@@ -18,7 +21,7 @@ enum { ASSIGNMENT_BYTES_MAX = 256 << 10 }; /* decoded; a larger one is not shown
 struct listing {
     struct view *view;
     json_t *groups;
-    json_t *offsets; /* of the current group */
+    json_t *members, *offsets; /* of the current group */
 };
 
 /** Appends a member without its assignment, and returns it. */
@@ -123,26 +126,94 @@ describe_offset(
     return 0;
 }
 
+/** Appends a group without members and offsets, and returns it. Returns NULL to skip the group. */
+static json_t *
+add_group(struct listing *l, const char *id, struct group_summary summary)
+{
+    struct view *view = l->view;
+    /* Hidden groups count as entries, so that a page authorizes only the groups within it. */
+    if (view->is_full || !view_next_entry(view) ||
+        coordinator_check_access(&view->request, id, ACL_DESCRIBE))
+        return NULL;
+    json_t *entry = view_append(view, l->groups,
+        json_pack("{so ss ss si so}", "name", view_text(id), "type", summary.type, "state",
+            summary.state, "epoch", summary.epoch, "assignor", view_text(summary.assignor)));
+    l->members = view_set(view, entry, "members", json_array());
+    l->offsets = view_set(view, entry, "offsets", json_array());
+    return entry;
+}
+
 static int
 describe_group(void *context, const char *id, const struct group *group)
 {
     struct listing *l = context;
     struct view *view = l->view;
-    /* Hidden groups count as entries, so that a page authorizes only the groups within it. */
-    if (view->is_full || !view_next_entry(view) ||
-        coordinator_check_access(&view->request, id, ACL_DESCRIBE))
+    if (!add_group(l, id, group_summarize(group)))
         return 0;
-    struct group_summary summary = group_summarize(group);
-    json_t *entry = view_append(view, l->groups,
-        json_pack("{so ss ss si so}", "name", view_text(id), "type", summary.type, "state",
-            summary.state, "epoch", summary.epoch, "assignor", view_text(summary.assignor)));
-    json_t *members = view_set(view, entry, "members", json_array());
-    l->offsets = view_set(view, entry, "offsets", json_array());
     if (group && group->consumer)
-        describe_consumer_members(view, members, group->consumer);
+        describe_consumer_members(view, l->members, group->consumer);
     else if (group)
-        describe_classic_members(view, members, group);
+        describe_classic_members(view, l->members, group);
     return offsets_each(view->request.api->deps.offsets, id, describe_offset, l);
+}
+
+static void
+describe_share_members(struct listing *l, const struct share_group *group)
+{
+    struct view *view = l->view;
+    bool shows_topics = coordinator_allows_share_topics(&view->request, group, ACL_DESCRIBE);
+    for (const struct share_member *m = group->members; m && !view->is_full; m = m->hh.next) {
+        if (!view_next_item(view))
+            continue;
+        json_t *member = add_member(view, l->members,
+            &(struct consumer_identity){.id = m->identity.id,
+                .client_id = m->identity.client_id,
+                .client_host = m->identity.client_host});
+        view_set(view, member, "type", json_string("share"));
+        view_set(view, member, "epoch", json_integer(m->epoch));
+        json_t *topics = view_set(view, member, "assignment", json_array());
+        for (int32_t i = 0; shows_topics && i < m->identity.topic_count; i++)
+            add_topic(view, topics, m->identity.topics[i], NULL, 0);
+    }
+}
+
+static void
+describe_share_partition(struct listing *l, const char *topic, const struct share_monitor *m)
+{
+    const struct share_stats *stats = &m->stats;
+    const struct {
+        const char *name;
+        int64_t value;
+    } counts[] = {{"lag", stats->lag}, {"waiting", stats->waiting}, {"running", stats->acquired},
+        {"delayed", stats->delayed}, {"dead", stats->dead}, {"oldest_ms", share_monitor_age_ms(m)}};
+    json_t *row = view_append(l->view, l->offsets,
+        json_pack("{ss si sI}", "topic", topic, "partition", m->key.partition, "offset",
+            (json_int_t)stats->start_offset));
+    for (size_t i = 0; stats->lag >= 0 && i < sizeof counts / sizeof *counts; i++)
+        if (counts[i].value >= 0)
+            view_set(l->view, row, counts[i].name, json_integer(counts[i].value));
+}
+
+static void
+describe_share_group(struct listing *l, const struct share_group *group)
+{
+    struct view *view = l->view;
+    const struct metadata_image *image = request_cluster(&view->request);
+    json_t *entry = add_group(l, group->id, share_group_summarize(group));
+    if (!entry)
+        return;
+    const struct topic_image *topic = share_find_dead_letter_topic(image, group->id);
+    if (topic && request_may_describe(&view->request, topic))
+        view_set(view, entry, "dead_letter_topic", json_string(topic->name));
+    describe_share_members(l, group);
+    for (const struct share_topic *t = group->topics; t && !view->is_full; t = t->hh.next) {
+        topic = image_find_topic_by_id(image, &t->id);
+        if (!topic || !coordinator_may_read(&view->request, topic->name))
+            continue;
+        for (const struct share_entry *e = t->entries; e && !view->is_full; e = e->hh.next)
+            if (view_next_item(view) && e->monitor.stats.start_offset >= 0)
+                describe_share_partition(l, topic->name, &e->monitor);
+    }
 }
 
 int
@@ -152,5 +223,8 @@ view_groups(struct view *view)
     if (coordinator_is_loading(deps->coordinator))
         return err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, "the broker is loading its groups");
     struct listing l = {.view = view, .groups = view_set(view, view->page, "groups", json_array())};
+    for (const struct share_group *g = deps->shares->groups.by_id; g; g = g->hh.next)
+        if (!g->is_deleted)
+            describe_share_group(&l, g);
     return coordinator_each_group(deps->coordinator, describe_group, &l);
 }

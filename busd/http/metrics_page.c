@@ -9,6 +9,7 @@
 #include "api/request/request.h"
 #include "base/array.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/group.h"
 #include "coordinator/group/summary.h"
@@ -16,6 +17,7 @@
 #include "metadata/image.h"
 #include "partition/topic_stats.h"
 #include "record/utf8.h"
+#include "share/share.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -179,12 +181,58 @@ put_offset(void *context, const char *name, int32_t index, const struct offsets_
     return 0;
 }
 
+static void
+put_share_partition(struct http_request *r, const char *topic, const struct share_monitor *m)
+{
+    static const char *const states[] = {"waiting", "running", "delayed", "dead"};
+    const int64_t counts[] = {m->stats.waiting, m->stats.acquired, m->stats.delayed, m->stats.dead};
+    const struct scrape *s = r->state;
+    bool is_age = s->metric == METRIC_SHARE_OLDEST_AGE;
+    for (size_t i = 0; i < (is_age ? 1 : sizeof states / sizeof *states); i++) {
+        buf_printf(&r->body, "%s{group=\"%s\",topic=\"%s\",partition=\"%" PRId32 "\"",
+            metric_defs[s->metric].name, (const char *)s->label.data, topic, m->key.partition);
+        if (is_age)
+            buf_printf(&r->body, "} %" PRId64 "\n", max_i64(share_monitor_age_ms(m), 0) / 1000);
+        else
+            buf_printf(&r->body, ",state=\"%s\"} %" PRId64 "\n", states[i], counts[i]);
+    }
+}
+
+static void
+put_share_partitions(struct http_request *r, const struct share_group *group)
+{
+    for (const struct share_topic *t = group->topics; t; t = t->hh.next) {
+        const struct topic_image *topic = image_find_topic_by_id(http_cluster(r), &t->id);
+        if (!topic || !http_may_describe(r, ACL_TOPIC, topic->name) ||
+            !http_may_see_commits(r, topic->name))
+            continue;
+        for (const struct share_entry *e = t->entries; e && has_space(r); e = e->hh.next)
+            if (e->monitor.stats.lag >= 0)
+                put_share_partition(r, topic->name, &e->monitor);
+    }
+}
+
+static void
+put_share_group(struct http_request *r, const struct share_group *group)
+{
+    const struct scrape *s = r->state;
+    const struct topic_image *topic = share_find_dead_letter_topic(http_cluster(r), group->id);
+    if (s->metric != METRIC_SHARE_DEAD_LETTER_TOPIC)
+        put_share_partitions(r, group);
+    else if (topic && http_may_describe(r, ACL_TOPIC, topic->name))
+        buf_printf(&r->body, "%s{group=\"%s\",topic=\"%s\"} 1\n", metric_defs[s->metric].name,
+            (const char *)s->label.data, topic->name);
+}
+
 static int
 put_group(struct http_request *r, const char *name)
 {
     struct scrape *s = r->state;
     const struct api_deps *deps = &r->api->deps;
-    if (!has_space(r) || state_log_ready(deps->state_log, name) < 0 ||
+    const struct share_group *share = share_groups_find(&deps->shares->groups, name);
+    bool is_of_share = s->metric >= METRIC_SHARE_RECORDS;
+    share = share && !share->is_deleted ? share : NULL;
+    if ((is_of_share && !share) || !has_space(r) || state_log_ready(deps->state_log, name) < 0 ||
         !http_may_describe(r, ACL_GROUP, name))
         return 0;
     escape_label(&s->label, name);
@@ -192,8 +240,13 @@ put_group(struct http_request *r, const char *name)
         return err_no_memory();
     if (s->metric == METRIC_GROUP_OFFSET || s->metric == METRIC_GROUP_LAG)
         return offsets_each(deps->offsets, name, put_offset, &(struct group_pass){.r = r});
+    if (is_of_share) {
+        put_share_group(r, share);
+        return 0;
+    }
     struct group_summary group =
-        group_summarize(groups_find(coordinator_groups(deps->coordinator), name));
+        share ? share_group_summarize(share)
+              : group_summarize(groups_find(coordinator_groups(deps->coordinator), name));
     buf_printf(
         &r->body, "%s{group=\"%s\"", metric_defs[s->metric].name, (const char *)s->label.data);
     if (s->metric == METRIC_GROUP_INFO)
@@ -262,6 +315,9 @@ begin_scrape(struct http_request *r)
     r->end = end_scrape;
     r->content_type = "text/plain; version=0.0.4; charset=utf-8";
     int rc = coordinator_each_group(r->api->deps.coordinator, add_group_name, s);
+    for (const struct share_group *g = r->api->deps.shares->groups.by_id; g && rc == 0;
+         g = g->hh.next)
+        rc = g->is_deleted ? 0 : add_group_name(s, g->id, NULL);
     r->state_bytes = s->groups.capacity;
     if (rc == 0)
         rc = metrics_put_broker(r);

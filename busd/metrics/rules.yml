@@ -12,6 +12,13 @@ groups:
             max by (job, group, topic, partition) (shmbus_group_committed_offset),
           0)
 
+      - record: shmbus:share_dead_letters
+        expr: >
+          max by (job, group, topic) (shmbus_share_dead_letter_topic_info)
+          * on (job, topic) group_left
+          sum by (job, topic) (max by (job, topic, partition) (
+            shmbus_partition_high_watermark - shmbus_partition_start_offset))
+
       - alert: ShmbusBrokerDown
         expr: up == 0 and on (job, instance) last_over_time(shmbus_build_info[1d])
         for: 1m
@@ -128,6 +135,22 @@ groups:
             Records of {{ $labels.topic }}-{{ $labels.partition }} were deleted before the group
             {{ $labels.group }} read them.
           description: "Add consumers, or raise retention.bytes or retention.ms."
+
+      - alert: ShmbusOldJobs
+        expr: max by (job, group) (shmbus_share_oldest_record_age_seconds) > 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A job of the queue {{ $labels.group }} is unfinished after an hour."
+          description: "Start or add workers; see 'shmbusctl queue describe'."
+
+      - alert: ShmbusDeadLetters
+        expr: shmbus:share_dead_letters > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The queue {{ $labels.group }} has {{ $value }} dead letters."
+          description: "Fix the cause, and then run 'shmbusctl queue retry'."
 
       - alert: ShmbusMetricsIncomplete
         expr: >

@@ -14,6 +14,7 @@ struct clock_source;
 struct controller;
 struct groups;
 struct log_bounds;
+struct log_cache;
 struct replication;
 struct state_log;
 struct task_queue;
@@ -26,6 +27,7 @@ struct share_deps {
     const struct clock_source *clock;
     struct task_queue *tasks;
     struct controller *controller;
+    struct log_cache *cache;
     struct replication *replication;
     struct state_log *state_log;
     struct groups *groups; /* the other groups, whose limits apply to both kinds together */

@@ -11,9 +11,7 @@
 #include "controller/controller.h"
 #include "coordinator/state_log/job.h"
 #include "protocol/arena.h"
-#include "runtime/clock_source.h"
 #include "share/deps.h"
-#include "share/partition.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -73,6 +71,7 @@ free_topic_if_empty(struct share_topic *topic)
 static void
 free_entry(struct share_entry *entry)
 {
+    share_monitor_stop(&entry->monitor);
     state_log_close(&entry->object);
     HASH_DEL(entry->topic->entries, entry);
     free_topic_if_empty(entry->topic);
@@ -129,6 +128,11 @@ open_entry(struct share_group *group, const struct uuid *id, int32_t partition, 
     const struct state_log_key key = {
         STATE_LOG_SHARE_PARTITION, group->id, {suffix, sizeof suffix}};
     int rc = state_log_open(group->table->deps->state_log, &key, *entry, &(*entry)->object);
+    (*entry)->monitor = (struct share_monitor){.all = group->table->monitors,
+        .key = {group->id, *id, partition},
+        .state = &(*entry)->state};
+    if (rc == 0)
+        rc = share_monitor_start(&(*entry)->monitor);
     if (rc == 0 && user)
         rc = state_log_reserve((*entry)->object, user, VALUE_BYTES);
     if (rc < 0)
@@ -286,21 +290,6 @@ static struct bytes
 state_of(const struct share_entry *entry)
 {
     return (struct bytes){entry->state.data, (int32_t)entry->state.length};
-}
-
-int
-share_entry_decode(const struct share_entry *entry, struct share_partition *p)
-{
-    const struct clock_source *clock = entry->topic->group->table->deps->clock;
-    const struct share_time now = {clock_source_mono_ms(clock), clock_source_wall_ms(clock)};
-    struct share_partition_state state;
-    struct arena arena;
-    arena_init(&arena, SHARE_STATE_ARENA_BYTES);
-    int rc = state_log_decode(&share_partition_state_schema, state_of(entry), &state, &arena);
-    if (rc == 0)
-        rc = share_partition_decode(p, now, &state);
-    arena_fini(&arena);
-    return rc;
 }
 
 static int

@@ -13,8 +13,7 @@
 
 #include "share/call.h"
 #include "share/group.h"
-
-struct share_partition;
+#include "share/stats.h"
 
 struct share_entry {
     UT_hash_handle hh; /* in share_topic.entries */
@@ -28,6 +27,7 @@ struct share_entry {
     bool is_deleted;            /* it remains only until that is stored */
     bool is_awaited;            /* it counts in share_group.awaited_count */
     struct share_caller caller; /* of the call that waits for the write; its id is 0 if none does */
+    struct share_monitor monitor;
 };
 
 /** A group's entries for one topic. */
@@ -66,12 +66,6 @@ struct share_topic *share_topic_find(const struct share_group *group, const stru
 
 /** Returns the entry of a partition (borrowed), or NULL. `topic` may be NULL. */
 struct share_entry *share_entry_find(const struct share_topic *topic, int32_t partition);
-
-/**
- * Decodes the state of an entry that has started into a zeroed `p`. Returns 0, CORRUPT_MESSAGE or
- * NO_MEMORY.
- */
-int share_entry_decode(const struct share_entry *entry, struct share_partition *p);
 
 /** Deletes a group's entries for a topic. share_wait_begin() waits until that is stored. */
 void share_entries_delete(struct share_entries *entries, struct share_topic *topic);

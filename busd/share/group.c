@@ -369,10 +369,15 @@ share_groups_restore(struct share_groups *groups, const char *id, struct share_g
     return (*group = share_groups_find(groups, id)) ? 0 : add_group(groups, id, NULL, group);
 }
 
-const char *
-share_group_state_name(const struct share_group *group)
+struct group_summary
+share_group_summarize(const struct share_group *group)
 {
-    return group->members ? "Stable" : "Empty";
+    return (struct group_summary){.type = "share",
+        .state = group->members ? "Stable" : "Empty",
+        .protocol_type = "share",
+        .assignor = "simple",
+        .epoch = group->epoch,
+        .member_count = (int32_t)HASH_COUNT(group->members)};
 }
 
 /* ---- changes by administrators --------------------------------------------------------------- */

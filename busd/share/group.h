@@ -12,11 +12,13 @@
 #define SHARE_GROUP_H
 
 #include "base/hash.h"
+#include "coordinator/group/summary.h"
 #include "coordinator/state_log/object.h"
 #include "quota/fair_share.h"
 #include "runtime/task.h"
 
 struct share_deps;
+struct share_monitors;
 struct share_topic;
 
 /** What a member says about itself. */
@@ -63,7 +65,8 @@ struct share_group {
 struct share_groups {
     const struct share_deps *deps;
     struct state_log_owner owner;
-    struct share_group *by_id; /* owned; hash table */
+    struct share_monitors *monitors; /* borrowed; for the entries */
+    struct share_group *by_id;       /* owned; hash table */
 };
 
 /** Initializes an empty table. The caller registers groups->owner. */
@@ -87,8 +90,8 @@ int share_groups_create(
 /** Like share_groups_create(), for a group whose entries are being loaded. Fails with NO_MEMORY. */
 int share_groups_restore(struct share_groups *groups, const char *id, struct share_group **group);
 
-/** Returns Kafka's name of the group's state, "Empty" or "Stable". The string is static. */
-const char *share_group_state_name(const struct share_group *group);
+/** Describes the group. Its state is "Empty" or "Stable". */
+struct group_summary share_group_summarize(const struct share_group *group);
 
 /* ---- members --------------------------------------------------------------------------------- */
 

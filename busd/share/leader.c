@@ -14,11 +14,13 @@
 #include "metadata/group_settings.h"
 #include "metrics/metrics.h"
 #include "partition/log_cache.h"
+#include "partition/topic_stats.h"
 #include "protocol/arena.h"
 #include "record/batch_header.h"
 #include "replication/replica.h"
 #include "runtime/clock_source.h"
 #include "share/dead_letter.h"
+#include "share/stats.h"
 #include "storage/log/log.h"
 
 #include <inttypes.h>
@@ -480,21 +482,61 @@ share_leaders_fini(struct share_leaders *leaders)
         free_leader(leaders->by_key);
 }
 
+static bool
+take_timestamp(void *timestamp, const struct batch_header *batch)
+{
+    *(int64_t *)timestamp = batch->max_timestamp;
+    return false;
+}
+
+/** Returns the largest timestamp of the batch at `offset`, or -1. */
+static int64_t
+read_timestamp(const struct share_deps *deps, const struct share_key *key, int64_t offset)
+{
+    int64_t timestamp = -1;
+    struct cached_log *log;
+    struct log_bounds bounds;
+    struct log_slice slice = {.fd = -1};
+    const struct log_read_options options = {
+        .offset = offset, .at_least_one = true, .on_batch = take_timestamp, .context = &timestamp};
+    if (share_open_log(deps, key, &log, &bounds) == 0)
+        (void)log_read(log->log, &options, &slice);
+    log_slice_release(&slice);
+    return timestamp;
+}
+
+/** Reads the offsets of a partition that this broker leads, without keeping its log open. */
+static int
+read_offsets(
+    const struct share_deps *deps, const struct share_key *key, struct partition_stats *log)
+{
+    const struct metadata_image *image = &deps->controller->image;
+    if (share_find_leader(deps, key) != image->local_node)
+        return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "this broker does not lead the partition");
+    return log_cache_stats(
+        deps->cache, image_find_topic_by_id(image, &key->topic_id), key->partition, log);
+}
+
 void
 share_leaders_describe(struct share_leaders *leaders, struct share_caller caller,
     const struct peer_share_request *request)
 {
     const struct share_key key = {request->group_id, request->topic_id, request->partition};
-    struct peer_share_response response = {0};
-    struct cached_log *log;
-    struct log_bounds bounds;
-    int rc = share_open_log(leaders->deps, &key, &log, &bounds);
-    if (rc == 0) {
-        const struct share_leader *l = find_leader(leaders, &key);
-        response.start_offset = bounds.start_offset;
-        response.end_offset = bounds.visible_offset;
-        response.acquired = l ? l->state.counts[SHARE_ACQUIRED] : 0;
+    struct share_leader *l = find_leader(leaders, &key);
+    struct partition_stats log = {0};
+    int rc = read_offsets(leaders->deps, &key, &log);
+    struct peer_share_response response = {.start_offset = log.start_offset,
+        .end_offset = log.high_watermark,
+        .is_loaded = l && l->phase == LOADED,
+        .timestamp = request->timestamp};
+    if (rc == 0 && response.is_loaded && log.start_offset > l->log_start_offset) {
+        trim(l, &(struct log_bounds){.start_offset = log.start_offset}); /* its workers may hang */
+        task_wake(&l->task);
     }
+    response.acquired = l ? l->state.counts[SHARE_ACQUIRED] : 0;
+    int64_t offset = max_i64(request->offset, log.start_offset);
+    if (rc == 0 && request->timestamp < 0 && offset < log.high_watermark)
+        response.timestamp = read_timestamp(leaders->deps, &key, offset);
     share_respond(leaders->calls, caller, rc, &response);
 }
 

@@ -46,6 +46,7 @@ enum share_problem {
     SHARE_PROBLEM_UNSTORED,     /* a Load or a Store has not succeeded for 10 s, or was refused */
     SHARE_PROBLEM_DEAD_LETTERS, /* they cannot be written */
     SHARE_PROBLEM_EXPIRED,      /* unfinished records were deleted within the last hour */
+    SHARE_PROBLEM_FULL,         /* delayed and dead records have reached the limit */
     SHARE_PROBLEMS
 };
 

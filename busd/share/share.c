@@ -35,6 +35,8 @@ shares_new(const struct share_deps *deps, struct shares **shares)
     s->leaders = (struct share_leaders){.deps = &s->deps, .calls = &s->calls};
     s->appends = (struct share_appends){.deps = &s->deps, .calls = &s->calls};
     share_groups_init(&s->groups, &s->deps);
+    s->monitors = (struct share_monitors){.deps = &s->deps, .calls = &s->calls};
+    s->groups.monitors = &s->monitors;
     share_entries_init(&s->entries, &s->groups, &s->calls);
     replication_subscribe_shares(deps->replication, share_calls_on_message, &s->calls);
     int rc = state_log_add_owner(deps->state_log, &s->groups.owner);

@@ -16,6 +16,7 @@ struct shares {
     struct share_calls calls;
     struct share_groups groups; /* as the coordinator */
     struct share_entries entries;
+    struct share_monitors monitors;
     struct share_leaders leaders; /* as the leader of partitions */
     struct share_appends appends;
 };

@@ -105,9 +105,7 @@ list_group(void *context, const char *id, const struct group *group)
 static int
 list_share_group(struct listing *l, const struct share_group *group)
 {
-    const struct group_summary summary = {
-        .type = "share", .protocol_type = "share", .state = share_group_state_name(group)};
-    return group->is_deleted ? 0 : list_summary(l, group->id, summary);
+    return group->is_deleted ? 0 : list_summary(l, group->id, share_group_summarize(group));
 }
 
 /** Removes the groups that the client may not see, in time slices; each has its subscriptions. */

@@ -258,9 +258,10 @@ describe_group(
         return 0;
     if (request->include_authorized_operations)
         out->authorized_operations = authorized_group_operations(r, id);
-    out->group_state = share_group_state_name(group);
+    const struct group_summary summary = share_group_summarize(group);
+    out->group_state = summary.state;
     out->group_epoch = out->assignment_epoch = group->epoch;
-    out->assignor_name = "simple";
+    out->assignor_name = summary.assignor;
     return describe_members(r, group, out);
 }
 

@@ -78,7 +78,7 @@ list_topic(struct api_request *r, const char *group, const struct topic_image *t
         struct describe_share_group_offsets_response_group_topic_partition *p =
             &out->partitions[out->partitions_count++];
         p->partition_index = key.partition;
-        p->start_offset = p->lag = p->leader_epoch = -1;
+        p->start_offset = p->lag = p->oldest_timestamp = p->leader_epoch = -1;
         if (has_started)
             d->queries[d->count++] = (struct query){key, p};
         else if (rc < 0)
@@ -127,40 +127,29 @@ list_group(struct api_request *r,
 
 /* ---- describing them ------------------------------------------------------------------------- */
 
-static int32_t
-find_leader(const struct api_request *r, const struct share_key *key)
-{
-    const struct topic_image *topic = image_find_topic_by_id(request_cluster(r), &key->topic_id);
-    const struct partition_info *p = topic ? image_find_partition(topic, key->partition) : NULL;
-    return p ? image_leader(request_cluster(r), p) : -1;
-}
-
 /** `log` is the leader's response, or NULL. */
 static void
 describe(struct api_request *r, const struct query *query, const struct peer_share_response *log)
 {
     struct describe_share_group_offsets_response_group_topic_partition *out = query->out;
     const struct share_entry *entry = find_entry(r, &query->key);
-    struct share_partition p = {0};
+    struct share_stats stats;
     int rc = -(int)coordinator_check_any_group(r, query->key.group);
     if (rc == 0 && entry)
-        rc = share_entry_decode(entry, &p);
+        rc = share_stats_count(&entry->monitor, log, &stats);
     if (rc < 0)
         fail_partition(r, rc, out);
     if (rc < 0 || !entry)
         return;
-    if (log) {
-        share_partition_trim(&p, log->start_offset);
-        out->lag = share_partition_unfinished(&p) + max_i64(log->end_offset - p.next, 0);
-    }
-    out->start_offset = share_partition_start(&p);
+    out->start_offset = stats.start_offset;
+    out->lag = stats.lag;
     out->leader_epoch = entry->leader_epoch;
     if (r->session->listener_kind == API_LISTENER_UNIX) {
-        out->acquired = log ? log->acquired : 0;
-        out->delayed = p.counts[SHARE_DELAYED];
-        out->dead = p.counts[SHARE_REJECTED] + p.counts[SHARE_EXHAUSTED];
+        out->acquired = stats.acquired;
+        out->delayed = stats.delayed;
+        out->dead = stats.dead;
+        out->oldest_timestamp = stats.oldest_timestamp;
     }
-    share_partition_fini(&p);
 }
 
 static void
@@ -168,14 +157,10 @@ start_call(struct api_request *r)
 {
     struct description *d = r->state;
     size_t slot = d->started % CALLS_MAX;
-    const struct share_key *key = &d->queries[d->started++].key;
-    struct peer_share_request request = {.call = SHARE_CALL_DESCRIBE,
-        .group_id = key->group,
-        .topic_id = key->topic_id,
-        .partition = key->partition};
+    const struct share_entry *entry = find_entry(r, &d->queries[d->started++].key);
     d->expires_ms[slot] = request_now_ms(r) + CALL_TIMEOUT_MS;
-    (void)share_call_start(
-        &r->api->deps.shares->calls, &d->calls[slot], find_leader(r, key), &request, &r->task);
+    if (entry)
+        share_stats_start_call(&entry->monitor, &d->calls[slot], &r->task);
 }
 
 /** Describes the oldest query. Returns false if it has to wait for its call. */
@@ -185,7 +170,8 @@ complete_call(struct api_request *r)
     struct description *d = r->state;
     const struct query *query = &d->queries[d->done];
     struct share_call *call = &d->calls[d->done % CALLS_MAX];
-    int rc = call->calls ? share_call_check(call, find_leader(r, &query->key)) : -1;
+    int32_t leader = share_find_leader(&r->api->deps.shares->deps, &query->key);
+    int rc = call->calls ? share_call_check(call, leader) : -1;
     r->deadline_ms = d->expires_ms[d->done % CALLS_MAX];
     if (rc == SHARE_PENDING && request_now_ms(r) < r->deadline_ms)
         return false;

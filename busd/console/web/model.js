@@ -153,7 +153,8 @@ function summarizeGroup(group, topics) {
       partitions.forEach((partition) => owners.set(`${partition} ${topic}`, member));
   for (const row of group.offsets) {
     row.end = topics.get(row.topic)?.partitions[row.partition]?.log?.end_offset;
-    row.lag = row.end == null ? null : Math.max(0, row.end - row.offset);
+    if (group.type !== "share")
+      row.lag = row.end == null ? null : Math.max(0, row.end - row.offset);
     row.owner = owners.get(`${row.partition} ${row.topic}`);
   }
   const assigned = group.members.flatMap((member) => member.assignment ?? []);
@@ -161,6 +162,15 @@ function summarizeGroup(group, topics) {
   // A group that has committed nothing has no lag that could be known.
   group.lag = group.offsets.length > 0 ? sum(group.offsets.map((row) => row.lag)) : { value: null };
   group.lagHistory = remember(`lag ${group.name}`, group.lag);
+}
+
+/** Adds up the jobs of a share group. The dead ones include those whose letters are written. */
+function summarizeQueue(queue, topics) {
+  const terms = (name) => queue.offsets.map((row) => row[name]);
+  for (const state of ["waiting", "running", "delayed"]) queue[state] = sum(terms(state));
+  const letters = topics.get(queue.dead_letter_topic)?.records ?? 0;
+  queue.dead = sum([...terms("dead"), letters]);
+  queue.oldestMs = terms("oldest_ms").filter((ms) => ms != null).sort(compare).at(-1);
 }
 
 function update(cluster, topicList) {
@@ -174,6 +184,7 @@ function update(cluster, topicList) {
   cluster.brokers.forEach((broker) => addOffsets(topics, broker));
   topics.forEach((topic) => summarizeTopic(topic, model.topics.get(topic.name)));
   groups.forEach((group) => summarizeGroup(group, topics));
+  groups.forEach((group) => group.type === "share" && summarizeQueue(group, topics));
   const total = (name) => sum(topicList.filter((t) => !t.internal).map((t) => t[name]));
   model.total = { recordRate: total("recordRate"), byteRate: total("byteRate") };
   Object.assign(model, { cluster, brokers: cluster.brokers, topics, groups, error: null });

@@ -278,10 +278,41 @@ const groupColumns = () => [
   sumColumn("Lag", "lag", count),
 ];
 
+const queueColumns = () => [
+  nameColumn("Queue", "group", (q) => q.name),
+  numberColumn("Workers", (q) => q.members.length, count, true),
+  sumColumn("Waiting", "waiting", count),
+  sumColumn("Running", "running", count, true),
+  sumColumn("Delayed", "delayed", count, true),
+  sumColumn("Dead", "dead", count),
+  numberColumn("Oldest", (q) => q.oldestMs, duration),
+];
+
+function queueTiles(queue) {
+  const topic = queue.dead_letter_topic;
+  const letters = topic && h("a.name", { href: address("records", { topic }) }, topic);
+  return h("div.tiles",
+    tile("Waiting", total(queue.waiting, count),
+      queue.oldestMs != null && `oldest unfinished job: ${duration(queue.oldestMs)}`),
+    tile("Running", total(queue.running, count), `on ${plural(queue.members.length, "worker")}`),
+    tile("Delayed", total(queue.delayed, count), "until a retry"),
+    tile("Dead", total(queue.dead, count), letters || "no dead-letter topic",
+      queue.dead.value > 0 ? "warn" : ""));
+}
+
+const jobColumns = () => [
+  numberColumn("Waiting", (o) => o.waiting, count),
+  numberColumn("Running", (o) => o.running, count, true),
+  numberColumn("Delayed", (o) => o.delayed, count, true),
+  numberColumn("Oldest", (o) => o.oldest_ms, duration, true),
+];
+
 export function groupsPage() {
   const groups = [...model.groups.values()];
+  const queues = groups.filter((group) => group.type === "share");
   return [
     lagChart(groups, "group"),
+    queues.length > 0 && card("Queues", null, table("queues", queueColumns(), queues)),
     listCard("Groups", groupColumns(), groups, (g) => g.name, "There are no groups."),
   ];
 }
@@ -291,6 +322,7 @@ export function groupPage(parameters) {
   if (!group && mayLackGroups())
     return card("Group unknown", null, empty("Its coordinator may be a broker that is down."));
   if (!group) return missing("group", parameters.get("name"));
+  const isQueue = group.type === "share";
   const assignment = (member) =>
     h("div.list", member.assignment?.map(({ topic, partitions }) =>
       h("span", link("topic", topic), muted(" ", format.ranges(partitions)))));
@@ -300,7 +332,7 @@ export function groupPage(parameters) {
     textColumn("Host", (m) => m.host.replace(/^\//, ""), true),
     textColumn("Type", (m) => m.type, true),
     numberColumn("Epoch", (m) => m.epoch, (n) => (n === STATIC_LEAVE ? "stopped" : count(n)), true),
-    { title: "Partitions", cell: assignment },
+    { title: isQueue ? "Topics" : "Partitions", cell: assignment },
   ];
   const next = ({ topic, partition, offset }) =>
     h("a", { href: address("records", { topic, partition, offset: Math.max(0, offset) }) },
@@ -308,23 +340,26 @@ export function groupPage(parameters) {
   const offsets = [
     nameColumn("Topic", "topic", (o) => o.topic),
     numberColumn("Partition", (o) => o.partition, count),
-    { ...numberColumn("Committed", (o) => o.offset), cell: next },
+    { ...numberColumn(isQueue ? "Start" : "Committed", (o) => o.offset), cell: next },
     numberColumn("End offset", (o) => o.end, count, true),
-    numberColumn("Lag", (o) => o.lag, count),
-    textColumn("Client", (o) => o.owner?.client_id, true),
+    ...(isQueue ? jobColumns() : [
+      numberColumn("Lag", (o) => o.lag, count),
+      textColumn("Client", (o) => o.owner?.client_id, true),
+    ]),
   ];
   const epoch = group.type === "classic" ? "generation" : "epoch";
   return [
     h("div.title", h("h1.name", group.name), groupState(group),
       muted(`${group.type} group, ${epoch} ${count(group.epoch)}`)),
-    h("div.tiles",
+    isQueue ? queueTiles(group) : h("div.tiles",
       tile("Lag", total(group.lag, count), "records not yet committed"),
       tile("Members", count(group.members.length), group.assignor && `assignor: ${group.assignor}`),
       tile("Partitions", count(group.offsets.length), `in ${plural(group.topics.length, "topic")}`),
       tile("Coordinator", `broker ${group.coordinator}`)),
     lagChart([group]),
     card("Members", null, table("members", members, group.members, "The group has no members.")),
-    card("Offsets", null, table("offsets", offsets, group.offsets, "The group has no offsets.")),
+    card("Offsets", null,
+      table(isQueue ? "jobs" : "offsets", offsets, group.offsets, "The group has no offsets.")),
   ];
 }
 

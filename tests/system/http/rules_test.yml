@@ -101,3 +101,26 @@ tests:
         exp_samples:
           - {labels: '{alertname="ShmbusGroupStalled",group="a"}', value: 1}
           - {labels: '{alertname="ShmbusGroupMissesRecords",group="a"}', value: 1}
+
+  - name: queues
+    interval: 1m
+    input_series:
+      - {series: 'shmbus_share_oldest_record_age_seconds{group="a"}', values: 3500+60x20}
+      - {series: 'shmbus_share_oldest_record_age_seconds{group="b"}', values: 30x20}
+      - {series: 'shmbus_share_dead_letter_topic_info{group="a",topic="a.dead"}', values: 1x20}
+      - {series: 'shmbus_share_dead_letter_topic_info{group="b",topic="b.dead"}', values: 1x20}
+      - {series: 'shmbus_partition_high_watermark{instance="1",topic="a.dead"}', values: 7x20}
+      - {series: 'shmbus_partition_start_offset{instance="1",topic="a.dead"}', values: 7x20}
+      - {series: 'shmbus_partition_high_watermark{instance="1",topic="b.dead"}', values: 9x20}
+      - {series: 'shmbus_partition_start_offset{instance="1",topic="b.dead"}', values: 6x20}
+      - {series: 'shmbus_partition_high_watermark{instance="2",topic="b.dead"}', values: 9x20}
+      - {series: 'shmbus_partition_start_offset{instance="2",topic="b.dead"}', values: 6x20}
+    promql_expr_test:
+      - expr: shmbus:share_dead_letters{group="b"}
+        eval_time: 15m
+        exp_samples: [{labels: 'shmbus:share_dead_letters{group="b",topic="b.dead"}', value: 3}]
+      - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="ShmbusOldJobs",group="a"}', value: 1}
+          - {labels: '{alertname="ShmbusDeadLetters",group="b"}', value: 1}

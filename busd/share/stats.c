@@ -1,0 +1,144 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Counts the unfinished records of share-partitions at their coordinator.
+ */
+#include "share/stats.h"
+
+#include "base/math.h"
+#include "controller/controller.h"
+#include "coordinator/state_log/job.h"
+#include "metadata/group_settings.h"
+#include "protocol/arena.h"
+#include "runtime/clock_source.h"
+#include "share/partition.h"
+
+enum { INTERVAL_MS_MIN = 2000 };
+
+static const struct share_stats unknown = {.start_offset = -1, .lag = -1, .oldest_timestamp = -1};
+
+int32_t
+share_find_leader(const struct share_deps *deps, const struct share_key *key)
+{
+    const struct metadata_image *image = &deps->controller->image;
+    const struct topic_image *topic = image_find_topic_by_id(image, &key->topic_id);
+    const struct partition_info *p = topic ? image_find_partition(topic, key->partition) : NULL;
+    return p ? image_leader(image, p) : -1;
+}
+
+const struct topic_image *
+share_find_dead_letter_topic(const struct metadata_image *image, const char *group)
+{
+    struct settings settings = image_group_layer(image, group);
+    return image_find_topic(image, settings_text(&settings, GROUP_DEAD_LETTER_TOPIC_NAME));
+}
+
+static int
+decode_state(const struct share_monitor *m, struct share_partition *p)
+{
+    const struct clock_source *clock = m->all->deps->clock;
+    const struct share_time now = {clock_source_mono_ms(clock), clock_source_wall_ms(clock)};
+    const struct bytes encoded = {m->state->data, (int32_t)m->state->length};
+    struct share_partition_state state;
+    struct arena arena;
+    arena_init(&arena, SHARE_STATE_ARENA_BYTES);
+    int rc = state_log_decode(&share_partition_state_schema, encoded, &state, &arena);
+    if (rc == 0)
+        rc = share_partition_decode(p, now, &state);
+    arena_fini(&arena);
+    return rc;
+}
+
+int
+share_stats_count(const struct share_monitor *m, const struct peer_share_response *leader,
+    struct share_stats *stats)
+{
+    struct share_partition p = {0};
+    *stats = unknown;
+    int rc = m->state->length > 0 ? decode_state(m, &p) : 0;
+    if (rc < 0 || m->state->length == 0)
+        return rc;
+    if (leader) {
+        share_partition_trim(&p, leader->start_offset);
+        stats->lag = share_partition_unfinished(&p) + max_i64(leader->end_offset - p.next, 0);
+        stats->acquired = leader->acquired;
+        stats->delayed = p.counts[SHARE_DELAYED];
+        stats->dead = p.counts[SHARE_REJECTED] + p.counts[SHARE_EXHAUSTED];
+        stats->waiting = max_i64(stats->lag - stats->acquired - stats->delayed - stats->dead, 0);
+        /* A loaded leader may have finished them since its last Store, and reports the others. */
+        stats->expired = leader->is_loaded ? 0 : p.expired;
+        stats->oldest_timestamp = stats->lag > 0 ? leader->timestamp : -1;
+    }
+    stats->start_offset = share_partition_start(&p);
+    share_partition_fini(&p);
+    return 0;
+}
+
+/** Passes a timestamp that is known, so that the leader need not open the log of an idle queue. */
+void
+share_stats_start_call(const struct share_monitor *m, struct share_call *call, struct task *task)
+{
+    struct share_stats stored;
+    if (share_stats_count(m, NULL, &stored) < 0 || stored.start_offset < 0)
+        return;
+    struct peer_share_request request = {.call = SHARE_CALL_DESCRIBE,
+        .group_id = m->key.group,
+        .topic_id = m->key.topic_id,
+        .partition = m->key.partition,
+        .offset = stored.start_offset,
+        .timestamp = stored.start_offset == m->stats.start_offset ? m->stats.oldest_timestamp : -1,
+        .user = ""};
+    (void)share_call_start(
+        m->all->calls, call, share_find_leader(m->all->deps, &m->key), &request, task);
+}
+
+static void
+complete_call(struct share_monitor *m)
+{
+    bool has_succeeded = m->call.calls && share_call_check(&m->call, m->call.node) == 0;
+    (void)share_stats_count(m, has_succeeded ? &m->call.response : NULL, &m->stats);
+    share_call_end(&m->call);
+}
+
+static void
+run_monitor(void *context)
+{
+    struct share_monitor *m = context;
+    int64_t now_ms = clock_source_mono_ms(m->all->deps->clock);
+    bool is_due = now_ms >= m->due_ms;
+    if (m->call.has_response || (m->call.calls && is_due))
+        complete_call(m);
+    if (is_due) {
+        m->due_ms = now_ms + max_i64(INTERVAL_MS_MIN, m->all->count);
+        share_stats_start_call(m, &m->call, &m->task);
+        if (!m->call.calls)
+            complete_call(m);
+    }
+    task_set_deadline(&m->task, m->due_ms);
+}
+
+int
+share_monitor_start(struct share_monitor *m)
+{
+    m->stats = unknown;
+    int rc = task_init(&m->task, m->all->deps->tasks, TASK_REQUEST, run_monitor, m);
+    if (rc < 0)
+        return rc;
+    m->all->count++;
+    task_wake(&m->task);
+    return 0;
+}
+
+void
+share_monitor_stop(struct share_monitor *m)
+{
+    if (m->task.queue)
+        m->all->count--;
+    share_call_end(&m->call);
+    task_fini(&m->task);
+}
+
+int64_t
+share_monitor_age_ms(const struct share_monitor *m)
+{
+    int64_t timestamp = m->stats.oldest_timestamp;
+    return timestamp < 0 ? -1 : max_i64(clock_source_wall_ms(m->all->deps->clock) - timestamp, 0);
+}

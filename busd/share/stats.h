@@ -1,0 +1,79 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The unfinished records of a share-partition, as its coordinator counts them: from the stored
+ * state, and from what the leader reports about its log and its locks.
+ *
+ * The metrics, the console and the health checks cannot wait for a leader, and a leader knows
+ * nothing of a group without workers. So each entry has a monitor, which counts every two seconds,
+ * or less often if that would take more than 1000 calls a second.
+ *
+ * Thread: event loop. No function blocks, except in a call to this broker.
+ */
+#ifndef SHARE_STATS_H
+#define SHARE_STATS_H
+
+#include "runtime/task.h"
+#include "share/call.h"
+#include "share/deps.h"
+
+struct metadata_image;
+struct topic_image;
+
+/** The counts are valid only if `lag` is not negative. */
+struct share_stats {
+    int64_t start_offset; /* -1 if there is no valid state */
+    int64_t lag;          /* the sum of the next four; -1 if the leader has not responded */
+    int64_t waiting, acquired, delayed, dead;
+    int64_t expired;          /* were deleted unfinished; 0 if a leader has loaded the state */
+    int64_t oldest_timestamp; /* of the batch at start_offset, or -1 */
+};
+
+/** What the monitors of a broker share. The owner sets the borrowed members. */
+struct share_monitors {
+    const struct share_deps *deps;
+    struct share_calls *calls;
+    int64_t count;
+};
+
+/** The owner sets the borrowed members and the key, and zeroes the rest. */
+struct share_monitor {
+    struct share_monitors *all;
+    struct share_key key;
+    const struct buf *state; /* a SharePartitionState; empty if it has not started */
+
+    struct share_stats stats; /* the last result */
+    struct task task;
+    struct share_call call;
+    int64_t due_ms;
+};
+
+/** Starts a monitor, which must not move from then on. Returns 0 or NO_MEMORY. */
+int share_monitor_start(struct share_monitor *monitor);
+
+/** Stops a monitor. Does nothing unless it has started. */
+void share_monitor_stop(struct share_monitor *monitor);
+
+/** Returns the age of the oldest record in the monitor's last result, or -1 if it has none. */
+int64_t share_monitor_age_ms(const struct share_monitor *monitor);
+
+/** Returns the leader of the key's partition, or -1. */
+int32_t share_find_leader(const struct share_deps *deps, const struct share_key *key);
+
+/** Returns the dead-letter topic of a group (borrowed), or NULL. */
+const struct topic_image *share_find_dead_letter_topic(
+    const struct metadata_image *image, const char *group);
+
+/**
+ * Starts SHARE_CALL_DESCRIBE in an idle `call`, for a caller that needs a current result. The call
+ * stays idle if that fails.
+ */
+void share_stats_start_call(
+    const struct share_monitor *monitor, struct share_call *call, struct task *task);
+
+/**
+ * Counts the records. `leader` is the response to that call, or NULL. Returns 0, CORRUPT_MESSAGE or
+ * NO_MEMORY.
+ */
+int share_stats_count(const struct share_monitor *monitor, const struct peer_share_response *leader,
+    struct share_stats *stats);
+
+#endif
