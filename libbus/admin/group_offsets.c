@@ -12,6 +12,7 @@
 #include <string.h>
 
 enum { NAMES_MEMORY_MAX = 64 << 20 };
+enum { LAG_TO_END = -2 }; /* until set_ends(); busd computes the lag only for a share group */
 
 struct bus_commits {
     struct response_list responses; /* the items' strings point into these */
@@ -46,6 +47,8 @@ add_partition(struct bus_commits *commits, const char *group, const char *topic,
         .topic = topic,
         .metadata = from->metadata ? from->metadata : "",
         .offset = from->committed_offset,
+        .lag = LAG_TO_END,
+        .oldest_timestamp_ms = -1,
         .partition = from->partition_index,
         .leader_epoch = from->committed_leader_epoch,
         .error = from->error_code};
@@ -66,6 +69,7 @@ add_group_error(struct bus_commits *commits, const char *group, int16_t error)
         .log_start_offset = -1,
         .end_offset = -1,
         .lag = -1,
+        .oldest_timestamp_ms = -1,
         .partition = -1,
         .leader_epoch = -1,
         .error = error};
@@ -98,7 +102,6 @@ by_partition(const void *a, const void *b)
 static int
 add_group(struct bus_commits *commits, const struct offset_fetch_response_group *group)
 {
-    size_t first = commits->count;
     int rc = 0;
     if (group->error_code)
         return add_group_error(commits, group->group_id, group->error_code);
@@ -110,16 +113,47 @@ add_group(struct bus_commits *commits, const struct offset_fetch_response_group 
                     topic->partitions[j].committed_offset >= 0))
                 rc = add_partition(commits, group->group_id, topic->name, &topic->partitions[j]);
     }
-    if (rc == 0 && commits->count > first)
-        qsort(commits->items + first, commits->count - first, sizeof *commits->items, by_partition);
     return rc;
 }
+
+static int
+add_share_group(
+    struct bus_commits *commits, const struct describe_share_group_offsets_response_group *group)
+{
+    int rc = 0;
+    for (int32_t i = 0; rc == 0 && i < group->topics_count; i++)
+        for (int32_t j = 0; rc == 0 && j < group->topics[i].partitions_count; j++) {
+            const struct describe_share_group_offsets_response_group_topic_partition *from =
+                &group->topics[i].partitions[j];
+            const struct bus_commit_state item = {.group = group->group_id,
+                .topic = group->topics[i].topic_name,
+                .metadata = "",
+                .offset = from->start_offset,
+                .lag = from->lag,
+                .partition = from->partition_index,
+                .leader_epoch = from->leader_epoch,
+                .error = from->error_code || from->lag >= 0 ? -err_from_wire(from->error_code)
+                                                            : BUS_ERR_LEADER_NOT_AVAILABLE,
+                .acquired = (int32_t)from->acquired,
+                .delayed = (int32_t)from->delayed,
+                .dead = (int32_t)from->dead,
+                .oldest_timestamp_ms = from->oldest_timestamp};
+            rc = add_item(commits, &item);
+        }
+    return rc;
+}
+
+/* The last response for a group. `share` overrides `committed`. */
+struct result {
+    const struct offset_fetch_response_group *committed;
+    const struct describe_share_group_offsets_response_group *share;
+};
 
 struct fetching {
     struct bus *bus;
     struct bus_commits *commits;
     const char *const *names;
-    const struct offset_fetch_response_group **results; /* one for each name */
+    struct result *results; /* one for each name */
     int64_t deadline_ns;
 };
 
@@ -129,6 +163,37 @@ name_of(void *context, size_t item, int32_t *partition)
     const struct fetching *fetching = context;
     (void)partition;
     return fetching->names[item];
+}
+
+/* OffsetFetch fails with GROUP_ID_NOT_FOUND only for a share group. */
+static int
+fetch_shared(
+    const struct fetching *fetching, int32_t node, const size_t *items, size_t count, int *errors)
+{
+    struct describe_share_group_offsets_request_group groups[GROUPS_PER_REQUEST];
+    struct describe_share_group_offsets_request request = {.groups = groups};
+    size_t requested[GROUPS_PER_REQUEST];
+    for (size_t i = 0; i < count; i++)
+        if (errors[items[i]] == -BUS_ERR_GROUP_ID_NOT_FOUND) {
+            requested[request.groups_count] = items[i];
+            groups[request.groups_count++] = (struct describe_share_group_offsets_request_group){
+                .group_id = fetching->names[items[i]], .topics_count = -1};
+        }
+    if (request.groups_count == 0)
+        return 0;
+    void *message;
+    int rc = response_list_call(&fetching->commits->responses, fetching->bus, node,
+        API_DESCRIBE_SHARE_GROUP_OFFSETS, &request, fetching->deadline_ns, &message);
+    if (rc < 0)
+        return rc == -BUS_ERR_UNSUPPORTED_VERSION ? 0 : rc;
+    const struct describe_share_group_offsets_response *body = message;
+    for (int32_t i = 0; i < request.groups_count; i++) {
+        if (i >= body->groups_count || strcmp(body->groups[i].group_id, groups[i].group_id) != 0)
+            return group_missing_result(groups[i].group_id);
+        fetching->results[requested[i]].share = &body->groups[i];
+        errors[requested[i]] = err_from_wire(body->groups[i].error_code);
+    }
+    return 0;
 }
 
 static int
@@ -151,10 +216,10 @@ fetch_chunk(void *context, int32_t node, const size_t *items, size_t count, int 
         if (i >= (size_t)body->groups_count ||
             strcmp(body->groups[i].group_id, groups[i].group_id) != 0)
             return group_missing_result(groups[i].group_id);
-        fetching->results[items[i]] = &body->groups[i];
+        fetching->results[items[i]] = (struct result){&body->groups[i], NULL};
         errors[items[i]] = err_from_wire(body->groups[i].error_code);
     }
-    return 0;
+    return fetch_shared(fetching, node, items, count, errors);
 }
 
 static int
@@ -174,10 +239,17 @@ fetch_all(struct bus *bus, const char *const *names, size_t count, int64_t deadl
     int *errors = calloc(count + 1, sizeof *errors);
     int rc = errors && fetching.results ? fan_out_run(&fan_out, errors) : err_no_memory();
     for (size_t i = 0; rc == 0 && i < count; i++) {
-        const struct offset_fetch_response_group *result = fetching.results[i];
-        bool is_current = result && err_from_wire(result->error_code) == errors[i];
-        rc = is_current ? add_group(commits, result)
-                        : add_group_error(commits, names[i], err_to_wire(errors[i]));
+        const struct result *result = &fetching.results[i];
+        size_t first = commits->count;
+        if (result->share && errors[i] == 0)
+            rc = add_share_group(commits, result->share);
+        else if (result->committed && err_from_wire(result->committed->error_code) == errors[i])
+            rc = add_group(commits, result->committed);
+        else
+            rc = add_group_error(commits, names[i], err_to_wire(errors[i]));
+        if (commits->count > first)
+            qsort(commits->items + first, commits->count - first, sizeof *commits->items,
+                by_partition);
     }
     free(errors);
     free(fetching.results);
@@ -217,7 +289,8 @@ set_ends(struct bus_commit_state *item, const struct bus_offset_query *start,
         item->error = start->error ? start->error : end->error;
     item->log_start_offset = item->error ? -1 : start->offset;
     item->end_offset = item->error ? -1 : end->offset;
-    item->lag = end->offset > item->offset ? end->offset - item->offset : 0;
+    if (item->lag == LAG_TO_END)
+        item->lag = end->offset > item->offset ? end->offset - item->offset : 0;
     if (item->error)
         item->lag = -1;
 }

@@ -3,10 +3,12 @@
  */
 #include "admin/group_request.h"
 #include "base/err.h"
+#include "base/math.h"
 #include "client/reserved.h"
 
 #include <bus/groups.h>
 #include <stdlib.h>
+#include <string.h>
 
 enum { NO_GENERATION = -1 }; /* marks a commit from a non-member */
 
@@ -15,9 +17,12 @@ struct chunk {
     struct bus *bus;
     const char *group;
     struct bus_commit_change *changes;
-    size_t count;
+    size_t first, count; /* `first` changes precede these in the caller's array */
     int64_t deadline_ns;
 };
+
+/* Sends a chunk, and records the result of each change. Returns 0 or the call's error. */
+typedef int chunk_sender(const struct chunk *chunk);
 
 static int
 fail_all(const struct chunk *chunk, int16_t wire)
@@ -137,6 +142,88 @@ delete_chunk(const struct chunk *chunk)
     return rc;
 }
 
+/* ---- share groups ---------------------------------------------------------------------------- */
+
+static int16_t
+reset_error(const void *message)
+{
+    return ((const struct alter_share_group_offsets_response *)message)->error_code;
+}
+
+static int
+parse_reset_response(
+    const struct chunk *chunk, const struct alter_share_group_offsets_response *response)
+{
+    if (response->error_code != 0)
+        return fail_all(chunk, response->error_code);
+    bool ok = response->responses_count == (int32_t)chunk->count;
+    for (size_t i = 0; ok && i < chunk->count; i++) {
+        const struct alter_share_group_offsets_response_topic *topic = &response->responses[i];
+        ok = topic->partitions_count == 1 &&
+             record_result(
+                 chunk, i, topic->partitions[0].partition_index, topic->partitions[0].error_code);
+    }
+    return ok ? 0 : group_missing_result(chunk->group);
+}
+
+static int
+reset_shared_chunk(const struct chunk *chunk)
+{
+    struct alter_share_group_offsets_request_topic topics[PARTITIONS_PER_REQUEST];
+    struct alter_share_group_offsets_request_topic_partition partitions[PARTITIONS_PER_REQUEST];
+    for (size_t i = 0; i < chunk->count; i++) {
+        const struct bus_commit_change *change = &chunk->changes[i];
+        partitions[i] = (struct alter_share_group_offsets_request_topic_partition){
+            .partition_index = change->partition, .start_offset = change->offset};
+        topics[i] = (struct alter_share_group_offsets_request_topic){
+            .topic_name = change->topic, .partitions = &partitions[i], .partitions_count = 1};
+    }
+    struct alter_share_group_offsets_request request = {
+        .group_id = chunk->group, .topics = topics, .topics_count = (int32_t)chunk->count};
+    struct conn_response *response;
+    int rc = groups_call(chunk->bus, chunk->group, API_ALTER_SHARE_GROUP_OFFSETS, &request,
+        CONN_WAIT_RESTART | CONN_RETRY, reset_error, chunk->deadline_ns, &response);
+    if (rc < 0)
+        return rc;
+    rc = parse_reset_response(chunk, response->message);
+    conn_response_free(&response);
+    return rc;
+}
+
+static int16_t
+delete_shared_error(const void *message)
+{
+    const struct delete_share_group_offsets_response *response = message;
+    return response->error_code             ? response->error_code
+           : response->responses_count == 1 ? response->responses[0].error_code
+                                            : BUS_ERR_UNKNOWN_SERVER_ERROR;
+}
+
+/* The request deletes a whole topic, so consecutive changes of one topic have one result. */
+static int
+delete_shared_chunk(const struct chunk *chunk)
+{
+    for (size_t i = 0; i < chunk->count; i++) {
+        struct bus_commit_change *change = &chunk->changes[i];
+        if (chunk->first + i > 0 && strcmp(change[-1].topic, change->topic) == 0) {
+            change->error = change[-1].error;
+            continue;
+        }
+        struct delete_share_group_offsets_request_topic topic = {change->topic};
+        struct delete_share_group_offsets_request request = {
+            .group_id = chunk->group, .topics = &topic, .topics_count = 1};
+        struct conn_response *response;
+        int rc = groups_call(chunk->bus, chunk->group, API_DELETE_SHARE_GROUP_OFFSETS, &request,
+            CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, delete_shared_error, chunk->deadline_ns,
+            &response);
+        if (rc < 0)
+            return rc;
+        change->error = -err_from_wire(delete_shared_error(response->message));
+        conn_response_free(&response);
+    }
+    return 0;
+}
+
 /* ---- common code ----------------------------------------------------------------------------- */
 
 static bool
@@ -166,9 +253,10 @@ first_error(const char *group, struct bus_commit_change *changes, size_t count)
                : group_partition_error(group, first->topic, first->partition, error);
 }
 
+/* `send_shared`, which may be NULL, repeats what `send` rejects as it does for a share group. */
 static int
 apply_all(struct bus *bus, const char *group, struct bus_commit_change *changes, size_t count,
-    int (*apply)(const struct chunk *chunk))
+    chunk_sender *send, chunk_sender *send_shared)
 {
     struct chunk chunk = {.bus = bus, .group = group, .deadline_ns = bus_request_deadline_ns(bus)};
     for (size_t i = 0; i < count; i++)
@@ -180,10 +268,13 @@ apply_all(struct bus *bus, const char *group, struct bus_commit_change *changes,
         if (!changes[i].topic)
             return err_set(BUS_ERR_INVALID_ARGUMENT, "change %zu has no topic", i);
     }
-    for (size_t at = 0; at < count; at += chunk.count) {
-        chunk.changes = changes + at;
-        chunk.count = count - at < PARTITIONS_PER_REQUEST ? count - at : PARTITIONS_PER_REQUEST;
-        int rc = apply(&chunk);
+    for (; chunk.first < count; chunk.first += chunk.count) {
+        chunk.changes = changes + chunk.first;
+        chunk.count = min_size(count - chunk.first, PARTITIONS_PER_REQUEST);
+        int rc = send(&chunk);
+        if (rc == 0 && send_shared && chunk.changes[0].error == BUS_ERR_GROUP_ID_NOT_FOUND &&
+            (rc = send_shared(&chunk)) == -BUS_ERR_UNSUPPORTED_VERSION)
+            rc = 0; /* an older broker has no share groups */
         if (rc < 0)
             return err_prefix(rc, "group %.200s", group);
     }
@@ -193,12 +284,19 @@ apply_all(struct bus *bus, const char *group, struct bus_commit_change *changes,
 int
 bus_commits_set(struct bus *bus, const char *group, struct bus_commit_change *changes, size_t count)
 {
-    return apply_all(bus, group, changes, count, commit_chunk);
+    return apply_all(bus, group, changes, count, commit_chunk, reset_shared_chunk);
+}
+
+int
+bus_commits_set_shared(
+    struct bus *bus, const char *group, struct bus_commit_change *changes, size_t count)
+{
+    return apply_all(bus, group, changes, count, reset_shared_chunk, NULL);
 }
 
 int
 bus_commits_delete(
     struct bus *bus, const char *group, struct bus_commit_change *changes, size_t count)
 {
-    return apply_all(bus, group, changes, count, delete_chunk);
+    return apply_all(bus, group, changes, count, delete_chunk, delete_shared_chunk);
 }

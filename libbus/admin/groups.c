@@ -193,6 +193,58 @@ read_consumer_group(struct arena *arena, const void *message, int32_t index, str
     return rc;
 }
 
+/* ---- share groups --------------------------------------------------------------------------- */
+
+static int
+read_share_assignment(struct arena *arena, struct member *member,
+    const struct share_group_describe_response_group_member_assignment *from)
+{
+    struct consumer_protocol_assignment topics = {
+        .assigned_partitions = arena_array(
+            arena, (size_t)from->topic_partitions_count, sizeof *topics.assigned_partitions),
+        .assigned_partitions_count = from->topic_partitions_count};
+    if (!topics.assigned_partitions)
+        return -BUS_ERR_NO_MEMORY;
+    for (int32_t i = 0; i < from->topic_partitions_count; i++)
+        topics.assigned_partitions[i] = (struct consumer_protocol_assignment_assigned_partition){
+            .topic = from->topic_partitions[i].topic_name,
+            .partitions = from->topic_partitions[i].partitions,
+            .partitions_count = from->topic_partitions[i].partitions_count};
+    return set_assignment(arena, member, &topics);
+}
+
+static int
+read_share_group(struct arena *arena, const void *message, int32_t index, struct group *group)
+{
+    const struct share_group_describe_response *response = message;
+    const struct share_group_describe_response_group *from =
+        index < response->groups_count ? &response->groups[index] : NULL;
+    if (!from || strcmp(from->group_id, group->state.group) != 0)
+        return group_missing_result(group->state.group);
+    group->state.error = -err_from_wire(from->error_code);
+    if (group->state.error)
+        return 0;
+    group->state = (struct bus_group_state){.group = from->group_id,
+        .type = "share",
+        .state = from->group_state,
+        .protocol_type = "share",
+        .protocol = from->assignor_name,
+        .members = from->members_count,
+        .epoch = from->group_epoch};
+    group->members = arena_array(arena, (size_t)from->members_count, sizeof *group->members);
+    int rc = group->members ? 0 : -BUS_ERR_NO_MEMORY;
+    for (int32_t i = 0; rc == 0 && i < from->members_count; i++) {
+        const struct share_group_describe_response_group_member *member = &from->members[i];
+        group->members[i].state = (struct bus_member_state){.member_id = member->member_id,
+            .client_id = member->client_id,
+            .host = member->client_host,
+            .epoch = member->member_epoch,
+            .type = "share"};
+        rc = read_share_assignment(arena, &group->members[i], member->assignment);
+    }
+    return rc;
+}
+
 /* ---- describing ----------------------------------------------------------------------------- */
 
 /*
@@ -206,6 +258,7 @@ static const struct group_type {
 } group_types[] = {
     {API_DESCRIBE_GROUPS, read_classic_group},
     {API_CONSUMER_GROUP_DESCRIBE, read_consumer_group},
+    {API_SHARE_GROUP_DESCRIBE, read_share_group},
 };
 
 struct describing {
@@ -243,7 +296,10 @@ describe_type(const struct describing *describing, const struct group_type *type
     const struct describe_groups_request classic = {.groups = names, .groups_count = n};
     const struct consumer_group_describe_request consumer = {
         .group_ids = names, .group_ids_count = n};
-    const void *request = type->api_key == API_DESCRIBE_GROUPS ? (const void *)&classic : &consumer;
+    const struct share_group_describe_request share = {.group_ids = names, .group_ids_count = n};
+    const void *request = type->api_key == API_DESCRIBE_GROUPS        ? (const void *)&classic
+                          : type->api_key == API_SHARE_GROUP_DESCRIBE ? (const void *)&share
+                                                                      : &consumer;
     void *response = NULL;
     int rc = response_list_call(&groups->responses, describing->bus, node, type->api_key, request,
         describing->deadline_ns, &response);
@@ -464,6 +520,8 @@ bus_groups_owner(
 {
     const struct bus_topic_partition key = {.topic = topic, .partition = partition};
     int32_t members = members_of(groups, group);
+    if (members > 0 && strcmp(groups->items[group].state.type, "share") == 0)
+        return -1;
     for (int32_t i = 0; i < members; i++) {
         const struct member *member = &groups->items[group].members[i];
         if (member->state.partitions > 0 &&

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * libbus: administration of consumer groups. Lists their members, committed offsets and lag,
+ * libbus: administration of groups of all types. Lists their members, committed offsets and lag,
  * deletes groups, and sets their offsets. Also looks up offsets in many partitions at once.
  *
  * See <bus/admin.h> for thread safety, blocking, and the behavior when busd is unreachable.
@@ -37,11 +37,11 @@ struct bus_group_state {
     /* "Empty" or "Stable". During a rebalance, "Assigning" or "Reconciling" for a consumer group,
      * and "PreparingRebalance" or "CompletingRebalance" for a classic one. */
     const char *state;
-    const char *protocol_type; /* "consumer", or "" if the group has only ever stored offsets */
+    const char *protocol_type; /* "consumer", "share", or "" if it has only ever stored offsets */
     const char *protocol;      /* the assignor; "" for a classic group that is not Stable */
     int32_t members;           /* -1 if `error` is set */
     int32_t error;             /* 0, or the `enum bus_err` that hides all but the name */
-    const char *type;          /* "consumer" (KIP-848) or "classic" */
+    const char *type;          /* "consumer" (KIP-848), "share" (KIP-932) or "classic" */
     int32_t epoch;             /* rises with each rebalance; -1 for a classic group */
     uint64_t reserved[2];
 };
@@ -61,7 +61,7 @@ struct bus_member_state {
     /* The last epoch of the group that the member has reached. -1 in a classic group, and -2 for a
      * static member that has stopped. */
     int32_t epoch;
-    const char *type; /* the protocol that it uses: "consumer" or "classic" */
+    const char *type; /* the protocol that it uses: "consumer", "share" or "classic" */
     uint64_t reserved[3];
 };
 
@@ -87,7 +87,7 @@ int bus_groups_assigned(const struct bus_groups *groups, size_t group, size_t me
 
 /**
  * Returns the index of the member that owns a partition in the group at index `group`, or -1 if no
- * member owns it.
+ * member owns it, as in a share group.
  */
 int32_t bus_groups_owner(
     const struct bus_groups *groups, size_t group, const char *topic, int32_t partition);
@@ -130,7 +130,12 @@ void bus_commits_free(struct bus_commits **commits);
 /** Returns the number of entries in the snapshot. */
 size_t bus_commits_count(const struct bus_commits *commits);
 
-/** A group's committed offset for one partition. The strings are borrowed and never NULL. */
+/**
+ * A group's committed offset for one partition. The strings are borrowed and never NULL.
+ *
+ * For a share group, `offset` is that of the oldest unfinished record, and `lag` counts the
+ * unfinished records. Those that are not acquired, delayed or dead wait for a worker.
+ */
 struct bus_commit_state {
     const char *group;
     const char *topic;
@@ -142,7 +147,12 @@ struct bus_commit_state {
     int32_t partition;
     int32_t leader_epoch; /* at the time of the commit; -1 if unknown */
     int32_t error;        /* 0, or the `enum bus_err` that hides the log's offsets */
-    uint64_t reserved[4];
+    int32_t acquired;     /* records that workers hold */
+    int32_t delayed;      /* records that wait for the time of their retry */
+    int32_t dead;         /* records whose dead letters are not written yet */
+    /* The largest timestamp in the batch of a share group's oldest unfinished record, or -1. */
+    int64_t oldest_timestamp_ms;
+    uint64_t reserved[2];
 };
 
 /** Reads entry `index`. Fails with INVALID_ARGUMENT if the index is out of range. */
@@ -164,14 +174,26 @@ struct bus_commit_change {
  * no members, because they would ignore the change and overwrite it; otherwise fails with
  * NON_EMPTY_GROUP. Returns 0 if every change succeeded, or else the error of the first one that
  * failed. The `error` field of each change holds its result.
+ *
+ * A share group forgets which records it has finished, and delivers all from the offset on. It
+ * ignores `metadata`.
  */
 int bus_commits_set(
+    struct bus *bus, const char *group, struct bus_commit_change *changes, size_t count);
+
+/**
+ * Like bus_commits_set(), but creates a share group if the group does not exist. Fails with
+ * GROUP_ID_NOT_FOUND for a group of another type.
+ */
+int bus_commits_set_shared(
     struct bus *bus, const char *group, struct bus_commit_change *changes, size_t count);
 
 /**
  * Deletes a group's committed offsets for the given partitions. The `metadata` and `offset` fields
  * are ignored. Fails with GROUP_SUBSCRIBED_TO_TOPIC (members are consuming the topic),
  * GROUP_ID_NOT_FOUND or UNKNOWN_TOPIC_OR_PARTITION. Reports results like bus_commits_set().
+ *
+ * A share group must have no members, and loses its offsets in all partitions of the named topics.
  */
 int bus_commits_delete(
     struct bus *bus, const char *group, struct bus_commit_change *changes, size_t count);

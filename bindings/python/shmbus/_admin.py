@@ -45,7 +45,7 @@ class MemberInfo(NamedTuple):
     instance_id: str | None
     client_id: str
     host: str
-    type: str  # the protocol that it uses: "consumer" or "classic"
+    type: str  # the protocol that it uses: "consumer", "share" or "classic"
     epoch: int  # -1 in a classic group; -2 if it is static and has stopped
     assignment: list[TopicPartition]
 
@@ -54,7 +54,7 @@ class GroupInfo(NamedTuple):
     """A group and its members."""
 
     name: str
-    type: str  # "consumer" (KIP-848) or "classic"
+    type: str  # "consumer" (KIP-848), "share" (KIP-932) or "classic"
     state: str  # "Empty", "Stable", or a stage of a rebalance
     epoch: int  # rises with each rebalance; -1 for a classic group
     assignor: str
@@ -62,13 +62,21 @@ class GroupInfo(NamedTuple):
 
 
 class GroupOffset(NamedTuple):
-    """A committed offset. The end offset and the lag are -1 if they are unknown."""
+    """A committed offset. The end offset and the lag are -1 if they are unknown.
+
+    For a share group, the offset is that of the oldest unfinished record, and the lag counts the
+    unfinished records.
+    """
 
     topic: str
     partition: int
     offset: int
     end_offset: int
     lag: int
+    acquired: int  # records that workers hold
+    delayed: int  # records that wait for the time of their retry
+    dead: int  # records whose dead letters are not written yet
+    oldest_timestamp: int  # in ms, of a share group's oldest unfinished record; otherwise -1
 
 
 def _settings(config: Mapping[str, object]) -> tuple[tuple[str, str | None], ...]:
@@ -224,7 +232,10 @@ class AdminClient:
         self._call(_native.change_commits, group, to_tuples(offsets), False)
 
     def delete_group_offsets(self, group: str, partitions: Iterable[TopicPartition]) -> None:
-        """Deletes committed offsets of a group. Raises GROUP_SUBSCRIBED_TO_TOPIC while in use."""
+        """Deletes committed offsets of a group. Raises GROUP_SUBSCRIBED_TO_TOPIC while in use.
+
+        A share group loses them in all partitions of those topics.
+        """
         self._call(_native.change_commits, group, to_tuples(partitions), True)
 
     # ---- internals ------------------------------------------------------------------------------

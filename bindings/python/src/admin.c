@@ -300,7 +300,7 @@ remove_member(PyObject *Py_UNUSED(module), PyObject *args)
     return none_or_error(rc);
 }
 
-/* Returns a list of (topic, partition, offset, end offset, lag). */
+/* Returns a list of tuples with the fields of GroupOffset. */
 static PyObject *
 fetch_commits(PyObject *Py_UNUSED(module), PyObject *args)
 {
@@ -314,9 +314,10 @@ fetch_commits(PyObject *Py_UNUSED(module), PyObject *args)
     PyObject *list = rc < 0 ? none_or_error(rc) : PyList_New(0);
     struct bus_commit_state state;
     for (size_t i = 0; list && bus_commits_get(commits, i, &state) == 0; i++)
-        if (!list_append_new(
-                list, Py_BuildValue("siLLL", state.topic, state.partition, (long long)state.offset,
-                          (long long)state.end_offset, (long long)state.lag)))
+        if (!list_append_new(list,
+                Py_BuildValue("siLLLiiiL", state.topic, state.partition, (long long)state.offset,
+                    (long long)state.end_offset, (long long)state.lag, state.acquired,
+                    state.delayed, state.dead, (long long)state.oldest_timestamp_ms)))
             Py_CLEAR(list);
     bus_commits_free(&commits);
     return list;

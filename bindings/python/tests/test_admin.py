@@ -47,7 +47,7 @@ class AdminTest(BusTest):
         admin, group = self.admin, self.topic
         self.fill(b"0", b"1", b"2")
         admin.alter_group_offsets(group, [self.at(1)])
-        self.assertEqual(admin.group_offsets(group), [(self.topic, 0, 1, 3, 2)])
+        self.assertEqual(admin.group_offsets(group), [(self.topic, 0, 1, 3, 2, 0, 0, 0, -1)])
         with self.member({"client.id": "me", "group.instance.id": "static"}) as member:
             self.assertEqual(member.poll(TIMEOUT).value(), b"1")
         (info,) = admin.list_groups()[group].members
@@ -61,6 +61,20 @@ class AdminTest(BusTest):
         admin.delete_group(group)
         with self.raises("GROUP_ID_NOT_FOUND"):
             admin.describe_group(group)
+
+    def test_share_groups(self):
+        admin, group = self.admin, self.topic
+        self.fill(b"0", b"1", b"2")
+        with shmbus.Queue(self.topic, config=self.config()) as queue:
+            job = queue.poll(TIMEOUT)
+            info = admin.list_groups()[group]
+            self.assertEqual((info.type, info.members[0].type), ("share", "share"))
+            (offset,) = admin.group_offsets(group)
+            self.assertEqual(offset[:-1], (self.topic, 0, 0, 3, 3, 1, 0, 0))
+            self.assertGreater(offset.oldest_timestamp, 0)
+            self.assertEqual(job.value(), b"0")
+        admin.alter_group_offsets(group, [self.at(2)])
+        self.assertEqual(admin.group_offsets(group)[0].lag, 1)
 
     def test_misuse(self):
         with shmbus.AdminClient(self.config()) as admin:

@@ -125,6 +125,8 @@ static const struct {
     AT(bus_commit_state, log_start_offset, 32), AT(bus_commit_state, end_offset, 40),
     AT(bus_commit_state, lag, 48), AT(bus_commit_state, partition, 56),
     AT(bus_commit_state, leader_epoch, 60), AT(bus_commit_state, error, 64),
+    AT(bus_commit_state, acquired, 68), AT(bus_commit_state, delayed, 72),
+    AT(bus_commit_state, dead, 76), AT(bus_commit_state, oldest_timestamp_ms, 80),
     SIZE(bus_commit_change, 48),
     AT(bus_commit_change, topic, 0), AT(bus_commit_change, metadata, 8),
     AT(bus_commit_change, offset, 16), AT(bus_commit_change, partition, 24),

@@ -364,6 +364,29 @@ faulty_group_delete(const struct fake_request *request)
     return true;
 }
 
+/* Responds to the requests that follow GROUP_ID_NOT_FOUND. There is no share group either. */
+static bool
+deny_share_group(const struct fake_request *request)
+{
+    enum { ERROR = BUS_ERR_GROUP_ID_NOT_FOUND };
+    struct share_group_describe_response_group group = {.group_id = "a", .error_code = ERROR};
+    struct describe_share_group_offsets_response_group offsets = {
+        .group_id = "a", .error_code = ERROR};
+    struct share_group_describe_response described = {.groups = &group, .groups_count = 1};
+    struct describe_share_group_offsets_response listed = {.groups = &offsets, .groups_count = 1};
+    struct alter_share_group_offsets_response altered = {.error_code = ERROR};
+    struct delete_share_group_offsets_response deleted = {.error_code = ERROR};
+    int16_t key = request->api->key;
+    const void *response = key == API_SHARE_GROUP_DESCRIBE           ? (const void *)&described
+                           : key == API_DESCRIBE_SHARE_GROUP_OFFSETS ? (const void *)&listed
+                           : key == API_ALTER_SHARE_GROUP_OFFSETS    ? (const void *)&altered
+                           : key == API_DELETE_SHARE_GROUP_OFFSETS   ? &deleted
+                                                                     : NULL;
+    if (response)
+        fake_respond(request, response, NULL, 0);
+    return response != NULL;
+}
+
 static bool
 faulty_busd(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -384,7 +407,7 @@ faulty_busd(struct fake_busd *busd, const struct fake_request *request)
     case API_DELETE_GROUPS:
         return faulty_group_delete(request);
     default:
-        return false;
+        return deny_share_group(request);
     }
 }
 

@@ -43,7 +43,7 @@ struct MemberInfo {
     std::string instance_id; ///< Empty unless it is a static member.
     std::string client_id;   ///< The member's `client.id`.
     std::string host;        ///< The address from which it connects.
-    std::string type;        ///< The protocol that it uses: "consumer" or "classic".
+    std::string type;        ///< The protocol that it uses: "consumer", "share" or "classic".
     std::int32_t epoch;      ///< -1 in a classic group; -2 if it is static and has stopped.
     /** Its partitions, each with the offset -1. */
     std::vector<TopicPartition> assignment;
@@ -52,7 +52,7 @@ struct MemberInfo {
 /** A consumer group. */
 struct GroupInfo {
     std::string name;                ///< The `group.id`.
-    std::string type;                ///< "consumer" (KIP-848) or "classic".
+    std::string type;                ///< "consumer" (KIP-848), "share" (KIP-932) or "classic".
     std::string state;               ///< Such as "Empty" or "Stable".
     std::int32_t epoch;              ///< Rises with each rebalance; -1 for a classic group.
     std::string protocol;            ///< The assignor; a classic group has one only if stable.
@@ -60,10 +60,17 @@ struct GroupInfo {
     bus_err error;                   ///< Why the members are hidden, or BUS_ERR_NONE.
 };
 
-/** A group's committed offset in one partition. */
+/**
+ * A group's committed offset in one partition. For a share group, the offset is that of the oldest
+ * unfinished record, and the lag counts the unfinished records.
+ */
 struct CommittedOffset {
-    TopicPartition position; ///< The partition and the next offset to read.
-    std::int64_t lag;        ///< The distance to the end offset, or -1 if that is unknown.
+    TopicPartition position;          ///< The partition and the next offset to read.
+    std::int64_t lag;                 ///< The distance to the end offset, or -1 if that is unknown.
+    std::int32_t acquired;            ///< The records that workers hold.
+    std::int32_t delayed;             ///< The records that wait for the time of their retry.
+    std::int32_t dead;                ///< The records whose dead letters are not written yet.
+    std::int64_t oldest_timestamp_ms; ///< Of a share group's oldest unfinished record, or -1.
 };
 
 /** New values of settings, by name. std::nullopt restores a default. */
@@ -228,7 +235,8 @@ public:
         std::vector<CommittedOffset> result;
         bus_commit_state commit;
         for (std::size_t i = 0; bus_commits_get(commits.raw, i, &commit) == 0; i++)
-            result.push_back({{commit.topic, commit.partition, commit.offset}, commit.lag});
+            result.push_back({{commit.topic, commit.partition, commit.offset}, commit.lag,
+                commit.acquired, commit.delayed, commit.dead, commit.oldest_timestamp_ms});
         return result;
     }
 
@@ -239,7 +247,7 @@ public:
         change_offsets(bus_commits_set, group, offsets);
     }
 
-    /** Deletes a group's committed offsets in the given partitions. */
+    /** Deletes a group's committed offsets in these partitions; a share group's by topic. */
     void delete_group_offsets(
         const std::string &group, const std::vector<TopicPartition> &partitions) const
     {

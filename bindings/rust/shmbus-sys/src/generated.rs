@@ -609,7 +609,11 @@ pub struct bus_commit_state {
     pub partition: i32,
     pub leader_epoch: i32,
     pub error: i32,
-    pub reserved: [u64; 4],
+    pub acquired: i32,
+    pub delayed: i32,
+    pub dead: i32,
+    pub oldest_timestamp_ms: i64,
+    pub reserved: [u64; 2],
 }
 zero_default!(bus_commit_state);
 
@@ -887,6 +891,7 @@ extern "C" {
     pub fn bus_commits_count(commits: *const bus_commits) -> usize;
     pub fn bus_commits_get(commits: *const bus_commits, index: usize, state: *mut bus_commit_state) -> c_int;
     pub fn bus_commits_set(bus: *mut bus, group: *const c_char, changes: *mut bus_commit_change, count: usize) -> c_int;
+    pub fn bus_commits_set_shared(bus: *mut bus, group: *const c_char, changes: *mut bus_commit_change, count: usize) -> c_int;
     pub fn bus_commits_delete(bus: *mut bus, group: *const c_char, changes: *mut bus_commit_change, count: usize) -> c_int;
     pub fn bus_offsets_find(bus: *mut bus, queries: *mut bus_offset_query, count: usize) -> c_int;
     pub fn bus_producer_open(bus: *mut bus, config: *const bus_config, producer: *mut *mut bus_producer) -> c_int;

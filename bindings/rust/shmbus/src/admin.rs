@@ -70,7 +70,7 @@ pub struct MemberInfo {
     pub client_id: String,
     /// The address from which it connects.
     pub host: String,
-    /// The protocol that it uses: `consumer` or `classic`.
+    /// The protocol that it uses: `consumer`, `share` or `classic`.
     pub member_type: String,
     /// Its epoch: -1 in a classic group, and -2 if it is static and has stopped.
     pub epoch: i32,
@@ -84,7 +84,7 @@ pub struct MemberInfo {
 pub struct GroupInfo {
     /// The `group.id`.
     pub name: String,
-    /// `consumer` (KIP-848) or `classic`.
+    /// `consumer` (KIP-848), `share` (KIP-932) or `classic`.
     pub group_type: String,
     /// Such as `Empty` or `Stable`.
     pub state: String,
@@ -96,7 +96,8 @@ pub struct GroupInfo {
     pub members: Result<Vec<MemberInfo>, ErrorCode>,
 }
 
-/// A group's committed offset in one partition.
+/// A group's committed offset in one partition. For a share group, the offset is that of the oldest
+/// unfinished record, and the lag counts the unfinished records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CommittedOffset {
@@ -104,6 +105,14 @@ pub struct CommittedOffset {
     pub position: TopicPartition,
     /// The distance to the end offset, if that is known.
     pub lag: Option<i64>,
+    /// The records that workers hold.
+    pub acquired: i32,
+    /// The records that wait for the time of their retry.
+    pub delayed: i32,
+    /// The records whose dead letters are not written yet.
+    pub dead: i32,
+    /// The timestamp of a share group's oldest unfinished record.
+    pub oldest_timestamp_ms: Option<i64>,
 }
 
 /// Keeps strings alive for one call to libbus.
@@ -411,6 +420,10 @@ impl Admin {
                     found.offset,
                 ),
                 lag: Some(found.lag).filter(|&lag| lag >= 0),
+                acquired: found.acquired,
+                delayed: found.delayed,
+                dead: found.dead,
+                oldest_timestamp_ms: Some(found.oldest_timestamp_ms).filter(|&ms| ms >= 0),
             };
             let all = entries(|index, out| sys::bus_commits_get(commits.raw, index, out));
             Ok(all.map(describe).collect())
@@ -423,6 +436,7 @@ impl Admin {
     }
 
     /// Deletes a group's committed offsets in the given partitions, whose offsets are ignored.
+    /// A share group loses them in all partitions of those topics.
     pub fn delete_group_offsets(&self, group: &str, partitions: &[TopicPartition]) -> Result<()> {
         self.change_offsets(sys::bus_commits_delete, group, partitions)
     }
