@@ -64,6 +64,14 @@ libbusctl_la_SOURCES += \
 	tools/busctl/group/reset.c
 
 libbusctl_la_SOURCES += \
+	tools/busctl/queue/create.c \
+	tools/busctl/queue/delete.c \
+	tools/busctl/queue/describe.c \
+	tools/busctl/queue/queue.c \
+	tools/busctl/queue/queue.h \
+	tools/busctl/queue/retry.c
+
+libbusctl_la_SOURCES += \
 	tools/busctl/records/consume.c \
 	tools/busctl/records/consume.h \
 	tools/busctl/records/consume_group.c \

@@ -51,7 +51,7 @@ awk '
         layer_of(27, "tools/busctl/topic tools/busctl/group tools/busctl/records " \
             "tools/busctl/log tools/busctl/security tools/busctl/config tools/busctl/cluster " \
             "tools/busctl/bench")
-        layer_of(28, "tools/busctl/top")
+        layer_of(28, "tools/busctl/top tools/busctl/queue")
         layer_of(29, "tools/busctl tools/demo")
 
         # A part and its component may include each other, but two parts may not.

@@ -14,6 +14,7 @@ SYSTEM_TESTS = \
 	tests/system/cli/health.py \
 	tests/system/cli/interrupted.py \
 	tests/system/cli/log_files.py \
+	tests/system/cli/queues.py \
 	tests/system/cli/records.py \
 	tests/system/cli/replay.py \
 	tests/system/cli/terminal.py \

@@ -76,14 +76,15 @@ is_shell_safe(const char *name)
 }
 
 static void
-offer_groups(const struct completion *completion)
+offer_groups(const struct completion *completion, enum opt_complete kind)
 {
     struct bus_groups *groups;
     struct bus_group_state state;
     struct bus *bus = connect_with_short_timeout(completion);
     if (bus && bus_groups_fetch(bus, NULL, &groups) == 0) {
         for (size_t i = 0; bus_groups_get(groups, i, &state) == 0; i++)
-            if (is_shell_safe(state.group))
+            if (is_shell_safe(state.group) &&
+                (kind == OPT_GROUP || strcmp(state.type, "share") == 0))
                 offer(completion, state.group, "");
         bus_groups_free(&groups);
     }
@@ -97,6 +98,8 @@ is_of_kind(const struct setting *setting, enum opt_complete kind)
     bool is_busd = strcmp(setting->scope, "busd") == 0 || strcmp(setting->scope, "group") == 0;
     if (kind == OPT_ANY_SETTING)
         return true;
+    if (kind == OPT_QUEUE_SETTING)
+        return is_topic || strncmp(setting->name, "share.", 6) == 0;
     return kind == OPT_TOPIC_SETTING ? is_topic : !is_topic && !is_busd;
 }
 
@@ -169,7 +172,8 @@ offer_kind(const struct completion *completion, enum opt_complete kind)
         offer_topics(completion);
         return;
     case OPT_GROUP:
-        offer_groups(completion);
+    case OPT_QUEUE:
+        offer_groups(completion, kind);
         return;
     case OPT_FILE:
         puts(":files");

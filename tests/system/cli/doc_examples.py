@@ -40,6 +40,12 @@ COMMANDS = (
     "group remove-member",
     "group delete-offsets",
     "group delete",
+    "queue create",
+    "queue list",
+    "queue describe",
+    "queue retry",
+    "queue reset",
+    "queue delete",
     "topic delete-records",
     "topic delete",
 )
@@ -111,7 +117,7 @@ def run_examples(command, env):
         done = bus.run("bash", "-c", f"set -o pipefail; {line}", env=env)
         # A reset warns if it had to adjust an offset. Whether there are records from 14:00 depends
         # on the time of day.
-        may_warn = command == "group reset" or (
+        may_warn = command.endswith(" reset") or (
             "--from 14:00" in line and "nothing to replay" in done.stderr
         )
         assert done.returncode == 0 and (may_warn or not done.stderr), (line, done)

@@ -110,6 +110,20 @@ def groups_and_clients(page, brokers):
     member.stop()
 
 
+def queues(page, brokers):
+    first = brokers.node(1)
+    first.busctl("queue", "create", "jobs", "--topic", "t")
+    first.busctl("produce", "jobs.dead", stdin="a\nb\n")
+    page.click("nav a[href='#/groups']")
+    expected = ["jobs", "0", "1,200", "0", "0", "2"]
+    page.until(lambda: row(page, "queues", "jobs")[:-1] == expected, "the jobs")
+    assert re.fullmatch(r"[\d,]+ d", row(page, "queues", "jobs")[-1])
+    page.click("#queues a")
+    page.wait_for_text("share group", "oldest unfinished job", "jobs.dead")
+    assert len(rows(page, "jobs")) == 3
+    first.busctl("queue", "delete", "jobs")
+
+
 def offsets_shown(page):
     return [int(text) for text in page.texts(".record .meta > b")]
 
@@ -291,6 +305,7 @@ def main():
                 ("the overview shows the controller, leaders and replicas", overview),
                 ("throughput includes partitions that other brokers lead", throughput),
                 ("groups and clients, also with hostile names", groups_and_clients),
+                ("queues show their jobs", queues),
                 ("the record browser seeks by offset and by time", seeking),
                 ("it merges and searches all partitions", all_partitions),
                 ("it follows a topic live", live_tail),

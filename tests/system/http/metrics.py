@@ -251,6 +251,8 @@ def hides_closed_topics():
 def matches_the_definitions(bus):
     """Every metric has samples, with the labels that the manual lists."""
     bus.busctl("topic", "create", "unsafe", "-c", "min.insync.replicas=2")
+    bus.busctl("queue", "create", "jobs")
+    harness.until(lambda: Scrape(bus).values("share_records"), "the counts of the queue")
     scrape = Scrape(bus)
     assert scrape("health_status") == 2 and scrape("health_problem", check="under_min_isr") == 1
     assert scrape("cluster_under_min_isr_partitions") == 1

@@ -18,8 +18,10 @@ enum opt_complete {
     OPT_NOTHING = 0,
     OPT_TOPIC,
     OPT_GROUP,
+    OPT_QUEUE,
     OPT_FILE,
     OPT_TOPIC_SETTING,  /* name=value */
+    OPT_QUEUE_SETTING,  /* name=value */
     OPT_CLIENT_SETTING, /* name=value */
     OPT_ANY_SETTING,    /* name */
 };

@@ -6,6 +6,7 @@
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 static const struct opt_def options[] = {
     {'y', "yes", NULL, "do not ask for confirmation", OPT_NOTHING},
@@ -79,7 +80,9 @@ delete_offsets(struct ctl *ctl, struct bus *bus, char **arguments, bool confirm)
         rc = bus_commits_fetch(bus, &group, 1, &commits);
     int code = rc < 0 ? ctl_fail_bus(ctl, rc, group) : CTL_OK;
     for (char **topic = arguments + 1; code == CTL_OK && *topic; topic++)
-        code = partition_list_add(ctl, bus, &partitions, *topic);
+        code = strchr(*topic, ':') && group_is_shared(groups, 0)
+                   ? ctl_fail(ctl, "%s is a share group: name whole topics, not partitions", group)
+                   : partition_list_add(ctl, bus, &partitions, *topic);
     if (code == CTL_OK)
         code = delete_selected(ctl, bus, group, commits, &partitions, confirm);
     bus_groups_free(&groups);

@@ -105,7 +105,8 @@ build_rows(struct ctl *ctl, struct bus *bus, struct group_view *view)
         return ctl_no_memory(ctl);
     add_commits(view);
     size_t committed = view->count;
-    add_assigned(view);
+    if (!group_is_shared(view->groups, 0)) /* there, every member has every partition */
+        add_assigned(view);
     int rc = fetch_log_offsets(bus, view, committed);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
@@ -114,6 +115,27 @@ build_rows(struct ctl *ctl, struct bus *bus, struct group_view *view)
     for (size_t i = 0; i < view->count; i++)
         group_add_lag(&view->lag, view->rows[i].lag);
     return CTL_OK;
+}
+
+bool
+group_is_shared(const struct bus_groups *groups, size_t index)
+{
+    struct bus_group_state state;
+    return bus_groups_get(groups, index, &state) == 0 && strcmp(state.type, "share") == 0;
+}
+
+int
+group_fetch_queue(struct ctl *ctl, struct bus *bus, const char *name, struct bus_groups **groups)
+{
+    int rc = bus_groups_fetch(bus, name, groups);
+    if (rc == -BUS_ERR_GROUP_ID_NOT_FOUND)
+        return ctl_fail(ctl, "queue %s does not exist: see 'queue list'", name);
+    if (rc < 0)
+        return ctl_fail_bus(ctl, rc, name);
+    if (group_is_shared(*groups, 0))
+        return CTL_OK;
+    bus_groups_free(groups);
+    return ctl_fail(ctl, "group %s is not a queue: use the 'group' commands", name);
 }
 
 void

@@ -23,6 +23,13 @@ struct group_view {
     int64_t lag; /* sum of the known lags; -1 if none is known */
 };
 
+/** Returns true if the group at `index` is a share group. */
+bool group_is_shared(const struct bus_groups *groups, size_t index);
+
+/** Fetches a share group, and fails for any other. Reports errors and returns an exit code. */
+int group_fetch_queue(
+    struct ctl *ctl, struct bus *bus, const char *name, struct bus_groups **groups);
+
 /** Adds `lag` to `*sum`. -1 means unknown; the sum stays unknown only if every term is. */
 void group_add_lag(int64_t *sum, int64_t lag);
 

@@ -177,7 +177,7 @@ const struct command command_group_list = {
     .group = "group",
     .name = "list",
     .arguments = "",
-    .text = "List the consumer groups with their type, state, lag and topics.",
+    .text = "List the groups with their type, state, lag and topics.",
     .examples = examples,
     .run = run,
 };

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * `group reset`: changes the committed offsets of an inactive consumer group.
+ * `group reset` and `queue reset`: change the committed offsets of an inactive group.
  */
 #include "base/clock.h"
 #include "busctl/cli/command.h"
@@ -46,6 +46,12 @@ static const char *const examples[] = {
     "$0 group reset billing orders --to time -1h --execute",
     "$0 group reset billing orders:0,2-5 users --to offset 1000 --execute",
     "$0 group reset billing --to shift -100 --dry-run",
+    NULL,
+};
+
+static const char *const queue_examples[] = {
+    "$0 queue reset jobs --to end --execute",
+    "$0 queue reset jobs --to time -1h",
     NULL,
 };
 
@@ -197,7 +203,13 @@ put_moves(struct ctl *ctl, const struct reset *reset, bool executed)
 static int
 reset_offsets(struct ctl *ctl, struct reset *reset, char **topics)
 {
-    int code = check_group(ctl, reset, *topics != NULL);
+    struct bus_groups *queue = NULL;
+    int code = strcmp(ctl->command->group, "queue") == 0
+                   ? group_fetch_queue(ctl, reset->bus, reset->group, &queue)
+                   : CTL_OK;
+    bus_groups_free(&queue);
+    if (code == CTL_OK)
+        code = check_group(ctl, reset, *topics != NULL);
     if (code != CTL_OK)
         return code;
     int rc = bus_commits_fetch(reset->bus, &reset->group, 1, &reset->commits);
@@ -296,6 +308,18 @@ const struct command command_group_reset = {
     .options = options,
     .examples = examples,
     .first = OPT_GROUP,
+    .others = OPT_TOPIC,
+    .run = run,
+};
+
+const struct command command_queue_reset = {
+    .group = "queue",
+    .name = "reset",
+    .arguments = "QUEUE [TOPIC[:PARTITIONS]]...",
+    .text = "Skip the jobs of a queue without workers, or run them again.",
+    .options = options,
+    .examples = queue_examples,
+    .first = OPT_QUEUE,
     .others = OPT_TOPIC,
     .run = run,
 };

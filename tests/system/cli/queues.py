@@ -1,0 +1,290 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tests what an operator sees of queues, and does with them: busctl queue, the metrics, the
+console's data and the health checks."""
+
+import contextlib
+import re
+import sys
+import time
+
+import cluster
+import harness
+import tap
+import web
+from harness import expect_failure
+
+sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
+from wire_client import batches, connection, fixture, share  # noqa: E402
+from wire_client.share import ACCEPT, REJECT, RELEASE, batch  # noqa: E402
+
+BUSCTL = harness.BUILD / "tools/busctl/busctl"
+HOUR_MS = 3600 * 1000
+STATES = ("waiting", "running", "delayed", "dead")
+SETTINGS = {
+    **web.LISTENER,
+    "group.share.record.lock.duration.ms": HOUR_MS,
+    "group.share.session.timeout.ms": HOUR_MS,
+}
+
+
+def produce(bus, topic, jobs, age_ms=0):
+    """Writes one batch of (key, value, headers)."""
+    now = int(time.time() * 1000)
+    records = batches.build([(now - age_ms, *job) for job in jobs])
+    with connection.Client(bus.socket) as client:
+        assert fixture.produce(client, topic, records, acks=-1)["ErrorCode"] == 0
+
+
+def create(bus, name, count, *options):
+    bus.busctl("queue", "create", name, *options)
+    bus.busctl("produce", "-p", 0, name, stdin="".join(f"job {i}\n" for i in range(count)))
+
+
+@contextlib.contextmanager
+def worker(bus, name, coordinator=None):
+    with connection.Client((coordinator or bus).socket) as client:
+        joined = share.heartbeat(client, name, "m", topics=[name])
+        (topic,) = joined["Assignment"]["TopicPartitions"]
+        with share.Worker(connection.Client(bus.socket), name, topic["TopicId"]) as session:
+            yield session
+        assert share.heartbeat(client, name, "m", share.CLOSE)["ErrorCode"] == 0
+
+
+def describe(bus, name):
+    (queue,) = bus.json("queue", "describe", name)
+    return queue
+
+
+def counts(row):
+    return tuple(row.get(state) for state in STATES)
+
+
+def wait_counts(bus, name, *expected):
+    harness.until(
+        lambda: counts(describe(bus, name)) == expected,
+        f"the counts {expected}",
+        detail=lambda: str(describe(bus, name)),
+    )
+
+
+def wait_letters(bus, name, count):
+    def are_written():
+        queue = describe(bus, name)
+        return queue["dead"] == count and queue["partitions"][0]["unwritten"] == 0
+
+    harness.until(are_written, f"{count} dead letters")
+
+
+def reject_all(bus, name, count):
+    with worker(bus, name) as w:
+        offsets = [offset for offset, _, _ in w.take(count)]
+        assert len(offsets) == count and w.ack(batch(offsets[0], offsets[-1], REJECT)) == 0
+    wait_letters(bus, name, count)
+
+
+def read(bus, topic, offset=0):
+    """Returns the records from an offset on as (key, value, headers)."""
+    with connection.Client(bus.socket) as client:
+        found = batches.read(fixture.fetch(client, topic, version=11, offset=offset)["Records"])
+    return [tuple(r[2:]) for _, records in found for r in records if r[0] >= offset]
+
+
+def metrics(bus, name):
+    """Returns the counts and the age of partition 0."""
+    text = web.get(bus, "/metrics").body.decode()
+    labels = f'group="{name}",topic="{name}",partition="0"'
+    found = dict(re.findall(rf'^shmbus_share_records{{{labels},state="(\w+)"}} (\d+)', text, re.M))
+    age = re.findall(rf"^shmbus_share_oldest_record_age_seconds{{{labels}}} (\d+)", text, re.M)
+    return counts({state: int(n) for state, n in found.items()}), int(age[0]) if age else None
+
+
+def problem(bus, check):
+    bus.wait_problem(check)
+    assert bus.busctl("health", check=False).returncode != 0
+    return next(p for p in bus.json("status")[0]["problems"] if p["check"] == check)["message"]
+
+
+def creates(bus):
+    bus.busctl("topic", "create", "uploads", "-p", 2)
+    bus.busctl("produce", "uploads", stdin="a\nb\nc\n")
+    done = bus.busctl("queue", "create", "thumbs", "-t", "uploads")
+    assert done.stdout == "queue thumbs: created with topics uploads and thumbs.dead\n", done
+    queue = describe(bus, "thumbs")
+    assert counts(queue) == (3, 0, 0, 0) and len(queue["partitions"]) == 2, queue
+
+    bus.busctl("queue", "reset", "thumbs", "--to", "end", "--execute")
+    bus.busctl("queue", "create", "thumbs", "-t", "uploads", "-c", "share.retry.backoff.ms=2s")
+    assert counts(describe(bus, "thumbs")) == (0, 0, 0, 0)
+    settings = {row["name"]: row["value"] for row in bus.json("config", "list", "-g", "thumbs")}
+    assert settings["share.retry.backoff.ms"] == "2000", settings
+
+    bus.busctl("group", "reset", "plain", "uploads", "--to", "end", "--execute")
+    expect_failure(bus.busctl("queue", "create", "plain", check=False), 1, "consumer group")
+    for command in (["describe"], ["retry"], ["delete"], ["reset", "--to", "end"]):
+        expect_failure(bus.busctl("queue", *command, "plain", check=False), 1, "is not a queue")
+        expect_failure(bus.busctl("queue", *command, "none", check=False), 1, "does not exist")
+    assert [row["queue"] for row in bus.json("queue", "list")] == ["thumbs"]
+    offered = bus.run(BUSCTL, "__complete", "--socket", bus.socket, "queue", "retry", "")
+    assert offered.stdout == "thumbs\n", offered
+    assert "plain" not in {row["topic"] for row in bus.json("topic", "list")}
+
+
+def shows_states(bus):
+    bus.busctl("queue", "create", "q", "-c", f"share.retry.backoff.ms={HOUR_MS}")
+    produce(bus, "q", [(None, b"done", [])], age_ms=3 * HOUR_MS)
+    produce(bus, "q", [(None, b"job", [])] * 10, age_ms=HOUR_MS)
+    harness.until(lambda: metrics(bus, "q")[0] == (11, 0, 0, 0), "the jobs without a worker")
+    with worker(bus, "q") as w:
+        assert len(w.take(7)) == 7
+        assert w.ack(batch(0, 0, ACCEPT), batch(1, 2, RELEASE), batch(3, 3, REJECT)) == 0
+        wait_letters(bus, "q", 1)
+        queue = describe(bus, "q")
+        assert counts(queue) == (4, 3, 2, 1) and queue["workers"] == 1, queue
+        assert HOUR_MS <= queue["oldest_ms"] < 2 * HOUR_MS, queue
+        listed = bus.busctl("queue", "list").stdout
+        assert re.search(r"^q +1 +4 +3 +2 +1 +1h \d+m +q.dead$", listed, re.M), listed
+
+        harness.until(lambda: metrics(bus, "q")[0] == (4, 3, 2, 0), "the metrics")
+        assert 3600 <= metrics(bus, "q")[1] < 7200
+        shown = next(g for g in web.get(bus, "/api/groups").json()["groups"] if g["name"] == "q")
+        assert counts(shown["offsets"][0]) == (4, 3, 2, 0), shown
+        assert (shown["type"], shown["dead_letter_topic"]) == ("share", "q.dead"), shown
+
+        (group,) = bus.json("group", "describe", "-m", "q")
+        assert (group["type"], group["state"], group["lag"]) == ("share", "Stable", 9), group
+        assert group["members"][0]["assignment"] == "q:0" and not group["partitions"][0]["member"]
+        for command in (["delete"], ["reset", "--to", "end", "--execute"]):
+            expect_failure(bus.busctl("queue", *command, "q", check=False), 1, "has 1 member")
+    assert bus.busctl("health").returncode == 0
+
+
+def retries_exactly(bus):
+    jobs = [
+        (b"\xff\0", b"\0\x80", [("a", b"1"), ("a", None), ("__dlq.errors.topic", b"own")]),
+        (b"", b"", []),
+        (b"key", None, []),
+        (None, None, []),
+    ]
+    bus.busctl("queue", "create", "exact")
+    produce(bus, "exact", jobs)
+    reject_all(bus, "exact", 4)
+    produce(bus, "exact.dead", read(bus, "exact.dead")[:2])  # as after a fail-over
+    assert bus.busctl("queue", "retry", "exact").stdout == "queue exact: 4 jobs sent back\n"
+    assert bus.busctl("queue", "retry", "exact").stdout == "queue exact: 0 jobs sent back\n"
+    assert read(bus, "exact", 4) == read(bus, "exact")[:4], read(bus, "exact")
+    assert counts(describe(bus, "exact")) == (4, 0, 0, 0)
+    assert "exact.dead.retry" not in bus.busctl("group", "list").stdout
+
+
+def retries_concurrently(bus):
+    create(bus, "twice", 250)
+    reject_all(bus, "twice", 250)
+    command = [BUSCTL, "--socket", bus.socket, "queue", "retry", "twice"]
+    runs = [bus.spawn(command, "retry") for _ in range(2)]
+    assert [run.wait() for run in runs] == [0, 0], [run.tail() for run in runs]
+    assert [job[1] for job in read(bus, "twice", 250)] == [b"job %d" % i for i in range(250)]
+
+
+def retries_without_copies(bus):
+    create(bus, "bare", 3)
+    bus.busctl("config", "set", "-g", "bare", "errors.deadletterqueue.copy.record.enable=false")
+    reject_all(bus, "bare", 3)
+    bus.busctl("topic", "delete-records", "--yes", "bare", "--before", 1)
+    done = bus.busctl("queue", "retry", "bare")
+    assert "2 jobs" in done.stdout and "offset 0 of bare-0 is lost" in done.stderr, done
+    assert [job[1] for job in read(bus, "bare", 3)] == [b"job 1", b"job 2"]
+
+
+def retry_stops(bus):
+    create(bus, "stops", 2)
+    bus.busctl("topic", "create", "victim")
+    reject_all(bus, "stops", 2)
+    key, value, headers = read(bus, "stops.dead")[0]
+    produce(bus, "stops.dead", [(key, value, [("__dlq.errors.topic", b"victim"), *headers[1:]])])
+    for _ in range(2):
+        done = bus.busctl("queue", "retry", "stops", check=False)
+        assert done.returncode == 1 and "offset 2 of stops.dead-0" in done.stderr, done
+        assert counts(describe(bus, "stops")) == (2, 0, 0, 1) and not read(bus, "victim")
+
+
+def resets_and_deletes(bus):
+    create(bus, "old", 5)
+    reject_all(bus, "old", 5)
+    bus.busctl("queue", "reset", "old", "--to", 1, "--execute")
+    with worker(bus, "old") as w:
+        assert [(offset, count) for offset, _, count in w.take(2)] == [(1, 1), (2, 1)]
+    done = bus.busctl("queue", "delete", "old", "thumbs")
+    deleted = re.findall(r"^topic (.*): deleted$", done.stdout, re.M)
+    assert deleted == ["old", "old.dead", "thumbs.dead"], done
+    assert all(row["source"] != "group" for row in bus.json("config", "list", "-g", "thumbs"))
+
+    bus.busctl("queue", "create", "wide", "-t", "uploads")
+    done = bus.busctl("group", "delete-offsets", "wide", "uploads:0", check=False)
+    expect_failure(done, 1, "whole topics")
+    bus.busctl("group", "delete-offsets", "wide", "uploads")
+    assert describe(bus, "wide")["partitions"] == []
+
+
+def reports_expired_jobs(bus):
+    create(bus, "lost", 3)
+    bus.busctl("topic", "delete-records", "--yes", "lost", "--before", 2)
+    assert "lost in lost-0: no worker" in problem(bus, "queue_records_expired")
+    bus.busctl("queue", "reset", "lost", "--to", "beginning", "--execute")
+    bus.wait_problem("queue_records_expired", present=False)
+    with worker(bus, "lost") as w:
+        assert len(w.take()) == 1
+        bus.busctl("topic", "delete-records", "--yes", "lost", "--before", "end")
+        assert problem(bus, "queue_records_expired").endswith("lost in lost-0")
+
+
+def reports_stopped_queues(bus):
+    create(bus, "stuck", 3, "-c", "share.partition.max.record.locks=2")
+    bus.busctl("topic", "delete", "--yes", "stuck.dead")
+    with worker(bus, "stuck") as w:
+        assert len(w.take()) == 2 and w.ack(batch(0, 1, REJECT)) == 0
+        assert "stuck.dead does not exist" in problem(bus, "dead_letters_unwritable")
+        assert "stuck in stuck-0" in problem(bus, "queue_full")
+        assert describe(bus, "stuck")["partitions"][0]["unwritten"] == 2
+        bus.busctl("queue", "create", "stuck")
+        assert [offset for offset, _, _ in w.take()] == [2]
+        bus.wait_problem("queue_full", present=False)
+        wait_counts(bus, "stuck", 0, 1, 0, 2)
+
+
+def on_three_brokers():
+    with cluster.Cluster(3, settings={**SETTINGS, "offsets.topic.num.partitions": 1}) as brokers:
+        brokers.node(1).busctl("group", "reset", "first", "--to", "end", check=False)
+        coordinator = brokers.leader("__consumer_offsets")
+        leader, third = brokers.others(coordinator)
+        create(leader, "far", 5, "-r", 1)
+        with worker(leader, "far", coordinator) as w:
+            assert len(w.take(3)) == 3 and w.ack(batch(0, 0, REJECT)) == 0
+            wait_letters(third, "far", 1)
+            queue = describe(third, "far")
+            assert counts(queue) == (2, 2, 0, 1) and queue["oldest_ms"] is not None, queue
+            harness.until(lambda: metrics(coordinator, "far")[0] == (2, 2, 0, 0), "the metrics")
+        third.busctl("queue", "retry", "far")
+        wait_counts(third, "far", 5, 0, 0, 0)
+        leader.kill()
+        brokers.wait_fenced(leader)
+        assert counts(describe(third, "far")) == (None,) * 4
+        harness.until(lambda: metrics(coordinator, "far")[1] is None, "the metrics to end")
+
+
+with harness.Bus(settings={**harness.SMALL_SEGMENTS, **SETTINGS}) as single:
+    single.start()
+    for title, function in (
+        ("queue create can be repeated, and leaves consumer groups alone", creates),
+        ("busctl, the metrics and the console count jobs by their state", shows_states),
+        ("queue retry sends each job back once, as it was", retries_exactly),
+        ("two runs of queue retry at once send each job once", retries_concurrently),
+        ("queue retry sends the original if a letter has no copy", retries_without_copies),
+        ("queue retry stops at a forged letter, and repeats nothing", retry_stops),
+        ("queue reset and delete", resets_and_deletes),
+        ("health reports deleted jobs, with and without a worker", reports_expired_jobs),
+        ("health reports a queue that has stopped", reports_stopped_queues),
+    ):
+        tap.run(title, function, single)
+    assert single.stop() == 0, single.busd.tail()
+tap.run("the leader, the coordinator and busctl are on different brokers", on_three_brokers)
+tap.done()

@@ -1,0 +1,104 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * `queue delete`: deletes a share group, its settings, and the topics that are named after it.
+ */
+#include "busctl/cli/command.h"
+#include "busctl/group/group.h"
+#include "busctl/queue/queue.h"
+
+#include <stdio.h>
+#include <string.h>
+
+static const struct opt_def options[] = {
+    {'y', "yes", NULL, "do not ask for confirmation", OPT_NOTHING},
+    {0},
+};
+
+static const char *const examples[] = {
+    "$0 queue delete jobs",
+    "$0 queue delete --yes mail thumbnails",
+    NULL,
+};
+
+static bool
+owns_dead_letters(const struct queue *queue)
+{
+    const char *topic = queue->dead_letter_topic;
+    size_t length = strlen(queue->name);
+    return topic && strncmp(topic, queue->name, length) == 0 &&
+           strcmp(topic + length, QUEUE_DEAD_SUFFIX) == 0;
+}
+
+static int
+unset_settings(struct bus *bus, const struct queue *queue)
+{
+    struct bus_setting_state setting;
+    int rc = 0;
+    for (size_t i = 0; rc == 0 && bus_settings_get(queue->settings, i, &setting) == 0; i++)
+        if (setting.source == BUS_SETTING_GROUP)
+            rc = bus_group_settings_alter(
+                bus, queue->name, &(struct bus_setting){setting.name, NULL}, 1);
+    return rc;
+}
+
+static int
+delete_queue(struct ctl *ctl, struct bus *bus, const struct queue *queue, bool confirm)
+{
+    const char *topics[2];
+    size_t count = 0;
+    if (queue_reads_topic(queue->commits, queue->name))
+        topics[count++] = queue->name;
+    if (owns_dead_letters(queue))
+        topics[count++] = queue->dead_letter_topic;
+    if (confirm) {
+        fprintf(stderr, "Delete queue %s", queue->name);
+        for (size_t i = 0; i < count; i++)
+            fprintf(stderr, "%s topic %s", i + 1 < count ? "," : " and", topics[i]);
+        if (!ctl_confirm())
+            return ctl_fail(
+                ctl, "cancelled; %s was kept (confirm with y, or use --yes)", queue->name);
+    }
+    /* The group comes first, because that fails if it has workers. */
+    int rc = bus_group_delete(bus, queue->name);
+    if (rc < 0 || (rc = unset_settings(bus, queue)) < 0)
+        return group_fail(ctl, bus, rc, queue->name, "delete the queue");
+    int code = ctl_done(ctl, "queue", queue->name, "deleted");
+    for (size_t i = 0; code == CTL_OK && i < count; i++)
+        if ((rc = bus_topic_delete(bus, topics[i])) != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
+            code = rc < 0 ? ctl_fail_bus(ctl, rc, topics[i])
+                          : ctl_done(ctl, "topic", topics[i], "deleted");
+    return code;
+}
+
+static int
+run(struct ctl *ctl, struct opts *opts)
+{
+    bool yes = false;
+    struct bus *bus;
+    for (int key; (key = opts_next(opts)) != OPTS_END; yes = true)
+        if (key == OPTS_EXIT)
+            return opts->exit_code;
+    int code = opts_expect(opts, 1, -1, "queue name");
+    if (code != CTL_OK || (code = ctl_connect(ctl, &bus)) != CTL_OK)
+        return code;
+    for (char **name = opts_arguments(opts); *name; name++) {
+        struct queue queue;
+        if (queue_init(ctl, bus, *name, &queue) != CTL_OK ||
+            delete_queue(ctl, bus, &queue, !yes && ctl_is_interactive()) != CTL_OK)
+            code = CTL_FAILED;
+        queue_fini(&queue);
+    }
+    bus_close(&bus);
+    return code;
+}
+
+const struct command command_queue_delete = {
+    .group = "queue",
+    .name = "delete",
+    .arguments = "QUEUE...",
+    .text = "Delete queues without workers, and the topics that are named after them.",
+    .options = options,
+    .examples = examples,
+    .first = OPT_QUEUE,
+    .others = OPT_QUEUE,
+    .run = run,
+};

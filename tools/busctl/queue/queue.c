@@ -1,0 +1,82 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Fetches the offsets and the settings of a queue.
+ */
+#include "busctl/queue/queue.h"
+
+#include "base/err.h"
+#include "busctl/group/group.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+int
+queue_init_at(struct ctl *ctl, struct bus *bus, const struct bus_groups *groups, size_t index,
+    struct queue *queue)
+{
+    struct bus_group_state state;
+    struct bus_setting_state setting;
+    bus_groups_get(groups, index, &state);
+    *queue = (struct queue){.name = state.group, .workers = state.members};
+    int rc = bus_commits_fetch(bus, &state.group, 1, &queue->commits);
+    if (rc < 0 || (rc = bus_group_settings_fetch(bus, state.group, &queue->settings)) < 0)
+        return ctl_fail_bus(ctl, rc, NULL);
+    for (size_t i = 0; bus_settings_get(queue->settings, i, &setting) == 0; i++)
+        if (strcmp(setting.name, QUEUE_DEAD_SETTING) == 0 && *setting.value)
+            queue->dead_letter_topic = setting.value;
+    return CTL_OK;
+}
+
+int
+queue_init(struct ctl *ctl, struct bus *bus, const char *name, struct queue *queue)
+{
+    struct bus_groups *groups;
+    *queue = (struct queue){0};
+    int code = group_fetch_queue(ctl, bus, name, &groups);
+    if (code == CTL_OK)
+        code = queue_init_at(ctl, bus, groups, 0, queue);
+    queue->name = name;
+    bus_groups_free(&groups);
+    return code;
+}
+
+void
+queue_fini(struct queue *queue)
+{
+    bus_commits_free(&queue->commits);
+    bus_settings_free(&queue->settings);
+}
+
+bool
+queue_reads_topic(const struct bus_commits *commits, const char *topic)
+{
+    struct bus_commit_state commit;
+    for (size_t i = 0; bus_commits_get(commits, i, &commit) == 0; i++)
+        if (strcmp(commit.topic, topic) == 0)
+            return true;
+    return false;
+}
+
+int
+queue_find_offsets(
+    struct bus *bus, const char *topic, int64_t which, struct bus_offset_query **offsets)
+{
+    struct bus_topics *topics;
+    *offsets = NULL;
+    int rc = bus_topics_fetch(bus, topic, &topics);
+    if (rc < 0)
+        return rc;
+    int32_t count = bus_topics_partitions(topics, 0);
+    bus_topics_free(&topics);
+    struct bus_offset_query *queries = *offsets = calloc((size_t)count, sizeof *queries);
+    if (!queries)
+        return err_no_memory();
+    for (int32_t i = 0; i < count; i++)
+        queries[i] =
+            (struct bus_offset_query){.topic = topic, .partition = i, .timestamp_ms = which};
+    rc = bus_offsets_find(bus, queries, (size_t)count);
+    for (int32_t i = 0; rc == 0 && i < count; i++)
+        if (queries[i].error)
+            rc = err_set((enum bus_err)queries[i].error, "%s-%d: %s", topic, i,
+                bus_err_text(queries[i].error));
+    return rc < 0 ? rc : count;
+}

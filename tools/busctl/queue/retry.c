@@ -1,0 +1,296 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * `queue retry`: sends dead letters back to their topics, and deletes them.
+ *
+ * The start of the dead-letter topic is the only record of progress; a committed offset could
+ * expire. The command reads as a member of a consumer group, so that two runs never have the same
+ * partition. Each job is confirmed before the next is sent, so that a failure repeats none.
+ */
+#include "base/err.h"
+#include "base/hash.h"
+#include "busctl/cli/command.h"
+#include "busctl/cli/interrupt.h"
+#include "busctl/cli/number.h"
+#include "busctl/queue/queue.h"
+#include "record/crc32c.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum { RECORDS_MAX = 100, POLL_MS = 100, READ_TIMEOUT_MS = 30000, TEXT_BYTES = 1040 };
+
+/** The headers with which busd begins a dead letter (KIP-1191). Those of the job follow. */
+enum { TOPIC, PARTITION, OFFSET, GROUP, DELIVERIES, MESSAGE, LETTER_HEADERS };
+static const char *const header_names[LETTER_HEADERS] = {"__dlq.errors.topic",
+    "__dlq.errors.partition", "__dlq.errors.offset", "__dlq.errors.group",
+    "__dlq.errors.delivery.count", "__dlq.errors.message"};
+
+struct letter {
+    char headers[LETTER_HEADERS][TEXT_BYTES];
+    int64_t partition, offset;
+};
+
+/** A job that was sent. After a fail-over, busd may have written its letter again. */
+struct sent_job {
+    UT_hash_handle hh;
+    char id[];
+};
+
+struct retry {
+    struct ctl *ctl;
+    struct bus *bus;
+    struct queue queue;
+    char group[TEXT_BYTES];
+    struct bus_consumer *letters, *originals;
+    struct bus_producer *producer;
+    struct bus_offset_query *ends; /* owned; later letters may be of the jobs that this run sends */
+    int end_count;
+    struct sent_job *sent; /* owned; hash table */
+};
+
+static const char *const examples[] = {
+    "$0 queue retry jobs",
+    NULL,
+};
+
+/* ---- one letter ------------------------------------------------------------------------------ */
+
+/** A writer of the dead-letter topic must not make this user write to just any topic. */
+static int
+parse_letter(const struct queue *queue, const struct bus_record *record, struct letter *letter)
+{
+    struct bus_record_header h;
+    for (int32_t i = 0; i < LETTER_HEADERS; i++) {
+        if (bus_record_header(record, i, &h) < 0 || !h.value || h.value_size >= TEXT_BYTES ||
+            h.key_size != strlen(header_names[i]) ||
+            memcmp(h.key, header_names[i], h.key_size) != 0)
+            return err_set(BUS_ERR_INVALID_RECORD, "it is not a dead letter");
+        snprintf(letter->headers[i], TEXT_BYTES, "%.*s", (int)h.value_size, (const char *)h.value);
+    }
+    if (strcmp(letter->headers[GROUP], queue->name) != 0 ||
+        !queue_reads_topic(queue->commits, letter->headers[TOPIC]))
+        return err_set(BUS_ERR_INVALID_RECORD, "it is the dead letter of another group or topic");
+    int rc = number_parse(letter->headers[PARTITION], 0, INT32_MAX, &letter->partition);
+    return rc < 0 ? rc : number_parse(letter->headers[OFFSET], 0, INT64_MAX, &letter->offset);
+}
+
+/** Reads the job of a letter that has no copy. Returns 1, 0 if it was deleted, or an error. */
+static int
+read_original(struct retry *r, const struct letter *letter, struct bus_record *job)
+{
+    const struct bus_assignment at = {.topic = letter->headers[TOPIC],
+        .partition = (int32_t)letter->partition,
+        .offset = letter->offset};
+    int rc = bus_assign(r->originals, &at, 1);
+    if (rc == 0 && (rc = bus_poll(r->originals, job, 1, READ_TIMEOUT_MS)) == 0)
+        return err_set(BUS_ERR_TIMED_OUT, "timed out reading its job from %s", at.topic);
+    return rc == -BUS_ERR_OFFSET_OUT_OF_RANGE ? 0 : rc < 0 ? rc : job->offset == letter->offset;
+}
+
+/** Sends a job with its headers from number `first` on. */
+static int
+send_job(struct retry *r, const struct letter *letter, const struct bus_record *job, int32_t first)
+{
+    struct bus_topic *topic;
+    struct bus_record unread = *job;
+    struct bus_record_header h;
+    struct bus_header *headers = calloc((size_t)job->header_count + 1, sizeof *headers);
+    struct bus_message message = {.partition = (int32_t)letter->partition,
+        .has_partition = true,
+        .key = job->key,
+        .key_size = job->key_size,
+        .value = job->value,
+        .value_size = job->value_size,
+        .headers = headers};
+    int rc = headers ? 0 : err_no_memory();
+    for (int32_t i = 0; rc == 0 && bus_record_next_header(&unread, &h) == 1; i++) {
+        if (i < first)
+            continue;
+        char *key = strndup(h.key, h.key_size);
+        headers[message.header_count++] = (struct bus_header){key, h.value, h.value_size};
+        rc = key ? 0 : err_no_memory();
+    }
+    if (rc == 0 && (rc = bus_producer_topic(r->producer, letter->headers[TOPIC], &topic)) == 0)
+        rc = bus_send(topic, &message, NULL);
+    for (size_t i = 0; i < message.header_count; i++)
+        free((char *)headers[i].key);
+    free(headers);
+    return rc;
+}
+
+/** The id includes the value, because a topic that is created again reuses its offsets. */
+static int
+send_once(struct retry *r, const struct letter *letter, const struct bus_record *job, int32_t first)
+{
+    char id[2 * TEXT_BYTES];
+    size_t bytes = (size_t)snprintf(id, sizeof id, "%s %" PRId64 " %" PRId64 " %" PRIx32,
+        letter->headers[TOPIC], letter->partition, letter->offset,
+        job->value ? crc32c(job->value, job->value_size) : 0);
+    struct sent_job *sent;
+    HASH_FIND(hh, r->sent, id, bytes, sent);
+    if (sent)
+        return 0;
+    if (!(sent = malloc(sizeof *sent + bytes)))
+        return err_no_memory();
+    memcpy(sent->id, id, bytes);
+    HASH_ADD_KEYPTR(hh, r->sent, sent->id, bytes, sent);
+    int rc = hash_added(&sent->hh) ? send_job(r, letter, job, first) : err_no_memory();
+    if (rc < 0 && hash_added(&sent->hh))
+        HASH_DEL(r->sent, sent);
+    if (rc < 0)
+        free(sent);
+    return rc;
+}
+
+static int
+retry_letter(struct retry *r, const struct bus_record *record)
+{
+    struct letter letter;
+    struct bus_record original;
+    int rc = parse_letter(&r->queue, record, &letter);
+    if (rc < 0)
+        return rc;
+    if (record->key || record->value || record->header_count > LETTER_HEADERS)
+        return send_once(r, &letter, record, LETTER_HEADERS);
+    if ((rc = read_original(r, &letter, &original)) == 0)
+        ctl_note(r->ctl,
+            "the job at offset %" PRId64 " of %s-%" PRId64 " is lost: it was deleted, and its "
+            "letter has no copy",
+            letter.offset, letter.headers[TOPIC], letter.partition);
+    return rc <= 0 ? rc : send_once(r, &letter, &original, 0);
+}
+
+/* ---- all letters ----------------------------------------------------------------------------- */
+
+/** Retries the letters of one poll, and deletes those that it has sent. Returns an exit code. */
+static int
+retry_letters(struct retry *r, const struct bus_record *records, int count)
+{
+    const char *topic = r->queue.dead_letter_topic;
+    int32_t partition = records[0].partition;
+    int64_t start, end = partition < r->end_count ? r->ends[partition].offset : 0;
+    if (records[0].offset >= end)
+        return CTL_OK;
+    /* Deletes no letter, but checks the right to, and finds those that another run has sent. */
+    int code = CTL_OK, rc = bus_records_delete(r->bus, topic, partition, records[0].offset, &start);
+    if (rc < 0)
+        return ctl_fail_bus(r->ctl, rc, topic);
+    for (int i = 0; i < count && records[i].offset < end && code == CTL_OK && !interrupted(); i++) {
+        if (records[i].offset < start)
+            continue;
+        if (retry_letter(r, &records[i]) == 0)
+            start = records[i].offset + 1;
+        else
+            code = ctl_fail(r->ctl,
+                "cannot send back offset %" PRId64 " of %s-%d: %s (to skip it, use 'topic "
+                "delete-records')",
+                records[i].offset, topic, partition, bus_error());
+    }
+    if (bus_records_delete(r->bus, topic, partition, start, NULL) < 0)
+        return ctl_fail(r->ctl,
+            "the letters before offset %" PRId64 " of %s-%d were sent, but not deleted: %s: use "
+            "'topic delete-records', or the next run sends them again",
+            start, topic, partition, bus_error());
+    return code;
+}
+
+/** Returns 1 if letters remain for this run or for a concurrent one, 0 if not, or an error. */
+static int
+has_letters(const struct retry *r)
+{
+    struct bus_offset_query *starts;
+    int rc = queue_find_offsets(r->bus, r->queue.dead_letter_topic, BUS_OFFSET_BEGINNING, &starts);
+    bool found = false;
+    for (int i = 0; i < rc && i < r->end_count; i++)
+        found = found || starts[i].offset < r->ends[i].offset;
+    free(starts);
+    return rc < 0 ? rc : found;
+}
+
+static int
+open_clients(struct retry *r)
+{
+    struct bus_config *config = bus_config_new();
+    int rc = config ? 0 : err_no_memory();
+    snprintf(r->group, sizeof r->group, "%s.retry", r->queue.dead_letter_topic);
+    if (rc == 0 && (rc = bus_config_set(config, "acks", "all")) == 0 &&
+        (rc = bus_producer_open(r->bus, config, &r->producer)) == 0 &&
+        (rc = bus_config_set(config, "auto.offset.reset", "none")) == 0 &&
+        (rc = bus_consumer_open(r->bus, config, &r->originals)) == 0 &&
+        (rc = bus_config_set(config, "auto.offset.reset", "earliest")) == 0 &&
+        (rc = bus_config_set(config, "enable.auto.commit", "false")) == 0 &&
+        (rc = bus_config_set(config, "group.id", r->group)) == 0 &&
+        (rc = bus_consumer_open(r->bus, config, &r->letters)) == 0)
+        rc = bus_subscribe(r->letters, &r->queue.dead_letter_topic, 1);
+    bus_config_free(&config);
+    return rc;
+}
+
+static int
+retry_all(struct retry *r)
+{
+    struct bus_record records[RECORDS_MAX];
+    int code = CTL_OK, rc = r->end_count = queue_find_offsets(
+                           r->bus, r->queue.dead_letter_topic, BUS_OFFSET_END, &r->ends);
+    if (rc >= 0)
+        rc = open_clients(r);
+    if (rc < 0)
+        return ctl_fail_bus(r->ctl, rc, NULL);
+    interrupt_catch(r->letters);
+    while (code == CTL_OK && !interrupted() && (rc = has_letters(r)) > 0 &&
+           (rc = bus_poll(r->letters, records, RECORDS_MAX, POLL_MS)) >= 0)
+        code = rc > 0 ? retry_letters(r, records, rc) : CTL_OK;
+    interrupt_release();
+    if (rc < 0)
+        code = ctl_fail_bus(r->ctl, rc, NULL);
+    else if (interrupted())
+        code = ctl_fail(r->ctl, "interrupted; run the command again for the remaining letters");
+    unsigned sent = HASH_COUNT(r->sent);
+    int done =
+        ctl_done(r->ctl, "queue", r->queue.name, "%u job%s sent back", sent, sent == 1 ? "" : "s");
+    return code == CTL_OK ? done : code;
+}
+
+static void
+retry_fini(struct retry *r)
+{
+    bool has_joined = r->letters != NULL;
+    bus_consumer_close(&r->letters);
+    bus_consumer_close(&r->originals);
+    bus_producer_close(&r->producer, 0);
+    if (has_joined)
+        (void)bus_group_delete(r->bus, r->group); /* fails while another run uses it */
+    for (struct sent_job *sent; (sent = r->sent); free(sent))
+        HASH_DEL(r->sent, sent);
+    free(r->ends);
+    queue_fini(&r->queue);
+    bus_close(&r->bus);
+}
+
+static int
+run(struct ctl *ctl, struct opts *opts)
+{
+    struct retry r = {.ctl = ctl};
+    if (opts_next(opts) == OPTS_EXIT)
+        return opts->exit_code;
+    int code = opts_expect(opts, 1, 1, "queue name");
+    if (code == CTL_OK && (code = ctl_connect(ctl, &r.bus)) == CTL_OK &&
+        (code = queue_init(ctl, r.bus, opts_arguments(opts)[0], &r.queue)) == CTL_OK)
+        code = r.queue.dead_letter_topic
+                   ? retry_all(&r)
+                   : ctl_fail(ctl, "queue %s has no dead-letter topic: 'queue create' adds one",
+                         r.queue.name);
+    retry_fini(&r);
+    return code;
+}
+
+const struct command command_queue_retry = {
+    .group = "queue",
+    .name = "retry",
+    .arguments = "QUEUE",
+    .text = "Send the dead letters of a queue back to it, and delete them.",
+    .examples = examples,
+    .first = OPT_QUEUE,
+    .run = run,
+};
