@@ -14,7 +14,7 @@ import tap
 
 PROMPT = b"tour> "
 BENCH_TIMEOUT_S = 300.0
-NOTES = "busctl: (consume: group billing, epoch|group reset: dry run)"
+NOTES = "busctl: (consume: group billing, epoch|group reset: dry run|work: jobs-\\d+ at offset)"
 
 
 class Shell:
@@ -102,6 +102,7 @@ def paste_readme(shell):
     expect_lines(output, [rf"[0-3] \d+ {user}" for user in users])
     expect_lines(output, [rf'{{.*"key":"{user}".*}}' for user in users])
     expect_lines(output, [r"partition count: +4", r"x:0:0:.*", r"lag: +1"])
+    expect_lines(output, [rf"{len(users)} /etc/passwd", r".*delivery 5: xargs has exited.*"])
     assert re.findall(r"^new: (.*)", output, re.M) == ["late"], output
 
 
