@@ -63,7 +63,7 @@ struct share_leader {
 
     struct share_call call; /* the Load or the Store */
     int64_t token;
-    int64_t sent_serial, stored_serial;
+    int64_t sent_serial, stored_serial, refused_serial;
     int64_t store_ms; /* when the next Store is due; INT64_MAX if there is no need */
     int64_t retry_ms, backoff_ms;
     int64_t calling_since_ms; /* the first call since the last success; INT64_MAX if none */
@@ -147,6 +147,20 @@ hasten_store(struct share_leader *l, int64_t serial)
         return;
     l->store_ms = 0;
     task_wake(&l->task);
+}
+
+/** Returns 0 once a Store has succeeded, or one after it; otherwise SHARE_PENDING or an error. */
+static int
+check_stored(struct share_leader *l, int64_t serial)
+{
+    if (serial <= l->stored_serial)
+        return 0;
+    if (serial <= l->refused_serial)
+        return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
+            "cannot store the share-partition, so a fail-over would repeat its records: %s",
+            l->refusal_text ? l->refusal_text : "");
+    hasten_store(l, serial);
+    return SHARE_PENDING;
 }
 
 /** S4. */
@@ -246,10 +260,7 @@ start_call(struct share_leader *l)
     return rc;
 }
 
-/**
- * Returns true for the errors that a client should see, since they may last. A state that the
- * coordinator has no space for is dropped, because nothing else limits the memory of all states.
- */
+/** Returns true for the errors that a client should see, since they may last. */
 static bool
 is_refusal(int rc)
 {
@@ -261,9 +272,7 @@ static void
 report_refusal(struct share_leader *l)
 {
     if (now_ms(l) >= l->report_refusal_until_ms)
-        trace(TRACE_WARNING,
-            "share group %s: cannot load or store partition %" PRId32 ", so its records are "
-            "delivered again: %s",
+        trace(TRACE_WARNING, "share group %s: cannot load or store partition %" PRId32 ": %s",
             l->key.group, l->key.partition, err_text());
     l->report_refusal_until_ms = now_ms(l) + REFUSAL_REPORT_MS;
 }
@@ -282,12 +291,16 @@ fail_call(struct share_leader *l, int rc)
         l->refusal = rc;
         free(l->refusal_text);
         l->refusal_text = strdup(err_text());
-        unload(l);
-    } else if (l->phase == LOADED && rc == -BUS_ERR_FENCED_STATE_EPOCH) {
-        unload(l);
-    } else if (l->phase == LOADED) {
-        l->store_ms = 0;
+        l->refused_serial = l->sent_serial;
+        wait_list_wake(&l->store_waiters);
     }
+    /* A state that is too large shrinks as workers finish its records. Without any, it is dropped.
+     */
+    if (l->phase == LOADING ? is_refusal(rc)
+                            : rc == -BUS_ERR_FENCED_STATE_EPOCH || (is_refusal(rc) && !l->handles))
+        unload(l);
+    else if (l->phase == LOADED)
+        l->store_ms = 0;
 }
 
 static int
@@ -633,8 +646,7 @@ share_prepare(
     /* S3 and S4: only a Store shows that the group has not been reset since the load. */
     if (handle->first_serial == 0)
         handle->first_serial = l->sent_serial + 1;
-    hasten_store(l, handle->first_serial);
-    return l->stored_serial >= handle->first_serial ? 0 : SHARE_PENDING;
+    return check_stored(l, handle->first_serial);
 }
 
 /** The context of acquire_batch(). */
@@ -772,16 +784,9 @@ share_confirm(struct share_handle *handle, uint64_t begun)
     struct share_leader *l = handle->leader;
     if (handle->losses != begun) {
         handle->reported_losses = handle->losses;
-        if (now_ms(l) < l->report_refusal_until_ms && l->refusal_text)
-            return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
-                "cannot store the acknowledgements, so the records are delivered again: %s",
-                l->refusal_text);
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
             "the share-partition has moved or was reset before the acknowledgements were stored; "
             "the records may be delivered again");
     }
-    if (!l || handle->ack_serial <= l->stored_serial)
-        return 0;
-    hasten_store(l, handle->ack_serial);
-    return SHARE_PENDING;
+    return l ? check_stored(l, handle->ack_serial) : 0;
 }

@@ -129,8 +129,9 @@ uint64_t share_begin_confirm(const struct share_handle *handle);
 
 /**
  * Returns 0 if the handle's acknowledgements are stored; SHARE_PENDING after starting to store
- * them, see share_await_store(); or NOT_LEADER_OR_FOLLOWER or KAFKA_STORAGE_ERROR if some may be
- * lost, which no request had reported at the time of share_begin_confirm().
+ * them, see share_await_store(); KAFKA_STORAGE_ERROR if the coordinator has no space for them; or
+ * NOT_LEADER_OR_FOLLOWER if some may be lost, which no request had reported at the time of
+ * share_begin_confirm().
  */
 int share_confirm(struct share_handle *handle, uint64_t begun);
 

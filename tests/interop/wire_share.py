@@ -229,6 +229,7 @@ def limit_and_turns(bus, client):
         assert anna.take(MaxWaitMs=0) == []
         expect_equal([d[0] for d in anna.take(acks=[batch(1, 2, ACCEPT)])], [3, 4])
         queue.send(b"y", b"y", b"y", partition=1)
+        assert anna.take(MaxWaitMs=0, MaxBytes=0) == []
         expect_equal(anna.take(1), [(0, b"y", 1)])
         assert anna.ack(batch(3, 4, ACCEPT)) == 0
         expect_equal([anna.take(1)[0][1] for _ in range(4)], [b"x", b"y", b"x", b"y"])
@@ -421,6 +422,12 @@ def state_too_large(bus, client):
         anna.take(1000)
         assert anna.ack(batch(0, 999, *[ACCEPT, RELEASE] * 500)) == KAFKA_STORAGE_ERROR
         bus.wait_problem("queue_stalled")
+        taken = []
+        while len(taken) < 500:  # the acknowledgements hold, and the state shrinks with the next
+            more = anna.take(1000)
+            assert [(offset % 2, count) for offset, _, count in more] == [(1, 2)] * len(more), more
+            taken += more
+        assert anna.ack(*[batch(offset, offset, ACCEPT) for offset, *_ in taken]) == 0
     bus.busd.wait_for_line("cannot load or store partition 0.*max.message.bytes")
 
 

@@ -392,7 +392,7 @@ handle_share_fetch(struct api_request *r)
     forget_partitions(request, f->request.session);
     int64_t wait_ms_max = settings_int(&request_cluster(r)->settings, BROKER_FETCH_MAX_WAIT_MS);
     f->expires_ms = request_now_ms(r) + min_i64(request->max_wait_ms, wait_ms_max);
-    f->bytes_left = (size_t)min_i64(max_i64(request->max_bytes, 1), FETCH_BYTES_MAX);
+    f->bytes_left = (size_t)min_i64(max_i64(request->max_bytes, 0), FETCH_BYTES_MAX);
     f->acquisition.remaining = request->max_records;
     f->acquisition.mode = (enum share_acquire_mode)request->share_acquire_mode;
     r->ends_on_input = true;
