@@ -290,7 +290,7 @@ plant "groups: keep a deleted entry in the snapshot" busd/coordinator/state_log/
 
 default_model=share-group
 plant "queues: confirm before the Store" busd/share/leader.c \
-    'if (!l || handle->ack_serial <= l->stored_serial)' 'if (true)' \
+    'l ? check_stored(l, handle->ack_serial) : 0' '0' \
     'Q2: '
 plant "queues: confirm what an unload has dropped" busd/share/leader.c \
     'h->losses += h->ack_serial > l->stored_serial;' '' \
