@@ -428,10 +428,14 @@ run_leader(void *context)
         due_ms = min_i64(due_ms, run_call(l));
     bool has_work = l->phase == LOADED && (l->call.calls || l->store_ms != INT64_MAX ||
                                               dead_letters_are_selected(&l->dead_letters));
-    if (!l->handles && !has_work) {
+    /* The report of expired records must outlast the last worker. */
+    bool is_reported = l->phase == LOADED && now_ms(l) < l->report_expiry_until_ms;
+    if (!l->handles && !has_work && !is_reported) {
         free_leader(l);
         return;
     }
+    if (is_reported)
+        due_ms = min_i64(due_ms, l->report_expiry_until_ms);
     task_set_deadline(&l->task, due_ms == INT64_MAX ? -1 : due_ms);
     if (l->phase != UNLOADED)
         wait_list_add(&l->table->deps->controller->apply_waiters, &l->apply_waiter, &l->task);

@@ -396,7 +396,9 @@ def retention(bus, client):
         client.call("DeleteRecords", 2, Topics=topics, TimeoutMs=10000)
         expect_equal(anna.take(), [(3, b"d", 1)])
         assert anna.ack(batch(0, 0, ACCEPT)) == 0
-        bus.wait_problem("queue_records_expired")
+        assert anna.ack(batch(3, 3, ACCEPT), ShareSessionEpoch=CLOSE) == 0
+    queue.send(b"e")  # by now, a leader that forgets the expiry has done so
+    bus.wait_problem("queue_records_expired")
 
 
 @with_bus()
