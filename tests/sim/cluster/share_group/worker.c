@@ -43,7 +43,7 @@ struct worker_topic {
 };
 
 static struct worker {
-    char member_id[16]; /* empty if it is not running */
+    char member_id[24]; /* empty if it is not running */
     int group;
     int64_t paused_until_ms;
 
