@@ -207,6 +207,16 @@ def retry_stops(bus):
         assert counts(describe(bus, "stops")) == (2, 0, 0, 1) and not read(bus, "victim")
 
 
+def protects_letters(bus):
+    settings = {"access.read": "self", "access.write": "self", "max.message.bytes": "3000000"}
+    bus.busctl("topic", "create", "private", *(f"-c{n}={v}" for n, v in settings.items()))
+    bus.busctl("queue", "create", "private")
+    resource = {"ResourceType": 2, "ResourceName": "private.dead", "ConfigurationKeys": [*settings]}
+    with connection.Client(bus.socket) as client:
+        (result,) = client.call("DescribeConfigs", 4, Resources=[resource])["Results"]
+    assert {row["Name"]: row["Value"] for row in result["Configs"]} == settings, result
+
+
 def resets_and_deletes(bus):
     create(bus, "old", 5)
     reject_all(bus, "old", 5)
@@ -280,6 +290,7 @@ with harness.Bus(settings={**harness.SMALL_SEGMENTS, **SETTINGS}) as single:
         ("two runs of queue retry at once send each job once", retries_concurrently),
         ("queue retry sends the original if a letter has no copy", retries_without_copies),
         ("queue retry stops at a forged letter, and repeats nothing", retry_stops),
+        ("queue create protects the dead letters like the jobs", protects_letters),
         ("queue reset and delete", resets_and_deletes),
         ("health reports deleted jobs, with and without a worker", reports_expired_jobs),
         ("health reports a queue that has stopped", reports_stopped_queues),

@@ -67,15 +67,44 @@ parse(struct opts *opts, struct create_args *args)
     return CTL_OK;
 }
 
-/** Creates the topics, and changes the group's settings. Returns 0 or an error of libbus. */
-static int
-configure(struct bus *bus, const struct create_args *args)
+/** A letter is a copy of a job and can become one again, so it needs the same rights and size. */
+static bool
+is_inherited(const struct bus_setting_state *setting)
 {
-    static const struct bus_setting of_dead_letters[] = {
+    return setting->source == BUS_SETTING_TOPIC &&
+           (strcmp(setting->name, "access.read") == 0 ||
+               strcmp(setting->name, "access.write") == 0 ||
+               strcmp(setting->name, "max.message.bytes") == 0);
+}
+
+static int
+create_dead_letter_topic(struct bus *bus, const struct create_args *args)
+{
+    enum { OWN = 3, INHERITED = 3 };
+    struct bus_setting settings[OWN + INHERITED] = {
         {"errors.deadletterqueue.group.enable", "true"},
         {"cleanup.policy", "delete"},
         {"retention.ms", "-1"},
     };
+    size_t count = OWN;
+    struct bus_settings *of_jobs;
+    struct bus_setting_state setting;
+    int rc = bus_settings_fetch(bus, args->topic, &of_jobs);
+    if (rc < 0)
+        return rc;
+    for (size_t i = 0; count < OWN + INHERITED && bus_settings_get(of_jobs, i, &setting) == 0; i++)
+        if (is_inherited(&setting))
+            settings[count++] = (struct bus_setting){setting.name, setting.value};
+    rc = bus_topic_ensure(
+        bus, args->dead_letter_topic, -1, (int32_t)args->replication_factor, settings, count);
+    bus_settings_free(&of_jobs);
+    return rc;
+}
+
+/** Creates the topics, and changes the group's settings. Returns 0 or an error of libbus. */
+static int
+configure(struct bus *bus, const struct create_args *args)
+{
     const struct bus_setting of_group[] = {
         {QUEUE_DEAD_SETTING, args->dead_letter_topic},
         {"errors.deadletterqueue.copy.record.enable", "true"},
@@ -85,8 +114,7 @@ configure(struct bus *bus, const struct create_args *args)
     int rc = bus_topic_ensure(bus, args->topic, (int32_t)args->partitions, factor,
         args->topic_settings.items, args->topic_settings.count);
     if (rc >= 0)
-        rc = bus_topic_ensure(bus, args->dead_letter_topic, -1, factor, of_dead_letters,
-            sizeof of_dead_letters / sizeof *of_dead_letters);
+        rc = create_dead_letter_topic(bus, args);
     if (rc >= 0)
         rc =
             bus_group_settings_alter(bus, args->name, of_group, sizeof of_group / sizeof *of_group);
