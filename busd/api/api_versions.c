@@ -14,10 +14,9 @@
 static const struct feature {
     const char *name;
     int32_t since;
-    int16_t api_key; /* not listed at level 0, because clients choose their protocol by it */
 } features[] = {
-    {"group.version", METADATA_VERSION_STATE_LOG, API_CONSUMER_GROUP_HEARTBEAT},
-    {"share.version", METADATA_VERSION_SHARE, API_SHARE_GROUP_HEARTBEAT},
+    {"group.version", METADATA_VERSION_STATE_LOG},
+    {"share.version", METADATA_VERSION_SHARE},
 };
 
 enum {
@@ -65,15 +64,6 @@ list_features(struct api_request *r, struct api_versions_response *response)
     return 0;
 }
 
-static bool
-awaits_upgrade(const struct metadata_image *image, int16_t api_key)
-{
-    for (const struct feature *f = features; f < features + FEATURE_COUNT; f++)
-        if (f->api_key == api_key && f->since > image->version)
-            return true;
-    return false;
-}
-
 static int
 list_api_versions(struct api_request *r, struct api_versions_response *response)
 {
@@ -83,8 +73,7 @@ list_api_versions(struct api_request *r, struct api_versions_response *response)
         return -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; i < handler_table_count; i++) {
         const struct api_info *info = api_find(handler_table[i].key);
-        if (!info || !session_offers(r->session, info) ||
-            awaits_upgrade(request_cluster(r), info->key))
+        if (!info || !session_offers(r->session, info))
             continue;
         response->api_keys[response->api_keys_count++] = (struct api_versions_response_api_key){
             .api_key = info->key,

@@ -139,9 +139,6 @@ start_heartbeat(struct membership *membership,
     rc = conn_start(
         membership->conn, API_CONSUMER_GROUP_HEARTBEAT, request, on_response, membership, NULL);
     *down_ms = conn_absent_ms(membership->conn);
-    /* A connection learns of an upgrade of the cluster only from a new handshake. */
-    if (rc == -BUS_ERR_UNSUPPORTED_VERSION)
-        conn_close(&membership->conn);
     return rc;
 }
 

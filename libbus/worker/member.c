@@ -119,12 +119,10 @@ call_coordinator(struct share_member *member, int32_t epoch)
 static void
 report_rejection(struct share_member *member, int rc)
 {
-    if (rc == -BUS_ERR_UNSUPPORTED_VERSION) {
-        conn_close(&member->conn); /* it learns of an upgrade only from a new handshake */
+    if (rc == -BUS_ERR_UNSUPPORTED_VERSION)
         err_set(BUS_ERR_UNSUPPORTED_VERSION,
             "the cluster's metadata.version is too old: upgrade all brokers, then run " BUSCTL
             " cluster upgrade");
-    }
     member->ops.on_error(member->ops.context,
         err_prefix(rc, "cannot join share group %s", member->settings->group_id));
 }

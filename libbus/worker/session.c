@@ -71,9 +71,6 @@ fail_session(struct session *session, enum session_request request, int rc, int6
     if (request == SESSION_CONFIRM)
         saved_error_set(
             &context->commit_error, err_prefix(rc, "acknowledged records may be delivered again"));
-    /* A connection learns of an upgrade of the cluster only from a new handshake. */
-    if (rc == -BUS_ERR_UNSUPPORTED_VERSION)
-        conn_close(&session->conn);
     session->epoch = SHARE_EPOCH_OPEN;
     session->failed_count = 0;
     session->has_records = session->must_confirm = false;

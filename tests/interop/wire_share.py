@@ -383,7 +383,7 @@ def old_version(_, client):
     for response in (join, reset, worker.fetch()):
         assert response["ErrorCode"] == UNSUPPORTED_VERSION, response
         assert "cluster upgrade" in response["ErrorMessage"], response
-    assert 76 not in [row["ApiKey"] for row in client.call("ApiVersions", 0)["ApiKeys"]]
+    assert 76 in [row["ApiKey"] for row in client.call("ApiVersions", 0)["ApiKeys"]]
 
 
 @with_bus()

@@ -146,10 +146,9 @@ def forced():
 def offers_consumer_groups(broker):
     software = {"ClientSoftwareName": "wire", "ClientSoftwareVersion": "1"}
     response = cluster_load.call(broker, "ApiVersions", 4, **software)
-    is_listed = any(row["ApiKey"] == 68 for row in response["ApiKeys"])
-    features = [row["Name"] for row in response.get("FinalizedFeatures", [])]
-    assert ("group.version" in features) == is_listed, response
-    return is_listed
+    # Clients keep this list, also one from a broker that has yet to catch up with the metadata.
+    assert {68, 76} <= {row["ApiKey"] for row in response["ApiKeys"]}, response
+    return "group.version" in [row["Name"] for row in response.get("FinalizedFeatures", [])]
 
 
 def heartbeat(brokers, epoch, **values):
@@ -182,7 +181,7 @@ def consumer_groups():
         assert response["ErrorCode"] == UNSUPPORTED_VERSION, response
         assert "cluster upgrade" in response["ErrorMessage"], response
         a.busctl("cluster", "upgrade")
-        brokers.until(lambda: all(map(offers_consumer_groups, brokers)), "the new request")
+        brokers.until(lambda: all(map(offers_consumer_groups, brokers)), "the new feature")
         joined = heartbeat(brokers, 0, **join)
         assert joined["ErrorCode"] == 0 and joined["Assignment"]["TopicPartitions"], joined
         a.busctl("backup", a.directory / "backup")
