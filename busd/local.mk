@@ -327,6 +327,8 @@ libbusd_la_SOURCES += \
 libbusd_la_SOURCES += \
 	busd/replication/broker_page.c \
 	busd/replication/broker_page.h \
+	busd/replication/call.c \
+	busd/replication/call.h \
 	busd/replication/component.c \
 	busd/replication/component.h \
 	busd/replication/divergence.c \
@@ -434,8 +436,6 @@ libbusd_la_SOURCES += \
 libbusd_la_SOURCES += \
 	busd/share/append.c \
 	busd/share/append.h \
-	busd/share/call.c \
-	busd/share/call.h \
 	busd/share/dead_letter.c \
 	busd/share/dead_letter.h \
 	busd/share/deps.c \

@@ -55,7 +55,8 @@ enum {
     METADATA_VERSION_FIRST = 1,
     METADATA_VERSION_STATE_LOG = 3, /* entries in __consumer_offsets, and KIP-848 */
     METADATA_VERSION_SHARE = 4,     /* share groups */
-    METADATA_VERSION_NEWEST = 4,
+    METADATA_VERSION_TXN = 5,       /* transactions */
+    METADATA_VERSION_NEWEST = 5,
 };
 
 enum {

@@ -200,7 +200,7 @@ replication_connection(struct replication *r, int32_t node)
 }
 
 void
-replication_subscribe_shares(struct replication *r,
+replication_subscribe_calls(struct replication *r,
     void (*receive)(void *context, const struct transport_event *event), void *context)
 {
     r->receive_share = receive;

@@ -63,7 +63,7 @@ int replication_get_leader_log(struct replication *replication, const struct top
 uint64_t replication_connection(struct replication *replication, int32_t node);
 
 /** Sets the receiver of the messages of share groups, which use the same connections, or NULL. */
-void replication_subscribe_shares(struct replication *replication,
+void replication_subscribe_calls(struct replication *replication,
     void (*receive)(void *context, const struct transport_event *event), void *context);
 
 /** Returns the descriptor of the broker page (borrowed), creating it on first use, or an error. */

@@ -23,7 +23,7 @@ enum { LOCK_TIMEOUT_MS = 2 };
 struct share_append {
     struct share_appends *table;
     struct share_append *prev, *next;
-    struct share_caller caller;
+    struct peer_caller caller;
     struct cached_log *log; /* pinned */
     int32_t leader_epoch;
     int64_t end_offset;
@@ -59,15 +59,15 @@ await_commit(void *context)
     int rc = check_commit(a);
     if (rc == REPLICA_PENDING) {
         wait_list_add(&a->log->commit_waiters, &a->waiter, &a->task);
-        task_set_deadline(&a->task, now_ms + SHARE_CALL_POLL_MS);
+        task_set_deadline(&a->task, now_ms + PEER_CALL_POLL_MS);
         return;
     }
-    share_respond(a->table->calls, a->caller, rc, NULL);
+    peer_call_respond(a->table->calls, a->caller, rc, NULL);
     free_append(a);
 }
 
 static int
-append_batch(struct share_append *a, const struct peer_share_request *request)
+append_batch(struct share_append *a, const struct peer_call_request *request)
 {
     const struct share_deps *deps = a->table->deps;
     const struct share_key key = {.topic_id = request->topic_id, .partition = request->partition};
@@ -99,13 +99,13 @@ append_batch(struct share_append *a, const struct peer_share_request *request)
 }
 
 void
-share_appends_serve(struct share_appends *appends, struct share_caller caller,
-    const struct peer_share_request *request)
+share_appends_serve(struct share_appends *appends, struct peer_caller caller,
+    const struct peer_call_request *request)
 {
     const struct share_deps *deps = appends->deps;
     struct share_append *a = calloc(1, sizeof *a);
     if (!a) {
-        share_respond(appends->calls, caller, err_no_memory(), NULL);
+        peer_call_respond(appends->calls, caller, err_no_memory(), NULL);
         return;
     }
     DL_APPEND(appends->uncommitted, a);
@@ -118,7 +118,7 @@ share_appends_serve(struct share_appends *appends, struct share_caller caller,
         await_commit(a);
         return;
     }
-    share_respond(appends->calls, caller, rc, NULL);
+    peer_call_respond(appends->calls, caller, rc, NULL);
     free_append(a);
 }
 

@@ -6,7 +6,7 @@
 #ifndef SHARE_APPEND_H
 #define SHARE_APPEND_H
 
-#include "share/call.h"
+#include "replication/call.h"
 
 struct share_append;
 struct share_deps;
@@ -14,13 +14,13 @@ struct share_deps;
 /** The appends of a broker. The owner sets the borrowed members, and zeroes the rest. */
 struct share_appends {
     const struct share_deps *deps;
-    struct share_calls *calls;
+    struct peer_calls *calls;
     struct share_append *uncommitted; /* owned; list */
 };
 
 /** Serves SHARE_CALL_APPEND. */
-void share_appends_serve(struct share_appends *appends, struct share_caller caller,
-    const struct peer_share_request *request);
+void share_appends_serve(struct share_appends *appends, struct peer_caller caller,
+    const struct peer_call_request *request);
 
 /** Frees the appends that still wait for their commit, without responses. */
 void share_appends_fini(struct share_appends *appends);

@@ -320,31 +320,31 @@ start_append(struct dead_letters *letters)
                          : builder_finish(&job->builder, &batch, &bytes);
     if (job->rc < 0 || rc < 0)
         return rc;
-    struct peer_share_request request = {.call = SHARE_CALL_APPEND,
+    struct peer_call_request request = {.call = SHARE_CALL_APPEND,
         .group_id = letters->source->group,
         .topic_id = job->target_id,
         .partition = job->target_partition,
         .data = {batch, (int32_t)bytes}};
-    return share_call_start(
+    return peer_call_start(
         letters->calls, &letters->call, target_leader(letters), &request, letters->task);
 }
 
-/** Returns 0 once the batch is committed, SHARE_PENDING, or an error. */
+/** Returns 0 once the batch is committed, PEER_CALL_PENDING, or an error. */
 static int
 write_batch(struct dead_letters *letters)
 {
     int rc = letters->job ? 0 : start_job(letters);
     if (rc < 0 || !async_job_is_done(&letters->job->job))
-        return rc < 0 ? rc : SHARE_PENDING;
+        return rc < 0 ? rc : PEER_CALL_PENDING;
     if (!letters->call.calls && (rc = start_append(letters)) < 0)
         return rc;
-    return share_call_check(&letters->call, target_leader(letters));
+    return peer_call_check(&letters->call, target_leader(letters));
 }
 
 static void
 end_attempt(struct dead_letters *letters)
 {
-    share_call_end(&letters->call);
+    peer_call_end(&letters->call);
     async_job_release(letters->job ? &letters->job->job : NULL);
     letters->job = NULL;
 }
@@ -368,12 +368,12 @@ dead_letters_run(struct dead_letters *letters, struct share_partition *p)
     int rc = write_batch(letters);
     if (letters->report_ms == 0)
         letters->report_ms = now_ms + FAILURE_AFTER_MS;
-    if (rc == SHARE_PENDING && now_ms >= letters->report_ms && !letters->failure) {
+    if (rc == PEER_CALL_PENDING && now_ms >= letters->report_ms && !letters->failure) {
         (void)err_set(BUS_ERR_REQUEST_TIMED_OUT, "the dead-letter topic does not commit them");
         record_failure(letters);
     }
-    if (rc == SHARE_PENDING)
-        return now_ms + SHARE_CALL_POLL_MS;
+    if (rc == PEER_CALL_PENDING)
+        return now_ms + PEER_CALL_POLL_MS;
     if (rc < 0) {
         if (now_ms >= letters->report_ms)
             record_failure(letters);

@@ -9,7 +9,7 @@
 #ifndef SHARE_DEAD_LETTER_H
 #define SHARE_DEAD_LETTER_H
 
-#include "share/call.h"
+#include "replication/call.h"
 #include "share/partition.h"
 
 struct letter_job;
@@ -20,14 +20,14 @@ struct topic_image;
 /** The writer of one share-partition. The owner sets the borrowed members, and zeroes the rest. */
 struct dead_letters {
     const struct share_deps *deps;
-    struct share_calls *calls;
+    struct peer_calls *calls;
     const struct share_key *source;
     struct task *task; /* woken when dead_letters_run() can continue */
 
     struct share_range *selected; /* owned; NULL if there are none */
     size_t selected_count;
     struct letter_job *job; /* builds the batch, and then has it */
-    struct share_call call; /* appends it */
+    struct peer_call call;  /* appends it */
     int64_t retry_ms, backoff_ms;
     int64_t
         report_ms; /* from when a write that has not succeeded is a failure; 0 before it starts */

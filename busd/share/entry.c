@@ -54,7 +54,7 @@ static void
 fail_caller(struct share_entries *entries, struct share_entry *entry, enum bus_err error)
 {
     if (entry->caller.id != 0)
-        share_respond(
+        peer_call_respond(
             entries->calls, entry->caller, err_set(error, "%s", bus_err_text((int)error)), NULL);
     entry->caller.id = 0;
 }
@@ -158,7 +158,7 @@ set_state(struct share_entry *entry, struct bytes state)
 
 static int
 serve_load(
-    struct share_group *group, const struct peer_share_request *request, struct share_entry **out)
+    struct share_group *group, const struct peer_call_request *request, struct share_entry **out)
 {
     const struct topic_image *topic = image_find_topic_by_id(image_of(group), &request->topic_id);
     if (!topic || !image_find_partition(topic, request->partition))
@@ -188,7 +188,7 @@ serve_load(
 
 static int
 serve_store(
-    struct share_group *group, const struct peer_share_request *request, struct share_entry **out)
+    struct share_group *group, const struct peer_call_request *request, struct share_entry **out)
 {
     struct share_entry *entry = *out =
         share_entry_find(share_topic_find(group, &request->topic_id), request->partition);
@@ -205,8 +205,8 @@ serve_store(
 }
 
 void
-share_entries_serve(struct share_entries *entries, struct share_caller caller,
-    const struct peer_share_request *request)
+share_entries_serve(struct share_entries *entries, struct peer_caller caller,
+    const struct peer_call_request *request)
 {
     bool is_load = request->call == SHARE_CALL_LOAD;
     struct share_entry *entry = NULL;
@@ -218,7 +218,7 @@ share_entries_serve(struct share_entries *entries, struct share_caller caller,
     else if (rc == 0)
         rc = is_load ? serve_load(group, request, &entry) : serve_store(group, request, &entry);
     if (rc < 0) {
-        share_respond(entries->calls, caller, rc, NULL);
+        peer_call_respond(entries->calls, caller, rc, NULL);
         return;
     }
     fail_caller(entries, entry, BUS_ERR_FENCED_STATE_EPOCH);
@@ -314,11 +314,11 @@ on_entry_stored(void *context, void *state)
     struct share_group *group = entry->topic->group;
     if (!state_log_is_stored(entry->object))
         return;
-    const struct peer_share_response loaded = {.token = entry->token,
+    const struct peer_call_response loaded = {.token = entry->token,
         .is_added = entry->partition >= entry->topic->first_count,
         .data = state_of(entry)};
     if (entry->caller.id != 0)
-        share_respond(entries->calls, entry->caller, 0, entry->serial == 0 ? &loaded : NULL);
+        peer_call_respond(entries->calls, entry->caller, 0, entry->serial == 0 ? &loaded : NULL);
     entry->caller.id = 0;
     bool was_awaited = entry->is_awaited;
     entry->is_awaited = false;
@@ -393,7 +393,7 @@ unload_entries(void *context, int32_t partition)
 
 void
 share_entries_init(
-    struct share_entries *entries, struct share_groups *groups, struct share_calls *calls)
+    struct share_entries *entries, struct share_groups *groups, struct peer_calls *calls)
 {
     *entries = (struct share_entries){.groups = groups,
         .calls = calls,

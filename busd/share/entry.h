@@ -11,7 +11,7 @@
 #ifndef SHARE_ENTRY_H
 #define SHARE_ENTRY_H
 
-#include "share/call.h"
+#include "replication/call.h"
 #include "share/group.h"
 #include "share/stats.h"
 
@@ -20,13 +20,13 @@ struct share_entry {
     struct share_topic *topic;
     int32_t partition;
     struct state_log_object *object;
-    int64_t token;              /* 0 if no leader may store */
-    int64_t serial;             /* of the last Store with it; 0 if there was none */
-    int32_t leader_epoch;       /* the highest that has loaded it, or -1 */
-    struct buf state;           /* a SharePartitionState; empty if it has not started */
-    bool is_deleted;            /* it remains only until that is stored */
-    bool is_awaited;            /* it counts in share_group.awaited_count */
-    struct share_caller caller; /* of the call that waits for the write; its id is 0 if none does */
+    int64_t token;             /* 0 if no leader may store */
+    int64_t serial;            /* of the last Store with it; 0 if there was none */
+    int32_t leader_epoch;      /* the highest that has loaded it, or -1 */
+    struct buf state;          /* a SharePartitionState; empty if it has not started */
+    bool is_deleted;           /* it remains only until that is stored */
+    bool is_awaited;           /* it counts in share_group.awaited_count */
+    struct peer_caller caller; /* of the call that waits for the write; its id is 0 if none does */
     struct share_monitor monitor;
 };
 
@@ -42,21 +42,21 @@ struct share_topic {
 /** The owner of all entries. */
 struct share_entries {
     struct share_groups *groups;
-    struct share_calls *calls;
+    struct peer_calls *calls;
     struct state_log_owner owner;
 };
 
 /** Initializes `entries`, with borrowed arguments. The caller registers entries->owner, after the
  * owner of the groups. */
 void share_entries_init(
-    struct share_entries *entries, struct share_groups *groups, struct share_calls *calls);
+    struct share_entries *entries, struct share_groups *groups, struct peer_calls *calls);
 
 /** Frees all groups and their entries, without storing anything. */
 void share_entries_fini(struct share_entries *entries);
 
 /** Serves SHARE_CALL_LOAD or SHARE_CALL_STORE. */
-void share_entries_serve(struct share_entries *entries, struct share_caller caller,
-    const struct peer_share_request *request);
+void share_entries_serve(struct share_entries *entries, struct peer_caller caller,
+    const struct peer_call_request *request);
 
 /** Deletes the entries of a topic that was deleted, in all groups. */
 void share_entries_on_topic_deleted(struct share_entries *entries, const struct uuid *topic_id);

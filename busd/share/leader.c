@@ -61,7 +61,7 @@ struct share_leader {
     struct dead_letters dead_letters;
     int64_t dead_serial; /* of the Store that shows the selected records as dead */
 
-    struct share_call call; /* the Load or the Store */
+    struct peer_call call; /* the Load or the Store */
     int64_t token;
     int64_t sent_serial, stored_serial, refused_serial;
     int64_t store_ms; /* when the next Store is due; INT64_MAX if there is no need */
@@ -122,7 +122,7 @@ unload(struct share_leader *l)
         h->losses += h->ack_serial > l->stored_serial;
         h->first_serial = h->ack_serial = 0;
     }
-    share_call_end(&l->call);
+    peer_call_end(&l->call);
     dead_letters_cancel(&l->dead_letters);
     share_partition_fini(&l->state);
     l->phase = UNLOADED;
@@ -149,7 +149,8 @@ hasten_store(struct share_leader *l, int64_t serial)
     task_wake(&l->task);
 }
 
-/** Returns 0 once a Store has succeeded, or one after it; otherwise SHARE_PENDING or an error. */
+/** Returns 0 once a Store has succeeded, or one after it; otherwise PEER_CALL_PENDING or an error.
+ */
 static int
 check_stored(struct share_leader *l, int64_t serial)
 {
@@ -160,7 +161,7 @@ check_stored(struct share_leader *l, int64_t serial)
             "cannot store the share-partition, so a fail-over would repeat its records: %s",
             l->refusal_text ? l->refusal_text : "");
     hasten_store(l, serial);
-    return SHARE_PENDING;
+    return PEER_CALL_PENDING;
 }
 
 /** S4. */
@@ -236,7 +237,7 @@ find_coordinator(const struct share_leader *l)
 static int
 start_call(struct share_leader *l)
 {
-    struct peer_share_request request = {
+    struct peer_call_request request = {
         .call = l->phase == LOADED ? SHARE_CALL_STORE : SHARE_CALL_LOAD,
         .group_id = l->key.group,
         .topic_id = l->key.topic_id,
@@ -255,7 +256,7 @@ start_call(struct share_leader *l)
         l->store_ms = INT64_MAX;
     }
     if (rc == 0)
-        rc = share_call_start(l->table->calls, &l->call, node, &request, &l->task);
+        rc = peer_call_start(l->table->calls, &l->call, node, &request, &l->task);
     buf_fini(&state);
     return rc;
 }
@@ -282,7 +283,7 @@ fail_call(struct share_leader *l, int rc)
 {
     trace(TRACE_DEBUG, "share group %s: cannot load or store partition %" PRId32 ": %s",
         l->key.group, l->key.partition, err_text());
-    share_call_end(&l->call);
+    peer_call_end(&l->call);
     l->backoff_ms = backoff_next(l->backoff_ms, RETRY_MS_MIN, RETRY_MS_MAX);
     l->retry_ms = now_ms(l) + l->backoff_ms;
     if (is_refusal(rc)) {
@@ -314,7 +315,7 @@ complete_call(struct share_leader *l)
     l->phase = LOADED;
     l->backoff_ms = 0;
     l->calling_since_ms = INT64_MAX;
-    share_call_end(&l->call);
+    peer_call_end(&l->call);
     wait_list_wake(&l->store_waiters);
     if (dead_letters_are_selected(&l->dead_letters))
         task_wake(&l->task);
@@ -325,7 +326,7 @@ complete_call(struct share_leader *l)
 static int64_t
 run_call(struct share_leader *l)
 {
-    int rc = l->call.calls ? share_call_check(&l->call, find_coordinator(l)) : 0;
+    int rc = l->call.calls ? peer_call_check(&l->call, find_coordinator(l)) : 0;
     if (rc == 0 && l->call.calls)
         rc = complete_call(l);
     if (rc < 0)
@@ -335,7 +336,7 @@ run_call(struct share_leader *l)
         return due_ms;
     if (!l->call.calls && (rc = start_call(l)) < 0)
         fail_call(l, rc);
-    return l->call.calls ? now_ms(l) + SHARE_CALL_POLL_MS : l->retry_ms;
+    return l->call.calls ? now_ms(l) + PEER_CALL_POLL_MS : l->retry_ms;
 }
 
 /* ---- the task -------------------------------------------------------------------------------- */
@@ -535,14 +536,14 @@ read_offsets(
 }
 
 void
-share_leaders_describe(struct share_leaders *leaders, struct share_caller caller,
-    const struct peer_share_request *request)
+share_leaders_describe(struct share_leaders *leaders, struct peer_caller caller,
+    const struct peer_call_request *request)
 {
     const struct share_key key = {request->group_id, request->topic_id, request->partition};
     struct share_leader *l = find_leader(leaders, &key);
     struct partition_stats log = {0};
     int rc = read_offsets(leaders->deps, &key, &log);
-    struct peer_share_response response = {.start_offset = log.start_offset,
+    struct peer_call_response response = {.start_offset = log.start_offset,
         .end_offset = log.high_watermark,
         .is_loaded = l && l->phase == LOADED,
         .timestamp = request->timestamp};
@@ -554,7 +555,7 @@ share_leaders_describe(struct share_leaders *leaders, struct share_caller caller
     int64_t offset = max_i64(request->offset, log.start_offset);
     if (rc == 0 && request->timestamp < 0 && offset < log.high_watermark)
         response.timestamp = read_timestamp(leaders->deps, &key, offset);
-    share_respond(leaders->calls, caller, rc, &response);
+    peer_call_respond(leaders->calls, caller, rc, &response);
 }
 
 void
@@ -633,7 +634,7 @@ start_load(struct share_leader *l, const struct share_origin *origin)
     l->leader_epoch = current_epoch(l);
     l->phase = LOADING;
     task_wake(&l->task);
-    return SHARE_PENDING;
+    return PEER_CALL_PENDING;
 }
 
 int
@@ -646,7 +647,7 @@ share_prepare(
         return rc;
     unload_if_deposed(l);
     if (l->phase != LOADED)
-        return l->phase == LOADING ? SHARE_PENDING : start_load(l, origin);
+        return l->phase == LOADING ? PEER_CALL_PENDING : start_load(l, origin);
     /* S3 and S4: only a Store shows that the group has not been reset since the load. */
     if (handle->first_serial == 0)
         handle->first_serial = l->sent_serial + 1;
@@ -719,11 +720,11 @@ share_acquire(struct share_handle *handle, struct cached_log *log,
     if (acquisition->record_count > record_count || l->state.has_changed)
         task_wake(&l->task);
     if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE) /* retention has just deleted it */
-        return SHARE_PENDING;
+        return PEER_CALL_PENDING;
     if (rc < 0 || acquisition->record_count > record_count)
         return rc < 0 ? rc : 0;
     log_slice_release(slice);
-    return share_partition_peek(&l->state, &scan.config) > options.offset ? SHARE_PENDING : 0;
+    return share_partition_peek(&l->state, &scan.config) > options.offset ? PEER_CALL_PENDING : 0;
 }
 
 void

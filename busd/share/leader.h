@@ -8,7 +8,7 @@
 #ifndef SHARE_LEADER_H
 #define SHARE_LEADER_H
 
-#include "share/call.h"
+#include "replication/call.h"
 #include "share/deps.h"
 #include "share/partition.h"
 
@@ -20,7 +20,7 @@ struct waiter;
 /** The table of a broker. The owner sets the borrowed members, and zeroes the rest. */
 struct share_leaders {
     const struct share_deps *deps;
-    struct share_calls *calls;
+    struct peer_calls *calls;
     struct share_leader *by_key; /* owned; hash table */
     uint64_t last_holder;
 };
@@ -39,8 +39,8 @@ struct share_handle {
 void share_leaders_fini(struct share_leaders *leaders);
 
 /** Serves SHARE_CALL_DESCRIBE. */
-void share_leaders_describe(struct share_leaders *leaders, struct share_caller caller,
-    const struct peer_share_request *request);
+void share_leaders_describe(struct share_leaders *leaders, struct peer_caller caller,
+    const struct peer_call_request *request);
 
 enum share_problem {
     SHARE_PROBLEM_UNSTORED,     /* a Load or a Store has not succeeded for 10 s, or was refused */
@@ -81,8 +81,8 @@ struct share_origin {
 
 /**
  * Loads the share-partition if necessary. `log` is the partition's, and this broker leads it.
- * Returns 0 if the handle may acquire; SHARE_PENDING, see share_await_store(); or the error with
- * which the coordinator has recently refused to load or store it.
+ * Returns 0 if the handle may acquire; PEER_CALL_PENDING, see share_await_store(); or the error
+ * with which the coordinator has recently refused to load or store it.
  */
 int share_prepare(
     struct share_handle *handle, struct cached_log *log, const struct share_origin *origin);
@@ -92,7 +92,7 @@ int share_prepare(
  * release. Of `limits`, only max_bytes, at_least_one and verify_budget are used. Sets the holder of
  * `acquisition`.
  *
- * Returns 0; SHARE_PENDING if it has found only offsets without records, and should be called
+ * Returns 0; PEER_CALL_PENDING if it has found only offsets without records, and should be called
  * again; or an error of log_read(), with nothing acquired. The records of a batch that is corrupt
  * and cannot be repaired are rejected, so CORRUPT_MESSAGE does not persist.
  */
@@ -128,7 +128,7 @@ void share_release(struct share_handle *handle);
 uint64_t share_begin_confirm(const struct share_handle *handle);
 
 /**
- * Returns 0 if the handle's acknowledgements are stored; SHARE_PENDING after starting to store
+ * Returns 0 if the handle's acknowledgements are stored; PEER_CALL_PENDING after starting to store
  * them, see share_await_store(); KAFKA_STORAGE_ERROR if the coordinator has no space for them; or
  * NOT_LEADER_OR_FOLLOWER if some may be lost, which no request had reported at the time of
  * share_begin_confirm().

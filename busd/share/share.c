@@ -10,7 +10,7 @@
 #include <string.h>
 
 static void
-serve(void *context, struct share_caller caller, const struct peer_share_request *request)
+serve(void *context, struct peer_caller caller, const struct peer_call_request *request)
 {
     struct shares *s = context;
     bool is_valid = strlen(request->group_id) <= SHARE_GROUP_ID_BYTES_MAX;
@@ -21,7 +21,8 @@ serve(void *context, struct share_caller caller, const struct peer_share_request
     else if (is_valid && request->call == SHARE_CALL_DESCRIBE)
         share_leaders_describe(&s->leaders, caller, request);
     else
-        share_respond(&s->calls, caller, err_set(BUS_ERR_INVALID_REQUEST, "invalid call"), NULL);
+        peer_call_respond(
+            &s->calls, caller, err_set(BUS_ERR_INVALID_REQUEST, "invalid call"), NULL);
 }
 
 int
@@ -31,14 +32,14 @@ shares_new(const struct share_deps *deps, struct shares **shares)
     if (!s)
         return err_no_memory();
     s->deps = *deps;
-    s->calls = (struct share_calls){deps->controller, deps->replication, serve, s, NULL, 0};
+    s->calls = (struct peer_calls){deps->controller, deps->replication, serve, s, NULL, 0};
     s->leaders = (struct share_leaders){.deps = &s->deps, .calls = &s->calls};
     s->appends = (struct share_appends){.deps = &s->deps, .calls = &s->calls};
     share_groups_init(&s->groups, &s->deps);
     s->monitors = (struct share_monitors){.deps = &s->deps, .calls = &s->calls};
     s->groups.monitors = &s->monitors;
     share_entries_init(&s->entries, &s->groups, &s->calls);
-    replication_subscribe_shares(deps->replication, share_calls_on_message, &s->calls);
+    replication_subscribe_calls(deps->replication, peer_calls_on_message, &s->calls);
     int rc = state_log_add_owner(deps->state_log, &s->groups.owner);
     if (rc == 0)
         rc = state_log_add_owner(deps->state_log, &s->entries.owner);
@@ -53,7 +54,7 @@ shares_free(struct shares **shares)
     struct shares *s = *shares;
     if (!s)
         return;
-    replication_subscribe_shares(s->deps.replication, NULL, NULL);
+    replication_subscribe_calls(s->deps.replication, NULL, NULL);
     share_leaders_fini(&s->leaders);
     share_appends_fini(&s->appends);
     share_entries_fini(&s->entries);

@@ -13,7 +13,7 @@
 
 struct shares {
     struct share_deps deps;
-    struct share_calls calls;
+    struct peer_calls calls;
     struct share_groups groups; /* as the coordinator */
     struct share_entries entries;
     struct share_monitors monitors;

@@ -48,7 +48,7 @@ decode_state(const struct share_monitor *m, struct share_partition *p)
 }
 
 int
-share_stats_count(const struct share_monitor *m, const struct peer_share_response *leader,
+share_stats_count(const struct share_monitor *m, const struct peer_call_response *leader,
     struct share_stats *stats)
 {
     struct share_partition p = {0};
@@ -74,28 +74,28 @@ share_stats_count(const struct share_monitor *m, const struct peer_share_respons
 
 /** Passes a timestamp that is known, so that the leader need not open the log of an idle queue. */
 void
-share_stats_start_call(const struct share_monitor *m, struct share_call *call, struct task *task)
+share_stats_start_call(const struct share_monitor *m, struct peer_call *call, struct task *task)
 {
     struct share_stats stored;
     if (share_stats_count(m, NULL, &stored) < 0 || stored.start_offset < 0)
         return;
-    struct peer_share_request request = {.call = SHARE_CALL_DESCRIBE,
+    struct peer_call_request request = {.call = SHARE_CALL_DESCRIBE,
         .group_id = m->key.group,
         .topic_id = m->key.topic_id,
         .partition = m->key.partition,
         .offset = stored.start_offset,
         .timestamp = stored.start_offset == m->stats.start_offset ? m->stats.oldest_timestamp : -1,
         .user = ""};
-    (void)share_call_start(
+    (void)peer_call_start(
         m->all->calls, call, share_find_leader(m->all->deps, &m->key), &request, task);
 }
 
 static void
 complete_call(struct share_monitor *m)
 {
-    bool has_succeeded = m->call.calls && share_call_check(&m->call, m->call.node) == 0;
+    bool has_succeeded = m->call.calls && peer_call_check(&m->call, m->call.node) == 0;
     (void)share_stats_count(m, has_succeeded ? &m->call.response : NULL, &m->stats);
-    share_call_end(&m->call);
+    peer_call_end(&m->call);
 }
 
 static void
@@ -132,7 +132,7 @@ share_monitor_stop(struct share_monitor *m)
 {
     if (m->task.queue)
         m->all->count--;
-    share_call_end(&m->call);
+    peer_call_end(&m->call);
     task_fini(&m->task);
 }
 

@@ -11,8 +11,8 @@
 #ifndef SHARE_STATS_H
 #define SHARE_STATS_H
 
+#include "replication/call.h"
 #include "runtime/task.h"
-#include "share/call.h"
 #include "share/deps.h"
 
 struct metadata_image;
@@ -30,7 +30,7 @@ struct share_stats {
 /** What the monitors of a broker share. The owner sets the borrowed members. */
 struct share_monitors {
     const struct share_deps *deps;
-    struct share_calls *calls;
+    struct peer_calls *calls;
     int64_t count;
 };
 
@@ -42,7 +42,7 @@ struct share_monitor {
 
     struct share_stats stats; /* the last result */
     struct task task;
-    struct share_call call;
+    struct peer_call call;
     int64_t due_ms;
 };
 
@@ -67,13 +67,13 @@ const struct topic_image *share_find_dead_letter_topic(
  * stays idle if that fails.
  */
 void share_stats_start_call(
-    const struct share_monitor *monitor, struct share_call *call, struct task *task);
+    const struct share_monitor *monitor, struct peer_call *call, struct task *task);
 
 /**
  * Counts the records. `leader` is the response to that call, or NULL. Returns 0, CORRUPT_MESSAGE or
  * NO_MEMORY.
  */
-int share_stats_count(const struct share_monitor *monitor, const struct peer_share_response *leader,
+int share_stats_count(const struct share_monitor *monitor, const struct peer_call_response *leader,
     struct share_stats *stats);
 
 #endif

@@ -297,7 +297,7 @@ plant "queues: confirm what an unload has dropped" busd/share/leader.c \
     'Q2: '
 plant "queues: answer a Store before it is committed" busd/share/entry.c \
     'entry->caller = caller;' \
-    'if (is_load) entry->caller = caller; else share_respond(entries->calls, caller, 0, NULL);' \
+    'if (is_load) entry->caller = caller; else peer_call_respond(entries->calls, caller, 0, NULL);' \
     'Q2: '
 plant "queues: store the state without the acquired ranges" busd/share/partition.c \
     'bool is_acquired = range->state == SHARE_ACQUIRED;' \

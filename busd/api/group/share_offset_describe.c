@@ -29,7 +29,7 @@ struct description {
     struct query *queries; /* owned */
     size_t count, capacity;
     size_t done, started; /* of the queries; query i has the call i % CALLS_MAX */
-    struct share_call calls[CALLS_MAX];
+    struct peer_call calls[CALLS_MAX];
     int64_t expires_ms[CALLS_MAX];
 };
 
@@ -129,7 +129,7 @@ list_group(struct api_request *r,
 
 /** `log` is the leader's response, or NULL. */
 static void
-describe(struct api_request *r, const struct query *query, const struct peer_share_response *log)
+describe(struct api_request *r, const struct query *query, const struct peer_call_response *log)
 {
     struct describe_share_group_offsets_response_group_topic_partition *out = query->out;
     const struct share_entry *entry = find_entry(r, &query->key);
@@ -169,14 +169,14 @@ complete_call(struct api_request *r)
 {
     struct description *d = r->state;
     const struct query *query = &d->queries[d->done];
-    struct share_call *call = &d->calls[d->done % CALLS_MAX];
+    struct peer_call *call = &d->calls[d->done % CALLS_MAX];
     int32_t leader = share_find_leader(&r->api->deps.shares->deps, &query->key);
-    int rc = call->calls ? share_call_check(call, leader) : -1;
+    int rc = call->calls ? peer_call_check(call, leader) : -1;
     r->deadline_ms = d->expires_ms[d->done % CALLS_MAX];
-    if (rc == SHARE_PENDING && request_now_ms(r) < r->deadline_ms)
+    if (rc == PEER_CALL_PENDING && request_now_ms(r) < r->deadline_ms)
         return false;
     describe(r, query, rc == 0 ? &call->response : NULL);
-    share_call_end(call);
+    peer_call_end(call);
     d->done++;
     return true;
 }
@@ -209,7 +209,7 @@ end_describe(struct api_request *r)
 {
     struct description *d = r->state;
     for (size_t i = 0; i < CALLS_MAX; i++)
-        share_call_end(&d->calls[i]);
+        peer_call_end(&d->calls[i]);
     free(d->queries);
 }
 

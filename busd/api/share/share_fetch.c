@@ -85,7 +85,7 @@ acquire(struct api_request *r, struct share_handle *handle, const struct topic_i
     int rc = log_bounds(log->log, &bounds);
     if (rc == 0)
         rc = share_acquire(handle, log, a, &limits, &found->slice);
-    f->has_more = f->has_more || rc == SHARE_PENDING;
+    f->has_more = f->has_more || rc == PEER_CALL_PENDING;
     found->awaits_records = a->item_count == 0;
     if (a->item_count == 0)
         return rc < 0 ? rc : 0;
@@ -119,7 +119,7 @@ fetch_partition(struct api_request *r, struct share_item *item, struct fetch_ite
         rc = share_handle_open(&r->api->deps.shares->leaders, &key, &p->handle);
     if (rc == 0)
         rc = share_prepare(&p->handle, log, &origin);
-    if (rc == SHARE_PENDING)
+    if (rc == PEER_CALL_PENDING)
         share_await_store(&p->handle, &item->waiter, &r->task);
     return rc == 0 ? acquire(r, &p->handle, topic, log, found) : rc;
 }

@@ -181,13 +181,13 @@ share_request_confirm(struct api_request *r)
         if (!item->is_confirming)
             continue;
         int rc = share_confirm(&item->partition->handle, item->begun);
-        if (rc == SHARE_PENDING && request_now_ms(r) >= s->confirm_by_ms)
+        if (rc == PEER_CALL_PENDING && request_now_ms(r) >= s->confirm_by_ms)
             rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
                 "the acknowledgements were applied, but the coordinator of the group has not "
                 "stored "
                 "them in time; the records may be delivered again");
-        item->is_confirming = rc == SHARE_PENDING;
-        if (rc == SHARE_PENDING)
+        item->is_confirming = rc == PEER_CALL_PENDING;
+        if (rc == PEER_CALL_PENDING)
             share_await_store(&item->partition->handle, &item->waiter, &r->task);
         else if (rc < 0)
             fail_acks(r, item, rc);

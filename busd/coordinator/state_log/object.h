@@ -31,6 +31,8 @@ enum state_log_type {
     STATE_LOG_GROUP = 1000,       /* a consumer group; the name is its id, and there is no suffix */
     STATE_LOG_SHARE_GROUP = 1002, /* the same for a share group */
     STATE_LOG_SHARE_PARTITION = 1003, /* the name is the group's id; see share/entry.c */
+    STATE_LOG_TRANSACTION = 1004,     /* the name is the transactional id, and there is no suffix */
+    STATE_LOG_PENDING_OFFSETS = 1005, /* see coordinator/txn/pending_offsets.c */
 };
 
 /** The key of an entry. Everything is borrowed. */

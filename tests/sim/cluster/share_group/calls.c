@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Wraps share_call_start().
+ * Wraps peer_call_start().
  */
 #include "sim/cluster/share_group/calls.h"
 
@@ -12,7 +12,7 @@
 
 #include <inttypes.h>
 
-__typeof__(share_call_start) __real_share_call_start, __wrap_share_call_start;
+__typeof__(peer_call_start) __real_peer_call_start, __wrap_peer_call_start;
 
 enum { COPY_PERCENT = 10, STEPS_PER_STRIKE_MIN = 100 };
 
@@ -21,7 +21,7 @@ static struct observed_queue {
         bool has_loaded, has_stored; /* in this step; the Store follows the Load */
         int32_t leader_epoch;
     } nodes[NODES];
-    struct peer_share_request copy; /* of an earlier Load or Store; its id is 0 if there is none */
+    struct peer_call_request copy; /* of an earlier Load or Store; its id is 0 if there is none */
     struct buf state;
 } observed[SHARE_GROUPS][JOB_TOPICS];
 
@@ -47,7 +47,7 @@ calls_threaten(int32_t node)
 }
 
 static void
-observe(int32_t node, int group, int topic, const struct peer_share_request *request)
+observe(int32_t node, int group, int topic, const struct peer_call_request *request)
 {
     struct observed_queue *q = &observed[group][topic];
     q->nodes[node].has_stored = request->call == SHARE_CALL_STORE;
@@ -66,10 +66,10 @@ observe(int32_t node, int group, int topic, const struct peer_share_request *req
 }
 
 int
-__wrap_share_call_start(struct share_calls *calls, struct share_call *call, int32_t node,
-    struct peer_share_request *request, struct task *task)
+__wrap_peer_call_start(struct peer_calls *calls, struct peer_call *call, int32_t node,
+    struct peer_call_request *request, struct task *task)
 {
-    int rc = __real_share_call_start(calls, call, node, request, task);
+    int rc = __real_peer_call_start(calls, call, node, request, task);
     int topic = share_topic_index(&request->topic_id);
     if (rc == 0 && request->call == SHARE_CALL_APPEND)
         calls_threaten(node);
@@ -102,8 +102,8 @@ repeat_call(struct observed_queue *q, int topic)
         return;
     SIM_TRACE("fault: node %d gets a late copy of call %d of %s/%s, serial %" PRId64, coordinator,
         q->copy.call, q->copy.group_id, sim_topic_name(topic), q->copy.serial);
-    struct share_calls *calls = &sim_broker_enter(coordinator)->shares->calls;
-    calls->serve(calls->context, (struct share_caller){.id = q->copy.id}, &q->copy);
+    struct peer_calls *calls = &sim_broker_enter(coordinator)->shares->calls;
+    calls->serve(calls->context, (struct peer_caller){.id = q->copy.id}, &q->copy);
     sim_broker_leave();
     int32_t leader = sim_partition(sim_topic_name(topic))->leader;
     if (leader > 0 && leader != coordinator && random_chance(30))

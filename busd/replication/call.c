@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Sends the calls of share groups on the connections of replication, and matches their responses.
  */
-#include "share/call.h"
+#include "replication/call.h"
 
 #include "base/check.h"
 #include "base/err.h"
@@ -21,8 +21,8 @@ fail_unreachable(int32_t node)
 }
 
 int
-share_call_start(struct share_calls *calls, struct share_call *call, int32_t node,
-    struct peer_share_request *request, struct task *task)
+peer_call_start(struct peer_calls *calls, struct peer_call *call, int32_t node,
+    struct peer_call_request *request, struct task *task)
 {
     MUST(!call->calls);
     bool is_local = node == calls->controller->image.local_node;
@@ -30,7 +30,7 @@ share_call_start(struct share_calls *calls, struct share_call *call, int32_t nod
     if (!is_local && !connection)
         return fail_unreachable(node);
     request->id = ++calls->last_id;
-    *call = (struct share_call){.task = task, .node = node, .caller = {connection, request->id}};
+    *call = (struct peer_call){.task = task, .node = node, .caller = {connection, request->id}};
     HASH_ADD(hh, calls->pending, caller.id, sizeof call->caller.id, call);
     if (!hash_added(&call->hh))
         return err_no_memory();
@@ -38,12 +38,12 @@ share_call_start(struct share_calls *calls, struct share_call *call, int32_t nod
     if (is_local)
         calls->serve(calls->context, call->caller, request);
     else
-        transport_send(calls->controller->transport, connection, PEER_SHARE_REQUEST, request);
+        transport_send(calls->controller->transport, connection, PEER_CALL_REQUEST, request);
     return 0;
 }
 
 int
-share_call_check(const struct share_call *call, int32_t node)
+peer_call_check(const struct peer_call *call, int32_t node)
 {
     if (call->has_response && buf_failed(&call->copy))
         return err_no_memory();
@@ -55,22 +55,22 @@ share_call_check(const struct share_call *call, int32_t node)
     if (node != call->node ||
         (connection && connection != replication_connection(call->calls->replication, node)))
         return fail_unreachable(call->node);
-    return SHARE_PENDING;
+    return PEER_CALL_PENDING;
 }
 
 void
-share_call_end(struct share_call *call)
+peer_call_end(struct peer_call *call)
 {
     if (call->calls)
         HASH_DEL(call->calls->pending, call);
     buf_fini(&call->copy);
-    *call = (struct share_call){0};
+    *call = (struct peer_call){0};
 }
 
 static void
-complete(struct share_calls *calls, uint64_t connection, const struct peer_share_response *response)
+complete(struct peer_calls *calls, uint64_t connection, const struct peer_call_response *response)
 {
-    struct share_call *call;
+    struct peer_call *call;
     HASH_FIND(hh, calls->pending, &response->id, sizeof response->id, call);
     if (!call || call->caller.connection != connection || call->has_response)
         return;
@@ -88,29 +88,28 @@ complete(struct share_calls *calls, uint64_t connection, const struct peer_share
 }
 
 void
-share_respond(struct share_calls *calls, struct share_caller caller, int rc,
-    const struct peer_share_response *response)
+peer_call_respond(struct peer_calls *calls, struct peer_caller caller, int rc,
+    const struct peer_call_response *response)
 {
-    struct peer_share_response out = {0};
+    struct peer_call_response out = {0};
     if (response && rc == 0)
         out = *response;
     out.id = caller.id;
     out.error_code = err_to_wire(rc);
     out.error_message = rc < 0 ? err_text() : "";
     if (caller.connection)
-        transport_send(calls->controller->transport, caller.connection, PEER_SHARE_RESPONSE, &out);
+        transport_send(calls->controller->transport, caller.connection, PEER_CALL_RESPONSE, &out);
     else
         complete(calls, 0, &out);
 }
 
 void
-share_calls_on_message(void *context, const struct transport_event *event)
+peer_calls_on_message(void *context, const struct transport_event *event)
 {
-    struct share_calls *calls = context;
-    const struct peer_share_request *request = event->message;
-    if (event->message_type == PEER_SHARE_RESPONSE)
+    struct peer_calls *calls = context;
+    const struct peer_call_request *request = event->message;
+    if (event->message_type == PEER_CALL_RESPONSE)
         complete(calls, event->connection, event->message);
     else if (request->id != 0)
-        calls->serve(
-            calls->context, (struct share_caller){event->connection, request->id}, request);
+        calls->serve(calls->context, (struct peer_caller){event->connection, request->id}, request);
 }

@@ -7,8 +7,8 @@
  *
  * Thread: event loop. No function blocks, except in the server's handler.
  */
-#ifndef SHARE_CALL_H
-#define SHARE_CALL_H
+#ifndef REPLICATION_CALL_H
+#define REPLICATION_CALL_H
 
 #include "base/buf.h"
 #include "base/hash.h"
@@ -19,8 +19,8 @@ struct replication;
 struct task;
 struct transport_event;
 
-/** PeerShareRequest.Call; kafka.messages describes each. */
-enum share_call_type {
+/** PeerCallRequest.Call; kafka.messages describes each. */
+enum peer_call_type {
     SHARE_CALL_LOAD = 1,
     SHARE_CALL_STORE = 2,
     SHARE_CALL_APPEND = 3,
@@ -28,38 +28,39 @@ enum share_call_type {
 };
 
 enum {
-    SHARE_PENDING = 1,
-    SHARE_CALL_POLL_MS = 100, /* nothing announces the end of a call's connection */
+    PEER_CALL_PENDING = 1,
+    PEER_CALL_POLL_MS = 100, /* nothing announces the end of a call's connection */
 };
 
 /** Where a server sends its response. */
-struct share_caller {
+struct peer_caller {
     uint64_t connection; /* 0 for this broker */
     int64_t id;          /* never 0 */
 };
 
-/** Serves a request, which is valid during the call. Must call share_respond(), now or later. */
-typedef void share_call_handler(
-    void *context, struct share_caller caller, const struct peer_share_request *request);
+/** Serves a request, which is valid during the call. Must call peer_call_respond(), now or later.
+ */
+typedef void peer_call_handler(
+    void *context, struct peer_caller caller, const struct peer_call_request *request);
 
 /** The calls of a broker. The owner sets the borrowed members, and zeroes the rest. */
-struct share_calls {
+struct peer_calls {
     const struct controller *controller;
     struct replication *replication;
-    share_call_handler *serve;
+    peer_call_handler *serve;
     void *context;
-    struct share_call *pending; /* hash table by id */
+    struct peer_call *pending; /* hash table by id */
     int64_t last_id;
 };
 
-/** A call. It is idle when zeroed, and must not move until share_call_end(). */
-struct share_call {
-    struct share_calls *calls; /* NULL if it is idle */
+/** A call. It is idle when zeroed, and must not move until peer_call_end(). */
+struct peer_call {
+    struct peer_calls *calls; /* NULL if it is idle */
     struct task *task;
     int32_t node;
-    struct share_caller caller;
+    struct peer_caller caller;
     bool has_response;
-    struct peer_share_response response; /* points into `copy` */
+    struct peer_call_response response; /* points into `copy` */
     struct buf copy;
     UT_hash_handle hh;
 };
@@ -68,24 +69,24 @@ struct share_call {
  * Starts an idle call to broker `node`, and sets request->id. `task` is woken by the response.
  * Returns 0, NO_MEMORY, or BROKER_NOT_AVAILABLE if there is no connection.
  */
-int share_call_start(struct share_calls *calls, struct share_call *call, int32_t node,
-    struct peer_share_request *request, struct task *task);
+int peer_call_start(struct peer_calls *calls, struct peer_call *call, int32_t node,
+    struct peer_call_request *request, struct task *task);
 
 /**
- * Checks a call whose server should now be `node`. Returns SHARE_PENDING, after which the caller
- * checks again within SHARE_CALL_POLL_MS; 0 with call->response set; the server's error; or
+ * Checks a call whose server should now be `node`. Returns PEER_CALL_PENDING, after which the
+ * caller checks again within PEER_CALL_POLL_MS; 0 with call->response set; the server's error; or
  * BROKER_NOT_AVAILABLE, with which the call may or may not have taken effect.
  */
-int share_call_check(const struct share_call *call, int32_t node);
+int peer_call_check(const struct peer_call *call, int32_t node);
 
 /** Makes a call idle. A response that is still to come is ignored. */
-void share_call_end(struct share_call *call);
+void peer_call_end(struct peer_call *call);
 
 /** Sends `response`, which may be NULL, or else the error `rc` with this thread's error text. */
-void share_respond(struct share_calls *calls, struct share_caller caller, int rc,
-    const struct peer_share_response *response);
+void peer_call_respond(struct peer_calls *calls, struct peer_caller caller, int rc,
+    const struct peer_call_response *response);
 
-/** Handles a PEER_SHARE_REQUEST or PEER_SHARE_RESPONSE. The context is the struct share_calls. */
-void share_calls_on_message(void *context, const struct transport_event *event);
+/** Handles a PEER_CALL_REQUEST or PEER_CALL_RESPONSE. The context is the struct peer_calls. */
+void peer_calls_on_message(void *context, const struct transport_event *event);
 
 #endif
