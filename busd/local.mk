@@ -218,6 +218,7 @@ libbusd_la_SOURCES += \
 	busd/storage/log/tail.c \
 	busd/storage/log/tail.h \
 	busd/storage/log/time_lookup.c \
+	busd/storage/log/transactions.h \
 	busd/storage/log/trash.c \
 	busd/storage/log/trash.h \
 	busd/storage/log/truncate.c \

@@ -110,6 +110,8 @@ librecord_la_SOURCES = \
 	libbus/record/single.h \
 	libbus/record/size_error.c \
 	libbus/record/size_error.h \
+	libbus/record/transactions.c \
+	libbus/record/transactions.h \
 	libbus/record/utf8.h \
 	libbus/record/varint.c \
 	libbus/record/varint.h

@@ -165,6 +165,7 @@ log_bounds(struct log *log, struct log_bounds *bounds)
         *bounds = (struct log_bounds){.start_offset = log->start_offset,
             .end_offset = tail.end_offset,
             .visible_offset = log_read_limit(log, &tail, LOG_READ_VISIBLE),
+            .stable_offset = log_read_limit(log, &tail, LOG_READ_STABLE),
             .durable_offset = tail.end_offset,
             .replicated_offset = log_is_replicated(log) ? log->replicated_offset : tail.end_offset,
             .flush_wanted = flush_wanted(log),

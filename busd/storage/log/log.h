@@ -57,6 +57,7 @@ struct log_bounds {
     int64_t start_offset;       /* first record */
     int64_t end_offset;         /* next record to be written */
     int64_t visible_offset;     /* end offset, or the high watermark if replicated */
+    int64_t stable_offset;      /* the last stable offset; see LOG_READ_STABLE */
     int64_t durable_offset;     /* flushed below this; end offset for a memory topic */
     int64_t replicated_offset;  /* see log_set_watermarks(); end offset if unreplicated */
     int64_t flush_wanted;       /* acks=all waits for flushes up to here; at most the end offset */
@@ -106,6 +107,9 @@ enum log_isolation {
     LOG_READ_VISIBLE = 0, /* for consumers: visible_offset */
     LOG_READ_DURABLE = 1, /* also at most durable_offset and replicated_offset */
     LOG_READ_END = 2,     /* for replicas: end_offset */
+    /* For read_committed: visible_offset, or the first offset of the oldest transaction that has
+     * no marker below visible_offset. It is at least start_offset. */
+    LOG_READ_STABLE = 3,
 };
 
 struct log_read_options {

@@ -1,0 +1,34 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The transactions of a log. log_append() and log_append_replica() record transactional batches and
+ * markers, and log_bounds() reports the last stable offset. A transaction is open if the log has no
+ * marker for it, not even above the high watermark.
+ *
+ * A log is searched for transactions only if its directory has a TXN_INDEX_FILE. To give a restored
+ * directory its index, create that file empty; the log rebuilds it when it is opened.
+ *
+ * Thread: any. Blocks: briefly.
+ */
+#ifndef STORAGE_LOG_TRANSACTIONS_H
+#define STORAGE_LOG_TRANSACTIONS_H
+
+#include "record/transactions.h"
+
+struct log;
+
+/** Returns true, and sets `*out`, if the producer has an open transaction. */
+bool log_find_open_txn(struct log *log, int64_t producer_id, struct open_txn *out);
+
+/** Calls `visit`, which must not call into the log, for each open transaction, oldest first. */
+void log_each_open_txn(
+    struct log *log, void (*visit)(void *context, const struct open_txn *txn), void *context);
+
+/**
+ * Calls `visit`, which must not call into the log, for each aborted transaction that overlaps the
+ * offsets from `from_offset` up to but excluding `to_offset`, in the order of their markers. The
+ * list is final if `to_offset` is at most the last stable offset. Returns 0, or an error if the
+ * list is incomplete; the records must then not be delivered.
+ */
+int log_each_aborted_txn(struct log *log, int64_t from_offset, int64_t to_offset,
+    void (*visit)(void *context, const struct aborted_txn *txn), void *context);
+
+#endif
