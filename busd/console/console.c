@@ -80,7 +80,7 @@ find_connection(const struct console *console, int32_t node)
 }
 
 int
-peer_call_start(struct peer_call *call, struct console *console, int32_t node,
+peer_query_start(struct peer_query *call, struct console *console, int32_t node,
     struct session *session, const struct peer_console_request *query, struct task *task,
     struct buf *out)
 {
@@ -104,7 +104,7 @@ peer_call_start(struct peer_call *call, struct console *console, int32_t node,
     message.groups_count = client.group_count;
     message.rights_epoch = console->api->deps.controller->image.rights_epoch;
     transport_send(transport_of(console), connection, PEER_CONSOLE_REQUEST, &message);
-    *call = (struct peer_call){.console = console,
+    *call = (struct peer_query){.console = console,
         .node = node,
         .id = message.id,
         .connection = connection,
@@ -112,11 +112,11 @@ peer_call_start(struct peer_call *call, struct console *console, int32_t node,
         .task = task,
         .out = out};
     DL_APPEND(console->calls, call);
-    return peer_call_poll(call);
+    return peer_query_poll(call);
 }
 
 int
-peer_call_poll(struct peer_call *call)
+peer_query_poll(struct peer_query *call)
 {
     if (!call->console)
         return call->rc < 0 ? err_set((enum bus_err) - call->rc, "%s", call->error) : 0;
@@ -128,7 +128,7 @@ peer_call_poll(struct peer_call *call)
 }
 
 void
-peer_call_cancel(struct peer_call *call)
+peer_query_cancel(struct peer_query *call)
 {
     if (call->console)
         DL_DELETE(call->console->calls, call);
@@ -136,11 +136,11 @@ peer_call_cancel(struct peer_call *call)
 }
 
 static void
-end_call(struct peer_call *call, int rc)
+end_call(struct peer_query *call, int rc)
 {
     call->rc = rc;
     err_save(call->error, sizeof call->error);
-    peer_call_cancel(call);
+    peer_query_cancel(call);
     task_wake(call->task);
 }
 
@@ -148,7 +148,7 @@ static void
 on_response(struct console *console, const struct transport_event *event)
 {
     const struct peer_console_response *response = event->message;
-    struct peer_call *call = console->calls;
+    struct peer_query *call = console->calls;
     while (call && (call->id != response->id || call->connection != event->connection))
         call = call->next;
     if (!call)
@@ -178,7 +178,7 @@ on_closed(struct console *console, const struct transport_event *event)
     for (size_t i = 0; i < TRANSPORT_PEERS_MAX; i++)
         if (console->links[i].connection == event->connection)
             console->links[i].connection = 0;
-    for (struct peer_call *call = console->calls, *next; call; call = next) {
+    for (struct peer_query *call = console->calls, *next; call; call = next) {
         next = call->next;
         if (call->connection == event->connection)
             end_call(call,

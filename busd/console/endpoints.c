@@ -15,7 +15,7 @@ struct view_request {
     struct peer_console_request query;
     bool is_local;
     struct view_run run;
-    struct peer_call call;
+    struct peer_query call;
 };
 
 static int
@@ -79,7 +79,7 @@ start(struct http_request *r, struct view_request *v)
         return console_run_view(r->context, &v->run, r->session, query, &r->task, &r->body);
     if (!image_find_node(image, node))
         return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "the cluster has no broker %d", node);
-    return peer_call_start(&v->call, r->context, node, r->session, query, &r->task, &r->body);
+    return peer_query_start(&v->call, r->context, node, r->session, query, &r->task, &r->body);
 }
 
 static void
@@ -87,7 +87,7 @@ end(struct http_request *r)
 {
     struct view_request *v = r->state;
     view_cancel(&v->run);
-    peer_call_cancel(&v->call);
+    peer_query_cancel(&v->call);
     free(v);
 }
 
@@ -118,7 +118,7 @@ console_serve_view(struct http_request *r)
     if (v && v->is_local) {
         rc = console_run_view(r->context, &v->run, r->session, &v->query, &r->task, &r->body);
     } else if (v) {
-        rc = peer_call_poll(&v->call);
+        rc = peer_query_poll(&v->call);
     } else if ((r->state = calloc(1, sizeof *v))) {
         r->end = end;
         rc = start(r, r->state);

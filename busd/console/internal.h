@@ -16,8 +16,8 @@ enum {
 };
 
 /** A query that this broker has sent to another one. It starts zeroed. */
-struct peer_call {
-    struct peer_call *prev, *next;
+struct peer_query {
+    struct peer_query *prev, *next;
     struct console *console; /* NULL unless the response is outstanding */
     int32_t node;
     int64_t id;
@@ -39,7 +39,7 @@ struct console {
         int32_t node;
         uint64_t connection; /* 0: the slot is free */
     } links[TRANSPORT_PEERS_MAX];
-    struct peer_call *calls;
+    struct peer_query *calls;
     int64_t last_id;
 
     /* Queries from other brokers, in a ring. Only the first is being served. */
@@ -58,14 +58,14 @@ int console_run_view(struct console *console, struct view_run *run, struct sessi
  * Sends a query to broker `node` on behalf of `session`. The page will be appended to `out`, and
  * `task` woken. Returns VIEW_PENDING or BROKER_NOT_AVAILABLE.
  */
-int peer_call_start(struct peer_call *call, struct console *console, int32_t node,
+int peer_query_start(struct peer_query *call, struct console *console, int32_t node,
     struct session *session, const struct peer_console_request *query, struct task *task,
     struct buf *out);
 
 /** Returns VIEW_PENDING, or else 0, the error of the other broker, or BROKER_NOT_AVAILABLE. */
-int peer_call_poll(struct peer_call *call);
+int peer_query_poll(struct peer_query *call);
 
 /** Stops waiting for the response, if it is outstanding. */
-void peer_call_cancel(struct peer_call *call);
+void peer_query_cancel(struct peer_query *call);
 
 #endif
